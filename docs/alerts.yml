@@ -72,6 +72,11 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} cannot restore its copies of some chunks."
+      - alert: CairnScrubOverdue
+        expr: cairn_scrub_age_seconds > 30 * 86400
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has not ended a scrub of its {{ $labels.part }} in 30 days."
       - alert: CairnDiskFilling
         expr: cairn_disk_free_bytes / cairn_disk_size_bytes < 0.15
         for: 10m

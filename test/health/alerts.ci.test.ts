@@ -4,6 +4,7 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { shell } from "../cli/run-cairn.ts";
 import { Cluster } from "../cluster/cluster.ts";
+import { eventually } from "../cluster/eventually.ts";
 import { tool } from "../volume/volume-cluster.ts";
 
 const RULES = join(import.meta.dir, "../../docs/alerts.yml");
@@ -24,6 +25,10 @@ promtoolTest(
     const get = async (path: string): Promise<string> =>
       (await fetch(cluster.admin(0) + path)).text();
     await get("/kv/absent");
+    await eventually(
+      () => get("/metrics"),
+      (text) => text.includes("\ncairn_scrub_age_seconds{"),
+    );
     const metrics = (await get("/metrics")) + (await get("/overview/metrics"));
     expect(metrics).toContain(
       '\ncairn_request_duration_seconds_bucket{service="kv",le="+Inf"} 1\n',

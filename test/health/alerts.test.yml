@@ -28,6 +28,7 @@ tests:
       - { series: 'cairn_paxos_voteless{job="cairn",instance="a"}', values: 0+0x40 }
       - { series: 'cairn_damaged{job="cairn",instance="a",part="log"}', values: 0+0x40 }
       - { series: 'cairn_chunks_lost{job="cairn",instance="a"}', values: 0+0x40 }
+      - { series: 'cairn_scrub_age_seconds{job="cairn",instance="a"}', values: 604800+60x40 }
       - { series: 'cairn_chunk_copies_missing{job="cairn",instance="a"}', values: 0+0x40 }
       - { series: 'cairn_disk_free_bytes{job="cairn",instance="a"}', values: 16+0x40 }
       - { series: 'cairn_disk_size_bytes{job="cairn",instance="a"}', values: 100+0x40 }
@@ -75,6 +76,7 @@ tests:
       - { series: 'cairn_paxos_voteless{job="cairn",instance="a"}', values: 1+0x40 }
       - { series: 'cairn_damaged{job="cairn",instance="a",part="log"}', values: 1+0x40 }
       - { series: 'cairn_chunks_lost{job="cairn",instance="a"}', values: 2+0x40 }
+      - { series: 'cairn_scrub_age_seconds{job="cairn",instance="a"}', values: 2592000+60x40 }
       - { series: 'cairn_chunk_copies_missing{job="cairn",instance="a"}', values: 2+0x40 }
       - { series: 'cairn_disk_free_bytes{job="cairn",instance="a"}', values: 4+0x40 }
       - { series: 'cairn_disk_size_bytes{job="cairn",instance="a"}', values: 100+0x40 }
@@ -114,6 +116,7 @@ tests:
           - { labels: '{alertname="CairnNodeHasNoVote",instance="a"}', value: 1 }
           - { labels: '{alertname="CairnDataDamaged",instance="a"}', value: 1 }
           - { labels: '{alertname="CairnObjectsLost",instance="a"}', value: 1 }
+          - { labels: '{alertname="CairnScrubOverdue",instance="a"}', value: 1 }
           - { labels: '{alertname="CairnChunkCopiesMissing",instance="a"}', value: 1 }
           - { labels: '{alertname="CairnDiskFilling",instance="a"}', value: 1 }
           - { labels: '{alertname="CairnDiskLow",instance="a"}', value: 1 }

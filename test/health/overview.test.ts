@@ -253,6 +253,18 @@ test("a volume with few mirrors is shown, and is no problem", async () => {
   expect(statusLines(overview)).toContain("volumes with fewer than three mirrors: one");
 });
 
+test("each part shows its oldest scrub, and none while a node has not ended one", async () => {
+  const overview = await overviewOf(
+    node("a", { status: { scrubAgesMs: { store: 1_000, log: null, s3: 7_200_000 } } }),
+    node("b", { status: { scrubAgesMs: { store: 65_000, log: 0, s3: 0 } } }),
+    node("c"),
+  );
+  expect(overview.state).toBe("healthy");
+  expect(overview.scrubAgesMs).toEqual({ store: 65_000, log: null, s3: 7_200_000 });
+  expect(statusLines(overview)).toContain("last scrub: store 1m 5s ago, log none, s3 2h 0m ago");
+  expect(statusLines(await overviewOf(...all())).join()).not.toContain("scrub");
+});
+
 test("a half-removed member is a problem, and S3 cannot count on it", async () => {
   const cluster = (leaving: string[]): Source[] =>
     all({ status: { paxos: { leaving }, security: { listen: { s3: "127.0.0.1:7105" } } } });

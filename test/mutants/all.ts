@@ -18,6 +18,7 @@ import { s3Mutants } from "./table/s3.ts";
 import { backgroundMutants } from "./table/s3-background.ts";
 import { expiryMutants } from "./table/s3-expiry.ts";
 import { lockMutants } from "./table/s3-lock.ts";
+import { scrubMutants } from "./table/scrubs.ts";
 import { snapshotMutants } from "./table/snapshot.ts";
 import { storeMutants } from "./table/store.ts";
 import { syncMutants } from "./table/sync.ts";
@@ -42,6 +43,7 @@ export const mutants: readonly Mutant[] = [
   ...volumeMutants,
   ...volumeSyncMutants,
   ...snapshotMutants,
+  ...scrubMutants,
   ...backupMutants,
   ...captureMutants,
   ...guardMutants,

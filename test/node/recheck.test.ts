@@ -1,12 +1,18 @@
-/** The start after a failed write reads every row of every database, and only that one does. */
+/**
+ * The start after a failed write reads every row of every database, and only that one does. The scrub
+ * of a running node follows its schedule.
+ */
 import { afterEach, beforeEach, expect, test } from "bun:test";
 import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import { nodeId } from "../../src/engine/base/ids.ts";
-import { openDisk } from "../../src/engine/node/store/disk.ts";
+import { ScrubSchedule } from "../../src/engine/host/scrub-schedule.ts";
+import { promised } from "../../src/engine/host/task.ts";
+import { type Disk, openDisk } from "../../src/engine/node/store/disk.ts";
 import { markForRecheck, recheck, scrub } from "../../src/engine/node/store/recheck.ts";
+import { notesOn } from "../../src/engine/node/store/service-rows.ts";
 import { syncRows } from "../../src/engine/sync/records.ts";
 
 const ROWS = 10_000; // more than one page
@@ -38,6 +44,15 @@ function damage(value: string): void {
 }
 
 const toNobody = (): void => {};
+const PERIOD_MS = 600_000;
+const NEVER = new AbortController().signal;
+
+/** Ten seconds pass with each look at the uptime, so that every position is saved. */
+function scheduleOf(disk: Disk, timeMs = 0): ScrubSchedule {
+  let upMs = 0;
+  const clock = { timeMs: () => timeMs, upMs: () => (upMs += 10_000) };
+  return new ScrubSchedule({ ...clock, notes: notesOn(disk, toNobody) }, "store", PERIOD_MS);
+}
 
 test("every row is rechecked once after a failed write, and none otherwise", async () => {
   await using disk = await opened();
@@ -91,15 +106,15 @@ test("a partial copy is checked when it ends, so a damaged row does not stop the
   damage("value-10-");
   await using disk = await opened();
   expect(await recheck(dir, disk, toNobody)).toBe(1 + 3);
-  const stop = new AbortController();
-  await scrub(dir, disk, stop.signal, () => stop.abort());
+  // It reads the flag and its own note.
+  expect(await scrub(dir, disk, scheduleOf(disk), NEVER)).toBe(2);
 });
 
 test("a running node finds a damaged row by itself, and rechecks the store before it serves from it again", async () => {
   const stop = new AbortController();
   {
     await using disk = await opened();
-    const running = scrub(dir, disk, stop.signal, toNobody);
+    const running = scrub(dir, disk, scheduleOf(disk), stop.signal);
     expect(await Promise.race([running, Bun.sleep(300).then(() => "goes on")])).toBe("goes on");
     stop.abort();
     await running;
@@ -107,9 +122,42 @@ test("a running node finds a damaged row by itself, and rechecks the store befor
   }
   damage("value-10-"); // in the first page
   await using disk = await opened();
-  await expect(scrub(dir, disk, new AbortController().signal, toNobody)).rejects.toMatchObject({
+  const schedule = scheduleOf(disk);
+  await promised(schedule.begin());
+  await expect(scrub(dir, disk, schedule, NEVER)).rejects.toMatchObject({
     code: "STORE_CORRUPT",
     message: expect.stringContaining("key row/10"),
   });
   await expect(recheck(dir, disk, toNobody)).rejects.toMatchObject({ code: "STORE_CORRUPT" });
+});
+
+test("a scrub goes on after a restart, and the next one finds damage behind its position", async () => {
+  {
+    await using disk = await opened();
+    await disk.write({
+      db: "replicated",
+      batch: [{ op: "delRange", key: utf8("row/13"), end: utf8("rox") }],
+    });
+    const [schedule, stop] = [scheduleOf(disk), new AbortController()];
+    const reached = schedule.reached.bind(schedule);
+    schedule.reached = (position) => {
+      stop.abort();
+      return reached(position);
+    };
+    expect(await scrub(dir, disk, schedule, stop.signal)).toBe(null);
+    expect(schedule.ageMs).toBe(null);
+  }
+  damage("value-10-");
+  {
+    await using disk = await opened();
+    // Of 335 rows, the first page had 128. The note is a row too.
+    expect(await scrub(dir, disk, scheduleOf(disk, 5), NEVER)).toBe(335 - 128 + 1);
+  }
+  await using disk = await opened();
+  const early = scheduleOf(disk, PERIOD_MS - 1);
+  expect([await scrub(dir, disk, early, NEVER), early.ageMs]).toEqual([null, PERIOD_MS - 6]);
+  await expect(scrub(dir, disk, scheduleOf(disk, PERIOD_MS), NEVER)).rejects.toMatchObject({
+    code: "STORE_CORRUPT",
+    message: expect.stringContaining("key row/10"),
+  });
 });

@@ -240,7 +240,7 @@ test("a value damaged on the disk of a running node is named, whatever else diff
           (answer) => answer.text(),
           () => "",
         ),
-      (text) => text.includes('mark="store.read-whole"'),
+      (text) => text.includes('cairn_scrub_age_seconds{part="store"}'),
     );
     const bytes = readFileSync(file);
     const handle = openSync(file, "r+");

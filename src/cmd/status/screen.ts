@@ -23,6 +23,9 @@ export function statusLines(overview: OverviewAnswer): string[] {
   const disks = nodes.flatMap(({ id, disks = [] }) =>
     disks.map((each) => [id, each.dir, each.state, sized(each.freeBytes), sized(each.totalBytes)]),
   );
+  const scrubs = Object.entries(overview.scrubAgesMs ?? {}).map(
+    ([part, ageMs]) => `${part} ${ageMs === null ? "none" : `${roughDuration(ageMs)} ago`}`,
+  );
   return [
     escapeLine(`cluster ${cluster?.slice(0, 8)}: ${state}`),
     "",
@@ -41,6 +44,7 @@ export function statusLines(overview: OverviewAnswer): string[] {
     "",
     ...zoneLines(overview),
     `last backup: ${backupAge(overview)}`,
+    ...(scrubs.length === 0 ? [] : [escapeLine(`last scrub: ${scrubs.join(", ")}`)]),
     ...(overview.awaitsFinalize === true ? [AWAITS_FINALIZE] : []),
     ...(overview.fewMirrors?.length
       ? [

@@ -178,6 +178,8 @@ export const nodeStatus = {
   canTakeOver: optional(flag),
   /** Whether it knows of unfinished restores and imports. Releases up to 0.4.0 leave it out. */
   knowsUnfinished: optional(flag),
+  /** They leave this out too. */
+  scrubAgesMs: optional(byName(orNull(number))),
 };
 export type NodeStatus = Read<typeof nodeStatus>;
 
@@ -216,6 +218,7 @@ export const overview = {
     disks: optional(list(dataDisk)),
   }),
   lastBackup: since(3, orNull(text)),
+  scrubAgesMs: optional(byName(orNull(number))),
   awaitsFinalize: optional(flag),
   fewMirrors: optional(texts),
   reserved: optional(orNull(text)),

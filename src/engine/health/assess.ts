@@ -25,6 +25,7 @@ import type {
   Overview,
   Problem,
   S3Overview,
+  ScrubAges,
   SeenVolume,
   Service,
   ServiceState,
@@ -133,12 +134,23 @@ export function examine(gathered: Gathered, time: Date): Assessment {
         .flatMap(({ status }) => status?.backup?.time ?? [])
         .sort()
         .at(-1) ?? null,
+    scrubAgesMs: oldestScrubs(nodes),
     awaitsFinalize: nodes.length > 0 && nodes.every(({ status }) => status?.isFinalized === false),
     reserved: reserved === null || isBack(nodes, reserved) ? null : reserved.id,
     zones: zones.map(({ lostVolumes: _, ...zone }) => zone),
     events: eventsOf(nodes),
   };
   return { overview, problems, quorums, brokenLinks, nodes, isS3Unknown };
+}
+
+function oldestScrubs(nodes: readonly SeenNode[]): ScrubAges {
+  const oldest = new Map<string, number | null>();
+  for (const { status } of nodes)
+    for (const [part, ageMs] of Object.entries(status?.scrubAgesMs ?? {})) {
+      const otherMs = oldest.get(part);
+      oldest.set(part, ageMs === null || otherMs === null ? null : Math.max(ageMs, otherMs ?? 0));
+    }
+  return Object.fromEntries(oldest);
 }
 
 const UNFINISHED_UNKNOWN: Problem = {

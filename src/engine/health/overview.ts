@@ -74,6 +74,12 @@ export type Quorum = {
   readonly margin: number;
 };
 
+/**
+ * The time since the last complete scrub of the `store`, the `log`, the `volumes` and `s3`. It is null
+ * before the first one, and a part that was never used is left out.
+ */
+export type ScrubAges = Readonly<Record<string, number | null>>;
+
 export type Overview = {
   /** `unavailable` only without a quorum. Any other problem makes the cluster `degraded`. */
   readonly state: State;
@@ -98,6 +104,8 @@ export type Overview = {
   readonly s3: S3Overview | null;
   /** When the newest finished backup began, in ISO 8601. Null if no node that answered knows of one. */
   readonly lastBackup: string | null;
+  /** For each part, the oldest among the nodes that tell. */
+  readonly scrubAgesMs: ScrubAges;
   /** Every node runs this release, and the upgrade is not finalized. That is no problem. */
   readonly awaitsFinalize: boolean;
   /** The node that a drain has reserved, and that has not come back yet. That is no problem either. */

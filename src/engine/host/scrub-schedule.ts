@@ -39,18 +39,39 @@ export class ScrubSchedule {
     return this.note.value.endedMs;
   }
 
-  /** Where a scrub is to go on, which is empty for a new one. Null if none is due. */
-  *due(): Task<Uint8Array | null> {
+  get ageMs(): number | null {
+    return this.endedMs === null ? null : Math.max(0, this.nowMs() - this.endedMs);
+  }
+
+  /** Whether the node has ever had anything of this kind to scrub. */
+  get hasData(): boolean {
+    return this.note.value.beganMs !== null;
+  }
+
+  /** Where an unfinished scrub stands. It is empty at the beginning. */
+  get position(): Uint8Array | null {
+    return this.note.value.position;
+  }
+
+  /** Also true for data that is new to the schedule. */
+  get isDue(): boolean {
     const { beganMs, endedMs, position } = this.note.value;
-    if (position !== null) return position;
-    const nowMs = this.nowMs();
-    if (beganMs === null) {
-      yield* this.note.save({ beganMs: nowMs });
-      return null;
-    }
+    if (position !== null || beganMs === null) return true;
     const restMs = endedMs === null ? Math.min(FIRST_MS, this.periodMs) : this.periodMs;
-    if (Math.abs(nowMs - beganMs) < restMs) return null;
-    yield* this.note.save({ beganMs: nowMs, position: new Uint8Array(0) });
+    return Math.abs(this.nowMs() - beganMs) >= restMs;
+  }
+
+  /** Where a scrub is to go on. Null if none is due, and new data waits for its first one. */
+  *due(): Task<Uint8Array | null> {
+    if (!this.isDue) return null;
+    if (this.hasData) return this.position ?? (yield* this.begin());
+    yield* this.note.save({ beganMs: this.nowMs() });
+    return null;
+  }
+
+  /** Begins a scrub now, in place of an unfinished one. */
+  *begin(): Task<Uint8Array> {
+    yield* this.note.save({ beganMs: this.nowMs(), position: new Uint8Array(0) });
     return new Uint8Array(0);
   }
 
@@ -61,6 +82,11 @@ export class ScrubSchedule {
   /** `beganMs` is given for a scrub that did not come from `due`, such as the operator's. */
   *finish(beganMs = this.note.value.beganMs): Task {
     yield* this.note.save({ beganMs, endedMs: this.nowMs(), position: null });
+  }
+
+  /** Ends a scrub that has left something out. */
+  *giveUp(): Task {
+    yield* this.note.save({ position: null });
   }
 
   nowMs(): number {

@@ -39,9 +39,9 @@ import { DiskWatch } from "./daemon/disk-watch.ts";
 import { nodePartsOf } from "./daemon/node-parts.ts";
 import { resolveOwnNames } from "./daemon/own-names.ts";
 import { Sampler } from "./daemon/sampler.ts";
+import { Scrubs } from "./daemon/scrubs.ts";
 import { StallWatch } from "./daemon/stall-watch.ts";
 import type { DaemonOptions, ReadyLine } from "./daemon/start.ts";
-import { recheckAtStart, startScrub } from "./daemon/store-checks.ts";
 import { StoreGuard } from "./daemon/store-guard.ts";
 import { reportToSupervisor } from "./daemon/supervisor.ts";
 import { watchTokens } from "./daemon/token-watch.ts";
@@ -155,6 +155,7 @@ class NodeDaemon implements Daemon, AdminParts {
   terms: TermDriver | null = null;
   decided: DecidedMembers | null = null;
   sampler: Sampler | null = null;
+  scrubs: Scrubs | null = null;
   private diskWatch: DiskWatch | null = null;
 
   constructor(node: NodeConfig, options: DaemonOptions) {
@@ -257,7 +258,7 @@ class NodeDaemon implements Daemon, AdminParts {
     this.disk = disk;
     this.closers.push(() => disk.close());
     guard.readJournal(disk);
-    await recheckAtStart(node.dir, disk, this.events);
+    await guard.recheck(disk);
     await this.startPrepared(disk);
     if (hasMarkedDisk) this.closers.push(await this.dataDisks.follow(node.data));
     const version = await recoverLoneBackup(node, disk);
@@ -270,14 +271,15 @@ class NodeDaemon implements Daemon, AdminParts {
     this.closers.push(() => guard.close());
     this.laneReads = new LaneReads({ lanes: readLanes, disk, replica, onDamage: guard.onDamage });
     this.s3.open(disk, replica);
+    const others = { log: core.schedule, s3: this.s3.openTable().walk.schedule };
     const parts = nodePartsOf({ node, run: this.boot, events: this.events, replica, s3: this.s3 });
     this.nodeParts = parts;
     const listener = await this.listenPeers(core, replica);
     // After the volumes, which need a leader to stop, and while the peer port still answers votes.
     this.closers.push(() => this.isPlanned && promised(stepAside(parts)));
     await this.openEtcd(disk, replica, parts);
-    this.openVolumes(disk, volumeLanes);
-    this.followCluster(replica, core, parts);
+    const volumes = this.openVolumes(disk, volumeLanes);
+    this.followCluster(replica, core, volumes, parts);
     const log = await this.listenLog(disk, core);
     this.ports = { peer: listener.port, admin: admin.port, log: log.port };
     this.closers.push(() => this.s3.close()); // its requests end while the replica still runs
@@ -286,9 +288,9 @@ class NodeDaemon implements Daemon, AdminParts {
       const { code, detail } = describeFailure(error);
       this.halt(new EngineError(code, detail));
     };
-    this.closers.push(
-      startScrub(node.dir, disk, { mark: (name, text) => this.mark(name, text), fail }),
-    );
+    const mark = (name: string, text: string): void => this.mark(name, text);
+    this.scrubs = new Scrubs({ ...parts, node, disk, volumes, others, mark, fail });
+    this.closers.push(() => this.scrubs?.close());
     const isWhole = (): boolean => !replica.sync().synchronizing;
     const decided = watchDecidedMembers(disk, node, {
       isWhole,
@@ -297,7 +299,7 @@ class NodeDaemon implements Daemon, AdminParts {
     });
     this.decided = decided;
     this.closers.push(() => decided.close());
-    core.care.start("periodic");
+    core.care.start(core.schedule);
     this.watchTerms(disk, core, replica);
     const running = { pid: process.pid, boot: this.boot, ports: this.ports };
     await announce(node.dir, running, {
@@ -420,16 +422,17 @@ class NodeDaemon implements Daemon, AdminParts {
   }
 
   /** After the peer port, so that they can still hear acks while they stop. */
-  private openVolumes(disk: Disk, lanes: Lanes): void {
+  private openVolumes(disk: Disk, lanes: Lanes): Volumes {
     const volumes = new Volumes(this.node, disk, lanes);
     this.volumes = volumes;
     this.closers.push(() => volumes.close());
     volumes.listen(this.clients.entrance("nbd"));
+    return volumes;
   }
 
-  private followCluster(replica: Replica, log: LogHost, parts: NodeParts): void {
-    const { node, volumes, finalizer, events } = this;
-    invariant(volumes !== null && finalizer !== null, "the volumes and the etcd API open first");
+  private followCluster(replica: Replica, log: LogHost, volumes: Volumes, parts: NodeParts): void {
+    const { node, finalizer, events } = this;
+    invariant(finalizer !== null, "the etcd API opens first");
     const isReady = (): boolean => this.health().ready;
     const zones = new Zones(parts, finalizer);
     this.zones = zones;

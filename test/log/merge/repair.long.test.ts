@@ -91,7 +91,7 @@ class Cluster extends MergeCluster {
   }
 
   scrub(id: NodeId): readonly Finding[] {
-    return this.repair(id, scrubLog).findings;
+    return this.repair(id, (run) => scrubLog(run)).findings;
   }
 
   /** Scrubs and mends once. Returns what must wait. */

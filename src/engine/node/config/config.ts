@@ -11,6 +11,7 @@ import { EngineError } from "../../base/errors.ts";
 import { HASH_BYTES, type LogId, NODE_ID_PATTERN, type NodeId, nodeId } from "../../base/ids.ts";
 import { ZONE_FORM, ZONE_PATTERN } from "../../base/zones.ts";
 import type { DataConfig } from "../../host/disks.ts";
+import { SCRUB_PERIOD_MS } from "../../host/scrub-schedule.ts";
 import { ETCD_LIMITS, ETCD_LIMITS_MAX, type EtcdLimits } from "../../kv/settings.ts";
 import type { MergeConfig } from "../../log/merge/config.ts";
 import type { Member as Voter } from "../../paxos/cluster-map.ts";
@@ -47,6 +48,8 @@ export const LOG_KEY_FILE = "log.key";
 const MEMBERS_MAX = 64;
 const HISTORY_BYTES = 256 * 1_024 * 1_024;
 const HOUR_MS = 3_600_000;
+/** Of the store and the log, which are small beside volumes and objects. */
+const ROWS_SCRUB_PERIOD_MS = 600_000;
 /** It has 32 bits on the wire. No cluster replaces this many members. */
 const MEMBER_NUMBER_MAX = 1_000_000;
 
@@ -118,6 +121,7 @@ export type NodeConfig = Tokens & {
   /** How much of the store's past revisions is kept, while this node leads. */
   readonly historyBytes: number;
   readonly etcdLimits: EtcdLimits;
+  readonly scrubPeriodsMs: Readonly<Record<"store" | "log" | "volumes", number>>;
 
   /** Every effective setting, in file order, with its origin. */
   readonly settings: readonly Setting[];
@@ -232,9 +236,16 @@ function settingsIn(dir: string, file: TomlFile): NodeSettings {
     txnOpsMax: limitOf("txnOpsMax", 1),
     progressMs: limitOf("progressMs", 100),
   };
+  const volumesSection = file.root.table("volumes");
+  const periodForm = countForm(1_000, 365 * 24 * HOUR_MS);
+  const scrubPeriodsMs = {
+    store: storeSection.takeOr("scrubPeriodMs", periodForm, ROWS_SCRUB_PERIOD_MS),
+    log: mergeSection.takeOr("scrubPeriodMs", periodForm, ROWS_SCRUB_PERIOD_MS),
+    volumes: volumesSection.takeOr("scrubPeriodMs", periodForm, SCRUB_PERIOD_MS),
+  };
   storeSection.end();
   const s3 = readS3(s3Section);
-  const volumes = readVolumes(file.root.table("volumes"));
+  const volumes = readVolumes(volumesSection);
   const data = readData(file.root.table("data"), dir);
   const publish = readPublish(dir, mergeSection, file.root.table("publish"));
   for (const section of [file.root, cluster, node, mergeSection, syncSection]) section.end();
@@ -276,6 +287,7 @@ function settingsIn(dir: string, file: TomlFile): NodeSettings {
     syncMode,
     historyBytes,
     etcdLimits,
+    scrubPeriodsMs,
     settings: file.settings,
   };
 }

@@ -78,6 +78,7 @@ import { doctorRoute } from "./doctor-route.ts";
 import { MemberReach } from "./member-reach.ts";
 import { settingsPartsOf } from "./member-routes.ts";
 import type { Sampler } from "./sampler.ts";
+import type { Scrubs } from "./scrubs.ts";
 import type { ReadyLine } from "./start.ts";
 import { unfinishedHandlers } from "./unfinished-routes.ts";
 
@@ -102,6 +103,7 @@ export type AdminParts = {
   readonly decided: DecidedMembers | null;
   readonly events: EventLog;
   readonly sampler: Sampler | null;
+  readonly scrubs: Scrubs | null;
   readonly nodeParts: NodeParts | null;
   readonly listener: Listener | null;
   readonly marks: Marks;
@@ -179,6 +181,7 @@ export function adminView(parts: AdminParts): AdminView {
       run: parts.boot,
       knowsUnfinished: true,
       reserved: parts.isClosing ? null : (parts.reservations?.status() ?? null),
+      scrubAgesMs: parts.isClosing ? {} : (parts.scrubs?.agesMs() ?? {}),
     }),
     revisions: () => open(parts.etcd).store,
     handlers: {
@@ -215,6 +218,7 @@ export function adminView(parts: AdminParts): AdminView {
           ...(parts.isClosing ? [] : (parts.etcd?.metrics() ?? [])),
           ...clients.metrics(),
           ...backups.metrics(),
+          ...(parts.isClosing ? [] : (parts.scrubs?.metrics() ?? [])),
           ...parts.dataDisks.metrics(),
           ...(parts.isClosing ? [] : (parts.sampler?.metrics() ?? [])),
         ]);

@@ -20,7 +20,7 @@ import { pause } from "../os/pause.ts";
 import type { Replica } from "../replica/replica.ts";
 import { probeMember } from "../replica/twin.ts";
 import type { Disk } from "../store/disk.ts";
-import { mustRecheck } from "../store/recheck.ts";
+import { mustRecheck, recheck } from "../store/recheck.ts";
 import {
   damagedFile,
   remainsOf,
@@ -90,6 +90,23 @@ export class StoreGuard {
   readJournal(disk: Disk): void {
     using snap = disk.snapshot();
     this.withJournal(() => snap.get("accepts", acceptsKeys.vote()));
+  }
+
+  /** After a failed write. It is slow for a large store, so it tells whoever waits how far it is. */
+  async recheck(disk: Disk): Promise<void> {
+    const { node, events } = this.parts;
+    const why = "after a failed write or a damaged row";
+    let rows = 0;
+    const tell = (): void => events.note(`checking every row ${why}: ${rows} so far`);
+    const timer = setInterval(tell, PROGRESS_EVERY_MS);
+    try {
+      const checked = await recheck(node.dir, disk, (count) => {
+        rows = count;
+      });
+      if (checked !== null) events.note(`checked ${checked} rows ${why}: every checksum is right`);
+    } finally {
+      clearInterval(timer);
+    }
   }
 
   /** For every read that meets damage. A sync deals with damage in its own copy. */

@@ -1,7 +1,7 @@
 /**
  * The files of a node that concern its log as a whole (docs/design/log.md): opening `log/`, setting
- * it aside for a rebuild, and the two markers through which the daemon and the merge steps tell each
- * other about damage.
+ * it aside for a rebuild, and the markers through which the daemon, its next run and the merge
+ * steps tell each other about damage.
  */
 
 import { existsSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
@@ -9,6 +9,7 @@ import { readdir, rename, rm } from "node:fs/promises";
 import { join } from "node:path";
 import { ORDER_FILE } from "../../log/merge/promotion/follow.ts";
 import type { IntactRows } from "../../log/merge/repair/salvage.ts";
+import type { Doubt } from "../../operations/log/care.ts";
 import { REBUILD_FILE, SET_ASIDE } from "../../operations/log/rebuild.ts";
 import { auditDataFile, auditInSteps, isDamage } from "../../store/lmdb/audit.ts";
 import { fileBytesOf } from "../../store/lmdb/file.ts";
@@ -21,18 +22,32 @@ import type { Disk } from "../store/disk.ts";
 
 /** A merge step has failed to read a row. */
 const SUSPECT_FILE = "log.suspect";
+/** The last run with a large log ended in order, and knew of no damage in it. */
+const STOPPED_FILE = "log.stopped";
 
-/** A larger file's leaves are checked by the first scrub, so that the node starts quickly. */
+/** A larger file's leaves are left to the scrub, so that the node starts quickly. */
 const AUDITED_AT_START_BYTES_MAX = 64 * 1_024 * 1_024;
 
 const dataFile = (dir: string): string => join(dir, "log", "data.mdb");
+const isSmall = (dir: string): boolean => fileBytesOf(dataFile(dir)) <= AUDITED_AT_START_BYTES_MAX;
 
-/** Throws STORE_CORRUPT or STORE_TRUNCATED if LMDB's own pages are damaged. */
-export function openLog(dir: string, disk: Disk): void {
+/**
+ * Returns what is left to check. A damaged leaf may be why a run did not end in order. Throws
+ * STORE_CORRUPT or STORE_TRUNCATED if LMDB's own pages are damaged.
+ */
+export function openLog(dir: string, disk: Disk): Doubt {
+  const wasStopped = existsSync(join(dir, STOPPED_FILE));
+  if (wasStopped) rmSync(join(dir, STOPPED_FILE));
   disk.openLog({ create: false });
   using _ = pinPages(disk);
-  const isSmall = fileBytesOf(dataFile(dir)) <= AUDITED_AT_START_BYTES_MAX;
-  auditDataFile(dataFile(dir), ["log"], isSmall ? "leaves" : "branches");
+  auditDataFile(dataFile(dir), ["log"], isSmall(dir) ? "leaves" : "branches");
+  return isSmall(dir) ? "all" : wasStopped ? "none" : "pages";
+}
+
+export function markStopped(dir: string): void {
+  try {
+    if (!isSmall(dir)) writeFileSync(join(dir, STOPPED_FILE), "");
+  } catch {} // the next start only checks more
 }
 
 /** What is wrong with LMDB's own pages of the open log, or null. */

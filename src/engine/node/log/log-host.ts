@@ -9,6 +9,7 @@ import { assembleDaemon, type DaemonAnswer, type DaemonRequest } from "../../ass
 import { toHex } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { CLIENT, type NodeId } from "../../base/ids.ts";
+import type { ScrubSchedule } from "../../host/scrub-schedule.ts";
 import { promised, type Task, taskOf } from "../../host/task.ts";
 import { type LogStatus, logStatus } from "../../log/api/status.ts";
 import type { MergeConfig } from "../../log/merge/config.ts";
@@ -26,10 +27,11 @@ import { MemberLinks } from "../link/member-links.ts";
 import { type Lock, lockFile } from "../os/lock.ts";
 import { random } from "../os/random.ts";
 import type { Disk } from "../store/disk.ts";
+import { scheduleOn } from "../store/service-rows.ts";
 import { REAL_CLOCK } from "../task-ports.ts";
 import { logFilesOf, withRepairRun } from "./care-ports.ts";
 import { type MergeChild, startMergeChild } from "./child.ts";
-import { isRebuilding, openLog } from "./log-files.ts";
+import { isRebuilding, markStopped, openLog } from "./log-files.ts";
 
 /** A step that was started by hand gets this long to end before a repair gives up for now. */
 const STEP_WAIT_MS = 30_000;
@@ -50,6 +52,7 @@ export type LogHostOptions = {
 
 export class LogHost {
   readonly care: LogCare;
+  readonly schedule: ScrubSchedule;
   readonly connect: MemberLinks["connect"];
   /** The members that answer in other zones. */
   elsewhere: readonly NodeId[] = [];
@@ -71,15 +74,16 @@ export class LogHost {
 
   /** Throws if `log/` cannot be opened, for any reason but damage. */
   constructor(options: LogHostOptions) {
-    const { node, disk, marks } = options;
+    const { node, disk, marks, halt } = options;
     this.options = options;
     this.links = new MemberLinks(node, marks.linkLost);
     this.connect = this.links.connect;
     this.care = new LogCare(this.carePorts());
+    this.schedule = scheduleOn(disk, "log", node.scrubPeriodsMs.log, halt);
     try {
       if (isRebuilding(node.dir))
         throw new EngineError("STORE_CORRUPT", "its rebuild is unfinished");
-      openLog(node.dir, disk);
+      this.care.doubt = openLog(node.dir, disk);
       this.resume();
     } catch (error) {
       if (!isDamage(error)) throw error;
@@ -238,6 +242,8 @@ export class LogHost {
     await this.roundEnded;
     this.links.close();
     await this.suspend();
+    const { node, damage } = this.options;
+    if (this.care.doubt === "none" && !damage.has("log")) markStopped(node.dir);
   }
 
   private roles(): string {

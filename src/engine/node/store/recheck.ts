@@ -1,37 +1,42 @@
 /**
  * Rechecks the store. After a failed write the disk's contents are unknown, so the process halts
  * and leaves a marker file, and the next process reads every row of every database before it
- * serves. A running node also slowly scrubs the data that votes and reads depend on, at start and
- * every ten minutes, so that damage is repaired while the other copies are still intact.
+ * serves. A running node also slowly scrubs the data that votes and reads depend on, so that
+ * damage is repaired while the other copies are still intact.
  */
 import { existsSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import type { Db } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
+import type { ScrubSchedule } from "../../host/scrub-schedule.ts";
+import { promised } from "../../host/task.ts";
 import { keyBehind } from "../../store/keys.ts";
 import { mustBeAll } from "../../store/steps.ts";
 import { keyText } from "../../store/value.ts";
 import { syncRows } from "../../sync/records.ts";
+import { bytes, u32 } from "../../wire/codec.ts";
+import { record } from "../../wire/record.ts";
 import { pause } from "../os/pause.ts";
 import type { Disk } from "./disk.ts";
 
 const MARK_FILE = "recheck";
-/** The log is scrubbed at every start, and repaired (`operations/log/care.ts`). */
+/** The log has a scrub of its own, which also repairs (`operations/log/care.ts`). */
 const DATABASES: readonly Db[] = ["replicated", "local", "accepts", "small"];
 /** Limits for one turn of the event loop, so that `/health` is still answered. */
 const PAGE: PageLimits = { count: 4_096, bytes: 16 * 1_024 * 1_024 };
 /**
- * The background scrub reads a few thousand rows per second, and uses at most a fiftieth of the
+ * The background scrub reads up to 1,280 rows per second, and uses at most a fiftieth of the
  * time on a slow disk.
  */
 const SCRUBBED: readonly Db[] = ["replicated", "local"];
 const SCRUB_PAGE: PageLimits = { count: 128, bytes: 128 * 1_024 };
 const SCRUB_PAUSE_MS = 100;
 const SCRUB_SHARE = 50;
-/** Pause between the end of one scrub pass and the next. */
-const SCRUB_REST_MS = 600_000;
 /** Sorts after every key, since keys are at most 1,024 bytes. */
 const END = new Uint8Array(1_025).fill(0xff);
+
+/** `db` counts in `SCRUBBED`. */
+const positionRow = record("store scrub position", { db: u32, from: bytes(END.length) });
 
 type PageLimits = { readonly count: number; readonly bytes: number };
 
@@ -67,32 +72,37 @@ export async function recheck(
 }
 
 /**
- * Runs until aborted, and reports the row count of each complete pass. Throws STORE_CORRUPT and
- * leaves the marker file, so that nothing is served until everything has been read again.
+ * Begins or resumes a scrub if one is due, and returns the number of rows read. Null if none is due,
+ * or it was aborted. Throws STORE_CORRUPT and leaves the marker file, so that nothing is served
+ * until everything has been read again.
  */
 export async function scrub(
   dir: string,
   disk: Pick<Disk, "snapshot">,
+  schedule: ScrubSchedule,
   signal: AbortSignal,
-  tell: (rows: number) => void,
-): Promise<void> {
-  for (; !signal.aborted; await pause(SCRUB_REST_MS, signal)) {
-    let rows = 0;
-    for (const db of SCRUBBED.filter((each) => isOwn(disk, each)))
-      for (let from: Uint8Array | null = Uint8Array.of(0); from !== null && !signal.aborted; ) {
-        const beganMs = performance.now();
-        try {
-          const page = readPage(disk, db, from, SCRUB_PAGE);
-          rows += page.count;
-          from = page.next;
-        } catch (error) {
-          markForRecheck(dir, error instanceof Error ? error.message : String(error));
-          throw error;
-        }
-        await pause(Math.max(SCRUB_PAUSE_MS, SCRUB_SHARE * (performance.now() - beganMs)), signal);
-      }
-    if (!signal.aborted) tell(rows);
+): Promise<number | null> {
+  if (!schedule.isDue) return null;
+  const saved = schedule.position ?? (await promised(schedule.begin()));
+  let at = saved.length === 0 ? { db: 0, from: Uint8Array.of(0) } : positionRow.decode(saved);
+  let rows = 0;
+  for (let db = SCRUBBED[at.db]; db !== undefined && !signal.aborted; db = SCRUBBED[at.db]) {
+    const beganMs = performance.now();
+    try {
+      const { count, next } = isOwn(disk, db) ? readPage(disk, db, at.from, SCRUB_PAGE) : NO_PAGE;
+      rows += count;
+      at = next === null ? { db: at.db + 1, from: Uint8Array.of(0) } : { ...at, from: next };
+    } catch (error) {
+      markForRecheck(dir, error instanceof Error ? error.message : String(error));
+      throw error;
+    }
+    const restMs = Math.max(SCRUB_PAUSE_MS, SCRUB_SHARE * (performance.now() - beganMs));
+    await promised(schedule.reached(positionRow.encode(at)));
+    await pause(restMs, signal);
   }
+  if (signal.aborted) return null;
+  await promised(schedule.finish());
+  return rows;
 }
 
 /**
@@ -138,6 +148,7 @@ function isOwn(disk: Pick<Disk, "snapshot">, db: Db): boolean {
 }
 
 type Page = { readonly count: number; readonly next: Uint8Array | null };
+const NO_PAGE: Page = { count: 0, next: null };
 
 function readPage(
   disk: Pick<Disk, "snapshot">,

@@ -4,7 +4,9 @@
 import type { Batch } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NoteRows } from "../../host/note.ts";
+import { ScrubSchedule } from "../../host/scrub-schedule.ts";
 import { type Future, futureOf } from "../../host/task.ts";
+import { REAL_CLOCK } from "../task-ports.ts";
 import type { Disk } from "./disk.ts";
 
 type Halt = (error: EngineError) => void;
@@ -33,3 +35,6 @@ export function notesOn(disk: Pick<Disk, "snapshot" | "write">, halt: Halt): Not
     commit: (batch) => commitOn(disk, "local", batch, halt),
   };
 }
+
+export const scheduleOn = (disk: Disk, name: string, periodMs: number, halt: Halt): ScrubSchedule =>
+  new ScrubSchedule({ ...REAL_CLOCK, notes: notesOn(disk, halt) }, name, periodMs);

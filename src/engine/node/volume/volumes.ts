@@ -17,6 +17,7 @@ import { gauge, type Metric } from "../../http/metrics.ts";
 import { replicatedKeys } from "../../store/keys.ts";
 import type { MemberLayout } from "../../volume/host.ts";
 import { laneOfName, newTallies } from "../../volume/lanes.ts";
+import type { Compared } from "../../volume/owner/verify.ts";
 import type { Request } from "../../wire/messages.ts";
 import type { NodeConfig } from "../config/config.ts";
 import type { Entrance } from "../http/server.ts";
@@ -35,6 +36,7 @@ const METRICS_MS = 1_000;
 const STOP_MS = 9_000;
 /** A lane gets this long beyond a request's own limit. */
 const LATE_MS = 5_000;
+const NO_BODY = { body: {}, data: new Uint8Array(0), patienceMs: undefined };
 
 type Opened = { readonly lane: Lane; readonly pipe: Pipe<VolumesOfLane> };
 
@@ -112,9 +114,15 @@ export class Volumes {
   /** The volumes as their owners see them. */
   async list(): Promise<readonly VolumeAnswer[]> {
     const call = { route: "GET /volumes", target: "/volumes", name: "", snapshot: "" } as const;
-    const rest = { body: {}, data: new Uint8Array(0), patienceMs: undefined };
-    const { volumes } = (await this.answer({ ...call, ...rest })) as AnswerTo<"GET /volumes">;
+    const { volumes } = (await this.answer({ ...NO_BODY, ...call })) as AnswerTo<"GET /volumes">;
     return volumes;
+  }
+
+  /** One region of `volume verify --repair`. */
+  verify(name: string, first: number): Promise<Compared> {
+    const call = { route: "POST /volumes/:name/verify", target: "", name, snapshot: "" } as const;
+    const body = { first, deep: true, repair: true };
+    return this.answer({ ...NO_BODY, ...call, body }) as Promise<Compared>;
   }
 
   /** Without those of the volumes whose lane does not answer. */

@@ -1,6 +1,6 @@
 /**
- * Keeps a node's log intact (docs/design/log.md). It scrubs at the start, every ten minutes, after a
- * failed read and on request. What it finds is reported and mended in place, or else the log is
+ * Keeps a node's log intact (docs/design/log.md). It scrubs on a schedule that outlasts a restart, after
+ * a failed read and on request. What it finds is reported and mended in place, or else the log is
  * rebuilt from the other members. A repair that cannot finish is tried again. One round runs at a
  * time, and a request is answered by the next round that begins.
  */
@@ -8,6 +8,7 @@ import type { DaemonAnswer, DaemonRequest } from "../../assembly/assemble.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { invariant } from "../../base/invariant.ts";
+import type { ScrubSchedule } from "../../host/scrub-schedule.ts";
 import { Future, type Task } from "../../host/task.ts";
 import type { Damage } from "../../http/health.ts";
 import type { ScrubMode, ScrubResult } from "../../log/api/scrub.ts";
@@ -26,7 +27,6 @@ import { type Answer, refused } from "../../wire/messages.ts";
 import type { Clock, Events } from "../ports.ts";
 import { type LogFiles, planRebuild, type RebuildWhen, rebuildLog, SET_ASIDE } from "./rebuild.ts";
 
-const SCRUB_REST_MS = 600_000;
 /** How often the merge steps are asked whether a read has failed. */
 const LOOK_MS = 1_000;
 /** A repair that must wait is tried again after this time, which doubles up to the limit. */
@@ -69,6 +69,9 @@ export type CarePorts = Pick<Clock, "timer" | "upMs"> & {
   startRound(round: (run: RepairRun) => Task): void;
 };
 
+/** What a start checks at once, whatever the schedule says: the whole log, LMDB's pages, or nothing. */
+export type Doubt = "all" | "pages" | "none";
+
 type Job = { readonly mode: ScrubMode; readonly result: Future<ScrubResult> };
 /** Why a repair cannot finish now, and the command that an operator can run. */
 type Stuck = { readonly why: string; readonly repair: string };
@@ -78,12 +81,14 @@ export class LogCare {
   isHurried = false;
   /** What is wrong with the copy of the log, while it must not count as verified. */
   copyDamage: string | null = null;
+  /** The driver sets it before the start. It is "none" once the first scrub has begun. */
+  doubt: Doubt = "all";
   private readonly ports: CarePorts;
   /** A care that rests starts no round, even if one is wanted. */
   private phase: "stopped" | "waiting" | "working" | "resting" = "stopped";
-  /** Whether it also scrubs without a reason. */
-  private isPeriodic = false;
-  /** When the next round begins at the latest. */
+  /** Null if it scrubs only for a reason. */
+  private schedule: ScrubSchedule | null = null;
+  /** When a repair that must wait is tried again. */
   private dueMs = Number.POSITIVE_INFINITY;
   private retryMs = RETRY_MS;
   private cancelTimer: (() => void) | null = null;
@@ -106,11 +111,11 @@ export class LogCare {
     return this.closedWhy !== null;
   }
 
-  /** Call it once the node's links can be answered. A `periodic` care begins with a scrub. */
-  start(scrubs: "periodic" | "on-demand"): void {
+  /** Call it once the node's links can be answered. */
+  start(scrubs: ScrubSchedule | "on-demand"): void {
     invariant(this.phase === "stopped", "the care of a log starts once");
-    this.isPeriodic = scrubs === "periodic";
-    if (this.isPeriodic) this.begin();
+    this.schedule = scrubs === "on-demand" ? null : scrubs;
+    if (this.schedule !== null && this.doubt !== "none") this.begin();
     else this.wait();
   }
 
@@ -193,7 +198,7 @@ export class LogCare {
     this.phase = "waiting";
     this.cancelTimer?.();
     const dueInMs = this.isWanted || this.jobs.length > 0 ? 0 : Math.max(0, this.dueMs - upMs());
-    const isPlanned = dueInMs < Number.POSITIVE_INFINITY;
+    const isPlanned = this.schedule !== null || dueInMs < Number.POSITIVE_INFINITY;
     this.cancelTimer = isPlanned
       ? timer(Math.min(LOOK_MS, dueInMs), "care", () => this.look())
       : null;
@@ -203,7 +208,8 @@ export class LogCare {
     const { files, upMs } = this.ports;
     const detail = files.takeSuspect();
     if (detail !== null) this.found(detail);
-    if (this.isWanted || this.jobs.length > 0 || upMs() >= this.dueMs) this.begin();
+    const isDue = this.stuck === null ? this.schedule?.isDue === true : upMs() >= this.dueMs;
+    if (this.isWanted || this.jobs.length > 0 || isDue) this.begin();
     else this.wait();
   }
 
@@ -219,11 +225,10 @@ export class LogCare {
     const wasDamaged = yield* this.round(run);
     if (this.phase === "stopped") return;
     const isStuck = this.stuck !== null;
-    const restMs = this.isPeriodic ? SCRUB_REST_MS : Number.POSITIVE_INFINITY;
     // A read that keeps failing though no scrub finds a reason must not keep the node busy.
     const pauseMs = wasDamaged && this.jobs.length === 0 ? RETRY_MS : 0;
-    const waitMs = isStuck ? Math.max(this.retryMs, RETRY_SHARE * (upMs() - beganMs)) : restMs;
-    this.dueMs = upMs() + pauseMs + waitMs;
+    const waitMs = Math.max(this.retryMs, RETRY_SHARE * (upMs() - beganMs));
+    this.dueMs = isStuck ? upMs() + pauseMs + waitMs : Number.POSITIVE_INFINITY;
     this.retryMs = isStuck ? Math.min(2 * this.retryMs, RETRY_MS_MAX) : RETRY_MS;
     this.phase = "resting";
     this.cancelTimer = timer(pauseMs, "care", () => this.wait());
@@ -234,7 +239,7 @@ export class LogCare {
     const { damage, resume } = this.ports;
     const jobs = this.jobs.splice(0);
     this.isHurried = this.isWanted || this.stuck !== null;
-    const first = yield* this.scrubUndisturbed(run);
+    const first = yield* this.scrubUndisturbed(run, !this.isHurried && jobs.length === 0);
     this.isRepairing = true;
     if (first.findings.length > 0) this.reportFindings(first.findings);
     const answer = (modes: readonly ScrubMode[], outcome: Partial<ScrubResult>): void => {
@@ -259,23 +264,31 @@ export class LogCare {
     return wasDamaged;
   }
 
-  private *scrubUndisturbed(run: RepairRun): Task<Scrubbed> {
-    for (;;) {
+  private *scrubUndisturbed(run: RepairRun, isScheduled: boolean): Task<Scrubbed> {
+    for (let mayResume = isScheduled; ; mayResume = false) {
       const { change } = this;
       yield* change;
-      const scrubbed = yield* this.scrubOnce(run);
+      const scrubbed = yield* this.scrubOnce(run, mayResume);
       if (change === this.change) return scrubbed;
     }
   }
 
-  private *scrubOnce(run: RepairRun): Task<Scrubbed> {
+  /** A scrub that has a reason reads everything, since the damage may lie behind the position. */
+  private *scrubOnce(run: RepairRun, mayResume = false): Task<Scrubbed> {
     const { files } = this.ports;
-    files.takeSuspect();
+    const { schedule, doubt } = this;
+    const hasReason = files.takeSuspect() !== null || this.isWanted || doubt === "all";
+    const resumes = mayResume && !hasReason && Boolean(schedule?.position?.length);
     this.isWanted = false;
+    this.doubt = "none";
+    if (schedule !== null && !resumes) yield* schedule.begin();
     // LMDB may crash on a damaged page, so the pages come first. That pins them, so it is hurried.
-    const detail = this.closedWhy ?? (yield* files.auditPages());
-    if (detail === null) return yield* scrubLog(run);
-    return { size: 0, rowCount: 0, findings: [{ kind: "structure", detail }] };
+    const skipsPages = resumes && doubt === "none";
+    const detail = this.closedWhy ?? (skipsPages ? null : yield* files.auditPages());
+    if (detail !== null) return { size: 0, rowCount: 0, findings: [{ kind: "structure", detail }] };
+    const scrubbed = yield* scrubLog(run, schedule);
+    if (schedule !== null && scrubbed.findings.length === 0) yield* schedule.finish();
+    return scrubbed;
   }
 
   /** Sets `stuck`, and returns what a request is told. */

@@ -8,8 +8,11 @@ import { compareBytes, equalBytes, toHex } from "../../../base/bytes.ts";
 import type { Snapshot } from "../../../base/effects.ts";
 import { EngineError } from "../../../base/errors.ts";
 import type { LogId } from "../../../base/ids.ts";
+import type { ScrubSchedule } from "../../../host/scrub-schedule.ts";
 import type { Task } from "../../../host/task.ts";
 import { keyBehind, keyOwner, logKeys } from "../../../store/keys.ts";
+import { bytes, nullable, u53 } from "../../../wire/codec.ts";
+import { record } from "../../../wire/record.ts";
 import type { Edge } from "../../format/merkle.ts";
 import { LogReader } from "../../format/reader.ts";
 import type { MergeConfig } from "../config.ts";
@@ -24,6 +27,9 @@ import { walkTree } from "./tree.ts";
 const PAGE_COUNT_MAX = 256;
 const PAGE_BYTES_MAX = 1_024 * 1_024;
 const TAG_AT = 8;
+
+/** The next row to read. Once all are read, `key` is null, and `leaf` is the next one to prove. */
+const positionRow = record("log scrub position", { key: nullable(bytes(1_025)), leaf: u53 });
 
 /** By tag, the least and most bytes that follow it in a key of `store/keys.ts`. */
 const KEY_REST_BYTES: readonly (readonly [tags: string, least: number, most: number])[] = [
@@ -47,12 +53,20 @@ export const tagOf = (key: Uint8Array): string => String.fromCharCode(key[TAG_AT
 export const isTreeRow = (finding: Finding): boolean =>
   finding.kind === "row" && "otba".includes(tagOf(finding.key));
 
-export function* scrubLog(run: RepairRun): Task<Scrubbed> {
+/** Goes on from the schedule's position. That never passes a finding, so a restart meets it again. */
+export function* scrubLog(run: RepairRun, schedule: ScrubSchedule | null = null): Task<Scrubbed> {
   const { config } = run;
   const findings: Finding[] = [];
+  const saved = schedule?.position;
+  const begun = saved?.length ? positionRow.decode(saved) : { key: Uint8Array.of(0), leaf: 0 };
+  function* note(key: Uint8Array | null, leaf: number): Task {
+    if (schedule !== null && findings.length === 0)
+      yield* schedule.reached(positionRow.encode({ key, leaf }));
+  }
   let rowCount = 0;
-  for (let from: Uint8Array | null = Uint8Array.of(0); from !== null; yield* run.pause()) {
+  for (let from = begun.key; from !== null; yield* run.pause()) {
     const start: Uint8Array = from;
+    yield* note(start, 0);
     const page = run.read((snap) => attempt(() => readPage(snap, config.log, start, findings)));
     if (page instanceof EngineError)
       return { size: 0, rowCount, findings: [{ kind: "structure", detail: page.message }] };
@@ -68,7 +82,8 @@ export function* scrubLog(run: RepairRun): Task<Scrubbed> {
   }
   if (run.read((snap) => attempt(() => lacksWholeLog(snap, config))) === true)
     findings.push({ kind: "structure", detail: "it has none of the signed entries" });
-  findings.unshift(...(yield* walkTree(run, edge)));
+  const only = [{ from: begun.leaf, to: edge.size }];
+  findings.unshift(...(yield* walkTree(run, edge, { only, reached: (leaf) => note(null, leaf) })));
   if (findings.length === 0) findings.push(...run.read((snap) => wrongHeads(snap, config)));
   return { size: edge.size, rowCount, findings };
 }

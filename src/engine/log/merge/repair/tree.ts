@@ -38,6 +38,8 @@ export type WalkOptions = {
   readonly isExclusive?: boolean;
   /** Visits only the full tiles over these leaves. Partial tiles are always visited. */
   readonly only?: readonly { readonly from: number; readonly to: number }[];
+  /** Is told that all leaves before this one are right, for as long as that holds. */
+  readonly reached?: (leaf: number) => Task;
 };
 
 type Tile = { readonly level: number; readonly n: number; readonly width: number };
@@ -123,10 +125,11 @@ class Walk {
 
   private *visitEntries(tile: Tile, hashes: Uint8Array): Task {
     const { n, width } = tile;
+    const { sources, reached } = this.options;
+    if (reached !== undefined && this.findings.length === 0) yield* reached(n * TILE_WIDTH);
     const stored = this.read((reader) => reader.entryBundle(n, width));
     if (stored instanceof Uint8Array && equalBytes(leafHashes(stored), hashes)) return;
     const { from, to } = leavesOf(tile);
-    const { sources } = this.options;
     const bundle = sources && this.mayWrite(tile) ? yield* sources.entries(from, hashes) : null;
     if (!bundle) return this.found("entries", tile, stored);
     const { log } = this.run.config;

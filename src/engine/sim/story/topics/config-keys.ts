@@ -48,10 +48,11 @@ export const CONFIG_KEYS: Readonly<Record<string, readonly string[]>> = {
     "failover",
     "witnessPolicy",
     "publish",
+    "scrubPeriodMs",
   ],
-  store: ["historyBytes", "requestBytesMax", "txnOpsMax", "progressMs"],
+  store: ["historyBytes", "requestBytesMax", "txnOpsMax", "progressMs", "scrubPeriodMs"],
   data: ["dirs", "useOwnDir"],
-  volumes: ["resyncBytesPerSecond", "spreadBytesPerSecond", "replaceMs"],
+  volumes: ["resyncBytesPerSecond", "spreadBytesPerSecond", "replaceMs", "scrubPeriodMs"],
   s3: [
     "gateway",
     "reads",

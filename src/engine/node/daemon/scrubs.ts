@@ -1,0 +1,84 @@
+/**
+ * Runs a daemon's scrubs of the store and the volumes, and reports the ages of all four scrubs.
+ */
+import type { ScrubAges } from "../../health/overview.ts";
+import type { ScrubSchedule } from "../../host/scrub-schedule.ts";
+import { promised, Scope, spawn, taskOf } from "../../host/task.ts";
+import { type Metric, metric } from "../../http/metrics.ts";
+import type { NodeParts } from "../../operations/ports.ts";
+import { attempt } from "../../operations/tasks.ts";
+import { VolumeScrub } from "../../operations/volume-scrub.ts";
+import { allMaps } from "../../volume/service.ts";
+import type { NodeConfig } from "../config/config.ts";
+import { pause } from "../os/pause.ts";
+import type { Disk } from "../store/disk.ts";
+import { scrub } from "../store/recheck.ts";
+import { scheduleOn } from "../store/service-rows.ts";
+import type { Volumes } from "../volume/volumes.ts";
+
+/** How often a schedule is looked at, unless its period is shorter. */
+const LOOK_MS = 60_000;
+
+export type ScrubParts = NodeParts & {
+  readonly node: NodeConfig;
+  readonly disk: Disk;
+  readonly volumes: Volumes;
+  /** The schedules of the services that scrub by themselves. */
+  readonly others: Readonly<Record<"log" | "s3", ScrubSchedule>>;
+  mark(name: string, text: string): void;
+  fail(error: unknown): void;
+};
+
+export class Scrubs {
+  private readonly schedules: Readonly<Record<string, ScrubSchedule>>;
+  private readonly stop = new AbortController();
+  private readonly tasks = new Scope();
+
+  constructor(parts: ScrubParts) {
+    const { node, disk, others, fail } = parts;
+    const { signal } = this.stop;
+    const periodsMs = node.scrubPeriodsMs;
+    const store = scheduleOn(disk, "store", periodsMs.store, fail);
+    const volumes = scheduleOn(disk, "volumes", periodsMs.volumes, fail);
+    this.schedules = { store, log: others.log, volumes, s3: others.s3 };
+    const volumeScrub = new VolumeScrub(volumes, {
+      ...parts,
+      maps: () => parts.replica.chosen(allMaps),
+      verify: (name, first) => taskOf(parts.volumes.verify(name, first)),
+      rest: (ms) => taskOf(pause(ms, signal)),
+    });
+    const lookAtStore = async (): Promise<void> => {
+      const rows = await scrub(node.dir, disk, store, signal);
+      if (rows !== null) parts.mark("store.read-whole", `${rows} rows`);
+      await pause(Math.min(LOOK_MS, periodsMs.store), signal);
+    };
+    const lookAtVolumes = async (): Promise<void> => {
+      // The pause comes first, since the mirrors of a node that has just started are stale.
+      await pause(Math.min(LOOK_MS, periodsMs.volumes), signal);
+      await promised(spawn(attempt(volumeScrub.look()), this.tasks));
+    };
+    for (const look of [lookAtStore, lookAtVolumes]) this.repeat(look).catch(fail);
+  }
+
+  agesMs(): ScrubAges {
+    const used = Object.entries(this.schedules).filter(([, { hasData }]) => hasData);
+    return Object.fromEntries(used.map(([part, { ageMs }]) => [part, ageMs]));
+  }
+
+  metrics(): Metric[] {
+    const samples = Object.entries(this.agesMs()).flatMap(([part, ageMs]) =>
+      ageMs === null ? [] : { labels: { part }, value: Math.floor(ageMs / 1_000) },
+    );
+    const help = "Time since the last complete scrub of this part ended.";
+    return [metric("gauge", "cairn_scrub_age_seconds", help, samples)];
+  }
+
+  close(): void {
+    this.stop.abort();
+    this.tasks.stop();
+  }
+
+  private async repeat(look: () => Promise<void>): Promise<void> {
+    while (!this.stop.signal.aborted) await look();
+  }
+}

@@ -1,0 +1,87 @@
+/**
+ * The scheduled scrub of volumes (docs/design/volumes.md): `volume verify --repair` for one volume
+ * after the other, with rests that leave the disks to the clients. It goes on after a restart.
+ */
+import { EngineError } from "../base/errors.ts";
+import type { ScrubSchedule } from "../host/scrub-schedule.ts";
+import type { Task } from "../host/task.ts";
+import { endOf } from "../volume/layers/tree.ts";
+import { wasActivated } from "../volume/map.ts";
+import type { Compared } from "../volume/owner/verify.ts";
+import { flag, u53 } from "../wire/codec.ts";
+import { record } from "../wire/record.ts";
+import type { VolumeMap } from "../wire/volume-messages.ts";
+import type { NodeParts } from "./ports.ts";
+import { attempt } from "./tasks.ts";
+
+/** It rests this many times as long as a region took, so it slows down as the disks get busy. */
+const REST_SHARE = 9;
+/** A volume that fails at this many looks in a row is left out, so that the others get their turn. */
+const FAILURE_COUNT_MAX = 60;
+
+const positionRow = record("volume scrub position", { volume: u53, first: u53, isComplete: flag });
+type Position = ReturnType<typeof positionRow.decode>;
+const START: Position = { volume: 0, first: 0, isComplete: true };
+
+export type VolumeScrubPorts = Pick<NodeParts, "self" | "events" | "upMs"> & {
+  rest(ms: number): Task;
+  maps(): VolumeMap[];
+  /** Reads and repairs one region of the volume's clean mirrors. */
+  verify(name: string, first: number): Task<Compared>;
+};
+
+/**
+ * The first mirror scrubs, because owners change with each restart. While it is stale, the next one
+ * does so too.
+ */
+function isScrubbedBy(self: string, map: VolumeMap): boolean {
+  const inCharge = map.mirrors.find(({ node, isClean }) => node === self || isClean);
+  return wasActivated(map) && inCharge?.node === self;
+}
+
+export class VolumeScrub {
+  private readonly ports: VolumeScrubPorts;
+  private readonly schedule: ScrubSchedule;
+  private failureCount = 0;
+
+  constructor(schedule: ScrubSchedule, ports: VolumeScrubPorts) {
+    this.ports = ports;
+    this.schedule = schedule;
+  }
+
+  /** Scrubs if that is due. After an EngineError, the next look goes on from the same place. */
+  *look(): Task {
+    const { ports, schedule } = this;
+    if (!schedule.isDue) return;
+    const maps = ports.maps().filter((map) => isScrubbedBy(ports.self, map));
+    const saved = maps.length > 0 || schedule.hasData ? yield* schedule.due() : null;
+    if (saved === null) return;
+    let at = saved.length === 0 ? START : positionRow.decode(saved);
+    for (const map of maps.sort((a, b) => a.id - b.id)) {
+      if (map.id > at.volume) at = { ...at, volume: map.id, first: 0 };
+      while (map.id === at.volume && at.first < endOf(map)) {
+        at = yield* this.scrubRegion(map, at);
+        yield* schedule.reached(positionRow.encode(at));
+      }
+    }
+    yield* at.isComplete ? schedule.finish() : schedule.giveUp();
+  }
+
+  private *scrubRegion(map: VolumeMap, at: Position): Task<Position> {
+    const { ports } = this;
+    const volume = map.name;
+    const beganMs = ports.upMs();
+    const found = yield* attempt(ports.verify(volume, at.first));
+    if (found instanceof EngineError && ++this.failureCount < FAILURE_COUNT_MAX) throw found;
+    this.failureCount = 0;
+    if (found instanceof EngineError) {
+      ports.events.warn("the scrub leaves out a volume", { volume, detail: found.message });
+      return { ...at, first: endOf(map), isComplete: false };
+    }
+    const { repaired, lost, next } = found;
+    if (repaired + lost > 0)
+      ports.events.warn("the scrub found damaged blocks", { volume, repaired, lost });
+    yield* ports.rest(REST_SHARE * (ports.upMs() - beganMs));
+    return { ...at, first: next };
+  }
+}
