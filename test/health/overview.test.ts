@@ -216,7 +216,7 @@ test("while the log's primary is away, a drain leaves one secondary to take its 
       { name: LOG_PRIMARY, members: ["a"], available: [], needed: 1, margin: primaryMargin },
       { name: LOG_SECONDARIES, members, available: members, needed, margin: 4 - needed },
     ];
-    return obstacles({ ...health, quorums } as typeof health, "b");
+    return obstacles({ ...health, quorums }, "b");
   };
   expect(obstaclesWith(0, 3)).toEqual([]);
   expect(obstaclesWith(-1, 2)).toEqual([]);
