@@ -36,6 +36,26 @@ test("a restart looks at a sample, and at all chunks if the oldest or the newest
   expect(touchedByRestart([ids.at(-2)!, ids[1_200]!])).toBe(MANY);
 }, 120_000);
 
+test("a node that has lost all its files finds that out, although its oldest and newest chunks are rows", () => {
+  const bench = new Background();
+  bench.checkers.check = () => null;
+  const fillFiles = (prefix: string): string[] => {
+    const before = new Set(idsOf(bench));
+    bench.fill(prefix, 10);
+    return idsOf(bench).filter((id) => !before.has(id));
+  };
+  bench.fill("old", 1_030, 500);
+  fillFiles("deleted");
+  bench.run(35_000);
+  const files = fillFiles("file");
+  bench.wait(Array.from({ length: 10 }, (_, at) => bench.clients.remove(A, `deleted${at}`)));
+  bench.fill("new", 40, 500);
+  bench.run(35_000);
+  bench.restart(C, files);
+  bench.until(() => isReady(bench));
+  expect(bench.cluster.chunksAt(C).ids()).toEqual(expect.arrayContaining(files));
+}, 120_000);
+
 /** The node c has lost all its chunks, and has fetched most of them. */
 function refilling(): Background {
   const bench = many();

@@ -32,6 +32,11 @@ export const backgroundMutants: readonly Mutant[] = [
     "daysAfter(nowMs + 1, 0)",
     "Infinity",
   ]),
+  tested("sample-without-landmarks", WALK, "a node that has lost all its files", [
+    "s3/chunks/check",
+    "this.landmarks.chunks()",
+    "[]",
+  ]),
   seeded("walk-without-sweep", ["s3/chunks/node", "yield* this.collector.sweepSoon();", ";"]),
   tested("queue-erased-early", QUEUE, "for a node that is down", [
     "s3/metadata/garbage",
@@ -65,7 +70,7 @@ export const backgroundMutants: readonly Mutant[] = [
   ]),
   tested("sample-ignored", WALK, "looks at a sample", [
     "s3/chunks/check",
-    "yield* repairer.lacksAny((yield* sampleChunks(ports)).filter(isPassed))",
+    "yield* repairer.lacksAny(sample.filter(isPassed))",
     "false",
   ]),
   tested("sample-lacks-newest", WALK, "looks at a sample", [

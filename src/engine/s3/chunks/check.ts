@@ -1,7 +1,7 @@
 /**
  * Finds the copies that a node lacks after its disks or the members have changed, at full speed, and
  * goes on after a restart. A node whose disks are the same checks only a sample of its chunks, after
- * its start and every hour. A copy that is missing there counts as a change of the disks.
+ * its start and every ten minutes. A copy that is missing there counts as a change of the disks.
  */
 
 import { Note } from "../../host/note.ts";
@@ -20,11 +20,13 @@ import {
   rowKeys,
 } from "../metadata/schema.ts";
 import { floorsIn, sampleChunks, scanChunks } from "./chunk-rows.ts";
+import { Landmarks } from "./landmarks.ts";
 import type { Placement } from "./placement.ts";
 import { catchUp, digestOf, disksText, type S3Ports, scanPages } from "./ports.ts";
 import { emptyRepair, RETRY_MS, type Repairer, type RepairReport } from "./repair.ts";
+import type { ChunkStore } from "./store.ts";
 
-const SAMPLE_MS = 3_600_000;
+const SAMPLE_MS = 600_000;
 /** The check after a start counts as a refill once it has taken this long: it may be resuming one. */
 const CHECK_MS_MAX = 10_000;
 
@@ -52,6 +54,7 @@ type Parts = {
   readonly ports: S3Ports;
   readonly placement: Placement;
   readonly repairer: Repairer;
+  readonly store: ChunkStore;
 };
 
 export class CopyCheck {
@@ -59,6 +62,7 @@ export class CopyCheck {
   hasChecked = false;
   private readonly parts: Parts;
   private readonly note: Note<CheckRow>;
+  private readonly landmarks: Landmarks;
   private running: Running | null = null;
   /** The counts of disk changes with which the last check began, and the last complete one. */
   private readonly changes = { begun: 0, checked: 0 };
@@ -69,6 +73,7 @@ export class CopyCheck {
 
   constructor(parts: Parts) {
     this.parts = parts;
+    this.landmarks = new Landmarks(parts.ports, parts.store);
     this.note = new Note(parts.ports, "s3/check", checkRow, { disks: "", members: "", pass: null });
   }
 
@@ -95,7 +100,7 @@ export class CopyCheck {
     yield* this.beginIfDue();
     const { pass } = this.note.value;
     if (pass?.looksAtDisks !== true) this.hasChecked = true;
-    if (pass === null) return;
+    if (pass === null) return yield* this.landmarks.renew();
     const { ports } = this.parts;
     yield* catchUp(ports);
     const report = this.running?.report ?? emptyRepair();
@@ -134,8 +139,10 @@ export class CopyCheck {
     // A check that goes on will come to the later chunks anyway.
     const isPassed = ({ id }: Chunk): boolean =>
       was.pass?.looksAtDisks !== true || id < was.pass.from;
-    if (isSampleDue && !areDisksNew)
-      areDisksNew = yield* repairer.lacksAny((yield* sampleChunks(ports)).filter(isPassed));
+    if (isSampleDue && !areDisksNew) {
+      const sample = [...(yield* sampleChunks(ports)), ...this.landmarks.chunks()];
+      areDisksNew = yield* repairer.lacksAny(sample.filter(isPassed));
+    }
     const looksAtDisks = repairer.takeOverflow() || areDisksNew;
     if (looksAtDisks || members !== was.members || (gone !== "" && gone !== this.goneSeen)) {
       const pass = {

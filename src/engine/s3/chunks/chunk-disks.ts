@@ -107,6 +107,14 @@ export class ChunkDisks {
     return { all: [...all], misplaced: [...misplaced] };
   }
 
+  /** Up to `count` chunks in this folder of one disk. */
+  *someOn(name: string, shard: string, count: number): Task<ChunkId[]> {
+    const each = this.all.find(({ disk }) => disk.name === name);
+    if (each === undefined) return [];
+    const names = yield* attemptLater(each, [], each.chunks.namesIn(shard));
+    return names.values().filter(isChunkId).take(count).toArray();
+  }
+
   *syncRemovals(): Task {
     for (const each of this.all) yield* attemptLater(each, undefined, each.chunks.syncRemovals());
   }

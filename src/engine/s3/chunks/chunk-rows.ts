@@ -68,10 +68,11 @@ export const floorsIn = (rows: Rows): ChunkId[] =>
     chunkIdOf(keyParts.number(key), bootRow.decode(value).floor),
   );
 
-/**
- * A few chunks, among which a disk that has lost its files is all but sure to lack one: the oldest
- * lie on all disks, and the newest are those that an old copy of a disk lacks.
- */
+/** Whether there are so few chunks that the sample has them all. */
+export const isSampleWhole = (rows: Rows): boolean =>
+  rows.page(prefixes.chunk, prefixes.chunk, SAMPLE.oldestCount).length < SAMPLE.oldestCount;
+
+/** The oldest chunks, and the newest, which are those that an old copy of a disk lacks. */
 export function* sampleChunks(ports: S3Ports): Task<Chunk[]> {
   const found = new Map<ChunkId, Chunk>();
   const add = (prefix: Uint8Array, first: ChunkId, count: number): void => {

@@ -123,6 +123,7 @@ export class ChunkLane {
       },
       shards: () => chunks.shards(),
       list: (shard: string, which: "all" | "misplaced") => this.list(shard, which),
+      someOn: (disk: string, shard: string, count: number) => chunks.someOn(disk, shard, count),
       takeSealed: () => this.sealed.splice(0),
       write: (body: RequestOf<"chunk.write">) => this.write(body),
       syncRemovals: () => chunks.syncRemovals(),

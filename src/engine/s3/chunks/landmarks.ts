@@ -1,0 +1,78 @@
+/**
+ * A few live chunks from each place where a node keeps copies: its rows of small chunks, and each
+ * disk. They join the sample of a restart, whose other chunks may all lie in the other places.
+ */
+import { Note } from "../../host/note.ts";
+import type { Task } from "../../host/task.ts";
+import { list, struct, text } from "../../wire/codec.ts";
+import { record } from "../../wire/record.ts";
+import { chunkId } from "../../wire/s3-messages.ts";
+import { changedAt } from "../metadata/format.ts";
+import type { Chunk, ChunkId } from "../metadata/schema.ts";
+import { chunkAt, isSampleWhole } from "./chunk-rows.ts";
+import { digestOf, type S3Ports } from "./ports.ts";
+import type { ChunkStore } from "./store.ts";
+
+const LANDMARK_COUNT = 16;
+const PLACE_COUNT_MAX = 1_024;
+/** After a search, the node rests this multiple of the time that it took. */
+const REST_FACTOR = 100;
+
+const landmarksRow = record("landmarks of chunks", {
+  places: list(struct({ name: text(16), ids: list(chunkId, LANDMARK_COUNT) }), PLACE_COUNT_MAX),
+});
+type LandmarksRow = ReturnType<typeof landmarksRow.decode>;
+
+export class Landmarks {
+  private readonly ports: S3Ports;
+  private readonly store: ChunkStore;
+  private readonly note: Note<LandmarksRow>;
+  private isNeeded = false;
+  private renewed = { facts: "", restsUntilMs: 0 };
+
+  constructor(ports: S3Ports, store: ChunkStore) {
+    this.ports = ports;
+    this.store = store;
+    this.note = new Note<LandmarksRow>(ports, "s3/landmarks", landmarksRow, { places: [] });
+  }
+
+  chunks(): Chunk[] {
+    return this.note.value.places.flatMap(({ ids }) => this.ownAmong(ids));
+  }
+
+  /** Finds new ones for each place that has none, or has lost half of them to deletes. */
+  *renew(): Task {
+    const { ports } = this;
+    const [facts, startMs] = [`${ports.read(changedAt)} ${ports.diskChanges()}`, ports.upMs()];
+    if (facts === this.renewed.facts || startMs < this.renewed.restsUntilMs) return;
+    this.isNeeded ||= !ports.read(isSampleWhole);
+    const disks = this.isNeeded ? [null, ...ports.chunkDisks().map(({ name }) => name)] : [];
+    const places: LandmarksRow["places"][number][] = [];
+    for (const disk of disks.slice(0, PLACE_COUNT_MAX)) {
+      const name = digestOf(disk);
+      const { ids = [] } = this.note.value.places.find((each) => each.name === name) ?? {};
+      const areEnough = 2 * this.ownAmong(ids).length > ids.length;
+      places.push({ name, ids: areEnough ? ids : yield* this.find(disk) });
+    }
+    this.renewed = { facts, restsUntilMs: ports.upMs() + REST_FACTOR * (ports.upMs() - startMs) };
+    if (places.length > 0) yield* this.note.save({ places });
+  }
+
+  /** Null stands for the rows. */
+  private *find(disk: string | null): Task<ChunkId[]> {
+    const { lane, small } = this.store;
+    const found = disk === null ? this.ownAmong(small.pages().next().value ?? []) : [];
+    if (disk !== null)
+      for (const shard of yield* lane.call("shards")) {
+        if (found.length >= LANDMARK_COUNT) break;
+        found.push(...this.ownAmong(yield* lane.call("someOn", disk, shard, LANDMARK_COUNT)));
+      }
+    return found.slice(0, LANDMARK_COUNT).map(({ id }) => id);
+  }
+
+  private ownAmong(ids: readonly ChunkId[]): Chunk[] {
+    const { ports } = this;
+    const chunks = ports.read((rows) => ids.flatMap((id) => chunkAt(rows, id) ?? []));
+    return chunks.filter(({ holders }) => holders.includes(ports.self));
+  }
+}
