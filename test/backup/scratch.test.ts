@@ -81,7 +81,7 @@ test("property: keyed entries answer as a Map does, however their keys collide",
   const adds = fc.array(fc.tuple(fc.nat(999), fc.boolean()), { maxLength: 1_200, size: "max" });
   fc.assert(
     fc.property(adds, (all) => {
-      const table = new KeyedEntries({ keyBytes: 6, entryBytes: 10 }, new Scratch());
+      const table = new KeyedEntries(10, new Scratch());
       const model = new Map<number, number>();
       for (const [at, [n, prefersEarlier]] of all.entries()) {
         writeU32be(table.add(keyOf(n), prefersEarlier), 6, at);

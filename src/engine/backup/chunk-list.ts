@@ -66,9 +66,8 @@ export class ChunkList implements Iterable<ListedChunk> {
   private readonly origins: KeyedEntries;
 
   constructor(scratch = new Scratch()) {
-    const size = { keyBytes: UPLOAD_KEY_BYTES, entryBytes: UPLOAD_KEY_BYTES + 8 };
     this.entries = new Entries(ENTRY_BYTES, scratch);
-    this.origins = new KeyedEntries(size, scratch);
+    this.origins = new KeyedEntries(UPLOAD_KEY_BYTES + 8, scratch);
   }
 
   /** Takes the store's rows in key order: a chunk comes before its objects, and those before their parts. */

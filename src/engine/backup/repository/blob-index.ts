@@ -31,7 +31,7 @@ export class BlobIndex {
   private readonly table: KeyedEntries;
 
   constructor(scratch = new Scratch()) {
-    this.table = new KeyedEntries({ keyBytes: ID_BYTES, entryBytes: ENTRY_BYTES }, scratch);
+    this.table = new KeyedEntries(ENTRY_BYTES, scratch);
   }
 
   get count(): number {

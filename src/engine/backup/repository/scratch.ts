@@ -16,6 +16,8 @@ const MEMORY_BYTES_MAX = 8 * 1_024 * 1_024;
 const FILE_BYTES_MIN = 16 * 1_024 * 1_024;
 const ZEROS_BYTES = 64 * 1_024;
 const SEGMENT_ENTRIES = 4_096;
+/** The runtime counts mapped files as its heap, and would let garbage grow in proportion to them. */
+const COLLECT_VIEWS = 131_072;
 
 export class Scratch {
   /** How much of what was taken is in the command's own memory. */
@@ -68,6 +70,7 @@ function mappedZeros(bytes: number): Uint8Array | null {
 /** A list of entries of one size. */
 export class Entries {
   count = 0;
+  private viewCount = 0;
   private readonly segments: Uint8Array[] = [];
   private readonly entryBytes: number;
   private readonly scratch: Scratch;
@@ -86,6 +89,7 @@ export class Entries {
 
   /** A view of the entries `[index, index + count)`. They must not cross a multiple of 4,096. */
   at(index: number, count = 1): Uint8Array {
+    if (++this.viewCount % COLLECT_VIEWS === 0) Bun.gc(true);
     const start = (index % SEGMENT_ENTRIES) * this.entryBytes;
     return this.segmentOf(index).subarray(start, start + count * this.entryBytes);
   }
@@ -94,6 +98,11 @@ export class Entries {
   compare(index: number, key: Uint8Array): number {
     const start = (index % SEGMENT_ENTRIES) * this.entryBytes;
     return comparePieces(this.segmentOf(index), start, start + key.length, key, 0, key.length);
+  }
+
+  /** The entry's first four bytes. It makes no view either. */
+  leadOf(index: number): number {
+    return readU32be(this.segmentOf(index), (index % SEGMENT_ENTRIES) * this.entryBytes);
   }
 
   private segmentOf(index: number): Uint8Array {
@@ -106,14 +115,12 @@ export class Entries {
 /** Finds entries by the key that they begin with. Its first four bytes must be evenly spread. */
 export class KeyedEntries {
   readonly entries: Entries;
-  private readonly keyBytes: number;
   private readonly scratch: Scratch;
   /** An open hash table of entry numbers plus one. At most half full. */
   private slots: Uint32Array = new Uint32Array(1_024);
 
-  constructor(size: { keyBytes: number; entryBytes: number }, scratch: Scratch) {
-    this.entries = new Entries(size.entryBytes, scratch);
-    this.keyBytes = size.keyBytes;
+  constructor(entryBytes: number, scratch: Scratch) {
+    this.entries = new Entries(entryBytes, scratch);
     this.scratch = scratch;
   }
 
@@ -141,12 +148,18 @@ export class KeyedEntries {
     }
   }
 
+  /** It makes no garbage, which would pile up with the size of the table. */
   private grow(): void {
     const old = this.slots;
     const { buffer, byteOffset } = this.scratch.take(2 * old.byteLength);
     this.slots = new Uint32Array(buffer, byteOffset, 2 * old.length);
-    for (const found of old)
-      if (found > 0)
-        this.slots[this.slotOf(this.entries.at(found - 1).subarray(0, this.keyBytes))] = found;
+    const mask = this.slots.length - 1;
+    for (let at = 0; at < old.length; at++) {
+      const found = old[at] ?? 0;
+      if (found === 0) continue;
+      let slot = this.entries.leadOf(found - 1) & mask;
+      while (this.slots[slot] !== 0) slot = (slot + 1) & mask;
+      this.slots[slot] = found;
+    }
   }
 }
