@@ -1,12 +1,12 @@
 /** The tables of a backup command beyond their share of memory, which is turned down here. */
 import { afterEach, beforeEach, expect, test } from "bun:test";
-import { mkdtempSync, readdirSync, rmSync } from "node:fs";
+import { mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import fc from "fast-check";
 import { ChunkList } from "../../src/engine/backup/chunk-list.ts";
 import { BlobIndex } from "../../src/engine/backup/repository/blob-index.ts";
-import { KeyedEntries, Scratch } from "../../src/engine/backup/repository/scratch.ts";
+import { Entries, KeyedEntries, Scratch } from "../../src/engine/backup/repository/scratch.ts";
 import { readU32be, writeU32be } from "../../src/engine/base/bytes.ts";
 import {
   chunkIdOf,
@@ -69,6 +69,24 @@ test("the list of chunks is the same in memory and in files", () => {
   const wrong = inFiles.filter(({ evidence }, at) => evidence !== evidenceOf(at));
   expect([inFiles.length, wrong]).toEqual([COUNT, []]);
 });
+
+test.skipIf(process.platform !== "linux")(
+  "garbage does not pile up beside a large table (Linux)",
+  () => {
+    const ownMiB = (): number =>
+      Number(/RssAnon:\s+(\d+)/.exec(readFileSync("/proc/self/status", "latin1"))![1]) / 1_024;
+    const entries = new Entries(32 * 1_024, new Scratch(0));
+    const views = [entries.add()];
+    Bun.gc(true);
+    const [before, seen] = [ownMiB(), [] as number[]];
+    for (let count = 0; count < 2_000_000; count++) {
+      views[0] = entries.at(0);
+      if (count % 100_000 === 0) seen.push(ownMiB() - before);
+    }
+    expect(Math.max(...seen)).toBeLessThan(40);
+  },
+  30_000,
+);
 
 test("without a folder for temporary files, a table stays in memory", () => {
   process.env["TMPDIR"] = join(folder, "missing");

@@ -30,6 +30,11 @@ export const wallMutants: readonly Mutant[] = [
     edits: [[SCRATCH, "unlinkSync(path);", ""]],
   },
   {
+    name: "walls.garbage-piles-up",
+    test: ["backup/scratch.test.ts", "garbage does not pile up"],
+    edits: [[SCRATCH, "++this.viewCount % COLLECT_VIEWS === 0", "false"]],
+  },
+  {
     name: "walls.filter-piece-not-checked",
     test: [FILTER_TEST, "a damaged piece"],
     edits: [[FILTER, "sumOf(piece) === sum", "true"]],
