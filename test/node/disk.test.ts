@@ -99,7 +99,7 @@ test("a write is seen whole by the next snapshot, and by the next process", asyn
     expect(snap.get("local", utf8("k"))).toEqual(utf8("v"));
     expect(snap.get("replicated", utf8("k"))).toBeUndefined();
     expect([...snap.range("local", utf8("a"), utf8("z"))]).toEqual([[utf8("k"), utf8("v")]]);
-    expect(snap.fileList("merge")).toEqual(["currentsize", "queue.a"]);
+    expect(readdirSync(join(dir, "merge")).sort()).toEqual(["currentsize", "queue.a"]);
     expect([
       snap.fileSize("merge/queue.a"),
       snap.fileSize("merge/none"),
@@ -109,7 +109,6 @@ test("a write is seen whole by the next snapshot, and by the next process", asyn
     expect(snap.fileRead("merge/queue.a", 2, 99)).toEqual(utf8("e\n"));
     expect(snap.fileRead("merge/queue.a", 9, 99)).toEqual(new Uint8Array());
     expect(snap.fileRead("merge/none", 0, 9)).toBeNull();
-    expect(snap.fileList("nowhere")).toEqual([]);
   };
   check(disk);
   await disk.close();

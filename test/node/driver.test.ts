@@ -22,7 +22,6 @@ class HandDisk {
       range: () => [],
       fileSize: () => null,
       fileRead: () => null,
-      fileList: () => [],
       [Symbol.dispose]: () => {},
     } satisfies Snapshot & Disposable;
     this.disk = {

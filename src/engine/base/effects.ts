@@ -107,8 +107,6 @@ export interface Snapshot {
   fileSize(file: string): number | null;
   /** Bytes `[from, to)`, cut at the file's end; null where there is no such file. */
   fileRead(file: string, from: number, to: number): Uint8Array | null;
-  /** Names in a folder, sorted; empty where there is none. */
-  fileList(folder: string): readonly string[];
 }
 
 /** The two clocks that every event carries. */

@@ -66,7 +66,6 @@ export const snapshotOver = (
   range: (_, from, to, options) => store.iterate(from, to, options),
   fileRead,
   fileSize: () => null,
-  fileList: () => [],
 });
 
 /** A signature would confirm a guess at its text. The one byte of the flag for witnesses stays. */

@@ -134,7 +134,6 @@ export class ProvenTiles {
       range: () => [],
       fileSize: () => null,
       fileRead: () => null,
-      fileList: () => [],
     };
   }
 

@@ -139,7 +139,6 @@ const snapshotOf = (store: StoreReads): Snapshot => ({
   range: (_db, from, to, options) => store.iterate(from, to, options ?? {}),
   fileSize: () => null,
   fileRead: () => null,
-  fileList: () => [],
 });
 
 for (const first of [BATCH, 100, BATCH, 100]) pure(first);

@@ -103,9 +103,6 @@ export class MapSnapshot implements Snapshot {
   fileRead(): null {
     return null;
   }
-  fileList(): readonly string[] {
-    return [];
-  }
 }
 
 function firstAtOrAbove(sorted: readonly string[], name: string): number {

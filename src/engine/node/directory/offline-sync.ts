@@ -168,7 +168,6 @@ class Source {
         db === "replicated" ? rows.iterate(low, high, options) : [],
       fileSize: () => null,
       fileRead: () => null,
-      fileList: () => [],
     };
     this.unpin = () => views.close(view);
   }

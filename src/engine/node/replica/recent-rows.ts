@@ -84,10 +84,6 @@ class RecentSnapshot implements Snapshot, Disposable {
     return this.snap.fileRead(file, from, to);
   }
 
-  fileList(folder: string): readonly string[] {
-    return this.snap.fileList(folder);
-  }
-
   [Symbol.dispose](): void {
     this.snap[Symbol.dispose]();
   }

@@ -4,7 +4,7 @@
  * tail torn by a crash. A replacement is atomic. Paths are relative to the directory; one that
  * leaves it or enters a store is rejected.
  */
-import { closeSync, fstatSync, openSync, readdirSync, readSync, statSync } from "node:fs";
+import { closeSync, fstatSync, openSync, readSync, statSync } from "node:fs";
 import { type FileHandle, mkdir, open, rename, unlink } from "node:fs/promises";
 import { basename, dirname, join } from "node:path";
 import type { FileChange } from "../../base/effects.ts";
@@ -182,21 +182,5 @@ export function fileRead(dir: string, file: string, from: number, to: number): U
     return bytes;
   } finally {
     closeSync(fd);
-  }
-}
-
-/** Sorted names of the plain files in a directory; `""` is the node's directory. */
-export function fileList(dir: string, folder: string): readonly string[] {
-  try {
-    const entries = readdirSync(folder === "" ? dir : insidePath(dir, folder), {
-      withFileTypes: true,
-    });
-    return entries
-      .filter((entry) => entry.isFile())
-      .map((entry) => entry.name)
-      .sort();
-  } catch (error) {
-    if (isMissing(error)) return [];
-    throw error;
   }
 }

@@ -6,7 +6,7 @@ import { invariant } from "../../base/invariant.ts";
 import type { KeyedSnapshot } from "../../log/merge/repair/run.ts";
 import type { EnvironmentSnapshot } from "../../store/lmdb/store.ts";
 import type { RangeOptions, StoreSnapshot } from "../../store/types.ts";
-import { fileList, fileRead, fileSize } from "./file-changes.ts";
+import { fileRead, fileSize } from "./file-changes.ts";
 import type { MappedPages } from "./mapped-pages.ts";
 
 export type EnvironmentName = "store" | "log" | "small";
@@ -88,10 +88,6 @@ export class DiskSnapshot implements KeyedSnapshot, Disposable {
 
   fileRead(file: string, from: number, to: number): Uint8Array | null {
     return fileRead(this.dir, file, from, to);
-  }
-
-  fileList(folder: string): readonly string[] {
-    return fileList(this.dir, folder);
   }
 
   [Symbol.dispose](): void {

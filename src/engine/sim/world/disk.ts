@@ -5,7 +5,7 @@
  * the next read detects a flipped bit. The world decides when a flush happens and what survives a
  * crash.
  */
-import { compareBytes, concatBytes, equalBytes, fromUtf8, utf8 } from "../../base/bytes.ts";
+import { compareBytes, concatBytes, equalBytes, utf8 } from "../../base/bytes.ts";
 import type { Batch, Db, Effect, FileChange, Row, Snapshot } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import { invariant, unreachable } from "../../base/invariant.ts";
@@ -221,16 +221,6 @@ export class DiskSnapshot implements Snapshot {
     return fileOf(this.read(), file)?.slice(from, to) ?? null;
   }
 
-  fileList(folder: string): readonly string[] {
-    const prefix = utf8(folder === "" ? "" : `${folder}/`);
-    const names: string[] = [];
-    for (const [path] of treeIterate(this.read().files, prefix, prefixEnd(prefix))) {
-      const name = fromUtf8(path.subarray(prefix.length));
-      if (!name.includes("/")) names.push(name);
-    }
-    return names;
-  }
-
   private read(): DiskImage {
     invariant(this.live, "a snapshot is read only during the step it was passed to");
     this.lent?.fill(SPOILED);
@@ -324,12 +314,4 @@ function flipped(bytes: Uint8Array, bit: number): Uint8Array {
   const at = (bit >> 3) % copy.length;
   copy[at] = (copy[at] as number) ^ (1 << (bit & 7));
   return copy;
-}
-
-/** The first key after all keys with this prefix; undefined for the empty prefix. */
-function prefixEnd(prefix: Uint8Array): Uint8Array | undefined {
-  if (prefix.length === 0) return undefined;
-  const end = prefix.slice();
-  end[end.length - 1] = (end[end.length - 1] as number) + 1; // the last byte is "/": it never overflows
-  return end;
 }
