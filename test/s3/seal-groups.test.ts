@@ -163,6 +163,17 @@ test.each([
   expect(bench.nowMs).toBeLessThan(1.5 * GROUP_WAIT_MS);
 });
 
+test.each([
+  ["copies wait for a larger group", 0, ["group", ...SHARED]],
+  ["a client's chunk among copies does not", 1, SHARED],
+])("%s", (_, clientCount, events) => {
+  const bench = new Bench();
+  const begun = bench.begin(9).slice(0, GROUP_COUNT_FULL);
+  for (const { draft } of begun.slice(clientCount)) draft.isCopy = true;
+  for (const { seal } of begun) seal();
+  expect(bench.run()).toEqual(events);
+});
+
 type Others = ReturnType<Bench["begin"]>;
 const reasons: Record<string, (bench: Bench, others: Others) => void> = {
   "began long ago": (bench) => {

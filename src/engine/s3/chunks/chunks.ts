@@ -191,6 +191,8 @@ export class DiskChunks {
 /** A chunk that is being written. Nobody can read it before it is sealed. */
 export class ChunkDraft implements Seal {
   readonly chunks: DiskChunks;
+  /** Whether a repair or a move makes it, and not a client. */
+  isCopy = false;
   private readonly id: ChunkId;
   private readonly path: string;
   private readonly writing = new Set<Future<void>>();

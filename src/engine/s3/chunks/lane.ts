@@ -221,6 +221,7 @@ export class ChunkLane {
     const { blockBytes } = ports.settings;
     const last = blockCountOf(chunk.size, blockBytes) - 1;
     const staged = chunks.stage(chunk.id, storedBytesOf(chunk.size, blockBytes));
+    staged.isCopy = true;
     try {
       for (let index = 0; index <= last; index++) {
         const block = yield* readBlock(ports, this.mover.router, chunk, index, sources);

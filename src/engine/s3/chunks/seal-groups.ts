@@ -9,6 +9,8 @@ import { Future, lastOf, spawn, type Task } from "../../host/task.ts";
 export const GROUP_COUNT_MIN = 4;
 /** A group of this size waits for no more. */
 export const GROUP_COUNT_FULL = 8;
+/** The same for a group that has only copies, for which no client waits. */
+const COPIES_COUNT_FULL = 32;
 /** No chunk waits longer for others. Well below the time after which a writer drops a slow store. */
 export const GROUP_WAIT_MS = 100;
 /** A draft that began earlier is long or slow, and no group waits for it. */
@@ -16,6 +18,7 @@ export const YOUNG_MS = 250;
 
 /** The steps that seal a chunk, in order. A group replaces the two syncs. */
 export type Seal = {
+  readonly isCopy?: boolean;
   syncContent(): Task;
   rename(): Task;
   syncName(): Task;
@@ -60,9 +63,10 @@ export class SealGroups {
       if (ports.upMs() - sinceMs < YOUNG_MS) break;
       expected.delete(draft);
     }
+    const areCopies = waiting.every(({ seal }) => seal.isCopy === true);
     const isWorthWaiting =
       expected.size > 0 &&
-      waiting.length < GROUP_COUNT_FULL &&
+      waiting.length < (areCopies ? COPIES_COUNT_FULL : GROUP_COUNT_FULL) &&
       waiting.length + expected.size >= GROUP_COUNT_MIN &&
       ports.files.canSyncAtOnce();
     if (isWorthWaiting)
