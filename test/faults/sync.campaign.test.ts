@@ -47,6 +47,10 @@ test(
         ),
       );
       written += 20;
+      // Beside a store of this size, the leader would keep such small versions for c.
+      await Promise.all(
+        [0, 1].map((at) => fetch(`${node(at).admin}/paxos/trim`, { method: "POST", body: "{}" })),
+      );
     }
 
     const seen = new Set<string>();
