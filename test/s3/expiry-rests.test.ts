@@ -13,18 +13,25 @@ const RULE = {
   ...{ days: null, dateMs: 0, noncurrentDays: null, noncurrentKept: null, abortDays: null },
 };
 
+function restsAfter(count: number, afterMs: number): boolean {
+  const [rests, bucket] = [new ExpiryRests(), { id: 1, rules: [RULE] }];
+  rests.scanned(bucket, NOON_MS, count);
+  rests.passTo(NOON_MS + afterMs);
+  return rests.isResting(bucket);
+}
+
+test("a hundred million versions rest all day, and are read again at midnight", () => {
+  expect(restsAfter(1e8, 12 * HOUR_MS - 1)).toBe(true);
+  expect(restsAfter(1e8, 12 * HOUR_MS)).toBe(false);
+});
+
 test.each([
   ["60,000 versions are read again in the next round", 60_000, HOUR_MS / 6, false],
   ["a million rest for two hours", 1e6, 2 * HOUR_MS, true],
   ["a million are read again after three hours", 1e6, 3 * HOUR_MS, false],
-  ["a hundred million rest until midnight", 1e8, 12 * HOUR_MS - 1, true],
-  ["a hundred million are read again at midnight", 1e8, 12 * HOUR_MS, false],
   ["a clock that goes back ends a rest", 1e8, -1, false],
 ])("%s", (_, count, afterMs, isResting) => {
-  const [rests, bucket] = [new ExpiryRests(), { id: 1, rules: [RULE] }];
-  rests.scanned(bucket, NOON_MS, count);
-  rests.passTo(NOON_MS + afterMs);
-  expect(rests.isResting(bucket)).toBe(isResting);
+  expect(restsAfter(count, afterMs)).toBe(isResting);
 });
 
 test("the leader leaves a resting bucket alone, until its rules change or an operator asks", () => {
