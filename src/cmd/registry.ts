@@ -18,6 +18,7 @@ import { kvCommands } from "./kv/kv.ts";
 import { lock } from "./kv/lock.ts";
 import { tokenCommands } from "./kv/token.ts";
 import { logCommands } from "./log/log.ts";
+import { witnessRun } from "./log/witness.ts";
 import { mergeCommands } from "./merge/merge.ts";
 import { mergeExplain, mergeStatus } from "./merge/status.ts";
 import { configShow } from "./node/config.ts";
@@ -66,6 +67,7 @@ export const registry: readonly CommandSpec[] = [
   ...s3Commands,
   ...storeCommands,
   ...volumeCommands,
+  witnessRun,
   configShow,
   secretRotate,
   withLive(repl, () => registry),

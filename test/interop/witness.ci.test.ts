@@ -1,6 +1,7 @@
 /**
  * Two litewitness instances cosign a real cluster's log, through kills, a restart, a promotion and a
  * restore. Cairn and torchwood both verify the proofs. The tests share one cluster and run in order.
+ * Our own witness cosigns that log too, and one of Tessera's.
  */
 import { afterAll, beforeAll, describe, expect, setDefaultTimeout, test } from "bun:test";
 import { readFileSync, renameSync, rmSync, writeFileSync } from "node:fs";
@@ -8,6 +9,9 @@ import { join } from "node:path";
 import type { WitnessRecord } from "../../src/engine/log/merge/publish/witness-file.ts";
 import { type Ended, shell } from "../cli/run-cairn.ts";
 import { eventually } from "../cluster/eventually.ts";
+import { seedOf } from "../log/format/note-vectors.ts";
+import { LOG_VKEY, ORIGIN } from "../log/witness/histories.ts";
+import { startWitness } from "../log/witness/process.ts";
 import { type Ready, UpBench } from "../node/up-bench.ts";
 import { Litewitness, lacksLitewitness } from "./litewitness.ts";
 
@@ -88,7 +92,7 @@ describe.skipIf(lacksLitewitness)("witnesses (needs litewitness, ssh-agent and G
   beforeAll(async () => {
     bench = await UpBench.open();
     [w1, w2] = [new Litewitness(bench.folder, "w1"), new Litewitness(bench.folder, "w2")];
-    const build = ["go", "build", "-o", bench.folder, "./cmd/proofcheck"];
+    const build = ["go", "build", "-o", bench.folder, "./cmd/proofcheck", "./cmd/witnessed"];
     const built = Bun.spawn(build, { cwd: import.meta.dir }).exited;
     ({ child: cluster, ready } = await bench.up());
     await Promise.all([w1.open(), w2.open()]);
@@ -176,6 +180,31 @@ describe.skipIf(lacksLitewitness)("witnesses (needs litewitness, ssh-agent and G
     expect(await checkpoints()).toEqual(before);
     givePolicy(dir, "all");
     await served(w1, w2);
+  });
+
+  test("`cairn witness` cosigns beside them, with the policy line that it prints", async () => {
+    await using own = await startWitness(join(bench.folder, "own"), ready.log.vkey);
+    const [dir, name] = [join(bench.data, "b"), own.line.split(" ")[1]];
+    const policy = policyOf("all").replace(/group.*/, `${own.line}\n$& ${name}`);
+    writeFileSync(join(bench.folder, "three"), policy);
+    await ok(`cp three ${dir}/new.policy && mv ${dir}/new.policy ${dir}/witness.policy`);
+    for (const count of [1, 4]) await grow(count);
+    await served(w1, w2);
+    expect(await verdicts("all")).toEqual([0, 0]);
+    await ok("cairn log verify proof --entry entry --policy three");
+    await ok("./proofcheck three proof entry");
+    givePolicy(dir, "all");
+  });
+
+  test("Tessera gets cosignatures from `cairn witness`, also after both have restarted", async () => {
+    const key = Uint8Array.of(1, ...seedOf(1)).toBase64();
+    const signer = `PRIVATE+KEY+${ORIGIN}+${LOG_VKEY.split("+")[1]}+${key}`;
+    for (const grown of [3, 6]) {
+      await using own = await startWitness(join(bench.folder, "for-tessera"), LOG_VKEY);
+      writeFileSync(join(bench.folder, "one"), `${own.line}\nquorum ${own.line.split(" ")[1]}\n`);
+      expect(await ok(`./witnessed -entries 3 tessera ${signer} one`)).toContain(`\n${grown}\n`);
+      await ok(`cairn log verify tessera --vkey ${LOG_VKEY} --cosigner ${own.vkey}`);
+    }
   });
 
   test("a new member and a node's backup get the policy file", async () => {

@@ -26,6 +26,7 @@ const SECTIONS: Readonly<Record<string, Readonly<Record<string, string>>>> = {
     token: "Give an application access to some keys",
     volume: "Block volumes, over NBD",
     s3: "S3 objects, and audits of buckets",
+    witness: "Cosign the checkpoints of someone else's log",
   },
   "Operate and repair": {
     node: "Manage nodes",

@@ -30,7 +30,6 @@ const SYNONYMS: ReadonlyMap<string, readonly string[]> = new Map(
     start: ["run", "up"],
     stop: ["drain"],
     upgrade: ["finalize"],
-    witness: ["log"],
   }),
 );
 

@@ -543,6 +543,13 @@ export const errorTable = {
     "the store was written by a newer build, in a format that this one cannot read",
     "run the newer build on this node; the store was not changed",
   ),
+  WITNESS_STATE_LOST: row(
+    7,
+    500,
+    false,
+    "a witness's state or key is missing or damaged, so it cannot know what it has cosigned",
+    "never put back an older state; start the witness with a new directory, and give its new policy line to the log's operator",
+  ),
   STORE_TRUNCATED: row(
     7,
     500,

@@ -1,8 +1,10 @@
-/** Deliberate bugs in how the log deals with outside witnesses. */
+/** Deliberate bugs in how the log deals with outside witnesses, and in our own witness. */
 import type { Mutant } from "../mutant.ts";
 
 const CORE = "log/merge/witnessing.test.ts";
 const LINKS = "log/merge/witness-links.test.ts";
+const OWN = "log/witness/witness.test.ts";
+const CRASHES = "log/witness/crashes.prop.test.ts";
 
 export const witnessMutants: readonly Mutant[] = [
   {
@@ -89,5 +91,142 @@ export const witnessMutants: readonly Mutant[] = [
     name: "witness.shared-answer-repeated",
     test: [LINKS, "two keys at one URL"],
     edits: [["node/log/witness-links", "each === exchange", "peer === to"]],
+  },
+  {
+    name: "witness.own-proof-lines-unbounded",
+    test: [OWN, "each bad request gets"],
+    edits: [["log/witness/decide", "hashes.length > PROOF_LINES_MAX", "false"]],
+  },
+  {
+    name: "witness.own-signature-unchecked",
+    test: [OWN, "each bad request gets"],
+    edits: [["log/witness/decide", "if (first !== undefined) verifyCheckpoint(signed, key);", ""]],
+  },
+  {
+    name: "witness.own-unsigned-accepted",
+    test: [OWN, "each bad request gets"],
+    edits: [["log/witness/decide", "lines.length === 0", "false"]],
+  },
+  {
+    name: "witness.own-shrinking-accepted",
+    test: [OWN, "each bad request gets"],
+    edits: [["log/witness/decide", "oldSize > checkpoint.size", "false"]],
+  },
+  {
+    name: "witness.own-old-size-unchecked",
+    test: [OWN, "each bad request gets"],
+    edits: [["log/witness/decide", "oldSize !== known.size", "false"]],
+  },
+  {
+    name: "witness.own-twin-cosigned",
+    test: [OWN, "each bad request gets"],
+    edits: [["log/witness/decide", "if («isTwin») return", "false"]],
+  },
+  {
+    name: "witness.own-needless-proof-accepted",
+    test: [OWN, "each bad request gets"],
+    edits: [["log/witness/decide", "offer.path.length === 0", "true"]],
+  },
+  {
+    name: "witness.own-new-root-unchecked",
+    test: [OWN, "each bad request gets"],
+    edits: [["log/witness/decide", "!equalBytes(newNode, checkpoint.root)", "false"]],
+  },
+  {
+    name: "witness.own-old-root-unchecked",
+    test: [OWN, "each bad request gets"],
+    edits: [["log/witness/decide", "equalBytes(oldNode, known.root)", "true"]],
+  },
+  {
+    name: "witness.own-requests-unordered",
+    test: [OWN, "of two requests at once"],
+    edits: [["log/witness/witness", "this.lock.hold(this.decide(offer))", "this.decide(offer)"]],
+  },
+  {
+    name: "witness.own-time-zero",
+    test: [OWN, "a clock at zero"],
+    edits: [
+      [
+        "log/witness/witness",
+        "Math.max(1, Math.floor(ports.timeMs() / 1_000))",
+        "Math.floor(ports.timeMs() / 1_000)",
+      ],
+    ],
+  },
+  {
+    name: "witness.own-repeats-written",
+    test: [OWN, "at most once in a second"],
+    edits: [["log/witness/witness", "logs[log] !== known", "true"]],
+  },
+  {
+    name: "witness.own-read-state-taken-as-durable",
+    test: [CRASHES, "with a fault at any storage step"],
+    edits: [["log/witness/witness", "!this.isSynced", "false"]],
+  },
+  {
+    name: "witness.own-lost-state-restarts",
+    test: [OWN, "does not start with a lost"],
+    edits: [
+      [
+        "log/witness/witness",
+        "readState(files, dir)",
+        'readState(files, dir) ?? (ports.readKey() && { vkey: vkeyOf("w", 4, publicKeyOf(ports.readKey())), logs: {} })',
+      ],
+    ],
+  },
+  {
+    name: "witness.own-lost-key-replaced",
+    test: [OWN, "does not start with a lost"],
+    edits: [["log/witness/witness", "Object.keys(state?.logs ?? {}).length === 0", "true"]],
+  },
+  {
+    name: "witness.own-foreign-state-used",
+    test: [OWN, "does not start with a lost"],
+    edits: [["log/witness/witness", "state.vkey !== vkeyOf(own, 4, publicKeyOf(seed))", "false"]],
+  },
+  {
+    name: "witness.own-checksum-unchecked",
+    test: [OWN, "does not start with a lost"],
+    edits: [["log/witness/directory", "sum !== hashOf(json)", "false"]],
+  },
+  {
+    name: "witness.own-newer-format-read",
+    test: [OWN, "refuses a newer format"],
+    edits: [["log/witness/directory", "format !== STATE_FORMAT", "false"]],
+  },
+  {
+    name: "witness.own-draft-reused",
+    test: [OWN, "a draft that a crash left"],
+    edits: [["log/witness/directory", "files.remove(draft);", ""]],
+  },
+  {
+    name: "witness.own-content-unsynced",
+    test: [CRASHES, "with a fault at any storage step"],
+    edits: [["log/witness/directory", "(yield* files.syncData(draft))", "true"]],
+  },
+  {
+    name: "witness.own-name-unsynced",
+    test: [CRASHES, "with a fault at any storage step"],
+    edits: [["log/witness/directory", "yield* files.syncNames(folderOf(file));", ""]],
+  },
+  {
+    name: "witness.own-found-evidence-unsynced",
+    test: [CRASHES, "with a fault at any storage step"],
+    edits: [["log/witness/directory", "yield* files.syncNames(folder);", ""]],
+  },
+  {
+    name: "witness.own-full-disk-ignored",
+    test: [OWN, "on a full disk"],
+    edits: [["log/witness/directory", "!isWritten", "false"]],
+  },
+  {
+    name: "witness.own-evidence-overwritten",
+    test: [OWN, "wrong proofs neither fill"],
+    edits: [["log/witness/directory", "files.identity(last) === null", "true"]],
+  },
+  {
+    name: "witness.own-evidence-unbounded",
+    test: [OWN, "wrong proofs neither fill"],
+    edits: [["log/witness/directory", "others.slice(CASES_MAX - 1)", "[]"]],
   },
 ];

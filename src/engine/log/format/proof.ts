@@ -60,8 +60,19 @@ export function checkInclusion({ index, size, leaf, root, path }: Inclusion): vo
 }
 
 /** Throws LOG_PROOF unless the old tree is a prefix of the new one. */
-export function checkConsistency({ oldSize, oldRoot, newSize, newRoot, path }: Consistency): void {
-  const what = `consistency of size ${oldSize} with ${newSize}`;
+export function checkConsistency(proof: Consistency): void {
+  const [oldNode, newNode] = rootsOf(proof);
+  mustEqual(oldNode, proof.oldRoot, `${titleOf(proof)}, old root`);
+  mustEqual(newNode, proof.newRoot, `${titleOf(proof)}, new root`);
+}
+
+const titleOf = ({ oldSize, newSize }: Consistency): string =>
+  `consistency of size ${oldSize} with ${newSize}`;
+
+/** The two roots that the path leads to. Throws LOG_PROOF if it does not fit the sizes. */
+export function rootsOf(proof: Consistency): [oldNode: Hash, newNode: Hash] {
+  const { oldSize, oldRoot, newSize, newRoot, path } = proof;
+  const what = titleOf(proof);
   if (!isSize(oldSize) || !isSize(newSize) || oldSize > newSize)
     throw new EngineError(
       "LOG_PROOF",
@@ -71,8 +82,7 @@ export function checkConsistency({ oldSize, oldRoot, newSize, newRoot, path }: C
   if (oldSize === 0 || oldSize === newSize) {
     if (hashes.length > 0)
       throw new EngineError("LOG_PROOF", `${what}: ${hashes.length} hashes, expected none`);
-    mustEqual(oldSize === 0 ? EMPTY_ROOT : newRoot, oldRoot, `${what}, old root`);
-    return;
+    return [oldSize === 0 ? EMPTY_ROOT : newRoot, newRoot];
   }
   let place = oldSize - 1;
   let last = newSize - 1;
@@ -98,8 +108,7 @@ export function checkConsistency({ oldSize, oldRoot, newSize, newRoot, path }: C
   }
   if (last !== 0)
     throw new EngineError("LOG_PROOF", `${what}: ${hashes.length} hashes, fewer than the path has`);
-  mustEqual(oldNode, oldRoot, `${what}, old root`);
-  mustEqual(newNode, newRoot, `${what}, new root`);
+  return [oldNode, newNode];
 }
 
 const isSize = (value: number): boolean => Number.isSafeInteger(value) && value >= 0;

@@ -2,27 +2,18 @@
  * Outside witnesses in a simulated merge: nodes that answer C2SP tlog-witness from one row on their
  * disk, and the policy that each member has. The faults are here; dist knows nothing of them.
  */
-import {
-  concatBytes,
-  equalBytes,
-  fromBase64,
-  fromUtf8,
-  readU64be,
-  u64be,
-  utf8,
-} from "../../base/bytes.ts";
+import { concatBytes, fromUtf8, readU64be, u64be, utf8 } from "../../base/bytes.ts";
 import { publicKeyOf } from "../../base/ed25519.ts";
 import type { Core, Effect, Event, Snapshot } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import { type NodeId, nodeId } from "../../base/ids.ts";
-import { openCheckpoint } from "../../log/format/checkpoint.ts";
 import { cosign } from "../../log/format/cosignature.ts";
 import { EMPTY_ROOT } from "../../log/format/merkle.ts";
 import { vkeyOf } from "../../log/format/note.ts";
 import { checkPolicy, type Policy, parsePolicy } from "../../log/format/policy.ts";
-import { checkConsistency } from "../../log/format/proof.ts";
 import type { Head, MergeConfig, WitnessPolicy } from "../../log/merge/config.ts";
 import { witnessPolicyOf } from "../../log/merge/publish/witness-policy.ts";
+import { readOffer, refusalOf, type Tree } from "../../log/witness/decide.ts";
 import type { Answer, AnswerOf, Request, RequestOf } from "../../wire/messages.ts";
 
 /** `late` gives its previous answer to every other request, as the real transport may. */
@@ -32,7 +23,6 @@ export const POLICIES = ["quorum", "none", "unset"] as const;
 
 export type WitnessShape = { readonly count: number; readonly needed: number };
 type LogKeys = Pick<MergeConfig, "origin" | "logPublicKey" | "secondaries">;
-type Tree = Pick<Head, "size" | "root">;
 type Out = Effect<Request, Answer>;
 type Asked = {
   readonly id: number;
@@ -128,15 +118,12 @@ export class Witnesses {
       state.previous = { kind: "witness.answered", oldSize, size, status, body: utf8(text) };
       return { kind: "answer", id, body: state.previous };
     };
-    const text = fromUtf8(body.body);
-    const gap = text.indexOf("\n\n");
-    const [old = "", ...proof] = text.slice(0, gap).split("\n");
-    const note = text.slice(gap + 2);
     const { origin, logPublicKey: publicKey } = this.log;
-    const next = openCheckpoint(utf8(note), { origin, publicKey });
-    const known = witnessedBy(snap);
-    if (old !== `old ${known.size}`) return [answer(409, `${known.size}\n`)];
-    if (!isConsistent(known, next, proof)) return [answer(422, "bad consistency proof\n")];
+    const offer = readOffer(body.body, [{ name: origin, type: 1, publicKey }]);
+    if ("status" in offer) return [answer(offer.status, offer.text)];
+    const refusal = refusalOf(offer, witnessedBy(snap));
+    if (refusal !== null) return [answer(refusal.status, refusal.text)];
+    const { note, checkpoint: next } = offer;
     const seed = conduct === "garbled" ? EMPTY_ROOT : (this.seeds.get(self) as Uint8Array);
     const line = cosign({ name: self, seed, note, timeSeconds: Math.floor(timeMs / 1_000) });
     const value = concatBytes(u64be(next.size), next.root);
@@ -150,19 +137,5 @@ export class Witnesses {
       },
       answer(200, line),
     ];
-  }
-}
-
-function isConsistent(old: Tree, next: Tree, proof: readonly string[]): boolean {
-  if (old.size === 0) return proof.length === 0;
-  if (old.size === next.size) return proof.length === 0 && equalBytes(old.root, next.root);
-  try {
-    const path = concatBytes(...proof.map((line) => fromBase64(line) ?? utf8("")));
-    const sizes = { oldSize: old.size, newSize: next.size };
-    checkConsistency({ ...sizes, oldRoot: old.root, newRoot: next.root, path });
-    return true;
-  } catch (error) {
-    if (error instanceof EngineError) return false;
-    throw error;
   }
 }

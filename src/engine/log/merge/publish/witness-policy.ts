@@ -19,6 +19,9 @@ const MEMBER_LINE_BYTES = 352;
 const URL_FORM = /^https?:\/\/[^@?#]{1,1000}$/;
 const NAME_COUNT_MAX = 255;
 
+export const isWitnessUrl = (url: string): boolean =>
+  URL_FORM.test(url) && url.isWellFormed() && URL.canParse(url);
+
 /** Throws BAD_CONFIG unless this log can get the policy's quorum from the witnesses that have a URL. */
 export function witnessPolicyOf(
   policy: Policy,
@@ -34,7 +37,7 @@ export function witnessPolicyOf(
     if (name.length > NAME_COUNT_MAX)
       throw wrong(`a witness's name has more than ${NAME_COUNT_MAX} characters`);
     if (vkey === null || url === null) return [];
-    if (!URL_FORM.test(url) || !url.isWellFormed() || !URL.canParse(url))
+    if (!isWitnessUrl(url))
       throw wrong(`${name}: expected an http:// or https:// URL without credentials or a query`);
     return [{ name, vkey, url: url.replace(/\/$/, ""), peer: `witness.${at + 1}` as NodeId }];
   });

@@ -1,0 +1,144 @@
+/**
+ * A witness for other people's logs (C2SP tlog-witness), without sockets or clocks. It decides one
+ * request at a time, and cosigns a checkpoint only once that is durable.
+ */
+import { toHex } from "../../base/bytes.ts";
+import { publicKeyOf } from "../../base/ed25519.ts";
+import { EngineError } from "../../base/errors.ts";
+import { escapeLine } from "../../base/text.ts";
+import type { Files } from "../../host/files.ts";
+import { Lock, type Task } from "../../host/task.ts";
+import { cosign } from "../format/cosignature.ts";
+import type { LogKey } from "../format/log-key.ts";
+import { splitVkey, vkeyOf } from "../format/note.ts";
+import { type Conflict, type Offer, readOffer, refusalOf, treeOf } from "./decide.ts";
+import {
+  hashOf,
+  keepCase,
+  readState,
+  STATE_FILE,
+  type WitnessState,
+  writeState,
+} from "./directory.ts";
+
+export const KEY_FILE = "witness.key";
+
+export type WitnessPorts = {
+  readonly files: Files;
+  /** The folder of `files`, for messages. */
+  readonly dir: string;
+  readonly logs: readonly LogKey[];
+  /** The seed in the key file, or null without one. */
+  readKey(): Uint8Array | null;
+  newSeed(): Uint8Array;
+  /** Creates the key file, whole and durable. */
+  storeKey(seed: Uint8Array): void;
+  timeMs(): number;
+  note(text: string): void;
+};
+export type WitnessReply = { readonly status: number; readonly text: string };
+
+/**
+ * The first start stores the state before the key, so a key without its state is always a loss.
+ * Throws WITNESS_STATE_LOST, or BAD_OPTION if the witness has another name.
+ */
+export function* openWitness(ports: WitnessPorts, name: string | undefined): Task<Witness> {
+  const { files, dir } = ports;
+  let [seed, state] = [ports.readKey(), readState(files, dir)];
+  if (seed === null && Object.keys(state?.logs ?? {}).length === 0) {
+    seed = ports.newSeed();
+    const publicKey = publicKeyOf(seed);
+    const vkey = vkeyOf(name ?? `witness-${toHex(publicKey.subarray(0, 4))}`, 4, publicKey);
+    state = { vkey, logs: {} };
+    yield* writeState(files, state);
+    ports.storeKey(seed);
+    ports.note(`created a new key in ${dir}/${KEY_FILE}`);
+  }
+  const lost = (what: string): EngineError =>
+    new EngineError("WITNESS_STATE_LOST", `${dir}/${what}`);
+  if (state === null) throw lost(`${STATE_FILE} is missing, but the key is there`);
+  if (seed === null) throw lost(`${KEY_FILE} is missing, but the witness has cosigned with it`);
+  const own = splitVkey(state.vkey).name;
+  if (state.vkey !== vkeyOf(own, 4, publicKeyOf(seed)))
+    throw lost(`${STATE_FILE} belongs to another key than ${KEY_FILE}`);
+  if (name !== undefined && name !== own)
+    throw new EngineError("BAD_OPTION", `--name ${name}: the witness in ${dir} is called ${own}`);
+  return new Witness(ports, seed, state);
+}
+
+export class Witness {
+  readonly name: string;
+  readonly vkey: string;
+  private readonly ports: WitnessPorts;
+  private readonly seed: Uint8Array;
+  private readonly lock = new Lock();
+  private logs: WitnessState["logs"];
+  /** Whether this process has synced the state. What it read at its start may not be durable. */
+  private isSynced = false;
+  /** The last warning on each subject, since a refused log tries again every few seconds. */
+  private readonly warnings = new Map<string, string>();
+
+  constructor(ports: WitnessPorts, seed: Uint8Array, { vkey, logs }: WitnessState) {
+    this.name = splitVkey(vkey).name;
+    this.vkey = vkey;
+    this.ports = ports;
+    this.seed = seed;
+    this.logs = logs;
+  }
+
+  /** The last cosigned checkpoint of the log whose origin has this SHA-256, in hex. */
+  checkpointOf(originHash: string): string | undefined {
+    return this.logs[originHash];
+  }
+
+  /** Answers `add-checkpoint`. Throws if the state cannot be stored. */
+  *add(body: Uint8Array): Task<WitnessReply> {
+    const offer = readOffer(body, this.ports.logs);
+    return "status" in offer ? offer : yield* this.lock.hold(this.decide(offer));
+  }
+
+  private *decide(offer: Offer): Task<WitnessReply> {
+    const { name, seed, vkey, ports } = this;
+    const log = hashOf(offer.checkpoint.origin);
+    const known = this.logs[log];
+    const refusal = refusalOf(offer, treeOf(known));
+    if (refusal?.conflict !== undefined && known !== undefined)
+      yield* this.report(refusal.conflict, known, offer);
+    if (refusal !== null) return refusal;
+    const timeSeconds = Math.max(1, Math.floor(ports.timeMs() / 1_000));
+    const line = cosign({ name, seed, note: offer.note, timeSeconds });
+    const logs = { ...this.logs, [log]: offer.note + line };
+    try {
+      // A stranger who repeats the last checkpoint causes at most one write in a second.
+      if (logs[log] !== known || !this.isSynced) yield* writeState(ports.files, { vkey, logs });
+    } catch (error) {
+      if (error instanceof EngineError) this.warn(STATE_FILE, `cannot cosign: ${error.message}`);
+      throw error;
+    }
+    [this.logs, this.isSynced] = [logs, true];
+    this.warnings.delete(STATE_FILE);
+    return { status: 200, text: line };
+  }
+
+  private *report(kind: Conflict, known: string, offer: Offer): Task {
+    const { files, dir } = this.ports;
+    const { origin } = offer.checkpoint;
+    const ours = `the one cosigned at size ${treeOf(known).size}`;
+    const what =
+      kind === "fork"
+        ? `${origin} has forked: it signed a checkpoint that conflicts with ${ours}`
+        : `${origin} may have forked: a checkpoint came with a wrong proof that it extends ${ours}`;
+    try {
+      const folder = yield* keepCase(files, kind, known, offer);
+      this.warn(`${kind} ${origin}`, `${what}; see ${dir}/${folder}`);
+    } catch (error) {
+      if (!(error instanceof EngineError)) throw error;
+      this.warn(`${kind} ${origin}`, `${what}; the evidence is not kept: ${error.message}`);
+    }
+  }
+
+  private warn(subject: string, text: string): void {
+    if (this.warnings.get(subject) !== text) this.ports.note(`warning: ${escapeLine(text)}`);
+    this.warnings.set(subject, text);
+  }
+}
