@@ -421,7 +421,7 @@ export const errorTable = {
     503,
     true,
     "a listen address is in use, or does not belong to this machine",
-    "stop the process that uses the port, or change the address in the node's config.toml",
+    "stop the process that uses the port, or change the address in the node's config.toml or a witness's --listen",
   ),
   TIMEOUT: row(
     6,
