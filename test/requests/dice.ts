@@ -19,6 +19,10 @@ export class Dice {
     return nextBelow(this.state, limit);
   }
 
+  pick<const T>(list: readonly T[]): T {
+    return nextOf(this.state, list);
+  }
+
   choose<const T>(name: string, list: readonly T[]): T {
     const chosen = nextOf(this.state, list);
     this.choices[name] = chosen;

@@ -198,7 +198,15 @@ test("an audited bucket completes 10,000 parts and deletes 1,000 long keys at a 
   master.upgrade();
   const id = "1".repeat(64);
   const sealedSeed = new Uint8Array(60);
-  master.run({ kind: "audit-start", ...inBucket, id, sealedSeed, saltKey: id, replaces: null });
+  master.run({
+    kind: "audit-start",
+    ...inBucket,
+    id,
+    sealedSeed,
+    saltKey: id,
+    replaces: null,
+    isKeyLost: null,
+  });
   const upload = fullUpload(master, "large");
   const digests = Array.from(upload.parts, ({ size }) => ({ size, sha256: id }));
   expect(master.run({ kind: "complete", ...PLAIN, key: "large", ...upload, digests }).error).toBe(

@@ -1,10 +1,19 @@
 /**
  * Occasional progress lines on stderr for slow work; none if it finishes within seconds.
  */
+import { LONG_RUN_TRIES, type Patience } from "../../engine/client/patiently.ts";
 import { occasionally } from "../../engine/operations/waiting.ts";
+import type { Context } from "./spec.ts";
 
 export const longWork = (
   note: (text: string) => void,
   silentMs?: number,
 ): ((text: () => string) => void) =>
   occasionally({ upMs: () => performance.now(), terminal: { note } }, silentMs);
+
+/** For a check that makes many requests, and must outlast a refusal of any. */
+export const patienceOf = ({ timeoutMs, note }: Pick<Context, "timeoutMs" | "note">): Patience => ({
+  waitMs: timeoutMs,
+  triesMin: LONG_RUN_TRIES,
+  progress: longWork(note),
+});

@@ -5,6 +5,7 @@
  * drain. Control and bidirectional characters are escaped here, for every command; only stdout to a
  * pipe or file is left as it is.
  */
+import { EngineError } from "../../engine/base/errors.ts";
 import { escapeText } from "../../engine/base/text.ts";
 
 /**
@@ -13,6 +14,16 @@ import { escapeText } from "../../engine/base/text.ts";
  */
 export class PipeClosed extends Error {
   override readonly name = "PipeClosed";
+}
+
+/** With --json, these facts stand beside `error` in the one object that a failed command prints. */
+export class ErrorWithFacts extends EngineError {
+  readonly facts: object;
+
+  constructor(cause: EngineError, facts: object) {
+    super(cause.code, cause.message, { cause });
+    this.facts = facts;
+  }
 }
 
 export type Out = {

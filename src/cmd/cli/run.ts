@@ -8,7 +8,7 @@ import { constants } from "node:os";
 import { EngineError, type ErrorCode, errorTable } from "../../engine/base/errors.ts";
 import { confirmPlan } from "./ask.ts";
 import { helpText } from "./help.ts";
-import { type Out, openOut, PipeClosed } from "./out.ts";
+import { ErrorWithFacts, type Out, openOut, PipeClosed } from "./out.ts";
 import { type Call, parseWords } from "./parse.ts";
 import type { AnyContext, CommandSpec } from "./spec.ts";
 import { versionLine } from "./version.ts";
@@ -151,11 +151,12 @@ async function report(
   const { code, detail, stack } = describe(error);
   const { exit, hint, retryable } = errorTable[code];
   process.exitCode = exit;
+  const facts = error instanceof ErrorWithFacts ? error.facts : {};
   const quiet = (): void => {}; // with both streams gone there is only the exit status left
   const say = async (): Promise<void> => {
     if (json)
       await stdout
-        .write(jsonLines({ error: { code, message: detail, hint, exit, retryable } }))
+        .write(jsonLines({ ...facts, error: { code, message: detail, hint, exit, retryable } }))
         .catch(quiet);
     await stderr.write(`error[${code}]: ${detail}\nhint: ${hint}\n`).catch(quiet);
     if (process.env["CAIRN_TRACE"] !== undefined) await stderr.write(withLf(stack)).catch(quiet);

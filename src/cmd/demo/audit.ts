@@ -6,7 +6,7 @@ import { readdir, readFile, writeFile } from "node:fs/promises";
 import { basename, join } from "node:path";
 import { equalBytes, joinBytes, utf8 } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
-import { auditBucket } from "../../engine/client/audit/run.ts";
+import { auditBucket, failureOf } from "../../engine/client/audit/run.ts";
 import { trustIn } from "../../engine/client/audit/trust.ts";
 import { urlSource } from "../../engine/client/log.ts";
 import { findGateway, S3Client } from "../../engine/client/s3.ts";
@@ -62,7 +62,8 @@ export async function showAudit(show: Stage, number: number, writer: string): Pr
     isDeep: true,
     waitMs: WAIT_MS,
   };
-  const { saved } = await auditBucket({ ...plan, saved: null });
+  const first = await auditBucket({ ...plan, saved: null });
+  if (first.verdict !== "passed") throw failureOf(first);
   show.say(`   PUT ${path} is entry ${logIndex} of the log; the audit passes`);
 
   const endMs = performance.now() + WAIT_MS;
@@ -77,12 +78,9 @@ export async function showAudit(show: Stage, number: number, writer: string): Pr
   );
   if (!equalBytes(served, forged)) throw new EngineError("DIFFERENCES", `${path} was not swapped`);
   show.say("   rewrote it on all three disks, checksums and all; a GET returns the forgery");
-  try {
-    await auditBucket({ ...plan, saved });
-  } catch (error) {
-    if (!(error instanceof EngineError) || error.code !== "S3_AUDIT") throw error;
-    show.say(`   the audit fails: ${error.message}`);
-    return { logIndex, finding: error.message };
-  }
-  throw new EngineError("DIFFERENCES", "the audit passed a swapped object");
+  const failure = failureOf(await auditBucket({ ...plan, saved: first.saved }));
+  if (failure === null) throw new EngineError("DIFFERENCES", "the audit passed a swapped object");
+  if (failure.code !== "S3_AUDIT") throw failure;
+  show.say(`   the audit fails: ${failure.message}`);
+  return { logIndex, finding: failure.message };
 }

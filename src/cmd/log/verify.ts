@@ -5,41 +5,28 @@
  * mismatch, and never repairs.
  */
 import { stat } from "node:fs/promises";
-import { join, resolve } from "node:path";
 import { fromHex, toHex } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { HASH_BYTES, type Hash } from "../../engine/base/ids.ts";
 import { claimedOrigin, keyForNote } from "../../engine/client/claimed-origin.ts";
-import {
-  type ClientCluster,
-  logAddresses,
-  resolveCluster,
-  shareMs,
-} from "../../engine/client/cluster.ts";
-import {
-  cosignersOf,
-  knownCosigners,
-  mustBeMain,
-  openLogAccess,
-  urlSource,
-} from "../../engine/client/log.ts";
+import { resolveCluster } from "../../engine/client/cluster.ts";
+import { mustBeMain } from "../../engine/client/log.ts";
 import { cosignedBy, headOfSize } from "../../engine/client/log-head.ts";
-import type { LogKey } from "../../engine/log/format/log-key.ts";
+import { patiently } from "../../engine/client/patiently.ts";
+import { type LogKey, verifyCheckpoint } from "../../engine/log/format/log-key.ts";
 import { leafHash } from "../../engine/log/format/merkle.ts";
-import { noteText, parseVkey, type Vkey } from "../../engine/log/format/note.ts";
+import { noteText, type Vkey } from "../../engine/log/format/note.ts";
 import { type Policy, policyKey } from "../../engine/log/format/policy.ts";
 import { openProof } from "../../engine/log/format/proof-file.ts";
 import {
-  BUNDLE_BYTES_MAX,
   checkCosigners,
-  type LogSource,
   type VerifyReport,
   verifyLog,
   verifyOlder,
 } from "../../engine/log/format/verify.ts";
-import { readBytes, type SizeLimit } from "../../engine/node/os/read-whole.ts";
 import { fileError } from "../../engine/node/os/write-file.ts";
 import { eachCopy } from "../cli/each-copy.ts";
+import { patienceOf } from "../cli/long-work.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { countedEntries, readEntryFile } from "./entries.ts";
 import { logOption } from "./options.ts";
@@ -51,12 +38,8 @@ import {
   readPolicy,
   readProof,
 } from "./verify-input.ts";
+import { isUrl, type Target, targetsOf } from "./verify-targets.ts";
 
-const TILE_LIMIT: SizeLimit = {
-  of: "a file of a log",
-  bytesMax: BUNDLE_BYTES_MAX,
-  code: "LOG_ENCODING",
-};
 const PROGRESS_MS = 2_000;
 
 const options = [
@@ -122,6 +105,7 @@ export const logVerify = command({
     "LOG_ROOT_MISMATCH",
     "LOG_HEAD_FORK",
     "LOG_HEAD_ROLLBACK",
+    "LOG_BEHIND",
     "STORE_CORRUPT",
     "NOT_FOUND",
   ],
@@ -144,8 +128,6 @@ export const logVerify = command({
     await verifyLogs(ctx, target);
   },
 });
-
-const isUrl = (text: string): boolean => /^https?:\/\//.test(text);
 
 // ------------------------------------------------------------------ one proof
 
@@ -221,17 +203,11 @@ async function proofKey(
 
 // ------------------------------------------------------------------ whole logs
 
-/**
- * `cosigners` are reported if present, but not required. `close` releases what the source reads
- * from.
- */
-type Target = {
-  readonly name: string;
-  readonly source: LogSource;
-  /** The key that its directory or cluster names, if any. */
-  readonly vkey: Vkey | null;
+type Asked = {
+  readonly given: Vkey | null;
+  readonly old: readonly { readonly file: string; readonly note: Uint8Array }[];
   readonly cosigners: readonly Vkey[];
-  close(): Promise<void>;
+  readonly policy?: Policy;
 };
 
 /** Verifies every copy even if an earlier one fails, and reports each failure. */
@@ -251,16 +227,7 @@ async function verifyLogs(ctx: VerifyContext, target: string | undefined): Promi
   await eachCopy(ctx, targets, async (open) => verifyTarget(ctx, await open(), asked));
 }
 
-async function verifyTarget(
-  ctx: VerifyContext,
-  target: Target,
-  asked: {
-    readonly given: Vkey | null;
-    readonly old: readonly { readonly file: string; readonly note: Uint8Array }[];
-    readonly cosigners: readonly Vkey[];
-    readonly policy?: Policy;
-  },
-): Promise<void> {
+async function verifyTarget(ctx: VerifyContext, target: Target, asked: Asked): Promise<void> {
   const startedMs = performance.now();
   let notedMs = startedMs;
   const onProgress = (done: number, size: number): void => {
@@ -269,10 +236,8 @@ async function verifyTarget(
     ctx.note(`${target.name}: ${done} of ${size} entries`);
   };
   try {
-    const { newest, vkey } = await newestOf(target, asked);
+    const { newest, vkey } = await awaitOlder(ctx, target, asked);
     const { note } = await headOfSize(target.source, { newest, vkey, size: ctx.options.size });
-    for (const { file, note: older } of asked.old)
-      inFile(file, () => verifyOlder(older, { ...asked, vkey }));
     const old = asked.old.map((each) => each.note);
     const report = await verifyLog(target.source, {
       ...asked,
@@ -294,11 +259,41 @@ async function verifyTarget(
   }
 }
 
+/**
+ * Waits until a server's checkpoint is as large as the older ones. A foreign server may have a cache in
+ * front, so its smaller checkpoint proves no rollback.
+ */
+async function awaitOlder(ctx: VerifyContext, target: Target, asked: Asked): Promise<Newest> {
+  const sizeOfOlder = (vkey: LogKey): number =>
+    Math.max(
+      0,
+      ...asked.old.map(
+        ({ file, note }) => inFile(file, () => verifyOlder(note, { ...asked, vkey })).size,
+      ),
+    );
+  let found = await newestOf(target, asked);
+  const sizeMin = sizeOfOlder(found.vkey);
+  const sizeOf = ({ newest, vkey }: Newest): number => verifyCheckpoint(newest, vkey).size;
+  if (!isUrl(target.name) || sizeOf(found) >= sizeMin) return found;
+  return patiently(patienceOf(ctx), async () => {
+    found = await newestOf(target, asked);
+    if (sizeOf(found) >= sizeMin) return found;
+    const message = `checkpoint of size ${sizeOf(found)}, one of size ${sizeMin} was seen before`;
+    throw new EngineError("LOG_BEHIND", message);
+  }).catch((error: unknown) => {
+    if (target.vkey !== null && error instanceof EngineError && error.code === "LOG_BEHIND")
+      return found;
+    throw error;
+  });
+}
+
+type Newest = { readonly newest: Uint8Array; readonly vkey: LogKey };
+
 /** The target's checkpoint and the key to verify it with: --vkey, the target's own, or the policy's. */
 async function newestOf(
   target: Target,
   { given, policy }: { readonly given: Vkey | null; readonly policy?: Policy },
-): Promise<{ newest: Uint8Array; vkey: LogKey }> {
+): Promise<Newest> {
   const noKey = (log: string): EngineError =>
     new EngineError(
       "USAGE",
@@ -343,104 +338,3 @@ function answerReport(
 
 const cosignedText = (cosigned: VerifyReport["cosigned"]): string =>
   cosigned.length === 0 ? "" : `, cosigned by ${cosigned.map(({ name }) => name).join(", ")}`;
-
-async function targetsOf(
-  ctx: VerifyContext,
-  target: string | undefined,
-): Promise<readonly (() => Promise<Target>)[]> {
-  if (target === undefined) {
-    const { addresses, unknown, vkey, cluster } = await openLogAccess(ctx, logAddresses);
-    const cosigners = await knownCosigners(cluster);
-    // An unreadable copy counts as a failure.
-    const unread = unknown.map((error) => () => Promise.reject(error));
-    const timeoutMs = shareMs(ctx.timeoutMs, addresses);
-    return [
-      ...addresses.map(
-        (address) => async () => addressTarget({ timeoutMs }, address, vkey, cosigners),
-      ),
-      ...unread,
-    ];
-  }
-  if (isUrl(target)) return [() => urlTarget(ctx, target.replace(/\/$/, ""))];
-  const dir = resolve(target);
-  if (await isFile(join(dir, "config.toml"))) return [() => nodeTarget(dir)];
-  if (await isFile(join(dir, "cluster.json")))
-    return (await resolveCluster(dir)).nodes.flatMap((node) =>
-      node.dir === null ? [] : nodeTargetOf(node.dir),
-    );
-  return [() => folderTarget(dir)];
-}
-
-const nodeTargetOf =
-  (dir: string): (() => Promise<Target>) =>
-  () =>
-    nodeTarget(dir);
-const isFile = (path: string): Promise<boolean> =>
-  stat(path)
-    .then((found) => found.isFile())
-    .catch(() => false);
-const nothing = async (): Promise<void> => {};
-
-/** An address of our cluster is verified with the cluster's keys; any other needs a given key. */
-async function urlTarget(ctx: VerifyContext, address: string): Promise<Target> {
-  const own = await ownCluster(ctx, address);
-  const vkey = own?.vkey == null ? null : logKey(own.vkey);
-  return addressTarget(ctx, address, vkey, await knownCosigners(own));
-}
-
-/** The selected cluster, if it serves its log at this address. */
-async function ownCluster(ctx: VerifyContext, address: string): Promise<ClientCluster | null> {
-  const cluster = await resolveCluster(ctx.cluster).catch(() => null);
-  const found =
-    cluster === null ? null : await logAddresses(cluster, ctx.timeoutMs).catch(() => null);
-  return found?.addresses.includes(address) === true ? cluster : null;
-}
-
-function addressTarget(
-  { timeoutMs }: Pick<VerifyContext, "timeoutMs">,
-  address: string,
-  vkey: Vkey | null,
-  cosigners: readonly Vkey[],
-): Target {
-  return { name: address, source: urlSource(address, timeoutMs), vkey, cosigners, close: nothing };
-}
-
-async function folderTarget(dir: string): Promise<Target> {
-  const read = async (path: string): Promise<Uint8Array | null> => {
-    try {
-      return await readBytes(join(dir, path), TILE_LIMIT);
-    } catch (cause) {
-      if (cause instanceof EngineError) throw cause;
-      if (
-        cause instanceof Error &&
-        "code" in cause &&
-        (cause.code === "ENOENT" || cause.code === "ENOTDIR")
-      )
-        return null;
-      throw fileError(join(dir, path), cause);
-    }
-  };
-  return { name: dir, source: { read }, vkey: null, cosigners: [], close: nothing };
-}
-
-/** Reads one snapshot of a node's own rows, whether or not it is running. */
-async function nodeTarget(dir: string): Promise<Target> {
-  const { loadNode } = await import("../../engine/node/config/config.ts");
-  const { openDisk } = await import("../../engine/node/store/disk.ts");
-  const { logVkey } = await import("../../engine/log/api/reads.ts");
-  const { nodeSource } = await import("../../engine/client/node-source.ts");
-  const { merge } = await loadNode(dir);
-  const disk = await openDisk(dir, { create: false });
-  const snap = disk.snapshot();
-  const close = async (): Promise<void> => {
-    snap[Symbol.dispose]();
-    await disk.close();
-  };
-  return {
-    name: dir,
-    source: nodeSource(snap, merge),
-    vkey: parseVkey(logVkey(merge)),
-    cosigners: cosignersOf(merge),
-    close,
-  };
-}

@@ -76,7 +76,12 @@ export function bucketPath(text: string): string {
 /** Text that is safe on a terminal: quoted and escaped if it has control characters. */
 export function shown(text: string): string {
   if (!/^$|^"|[\p{Cc}\p{Bidi_Control}]/u.test(text)) return text;
-  return JSON.stringify(text).replace(
+  return escapeLine(JSON.stringify(text));
+}
+
+/** A message that stays one line, also in a file. */
+export function escapeLine(text: string): string {
+  return text.replace(
     /[\p{Cc}\p{Bidi_Control}]/gu,
     (char) => `\\u${char.charCodeAt(0).toString(16).padStart(4, "0")}`,
   );

@@ -430,6 +430,13 @@ export const errorTable = {
     "the operation did not finish within the timeout",
     "raise --timeout, or look for the cause in `cairn status`",
   ),
+  LOG_BEHIND: row(
+    6,
+    503,
+    true,
+    "the log that was read lacks what the cluster, a witness or an earlier check has seen",
+    "a cache or a copy may lag, so try again or raise --timeout; if it lasts, the log was put back or entries are withheld",
+  ),
   NOT_READY: row(
     6,
     503,
@@ -639,7 +646,7 @@ export const errorTable = {
     422,
     false,
     "a bucket is not what its records in the log say",
-    "keep the state file as evidence, and see `cairn s3 history BUCKET`",
+    "keep the report and the state file as evidence, and see `cairn s3 history BUCKET`",
   ),
   LOG_PROOF: row(
     7,

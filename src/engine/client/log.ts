@@ -20,6 +20,7 @@ import {
   resolveCluster,
   shareMs,
 } from "./cluster.ts";
+import { Refused, retryAfterMsOf } from "./patiently.ts";
 import { followRedirects } from "./redirects.ts";
 
 /** The largest answer: a bundle of 256 entries of 65,535 bytes. */
@@ -212,7 +213,10 @@ export function clusterSource(
   };
 }
 
-/** A log at one URL, Cairn's or any other. A 404 reads as null. */
+/**
+ * A log at one URL, Cairn's or any other. A 404 reads as null. So does a 403 for a partial tile, which
+ * is how a bucket that may not be listed says that the tile was deleted.
+ */
 export function urlSource(address: string, timeoutMs: number, signal?: AbortSignal): LogSource {
   const base = address.endsWith("/") ? address.slice(0, -1) : address;
   return {
@@ -221,6 +225,8 @@ export function urlSource(address: string, timeoutMs: number, signal?: AbortSign
         return (await askLog(`${base}/${path}`, { timeoutMs, signal })).body;
       } catch (error) {
         if (error instanceof EngineError && error.code === "NOT_FOUND") return null;
+        if (error instanceof Refused && error.answer.status === 403 && path.includes(".p/"))
+          return null;
         throw error;
       }
     },
@@ -247,9 +253,10 @@ export async function askLog(
       });
     const answer = await (body === undefined ? followRedirects(url, send) : send(url, true));
     const reply = { status: answer.status, body: await boundedBody(answer, url, bytesMax) };
-    if (!answer.ok)
-      throw toldError(parseObject(reply.body), `${url}: `) ?? statusError(url, reply.status);
-    return reply;
+    if (answer.ok) return reply;
+    const error = toldError(parseObject(reply.body), `${url}: `) ?? statusError(url, reply.status);
+    const retryAfterMs = retryAfterMsOf((name) => answer.headers.get(name));
+    throw new Refused(error, { status: reply.status, retryAfterMs });
   } catch (cause) {
     if (cause instanceof EngineError || signal?.aborted === true) throw cause;
     if (cause instanceof Error && cause.name === "TimeoutError")

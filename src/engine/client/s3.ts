@@ -29,6 +29,7 @@ import {
 } from "../s3/api/sigv4.ts";
 import { parseXml, type XmlElement } from "../s3/api/xml.ts";
 import { type ClientCluster, namedNode, shareMs } from "./cluster.ts";
+import { Refused, retryAfterMsOf } from "./patiently.ts";
 
 /** A page of 1,000 long keys. */
 const DOCUMENT_BYTES_MAX = 16 * 1_024 * 1_024;
@@ -178,13 +179,16 @@ export class S3Client {
     });
     const status = response.statusCode ?? 0;
     if (status < 300) return response;
-    const detail = await this.document(response, "Error").then(
-      (error) => `${error.text("Code")}: ${error.text("Message")}`,
-      () => `HTTP ${status}`,
-    );
+    const error = await this.document(response, "Error").catch(() => null);
+    const s3Code = error?.text("Code") ?? null;
+    const detail = error === null ? `HTTP ${status}` : `${s3Code}: ${error.text("Message")}`;
     const named = ask.path === "" ? "" : `${JSON.stringify(ask.path)}: `;
     const code = CODES_BY_TEXT.find(([start]) => detail.startsWith(start))?.[1] ?? CODES[status];
-    throw new EngineError(code ?? "FAILED", `${named}${detail}`);
+    const retryAfterMs = retryAfterMsOf((name) => response.headers[name]);
+    throw new Refused(
+      { code: code ?? "FAILED", message: named + detail },
+      { status, retryAfterMs, s3Code },
+    );
   }
 
   /** Throws UNAVAILABLE if the body is cut short. */

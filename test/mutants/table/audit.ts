@@ -12,6 +12,13 @@ const caught = (name: string, title: string, edit: Edit): Mutant => ({
   test: ["s3/audit/dishonest.test.ts", title],
 });
 
+const reported = (name: string, title: string, edit: Edit): Mutant => ({
+  ...byTest(name, title, edit),
+  test: ["s3/audit/incidents.test.ts", title],
+});
+
+const RUN = "client/audit/run";
+const COMPARISON = "s3/audit/comparison";
 const TRUST = "client/audit/trust";
 const RETENTION = "s3/audit/retention";
 const AUDITOR = "s3/audit/auditor";
@@ -45,24 +52,20 @@ export const auditMutants: readonly Mutant[] = [
     "encryption?.isCustomer === true",
     "false",
   ]),
-  byTest("chain-unchecked", "dropped, moved", [CHAIN, "record.prev !== prev", "false"]),
-  byTest("leaf-hash-unchecked", "a second leaf", [
-    CHAIN,
-    "this.awaited.get(seq) !== hash",
-    "false",
-  ]),
+  byTest("chain-unchecked", "dropped, moved", [CHAIN, "prev !== this.head", "false"]),
+  byTest("leaf-hash-unchecked", "a second leaf", [CHAIN, "own === hash", "true"]),
   byTest("imitation-believed", "a second leaf", [
     "s3/audit/record",
     "await verifyEd25519InPool(...signed)",
     "true",
   ]),
   byTest("write-excuses-its-key", "excuses only its own version", [
-    AUDITOR,
-    "!seen.has(each) && «!this.hasChanged(each)»",
-    "!this.hasKeyChanged(each.key)",
+    COMPARISON,
+    "!seen.has(each) && «!auditor.hasChanged(each)»",
+    "!auditor.hasKeyChanged(each.key)",
   ]),
   byTest("write-excuses-the-order", "excuses only its own version", [
-    AUDITOR,
+    COMPARISON,
     "«!listed.isLatest» &&",
     "true",
   ]),
@@ -77,10 +80,10 @@ export const auditMutants: readonly Mutant[] = [
     "cosignedAt(note, witness) || null",
     "cosignedAt(note, witness)",
   ]),
-  caught("unlogged-change-listed", "very end", [AUDITOR, "seq < loggedCount", "true"]),
+  caught("unlogged-change-listed", "very end", [AUDITOR, "seq < count", "true"]),
   caught("short-page-accepted", "even without the log", [
-    "client/audit/records",
-    "at >= end",
+    "client/audit/follow",
+    "chain.count >= end",
     "true",
   ]),
   caught("date-believed", "dated ahead", [RETENTION, "Math.min(timeMs, rules.nowMs())", "timeMs"]),
@@ -96,15 +99,58 @@ export const auditMutants: readonly Mutant[] = [
     "this.timeMs",
   ]),
   caught("old-state-unchecked", "older state file", [
-    "client/audit/run",
-    "auditor.head !== head",
-    "false",
+    "client/audit/records",
+    "records.slice(0, 2).some(isLink)",
+    "true",
   ]),
   caught("object-read-for-ever", "no further than its size", [
     "client/audit/deep",
     "at > size",
     "false",
   ]),
+  reported("any-code-accepts", "accepts its own findings", [
+    RUN,
+    "acceptCode === plan.acceptCode",
+    "plan.acceptCode !== undefined",
+  ]),
+  reported("unfinished-is-accepted", "hides no other", [
+    RUN,
+    "«isFinished» && findings.length > 0",
+    "true",
+  ]),
+  reported("lag-is-rollback", "neither passes nor accuses", [RUN, "«!isBroken») throw", "false"]),
+  reported("restart-forgets", "went missing between", [
+    AUDITOR,
+    "this.unconfirmed = «new Set(this.known.all())»",
+    "new Set()",
+  ]),
+  reported("old-chain-stays-open", "frozen copy", [TRAIL, "spareId === null", "true"]),
+  reported("date-unchecked", "a date is compared", [
+    COMPARISON,
+    "listed.dateS === wanted.dateS",
+    "true",
+  ]),
+  reported("marker-date-believed", "dated by the voters", [
+    "s3/audit/versions",
+    "timeMs !== previousMs",
+    "true",
+  ]),
+  reported("witness-not-heard", "whether the audit is stale", [
+    "client/audit/witnesses",
+    "(told ?? 0) <= size",
+    "true",
+  ]),
+  reported("proxy-404-is-loss", "404 is no loss", [
+    "client/patiently",
+    "Boolean(error.answer.s3Code)",
+    "true",
+  ]),
+  reported("refusals-unbounded", "hides no other", [
+    "client/audit/deep",
+    "refusedCount >= REFUSED_COUNT_MAX",
+    "false",
+  ]),
+  byTest("lost-key-awaited", "unless its key is lost", [TRAIL, "isKeyLost === true", "false"]),
   {
     name: "audit.renewal-not-copied",
     test: ["client/publish.test.ts", "gets renewed cosignatures"],

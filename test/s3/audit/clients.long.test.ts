@@ -225,6 +225,40 @@ test("an auditor needs only a key that reads, and an imitated leaf raises no ala
     expect((await fetch(`${live.node(0).s3}/${path}`)).status).toBe(403);
 });
 
+test("anonymous readers get proofs only of what they may read, and a policy names for that", async () => {
+  const Bucket = "downloads";
+  await live.json("s3", "bucket", "create", Bucket, "--audit");
+  for (const Key of ["open/x", "open/y", "closed"]) await s3.putObject({ Bucket, Key, Body: "x" });
+  await proofOf(`${Bucket}/closed`, "--node", "b");
+  const statusesUnder = async (...allowed: [action: string, keys: string][]) => {
+    const Statement = allowed.map(([Action, keys]) => {
+      return {
+        Effect: "Allow",
+        Principal: "*",
+        Action,
+        Resource: `arn:aws:s3:::${Bucket}/${keys}`,
+      };
+    });
+    await s3.putBucketPolicy({ Bucket, Policy: JSON.stringify({ Statement }) });
+    const statusOf = async (key: string) =>
+      (await fetch(`${live.node(1).s3}/${Bucket}/${key}?cairn-proof`)).status;
+    return Promise.all(["open/x", "open/y", "closed"].map(statusOf));
+  };
+  expect(await statusesUnder(["s3:*", "*"])).toEqual([403, 403, 403]);
+  const read: [string, string] = ["s3:GetObject", "open/*"];
+  expect(await statusesUnder(read, ["s3:GetObjectProof", "*"])).toEqual([200, 200, 403]);
+  expect(await statusesUnder(read, ["s3:GetObjectProof", "open/x"])).toEqual([200, 403, 403]);
+});
+
+test("a state file is written only after its report", async () => {
+  const words = [...live.bench.program, ...live.auditWords("downloads")];
+  const { env } = live.bench;
+  expect(
+    await Bun.spawn(words, { env, stdout: Bun.file("/dev/full"), stderr: "ignore" }).exited,
+  ).toBe(1);
+  expect(await live.audit("downloads")).toMatchObject({ isFirst: true });
+});
+
 test("a damaged or foreign state file is refused and left alone", async () => {
   const file = live.file("outside.audit");
   const intact = readFileSync(file, "utf8");

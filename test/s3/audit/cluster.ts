@@ -35,11 +35,11 @@ export class AuditedCluster extends Cluster {
     return this.json(...this.auditWords(bucket), ...words);
   }
 
-  /** `STATUS first line of the error`. */
+  /** `STATUS line of the error`. */
   async verdict(bucket: string, ...words: string[]): Promise<string> {
     return verdictOf(await this.run(...this.auditWords(bucket), ...words));
   }
 }
 
 export const verdictOf = ({ status, stderr }: Ran): string =>
-  `${status} ${stderr.split("\n")[0]}`.trim();
+  `${status} ${/^error.*/m.exec(stderr)?.[0] ?? ""}`.trim();

@@ -5,7 +5,6 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { beginAudit } from "../../../src/cmd/s3/audit/bucket.ts";
 import { fromUtf8, utf8 } from "../../../src/engine/base/bytes.ts";
-import { publicKeyOf } from "../../../src/engine/base/ed25519.ts";
 import { EngineError } from "../../../src/engine/base/errors.ts";
 import { readState, writeState } from "../../../src/engine/client/audit/state-file.ts";
 import { trustIn } from "../../../src/engine/client/audit/trust.ts";
@@ -53,7 +52,7 @@ describe("freshness", () => {
 
   test("the evidence is as old as the last witness of the newest quorum", async () => {
     const beforeMs = Date.now() - 1_000;
-    const { cosignedMs } = (await witnessed([30 * DAY_MS, -60_000, 23 * HOUR_MS])).head;
+    const { cosignedMs } = (await witnessed([30 * DAY_MS, -60_000, 23 * HOUR_MS])).log!.head;
     expect(cosignedMs! + 23 * HOUR_MS).toBeWithin(beforeMs, Date.now() + 1);
     expect(await verdictOf(witnessed([0, 2 * HOUR_MS], HOUR_MS))).toStartWith("LOG_HEAD_STALE");
     expect(await verdictOf(witnessed([0, 2 * DAY_MS], 3 * DAY_MS))).toBe("passes");
@@ -89,6 +88,7 @@ describe("changes", () => {
     operator.master.delete("march");
     const next = await operator.publish().audit({ saved });
     expect(next.changes.map(({ change, key }) => `${change} ${key}`)).toEqual([
+      "added june",
       "replaced march",
       "deleted april",
       "superseded may",
@@ -109,7 +109,7 @@ describe("changes", () => {
       return utf8(operator.checkpoint());
     };
     const during = await operator.audit({ saved, waitMs: 60_000 });
-    expect([during.saved.count, during.changes]).toEqual([5, []]);
+    expect([during.saved.count, during.changes]).toMatchObject([5, [{ key: "april" }]]);
     const after = await operator.publish().audit({ saved: during.saved });
     expect(after.changes).toMatchObject([{ seq: 4, change: "replaced", key: "march" }]);
   });
@@ -155,14 +155,16 @@ describe("a history", () => {
     operator.rewrite("records", (text) => (pageCount++ === 0 ? cutShort(text) : text));
     expect((await operator.history()).map(({ seq }) => seq)).toEqual([0, 1, 2, 3, 4]);
     operator.entries.pop();
-    expect(await verdictOf(operator.history())).toStartWith("S3_AUDIT: record 4 is not in the log");
+    expect(await verdictOf(operator.history())).toStartWith(
+      "LOG_BEHIND: record 4 is not in the log",
+    );
   });
 
   test("has the records of an earlier audit too", async () => {
     const operator = ledger();
-    operator.start(publicKeyOf(new Uint8Array(32)).toHex(), AUDIT_ID);
+    operator.start();
     const ops = (await operator.history(false)).map(({ op }) => op);
-    expect(ops).toEqual(["start", "ready", "put", "start"]);
+    expect(ops).toEqual(["start", "ready", "put", "end", "start"]);
   });
 });
 
@@ -203,7 +205,7 @@ describe("locks", () => {
     remove();
     // The first release with audits saved no locks.
     const versions = saved.versions.map((each) => ({ ...each, lock: undefined }));
-    for (const state of [null, saved, { ...saved, versions, timeMs: 0 }])
+    for (const state of [null, saved, { ...saved, versions, timeMs: 0, hasDates: false }])
       expect(await verdictOf(operator.audit({ saved: state, allowsBypass: true }))).toMatch(
         /^S3_AUDIT: record 5 removed "k" .* before its compliance retention ends/,
       );
@@ -213,9 +215,13 @@ describe("locks", () => {
     const { saved } = await ledger().audit();
     const other = new Operator();
     other.put("march", "paid 1");
-    expect(await verdictOf(other.audit({ saved: { ...saved, timeMs: 0 } }))).toContain(
-      "are not those that an earlier audit saw",
-    );
+    const { findings } = await other
+      .publish()
+      .report({ saved: { ...saved, timeMs: 0, hasDates: false } });
+    expect(findings.map(({ message }) => message).slice(1)).toEqual([
+      "the records before 3 are not those that an earlier audit saw",
+      '"march" is not what an earlier audit saw: its bytes differ',
+    ]);
   });
 
   test("an early delete stays a finding after the date, and one on time is none under a slow leader", async () => {

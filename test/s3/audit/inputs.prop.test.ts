@@ -82,28 +82,34 @@ test("no entry that others add to the log changes an audit", async () => {
   await fc.assert(property, { ...SEEDED, numRuns: 30 });
 });
 
-test.each(["state", "records", "listing", "object", "checkpoint", "tile/0", "tile/entries"])(
-  "a damaged %s gives an error, or the true result",
-  async (target) => {
-    const operator = bucket();
-    const { versions } = (await operator.audit()).saved;
-    const records = await operator.history();
-    let refusedCount = 0;
-    const property = fc.asyncProperty(damages, async (damage) => {
-      operator.change = (name, honest) =>
-        name.startsWith(target) ? damaged(honest, damage) : honest;
-      const report = await outcomeOf(() => operator.audit({ trust }));
-      if (report === null) refusedCount++;
-      else expect(report.saved.versions).toEqual(versions);
-      if (target === "state" || target === "records")
-        expect((await outcomeOf(() => operator.history())) ?? records).toEqual(records);
-      else if (/tile|checkpoint/.test(target))
-        await outcomeOf(() => verifyLog(operator.plan().log, { vkey: LOG_KEY, policy: POLICY }));
-    });
-    await fc.assert(property, { ...SEEDED, numRuns: 80 });
-    expect(refusedCount).toBeGreaterThan(40);
-  },
-);
+test.each([
+  "state",
+  "records",
+  "listing",
+  "objects",
+  "object",
+  "checkpoint",
+  "tile/0",
+  "tile/entries",
+])("a damaged %s gives an error, or the true result", async (target) => {
+  const operator = bucket();
+  const { versions } = (await operator.audit()).saved;
+  const records = await operator.history();
+  let refusedCount = 0;
+  const property = fc.asyncProperty(damages, async (damage) => {
+    operator.change = (name, honest) =>
+      name === target || name.startsWith(`${target}/`) ? damaged(honest, damage) : honest;
+    const report = await outcomeOf(() => operator.audit({ trust }));
+    if (report === null) refusedCount++;
+    else expect(report.saved.versions).toEqual(versions);
+    if (target === "state" || target === "records")
+      expect((await outcomeOf(() => operator.history())) ?? records).toEqual(records);
+    else if (/tile|checkpoint/.test(target))
+      await outcomeOf(() => verifyLog(operator.plan().log, { vkey: LOG_KEY, policy: POLICY }));
+  });
+  await fc.assert(property, { ...SEEDED, numRuns: 80 });
+  expect(refusedCount).toBeGreaterThan(40);
+});
 
 test("a record has one spelling, and only text that can be sent back", () => {
   const honest = utf8(bucket().records()[2]!);

@@ -4,13 +4,14 @@ import { rmSync } from "node:fs";
 import { swapChunk } from "../../../src/cmd/demo/audit.ts";
 import { logKey } from "../../../src/cmd/log/verify-input.ts";
 import { fromUtf8, utf8 } from "../../../src/engine/base/bytes.ts";
-import { auditBucket } from "../../../src/engine/client/audit/run.ts";
+import { auditBucket, failureOf } from "../../../src/engine/client/audit/run.ts";
 import { trustIn } from "../../../src/engine/client/audit/trust.ts";
 import { urlSource } from "../../../src/engine/client/log.ts";
 import { type S3Ask, S3Client } from "../../../src/engine/client/s3.ts";
 import { openDisk } from "../../../src/engine/node/store/disk.ts";
 import { emptyLayer } from "../../../src/engine/paxos/services/layer.ts";
 import { viewAt } from "../../../src/engine/paxos/services/view.ts";
+import type { Finding } from "../../../src/engine/s3/audit/findings.ts";
 import { hashOf, parseRecord, recordText } from "../../../src/engine/s3/audit/record.ts";
 import { auditOf } from "../../../src/engine/s3/audit/trail.ts";
 import { SEALED_FOLDER } from "../../../src/engine/s3/chunks/chunks.ts";
@@ -133,7 +134,7 @@ test("so does a later audit, and an untouched bucket passes", async () => {
   expect(await live.verdict("removed")).toStartWith('7 error[S3_AUDIT]: "b" is gone');
   expect(await live.verdict("shortened")).toStartWith("7 error[S3_AUDIT]: record 4 is gone");
   expect(await live.verdict("unlogged", "--timeout", "3s")).toStartWith(
-    "7 error[S3_AUDIT]: record 5 is not in the log",
+    "6 error[LOG_BEHIND]: record 5 is not in the log",
   );
   expect(await live.audit("honest", "--deep")).toMatchObject({ newRecords: 0, hashed: 3 });
 });
@@ -141,8 +142,12 @@ test("so does a later audit, and an untouched bucket passes", async () => {
 test("two histories are caught by whoever saw the first, and by whoever sees only the second", async () => {
   await put("forked", "c", "another");
   await live.json("s3", "proof", "forked/c");
-  for (const verdict of [await live.verdict("forked"), await fresh("forked")])
-    expect(verdict).toMatch(/^7 .* record 4 .* two histories$/);
+  const { status, stdout } = await live.run(...live.auditWords("forked"));
+  expect([status, stdout]).toEqual([
+    7,
+    expect.stringMatching(/record 4, of "c", .* two histories/),
+  ]);
+  expect(await fresh("forked")).toMatch(/^7 .* record 4, .* two histories/);
 });
 
 test("swapped bytes with right checksums pass a scrub, and fail a deep audit", async () => {
@@ -209,6 +214,7 @@ test("an auditor can change its witnesses and keep its state", async () => {
   // The new witnesses have cosigned every checkpoint but the saved one.
   const open = (note: string) => plan.trust.open(note === saved.checkpoint ? "" : note);
   expect(await auditBucket({ ...plan, saved, trust: { ...plan.trust, open } })).toMatchObject({
+    verdict: "passed",
     hashed: 1,
   });
 });
@@ -219,13 +225,21 @@ test("a write during a deep audit excuses its own version, and no other", async 
   await put(Bucket, Key);
   const customer = { SSECustomerAlgorithm: "AES256", SSECustomerKey: "k".repeat(32) };
   const replace = () => s3.putObject({ Bucket, Key, Body: "sealed", ...customer });
-  expect(await auditWith(Bucket, replace, false)).toMatchObject({ hashed: 0, skipped: 1 });
+  expect(await auditWith(Bucket, replace, false)).toMatchObject({
+    verdict: "passed",
+    hashed: 0,
+    skipped: 1,
+  });
   await put(Bucket, Key);
   await s3.putBucketVersioning({ Bucket, VersioningConfiguration: { Status: "Enabled" } });
   const hide = () => s3.deleteObject({ Bucket, Key });
   const touch = async () => s3.deleteObject({ Bucket, Key, VersionId: (await hide()).VersionId });
-  await expect(auditWith(Bucket, touch, true)).rejects.toThrow("its bytes differ");
-  expect(await auditWith(Bucket, hide, false)).toMatchObject({ hashed: 1, skipped: 0 });
+  expect(failureOf(await auditWith(Bucket, touch, true))?.message).toEndWith("its bytes differ");
+  expect(await auditWith(Bucket, hide, false)).toMatchObject({
+    verdict: "passed",
+    hashed: 1,
+    skipped: 0,
+  });
 });
 
 test("last week's backup is whole and passes by itself, but not with an auditor's state", async () => {
@@ -255,4 +269,13 @@ test("last week's backup is whole and passes by itself, but not with an auditor'
   await put("honest", "next week");
   await live.json("s3", "proof", "honest/next week");
   expect(await live.verdict("honest")).toStartWith("7 error[LOG_HEAD_FORK]");
+  await live.json("s3", "bucket", "audit", "honest", "--restart", "--yes");
+  const { stdout } = await live.run(...live.auditWords("honest"), "--json", "--timeout", "60s");
+  const { verdict, error, findings, added, acceptCode } = JSON.parse(stdout);
+  expect([verdict, error.exit, added]).toMatchObject(["tampered", 7, [{ key: "next week" }]]);
+  expect(findings.filter(({ key }: Finding) => key)).toMatchObject([
+    { kind: "gone", key: "this week" },
+  ]);
+  await live.audit("honest", "--accept", acceptCode);
+  expect(await live.audit("honest", "--deep")).toMatchObject({ findings: [], hashed: 4 });
 });

@@ -3,70 +3,128 @@
  * witnesses. It has every key, and a test may change any of its answers.
  */
 import type { IncomingMessage } from "node:http";
-import { fromUtf8, utf8 } from "../../../src/engine/base/bytes.ts";
+import { equalBytes, fromUtf8, utf8 } from "../../../src/engine/base/bytes.ts";
 import { publicKeyOf } from "../../../src/engine/base/ed25519.ts";
 import { readHistory } from "../../../src/engine/client/audit/history.ts";
-import { type AuditPlan, auditBucket } from "../../../src/engine/client/audit/run.ts";
+import {
+  type AuditPlan,
+  type AuditReport,
+  auditBucket,
+  failureOf,
+} from "../../../src/engine/client/audit/run.ts";
 import { trustIn } from "../../../src/engine/client/audit/trust.ts";
-import { type S3Ask, S3Client } from "../../../src/engine/client/s3.ts";
+import { S3Client } from "../../../src/engine/client/s3.ts";
 import { signCheckpoint } from "../../../src/engine/log/format/checkpoint.ts";
 import { cosign } from "../../../src/engine/log/format/cosignature.ts";
 import { bundleOf } from "../../../src/engine/log/format/entry.ts";
 import { leafHashes, rootOf } from "../../../src/engine/log/format/merkle.ts";
 import { parseVkey, vkeyOf } from "../../../src/engine/log/format/note.ts";
 import { parsePolicy } from "../../../src/engine/log/format/policy.ts";
-import type { Call } from "../../../src/engine/s3/api/call.ts";
-import { listBucketVersions } from "../../../src/engine/s3/api/list.ts";
-import { ListBudget } from "../../../src/engine/s3/api/list-budget.ts";
-import type { S3Response } from "../../../src/engine/s3/api/request.ts";
-import { type AuditRecord, hashOf, signLeaf } from "../../../src/engine/s3/audit/record.ts";
+import { type AuditRecord, hashOf } from "../../../src/engine/s3/audit/record.ts";
+import { leafOf } from "../../../src/engine/s3/audit/relay.ts";
 import { auditOf } from "../../../src/engine/s3/audit/trail.ts";
 import type { CommandOf } from "../../../src/engine/s3/metadata/commands.ts";
-import type { Rows } from "../../../src/engine/s3/metadata/rows.ts";
-import { bucketRow, rowKeys } from "../../../src/engine/s3/metadata/schema.ts";
+import { listVersions } from "../../../src/engine/s3/metadata/listing.ts";
+import {
+  keyParts,
+  objectRow,
+  prefixes,
+  rowKeys,
+  versionIdOf,
+} from "../../../src/engine/s3/metadata/schema.ts";
 import { inBucket, Master } from "../master.ts";
+import { type Chunks, type Held, piecesOf, serve } from "./served.ts";
 
 const seedOf = (byte: number): Uint8Array => new Uint8Array(32).fill(byte);
 const ORIGIN = "example.org/log";
 const LOG_SEED = seedOf(9);
-export const AUDIT_SEED = seedOf(8);
+const AUDIT_SEED = seedOf(8);
 export const AUDIT_ID = publicKeyOf(AUDIT_SEED).toHex();
 export const LOG_KEY = parseVkey(vkeyOf(ORIGIN, 1, publicKeyOf(LOG_SEED)));
 const witnessLine = (n: number): string =>
   `witness w${n} ${vkeyOf(`w${n}`, 4, publicKeyOf(seedOf(n)))}\n`;
+const POLICY_TEXT = `${[1, 2, 3].map(witnessLine).join("")}group g 2 w1 w2 w3\nquorum g\n`;
 /** Two of three. */
-export const POLICY = parsePolicy(
-  `${[1, 2, 3].map(witnessLine).join("")}group g 2 w1 w2 w3\nquorum g\n`,
+export const POLICY = parsePolicy(POLICY_TEXT);
+/** The same with URLs, which end in the witness's name. */
+export const POLICY_WITH_URLS = parsePolicy(
+  POLICY_TEXT.replace(/^witness (\w+) .*/gm, "$& http://127.0.0.1/$1"),
 );
+
+export const digestOf = (bytes: Uint8Array) => ({ size: bytes.length, sha256: hashOf(bytes) });
 
 export class Operator {
   readonly master = new Master();
   readonly entries: Uint8Array[] = [];
   /** By witness, how long ago it cosigned the newest checkpoint. */
   agesMs = [0, 0, 0];
-  /** Changes an answer. `name` is `checkpoint`, a tile's path, `state`, `records`, `listing` or `object`. */
+  /** Changes an answer. `name` is `checkpoint`, a tile's path, `state`, `records`, `parts`, `listing`, `objects` or `object`. */
   change: (name: string, honest: Uint8Array) => Uint8Array | Iterable<Uint8Array> = (_, honest) =>
     honest;
-  private readonly bodies = new Map<string, string>();
-  private publishedCount = 0;
+  readonly chunks: Chunks = new Map();
+  pageCount = 1_000;
+  private restartCount = 0;
 
-  constructor() {
+  /** `before` writes what the bucket has before its audit. */
+  constructor(before: (operator: Operator) => void = () => {}) {
     this.master.timeMs = Date.now();
     this.master.upgrade();
-    this.start(AUDIT_ID, null);
+    before(this);
+    this.start(AUDIT_SEED);
+    this.adopt();
   }
 
-  start(id: string, replaces: string | null): void {
-    const key = { id, sealedSeed: AUDIT_SEED, saltKey: hashOf(id) };
-    this.master.run({ kind: "audit-start", ...inBucket, ...key, replaces });
+  get held(): Held {
+    return { rows: this.master.rows, chunks: this.chunks, pageCount: this.pageCount };
+  }
+
+  /** Begins the audit, or begins it again, and returns its ID. */
+  start(seed = seedOf(100 + this.restartCount++), isKeyLost: true | null = null): string {
+    const id = publicKeyOf(seed).toHex();
+    const replaces = auditOf(this.master.rows, inBucket.bucketId)?.id ?? null;
+    const key = { id, sealedSeed: seed, saltKey: hashOf(id) };
+    this.master.run({ kind: "audit-start", ...inBucket, ...key, replaces, isKeyLost });
+    return id;
+  }
+
+  /** Records the versions that it finds. One that it cannot read keeps the audit from getting ready. */
+  adopt(): this {
+    const { held } = this;
+    const all = { prefix: "", delimiter: "", marker: "", stampMarker: null, countMax: 1_000 };
+    const { entries } = listVersions(held.rows, { bucket: inBucket.bucketId, ...all });
+    const items = entries.flatMap(({ key, row }) => {
+      const version = objectRow.decode(row.value);
+      const item = { key, versionId: versionIdOf(version), stamp: version.stamp };
+      try {
+        return { ...item, digests: version.isMarker ? [] : piecesOf(held, version).map(digestOf) };
+      } catch {
+        return [];
+      }
+    });
+    const { id } = auditOf(held.rows, inBucket.bucketId)!;
+    const isLast = items.length === entries.length;
+    this.master.run({ kind: "audit-adopt", ...inBucket, id, items, isLast });
+    return this;
   }
 
   /** Returns the version's ID. */
   put(key: string, body = key, fields: Partial<CommandOf<"put">> = {}): string {
-    this.bodies.set(key, body);
-    const digests = [{ size: body.length, sha256: hashOf(body) }];
-    const data = { inline: utf8(body), etag: hashOf(body).slice(0, 32), digests };
-    return this.master.put(key, { ...data, ...fields }).versionId;
+    const [inline, etag] = [utf8(body), hashOf(body).slice(0, 32)];
+    return this.master.put(key, { inline, etag, digests: [digestOf(inline)], ...fields }).versionId;
+  }
+
+  /** A copy of the rows and chunks, and a function that puts it back, with the log or without. */
+  backUp(): (withLog?: boolean) => void {
+    const { layer } = this.master;
+    const [rows, chunks, entries] = [[...layer.rows], [...this.chunks], [...this.entries]];
+    return (withLog = true) => {
+      for (const each of [layer.rows, this.chunks]) each.clear();
+      for (const [name, row] of rows) layer.rows.set(name, row);
+      for (const [id, bytes] of chunks) this.chunks.set(id, bytes);
+      layer.order = null;
+      if (withLog) this.entries.splice(0, Number.POSITIVE_INFINITY, ...entries);
+      this.master.timeMs += 1;
+    };
   }
 
   records(): string[] {
@@ -76,18 +134,23 @@ export class Operator {
 
   /** Adds the leaves of the new records to the log. */
   publish(): this {
-    for (const text of this.records().slice(this.publishedCount)) {
-      const leaf = { id: AUDIT_ID, seq: this.publishedCount++, hash: hashOf(text) };
-      this.entries.push(signLeaf(AUDIT_SEED, leaf));
-    }
-    const items = [{ bucketId: inBucket.bucketId, count: this.publishedCount }];
+    const { rows } = this.master;
+    const items = Array.from(rows.scan(prefixes.auditWork), ({ key }) => {
+      const bucketId = keyParts.number(key);
+      const audit = auditOf(rows, bucketId)!;
+      for (let seq = audit.logged; seq < audit.count; seq++) {
+        const leaf = leafOf(rows, bucketId, seq, audit, audit.sealedSeed);
+        if (!this.entries.some((each) => equalBytes(each, leaf))) this.entries.push(leaf);
+      }
+      return { bucketId, count: audit.count };
+    });
     this.master.run({ kind: "audit-logged", items });
     return this;
   }
 
-  checkpoint(): string {
-    const root = rootOf(leafHashes(bundleOf(this.entries)));
-    const head = { origin: ORIGIN, size: this.entries.length, root };
+  checkpoint(size = this.entries.length): string {
+    const root = rootOf(leafHashes(bundleOf(this.entries.slice(0, size))));
+    const head = { origin: ORIGIN, size, root };
     const note = fromUtf8(signCheckpoint(head, LOG_SEED));
     const lines = this.agesMs.map((ageMs, at) => {
       const timeSeconds = Math.max(0, Math.floor((Date.now() - ageMs) / 1_000));
@@ -101,20 +164,30 @@ export class Operator {
     this.change = (asked, honest) => (asked === name ? utf8(edit(fromUtf8(honest))) : honest);
   }
 
+  /** Its clock moves only while the audit waits. */
   plan(): AuditPlan {
     const access = { url: "http://127.0.0.1", region: "", accessKey: "", secretKey: "" };
     const client = new S3Client(access, 0);
     client.send = async (ask) => {
-      const body = this.change(...this.answer(ask));
+      const body = this.change(...serve(this.held, ask));
       return (body instanceof Uint8Array ? [body] : body) as unknown as IncomingMessage;
     };
     const read = async (path: string) => this.change(path, this.logFile(path)) as Uint8Array;
-    const fixed = { saved: null, wantedId: undefined, isDeep: true, waitMs: 0 };
+    let nowMs = 0;
+    const clock = { nowMs: () => nowMs, pause: async (forMs: number) => (nowMs += forMs) };
+    const fixed = { saved: null, wantedId: undefined, isDeep: true, waitMs: 0, clock };
     return { bucket: "docs", client, log: { read }, trust: trustIn(LOG_KEY), ...fixed };
   }
 
-  audit(more: Partial<AuditPlan> = {}): ReturnType<typeof auditBucket> {
+  report(more: Partial<AuditPlan> = {}): Promise<AuditReport> {
     return auditBucket({ ...this.plan(), ...more });
+  }
+
+  /** The report of an audit that passes. */
+  async audit(more: Partial<AuditPlan> = {}): Promise<AuditReport> {
+    const report = await this.report(more);
+    if (report.verdict !== "passed") throw failureOf(report);
+    return report;
   }
 
   /** The records that `s3 history` shows, if it passes. */
@@ -133,27 +206,5 @@ export class Operator {
     if (path === "checkpoint") return utf8(this.checkpoint());
     const bundle = bundleOf(this.entries);
     return path.includes("entries") ? bundle : leafHashes(bundle);
-  }
-
-  private answer({ path, query = {} }: S3Ask): [name: string, body: Uint8Array] {
-    const { rows } = this.master;
-    if (path !== "docs") return ["object", utf8(this.bodies.get(path.slice("docs/".length)) ?? "")];
-    if ("versions" in query) {
-      const call = {
-        query: new Map(Object.entries(query)),
-        bucket: rows.get(rowKeys.bucket("docs"), bucketRow),
-        read: (work: (rows: Rows) => unknown) => work(rows),
-        services: { listBudget: new ListBudget({ timer: () => () => {} }) },
-      };
-      return [
-        "listing",
-        utf8((listBucketVersions(call as unknown as Call) as S3Response).body as string),
-      ];
-    }
-    const { id, phase, first, count, logged } = auditOf(rows, inBucket.bucketId)!;
-    const head = `${JSON.stringify({ id, phase, first, count, logged })}\n`;
-    if (query["from"] === undefined) return ["state", utf8(head)];
-    const lines = this.records().slice(Number(query["from"]));
-    return ["records", utf8(head + lines.map((line) => `${line}\n`).join(""))];
   }
 }

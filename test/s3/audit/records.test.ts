@@ -4,7 +4,9 @@ import fc from "fast-check";
 import { fromUtf8, utf8 } from "../../../src/engine/base/bytes.ts";
 import { publicKeyOf } from "../../../src/engine/base/ed25519.ts";
 import { promised, until } from "../../../src/engine/host/task.ts";
-import { Auditor, type Listed, noMemory } from "../../../src/engine/s3/audit/auditor.ts";
+import { Auditor, noMemory } from "../../../src/engine/s3/audit/auditor.ts";
+import { compareVersions, type Listed } from "../../../src/engine/s3/audit/comparison.ts";
+import { Findings } from "../../../src/engine/s3/audit/findings.ts";
 import {
   hashOf,
   openLeaf,
@@ -17,7 +19,13 @@ import { Relay } from "../../../src/engine/s3/audit/relay.ts";
 import { auditOf, BACKLOG_COUNT_MAX, Trail } from "../../../src/engine/s3/audit/trail.ts";
 import { deletionOf } from "../../../src/engine/s3/metadata/commands.ts";
 import type { Rows } from "../../../src/engine/s3/metadata/rows.ts";
-import { auditRow, prefixes, rowKeys, stampId } from "../../../src/engine/s3/metadata/schema.ts";
+import {
+  auditRow,
+  keyParts,
+  prefixes,
+  rowKeys,
+  stampId,
+} from "../../../src/engine/s3/metadata/schema.ts";
 import { listedIn } from "../../../src/engine/sim/s3/audit.ts";
 import { DELETE, inBucket, Master } from "../master.ts";
 
@@ -35,6 +43,7 @@ const start = (master: Master, id = ID, replaces: string | null = null) =>
     sealedSeed: SEED,
     saltKey: hashOf(id),
     replaces,
+    isKeyLost: null,
   });
 
 function audited(): Master {
@@ -53,10 +62,23 @@ const logged = (master: Master, count: number) =>
   master.run({ kind: "audit-logged", items: [{ bucketId, count }] });
 
 function auditorOf(texts: readonly string[]): Auditor {
-  const auditor = new Auditor(noMemory("docs", ID, 0), { nowMs: () => 0, allowsBypass: false });
+  const rules = { nowMs: () => 0, allowsBypass: false };
+  const auditor = new Auditor(noMemory("docs", ID, 0), rules, new Findings());
   for (const text of texts) auditor.addRecord(text);
+  auditor.findings.throwFirst();
   return auditor;
 }
+
+/** Throws what `step` has found. */
+function check(auditor: Auditor, step: () => unknown): void {
+  const before = auditor.findings.all().length;
+  step();
+  const [found] = auditor.findings.all().slice(before);
+  if (found !== undefined) throw new Error(found.message);
+}
+
+const compare = (auditor: Auditor, listing: Listed[]): void =>
+  check(auditor, () => compareVersions(auditor, listing));
 
 test("an audit needs every member to read its rows, and begins once", () => {
   const master = new Master();
@@ -138,6 +160,25 @@ test("the cursor only moves on, and a deleted bucket's rows go once all are in t
   expect(rowCount()).toEqual([0, 0, 0]);
 });
 
+test("a restart ends the old chain with the new ID, and that record gets a leaf unless its key is lost", () => {
+  const waiting = (isKeyLost: true | null) => {
+    const master = audited();
+    const key = { id: idOf(2), sealedSeed: seedOf(2), saltKey: ID };
+    master.run({ kind: "audit-start", ...inBucket, ...key, replaces: ID, isKeyLost });
+    expect(recordsOf(master)[2]).toMatchObject({ op: "end", detail: idOf(2) });
+    const ids = Array.from(master.rows.scan(prefixes.auditWork), (row) => keyParts.number(row.key));
+    const audits = ids.map((id) => auditOf(master.rows, id)!);
+    master.run({ kind: "audit-logged", items: ids.map((id) => ({ bucketId: id, count: 9 })) });
+    expect([...master.rows.scan(prefixes.record)]).toHaveLength(5);
+    return audits.map(({ id, logged, count }) => [id, logged, count]);
+  };
+  expect(waiting(null)).toEqual([
+    [idOf(2), 3, 5],
+    [ID, 2, 3],
+  ]);
+  expect(waiting(true)).toEqual([[idOf(2), 3, 5]]);
+});
+
 test("under load, the relay sends each leaf once, in few requests, and then lets the next ones gather", async () => {
   const master = audited();
   master.setVersioning("Enabled");
@@ -189,10 +230,10 @@ test("a version is adopted once, only while it is there, and again after a resta
   ]);
   const ops = () => recordsOf(master).map(({ op, key = "" }) => `${op} ${key}`.trim());
   expect(ops()).toEqual(["start", "put b", "delete c", "adopt a", "ready"]);
-  auditorOf(textsOf(master)).compare(listedIn(master.rows, bucketId));
+  compare(auditorOf(textsOf(master)), listedIn(master.rows, bucketId));
   start(master, idOf(2), ID);
   expect([adopt(ID, true), adopt(idOf(2), false)]).toEqual(["OperationAborted", ""]);
-  expect(ops().slice(5)).toEqual(["start", "adopt a"]);
+  expect(ops().slice(5)).toEqual(["end", "start", "adopt a"]);
 });
 
 test("whatever clients do, the records add up to the listing", () => {
@@ -208,8 +249,8 @@ test("whatever clients do, the records add up to the listing", () => {
         else master.delete(key, kind === 4 ? "null" : stampId(stamps[pick % stamps.length]!));
       const auditor = auditorOf(textsOf(master));
       const listing = listedIn(master.rows, bucketId);
-      auditor.compare(listing);
-      expect(auditor.versions().length).toBe(listing.length);
+      compare(auditor, listing);
+      expect(auditor.known.all().length).toBe(listing.length);
     }),
     { seed: 1, numRuns: 100 },
   );
@@ -232,24 +273,27 @@ test("the auditor names a record that is dropped, moved, rewritten or impossible
   expect(() => auditorOf(edited(5, '"key":"b"', '"key":"z","key":"b"'))).toThrow(
     "record 5 is not a valid",
   );
-  for (const op of ["adopt", "start", "delete"])
+  for (const op of ["adopt", "delete"])
     expect(() => auditorOf(edited(5, '"put"', `"${op}"`))).toThrow("record 5 is not possible");
+  expect(() => auditorOf(edited(5, '"put"', '"start"'))).toThrow("it was begun again");
 });
 
 test("the auditor names an object that is added, changed, hidden or gone", () => {
   const { texts, listing } = history();
-  const compare = (shown: typeof listing) => () => auditorOf(texts).compare(shown);
+  const comparing = (shown: typeof listing) => () => compare(auditorOf(texts), shown);
   const [newest, older, b] = listing as [
     (typeof listing)[0],
     (typeof listing)[0],
     (typeof listing)[0],
   ];
-  expect(compare([...listing, { ...b, key: "c" }])).toThrow("no record put it there");
-  expect(compare([newest, older, { ...b, etag: "other" }])).toThrow("is not what record 5 stored");
-  expect(compare([{ ...newest, isLatest: false }, { ...older, isLatest: true }, b])).toThrow(
+  expect(comparing([...listing, { ...b, key: "c" }])).toThrow("no record put it there");
+  expect(comparing([newest, older, { ...b, etag: "other" }])).toThrow(
+    "is not what record 5 stored",
+  );
+  expect(comparing([{ ...newest, isLatest: false }, { ...older, isLatest: true }, b])).toThrow(
     "another newest version",
   );
-  expect(compare([newest, b])).toThrow("is gone: record 3 stored it");
+  expect(comparing([newest, b])).toThrow("is gone: record 3 stored it");
 });
 
 test("a write during the listing excuses only its own version", () => {
@@ -258,13 +302,18 @@ test("a write during the listing excuses only its own version", () => {
   auditor.watch();
   master.put("a", { digests });
   auditor.addRecord(textsOf(master).at(-1)!);
-  auditor.compare(listing);
-  auditor.compare(listedIn(master.rows, bucketId));
-  expect(() => auditor.compare(listing.map((each) => ({ ...each, size: 1 })))).toThrow("record 4");
-  const [newest, older, b] = listing as [Listed, Listed, Listed];
-  expect(() => auditor.compare([newest, b])).toThrow("is gone: record 3 stored it");
+  compare(auditor, listing);
+  compare(auditor, listedIn(master.rows, bucketId));
   expect(() =>
-    auditor.compare([{ ...newest, isLatest: false }, { ...older, isLatest: true }, b]),
+    compare(
+      auditor,
+      listing.map((each) => ({ ...each, size: 1 })),
+    ),
+  ).toThrow("record 4");
+  const [newest, older, b] = listing as [Listed, Listed, Listed];
+  expect(() => compare(auditor, [newest, b])).toThrow("is gone: record 3 stored it");
+  expect(() =>
+    compare(auditor, [{ ...newest, isLatest: false }, { ...older, isLatest: true }, b]),
   ).toThrow("another newest version");
 });
 
@@ -297,13 +346,14 @@ test("a second leaf, another one, or one beyond the records is a finding, and an
       body,
     ].map(utf8),
   ];
-  const add = (entry: Uint8Array, index: number) => auditor.addLeaf(openLeaf(entry, ID), index);
+  const add = (entry: Uint8Array, index: number) =>
+    check(auditor, () => auditor.addLeaf(openLeaf(entry, ID), index));
   add(real, 0);
   for (const entry of imitations) add(entry, 1);
   for (const entry of [real, ...imitations])
     expect(await openLeafInPool(entry, ID)).toEqual(openLeaf(entry, ID));
   expect(openLeaf(real)).toEqual({ id: ID, seq: 4, hash: hashOf(texts[4]!) });
-  expect([...auditor.awaited.keys()]).toEqual([0, 1, 2, 3]);
+  expect(auditor.memory().awaited.map(([seq]) => seq)).toEqual([0, 1, 2, 3]);
   expect(() => add(leafFor(other), 7)).toThrow("entry 7 of the log commits to");
   expect(() => add(leafFor(texts[3]!.replace('"a"', '"z"')), 7)).toThrow("two histories");
   expect(() => add(leafFor(texts[5]!), 7)).toThrow("only 5 records");

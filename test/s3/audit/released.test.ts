@@ -7,9 +7,14 @@ import { cairn, emptyFolder } from "../../cli/run-cairn.ts";
 
 const folder = await emptyFolder();
 const pathOf = (name: string): string => join(folder.path, name);
-const files = { policy: old.policy, state: old.state, ...old.proofs };
-for (const [name, text] of Object.entries(files)) writeFileSync(pathOf(name), text);
 
+/** The newest versions of the listing, as ListObjects shows them. */
+const objects = `<ListBucketResult><IsTruncated>false</IsTruncated>${Array.from(
+  old.listing.matchAll(
+    /<Version>((?:(?!<VersionId>).)*)<VersionId>\w+<\/VersionId><IsLatest>true/g,
+  ),
+  ([, entry]) => `<Contents>${entry}</Contents>`,
+).join("")}</ListBucketResult>`;
 const count = old.records.length;
 let records = old.records;
 const server = Bun.serve({
@@ -21,6 +26,7 @@ const server = Bun.serve({
     if (file !== undefined) return new Response(Uint8Array.fromBase64(file));
     if (query.has("cairn-proof")) return new Response(old.proofs.march);
     if (query.has("versions")) return new Response(old.listing);
+    if (query.has("list-type")) return new Response(objects);
     const head = JSON.stringify({ id: old.id, phase: "ready", first: 0, count, logged: count });
     return new Response(
       [head, ...records.slice(Number(query.get("from") ?? count)), ""].join("\n"),
@@ -28,6 +34,10 @@ const server = Bun.serve({
   },
 });
 afterAll(() => Promise.all([server.stop(), folder[Symbol.asyncDispose]()]));
+
+const policy = old.policy.replace(/http:\S+/, `${server.url}witness`);
+const files = { policy, state: old.state, ...old.proofs };
+for (const [name, text] of Object.entries(files)) writeFileSync(pathOf(name), text);
 
 const ENDPOINT = `--endpoint ${server.url}`;
 const OUTSIDE = `${ENDPOINT} --log-url ${server.url}log --policy policy`;

@@ -208,7 +208,15 @@ test("no sequence of commands takes a locked version or its data away", () => {
 test("an audited bucket records every change of a lock, and no refused one", () => {
   const master = new Locked();
   const [id, sealedSeed] = [hashOf("id"), new Uint8Array(32)];
-  master.run({ kind: "audit-start", ...inBucket, id, sealedSeed, saltKey: id, replaces: null });
+  master.run({
+    kind: "audit-start",
+    ...inBucket,
+    id,
+    sealedSeed,
+    saltKey: id,
+    replaces: null,
+    isKeyLost: null,
+  });
   master.run({
     kind: "set-lock",
     ...inBucket,

@@ -45,6 +45,7 @@ export const LIVE_LOG_ERRORS = [
   "LOG_HEAD_FORK",
   "LOG_HEAD_ROLLBACK",
   "LOG_HEAD_STALE",
+  "LOG_BEHIND",
   "NOT_READY",
   "TIMEOUT",
 ] as const;

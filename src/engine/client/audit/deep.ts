@@ -1,74 +1,149 @@
 /**
- * Reads one version for a deep audit, and compares its bytes with its record.
+ * Reads every version for a deep audit, and compares its bytes with its record.
  */
 import { lenientText } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
-import { versionName } from "../../s3/audit/auditor.ts";
-import { finding } from "../../s3/audit/chain.ts";
+import type { Auditor } from "../../s3/audit/auditor.ts";
+import { versionName } from "../../s3/audit/findings.ts";
 import { digestOf, PieceHasher, parseParts } from "../../s3/audit/record.ts";
 import type { Recorded } from "../../s3/audit/versions.ts";
-import type { S3Ask, S3Client } from "../s3.ts";
+import { isMissing, patiently } from "../patiently.ts";
+import type { S3Ask } from "../s3.ts";
+import { bytesFrom, type Gateway } from "./records.ts";
 
-/** A download that breaks this often without another byte is given up. */
-const BREAK_COUNT_MAX = 2;
+const READS_AT_ONCE = 8;
+/** After this many objects in a row that it was refused, the audit takes the gateway to be down. */
+const REFUSED_COUNT_MAX = 16;
 
-/** A gateway that meets lost data can only hang up. Asked for the rest, it says why. It stops beyond `size`. */
+/** The versions that were read, and those under a customer key or replaced meanwhile. */
+export type DeepCounts = { readonly hashed: number; readonly skipped: number };
+
+type Deep = {
+  readonly auditor: Auditor;
+  /** The versions that the listing lacks, which need not be named twice. */
+  readonly gone: ReadonlySet<Recorded>;
+  readonly obstacles: EngineError[];
+  readRecords(): Promise<void>;
+};
+
+const NOT_ASKED = new EngineError("UNAVAILABLE", "the remaining objects were not read");
+
+/** What is wrong with a version, unless a client has changed it meanwhile. */
+type Wrong = { readonly how: string; readonly evidence?: string };
+type Doubts = Map<Recorded, Wrong | EngineError>;
+
+/**
+ * Returns how many bytes it read, which may end beyond `size`. A gateway that meets lost data can only
+ * hang up. Asked for the rest, it says why.
+ */
 async function download(
-  client: S3Client,
+  gateway: Gateway,
   ask: S3Ask,
   hasher: PieceHasher,
   size: number,
-): Promise<number> {
-  for (let at = 0, breakCount = 0; ; ) {
+): Promise<number | Wrong> {
+  const { client } = gateway;
+  let at = 0;
+  /** Null if the download broke after some progress. */
+  const readOn = async (): Promise<number | Wrong | null> => {
     const from = at;
-    const headers = from === 0 ? {} : { range: `bytes=${from}-` };
     try {
-      for await (const data of client.pieces(await client.send({ ...ask, headers }))) {
-        hasher.update(data);
-        at += data.length;
+      const headers = from === 0 ? {} : { range: `bytes=${from}-` };
+      const response = await client.send({ ...ask, headers });
+      // A proxy may ignore the range.
+      let repeatedCount = response.statusCode === 200 ? from : 0;
+      for await (const data of client.pieces(response)) {
+        const rest = data.subarray(repeatedCount);
+        repeatedCount -= data.length - rest.length;
+        hasher.update(rest);
+        at += rest.length;
         if (at > size) break;
       }
       return at;
     } catch (error) {
-      breakCount = at > from ? 0 : breakCount + 1;
-      const isBroken = error instanceof EngineError && error.code === "UNAVAILABLE";
-      if (!isBroken || breakCount >= BREAK_COUNT_MAX) throw error;
+      if (!(error instanceof EngineError)) throw error;
+      if (at > from) return at === size ? at : null;
+      if (isMissing(error)) return { how: "it cannot be found" };
+      if (!error.message.includes("InternalError: CHUNK_UNREADABLE")) throw error;
+      return { how: "the cluster finds no intact copy of its data" };
     }
+  };
+  for (;;) {
+    const outcome = await patiently(gateway, readOn);
+    if (outcome !== null) return outcome;
   }
 }
 
-/**
- * Null if the bytes are right. Otherwise the error that stands unless a client has changed the
- * version meanwhile. Without `isById`, it reads the key's newest version.
- */
-export async function doubtAbout(
-  client: S3Client,
-  bucket: string,
-  recorded: Recorded,
-  isById: boolean,
-): Promise<EngineError | null> {
+/** Null if the bytes are right. Without `isById`, it reads the key's newest version. */
+async function check(gateway: Gateway, recorded: Recorded, isById: boolean): Promise<Wrong | null> {
   const { key, version, seq, size = 0, parts, sha256 } = recorded;
-  const wrong = (how: string): EngineError =>
-    finding(`${versionName(recorded)} is not what record ${seq} stored: ${how}`);
-  const list = { method: "GET", path: bucket, query: { "cairn-audit": "", parts: String(seq) } };
+  const list = { "cairn-audit": "", parts: String(seq) };
   const pieces =
-    parts === undefined ? [] : parseParts(lenientText(await client.bytes(list)), recorded);
-  if (pieces === null) return wrong("its list of parts differs");
+    parts === undefined ? [] : parseParts(lenientText(await bytesFrom(gateway, list)), recorded);
+  if (pieces === null) return { how: "its list of parts differs" };
   const hasher = new PieceHasher(pieces.map(({ size }) => size));
   const query = isById ? { versionId: version } : {};
-  try {
-    const ask = { method: "GET", path: `${bucket}/${key}`, query };
-    if ((await download(client, ask, hasher, size)) !== size) return wrong("its bytes differ");
-  } catch (cause) {
-    if (!(cause instanceof EngineError) || cause.code === "S3_DENIED") throw cause;
-    if (cause.code === "UNAVAILABLE")
-      throw new EngineError("UNAVAILABLE", `reading ${versionName(recorded)}: ${cause.message}`);
-    if (cause.code === "NOT_FOUND") return wrong("it cannot be found");
-    return cause.message.includes("InternalError: CHUNK_UNREADABLE")
-      ? wrong("the cluster finds no intact copy of its data")
-      : cause;
+  const ask = { method: "GET", path: `${gateway.bucket}/${key}`, query };
+  const read = await download(gateway, ask, hasher, size);
+  if (typeof read !== "number") return read;
+  const digest = digestOf(hasher.finish(), parts !== undefined);
+  if (read === size && digest === sha256) return null;
+  return { how: "its bytes differ", evidence: read > size ? "longer" : `${digest}` };
+}
+
+/** Reads the versions, and then the records that could excuse them. */
+async function doubtsAbout(
+  gateway: Gateway,
+  { readRecords }: Deep,
+  versions: readonly Recorded[],
+  isById: (recorded: Recorded) => boolean,
+): Promise<Doubts> {
+  const queue = versions.entries();
+  const doubts: Doubts = new Map();
+  let refusedCount = 0;
+  const work = async (): Promise<void> => {
+    for (const [at, recorded] of queue) {
+      gateway.progress?.(() => `${gateway.bucket}: hashed ${at} of ${versions.length} versions`);
+      const doubt = await check(gateway, recorded, isById(recorded)).catch((error: unknown) => {
+        if (!(error instanceof EngineError)) throw error;
+        return new EngineError(error.code, `reading ${versionName(recorded)}: ${error.message}`);
+      });
+      if (doubt !== null) doubts.set(recorded, doubt);
+      if (refusedCount >= REFUSED_COUNT_MAX) return;
+      refusedCount = doubt instanceof EngineError ? refusedCount + 1 : 0;
+    }
+  };
+  await Promise.all(Array.from({ length: READS_AT_ONCE }, work));
+  for (const [, recorded] of queue) doubts.set(recorded, NOT_ASKED);
+  if (doubts.size > 0) await readRecords();
+  return doubts;
+}
+
+/** The newest version is read as other clients read it, and by its ID if one wrote meanwhile. */
+export async function hashAll(gateway: Gateway, deep: Deep): Promise<DeepCounts> {
+  const { auditor, gone } = deep;
+  auditor.watch();
+  const covered = auditor.covered();
+  const objects = auditor.known.all().filter((each) => each.etag !== undefined && !gone.has(each));
+  const readable = objects.filter(({ sha256 }) => sha256 !== undefined);
+  const doubts = await doubtsAbout(gateway, deep, readable, (each) => covered.has(each));
+  const overtaken = [...doubts.keys()].filter(
+    (each) => !covered.has(each) && auditor.hasKeyChanged(each.key) && !auditor.hasChanged(each),
+  );
+  for (const each of overtaken) doubts.delete(each);
+  for (const [each, doubt] of await doubtsAbout(gateway, deep, overtaken, () => true))
+    doubts.set(each, doubt);
+  const standing = [...doubts].filter(([each]) => !auditor.hasChanged(each));
+  const refusals = new Set<EngineError>();
+  for (const [each, doubt] of standing.sort(([a], [b]) => a.seq - b.seq)) {
+    if (doubt instanceof EngineError) refusals.add(doubt);
+    else {
+      const message = `${versionName(each)} is not what record ${each.seq} stored: ${doubt.how}`;
+      const evidence = `${message} ${doubt.evidence}`;
+      auditor.findings.add("different", message, { ...each, evidence });
+    }
   }
-  return digestOf(hasher.finish(), parts !== undefined) === sha256
-    ? null
-    : wrong("its bytes differ");
+  for (const each of refusals) deep.obstacles.push(each);
+  const hashed = readable.length - doubts.size;
+  return { hashed, skipped: objects.length - hashed - standing.length };
 }

@@ -2,120 +2,173 @@
  * Feeds a `Chain` with a live bucket's records and with the log, for an audit or a history. Clients
  * may write meanwhile, so records are always read after the checkpoint that they must explain.
  */
-import { setTimeout as sleep } from "node:timers/promises";
 import { equalBytes, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
+import type { Checkpoint } from "../../log/format/checkpoint.ts";
 import { BUNDLE_COUNT } from "../../log/format/entry.ts";
 import { verifyCheckpoint } from "../../log/format/log-key.ts";
 import { noteText } from "../../log/format/note.ts";
 import type { LogSource } from "../../log/format/verify.ts";
-import { type Chain, finding } from "../../s3/audit/chain.ts";
-import { type AuditRecord, openLeafInPool } from "../../s3/audit/record.ts";
+import type { Chain } from "../../s3/audit/chain.ts";
+import { type AuditRecord, claimedId, openLeafInPool } from "../../s3/audit/record.ts";
+import { type Patience, patientSource, REAL_CLOCK } from "../patiently.ts";
 import { ProvenTiles } from "../proven-tiles.ts";
-import type { S3Client } from "../s3.ts";
-import { recordPages } from "./records.ts";
+import { type Gateway, recordsFrom } from "./records.ts";
 import type { Evidence, Trust } from "./trust.ts";
+import { askWitnesses, doubtFrom, type PostToWitness, type WitnessReport } from "./witnesses.ts";
 
 const POLL_MS = 100;
+/** A long wait polls less often, up to this. */
+const POLL_MS_MAX = 2_000;
 
-export type TrustedLog = {
+export type TrustedLog = Patience & {
   readonly log: LogSource;
   readonly trust: Trust;
-  /** For a checkpoint that is new enough, and for records to reach the log. */
-  readonly waitMs: number;
+  readonly post?: PostToWitness;
 };
 
+export type OpenedLog = { readonly head: Evidence; readonly witnesses: readonly WitnessReport[] };
+
+const sourceOf = (trusted: TrustedLog): LogSource =>
+  patientSource(trusted.log, trusted, "LOG_BEHIND");
+
+/** A checkpoint that lacks its cosignatures still shows what a restore has lost. */
+function evidenceIn(note: string, trust: Trust): Evidence {
+  try {
+    return trust.open(note);
+  } catch (doubt) {
+    if (!(doubt instanceof EngineError)) throw doubt;
+    const checkpoint = verifyCheckpoint(utf8(note), trust.keyFor(note));
+    return { ...checkpoint, note, cosigned: [], cosignedMs: null, doubt };
+  }
+}
+
+/**
+ * The newest checkpoint, once it has `sizeMin` entries and is fresh, or when the wait is over. A frontend
+ * or a cache may lag, and a cluster that has just started renews its cosignatures.
+ */
+async function newestHead(trusted: TrustedLog, sizeMin: number): Promise<Evidence> {
+  const { clock = REAL_CLOCK, waitMs } = trusted;
+  for (const startMs = clock.nowMs(); ; ) {
+    const bytes = await sourceOf(trusted).read("checkpoint");
+    if (bytes === null)
+      throw new EngineError("NOT_FOUND", "the log has no checkpoint; a node's URL ends in /log");
+    const head = evidenceIn(noteText(bytes), trusted.trust);
+    const spentMs = clock.nowMs() - startMs;
+    const isStale = head.doubt?.code === "LOG_HEAD_STALE";
+    if ((head.size >= sizeMin && !isStale) || spentMs >= waitMs) return head;
+    trusted.progress?.(() => `waiting for a newer checkpoint than that of ${head.size} entries`);
+    await clock.pause(Math.min(POLL_MS_MAX, POLL_MS + spentMs / 10));
+  }
+}
+
+/** Also waits for as many entries as the witnesses have cosigned. */
+export async function openLog(trusted: TrustedLog, sizeMin: number): Promise<OpenedLog> {
+  let head = await newestHead(trusted, sizeMin);
+  const witnesses = await askWitnesses(trusted, head);
+  const size = Math.max(0, ...witnesses.map((each) => each.size ?? 0));
+  if (head.size < size && head.size >= sizeMin && head.doubt === null)
+    head = await newestHead(trusted, size);
+  return { head: { ...head, doubt: head.doubt ?? doubtFrom(witnesses, head.size) }, witnesses };
+}
+
+/** Returns the tiles of `head`, and throws LOG_HEAD_FORK unless it extends `old`. */
+export async function tilesExtending(
+  trusted: TrustedLog,
+  head: Checkpoint,
+  old: Checkpoint | null,
+): Promise<ProvenTiles> {
+  const tiles = await ProvenTiles.open(sourceOf(trusted), head);
+  if (old === null || equalBytes(await tiles.compute((each) => each.rootAt(old.size)), old.root))
+    return tiles;
+  throw new EngineError(
+    "LOG_HEAD_FORK",
+    `the log does not extend the checkpoint of size ${old.size} that was seen before`,
+  );
+}
+
 export class Follower {
-  /** The log is scanned up to this checkpoint. */
-  note: string | null;
   onRecord: ((record: AuditRecord) => Promise<void>) | null = null;
-  private readonly client: S3Client;
+  private readonly gateway: Gateway;
   private readonly chain: Chain;
   /** The records that the cluster last said are in the log. */
   private claimedCount = 0;
 
-  constructor(client: S3Client, chain: Chain, note: string | null) {
-    this.client = client;
+  constructor(gateway: Gateway, chain: Chain) {
+    this.gateway = gateway;
     this.chain = chain;
-    this.note = note;
   }
 
+  /** Reads up to the record that is the newest when it begins. */
   async readRecords(): Promise<void> {
-    const { chain } = this;
-    for await (const { state, records } of recordPages(this.client, chain.bucket, chain.count)) {
-      this.claimedCount = state.logged;
-      if (state.count < chain.count)
-        throw finding(`record ${state.count} is gone: an earlier audit saw ${chain.count} records`);
-      for (const text of records) {
-        const record = chain.addRecord(text);
-        if (this.onRecord !== null) await this.onRecord(record);
+    const { chain, gateway } = this;
+    let page = await recordsFrom(gateway, chain.count);
+    const { count: end, logged } = page.state;
+    this.claimedCount = logged;
+    if (end < chain.count)
+      chain.findings.add("records", `record ${end} is gone: this audit saw ${chain.count} records`);
+    for (; ; page = await recordsFrom(gateway, chain.count)) {
+      const from = chain.count;
+      for (const text of page.records) {
+        if (chain.count >= page.state.count) break;
+        const record = chain.addRecord(text, page.state.count);
+        if (record !== null && this.onRecord !== null) await this.onRecord(record);
       }
+      if (chain.count >= end) return;
+      if (chain.count === from) return chain.missUpTo(end, `the bucket should have ${end} records`);
+      gateway.progress?.(() => `${chain.bucket}: read ${chain.count} of ${end} records`);
     }
   }
 
-  /** Takes the newest checkpoint, then the records, and then the entries that are new. */
-  async followLog(trusted: TrustedLog): Promise<Evidence> {
+  /** Matches the entries from `from` on with the records, which must have been read after `tiles.head`. */
+  async scan(tiles: ProvenTiles, from: number): Promise<void> {
     const { chain } = this;
-    // Its witnesses were checked when it was new, and the policy may have changed since.
-    const old =
-      this.note === null
-        ? null
-        : verifyCheckpoint(utf8(this.note), trusted.trust.keyFor(this.note));
-    const head = await newestHead(trusted, old?.size ?? 0);
-    const tiles = await ProvenTiles.open(trusted.log, head);
-    if (
-      old !== null &&
-      !equalBytes(await tiles.compute((reader) => reader.rootAt(old.size)), old.root)
-    )
-      throw new EngineError(
-        "LOG_HEAD_FORK",
-        `the log does not extend the checkpoint of size ${old.size} that was seen before`,
+    const { size } = tiles.head;
+    for (let at = from; at < size; ) {
+      const end = Math.min(size, (Math.floor(at / BUNDLE_COUNT) + 1) * BUNDLE_COUNT);
+      const leaves = await Promise.all(
+        (await tiles.entries(at, end)).map(({ entry }) =>
+          chain.checks(claimedId(entry)) ? openLeafInPool(entry) : null,
+        ),
       );
-    await this.readRecords();
-    for (let at = old?.size ?? 0; at < head.size; ) {
-      const end = Math.min(head.size, (Math.floor(at / BUNDLE_COUNT) + 1) * BUNDLE_COUNT);
-      const entries = await tiles.entries(at, end);
-      const leaves = await Promise.all(entries.map(({ entry }) => openLeafInPool(entry, chain.id)));
       for (const [offset, leaf] of leaves.entries()) chain.addLeaf(leaf, at + offset);
       at = end;
+      this.gateway.progress?.(
+        () => `${chain.bucket}: scanned ${end} of ${size} entries of the log`,
+      );
     }
-    this.note = head.note;
-    return head;
   }
 
-  /** Whatever was relied on must be in the log. Returns `head`, or a later one that was needed. */
-  async awaitLeaves(trusted: TrustedLog, head: Evidence): Promise<Evidence> {
+  /**
+   * Whatever was relied on must be in the log. Returns `scanned`, or a later checkpoint that was needed.
+   * Nobody can tell a record that is withheld from a log that lags, so neither is a finding.
+   */
+  async awaitLeaves(trusted: TrustedLog, scanned: Evidence): Promise<Evidence> {
     const { chain, claimedCount } = this;
-    const { count } = chain;
-    let newest = head;
-    for (const untilMs = performance.now() + trusted.waitMs; chain.loggedCount < count; ) {
-      const seq = chain.loggedCount;
-      if (performance.now() >= untilMs)
-        throw seq < claimedCount
-          ? finding(`record ${seq} is not in the log, although the cluster says that it is`)
-          : new EngineError(
-              "TIMEOUT",
-              `record ${seq} of ${chain.bucket} is not in the log yet; see \`cairn status\``,
-            );
-      newest = await this.followLog(trusted);
-      if (chain.loggedCount < count) await sleep(POLL_MS);
+    const { clock = REAL_CLOCK } = trusted;
+    const [{ count }, untilMs] = [chain, clock.nowMs() + trusted.waitMs];
+    let newest = scanned;
+    for (let isLate = false; chain.loggedCount < count; isLate = clock.nowMs() >= untilMs) {
+      const waitMs = Math.max(0, untilMs - clock.nowMs());
+      const head = isLate ? newest : await newestHead({ ...trusted, waitMs }, newest.size + 1);
+      if (head.size <= newest.size) throw notLogged(chain, claimedCount);
+      if (head.doubt !== null) throw head.doubt;
+      const tiles = await tilesExtending(trusted, head, newest);
+      await this.readRecords();
+      await this.scan(tiles, newest.size);
+      newest = head;
     }
     return newest;
   }
 }
 
-/** A frontend or a cache may lag for a moment, and a cluster that has just started renews its cosignatures. */
-async function newestHead({ log, trust, waitMs }: TrustedLog, sizeMin: number): Promise<Evidence> {
-  for (const untilMs = performance.now() + waitMs; ; await sleep(POLL_MS)) {
-    const bytes = await log.read("checkpoint");
-    if (bytes === null) throw new EngineError("NOT_FOUND", "the log has no checkpoint");
-    const head = trust.open(noteText(bytes));
-    if (head.size >= sizeMin && head.staleness === null) return head;
-    if (performance.now() < untilMs) continue;
-    if (head.size >= sizeMin) throw new EngineError("LOG_HEAD_STALE", head.staleness ?? "");
-    throw new EngineError(
-      "LOG_HEAD_ROLLBACK",
-      `the log has ${head.size} entries, and had ${sizeMin} before`,
-    );
-  }
-}
+const notLogged = ({ bucket, loggedCount: seq }: Chain, claimedCount: number): EngineError =>
+  seq < claimedCount
+    ? new EngineError(
+        "LOG_BEHIND",
+        `record ${seq} is not in the log, although the cluster says that it is`,
+      )
+    : new EngineError(
+        "TIMEOUT",
+        `record ${seq} of ${bucket} is not in the log yet; see \`cairn status\``,
+      );

@@ -1,15 +1,14 @@
 /**
  * Reads all records of a live bucket, and checks them against each other and against the log.
  */
-import { Chain, finding, noChain } from "../../s3/audit/chain.ts";
+import { reportRestart } from "../../s3/audit/auditor.ts";
+import { Chain, noChain } from "../../s3/audit/chain.ts";
+import { Findings } from "../../s3/audit/findings.ts";
 import type { AuditRecord } from "../../s3/audit/record.ts";
-import type { S3Client } from "../s3.ts";
-import { Follower, type TrustedLog } from "./follow.ts";
-import { type AuditState, stateOf } from "./records.ts";
+import { Follower, openLog, type TrustedLog, tilesExtending } from "./follow.ts";
+import { type AuditState, checkStart, type Gateway, stateOf } from "./records.ts";
 
-export type HistoryPlan = {
-  readonly bucket: string;
-  readonly client: S3Client;
+export type HistoryPlan = Gateway & {
   readonly wantedId: string | undefined;
   /** Null if only the chain can be checked. */
   openLog(): Promise<TrustedLog | null>;
@@ -17,19 +16,30 @@ export type HistoryPlan = {
   onRecord(record: AuditRecord): Promise<void>;
 };
 
+/** Throws the first finding, once it has shown every record that it can. */
 export async function readHistory(plan: HistoryPlan): Promise<AuditState> {
-  const { bucket, client } = plan;
-  const state = await stateOf(client, bucket, plan.wantedId);
-  const chain = new Chain({ ...noChain(bucket, state.id, state.first), count: 0 });
-  const follower = new Follower(client, chain, null);
+  const { bucket, wantedId } = plan;
+  const findings = new Findings();
+  const state = await stateOf(plan, wantedId !== undefined);
+  if (wantedId !== undefined && wantedId !== state.id) reportRestart(findings, wantedId, state.id);
+  const chain = new Chain(noChain(bucket), findings);
+  chain.checkedFrom = Number.POSITIVE_INFINITY;
+  const follower = new Follower(plan, chain);
   follower.onRecord = plan.onRecord;
   await follower.readRecords();
-  if (chain.count <= chain.first) throw finding(`record ${chain.count} is missing`);
+  checkStart(chain, state);
+  findings.throwFirst();
   const trusted = await plan.openLog();
   if (trusted === null) return state;
+  const { head } = await openLog(trusted, 0);
+  if (head.doubt !== null) throw head.doubt;
   // A record that the gateway held back at first is shown now, or else its leaf is a finding.
-  const head = await follower.followLog(trusted);
+  await follower.readRecords();
   follower.onRecord = null;
+  await follower.scan(await tilesExtending(trusted, head, null), 0);
+  findings.throwFirst();
   await follower.awaitLeaves(trusted, head);
+  checkStart(chain, state);
+  findings.throwFirst();
   return state;
 }

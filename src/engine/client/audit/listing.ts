@@ -1,6 +1,6 @@
 /**
- * Lists all versions of a bucket for an audit, as any S3 client would. The answers are untrusted. Every
- * audit lists the whole bucket, so this is its hot path.
+ * Lists a bucket's versions and its objects for an audit, as any S3 client would. The answers are
+ * untrusted. Every audit lists the whole bucket, so this is its hot path.
  */
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { lenientText, utf8 } from "../../base/bytes.ts";
@@ -8,86 +8,110 @@ import { EngineError } from "../../base/errors.ts";
 import { unquoted } from "../../s3/api/attributes.ts";
 import { S3Error } from "../../s3/api/errors.ts";
 import { malformed, parseXml, type XmlElement } from "../../s3/api/xml.ts";
-import type { Listed } from "../../s3/audit/auditor.ts";
-import type { S3Client } from "../s3.ts";
+import type { Auditor } from "../../s3/audit/auditor.ts";
+import { compareObjects, compareVersions, type Listed } from "../../s3/audit/comparison.ts";
+import type { Recorded } from "../../s3/audit/versions.ts";
+import { isMissing } from "../patiently.ts";
+import { bytesFrom, type Gateway } from "./records.ts";
 
-type Markers = Readonly<Record<string, string>>;
+/** A listing repeats a key if its marker was deleted meanwhile, but not this often. */
+const LISTED_PER_RECORD_MAX = 4;
+/** This many objects that no record has put there are still all named. */
+const PLANTED_COUNT_MAX = 100_000;
 
-const ROOT = "ListVersionsResult";
+type Query = Readonly<Record<string, string>>;
+type Kind = {
+  readonly name: string;
+  readonly root: string;
+  readonly query: Query;
+  next(frame: XmlElement): Query;
+};
+
+const VERSIONS: Kind = {
+  name: "versions",
+  root: "ListVersionsResult",
+  query: { versions: "" },
+  next: (frame) => ({
+    "key-marker": decodeURIComponent(frame.required("NextKeyMarker")),
+    "version-id-marker": frame.text("NextVersionIdMarker") ?? "",
+  }),
+};
+const OBJECTS: Kind = {
+  name: "objects",
+  root: "ListBucketResult",
+  query: { "list-type": "2" },
+  next: (frame) => ({ "continuation-token": frame.required("NextContinuationToken") }),
+};
+
+const ENTRY_NAMES = ["Version", "DeleteMarker", "Contents"];
+const FIRST_ENTRY = new RegExp(`<(?:${ENTRY_NAMES.join("|")})>`);
 /** An entry as Cairn writes it, which a pattern reads several times faster than the XML parser. */
 const USUAL_ENTRY = new RegExp(
-  "<(Version|DeleteMarker)><Key>([^<&]*)</Key><LastModified>[^<]*</LastModified>" +
+  `<(${ENTRY_NAMES.join("|")})><Key>([^<&]*)</Key><LastModified>([^<&]*)</LastModified>` +
     "(?:<ETag>&quot;([^<&]*)&quot;</ETag><Size>(\\d+)</Size><StorageClass>\\w*</StorageClass>)?" +
-    "<VersionId>([^<&]*)</VersionId><IsLatest>(true|false)</IsLatest>" +
-    "<Owner><ID>[^<]*</ID><DisplayName>[^<]*</DisplayName></Owner></\\1>",
+    "(?:<VersionId>([^<&]*)</VersionId><IsLatest>(true|false)</IsLatest>" +
+    "<Owner><ID>[^<]*</ID><DisplayName>[^<]*</DisplayName></Owner>)?</\\1>",
   "y",
 );
 
-const documentOf = (text: string): XmlElement => parseXml(utf8(text), ROOT);
+const secondsOf = (date: string): number => Math.floor(Date.parse(date) / 1_000) || 0;
 
 /** The run of entries, and the document without it. */
-function split(text: string): { readonly entries: string; readonly frame: XmlElement } {
-  const from = text.search(/<(?:Version|DeleteMarker)>/);
-  if (from < 0) return { entries: "", frame: documentOf(text) };
-  const to = text.lastIndexOf(`</${ROOT}>`);
-  return { entries: text.slice(from, to), frame: documentOf(text.slice(0, from) + text.slice(to)) };
-}
-
-function markersIn(frame: XmlElement): Markers | null {
-  if (frame.required("IsTruncated") !== "true") return null;
-  return {
-    "key-marker": decodeURIComponent(frame.required("NextKeyMarker")),
-    "version-id-marker": frame.text("NextVersionIdMarker") ?? "",
-  };
+function split(text: string, root: string): { entries: string; frame: XmlElement } {
+  const to = text.lastIndexOf(`</${root}>`);
+  const found = text.search(FIRST_ENTRY);
+  const from = found < 0 ? to : found;
+  const frame = parseXml(utf8(text.slice(0, from) + text.slice(to)), root);
+  return { entries: text.slice(from, to), frame };
 }
 
 function listedIn(entries: string): Listed[] {
   const listed: Listed[] = [];
   for (USUAL_ENTRY.lastIndex = 0; USUAL_ENTRY.lastIndex < entries.length; ) {
     const match = USUAL_ENTRY.exec(entries);
-    if (match === null) return listedInXml(documentOf(`<${ROOT}>${entries}</${ROOT}>`));
-    const [, , key = "", etag, size, version = "", isLatest] = match;
+    if (match === null) return listedInXml(parseXml(utf8(`<Page>${entries}</Page>`), "Page"));
+    const [, , key = "", date = "", etag, size, version = "", isLatest] = match;
     listed.push({
       key: key.includes("%") ? decodeURIComponent(key) : key,
       version,
       isLatest: isLatest === "true",
       size: size === undefined ? undefined : Number(size),
       etag,
+      dateS: secondsOf(date),
     });
   }
   return listed;
 }
 
 const listedInXml = (page: XmlElement): Listed[] =>
-  [...page.all("Version"), ...page.all("DeleteMarker")].map((each) => {
+  ENTRY_NAMES.flatMap((name) => page.all(name)).map((each) => {
     const size = each.text("Size");
     const etag = each.text("ETag");
     return {
       key: decodeURIComponent(each.required("Key")),
-      version: each.required("VersionId"),
+      version: each.text("VersionId") ?? "",
       isLatest: each.text("IsLatest") === "true",
       size: size === null ? undefined : Number(size),
       etag: etag === null ? undefined : unquoted(etag),
+      dateS: secondsOf(each.required("LastModified")),
     };
   });
 
 /** The gateway makes the next page while this one is read. Throws FRAME_CORRUPT. */
-export async function* listingPages(client: S3Client, bucket: string): AsyncGenerator<Listed[]> {
-  const ask = (markers: Markers): Promise<Uint8Array> => {
-    const query = { versions: "", "encoding-type": "url", ...markers };
-    const body = client.bytes({ method: "GET", path: bucket, query });
-    // Nobody awaits it if the page before ends the audit.
+async function* pagesOf(gateway: Gateway, kind: Kind): AsyncGenerator<Listed[]> {
+  const ask = (markers: Query): Promise<Uint8Array> => {
+    const body = bytesFrom(gateway, { ...kind.query, "encoding-type": "url", ...markers });
+    // Nobody awaits it if the page before ends the listing.
     body.catch(() => undefined);
     return body;
   };
   try {
     for (let body: Promise<Uint8Array> | null = ask({}); body !== null; ) {
-      const { entries, frame } = split(lenientText(await body));
-      const next = markersIn(frame);
-      body = next && ask(next);
+      const { entries, frame } = split(lenientText(await body), kind.root);
+      body = frame.required("IsTruncated") === "true" ? ask(kind.next(frame)) : null;
       await nextTurn();
       const listed = listedIn(entries);
-      if (next !== null && listed.length === 0) throw malformed("A page is empty.");
+      if (body !== null && listed.length === 0) throw malformed("A page is empty.");
       yield listed;
     }
   } catch (cause) {
@@ -95,4 +119,48 @@ export async function* listingPages(client: S3Client, bucket: string): AsyncGene
     const detail = `the bucket's listing is malformed: ${cause.message}`;
     throw new EngineError("FRAME_CORRUPT", detail, { cause });
   }
+}
+
+/** Returns the versions that are gone. If a listing fails, it compares what it has before it throws. */
+export async function compareListings(
+  gateway: Gateway,
+  auditor: Auditor,
+  readRecords: () => Promise<void>,
+): Promise<Set<Recorded>> {
+  const { bucket } = gateway;
+  const list = async (kind: Kind, into: Listed[]): Promise<void> => {
+    const pageEnds = new Set<string>();
+    const countMax = (): number => LISTED_PER_RECORD_MAX * auditor.count;
+    for await (const page of pagesOf(gateway, kind)) {
+      for (const each of page) into.push(each);
+      gateway.progress?.(() => `${bucket}: listed ${into.length} ${kind.name}`);
+      if (into.length > countMax()) await readRecords();
+      if (into.length <= countMax()) continue;
+      const last = JSON.stringify(page.at(-1));
+      if (pageEnds.has(last) || into.length > countMax() + PLANTED_COUNT_MAX)
+        throw new EngineError("UNAVAILABLE", `the listing of ${bucket} does not end`);
+      pageEnds.add(last);
+    }
+  };
+  const [versions, objects]: [Listed[], Listed[]] = [[], []];
+  let isWhole = false;
+  let failure: EngineError | null = null;
+  auditor.watch();
+  try {
+    await list(VERSIONS, versions).catch(unlessBucketIsGone);
+    isWhole = true;
+    await list(OBJECTS, objects).catch(unlessBucketIsGone);
+  } catch (error) {
+    if (!(error instanceof EngineError)) throw error;
+    failure = error;
+  }
+  await readRecords();
+  const gone = compareVersions(auditor, versions, isWhole);
+  if (failure !== null) throw failure;
+  compareObjects(auditor, versions, objects);
+  return gone;
+}
+
+function unlessBucketIsGone(error: unknown): void {
+  if (!isMissing(error)) throw error;
 }

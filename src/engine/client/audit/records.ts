@@ -1,23 +1,21 @@
 /**
  * Reads the state and the records of an audited bucket from a gateway. Nothing here is verified.
  */
-import { setTimeout as sleep } from "node:timers/promises";
 import { lenientText } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
-import { finding } from "../../s3/audit/chain.ts";
+import type { Chain, ChainMemory } from "../../s3/audit/chain.ts";
+import { hashOf, isAuditId, parseRecord } from "../../s3/audit/record.ts";
 import type { Audit } from "../../s3/metadata/schema.ts";
+import { isMissing, type Patience, patiently } from "../patiently.ts";
 import type { S3Ask, S3Client } from "../s3.ts";
 
+export type Gateway = Patience & { readonly bucket: string; readonly client: S3Client };
+type Query = NonNullable<S3Ask["query"]>;
 export type AuditState = Pick<Audit, "id" | "phase" | "first" | "count" | "logged">;
 export type RecordPage = { readonly state: AuditState; readonly records: readonly string[] };
 
 export const ADOPTION_ADVICE =
   "a lost object holds this up until it is deleted or replaced, and `cairn s3 scrub` names it";
-
-const RETRY_MS = 200;
-
-export const isAuditId = (text: unknown): text is string =>
-  typeof text === "string" && /^[0-9a-f]{64}$/.test(text);
 
 export const idOption = {
   name: "id",
@@ -34,10 +32,14 @@ export function givenId(text: string | undefined): string | undefined {
 export async function askAudit(
   client: S3Client,
   bucket: string,
-  query: S3Ask["query"] = {},
+  query: Query = {},
   method = "GET",
 ): Promise<RecordPage> {
   const body = await client.bytes({ method, path: bucket, query: { "cairn-audit": "", ...query } });
+  return pageIn(body);
+}
+
+function pageIn(body: Uint8Array): RecordPage {
   const [head = "", ...records] = lenientText(body).split("\n").slice(0, -1);
   try {
     const state: AuditState = JSON.parse(head);
@@ -52,47 +54,39 @@ export async function askAudit(
   );
 }
 
-/** Asks again while the answer is that the cluster is unavailable, as during an election. */
-export async function patiently<T>(timeoutMs: number, ask: () => Promise<T>): Promise<T> {
-  for (const untilMs = performance.now() + timeoutMs; ; await sleep(RETRY_MS)) {
-    try {
-      return await ask();
-    } catch (error) {
-      if (!(error instanceof EngineError && error.code === "UNAVAILABLE")) throw error;
-      if (performance.now() >= untilMs)
-        throw new EngineError("UNAVAILABLE", `${error.message} See \`cairn status\`.`);
-    }
-  }
-}
+export const bytesFrom = (gateway: Gateway, query: Query): Promise<Uint8Array> =>
+  patiently(gateway, () => gateway.client.bytes({ method: "GET", path: gateway.bucket, query }));
 
-/** With `wantedId`, it is a finding if the bucket has no audit of that ID. */
-export async function stateOf(
-  client: S3Client,
-  bucket: string,
-  wantedId: string | undefined,
-): Promise<AuditState> {
-  const { state } = await askAudit(client, bucket).catch((error: unknown) => {
-    throw wantedId !== undefined && error instanceof EngineError && error.code === "NOT_FOUND"
-      ? finding(`the audited bucket is gone: ${error.message}`)
+export const recordsFrom = async (gateway: Gateway, from: number): Promise<RecordPage> =>
+  pageIn(await bytesFrom(gateway, { "cairn-audit": "", from: String(from) }));
+
+/** Throws S3_AUDIT if the bucket `mustBeAudited` and is not. */
+export async function stateOf(gateway: Gateway, mustBeAudited: boolean): Promise<AuditState> {
+  const body = await bytesFrom(gateway, { "cairn-audit": "" }).catch((error: unknown) => {
+    throw mustBeAudited && isMissing(error)
+      ? new EngineError("S3_AUDIT", `the audited bucket is gone: ${error.message}`)
       : error;
   });
-  if ((wantedId ?? state.id) === state.id) return state;
-  throw finding(`the bucket's audit has the ID ${state.id}, not ${wantedId}: it was begun again`);
+  return pageIn(body).state;
 }
 
-/** The records from `from` up to the newest one when the first page was read. */
-export async function* recordPages(
-  client: S3Client,
-  bucket: string,
-  from: number,
-): AsyncGenerator<RecordPage> {
-  let page = await askAudit(client, bucket, { from: String(from) });
-  const end = page.state.count;
-  for (let at = from + page.records.length; ; at += page.records.length) {
-    yield page;
-    if (at >= end) return;
-    if (page.records.length === 0)
-      throw finding(`record ${at} is missing: the bucket should have ${end} records`);
-    page = await askAudit(client, bucket, { from: String(at) });
-  }
+/** It is a finding if the records do not lead to the audit that the gateway has named. */
+export function checkStart(chain: Chain, { id, first }: AuditState): boolean {
+  if (chain.id === id && chain.first === first && chain.count > first) return true;
+  chain.findings.add("records", `record ${first} is not the start of the newest audit, ${id}`);
+  return false;
+}
+
+/** Null if the bucket still has the last record that an earlier audit saw, or the one after it. */
+export async function whyNotContinued(
+  gateway: Gateway,
+  { count, head }: ChainMemory,
+): Promise<string | null> {
+  const { state, records } = await recordsFrom(gateway, count - 1);
+  if (state.count < count)
+    return `record ${state.count} is gone: an earlier audit saw ${count} records`;
+  const isLink = (text: string): boolean =>
+    hashOf(text) === head || parseRecord(text)?.prev === head;
+  if (head === "" || records.slice(0, 2).some(isLink)) return null;
+  return `the records before ${count} are not those that an earlier audit saw`;
 }

@@ -1,152 +1,219 @@
 /**
- * One audit of a live bucket: feeds the `Auditor` with the log, the records, the listing and the
- * bytes. Clients may write meanwhile, so records are always read after what they must explain.
+ * One audit of a live bucket: feeds the `Auditor` with the log, the records, the listings and the
+ * bytes. It goes on after a finding, and as far as it can after an obstacle. Clients may write
+ * meanwhile, so records are always read after what they must explain.
  */
-import { EngineError } from "../../base/errors.ts";
+import { utf8 } from "../../base/bytes.ts";
+import { EngineError, type ErrorCode } from "../../base/errors.ts";
+import type { Checkpoint } from "../../log/format/checkpoint.ts";
+import { verifyCheckpoint } from "../../log/format/log-key.ts";
+import { Auditor, type KeyChange, noMemory, reportRestart } from "../../s3/audit/auditor.ts";
+import { type Finding, Findings } from "../../s3/audit/findings.ts";
+import type { ProvenTiles } from "../proven-tiles.ts";
+import { type DeepCounts, hashAll } from "./deep.ts";
+import { Follower, type OpenedLog, openLog, type TrustedLog, tilesExtending } from "./follow.ts";
+import { compareListings } from "./listing.ts";
 import {
-  type AuditMemory,
-  Auditor,
-  type KeyChange,
-  type Listed,
-  noMemory,
-} from "../../s3/audit/auditor.ts";
-import { finding } from "../../s3/audit/chain.ts";
-import type { LockRules } from "../../s3/audit/retention.ts";
-import type { Recorded } from "../../s3/audit/versions.ts";
-import type { S3Client } from "../s3.ts";
-import { doubtAbout } from "./deep.ts";
-import { Follower, type TrustedLog } from "./follow.ts";
-import { listingPages } from "./listing.ts";
-import { ADOPTION_ADVICE, recordPages, stateOf } from "./records.ts";
+  ADOPTION_ADVICE,
+  type AuditState,
+  checkStart,
+  type Gateway,
+  stateOf,
+  whyNotContinued,
+} from "./records.ts";
 import type { SavedAudit } from "./state-file.ts";
-import type { Evidence } from "./trust.ts";
 
-const READS_AT_ONCE = 8;
-/** A listing repeats a key if its marker was deleted meanwhile, but not this often. */
-const LISTED_PER_RECORD_MAX = 4;
+/** Errors that show a log which contradicts its own signed checkpoint. */
+const FORGERIES: readonly ErrorCode[] = [
+  "LOG_HEAD_FORK",
+  "LOG_ROOT_MISMATCH",
+  "LOG_ENTRY_MISMATCH",
+];
 
-export type AuditPlan = TrustedLog & {
-  readonly bucket: string;
-  readonly client: S3Client;
-  readonly saved: SavedAudit | null;
-  readonly wantedId: string | undefined;
-  readonly isDeep: boolean;
-  readonly allowsBypass?: boolean;
-};
+export type AuditPlan = TrustedLog &
+  Gateway & {
+    readonly saved: SavedAudit | null;
+    readonly wantedId: string | undefined;
+    readonly isDeep: boolean;
+    readonly allowsBypass?: boolean;
+    /** The code of the findings that the auditor accepts. */
+    readonly acceptCode?: string | undefined;
+  };
 
-export type AuditReport = {
+export type Verdict = "passed" | "unfinished" | "tampered";
+
+export type AuditReport = DeepCounts & {
+  readonly verdict: Verdict;
+  /** Those of a report that has passed were accepted just now. */
+  readonly findings: readonly Finding[];
+  /** Null if there are no findings, or the audit did not finish. */
+  readonly acceptCode: string | null;
+  /** The findings that were accepted before, and still hold. */
+  readonly acceptedCount: number;
+  /** What kept the audit from finishing. */
+  readonly obstacles: readonly EngineError[];
+  /** It may be stored only if the audit has passed. */
   readonly saved: SavedAudit;
-  readonly head: Evidence;
+  readonly log: OpenedLog | null;
   /** Since the saved audit, or since the first record. */
   readonly changes: readonly KeyChange[];
-  /** Of a deep audit: the versions that were read, and those under a customer key or replaced meanwhile. */
-  readonly hashed: number;
-  readonly skipped: number;
 };
 
-export async function auditBucket(plan: AuditPlan): Promise<AuditReport> {
-  const { bucket, client, saved, allowsBypass = false } = plan;
-  const { id, first } = await stateOf(client, bucket, saved?.id ?? plan.wantedId);
-  const rules = { nowMs: () => Date.now(), allowsBypass };
-  const memory = saved?.timeMs === 0 ? await withLocks(client, saved, rules) : saved;
-  return new Run(plan, new Auditor(memory ?? noMemory(bucket, id, first), rules)).all();
-}
+/** The log as an audit may scan it, and the first entry that it has not scanned before. */
+type Scannable = { readonly tiles: ProvenTiles; readonly from: number };
 
-/** An older state file lacks the locks, so its records are read once more. */
-async function withLocks(
-  client: S3Client,
-  saved: SavedAudit,
-  rules: LockRules,
-): Promise<AuditMemory> {
-  const { bucket, id, first, count, head, awaited } = saved;
-  const auditor = new Auditor(noMemory(bucket, id, first), rules);
-  for await (const { records } of recordPages(client, bucket, first)) {
-    for (const text of records.slice(0, count - auditor.count)) auditor.addRecord(text);
-    if (auditor.count === count) break;
-  }
-  if (auditor.head !== head)
-    throw finding(`the records before ${count} are not those that an earlier audit saw`);
-  return { ...auditor.memory(), awaited, changes: [] };
+/** Throws if it cannot even begin. */
+export const auditBucket = (plan: AuditPlan): Promise<AuditReport> => new Run(plan).all();
+
+/** The first reason why the audit has not passed. */
+export function failureOf({ verdict, findings, obstacles }: AuditReport): EngineError | null {
+  const [first] = verdict === "tampered" ? findings : obstacles;
+  return first === undefined ? null : new EngineError(first.code, first.message);
 }
 
 class Run {
   private readonly plan: AuditPlan;
-  private readonly auditor: Auditor;
-  private readonly follower: Follower;
+  private readonly findings: Findings;
+  private readonly obstacles: EngineError[] = [];
+  private log: OpenedLog | null = null;
+  private counts: DeepCounts = { hashed: 0, skipped: 0 };
 
-  constructor(plan: AuditPlan, auditor: Auditor) {
+  constructor(plan: AuditPlan) {
     this.plan = plan;
-    this.auditor = auditor;
-    this.follower = new Follower(plan.client, auditor, plan.saved?.checkpoint ?? null);
+    this.findings = new Findings(plan.saved?.accepted);
   }
 
   async all(): Promise<AuditReport> {
-    const { auditor, follower, plan } = this;
-    const first = await follower.followLog(plan);
-    if (!auditor.isReady)
+    const { plan, findings } = this;
+    const { bucket, saved } = plan;
+    const rules = { nowMs: () => Date.now(), allowsBypass: plan.allowsBypass === true };
+    const wantedId = saved?.id ?? plan.wantedId;
+    const state = await stateOf(plan, wantedId !== undefined).catch((error: unknown) => {
+      if (saved === null || !(error instanceof EngineError) || error.code !== "S3_AUDIT")
+        throw error;
+      findings.add("records", error.message);
+      this.obstacles.push(new EngineError("NOT_FOUND", `${bucket} has no records to go on from`));
+      return null;
+    });
+    if (state === null) {
+      const auditor = new Auditor(saved ?? noMemory(bucket), rules, findings);
+      await this.compareContents(auditor, async () => {});
+      return this.reportOf(auditor);
+    }
+    const isRestarted = wantedId !== undefined && wantedId !== state.id;
+    if (isRestarted) reportRestart(findings, wantedId, state.id);
+    const loss = saved && (await whyNotContinued(plan, saved));
+    const scannable = await this.openLog(isRestarted || loss !== null);
+    if (loss !== null) findings.add("records", loss, { evidence: `lost ${saved?.head}` });
+    // An older state file lacks dates or locks, which are in the records.
+    const isReplayed = isRestarted || loss !== null || scannable?.from === 0 || !saved?.hasDates;
+    const auditor =
+      saved !== null && isReplayed
+        ? Auditor.replaying({ ...saved, isContinued: loss === null }, rules, findings)
+        : new Auditor(saved ?? noMemory(bucket, state.id, state.first), rules, findings);
+    const from = isReplayed ? 0 : (scannable?.from ?? 0);
+    await this.attempt(() => this.follow(auditor, state, scannable && { ...scannable, from }));
+    return this.reportOf(auditor);
+  }
+
+  /** Null if the log cannot be used. `isBroken`: the bucket's own history is not the saved one. */
+  private async openLog(isBroken: boolean): Promise<Scannable | null> {
+    const { plan, findings } = this;
+    if (plan.saved === null) {
+      this.log = await openLog(plan, 0);
+      if (this.log.head.doubt !== null) this.obstacles.push(this.log.head.doubt);
+      return { tiles: await tilesExtending(plan, this.log.head, null), from: 0 };
+    }
+    const evidence = plan.saved.checkpoint;
+    const old = this.savedCheckpoint(evidence);
+    return this.attempt(async () => {
+      this.log = await openLog(plan, old instanceof EngineError ? 0 : old.size);
+      const { head } = this.log;
+      if (head.doubt !== null) this.obstacles.push(head.doubt);
+      const anew = async ({ code, message }: EngineError): Promise<Scannable> => {
+        findings.add("log", message, { code, evidence });
+        return { tiles: await tilesExtending(plan, head, null), from: 0 };
+      };
+      if (old instanceof EngineError) return anew(old);
+      if (head.size < old.size) {
+        // A cache can give an older checkpoint, so only the bucket itself shows that something was lost.
+        const message = `the log has ${head.size} entries, and had ${old.size} before`;
+        if (!isBroken) throw new EngineError("LOG_BEHIND", message);
+        return anew(new EngineError("LOG_HEAD_ROLLBACK", message));
+      }
+      try {
+        return { tiles: await tilesExtending(plan, head, old), from: old.size };
+      } catch (error) {
+        if (error instanceof EngineError && error.code === "LOG_HEAD_FORK") return anew(error);
+        throw error;
+      }
+    });
+  }
+
+  /** Its witnesses were checked when it was new, and the policy may have changed since. */
+  private savedCheckpoint(note: string): Checkpoint | EngineError {
+    try {
+      return verifyCheckpoint(utf8(note), this.plan.trust.keyFor(note));
+    } catch (error) {
+      if (!(error instanceof EngineError)) throw error;
+      return new EngineError(error.code, `an earlier audit saw another log: ${error.message}`);
+    }
+  }
+
+  private async follow(auditor: Auditor, state: AuditState, log: Scannable | null): Promise<void> {
+    const { plan } = this;
+    const follower = new Follower(plan, auditor);
+    await follower.readRecords();
+    auditor.catchUp();
+    if (!checkStart(auditor, state))
+      this.obstacles.push(new EngineError("NOT_READY", "the audit must be begun again"));
+    if (log !== null) await this.attempt(() => follower.scan(log.tiles, log.from));
+    const wasReady = auditor.isReady;
+    if (auditor.knowsAll) await this.compareContents(auditor, () => follower.readRecords());
+    if (!wasReady || !auditor.isReady)
       throw new EngineError(
         "NOT_READY",
         `the objects that ${plan.bucket} had before its audit are not all recorded yet; ${ADOPTION_ADVICE}`,
       );
-    await this.compareListing();
-    const counts = plan.isDeep ? await this.hashAll() : { hashed: 0, skipped: 0 };
-    const head = await follower.awaitLeaves(plan, first);
-    const changes = auditor.takeChanges();
-    return { saved: { ...auditor.memory(), checkpoint: head.note }, head, changes, ...counts };
+    if (this.log !== null && this.obstacles.length === 0)
+      this.log = { ...this.log, head: await follower.awaitLeaves(plan, this.log.head) };
   }
 
-  private async compareListing(): Promise<void> {
-    const { auditor, follower, plan } = this;
-    auditor.watch();
-    const listing: Listed[] = [];
-    const isTooLong = (): boolean =>
-      listing.length > LISTED_PER_RECORD_MAX * (auditor.count - auditor.first);
-    for await (const page of listingPages(plan.client, plan.bucket)) {
-      for (const each of page) listing.push(each);
-      if (isTooLong()) await follower.readRecords();
-      if (!isTooLong()) continue;
-      auditor.compare(listing, false);
-      throw new EngineError("UNAVAILABLE", `the listing of ${plan.bucket} repeats itself`);
+  private async compareContents(auditor: Auditor, readRecords: () => Promise<void>): Promise<void> {
+    const { plan, obstacles } = this;
+    const gone = await this.attempt(() => compareListings(plan, auditor, readRecords));
+    if (!plan.isDeep) return;
+    const deep = { auditor, readRecords, obstacles, gone: gone ?? new Set() };
+    this.counts = (await this.attempt(() => hashAll(plan, deep))) ?? this.counts;
+  }
+
+  /** Null if the step met an obstacle. */
+  private async attempt<T>(step: () => Promise<T>): Promise<T | null> {
+    try {
+      return await step();
+    } catch (error) {
+      if (!(error instanceof EngineError)) throw error;
+      const { code, message } = error;
+      if (FORGERIES.includes(code)) this.findings.add("log", message, { code });
+      this.obstacles.push(error);
+      return null;
     }
-    await follower.readRecords();
-    auditor.compare(listing);
   }
 
-  /** The newest version is read as other clients read it, and by its ID if one wrote meanwhile. */
-  private async hashAll(): Promise<Pick<AuditReport, "hashed" | "skipped">> {
-    const { auditor } = this;
-    auditor.watch();
-    const covered = auditor.covered();
-    const objects = auditor.versions().filter(({ etag }) => etag !== undefined);
-    const readable = objects.filter(({ sha256 }) => sha256 !== undefined);
-    const doubts = await this.doubtsAbout(readable, (each) => covered.has(each));
-    const overtaken = [...doubts.keys()].filter(
-      (each) => !covered.has(each) && auditor.hasKeyChanged(each.key) && !auditor.hasChanged(each),
-    );
-    for (const each of overtaken) doubts.delete(each);
-    for (const [each, doubt] of await this.doubtsAbout(overtaken, () => true))
-      doubts.set(each, doubt);
-    for (const [each, doubt] of [...doubts].sort(([a], [b]) => a.seq - b.seq))
-      if (!auditor.hasChanged(each)) throw doubt;
-    const hashed = readable.length - doubts.size;
-    return { hashed, skipped: objects.length - hashed };
-  }
-
-  /** Reads the versions, and then the records that could excuse them. */
-  private async doubtsAbout(
-    versions: readonly Recorded[],
-    isById: (recorded: Recorded) => boolean,
-  ): Promise<Map<Recorded, EngineError>> {
-    const { client, bucket } = this.plan;
-    const [queue, doubts] = [versions.values(), new Map<Recorded, EngineError>()];
-    const work = async (): Promise<void> => {
-      for (const recorded of queue) {
-        const doubt = await doubtAbout(client, bucket, recorded, isById(recorded));
-        if (doubt !== null) doubts.set(recorded, doubt);
-      }
+  private reportOf(auditor: Auditor): AuditReport {
+    const { plan, obstacles, log } = this;
+    const findings = this.findings.all();
+    const isFinished = obstacles.length === 0;
+    const acceptCode = isFinished && findings.length > 0 ? this.findings.acceptCode() : null;
+    const isClean =
+      findings.length === 0 || (acceptCode !== null && acceptCode === plan.acceptCode);
+    const verdict = isClean ? (isFinished ? "passed" : "unfinished") : "tampered";
+    const changes = auditor.takeChanges(verdict === "passed" ? auditor.loggedCount : auditor.count);
+    const checkpoint = log?.head.note ?? "";
+    return {
+      ...{ verdict, findings, acceptCode, obstacles, log, changes, ...this.counts },
+      acceptedCount: this.findings.acceptedCount,
+      saved: { ...auditor.memory(), checkpoint, accepted: this.findings.marks(), hasDates: true },
     };
-    await Promise.all(Array.from({ length: READS_AT_ONCE }, work));
-    if (doubts.size > 0) await this.follower.readRecords();
-    return doubts;
   }
 }

@@ -14,7 +14,13 @@ const HEADER = "cairn/s3-audit-state@v1";
 const STATE_LIMIT = { of: "a state file", bytesMax: 1_024 * 1_024 * 1_024 };
 
 /** The first release with audits kept no locks, no changes and no time. `timeMs` is then 0. */
-export type SavedAudit = AuditMemory & { readonly checkpoint: string };
+export type SavedAudit = AuditMemory & {
+  readonly checkpoint: string;
+  /** The marks of the findings that the auditor has accepted. */
+  readonly accepted: readonly string[];
+  /** False in a file of 0.4.0 or earlier. */
+  readonly hasDates: boolean;
+};
 
 /** A version without its field names. A delete marker has nulls after its number. */
 type Row = [
@@ -44,7 +50,10 @@ function toRow({ key, version, stamp, seq, size, etag, sha256, parts, lock }: Re
   return row;
 }
 
-const fromRow = ([key, version, stamp, seq, size, etag, sha256, parts, lock]: Row): Recorded => ({
+const fromRow = (
+  [key, version, stamp, seq, size, etag, sha256, parts, lock]: Row,
+  dateS?: number | null,
+): Recorded => ({
   key,
   version,
   stamp,
@@ -54,6 +63,7 @@ const fromRow = ([key, version, stamp, seq, size, etag, sha256, parts, lock]: Ro
   sha256: sha256 ?? undefined,
   parts: parts ?? undefined,
   lock,
+  dateS: dateS ?? undefined,
 });
 
 /** Null if there is no such file. */
@@ -70,11 +80,15 @@ export async function readState(file: string): Promise<SavedAudit | null> {
   const json = text.slice(at).trimEnd();
   if (text.slice(0, at).trim() !== `${HEADER} ${hashOf(json)}`)
     throw new EngineError("BAD_OPTION", `--state ${file}: not the state of an audit, or damaged`);
-  const stored = JSON.parse(json);
-  return { timeMs: 0, changes: [], ...stored, versions: stored.versions.map(fromRow) };
+  const { dates, ...stored } = JSON.parse(json);
+  const versions = stored.versions.map((row: Row, at: number) => fromRow(row, dates?.[at]));
+  const hasDates = dates !== undefined;
+  return { timeMs: 0, changes: [], accepted: [], ...stored, versions, hasDates };
 }
 
-export function writeState(file: string, saved: SavedAudit): Promise<void> {
-  const json = JSON.stringify({ ...saved, versions: saved.versions.map(toRow) });
+/** The dates stand beside the rows, so that an earlier release can still read the file. */
+export function writeState(file: string, { hasDates, ...saved }: SavedAudit): Promise<void> {
+  const dates = hasDates ? saved.versions.map(({ dateS }) => dateS ?? null) : undefined;
+  const json = JSON.stringify({ ...saved, versions: saved.versions.map(toRow), dates });
   return writeNamedFile(file, `${HEADER} ${hashOf(json)}\n${json}\n`);
 }

@@ -19,11 +19,13 @@ export type Evidence = Checkpoint & {
   readonly cosigned: readonly string[];
   /** When a whole quorum last knew no newer checkpoint. Null if there is no such time. */
   readonly cosignedMs: number | null;
-  /** Why it does not show the log as it is now. Null if it does, or if no witnesses are required. */
-  readonly staleness: string | null;
+  /** Why it may not show the log as it is now. Null if it does, or if no witnesses are required. */
+  readonly doubt: EngineError | null;
 };
 
 export type Trust = {
+  /** Those of the policy that have a URL. */
+  readonly witnesses: readonly { readonly name: string; readonly url: string }[];
   keyFor(note: string): LogKey;
   /** Checks the log's signature, and those of the policy's quorum. */
   open(note: string): Evidence;
@@ -36,6 +38,7 @@ export function trustIn(given: Vkey | null, policy?: Policy, maxAgeMs = MAX_AGE_
     throw new EngineError("LOG_SIGNATURE", "no log of the policy has signed the checkpoint");
   };
   return {
+    witnesses: policy?.named.flatMap(({ name, url }) => (url === null ? [] : { name, url })) ?? [],
     keyFor,
     open(note) {
       const vkey = keyFor(note);
@@ -46,7 +49,7 @@ export function trustIn(given: Vkey | null, policy?: Policy, maxAgeMs = MAX_AGE_
         note,
         cosigned: Array.from(times.keys(), ({ name }) => name),
       };
-      if (!policy?.quorum) return { ...opened, cosignedMs: null, staleness: null };
+      if (!policy?.quorum) return { ...opened, cosignedMs: null, doubt: null };
       const nowMs = Date.now();
       const secondsMax = (nowMs + CLOCK_SKEW_MS) / 1_000;
       const seconds = quorumTime(policy.quorum, times, secondsMax);
@@ -54,7 +57,8 @@ export function trustIn(given: Vkey | null, policy?: Policy, maxAgeMs = MAX_AGE_
       const isFresh = cosignedMs !== null && nowMs - cosignedMs <= maxAgeMs;
       const ages = Array.from(times, ([{ name }, at]) => `${name} ${ageText(at * 1_000, nowMs)}`);
       const staleness = `no quorum has cosigned the checkpoint within the last ${spanText(maxAgeMs)}: ${ages.join(", ")}`;
-      return { ...opened, cosignedMs, staleness: isFresh ? null : staleness };
+      const doubt = isFresh ? null : new EngineError("LOG_HEAD_STALE", staleness);
+      return { ...opened, cosignedMs, doubt };
     },
   };
 }

@@ -41,13 +41,6 @@ export function mayPass(reply: Reply): boolean {
   return status >= 500 || [408, 429].includes(status) || PASSING_CODES.includes(s3CodeOf(reply));
 }
 
-/** `Retry-After` has seconds, or a date by the server's clock (RFC 9110 section 10.2.3). */
-export function retryAfterMsOf({ headers }: Reply): number {
-  const text = headers.get("retry-after") ?? "";
-  if (/^\d+$/.test(text)) return 1_000 * Number(text);
-  return Date.parse(text) - (Date.parse(headers.get("date") ?? "") || Date.now()) || 0;
-}
-
 /** A field of an error document. A proxy's plain text counts as the message. */
 function fieldOf(reply: Reply, name: string): string {
   let text = "";

@@ -6,9 +6,10 @@ import { joinBytes, letGo } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { PublishTarget, S3Access } from "../../node/config/publish-config.ts";
 import { parseXml } from "../../s3/api/xml.ts";
+import { retryAfterMsOf } from "../patiently.ts";
 import { Retrier } from "./retrier.ts";
 import { S3Prefix, type S3Request } from "./s3-prefix.ts";
-import { isFull, mayPass, type Reply, retryAfterMsOf, s3CodeOf, saidIn } from "./s3-reply.ts";
+import { isFull, mayPass, type Reply, s3CodeOf, saidIn } from "./s3-reply.ts";
 import type { BeforeRepeat, FileKind, Patience, Range, StoredFile, Target } from "./target.ts";
 
 /** A transfer gets more time than the timeout, as if it ran at 64 KiB/s. */
@@ -178,7 +179,10 @@ export class S3Target implements Target {
       send,
       setbackIn: (reply) =>
         mayPass(reply)
-          ? { error: remote.refusal(request, reply), waitMs: retryAfterMsOf(reply) }
+          ? {
+              error: remote.refusal(request, reply),
+              waitMs: retryAfterMsOf((name) => reply.headers.get(name)),
+            }
           : null,
       beforeRepeat: request.beforeRepeat,
     });

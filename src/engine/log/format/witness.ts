@@ -33,13 +33,17 @@ export type WitnessVerdict =
   | { readonly kind: "elsewhere"; readonly size: number }
   | { readonly kind: "failed"; readonly why: string };
 
+/** The size in the body of a 409. */
+export const sizeIn = (text: string): number | null =>
+  /^\d{1,15}\n?$/.test(text) ? Number(text) : null;
+
 /** `checkpoint` is the signed text of the checkpoint in the request. */
 export function verdictOf(answer: WitnessAnswer, checkpoint: string, vkey: Vkey): WitnessVerdict {
   const { oldSize, status } = answer;
   const text = new TextDecoder().decode(answer.body);
   const line = status === 200 ? cosignatureIn(text, checkpoint, vkey) : null;
   if (line !== null) return { kind: "cosigned", line };
-  const size = status === 409 && /^\d{1,15}\n?$/.test(text) ? Number(text) : null;
+  const size = status === 409 ? sizeIn(text) : null;
   if (size !== null && size !== oldSize) return { kind: "elsewhere", size };
   // For two roots of one size, the specification asks for 422. Its earlier versions asked for 409.
   if (size !== null || status === 422)

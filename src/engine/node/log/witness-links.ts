@@ -60,7 +60,12 @@ export class WitnessLinks {
   }
 
   /** Never rejects. A witness gets neither the cluster's tokens nor its client certificate. */
-  private async post({ url, oldSize, size, body }: RequestOf<"witness.add">): Promise<Answered> {
+  async post({
+    url,
+    oldSize,
+    size,
+    body,
+  }: Omit<RequestOf<"witness.add">, "kind">): Promise<Answered> {
     const answered = (status: number, body: Uint8Array): Answered => ({
       kind: "witness.answered",
       oldSize,

@@ -1,16 +1,17 @@
 /**
- * The checks of an audit (docs/design/audit.md), without any I/O. It replays a bucket's chain of
- * records, and compares the result with a listing. Each check throws S3_AUDIT at the first thing that
- * is wrong.
+ * Replays a bucket's records into the versions that it should have (docs/design/audit.md), without any
+ * I/O. It carries them across a restart of the audit, and compares them with those of an earlier audit
+ * whose history the bucket no longer has.
  */
-import { Chain, type ChainMemory, finding, noChain } from "./chain.ts";
+import { Chain, type ChainMemory, noChain } from "./chain.ts";
+import { type FindingKind, type Findings, versionName } from "./findings.ts";
 import { type AuditRecord, VERSION_OPS } from "./record.ts";
 import { isWeakened, type LockRules, lockAfter, retentionAgainst } from "./retention.ts";
-import { type Recorded, Versions } from "./versions.ts";
+import { differenceOf, type Recorded, recordedBy, Versions } from "./versions.ts";
 
 /** After `superseded` and `hidden`, the older versions stay. */
-export type ChangeKind = "replaced" | "superseded" | "deleted" | "hidden";
-/** A record that changed what a key had before. */
+export type ChangeKind = "added" | "replaced" | "superseded" | "deleted" | "hidden";
+/** A record that changed what a key has. */
 export type KeyChange = Pick<AuditRecord, "seq" | "timeMs" | "by" | "detail"> & {
   readonly change: ChangeKind;
   readonly key: string;
@@ -27,15 +28,10 @@ export type AuditMemory = ChainMemory & {
   readonly versions: readonly Recorded[];
 };
 
-/** A delete marker has neither size nor ETag. */
-export type Listed = Pick<Recorded, "key" | "version" | "size" | "etag"> & {
-  readonly isLatest: boolean;
-};
+/** `isContinued`: the bucket still has the last record that the earlier audit saw. */
+type Earlier = AuditMemory & { readonly isContinued: boolean };
 
-export const versionName = ({ key, version }: Pick<Recorded, "key" | "version">): string =>
-  JSON.stringify(key) + (version === "null" ? "" : ` version ${JSON.stringify(version)}`);
-
-export const noMemory = (bucket: string, id: string, first: number): AuditMemory => ({
+export const noMemory = (bucket: string, id?: string, first?: number): AuditMemory => ({
   ...noChain(bucket, id, first),
   isReady: false,
   timeMs: 0,
@@ -43,38 +39,55 @@ export const noMemory = (bucket: string, id: string, first: number): AuditMemory
   versions: [],
 });
 
+export function reportRestart(findings: Findings, oldId: string, newId: string): void {
+  const message = `the bucket's audit has the ID ${newId}, not ${oldId}: it was begun again`;
+  findings.add("restart", message, { evidence: newId });
+}
+
 export class Auditor extends Chain {
+  /** Whether every version has a record under the present ID. */
   isReady: boolean;
+  /** Whether it knows every version, also if they are being recorded again. */
+  knowsAll: boolean;
+  readonly known = new Versions();
   private timeMs: number;
   private changes: KeyChange[];
   private readonly rules: LockRules;
-  private readonly known = new Versions();
+  /** The versions that a restarted audit has yet to record again. */
+  private unconfirmed = new Set<Recorded>();
   /** The version IDs that have changed since `watch`, by key. */
   private changed: Map<string, Set<string>> | null = null;
+  /** While this is set, the records are those from before that audit, and nothing is reported. */
+  private earlier: Earlier | null = null;
 
-  constructor(memory: AuditMemory, rules: LockRules) {
-    super(memory);
-    ({ isReady: this.isReady, timeMs: this.timeMs } = memory);
+  constructor(memory: AuditMemory, rules: LockRules, findings: Findings) {
+    super(memory, findings);
+    ({ isReady: this.isReady, isReady: this.knowsAll, timeMs: this.timeMs } = memory);
     this.changes = [...memory.changes];
     this.rules = rules;
     for (const each of memory.versions) this.known.set(each);
   }
 
+  /** It reads the bucket's records from the very first, and compares when it comes to where `earlier` ended. */
+  static replaying(earlier: Earlier, rules: LockRules, findings: Findings): Auditor {
+    const auditor = new Auditor(noMemory(earlier.bucket), rules, findings);
+    auditor.earlier = earlier;
+    auditor.checkedFrom = Number.POSITIVE_INFINITY;
+    return auditor;
+  }
+
   memory(): AuditMemory {
     const { bucket, id, first, count, head, isReady, timeMs, changes } = this;
-    const chain = { bucket, id, first, count, head, awaited: [...this.awaited] };
-    return { ...chain, isReady, timeMs, changes, versions: this.versions() };
+    const awaited = Array.from(this.awaited, ([seq, { hash }]) => [seq, hash] as const);
+    const chain = { bucket, id, first, count, head, awaited };
+    return { ...chain, isReady, timeMs, changes, versions: this.known.all() };
   }
 
-  /** The changes whose records are in the log. The others wait for a later call. */
-  takeChanges(): KeyChange[] {
-    const { changes, loggedCount } = this;
-    this.changes = changes.filter(({ seq }) => seq >= loggedCount);
-    return changes.filter(({ seq }) => seq < loggedCount);
-  }
-
-  versions(): Recorded[] {
-    return this.known.all();
+  /** The changes of the records before `count`. The others wait for a later call. */
+  takeChanges(count: number): KeyChange[] {
+    const { changes } = this;
+    this.changes = changes.filter(({ seq }) => seq >= count);
+    return changes.filter(({ seq }) => seq < count);
   }
 
   /** The versions that are not their key's newest, of those that have not changed since `watch`. */
@@ -82,13 +95,41 @@ export class Auditor extends Chain {
     return this.known.covered((each) => !this.hasChanged(each));
   }
 
-  override addRecord(text: string): AuditRecord {
-    const record = super.addRecord(text);
+  override addRecord(text: string, claimedCount?: number): AuditRecord | null {
+    const record = super.addRecord(text, claimedCount);
+    if (record === null) return null;
+    const { op, detail = "" } = record;
+    if (VERSION_OPS.includes(op)) this.replay(record);
+    else if (op === "retain" || op === "hold") this.relock(record);
+    else if (op === "ready") this.becomeReady();
+    else if (op === "end" && this.earlier === null) reportRestart(this.findings, this.id, detail);
     this.timeMs = record.timeMs;
-    this.isReady ||= record.op === "ready";
-    if (VERSION_OPS.includes(record.op)) this.replay(record);
-    else if (record.op === "retain" || record.op === "hold") this.relock(record);
     return record;
+  }
+
+  /** Ends a replay, and names what differs from the earlier audit. Call it once the records are read. */
+  catchUp(): void {
+    const { earlier, known } = this;
+    if (earlier === null) return;
+    [this.earlier, this.checkedFrom] = [null, this.first];
+    this.changes = earlier.isContinued ? [...earlier.changes] : [];
+    const unseen = new Set(known.all());
+    for (const before of earlier.versions) {
+      const now = known.get(before.key, before.version);
+      if (now !== undefined) {
+        unseen.delete(now);
+        this.confirm(before, now, "an earlier audit saw");
+      } else if (this.knowsAll) {
+        const why = "an earlier audit saw it, and the bucket's history has lost it";
+        this.report("gone", `${versionName(before)} is gone: ${why}`, before);
+      } else {
+        known.set(before);
+        this.unconfirmed.add(before);
+      }
+    }
+    const why = "the bucket's history has it from before an earlier audit, which did not see it";
+    for (const each of unseen) this.report("new", `${versionName(each)} is new: ${why}`, each);
+    this.knowsAll = true;
   }
 
   /** From now on, notes what the records change. A listing or a read is no snapshot. */
@@ -104,63 +145,79 @@ export class Auditor extends Chain {
     return this.changed?.has(key) === true;
   }
 
-  /** A listing that began after `watch`, and ended before the last records were read. */
-  compare(listing: Iterable<Listed>, isWhole = true): void {
-    const seen = new Set<Recorded>();
-    const covered = this.covered();
-    for (const listed of listing) {
-      const { key, version } = listed;
-      if (this.hasChanged(listed)) continue;
-      const recorded = this.known.get(key, version);
-      if (recorded === undefined)
-        throw finding(`${versionName(listed)} is in the bucket, but no record put it there`);
-      if (listed.size !== recorded.size || listed.etag !== recorded.etag)
-        throw finding(
-          `${versionName(listed)} is not what record ${recorded.seq} stored: its size or ETag differs`,
-        );
-      // A version that came or went meanwhile may have hidden this one.
-      const mayBeHidden = !listed.isLatest && this.hasKeyChanged(key);
-      if (listed.isLatest === covered.has(recorded) && !mayBeHidden)
-        throw finding(`${JSON.stringify(key)} has another newest version than its records say`);
-      seen.add(recorded);
+  /** A restored bucket shares the records up to its backup, and wrote the others after the earlier audit. */
+  protected override meet({ seq, timeMs }: AuditRecord): void {
+    if (this.earlier === null) return;
+    const { count, isContinued, timeMs: earlierMs } = this.earlier;
+    if (seq >= count || (!isContinued && earlierMs > 0 && timeMs > earlierMs)) this.catchUp();
+  }
+
+  protected override restart(record: AuditRecord): void {
+    if (this.earlier === null && this.id !== "") reportRestart(this.findings, this.id, record.prev);
+    super.restart(record);
+    this.isReady = false;
+    this.unconfirmed = new Set(this.known.all());
+  }
+
+  protected override report(kind: FindingKind, message: string, about?: Partial<Recorded>): void {
+    if (this.earlier === null) super.report(kind, message, about);
+  }
+
+  private becomeReady(): void {
+    for (const each of this.unconfirmed) {
+      const why = "the new audit did not find it, and no record deleted it";
+      this.report("gone", `${versionName(each)} is gone: ${why}`, each);
+      this.noteChanged(each);
+      this.known.delete(each);
     }
-    const lost = this.versions().find((each) => !seen.has(each) && !this.hasChanged(each));
-    if (lost !== undefined && isWhole)
-      throw finding(
-        `${versionName(lost)} is gone: record ${lost.seq} stored it, and no record deleted it`,
-      );
+    this.unconfirmed.clear();
+    [this.isReady, this.knowsAll] = [true, true];
+  }
+
+  /** Both are meant to be one version. It keeps its date, which the record of an adoption lacks. */
+  private confirm(before: Recorded, now: Recorded, source: string): void {
+    const how = differenceOf(before, now);
+    if (how === null) now.dateS ??= before.dateS;
+    else {
+      const message = `${versionName(now)} is not what ${source}: ${how}`;
+      const evidence = `${message} ${now.seq} ${now.sha256}`;
+      if (this.earlier === null) this.findings.add("different", message, { ...now, evidence });
+    }
+  }
+
+  private noteChanged({ key, version }: Pick<Recorded, "key" | "version">): void {
+    this.changed?.set(key, (this.changed.get(key) ?? new Set<string>()).add(version));
   }
 
   private replay(record: AuditRecord): void {
-    const { seq, timeMs, by, op, key = "", version = "", stamp = 0, detail } = record;
+    const { seq, timeMs, by, op, detail } = record;
+    const now = recordedBy(record, this.timeMs);
+    const { key, version } = now;
     const old = this.known.get(key, version);
+    const name = versionName(now);
     // Until all are adopted, a version can be deleted that no record has named.
-    if (this.isReady && (op === "adopt" || (op === "delete" && old === undefined)))
-      throw finding(`record ${seq} is not possible after the records before it`);
-    const change = changeBy(op, old, this.known.hasKey(key));
-    if (old?.lock !== undefined) {
-      const why = old.lock.isHeld
-        ? "under a legal hold"
-        : retentionAgainst(old.lock, record, this.rules);
-      if (why !== null) throw finding(`record ${seq} removed ${versionName(old)} ${why}`);
-    }
+    if (op === "adopt" ? this.isReady : op === "delete" && old === undefined && this.knowsAll)
+      this.report("records", `record ${seq} is not possible: it would ${op} ${name}`, now);
+    if (op !== "adopt") this.checkRemoval(old, record);
+    else if (old !== undefined) this.confirm(old, now, `record ${old.seq} stored`);
+    else if (this.knowsAll)
+      this.report("new", `${name} is new: record ${seq} found it, and none put it there`, now);
+    const change = op === "adopt" ? null : changeBy(op, old, this.known.hasKey(key));
     if (change !== null)
       this.changes.push({ seq, timeMs, by, change, key, versionId: version, detail });
-    this.changed?.set(key, (this.changed.get(key) ?? new Set<string>()).add(version));
-    const { size, etag, sha256, parts } = record;
-    if (op !== "delete")
-      this.known.set({
-        key,
-        version,
-        stamp,
-        seq,
-        size,
-        etag,
-        sha256,
-        parts,
-        lock: lockAfter(record),
-      });
+    this.noteChanged(now);
+    if (old !== undefined) this.unconfirmed.delete(old);
+    if (op !== "delete") this.known.set(now);
     else if (old !== undefined) this.known.delete(old);
+  }
+
+  private checkRemoval(old: Recorded | undefined, record: AuditRecord): void {
+    if (old?.lock === undefined) return;
+    const why = old.lock.isHeld
+      ? "under a legal hold"
+      : retentionAgainst(old.lock, record, this.rules);
+    if (why !== null)
+      this.report("lock", `record ${record.seq} removed ${versionName(old)} ${why}`, old);
   }
 
   private relock(record: AuditRecord): void {
@@ -169,7 +226,8 @@ export class Auditor extends Chain {
     const lock = lockAfter(record, old.lock);
     const why =
       old.lock && isWeakened(old.lock, lock) && retentionAgainst(old.lock, record, this.rules);
-    if (why) throw finding(`record ${record.seq} weakened the lock of ${versionName(old)} ${why}`);
+    const what = `record ${record.seq} weakened the lock of ${versionName(old)}`;
+    if (why) this.report("lock", `${what} ${why}`, old);
     old.lock = lock;
   }
 }
@@ -178,6 +236,6 @@ export class Auditor extends Chain {
 function changeBy(op: string, old: Recorded | undefined, hasKey: boolean): ChangeKind | null {
   if (op === "delete") return "deleted";
   if (old?.etag !== undefined) return op === "mark" ? "deleted" : "replaced";
-  if (!hasKey || op === "adopt") return null;
+  if (!hasKey) return op === "put" ? "added" : null;
   return op === "mark" ? "hidden" : "superseded";
 }

@@ -1,23 +1,23 @@
 /**
  * Checks that a bucket's records form one chain, and matches them with the leaves in the log, without
- * any I/O. Each check throws S3_AUDIT at the first thing that is wrong.
+ * any I/O. It goes on after a finding, since the later records still tell what the bucket should hold.
  */
-import { EngineError } from "../../base/errors.ts";
-import { type AuditRecord, hashOf, type Leaf, parseRecord } from "./record.ts";
-
-export const finding = (detail: string): EngineError => new EngineError("S3_AUDIT", detail);
+import { type FindingKind, type Findings, versionName } from "./findings.ts";
+import { type AuditRecord, hashOf, isAuditId, type Leaf, parseRecord } from "./record.ts";
 
 export type ChainMemory = {
   readonly bucket: string;
+  /** Empty until a chain that is read from the bucket's first record has met its start. */
   readonly id: string;
   readonly first: number;
   readonly count: number;
+  /** Empty if the last record is missing. */
   readonly head: string;
   /** The hashes of the records whose leaves it has not met yet, by number. */
   readonly awaited: readonly (readonly [number, string])[];
 };
 
-export const noChain = (bucket: string, id: string, first: number): ChainMemory => ({
+export const noChain = (bucket: string, id = "", first = 0): ChainMemory => ({
   bucket,
   id,
   first,
@@ -26,18 +26,35 @@ export const noChain = (bucket: string, id: string, first: number): ChainMemory 
   awaited: [],
 });
 
+type About = Pick<AuditRecord, "key" | "version">;
+type Awaited = About & { readonly hash: string };
+type Span = { readonly from: number; readonly to: number };
+
+const isIn = ({ from, to }: Span, seq: number): boolean => from <= seq && seq < to;
+const recordName = (seq: number, about: About): string =>
+  about.key === undefined ? `record ${seq}` : `record ${seq}, of ${versionName(about)},`;
+
 export class Chain {
   readonly bucket: string;
-  readonly id: string;
-  readonly first: number;
-  readonly awaited: Map<number, string>;
+  readonly findings: Findings;
+  id: string;
+  first: number;
   count: number;
   head: string;
+  /** The leaves of a chain that began before this record are not checked once another has replaced it. */
+  checkedFrom: number;
+  protected awaited: Map<number, Awaited>;
+  /** By ID, the chains that a restart has replaced. Their last records may never get a leaf. */
+  private readonly closed = new Map<string, Span & { readonly awaited: Map<number, Awaited> }>();
+  private readonly gaps: Span[] = [];
+  /** The IDs of which the log has more records than the bucket. */
+  private readonly overrun = new Set<string>();
 
-  constructor(memory: ChainMemory) {
+  constructor(memory: ChainMemory, findings: Findings) {
     ({ bucket: this.bucket, id: this.id, first: this.first } = memory);
-    ({ count: this.count, head: this.head } = memory);
-    this.awaited = new Map(memory.awaited);
+    ({ count: this.count, head: this.head, first: this.checkedFrom } = memory);
+    this.findings = findings;
+    this.awaited = new Map(memory.awaited.map(([seq, hash]) => [seq, { hash }]));
   }
 
   /** The log has the leaves of all records before this one. */
@@ -46,37 +63,78 @@ export class Chain {
     return seq;
   }
 
-  /** The bucket's next record. Those before `first` are of earlier audits, whose IDs nobody vouches for. */
-  addRecord(text: string): AuditRecord {
+  /** The bucket's next record, of `claimedCount` in all. Returns null if it cannot be used. */
+  addRecord(text: string, claimedCount = Number.POSITIVE_INFINITY): AuditRecord | null {
     const record = parseRecord(text);
-    const { count: seq, first } = this;
-    if (record === null) throw finding(`record ${seq} is not a valid record`);
-    if (record.seq !== seq)
-      throw finding(`record ${seq} is missing: record ${record.seq} is in its place`);
-    const isStart = record.op === "start";
-    const prev = seq === first ? this.id : seq < first && isStart ? record.prev : this.head;
-    if (record.prev !== prev || record.bucket !== this.bucket)
-      throw finding(`record ${seq} does not follow from the records before it`);
-    if (seq >= first && isStart !== (seq === first))
-      throw finding(`record ${seq} is not possible after the records before it`);
+    if (record === null || record.seq >= claimedCount) {
+      this.report("records", `record ${this.count} is not a valid record`, record ?? {});
+      this.passTo(this.count + 1);
+      return null;
+    }
+    const { seq, op, prev, key, version } = record;
+    this.meet(record);
+    if (seq < this.count) {
+      this.report("records", `${recordName(seq, record)} is out of its place`, record);
+      return null;
+    }
+    if (seq > this.count) this.missUpTo(seq, `record ${seq} is in its place`);
+    const isRestart = op === "start" && prev !== this.id && isAuditId(prev);
+    if (isRestart) this.restart(record);
+    if ((this.head !== "" && prev !== this.head) || record.bucket !== this.bucket)
+      this.report("records", `record ${seq} does not follow from the records before it`);
+    else if ((op === "start") !== (seq === this.first))
+      this.report("records", `record ${seq} is not possible after the records before it`);
     this.head = hashOf(text);
-    if (seq >= first) this.awaited.set(seq, this.head);
+    this.awaited.set(seq, { hash: this.head, key, version });
     this.count++;
     return record;
+  }
+
+  /** The bucket lacks the records from the next one up to `to`. */
+  missUpTo(to: number, why: string): void {
+    this.report("records", `record ${this.count} is missing: ${why}`);
+    this.passTo(to);
+  }
+
+  checks(id: string): boolean {
+    return id === this.id || this.closed.has(id);
   }
 
   /** An entry of the log, as `openLeaf` gives it. The records must have been read after its checkpoint. */
   addLeaf(leaf: Leaf | null, index: number): void {
     if (leaf === null) return;
-    const { seq, hash } = leaf;
-    if (seq >= this.count)
-      throw finding(
-        `record ${seq} is entry ${index} of the log, but the bucket has only ${this.count} records`,
-      );
-    if (this.awaited.get(seq) !== hash)
-      throw finding(
-        `record ${seq} is not the one that entry ${index} of the log commits to: the bucket has two histories`,
-      );
-    this.awaited.delete(seq);
+    const { id, seq, hash } = leaf;
+    const { to, awaited } = this.closed.get(id) ?? { to: this.count, awaited: this.awaited };
+    if (this.gaps.some((gap) => isIn(gap, seq))) return;
+    if (seq >= to) {
+      const message = `record ${seq} is entry ${index} of the log, but the bucket has only ${to} records under that ID`;
+      if (!this.overrun.has(id)) this.findings.add("records", message, { evidence: hash });
+      this.overrun.add(id);
+      return;
+    }
+    const { hash: own, ...about } = awaited.get(seq) ?? { hash: "" };
+    awaited.delete(seq);
+    if (own === hash) return;
+    const message = `${recordName(seq, about)} is not the one that entry ${index} of the log commits to: the bucket has two histories`;
+    this.findings.add("records", message, about);
+  }
+
+  /** Each valid record comes here before it is checked. */
+  protected meet(_record: AuditRecord): void {}
+
+  protected restart({ seq, prev }: AuditRecord): void {
+    const { id, first: from, awaited } = this;
+    if (from >= this.checkedFrom) this.closed.set(id, { from, to: seq, awaited });
+    this.closed.delete(prev);
+    [this.id, this.head, this.first, this.awaited] = [prev, prev, seq, new Map()];
+  }
+
+  protected report(kind: FindingKind, message: string, { key, version }: About = {}): void {
+    this.findings.add(kind, message, { key, version });
+  }
+
+  private passTo(to: number): void {
+    this.gaps.push({ from: this.count, to });
+    [this.count, this.head] = [to, ""];
   }
 }

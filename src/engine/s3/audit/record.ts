@@ -28,7 +28,7 @@ export type AuditRecord = {
   /** Absent under a customer key. With `parts`, it is the hash of their list. */
   readonly sha256?: string | undefined;
   readonly parts?: number | undefined;
-  /** The locks of a version, or for people the name of a setting or its new value. */
+  /** The locks of a version, the new ID in an `end`, or for people a setting or its new value. */
   readonly detail?: string | undefined;
   /** Keeps the hash from confirming a guess at the rest. */
   readonly salt: string;
@@ -65,6 +65,9 @@ const OF_ALL: readonly (keyof AuditRecord)[] = [
 const OF_VERSIONS: readonly (keyof AuditRecord)[] = [...OF_ALL, "key", "version", "stamp"];
 /** The largest that a Date holds. */
 const TIME_MS_MAX = 8.64e15;
+
+export const isAuditId = (text: unknown): text is string =>
+  typeof text === "string" && /^[0-9a-f]{64}$/.test(text);
 
 export const hashOf = (text: string | Uint8Array): string => Bun.SHA256.hash(text, "hex");
 
@@ -156,11 +159,16 @@ export type Leaf = { readonly id: string; readonly seq: number; readonly hash: s
 const LEAF_START = "cairn/s3-audit@v1";
 const LEAF_FORM = /^(\S+ ([0-9a-f]{64}) (0|[1-9]\d{0,14}) ([0-9a-f]{64})) (\S{88})$/;
 const LEAF_BYTES_MAX = 256;
+const ID_LENGTH = 64;
 
 export function signLeaf(seed: Uint8Array, { id, seq, hash }: Leaf): Uint8Array {
   const body = `${LEAF_START} ${id} ${seq} ${hash}`;
   return utf8(`${body} ${signEd25519(seed, utf8(body)).toBase64()}`);
 }
+
+/** The ID that an entry names, if it is a leaf. Nothing is verified. */
+export const claimedId = (entry: Uint8Array): string =>
+  lenientText(entry.subarray(LEAF_START.length + 1, LEAF_START.length + 1 + ID_LENGTH));
 
 type Claimed = readonly [leaf: Leaf, ...signed: Parameters<typeof verifyEd25519>];
 
@@ -182,7 +190,7 @@ export function openLeaf(entry: Uint8Array, wantedId = ""): Leaf | null {
 }
 
 /** The same on another thread. */
-export async function openLeafInPool(entry: Uint8Array, wantedId: string): Promise<Leaf | null> {
+export async function openLeafInPool(entry: Uint8Array, wantedId = ""): Promise<Leaf | null> {
   const claimed = claimedBy(entry, wantedId);
   if (claimed === null) return null;
   const [leaf, ...signed] = claimed;

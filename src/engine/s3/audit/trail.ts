@@ -8,7 +8,7 @@ import { invariant } from "../../base/invariant.ts";
 import type { CommandOf } from "../metadata/commands.ts";
 import { locksText } from "../metadata/locks.ts";
 import { Refusal } from "../metadata/refusal.ts";
-import { NO_VALUE, type Rows } from "../metadata/rows.ts";
+import { AS_STORED, NO_VALUE, type Rows } from "../metadata/rows.ts";
 import {
   type Audit,
   auditRow,
@@ -72,13 +72,32 @@ export class Trail {
   }
 
   /** Begins the audit, or begins it again under a new ID in place of `replaces`. */
-  start({ bucket, id, sealedSeed, saltKey, replaces }: CommandOf<"audit-start">): void {
+  start(command: CommandOf<"audit-start">, stamp: number): void {
+    const { bucket, id, sealedSeed, saltKey, replaces, isKeyLost } = command;
     const { state } = this;
     if ((state?.id ?? null) !== replaces) throw new Refusal("OperationAborted");
-    const first = state?.count ?? 0;
+    if (state !== null) this.end(state, id, isKeyLost === true ? null : stamp);
+    const first = this.state?.count ?? 0;
     const numbers = { first, count: first, logged: first };
     this.state = { bucket, id, sealedSeed, saltKey, ...numbers, head: id, phase: "adopting" };
     this.note({ op: "start" });
+  }
+
+  /**
+   * Writes the old chain's last record, whose leaf needs the old key. So the record is also stored as the
+   * only one of a deleted bucket with the ID `spareId`, which the relay publishes and then removes.
+   */
+  private end(old: Audit, nextId: string, spareId: number | null): void {
+    const { rows } = this;
+    const { count: seq } = old;
+    this.state = { ...old, logged: seq };
+    this.note({ op: "end", detail: nextId });
+    const text = rows.get(rowKeys.record(this.cause.bucketId, seq), AS_STORED);
+    invariant(text !== null, "audit: the record that was just written is there");
+    if (spareId === null) return;
+    rows.put(rowKeys.record(spareId, seq), text);
+    rows.put(rowKeys.auditWork(spareId), NO_VALUE);
+    putAudit(rows, spareId, { ...this.state, first: seq, phase: "deleted" });
   }
 
   /** `ready`: every version has a record. `deleted`: the bucket is gone. */

@@ -3,7 +3,7 @@
  * and get no map of their own.
  */
 import type { AuditRecord } from "./record.ts";
-import type { Lock } from "./retention.ts";
+import { isWeakened, type Lock, lockAfter } from "./retention.ts";
 
 /** What the records say of a version that exists. */
 export type Recorded = Pick<AuditRecord, "seq" | "size" | "etag" | "sha256" | "parts"> & {
@@ -11,7 +11,28 @@ export type Recorded = Pick<AuditRecord, "seq" | "size" | "etag" | "sha256" | "p
   readonly version: string;
   readonly stamp: number;
   lock: Lock | undefined;
+  /** Its Last-Modified. If its record does not tell that, the first listing does. */
+  dateS: number | undefined;
 };
+
+/** A marker's record is dated later than the marker if its command has ended a retention before it. */
+export function recordedBy(record: AuditRecord, previousMs: number): Recorded {
+  const { key = "", version = "", stamp = 0, seq, size, etag, sha256, parts, op, timeMs } = record;
+  const isDated = op === "put" || (op === "mark" && timeMs !== previousMs);
+  const dateS = isDated ? Math.floor(timeMs / 1_000) : undefined;
+  return { key, version, stamp, seq, size, etag, sha256, parts, lock: lockAfter(record), dateS };
+}
+
+/** Null if both are the same write, and its lock is no weaker now. */
+export function differenceOf(before: Recorded, now: Recorded): string | null {
+  if (before.size !== now.size || before.etag !== now.etag || before.sha256 !== now.sha256)
+    return "its bytes differ";
+  if (before.stamp !== now.stamp) return "it is another write of the same bytes";
+  if ((before.dateS ?? now.dateS) !== (now.dateS ?? before.dateS)) return "its date differs";
+  const { lock } = before;
+  const isWeaker = lock && (isWeakened(lock, now.lock) || (lock.isHeld && !now.lock?.isHeld));
+  return isWeaker ? "its lock is weaker" : null;
+}
 
 export class Versions {
   private readonly keys = new Map<string, Recorded | Map<string, Recorded>>();

@@ -177,8 +177,16 @@ export const commands = messages({
       ),
     },
   ],
-  /** `replaces` is the ID of the bucket's audit, or null if it has none. */
-  "audit-start": [28, { ...inBucket, ...auditKeyFields, replaces: nullable(auditKeyFields.id) }],
+  /** `replaces` is the ID of the bucket's audit, or null if it has none. With `isKeyLost`, nobody can sign for that ID. */
+  "audit-start": [
+    28,
+    {
+      ...inBucket,
+      ...auditKeyFields,
+      replaces: nullable(auditKeyFields.id),
+      isKeyLost: added(1, flag),
+    },
+  ],
   /** `isLast`: every version from before the audit with this ID has been offered. */
   "audit-adopt": [
     29,

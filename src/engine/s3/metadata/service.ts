@@ -234,7 +234,7 @@ function applyInBucket(change: Change, bucket: Bucket, command: InBucket): Outco
       });
       return {};
     case "audit-start":
-      trail.start(command);
+      trail.start(command, change.stamp);
       if (isEmpty(rows, bucket)) trail.enter("ready");
       return {};
     case "audit-adopt":

@@ -11,8 +11,9 @@ import { bundleOffsets, entryAt } from "../../log/format/entry.ts";
 import { LogReader } from "../../log/format/reader.ts";
 import { publishedCount } from "../../log/merge/find.ts";
 import { rows as logRows } from "../../log/merge/records.ts";
-import { Auditor, type Listed, noMemory, versionName } from "../../s3/audit/auditor.ts";
-import { finding } from "../../s3/audit/chain.ts";
+import { Auditor, noMemory } from "../../s3/audit/auditor.ts";
+import { compareVersions, type Listed } from "../../s3/audit/comparison.ts";
+import { Findings, versionName } from "../../s3/audit/findings.ts";
 import { LogClient } from "../../s3/audit/log-client.ts";
 import { digestOf, hashOf, openLeaf, PieceHasher } from "../../s3/audit/record.ts";
 import { auditOf } from "../../s3/audit/trail.ts";
@@ -49,6 +50,7 @@ export function listedIn(rows: Rows, bucket: number): Listed[] {
     key,
     version: versionIdOf(head),
     isLatest,
+    dateS: Math.floor(head.modifiedMs / 1_000),
     ...(head.isMarker ? {} : { size: head.size, etag: head.etag }),
   }));
 }
@@ -82,6 +84,7 @@ export class SimulatedAudit implements NodeAudit {
         ...inBucket(table, bucket),
         ...keyOf(bucket),
         replaces: null,
+        isKeyLost: null,
       });
       return error === "" ? "200" : `409 ${error}`;
     });
@@ -141,18 +144,19 @@ export class SimulatedAudit implements NodeAudit {
   /** As `cairn s3 audit --deep`. The outcome begins with `passes` if all is well. */
   check(via: NodeId, name = BUCKET): Asked {
     const { cluster, clients } = this.scene;
-    const auditor = new Auditor(noMemory(name, this.state(name)?.id ?? keyOf(name).id, 0), {
-      nowMs: () => Number.POSITIVE_INFINITY,
-      allowsBypass: true,
-    });
+    const findings = new Findings();
+    const memory = noMemory(name, this.state(name)?.id ?? keyOf(name).id);
+    const rules = { nowMs: () => Number.POSITIVE_INFINITY, allowsBypass: true };
+    const auditor = new Auditor(memory, rules, findings);
     const checkRows = (rows: Rows): Map<string, Located> => {
       for (const text of this.records(rows, name)) auditor.addRecord(text);
       for (const [index, entry] of this.entries(via, cluster.snapOf(via)).entries())
         auditor.addLeaf(openLeaf(entry, auditor.id), index);
       const bucket = bucketOf(rows, name);
-      if (auditor.isReady) auditor.compare(listedIn(rows, bucket.id));
+      if (auditor.isReady) compareVersions(auditor, listedIn(rows, bucket.id));
+      findings.throwFirst();
       return new Map(
-        auditor.versions().flatMap(({ key }) => {
+        auditor.known.all().flatMap(({ key }) => {
           const found = findVersion(rows, bucket, key, null);
           return found === null ? [] : [[key, locate(rows, found.version)]];
         }),
@@ -160,17 +164,21 @@ export class SimulatedAudit implements NodeAudit {
     };
     return clients.operate(via, "audit check", function* (table) {
       const objects = table.ports.read(checkRows);
-      const [awaited] = auditor.awaited.keys();
+      const { loggedCount, count } = auditor;
       if (!auditor.isReady) return "not all objects have a record yet";
-      if (awaited !== undefined) return `record ${awaited} is not in the log yet`;
-      for (const recorded of auditor.versions()) {
+      if (loggedCount < count) return `record ${loggedCount} is not in the log yet`;
+      for (const recorded of auditor.known.all()) {
         const located = objects.get(recorded.key) as Located;
         if (
           digestOf(yield* hashVersion(table, located), located.parts !== null) !== recorded.sha256
         )
-          throw finding(`${versionName(recorded)} has other bytes than record ${recorded.seq}`);
+          findings.add(
+            "different",
+            `${versionName(recorded)} has other bytes than record ${recorded.seq}`,
+          );
       }
-      return `passes: records ${auditor.count}, objects ${objects.size}`;
+      findings.throwFirst();
+      return `passes: records ${count}, objects ${objects.size}`;
     });
   }
 }

@@ -67,8 +67,11 @@ const ON_BUCKETS = {
   GetReplicationConfiguration: "a",
 } as const;
 
-/** MinIO's. No wildcard includes them, so they change no policy that was written without them. */
-const BY_NAME_ONLY = { HeadBucket: null, ListAllMyBuckets: null } as const;
+/**
+ * MinIO's, and Cairn's own for proofs. No wildcard includes them, so they change no policy that was
+ * written without them.
+ */
+const BY_NAME_ONLY = { HeadBucket: null, ListAllMyBuckets: null, GetObjectProof: "r" } as const;
 
 export type Action = keyof typeof ON_OBJECTS | keyof typeof ON_BUCKETS | keyof typeof BY_NAME_ONLY;
 export const RIGHT_OF: Readonly<Record<Action, Right | null>> = {
@@ -77,7 +80,8 @@ export const RIGHT_OF: Readonly<Record<Action, Right | null>> = {
   ...BY_NAME_ONLY,
 };
 
-export const isOnObject = (action: Action): boolean => Object.hasOwn(ON_OBJECTS, action);
+export const isOnObject = (action: string): boolean =>
+  Object.hasOwn(ON_OBJECTS, action) || action === "GetObjectProof";
 export const onVersion = (action: string): string =>
   Object.hasOwn(ON_VERSIONS, action) ? action.replace("Object", "ObjectVersion") : action;
 

@@ -74,6 +74,11 @@ export class Permissions {
     if (!this.allows(ask)) throw new S3Error("AccessDenied");
   }
 
+  /** For an action that only the policy can allow, and no ACL. */
+  requireAllow(ask: Ask): void {
+    if (this.effectOf(ask) !== "allow") throw new S3Error("AccessDenied");
+  }
+
   /** For a request that needs no Allow of this action, but would get round a Deny of it. */
   requireNoDeny(ask: Ask): void {
     if (this.effectOf(ask) === "deny") throw new S3Error("AccessDenied");

@@ -64,6 +64,8 @@ export async function putPolicy(call: Call): Promise<S3Response> {
     call.read((rows) => isBlocked(rows, call.bucket, "BlockPublicPolicy"))
   )
     throw new S3Error("AccessDenied", "The bucket blocks public policies.");
+  if (policy.some(({ actions }) => actions.has("GetObjectProof")))
+    await call.requireFormat(5, "the action s3:GetObjectProof");
   if (policy.some(({ needsFormat4 }) => needsFormat4))
     await call.requireFormat(4, "an element of this policy");
   const json = JSON.stringify(text);

@@ -4,7 +4,13 @@
  */
 import { jsonErrorLine, repeatsMember } from "../../../base/json-text.ts";
 import { isAccessKey } from "../keys.ts";
-import { BUCKET_ACTIONS, IDLE_ACTIONS, NAMED_ACTIONS, OBJECT_ACTIONS } from "./actions.ts";
+import {
+  BUCKET_ACTIONS,
+  IDLE_ACTIONS,
+  isOnObject,
+  NAMED_ACTIONS,
+  OBJECT_ACTIONS,
+} from "./actions.ts";
 import { type Condition, malformed, parseCondition, unsupported } from "./conditions.ts";
 import { type Matcher, searchedLength, wildcard } from "./patterns.ts";
 
@@ -93,7 +99,7 @@ class Parser {
     const hasObjects = isInverted || paths.some((path) => /[/*]/.test(path));
     const hasBucket = paths.some((path) => !path.includes("/")) !== isInverted;
     const applies = (action: string): boolean =>
-      OBJECT_ACTIONS.includes(action) ? hasObjects : hasBucket;
+      OBJECT_ACTIONS.includes(action) || isOnObject(action) ? hasObjects : hasBucket;
     const isMet = (action: string): boolean => applies(action) && !IDLE_ACTIONS.includes(action);
     const named = textsOf("Action", Action).map((text) => ({ text, all: actionsIn(text) }));
     const actions = new Set(named.flatMap(({ all }) => all));

@@ -18,6 +18,9 @@ export function newAuditKey({
   return { id: publicKeyOf(seed).toHex(), sealedSeed, saltKey: random(32).toHex() };
 }
 
+export const hasKeyOf = ({ keyring }: Pick<Services, "keyring">, { sealedSeed }: Audit): boolean =>
+  keyring.open("data", CONTEXT, sealedSeed) !== null;
+
 export function seedOf({ keyring }: Services, { bucket, sealedSeed }: Audit): Uint8Array {
   const seed = keyring.open("data", CONTEXT, sealedSeed);
   if (seed !== null) return seed;

@@ -64,6 +64,7 @@ export async function putAudit(call: Call): Promise<S3Response> {
       ...call.inBucket,
       ...newAuditKey(call.services),
       replaces: null,
+      isKeyLost: null,
     });
   return recordsResponse(mustBeAudited(call.audit()), []);
 }
@@ -99,7 +100,9 @@ const notYet = (message: string): S3Error =>
 export async function getProof(call: Call): Promise<S3Response> {
   const { services, bucket, caller } = call;
   // A record names the access key that wrote it.
-  if (caller.key === null) throw new S3Error("AccessDenied");
+  const permissions = new Permissions(call);
+  if (caller.key === null) permissions.requireAllow({ action: "GetObjectProof", key: call.key });
+  else permissions.requireNoDeny({ action: "GetObjectProof", key: call.key });
   const { version } = openTarget(call);
   const audit = mustBeAudited(call.audit());
   if (version.encryption?.isCustomer === true)
@@ -114,7 +117,7 @@ export async function getProof(call: Call): Promise<S3Response> {
     record: fromUtf8(rows.get(rowKeys.record(bucket.id, seq), AS_STORED) ?? NEWLINE),
     parts: partsTextOf(rows, bucket.id, seq),
   }));
-  requireMaySee(new Permissions(call), [utf8(record)]);
+  requireMaySee(permissions, [utf8(record)]);
   const { ports } = services.table;
   for (const untilMs = ports.upMs() + PROOF_WAIT_MS; ports.upMs() < untilMs; ) {
     const { proof } = await promised(services.log.find([leafHash(leaf)], true));

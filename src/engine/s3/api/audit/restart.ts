@@ -4,10 +4,11 @@
  */
 import { EngineError } from "../../../base/errors.ts";
 import type { Task } from "../../../host/task.ts";
+import { auditOf } from "../../audit/trail.ts";
 import type { S3Node } from "../../chunks/node.ts";
 import { catchUp } from "../../chunks/ports.ts";
 import { bucketIn, type Services } from "../call.ts";
-import { newAuditKey } from "./keys.ts";
+import { hasKeyOf, newAuditKey } from "./keys.ts";
 
 export function* restartAudit(
   table: S3Node,
@@ -21,7 +22,10 @@ export function* restartAudit(
   if (found === null) throw new EngineError("NOT_FOUND", `no bucket ${JSON.stringify(bucket)}`);
   const key = newAuditKey(secrets);
   const inBucket = { by: "cairn", bucket, bucketId: found.id };
-  const { error } = yield* table.commit({ kind: "audit-start", ...inBucket, ...key, replaces });
+  const old = table.ports.read((rows) => auditOf(rows, found.id));
+  const isKeyLost = old === null || hasKeyOf(secrets, old) ? null : true;
+  const command = { kind: "audit-start", ...inBucket, ...key, replaces, isKeyLost } as const;
+  const { error } = yield* table.commit(command);
   if (error === "") return { auditId: key.id };
   throw new EngineError("S3_CONFLICT", `${bucket} has no audit with the ID ${replaces} (${error})`);
 }

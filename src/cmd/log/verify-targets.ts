@@ -1,0 +1,150 @@
+/**
+ * The copies of a log that `cairn log verify` can read: a URL, a folder, a node's directory, or every
+ * node of a cluster.
+ */
+import { stat } from "node:fs/promises";
+import { join, resolve } from "node:path";
+import { EngineError } from "../../engine/base/errors.ts";
+import {
+  type ClientCluster,
+  logAddresses,
+  resolveCluster,
+  shareMs,
+} from "../../engine/client/cluster.ts";
+import { cosignersOf, knownCosigners, openLogAccess, urlSource } from "../../engine/client/log.ts";
+import { patientSource } from "../../engine/client/patiently.ts";
+import { parseVkey, type Vkey } from "../../engine/log/format/note.ts";
+import { BUNDLE_BYTES_MAX, type LogSource } from "../../engine/log/format/verify.ts";
+import { readBytes, type SizeLimit } from "../../engine/node/os/read-whole.ts";
+import { fileError } from "../../engine/node/os/write-file.ts";
+import { patienceOf } from "../cli/long-work.ts";
+import type { Context } from "../cli/spec.ts";
+import { logKey } from "./verify-input.ts";
+
+const TILE_LIMIT: SizeLimit = {
+  of: "a file of a log",
+  bytesMax: BUNDLE_BYTES_MAX,
+  code: "LOG_ENCODING",
+};
+
+type Asked = Pick<Context, "cluster" | "timeoutMs" | "note"> & {
+  readonly options: { readonly log: string };
+};
+
+/**
+ * `cosigners` are reported if present, but not required. `close` releases what the source reads
+ * from.
+ */
+export type Target = {
+  readonly name: string;
+  readonly source: LogSource;
+  /** The key that its directory or cluster names, if any. */
+  readonly vkey: Vkey | null;
+  readonly cosigners: readonly Vkey[];
+  close(): Promise<void>;
+};
+
+export const isUrl = (text: string): boolean => /^https?:\/\//.test(text);
+
+export async function targetsOf(
+  ctx: Asked,
+  target: string | undefined,
+): Promise<readonly (() => Promise<Target>)[]> {
+  if (target === undefined) {
+    const { addresses, unknown, vkey, cluster } = await openLogAccess(ctx, logAddresses);
+    const cosigners = await knownCosigners(cluster);
+    // An unreadable copy counts as a failure.
+    const unread = unknown.map((error) => () => Promise.reject(error));
+    const timeoutMs = shareMs(ctx.timeoutMs, addresses);
+    return [
+      ...addresses.map(
+        (address) => async () =>
+          addressTarget({ note: ctx.note, timeoutMs }, address, vkey, cosigners),
+      ),
+      ...unread,
+    ];
+  }
+  if (isUrl(target)) return [() => urlTarget(ctx, target.replace(/\/$/, ""))];
+  const dir = resolve(target);
+  if (await isFile(join(dir, "config.toml"))) return [() => nodeTarget(dir)];
+  if (await isFile(join(dir, "cluster.json")))
+    return (await resolveCluster(dir)).nodes.flatMap((node) =>
+      node.dir === null ? [] : nodeTargetOf(node.dir),
+    );
+  return [() => folderTarget(dir)];
+}
+
+const nodeTargetOf =
+  (dir: string): (() => Promise<Target>) =>
+  () =>
+    nodeTarget(dir);
+const isFile = (path: string): Promise<boolean> =>
+  stat(path)
+    .then((found) => found.isFile())
+    .catch(() => false);
+const nothing = async (): Promise<void> => {};
+
+/** An address of our cluster is verified with the cluster's keys; any other needs a given key. */
+async function urlTarget(ctx: Asked, address: string): Promise<Target> {
+  const own = await ownCluster(ctx, address);
+  const vkey = own?.vkey == null ? null : logKey(own.vkey);
+  return addressTarget(ctx, address, vkey, await knownCosigners(own));
+}
+
+/** The selected cluster, if it serves its log at this address. */
+async function ownCluster(ctx: Asked, address: string): Promise<ClientCluster | null> {
+  const cluster = await resolveCluster(ctx.cluster).catch(() => null);
+  const found =
+    cluster === null ? null : await logAddresses(cluster, ctx.timeoutMs).catch(() => null);
+  return found?.addresses.includes(address) === true ? cluster : null;
+}
+
+function addressTarget(
+  ctx: Pick<Asked, "timeoutMs" | "note">,
+  address: string,
+  vkey: Vkey | null,
+  cosigners: readonly Vkey[],
+): Target {
+  const source = patientSource(urlSource(address, ctx.timeoutMs), patienceOf(ctx), "LOG_ENCODING");
+  return { name: address, source, vkey, cosigners, close: nothing };
+}
+
+async function folderTarget(dir: string): Promise<Target> {
+  const read = async (path: string): Promise<Uint8Array | null> => {
+    try {
+      return await readBytes(join(dir, path), TILE_LIMIT);
+    } catch (cause) {
+      if (cause instanceof EngineError) throw cause;
+      if (
+        cause instanceof Error &&
+        "code" in cause &&
+        (cause.code === "ENOENT" || cause.code === "ENOTDIR")
+      )
+        return null;
+      throw fileError(join(dir, path), cause);
+    }
+  };
+  return { name: dir, source: { read }, vkey: null, cosigners: [], close: nothing };
+}
+
+/** Reads one snapshot of a node's own rows, whether or not it is running. */
+async function nodeTarget(dir: string): Promise<Target> {
+  const { loadNode } = await import("../../engine/node/config/config.ts");
+  const { openDisk } = await import("../../engine/node/store/disk.ts");
+  const { logVkey } = await import("../../engine/log/api/reads.ts");
+  const { nodeSource } = await import("../../engine/client/node-source.ts");
+  const { merge } = await loadNode(dir);
+  const disk = await openDisk(dir, { create: false });
+  const snap = disk.snapshot();
+  const close = async (): Promise<void> => {
+    snap[Symbol.dispose]();
+    await disk.close();
+  };
+  return {
+    name: dir,
+    source: nodeSource(snap, merge),
+    vkey: parseVkey(logVkey(merge)),
+    cosigners: cosignersOf(merge),
+    close,
+  };
+}

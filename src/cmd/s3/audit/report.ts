@@ -1,0 +1,144 @@
+/**
+ * The report of `cairn s3 audit`, as text and as JSON.
+ */
+import { counted } from "../../../engine/base/text.ts";
+import type { AuditPlan, AuditReport } from "../../../engine/client/audit/run.ts";
+import { ageText } from "../../../engine/client/audit/trust.ts";
+import type { KeyChange } from "../../../engine/s3/audit/auditor.ts";
+import { escapeLine, shown } from "../address.ts";
+import { historyLine } from "./history.ts";
+
+/** `file` is that of --state. */
+type Asked = Pick<AuditPlan, "saved" | "isDeep" | "acceptCode"> & {
+  readonly file: string | undefined;
+};
+
+const isAdded = ({ change }: KeyChange): boolean => change === "added";
+
+function newCountOf({ saved: { first, count } }: AuditReport, { saved }: Asked): number {
+  return Math.max(0, count - Math.max(first, saved?.count ?? 0));
+}
+
+export function factsOf(report: AuditReport, asked: Asked): object {
+  const { verdict, saved, log, hashed, skipped, findings, acceptCode, acceptedCount } = report;
+  const isFirst = asked.saved === null;
+  const changes = report.changes.filter((each) => !isAdded(each));
+  return {
+    ok: verdict === "passed",
+    verdict,
+    bucket: saved.bucket,
+    auditId: saved.id,
+    isFirst,
+    records: saved.count - saved.first,
+    newRecords: newCountOf(report, asked),
+    versions: saved.versions.length,
+    hashed,
+    skipped,
+    logSize: log?.head.size ?? null,
+    cosigned: log?.head.cosigned ?? [],
+    cosignedMs: log?.head.cosignedMs ?? null,
+    witnesses: log?.witnesses ?? [],
+    newestRecordMs: saved.timeMs,
+    changeCount: changes.length,
+    changes: isFirst ? null : changes,
+    added: isFirst ? null : report.changes.filter(isAdded),
+    findings,
+    acceptCode,
+    acceptedCount,
+    obstacles: report.obstacles.map(({ code, message }) => ({ code, message })),
+  };
+}
+
+function verdictLine(report: AuditReport, asked: Asked): string {
+  const { verdict, saved, findings, hashed, skipped } = report;
+  const { bucket } = saved;
+  if (verdict === "unfinished") return `the audit of ${bucket} could not finish`;
+  if (verdict === "tampered")
+    return `${bucket} was tampered with or has lost data: ${counted(findings.length, "finding")}`;
+  const isExact = findings.length + report.acceptedCount === 0;
+  const fresh = asked.saved === null ? "" : ` (${newCountOf(report, asked)} new)`;
+  const unread = skipped === 0 ? "" : `, ${skipped} under a customer key or replaced meanwhile`;
+  return (
+    `${bucket} matches the log${isExact ? "" : ", but for what you have accepted"}: ` +
+    `${counted(saved.count - saved.first, "record")}${fresh}, ${counted(saved.versions.length, "version")}, ` +
+    (asked.isDeep ? `${hashed} hashed${unread}` : "bytes not read")
+  );
+}
+
+function idLine({ saved: { id, first } }: AuditReport, { saved, file }: Asked): string {
+  if (saved !== null) return `audit ${id}`;
+  const why = file === undefined ? "there is no --state" : `${shown(file)} does not exist yet`;
+  const since = first === 0 ? "" : `, and the bucket's audit was begun again at record ${first}`;
+  return `audit ${id}; this is a first audit, since ${why}${since}`;
+}
+
+function evidenceLines({ log, saved }: AuditReport, asked: Asked): string[] {
+  if (log === null) return [];
+  const { cosignedMs, cosigned, doubt } = log.head;
+  const unasked = log.witnesses.flatMap(({ name, problem }) =>
+    problem === null
+      ? []
+      : `the witness ${shown(name)} did not say how far the log has come, so a recent rollback may be unseen: ${shown(problem)}`,
+  );
+  if (cosignedMs !== null)
+    return [
+      `cosigned ${ageText(cosignedMs, Date.now())} by ${shown(cosigned.join(", "))}`,
+      ...unasked,
+    ];
+  if (doubt !== null) return unasked;
+  return [
+    `the newest record was written ${ageText(saved.timeMs, Date.now())}, by the cluster's own clock`,
+    `no witnesses: this audit cannot see whether changes ${asked.saved === null ? "" : "since the last one "}were rolled back, or whether others are shown another log`,
+  ];
+}
+
+/** A first audit only counts them, since they may be as many as the bucket's whole history. */
+function changeLines({ changes }: AuditReport, { saved }: Asked): string[] {
+  const added = changes.filter(isAdded).length;
+  const removed = changes.filter(
+    ({ change }) => change === "deleted" || change === "hidden",
+  ).length;
+  const replaced = changes.length - added - removed;
+  const sums = `${counted(replaced, "replacement")} and ${counted(removed, "deletion")}`;
+  if (saved === null)
+    return [`${sums} so far${replaced + removed > 0 ? "; see `cairn s3 history BUCKET`" : ""}`];
+  return [
+    `${added === 0 ? "" : `${counted(added, "new object")}, `}${sums} since the last audit`,
+    ...changes.map((each) => historyLine({ ...each, op: each.change, version: each.versionId })),
+  ];
+}
+
+function adviceLines(
+  { verdict, findings, acceptCode, saved }: AuditReport,
+  asked: Asked,
+): string[] {
+  const { file } = asked;
+  if (file === undefined) return [];
+  if (verdict === "passed")
+    return findings.length === 0
+      ? []
+      : [
+          `accepted ${counted(findings.length, "finding")}; the next audit goes on under the ID ${saved.id}`,
+        ];
+  const stays = `${shown(file)} is left as it was`;
+  if (acceptCode === null) return [stays];
+  const changed =
+    asked.acceptCode === undefined ? "" : "--accept names other findings than these; ";
+  return [
+    `${changed}${stays}; once all this is explained, run the same command with --accept ${acceptCode}`,
+  ];
+}
+
+export function textOf(report: AuditReport, asked: Asked): string {
+  const { findings, obstacles, acceptedCount } = report;
+  return [
+    verdictLine(report, asked),
+    ...findings.map(({ kind, message }) => `${kind.padEnd(9)}  ${escapeLine(message)}`),
+    ...obstacles.map(({ message }) => `could not finish: ${escapeLine(message)}`),
+    idLine(report, asked),
+    ...evidenceLines(report, asked),
+    ...(acceptedCount === 0 ? [] : [`still there: ${counted(acceptedCount, "accepted finding")}`]),
+    ...changeLines(report, asked),
+    ...adviceLines(report, asked),
+  ].join("\n  ");
+}

@@ -1,0 +1,93 @@
+/**
+ * Asks a gateway, a log or a witness again while its refusal may pass, as during an election, under a
+ * rate limit or behind a cache. What is still refused at the end proves nothing.
+ */
+import { setTimeout as sleep } from "node:timers/promises";
+import { EngineError, type ErrorCode } from "../base/errors.ts";
+import type { LogSource } from "../log/format/verify.ts";
+
+const FIRST_WAIT_MS = 100;
+const USUAL_WAIT_MS_MAX = 2_000;
+const ASKED_WAIT_MS_MAX = 120_000;
+const PASSING_STATUSES: readonly number[] = [408, 429, 500, 502, 503, 504];
+/** A long run outlasts this many refusals of one request, however long each is told to wait. */
+export const LONG_RUN_TRIES = 3;
+
+export type Clock = { nowMs(): number; pause(forMs: number): Promise<unknown> };
+export const REAL_CLOCK: Clock = { nowMs: () => performance.now(), pause: sleep };
+
+export type Patience = {
+  readonly waitMs: number;
+  readonly triesMin?: number;
+  /** It may drop most of what it is told. */
+  readonly progress?: (text: () => string) => void;
+  readonly clock?: Clock;
+};
+
+/** `Retry-After` has seconds, or a date by the server's clock (RFC 9110 section 10.2.3). */
+export function retryAfterMsOf(header: (name: string) => unknown): number {
+  const text = String(header("retry-after") ?? "");
+  if (/^\d+$/.test(text)) return 1_000 * Number(text);
+  return Date.parse(text) - (Date.parse(String(header("date"))) || Date.now()) || 0;
+}
+
+/** `s3Code` is from an S3 error document, which a proxy's own page lacks. */
+type Refusal = {
+  readonly status: number;
+  readonly retryAfterMs?: number;
+  readonly s3Code?: string | null;
+};
+
+/** An HTTP answer that is a failure. */
+export class Refused extends EngineError {
+  readonly answer: Refusal;
+
+  constructor({ code, message }: Pick<EngineError, "code" | "message">, answer: Refusal) {
+    super(code, message);
+    this.answer = answer;
+  }
+}
+
+/** Whether S3 itself says that the bucket, its audit or the object does not exist. */
+export const isMissing = (error: unknown): error is Refused =>
+  error instanceof Refused && error.answer.status === 404 && Boolean(error.answer.s3Code);
+
+const mayPass = (error: EngineError): boolean =>
+  error instanceof Refused ? PASSING_STATUSES.includes(error.answer.status) : error.row.retryable;
+
+export async function patiently<T>(patience: Patience, ask: () => Promise<T>): Promise<T> {
+  const { waitMs, triesMin = 1, progress, clock = REAL_CLOCK } = patience;
+  const untilMs = clock.nowMs() + waitMs;
+  for (let tries = 1; ; tries++) {
+    try {
+      return await ask();
+    } catch (error) {
+      if (!(error instanceof EngineError && mayPass(error))) throw error;
+      const leftMs = tries < triesMin ? ASKED_WAIT_MS_MAX : untilMs - clock.nowMs();
+      const code = error.row.retryable ? error.code : "UNAVAILABLE";
+      if (leftMs <= 0) throw new EngineError(code, error.message, { cause: error });
+      progress?.(() => `trying again: ${error.message}`);
+      const usualMs = Math.min(USUAL_WAIT_MS_MAX, FIRST_WAIT_MS * 2 ** (tries - 1));
+      const askedMs = error instanceof Refused ? (error.answer.retryAfterMs ?? 0) : 0;
+      await clock.pause(Math.min(leftMs, Math.max(usualMs, askedMs)));
+    }
+  }
+}
+
+/** It also waits for a tile, since a server may lag behind the one that gave the checkpoint. */
+export function patientSource(log: LogSource, patience: Patience, ifMissing: ErrorCode): LogSource {
+  const readOnce = async (path: string): Promise<Uint8Array | null> => {
+    const bytes = await log.read(path);
+    if (bytes !== null || !path.startsWith("tile/")) return bytes;
+    const [fullPath = path] = path.split(".p/");
+    if (fullPath !== path && (await log.read(fullPath)) !== null) return null;
+    throw new EngineError("LOG_BEHIND", `${path}: missing; the checkpoint needs it`);
+  };
+  return {
+    read: (path) =>
+      patiently(patience, () => readOnce(path)).catch((error: unknown) => {
+        const isBehind = error instanceof EngineError && error.code === "LOG_BEHIND";
+        throw isBehind ? new EngineError(ifMissing, error.message) : error;
+      }),
+  };
+}

@@ -1,0 +1,70 @@
+/**
+ * What an audit has found wrong. Each finding has a mark, which is the hash of its evidence. The state
+ * file keeps the marks that the auditor has accepted, so a difference that changes is found again.
+ */
+import { EngineError, type ErrorCode } from "../../base/errors.ts";
+import { hashOf } from "./record.ts";
+
+/** The first four are about one version. */
+export type FindingKind = "gone" | "different" | "new" | "lock" | "records" | "restart" | "log";
+
+export type Finding = {
+  readonly kind: FindingKind;
+  readonly message: string;
+  readonly code: ErrorCode;
+  readonly key?: string | undefined;
+  readonly versionId?: string | undefined;
+};
+
+type About = { readonly key?: string | undefined; readonly version?: string | undefined };
+type More = About & {
+  /** What makes it this finding and no other, if the message says more or less than that. */
+  readonly evidence?: string;
+  readonly code?: ErrorCode;
+};
+
+const MARK_LENGTH = 32;
+
+export const versionName = ({ key = "", version = "null" }: About): string =>
+  JSON.stringify(key) + (version === "null" ? "" : ` version ${JSON.stringify(version)}`);
+
+export class Findings {
+  private readonly accepted: ReadonlySet<string>;
+  private readonly found = new Map<string, Finding>();
+  private readonly foundAgain = new Set<string>();
+
+  constructor(accepted: readonly string[] = []) {
+    this.accepted = new Set(accepted);
+  }
+
+  add(kind: FindingKind, message: string, more: More = {}): void {
+    const { key, version: versionId, evidence = message, code = "S3_AUDIT" } = more;
+    const mark = hashOf(JSON.stringify([kind, key, versionId, evidence])).slice(0, MARK_LENGTH);
+    if (this.accepted.has(mark)) this.foundAgain.add(mark);
+    else if (!this.found.has(mark)) this.found.set(mark, { kind, message, code, key, versionId });
+  }
+
+  /** Those that were not accepted before, in the order in which they were found. */
+  all(): Finding[] {
+    return [...this.found.values()];
+  }
+
+  /** How many findings that were accepted before still hold. */
+  get acceptedCount(): number {
+    return this.foundAgain.size;
+  }
+
+  /** It names exactly these findings, so that accepting them cannot accept a later one. */
+  acceptCode(): string {
+    return hashOf([...this.found.keys()].sort().join()).slice(0, MARK_LENGTH);
+  }
+
+  /** What is accepted once these findings are. */
+  marks(): string[] {
+    return [...this.accepted, ...this.found.keys()];
+  }
+
+  throwFirst(): void {
+    for (const { code, message } of this.found.values()) throw new EngineError(code, message);
+  }
+}
