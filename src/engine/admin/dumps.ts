@@ -5,7 +5,9 @@
 import { concatBytes, utf8, writeU32be } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { errorLine, jsonLine } from "../kv/api/line.ts";
+import { currentRows, KV_ROWS } from "../kv/current-rows.ts";
 import type { LargeRead, LargeReads } from "../paxos/services/large-read.ts";
+import { encodeBatch } from "../store/batch.ts";
 import { digestInSteps } from "../store/diff.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import { RowBlock } from "../store/row-block.ts";
@@ -30,14 +32,16 @@ const rowsRead: LargeRead<number, void> = {
     if (version < wanted)
       throw new EngineError("NOT_READY", `version ${wanted} is decided, but ${version} is stored`);
     const block = new RowBlock();
-    for (const [start, to] of [
-      [NOTHING, replicatedKeys.version(0)],
-      [replicatedKeys.version(Number.MAX_SAFE_INTEGER), undefined],
-    ] as const)
+    function* asStored(start: Uint8Array, to?: Uint8Array): Generator<Uint8Array> {
       for (let from: Uint8Array | null = start; from !== null; ) {
         from = scanStep(stored, block, { from, to }, () => {});
         yield frame(block.encode());
       }
+    }
+    yield* asStored(NOTHING, KV_ROWS.from);
+    for (const rows of currentRows(stored)) yield frame(encodeBatch(rows, null));
+    yield* asStored(KV_ROWS.end, replicatedKeys.version(0));
+    yield* asStored(replicatedKeys.version(Number.MAX_SAFE_INTEGER));
     yield frame(utf8(JSON.stringify({ version })));
   },
 };
@@ -75,8 +79,8 @@ async function* piecesOf(
 }
 
 /**
- * Every row but the history of versions, once the store has the `wanted` one. A frame is a length and
- * then a batch of rows. The last one is JSON instead: the version, or an error.
+ * Every row but the history of versions and of keys, once the store has the `wanted` version. A frame
+ * is a length and then a batch of rows. The last one is JSON instead: the version, or an error.
  */
 export const rowFrames = (reads: LargeReads, wanted: number): AsyncGenerator<Uint8Array> =>
   piecesOf(reads(rowsRead, wanted), (error) => frame(errorLine(error)));

@@ -1,0 +1,82 @@
+/**
+ * The rows of the `kv` service for a backup (docs/design/backup.md): what the store would hold once
+ * its removal had finished and all its history was erased. No row has a value that was replaced or
+ * deleted, or the name of a deleted key.
+ */
+import { equalBytes, readU64be, u64be, utf8 } from "../base/bytes.ts";
+import type { Op } from "../base/effects.ts";
+import { rowsUnder } from "../paxos/services/large-read.ts";
+import type { View } from "../paxos/services/view.ts";
+import { decodeBatch } from "../store/batch.ts";
+import { replicatedKeys } from "../store/keys.ts";
+import { RowBlock } from "../store/row-block.ts";
+import { scanStep } from "../store/steps.ts";
+import type { StoreSnapshot } from "../store/types.ts";
+import { NO_BYTES, putState, rowKeys, type State, stateIfAny } from "./schema.ts";
+import { newestHead, type Source } from "./stored.ts";
+
+export const KV_ROWS = rowsUnder(utf8("kv/"));
+const KEYS = replicatedKeys.kv(NO_BYTES);
+const LEASED = utf8("kv/leased/");
+/** It is the service's first row in key order. */
+const OLDEST_HISTORY = replicatedKeys.serviceFirst("kv");
+const HISTORY = [OLDEST_HISTORY, utf8("kv/hist/"), rowKeys.events, rowKeys.gones, rowKeys.olds];
+/** A revision, or the ID of a lease, comes between some prefixes and the key. */
+const NUMBER_BYTES = 8;
+
+/** Yields the rows of each step of the scan, in key order. */
+export function* currentRows(stored: StoreSnapshot): Generator<Op[]> {
+  const view: View = {
+    get(key) {
+      const row = stored.row(key);
+      return row === undefined ? null : { value: row.value, version: row.wroteAt };
+    },
+    range: (from, to) => stored.found(from, to),
+  };
+  const newest = view.get(replicatedKeys.serviceLast("kv"));
+  if (newest !== null) {
+    const value = u64be((readU64be(newest.value) ?? 0) + 1);
+    yield [{ op: "put", key: OLDEST_HISTORY, value, wroteAt: newest.version }];
+  }
+  const state = stateIfAny(view);
+  const source = state && { view, state };
+  const block = new RowBlock();
+  for (let from: Uint8Array | null = KV_ROWS.from; from !== null; ) {
+    from = scanStep(stored, block, { from, to: KV_ROWS.end }, () => {});
+    yield decodeBatch(block.encode())
+      .batch.filter(({ key }) => isCurrent(source, key))
+      .map((row) =>
+        state !== null && equalBytes(row.key, rowKeys.state) ? { ...row, ...settled(state) } : row,
+      );
+  }
+}
+
+/** `source` is null in format 1. */
+function isCurrent(source: Source | null, row: Uint8Array): boolean {
+  const isUnder = (prefix: Uint8Array): boolean => prefix.every((byte, at) => row[at] === byte);
+  if (HISTORY.some(isUnder)) return false;
+  if (source === null) return true;
+  const headAt = (keyAt: number) => newestHead(source, row.subarray(keyAt));
+  if (isUnder(rowKeys.values)) {
+    const { length } = rowKeys.values;
+    return headAt(length + NUMBER_BYTES)?.modRevision === readU64be(row, length);
+  }
+  const { removal } = source.state;
+  if (removal === null) return true;
+  if (isUnder(KEYS)) return headAt(KEYS.length) !== null;
+  if (isUnder(rowKeys.metas)) return headAt(rowKeys.metas.length) !== null;
+  if (isUnder(LEASED)) return headAt(LEASED.length + NUMBER_BYTES) !== null;
+  return !equalBytes(row, rowKeys.lease(removal.lease));
+}
+
+function settled(state: State): Op {
+  const { revision, removal, leaseCount } = state;
+  return putState({
+    ...state,
+    compacted: revision,
+    swept: revision,
+    historyBytes: 0,
+    leaseCount: leaseCount - Number(removal !== null && removal.lease !== 0n),
+    removal: null,
+  });
+}
