@@ -35,6 +35,11 @@ export const nodeRun = command({
       means: "on the primary: do not run the merge loop",
     },
     {
+      name: "no-lease-expiry",
+      form: "flag",
+      means: "for a restore, while no client can renew a lease: let none expire",
+    },
+    {
       name: "paranoid",
       form: "flag",
       hasVariable: true,
@@ -94,6 +99,7 @@ export const nodeRun = command({
       const daemon = await startRepairing(() => loadNode(node.dir), {
         signal,
         merge: !ctx.options["no-merge"],
+        keepsLeases: ctx.options["no-lease-expiry"],
         listed: settings.peers?.map(({ name }) => name),
         paranoidBytesMax: ctx.options.paranoid ? ctx.options["paranoid-max"] : undefined,
         version: versionLine,

@@ -1,6 +1,7 @@
 /**
  * Runs a restored cluster on this machine for a while, before anybody else can use it. Its nodes get
- * temporary settings: loopback ports, a token of their own, and neither NBD nor S3.
+ * temporary settings: loopback ports, a token of their own, and neither NBD nor S3. No client can
+ * renew a lease meanwhile, so none expires.
  */
 import { join } from "node:path";
 import { type ClientCluster, resolveCluster } from "../client/cluster.ts";
@@ -46,7 +47,13 @@ export async function runPrivately(
   }
   const processes = new ClusterProcesses(
     { ...cluster, nodes },
-    { merge: false, restart: false, log: { level: "error", format: "text" }, note: () => {} },
+    {
+      merge: false,
+      keepsLeases: true,
+      restart: false,
+      log: { level: "error", format: "text" },
+      note: () => {},
+    },
   );
   await processes.start({ needsLog: false });
   try {

@@ -405,6 +405,7 @@ class NodeDaemon implements Daemon, AdminParts {
       replica,
       reads: this.reads,
       clients: this.clients,
+      keepsLeases: this.options.keepsLeases === true,
       isReady: () => this.health().ready,
       doubtAbout: (members) => this.s3.doubtAbout(members),
       mayUseNewest: (members) => promised(finalizer.mayUseNewest(members)),

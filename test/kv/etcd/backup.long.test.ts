@@ -1,10 +1,16 @@
 /** What `cairn backup` keeps of revisions and leases. */
 import { expect, test } from "bun:test";
+import { runPrivately } from "../../../src/engine/backup/private-run.ts";
+import { askEtcd, listIn } from "../../../src/engine/client/etcd.ts";
+import { createCluster } from "../../../src/engine/node/directory/cluster-folder.ts";
 import { backupJson, create, quickRepository } from "../../backup/backups.ts";
+import { emptyFolder } from "../../cli/run-cairn.ts";
 import { Cluster } from "../../cluster/cluster.ts";
 import { eventually } from "../../cluster/eventually.ts";
 import { UpBench } from "../../node/up-bench.ts";
+import { leasesOf } from "./bench.ts";
 import { b64, Client, prefix } from "./client.ts";
+import { Node } from "./node.ts";
 
 test("a restore keeps each key's revisions and lease, and goes on above every lost revision", async () => {
   await using live = await new Cluster().open(["--nodes", "1"]);
@@ -37,5 +43,36 @@ test("a restore keeps each key's revisions and lease, and goes on above every lo
   await eventually(
     async () => (await client.call("members"))["members"][0].clientURLs,
     ([url]) => url === client.url,
+  );
+}, 120_000);
+
+test("a leader that keeps leases ends none that is due", async () => {
+  const { bench, store } = new Node();
+  bench.run({ kind: "grant", id: 1n, ttlSeconds: 2 });
+  bench.reign.upMs = 60_000;
+  await store.tend(0, true);
+  expect(leasesOf(bench, "")).toEqual([1n]);
+  await store.tend(0, false);
+  expect(leasesOf(bench, "")).toEqual([]);
+});
+
+test("no lease expires while a restore runs the nodes to write its volumes", async () => {
+  await using folder = await emptyFolder();
+  await runPrivately(
+    await createCluster(folder.path, { nodeCount: 1, knobs: {} }),
+    async (running) => {
+      const ask = (path: string, body: object) =>
+        askEtcd(running, path, body, { timeoutMs: 60_000 });
+      const key = b64("leader");
+      await ask("lease/grant", { ID: 1, TTL: 2 });
+      await ask("kv/put", { key, lease: 1 });
+      // This lease tells the leader's time. In its last second, the first is a second overdue.
+      await ask("lease/grant", { ID: 2, TTL: 4 });
+      await eventually(
+        () => ask("lease/timetolive", { ID: 2 }),
+        (answer) => Number(answer["TTL"] ?? 0) <= 0,
+      );
+      expect(listIn(await ask("kv/range", { key }), "kvs")).toHaveLength(1);
+    },
   );
 }, 120_000);

@@ -246,7 +246,7 @@ export class RevisionStore {
   }
 
   /** The leader's part. Returns whether there is more to do at once. */
-  async tend(keepBytes: number): Promise<boolean> {
+  async tend(keepBytes: number, keepsLeases: boolean): Promise<boolean> {
     const state = this.state();
     if (state === null) return false;
     const { removal } = state;
@@ -254,7 +254,7 @@ export class RevisionStore {
       removal === null
         ? null
         : this.command({ kind: "finish", revision: removal.revision }).catch(unlessFault),
-      state.leaseCount > 0 ? this.command({ kind: "expire" }) : null,
+      state.leaseCount > 0 && !keepsLeases ? this.command({ kind: "expire" }) : null,
       isSweepDue(state, keepBytes) ? this.command({ kind: "sweep", keepBytes }) : null,
     ]);
     return done.some((result) => result?.kind === "done" && result.more);

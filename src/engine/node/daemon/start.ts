@@ -8,6 +8,8 @@ import type { Suspicion } from "./store-guard.ts";
 export type DaemonOptions = {
   /** Whether the primary runs the merge loop. */
   readonly merge: boolean;
+  /** As the leader, it lets no lease expire. */
+  readonly keepsLeases?: boolean;
   /**
    * Mirror the replicated store in memory while it has at most this many bytes, and check every
    * read against the mirror.

@@ -52,6 +52,7 @@ export type EtcdParts = {
   readonly replica: Replica;
   readonly reads: LargeReads;
   readonly clients: ClientPorts;
+  readonly keepsLeases: boolean;
   isReady(): boolean;
   /** Why these members are not all known to run this release, or null. */
   doubtAbout(members: readonly NodeId[]): Promise<string | null>;
@@ -249,7 +250,7 @@ export class EtcdHost {
   }
 
   private async tend(): Promise<void> {
-    const { node, replica } = this.parts;
+    const { node, replica, keepsLeases } = this.parts;
     const { store, closed } = this;
     const [self, url] = [node.self.name, etcdUrlOf(node) ?? ""];
     for (let hasMore = false; !closed.signal.aborted; ) {
@@ -262,7 +263,8 @@ export class EtcdHost {
       }
       try {
         if (closed.signal.aborted || !replica.hasQuorum() || store.state() === null) continue;
-        if (replica.facts().isSettledLeader) hasMore = await store.tend(node.historyBytes);
+        if (replica.facts().isSettledLeader)
+          hasMore = await store.tend(node.historyBytes, keepsLeases);
         if (store.urlOf(self) !== url) await store.command({ kind: "announce", node: self, url });
       } catch (error) {
         if (!(error instanceof EngineError)) throw error; // it is tried again

@@ -49,6 +49,7 @@ const LAST_LINE_CHARS_MAX = 2_000;
 
 export type ClusterOptions = {
   readonly merge: boolean;
+  readonly keepsLeases?: boolean;
   readonly paranoidBytesMax?: number | undefined;
   readonly restart: boolean;
   readonly log: UpLog;
@@ -156,6 +157,7 @@ export class ClusterProcesses {
     const words = ["node", "run", "--dir", node.dir, "--stdin", "--json"];
     words.push(...logWords(this.options.log));
     if (!this.options.merge) words.push("--no-merge");
+    if (this.options.keepsLeases === true) words.push("--no-lease-expiry");
     if (this.options.paranoidBytesMax !== undefined)
       words.push("--paranoid", "--paranoid-max", String(this.options.paranoidBytesMax));
     const child: Child = Bun.spawn(selfCommand(...words), {
