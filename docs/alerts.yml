@@ -28,6 +28,19 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "S3 has chunks with too few copies."
+      # These two suit a nightly backup. Remove the second for a cluster that needs no backups.
+      - alert: CairnBackupOverdue
+        expr: min by (job) (cairn_backup_age_seconds) > 36 * 3600
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "The last backup began over 36 hours ago. Check the job that runs `cairn backup create`."
+      - alert: CairnBackupMissing
+        expr: count by (job) (cairn_ready) unless on (job) cairn_backup_age_seconds
+        for: 36h
+        labels: { severity: warning }
+        annotations:
+          summary: "No node has known of a backup for 36 hours. Run `cairn backup create`."
 
   - name: cairn-node
     rules:

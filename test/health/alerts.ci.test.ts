@@ -8,14 +8,18 @@ import { eventually } from "../cluster/eventually.ts";
 import { tool } from "../volume/volume-cluster.ts";
 
 const RULES = join(import.meta.dir, "../../docs/alerts.yml");
-const RULE_TESTS = join(import.meta.dir, "alerts.test.yml");
+const RULE_TESTS = ["alerts.test.yml", "backup-alerts.test.yml"].map((name) =>
+  join(import.meta.dir, name),
+);
 const promtoolTest = test.skipIf(Bun.which("promtool") === null);
 const namesIn = (path: string, pattern: RegExp): string[] =>
   [...new Set(readFileSync(path, "utf8").match(pattern))].sort();
 
 promtoolTest("every alert fires when it should, and only then (promtool)", async () => {
-  expect(await tool("promtool", "test", "rules", RULE_TESTS)).toContain("SUCCESS");
-  expect(namesIn(RULE_TESTS, /Cairn[A-Z]\w+/g)).toEqual(namesIn(RULES, /Cairn[A-Z]\w+/g));
+  expect(await tool("promtool", "test", "rules", ...RULE_TESTS)).toContain("SUCCESS");
+  expect(RULE_TESTS.flatMap((path) => namesIn(path, /Cairn[A-Z]\w+/g)).sort()).toEqual(
+    namesIn(RULES, /Cairn[A-Z]\w+/g),
+  );
 });
 
 promtoolTest(
@@ -37,8 +41,9 @@ promtoolTest(
     const absent = namesIn(RULES, /cairn_\w+/g).filter(
       (name) => !new RegExp(`^${name}[ {]`, "m").test(metrics),
     );
-    // It has no TLS and no witnesses.
+    // It has no backup, no TLS and no witnesses.
     expect(absent).toEqual([
+      "cairn_backup_age_seconds",
       "cairn_certificate_expiry_timestamp_seconds",
       "cairn_log_witness_failing",
     ]);

@@ -1,0 +1,30 @@
+# Run with `promtool test rules`. These alerts take days, so the rules are evaluated once an hour.
+rule_files: [../../docs/alerts.yml]
+evaluation_interval: 1h
+tests:
+  - name: backups that stop, that one node missed, that take hours, and that never begin
+    interval: 1h
+    input_series:
+      - { series: 'cairn_ready{job="stopped",instance="a"}', values: 1+0x40 }
+      - { series: 'cairn_backup_age_seconds{job="stopped",instance="a"}', values: 0+3600x40 }
+      - { series: 'cairn_ready{job="missed",instance="a"}', values: 1+0x40 }
+      - { series: 'cairn_ready{job="missed",instance="new"}', values: 1+0x40 }
+      - { series: 'cairn_backup_age_seconds{job="missed",instance="a"}', values: 0+3600x40 }
+      - {
+          series: 'cairn_backup_age_seconds{job="missed",instance="b"}',
+          values: 0+3600x23 0+3600x16,
+        }
+      - {
+          series: 'cairn_backup_age_seconds{job="slow",instance="a"}',
+          values: 21600+3600x23 21600+3600x16,
+        }
+      - { series: 'cairn_ready{job="never",instance="a"}', values: 1+0x40 }
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 23h
+        exp_samples: []
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 38h
+        exp_samples:
+          - { labels: '{alertname="CairnBackupOverdue",job="stopped"}', value: 1 }
+          - { labels: '{alertname="CairnBackupMissing",job="never"}', value: 1 }
