@@ -115,6 +115,21 @@ test("bad input gets an error that names its cause", async () => {
   expect(await must(live, "volume", "list")).toContain("vol0");
 });
 
+test("a new repository is announced, and --existing refuses to begin one", async () => {
+  const words = ["create", "--to", dir("unmounted"), "--cluster", other.bench.data];
+  expect(failureOf(await backup([...words, "--existing"]))).toMatch(
+    /^3 NOT_FOUND: .* has no repository/,
+  );
+  expect(existsSync(path("unmounted"))).toBe(false);
+  const { stdout, stderr } = await backup([...words, "--json", "--timeout", "60s"]);
+  expect(stderr).toContain("has no repository: beginning a new one");
+  expect(JSON.parse(stdout)).toMatchObject({ backup: 1, isNewRepository: true });
+  expect(await backupJson([...words, "--existing"])).toMatchObject({
+    backup: 2,
+    isNewRepository: false,
+  });
+});
+
 test("a flipped bit in any file is found by verify, and a restore that meets it leaves nothing", async () => {
   const files = filesIn(path("first"));
   expect(new Set(files.map((file) => file.split("/")[0]))).toEqual(

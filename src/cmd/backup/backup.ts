@@ -8,6 +8,7 @@ import { formatTable } from "../cli/table.ts";
 import {
   fromOption,
   openRepository,
+  passphrase,
   summaryOf,
   summaryText,
   TARGET_ERRORS,
@@ -27,6 +28,11 @@ const backupCreate = command({
   args: [],
   options: [
     { ...fromOption, name: "to", means: `where to store it: ${fromOption.means.split(": ")[1]}` },
+    {
+      name: "existing",
+      form: "flag",
+      means: "fail if the target has no repository, instead of beginning one",
+    },
     {
       name: "skip-volume",
       form: "string",
@@ -55,7 +61,7 @@ const backupCreate = command({
   ],
   examples: [
     "cairn backup create --to dir:/mnt/backup",
-    "cairn backup create --to s3:backups/cairn --json",
+    "cairn backup create --to s3:backups/cairn --existing --json",
   ],
   run: (ctx) =>
     untilStopped(ctx, async () => {
@@ -64,7 +70,17 @@ const backupCreate = command({
       const startMs = performance.now();
       const target = await targetIn(ctx, "to");
       await using source = await Source.open(ctx);
-      await using repository = await openRepository(target, "create");
+      let isNewRepository = false;
+      await using repository = await openRepository(target, "create", () => {
+        const text = `${target.name} has no repository`;
+        if (ctx.options.existing)
+          throw new EngineError(
+            "NOT_FOUND",
+            `${text}: check the target and that its disk is mounted, or leave out --existing to begin one`,
+          );
+        ctx.note(`${text}: beginning a new one, with a new key`);
+        isNewRepository = true;
+      });
       const options = {
         skipped: ctx.options["skip-volume"],
         allowsSameCluster: ctx.options["allow-same-cluster"],
@@ -79,7 +95,7 @@ const backupCreate = command({
       );
       const [summary, ms] = [summaryOf(number, manifest), Math.round(performance.now() - startMs)];
       await ctx.answer(
-        { ...summary, writtenBytes, ms, checked },
+        { ...summary, writtenBytes, ms, checked, isNewRepository },
         `backup ${number} is in ${target.name}: ${summaryText(summary)}; wrote ${sizeText(writtenBytes)} in ${(ms / 1_000).toFixed(1)} s`,
       );
     }),
@@ -153,4 +169,38 @@ const backupVerify = command({
     }),
 });
 
-export const backupCommands = [backupCreate, backupList, backupVerify, backupPrune, backupRestore];
+const NEW_PASSPHRASE_VARIABLE = "CAIRN_BACKUP_NEW_PASSPHRASE";
+
+const backupPassphrase = command({
+  name: "backup passphrase",
+  summary: "Change the passphrase of the backups in a target",
+  details: `The old passphrase comes from CAIRN_BACKUP_PASSPHRASE and the new one from ${NEW_PASSPHRASE_VARIABLE}, or each from a prompt. If the command is interrupted, run it again.\nOnly the file \`key\` changes. An earlier copy of that file still opens every backup with the old passphrase.`,
+  args: [],
+  options: [fromOption],
+  errors: [...TARGET_ERRORS, "BACKUP_FULL"],
+  examples: ["cairn backup passphrase --from dir:/mnt/backup"],
+  run: (ctx) =>
+    untilStopped(ctx, async () => {
+      const { changePassphrase } = await import("../../engine/backup/repository/passphrase.ts");
+      const target = await targetIn(ctx, "from");
+      const changed = await changePassphrase(target, (isNew) =>
+        isNew ? passphrase(true, NEW_PASSPHRASE_VARIABLE) : passphrase(false),
+      );
+      await ctx.answer(
+        { changed },
+        `${target.name} ${changed ? "now" : "already"} has the new passphrase`,
+      );
+      ctx.note(
+        "replace your copies of the file `key`: an earlier one, also an old version in a bucket, still opens every backup with the old passphrase",
+      );
+    }),
+});
+
+export const backupCommands = [
+  backupCreate,
+  backupList,
+  backupVerify,
+  backupPrune,
+  backupRestore,
+  backupPassphrase,
+];

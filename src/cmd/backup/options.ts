@@ -62,16 +62,20 @@ export async function targetIn<Name extends string>(
   return openTarget(target, BACKUP_FILES, { timeoutMs, note, signal, retrying: {} });
 }
 
-export async function openRepository(target: Target, purpose: Purpose | null): Promise<Repository> {
+export async function openRepository(
+  target: Target,
+  purpose: Purpose | null,
+  beforeNew?: () => void,
+): Promise<Repository> {
   const { Repository } = await import("../../engine/backup/repository/repository.ts");
-  return Repository.open(target, purpose, passphrase);
+  return Repository.open(target, purpose, passphrase, beforeNew);
 }
 
-async function passphrase(isNew: boolean): Promise<string> {
-  const given = process.env[PASSPHRASE_VARIABLE];
+export async function passphrase(isNew: boolean, variable = PASSPHRASE_VARIABLE): Promise<string> {
+  const given = process.env[variable];
   if (given) return given;
   if (!process.stdin.isTTY || !process.stderr.isTTY)
-    throw new EngineError("USAGE", `cannot prompt for the passphrase: set ${PASSPHRASE_VARIABLE}`);
+    throw new EngineError("USAGE", `cannot prompt for the passphrase: set ${variable}`);
   const { password, isCancel } = await import("@clack/prompts");
   const ask = async (message: string): Promise<string> => {
     const answer = await password({ message, output: process.stderr });

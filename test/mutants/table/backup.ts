@@ -9,8 +9,47 @@ const CHUNKS = "backup/chunks.test.ts";
 const CUT_BACKUP = ["backup/power-cut.long.test.ts", "any step of a backup"] as const;
 const CUT_PRUNE = ["backup/power-cut.long.test.ts", "any step of a prune"] as const;
 const AFTER_KILL = ["backup/power-cut.long.test.ts", "files of a killed one"] as const;
+const PASSPHRASE = "backup/repository/passphrase";
+const CHANGES = "backup/passphrase.test.ts";
+const CURRENT = "kv/current-rows";
+const WIDE_DELETE = ["kv/current-rows.test.ts", "each step of a wide delete"] as const;
 
 export const backupMutants: readonly Mutant[] = [
+  {
+    name: "backup.has-history",
+    test: ["kv/current-rows.test.ts", "no replaced or deleted value"],
+    edits: [[CURRENT, "HISTORY.some(isUnder)", "false"]],
+  },
+  {
+    name: "backup.has-removed-keys",
+    test: WIDE_DELETE,
+    edits: [[CURRENT, "headAt(KEYS.length) !== null", "true"]],
+  },
+  {
+    name: "backup.restore-expires-leases",
+    test: ["kv/etcd/backup.long.test.ts", "a leader that keeps leases"],
+    edits: [["kv/etcd/store", "!keepsLeases", "true"]],
+  },
+  {
+    name: "backup.passphrase-not-synced",
+    test: [CHANGES, "a power cut at any step"],
+    edits: [[PASSPHRASE, "await target.sync();", ""]],
+  },
+  {
+    name: "backup.passphrase-overtaken",
+    test: [CHANGES, "has overtaken"],
+    edits: [[PASSPHRASE, "await mustHold(old);", ""]],
+  },
+  {
+    name: "backup.passphrase-not-read-back",
+    test: [CHANGES, "a refused write is one"],
+    edits: [[PASSPHRASE, "await mustHold(next);", ""]],
+  },
+  {
+    name: "backup.passphrase-shares-draft",
+    test: [CHANGES, "a paused change"],
+    edits: [[PASSPHRASE, "target.lock(LOCKS + KEY_FILE)", "Promise.resolve(null)"]],
+  },
   { name: "backup.file-not-synced", test: CUT_BACKUP, edits: [[DIR, "await file.sync();", ""]] },
   {
     name: "backup.name-not-synced",

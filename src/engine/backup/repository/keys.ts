@@ -19,7 +19,7 @@ const SALT_BYTES = 16;
 export const ID_BYTES = 16;
 
 /** The parameters of scrypt. */
-type Cost = Readonly<Record<"N" | "r" | "p", number>>;
+export type Cost = Readonly<Record<"N" | "r" | "p", number>>;
 
 /** Names a blob: 16 bytes in hex. */
 export type BlobId = string;
@@ -83,22 +83,23 @@ const sumLine = (text: string): string => `sha256 ${Bun.SHA256.hash(text, "hex")
 export async function newKeyFile(
   passphrase: string,
   cost = COST,
+  master: Uint8Array = random(KEY_BYTES),
 ): Promise<{ keys: Keys; file: Uint8Array }> {
   // Bytes that are not UTF-8 all arrive as this character, so any others would do as well.
   if (passphrase.includes("\ufffd"))
     throw new EngineError("USAGE", "the passphrase is not valid UTF-8");
-  const [master, salt] = [random(KEY_BYTES), random(SALT_BYTES)];
+  const salt = random(SALT_BYTES);
   const sealed = seal(await stretched(passphrase, salt, cost), KEY_FILE, master, random);
   const text = `cairn backup ${FORMAT}\nscrypt ${cost.N} ${cost.r} ${cost.p}\nsalt ${salt.toHex()}\nkey ${sealed.toHex()}\n`;
   return { keys: new Keys(master), file: utf8(text + sumLine(text)) };
 }
 
 /** The checksum tells damage from a wrong passphrase. Throws BACKUP_DAMAGED, STORE_FORMAT or BACKUP_PASSPHRASE. */
-export async function openKeyFile(
+export async function masterIn(
   name: string,
   file: Uint8Array,
   passphrase: () => Promise<string>,
-): Promise<Keys> {
+): Promise<Uint8Array> {
   // A copy that was kept in a password manager or a mail may have other white space.
   const whole = `${new TextDecoder().decode(file.subarray(0, 4_096))}\n`
     .replace(/[ \t\r\n]*[\r\n][ \t\r\n]*/g, "\n")
@@ -119,5 +120,5 @@ export async function openKeyFile(
   const master = unseal(await stretched(await passphrase(), salt, { N, r, p }), KEY_FILE, sealed);
   if (master === null)
     throw new EngineError("BACKUP_PASSPHRASE", `the passphrase does not open ${name}`);
-  return new Keys(master);
+  return master;
 }

@@ -7,7 +7,7 @@ import { EngineError } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
 import type { BeforeRepeat, FileKind, Target } from "../../client/target/target.ts";
 import { Blobs } from "./blobs.ts";
-import { KEY_FILE, type Keys, newKeyFile, openKeyFile } from "./keys.ts";
+import { KEY_FILE, Keys, masterIn, newKeyFile } from "./keys.ts";
 import { LOCKS, type Purpose, RepositoryLock } from "./lock.ts";
 import type { Manifest } from "./manifest.ts";
 import { BACKUPS } from "./manifest.ts";
@@ -26,7 +26,7 @@ export const BACKUP_FILES: FileKind = {
   headersOf: () => ({}),
 };
 
-/** `isNew`: it will protect a new repository. */
+/** `isNew`: it will protect the repository from now on. */
 export type Passphrase = (isNew: boolean) => Promise<string>;
 
 export type OpenBackup = {
@@ -63,15 +63,17 @@ export class Repository implements AsyncDisposable {
     target: Target,
     purpose: Purpose | null,
     passphrase: Passphrase,
+    beforeNew: () => void = () => {}, // it throws to forbid a new repository
   ): Promise<Repository> {
     const file = await target.read(KEY_FILE);
     if (file !== null)
       return Repository.withKeys(
         target,
-        await openKeyFile(target.name, file, () => passphrase(false)),
+        new Keys(await masterIn(target.name, file, () => passphrase(false))),
         purpose,
       );
     await mustBeEmpty(target, purpose);
+    beforeNew();
     const made = await newKeyFile(await passphrase(true));
     {
       await using _lock = await RepositoryLock.take(target, "create");

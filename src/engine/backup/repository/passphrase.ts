@@ -1,0 +1,57 @@
+/**
+ * Changes the passphrase of a repository (docs/design/backup.md). The master key stays, so the only
+ * write is that of the file `key`, which is replaced in one step.
+ */
+
+import { equalBytes } from "../../base/bytes.ts";
+import { EngineError } from "../../base/errors.ts";
+import type { Target } from "../../client/target/target.ts";
+import { type Cost, KEY_FILE, masterIn, newKeyFile } from "./keys.ts";
+import { LOCKS, RepositoryLock } from "./lock.ts";
+import type { Passphrase } from "./repository.ts";
+
+/** Returns false if an earlier run has made this change. */
+export async function changePassphrase(
+  target: Target,
+  passphrase: Passphrase,
+  cost?: Cost,
+): Promise<boolean> {
+  const file = await target.read(KEY_FILE);
+  if (file === null) throw new EngineError("NOT_FOUND", `${target.name} has no file ${KEY_FILE}`);
+  const [old, next] = [await passphrase(false), await passphrase(true)];
+  if (old.normalize("NFC") === next.normalize("NFC"))
+    throw new EngineError("USAGE", "the new passphrase is the same as the old one");
+  const master = await masterIn(target.name, file, async () => old).catch(async () => {
+    await masterIn(target.name, file, async () => next);
+    return null;
+  });
+  if (master === null) {
+    // That run may have been killed before its file was durable.
+    await target.sync();
+    return false;
+  }
+  await replaceKeyFile(target, file, (await newKeyFile(next, cost, master)).file);
+  return true;
+}
+
+async function replaceKeyFile(target: Target, old: Uint8Array, next: Uint8Array): Promise<void> {
+  const { name } = target;
+  await using lock = await RepositoryLock.take(target, "create");
+  // A paused command loses that lock, but not this one. It could otherwise rename another's draft.
+  await using _draft = await target.lock(LOCKS + KEY_FILE).catch((cause: unknown) => {
+    if (!(cause instanceof EngineError) || cause.code !== "MERGE_STEP_BUSY") throw cause;
+    throw new EngineError("BACKUP_LOCKED", `another command is changing the passphrase of ${name}`);
+  });
+  const mustHold = async (expected: Uint8Array): Promise<void> => {
+    const found = await target.read(KEY_FILE);
+    if (found === null || !equalBytes(found, expected))
+      throw new EngineError(
+        "BACKUP_LOCKED",
+        `another command has changed the passphrase of ${name}`,
+      );
+  };
+  await mustHold(old);
+  // A refusal proves nothing, because a request whose answer was lost may have written the file.
+  await target.replace(KEY_FILE, next, old, async () => lock?.confirm());
+  await mustHold(next);
+}
