@@ -4,6 +4,7 @@ import { fromUtf8 } from "../../src/engine/base/bytes.ts";
 import { largeSize } from "../../src/engine/base/large-map.ts";
 import { nextBelow, nextOf, prng } from "../../src/engine/base/prng.ts";
 import { type KvCommand, requestOf } from "../../src/engine/kv/commands.ts";
+import { KEEP_MS } from "../../src/engine/kv/history.ts";
 import { LEASE_COUNT_MAX } from "../../src/engine/kv/leases.ts";
 import { findRange, Meter, withValues } from "../../src/engine/kv/range.ts";
 import { putState } from "../../src/engine/kv/schema.ts";
@@ -154,6 +155,7 @@ describe.each(FORMATS)("history, in format %d", (format) => {
     const bench = new Bench().upgraded(format);
     for (let at = 0; at < 20; at++) bench.run(put("k", `${at}`.padEnd(1_000)));
     bench.run({ kind: "compact", revision: 6 });
+    bench.reign.upMs = KEEP_MS;
     bench.run({ kind: "sweep", keepBytes: 1e9 });
     expect([bench.rows("kv/rev/").length, replacedIn(bench).length]).toEqual([16, 16]);
     expect(listed(bench, 6)[0]).toStartWith("k=4 ");
@@ -309,18 +311,32 @@ describe.each(FORMATS)("a lease, in format %d", (format) => {
     expect(bench.reign.memory.get("kv")).toMatchObject({ deadlines, doubtful: { size: 0 } });
   });
 
-  test("of one token is closed to another", () => {
+  test.each(["one", ""])("of %p is open to others as far as all its keys are", (owner) => {
     const bench = new Bench().upgraded(format);
-    bench.run({ kind: "grant", id: 1n, ttlSeconds: 10 }, "one");
-    for (const command of [
-      put("a", "", 1n),
-      { kind: "renew", ids: [1n] },
-      { kind: "revoke", id: 1n },
-      { kind: "time-to-live", id: 1n, wantsKeys: true },
-    ] as const)
-      expect(bench.run(command, "other")).toEqual(failed("denied"));
-    const lists = ["one", "other", ""].map((name) => leasesOf(bench, name));
-    expect(lists).toEqual([[1n], [], [1n]]);
+    const tokens = { writer: span("a", "c"), reader: span("a", "c"), half: span("a") };
+    for (const [name, keys] of Object.entries(tokens)) {
+      const grants = [{ ...keys, mayWrite: name !== "reader" }];
+      bench.run({ kind: "create-token", name, hash: null, grants });
+    }
+    const renew = { kind: "renew", ids: [1n] } as const;
+    const allowed = (command: KvCommand): string[] =>
+      ["half", "reader", "writer"].filter((name) => {
+        const result = bench.run(command, name);
+        if (result.kind === "failed") expect(result).toEqual(failed("denied"));
+        return result.kind !== "failed";
+      });
+    const listing = (): string[] =>
+      [owner, ...Object.keys(tokens)].filter((name) => leasesOf(bench, name).length > 0);
+    bench.run({ kind: "grant", id: 1n, ttlSeconds: 10 }, owner);
+    expect([allowed(renew), listing()]).toEqual([["half", "writer"], [owner]]);
+    bench.run(txn(put("a", "", 1n), put("b", "", 1n)));
+    expect(listing()).toEqual([owner, "writer", "reader"]);
+    expect(bench.run(renew, owner)).toMatchObject({ ttlsSeconds: [10] });
+    const time = { kind: "time-to-live", id: 1n } as const;
+    expect(allowed({ ...time, wantsKeys: false })).toHaveLength(3);
+    expect(allowed({ ...time, wantsKeys: true })).toEqual(["reader", "writer"]);
+    for (const command of [renew, put("a", "", 1n), { kind: "revoke", id: 1n } as const])
+      expect(allowed(command)).toEqual(["writer"]);
   });
 });
 
@@ -504,6 +520,8 @@ describe.each(FORMATS)("watches, in format %d", (format) => {
       watches.resume(each.stream);
       advance();
       bench.run({ kind: "compact", revision: 3 });
+      bench.reign.upMs += KEEP_MS;
+      bench.run({ kind: "sweep", keepBytes: 1e9 });
     }
     expect([quick, slow, lost].map(brief)).toEqual([["1@2", "1@3"], ["2@3"], ["compacted@3"]]);
     expect(slow.got[0]!.events!.map(({ entry }) => textOf(entry))).toEqual([

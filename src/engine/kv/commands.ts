@@ -180,6 +180,8 @@ export const commands = messages({
       entries: list(struct(entryFields), IMPORT_COUNT_MAX),
     },
   ],
+  /** A watch is still reading the compacted events from this revision on. */
+  keep: [20, { revision: u53 }],
 });
 export type KvCommand = MessageOf<typeof commands>;
 

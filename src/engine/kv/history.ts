@@ -49,10 +49,31 @@ export function hold(
   holds.set(revision, { untilMs: draft.reign.upMs + HOLD_MS, counts });
 }
 
+/** So long, compacted events stay for the watches, unless a node asks again. */
+export const KEEP_MS = 1_500;
+
+/** For each revision from which watches may still read, when that ends. */
+function keptOf({ reign: { memory, upMs } }: Draft): Map<number, number> {
+  if (!memory.has("kv.kept")) memory.set("kv.kept", new Map());
+  const kept = memory.get("kv.kept") as Map<number, number>;
+  for (const [revision, untilMs] of kept) {
+    if (untilMs > upMs) break;
+    kept.delete(revision);
+  }
+  return kept;
+}
+
+export function keep(draft: Draft, revision: number): void {
+  const kept = keptOf(draft);
+  kept.delete(revision);
+  kept.set(revision, draft.reign.upMs + KEEP_MS);
+}
+
 export function compact(draft: Draft, revision: number): KvResult {
   const { state } = draft;
   if (revision <= state.compacted && state.compacted > 0) throw new KvFault("compacted");
   if (revision > state.revision) throw new KvFault("future-revision");
+  keep(draft, state.compacted);
   if (revision > state.compacted) draft.state = { ...state, compacted: revision };
   return { kind: "done", revision: state.revision, more: false };
 }
@@ -73,10 +94,14 @@ export function sweep(draft: Draft, keepBytes: number): KvResult {
   let heldFrom = Number.POSITIVE_INFINITY;
   for (const revision of holdsOf(draft).keys()) heldFrom = Math.min(heldFrom, revision - 1);
   if (state.removal !== null) heldFrom = Math.min(heldFrom, next - 1);
+  // Watches delay no sweep of excess history, and none on a nearly full disk.
+  let dueBelow = state.compacted;
+  if (!draft.reign.isTight)
+    for (const revision of keptOf(draft).keys()) dueBelow = Math.min(dueBelow, revision);
   for (const { key, value } of events) {
     const revision = revisionIn(key);
     const isExcess = state.historyBytes > keepBytes && revision < heldFrom;
-    const isDue = revision < state.compacted || isExcess;
+    const isDue = revision < dueBelow || isExcess;
     more = isDue && (erased.length >= rowsMax || bytes > SWEEP_BYTES);
     if (more || !isDue) {
       next = revision;

@@ -19,9 +19,9 @@ import { type Draft, deleteBytesOf, revise, SHARE_ROWS, WAITS } from "./draft.ts
 import { Meter } from "./range.ts";
 import { leasedKeys } from "./removal.ts";
 import { type Lease, leaseIdIn, leaseRow, rowKeys, TOUCHED_COUNT_MAX } from "./schema.ts";
-import { covers, endOfSpan, isEndless } from "./spans.ts";
+import { covers, endOfSpan, isEndless, type Span } from "./spans.ts";
 import type { KeyState, Source } from "./stored.ts";
-import { tokenOf } from "./tokens.ts";
+import { tokenOf, type Use } from "./tokens.ts";
 
 /** Longer than an election, during which no lease can be renewed. */
 export const TTL_SECONDS_MIN = 2;
@@ -61,17 +61,39 @@ export function noteVacated(draft: Draft): void {
   for (const id of draft.vacated) clockOf(draft).doubtful.add(id);
 }
 
-/** Throws "denied" if the lease is of another token than the caller's. */
-function storedLease({ view }: Source, id: bigint, caller: string): Lease | null {
+function storedLease({ view }: Source, id: bigint): Lease | null {
   const row = view.get(rowKeys.lease(id));
-  const lease = row === null ? null : leaseRow.decode(row.value);
-  if (lease !== null && caller !== "" && caller !== lease.owner) throw new KvFault("denied");
+  return row === null ? null : leaseRow.decode(row.value);
+}
+
+/** Throws "denied" unless the caller granted the lease, or has this right to all its keys. */
+export function liveLease(draft: Draft, id: bigint, caller: string, use: Use): Lease | null {
+  const lease = storedLease(draft, id);
+  if (lease === null || lease.isEnding) return null;
+  if (caller !== lease.owner) mustHaveKeys(draft, id, caller, use);
   return lease;
 }
 
-export function liveLease(source: Source, id: bigint, caller: string): Lease | null {
-  const lease = storedLease(source, id, caller);
-  return lease?.isEnding === false ? lease : null;
+function mustHaveKeys(draft: Draft, id: bigint, caller: string, use: Use): void {
+  if (caller === "") return;
+  const grants = grantsOf(draft.view, caller, use);
+  draft.meter.spend(grants.length, 0);
+  if (!coversKeys(grants, draft.view, id)) throw new KvFault("denied");
+}
+
+const grantsOf = (view: View, caller: string, use: Use): readonly Span[] =>
+  (tokenOf(view, caller)?.grants ?? []).filter(({ mayWrite }) => mayWrite || use === "read");
+
+/** It reads one key for each grant. A lease without keys takes any one grant. */
+function coversKeys(grants: readonly Span[], view: View, id: bigint): boolean {
+  for (let [key] = leasedKeys({ view }, id); key !== undefined; ) {
+    const held = key;
+    const grant = grants.find((each) => covers(each, held));
+    if (grant === undefined) return false;
+    if (isEndless(grant)) break;
+    [key] = leasedKeys({ view }, id, endOfSpan(grant));
+  }
+  return grants.length > 0;
 }
 
 function said(draft: Draft, lease: Lease | null, leftSeconds = lease?.ttlSeconds ?? 0) {
@@ -109,7 +131,7 @@ export function grant(
 export function renew(draft: Draft, ids: readonly bigint[], caller: string): KvResult {
   draft.meter.spend(ids.length, 0);
   const ttlsSeconds = ids.map((id) => {
-    const lease = liveLease(draft, id, caller);
+    const lease = liveLease(draft, id, caller, "write");
     if (lease !== null) restart(draft, id, lease);
     return lease?.ttlSeconds ?? 0;
   });
@@ -117,7 +139,8 @@ export function renew(draft: Draft, ids: readonly bigint[], caller: string): KvR
 }
 
 export function timeToLive(draft: Draft, id: bigint, wantsKeys: boolean, caller: string): KvResult {
-  const lease = liveLease(draft, id, caller);
+  // As in etcd, every caller may learn the time.
+  const lease = liveLease(draft, id, wantsKeys ? caller : "", "read");
   if (lease === null) return said(draft, null);
   const deadlineMs = deadlineOf(clockOf(draft).deadlines, id) ?? restart(draft, id, lease);
   const keys: Uint8Array[] = [];
@@ -132,23 +155,11 @@ export function timeToLive(draft: Draft, id: bigint, wantsKeys: boolean, caller:
 }
 
 export function revoke(draft: Draft, id: bigint, caller: string): KvResult {
-  const lease = storedLease(draft, id, caller);
+  const lease = storedLease(draft, id);
   if (lease === null) throw new KvFault("lease-not-found");
-  if (caller !== "" && !lease.isEnding) mustOwnKeys(draft, id, caller);
+  if (!lease.isEnding) mustHaveKeys(draft, id, caller, "write");
   const more = !end(draft, id, lease);
   return { kind: "done", revision: draft.state.revision, more };
-}
-
-/** Throws "denied" unless the token may write every key of the lease. It reads one key for each grant. */
-function mustOwnKeys(draft: Draft, id: bigint, caller: string): void {
-  const grants = tokenOf(draft.view, caller)?.grants ?? [];
-  for (let [key] = leasedKeys(draft, id); key !== undefined; ) {
-    const held = key;
-    const grant = grants.find((each) => each.mayWrite && covers(each, held));
-    if (grant === undefined) throw new KvFault("denied");
-    if (isEndless(grant)) return;
-    [key] = leasedKeys(draft, id, endOfSpan(grant));
-  }
 }
 
 /**
@@ -216,7 +227,7 @@ export function expire(draft: Draft): KvResult {
       if (isEnough || draft.meter.isSpent || draft.opsLeft <= 0)
         return { kind: "done", revision: 0, more: true };
       draft.meter.spend(1, 0);
-      const lease = storedLease(draft, id, "");
+      const lease = storedLease(draft, id);
       if (lease === null) {
         if (draft.before.get(rowKeys.lease(id)) !== null) continue;
         forget(deadlines, id);
@@ -251,10 +262,14 @@ function load(draft: Draft, clock: Clock): void {
   }
 }
 
-/** The IDs of the caller's leases, with null for each other one. */
+/** The IDs of the leases that the caller granted or whose keys it may read, with null for each other one. */
 export function* leasesOf(caller: string, view: View): Generator<bigint | null> {
+  const grants = grantsOf(view, caller, "read");
+  // Any writer can use a lease without keys, so only its owner learns its ID.
+  const isReadable = (id: bigint): boolean =>
+    leasedKeys({ view }, id).some(() => true) && coversKeys(grants, view, id);
   for (const { key, value } of view.range(rowKeys.leases, LEASES_END)) {
-    const { owner, isEnding } = leaseRow.decode(value);
-    yield !isEnding && (caller === "" || caller === owner) ? leaseIdIn(key) : null;
+    const [id, { owner, isEnding }] = [leaseIdIn(key), leaseRow.decode(value)];
+    yield !isEnding && (caller === "" || caller === owner || isReadable(id)) ? id : null;
   }
 }

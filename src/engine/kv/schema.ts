@@ -87,6 +87,7 @@ export const rowKeys = {
   leases: leases(),
   /** An empty row for each key of a lease. */
   leased: (id: bigint, key: Uint8Array) => leased(i64be(id), key),
+  allLeased: leased(),
   token: (name: string) => utf8(`kv/token/${name}`),
   /** The URL of a member's etcd port. */
   port: (node: string) => utf8(`kv/port/${node}`),

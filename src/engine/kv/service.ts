@@ -16,7 +16,7 @@ import { endOf, replicatedKeys } from "../store/keys.ts";
 import { type Answer, type RequestOf, refused } from "../wire/messages.ts";
 import { commands, type KvCommand, KvFault, type KvResult, results } from "./commands.ts";
 import { Draft, revise, WAITS } from "./draft.ts";
-import { compact, sweep } from "./history.ts";
+import { compact, keep, sweep } from "./history.ts";
 import { beginImport, importKeys } from "./import.ts";
 import {
   expire,
@@ -215,6 +215,9 @@ function perform(
   switch (command.kind) {
     case "compact":
       return compact(draft, command.revision);
+    case "keep":
+      keep(draft, command.revision);
+      return unchanged(draft);
     case "sweep":
       return sweep(draft, command.keepBytes);
     case "grant":

@@ -107,6 +107,11 @@ export function valueAt({ view, state }: Source, key: Uint8Array, modRevision: n
   return row.value;
 }
 
+/** Whether `valueAt` can still find a value that may have been compacted. */
+export const hasValue = (source: Source, key: Uint8Array, { modRevision }: Meta): boolean =>
+  source.view.get(valueKey(source.state, modRevision, key)) !== null ||
+  newestHead(source, key)?.modRevision === modRevision;
+
 /** The rows under `kv/key/` as format 1 has them: each with its value. */
 export function plainView(view: View): View {
   const state = stateIfAny(view);

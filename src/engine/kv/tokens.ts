@@ -65,8 +65,10 @@ export function revokeToken(draft: Draft, name: string): void {
   draft.delete(rowKeys.token(name));
 }
 
+export type Use = "read" | "write";
+
 /** One grant must cover the whole span. */
-export function mayUse({ grants }: Caller, span: Span, use: "read" | "write"): boolean {
+export function mayUse({ grants }: Caller, span: Span, use: Use): boolean {
   if (grants === null) return true;
   const { from, to } = namesOf(span);
   return grants.some((grant) => {

@@ -54,7 +54,7 @@ function prepare(draft: Draft, operation: Operation, preparing: Preparing): void
       prepare(draft, each, preparing);
   } else if (operation.kind === "put") {
     const { key, lease, keepsValue, keepsLease } = operation;
-    if (lease !== 0n && liveLease(draft, lease, caller) === null)
+    if (lease !== 0n && liveLease(draft, lease, caller, "write") === null)
       throw new KvFault("lease-not-found");
     if ((keepsValue || keepsLease) && headsIn(keySpan(key), draft, meter).length === 0)
       throw new KvFault("key-not-found");

@@ -7,7 +7,7 @@ import type { Entry } from "./commands.ts";
 import type { Meter } from "./range.ts";
 import { type Change, type Event, NO_BYTES } from "./schema.ts";
 import { isAmong, type Names } from "./spans.ts";
-import { entryAt, entryOf, goesOn, type Source, sliceAt } from "./stored.ts";
+import { entryAt, entryOf, goesOn, hasValue, rowAt, type Source, sliceAt } from "./stored.ts";
 
 /** A page ends after the revision that reaches either limit. */
 const PAGE_BYTES = 256 * 1_024;
@@ -20,6 +20,9 @@ const EVENT_BYTES = 100;
 const COMPARE_COST = 1 / 64;
 const KEPT_CHANGES_MAX = 4_096;
 
+/** A compacted event or its value is no longer stored. */
+export const ERASED = Symbol("erased");
+
 export type WatchEvent = {
   readonly isDelete: boolean;
   readonly entry: Entry;
@@ -30,6 +33,8 @@ type Wanted = {
   readonly wantsPuts: boolean;
   readonly wantsDeletes: boolean;
   readonly wantsPrev: boolean;
+  /** It gets no previous values up to this revision, which was compacted when it began. */
+  readonly since: number | null;
 };
 
 /** A place in the history: a change of a part of a revision's event. */
@@ -61,6 +66,7 @@ export class Pages {
   seenAt(source: Source, revision: number, part: number, meter: Meter): Seen {
     const name = part === 0 ? revision : `${revision} ${part}`;
     if (!this.seen.has(name)) {
+      if (revision < source.state.compacted && rowAt(source, revision, part) === null) throw ERASED;
       const { events, isCut } = sliceAt(source, revision, part);
       for (const [at, changes] of events.entries()) {
         if (at > 0 && this.seen.has(revision + at)) break;
@@ -81,7 +87,7 @@ export class Pages {
 
   /**
    * The next events up to revision `last`, past which it moves `at`. They are of whole revisions, or
-   * else all of one revision, in which `at` then was or is.
+   * else all of one revision, in which `at` then was or is. Throws ERASED.
    */
   read(source: Source, at: Position & Names & Wanted, last: number, meter: Meter): WatchEvent[] {
     const events: WatchEvent[] = [];
@@ -101,7 +107,12 @@ export class Pages {
         const change = changes[at.index] as Change;
         if (!isAmong(names[at.index] as string, at)) continue;
         if (!(change.after === null ? at.wantsDeletes : at.wantsPuts)) continue;
-        const event = this.eventOf(change, at.next, at.wantsPrev, source);
+        const event = this.eventOf(
+          change,
+          at.next,
+          at.wantsPrev && at.next > (at.since ?? 0),
+          source,
+        );
         const size = sizeOf(event);
         meter.spend(1, size);
         bytes += size;
@@ -127,13 +138,16 @@ export class Pages {
     source: Source,
   ): WatchEvent {
     const { key, before, after } = change;
+    const { compacted } = source.state;
+    if (revision < compacted && after !== null && !hasValue(source, key, after)) throw ERASED;
     const gone = { createRevision: 0, modRevision: revision, version: 0, lease: 0n };
     const read = this.values.get(change) ?? {
       entry: after === null ? entryOf(key, NO_BYTES, gone) : entryAt(source, key, after),
       prev: null,
     };
     this.values.set(change, read);
-    const hasPrev = wantsPrev && before !== null && revision > source.state.compacted;
+    const hasPrev =
+      wantsPrev && before !== null && (revision > compacted || hasValue(source, key, before));
     if (hasPrev) read.prev ??= entryAt(source, key, before);
     return { isDelete: after === null, entry: read.entry, prev: hasPrev ? read.prev : null };
   }

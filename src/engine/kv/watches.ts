@@ -17,7 +17,7 @@ import { mayStillRemove } from "./removal.ts";
 import { type Names, namesOf, type Span, spanNamed } from "./spans.ts";
 import { goesOn, type Source } from "./stored.ts";
 import { SpanIndex } from "./watch-index.ts";
-import { isWithin, Pages, type Position, type WatchEvent } from "./watch-pages.ts";
+import { ERASED, isWithin, Pages, type Position, type WatchEvent } from "./watch-pages.ts";
 
 export const WATCH_COUNT_MAX = 200_000;
 /** Watches of closed streams that one call removes. */
@@ -78,6 +78,8 @@ type Watch = Position &
     chain: Chain<Watch> | null;
     before: Watch | null;
     after: Watch | null;
+    /** Null until it is known not to begin at a compacted revision. */
+    since: number | null;
     /** It has had no event since the last round of progress notices. */
     isQuiet: boolean;
   };
@@ -121,6 +123,8 @@ export class Watches {
   /** The streams with held watches, and the revision of the removal that holds them. */
   private readonly holding = new Set<WatchStream>();
   private heldAt = 0;
+  /** The oldest revision that a watch has read since `takeOldestRead`. */
+  private oldestRead = Number.POSITIVE_INFINITY;
 
   open(listener: Listener): WatchStream {
     return {
@@ -180,6 +184,7 @@ export class Watches {
       next: asked.fromRevision === 0 ? revision + 1 : asked.fromRevision,
       part: 0,
       index: 0,
+      since: asked.fromRevision === 0 ? 0 : null,
       isQuiet: true,
       chain: null,
       before: null,
@@ -215,6 +220,13 @@ export class Watches {
 
   resume(stream: WatchStream): void {
     if (!stream.late.isEmpty) this.behind.add(stream);
+  }
+
+  /** The oldest revision that a watch has read since the last call, or that one waits to read. */
+  takeOldestRead(): number {
+    const { oldestRead } = this;
+    this.oldestRead = Number.POSITIVE_INFINITY;
+    return this.holding.size > 0 ? Math.min(oldestRead, this.heldAt) : oldestRead;
   }
 
   /** Sends what is new. Returns whether the meter ran out before that was done. */
@@ -310,13 +322,21 @@ export class Watches {
     const { stream } = watch;
     const { compacted, removal } = source.state;
     meter.spend(TAKE_COST, 0);
+    // A watch that began in time goes on for as long as its events are stored.
+    if (watch.next >= compacted) watch.since ??= compacted;
     if (watch.next <= this.revision) {
-      if (watch.next < compacted) this.overtake(watch, compacted);
+      if (watch.since === null) this.overtake(watch, compacted);
       else if (watch.next === removal?.revision && mayStillRemove(source, spanNamed(watch))) {
         stream.held.push(watch);
         this.holding.add(stream);
         this.heldAt = removal.revision;
-      } else this.sendPage(watch, source, meter);
+      } else
+        try {
+          this.sendPage(watch, source, meter);
+        } catch (thrown) {
+          if (thrown !== ERASED) throw thrown;
+          this.overtake(watch, compacted);
+        }
     }
     // Sending may have closed the stream.
     if (watch.next > this.revision && stream.late.delete(watch)) this.index.add(watch);
@@ -333,6 +353,7 @@ export class Watches {
     // It enters the revision of a removal only by way of `serve`.
     const open = source.state.removal?.revision ?? 0;
     const last = watch.next < open ? Math.min(this.revision, open - 1) : this.revision;
+    this.oldestRead = Math.min(this.oldestRead, watch.next);
     const events = this.pages.read(source, watch, last, meter);
     const parts = this.gathered.get(watch) ?? (isWithin(watch) ? [] : undefined);
     if (parts !== undefined && events.length > 0) {

@@ -1,8 +1,8 @@
 /** The etcd API on rows in memory: who may do what, locks, long reads, and a leader that stalls. */
 
 import { describe, expect, test } from "bun:test";
-import { joinBytes } from "../../../src/engine/base/bytes.ts";
-import type { Credentials } from "../../../src/engine/kv/etcd/access.ts";
+import { joinBytes, utf8 } from "../../../src/engine/base/bytes.ts";
+import { type Credentials, tokenHash } from "../../../src/engine/kv/etcd/access.ts";
 import type { Encoded } from "../../../src/engine/kv/etcd/pieces.ts";
 import { createToken, revokeToken, rotateToken } from "../../../src/engine/kv/etcd/token-routes.ts";
 import { ETCD_LIMITS_MAX } from "../../../src/engine/kv/settings.ts";
@@ -62,15 +62,27 @@ describe("tokens", () => {
     const node = new Node();
     await node.call("grant", { ID: 1, TTL: 5 }, SHOP);
     await node.call("grant", { ID: 2, TTL: 5 });
-    node.bench.run(txn(put("secret", "", 1n), put("shop/a", "", 1n)));
+    node.bench.run(txn(put("secret", "", 1n), put("shop/a", "", 1n), put("motd", "", 2n)));
+    await node.call("grant", { ID: 3, TTL: 5 });
+    node.bench.run(put("other", "", 3n));
+    expect(await node.call("timeToLive", { ID: 3, keys: true }, SHOP)).not.toHaveProperty("keys");
     const { keys } = await node.call("timeToLive", { ID: 1, keys: true }, SHOP);
     expect(keys.map(text)).toEqual(["shop/a"]);
-    expect((await node.call("leases", {}, SHOP))["leases"]).toEqual([{ ID: "1" }]);
-    for (const name of ["keepAlive", "timeToLive", "revoke"] as const)
+    expect((await node.call("leases", {}, SHOP))["leases"]).toEqual([{ ID: "1" }, { ID: "2" }]);
+    for (const name of ["keepAlive", "revoke"] as const)
       expect(await node.call(name, { ID: 2 }, SHOP)).toMatchObject({ code: 7 });
     expect(await node.call("put", { key: b64("shop/b"), lease: 2 }, SHOP)).toMatchObject({
       code: 7,
     });
+  });
+
+  test("a long list of leases goes by the newest keys and grants", async () => {
+    const node = new Node();
+    for (let id = 1n; id <= 600n; id++) node.bench.run({ kind: "grant", id, ttlSeconds: 5 });
+    node.bench.run(put("shop/a", "", 7n));
+    const grants = [{ key: utf8("shop/a"), end: utf8(""), mayWrite: false }];
+    node.bench.run({ kind: "create-token", name: "new", hash: tokenHash(secretOf("new")), grants });
+    expect((await node.call("leases", {}, as(secretOf("new"))))["leases"]).toEqual([{ ID: "7" }]);
   });
 
   test("a revoked token's streams end, also if its name is used again", async () => {

@@ -107,6 +107,15 @@ describe("the Maintenance service", () => {
       });
   });
 
+  test("the status tells the bytes in use from the size of the file", async () => {
+    expect(await new Node().call("status", {})).toMatchObject({
+      dbSize: "900",
+      dbSizeInUse: "200",
+      dbSizeQuota: "5200",
+      isLearner: true,
+    });
+  });
+
   test("only the administrator hashes and defragments", async () => {
     const node = new Node();
     for (const method of ["hashKv", "defragment"] as const) {

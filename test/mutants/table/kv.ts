@@ -56,8 +56,33 @@ export const kvMutants: readonly Mutant[] = [
   },
   {
     name: "kv.lease-of-another-token",
-    test: [SERVICE, "of one token is closed"],
-    edits: [["kv/leases", "&& «caller !== lease.owner»", "false"]],
+    test: [SERVICE, "is open to others as far as"],
+    edits: [["kv/leases", "if («caller !== lease.owner»)", "false"]],
+  },
+  {
+    name: "kv.reader-renews-lease",
+    test: [SERVICE, "is open to others as far as"],
+    edits: [["kv/leases", 'mayWrite || «use === "read"»', "true"]],
+  },
+  {
+    name: "kv.foreign-lease-listed",
+    test: [SERVICE, "is open to others as far as"],
+    edits: [["kv/leases", "|| «isReadable(id)»", "true"]],
+  },
+  {
+    name: "kv.sweep-overtakes-watch",
+    test: ["kv/compaction.test.ts", "stay for as long as a watch reads"],
+    edits: [["kv/history", "revision < «dueBelow»", "state.compacted"]],
+  },
+  {
+    name: "kv.watch-skips-erased-event",
+    test: ["kv/compaction.test.ts", "once its events are erased"],
+    edits: [["kv/watch-pages", "«rowAt(source, revision, part) === null»", "false"]],
+  },
+  {
+    name: "kv.watch-reads-erased-value",
+    test: ["kv/compaction.test.ts", "a full disk kept no value"],
+    edits: [["kv/watch-pages", "«!hasValue(source, key, after)»", "false"]],
   },
   {
     name: "kv.progress-overtakes",
@@ -302,7 +327,7 @@ export const kvMutants: readonly Mutant[] = [
   {
     name: "kv.revoke-takes-foreign-key",
     test: [SERVICE, "may write all its keys"],
-    edits: [["kv/leases", 'caller !== "" && «!lease.isEnding»', "false"]],
+    edits: [["kv/leases", "if («!lease.isEnding») mustHaveKeys", "false"]],
   },
   {
     name: "kv.large-value-before-finalizing",

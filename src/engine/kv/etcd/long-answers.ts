@@ -275,7 +275,8 @@ export const leaseItem = (id: bigint): object => ({ ID: int64(id) });
 
 export const leasesAnswer = answer(
   "etcd.leases",
-  (_: Asked & { readonly caller: string }) => [rowsUnder(rowKeys.leases)],
+  ({ caller }: Asked & { readonly caller: string }) =>
+    [rowKeys.leases, rowKeys.allLeased, rowKeys.token(caller)].map((prefix) => rowsUnder(prefix)),
   function* (answering, { caller, header, form }) {
     const lister = rowsAs(
       () => leasesOf(caller, answering.source.view),

@@ -38,13 +38,15 @@ async function members(api: Api): Promise<object> {
 }
 
 function status(api: Api): object {
-  const { leader, term, version } = api.ports.facts();
-  const bytes = api.ports.storeBytes();
+  const { leader, term, version, isLearner } = api.ports.facts();
+  const { fileBytes, liveBytes, roomBytes } = api.ports.storeBytes();
   return {
     header: api.header(),
     version: VERSIONS.etcdserver,
-    dbSize: bytes,
-    dbSizeInUse: bytes,
+    dbSize: fileBytes,
+    dbSizeInUse: liveBytes,
+    dbSizeQuota: Math.max(fileBytes, liveBytes + roomBytes),
+    isLearner,
     leader: leader === null ? 0 : api.memberId(leader),
     raftIndex: version,
     raftAppliedIndex: version,

@@ -67,6 +67,15 @@ export const etcdMetrics = (ports: ApiPorts, calls: CallCounts): Metric[] => [
     server_version: VERSIONS.etcdserver,
   }),
   ...ports.metrics(),
-  gauge("etcd_mvcc_db_total_size_in_bytes", "The size of the store's file.", ports.storeBytes()),
+  gauge(
+    "etcd_mvcc_db_total_size_in_bytes",
+    "The size of the store's file.",
+    ports.storeBytes().fileBytes,
+  ),
+  gauge(
+    "etcd_mvcc_db_total_size_in_use_in_bytes",
+    "The size of the store's file without its free pages.",
+    ports.storeBytes().liveBytes,
+  ),
   ...calls.metrics(),
 ];

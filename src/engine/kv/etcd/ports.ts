@@ -16,6 +16,7 @@ type NodeFacts = {
   readonly leader: string | null;
   readonly term: number;
   readonly version: number;
+  readonly isLearner: boolean;
 };
 
 export type ApiPorts = {
@@ -27,7 +28,8 @@ export type ApiPorts = {
   facts(): NodeFacts;
   /** With the URLs of their etcd ports, as far as they are known. */
   members(): Promise<readonly { name: string; peer: string; url: string; votes: boolean }[]>;
-  storeBytes(): number;
+  /** The store's file, the part of it that is not free pages, and how much more its disk can take. */
+  storeBytes(): { fileBytes: number; liveBytes: number; roomBytes: number };
   isFull(): boolean;
   /** Rewrites the store's file without its free pages. */
   defragment(): Promise<unknown>;

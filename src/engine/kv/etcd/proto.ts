@@ -86,6 +86,7 @@ message MembersResponse { Header header = 1; repeated Member members = 2; }
 message StatusResponse {
   Header header = 1; string version = 2; int64 dbSize = 3; uint64 leader = 4; uint64 raftIndex = 5;
   uint64 raftTerm = 6; uint64 raftAppliedIndex = 7; int64 dbSizeInUse = 9; bool isLearner = 10;
+  int64 dbSizeQuota = 12;
 }
 message AlarmRequest {
   enum Action { GET = 0; ACTIVATE = 1; DEACTIVATE = 2; }

@@ -245,6 +245,12 @@ export class RevisionStore {
     return row === null ? null : fromUtf8(row.value);
   }
 
+  /** Every node's part: it has the leader keep the compacted events that its watches are reading. */
+  async keepWatched(): Promise<void> {
+    const revision = this.watches.takeOldestRead();
+    if (revision < (this.state()?.compacted ?? 0)) await this.command({ kind: "keep", revision });
+  }
+
   /** The leader's part. Returns whether there is more to do at once. */
   async tend(keepBytes: number, keepsLeases: boolean): Promise<boolean> {
     const state = this.state();

@@ -15,6 +15,7 @@ import type { EtcdApi } from "../../kv/etcd/api.ts";
 import { stopped, toEtcdError } from "../../kv/etcd/errors.ts";
 import type { ApiPorts } from "../../kv/etcd/ports.ts";
 import { RevisionStore, type StorePorts } from "../../kv/etcd/store.ts";
+import { KEEP_MS } from "../../kv/history.ts";
 import { KV_FORMAT } from "../../kv/schema.ts";
 import { allMembers, isNonVoter } from "../../paxos/cluster-map.ts";
 import type { LargeReads } from "../../paxos/services/large-read.ts";
@@ -36,6 +37,7 @@ const TEND_MS = BEAT_MS;
 const CHECK_MS = 1_000;
 /** Once the store has revisions, every running member tells its URL within this time. */
 const ANNOUNCED_MS = 5 * TEND_MS;
+const SWEPT_MS = KEEP_MS + 3 * TEND_MS;
 const GRACE_MS = 2_000;
 const LIMITS = {
   ...HTTP_LIMITS,
@@ -183,12 +185,21 @@ export class EtcdHost {
       self: node.self.name,
       facts: () => {
         const { leader, round, last } = replica.facts();
-        return { leader, term: round, version: last };
+        return {
+          leader,
+          term: round,
+          version: last,
+          isLearner: isNonVoter(replica.map(), node.self.name),
+        };
       },
       members: () => this.members(),
-      storeBytes: () => disk.views().fileBytes(),
+      storeBytes: () => {
+        const { fileBytes = 0, liveBytes = 0 } = disk.environmentStat().store ?? {};
+        return { fileBytes, liveBytes, roomBytes: disk.storeRoomBytes() };
+      },
       isFull: () => replica.facts().isFull,
-      defragment: () => {
+      defragment: async () => {
+        await this.swept();
         if (!replica.sync().synchronizing) return disk.compact();
         throw new EngineError("NOT_READY", "this node is copying another node's store");
       },
@@ -202,6 +213,15 @@ export class EtcdHost {
         return true;
       },
     };
+  }
+
+  /** Waits a moment for the sweep of a compaction that has just been asked for. */
+  private async swept(): Promise<void> {
+    for (const untilMs = performance.now() + SWEPT_MS; performance.now() < untilMs; ) {
+      const state = this.store.state();
+      if (state === null || state.swept >= state.compacted) return;
+      await sleep(TEND_MS / 4);
+    }
   }
 
   /** A node without a leader still serves local reads. */
@@ -263,6 +283,7 @@ export class EtcdHost {
       }
       try {
         if (closed.signal.aborted || !replica.hasQuorum() || store.state() === null) continue;
+        await store.keepWatched();
         if (replica.facts().isSettledLeader)
           hasMore = await store.tend(node.historyBytes, keepsLeases);
         if (store.urlOf(self) !== url) await store.command({ kind: "announce", node: self, url });
