@@ -78,8 +78,8 @@ describe.skipIf(Bun.which("openssl") === null)("TLS (needs openssl)", () => {
 
   test("an S3 request has the client's address and counts as secure, as policies need", async () => {
     const seen = Promise.withResolvers<unknown>();
-    const answer = async ({ address, isSecure }: ClientRequest) => {
-      seen.resolve({ address, isSecure });
+    const answer = async ({ address, isSecure, tlsVersion }: ClientRequest) => {
+      seen.resolve({ address, isSecure, tlsVersion });
       return { status: 200, headers: {} };
     };
     const entrance = { ...OPEN_ENTRANCE, certificate: () => certificate };
@@ -88,7 +88,7 @@ describe.skipIf(Bun.which("openssl") === null)("TLS (needs openssl)", () => {
     const socket = connectTls({ ...AT, socket: from, ca: certificate.pem.cert });
     try {
       socket.write(GET);
-      expect(await seen.promise).toEqual({ address: "127.0.0.9", isSecure: true });
+      expect(await seen.promise).toEqual({ address: "127.0.0.9", isSecure: true, tlsVersion: 1.3 });
     } finally {
       socket.destroy();
       await server.close(0);

@@ -15,7 +15,7 @@ function arrived(): ClientRequest {
     request = given;
     return new Promise<null>(() => {});
   };
-  const options = { socket: {}, handler: { answer }, limits: S3_LIMITS };
+  const options = { tlsVersion: () => null, socket: {}, handler: { answer }, limits: S3_LIMITS };
   new S3Connection(options as never).take(
     Buffer.from(
       "PUT /b/k HTTP/1.1\r\nhost: x\r\ntransfer-encoding: chunked\r\n\r\n2\r\nab\r\n3\r\ncde\r\n0\r\n\r\n",

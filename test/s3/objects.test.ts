@@ -303,6 +303,22 @@ test("bad input gets S3's own error and stores nothing", async () => {
   expect(await outcomeOf(a.getBucketTagging({ Bucket }))).toBe("404 NoSuchTagSet");
 });
 
+test("a copy that asks for a checksum has that of the whole object, and not of its parts", async () => {
+  const [named, Body] = [{ Bucket, Key: "composite" }, "one part"];
+  const asked = { ChecksumAlgorithm: "SHA256" } as const;
+  const { UploadId } = await a.createMultipartUpload({ ...named, ...asked });
+  const part = { ...named, UploadId, PartNumber: 1 };
+  const { ETag, ChecksumSHA256 } = await a.uploadPart({ ...part, ...asked, Body });
+  const MultipartUpload = { Parts: [{ PartNumber: 1, ETag, ChecksumSHA256 }] };
+  await a.completeMultipartUpload({ ...named, UploadId, MultipartUpload });
+  const copy = { Bucket, Key: "whole", CopySource: `${Bucket}/composite` };
+  expect((await a.copyObject(copy)).CopyObjectResult?.ChecksumType).toBe("COMPOSITE");
+  expect((await a.copyObject({ ...copy, ...asked })).CopyObjectResult).toMatchObject({
+    ChecksumType: "FULL_OBJECT",
+    ChecksumSHA256: Bun.SHA256.hash(Body, "base64"),
+  });
+});
+
 test("a copy's source has a plus for a space, and may have raw UTF-8", async () => {
   for (const Key of ["a b", "a+b", "grüße"]) await a.putObject({ Bucket, Key, Body: Key });
   await a.putObjectAcl({ Bucket, Key: "grüße", ACL: "public-read" });

@@ -5,6 +5,7 @@ import { EngineError } from "../../src/engine/base/errors.ts";
 import { Future } from "../../src/engine/host/task.ts";
 import { learnTime, policyNeedsTime } from "../../src/engine/s3/api/access/context.ts";
 import { Permissions } from "../../src/engine/s3/api/access/permissions.ts";
+import { putPolicy } from "../../src/engine/s3/api/access/policy-operations.ts";
 import { claimOf } from "../../src/engine/s3/api/auth.ts";
 import {
   ANONYMOUS,
@@ -29,6 +30,8 @@ const requestOf = (method: string, target: string, headers = {}): S3Request => (
   headers: new Map(Object.entries({ host: "localhost", ...headers })),
   address: "127.0.0.1",
   isSecure: false,
+  tlsVersion: null,
+  sendAhead: () => {},
   lane: null as never,
   isGone: () => false,
   read: async () => null,
@@ -48,6 +51,7 @@ function callOf(master: Master, request: S3Request): Call {
     read: (work: (rows: Rows) => unknown) => work(master.rows),
     upMs: () => 0,
     timeMs: () => 0,
+    timer: () => () => {},
   };
   const services = { table: { ports }, keyring: new Keyring(new Uint8Array(32)) };
   const call = new Call(services as unknown as Services, request, parseTarget(request, null));
@@ -288,6 +292,83 @@ test("the parts of an upload meet a policy's conditions on the address and on TL
   ];
   expect(mayUploadPart(onlyTls, { isSecure: true })).toBe(true);
   expect(mayUploadPart(onlyTls, { isSecure: false })).toBe(false);
+});
+
+/** Whether a Deny with this condition lets a request through. */
+function passes(Condition: object, request: S3Request, ask: object = {}, form?: object): boolean {
+  const master = masterWith("s3:*", [{ Effect: "Allow" }, { Effect: "Deny", Condition }]);
+  const headers = form && { headers: new Map(Object.entries(form)) };
+  const permissions = new Permissions(callOf(master, request), headers);
+  return permissions.allows({ action: "PutObject", key: "k", ...ask });
+}
+
+test("a write-once policy holds for puts, copies, forms and the completion of an upload", () => {
+  const once = {
+    Null: { "s3:if-none-match": "true" },
+    Bool: { "s3:ObjectCreationOperation": "true" },
+  };
+  for (const [method, target, more] of [
+    ["PUT", "/docs/k", {}],
+    ["PUT", "/docs/k", { "x-amz-copy-source": "docs/a" }],
+    ["POST", "/docs/k?uploadId=1", {}],
+    ["POST", "/docs", {}],
+  ] as const) {
+    const results = [{}, { "if-none-match": '"other"' }, { "if-none-match": "*" }].map((headers) =>
+      passes(once, requestOf(method, target, { ...more, ...headers })),
+    );
+    expect([target, results]).toEqual([target, [false, false, true]]);
+  }
+  expect(passes(once, requestOf("POST", "/docs"), {}, { "if-none-match": "*" })).toBe(false);
+  expect(passes(once, requestOf("POST", "/docs/k?uploads"))).toBe(true);
+  expect(passes(once, requestOf("PUT", "/docs/k?uploadId=1&partNumber=1"))).toBe(true);
+});
+
+test("a condition on the source of a copy holds for parts, and for every spelling", () => {
+  for (const pattern of ["docs/secret/*", "/docs/secret/*"])
+    for (const target of ["/docs/k", "/docs/k?uploadId=1&partNumber=1"]) {
+      const results = ["docs/open", "docs/secret/a", "/docs%2F%73ecret/a?versionId=null"].map(
+        (source) =>
+          passes(
+            { StringLike: { "s3:x-amz-copy-source": pattern } },
+            requestOf("PUT", target, { "x-amz-copy-source": source }),
+          ),
+      );
+      expect(results).toEqual([true, false, false]);
+    }
+});
+
+test("conditions see the version of TLS, and the version and ETag of each deleted object", () => {
+  const old = { NumericLessThan: { "s3:TlsVersion": 1.3 } };
+  const put = requestOf("PUT", "/docs/k", { "if-match": '"e"' });
+  expect([1.2, 1.3].map((tlsVersion) => passes(old, { ...put, tlsVersion }))).toEqual([
+    false,
+    true,
+  ]);
+  expect(passes({ StringEquals: { "s3:if-match": "e" } }, put)).toBe(false);
+  const master = masterWith("s3:*", [
+    { Effect: "Allow", Condition: { Null: { "s3:if-match": "false" } } },
+    { Effect: "Deny", Condition: { StringEquals: { "s3:VersionId": "null" } } },
+  ]);
+  const permissions = new Permissions(callOf(master, requestOf("POST", "/docs?delete")));
+  const items = [
+    { etag: "e" },
+    {},
+    { etag: "e", versionId: "null" },
+    { etag: "e", versionId: "1" },
+  ];
+  expect(permissions.mayDeleteSome()).toBe(true);
+  expect(
+    items.map((item) => permissions.allows({ action: "DeleteObject", key: "k", ...item })),
+  ).toEqual([true, false, false, true]);
+});
+
+test("the newest condition keys are stored only in format 5", async () => {
+  const call = callOf(new Master(), requestOf("PUT", "/docs?policy"));
+  const Condition = { Null: { "s3:if-none-match": "true" } };
+  const Statement = { Effect: "Deny", Principal: "*", Action: "s3:*", Resource: "*", Condition };
+  call.payload = () => ({ bytes: async () => Buffer.from(JSON.stringify({ Statement })) }) as never;
+  call.requireFormat = (format) => Promise.reject(new Error(`format ${format}`));
+  await expect(putPolicy(call)).rejects.toThrow("format 5");
 });
 
 test("a write with If-Match needs the current ETag", () => {

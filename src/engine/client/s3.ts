@@ -12,7 +12,7 @@ import { EngineError, type ErrorCode } from "../base/errors.ts";
 import { askNode } from "../node/http/ask-node.ts";
 import { clientTls, untrusted } from "../node/http/fetch-node.ts";
 import type { Signer } from "../s3/api/data/plans.ts";
-import { LOCKED } from "../s3/api/errors.ts";
+import { LOCKED, refusalOf } from "../s3/api/errors.ts";
 import type { Credentials } from "../s3/api/keys.ts";
 import { encodePath } from "../s3/api/request.ts";
 import {
@@ -179,16 +179,7 @@ export class S3Client {
     });
     const status = response.statusCode ?? 0;
     if (status < 300) return response;
-    const error = await this.document(response, "Error").catch(() => null);
-    const s3Code = error?.text("Code") ?? null;
-    const detail = error === null ? `HTTP ${status}` : `${s3Code}: ${error.text("Message")}`;
-    const named = ask.path === "" ? "" : `${JSON.stringify(ask.path)}: `;
-    const code = CODES_BY_TEXT.find(([start]) => detail.startsWith(start))?.[1] ?? CODES[status];
-    const retryAfterMs = retryAfterMsOf((name) => response.headers[name]);
-    throw new Refused(
-      { code: code ?? "FAILED", message: named + detail },
-      { status, retryAfterMs, s3Code },
-    );
+    throw refusal(ask, response, await this.document(response, "Error").catch(() => null));
   }
 
   /** Throws UNAVAILABLE if the body is cut short. */
@@ -205,8 +196,12 @@ export class S3Client {
     return (await this.send(ask)).resume().headers;
   }
 
+  /** A long copy or completion has the status 200 also if it then fails. */
   async xml(ask: S3Ask, root: string): Promise<XmlElement> {
-    return this.document(await this.send(ask), root);
+    const response = await this.send(ask);
+    const found = await this.document(response, root, "Error");
+    if (found.name === "Error") throw refusal(ask, response, found);
+    return found;
   }
 
   /** For a response of limited size. */
@@ -214,8 +209,8 @@ export class S3Client {
     return this.whole(await this.send(ask));
   }
 
-  private async document(response: IncomingMessage, root: string): Promise<XmlElement> {
-    return parseXml(await this.whole(response), root);
+  private async document(response: IncomingMessage, ...roots: string[]): Promise<XmlElement> {
+    return parseXml(await this.whole(response), ...roots);
   }
 
   private async whole(response: IncomingMessage): Promise<Uint8Array> {
@@ -241,6 +236,20 @@ export class S3Client {
       this.keyed = { scope, key: signingKey(this.access.secretKey, scope) };
     return { ...this.keyed, time };
   }
+}
+
+function refusal({ path }: S3Ask, response: IncomingMessage, error: XmlElement | null): Refused {
+  const { statusCode = 0, headers } = response;
+  const s3Code = error?.text("Code") ?? null;
+  const status = statusCode === 200 ? refusalOf(s3Code ?? "").status : statusCode;
+  const detail = error === null ? `HTTP ${status}` : `${s3Code}: ${error.text("Message")}`;
+  const named = path === "" ? "" : `${JSON.stringify(path)}: `;
+  const code = CODES_BY_TEXT.find(([start]) => detail.startsWith(start))?.[1] ?? CODES[status];
+  const retryAfterMs = retryAfterMsOf((name) => headers[name]);
+  return new Refused(
+    { code: code ?? "FAILED", message: named + detail },
+    { status, retryAfterMs, s3Code },
+  );
 }
 
 function signed(

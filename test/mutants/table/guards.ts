@@ -35,6 +35,16 @@ export const guardMutants: readonly Mutant[] = [
     edits: [["s3/api/access/permissions", "isWriteUnknown && «isOfWrite(each.key)»", "true"]],
   },
   {
+    name: "s3.write-once-takes-etag",
+    test: ["s3/rights.test.ts", "a write-once policy holds"],
+    edits: [["s3/api/access/context", '=== "*" ? "*" : «undefined»', 'ofWrite("if-none-match")']],
+  },
+  {
+    name: "s3.condition-key-in-older-format",
+    test: ["s3/rights.test.ts", "the newest condition keys"],
+    edits: [["s3/api/access/policy-operations", "«latest !== undefined»", "false"]],
+  },
+  {
     name: "s3.grants-cached",
     test: ["s3/rights.test.ts", "new grants and a revocation"],
     edits: [["s3/api/keys", "JSON.stringify([accessKey, row.grants])", "accessKey"]],

@@ -11,7 +11,7 @@ import { EngineError } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
 import { BodyReader } from "../../http/body.ts";
 import { type HeadRules, type HttpHead, parseHead } from "../../http/head.ts";
-import { isSmallBody } from "../../s3/api/data/plans.ts";
+import { isSmallBody, type ResponseHead } from "../../s3/api/data/plans.ts";
 import { S3Error } from "../../s3/api/errors.ts";
 import { type ClientSocket, dateText, headWith } from "../http/connection.ts";
 
@@ -34,11 +34,14 @@ export type ClientRequest = {
   readonly headers: ReadonlyMap<string, string>;
   readonly address: string;
   readonly isSecure: boolean;
+  readonly tlsVersion: number | null;
   /** Whether the head announces a small body, or none. */
   readonly isSmall: boolean;
   /** Called when the client has left. */
   onGone: () => void;
   isGone(): boolean;
+  /** Sends some of the body early, and `head` with the first of it. Of the response, only the body follows. */
+  sendAhead(head: ResponseHead, text: string): void;
   /** The piece of the body that begins at `offset`, or null if the body ends exactly there. */
   read(offset: number): Promise<Uint8Array | null>;
   /** The whole body, if it is small and all of it has arrived. It can still be read afterwards. */
@@ -66,7 +69,7 @@ export type S3Handler = {
 export type ConnectionOptions = {
   readonly socket: ClientSocket;
   readonly address: string;
-  readonly isSecure: boolean;
+  tlsVersion(): number | null;
   readonly handler: S3Handler;
   readonly limits: S3Limits;
   /** Gives up the socket. Whoever takes it over begins with these bytes. */
@@ -186,6 +189,15 @@ export class S3Connection {
     this.regulate();
   }
 
+  /** For the exchange. An HTTP/1.0 client learns of the body's end when the connection closes. */
+  sendAhead(exchange: Exchange, { status, headers }: ResponseHead, text: string): void {
+    const framing = exchange.takesChunks ? { "transfer-encoding": "chunked" } : {};
+    if (!exchange.isAnswerBegun)
+      this.write(headWith(headText(status, { ...headers, ...framing }, exchange.isLast), NOTHING));
+    exchange.isAnswerBegun = true;
+    this.write(exchange.takesChunks ? chunkOf(text) : Buffer.from(text));
+  }
+
   private expect(withinMs: number): void {
     this.deadlineMs = performance.now() + withinMs;
   }
@@ -243,12 +255,15 @@ export class S3Connection {
     const answering = this.options.handler.answer(exchange);
     if (answering !== null && !exchange.isSmall) this.received = null;
     const response = answering === null ? null : await answering;
-    if (response === null) return this.leave();
+    if (response === null) return exchange.isAnswerBegun ? this.cut() : this.leave();
     this.received = null;
     const isLast = exchange.isLast || this.isClosing;
     exchange.discard();
     try {
-      await this.respond(exchange.method, response, isLast);
+      const { body = "" } = response;
+      if (!exchange.isAnswerBegun) await this.respond(exchange.method, response, isLast);
+      else if (exchange.takesChunks) await this.send(Buffer.concat([chunkOf(body), chunkOf("")]));
+      else await this.send(Buffer.from(body));
     } finally {
       response.rest?.close();
     }
@@ -280,7 +295,7 @@ export class S3Connection {
 
   private leave(): void {
     const { received, options } = this;
-    invariant(received !== null && !options.isSecure, "a request that is declined can be repeated");
+    invariant(received !== null && !options.tlsVersion(), "a declined request can be repeated");
     if (this.phase !== "open") return;
     if (this.unsent.length > 0) this.cut();
     else options.leave(Buffer.concat(received));
@@ -343,7 +358,9 @@ class Exchange implements ClientRequest {
   readonly headers: ReadonlyMap<string, string>;
   readonly address: string;
   readonly isSecure: boolean;
+  readonly tlsVersion: number | null;
   readonly isSmall: boolean;
+  isAnswerBegun = false;
   onGone = (): void => {};
   unreadBytes = 0;
   /** The response is out, and the rest of the body is thrown away. */
@@ -361,12 +378,13 @@ class Exchange implements ClientRequest {
   private hasLeft = false;
   private wake: (() => void) | null = null;
 
-  constructor(head: HttpHead, connection: S3Connection, { address, isSecure }: ConnectionOptions) {
+  constructor(head: HttpHead, connection: S3Connection, options: ConnectionOptions) {
     this.method = head.method;
     this.target = head.target;
     this.headers = head.fields.headers;
-    this.address = address;
-    this.isSecure = isSecure;
+    this.address = options.address;
+    this.tlsVersion = options.tlsVersion();
+    this.isSecure = this.tlsVersion !== null;
     this.isSmall = isSmallBody(head.fields.bodyBytes);
     this.head = head;
     this.connection = connection;
@@ -388,6 +406,14 @@ class Exchange implements ClientRequest {
   get isLast(): boolean {
     const isWithheld = this.isContinueOwed && !this.isWhole;
     return this.head.fields.isLast || isWithheld || this.failure !== null;
+  }
+
+  get takesChunks(): boolean {
+    return this.head.fields.minor > 0;
+  }
+
+  sendAhead(head: ResponseHead, text: string): void {
+    this.connection.sendAhead(this, head, text);
   }
 
   isGone(): boolean {
@@ -465,6 +491,12 @@ class Exchange implements ClientRequest {
     this.wake = null;
     wake?.();
   }
+}
+
+function chunkOf(data: string | Uint8Array): Buffer {
+  const bytes = Buffer.from(data);
+  const size = Buffer.from(`${bytes.length.toString(16)}\r\n`);
+  return Buffer.concat([size, bytes, Buffer.from("\r\n")]);
 }
 
 function headText(

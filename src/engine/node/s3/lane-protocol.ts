@@ -9,6 +9,7 @@ import type {
   ListRoot,
   LongList,
   ReadPlan,
+  ResponseHead,
   SourcePlan,
   Taken,
 } from "../../s3/api/data/plans.ts";
@@ -39,7 +40,7 @@ export type PackedRequestHead = readonly [
   method: string,
   target: string,
   address: string,
-  isSecure: boolean,
+  tlsVersion: number | null,
   headers: readonly (readonly [string, string])[],
 ];
 
@@ -69,6 +70,7 @@ export type S3OfLane = Omit<LaneJobs, "parseList"> & {
     plan: IntakePlan,
     chunk: NewChunk,
   ): Promise<Outcome<Taken>>;
+  sendAhead(request: number, head: ResponseHead, text: string): void;
   /** `head` is a `ResponseHead`, as JSON. */
   respond(request: number, head: string, body?: string | Uint8Array): void;
   download(request: number, head: string, plan: ReadPlan): Promise<void>;

@@ -97,6 +97,7 @@ export class S3Lane {
             return storeBody(this.path, this.startJob(id), source, plan, chunk);
           }),
         ),
+      sendAhead: (id, head, text) => this.openOf(id).request.sendAhead(head, text),
       respond: (id, head, body) => this.respond(id, head, { body }),
       download: (id, head, plan) => this.contained(() => this.download(id, head, plan)),
       hash: (plan, sizes) => hashSpans(this.path, plan, sizes),
@@ -157,9 +158,9 @@ export class S3Lane {
 
   private answer(open: Open): Promise<ClientResponse> {
     const { request } = open;
-    const { method, target, address, isSecure, headers } = request;
+    const { method, target, address, tlsVersion, headers } = request;
     const id = ++this.lastRequest;
-    const head: PackedRequestHead = [method, target, address, isSecure, [...headers]];
+    const head: PackedRequestHead = [method, target, address, tlsVersion, [...headers]];
     this.open.set(id, open);
     request.onGone = () => this.open.has(id) && this.main.tell("gone", id);
     this.main.tell("request", id, JSON.stringify(head), request.peekArrived());

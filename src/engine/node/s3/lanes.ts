@@ -136,7 +136,9 @@ const withoutLane = (request: ClientRequest): S3Request => ({
   headers: new Map(request.headers),
   address: request.address,
   isSecure: request.isSecure,
+  tlsVersion: request.tlsVersion,
   isGone: () => request.isGone(),
+  sendAhead: (head, text) => request.sendAhead(head, text),
   read: (offset) => request.read(offset),
   lane: null,
 });
@@ -185,7 +187,7 @@ class JoinedLane {
 
   private async answer(
     id: number,
-    [method, target, address, isSecure, headers]: PackedRequestHead,
+    [method, target, address, tlsVersion, headers]: PackedRequestHead,
     arrived: Uint8Array | null,
   ): Promise<void> {
     const { pipe } = this;
@@ -196,8 +198,10 @@ class JoinedLane {
       target,
       headers: new Map(headers),
       address,
-      isSecure,
+      isSecure: tlsVersion !== null,
+      tlsVersion,
       isGone: () => open.isGone,
+      sendAhead: (head, text) => pipe.tell("sendAhead", id, head, text),
       read: async (offset) =>
         arrived === null
           ? resultOf(await promised(pipe.call("read", id, offset)))

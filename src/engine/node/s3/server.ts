@@ -60,7 +60,9 @@ export class S3Server {
         const moved = releaseSocket(raw);
         if (moved !== null) leaving = { fd: moved, pem, unread: rest };
       };
-      const options = { socket, address, isSecure: pem !== null, handler, limits, leave };
+      const tlsVersion = (): number | null =>
+        pem === null ? null : Number(socket.getTLSVersion().slice("TLSv".length));
+      const options = { socket, address, tlsVersion, handler, limits, leave };
       const connection = new S3Connection(options);
       const ended = (): void => {
         connections.delete(connection);

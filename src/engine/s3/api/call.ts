@@ -84,6 +84,10 @@ export class Call {
   found: Bucket | null = null;
   /** The majority's time when the request began. It is known only if a policy needs it. */
   agreedMs: number | null = null;
+  /** The request ID that the client is told. */
+  id = "";
+  /** The head of the response and its XML declaration have been sent ahead. */
+  isAnswerBegun = false;
   private readonly path: string;
 
   constructor(services: Services, request: S3Request, { path, query, bucket, key }: Target) {

@@ -22,6 +22,7 @@ import {
   dataKeyOf,
   encryptionOf,
   newDataKey,
+  type Sealer,
   sealerFor,
 } from "./data/encryption.ts";
 import { type Range, readingOf, type Summary, storeData } from "./data/object-data.ts";
@@ -36,7 +37,8 @@ import {
 } from "./object-read.ts";
 import { checkRoomFor, receiveObject } from "./object-write.ts";
 import { digestInto, type Source } from "./payload.ts";
-import { checkKey, decode, parseQuery, type S3Response } from "./request.ts";
+import { copySourceOf, type S3Response } from "./request.ts";
+import { keepWaiting } from "./slow-answer.ts";
 import { isoTime, leaf, xmlResponse } from "./xml.ts";
 
 /** A copy whose source keeps changing begins again for this long. */
@@ -49,19 +51,8 @@ type Original = Opened & {
 };
 
 function sourceIn({ headers }: Call): { name: string; key: string; versionId: string | null } {
-  // As in S3, a plus sign is a space. Some clients leave spaces and UTF-8 as they are.
-  const header = (headers.get("x-amz-copy-source") ?? "")
-    .replace(/[ +]/g, "%20")
-    .replace(/[\x80-\xff]/g, (byte) => `%${byte.charCodeAt(0).toString(16)}`);
-  const [path = "", query = ""] = header.split("?");
-  const [, name, key] = /^\/?([^/]+)\/(.+)$/s.exec(decode(path)) ?? [];
-  if (name === undefined || key === undefined)
-    throw new S3Error("InvalidArgument", "x-amz-copy-source must be BUCKET/KEY.");
-  return {
-    name,
-    key: checkKey(key),
-    versionId: checkVersionId(parseQuery(query).get("versionId")),
-  };
+  const { bucket, key, query } = copySourceOf(headers.get("x-amz-copy-source") ?? "");
+  return { name: bucket, key, versionId: checkVersionId(query.get("versionId")) };
 }
 
 /** Authorises and opens the object that `x-amz-copy-source` names. */
@@ -88,9 +79,11 @@ function openSource(call: Call): Original {
 /** Runs `copy` on the source, and again on its successor if the leader finds it replaced. */
 async function fromSource(
   call: Call,
+  sealer: Sealer | null,
   copy: (original: Original) => Promise<S3Response>,
 ): Promise<S3Response> {
   const { ports } = call.services.table;
+  using _ = keepWaiting(call, sealer);
   if (call.agreedMs === null && policyNeedsTime(call, sourceIn(call).name)) await learnTime(call);
   for (
     const untilMs = ports.upMs() + RETRY_MS;
@@ -161,7 +154,7 @@ function copyObject(call: Call): Promise<S3Response> {
   const hasNewTags = replaces(call, "x-amz-tagging-directive");
   const asked = headers.get("x-amz-checksum-algorithm");
   const conditions = writeConditions(call);
-  return fromSource(call, async (original) => {
+  return fromSource(call, sealer, async (original) => {
     const { version, named, dataKey: oldKey } = original;
     const keepsTags = !hasNewTags && mayKeepTags(call, original);
     const isTarget =
@@ -183,8 +176,11 @@ function copyObject(call: Call): Promise<S3Response> {
       agreedMs: null,
     } as const;
     const isUpgraded = await call.isUpgraded();
+    // A checksum that is asked for is of the whole object, and not of its parts.
+    const isComposite = version.checksum !== null && typeOf(version.checksum) === "COMPOSITE";
     const isShared =
       isUpgraded &&
+      !(isComposite && asked !== undefined) &&
       oldKey?.sealer.isCustomer === sealer?.isCustomer &&
       (algorithm ?? undefined) === version.checksum?.algorithm;
     const source = isUpgraded ? { ...named, isShared, keepsTags } : null;
@@ -248,7 +244,7 @@ function copyPart(call: Call): Promise<S3Response> {
   const { algorithm, named } = target;
   const result = ({ etag, checksum }: Summary, done: Done): S3Response =>
     xmlResponse("CopyPartResult", resultXml({ etag, checksum: algorithm && checksum }, done));
-  return fromSource(call, async (original) => {
+  return fromSource(call, target.dataKey?.sealer ?? null, async (original) => {
     const range = rangeIn(call, original.version.size);
     const [span, ...others] = spansOf(original.parts ?? [original.version], range.from, range.to);
     const isWhole = span?.from === 0 && span.to === span.size && others.length === 0;

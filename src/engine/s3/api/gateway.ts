@@ -35,7 +35,7 @@ import {
 import { type Route, routeOf } from "./routes.ts";
 import { ALGORITHM, parseAmzTime, UNSIGNED_PAYLOAD } from "./sigv4.ts";
 import { refuseUnsupported } from "./unsupported.ts";
-import { leaf, xmlResponse } from "./xml.ts";
+import { leaf, XML_DECLARATION, xmlResponse } from "./xml.ts";
 
 export type GatewayOptions = {
   /** Whether reads wait for the leader's newest version. A request may ask for the other mode. */
@@ -99,6 +99,7 @@ export class Gateway {
       } else {
         const services = this.openServices() ?? (await this.afterElection());
         call = new Call(services, request, target);
+        call.id = id;
         refuseAdminApi(call);
         const route = routeOf(request.method, target);
         operation = route.name;
@@ -124,6 +125,8 @@ export class Gateway {
     }
     const counted = `${operation} ${response.status}`;
     this.counts.set(counted, (this.counts.get(counted) ?? 0) + 1);
+    if (call?.isAnswerBegun === true)
+      return { ...response, body: String(response.body).slice(XML_DECLARATION.length) };
     return completed(response, call, id);
   }
 

@@ -50,6 +50,7 @@ import { checksumXml, partNumberOf } from "./object-read.ts";
 import { dataPayload } from "./object-write.ts";
 import type { Source } from "./payload.ts";
 import { countOf, type S3Response } from "./request.ts";
+import { keepWaiting } from "./slow-answer.ts";
 import { element, isoTime, leaf, xmlResponse } from "./xml.ts";
 
 const OBJECT_BYTES_MAX = 5 * 1_024 ** 4;
@@ -205,6 +206,7 @@ export async function completeUpload(call: Call): Promise<S3Response> {
   }
   checkGivenKey(call, upload.encryption);
   checkRepeatedLocks(call.headers, upload);
+  using _ = keepWaiting(call, upload.encryption);
   const parts = await chosenParts(call, listed, stored);
   const result = { etag: etagOf(parts), checksum: await objectChecksum(call, upload, parts) };
   const size = parts.reduce((sum, part) => sum + part.size, 0);

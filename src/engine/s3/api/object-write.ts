@@ -132,8 +132,9 @@ function deletionIn(permissions: Permissions, object: ListItem): Deletion | S3Er
   try {
     if (key === "") throw new S3Error("InvalidArgument", "The key is empty.");
     const base = deletionOf(checkKey(key), checkVersionId(object["VersionId"] || null));
-    permissions.require({ action: "DeleteObject", key, versionId: base.versionId });
-    return conditional(base, object["ETag"], object["Size"], object["LastModifiedTime"]);
+    const etag = object["ETag"];
+    permissions.require({ action: "DeleteObject", key, versionId: base.versionId, etag });
+    return conditional(base, etag, object["Size"], object["LastModifiedTime"]);
   } catch (error) {
     if (error instanceof S3Error) return error;
     throw error;

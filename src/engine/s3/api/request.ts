@@ -18,8 +18,12 @@ export type S3Request = {
   readonly address: string;
   /** Whether the connection uses TLS. */
   readonly isSecure: boolean;
+  /** Such as 1.3. Null without TLS. */
+  readonly tlsVersion: number | null;
   /** Whether the client has closed the connection. */
   isGone(): boolean;
+  /** Sends some of the body early, and `head` with the first of it. Of the response, only the body follows. */
+  sendAhead(head: ResponseHead, text: string): void;
   /**
    * The piece of the body that begins at `offset`, which is the reader's own count of what it has read.
    * Null means that the connection received exactly that much. The first call sends `100 Continue`.
@@ -115,6 +119,19 @@ export function parseTarget({ target, headers }: S3Request, domain: string | nul
   // A client whose endpoint ends in a slash lists the buckets at `//`.
   if (bucket === "" && path !== "/" && path !== "//") throw new S3Error("InvalidURI");
   return { path, query, bucket, key };
+}
+
+/** What the header `x-amz-copy-source` names. */
+export function copySourceOf(header: string): Omit<Target, "path"> {
+  // As in S3, a plus sign is a space. Some clients leave spaces and UTF-8 as they are.
+  const [path = "", query = ""] = header
+    .replace(/[ +]/g, "%20")
+    .replace(/[\x80-\xff]/g, (byte) => `%${byte.charCodeAt(0).toString(16)}`)
+    .split("?");
+  const [, bucket, key] = /^\/?([^/]+)\/(.+)$/s.exec(decode(path)) ?? [];
+  if (bucket === undefined || key === undefined)
+    throw new S3Error("InvalidArgument", "x-amz-copy-source must be BUCKET/KEY.");
+  return { bucket, key: checkKey(key), query: parseQuery(query) };
 }
 
 /** A non-negative integer from a header, parameter or element. Null if it is absent. */

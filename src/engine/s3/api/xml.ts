@@ -8,6 +8,7 @@ import { notImplemented, S3Error } from "./errors.ts";
 import type { S3Response } from "./request.ts";
 import { SCHEMAS, type Schema } from "./xml-schemas.ts";
 
+export const XML_DECLARATION = '<?xml version="1.0" encoding="UTF-8"?>\n';
 const DEPTH_MAX = 8;
 const NAMESPACE = "http://s3.amazonaws.com/doc/2006-03-01/";
 const ENTITIES: Readonly<Record<string, string>> = { "&": "&amp;", "<": "&lt;", ">": "&gt;" };
@@ -47,9 +48,7 @@ export const isoTime = (ms: number): string => new Date(ms - (ms % 1_000)).toISO
 
 export function xmlDocument(root: string, ...children: readonly string[]): string {
   const open = root === "Error" || root === "PostResponse" ? root : `${root} xmlns="${NAMESPACE}"`;
-  return ['<?xml version="1.0" encoding="UTF-8"?>\n', `<${open}>`, ...children, `</${root}>`].join(
-    "",
-  );
+  return [XML_DECLARATION, `<${open}>`, ...children, `</${root}>`].join("");
 }
 
 /** The same from encoded children. Megabytes of text cost far more to join, and to pass to a lane. */
@@ -70,7 +69,7 @@ export const xmlResponse = (root: string, ...children: readonly string[]): S3Res
 export const malformed = (detail: string): S3Error => new S3Error("MalformedXML", detail);
 
 export class XmlElement {
-  private readonly name: string;
+  readonly name: string;
   private readonly value: Bun.XML.Value;
 
   constructor(name: string, value: Bun.XML.Value) {

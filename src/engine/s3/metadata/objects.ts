@@ -223,7 +223,7 @@ export function putObject(change: Change, bucket: Bucket, command: CommandOf<"pu
   );
 }
 
-/** As in S3, conditions on ETag, size and time hold for a key or version that does not exist. */
+/** As in Ceph, conditions on ETag, size and time hold for a key or version that does not exist. */
 function mayDelete(item: Deletion, found: ObjectVersion | undefined): boolean {
   if (item.ifStamp !== null) return found?.stamp === item.ifStamp;
   if (found === undefined) return true;

@@ -21,9 +21,20 @@ const FIRST_KEYS = {
   "s3:x-amz-server-side-encryption-customer-algorithm": "text",
 } as const;
 
+/** These need format 5. */
+const LATEST_KEYS = {
+  "s3:if-match": "text",
+  "s3:if-none-match": "text",
+  "s3:objectcreationoperation": "flag",
+  "s3:x-amz-copy-source": "text",
+  "s3:versionid": "text",
+  "s3:tlsversion": "number",
+} as const;
+
 /** The name of a tag follows a key that ends in a slash. */
 const KEYS = {
   ...FIRST_KEYS,
+  ...LATEST_KEYS,
   "aws:referer": "text",
   "aws:useragent": "text",
   "aws:currenttime": "date",
@@ -57,6 +68,7 @@ export type Condition = {
   readonly isNarrow: boolean;
   readonly needsTime: boolean;
   readonly needsFormat4: boolean;
+  readonly needsFormat5: boolean;
 };
 
 export const malformed = (detail: string): S3Error => new S3Error("MalformedPolicy", detail);
@@ -149,6 +161,7 @@ export function parseCondition(
     isNarrow: base === "IpAddress" && texts.every(isNarrowRange),
     needsTime: TIMED_KEYS.includes(key),
     needsFormat4: set !== undefined || !Object.hasOwn(FIRST_KEYS, key),
+    needsFormat5: Object.hasOwn(LATEST_KEYS, key),
   };
   if (operator === "Null") {
     const flags = texts.map(flagOf);
@@ -156,7 +169,9 @@ export function parseCondition(
   }
   const positive = base.replace(/^(String)Not|^(Numeric|Date)Not(?=Equals)|^Not(?=Ip)/, "$1$2");
   const isNegated = positive !== base;
-  const matchers = texts.map((text) => matcherOf(KEYS[key], positive, text, compile));
+  // A source may be written with a slash before its bucket, and is compared without.
+  const plain = key === "s3:x-amz-copy-source" ? texts.map((it) => it.replace(/^\//, "")) : texts;
+  const matchers = plain.map((text) => matcherOf(KEYS[key], positive, text, compile));
   if (matchers.includes(null)) throw unsupported(`operator for ${name},`, operator);
   const fits = (value: string): boolean =>
     matchers.some((matches) => matches?.(value)) !== isNegated;

@@ -5,9 +5,10 @@
 import { EngineError } from "../../../base/errors.ts";
 import { promised } from "../../../host/task.ts";
 import type { Pairs } from "../../metadata/schema.ts";
+import { unquoted } from "../attributes.ts";
 import { bucketIn, type Call } from "../call.ts";
 import { S3Error } from "../errors.ts";
-import { encode } from "../request.ts";
+import { copySourceOf, encode } from "../request.ts";
 import type { Condition, ConditionKey } from "./conditions.ts";
 import { policyOf } from "./settings.ts";
 
@@ -21,13 +22,20 @@ export type Context = {
   readonly action: string;
   /** Of a listing. */
   readonly prefix: string | undefined;
+  readonly versionId: string | undefined;
+  /** The condition of one item of a DeleteObjects. */
+  readonly etag: string | undefined;
   /** Of the version that the request is about. */
   existingTags(): Pairs;
 };
 
-/** Whether the key is about what a write stores. */
+/** Whether the key can differ between the objects of one request. */
+export const isOfObject = (key: ConditionKey): boolean =>
+  key === "s3:existingobjecttag/" || key === "s3:versionid" || key === "s3:if-match";
+
+/** Whether the key is about what a write stores. Each copied part names its source itself. */
 export const isOfWrite = (key: ConditionKey): boolean =>
-  /^s3:(x-amz-|object-lock-|requestobjecttag)/.test(key);
+  /^s3:(x-amz-(?!copy-source)|object-lock-|requestobjecttag)/.test(key);
 
 /** These headers, as if they had brought the tags. */
 export const withTags = (headers: Call["headers"], tags: Pairs): Map<string, string> =>
@@ -81,11 +89,34 @@ function lookUp({ key, tag }: Condition, context: Context): Found {
   const { call, action } = context;
   const { request, query, caller } = call;
   const isListing = action.startsWith("ListBucket");
+  const ofWrite = (name: string): string | undefined =>
+    action.startsWith("PutObject") ? call.headers.get(name) : undefined;
   switch (key) {
     case "aws:sourceip":
       return request.address;
     case "aws:securetransport":
       return request.isSecure;
+    case "s3:tlsversion":
+      return request.tlsVersion ?? undefined;
+    case "s3:versionid":
+      return context.versionId;
+    case "s3:if-match": {
+      const isDelete = action === "DeleteObject";
+      const etag = isDelete ? (context.etag ?? call.headers.get("if-match")) : ofWrite("if-match");
+      return etag && unquoted(etag);
+    }
+    case "s3:if-none-match":
+      // With an ETag in its place, a write can replace an object.
+      return unquoted(ofWrite("if-none-match") ?? "") === "*" ? "*" : undefined;
+    case "s3:objectcreationoperation": {
+      const isStep = query.has(request.method === "PUT" ? "uploadId" : "uploads");
+      return action === "PutObject" ? !isStep : undefined;
+    }
+    case "s3:x-amz-copy-source": {
+      const header = ofWrite("x-amz-copy-source");
+      const source = header === undefined ? undefined : copySourceOf(header);
+      return source && `${source.bucket}/${source.key}`;
+    }
     case "aws:referer":
       return call.headers.get("referer");
     case "aws:useragent":

@@ -12,7 +12,7 @@ import { allows, type Right } from "../keys.ts";
 import { BYPASS_HEADER, flagIn, lockActionsOf } from "../lock/headers.ts";
 import { type Action, denyingActions, isOnObject, onVersion, RIGHT_OF } from "./actions.ts";
 import type { Condition } from "./conditions.ts";
-import { type Context, isOfWrite, valuesOf } from "./context.ts";
+import { type Context, isOfObject, isOfWrite, valuesOf } from "./context.ts";
 import { isPublicPolicy, type Policy, type Statement } from "./policy.ts";
 import {
   type Acl,
@@ -33,6 +33,7 @@ type Ask = {
   /** The object's key, or the prefix of a listing. */
   readonly key?: string | undefined;
   readonly versionId?: string | null | undefined;
+  readonly etag?: string | undefined;
   /** The right that a grant needs, if it is not the action's usual one. */
   readonly right?: Right | null;
   /** What is written is in a body that is not read yet. The operation asks again once it is. */
@@ -141,8 +142,7 @@ export class Permissions {
           (actions.has("DeleteObject") || actions.has(onVersion("DeleteObject"))) &&
           conditions.every(
             (each) =>
-              each.key === "s3:existingobjecttag/" ||
-              this.holds(each, this.contextOf({ action: "DeleteObject" })),
+              isOfObject(each.key) || this.holds(each, this.contextOf({ action: "DeleteObject" })),
           ),
       ) ||
       this.isAllowedByAcl({ action: "DeleteObject" })
@@ -208,7 +208,7 @@ export class Permissions {
     return found.every(({ isAllow }) => isAllow) ? "allow" : "deny";
   }
 
-  private contextOf({ action, key, versionId = null }: Ask): Context {
+  private contextOf({ action, key, versionId = null, etag }: Ask): Context {
     const { call, headers, bucket } = this;
     let tags: Pairs | null = isOnObject(action) ? null : [];
     const existingTags = (): Pairs => {
@@ -217,12 +217,13 @@ export class Permissions {
       );
       return tags;
     };
-    return { call, headers, action, prefix: isOnObject(action) ? undefined : key, existingTags };
+    const prefix = isOnObject(action) ? undefined : key;
+    return { call, headers, action, prefix, versionId: versionId ?? undefined, etag, existingTags };
   }
 
   private holds(condition: Condition, context: Context): boolean {
     const evaluate = (): boolean => condition.holds(valuesOf(condition, context));
-    if (condition.key === "s3:existingobjecttag/") return evaluate();
+    if (isOfObject(condition.key)) return evaluate();
     const { action, prefix } = context;
     const id = prefix === undefined ? action : `${action} ${prefix}`;
     const known = this.settled.get(id) ?? new Map<Condition, boolean>();

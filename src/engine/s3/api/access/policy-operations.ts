@@ -66,6 +66,8 @@ export async function putPolicy(call: Call): Promise<S3Response> {
     throw new S3Error("AccessDenied", "The bucket blocks public policies.");
   if (policy.some(({ actions }) => actions.has("GetObjectProof")))
     await call.requireFormat(5, "the action s3:GetObjectProof");
+  const latest = policy.flatMap(({ conditions }) => conditions).find((it) => it.needsFormat5);
+  if (latest !== undefined) await call.requireFormat(5, `the condition key ${latest.key}`);
   if (policy.some(({ needsFormat4 }) => needsFormat4))
     await call.requireFormat(4, "an element of this policy");
   const json = JSON.stringify(text);

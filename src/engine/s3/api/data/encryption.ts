@@ -127,7 +127,7 @@ export const etagUnder = (data: DataKey | null, md5: string): string =>
 
 /** Tells the client how the data is encrypted. */
 export function announce(
-  { responseHeaders }: Call,
+  { responseHeaders }: Pick<Call, "responseHeaders">,
   sealer: (Pick<Sealer, "isCustomer"> & Partial<Sealer>) | null | undefined,
 ): void {
   if (sealer === null || sealer === undefined) return;
