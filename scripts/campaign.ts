@@ -170,6 +170,11 @@ const campaigns: readonly Campaign[] = [
     run: ([seeds]) => runSeeds("snapshot", seeds ?? "1000"),
   },
   {
+    name: "attach-seeds",
+    means: "1000 seeds with a client of volume attach (or: attach-seeds N|A..B)",
+    run: ([seeds]) => runSeeds("attach", seeds ?? "1000"),
+  },
+  {
     name: "node-seeds",
     means: "1000 seeds of whole nodes with every service (or: node-seeds N|A..B)",
     run: ([seeds]) => runSeeds("node", seeds ?? "1000"),

@@ -85,7 +85,7 @@ WantedBy=multi-user.target
 }
 
 /** One word of a unit file, as in systemd.syntax(7). */
-function quoted(word: string): string {
+export function quoted(word: string): string {
   if (/[\p{Cc}\\]/u.test(word))
     throw new EngineError(
       "BAD_OPTION",

@@ -2,6 +2,7 @@
  * `cairn volume set` and `cairn volume detach`: when a volume answers a write, and who may write.
  */
 
+import { isIP } from "node:net";
 import { EngineError } from "../../engine/base/errors.ts";
 import { WINDOW_RISK } from "../../engine/health/findings.ts";
 import { ANSWER_MODES } from "../../engine/volume/map.ts";
@@ -41,21 +42,30 @@ export const volumeSet = command({
     exclusiveOption,
     { name: "shared", form: "flag", means: "let every client write, detached hosts too" },
     { name: "admit", form: "string", value: "HOST", means: "let a detached host write again" },
+    {
+      name: "hand-to",
+      form: "string",
+      value: "HOST",
+      means:
+        "let this address open the volume too, and write once the holder has left; none undoes that",
+    },
   ],
   errors: [...EDIT_ERRORS, "BAD_OPTION", "VOLUME_CONFLICT"],
   examples: ["cairn volume set vol0 --answer durable", "cairn volume set vol0 --exclusive"],
   async run(ctx) {
     const { answer, exclusive, shared, admit, "write-quorum": writeQuorum } = ctx.options;
+    const heir = ctx.options["hand-to"]?.replace(/^none$/, "");
     if (exclusive && shared)
       throw new EngineError("USAGE", "volume set: give --exclusive or --shared, not both");
-    if ((answer ?? admit ?? writeQuorum) === undefined && !exclusive && !shared)
+    if ((answer ?? admit ?? heir ?? writeQuorum) === undefined && !exclusive && !shared)
       throw new EngineError(
         "USAGE",
-        "volume set: give --answer, --write-quorum, --exclusive, --shared or --admit",
+        "volume set: give --answer, --write-quorum, --exclusive, --shared, --admit or --hand-to",
       );
     const settings = {
       answer,
       admit,
+      heir,
       writeQuorum,
       exclusive: exclusive || shared ? exclusive : undefined,
     };
@@ -64,6 +74,12 @@ export const volumeSet = command({
       name: ctx.args.name,
       body: settings,
     });
+    if (heir && heir !== status.exclusive?.heir && heir !== status.exclusive?.holder)
+      throw new EngineError("VOLUME_CONFLICT", "--hand-to needs 0.5.0 or later on every node");
+    if (heir && isIP(heir) === 0)
+      ctx.note(
+        `${heir} is no IP address, so it can only match a client on the loopback of that node`,
+      );
     const access = status.exclusive == null ? "shared" : exclusiveText(status.exclusive);
     await ctx.answer(
       status,

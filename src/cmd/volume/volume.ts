@@ -15,6 +15,7 @@ import { type CommandSpec, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import { untilTold } from "../cli/until-told.ts";
 import { clientOf, nameArg } from "./arguments.ts";
+import { volumeAttach } from "./attach.ts";
 import { volumeFlatten } from "./flatten.ts";
 import { volumeMirrorCommands } from "./mirror.ts";
 import { draftOf, NAME_FORM, placementOptions, reportCreated } from "./new-volume.ts";
@@ -281,6 +282,7 @@ export const volumeCommands: readonly CommandSpec[] = [
   resize,
   ...snapshotCommands,
   volumeFlatten,
+  volumeAttach,
   volumeDetach,
   ...volumeMirrorCommands,
   volumeResync,

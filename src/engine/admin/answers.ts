@@ -302,7 +302,7 @@ export const volume = {
   clients: list({ id: text, bytes: number, unreadBytes: number, slowed: flag }),
   counters: { transactions: number, resent: number, repaired: number, resyncBytes: number },
   // Each volume's owner makes its status, so one list may hold those of several releases.
-  exclusive: optional(orNull({ holder: text, detached: texts })),
+  exclusive: optional(orNull({ holder: text, detached: texts, heir: optional(text) })),
   snapshotCount: optional(count),
   isUnfinished: optional(flag),
   origin: optional(orNull(text)),

@@ -244,7 +244,13 @@ export const ROUTES = {
   "GET /volumes/:name/txns": { answer: { txns: list(transaction) } },
   "POST /volumes/:name/resync": { body: { mirror: someText }, answer: volume },
   "POST /volumes/:name/set": {
-    body: { answer: someText, writeQuorum: someInteger, exclusive: someFlag, admit: someText },
+    body: {
+      answer: someText,
+      writeQuorum: someInteger,
+      exclusive: someFlag,
+      admit: someText,
+      heir: someText,
+    },
     answer: volume,
   },
   "POST /volumes/:name/detach": { body: { host: text }, answer: volume },

@@ -5,6 +5,7 @@
 import { EngineError } from "../base/errors.ts";
 import { lastOf, promised, spawn, type Task } from "../host/task.ts";
 import { bytesAnswer, jsonAnswer, splitTarget } from "../http/types.ts";
+import { HEIR_LENGTH_MAX } from "../volume/access.ts";
 import { commandOwner } from "../volume/asking.ts";
 import type { CompareResult, OwnerCommand } from "../volume/commands.ts";
 import type { Edit } from "../volume/edits.ts";
@@ -135,8 +136,10 @@ export function volumeTasks(node: VolumeNode, data: Uint8Array = new Uint8Array(
     "POST /volumes/:name/resync": (call) =>
       ofOwner<VolumeStatus>(call, { kind: "resync", mirror: call.body.mirror ?? null }),
     "POST /volumes/:name/set": (call) => {
-      const { answer, writeQuorum, exclusive, admit } = call.body;
-      return edit(call, { kind: "set", answer, writeQuorum, exclusive, admit });
+      const { answer, writeQuorum, exclusive, admit, heir } = call.body;
+      if ((heir?.length ?? 0) > HEIR_LENGTH_MAX)
+        throw new EngineError("BAD_OPTION", `a host has at most ${HEIR_LENGTH_MAX} characters`);
+      return edit(call, { kind: "set", answer, writeQuorum, exclusive, admit, heir });
     },
     "POST /volumes/:name/detach": (call) => {
       if (HOST.test(call.body.host)) return edit(call, { kind: "detach", host: call.body.host });

@@ -33,6 +33,13 @@ export const errorTable = {
     "the command failed for a reason that has no specific code",
     "set CAIRN_TRACE=1 to print a stack trace",
   ),
+  VOLUME_DEVICE: row(
+    1,
+    500,
+    false,
+    "this machine cannot make a block device of a volume",
+    "--socket serves the volume without a device, for qemu or nbdfuse",
+  ),
   STORE_SYNC_FAILED: row(
     1,
     500,
@@ -647,6 +654,13 @@ export const errorTable = {
     false,
     "a bucket is not what its records in the log say",
     "keep the report and the state file as evidence, and see `cairn s3 history BUCKET`",
+  ),
+  VOLUME_WRITES_LOST: row(
+    7,
+    409,
+    false,
+    "an attached volume no longer has a write that its client was told is done",
+    "unmount it, attach it again, and check its file system",
   ),
   LOG_PROOF: row(
     7,

@@ -9,7 +9,7 @@ import { auditArea, nodeArea } from "./node/area.ts";
 import { expiryArea, s3Area } from "./s3/area.ts";
 import type { Area } from "./story/area.ts";
 import { syncArea } from "./sync/area.ts";
-import { snapshotArea, volumeArea } from "./volume/area.ts";
+import { attachArea, snapshotArea, volumeArea } from "./volume/area.ts";
 
 export const areas: readonly Area[] = [
   mergeArea,
@@ -20,6 +20,7 @@ export const areas: readonly Area[] = [
   s3Area,
   volumeArea,
   snapshotArea,
+  attachArea,
   nodeArea,
   auditArea,
   expiryArea,

@@ -3,7 +3,8 @@
  * any node while the volume has never been used.
  */
 import { EngineError } from "../base/errors.ts";
-import { DETACHED_MAX, MIRRORS_MAX, type VolumeMap } from "../wire/volume-messages.ts";
+import { type Access, DETACHED_MAX, MIRRORS_MAX, type VolumeMap } from "../wire/volume-messages.ts";
+import { heirOf, withHeir } from "./access.ts";
 import { changed, treeOf } from "./layers/tree.ts";
 import {
   checkAnswerMode,
@@ -21,6 +22,8 @@ export type Settings = {
   readonly exclusive?: boolean | undefined;
   /** A detached host that may write again. */
   readonly admit?: string | undefined;
+  /** The host that may take over from the holder. Empty: none. */
+  readonly heir?: string | undefined;
 };
 
 export type Edit =
@@ -38,7 +41,8 @@ export const ADDED_REASON = "it was just added";
 
 /** An edit that was made before changes nothing. Throws BAD_OPTION, VOLUME_CONFLICT. */
 export function edited(map: VolumeMap, edit: Edit): VolumeMap {
-  if (edit.kind === "set") return withSettings(withQuorum(map, edit.writeQuorum), edit);
+  if (edit.kind === "set")
+    return handedTo(withSettings(withQuorum(map, edit.writeQuorum), edit), edit.heir);
   if (edit.kind === "detach") return withoutHost(map, edit.host);
   if (edit.kind === "resize") return withSize(map, edit.sizeBytes);
   const others = map.mirrors.filter(({ node }) => node !== edit.node);
@@ -90,21 +94,40 @@ function withSettings(
   return { ...map, answer, exclusive: { ...access, detached } };
 }
 
-function withoutHost(map: VolumeMap, host: string): VolumeMap {
-  const { exclusive, name } = map;
-  if (exclusive === undefined)
+function accessOf({ exclusive, name }: VolumeMap): Access {
+  if (exclusive !== undefined) return exclusive;
+  throw new EngineError(
+    "VOLUME_CONFLICT",
+    `${name} admits any number of hosts; first run \`cairn volume set ${name} --exclusive\``,
+  );
+}
+
+function handedTo(map: VolumeMap, host: string | undefined): VolumeMap {
+  if (host === undefined) return map;
+  const access = accessOf(map);
+  if (access.detached.includes(host))
     throw new EngineError(
       "VOLUME_CONFLICT",
-      `${name} admits any number of hosts; first run \`cairn volume set ${name} --exclusive\``,
+      `${host} is detached from ${map.name}; admit it first`,
     );
-  if (exclusive.detached.includes(host)) return map;
-  if (exclusive.detached.length >= DETACHED_MAX)
+  return withAccess(map, withHeir(access, host === access.holder ? "" : host));
+}
+
+function withoutHost(map: VolumeMap, host: string): VolumeMap {
+  const before = accessOf(map);
+  if (before.detached.includes(host)) return map;
+  const { holder, detached } = heirOf(before) === host ? withHeir(before, "") : before;
+  return withAccess(map, { holder: holder === host ? "" : holder, detached: [...detached, host] });
+}
+
+function withAccess(map: VolumeMap, exclusive: Access): VolumeMap {
+  const { name } = map;
+  if (exclusive.detached.length > DETACHED_MAX)
     throw new EngineError(
       "VOLUME_CONFLICT",
       `${name} has ${DETACHED_MAX} detached hosts; free a place with \`cairn volume set ${name} --admit HOST\``,
     );
-  const holder = exclusive.holder === host ? "" : exclusive.holder;
-  return { ...map, exclusive: { holder, detached: [...exclusive.detached, host] } };
+  return { ...map, exclusive };
 }
 
 /** `nodes` have the volume's mirrors now. Throws NOT_FOUND, BAD_OPTION. */

@@ -53,8 +53,10 @@ export const VOLUME_LIMITS = {
   recordMs: 500,
   resendMs: 200,
   resendMaxMs: 5_000,
-  /** A client's request fails with EIO after this long. */
+  /** An owner gives a request up after this long. */
   requestMs: 30_000,
+  /** Whether its client then gets EIO, or the request is sent again once the volume serves. */
+  onOutage: "wait" as "wait" | "error",
   /** A mirror whose node is away for this long is replaced on a spare node. 0: never. */
   replaceMs: 600_000,
   /** Bytes of a client's writes that its node keeps until they are flushed: for a volume, and for all. */

@@ -1,7 +1,8 @@
 /**
  * What `cairn volume status` and `cairn volume txns` show, as plain objects (docs/volumes.md).
  */
-import { type Access, BLOCK_BYTES, type VolumeMap } from "../wire/volume-messages.ts";
+import { BLOCK_BYTES, type VolumeMap } from "../wire/volume-messages.ts";
+import { type ShownAccess, shownAccess } from "./access.ts";
 import type { VolumeLimits } from "./host.ts";
 import { isOfBackup } from "./layers/identity.ts";
 import { treeOf } from "./layers/tree.ts";
@@ -40,7 +41,7 @@ export type VolumeStatus = {
   readonly state: "ok" | "degraded" | "suspended";
   readonly answer: string;
   /** Null unless the volume is exclusive. */
-  readonly exclusive: Access | null;
+  readonly exclusive: ShownAccess | null;
   /** Without those of running backups. */
   readonly snapshotCount: number;
   /** For a clone: `VOLUME:SNAPSHOT`. */
@@ -86,7 +87,7 @@ export function mapStatus(
     writeQuorum,
     state: reason === null ? "ok" : "suspended",
     answer,
-    exclusive: map.exclusive ?? null,
+    exclusive: map.exclusive === undefined ? null : shownAccess(map.exclusive),
     snapshotCount: snapshots.filter((each) => !isOfBackup(each)).length,
     origin: origin && `${origin.volumeName}:${origin.snapshotName}`,
     isUnfinished: undefined,

@@ -2,11 +2,11 @@
  * The `[volumes]` section of `config.toml` (docs/configuration.md). Every setting is optional.
  */
 import { VOLUME_LIMITS, type VolumeLimits } from "../../volume/host.ts";
-import { countForm, type Form, type TomlSection } from "./toml-section.ts";
+import { choiceForm, countForm, type Form, type TomlSection } from "./toml-section.ts";
 
 export type VolumeConfig = Pick<
   VolumeLimits,
-  "resyncBytesPerSecond" | "spreadBytesPerSecond" | "replaceMs"
+  "resyncBytesPerSecond" | "spreadBytesPerSecond" | "replaceMs" | "onOutage"
 >;
 
 /** One copy of a resync. */
@@ -32,6 +32,7 @@ export function readVolumes(section: TomlSection): VolumeConfig {
       VOLUME_LIMITS.spreadBytesPerSecond,
     ),
     replaceMs: section.takeOr("replaceMs", countForm(0, YEAR_MS), VOLUME_LIMITS.replaceMs),
+    onOutage: section.takeOr("onOutage", choiceForm("wait", "error"), VOLUME_LIMITS.onOutage),
   };
   section.end();
   return config;

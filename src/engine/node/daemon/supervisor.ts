@@ -38,7 +38,7 @@ export function reportToSupervisor(health: () => Health): () => void {
 }
 
 /** The returned function is false if the message was not sent. */
-function openNotifier(path: string | undefined): ((message: string) => boolean) | null {
+export function openNotifier(path: string | undefined): ((message: string) => boolean) | null {
   if (path === undefined || !/^[/@]/.test(path) || process.platform !== "linux") return null;
   const { i32, i64, u32, u64, ptr } = FFIType;
   const libc = fromLibc({

@@ -138,7 +138,10 @@ export class Exports {
       return { served, serve, cancel() {} };
     }
     const gateway = node.gatewayOf(served.map);
-    const connection = gateway.join(client.id, this.hostOf(client.id, host.self));
+    const connection = gateway.join(
+      client.id + (terms.tag ?? ""),
+      this.hostOf(client.id, host.self),
+    );
     const untilMs = host.upMs() + OPEN_MS;
     for (let waitMs = 1; connection.state === "joining"; waitMs = Math.min(2 * waitMs, RETRY_MS)) {
       const map = node.mapOf(id);

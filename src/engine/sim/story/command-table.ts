@@ -400,6 +400,7 @@ const volume: readonly Command[] = [
       "--exclusive": "exclusive",
       "--shared": "shared",
       "--admit HOST": "admit=$",
+      "--hand-to HOST": "hand-to=$",
     },
   },
   { name: "volume detach", ...named },

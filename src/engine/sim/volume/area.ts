@@ -13,7 +13,7 @@ import { clientVerbs } from "./client-verbs.ts";
 import { bytesOf, ioVerbs } from "./io-verbs.ts";
 import { mirrorVerb } from "./mirror-verb.ts";
 import { DRAFT_FORM, draftOf, operatorVerbs } from "./operator-verbs.ts";
-import { runSnapshotSeed, runVolumeSeed } from "./seed.ts";
+import { runAttachSeed, runSnapshotSeed, runVolumeSeed } from "./seed.ts";
 import { snapshotVerbs } from "./snapshot-verbs.ts";
 import { type VolumeScene, VolumeStory } from "./story.ts";
 import { txnVerbs } from "./txn-verbs.ts";
@@ -143,4 +143,12 @@ export const snapshotArea: Area = {
   summary: "the same volumes; its seeds also take, clone, roll back and delete snapshots",
   example: "world snapshot nodes=3 volume=v:64M",
   runSeed: runSnapshotSeed,
+};
+
+export const attachArea: Area = {
+  ...volumeArea,
+  name: "attach",
+  summary: "the same volumes; its seeds also have a client that moves from node to node",
+  example: "world attach nodes=3 volume=v:64M",
+  runSeed: runAttachSeed,
 };

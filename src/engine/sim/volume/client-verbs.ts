@@ -109,7 +109,7 @@ export const clientVerbs: readonly Verb<VolumeScene>[] = [
   {
     name: "volume set",
     forms: [
-      "VOLUME [answer=window|applied|durable] [write-quorum=2] [exclusive|shared] [admit=HOST] [start]",
+      "VOLUME [answer=window|applied|durable] [write-quorum=2] [exclusive|shared] [admit=HOST] [hand-to=HOST] [start]",
     ],
     example: "volume set v answer=applied",
     summary: "change the answer mode or the write quorum, or who may write",
@@ -121,7 +121,15 @@ export const clientVerbs: readonly Verb<VolumeScene>[] = [
       const exclusive = words.flag("exclusive") || (words.flag("shared") ? false : undefined);
       const writeQuorum = words.has("write-quorum") ? words.count("write-quorum") : undefined;
       const admit = words.key("admit") ?? undefined;
-      return edit(story, words, volume, { kind: "set", answer, writeQuorum, exclusive, admit });
+      const heir = words.key("hand-to")?.replace(/^none$/, "");
+      return edit(story, words, volume, {
+        kind: "set",
+        answer,
+        writeQuorum,
+        exclusive,
+        admit,
+        heir,
+      });
     },
   },
   {

@@ -21,8 +21,10 @@ import { runFor } from "../world/steer.ts";
 import { Audit } from "./audit.ts";
 import { checkDamage, checkOwners } from "./checkers.ts";
 import { VolumeCluster } from "./cluster.ts";
+import type { IoRequest } from "./connection.ts";
 import { VolumeFaults } from "./faults.ts";
 import { Keeper } from "./keeper.ts";
+import { RemoteClient } from "./remote.ts";
 import { Workload } from "./workload.ts";
 
 const SEED_EVENTS = 5_000;
@@ -31,6 +33,9 @@ const QUIET_MS = 250;
 const KIB = 1_024;
 /** Between the two regions of `drawRegions`. */
 const VISITED: Range = { first: 100, count: 4 };
+const REMOTE: Range = { first: 110, count: 4 };
+const WAITING = { onOutage: "wait", requestMs: 800 } as const;
+const ANSWERS_MS = 120_000;
 /** Paxos elects faster than on a real node, like everything else here. */
 export const FAST_PAXOS = {
   leaseMs: 600,
@@ -48,6 +53,7 @@ export const drawLimits = (dice: Prng): VolumeLimits => ({
   resendMs: nextOf(dice, [50, 200]),
   resendMaxMs: 800,
   requestMs: 3_000,
+  onOutage: "error",
   fastReadMs: nextOf(dice, [0, VOLUME_LIMITS.fastReadMs]),
   windowBytes: nextOf(dice, [96, 512]) * KIB,
   inFlightBytes: nextOf(dice, [32, 512]) * KIB,
@@ -77,7 +83,13 @@ function drawRegions(dice: Prng): Range[] {
 }
 
 export const runSnapshotSeed = (seed: number, how: SeedOptions = {}): SeedReport =>
-  runVolumeSeed(seed, how, true);
+  runVolumeSeed(seed, how, { hasSnapshots: true });
+
+/** Requests wait through outages here, and one more client goes through `cairn volume attach`. */
+export const runAttachSeed = (seed: number, how: SeedOptions = {}): SeedReport =>
+  runVolumeSeed(seed, how, { hasRemote: true });
+
+type Extras = { readonly hasSnapshots?: boolean; readonly hasRemote?: boolean };
 
 /** In every third seed, the nodes have one to three lanes. */
 export const laneCountsOf = (seed: number): number[] =>
@@ -86,7 +98,7 @@ export const laneCountsOf = (seed: number): number[] =>
 export function runVolumeSeed(
   seed: number,
   how: SeedOptions = {},
-  hasSnapshots = false,
+  extras: Extras = {},
 ): SeedReport {
   const dice = prng(seed ^ 0x701);
   const drawnCount = nextChance(dice, 0.8) ? 3 : 5;
@@ -94,7 +106,7 @@ export function runVolumeSeed(
     seed,
     nodeCount: how.nodeCount ?? drawnCount,
     recording: false,
-    limits: drawLimits(dice),
+    limits: { ...drawLimits(dice), ...(extras.hasRemote && WAITING) },
     laneCounts: laneCountsOf(seed),
     timing: FAST_PAXOS,
     flushMs: [0, nextOf(dice, [2, 20])],
@@ -102,7 +114,7 @@ export function runVolumeSeed(
   });
   drawClockRates(cluster.world, dice);
   const begin = (): SeedPart => {
-    const part = volumePart(cluster, dice, { isAlone: true, hasSnapshots });
+    const part = volumePart(cluster, dice, { isAlone: true, ...extras });
     const zones = zonesOfSeed(seed);
     if (zones !== null)
       cluster.act(cluster.awakeNode(), ({ host }) => host.ask(placing(cluster.nodeIds, zones)));
@@ -121,7 +133,7 @@ export function runVolumeSeed(
 export function volumePart(
   cluster: VolumeCluster,
   dice: Prng,
-  { isAlone, hasSnapshots = false }: { readonly isAlone: boolean; readonly hasSnapshots?: boolean },
+  { isAlone, ...extras }: Extras & { readonly isAlone: boolean },
 ): VolumePart {
   const { nodeIds } = cluster;
   const regions = drawRegions(dice);
@@ -135,16 +147,15 @@ export function volumePart(
     answer: nextOf(dice, ["window", ...ANSWER_MODES]),
   });
   const losesPower = !isAlone || nextChance(dice, 0.8);
-  return new VolumePart({ cluster, dice, map, regions, losesPower, hasSnapshots });
+  return new VolumePart({ cluster, dice, map, regions, losesPower, ...extras });
 }
 
-type Setting = {
+type Setting = Extras & {
   readonly cluster: VolumeCluster;
   readonly dice: Prng;
   readonly map: VolumeMap;
   readonly regions: readonly Range[];
   readonly losesPower: boolean;
-  readonly hasSnapshots: boolean;
 };
 
 class VolumePart implements SeedPart {
@@ -153,6 +164,7 @@ class VolumePart implements SeedPart {
   readonly faults: VolumeFaults;
   private readonly audit: Audit;
   private readonly keeper: Keeper | null;
+  private readonly remote: RemoteClient | null;
   /** In percent of all actions. */
   private readonly faultShare: number;
   private readonly repairShare: number;
@@ -170,6 +182,8 @@ class VolumePart implements SeedPart {
     this.audit = new Audit(cluster, map, this.workload, this.faults.rotted);
     const { workload, audit, faults } = this;
     this.keeper = setting.hasSnapshots ? new Keeper({ ...setting, workload, audit, faults }) : null;
+    const draw = (regions: readonly Range[]): IoRequest => workload.draw(regions);
+    this.remote = setting.hasRemote ? new RemoteClient({ ...setting, region: REMOTE, draw }) : null;
     this.faultShare = nextOf(dice, [3, 6, 12]);
     this.repairShare = this.faultShare * nextOf(dice, [1.5, 3]);
     cluster.world.addCheck(() => this.check());
@@ -187,6 +201,7 @@ class VolumePart implements SeedPart {
     const { world } = cluster;
     this.faults.endAll();
     runFor(world, QUIET_MS, () => world.violations.length > 0);
+    this.checkRemote();
     this.audit.checkContent();
     this.workload.visitors.end();
     this.keeper?.endClones();
@@ -198,11 +213,25 @@ class VolumePart implements SeedPart {
     this.faults.cutAllPower();
     this.faults.endAll();
     this.audit.checkContent();
+    this.checkRemote();
     this.keeper?.end();
     for (const { node, name, end } of world.processes.values())
       if (name === DAEMON && end?.kind === "halted" && end.code !== "STORE_SYNC_FAILED")
         return `L1 ${node} halted: ${end.detail}`;
     return null;
+  }
+
+  /** Once its requests are answered, it reads its whole region. */
+  private checkRemote(): void {
+    const { remote } = this;
+    const { world } = this.setting.cluster;
+    if (remote === null) return;
+    for (const request of [{ kind: "flush" }, { kind: "read", range: REMOTE }] as const) {
+      remote.submit(request);
+      runFor(world, ANSWERS_MS, () => remote.openCount === 0 || world.violations.length > 0);
+      if (remote.openCount > 0 && world.violations.length === 0)
+        throw new BrokenInvariant(`L1 ${remote.openCount} requests through attach get no answer`);
+    }
   }
 
   private check(): string | null {
@@ -217,6 +246,7 @@ class VolumePart implements SeedPart {
     if (roll < this.faultShare) this.faults.make();
     else if (roll < this.faultShare + this.repairShare) this.faults.endOne();
     else if (this.keeper !== null && nextChance(dice, 0.35)) this.keeper.act();
+    else if (this.remote !== null && nextChance(dice, 0.6)) this.remote.act();
     else if (roll < 99) this.workload.act();
     else for (const id of cluster.nodeIds) this.copies.set(id, cluster.world.filesOf(id).copy());
   }

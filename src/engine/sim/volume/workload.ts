@@ -112,7 +112,7 @@ export class Workload {
     return { kind: "write", content: DATA, sectors, value: ++this.lastValue, isFua: false };
   }
 
-  private draw(regions: readonly Range[]): IoRequest {
+  draw(regions: readonly Range[]): IoRequest {
     const { dice } = this.options;
     if (nextBelow(dice, 100) < this.flushShare) return { kind: "flush" };
     const roll = nextBelow(dice, 100);

@@ -114,7 +114,7 @@ export class Gateway implements ConnectionHooks, UplinkHooks {
     this.uplink.tick(nowMs, elapsedMs, this.isResuming);
     this.clockMs += elapsedMs;
     if (this.clockMs - this.requests.keptSinceMs >= limits.syncMs) this.flush();
-    this.expire(this.clockMs);
+    if (limits.onOutage === "error") this.expire(this.clockMs);
     this.relieve();
   }
 

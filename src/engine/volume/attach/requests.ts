@@ -98,6 +98,19 @@ export class Requests {
     return isWhole;
   }
 
+  /** Makes every kept write open again, in the order in which the requests were made. */
+  reopenAll(): void {
+    const all = [...this.kept, ...this.open.values()].sort((a, b) => a.id - b.id);
+    this.keep([]);
+    this.open = new Map(all.map((request) => [request.id, request]));
+  }
+
+  /** The kept ones, and then the open ones. */
+  writes(): Request<WriteOperation>[] {
+    const isWrite = (request: Request): request is Answered => request.operation.kind === "write";
+    return [...this.kept, ...this.open.values().filter(isWrite)];
+  }
+
   forgetKept(): void {
     this.hold(-this.keptBytes);
     this.keep([]);

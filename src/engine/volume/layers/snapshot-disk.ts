@@ -77,12 +77,26 @@ export function* askExtents(
 /** The read-only export `VOLUME:SNAPSHOT`. */
 export function snapshotDisk(node: Reader, volume: number, snapshot: number): Disk {
   const tasks = new Scope();
+  const { host } = node;
+  /** A failure that comes sooner than the timeout is no outage. */
+  function* outlasting<T>(ask: () => Task<T>): Task<T> {
+    for (;;) {
+      const untilMs = host.upMs() + host.limits.requestMs;
+      const result = yield* ask();
+      if (result || host.limits.onOutage === "error" || host.upMs() < untilMs) return result;
+    }
+  }
   return {
     read: (range, target, at, done) =>
-      tasks.run(readSnapshot(node, { volume, snapshot, range }, target, at), (isRead) =>
-        done(isRead ? null : "EIO"),
+      tasks.run(
+        outlasting(() => readSnapshot(node, { volume, snapshot, range }, target, at)),
+        (isRead) => done(isRead ? null : "EIO"),
       ),
-    extents: (range, done) => tasks.run(askExtents(node, { volume, snapshot, range }), done),
+    extents: (range, done) =>
+      tasks.run(
+        outlasting(() => askExtents(node, { volume, snapshot, range })),
+        done,
+      ),
     write({ done }) {
       done("EPERM");
       return true;

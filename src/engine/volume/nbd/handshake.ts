@@ -3,17 +3,10 @@
  * An unknown or malformed option gets the protocol's error and the handshake goes on. Only a bad
  * magic number, unknown client flags or an oversized option close the connection.
  */
-import {
-  concatBytes,
-  equalBytes,
-  readU32be,
-  u64be,
-  utf8,
-  writeU16be,
-  writeU32be,
-} from "../../base/bytes.ts";
+import { concatBytes, equalBytes, readU32be, u64be, utf8 } from "../../base/bytes.ts";
 import { Scope, type Task, until } from "../../host/task.ts";
 import { BLOCK_BYTES } from "../../wire/volume-messages.ts";
+import { isTag } from "../owner/generations.ts";
 import { Input } from "./input.ts";
 import {
   ALLOCATION,
@@ -27,6 +20,8 @@ import {
   OPTION_REPLY_MAGIC,
   PAYLOAD_BYTES_MAX,
   readU16be,
+  u16,
+  u32,
 } from "./protocol.ts";
 
 export type Export = {
@@ -42,6 +37,8 @@ export type Terms = {
   readonly isStructured: boolean;
   /** `base:allocation`. */
   readonly hasContext: boolean;
+  /** What a connection of `cairn volume attach` has said of itself. */
+  readonly tag?: string;
   /** Their ids follow that of `base:allocation`. */
   readonly changeContexts?: readonly string[];
 };
@@ -53,6 +50,7 @@ export type Refusal = { readonly refused: string; readonly isTemporary: boolean 
 export type Progress = {
   readonly wantsZeroes: boolean;
   readonly isStructured: boolean;
+  readonly tag: string;
   readonly chosen: { readonly name: string; readonly contexts: readonly string[] } | null;
   readonly input: Uint8Array;
 };
@@ -92,6 +90,7 @@ export class Handshake<E extends Export> {
   private wantsZeroes = true;
   private isStructured = false;
   private isEncrypted = false;
+  private tag = "";
   /** The meta contexts that were chosen, and for which export. */
   private chosen: Progress["chosen"] = null;
   private hasMoved = false;
@@ -103,6 +102,7 @@ export class Handshake<E extends Export> {
       this.wantsZeroes = resumed.wantsZeroes;
       this.isStructured = resumed.isStructured;
       this.chosen = resumed.chosen;
+      this.tag = resumed.tag;
     }
     this.tasks.run(resumed === null ? this.negotiate() : this.answerAll(), (isOpen) => {
       if (isOpen) hooks.start(this.input.next(this.input.bytes) as Uint8Array);
@@ -187,6 +187,11 @@ export class Handshake<E extends Export> {
       case OPTION.structuredReply:
         this.isStructured = true;
         return this.reply(option, OPTION_REPLY.ack);
+      case OPTION.cairnClient:
+        if (!isTag(names.decode(data)))
+          return this.refuse(option, OPTION_REPLY.invalid, "malformed option data");
+        this.tag = names.decode(data);
+        return this.reply(option, OPTION_REPLY.ack);
       case OPTION.info:
       case OPTION.go:
         return yield* this.info(option, data);
@@ -206,6 +211,7 @@ export class Handshake<E extends Export> {
     this.isEncrypted = true;
     this.isStructured = false;
     this.chosen = null;
+    this.tag = "";
     this.reply(OPTION.startTls, OPTION_REPLY.ack);
     tls.start();
     return null;
@@ -279,11 +285,11 @@ export class Handshake<E extends Export> {
   }
 
   private moves(found: E, option: number, data: Uint8Array): boolean {
-    const { wantsZeroes, isStructured, chosen } = this;
+    const { wantsZeroes, isStructured, chosen, tag } = this;
     const progress = (): Progress => {
       const rest = this.input.next(this.input.bytes) as Uint8Array;
       const input = concatBytes(utf8(OPTION_MAGIC), u32(option), u32(data.length), data, rest);
-      return { wantsZeroes, isStructured, chosen, input };
+      return { wantsZeroes, isStructured, chosen, tag, input };
     };
     this.hasMoved = this.hooks.moves?.(found, progress) === true;
     return this.hasMoved;
@@ -309,7 +315,12 @@ export class Handshake<E extends Export> {
   private termsFor(name: string): Terms {
     const contexts = this.chosen?.name === name ? this.chosen.contexts : [];
     const changeContexts = contexts.filter((context) => context !== ALLOCATION.name);
-    const terms = { isStructured: this.isStructured, hasContext: contexts[0] === ALLOCATION.name };
+    const { isStructured, tag } = this;
+    const terms = {
+      isStructured,
+      hasContext: contexts[0] === ALLOCATION.name,
+      ...(tag && { tag }),
+    };
     return changeContexts.length === 0 ? terms : { ...terms, changeContexts };
   }
 
@@ -344,18 +355,6 @@ export class Handshake<E extends Export> {
   private refuse(option: number, type: number, message: string): null {
     return this.reply(option, type, utf8(message));
   }
-}
-
-function u16(value: number): Uint8Array {
-  const bytes = new Uint8Array(2);
-  writeU16be(bytes, 0, value);
-  return bytes;
-}
-
-function u32(value: number): Uint8Array {
-  const bytes = new Uint8Array(4);
-  writeU32be(bytes, 0, value);
-  return bytes;
 }
 
 /** A string with a 32-bit length before it; null if it does not fit in the data. */

@@ -8,7 +8,7 @@ export const GREETING = "NBDMAGICIHAVEOPT";
 export const OPTION_MAGIC = "IHAVEOPT";
 export const OPTION_REPLY_MAGIC = 0x3_e889_0455_65a9;
 export const REQUEST_MAGIC = 0x2560_9513;
-const SIMPLE_REPLY_MAGIC = 0x6744_6698;
+export const SIMPLE_REPLY_MAGIC = 0x6744_6698;
 const STRUCTURED_REPLY_MAGIC = 0x668e_33ef;
 
 export const REQUEST_BYTES = 28;
@@ -28,6 +28,8 @@ export const OPTION = {
   structuredReply: 8,
   listContexts: 9,
   setContexts: 10,
+  /** Cairn's own, far from the numbers that the specification assigns. */
+  cairnClient: 0x4341_4952,
 } as const;
 const ERROR_BIT = 2 ** 31;
 export const OPTION_REPLY = {
@@ -91,6 +93,18 @@ export type Cookie = { readonly cookieHigh: number; readonly cookieLow: number }
 
 export const readU16be = (bytes: Uint8Array, at: number): number =>
   ((bytes[at] as number) << 8) | (bytes[at + 1] as number);
+
+export function u16(value: number): Uint8Array {
+  const bytes = new Uint8Array(2);
+  writeU16be(bytes, 0, value);
+  return bytes;
+}
+
+export function u32(value: number): Uint8Array {
+  const bytes = new Uint8Array(4);
+  writeU32be(bytes, 0, value);
+  return bytes;
+}
 
 export function putSimple(
   to: Uint8Array,

@@ -1,9 +1,10 @@
 /**
  * The rule of an exclusive volume: one client host writes. A host takes the volume with its first
  * write, and keeps it until it closes its last connection or is detached. The map records both, so
- * they outlive the owner.
+ * they outlive the owner. The writes of an heir wait until then.
  */
 import type { Task } from "../../host/task.ts";
+import { heirOf, withHeir } from "../access.ts";
 import type { OwnerState } from "./state.ts";
 import { idleMap, swapMap } from "./swap.ts";
 
@@ -25,14 +26,21 @@ export class Exclusive {
     const { exclusive } = map;
     if (this.changeCount > 0 || (proposed ?? map).exclusive !== exclusive) return "wait";
     if (exclusive === undefined || exclusive.holder === host) return "go";
+    if (heirOf(exclusive) === host) return "go";
     return exclusive.holder === "" && !exclusive.detached.includes(host) ? "go" : "refuse";
   }
 
   mayWrite(host: string): Verdict {
     const verdict = this.mayJoin(host);
-    if (verdict !== "go" || this.owner.map.exclusive?.holder !== "") return verdict;
-    this.pass("", host);
+    const holder = this.owner.map.exclusive?.holder ?? host;
+    if (verdict !== "go" || holder === host) return verdict;
+    if (holder === "") this.pass("", host);
     return "wait";
+  }
+
+  /** Whether the host's writes cannot start before this other host has left. */
+  waitsFor(host: string, other: string): boolean {
+    return host !== other && this.owner.map.exclusive?.holder === other;
   }
 
   /** The host has closed its last connection. */
@@ -53,7 +61,8 @@ export class Exclusive {
     yield* idleMap(owner);
     const { exclusive, name } = owner.map;
     if (exclusive?.holder !== from || exclusive.detached.includes(to)) return;
-    if (yield* swapMap(owner, { exclusive: { ...exclusive, holder: to } }))
+    const access = to === "" ? exclusive : withHeir(exclusive, "");
+    if (yield* swapMap(owner, { exclusive: { ...access, holder: to } }))
       owner.host.mark(
         "volume.holder",
         `${name}: ${to === "" ? `${from} has left` : `${to} writes`}`,

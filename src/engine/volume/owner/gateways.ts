@@ -11,6 +11,7 @@ import { wasActivated } from "../map.ts";
 import { type GatewaySays, Stream } from "../stream.ts";
 import { isSuperseded, newestByOthers, replaysFrom } from "./admission.ts";
 import { Exclusive } from "./exclusive.ts";
+import { Generations } from "./generations.ts";
 import { Guest, type Result, resultOf } from "./guest.ts";
 import { Guests } from "./guests.ts";
 import type { OwnerState } from "./state.ts";
@@ -43,6 +44,7 @@ export class Gateways {
   private readonly owner: OwnerState;
   private readonly parts: GatewaysParts;
   private readonly exclusive: Exclusive;
+  private readonly generations = new Generations();
   private readonly known = new Map<NodeId, Known>();
   /** Requests for a stream that came before the epoch was active. */
   private readonly early = new Map<NodeId, Message<"volume.open">>();
@@ -115,6 +117,8 @@ export class Gateways {
       const isSilent = known.silentMs >= leaseMs;
       known.wasAway ||= isSilent;
       if (isSilent || known.stream?.hasLost(elapsedMs, resendMs) === true) this.end(known);
+      else if (known.guests.values().some(({ isStalled }) => isStalled) && this.owner.isServing())
+        this.end(known);
     }
   }
 
@@ -127,10 +131,7 @@ export class Gateways {
 
   /** Closes the connections of a host. */
   detach(host: string): void {
-    for (const guest of [...this.guests.all].filter((each) => each.host === host)) {
-      this.say(guest, "volume.client-detached");
-      this.remove(guest);
-    }
+    this.disconnect((guest) => guest.host === host);
   }
 
   /** The newest transaction counts as another client's write, for each gateway that is not in touch now. */
@@ -255,6 +256,14 @@ export class Gateways {
     const guest = this.guestOf(known, client, name, host);
     known.guests.set(client, guest);
     this.guests.add(guest, isResumed);
+    if (this.generations.note(id)) this.disconnect((each) => this.generations.isReplaced(each.id));
+  }
+
+  private disconnect(isMeant: (guest: Guest) => boolean): void {
+    for (const guest of [...this.guests.all].filter(isMeant)) {
+      this.say(guest, "volume.client-detached");
+      this.remove(guest);
+    }
   }
 
   /** A mere reader of the host says nothing about a writer that was cut off and may come back. */

@@ -33,6 +33,11 @@ export const resultOf = (error: IoError | null, stamp: Stamp = NO_STAMP): Result
   extents: NO_EXTENTS,
 });
 
+/** Whether a failure may come from an outage that the client is meant to wait through. */
+const isOutage = ({ host, suspendedMs }: OwnerState, sinceMs: number): boolean =>
+  host.limits.onOutage === "wait" &&
+  (suspendedMs !== null || host.upMs() - sinceMs >= host.limits.requestMs);
+
 export type GuestOptions = {
   readonly owner: OwnerState;
   readonly node: NodeId;
@@ -65,6 +70,8 @@ export class Guest implements Client {
   unread = 0;
   isPumping = false;
   isClosed = false;
+  /** A request has run out of time. It gets no more answers, and its gateway will send all again. */
+  isStalled = false;
   private readonly options: GuestOptions;
   /** Records the transaction of the write that waits. */
   private onAdmitted: (() => void) | null = null;
@@ -109,27 +116,32 @@ export class Guest implements Client {
   }
 
   start(message: Exclude<GuestRequest, { kind: "volume.client-join" }>, arrival: number): void {
-    const { owner, answer } = this.options;
+    const { owner } = this.options;
     const { request } = message;
+    const sinceMs = owner.host.upMs();
+    const answer = (result: Result): void => {
+      this.isStalled ||= result.error === "EIO" && isOutage(owner, sinceMs);
+      if (!this.isStalled) this.options.answer(request, result);
+    };
     switch (message.kind) {
       case "volume.client-write":
-        this.write(message, arrival, (result) => answer(request, result));
+        this.write(message, arrival, answer);
         return;
       case "volume.client-flush": {
         const stamp = owner.stampOf(owner.window.newest);
-        this.disk.flush((error) => answer(request, resultOf(error, stamp)));
+        this.disk.flush((error) => answer(resultOf(error, stamp)));
         return;
       }
       case "volume.client-read": {
         const data = new Uint8Array(message.count * BLOCK_BYTES);
         this.disk.read({ first: message.first, count: message.count }, data, 0, (error) =>
-          answer(request, error === null ? { ...resultOf(null), data } : resultOf(error)),
+          answer(error === null ? { ...resultOf(null), data } : resultOf(error)),
         );
         return;
       }
       case "volume.client-extents":
         this.disk.extents({ first: message.first, count: message.count }, (extents) =>
-          answer(request, extents === null ? resultOf("EIO") : { ...resultOf(null), extents }),
+          answer(extents === null ? resultOf("EIO") : { ...resultOf(null), extents }),
         );
     }
   }

@@ -110,7 +110,7 @@ export class Guests {
     guest.isPumping = true;
     if (this.held.size > 0) this.held.delete(guest);
     for (let next = guest.queue[0]; next !== undefined; next = guest.queue[0]) {
-      if (guest.waiting !== null) break;
+      if (guest.waiting !== null || guest.isStalled) break;
       const { message, arrival } = next;
       const verdict = this.isOpen ? this.verdictOn(guest, message) : "wait";
       if (verdict === "wait") {
@@ -138,7 +138,7 @@ export class Guests {
     if (guest.firstArrival > 0) {
       const { firstArrival } = guest;
       const earlier = [...this.all].filter(
-        (other) => other !== guest && other.oldest < firstArrival,
+        (other) => other !== guest && other.oldest < firstArrival && !this.exclusive.waitsFor(other.host, guest.host),
       );
       if (earlier.some((other) => other.isAboutToWrite(message, firstArrival))) return "wait";
       if (earlier.length === 0) guest.firstArrival = 0;

@@ -52,7 +52,13 @@ export const CONFIG_KEYS: Readonly<Record<string, readonly string[]>> = {
   ],
   store: ["historyBytes", "requestBytesMax", "txnOpsMax", "progressMs", "scrubPeriodMs"],
   data: ["dirs", "useOwnDir"],
-  volumes: ["resyncBytesPerSecond", "spreadBytesPerSecond", "replaceMs", "scrubPeriodMs"],
+  volumes: [
+    "resyncBytesPerSecond",
+    "spreadBytesPerSecond",
+    "replaceMs",
+    "onOutage",
+    "scrubPeriodMs",
+  ],
   s3: [
     "gateway",
     "reads",

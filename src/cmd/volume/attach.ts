@@ -1,0 +1,240 @@
+/**
+ * `cairn volume attach`: serves a volume on this machine, as a socket or a device that outlives any node.
+ */
+import { randomBytes } from "node:crypto";
+import { mkdir } from "node:fs/promises";
+import { dirname, resolve } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
+import { EngineError } from "../../engine/base/errors.ts";
+import {
+  Device,
+  devicePath,
+  prepareDevices,
+  socketPath,
+} from "../../engine/client/attach/device.ts";
+import { NodeAddresses } from "../../engine/client/attach/nodes.ts";
+import { SocketServer } from "../../engine/client/attach/socket-server.ts";
+import { NbdLink, parseNbdUri } from "../../engine/client/nbd-link.ts";
+import { openNotifier } from "../../engine/node/daemon/supervisor.ts";
+import { pause } from "../../engine/node/os/pause.ts";
+import { Failover, type Granted } from "../../engine/volume/attach/failover.ts";
+import { Bodies } from "../../engine/volume/bodies.ts";
+import { VOLUME_LIMITS } from "../../engine/volume/host.ts";
+import { VOLUME_NAME } from "../../engine/volume/map.ts";
+import type { Refusal } from "../../engine/volume/nbd/handshake.ts";
+import { tagOf } from "../../engine/volume/owner/generations.ts";
+import { type Context, command } from "../cli/spec.ts";
+import { nameArg } from "./arguments.ts";
+import { printUnits } from "./mount-units.ts";
+
+/** The cluster is asked for its nodes this often while one is unknown, and otherwise rarely. */
+const ASK_SOON_MS = 1_000;
+const ASK_AGAIN_MS = 60_000;
+const TRIM_MS = 10_000;
+const STOP_POLL_MS = 100;
+
+const options = [
+  {
+    name: "socket",
+    form: "string",
+    value: "PATH",
+    means: "serve NBD on this Unix socket, instead of setting up /dev/cairn/NAME",
+  },
+  {
+    name: "nodes",
+    form: "string",
+    value: "URL,…",
+    means: "the nodes' NBD addresses, which need no token (default: ask the cluster)",
+  },
+  {
+    name: "units",
+    form: "string",
+    value: "DIR",
+    means: "only print the systemd units that mount the volume at this directory",
+  },
+] as const;
+type Asked = Context<typeof options, readonly [typeof nameArg]>;
+
+/** Returns the nodes as they are known at each moment. */
+async function watchNodes(ctx: Asked, until: AbortSignal): Promise<() => readonly string[]> {
+  const given = ctx.options.nodes?.split(",").map((each) => parseNbdUri(each).href);
+  if (given !== undefined) return () => given;
+  const addresses = new NodeAddresses(ctx.cluster);
+  await addresses.refresh();
+  if (addresses.all().length === 0) ctx.note("waiting for the cluster");
+  for (const id of addresses.closed())
+    ctx.note(`${id} offers no NBD to this machine, and cannot take over`);
+  const watch = async (): Promise<void> => {
+    while (!until.aborted) {
+      await pause(addresses.silent.length > 0 ? ASK_SOON_MS : ASK_AGAIN_MS, until);
+      if (!until.aborted) await addresses.refresh().catch(unlessEngineError);
+    }
+  };
+  void watch();
+  return () => addresses.all();
+}
+
+function unlessEngineError(error: unknown): void {
+  if (!(error instanceof EngineError)) throw error;
+}
+
+/** Each reason why a node cannot be used is told once, until a node serves again. */
+function failoverOf(
+  ctx: Asked,
+  nodes: () => readonly string[],
+  failures: string[],
+  bodies: Bodies,
+): Failover {
+  const { name } = ctx.args;
+  const client = randomBytes(8).toString("hex");
+  const told = new Set<string>();
+  return new Failover({
+    limits: VOLUME_LIMITS,
+    bodies,
+    nodes,
+    dial: (node, generation, { opened, ended }) =>
+      new NbdLink(
+        node,
+        { name, tag: tagOf(client, generation) },
+        {
+          opened,
+          ended(why) {
+            const text = `${name}: ${node}: ${why.refused}`;
+            if (!told.has(text)) ctx.note(text);
+            told.add(text);
+            ended(why);
+          },
+        },
+      ),
+    mark(mark, text) {
+      if (mark === "volume.attach-resumed") told.clear();
+      if (mark === "volume.attach-failed") failures.push(text);
+      ctx.note(`${name}: ${text}`);
+    },
+  });
+}
+
+/** Null if a signal comes first. */
+async function opened(ctx: Asked, failover: Failover): Promise<Granted | null> {
+  const { promise, resolve } = Promise.withResolvers<Granted | Refusal | null>();
+  const cancel = failover.join(resolve);
+  if (ctx.signal.aborted) resolve(null);
+  ctx.signal.addEventListener("abort", () => resolve(null));
+  const outcome = await promise.finally(cancel);
+  if (outcome === null || !("refused" in outcome)) return outcome;
+  const code = outcome.isTemporary ? "BAD_OPTION" : "NOT_FOUND";
+  throw new EngineError(code, `${ctx.args.name}: ${outcome.refused}`);
+}
+
+/** `text` is told if the wait is long. A second signal ends the process. */
+async function waitUntil(
+  ctx: Asked,
+  isMet: () => boolean | Promise<boolean>,
+  text: string,
+): Promise<void> {
+  for (let count = 1; !(await isMet()); count++) {
+    if (count * STOP_POLL_MS === 1_000)
+      ctx.note(`${text}; a second signal stops at once, and loses writes`);
+    await sleep(STOP_POLL_MS);
+  }
+}
+
+async function serve(ctx: Asked, failover: Failover, stack: AsyncDisposableStack): Promise<void> {
+  const { name } = ctx.args;
+  const socket = resolve(ctx.options.socket ?? socketPath(name));
+  const isDevice = ctx.options.socket === undefined;
+  if (isDevice) await mkdir(dirname(socket), { recursive: true });
+  const server = new SocketServer(name, failover);
+  await server.listen(socket);
+  stack.defer(async () => {
+    server.shutDown();
+    await waitUntil(
+      ctx,
+      () => failover.isIdle,
+      `${name}: waiting for a node to take the last writes`,
+    );
+  });
+  const granted = await opened(ctx, failover);
+  if (granted === null) return;
+  const { sizeBytes, isReadOnly, connection } = granted;
+  const device = await (isDevice ? Device.connect(name, socket) : Promise.resolve(null)).finally(
+    () => connection.close(),
+  );
+  if (device !== null)
+    stack.defer(async () => {
+      await waitUntil(
+        ctx,
+        async () => !(await device.isBusy()),
+        `waiting for ${devicePath(name)} to be unmounted`,
+      );
+      await device.disconnect();
+    });
+  const uri = `nbd+unix:///${name}?socket=${encodeURI(socket)}`;
+  const place = device === null ? uri : `${devicePath(name)} (${device.path})`;
+  await ctx.answer(
+    {
+      event: "ready",
+      name,
+      sizeBytes,
+      isReadOnly,
+      socket,
+      uri,
+      device: device && devicePath(name),
+    },
+    `${name} is attached${isReadOnly ? " read-only" : ""} as ${place}`,
+  );
+  openNotifier(process.env["NOTIFY_SOCKET"])?.("READY=1\n");
+  while (!ctx.signal.aborted) await pause(ASK_AGAIN_MS, ctx.signal);
+}
+
+export const volumeAttach = command({
+  name: "volume attach",
+  finishesUnread: true,
+  summary: "Serve a volume on this machine, through whichever node is up",
+  details:
+    "It runs until it gets a signal, and waits for as long as the cluster is away. When its node fails, it sends the unflushed writes to another. Without --socket it needs root, nbd-client and Linux's nbd module.",
+  args: [nameArg],
+  options,
+  errors: [
+    "NOT_FOUND",
+    "NOT_ALLOWED",
+    "BAD_OPTION",
+    "BAD_CONFIG",
+    "VOLUME_CONFLICT",
+    "VOLUME_DEVICE",
+    "VOLUME_WRITES_LOST",
+  ],
+  examples: [
+    "cairn volume attach vol0",
+    "cairn volume attach vol0 --socket vol0.sock",
+    "cairn volume attach vol0 --units /srv/data",
+  ],
+  async run(ctx) {
+    const { name } = ctx.args;
+    const { socket, units } = ctx.options;
+    if (!VOLUME_NAME.test(name))
+      throw new EngineError("NOT_FOUND", `no volume named ${JSON.stringify(name)}`);
+    if (units !== undefined && socket !== undefined)
+      throw new EngineError("USAGE", "volume attach: give --socket or --units, not both");
+    if (units !== undefined) return printUnits(ctx, name, resolve(units), ctx.options.nodes);
+    if (socket === undefined) await prepareDevices();
+    const [failures, bodies, over] = [[] as string[], new Bodies(false), new AbortController()];
+    {
+      await using stack = new AsyncDisposableStack();
+      stack.defer(() => over.abort());
+      const failover = failoverOf(ctx, await watchNodes(ctx, over.signal), failures, bodies);
+      const { tickMs } = VOLUME_LIMITS;
+      stack.adopt(
+        setInterval(() => failover.tick(tickMs), tickMs),
+        clearInterval,
+      );
+      stack.adopt(
+        setInterval(() => bodies.trim(), TRIM_MS),
+        clearInterval,
+      );
+      stack.defer(() => failover.tick(0));
+      await serve(ctx, failover, stack);
+    }
+    if (failures.length > 0) throw new EngineError("VOLUME_WRITES_LOST", `${name}: ${failures[0]}`);
+  },
+});

@@ -1,0 +1,90 @@
+/**
+ * Makes a Unix socket a block device of Linux's nbd driver, through `nbd-client`.
+ */
+import { constants, existsSync } from "node:fs";
+import { mkdir, open, readdir, readlink, rm, symlink } from "node:fs/promises";
+import { dirname } from "node:path";
+import { EngineError } from "../../base/errors.ts";
+
+const TOOL_PATH = `${process.env["PATH"]}:/usr/sbin:/sbin`;
+
+export const devicePath = (name: string): string => `/dev/cairn/${name}`;
+export const socketPath = (name: string): string => `/run/cairn-volumes/${name}.sock`;
+/** systemd waits for udev to announce any path below /dev, so its mount units use this link. */
+export const mountablePath = (name: string): string => `/run/cairn-volumes/${name}.disk`;
+
+const missing = (what: string): EngineError =>
+  new EngineError("VOLUME_DEVICE", `cannot set up a device: ${what}`);
+
+/** Null if the tool succeeds, or else what it said. */
+async function run(tool: string, ...words: string[]): Promise<string | null> {
+  const path = Bun.which(tool, { PATH: TOOL_PATH });
+  if (path === null) return `${tool} is not installed`;
+  const child = Bun.spawn([path, ...words], { stdin: "ignore", stdout: "ignore", stderr: "pipe" });
+  const [said, status] = await Promise.all([new Response(child.stderr).text(), child.exited]);
+  return status === 0
+    ? null
+    : said.trim().replaceAll("\n", "; ") || `${tool} exited with ${status}`;
+}
+
+/** Throws VOLUME_DEVICE with what this machine lacks. */
+export async function prepareDevices(): Promise<void> {
+  if (process.platform !== "linux") throw missing("only Linux has an nbd driver");
+  if (process.getuid?.() !== 0) throw missing("that takes root");
+  if (Bun.which("nbd-client", { PATH: TOOL_PATH }) === null)
+    throw missing(
+      "nbd-client is not installed; Debian's package is nbd-client, and Fedora's is nbd",
+    );
+  const failure = existsSync("/sys/block/nbd0") ? null : await run("modprobe", "nbd");
+  if (failure !== null) throw missing(`the kernel's nbd module cannot be loaded: ${failure}`);
+}
+
+const isConnected = (device: string): boolean => existsSync(`/sys/block/${device}/pid`);
+
+export class Device {
+  readonly path: string;
+  private readonly links: readonly string[];
+
+  private constructor(path: string, links: readonly string[]) {
+    this.path = path;
+    this.links = links;
+  }
+
+  /** It sets no timeout, so the kernel waits through an outage. Another process may take a free device first. */
+  static async connect(name: string, socket: string): Promise<Device> {
+    const devices = (await readdir("/sys/block")).filter((each) => /^nbd\d+$/.test(each));
+    for (const each of devices.sort((a, b) => a.length - b.length || a.localeCompare(b))) {
+      if (isConnected(each)) continue;
+      const failure = await run("nbd-client", "-unix", socket, "-N", name, `/dev/${each}`);
+      if (failure !== null && isConnected(each)) continue;
+      if (failure !== null) throw missing(failure);
+      const device = new Device(`/dev/${each}`, [devicePath(name), mountablePath(name)]);
+      for (const link of device.links) {
+        await mkdir(dirname(link), { recursive: true });
+        await rm(link, { force: true });
+        await symlink(device.path, link);
+      }
+      return device;
+    }
+    throw missing("every nbd device is in use; load the module with a larger nbds_max");
+  }
+
+  /** Whether it is mounted, or held by something such as LVM. */
+  async isBusy(): Promise<boolean> {
+    try {
+      await (await open(this.path, constants.O_RDONLY | constants.O_EXCL)).close();
+      return false;
+    } catch (error) {
+      return error instanceof Error && "code" in error && error.code === "EBUSY";
+    }
+  }
+
+  /** It first writes out what the kernel has cached. */
+  async disconnect(): Promise<void> {
+    await run("blockdev", "--flushbufs", this.path);
+    for (const link of this.links)
+      if ((await readlink(link).catch(() => null)) === this.path) await rm(link);
+    const failure = await run("nbd-client", "-d", this.path);
+    if (failure !== null) throw new EngineError("VOLUME_DEVICE", `${this.path}: ${failure}`);
+  }
+}

@@ -1,0 +1,152 @@
+/**
+ * Serves one volume over NBD on a Unix socket that only its user can open, from a `Failover`.
+ */
+import { lstat, unlink } from "node:fs/promises";
+import { EngineError } from "../../base/errors.ts";
+import { type Task, until } from "../../host/task.ts";
+import { fileError } from "../../node/os/write-file.ts";
+import { ClientSocket } from "../../node/volume/client-socket.ts";
+import type { Failover, Granted } from "../../volume/attach/failover.ts";
+import { type Export, Handshake, type Refusal, type Terms } from "../../volume/nbd/handshake.ts";
+import { Session, type SessionOptions } from "../../volume/nbd/session.ts";
+
+const CLIENTS_MAX = 64;
+const OWNER_ONLY = 0o177;
+
+const host: SessionOptions["host"] = {
+  timer(ms, _name, work) {
+    if (ms === 0) {
+      const immediate = setImmediate(work);
+      return () => clearImmediate(immediate);
+    }
+    const timer = setTimeout(work, ms);
+    return () => clearTimeout(timer);
+  },
+};
+
+/** Removes the socket that a killed process has left, and nothing else. */
+async function clear(path: string): Promise<void> {
+  const found = await lstat(path).catch(() => null);
+  if (found === null) return;
+  if (!found.isSocket()) throw new EngineError("BAD_OPTION", `${path} exists, and is no socket`);
+  const live = await Bun.connect({ unix: path, socket: { data() {} } }).catch(() => null);
+  live?.terminate();
+  if (live !== null) throw new EngineError("VOLUME_CONFLICT", `another process serves ${path}`);
+  await unlink(path);
+}
+
+export class SocketServer {
+  private readonly name: string;
+  private readonly failover: Failover;
+  private readonly clients = new Set<ClientSocket>();
+  private listener: Bun.UnixSocketListener<ClientSocket> | null = null;
+
+  constructor(name: string, failover: Failover) {
+    this.name = name;
+    this.failover = failover;
+  }
+
+  async listen(path: string): Promise<void> {
+    const socket = {
+      binaryType: "uint8array",
+      open: (opened) => this.accept(opened),
+      data: ({ data }, chunk: Uint8Array) => data.onData(chunk),
+      drain: ({ data }) => data.onDrain(),
+      end: ({ data }) => data.onEnd(),
+      close: ({ data }) => {
+        this.clients.delete(data);
+        data.onClose();
+      },
+      error: (_, error) => {
+        throw error; // ours: a connection's own errors close it
+      },
+    } satisfies Bun.SocketHandler<ClientSocket, "uint8array">;
+    await clear(path);
+    const umask = process.umask(OWNER_ONLY);
+    try {
+      const options = {
+        unix: path,
+        allowHalfOpen: true,
+        socket: socket as Bun.SocketHandler<ClientSocket>,
+      };
+      this.listener = Bun.listen(options);
+    } catch (cause) {
+      throw fileError(path, cause);
+    } finally {
+      process.umask(umask);
+    }
+  }
+
+  /** Every connection finishes the requests that have arrived. The runtime removes the socket's file. */
+  shutDown(): void {
+    this.listener?.stop();
+    for (const client of this.clients) client.served.shutDown();
+  }
+
+  private accept(socket: Bun.Socket<ClientSocket>): void {
+    const client = new ClientSocket(socket);
+    socket.data = client;
+    if (this.clients.add(client).size > CLIENTS_MAX) client.close();
+    else this.negotiate(client);
+  }
+
+  /** A client that only asks about the export holds the volume open until it leaves. */
+  private negotiate(client: ClientSocket): void {
+    const { name, failover } = this;
+    let granted: Granted | null = null;
+    let agreed: Terms = { isStructured: false, hasContext: false };
+    let cancel = (): void => {};
+    const exportOf = ({ sizeBytes, isReadOnly }: Omit<Granted, "connection">): Export => ({
+      ...{ name, sizeBytes, isReadOnly },
+      description: "Cairn volume",
+    });
+    function* find(asked: string): Task<Export | Refusal> {
+      if (asked !== "" && asked !== name)
+        return { refused: `this socket serves only ${name}`, isTemporary: false };
+      const outcome =
+        granted ??
+        (yield* until<Granted | Refusal>((done) => {
+          cancel = failover.join(done);
+        }));
+      if ("refused" in outcome) return outcome;
+      granted = outcome;
+      return exportOf(outcome);
+    }
+    const handshake = new Handshake<Export>({
+      write: (bytes) => client.write(bytes),
+      close: () => client.close(),
+      list: () => until((done) => done([exportOf({ sizeBytes: 0, isReadOnly: false })])),
+      find,
+      open: (found, terms) => {
+        agreed = terms;
+        return until((done) => done(found));
+      },
+      start: (rest) => {
+        if (granted === null) return;
+        const { connection } = granted;
+        const connect: SessionOptions["connect"] = (session) =>
+          Object.assign(connection, { client: session });
+        const served = exportOf(granted);
+        client.served = new Session({
+          host,
+          id: name,
+          transport: client,
+          served,
+          terms: agreed,
+          connect,
+        });
+        client.served.push(rest);
+      },
+    });
+    client.served = {
+      push: (chunk) => handshake.push(chunk),
+      drained() {},
+      shutDown: () => client.close(),
+      close() {
+        handshake.stop();
+        cancel();
+        granted?.connection.close();
+      },
+    };
+  }
+}

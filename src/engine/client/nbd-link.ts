@@ -1,0 +1,179 @@
+/**
+ * One connection to an NBD server, in TLS for `nbds://`. It trusts what the other clients of a cluster
+ * trust, and shows the same certificate. Hot path.
+ */
+import { isIP } from "node:net";
+import { checkServerIdentity } from "node:tls";
+import { EngineError } from "../base/errors.ts";
+import { clientTls } from "../node/http/fetch-node.ts";
+import { ClientSocket } from "../node/volume/client-socket.ts";
+import type { Link, LinkEnd, LinkHooks, Sendable } from "../volume/attach/finder.ts";
+import type { Done, IoError } from "../volume/disk.ts";
+import { type Asked, ClientSession } from "../volume/nbd/client.ts";
+import { COMMAND, COMMAND_FLAG, ERRNO } from "../volume/nbd/protocol.ts";
+import { dataOffset } from "../volume/runs.ts";
+import { BLOCK_BYTES, DATA, ZERO } from "../wire/volume-messages.ts";
+
+const NBD_PORT = 10_809;
+/** A machine that is down answers nothing, and TCP would try again ever more rarely. */
+const CONNECT_MS = 3_000;
+/** A node waits up to 15 s for the volume's owner. */
+const HANDSHAKE_MS = 30_000;
+const KEEPALIVE_MS = 15_000;
+const IO_ERRORS: readonly IoError[] = ["EPERM", "ENOSPC", "ESHUTDOWN"];
+
+type Socket = Bun.Socket<unknown>;
+
+/** Takes `nbd[s]://HOST[:PORT][/EXPORT]`. Throws BAD_OPTION. */
+export function parseNbdUri(uri: string): URL {
+  const url = URL.parse(uri);
+  if (url !== null && /^nbds?:$/.test(url.protocol) && url.hostname !== "") return url;
+  throw new EngineError(
+    "BAD_OPTION",
+    `invalid NBD address ${JSON.stringify(uri)}: expected nbd://HOST:PORT or nbds://HOST:PORT`,
+  );
+}
+
+function askedFor(operation: Sendable, done: Asked["done"]): Asked {
+  if (operation.kind === "flush") return { type: COMMAND.flush, offset: 0, length: 0, done };
+  if (operation.kind === "read") {
+    const { range, target, at } = operation;
+    const [offset, length] = [range.first * BLOCK_BYTES, range.count * BLOCK_BYTES];
+    return { type: COMMAND.read, offset, length, data: target.subarray(at, at + length), done };
+  }
+  const { kind, first, count, keepHead, keepTail, body } = operation.write;
+  const [offset, length] = [
+    first * BLOCK_BYTES + keepHead,
+    count * BLOCK_BYTES - keepHead - keepTail,
+  ];
+  const flags = kind === ZERO ? COMMAND_FLAG.noHole : 0;
+  if (kind !== DATA) return { type: COMMAND.writeZeroes, flags, offset, length, done };
+  const at = dataOffset(operation.write, 0) + keepHead;
+  return { type: COMMAND.write, offset, length, data: body.subarray(at, at + length), done };
+}
+
+export class NbdLink implements Link {
+  readonly node: string;
+  /** Null until the socket has connected. */
+  session: ClientSession | null = null;
+  socket: Socket | null = null;
+  private readonly hooks: LinkHooks;
+  private readonly hostname: string;
+  private transport: ClientSocket | null = null;
+  private deadline: Timer;
+  private isClosed = false;
+  /** After STARTTLS, the plain socket still reports the encrypted bytes. */
+  private readonly handlers = {
+    binaryType: "uint8array",
+    data: (socket, chunk: Uint8Array) => {
+      if (socket === this.socket && !this.isClosed) this.session?.push(chunk);
+    },
+    drain: (socket) => {
+      if (socket === this.socket) this.transport?.onDrain();
+    },
+    close: () => {
+      this.transport?.onClose();
+      this.end({ refused: "it closed the connection", isTemporary: true });
+    },
+    error: (_, error) => {
+      throw error; // ours: a connection's own errors close it
+    },
+  } satisfies Bun.SocketHandler<unknown, "uint8array">;
+
+  constructor(node: string, wanted: { name: string; tag?: string }, hooks: LinkHooks) {
+    const { protocol, hostname, port } = parseNbdUri(node);
+    this.node = node;
+    this.hooks = hooks;
+    this.hostname = hostname.replace(/^\[|\]$/g, "");
+    this.deadline = this.limit(CONNECT_MS);
+    const open = (socket: Socket): void => this.begin(socket, wanted, protocol === "nbds:");
+    const address = { hostname: this.hostname, port: port === "" ? NBD_PORT : Number(port) };
+    // The runtime may call back before `connect` returns.
+    Promise.resolve()
+      .then(() => Bun.connect({ ...address, socket: { ...this.handlers, open } }))
+      .catch(({ code }: { code?: string }) =>
+        this.end({ refused: `cannot connect (${code})`, isTemporary: true }),
+      );
+  }
+
+  get sizeBytes(): number {
+    return this.session?.sizeBytes ?? 0;
+  }
+
+  get isReadOnly(): boolean {
+    return this.session?.isReadOnly === true;
+  }
+
+  send(operation: Sendable, done: Done): void {
+    const answered = (errno: number): void =>
+      done(errno === 0 ? null : (IO_ERRORS.find((name) => ERRNO[name] === errno) ?? "EIO"));
+    this.session?.send(askedFor(operation, answered));
+  }
+
+  /** A reset also discards what the node has not read yet. */
+  close(isOrderly: boolean): void {
+    if (this.isClosed) return;
+    this.isClosed = true;
+    clearTimeout(this.deadline);
+    if (isOrderly) {
+      this.session?.close();
+      this.transport?.close();
+    } else {
+      this.session?.stop();
+      this.socket?.terminate();
+    }
+  }
+
+  private limit(ms: number): Timer {
+    return setTimeout(() => this.end({ refused: "it does not answer", isTemporary: true }), ms);
+  }
+
+  private end(why: LinkEnd): void {
+    if (this.isClosed) return;
+    this.close(false);
+    this.hooks.ended(why);
+  }
+
+  private begin(socket: Socket, wanted: { name: string; tag?: string }, isSecure: boolean): void {
+    if (this.isClosed) {
+      socket.terminate();
+      return;
+    }
+    socket.setNoDelay(true);
+    socket.setKeepAlive(true, KEEPALIVE_MS);
+    clearTimeout(this.deadline);
+    this.deadline = this.limit(HANDSHAKE_MS);
+    const transport = new ClientSocket(socket);
+    [this.socket, this.transport] = [socket, transport];
+    this.session = new ClientSession({
+      ...wanted,
+      transport,
+      startTls: isSecure ? (done) => void this.startTls(socket, transport, done) : undefined,
+      opened: () => {
+        clearTimeout(this.deadline);
+        this.hooks.opened();
+      },
+      ended: (why) => this.end(why),
+    });
+  }
+
+  private async startTls(plain: Socket, transport: ClientSocket, done: () => void): Promise<void> {
+    const { hostname } = this;
+    const distrust = ({ message }: Error): void =>
+      this.end({ refused: `TLS: ${message}`, isTemporary: true, isMisconfigured: true });
+    const handshake = (socket: Socket, isDone: boolean, cause: Error | null): void => {
+      const failure = cause ?? (isDone ? null : new Error("the handshake failed"));
+      const error = failure ?? checkServerIdentity(hostname, socket.getPeerCertificate());
+      if (error) distrust(error);
+      else done();
+    };
+    const trusted = await clientTls().catch(distrust);
+    if (!trusted || this.isClosed) return;
+    const tls = { ...trusted, ...(isIP(hostname) === 0 && { serverName: hostname }) };
+    transport.replaceSocket(() => {
+      const socket = { ...this.handlers, handshake } as Bun.SocketHandler<unknown>;
+      [, this.socket] = plain.upgradeTLS({ tls, socket });
+      return this.socket;
+    });
+  }
+}

@@ -1,0 +1,313 @@
+/**
+ * The gateway of `cairn volume attach`, on the client's own machine (docs/design/volume-clients.md). It
+ * passes its clients' requests to one node, and keeps each write until it is flushed. When that node
+ * fails it goes on through another, so a client sees only a pause. Hot path.
+ */
+import { BLOCK_BYTES, DATA } from "../../wire/volume-messages.ts";
+import type { Bodies } from "../bodies.ts";
+import type { IoError } from "../disk.ts";
+import type { VolumeLimits } from "../host.ts";
+import type { Refusal } from "../nbd/handshake.ts";
+import { Connection, type ConnectionHooks, fail, type Operation } from "./connection.ts";
+import { type Dialer, Finder, type FinderHooks, type Link, type Sendable } from "./finder.ts";
+import { isReplay, type Request, Requests } from "./requests.ts";
+import { Samples } from "./samples.ts";
+
+/** A node that needs longer than a lease to answer gets twice as long after each move, up to this. */
+const PATIENCE_MS_MAX = 60_000;
+/** A full volume gets the kept writes again this much later. */
+const FULL_MS = 1_000;
+
+export type FailoverPorts = Dialer & {
+  readonly limits: VolumeLimits;
+  readonly bodies: Bodies;
+  mark(name: string, text: string): void;
+};
+
+export type Granted = Pick<Link, "sizeBytes" | "isReadOnly"> & { readonly connection: Connection };
+type Joining = (outcome: Granted | Refusal) => void;
+
+export class Failover implements ConnectionHooks, FinderHooks {
+  readonly requests: Requests;
+  /** Why its clients get EIO. It starts afresh once they have all left. */
+  failure: string | null = null;
+  private readonly ports: FailoverPorts;
+  private readonly finder: Finder;
+  private readonly connections = new Set<Connection>();
+  private readonly joining = new Set<Joining>();
+  private readonly samples = new Samples();
+  /** Requests that have got EIO from one connection. The next one decides. */
+  private readonly doubted = new WeakSet<Request>();
+  private link: Link | null = null;
+  /** Whether the link has proved the volume and has taken the kept writes. */
+  private isResumed = false;
+  /** What the first link offered, while there are clients. */
+  private offer: Pick<Link, "sizeBytes" | "isReadOnly"> | null = null;
+  private unansweredCount = 0;
+  /** The newest request that a flush on this link has covered. */
+  private flushedId = 0;
+  private isFlushing = false;
+  private flushAtMs = 0;
+  private clockMs = 0;
+  private silentMs = 0;
+  private movedMs = 0;
+  private patienceMs: number;
+
+  constructor(ports: FailoverPorts) {
+    this.ports = ports;
+    this.requests = new Requests({ bytes: 0 }, ports.bodies);
+    this.finder = new Finder(ports, this);
+    this.patienceMs = ports.limits.leaseMs;
+  }
+
+  /** It has no client and holds nothing. */
+  get isIdle(): boolean {
+    const { connections, joining, requests } = this;
+    return connections.size + joining.size + requests.open.size + requests.heldBytes === 0;
+  }
+
+  /** Waits for as long as no node serves the volume. Returns a function that gives up. */
+  join(done: Joining): () => void {
+    this.joining.add(done);
+    this.tick(0);
+    return () => void this.joining.delete(done);
+  }
+
+  /** `elapsedMs` leaves out time in which this process stood still. */
+  tick(elapsedMs: number): void {
+    const { limits } = this.ports;
+    this.clockMs += elapsedMs;
+    this.silentMs = this.unansweredCount === 0 ? 0 : this.silentMs + elapsedMs;
+    if (this.failure !== null && this.connections.size === 0) this.reset();
+    if (this.isResumed || this.failure !== null) this.admit();
+    if (this.isIdle) this.reset();
+    if (this.isIdle || this.failure !== null) return;
+    if (this.clockMs - this.movedMs >= PATIENCE_MS_MAX && this.silentMs === 0)
+      this.patienceMs = limits.leaseMs;
+    if (this.link !== null && this.silentMs < this.patienceMs) this.finder.stop();
+    else this.finder.search(this.clockMs, this.link?.node ?? null);
+    if (this.clockMs - this.requests.keptSinceMs >= limits.syncMs) this.flush();
+  }
+
+  /** Nodes tell no extents without structured replies, and all data is always a true answer. */
+  submit(connection: Connection | null, operation: Operation): void {
+    if (this.failure !== null) fail(operation, "EIO");
+    else if (operation.kind === "extents")
+      operation.done([{ kind: DATA, count: operation.range.count }]);
+    else {
+      if (operation.kind === "write") this.samples.forget(operation.write);
+      const request = this.requests.add(connection, operation, this.clockMs);
+      if (this.isResumed) this.send(request);
+    }
+  }
+
+  newBody(length: number): Uint8Array {
+    return this.ports.bodies.take(length);
+  }
+
+  isFull({ unansweredBytes }: Connection): boolean {
+    const { inFlightBytes, keptBytes } = this.ports.limits;
+    return unansweredBytes >= inFlightBytes || this.requests.heldBytes >= keptBytes;
+  }
+
+  localDisk(): null {
+    return null;
+  }
+
+  /** Its requests are still carried out. A host lets go of a volume only on a connection that has flushed. */
+  leave(connection: Connection): void {
+    connection.state = "ended";
+    this.connections.delete(connection);
+    if (connection.hasWritten || connection.hasFlushed)
+      this.submit(null, { kind: "flush", done() {} });
+  }
+
+  /** Another node serves the volume, while the present one is silent or gone. */
+  found(link: Link): void {
+    this.drop("another node serves the volume");
+    [this.link, this.movedMs] = [link, this.clockMs];
+    this.offer ??= { sizeBytes: link.sizeBytes, isReadOnly: link.isReadOnly };
+    if (link.sizeBytes < this.offer.sizeBytes) this.giveUp("the volume has become smaller");
+    else this.check(() => this.replay(link));
+  }
+
+  lost(link: Link, why: string): void {
+    if (link === this.link) this.drop(why);
+  }
+
+  /** While the volume is open, only its deletion is final. */
+  refused(refusal: Refusal): void {
+    if (this.offer === null) for (const done of this.takeJoining()) done(refusal);
+    else if (this.link === null && !refusal.isTemporary) this.giveUp(refusal.refused);
+  }
+
+  private takeJoining(): Joining[] {
+    const joining = [...this.joining];
+    this.joining.clear();
+    return joining;
+  }
+
+  private admit(): void {
+    const { offer, failure } = this;
+    for (const done of this.takeJoining()) {
+      if (failure !== null || offer === null) {
+        done({ refused: failure ?? "", isTemporary: false });
+        continue;
+      }
+      const connection = new Connection(this, 0, "", "");
+      connection.state = "open";
+      this.connections.add(connection);
+      done({ ...offer, connection });
+    }
+  }
+
+  /** A volume that was put back, recovered or written by another host lacks what was flushed last. */
+  private check(then: () => void): void {
+    const samples = this.samples.all();
+    for (const sample of samples) {
+      const target = new Uint8Array(BLOCK_BYTES);
+      const range = { first: sample.block, count: 1 };
+      this.ask({ kind: "read", range, target, at: 0, done() {} }, (error) => {
+        if (error === "ESHUTDOWN") this.drop("it is stopping");
+        else if (error === null && !sample.matches(target))
+          this.giveUp(`the volume has lost a flushed write at ${sample.block * BLOCK_BYTES}`);
+        else if (this.unansweredCount === 0) then();
+      });
+    }
+    if (samples.length === 0) then();
+  }
+
+  /** All writes go first, in their first order. No read or flush may pass one that could still fail. */
+  private replay(link: Link): void {
+    const { requests } = this;
+    requests.reopenAll();
+    const writes = [...requests.open.values()].filter(
+      ({ operation }) => operation.kind === "write",
+    );
+    this.ports.mark(
+      "volume.attach-resumed",
+      `uses ${link.node}; writes sent again: ${writes.length}`,
+    );
+    for (const request of writes) this.send(request);
+    this.resumeIfReplayed();
+  }
+
+  private resumeIfReplayed(): void {
+    if (this.isResumed || this.link === null || this.unansweredCount > 0) return;
+    this.isResumed = true;
+    for (const request of [...this.requests.open.values()]) this.send(request);
+    this.admit();
+  }
+
+  /** An answer from a link that was dropped reaches nobody. */
+  private ask(operation: Sendable, done: (error: IoError | null) => void): void {
+    const { link } = this;
+    this.unansweredCount++;
+    link?.send(operation, (error) => {
+      if (link !== this.link) return;
+      this.unansweredCount--;
+      this.silentMs = 0;
+      done(error);
+    });
+  }
+
+  private send(request: Request): void {
+    this.ask(request.operation as Sendable, (error) => {
+      if (error === null) this.succeed(request);
+      else this.onError(request, error);
+      this.resumeIfReplayed();
+    });
+  }
+
+  /** A node starts the requests of a connection in order, so a flush covers every write before it. */
+  private succeed(request: Request): void {
+    const { requests } = this;
+    const { id, operation } = request;
+    const wasAnswered = isReplay(request);
+    if (operation.kind === "flush") {
+      this.samples.take(requests.writes(), id);
+      this.flushedId = Math.max(this.flushedId, id);
+    }
+    const isCovered = operation.kind === "write" && id < this.flushedId;
+    requests.end(request, isCovered ? null : { epoch: 1, seq: id });
+    if (operation.kind === "write" && !wasAnswered) operation.write.done(null);
+    else if (operation.kind === "read" || operation.kind === "flush") operation.done(null);
+    this.relieve();
+  }
+
+  /** A node that has lost answered writes fails everything with EIO, although they are still here. */
+  private onError(request: Request, error: IoError): void {
+    if (error === "ESHUTDOWN") this.drop("it is stopping");
+    else if (error === "EIO" && !this.doubted.has(request)) {
+      this.doubted.add(request);
+      this.drop("it has answered EIO");
+    } else if (!isReplay(request)) {
+      this.requests.end(request, null);
+      fail(request.operation, error);
+      this.relieve();
+    } else if (error === "ENOSPC") {
+      this.drop("the volume has no room for the kept writes");
+      this.finder.rest(this.clockMs + FULL_MS);
+    } else this.giveUp(`an answered write was refused with ${error}`);
+  }
+
+  private relieve(): void {
+    const { syncBytes, keptBytes } = this.ports.limits;
+    if (this.requests.keptBytes >= syncBytes || this.requests.heldBytes >= keptBytes) this.flush();
+    for (const connection of this.connections)
+      if (connection.isWaiting && !this.isFull(connection)) connection.resume();
+  }
+
+  /** One that fails is tried again a period later, so that a full volume is not asked without a pause. */
+  private flush(): void {
+    if (this.isFlushing || this.requests.keptBytes === 0 || this.clockMs < this.flushAtMs) return;
+    this.isFlushing = true;
+    const done = (error: IoError | null): void => {
+      this.isFlushing = false;
+      if (error !== null) this.flushAtMs = this.clockMs + FULL_MS;
+    };
+    this.submit(null, { kind: "flush", done });
+  }
+
+  private drop(why: string): void {
+    const { link } = this;
+    if (link === null) return;
+    const isSilent = this.silentMs >= this.patienceMs;
+    if (isSilent) this.patienceMs = Math.min(2 * this.patienceMs, PATIENCE_MS_MAX);
+    const silence = `it has not answered for ${Math.round(this.silentMs / 1_000)} s`;
+    this.ports.mark("volume.attach-moves", `leaves ${link.node}: ${isSilent ? silence : why}`);
+    this.unlink(false);
+    this.finder.avoid(link.node);
+  }
+
+  /** Only an orderly close lets go of an exclusive volume. */
+  private unlink(isOrderly: boolean): void {
+    const { link } = this;
+    [this.link, this.isResumed, this.unansweredCount, this.flushedId] = [null, false, 0, 0];
+    this.silentMs = 0;
+    link?.close(isOrderly);
+  }
+
+  /** The clients stay connected, since one that reconnects would go on as if nothing was lost. */
+  private giveUp(why: string): void {
+    const { requests } = this;
+    this.failure = why;
+    this.ports.mark("volume.attach-failed", `${why}; its clients now get EIO`);
+    this.unlink(false);
+    this.finder.stop();
+    for (const request of [...requests.open.values()]) {
+      const wasAnswered = isReplay(request);
+      requests.end(request, null);
+      if (!wasAnswered) fail(request.operation, "EIO");
+    }
+    requests.forgetKept();
+    for (const connection of this.connections) connection.resume();
+  }
+
+  private reset(): void {
+    this.unlink(true);
+    this.finder.stop();
+    this.samples.clear();
+    [this.offer, this.failure] = [null, null];
+  }
+}

@@ -1,0 +1,120 @@
+/**
+ * Finds a node that serves a volume, for `Failover`. It asks all nodes side by side, since one that hangs
+ * never says so, and takes the first whose handshake ends.
+ */
+import type { Done } from "../disk.ts";
+import type { Refusal } from "../nbd/handshake.ts";
+import type { Operation } from "./connection.ts";
+
+const RETRY_MS = 250;
+
+export type Sendable = Exclude<Operation, { kind: "extents" }>;
+
+/** One connection to a node. It never calls back from within. */
+export type Link = {
+  readonly node: string;
+  /** These two are known once it has opened. */
+  readonly sizeBytes: number;
+  readonly isReadOnly: boolean;
+  /** The operation's own `done` is not called. */
+  send(operation: Sendable, done: Done): void;
+  /** Nothing is called after this. */
+  close(isOrderly: boolean): void;
+};
+
+/** `isMisconfigured`: it will not pass by itself, but is no reason to fail a volume that is open. */
+export type LinkEnd = Refusal & { readonly isMisconfigured?: boolean };
+export type LinkHooks = { opened(): void; ended(why: LinkEnd): void };
+
+export type Dialer = {
+  /** They may change. */
+  nodes(): readonly string[];
+  /** The owner closes this client's connections of earlier generations. */
+  dial(node: string, generation: number, hooks: LinkHooks): Link;
+};
+
+export type FinderHooks = {
+  found(link: Link): void;
+  /** A link that it has found has ended. */
+  lost(link: Link, why: string): void;
+  /** No node serves the volume, and one says that waiting will not help. */
+  refused(refusal: Refusal): void;
+};
+
+type Attempt = { link: Link | null; dueMs: number; end: LinkEnd | null };
+
+export class Finder {
+  private readonly dialer: Dialer;
+  private readonly hooks: FinderHooks;
+  /** By node, in the present search. */
+  private readonly attempts = new Map<string, Attempt>();
+  private generation = 0;
+  private nowMs = 0;
+  private restsUntilMs = 0;
+  private avoided: string | null = null;
+
+  constructor(dialer: Dialer, hooks: FinderHooks) {
+    this.dialer = dialer;
+    this.hooks = hooks;
+  }
+
+  /** Call it at each tick while a node is wanted. It dials one more each time, so the first have a head start. */
+  search(nowMs: number, except: string | null): void {
+    this.nowMs = nowMs;
+    const isDue = (node: string): boolean => {
+      const attempt = this.attempts.get(node);
+      return attempt === undefined || (attempt.link === null && attempt.dueMs <= nowMs);
+    };
+    const due = this.dialer.nodes().filter((node) => node !== except && isDue(node));
+    const node =
+      due.find((each) => !this.attempts.has(each) && each !== this.avoided) ?? this.oldest(due);
+    if (node === undefined || nowMs < this.restsUntilMs) return;
+    if (this.attempts.size === 0) this.generation++;
+    this.dial(node);
+  }
+
+  /** The next search asks this node last. */
+  avoid(node: string): void {
+    this.avoided = node;
+  }
+
+  rest(untilMs: number): void {
+    this.restsUntilMs = untilMs;
+  }
+
+  stop(): void {
+    for (const { link } of this.attempts.values()) link?.close(true);
+    this.attempts.clear();
+  }
+
+  private oldest(nodes: readonly string[]): string | undefined {
+    const dueMsOf = (node: string): number => this.attempts.get(node)?.dueMs ?? 0;
+    return nodes.toSorted((a, b) => dueMsOf(a) - dueMsOf(b))[0];
+  }
+
+  private dial(node: string): void {
+    const attempt = this.attempts.get(node) ?? { link: null, dueMs: 0, end: null };
+    this.attempts.set(node, attempt);
+    let isFound = false;
+    const link = this.dialer.dial(node, this.generation, {
+      opened: () => {
+        [isFound, attempt.link] = [true, null];
+        this.stop();
+        this.hooks.found(link);
+      },
+      ended: (end) => {
+        if (isFound) return this.hooks.lost(link, end.refused);
+        Object.assign(attempt, { link: null, dueMs: this.nowMs + RETRY_MS, end });
+        this.judge();
+      },
+    });
+    attempt.link = link;
+  }
+
+  private judge(): void {
+    const ends = this.dialer.nodes().map((node) => this.attempts.get(node)?.end ?? null);
+    if (ends.includes(null)) return;
+    const final = ends.find((end) => !end?.isTemporary) ?? ends.find((end) => end?.isMisconfigured);
+    if (final) this.hooks.refused(final);
+  }
+}

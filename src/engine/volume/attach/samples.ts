@@ -1,0 +1,52 @@
+/**
+ * Hashes of the blocks that were flushed last, by which `Failover` recognises its volume on another
+ * node. A history is always lost from its end, so a few of the newest stand for all.
+ */
+import { BLOCK_BYTES, DATA } from "../../wire/volume-messages.ts";
+import { contentHashOf, dataOffset, overlaps, type Range } from "../runs.ts";
+import type { WriteOperation } from "./connection.ts";
+import type { Request } from "./requests.ts";
+
+const SAMPLES_MAX = 32;
+/** Of the writes that one flush covers. */
+const TRIED_COUNT_MAX = 8;
+
+export type Sample = { readonly block: number; matches(content: Uint8Array): boolean };
+
+export class Samples {
+  /** Oldest first. */
+  private samples: Sample[] = [];
+
+  all(): readonly Sample[] {
+    return this.samples;
+  }
+
+  clear(): void {
+    this.samples = [];
+  }
+
+  /** These blocks are about to change. */
+  forget({ first, count }: Range): void {
+    const isIn = ({ block }: Sample): boolean => block >= first && block < first + count;
+    if (this.samples.some(isIn)) this.samples = this.samples.filter((each) => !isIn(each));
+  }
+
+  /** `writes` are all that are open or kept. The flush with this id has covered the kept ones before it. */
+  take(writes: readonly Request<WriteOperation>[], flushId: number): void {
+    const isSettled = ({ id, operation }: Request<WriteOperation>): boolean =>
+      id < flushId && operation.stamp !== null;
+    const covered = writes.filter((each) => isSettled(each) && each.operation.write.kind === DATA);
+    for (const { id, operation } of covered.slice(-TRIED_COUNT_MAX)) {
+      const { first: block, count, keepHead, keepTail, body } = operation.write;
+      const range = { first: block, count: 1 };
+      const mayChange = (other: Request<WriteOperation>): boolean =>
+        (other.id > id || !isSettled(other)) && overlaps(other.operation.write, range);
+      if (writes.some(mayChange)) continue;
+      const [at, to] = [dataOffset(operation.write, 0), BLOCK_BYTES - (count === 1 ? keepTail : 0)];
+      const hash = contentHashOf(body.subarray(at + keepHead, at + to));
+      const matches = (content: Uint8Array): boolean =>
+        contentHashOf(content.subarray(keepHead, to)) === hash;
+      if (this.samples.push({ block, matches }) > SAMPLES_MAX) this.samples.shift();
+    }
+  }
+}

@@ -1,0 +1,204 @@
+/**
+ * The client's side of one NBD connection, without I/O: the fixed newstyle handshake with STARTTLS, and
+ * requests with simple replies. Any number of them may be open. Hot path.
+ */
+import {
+  concatBytes,
+  lenientText,
+  readU32be,
+  readU64be,
+  utf8,
+  writeU16be,
+  writeU32be,
+  writeU64be,
+} from "../../base/bytes.ts";
+import { Scope, type Task, until } from "../../host/task.ts";
+import type { LinkEnd } from "../attach/finder.ts";
+import { Input } from "./input.ts";
+import { Output, type Transport } from "./output.ts";
+import {
+  COMMAND,
+  EXPORT_FLAG,
+  GREETING,
+  HANDSHAKE,
+  INFO,
+  OPTION,
+  OPTION_MAGIC,
+  OPTION_REPLY,
+  REQUEST_BYTES,
+  REQUEST_MAGIC,
+  readU16be,
+  SIMPLE_BYTES,
+  SIMPLE_REPLY_MAGIC,
+  u16,
+  u32,
+} from "./protocol.ts";
+
+const OPTION_REPLY_BYTES = 20;
+const OPTION_BYTES_MAX = 64 * 1_024;
+const EXPORT_INFO_BYTES = 12;
+
+export type ClientOptions = {
+  readonly name: string;
+  /** Tells Cairn's nodes which earlier connections this one replaces. */
+  readonly tag?: string;
+  readonly transport: Transport;
+  /** Calls back once all bytes are in TLS, with a server whose certificate is trusted. */
+  readonly startTls?: ((done: () => void) => void) | undefined;
+  opened(): void;
+  /** The server has refused the export or broken the protocol. */
+  ended(why: LinkEnd): void;
+};
+
+/** `data` is the payload of a write, or takes that of a read. */
+export type Asked = {
+  readonly type: number;
+  readonly flags?: number;
+  readonly offset: number;
+  readonly length: number;
+  readonly data?: Uint8Array;
+  done(errno: number): void;
+};
+
+const broken = (refused: string): LinkEnd => ({
+  refused,
+  isTemporary: true,
+  isMisconfigured: true,
+});
+
+export class ClientSession {
+  sizeBytes = 0;
+  isReadOnly = false;
+  private readonly options: ClientOptions;
+  private readonly input = new Input();
+  private readonly output: Output;
+  private readonly tasks = new Scope();
+  private readonly header = new Uint8Array(REQUEST_BYTES);
+  private readonly open = new Map<number, Asked>();
+  private whenMore: (() => void) | null = null;
+  private phase: "handshake" | "open" | "closed" = "handshake";
+  /** The read whose data is arriving. */
+  private reading: { readonly asked: Asked; at: number } | null = null;
+  private lastCookie = 0;
+  private isFlushPlanned = false;
+
+  constructor(options: ClientOptions) {
+    this.options = options;
+    this.output = new Output(options.transport);
+    this.tasks.run(this.negotiate(), (end) => {
+      if (end !== null) return options.ended(end);
+      this.phase = "open";
+      options.opened();
+    });
+  }
+
+  push(chunk: Uint8Array): void {
+    this.input.push(chunk);
+    const { whenMore } = this;
+    this.whenMore = null;
+    whenMore?.();
+    while (this.phase === "open" && this.takeReply());
+  }
+
+  /** The requests of one turn leave in one write. */
+  send(asked: Asked): void {
+    const { header, output } = this;
+    const { type, flags = 0, offset, length, data } = asked;
+    writeU32be(header, 0, REQUEST_MAGIC);
+    writeU16be(header, 4, flags);
+    writeU16be(header, 6, type);
+    writeU64be(header, 8, ++this.lastCookie);
+    writeU64be(header, 16, offset);
+    writeU32be(header, 24, length);
+    this.open.set(this.lastCookie, asked);
+    output.reply(header);
+    if (type === COMMAND.write && data !== undefined) output.reply(data);
+    if (this.isFlushPlanned) return;
+    this.isFlushPlanned = true;
+    queueMicrotask(() => {
+      this.isFlushPlanned = false;
+      output.flush();
+    });
+  }
+
+  /** Says goodbye if the export is open. Open requests are not answered. */
+  close(): void {
+    if (this.phase === "open")
+      this.send({ type: COMMAND.disconnect, offset: 0, length: 0, done() {} });
+    this.output.flush();
+    this.stop();
+  }
+
+  stop(): void {
+    this.phase = "closed";
+    this.tasks.stop();
+  }
+
+  private takeReply(): boolean {
+    const { input, header, reading } = this;
+    if (reading !== null) {
+      const { data = null, length, done } = reading.asked;
+      reading.at += input.take(length - reading.at, data, reading.at);
+      if (reading.at < length) return false;
+      this.reading = null;
+      done(0);
+      return true;
+    }
+    if (input.bytes < SIMPLE_BYTES) return false;
+    input.take(SIMPLE_BYTES, header, 0);
+    const [errno, cookie] = [readU32be(header, 4), readU64be(header, 8) ?? 0];
+    const asked = readU32be(header, 0) === SIMPLE_REPLY_MAGIC ? this.open.get(cookie) : undefined;
+    this.open.delete(cookie);
+    if (asked === undefined) this.options.ended(broken("it answered a request that was not sent"));
+    else if (errno === 0 && asked.type === COMMAND.read) this.reading = { asked, at: 0 };
+    else asked.done(errno);
+    return asked !== undefined;
+  }
+
+  private *take(length: number): Task<Uint8Array> {
+    while (this.input.bytes < length)
+      yield* until((done) => {
+        this.whenMore = done;
+      });
+    return this.input.next(length) as Uint8Array;
+  }
+
+  /** Null once the export is open. */
+  private *negotiate(): Task<LinkEnd | null> {
+    const { name, tag, transport, startTls } = this.options;
+    const greeting = lenientText(yield* this.take(GREETING.length + 2));
+    if (!greeting.startsWith(GREETING)) return broken("this is not an NBD port");
+    transport.write(u32(HANDSHAKE.fixedNewstyle | HANDSHAKE.noZeroes));
+    if (startTls !== undefined) {
+      if ((yield* this.option(OPTION.startTls)) !== null || this.input.bytes > 0)
+        return broken("it does not offer TLS: use nbd://");
+      yield* until(startTls);
+    }
+    // Other servers refuse this option, and that does no harm.
+    if (tag !== undefined) yield* this.option(OPTION.cairnClient, utf8(tag));
+    return yield* this.option(OPTION.go, u32(utf8(name).length), utf8(name), u16(0));
+  }
+
+  /** Null if the server acknowledges it. */
+  private *option(option: number, ...parts: readonly Uint8Array[]): Task<LinkEnd | null> {
+    const data = concatBytes(...parts);
+    this.options.transport.write(
+      concatBytes(utf8(OPTION_MAGIC), u32(option), u32(data.length), data),
+    );
+    for (;;) {
+      const header = yield* this.take(OPTION_REPLY_BYTES);
+      const [type, length] = [readU32be(header, 12), readU32be(header, 16)];
+      if (length > OPTION_BYTES_MAX) return broken("its handshake is malformed");
+      const body = yield* this.take(length);
+      if (type === OPTION_REPLY.ack) return null;
+      if (type !== OPTION_REPLY.info) {
+        const refused = lenientText(body) || `it refuses option ${option}`;
+        if (type === OPTION_REPLY.unknown) return { refused, isTemporary: false };
+        return type === OPTION_REPLY.shutdown ? { refused, isTemporary: true } : broken(refused);
+      }
+      if (length !== EXPORT_INFO_BYTES || readU16be(body, 0) !== INFO.export) continue;
+      this.sizeBytes = readU64be(body, 2) ?? 0;
+      this.isReadOnly = (readU16be(body, 10) & EXPORT_FLAG.readOnly) !== 0;
+    }
+  }
+}
