@@ -1,5 +1,6 @@
 /** Every deliberate bug. */
 import type { Mutant } from "./mutant.ts";
+import { attachMutants } from "./table/attach.ts";
 import { auditMutants } from "./table/audit.ts";
 import { backupMutants } from "./table/backup.ts";
 import { captureMutants } from "./table/capture.ts";
@@ -36,6 +37,7 @@ export const mutants: readonly Mutant[] = [
   ...storeMutants,
   ...syncMutants,
   ...s3Mutants,
+  ...attachMutants,
   ...auditMutants,
   ...lockMutants,
   ...backgroundMutants,

@@ -6,8 +6,10 @@ import { AttachedClient } from "../../src/engine/sim/volume/attached.ts";
 import { sectorsOf } from "../../src/engine/sim/volume/connection.ts";
 import { VolumeStory } from "../../src/engine/sim/volume/story.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
+import type { Edit } from "../../src/engine/volume/edits.ts";
 import { VOLUME_LIMITS } from "../../src/engine/volume/host.ts";
 import { editVolume } from "../../src/engine/volume/operator.ts";
+import { tagOf } from "../../src/engine/volume/owner/generations.ts";
 import { DATA } from "../../src/engine/wire/volume-messages.ts";
 
 const KIB = 1_024;
@@ -118,4 +120,82 @@ test("a paused node that first reads an old pong does not apply its client's aba
   expect(read.outcome?.error).toBeNull();
   expect(world.violations).toEqual([]);
   expect(world.trace.marks.get("volume.client-superseded")).toBe(1);
+});
+
+test("the owner closes an earlier connection of an attach client, whichever joins first", () => {
+  const { cluster, world, map, history } = attached(3);
+  const join = (node: NodeId, generation: number, name = "00000000000000a1") => {
+    const id = `x${tagOf(name, generation)}`;
+    const client = new AttachedClient({
+      id,
+      cluster,
+      history,
+      map,
+      node,
+      keepsAnswered: () => false,
+    });
+    runFor(world, 1_000);
+    return client;
+  };
+  const clients = [join(a, 1), join(a, 1, "00000000000000a2"), join(b, 3), join(c, 2), join(c, 3)];
+  expect(clients.map(({ isAlive }) => isAlive)).toEqual([false, true, true, false, true]);
+});
+
+test.each([
+  ["wait", null],
+  ["error", "EIO"],
+] as const)("with onOutage = %s, a write through a long outage ends with %s", (onOutage, error) => {
+  for (const isOwnerAway of [false, true]) {
+    const { cluster, world, map, write } = attached(3, { onOutage, requestMs: 3_000 });
+    if (!isOwnerAway) cluster.claim(c, map.id);
+    runFor(world, 5_000);
+    for (const id of [a, b]) cluster.kill(id);
+    const io = write(0, true);
+    runFor(world, 10_000);
+    for (const id of [a, b]) world.startNode(id);
+    runFor(world, 20_000, () => io.outcome !== null);
+    expect(io.outcome).toEqual({ error });
+  }
+});
+
+test("an heir writes only once the holder has left, and not after it was detached", () => {
+  const { cluster, world, map, history, client, write } = attached(3);
+  const edit = (change: Edit) =>
+    cluster.finish(a, 10_000, (node) => editVolume(node, "v", change, 10_000));
+  const writeAs = (id: string) => {
+    const other = new AttachedClient({
+      id,
+      cluster,
+      history,
+      map,
+      node: b,
+      keepsAnswered: () => false,
+    });
+    const io = other.submit({
+      kind: "write",
+      content: DATA,
+      sectors: { from: 0, to: 8 },
+      value: 2,
+      isFua: false,
+    });
+    runFor(world, 5_000);
+    return io;
+  };
+  edit({ kind: "set", exclusive: true });
+  write(0);
+  runFor(world, 1_000);
+  edit({ kind: "set", heir: "host-2" });
+  edit({ kind: "detach", host: "host-2" });
+  expect(() => edit({ kind: "set", heir: "host-2" })).toThrow("admit it first");
+  expect(writeAs("2").outcome).toEqual({ error: "EPERM" });
+  edit({ kind: "set", heir: "host-3" });
+  const waiting = writeAs("3");
+  expect(waiting.outcome).toBeNull();
+  client.giveUp("closed");
+  runFor(world, 5_000);
+  expect(waiting.outcome).toEqual({ error: null });
+  expect(cluster.activeOwner(map.id)?.state.map.exclusive).toEqual({
+    holder: "host-3",
+    detached: ["host-2"],
+  });
 });

@@ -1,4 +1,5 @@
 /** The campaigns that run volumes on real nodes, for `scripts/campaign.ts`. */
+import { runAttach } from "./attach-run.ts";
 import { runIdle, runScatter } from "./cost-run.ts";
 import { runExt4 } from "./ext4-run.ts";
 import { runKernel } from "./kernel-run.ts";
@@ -32,6 +33,12 @@ export const volumeCampaigns = (
     name: "volume-ext4",
     means: "ext4 on a volume while a mirror is killed; needs root, nbdfuse and a loop device",
     run: () => outcomeOf(runExt4()),
+  },
+  {
+    name: "volume-attach",
+    means:
+      "ext4 on volume attach while each node fails and then all are away for 120 s (or: volume-attach SECONDS); needs what volume-ext4 needs",
+    run: ([seconds]) => outcomeOf(runAttach(1_000 * Number(seconds ?? 120))),
   },
   {
     name: "snapshot-ext4",

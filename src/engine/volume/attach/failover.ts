@@ -13,7 +13,7 @@ import { type Dialer, Finder, type FinderHooks, type Link, type Sendable } from 
 import { isReplay, type Request, Requests } from "./requests.ts";
 import { Samples } from "./samples.ts";
 
-/** A node that needs longer than a lease to answer gets twice as long after each move, up to this. */
+/** A node may be silent for a lease, and on a slow volume for up to this. */
 const PATIENCE_MS_MAX = 60_000;
 /** A full volume gets the kept writes again this much later. */
 const FULL_MS = 1_000;
@@ -50,7 +50,8 @@ export class Failover implements ConnectionHooks, FinderHooks {
   private flushAtMs = 0;
   private clockMs = 0;
   private silentMs = 0;
-  private movedMs = 0;
+  /** The longest silence since the last flush. */
+  private slowestMs = 0;
   private patienceMs: number;
 
   constructor(ports: FailoverPorts) {
@@ -82,8 +83,6 @@ export class Failover implements ConnectionHooks, FinderHooks {
     if (this.isResumed || this.failure !== null) this.admit();
     if (this.isIdle) this.reset();
     if (this.isIdle || this.failure !== null) return;
-    if (this.clockMs - this.movedMs >= PATIENCE_MS_MAX && this.silentMs === 0)
-      this.patienceMs = limits.leaseMs;
     if (this.link !== null && this.silentMs < this.patienceMs) this.finder.stop();
     else this.finder.search(this.clockMs, this.link?.node ?? null);
     if (this.clockMs - this.requests.keptSinceMs >= limits.syncMs) this.flush();
@@ -125,7 +124,7 @@ export class Failover implements ConnectionHooks, FinderHooks {
   /** Another node serves the volume, while the present one is silent or gone. */
   found(link: Link): void {
     this.drop("another node serves the volume");
-    [this.link, this.movedMs] = [link, this.clockMs];
+    this.link = link;
     this.offer ??= { sizeBytes: link.sizeBytes, isReadOnly: link.isReadOnly };
     if (link.sizeBytes < this.offer.sizeBytes) this.giveUp("the volume has become smaller");
     else this.check(() => this.replay(link));
@@ -206,6 +205,7 @@ export class Failover implements ConnectionHooks, FinderHooks {
     link?.send(operation, (error) => {
       if (link !== this.link) return;
       this.unansweredCount--;
+      this.slowestMs = Math.max(this.slowestMs, this.silentMs);
       this.silentMs = 0;
       done(error);
     });
@@ -227,6 +227,8 @@ export class Failover implements ConnectionHooks, FinderHooks {
     if (operation.kind === "flush") {
       this.samples.take(requests.writes(), id);
       this.flushedId = Math.max(this.flushedId, id);
+      this.bePatient(2 * this.slowestMs);
+      this.slowestMs = 0;
     }
     const isCovered = operation.kind === "write" && id < this.flushedId;
     requests.end(request, isCovered ? null : { epoch: 1, seq: id });
@@ -269,11 +271,16 @@ export class Failover implements ConnectionHooks, FinderHooks {
     this.submit(null, { kind: "flush", done });
   }
 
+  /** A volume that is merely slow must not be left again and again. */
+  private bePatient(forMs: number): void {
+    this.patienceMs = Math.min(Math.max(forMs, this.ports.limits.leaseMs), PATIENCE_MS_MAX);
+  }
+
   private drop(why: string): void {
     const { link } = this;
     if (link === null) return;
     const isSilent = this.silentMs >= this.patienceMs;
-    if (isSilent) this.patienceMs = Math.min(2 * this.patienceMs, PATIENCE_MS_MAX);
+    if (isSilent) this.bePatient(2 * this.patienceMs);
     const silence = `it has not answered for ${Math.round(this.silentMs / 1_000)} s`;
     this.ports.mark("volume.attach-moves", `leaves ${link.node}: ${isSilent ? silence : why}`);
     this.unlink(false);

@@ -138,7 +138,10 @@ export class Guests {
     if (guest.firstArrival > 0) {
       const { firstArrival } = guest;
       const earlier = [...this.all].filter(
-        (other) => other !== guest && other.oldest < firstArrival && !this.exclusive.waitsFor(other.host, guest.host),
+        (other) =>
+          other !== guest &&
+          other.oldest < firstArrival &&
+          !this.exclusive.waitsFor(other.host, guest.host),
       );
       if (earlier.some((other) => other.isAboutToWrite(message, firstArrival))) return "wait";
       if (earlier.length === 0) guest.firstArrival = 0;

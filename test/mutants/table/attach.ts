@@ -1,0 +1,84 @@
+/** Deliberate bugs in `cairn volume attach`, in waiting through outages, and in handing a volume over. */
+import type { Edit, Mutant } from "../mutant.ts";
+
+const byTestIn =
+  (file: string) =>
+  (name: string, title: string, edit: Edit): Mutant => ({
+    name: `attach.${name}`,
+    test: [file, title],
+    edits: [edit],
+  });
+const decided = byTestIn("volume/attach-failover.test.ts");
+const simulated = byTestIn("sim/volume-clients.test.ts");
+
+const FAILOVER = "volume/attach/failover";
+
+export const attachMutants: readonly Mutant[] = [
+  {
+    name: "attach.kept-writes-forgotten",
+    area: "attach",
+    edits: [[FAILOVER, "requests.reopenAll();", ";"]],
+  },
+  decided("replay-out-of-order", "in their first order", [
+    "volume/attach/requests",
+    "a.id - b.id",
+    "0",
+  ]),
+  decided("flush-passes-replay", "in their first order", [
+    FAILOVER,
+    "this.unansweredCount > 0",
+    "false",
+  ]),
+  decided("lost-flush-unseen", "has lost a flushed write", [
+    FAILOVER,
+    "!sample.matches(target)",
+    "false",
+  ]),
+  decided("changed-block-sampled", "proves nothing", [
+    "volume/attach/samples",
+    "writes.some(mayChange)",
+    "false",
+  ]),
+  decided("old-sample-kept", "proves nothing", [
+    "volume/attach/samples",
+    "this.samples.some(isIn)",
+    "false",
+  ]),
+  decided("first-eio-believed", "gives it too", [FAILOVER, "!this.doubted.has(request)", "false"]),
+  decided("patience-constant", "gets more time", [FAILOVER, "2 * this.patienceMs", "0"]),
+  decided("smaller-volume-used", "deleted or smaller", [
+    FAILOVER,
+    "link.sizeBytes < this.offer.sizeBytes",
+    "false",
+  ]),
+  decided("unbounded", "held to a limit", [
+    FAILOVER,
+    "inFlightBytes || «this.requests.heldBytes >= keptBytes»",
+    "false",
+  ]),
+  simulated("old-connection-stays", "closes an earlier connection", [
+    "volume/owner/gateways",
+    "this.generations.note(id)",
+    "false",
+  ]),
+  simulated("owner-fails-in-outage", "through a long outage", [
+    "volume/owner/guest",
+    'host.limits.onOutage === "wait"',
+    "false",
+  ]),
+  simulated("gateway-fails-in-outage", "through a long outage", [
+    "volume/attach/gateway",
+    'limits.onOutage === "error"',
+    "true",
+  ]),
+  simulated("heir-writes-at-once", "an heir writes only", [
+    "volume/owner/exclusive",
+    'verdict !== "go" || «holder === host»',
+    "true",
+  ]),
+  simulated("detached-heir-stays", "an heir writes only", [
+    "volume/edits",
+    "heirOf(before) === host",
+    "false",
+  ]),
+];

@@ -1,0 +1,235 @@
+/** The decisions of `cairn volume attach`, against nodes that a test answers by hand. */
+import { expect, test } from "bun:test";
+import { Failover, type Granted } from "../../src/engine/volume/attach/failover.ts";
+import type { LinkHooks, Sendable } from "../../src/engine/volume/attach/finder.ts";
+import { Bodies } from "../../src/engine/volume/bodies.ts";
+import type { Done, IoError } from "../../src/engine/volume/disk.ts";
+import { VOLUME_LIMITS } from "../../src/engine/volume/host.ts";
+import { dataOffset } from "../../src/engine/volume/runs.ts";
+import { BLOCK_BYTES, bodyBytes, DATA } from "../../src/engine/wire/volume-messages.ts";
+
+const GONE = { refused: "gone", isTemporary: true };
+
+class Bench {
+  readonly links: FakeLink[] = [];
+  /** The byte that fills each block of the volume. */
+  readonly blocks = new Map<number, number>();
+  /** What the client was told, such as `write 1 ok`. */
+  readonly told: string[] = [];
+  readonly failover: Failover;
+  granted!: Granted;
+
+  constructor(limits = {}) {
+    this.failover = new Failover({
+      limits: { ...VOLUME_LIMITS, ...limits },
+      bodies: new Bodies(true),
+      nodes: () => ["a", "b"],
+      dial: (node, generation, hooks) => {
+        this.links.push(new FakeLink(this, node, generation, hooks));
+        return this.links.at(-1)!;
+      },
+      mark() {},
+    });
+    this.failover.join((outcome) => {
+      this.granted = outcome as Granted;
+    });
+  }
+
+  pass(ms: number): void {
+    for (let left = ms; left > 0; left -= 50) this.failover.tick(50);
+  }
+
+  /** The node that is being dialled lets the client in. */
+  open(node: string): FakeLink {
+    this.pass(100);
+    const link = this.links.findLast((each) => each.node === node && each.closed === null)!;
+    link.hooks.opened();
+    return link;
+  }
+
+  write(first: number, fill: number): boolean {
+    const body = this.granted.connection.newBody(bodyBytes(DATA, 1)).fill(fill);
+    const range = { kind: DATA, first, count: 1, keepHead: 0, keepTail: 0 };
+    return this.granted.connection.write({ ...range, body, done: this.tell(`write ${fill}`) });
+  }
+
+  flush(): void {
+    this.granted.connection.flush(this.tell("flush"));
+  }
+
+  private tell(what: string): Done {
+    return (error) => void this.told.push(`${what} ${error ?? "ok"}`);
+  }
+}
+
+class FakeLink {
+  sizeBytes = 1 << 20;
+  readonly isReadOnly = false;
+  closed: "orderly" | "reset" | null = null;
+  private readonly open: [Sendable, Done][] = [];
+
+  constructor(
+    private readonly bench: Bench,
+    readonly node: string,
+    readonly generation: number,
+    readonly hooks: LinkHooks,
+  ) {}
+
+  send(operation: Sendable, done: Done): void {
+    this.open.push([operation, done]);
+  }
+
+  close(isOrderly: boolean): void {
+    this.closed = isOrderly ? "orderly" : "reset";
+  }
+
+  /** Answers the requests that it has now, and returns their names. */
+  answer(error: IoError | null = null, from = 0): string[] {
+    const { blocks } = this.bench;
+    return this.open.splice(from).map(([operation, done]) => {
+      const fill = "write" in operation ? operation.write.body[dataOffset(operation.write, 0)]! : 0;
+      if (operation.kind === "read") operation.target.fill(blocks.get(operation.range.first) ?? 0);
+      if (operation.kind === "write" && error === null) blocks.set(operation.write.first, fill);
+      done(error);
+      return `${operation.kind} ${fill || ""}`.trim();
+    });
+  }
+}
+
+/** Write 1 is flushed, and write 2 is answered. */
+function begun() {
+  const bench = new Bench();
+  const a = bench.open("a");
+  bench.write(1, 1);
+  bench.flush();
+  bench.write(2, 2);
+  a.answer();
+  bench.told.length = 0;
+  return { bench, a };
+}
+
+test("the next node gets the unflushed writes in their first order, and other requests only after them", () => {
+  const { bench, a } = begun();
+  bench.write(3, 3);
+  bench.write(3, 4);
+  a.answer(null, 1);
+  bench.flush();
+  a.hooks.ended(GONE);
+  const b = bench.open("b");
+  expect([b.answer(), b.answer(), b.answer()]).toEqual([
+    ["read"],
+    ["write 2", "write 3", "write 4"],
+    ["flush"],
+  ]);
+  expect(bench.told).toEqual(["write 4 ok", "write 3 ok", "flush ok"]);
+  expect([a.closed, b.generation > a.generation]).toEqual(["reset", true]);
+});
+
+test("a volume that has lost a flushed write gets no write, and fails its client until that has left", () => {
+  const { bench, a } = begun();
+  a.hooks.ended(GONE);
+  bench.blocks.clear();
+  bench.flush();
+  const b = bench.open("b");
+  expect([b.answer(), b.answer()]).toEqual([["read"], []]);
+  bench.write(5, 5);
+  expect(bench.told).toEqual(["flush EIO", "write 5 EIO"]);
+  expect(bench.failover.failure).toContain(`flushed write at ${BLOCK_BYTES}`);
+  bench.granted.connection.close();
+  bench.pass(50);
+  expect([bench.failover.failure, bench.failover.isIdle]).toEqual([null, true]);
+});
+
+test("a block that was written again since its flush proves nothing", () => {
+  const { bench, a } = begun();
+  bench.write(1, 6);
+  bench.write(2, 7);
+  bench.flush();
+  bench.write(2, 8);
+  a.answer();
+  bench.write(1, 9);
+  bench.blocks.set(1, 9);
+  a.hooks.ended(GONE);
+  expect(bench.open("b").answer()).toEqual(["write 8", "write 9"]);
+});
+
+test.each([
+  ["EPERM", "an answered write was refused with EPERM"],
+  ["ENOSPC", null],
+  ["ESHUTDOWN", null],
+] as const)(
+  "a kept write that is refused with %s fails the client only if that is final",
+  (error, failure) => {
+    const { bench, a } = begun();
+    a.hooks.ended(GONE);
+    const b = bench.open("b");
+    b.answer();
+    b.answer(error);
+    expect([bench.failover.failure, bench.failover.requests.heldBytes > 0]).toEqual([
+      failure,
+      failure === null,
+    ]);
+  },
+);
+
+test("an EIO reaches the client only if the next connection gives it too", () => {
+  const bench = new Bench();
+  const a = bench.open("a");
+  bench.write(1, 1);
+  a.answer("EIO");
+  expect(bench.told).toEqual([]);
+  bench.open("b").answer("EIO");
+  expect(bench.told).toEqual(["write 1 EIO"]);
+});
+
+test("a silent node is left only for one that serves, and the next one gets more time until it has flushed", () => {
+  const { bench, a } = begun();
+  bench.write(3, 3);
+  bench.pass(600_000);
+  expect([a.closed, bench.told, bench.links.length]).toEqual([null, [], 3]);
+  const b = bench.open("b");
+  const dialledCount = bench.links.length;
+  bench.pass(3_900);
+  expect([a.closed, bench.links.length]).toEqual(["reset", dialledCount]);
+  bench.pass(200);
+  expect([b.closed, bench.links.length]).toEqual([null, dialledCount + 1]);
+  const next = bench.open("a");
+  for (let round = 0; round < 4; round++) next.answer();
+  bench.flush();
+  next.answer();
+  bench.write(4, 4);
+  bench.pass(2_000);
+  expect(bench.links.at(-1)?.node).toBe("b");
+});
+
+test("a volume that is deleted or smaller fails the client, and a refused certificate does not", () => {
+  const failureAfter = (step: (link: FakeLink) => void): string | null => {
+    const { bench, a } = begun();
+    a.hooks.ended(GONE);
+    bench.pass(100);
+    for (const link of bench.links.slice(-2)) step(link);
+    return bench.failover.failure;
+  };
+  expect(failureAfter(({ hooks }) => hooks.ended({ refused: "deleted", isTemporary: false }))).toBe(
+    "deleted",
+  );
+  expect(failureAfter(({ hooks }) => hooks.ended({ ...GONE, isMisconfigured: true }))).toBeNull();
+  const shrink = (link: FakeLink): void => {
+    link.sizeBytes /= 2;
+    if (link.closed === null) link.hooks.opened();
+  };
+  expect(failureAfter(shrink)).toContain("smaller");
+});
+
+test("a client that never flushes is held to a limit, and the last one's leave is flushed and orderly", () => {
+  const bench = new Bench({ keptBytes: 16 * BLOCK_BYTES });
+  const a = bench.open("a");
+  let count = 0;
+  while (bench.write(count, 1) && count++ < 100) expect(a.answer()).toEqual(["write 1"]);
+  expect(count).toBeLessThan(16);
+  expect([a.answer(), a.answer()]).toEqual([["write 1"], ["flush"]]);
+  bench.granted.connection.close(true);
+  expect([a.answer(), a.closed]).toEqual([["flush"], null]);
+  bench.pass(50);
+  expect(a.closed).toBe("orderly");
+});
