@@ -147,8 +147,10 @@ test.each([
 ] as const)("with onOutage = %s, a write through a long outage ends with %s", (onOutage, error) => {
   for (const isOwnerAway of [false, true]) {
     const { cluster, world, map, write } = attached(3, { onOutage, requestMs: 3_000 });
+    runFor(world, 1_000);
     if (!isOwnerAway) cluster.claim(c, map.id);
     runFor(world, 5_000);
+    expect(cluster.activeOwner(map.id)?.state.host.self).toBe(isOwnerAway ? a : c);
     for (const id of [a, b]) cluster.kill(id);
     const io = write(0, true);
     runFor(world, 10_000);

@@ -93,6 +93,7 @@ describe("a restart", () => {
     const report = await operator.adopt().publish().report({ saved });
     expect(namesIn(report)).toEqual(["restart", "restart", "gone brief"]);
     expect(changesIn(report)).toEqual(["replaced a", "added brief"]);
+    expect(report.saved.versions.map(({ key }) => key)).toEqual(["a"]);
   });
 
   test("shows in the log to an auditor who is given a frozen copy of the bucket", async () => {
