@@ -639,7 +639,7 @@ export const errorTable = {
     422,
     false,
     "a signature is missing or does not verify",
-    "check the verifier key; if it is right, treat the note as forged",
+    "check the verifier key, and that the log uses these witnesses; if both are right, treat the note as forged",
   ),
   S3_PROOF: row(
     7,

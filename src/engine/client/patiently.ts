@@ -3,6 +3,7 @@
  * rate limit or behind a cache. What is still refused at the end proves nothing.
  */
 import { setTimeout as sleep } from "node:timers/promises";
+import { lenientText } from "../base/bytes.ts";
 import { EngineError, type ErrorCode } from "../base/errors.ts";
 import type { LogSource } from "../log/format/verify.ts";
 
@@ -52,6 +53,16 @@ export class Refused extends EngineError {
 export const isMissing = (error: unknown): error is Refused =>
   error instanceof Refused && error.answer.status === 404 && Boolean(error.answer.s3Code);
 
+/** Some proxies show a page with status 200 while they refuse. */
+export const webPage = (): Refused =>
+  new Refused({ code: "UNAVAILABLE", message: "the answer is a web page" }, { status: 503 });
+
+export function unlessWebPage<Body extends Uint8Array | null>(body: Body): Body {
+  if (body !== null && /^\s*<(!doctype html|html)/i.test(lenientText(body.subarray(0, 64))))
+    throw webPage();
+  return body;
+}
+
 const mayPass = (error: EngineError): boolean =>
   error instanceof Refused ? PASSING_STATUSES.includes(error.answer.status) : error.row.retryable;
 
@@ -77,7 +88,7 @@ export async function patiently<T>(patience: Patience, ask: () => Promise<T>): P
 /** It also waits for a tile, since a server may lag behind the one that gave the checkpoint. */
 export function patientSource(log: LogSource, patience: Patience, ifMissing: ErrorCode): LogSource {
   const readOnce = async (path: string): Promise<Uint8Array | null> => {
-    const bytes = await log.read(path);
+    const bytes = unlessWebPage(await log.read(path));
     if (bytes !== null || !path.startsWith("tile/")) return bytes;
     const [fullPath = path] = path.split(".p/");
     if (fullPath !== path && (await log.read(fullPath)) !== null) return null;

@@ -167,6 +167,7 @@ describe("one run", () => {
   test.each([
     [7, "its clock is 30 days behind the primary's"],
     [2 * MONTH_S, "its clock is 30 days ahead of the primary's"],
+    [MONTH_S + 600, "its clock is 10 minutes ahead of the primary's"],
   ])("a witness with a wrong clock is named, and the others are awaited (%#)", (seconds, why) => {
     const bench = run("any", { timeMs: MONTH_S * 1_000 });
     answer(bench, 1, 200, lineOf(1, SIZE, seconds));

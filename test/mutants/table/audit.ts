@@ -150,6 +150,21 @@ export const auditMutants: readonly Mutant[] = [
     "refusedCount >= REFUSED_COUNT_MAX",
     "false",
   ]),
+  {
+    name: "audit.cache-believed",
+    test: ["s3/audit/acts.test.ts", "never called tampering"],
+    edits: [["client/audit/records", "crypto.randomUUID()", '""']],
+  },
+  reported("one-download-believed", "one maintenance page", [
+    "client/audit/deep",
+    "wrong && «checkOnce()»",
+    "wrong",
+  ]),
+  reported("proxy-page-believed", "accuses nobody", [
+    "client/audit/deep",
+    "«isProxyPage(response)»)",
+    "false",
+  ]),
   byTest("lost-key-awaited", "unless its key is lost", [TRAIL, "isKeyLost === true", "false"]),
   {
     name: "audit.renewal-not-copied",

@@ -308,6 +308,8 @@ export async function honestSeed(seed: number): Promise<string[]> {
   const verdicts: string[] = [];
   let saved: SavedAudit | null = null;
   let writeCount = 0;
+  /** A proxy keeps every listing and object that it has passed on. */
+  const cache = new Map<string, Uint8Array[]>();
   for (let round = 0; round < 4; round++) {
     for (let count = dice.below(8); count > 0; count--) write(operator, dice);
     const [faultPercent, lagPercent] = [dice.pick([0, 10, 30, 70]), dice.pick([0, 50, 100])];
@@ -329,16 +331,18 @@ export async function honestSeed(seed: number): Promise<string[]> {
     const send = plan.client.send;
     plan.client.send = async (ask) => {
       disturb();
-      const [body] = await Array.fromAsync(await send(ask));
+      const url = JSON.stringify([ask.path, ask.query]);
+      const [body] = cache.get(url) ?? (await Array.fromAsync(await send(ask)));
+      if (!("cairn-audit" in ask.query!)) cache.set(url, [body]);
       const from = Number(/\d+/.exec(ask.headers?.["range"] ?? "0"));
       const statusCode = from > 0 && dice.below(2) === 0 ? 206 : 200;
-      const rest: Uint8Array = body.subarray(statusCode === 206 ? from : 0);
+      const rest: Uint8Array = body!.subarray(statusCode === 206 ? from : 0);
       const isCut = dice.below(100) < faultPercent;
       function* pieces(): Generator<Uint8Array> {
         yield rest.subarray(0, isCut ? dice.below(rest.length + 1) : rest.length);
         if (isCut) throw new Error("reset");
       }
-      return Object.assign(pieces(), { statusCode }) as never;
+      return Object.assign(pieces(), { statusCode, headers: {} }) as never;
     };
     const read = async (path: string) => {
       disturb();

@@ -324,6 +324,6 @@ describe("answers without an end", () => {
     }
     operator.change = (name, honest) => (name === "object" ? endless(honest) : honest);
     expect(await verdictOf(operator.audit())).toEndWith("its bytes differ");
-    expect(sentCount).toBe(2);
+    expect(sentCount).toBe(2 * 2);
   });
 });

@@ -211,6 +211,34 @@ describe("what proves nothing", () => {
     expect((await operator.report()).verdict).toBe("unfinished");
   });
 
+  test.each(["state", "records", "listing", "objects", "object", "checkpoint", "tile"])(
+    "one maintenance page in place of the %s is asked for again",
+    async (target) => {
+      const operator = write(new Operator(), "a");
+      let pageCount = 0;
+      operator.change = (name, honest) =>
+        name.split("/")[0] === target && pageCount++ === 0
+          ? utf8("<html>Back soon</html>")
+          : honest;
+      expect((await operator.report({ triesMin: 2 })).verdict).toBe("passed");
+    },
+  );
+
+  test("a page without an ETag, or a tile of another history, accuses nobody", async () => {
+    const operator = write(new Operator(), "a");
+    const plan = operator.plan();
+    const { send } = plan.client;
+    const page = Object.assign([utf8("Back soon")], {
+      headers: { "content-type": "text/html" },
+      destroy() {},
+    });
+    plan.client.send = async (ask) => (ask.path === "docs" ? send(ask) : (page as never));
+    expect((await operator.report(plan)).verdict).toBe("unfinished");
+    operator.change = (name, honest) => (name.startsWith("tile/0") ? honest.toReversed() : honest);
+    const { verdict, obstacles } = await operator.report();
+    expect([verdict, obstacles[0]?.code]).toEqual(["unfinished", "LOG_BEHIND"]);
+  });
+
   test("an object that is refused hides no other, and a gateway that refuses all is given up", async () => {
     const operator = write(new Operator(), ...Array.from({ length: 100 }, (_, at) => `k${at}`));
     let askedCount = 0;

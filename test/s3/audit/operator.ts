@@ -170,7 +170,8 @@ export class Operator {
     const client = new S3Client(access, 0);
     client.send = async (ask) => {
       const body = this.change(...serve(this.held, ask));
-      return (body instanceof Uint8Array ? [body] : body) as unknown as IncomingMessage;
+      const pieces = body instanceof Uint8Array ? [body] : body;
+      return Object.assign(pieces, { headers: {} }) as unknown as IncomingMessage;
     };
     const read = async (path: string) => this.change(path, this.logFile(path)) as Uint8Array;
     let nowMs = 0;

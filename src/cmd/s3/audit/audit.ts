@@ -76,7 +76,7 @@ export const s3Audit = command({
     if (saved !== null && (saved.bucket !== bucket || saved.id !== (wantedId ?? saved.id)))
       throw new EngineError(
         "BAD_OPTION",
-        `--state ${file}: it is of ${saved.bucket}, with the ID ${saved.id}`,
+        `--state ${file}: it is of ${saved.bucket}, with the ID ${saved.id}; after a restart that you have accepted, pass that ID or none`,
       );
     if (acceptCode !== undefined && (file === undefined || !/^[0-9a-f]{32}$/.test(acceptCode)))
       throw new EngineError("BAD_OPTION", "--accept needs --state, and the code of a report");

@@ -5,6 +5,7 @@ import { counted } from "../../../engine/base/text.ts";
 import type { AuditPlan, AuditReport } from "../../../engine/client/audit/run.ts";
 import { ageText } from "../../../engine/client/audit/trust.ts";
 import type { KeyChange } from "../../../engine/s3/audit/auditor.ts";
+import type { Finding } from "../../../engine/s3/audit/findings.ts";
 import { escapeLine, shown } from "../address.ts";
 import { historyLine } from "./history.ts";
 
@@ -12,6 +13,10 @@ import { historyLine } from "./history.ts";
 type Asked = Pick<AuditPlan, "saved" | "isDeep" | "acceptCode"> & {
   readonly file: string | undefined;
 };
+
+/** Those about the whole bucket come first. */
+const byKey = ({ key: a = "" }: Finding, { key: b = "" }: Finding): number =>
+  a < b ? -1 : a > b ? 1 : 0;
 
 const isAdded = ({ change }: KeyChange): boolean => change === "added";
 
@@ -53,8 +58,12 @@ function verdictLine(report: AuditReport, asked: Asked): string {
   const { verdict, saved, findings, hashed, skipped } = report;
   const { bucket } = saved;
   if (verdict === "unfinished") return `the audit of ${bucket} could not finish`;
+  const totals = Array.from(
+    Map.groupBy(findings, ({ kind }) => kind),
+    ([kind, all]) => `${all.length} ${kind}`,
+  );
   if (verdict === "tampered")
-    return `${bucket} was tampered with or has lost data: ${counted(findings.length, "finding")}`;
+    return `${bucket} was tampered with or has lost data: ${counted(findings.length, "finding")} (${totals.join(", ")})`;
   const isExact = findings.length + report.acceptedCount === 0;
   const fresh = asked.saved === null ? "" : ` (${newCountOf(report, asked)} new)`;
   const unread = skipped === 0 ? "" : `, ${skipped} under a customer key or replaced meanwhile`;
@@ -118,7 +127,7 @@ function adviceLines(
     return findings.length === 0
       ? []
       : [
-          `accepted ${counted(findings.length, "finding")}; the next audit goes on under the ID ${saved.id}`,
+          `accepted ${counted(findings.length, "finding")}; the next audit needs --id ${saved.id}, or none`,
         ];
   const stays = `${shown(file)} is left as it was`;
   if (acceptCode === null) return [stays];
@@ -133,7 +142,9 @@ export function textOf(report: AuditReport, asked: Asked): string {
   const { findings, obstacles, acceptedCount } = report;
   return [
     verdictLine(report, asked),
-    ...findings.map(({ kind, message }) => `${kind.padEnd(9)}  ${escapeLine(message)}`),
+    ...findings
+      .toSorted(byKey)
+      .map(({ kind, message }) => `${kind.padEnd(9)}  ${escapeLine(message)}`),
     ...obstacles.map(({ message }) => `could not finish: ${escapeLine(message)}`),
     idLine(report, asked),
     ...evidenceLines(report, asked),

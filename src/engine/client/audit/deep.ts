@@ -1,15 +1,16 @@
 /**
  * Reads every version for a deep audit, and compares its bytes with its record.
  */
+import type { IncomingMessage } from "node:http";
 import { lenientText } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { Auditor } from "../../s3/audit/auditor.ts";
 import { versionName } from "../../s3/audit/findings.ts";
 import { digestOf, PieceHasher, parseParts } from "../../s3/audit/record.ts";
 import type { Recorded } from "../../s3/audit/versions.ts";
-import { isMissing, patiently } from "../patiently.ts";
+import { isMissing, patiently, webPage } from "../patiently.ts";
 import type { S3Ask } from "../s3.ts";
-import { bytesFrom, type Gateway } from "./records.ts";
+import { bytesFrom, type Gateway, uncached } from "./records.ts";
 
 const READS_AT_ONCE = 8;
 /** After this many objects in a row that it was refused, the audit takes the gateway to be down. */
@@ -32,13 +33,17 @@ const NOT_ASKED = new EngineError("UNAVAILABLE", "the remaining objects were not
 type Wrong = { readonly how: string; readonly evidence?: string };
 type Doubts = Map<Recorded, Wrong | EngineError>;
 
+/** A stored page has an ETag. */
+const isProxyPage = ({ headers }: IncomingMessage): boolean =>
+  headers["etag"] === undefined && headers["content-type"]?.startsWith("text/html") === true;
+
 /**
  * Returns how many bytes it read, which may end beyond `size`. A gateway that meets lost data can only
  * hang up. Asked for the rest, it says why.
  */
 async function download(
   gateway: Gateway,
-  ask: S3Ask,
+  ask: () => S3Ask,
   hasher: PieceHasher,
   size: number,
 ): Promise<number | Wrong> {
@@ -49,7 +54,11 @@ async function download(
     const from = at;
     try {
       const headers = from === 0 ? {} : { range: `bytes=${from}-` };
-      const response = await client.send({ ...ask, headers });
+      const response = await client.send({ ...ask(), headers });
+      if (isProxyPage(response)) {
+        response.destroy();
+        throw webPage();
+      }
       // A proxy may ignore the range.
       let repeatedCount = response.statusCode === 200 ? from : 0;
       for await (const data of client.pieces(response)) {
@@ -83,7 +92,7 @@ async function check(gateway: Gateway, recorded: Recorded, isById: boolean): Pro
   if (pieces === null) return { how: "its list of parts differs" };
   const hasher = new PieceHasher(pieces.map(({ size }) => size));
   const query = isById ? { versionId: version } : {};
-  const ask = { method: "GET", path: `${gateway.bucket}/${key}`, query };
+  const ask = (): S3Ask => uncached(`${gateway.bucket}/${key}`, query);
   const read = await download(gateway, ask, hasher, size);
   if (typeof read !== "number") return read;
   const digest = digestOf(hasher.finish(), parts !== undefined);
@@ -104,10 +113,14 @@ async function doubtsAbout(
   const work = async (): Promise<void> => {
     for (const [at, recorded] of queue) {
       gateway.progress?.(() => `${gateway.bucket}: hashed ${at} of ${versions.length} versions`);
-      const doubt = await check(gateway, recorded, isById(recorded)).catch((error: unknown) => {
-        if (!(error instanceof EngineError)) throw error;
-        return new EngineError(error.code, `reading ${versionName(recorded)}: ${error.message}`);
-      });
+      const checkOnce = (): Promise<Wrong | null> => check(gateway, recorded, isById(recorded));
+      // One bad download proves nothing.
+      const doubt = await checkOnce()
+        .then((wrong) => wrong && checkOnce())
+        .catch((error: unknown) => {
+          if (!(error instanceof EngineError)) throw error;
+          return new EngineError(error.code, `reading ${versionName(recorded)}: ${error.message}`);
+        });
       if (doubt !== null) doubts.set(recorded, doubt);
       if (refusedCount >= REFUSED_COUNT_MAX) return;
       refusedCount = doubt instanceof EngineError ? refusedCount + 1 : 0;

@@ -6,7 +6,7 @@ import { EngineError } from "../../base/errors.ts";
 import type { Chain, ChainMemory } from "../../s3/audit/chain.ts";
 import { hashOf, isAuditId, parseRecord } from "../../s3/audit/record.ts";
 import type { Audit } from "../../s3/metadata/schema.ts";
-import { isMissing, type Patience, patiently } from "../patiently.ts";
+import { isMissing, type Patience, patiently, unlessWebPage } from "../patiently.ts";
 import type { S3Ask, S3Client } from "../s3.ts";
 
 export type Gateway = Patience & { readonly bucket: string; readonly client: S3Client };
@@ -54,8 +54,17 @@ function pageIn(body: Uint8Array): RecordPage {
   );
 }
 
+/** Each request has a URL of its own, since a cache's answer may be older than the records before it. */
+export const uncached = (path: string, query: Query): S3Ask => ({
+  method: "GET",
+  path,
+  query: { ...query, "cairn-nonce": crypto.randomUUID() },
+});
+
 export const bytesFrom = (gateway: Gateway, query: Query): Promise<Uint8Array> =>
-  patiently(gateway, () => gateway.client.bytes({ method: "GET", path: gateway.bucket, query }));
+  patiently(gateway, () =>
+    gateway.client.bytes(uncached(gateway.bucket, query)).then(unlessWebPage),
+  );
 
 export const recordsFrom = async (gateway: Gateway, from: number): Promise<RecordPage> =>
   pageIn(await bytesFrom(gateway, { "cairn-audit": "", from: String(from) }));

@@ -23,12 +23,8 @@ import {
 } from "./records.ts";
 import type { SavedAudit } from "./state-file.ts";
 
-/** Errors that show a log which contradicts its own signed checkpoint. */
-const FORGERIES: readonly ErrorCode[] = [
-  "LOG_HEAD_FORK",
-  "LOG_ROOT_MISMATCH",
-  "LOG_ENTRY_MISMATCH",
-];
+/** Tiles are not signed, so one that contradicts the checkpoint may be a cache's. */
+const TILE_ERRORS: readonly ErrorCode[] = ["LOG_ROOT_MISMATCH", "LOG_ENTRY_MISMATCH"];
 
 export type AuditPlan = TrustedLog &
   Gateway & {
@@ -92,7 +88,12 @@ class Run {
       if (saved === null || !(error instanceof EngineError) || error.code !== "S3_AUDIT")
         throw error;
       findings.add("records", error.message);
-      this.obstacles.push(new EngineError("NOT_FOUND", `${bucket} has no records to go on from`));
+      this.obstacles.push(
+        new EngineError(
+          "NOT_FOUND",
+          `${bucket} has no records to go on from; if it is audited again, accept its findings then`,
+        ),
+      );
       return null;
     });
     if (state === null) {
@@ -122,7 +123,8 @@ class Run {
     if (plan.saved === null) {
       this.log = await openLog(plan, 0);
       if (this.log.head.doubt !== null) this.obstacles.push(this.log.head.doubt);
-      return { tiles: await tilesExtending(plan, this.log.head, null), from: 0 };
+      const { head } = this.log;
+      return this.attempt(async () => ({ tiles: await tilesExtending(plan, head, null), from: 0 }));
     }
     const evidence = plan.saved.checkpoint;
     const old = this.savedCheckpoint(evidence);
@@ -194,8 +196,11 @@ class Run {
     } catch (error) {
       if (!(error instanceof EngineError)) throw error;
       const { code, message } = error;
-      if (FORGERIES.includes(code)) this.findings.add("log", message, { code });
-      this.obstacles.push(error);
+      if (code === "LOG_HEAD_FORK") this.findings.add("log", message, { code });
+      const cached = `a cache may hold tiles from before a restore: ${message}`;
+      this.obstacles.push(
+        TILE_ERRORS.includes(code) ? new EngineError("LOG_BEHIND", cached) : error,
+      );
       return null;
     }
   }

@@ -24,8 +24,9 @@ export const WITNESS_WAIT_MS = 5_000;
 const REST_MS = 2_000;
 /** An idle log's checkpoint is cosigned again at this age, which shows that it is still the newest. */
 const REFRESH_MS = 600_000;
-/** A cosignature whose time is further than this from ours is of little use to an audit. */
-const TIMELY_MS = 3_600_000;
+/** A cosignature that is further behind our time is of little use to an audit, and one further ahead of none. */
+const BEHIND_MS_MAX = 3_600_000;
+const AHEAD_MS_MAX = 300_000;
 /** In one run: an earlier run's answer, a 409, and the cosignature. */
 const REQUEST_COUNT_MAX = 3;
 
@@ -92,6 +93,9 @@ export function beginWitnessing(
 const leadMsOf = (line: string, timeMs: number): number =>
   claimedTime(parseSignatureLine(line.trimEnd())) * 1_000 - timeMs;
 
+const isTimelyLead = (leadMs: number): boolean =>
+  -BEHIND_MS_MAX <= leadMs && leadMs <= AHEAD_MS_MAX;
+
 /** The clock never decides whether a cosignature counts, so a jump in either direction does no harm. */
 export function askWitnesses(
   run: Run,
@@ -155,7 +159,7 @@ export function onWitness(
     if (isEarlier) return again();
     asked.line = verdict.line;
     const leadMs = leadMsOf(verdict.line, timeMs);
-    if (Math.abs(leadMs) <= TIMELY_MS) return [];
+    if (isTimelyLead(leadMs)) return [];
     const how = `${spanText(Math.abs(leadMs))} ${leadMs > 0 ? "ahead of" : "behind"}`;
     return [fail(asked, `its clock is ${how} the primary's`, timeMs)];
   }
@@ -189,7 +193,7 @@ export function decide(own: Witnessing): string | Failure | null {
   if (short !== null && !isTimeUp && asked.some(({ requestId }) => requestId !== null)) return null;
   // After a long stop, or beside a witness with a wrong clock, a better quorum is about to answer.
   const isTimely = ({ line }: Asked): boolean =>
-    line !== null && Math.abs(leadMsOf(line, own.timeMs)) <= TIMELY_MS;
+    line !== null && isTimelyLead(leadMsOf(line, own.timeMs));
   const isDue = ({ requestId, record }: Asked): boolean =>
     requestId !== null && record.error === null;
   if (!isTimeUp && asked.some(isDue) && lacking(own, isTimely) !== null) return null;
