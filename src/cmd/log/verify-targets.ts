@@ -12,7 +12,7 @@ import {
   shareMs,
 } from "../../engine/client/cluster.ts";
 import { cosignersOf, knownCosigners, openLogAccess, urlSource } from "../../engine/client/log.ts";
-import { patientSource } from "../../engine/client/patiently.ts";
+import { patientSource, Refused } from "../../engine/client/patiently.ts";
 import { parseVkey, type Vkey } from "../../engine/log/format/note.ts";
 import { BUNDLE_BYTES_MAX, type LogSource } from "../../engine/log/format/verify.ts";
 import { readBytes, type SizeLimit } from "../../engine/node/os/read-whole.ts";
@@ -105,8 +105,19 @@ function addressTarget(
   vkey: Vkey | null,
   cosigners: readonly Vkey[],
 ): Target {
-  const source = patientSource(urlSource(address, ctx.timeoutMs), patienceOf(ctx), "LOG_ENCODING");
-  return { name: address, source, vkey, cosigners, close: nothing };
+  const plain = urlSource(address, ctx.timeoutMs);
+  const patient = patientSource(plain, patienceOf(ctx), "LOG_ENCODING");
+  let hasAnswered = false;
+  // A server that cannot be reached at all is reported at once.
+  const read = async (path: string): Promise<Uint8Array | null> => {
+    if (!hasAnswered)
+      await plain.read(path).catch((error: unknown) => {
+        if (!(error instanceof Refused)) throw error;
+      });
+    hasAnswered = true;
+    return patient.read(path);
+  };
+  return { name: address, source: { read }, vkey, cosigners, close: nothing };
 }
 
 async function folderTarget(dir: string): Promise<Target> {
