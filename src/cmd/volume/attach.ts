@@ -9,6 +9,7 @@ import { EngineError } from "../../engine/base/errors.ts";
 import {
   Device,
   devicePath,
+  endDeadDevice,
   prepareDevices,
   socketPath,
 } from "../../engine/client/attach/device.ts";
@@ -154,6 +155,7 @@ async function serve(ctx: Asked, failover: Failover, stack: AsyncDisposableStack
       `${name}: waiting for a node to take the last writes`,
     );
   });
+  if (isDevice) await endDeadDevice(name);
   const granted = await opened(ctx, failover);
   if (granted === null) return;
   const { sizeBytes, isReadOnly, connection } = granted;

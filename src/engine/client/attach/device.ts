@@ -2,8 +2,8 @@
  * Makes a Unix socket a block device of Linux's nbd driver, through `nbd-client`.
  */
 import { constants, existsSync } from "node:fs";
-import { mkdir, open, readdir, readlink, rm, symlink } from "node:fs/promises";
-import { dirname } from "node:path";
+import { mkdir, open, readdir, readFile, readlink, rm, symlink, writeFile } from "node:fs/promises";
+import { basename, dirname } from "node:path";
 import { EngineError } from "../../base/errors.ts";
 
 const TOOL_PATH = `${process.env["PATH"]}:/usr/sbin:/sbin`;
@@ -39,7 +39,22 @@ export async function prepareDevices(): Promise<void> {
   if (failure !== null) throw missing(`the kernel's nbd module cannot be loaded: ${failure}`);
 }
 
-const isConnected = (device: string): boolean => existsSync(`/sys/block/${device}/pid`);
+const pidPath = (device: string): string => `/sys/block/${basename(device)}/pid`;
+const isConnected = (device: string): boolean => existsSync(pidPath(device));
+/** It has what the kernel showed in `pidPath`, which tells this connection from a later one. */
+const notePath = (name: string): string => `/run/cairn-volumes/${name}.pid`;
+
+/** The requests on the device of a killed process wait for ever, until it is disconnected. */
+export async function endDeadDevice(name: string): Promise<void> {
+  const device = await readlink(mountablePath(name)).catch(() => null);
+  if (device === null) return;
+  const reading = [notePath(name), pidPath(device)].map((path) =>
+    readFile(path, "utf8").catch(() => null),
+  );
+  const [noted, shown] = await Promise.all(reading);
+  for (const link of [devicePath(name), mountablePath(name)]) await rm(link, { force: true });
+  if (noted !== null && noted === shown) await run("nbd-client", "-d", device);
+}
 
 export class Device {
   readonly path: string;
@@ -59,6 +74,7 @@ export class Device {
       if (failure !== null && isConnected(each)) continue;
       if (failure !== null) throw missing(failure);
       const device = new Device(`/dev/${each}`, [devicePath(name), mountablePath(name)]);
+      await writeFile(notePath(name), await readFile(pidPath(each)));
       for (const link of device.links) {
         await mkdir(dirname(link), { recursive: true });
         await rm(link, { force: true });
