@@ -28,7 +28,7 @@ class Bench {
         this.links.push(new FakeLink(this, node, generation, hooks));
         return this.links.at(-1)!;
       },
-      mark() {},
+      tell() {},
     });
     this.failover.join((outcome) => {
       this.granted = outcome as Granted;

@@ -107,9 +107,9 @@ function failoverOf(
           },
         },
       ),
-    mark(mark, text) {
-      if (mark === "volume.attach-resumed") told.clear();
-      if (mark === "volume.attach-failed") failures.push(text);
+    tell(event, text) {
+      if (event === "resumed") told.clear();
+      if (event === "failed") failures.push(text);
       ctx.note(`${name}: ${text}`);
     },
   });

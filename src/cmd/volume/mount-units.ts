@@ -61,6 +61,8 @@ After=network-online.target cairn.service
 # A start ends when the device exists, however long the cluster takes.
 Type=notify
 TimeoutStartSec=infinity
+# A stop waits for the unmount and the last flush, since a kill would lose writes.
+TimeoutStopSec=infinity
 ExecStart=:${words.map(quoted).join(" ")}
 ${variables.join("")}Restart=on-failure
 RestartSec=5

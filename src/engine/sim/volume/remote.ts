@@ -171,7 +171,7 @@ export class RemoteClient {
         this.links.push(link);
         return link;
       },
-      mark: (_name, text) => world.trace.say(`attach: ${text}`),
+      tell: (_event, text) => world.trace.say(`attach: ${text}`),
     });
     const resume = (): void => {
       this.isWaiting = false;

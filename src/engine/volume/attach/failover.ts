@@ -21,7 +21,7 @@ const FULL_MS = 1_000;
 export type FailoverPorts = Dialer & {
   readonly limits: VolumeLimits;
   readonly bodies: Bodies;
-  mark(name: string, text: string): void;
+  tell(event: "resumed" | "moves" | "failed", text: string): void;
 };
 
 export type Granted = Pick<Link, "sizeBytes" | "isReadOnly"> & { readonly connection: Connection };
@@ -183,10 +183,7 @@ export class Failover implements ConnectionHooks, FinderHooks {
     const writes = [...requests.open.values()].filter(
       ({ operation }) => operation.kind === "write",
     );
-    this.ports.mark(
-      "volume.attach-resumed",
-      `uses ${link.node}; writes sent again: ${writes.length}`,
-    );
+    this.ports.tell("resumed", `uses ${link.node}; writes sent again: ${writes.length}`);
     for (const request of writes) this.send(request);
     this.resumeIfReplayed();
   }
@@ -282,7 +279,7 @@ export class Failover implements ConnectionHooks, FinderHooks {
     const isSilent = this.silentMs >= this.patienceMs;
     if (isSilent) this.bePatient(2 * this.patienceMs);
     const silence = `it has not answered for ${Math.round(this.silentMs / 1_000)} s`;
-    this.ports.mark("volume.attach-moves", `leaves ${link.node}: ${isSilent ? silence : why}`);
+    this.ports.tell("moves", `leaves ${link.node}: ${isSilent ? silence : why}`);
     this.unlink(false);
     this.finder.avoid(link.node);
   }
@@ -299,7 +296,7 @@ export class Failover implements ConnectionHooks, FinderHooks {
   private giveUp(why: string): void {
     const { requests } = this;
     this.failure = why;
-    this.ports.mark("volume.attach-failed", `${why}; its clients now get EIO`);
+    this.ports.tell("failed", `${why}; its clients now get EIO`);
     this.unlink(false);
     this.finder.stop();
     for (const request of [...requests.open.values()]) {
