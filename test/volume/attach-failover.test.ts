@@ -1,11 +1,13 @@
 /** The decisions of `cairn volume attach`, against nodes that a test answers by hand. */
 import { expect, test } from "bun:test";
 import { Failover, type Granted } from "../../src/engine/volume/attach/failover.ts";
-import type { LinkHooks, Sendable } from "../../src/engine/volume/attach/finder.ts";
+import type { Answered, LinkHooks, Sendable } from "../../src/engine/volume/attach/finder.ts";
+import type { Lineage } from "../../src/engine/volume/attach/lineage.ts";
 import { Bodies } from "../../src/engine/volume/bodies.ts";
 import type { Done, IoError } from "../../src/engine/volume/disk.ts";
 import { VOLUME_LIMITS } from "../../src/engine/volume/host.ts";
 import { dataOffset } from "../../src/engine/volume/runs.ts";
+import type { Stamp } from "../../src/engine/volume/stamp.ts";
 import { BLOCK_BYTES, bodyBytes, DATA } from "../../src/engine/wire/volume-messages.ts";
 
 const GONE = { refused: "gone", isTemporary: true };
@@ -40,10 +42,10 @@ class Bench {
   }
 
   /** The node that is being dialled lets the client in. */
-  open(node: string): FakeLink {
+  open(node: string, told: Partial<FakeLink> = {}): FakeLink {
     this.pass(100);
     const link = this.links.findLast((each) => each.node === node && each.closed === null)!;
-    link.hooks.opened();
+    Object.assign(link, told).hooks.opened();
     return link;
   }
 
@@ -65,8 +67,11 @@ class Bench {
 class FakeLink {
   sizeBytes = 1 << 20;
   readonly isReadOnly = false;
+  lineage: Lineage | null = null;
+  /** What it tells of a flush. */
+  stamp: Stamp | undefined;
   closed: "orderly" | "reset" | null = null;
-  private readonly open: [Sendable, Done][] = [];
+  private readonly open: [Sendable, Answered][] = [];
 
   constructor(
     private readonly bench: Bench,
@@ -75,7 +80,7 @@ class FakeLink {
     readonly hooks: LinkHooks,
   ) {}
 
-  send(operation: Sendable, done: Done): void {
+  send(operation: Sendable, done: Answered): void {
     this.open.push([operation, done]);
   }
 
@@ -90,7 +95,7 @@ class FakeLink {
       const fill = "write" in operation ? operation.write.body[dataOffset(operation.write, 0)]! : 0;
       if (operation.kind === "read") operation.target.fill(blocks.get(operation.range.first) ?? 0);
       if (operation.kind === "write" && error === null) blocks.set(operation.write.first, fill);
-      done(error);
+      done(error, operation.kind === "flush" ? this.stamp : undefined);
       return `${operation.kind} ${fill || ""}`.trim();
     });
   }
@@ -139,6 +144,36 @@ test("a volume that has lost a flushed write gets no write, and fails its client
   bench.pass(50);
   expect([bench.failover.failure, bench.failover.isIdle]).toEqual([null, true]);
 });
+
+const began = (epoch: number, seq: number, from = epoch - 1) => ({
+  epoch,
+  from: { epoch: from, seq },
+});
+test.each([
+  ["a later epoch that has it", "v", [began(2, 0), began(3, 9)], [3, 0], null],
+  ["a history that has forgotten its epoch", "v", [began(70, 0, 0)], [70, 5], null],
+  ["another identity", "w", [began(2, 0)], [2, 9], "restored, rolled back"],
+  ["a later epoch without it", "v", [began(2, 0), began(3, 8)], [3, 0], "lost flushed"],
+  ["the same epoch without it", "v", [began(2, 0)], [2, 8], "lost flushed"],
+])(
+  "a flush is vouched for by its stamp, whatever it wrote: %s",
+  (_, identity, history, [epoch, seq], why) => {
+    const bench = new Bench();
+    const a = bench.open("a", { lineage: { identity: "v", history: [began(2, 0)] } });
+    for (const stamp of [
+      { epoch: 2, seq: 9 },
+      { epoch: 3, seq: 0 },
+    ]) {
+      bench.flush();
+      Object.assign(a, { stamp }).answer();
+    }
+    a.hooks.ended(GONE);
+    bench
+      .open("b", { lineage: { identity, history }, stamp: { epoch: epoch!, seq: seq! } })
+      .answer();
+    expect(bench.failover.failure).toEqual(why && expect.stringContaining(why));
+  },
+);
 
 test("a block that was written again since its flush proves nothing", () => {
   const { bench, a } = begun();

@@ -30,6 +30,9 @@ test.skipIf(lacksTools)(
       ({ exclusive }) => exclusive?.holder !== "",
     );
     const node = /via (\w+)/.exec(clients[0]!.id)?.[1] ?? owner;
+    // Neither of these is a loss.
+    expect((await cluster.run("volume", "snapshot", "create", "disk", "s")).status).toBe(0);
+    await cluster.moveOwnerAway("disk", owner);
     await cluster.kill(node);
     copy.stdin.write(bytes);
     await copy.stdin.end();

@@ -62,7 +62,7 @@ async function watchNodes(ctx: Asked, until: AbortSignal): Promise<() => readonl
   if (given !== undefined) return () => given;
   const addresses = new NodeAddresses(ctx.cluster);
   await addresses.refresh();
-  if (addresses.all().length === 0) ctx.note("waiting for the cluster");
+  if (addresses.all().length === 0) ctx.note(`waiting for the cluster: ${addresses.reason}`);
   for (const id of addresses.closed())
     ctx.note(`${id} offers no NBD to this machine, and cannot take over`);
   const watch = async (): Promise<void> => {

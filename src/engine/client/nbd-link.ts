@@ -4,13 +4,15 @@
  */
 import { isIP } from "node:net";
 import { checkServerIdentity } from "node:tls";
+import { readU32be, readU64be } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { clientTls } from "../node/http/fetch-node.ts";
 import { ClientSocket } from "../node/volume/client-socket.ts";
-import type { Link, LinkEnd, LinkHooks, Sendable } from "../volume/attach/finder.ts";
-import type { Done, IoError } from "../volume/disk.ts";
+import type { Answered, Link, LinkEnd, LinkHooks, Sendable } from "../volume/attach/finder.ts";
+import type { Lineage } from "../volume/attach/lineage.ts";
+import type { IoError } from "../volume/disk.ts";
 import { type Asked, ClientSession } from "../volume/nbd/client.ts";
-import { COMMAND, COMMAND_FLAG, ERRNO } from "../volume/nbd/protocol.ts";
+import { COMMAND, COMMAND_FLAG, ERRNO, STAMP_BYTES } from "../volume/nbd/protocol.ts";
 import { dataOffset } from "../volume/runs.ts";
 import { BLOCK_BYTES, DATA, ZERO } from "../wire/volume-messages.ts";
 
@@ -62,6 +64,8 @@ export class NbdLink implements Link {
   private transport: ClientSocket | null = null;
   private deadline: Timer;
   private isClosed = false;
+  /** From STARTTLS until the export is open. */
+  private isProving = false;
   /** After STARTTLS, the plain socket still reports the encrypted bytes. */
   private readonly handlers = {
     binaryType: "uint8array",
@@ -73,10 +77,12 @@ export class NbdLink implements Link {
     },
     close: () => {
       this.transport?.onClose();
-      this.end({ refused: "it closed the connection", isTemporary: true });
+      const why = this.isProving ? `; is CAIRN_CERT signed by its tls.clientCa?` : "";
+      this.end({ refused: `it closed the connection${why}`, isTemporary: true });
     },
     error: (_, error) => {
-      throw error; // ours: a connection's own errors close it
+      if (!this.isProving) throw error; // ours: a connection's own errors close it
+      this.distrust(error);
     },
   } satisfies Bun.SocketHandler<unknown, "uint8array">;
 
@@ -104,10 +110,19 @@ export class NbdLink implements Link {
     return this.session?.isReadOnly === true;
   }
 
-  send(operation: Sendable, done: Done): void {
-    const answered = (errno: number): void =>
-      done(errno === 0 ? null : (IO_ERRORS.find((name) => ERRNO[name] === errno) ?? "EIO"));
-    this.session?.send(askedFor(operation, answered));
+  get lineage(): Lineage | null {
+    return this.session?.lineage ?? null;
+  }
+
+  send(operation: Sendable, done: Answered): void {
+    const data = operation.kind === "flush" && this.lineage ? new Uint8Array(STAMP_BYTES) : null;
+    const answered = (errno: number): void => {
+      if (errno !== 0) done(IO_ERRORS.find((name) => ERRNO[name] === errno) ?? "EIO");
+      else if (data === null) done(null);
+      else done(null, { epoch: readU32be(data, 0), seq: readU64be(data, 4) ?? 0 });
+    };
+    const asked = askedFor(operation, answered);
+    this.session?.send(data === null ? asked : { ...asked, data });
   }
 
   /** A reset also discards what the node has not read yet. */
@@ -134,6 +149,11 @@ export class NbdLink implements Link {
     this.hooks.ended(why);
   }
 
+  private distrust({ message }: Error): void {
+    const refused = `TLS failed; check CAIRN_CA, CAIRN_CERT and CAIRN_KEY: ${message}`;
+    this.end({ refused, isTemporary: true, isMisconfigured: true });
+  }
+
   private begin(socket: Socket, wanted: { name: string; tag?: string }, isSecure: boolean): void {
     if (this.isClosed) {
       socket.terminate();
@@ -151,6 +171,7 @@ export class NbdLink implements Link {
       startTls: isSecure ? (done) => void this.startTls(socket, transport, done) : undefined,
       opened: () => {
         clearTimeout(this.deadline);
+        this.isProving = false;
         this.hooks.opened();
       },
       ended: (why) => this.end(why),
@@ -159,15 +180,14 @@ export class NbdLink implements Link {
 
   private async startTls(plain: Socket, transport: ClientSocket, done: () => void): Promise<void> {
     const { hostname } = this;
-    const distrust = ({ message }: Error): void =>
-      this.end({ refused: `TLS: ${message}`, isTemporary: true, isMisconfigured: true });
+    this.isProving = true;
     const handshake = (socket: Socket, isDone: boolean, cause: Error | null): void => {
       const failure = cause ?? (isDone ? null : new Error("the handshake failed"));
       const error = failure ?? checkServerIdentity(hostname, socket.getPeerCertificate());
-      if (error) distrust(error);
+      if (error) this.distrust(error);
       else done();
     };
-    const trusted = await clientTls().catch(distrust);
+    const trusted = await clientTls().catch((error) => this.distrust(error));
     if (!trusted || this.isClosed) return;
     const tls = { ...trusted, ...(isIP(hostname) === 0 && { serverName: hostname }) };
     transport.replaceSocket(() => {

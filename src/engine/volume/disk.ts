@@ -5,6 +5,7 @@
  * A callback may be called before the method returns.
  */
 import type { Extent, Range } from "./runs.ts";
+import type { Stamp } from "./stamp.ts";
 
 export type IoError = "EIO" | "ENOSPC" | "EPERM" | "ESHUTDOWN";
 export type Done = (error: IoError | null) => void;
@@ -48,6 +49,8 @@ export type Disk = {
   /** Returns false if the write has to wait. The client then sends no other until `resume`. */
   write(write: Write): boolean;
   flush(done: Done): void;
+  /** How far the flush that is being answered has reached. */
+  readonly flushedUpTo?: Stamp;
   /** May cover less than the range. Null on an error. */
   extents(range: Range, done: (extents: readonly Extent[] | null) => void): void;
   /** The client has gone. Its admitted writes are still carried out. */

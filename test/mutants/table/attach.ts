@@ -29,11 +29,23 @@ export const attachMutants: readonly Mutant[] = [
     "this.unansweredCount > 0",
     "false",
   ]),
-  decided("lost-flush-unseen", "has lost a flushed write", [
+  decided("lost-flush-unseen", "has lost a flushed write", [FAILOVER, "!matches(target)", "false"]),
+  decided("identity-unchecked", "vouched for by its stamp", [
     FAILOVER,
-    "!sample.matches(target)",
+    "(identity ?? this.identity) !== this.identity",
     "false",
   ]),
+  decided("history-unchecked", "vouched for by its stamp", [
+    "volume/attach/lineage",
+    "compareStamps(kept, flushed) < 0",
+    "false",
+  ]),
+  decided("newest-unchecked", "vouched for by its stamp", [
+    "volume/attach/lineage",
+    "compareStamps(newest, flushed) < 0",
+    "false",
+  ]),
+  decided("empty-epoch-noted", "vouched for by its stamp", [FAILOVER, "flushed.seq > 0", "true"]),
   decided("changed-block-sampled", "proves nothing", [
     "volume/attach/samples",
     "writes.some(mayChange)",

@@ -33,6 +33,8 @@ async function reachable(nbd: string | null | undefined, admin: string): Promise
 export class NodeAddresses {
   /** The nodes that have never answered. */
   silent: readonly string[] = [];
+  /** Why the first of them has not. */
+  reason = "";
   private readonly cluster: string | undefined;
   private readonly byNode = new Map<string, string | null>();
 
@@ -57,6 +59,7 @@ export class NodeAddresses {
       if (value?.addresses.nbd || value?.ready)
         this.byNode.set(node.id, await reachable(value.addresses.nbd, node.admin));
     this.silent = answers.flatMap(({ node }) => (this.byNode.has(node.id) ? [] : node.id));
+    this.reason = answers.find(({ error }) => error !== null)?.error?.message ?? "it is starting";
     const refusal = answers.find(({ error }) => error?.row.retryable === false)?.error;
     if (refusal && this.byNode.size === 0) throw refusal;
     if (this.silent.length === 0 && this.all().length === 0)

@@ -9,6 +9,7 @@ import type { NodeId } from "../../base/ids.ts";
 import { sleep } from "../../host/host.ts";
 import { allOf, Scope, type Task, until } from "../../host/task.ts";
 import type { Connection } from "../../volume/attach/connection.ts";
+import { lineageOf } from "../../volume/attach/lineage.ts";
 import { askExtents, snapshotDisk } from "../../volume/layers/snapshot-disk.ts";
 import { readySnapshots } from "../../volume/layers/tree.ts";
 import { mirrorDisk } from "../../volume/mirror-disk.ts";
@@ -156,7 +157,10 @@ export class Exports {
       gateway.uplink.open();
     }
     if (connection.state === "open") {
-      const granted = { ...served, isReadOnly: connection.isReadOnly };
+      const lineage = terms.tag && {
+        lineage: lineageOf(node.mapOf(id) ?? served.map, gateway.history),
+      };
+      const granted = { ...served, isReadOnly: connection.isReadOnly, ...lineage };
       const serve = (socket: ClientSocket): Served =>
         this.session(socket.id, socket, granted, terms, attachTo(connection));
       return { served: granted, serve, cancel: () => connection.close() };

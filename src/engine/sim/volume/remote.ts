@@ -6,7 +6,8 @@ import type { NodeId } from "../../base/ids.ts";
 import { nextBelow, nextChance, nextOf, type Prng } from "../../base/prng.ts";
 import type { Connection, GatewayClient } from "../../volume/attach/connection.ts";
 import { Failover } from "../../volume/attach/failover.ts";
-import type { Link, LinkHooks, Sendable } from "../../volume/attach/finder.ts";
+import type { Answered, Link, LinkHooks, Sendable } from "../../volume/attach/finder.ts";
+import { type Lineage, lineageOf } from "../../volume/attach/lineage.ts";
 import { Bodies } from "../../volume/bodies.ts";
 import type { Done, IoError } from "../../volume/disk.ts";
 import type { VolumeNode } from "../../volume/node.ts";
@@ -37,6 +38,7 @@ class SimulatedLink implements Link {
   private readonly id: string;
   readonly sizeBytes: number;
   isReadOnly = false;
+  lineage: Lineage | null = null;
   /** What has reached the client's machine. */
   private readonly inbox: (() => void)[] = [];
   private readonly socket: ((connection: Connection) => void)[] = [];
@@ -55,19 +57,21 @@ class SimulatedLink implements Link {
     this.sizeBytes = map.sizeBytes;
     this.process = cluster.nodeOf(node);
     this.atNode((lane) => {
-      const connection = lane.gatewayOf(map).join(id, HOST);
+      const gateway = lane.gatewayOf(map);
+      const connection = gateway.join(id, HOST);
       connection.client = this.clientIn(lane);
       this.connection = connection;
       const poll = (): void => {
         if (connection.state === "joining") lane.host.timer(POLL_MS, "socket", poll);
         else if (connection.state !== "ended") this.inbox.push(() => hooks.opened());
         this.isReadOnly = connection.isReadOnly;
+        this.lineage = lineageOf(map, gateway.history);
       };
       poll();
     });
   }
 
-  send(operation: Sendable, done: Done): void {
+  send(operation: Sendable, done: Answered): void {
     if (this.cutUntilMs !== null) return;
     const answer: Done = (error) => void this.inbox.push(() => done(error));
     if (operation.kind === "write") {
@@ -75,8 +79,13 @@ class SimulatedLink implements Link {
       this.socket.push((connection) => {
         this.isWaiting = !connection.write(write);
       });
-    } else if (operation.kind === "flush") this.socket.push((each) => each.flush(answer));
-    else {
+    } else if (operation.kind === "flush") {
+      const flushed = (connection: Connection, error: IoError | null): void => {
+        const { flushedUpTo } = connection;
+        this.inbox.push(() => done(error, error === null ? flushedUpTo : undefined));
+      };
+      this.socket.push((each) => each.flush((error) => flushed(each, error)));
+    } else {
       const data = new Uint8Array(operation.range.count * BLOCK_BYTES);
       const arrive = (error: IoError | null): void => {
         operation.target.set(data, operation.at);

@@ -4,7 +4,7 @@
  */
 import type { Client, Disk, Done, IoError, Write } from "../disk.ts";
 import type { Extent, Range } from "../runs.ts";
-import type { Stamp } from "../stamp.ts";
+import { NO_STAMP, type Stamp } from "../stamp.ts";
 
 export type GatewayClient = Client & {
   /** Calls back unless the client turns out to have closed the connection. */
@@ -63,6 +63,8 @@ export class Connection implements Disk {
   isReadOnly = false;
   hasWritten = false;
   hasFlushed = false;
+  /** How far the flush that is being answered has reached. */
+  flushedUpTo = NO_STAMP;
   /** The bytes of its writes that are not answered yet. */
   unansweredBytes = 0;
   /** Its client sends no write until `resume`. */

@@ -8,8 +8,17 @@ import type { Bodies } from "../bodies.ts";
 import type { IoError } from "../disk.ts";
 import type { VolumeLimits } from "../host.ts";
 import type { Refusal } from "../nbd/handshake.ts";
+import type { Stamp } from "../stamp.ts";
 import { Connection, type ConnectionHooks, fail, type Operation } from "./connection.ts";
-import { type Dialer, Finder, type FinderHooks, type Link, type Sendable } from "./finder.ts";
+import {
+  type Answered,
+  type Dialer,
+  Finder,
+  type FinderHooks,
+  type Link,
+  type Sendable,
+} from "./finder.ts";
+import { hasLost } from "./lineage.ts";
 import { isReplay, type Request, Requests } from "./requests.ts";
 import { Samples } from "./samples.ts";
 
@@ -43,6 +52,9 @@ export class Failover implements ConnectionHooks, FinderHooks {
   private isResumed = false;
   /** What the first link offered, while there are clients. */
   private offer: Pick<Link, "sizeBytes" | "isReadOnly"> | null = null;
+  private identity: string | undefined;
+  /** How far its flushes have reached in the volume's own stamps. */
+  private flushed: Stamp | null = null;
   private unansweredCount = 0;
   /** The newest request that a flush on this link has covered. */
   private flushedId = 0;
@@ -126,8 +138,12 @@ export class Failover implements ConnectionHooks, FinderHooks {
     this.drop("another node serves the volume");
     this.link = link;
     this.offer ??= { sizeBytes: link.sizeBytes, isReadOnly: link.isReadOnly };
+    const identity = link.lineage?.identity;
+    this.identity ??= identity;
     if (link.sizeBytes < this.offer.sizeBytes) this.giveUp("the volume has become smaller");
-    else this.check(() => this.replay(link));
+    else if ((identity ?? this.identity) !== this.identity)
+      this.giveUp("the volume was restored, rolled back or created again");
+    else this.check(link, () => this.replay(link));
   }
 
   lost(link: Link, why: string): void {
@@ -160,20 +176,27 @@ export class Failover implements ConnectionHooks, FinderHooks {
     }
   }
 
-  /** A volume that was put back, recovered or written by another host lacks what was flushed last. */
-  private check(then: () => void): void {
-    const samples = this.samples.all();
-    for (const sample of samples) {
-      const target = new Uint8Array(BLOCK_BYTES);
-      const range = { first: sample.block, count: 1 };
-      this.ask({ kind: "read", range, target, at: 0, done() {} }, (error) => {
-        if (error === "ESHUTDOWN") this.drop("it is stopping");
-        else if (error === null && !sample.matches(target))
-          this.giveUp(`the volume has lost a flushed write at ${sample.block * BLOCK_BYTES}`);
+  /** Stamps show that a volume was put back or recovered, and samples that another host has written. */
+  private check({ lineage }: Link, then: () => void): void {
+    const { flushed } = this;
+    const judge = (operation: Sendable, isLost: (newest?: Stamp) => boolean, what: string): void =>
+      this.ask(operation, (error, newest) => {
+        if (error === "ESHUTDOWN" || (error === "EIO" && operation.kind === "flush")) {
+          this.drop(`it has answered ${error}`);
+          this.finder.rest(this.clockMs + FULL_MS);
+        } else if (error === null && isLost(newest)) this.giveUp(`the volume has lost ${what}`);
         else if (this.unansweredCount === 0) then();
       });
+    if (lineage !== null && flushed !== null) {
+      const isLost = (newest = flushed): boolean => hasLost(lineage, flushed, newest);
+      judge({ kind: "flush", done() {} }, isLost, "flushed writes");
     }
-    if (samples.length === 0) then();
+    for (const { block, matches } of this.samples.all()) {
+      const [range, target] = [{ first: block, count: 1 }, new Uint8Array(BLOCK_BYTES)];
+      const read = { kind: "read", range, target, at: 0, done() {} } as const;
+      judge(read, () => !matches(target), `a flushed write at ${block * BLOCK_BYTES}`);
+    }
+    if (this.unansweredCount === 0) then();
   }
 
   /** All writes go first, in their first order. No read or flush may pass one that could still fail. */
@@ -183,7 +206,10 @@ export class Failover implements ConnectionHooks, FinderHooks {
     const writes = [...requests.open.values()].filter(
       ({ operation }) => operation.kind === "write",
     );
-    this.ports.tell("resumed", `uses ${link.node}; writes sent again: ${writes.length}`);
+    this.ports.tell(
+      "resumed",
+      `uses ${link.node}${link.isReadOnly ? ", read-only since this host may not write" : ""}; writes sent again: ${writes.length}`,
+    );
     for (const request of writes) this.send(request);
     this.resumeIfReplayed();
   }
@@ -196,20 +222,22 @@ export class Failover implements ConnectionHooks, FinderHooks {
   }
 
   /** An answer from a link that was dropped reaches nobody. */
-  private ask(operation: Sendable, done: (error: IoError | null) => void): void {
+  private ask(operation: Sendable, done: Answered): void {
     const { link } = this;
     this.unansweredCount++;
-    link?.send(operation, (error) => {
+    link?.send(operation, (error, flushed) => {
       if (link !== this.link) return;
       this.unansweredCount--;
       this.slowestMs = Math.max(this.slowestMs, this.silentMs);
       this.silentMs = 0;
-      done(error);
+      done(error, flushed);
     });
   }
 
   private send(request: Request): void {
-    this.ask(request.operation as Sendable, (error) => {
+    this.ask(request.operation as Sendable, (error, flushed) => {
+      // An epoch without a transaction leaves no trace in the history.
+      if (flushed !== undefined && flushed.seq > 0) this.flushed = flushed;
       if (error === null) this.succeed(request);
       else this.onError(request, error);
       this.resumeIfReplayed();
@@ -312,6 +340,6 @@ export class Failover implements ConnectionHooks, FinderHooks {
     this.unlink(true);
     this.finder.stop();
     this.samples.clear();
-    [this.offer, this.failure] = [null, null];
+    [this.offer, this.failure, this.flushed, this.identity] = [null, null, null, undefined];
   }
 }

@@ -2,22 +2,29 @@
  * Finds a node that serves a volume, for `Failover`. It asks all nodes side by side, since one that hangs
  * never says so, and takes the first whose handshake ends.
  */
-import type { Done } from "../disk.ts";
+import type { IoError } from "../disk.ts";
 import type { Refusal } from "../nbd/handshake.ts";
+import type { Stamp } from "../stamp.ts";
 import type { Operation } from "./connection.ts";
+import type { Lineage } from "./lineage.ts";
 
 const RETRY_MS = 250;
 
 export type Sendable = Exclude<Operation, { kind: "extents" }>;
 
+/** A node with a lineage tells how far a flush has reached. */
+export type Answered = (error: IoError | null, flushed?: Stamp) => void;
+
 /** One connection to a node. It never calls back from within. */
 export type Link = {
   readonly node: string;
-  /** These two are known once it has opened. */
+  /** These three are known once it has opened. */
   readonly sizeBytes: number;
   readonly isReadOnly: boolean;
+  /** Null from a node of 0.4.0. */
+  readonly lineage: Lineage | null;
   /** The operation's own `done` is not called. */
-  send(operation: Sendable, done: Done): void;
+  send(operation: Sendable, done: Answered): void;
   /** Nothing is called after this. */
   close(isOrderly: boolean): void;
 };

@@ -16,6 +16,8 @@ export class Gateway implements ConnectionHooks, UplinkHooks {
   readonly connections = new Map<number, Connection>();
   readonly requests: Requests;
   readonly uplink: Uplink;
+  /** As the owner last told it. */
+  history: VolumeMap["history"] = [];
   private readonly node: GatewayNode;
   private readonly volume: number;
   private readonly name: string;
@@ -134,6 +136,7 @@ export class Gateway implements ConnectionHooks, UplinkHooks {
 
   /** Runs before the new stream is set, so nothing that it does reaches the owner. */
   review({ history, replaysFrom, isSuperseded }: Verdict, isOldOwner = false): void {
+    this.history = history;
     const isWhole = this.requests.reopenLost(history);
     const isTooLate = (request: Request): boolean =>
       isReplay(request) && (request.operation.stamp?.epoch ?? 0) < replaysFrom;
@@ -288,6 +291,7 @@ export class Gateway implements ConnectionHooks, UplinkHooks {
     else if (operation.kind === "extents") operation.done(answer.extents);
     else {
       if (operation.kind === "read") operation.target.set(answer.data, operation.at);
+      else if (request.connection !== null) request.connection.flushedUpTo = answer.stamp;
       operation.done(null);
     }
     if (error === null) this.relieve();

@@ -14,6 +14,7 @@ import {
 } from "../../base/bytes.ts";
 import { Scope, type Task, until } from "../../host/task.ts";
 import type { LinkEnd } from "../attach/finder.ts";
+import type { Lineage } from "../attach/lineage.ts";
 import { Input } from "./input.ts";
 import { Output, type Transport } from "./output.ts";
 import {
@@ -50,7 +51,7 @@ export type ClientOptions = {
   ended(why: LinkEnd): void;
 };
 
-/** `data` is the payload of a write, or takes that of a read. */
+/** `data` is the payload of a write, or takes that of the reply. */
 export type Asked = {
   readonly type: number;
   readonly flags?: number;
@@ -69,6 +70,7 @@ const broken = (refused: string): LinkEnd => ({
 export class ClientSession {
   sizeBytes = 0;
   isReadOnly = false;
+  lineage: Lineage | null = null;
   private readonly options: ClientOptions;
   private readonly input = new Input();
   private readonly output: Output;
@@ -77,7 +79,7 @@ export class ClientSession {
   private readonly open = new Map<number, Asked>();
   private whenMore: (() => void) | null = null;
   private phase: "handshake" | "open" | "closed" = "handshake";
-  /** The read whose data is arriving. */
+  /** The request whose data is arriving. */
   private reading: { readonly asked: Asked; at: number } | null = null;
   private lastCookie = 0;
   private isFlushPlanned = false;
@@ -137,9 +139,9 @@ export class ClientSession {
   private takeReply(): boolean {
     const { input, header, reading } = this;
     if (reading !== null) {
-      const { data = null, length, done } = reading.asked;
-      reading.at += input.take(length - reading.at, data, reading.at);
-      if (reading.at < length) return false;
+      const { data = new Uint8Array(0), done } = reading.asked;
+      reading.at += input.take(data.length - reading.at, data, reading.at);
+      if (reading.at < data.length) return false;
       this.reading = null;
       done(0);
       return true;
@@ -150,7 +152,8 @@ export class ClientSession {
     const asked = readU32be(header, 0) === SIMPLE_REPLY_MAGIC ? this.open.get(cookie) : undefined;
     this.open.delete(cookie);
     if (asked === undefined) this.options.ended(broken("it answered a request that was not sent"));
-    else if (errno === 0 && asked.type === COMMAND.read) this.reading = { asked, at: 0 };
+    else if (errno === 0 && asked.type !== COMMAND.write && asked.data !== undefined)
+      this.reading = { asked, at: 0 };
     else asked.done(errno);
     return asked !== undefined;
   }
@@ -181,6 +184,7 @@ export class ClientSession {
 
   /** Null if the server acknowledges it. */
   private *option(option: number, ...parts: readonly Uint8Array[]): Task<LinkEnd | null> {
+    const { tag } = this.options;
     const data = concatBytes(...parts);
     this.options.transport.write(
       concatBytes(utf8(OPTION_MAGIC), u32(option), u32(data.length), data),
@@ -196,6 +200,8 @@ export class ClientSession {
         if (type === OPTION_REPLY.unknown) return { refused, isTemporary: false };
         return type === OPTION_REPLY.shutdown ? { refused, isTemporary: true } : broken(refused);
       }
+      if (tag !== undefined && readU16be(body, 0) === INFO.cairnLineage)
+        this.lineage = JSON.parse(lenientText(body.subarray(2))); // made by a node
       if (length !== EXPORT_INFO_BYTES || readU16be(body, 0) !== INFO.export) continue;
       this.sizeBytes = readU64be(body, 2) ?? 0;
       this.isReadOnly = (readU16be(body, 10) & EXPORT_FLAG.readOnly) !== 0;

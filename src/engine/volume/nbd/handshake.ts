@@ -6,6 +6,7 @@
 import { concatBytes, equalBytes, readU32be, u64be, utf8 } from "../../base/bytes.ts";
 import { Scope, type Task, until } from "../../host/task.ts";
 import { BLOCK_BYTES } from "../../wire/volume-messages.ts";
+import type { Lineage } from "../attach/lineage.ts";
 import { isTag } from "../owner/generations.ts";
 import { Input } from "./input.ts";
 import {
@@ -31,6 +32,8 @@ export type Export = {
   readonly isReadOnly: boolean;
   /** The meta contexts that tell which blocks have changed. */
   readonly changeContexts?: readonly string[];
+  /** Only for a client that has sent a tag. */
+  readonly lineage?: Lineage;
 };
 /** What the client has negotiated. */
 export type Terms = {
@@ -243,6 +246,13 @@ export class Handshake<E extends Export> {
     if ("refused" in opened) return this.turnAway(option, opened);
     const wanted = Array.from({ length: count }, (_, at) => readU16be(data, name.end + 2 + 2 * at));
     this.reply(option, OPTION_REPLY.info, u16(INFO.export), this.sizeAndFlags(opened));
+    if (opened.lineage !== undefined)
+      this.reply(
+        option,
+        OPTION_REPLY.info,
+        u16(INFO.cairnLineage),
+        utf8(JSON.stringify(opened.lineage)),
+      );
     if (wanted.includes(INFO.name))
       this.reply(option, OPTION_REPLY.info, u16(INFO.name), utf8(found.name));
     if (wanted.includes(INFO.description))

@@ -13,6 +13,8 @@ const STRUCTURED_REPLY_MAGIC = 0x668e_33ef;
 
 export const REQUEST_BYTES = 28;
 export const SIMPLE_BYTES = 16;
+/** An epoch and a number, which follow the reply to a flush on an export with a lineage. */
+export const STAMP_BYTES = 12;
 export const CHUNK_BYTES = 20;
 /** The largest read that is served, and the advertised maximum. */
 export const PAYLOAD_BYTES_MAX = 32 * 1_024 * 1_024;
@@ -44,7 +46,13 @@ export const OPTION_REPLY = {
   shutdown: ERROR_BIT + 7,
   tooBig: ERROR_BIT + 9,
 } as const;
-export const INFO = { export: 0, name: 1, description: 2, blockSize: 3 } as const;
+export const INFO = {
+  export: 0,
+  name: 1,
+  description: 2,
+  blockSize: 3,
+  cairnLineage: 0x4341,
+} as const;
 export const EXPORT_FLAG = {
   hasFlags: 1,
   readOnly: 2,

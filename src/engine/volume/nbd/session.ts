@@ -3,7 +3,7 @@
  * The socket is not read while a write waits, too many requests are open, or the client leaves its
  * replies unread, so a client can slow only itself and holds a bounded amount of memory. Hot path.
  */
-import { readU32be } from "../../base/bytes.ts";
+import { readU32be, writeU32be, writeU64be } from "../../base/bytes.ts";
 import {
   BLOCK_BYTES,
   bodyBytes,
@@ -37,6 +37,7 @@ import {
   REQUEST_BYTES,
   REQUEST_MAGIC,
   SIMPLE_BYTES,
+  STAMP_BYTES,
 } from "./protocol.ts";
 import { type NbdRequest, parseRequest, refusalOf } from "./request.ts";
 
@@ -399,8 +400,14 @@ export class Session implements GatewayClient {
       this.send(endChunk(request, errno));
       return;
     }
-    const reply = new Uint8Array(SIMPLE_BYTES);
+    const isStamped = request.type === COMMAND.flush && errno === 0 && this.options.served.lineage;
+    const stamp = isStamped ? this.disk.flushedUpTo : undefined;
+    const reply = new Uint8Array(SIMPLE_BYTES + (stamp === undefined ? 0 : STAMP_BYTES));
     putSimple(reply, 0, request, errno);
+    if (stamp !== undefined) {
+      writeU32be(reply, SIMPLE_BYTES, stamp.epoch);
+      writeU64be(reply, SIMPLE_BYTES + 4, stamp.seq);
+    }
     this.send(reply);
   }
 

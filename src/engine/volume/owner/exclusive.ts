@@ -61,7 +61,7 @@ export class Exclusive {
     yield* idleMap(owner);
     const { exclusive, name } = owner.map;
     if (exclusive?.holder !== from || exclusive.detached.includes(to)) return;
-    const access = to === "" ? exclusive : withHeir(exclusive, "");
+    const access = to === heirOf(exclusive) ? withHeir(exclusive, "") : exclusive;
     if (yield* swapMap(owner, { exclusive: { ...access, holder: to } }))
       owner.host.mark(
         "volume.holder",
