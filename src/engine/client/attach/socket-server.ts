@@ -10,6 +10,8 @@ import type { Failover, Granted } from "../../volume/attach/failover.ts";
 import { type Export, Handshake, type Refusal, type Terms } from "../../volume/nbd/handshake.ts";
 import { Session, type SessionOptions } from "../../volume/nbd/session.ts";
 
+import { DATA_BLOCKS_MAX } from "../../wire/volume-messages.ts";
+
 const CLIENTS_MAX = 64;
 const OWNER_ONLY = 0o177;
 
@@ -133,6 +135,7 @@ export class SocketServer {
           transport: client,
           served,
           terms: agreed,
+          readBlocksMax: DATA_BLOCKS_MAX,
           connect,
         });
         client.served.push(rest);

@@ -57,6 +57,8 @@ export type SessionOptions = {
   readonly served: Export;
   readonly terms: Terms;
   readonly changes?: Changes | undefined;
+  /** The blocks in one piece of a long read. Each piece waits for the one before. */
+  readonly readBlocksMax?: number;
   connect(client: GatewayClient): Disk;
 };
 
@@ -298,7 +300,7 @@ export class Session implements GatewayClient {
       (!isStructured && request.length <= UNREAD_BYTES_MAX);
     const { first, count, head, length } = nextPiece(
       request,
-      isWhole ? DATA_BLOCKS_MAX + 1 : READ_BLOCKS_MAX,
+      isWhole ? DATA_BLOCKS_MAX + 1 : (this.options.readBlocksMax ?? READ_BLOCKS_MAX),
     );
     const [offset, isFirst] = [request.offset + request.started, request.started === 0];
     const headerBytes = isStructured ? DATA_CHUNK_BYTES : isFirst ? SIMPLE_BYTES : 0;
