@@ -105,7 +105,6 @@ export const logVerify = command({
     "LOG_ROOT_MISMATCH",
     "LOG_HEAD_FORK",
     "LOG_HEAD_ROLLBACK",
-    "LOG_BEHIND",
     "STORE_CORRUPT",
     "NOT_FOUND",
   ],
@@ -259,10 +258,7 @@ async function verifyTarget(ctx: VerifyContext, target: Target, asked: Asked): P
   }
 }
 
-/**
- * Waits until a server's checkpoint is as large as the older ones. A foreign server may have a cache in
- * front, so its smaller checkpoint proves no rollback.
- */
+/** A server may lag, so it gets until the timeout to show a checkpoint as large as the older ones. */
 async function awaitOlder(ctx: VerifyContext, target: Target, asked: Asked): Promise<Newest> {
   const sizeOfOlder = (vkey: LogKey): number =>
     Math.max(
@@ -281,8 +277,7 @@ async function awaitOlder(ctx: VerifyContext, target: Target, asked: Asked): Pro
     const message = `checkpoint of size ${sizeOf(found)}, one of size ${sizeMin} was seen before`;
     throw new EngineError("LOG_BEHIND", message);
   }).catch((error: unknown) => {
-    if (target.vkey !== null && error instanceof EngineError && error.code === "LOG_BEHIND")
-      return found;
+    if (error instanceof EngineError && error.code === "LOG_BEHIND") return found;
     throw error;
   });
 }
