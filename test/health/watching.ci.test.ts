@@ -129,7 +129,9 @@ browserTest("a log that needs `log init` shows in the status and the metrics", a
 browserTest("the page's files need no token, and its data does", async () => {
   const answer = await page.goto(`${admins.b}/ui`);
   expect(answer?.headers()["content-security-policy"]).toStartWith("default-src 'none'; ");
-  expect(await (await fetch(`${admins.b}/ui/page.js`)).text()).toBe((await pageBundle()).script);
+  expect(await (await fetch(`${admins.b}/ui/page.js`)).text()).toBe(
+    (await pageBundle("page")).script,
+  );
   expect((await fetch(`${admins.b}/ui/config.toml`)).status).toBe(404);
   for (const path of ["/overview", "/overview/findings", "/events"])
     expect((await fetch(admins.b + path)).status).toBe(403);

@@ -14,6 +14,7 @@ export type ReadyNode = {
   s3: string;
   nbd: null;
   etcd: string;
+  console: string;
   log: string;
 };
 export type Ready = {

@@ -1,6 +1,6 @@
 /** An S3 port without a node: the sockets are handed over as to a lane, but within one thread. */
 import { type Entrance, OPEN_ENTRANCE } from "../../src/engine/node/http/server.ts";
-import { LanePort } from "../../src/engine/node/lane/port.ts";
+import { LanePort, type MovedClient } from "../../src/engine/node/lane/port.ts";
 import type { Endpoint } from "../../src/engine/node/os/endpoint.ts";
 import type { ClientRequest, S3Handler, S3Limits } from "../../src/engine/node/s3/connection.ts";
 import { S3Server } from "../../src/engine/node/s3/server.ts";
@@ -22,7 +22,7 @@ export async function listenS3(
   entrance: Entrance = OPEN_ENTRANCE,
 ) {
   const server = new S3Server(() => handler, limits);
-  const serve = server.serve.bind(server);
+  const serve = (client: MovedClient) => server.serve({ ...client, isConsole: false });
   const port = new LanePort({ at, entrance, connectionsMax: 4_096, serve });
   return {
     port: port.port,

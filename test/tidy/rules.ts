@@ -30,6 +30,7 @@ const LAYERS: readonly (readonly string[])[] = [
   ["node"],
   ["client"],
   ["backup", "capture", "sim", "page"],
+  ["console"],
   ["repl"],
   ["cmd"],
 ];
@@ -42,13 +43,13 @@ const INSIDE_OF_LOG = /^src\/engine\/log\/(?!format\/)/;
 const PURE_BUILTINS: readonly string[] = ["node:crypto", "node:zlib", "node:path"];
 /** The store on disk is LMDB, its data file and their bytes, and the system's calls for them; all else in store/ is computation. */
 const STORE_ON_DISK = /^src\/engine\/store\/(lmdb|os)\//;
-const PAGE = /^src\/engine\/page\//;
+const PAGE = /^src\/engine\/(page|console)\//;
 /** Files, the calls for them that node:fs lacks, and the system's error numbers. */
 const FOR_STORE_ON_DISK: readonly string[] = ["node:fs", "node:fs/promises", "bun:ffi", "node:os"];
 const PACKAGES: Readonly<Record<string, RegExp>> = {
   lmdb: STORE_ON_DISK,
   tweetnacl: /^src\/engine\/(wire|node)\//,
-  "hash-wasm": /^src\/engine\/s3\/api\//,
+  "hash-wasm": /^src\/engine\/(s3\/api|console)\//,
   protobufjs: /^src\/engine\/kv\/etcd\//,
   "protobufjs/ext/protojson.js": /^src\/engine\/kv\/etcd\//,
   preact: PAGE,
@@ -64,9 +65,10 @@ const ENTRY_POINTS: readonly string[] = [
   "src/engine/node/store/flush-thread.ts",
   "src/engine/node/host/allocate-thread.ts",
   "src/engine/page/main.tsx",
+  "src/engine/console/main.tsx",
 ];
 const TOP = /^src\/(cmd|repl)\//;
-const WORLD = /^src\/(engine\/(node|client|backup|capture|page)|cmd|repl)\//;
+const WORLD = /^src\/(engine\/(node|client|backup|capture|page|console)|cmd|repl)\//;
 const BANNED_NAMES =
   /(?<![\w.])(Date\.now|new Date\(\)|Math\.random|setTimeout|setInterval|setImmediate|fetch\(|process\.(?:env|exit|exitCode|argv|execPath|hrtime|pid|stdout|stderr|stdin|cwd|chdir|kill|uptime|nextTick|memoryUsage|cpuUsage)\b|performance\.now|Bun\.(?:sleep|nanoseconds|serve|listen|connect|spawn|spawnSync|file|write|env)|crypto\.getRandomValues|randomBytes|randomUUID|console\.\w+)/g;
 const HEADER = /^\/\*\*\n( \*.*\n)+? \*\/\n/;

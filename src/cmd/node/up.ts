@@ -140,11 +140,13 @@ export const up = command({
     const cluster = await openCluster(dir, ctx.options);
     const { addServicePorts } = await import("../../engine/node/directory/service-ports.ts");
     await addServicePorts(cluster, note);
+    const { consolePorts } = await import("../../engine/node/up/console-ports.ts");
     const s3 = await rootKeyOf(cluster);
     const processes = new ClusterProcesses(cluster, {
       merge: !ctx.options["no-merge"],
       paranoidBytesMax: ctx.options.paranoid ? ctx.options["paranoid-max"] : undefined,
       restart: ctx.options.restart,
+      consolePorts: await consolePorts(cluster),
       log,
       note: ctx.note,
     });
@@ -179,6 +181,7 @@ export const up = command({
         `${nodes.length} nodes are running in ${dir} until Ctrl-C; in another shell, try: cairn status, cairn kv put motd hello, cairn log add FILE`,
       );
       note(`the status page is at ${nodes[0]?.admin}/ui/`);
+      if (nodes[0]?.console) note(`the console is at ${nodes[0].console}/`);
     }
     const awake = setInterval(() => {}, AWAKE_MS);
     closers.defer(() => clearInterval(awake));
@@ -198,7 +201,10 @@ async function rootKeyOf({ nodes }: Cluster): Promise<S3Access | null> {
 
 type ClusterReady = {
   readonly event: "ready";
-  readonly nodes: readonly Pick<ReadyLine, "id" | "admin" | "s3" | "nbd" | "etcd" | "log">[];
+  readonly nodes: readonly Pick<
+    ReadyLine,
+    "id" | "admin" | "s3" | "nbd" | "etcd" | "log" | "console"
+  >[];
   /** The root key of S3. */
   readonly s3: S3Access | null;
   readonly log: { readonly origin: string; readonly vkey: string };
@@ -209,7 +215,7 @@ function readyLine(
   nodes: readonly ReadyLine[],
   access: S3Access | null,
 ): ClusterReady {
-  const rows = nodes.map(({ id, pid, dir, admin, peer, s3, nbd, etcd, log }) => ({
+  const rows = nodes.map(({ id, pid, dir, admin, peer, s3, nbd, etcd, log, console }) => ({
     id,
     pid,
     dir,
@@ -219,6 +225,7 @@ function readyLine(
     nbd,
     etcd,
     log,
+    console,
   }));
   return { event: "ready", nodes: rows, s3: access, log: { origin, vkey } };
 }
@@ -235,11 +242,12 @@ function summaryOf(dir: string, { nodes, log }: ClusterReady): string {
 ${formatTable([["NODE", "ADMIN AND KEYS", "LOG", "S3", "NBD", "ETCD"], ...rows])}
 
 Directory     ${dir}
+Console       ${nodes[0]?.console?.concat("/") ?? "-"}
 Status page   ${nodes[0]?.admin}/ui/
 Verifier key  ${log.vkey}
 
 The cluster is ready, and runs until Ctrl-C. In another shell:
-  eval "$(cairn env)"   # its addresses and S3 keys, for other clients
+  eval "$(cairn env)"   # its addresses and S3 keys, for other clients and the console
   cairn status
   cairn kv put motd hello`;
 }

@@ -32,7 +32,7 @@ import type { NodeConfig } from "./config/config.ts";
 import { LiveConfig } from "./config/live-config.ts";
 import { removeRunning } from "./config/running.ts";
 import { urlOf } from "./config/security-config.ts";
-import { type AdminParts, listenAdmin } from "./daemon/admin-port.ts";
+import { type AdminParts, adminHandler } from "./daemon/admin-port.ts";
 import { announce } from "./daemon/announce.ts";
 import { Chores } from "./daemon/chores.ts";
 import { DiskWatch } from "./daemon/disk-watch.ts";
@@ -83,6 +83,7 @@ import { type Disk, openDisk } from "./store/disk.ts";
 import { Flusher } from "./store/flusher.ts";
 import { markForRecheck } from "./store/recheck.ts";
 import { awaited, REAL_CLOCK } from "./task-ports.ts";
+import { consoleOfUp } from "./up/console-ports.ts";
 import { Volumes } from "./volume/volumes.ts";
 
 /** Requests that are open when the node is told to stop get this long to finish. */
@@ -212,6 +213,7 @@ class NodeDaemon implements Daemon, AdminParts {
       nbd: this.volumes?.uri ?? null,
       s3: this.s3.url,
       etcd: etcdUrlOf(this.node),
+      console: this.s3.consoleUrl,
     };
   }
 
@@ -227,7 +229,8 @@ class NodeDaemon implements Daemon, AdminParts {
     await resolveOwnNames(node, this.events);
     this.checkPeerList();
     warnOfWeakFlush(process.platform, this.events);
-    const admin = this.serve(await listenAdmin(this));
+    const answerAdmin = adminHandler(this);
+    const admin = this.serve(await this.clients.listen("admin", answerAdmin));
     // Using a disk that another directory has marked would hide that sign from the first start.
     const hasMarkedDisk = (await markedDiskOf(node)) !== null;
     if (!hasMarkedDisk) this.closers.push(await this.dataDisks.follow(node.data));
@@ -236,6 +239,9 @@ class NodeDaemon implements Daemon, AdminParts {
     const readLanes = this.openLanes("reads");
     this.closers.push(() => this.s3.close());
     await this.s3.listen(chunkLanes);
+    const consoleAt = node.listen.console ?? options.console ?? consoleOfUp();
+    if (consoleAt !== null)
+      this.s3.listenConsole(consoleAt, this.clients.consoleEntrance(), answerAdmin);
     await mkdir(join(node.dir, node.merge.folder), { recursive: true });
     const guard = new StoreGuard({
       node,

@@ -91,7 +91,7 @@ export type NodeConfig = Tokens & {
     readonly peer: Endpoint;
     readonly admin: Endpoint;
     readonly log: Endpoint;
-  } & Readonly<Record<ServicePort, Endpoint | null>>;
+  } & Readonly<Record<ServicePort | "console", Endpoint | null>>;
   /** Whether NBD clients may connect without TLS, and to an address other than loopback. */
   readonly nbdAllowPlain: boolean;
   /** Where clients reach the etcd port, if that is not its address. */
@@ -337,7 +337,9 @@ function readListen(
     nbd: section.maybe("nbd", endpointForm),
     s3: section.maybe("s3", endpointForm),
     etcd: section.maybe("etcd", endpointForm),
+    console: section.maybe("console", endpointForm),
   };
+  if (listen.console !== null && listen.s3 === null) section.refuse("console", "needs listen.s3");
   const nbdAllowPlain = section.maybe("nbdAllowPlain", flagForm) === true;
   if (listen.nbd !== null && !isLoopback(listen.nbd.host) && !nbdAllowPlain && tls === null)
     section.refuse(

@@ -108,7 +108,7 @@ export function withRoles(text: string, name: string, roles: readonly Role[]): s
  */
 export function textFor(text: string, name: string): string {
   const own = sectionOf(text, name);
-  const othersKeys = [...SERVICE_PORTS, "etcdUrl"];
+  const othersKeys = [...SERVICE_PORTS, "etcdUrl", "console"];
   const address = (port: string): string => own?.lines.find((line) => keyIn(line) === port) ?? "";
   let section: string | null = null;
   const edited = text

@@ -21,7 +21,7 @@ import type { AdminAccess } from "../../http/access.ts";
 import type { Health } from "../../http/health.ts";
 import { ALIVE, healthAnswer } from "../../http/health.ts";
 import { gauge, METRICS, type Metric, metric, metricsAnswer } from "../../http/metrics.ts";
-import type { HttpAnswer } from "../../http/types.ts";
+import type { HttpAnswer, HttpHandler } from "../../http/types.ts";
 import { jsonAnswer } from "../../http/types.ts";
 import { type AskReplica, answerKv, KV_PATH } from "../../kv/api/routes.ts";
 import { importStep } from "../../kv/etcd/import-route.ts";
@@ -54,7 +54,6 @@ import { describeEvent } from "../events/event.ts";
 import type { EventLog } from "../events/event-log.ts";
 import type { Marks } from "../events/marks.ts";
 import type { ClientPorts } from "../http/client-ports.ts";
-import type { HttpServer } from "../http/server.ts";
 import { joinRoute } from "../join/admission.ts";
 import { JOIN_PATH } from "../join/exchange.ts";
 import type { EtcdHost } from "../kv/host.ts";
@@ -122,15 +121,15 @@ type ProcessStatus = ReturnType<typeof statusOf> &
   Sent<Pick<typeof nodeStatus, "pid" | "addresses" | "canTakeOver">>;
 type Patience = Pick<Call, "patienceMs">;
 
-export function listenAdmin(parts: AdminParts): Promise<HttpServer> {
+export function adminHandler(parts: AdminParts): HttpHandler {
   const view = adminView(parts);
   const join = joinRoute(parts);
-  return parts.clients.listen("admin", (request) => {
+  return (request) => {
     if (request.target.startsWith(KV_PATH))
       return parts.clients.times.timed("kv", () => answerAdmin(request, view));
     if (request.target === JOIN_PATH) return join(request);
     return isPage(request) ? answerPage(request) : answerAdmin(request, view);
-  });
+  };
 }
 
 export function adminView(parts: AdminParts): AdminView {

@@ -3,6 +3,7 @@
  */
 import type { NodeId } from "../../base/ids.ts";
 import type { EventLog, Note } from "../events/event-log.ts";
+import type { Endpoint } from "../os/endpoint.ts";
 import type { Suspicion } from "./store-guard.ts";
 
 export type DaemonOptions = {
@@ -15,6 +16,8 @@ export type DaemonOptions = {
    * read against the mirror.
    */
   readonly paranoidBytesMax?: number | undefined;
+  /** Where the console listens if `listen.console` is not set. */
+  readonly console?: Endpoint | undefined;
   /** Shown by `/status`. */
   readonly version: string;
   /** Logs a plain sentence. */
@@ -42,4 +45,5 @@ export type ReadyLine = {
   readonly nbd: string | null;
   readonly s3: string | null;
   readonly etcd: string | null;
+  readonly console: string | null;
 };

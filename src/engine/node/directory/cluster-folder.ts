@@ -263,10 +263,14 @@ function portRange(): PortRange {
  * is down. Allocating in blocks makes that ten times rarer, and separate CAIRN_PORTS ranges prevent
  * it. `taken` lists the ports of nodes that may be down. Throws USAGE or UNAVAILABLE.
  */
-export async function freePorts(count: number, taken: readonly number[] = []): Promise<number[]> {
+export async function freePorts(
+  count: number,
+  taken: readonly number[] = [],
+  fraction = Math.random(),
+): Promise<number[]> {
   const range = portRange();
   const blocks = Math.floor((range.last - range.first + 1) / count);
-  const drawn = Math.floor(Math.random() * blocks);
+  const drawn = Math.floor(fraction * blocks);
   for (let tries = 0; tries < Math.min(blocks, PORT_TRIES); tries++) {
     const first = range.first + count * ((drawn + tries) % blocks);
     const ports = Array.from({ length: count }, (_, at) => first + at);

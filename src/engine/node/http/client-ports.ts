@@ -67,6 +67,12 @@ export class ClientPorts {
     };
   }
 
+  /** The console leads to S3 and to admin routes, so it wants a client certificate if either port does. */
+  consoleEntrance(): Entrance {
+    const guarded = this.node.tls?.clientCaPorts.includes("admin") === true ? "admin" : "s3";
+    return { ...this.entrance(guarded), slots: this.descriptors.of("s3") };
+  }
+
   listen(port: "admin" | "log", handle: HttpHandler): Promise<HttpServer> {
     return listenHttp(bindable(this.node.listen[port]), handle, HTTP_LIMITS, this.entrance(port));
   }

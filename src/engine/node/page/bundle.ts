@@ -1,15 +1,17 @@
 /**
- * Bundles the page's script and styles from `src/engine/page`. This runs only in a source tree. The
- * build calls it once and replaces this module with the result (scripts/build-binary/page-plugin.ts).
+ * Bundles the script and styles of the status page or the console. This runs only in a source tree. The
+ * build calls it and replaces this module with the results (scripts/build-binary/page-plugin.ts).
  */
 import { join } from "node:path";
 import { invariant } from "../../base/invariant.ts";
 
+/** Its folder in `src/engine`. */
+export type PageName = "page" | "console";
 export type PageBundle = { readonly script: string; readonly styles: string };
 
-export async function pageBundle(): Promise<PageBundle> {
+export async function pageBundle(name: PageName): Promise<PageBundle> {
   const { outputs } = await Bun.build({
-    entrypoints: [join(import.meta.dir, "../../page/main.tsx")],
+    entrypoints: [join(import.meta.dir, `../../${name}/main.tsx`)],
     target: "browser",
     minify: true,
     // Stated here, since a tsconfig.json below node_modules is ignored.

@@ -1,7 +1,7 @@
 /**
- * Serves the files of the page at `/ui/` (docs/operations.md). They are the same on every cluster
- * and hold no data, so they need no token. The policy lets the page load only these files, and
- * talk only to its own node.
+ * Serves the files of the status page at `/ui/` (docs/operations.md), and those of the console. They
+ * are the same on every cluster and hold no data, so they need no token. The policy lets a page load
+ * only these files, and talk only to its own node.
  */
 import {
   errorAnswer,
@@ -11,12 +11,18 @@ import {
   splitTarget,
   textAnswer,
 } from "../../http/types.ts";
-import type { PageBundle } from "./bundle.ts";
+import type { PageBundle, PageName } from "./bundle.ts";
 
-const HEADERS = {
+const PAGES = {
+  page: { scripts: "'self'", command: "cairn status", home: "/ui/" },
+  // Its hash functions are WebAssembly, since browsers offer their own only over HTTPS.
+  console: { scripts: "'self' 'wasm-unsafe-eval'", command: "cairn s3", home: "/" },
+} as const;
+
+const headersOf = (name: PageName): Record<string, string> => ({
   "content-security-policy": [
     "default-src 'none'",
-    "script-src 'self'",
+    `script-src ${PAGES[name].scripts}`,
     "style-src 'self'",
     "img-src 'self'",
     "connect-src 'self'",
@@ -28,19 +34,19 @@ const HEADERS = {
   "x-content-type-options": "nosniff",
   "referrer-policy": "no-referrer",
   "cache-control": "no-cache",
-};
+});
 
-const HTML = `<!doctype html>
+const htmlOf = (name: PageName): string => `<!doctype html>
 <html lang="en">
 <head>
 <meta charset="utf-8">
 <meta name="viewport" content="width=device-width, initial-scale=1">
 <title>Cairn</title>
 <link rel="icon" href="icon.svg">
-<link rel="stylesheet" href="page.css">
-<script type="module" src="page.js"></script>
+<link rel="stylesheet" href="${name}.css">
+<script type="module" src="${name}.js"></script>
 </head>
-<body><noscript>This page needs JavaScript. The command <code>cairn status</code> shows the same state.</noscript></body>
+<body><noscript>This page needs JavaScript. The command <code>${PAGES[name].command}</code> shows the same.</noscript></body>
 </html>
 `;
 
@@ -51,28 +57,34 @@ const ICON = `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 32 32">
 </svg>
 `;
 
-let bundle: Promise<PageBundle> | null = null;
+const bundles: Partial<Record<PageName, Promise<PageBundle>>> = {};
 /** Loaded on first use, so that a node whose page is never opened does not hold it. */
-const bundled = (): Promise<PageBundle> => {
-  bundle ??= import("./bundle.ts").then(({ pageBundle }) => pageBundle());
-  return bundle;
-};
+function bundled(name: PageName): Promise<PageBundle> {
+  bundles[name] ??= import("./bundle.ts").then(({ pageBundle }) => pageBundle(name));
+  return bundles[name];
+}
 
-const FILES = new Map<string, readonly [type: string, text: () => string | Promise<string>]>([
-  ["/ui/", ["text/html", () => HTML]],
-  ["/ui/icon.svg", ["image/svg+xml", () => ICON]],
-  ["/ui/page.js", ["text/javascript", async () => (await bundled()).script]],
-  ["/ui/page.css", ["text/css", async () => (await bundled()).styles]],
-]);
+export async function answerFile(
+  name: PageName,
+  method: string,
+  file: string,
+): Promise<HttpAnswer> {
+  if (method !== "GET" && method !== "HEAD") return methodRefused(method, "GET, HEAD");
+  const found = (type: string, text: string): HttpAnswer =>
+    textAnswer(200, `${type}; charset=utf-8`, text, headersOf(name));
+  if (file === "") return found("text/html", htmlOf(name));
+  if (file === "icon.svg") return found("image/svg+xml", ICON);
+  if (file === `${name}.js`) return found("text/javascript", (await bundled(name)).script);
+  if (file === `${name}.css`) return found("text/css", (await bundled(name)).styles);
+  return errorAnswer("NOT_FOUND", `no such file; the ${name} is at ${PAGES[name].home}`);
+}
 
 export const isPage = ({ target }: HttpRequest): boolean => /^\/ui(?:$|[/?])/.test(target);
 
 export async function answerPage({ method, target }: HttpRequest): Promise<HttpAnswer> {
-  if (method !== "GET" && method !== "HEAD") return methodRefused(method, "GET, HEAD");
   const { path } = splitTarget(target);
   // Relative, so that it also works behind a proxy that adds a prefix.
-  if (path === "/ui") return textAnswer(301, "text/plain", "", { location: "ui/" });
-  const [type, text] = FILES.get(path) ?? [];
-  if (text === undefined) return errorAnswer("NOT_FOUND", "no such file; the page is at /ui/");
-  return textAnswer(200, `${type}; charset=utf-8`, await text(), HEADERS);
+  if (path === "/ui" && (method === "GET" || method === "HEAD"))
+    return textAnswer(301, "text/plain", "", { location: "ui/" });
+  return answerFile("page", method, path.slice("/ui/".length));
 }

@@ -11,6 +11,7 @@ import { invariant } from "../../base/invariant.ts";
 import { futureOf, promised, spawn } from "../../host/task.ts";
 import type { Health, Missing } from "../../http/health.ts";
 import type { Metric } from "../../http/metrics.ts";
+import type { HttpHandler } from "../../http/types.ts";
 import { step } from "../../operations/missing.ts";
 import { unreachedOf } from "../../operations/report.ts";
 import type { LargeReads } from "../../paxos/services/large-read.ts";
@@ -19,6 +20,7 @@ import { startAudits } from "../../s3/api/audit/work.ts";
 import { loadChecksums } from "../../s3/api/checksums.ts";
 import { readWhole } from "../../s3/api/data/jobs.ts";
 import { Gateway } from "../../s3/api/gateway.ts";
+import type { S3Request, S3Response } from "../../s3/api/request.ts";
 import type { ChunksOfMain } from "../../s3/chunks/lane.ts";
 import { LANE_CHUNK } from "../../s3/chunks/lane.ts";
 import { S3Node } from "../../s3/chunks/node.ts";
@@ -28,6 +30,7 @@ import { isUpgraded, isUsed } from "../../s3/metadata/format.ts";
 import { type Answer, type Request, refused } from "../../wire/messages.ts";
 import type { NodeConfig } from "../config/config.ts";
 import { ownUrlOf } from "../config/security-config.ts";
+import { answerConsole, type ConsoleParts } from "../console/answer.ts";
 import type { DataDisks } from "../data-disks/data-disks.ts";
 import type { RequestTimes } from "../http/request-times.ts";
 import type { Entrance } from "../http/server.ts";
@@ -35,6 +38,7 @@ import type { Lanes } from "../lane/lanes.ts";
 import { LanePort } from "../lane/port.ts";
 import type { MovedChannel } from "../link/channel.ts";
 import type { LogPort } from "../log/log-routes.ts";
+import type { Endpoint } from "../os/endpoint.ts";
 import { bindable } from "../os/own-name.ts";
 import { random } from "../os/random.ts";
 import type { Replica } from "../replica/replica.ts";
@@ -68,6 +72,7 @@ export type S3Hooks = {
 export class S3Host {
   /** `http://HOST:PORT`; null if this node has no S3 port. */
   url: string | null = null;
+  consoleUrl: string | null = null;
   readonly secret: ClusterSecret;
   private readonly node: NodeConfig;
   private readonly hooks: S3Hooks;
@@ -76,6 +81,7 @@ export class S3Host {
   private lanes: S3Lanes | null = null;
   private server: LanePort | null = null;
   private port = 0;
+  private console: { readonly port: LanePort; readonly parts: ConsoleParts } | null = null;
   private ports: NodeS3Ports | null = null;
   private table: S3Node | null = null;
   private isClosed = false;
@@ -108,7 +114,10 @@ export class S3Host {
   /** Opens the S3 port, before the store is open. */
   async listen(lanes: Lanes): Promise<void> {
     this.lanes = new S3Lanes(lanes, {
-      answer: (request) => this.hooks.times.timed("s3", () => this.gateway.answer(request)),
+      answer: (request, isConsole) =>
+        isConsole && this.console !== null
+          ? answerConsole(request, this.console.parts)
+          : this.answer(request),
       failed: (error) => this.failed(error),
     });
     this.secret.load();
@@ -118,6 +127,28 @@ export class S3Host {
     this.bind();
     await loadChecksums();
     this.url = ownUrlOf(this.node, { host: at.host, port: this.port });
+  }
+
+  /** Opens the console's port, if the node serves S3. Its clients are served like those of S3. */
+  listenConsole(at: Endpoint, entrance: Entrance, answerAdmin: HttpHandler): void {
+    if (this.url === null) return;
+    const port = new LanePort({
+      at: bindable(at),
+      entrance,
+      connectionsMax: CONNECTIONS_MAX,
+      serve: (client) => this.openLanes().serve({ ...client, isConsole: true }),
+    });
+    const parts: ConsoleParts = {
+      about: () => ({
+        timeMs: Date.now(),
+        s3: this.url,
+        hasAdminToken: this.node.adminToken !== null,
+      }),
+      s3: (request) => this.answer(request),
+      answerAdmin,
+    };
+    this.console = { port, parts };
+    this.consoleUrl = ownUrlOf(this.node, { host: at.host, port: port.port });
   }
 
   open(disk: Disk, replica: Replica): void {
@@ -239,6 +270,7 @@ export class S3Host {
 
   async close(): Promise<void> {
     if (this.isClosed) return;
+    this.console?.port.stop();
     this.server?.stop();
     this.server = null;
     await this.lanes?.closeClients(STOP_GRACE_MS);
@@ -247,6 +279,10 @@ export class S3Host {
     this.table = null;
     this.ports?.close();
     this.lanes?.closeChunks();
+  }
+
+  private answer(request: S3Request): Promise<S3Response | null> {
+    return this.hooks.times.timed("s3", () => this.gateway.answer(request));
   }
 
   private openLanes(): S3Lanes {
@@ -260,7 +296,7 @@ export class S3Host {
       at: bindable({ host, port: this.port }),
       entrance: this.hooks.entrance,
       connectionsMax: CONNECTIONS_MAX,
-      serve: (client) => this.openLanes().serve(client),
+      serve: (client) => this.openLanes().serve({ ...client, isConsole: false }),
     });
     this.port = this.server.port;
   }

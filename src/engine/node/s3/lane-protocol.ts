@@ -42,6 +42,7 @@ export type PackedRequestHead = readonly [
   address: string,
   tlsVersion: number | null,
   headers: readonly (readonly [string, string])[],
+  isConsole: boolean,
 ];
 
 export type S3OfMain = {

@@ -71,7 +71,7 @@ export class S3Lane {
   private readonly main: Pipe<S3OfMain>;
   private readonly open = new Map<number, Open>();
   private lastRequest = 0;
-  private readonly servers = new S3Servers(() => this.newHandler());
+  private readonly servers = new S3Servers((isConsole) => this.newHandler(isConsole));
   private chunks: Chunks | null = null;
   private checksums: Promise<void> | null = null;
 
@@ -142,7 +142,7 @@ export class S3Lane {
     return open.request;
   }
 
-  private newHandler(): S3Handler {
+  private newHandler(isConsole: boolean): S3Handler {
     let last: Open | null = null;
     let smallRun = 0;
     return {
@@ -150,17 +150,17 @@ export class S3Lane {
         smallRun = last?.hasJob === false && request.isSmall ? smallRun + 1 : 0;
         if (smallRun >= SMALL_RUN_MAX && !request.isSecure) return null;
         last = { request, response: Promise.withResolvers(), hasJob: false };
-        return this.answer(last);
+        return this.answer(last, isConsole);
       },
       failed: (error) => this.failed(error),
     };
   }
 
-  private answer(open: Open): Promise<ClientResponse> {
+  private answer(open: Open, isConsole: boolean): Promise<ClientResponse> {
     const { request } = open;
     const { method, target, address, tlsVersion, headers } = request;
     const id = ++this.lastRequest;
-    const head: PackedRequestHead = [method, target, address, tlsVersion, [...headers]];
+    const head: PackedRequestHead = [method, target, address, tlsVersion, [...headers], isConsole];
     this.open.set(id, open);
     request.onGone = () => this.open.has(id) && this.main.tell("gone", id);
     this.main.tell("request", id, JSON.stringify(head), request.peekArrived());

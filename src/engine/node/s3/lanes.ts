@@ -13,7 +13,6 @@ import type { S3Request, S3Response } from "../../s3/api/request.ts";
 import type { ChunksOfLane, ChunksOfMain } from "../../s3/chunks/lane.ts";
 import type { LaneEnd, LaneEnds } from "../../s3/chunks/store.ts";
 import type { Lane, Lanes } from "../lane/lanes.ts";
-import type { MovedClient } from "../lane/port.ts";
 import type { MovedChannel } from "../link/channel.ts";
 import type { ClientRequest, S3Handler } from "./connection.ts";
 import { type PackedRequestHead, resultOf, type S3OfLane, type S3OfMain } from "./lane-protocol.ts";
@@ -24,7 +23,7 @@ const LATE_MS = 1_000;
 
 export type GatewayHooks = {
   /** Null if the request has no lane and needs one. */
-  answer(request: S3Request): Promise<S3Response | null>;
+  answer(request: S3Request, isConsole: boolean): Promise<S3Response | null>;
   failed(error: unknown): void;
 };
 
@@ -38,7 +37,7 @@ export class S3Lanes implements LaneJobs {
   private chunks: { readonly ends: LaneEnd[]; readonly main: ChunksOfMain } | null = null;
   /** The first lane removes the drafts of the last process, and must not take another lane's for one. */
   private mayStartMore = false;
-  private readonly servers = new S3Servers(() => this.newHandler());
+  private readonly servers = new S3Servers((isConsole) => this.newHandler(isConsole));
 
   constructor(lanes: Lanes, hooks: GatewayHooks) {
     this.lanes = lanes;
@@ -57,7 +56,7 @@ export class S3Lanes implements LaneJobs {
   }
 
   /** Resolves when the connection has ended. */
-  async serve(accepted: MovedClient): Promise<void> {
+  async serve(accepted: S3Client): Promise<void> {
     const server = this.servers.current;
     for (let client: S3Client | null = accepted; client !== null; ) {
       const bulky: S3Client | null = client.pem === null ? await server.serve(client) : client;
@@ -97,10 +96,10 @@ export class S3Lanes implements LaneJobs {
     ]);
   }
 
-  private newHandler(): S3Handler {
+  private newHandler(isConsole: boolean): S3Handler {
     const { hooks } = this;
     return {
-      answer: (request) => (request.isSmall ? hooks.answer(withoutLane(request)) : null),
+      answer: (request) => (request.isSmall ? hooks.answer(withoutLane(request), isConsole) : null),
       failed: (error) => hooks.failed(error),
     };
   }
@@ -187,33 +186,36 @@ class JoinedLane {
 
   private async answer(
     id: number,
-    [method, target, address, tlsVersion, headers]: PackedRequestHead,
+    [method, target, address, tlsVersion, headers, isConsole]: PackedRequestHead,
     arrived: Uint8Array | null,
   ): Promise<void> {
     const { pipe } = this;
     const open: Open = { isGone: false };
     this.open.set(id, open);
-    const response = await this.hooks.answer({
-      method,
-      target,
-      headers: new Map(headers),
-      address,
-      isSecure: tlsVersion !== null,
-      tlsVersion,
-      isGone: () => open.isGone,
-      sendAhead: (head, text) => pipe.tell("sendAhead", id, head, text),
-      read: async (offset) =>
-        arrived === null
-          ? resultOf(await promised(pipe.call("read", id, offset)))
-          : pieceAt(arrived, offset),
-      lane: {
-        store: (...job) => promised(pipe.call("store", id, ...job)).then(resultOf),
-        download: (head, plan, ended) => {
-          open.ended = ended;
-          return promised(pipe.call("download", id, textOf(head), plan));
+    const response = await this.hooks.answer(
+      {
+        method,
+        target,
+        headers: new Map(headers),
+        address,
+        isSecure: tlsVersion !== null,
+        tlsVersion,
+        isGone: () => open.isGone,
+        sendAhead: (head, text) => pipe.tell("sendAhead", id, head, text),
+        read: async (offset) =>
+          arrived === null
+            ? resultOf(await promised(pipe.call("read", id, offset)))
+            : pieceAt(arrived, offset),
+        lane: {
+          store: (...job) => promised(pipe.call("store", id, ...job)).then(resultOf),
+          download: (head, plan, ended) => {
+            open.ended = ended;
+            return promised(pipe.call("download", id, textOf(head), plan));
+          },
         },
       },
-    });
+      isConsole,
+    );
     invariant(response !== null, "a request that has a lane gets its response");
     if (response.download !== undefined) return;
     this.open.delete(id);

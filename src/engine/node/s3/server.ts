@@ -10,12 +10,15 @@ import { S3_LIMITS, S3Connection, type S3Handler, type S3Limits } from "./connec
 const CHECKS_PER_DEADLINE = 4;
 
 export type S3Client = MovedClient & {
+  /** It came to the console's port. */
+  readonly isConsole: boolean;
   /** It begins with the request that another thread has declined. */
   readonly unread?: Uint8Array;
   /** The port has closed meanwhile, so the connection ends after that request. */
   readonly isLast?: boolean;
 };
 
+type NewHandler = (isConsole: boolean) => S3Handler;
 type Served = { readonly connection: S3Connection; ended(): void };
 type Socket = Bun.Socket<Served | null>;
 
@@ -34,21 +37,21 @@ const handlers: Bun.SocketHandler<Served | null> = {
 
 export class S3Server {
   isClosed = false;
-  private readonly newHandler: () => S3Handler;
+  private readonly newHandler: NewHandler;
   private readonly limits: S3Limits;
   private readonly connections = new Map<S3Connection, Promise<void>>();
   private checker: Timer | null = null;
 
   /** Each connection gets a handler of its own. */
-  constructor(newHandler: () => S3Handler, limits: S3Limits) {
+  constructor(newHandler: NewHandler, limits: S3Limits) {
     this.newHandler = newHandler;
     this.limits = limits;
   }
 
   /** Resolves with null when the connection has ended, or with the client if it leaves this thread. */
-  async serve({ fd, pem, unread, isLast }: S3Client): Promise<S3Client | null> {
+  async serve({ fd, pem, isConsole, unread, isLast }: S3Client): Promise<S3Client | null> {
     const { limits, connections } = this;
-    const handler = this.newHandler();
+    const handler = this.newHandler(isConsole);
     let leaving: S3Client | null = null;
     const { promise, resolve } = Promise.withResolvers<void>();
     const open = (raw: Socket): void => {
@@ -58,7 +61,7 @@ export class S3Server {
       const socket = pem === null ? raw : startTls(raw, { pem }, handlers)[1];
       const leave = (rest: Uint8Array): void => {
         const moved = releaseSocket(raw);
-        if (moved !== null) leaving = { fd: moved, pem, unread: rest };
+        if (moved !== null) leaving = { fd: moved, pem, isConsole, unread: rest };
       };
       const tlsVersion = (): number | null =>
         pem === null ? null : Number(socket.getTLSVersion().slice("TLSv".length));
@@ -106,11 +109,11 @@ export class S3Server {
 /** The port closes while its node is not ready. Each time that it is open has a server of its own. */
 export class S3Servers {
   current: S3Server;
-  private readonly newHandler: () => S3Handler;
+  private readonly newHandler: NewHandler;
   /** Their requests are finishing. */
   private readonly draining = new Set<S3Server>();
 
-  constructor(newHandler: () => S3Handler) {
+  constructor(newHandler: NewHandler) {
     this.newHandler = newHandler;
     this.current = new S3Server(newHandler, S3_LIMITS);
   }

@@ -21,6 +21,7 @@ import { lockFile } from "../os/lock.ts";
 import { daemonEnvironment, selfCommand } from "../os/self.ts";
 import { Silence } from "../os/silence.ts";
 import { startCommand } from "../os/start-command.ts";
+import { CONSOLE_VARIABLE } from "./console-ports.ts";
 import { logWords, nodeLine, ownLine, type UpLog } from "./node-lines.ts";
 
 /**
@@ -52,6 +53,8 @@ export type ClusterOptions = {
   readonly keepsLeases?: boolean;
   readonly paranoidBytesMax?: number | undefined;
   readonly restart: boolean;
+  /** In the order of the nodes. */
+  readonly consolePorts?: readonly number[];
   readonly log: UpLog;
   /** Prints one log line. */
   readonly note: (text: string) => void;
@@ -160,11 +163,12 @@ export class ClusterProcesses {
     if (this.options.keepsLeases === true) words.push("--no-lease-expiry");
     if (this.options.paranoidBytesMax !== undefined)
       words.push("--paranoid", "--paranoid-max", String(this.options.paranoidBytesMax));
+    const consolePort = this.options.consolePorts?.[this.cluster.nodes.indexOf(node)];
     const child: Child = Bun.spawn(selfCommand(...words), {
       stdin: "pipe",
       stdout: "pipe",
       stderr: "pipe",
-      env: daemonEnvironment(),
+      env: { ...daemonEnvironment(), [CONSOLE_VARIABLE]: String(consolePort ?? "") },
     });
     this.children.add(child);
     void child.exited.then(() => this.children.delete(child));

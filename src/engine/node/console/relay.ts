@@ -1,0 +1,69 @@
+/**
+ * Hands `/s3?path=/BUCKET/KEY&…` to the node's S3 gateway, and makes its response harmless in the
+ * console's origin. The path travels in the query, where browsers and proxies leave `..` and `//` alone.
+ */
+import { EngineError } from "../../base/errors.ts";
+import type { ResponseHead } from "../../s3/api/data/plans.ts";
+import {
+  encode,
+  encodePath,
+  parseQuery,
+  type S3Request,
+  type S3Response,
+} from "../../s3/api/request.ts";
+import { PLAIN_IMAGE, SIGNED_HOST, TYPE_HEADER } from "./about.ts";
+
+const KEPT_HEADER =
+  /^(content-(length|range|encoding)|accept-ranges|etag|last-modified|retry-after|x-amz-.*)$/;
+
+export async function relayS3(
+  request: S3Request,
+  gateway: (request: S3Request) => Promise<S3Response | null>,
+): Promise<S3Response | null> {
+  const { method, target, lane } = request;
+  const query = parseQuery(target.slice("/s3?".length));
+  const path = query.get("path") ?? "";
+  query.delete("path");
+  const headers = new Map(request.headers).set("host", SIGNED_HOST);
+  // Without an origin, the bucket's CORS rules do not apply.
+  headers.delete("origin");
+  // Any other scheme is meant for a proxy.
+  if (headers.get("authorization")?.startsWith("AWS") === false) headers.delete("authorization");
+  const isLink = query.has("X-Amz-Signature") && (method === "GET" || method === "HEAD");
+  // Another site could send an unsigned request from an address that a policy trusts.
+  if (!isLink && !headers.has("authorization"))
+    throw new EngineError("NOT_ALLOWED", "the console's port takes only signed requests");
+  const parameters = [...query].map((pair) => pair.map(encode).join("="));
+  const response = await gateway({
+    ...request,
+    target: `${encodePath(path)}?${parameters.join("&")}`,
+    headers,
+    sendAhead: (head, text) => request.sendAhead(harmless(head, path), text),
+    lane: lane && {
+      store: lane.store,
+      download: (head, plan, ended) => lane.download(harmless(head, path), plan, ended),
+    },
+  });
+  return response && { ...response, ...harmless(response, path) };
+}
+
+function harmless({ status, headers }: ResponseHead, path: string): ResponseHead {
+  const type = headers["content-type"] ?? "";
+  const name = path.slice(path.lastIndexOf("/") + 1);
+  const kept = Object.entries(headers).filter(([header]) => KEPT_HEADER.test(header));
+  return {
+    status,
+    headers: {
+      ...Object.fromEntries(kept),
+      [TYPE_HEADER]: type,
+      "content-type": PLAIN_IMAGE.test(type) ? type : "application/octet-stream",
+      // A browser would report a refused download without its reason.
+      ...(status >= 400
+        ? { "content-type": "text/plain; charset=utf-8" }
+        : { "content-disposition": `attachment; filename*=UTF-8''${encode(name)}` }),
+      "content-security-policy": "sandbox; default-src 'none'; frame-ancestors 'none'",
+      "x-content-type-options": "nosniff",
+      "cache-control": "no-store",
+    },
+  };
+}

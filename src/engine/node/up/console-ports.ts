@@ -1,0 +1,26 @@
+/**
+ * The consoles of `cairn up`. Each node is told its port in a variable, since an earlier release would
+ * refuse a `config.toml` that names one. A cluster gets the same ports each time, if they are free.
+ */
+import { EngineError } from "../../base/errors.ts";
+import { type Cluster, freePorts } from "../directory/cluster-folder.ts";
+import { servicePortsBeside } from "../directory/service-ports.ts";
+import { type Endpoint, LOOPBACK_HOST } from "../os/endpoint.ts";
+
+export const CONSOLE_VARIABLE = "CAIRN_UP_CONSOLE_PORT";
+
+/** One for each node, or none if too few are free. */
+export async function consolePorts({ nodes, id }: Cluster): Promise<number[]> {
+  const taken = nodes.flatMap(({ peer, admin, log }) => [peer.port, admin.port, log.port]);
+  taken.push(...(await servicePortsBeside(nodes[0]?.dir ?? "")));
+  return freePorts(nodes.length, taken, Bun.hash.crc32(id) / 2 ** 32).catch((error: unknown) => {
+    if (error instanceof EngineError && error.code === "UNAVAILABLE") return [];
+    throw error;
+  });
+}
+
+/** Null unless this process is a node of `cairn up`. */
+export function consoleOfUp(): Endpoint | null {
+  const port = Number(process.env[CONSOLE_VARIABLE]);
+  return port > 0 ? { host: LOOPBACK_HOST, port } : null;
+}
