@@ -1,6 +1,7 @@
 /** A log that is read through caches, rate limits and buckets. */
 import { afterAll, expect, test } from "bun:test";
 import { fromUtf8 } from "../../src/engine/base/bytes.ts";
+import { EngineError } from "../../src/engine/base/errors.ts";
 import { urlSource } from "../../src/engine/client/log.ts";
 import { patientSource } from "../../src/engine/client/patiently.ts";
 
@@ -43,4 +44,14 @@ test("a tile that is late is awaited, and a partial one may have been replaced",
   expect(await read(partial, { [partial]: [404, 200] })).toEqual(["body", 100]);
   expect(await read(partial, { [partial]: [403], [full]: [200] })).toEqual([null, 0]);
   expect(await read(full, {})).toEqual(["LOG_ENCODING", 10_000]);
+});
+
+test("a log without a first checkpoint is not waited for", async () => {
+  let askedCount = 0;
+  const log = {
+    read: () => Promise.reject(new EngineError("LOG_UNINITIALISED", `answer ${++askedCount}`)),
+  };
+  const patience = { waitMs: 0, triesMin: 3, clock: { nowMs: () => 0, pause: async () => {} } };
+  const reading = patientSource(log, patience, "LOG_ENCODING").read("checkpoint");
+  await expect(reading).rejects.toThrow("answer 1");
 });

@@ -63,8 +63,12 @@ export function unlessWebPage<Body extends Uint8Array | null>(body: Body): Body 
   return body;
 }
 
-const mayPass = (error: EngineError): boolean =>
-  error instanceof Refused ? PASSING_STATUSES.includes(error.answer.status) : error.row.retryable;
+function mayPass(error: EngineError): boolean {
+  // A log without a first checkpoint waits for its operator.
+  if (error.code === "LOG_UNINITIALISED") return false;
+  if (error instanceof Refused) return PASSING_STATUSES.includes(error.answer.status);
+  return error.row.retryable;
+}
 
 export async function patiently<T>(patience: Patience, ask: () => Promise<T>): Promise<T> {
   const { waitMs, triesMin = 1, progress, clock = REAL_CLOCK } = patience;
