@@ -20,6 +20,7 @@ import { backgroundMutants } from "./table/s3-background.ts";
 import { expiryMutants } from "./table/s3-expiry.ts";
 import { lockMutants } from "./table/s3-lock.ts";
 import { scrubMutants } from "./table/scrubs.ts";
+import { settingsMutants } from "./table/settings.ts";
 import { snapshotMutants } from "./table/snapshot.ts";
 import { storeMutants } from "./table/store.ts";
 import { syncMutants } from "./table/sync.ts";
@@ -34,6 +35,7 @@ export const mutants: readonly Mutant[] = [
   ...witnessMutants,
   ...paxosMutants,
   ...foundingMutants,
+  ...settingsMutants,
   ...storeMutants,
   ...syncMutants,
   ...s3Mutants,

@@ -3,7 +3,8 @@
 import { expect, test } from "bun:test";
 import { chmodSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { startSettingsOf } from "../../src/cmd/node/start-options.ts";
+import { presetsOf, startSettingsOf } from "../../src/cmd/node/start-options.ts";
+import { nextChance, prng } from "../../src/engine/base/prng.ts";
 import { withValues } from "../../src/engine/node/config/checked-edit.ts";
 import { loadNode } from "../../src/engine/node/config/config.ts";
 import { exposedFiles } from "../../src/engine/node/config/key-files.ts";
@@ -118,4 +119,72 @@ test("with TLS, a node that listens on one address tells clients the name in its
   expect(urlFor({}, "10.9.9.9")).toBe("https://10.9.9.9:7105");
   expect(urlFor(null, "10.0.0.1")).toBe("http://10.0.0.1:7105");
   expect(urlFor(null, "0.0.0.0")).toBe("http://alpha:7105");
+});
+
+/** The config after a start with these variables. */
+async function startedWith(dir: string, variables: Record<string, string>) {
+  const options = Object.entries(variables).flatMap(([name, value]) =>
+    value ? [[name.slice("CAIRN_".length).toLowerCase().replaceAll("_", "-"), value]] : [],
+  );
+  Object.assign(process.env, variables);
+  try {
+    await applySettings(await startSettingsOf({ dir, ...Object.fromEntries(options) }));
+  } finally {
+    for (const name of Object.keys(variables)) delete process.env[name];
+  }
+  return Bun.TOML.parse(await Bun.file(join(dir, "config.toml")).text());
+}
+
+test("any settings stay while they are left out, and are undone by empty ones", async () => {
+  await using node = await prepared();
+  writeFileSync(node.file, "token-in-a-file-0123456789");
+  const groups = [
+    { CAIRN_TLS_CERT: "/c", CAIRN_TLS_KEY: "/k", CAIRN_TLS_CA: "/a", CAIRN_TLS_CLIENT_CA: "/cc" },
+    { CAIRN_ZONE: "east" },
+    { CAIRN_DATA_DIRS: "/mnt/one,/mnt/two" },
+    { CAIRN_ADMIN_TOKEN: SECOND },
+    { CAIRN_READ_TOKEN_FILE: node.file },
+    { CAIRN_LOG_TOKEN: "log-token-0123456789" },
+    { CAIRN_LISTEN: "10.0.0.9" },
+  ];
+  const secret = { CAIRN_SECRET: FIRST };
+  const filled = (config) => Object.entries(config).filter(([, it]) => Object.keys(it).length > 0);
+  const plain = filled(await startedWith(node.dir, { ...secret, CAIRN_LISTEN: "" }));
+  const dice = prng(1);
+  for (let round = 0; round < 20; round++) {
+    const given = Object.assign(
+      {},
+      groups[round % 7],
+      ...groups.filter(() => nextChance(dice, 0.4)),
+    );
+    const changed = await startedWith(node.dir, { ...secret, ...given });
+    expect(filled(changed)).not.toEqual(plain);
+    expect(await startedWith(node.dir, {})).toEqual(changed);
+    const emptied = Object.fromEntries(Object.keys(given).map((name) => [name, ""]));
+    expect(filled(await startedWith(node.dir, { ...secret, ...emptied }))).toEqual(plain);
+  }
+});
+
+test("the file of further settings wins over an empty variable, and removes a key by an empty string", async () => {
+  await using node = await prepared();
+  writeFileSync(node.file, '[node]\nzone = "east"\n[listen]\netcd = ""\ns3 = "10.0.0.7:9000"\n');
+  const config = await startedWith(node.dir, { CAIRN_CONFIG: node.file, CAIRN_ZONE: "" });
+  expect([config.node.zone, config.listen.etcd]).toEqual(["east", undefined]);
+  expect((await startedWith(node.dir, { CAIRN_LISTEN: "::" })).listen).toMatchObject({
+    peer: "[::]:7101",
+    admin: "[::]:7102",
+    nbd: "127.0.0.1:7104",
+    s3: "10.0.0.7:9000",
+  });
+});
+
+test("a key or a mode that cannot work is refused before the directory is touched", async () => {
+  await using node = await prepared();
+  writeFileSync(node.file, "short\n");
+  const key = { "s3-access-key": "app", "s3-secret-key-file": node.file };
+  await expect(presetsOf(key)).rejects.toThrow("8 to 128 bytes");
+  await expect(presetsOf({ "s3-access-key": "app" })).rejects.toThrow("needs both");
+  await expect(startSettingsOf({ dir: ".", single: true, peers: "a=alpha" })).rejects.toThrow(
+    "--single and --peers exclude each other",
+  );
 });

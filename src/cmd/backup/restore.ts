@@ -170,7 +170,8 @@ async function restoreAll(ctx: Restoring): Promise<void> {
 }
 
 async function placedAt(list: string): Promise<PlacedNode[]> {
-  const { listenAddresses, parsePeers } = await import("../../engine/node/join/settings.ts");
+  const { listenAddresses } = await import("../../engine/node/join/listen.ts");
+  const { parsePeers } = await import("../../engine/node/join/settings.ts");
   const peers = parsePeers(list);
   return await Promise.all(
     peers.map(async (peer) => ({ ...peer, listen: await listenAddresses(peer, peers, null) })),

@@ -138,7 +138,7 @@ function readOptions(
   };
 }
 
-/** An empty variable counts as unset. */
+/** An empty variable gives the option no value. */
 function fromVariable(option: OptionSpec): (string | number | boolean)[] | undefined {
   const name = variableOf(option);
   const value = option.hasVariable === true ? process.env[name] : undefined;

@@ -33,7 +33,7 @@ export type OptionSpec = {
   readonly means: string;
 };
 
-export const variableOf = ({ name }: OptionSpec): string =>
+export const variableOf = ({ name }: Pick<OptionSpec, "name">): string =>
   `CAIRN_${name.toUpperCase().replaceAll("-", "_")}`;
 
 export type ArgSpec = {

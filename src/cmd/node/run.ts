@@ -9,7 +9,7 @@ import { command } from "../cli/spec.ts";
 import { aborted, inputEnd } from "../cli/until-told.ts";
 import { versionLine } from "../cli/version.ts";
 import { logFormatOption, logLevelOf, logLevelOption } from "./log-options.ts";
-import { startOptions, startSettingsOf } from "./start-options.ts";
+import { presetsOf, startOptions, startSettingsOf, wantsConsole } from "./start-options.ts";
 
 export const paranoidMaxOption = {
   name: "paranoid-max",
@@ -24,7 +24,7 @@ export const nodeRun = command({
   finishesUnread: true,
   summary: "Run a node in the foreground",
   details:
-    "With --name, --peers and --secret-file, the directory may be empty. The node then founds the cluster once all peers run and are empty. If they are a cluster already, it joins them, or takes the place of its own lost disk.\nAn option's variable counts if the option is not given: CAIRN_SECRET_FILE for --secret-file, and so on. CAIRN_SECRET, CAIRN_ADMIN_TOKEN, CAIRN_READ_TOKEN and CAIRN_LOG_TOKEN take the values themselves. Settings are written into config.toml, and stay there.",
+    "With --single, or with --name, --peers and --secret-file, the directory may be empty. The node then founds the cluster once all peers run and are empty. If they are a cluster already, it joins them, or takes the place of its own lost disk.\nAn option's variable counts if the option is not given: CAIRN_SECRET_FILE for --secret-file, and so on. CAIRN_SECRET, CAIRN_ADMIN_TOKEN, CAIRN_READ_TOKEN, CAIRN_LOG_TOKEN and CAIRN_S3_SECRET_KEY take the values themselves. Settings are written into config.toml, and stay there until an empty value removes them.",
   args: [],
   options: [
     ...startOptions,
@@ -65,6 +65,7 @@ export const nodeRun = command({
   ],
   examples: [
     "cairn node run --dir ./cluster/a",
+    "cairn node run --dir ./data --single --s3-buckets docs,site:public",
     "cairn node run --dir /var/lib/cairn --name a --peers a=alpha,b=beta,c=gamma --secret-file /etc/cairn/secret",
   ],
   async run(ctx) {
@@ -73,14 +74,17 @@ export const nodeRun = command({
     const { ALL_TOKEN_NAMES } = await import("../../engine/node/config/security-config.ts");
     const { startRepairing } = await import("../../engine/node/daemon/restarts.ts");
     const { EventLog } = await import("../../engine/node/events/event-log.ts");
+    const { consoleAddress } = await import("../../engine/node/join/listen.ts");
+    const { singleSettings } = await import("../../engine/node/join/single.ts");
     const { prepareNode, watchPeers } = await import("../../engine/node/join/start.ts");
     const stdinEnd = ctx.options.stdin ? inputEnd() : new Promise<null>(() => {});
     const stop = new AbortController();
     const { signal } = stop;
     void Promise.race([stdinEnd, aborted(ctx.signal)]).then(() => stop.abort());
     try {
-      const settings = await startSettingsOf(ctx.options);
-      becomeOwnerOf(settings.dir, process.execPath);
+      const given = await startSettingsOf(ctx.options);
+      const presets = await presetsOf(ctx.options);
+      becomeOwnerOf(given.dir, process.execPath);
       const secrets: (string | null)[] = [];
       const events = new EventLog({
         write: ctx.note,
@@ -88,6 +92,9 @@ export const nodeRun = command({
         format: ctx.options["log-format"],
         secrets,
       });
+      if (process.env["CAIRN_S3_SECRET_KEY"] && presets?.key == null)
+        events.warn("CAIRN_S3_SECRET_KEY makes no key without CAIRN_S3_ACCESS_KEY", {});
+      const settings = given.isSingle ? await singleSettings(given, events) : given;
       const node = await prepareNode(settings, events, signal);
       if (node === null) return;
       secrets.push(...ALL_TOKEN_NAMES.map((name) => node[name]));
@@ -100,7 +107,10 @@ export const nodeRun = command({
         signal,
         merge: !ctx.options["no-merge"],
         keepsLeases: ctx.options["no-lease-expiry"],
-        listed: settings.peers?.map(({ name }) => name),
+        listed: settings.peers ?? undefined,
+        presets,
+        console: wantsConsole(ctx.options, settings) ? consoleAddress(node) : null,
+        leavesZone: "zone" in (settings.values["node"] ?? {}),
         paranoidBytesMax: ctx.options.paranoid ? ctx.options["paranoid-max"] : undefined,
         version: versionLine,
         note: events.note,
@@ -113,6 +123,8 @@ export const nodeRun = command({
       if (daemon === null) return;
       const { id, pid, admin } = daemon.ready;
       events.info("node started", { node: id, version: versionLine, pid, admin });
+      const { s3, console } = daemon.ready;
+      if (console !== null) events.info("console started", { console, s3: s3 ?? "" });
       try {
         await tell(daemon.ready);
         const checked = settings.peers && watchPeers(node, settings.peers, events, signal);

@@ -4,15 +4,22 @@
 import { resolve } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
 import { nodeId } from "../../engine/base/ids.ts";
-import type { StartSettings } from "../../engine/node/join/settings.ts";
+import type { StartSettings, Values } from "../../engine/node/join/settings.ts";
 import { namedFolder } from "../../engine/node/os/make-folder.ts";
-import type { Context } from "../cli/spec.ts";
+import type { Presets } from "../../engine/s3/admin/presets.ts";
+import { type Context, variableOf } from "../cli/spec.ts";
 
 const text = <const Name extends string>(name: Name, value: string, means: string) =>
   ({ name, form: "string", value, means, hasVariable: true }) as const;
 
 export const startOptions = [
   { ...text("dir", "DIR", "the node's directory"), default: "." },
+  {
+    name: "single",
+    form: "flag",
+    hasVariable: true,
+    means: "be a cluster of one, which needs no peers and makes its own secret",
+  },
   text("name", "NAME", "which of the peers this node is"),
   text(
     "peers",
@@ -30,7 +37,7 @@ export const startOptions = [
     hasVariable: true,
     means: "join a running cluster without a vote",
   },
-  text("listen", "HOST", "the address on which a new node listens (default: all)"),
+  text("listen", "HOST", "the address on which the node listens (default: all)"),
   text(
     "zone",
     "NAME",
@@ -44,66 +51,140 @@ export const startOptions = [
   text("tls-key", "FILE", "its private key"),
   text("tls-ca", "FILE", "the authorities of the other nodes' certificates"),
   text("tls-client-ca", "FILE", "the authorities whose client certificates are required"),
+  {
+    name: "console",
+    form: "flag",
+    hasVariable: true,
+    means: "serve the console on port 7107 (default: with --single)",
+  },
+  text("s3-access-key", "ID", "an access key with all rights, which the node creates"),
+  text("s3-access-key-file", "FILE", "the same from a file"),
+  text("s3-secret-key-file", "FILE", "its secret"),
+  text(
+    "s3-buckets",
+    "NAME[:WORD…],…",
+    "buckets that the node creates; the words are public, versioned, audited and cors",
+  ),
   text("config", "FILE", "further settings, as in config.toml"),
 ] as const;
 
 type Options = Context<typeof startOptions>["options"];
 type Table = Record<string, unknown>;
+type TextName = Extract<(typeof startOptions)[number], { form: "string" }>["name"];
+/** The keys of one section that one option changes. An undefined value removes its key. */
+type Change = readonly [section: string, table: Table];
 
-const defined = (table: Table): Table =>
-  Object.fromEntries(Object.entries(table).filter(([, value]) => value !== undefined));
+const KEY_FILE_LIMIT = { of: "a key", bytesMax: 1_024 };
+
+/** Empty if the setting is to be removed, and undefined if it stays as it is. */
+function givenIn(options: Options, name: TextName): string | undefined {
+  return options[name] ?? (process.env[variableOf({ name })] === "" ? "" : undefined);
+}
+
+const setsAny = (table: Table): boolean => Object.values(table).some((each) => each !== undefined);
 
 /** A token is given as a file, or else in a variable: a command line is no place for one. */
-function tokenValues(setting: string, file: string | undefined, variable: string): Table | null {
-  const value = process.env[variable]?.trim() || undefined;
-  if (file === undefined && value === undefined) return null;
+function tokenValues(setting: string, file: string | undefined, value?: string): Table {
+  if (file === undefined && value === undefined) return {};
+  if (value && !file) return { [setting]: value, [`${setting}File`]: undefined };
   const old = `old${setting.charAt(0).toUpperCase()}${setting.slice(1)}`;
-  if (file === undefined) return { [setting]: value, [`${setting}File`]: undefined };
-  return { [setting]: undefined, [old]: undefined, [`${setting}File`]: resolve(file) };
+  const path = file ? resolve(file) : undefined;
+  return { [setting]: undefined, [old]: undefined, [`${setting}File`]: path };
+}
+
+function tokenChangesOf(options: Options): Change[] {
+  const token = (setting: string, option: TextName, variable: string): Table =>
+    tokenValues(setting, givenIn(options, option), process.env[variable]?.trim());
+  const admin = token("adminToken", "admin-token-file", "CAIRN_ADMIN_TOKEN");
+  const secret = token(setsAny(admin) ? "joinToken" : "adminToken", "secret-file", "CAIRN_SECRET");
+  if (options.peers !== undefined && !setsAny(secret) && !setsAny(admin))
+    throw new EngineError(
+      "BAD_OPTION",
+      "--peers needs --secret-file; `openssl rand -hex 32` makes a secret",
+    );
+  // The secret becomes the admin token again, so it is no longer a join token.
+  const isUndone = Object.keys(admin).length > 0 && !setsAny(admin);
+  return [
+    isUndone ? tokenValues("joinToken", "") : {},
+    admin,
+    secret,
+    token("readToken", "read-token-file", "CAIRN_READ_TOKEN"),
+    token("logToken", "log-token-file", "CAIRN_LOG_TOKEN"),
+  ].map((table) => ["listen", table]);
+}
+
+function changesOf(options: Options): Change[] {
+  /** The further keys need the first, and are removed with it. */
+  const value = (name: TextName, read: (text: string) => unknown, ...keys: string[]): Table => {
+    const given = givenIn(options, name);
+    if (given === undefined) return {};
+    if (given === "") return Object.fromEntries(keys.map((key) => [key, undefined]));
+    return { [keys[0] ?? name]: read(given) };
+  };
+  const folders = (list: string): string[] =>
+    list.split(",").map((dir) => namedFolder("--data-dirs", dir));
+  return [
+    ["node", value("zone", String, "zone")],
+    ["data", value("data-dirs", folders, "dirs", "useOwnDir")],
+    ...tokenChangesOf(options),
+    ["tls", value("tls-cert", resolve, "cert", "clientCert", "clientKey")],
+    ["tls", value("tls-key", resolve, "key")],
+    ["tls", value("tls-ca", resolve, "ca")],
+    ["tls", value("tls-client-ca", resolve, "clientCa", "clientCaPorts", "clientCertAuth")],
+  ];
 }
 
 /** Throws BAD_OPTION, BAD_CONFIG. */
 export async function startSettingsOf(options: Options): Promise<StartSettings> {
   const { merged, parsePeers, readValues } = await import("../../engine/node/join/settings.ts");
-  const path = (name: `tls-${"cert" | "key" | "ca" | "client-ca"}`): string | undefined =>
-    options[name] && resolve(options[name]);
-  const admin = tokenValues("adminToken", options["admin-token-file"], "CAIRN_ADMIN_TOKEN");
-  const secret = tokenValues(
-    admin ? "joinToken" : "adminToken",
-    options["secret-file"],
-    "CAIRN_SECRET",
-  );
-  if (options.peers !== undefined && (secret ?? admin) === null)
+  if (options.single && options.peers !== undefined)
     throw new EngineError(
       "BAD_OPTION",
-      "--peers needs --secret-file; `openssl rand -hex 32` makes a secret",
+      "--single and --peers exclude each other: leave out --single (CAIRN_SINGLE) to let the cluster grow",
     );
-  const sections = {
-    node: defined({ zone: options.zone }),
-    data: defined({
-      dirs: options["data-dirs"]?.split(",").map((dir) => namedFolder("--data-dirs", dir)),
-    }),
-    listen: {
-      ...admin,
-      ...secret,
-      ...tokenValues("readToken", options["read-token-file"], "CAIRN_READ_TOKEN"),
-      ...tokenValues("logToken", options["log-token-file"], "CAIRN_LOG_TOKEN"),
-    },
-    tls: defined({
-      cert: path("tls-cert"),
-      key: path("tls-key"),
-      ca: path("tls-ca"),
-      clientCa: path("tls-client-ca"),
-    }),
-  };
-  const given = Object.entries(sections).filter(([, table]) => Object.keys(table).length > 0);
-  const file = options.config === undefined ? {} : await readValues(options.config);
+  const changes = changesOf(options).filter(([, table]) => Object.keys(table).length > 0);
+  const those = (sets: boolean): Values[] =>
+    changes
+      .filter(([, table]) => setsAny(table) === sets)
+      .map(([section, table]) => ({ [section]: table }));
+  const file = options.config ? await readValues(options.config) : {};
   return {
     dir: namedFolder("--dir", options.dir),
     name: options.name === undefined ? null : nodeId(options.name),
     peers: options.peers === undefined ? null : parsePeers(options.peers),
     votes: !options["no-vote"],
-    listenHost: options.listen ?? null,
-    values: merged(file, Object.fromEntries(given)),
+    isSingle: options.single,
+    listenHost: givenIn(options, "listen") ?? null,
+    // An empty variable leaves the setting to the file, if that has it.
+    values: merged(...those(false), file, ...those(true)),
   };
+}
+
+/** A single node has a console unless its variable or the file of `--config` turns that off. */
+export function wantsConsole({ console, single }: Options, { values }: StartSettings): boolean {
+  const isNamed = "CAIRN_CONSOLE" in process.env || "console" in (values["listen"] ?? {});
+  return console || (single && !isNamed);
+}
+
+/** Undefined if the settings ask for no key and no bucket. Throws BAD_OPTION. */
+export async function presetsOf(options: Options): Promise<Presets | undefined> {
+  const { readText } = await import("../../engine/node/os/read-whole.ts");
+  const { credentialsIn } = await import("../../engine/s3/admin/keys.ts");
+  const { parseBuckets } = await import("../../engine/s3/admin/presets.ts");
+  const read = async (file?: string, value?: string): Promise<string | undefined> =>
+    (file ? await readText(file, KEY_FILE_LIMIT) : value)?.replace(/\r?\n$/, "") || undefined;
+  const buckets = parseBuckets(options["s3-buckets"] ?? "");
+  try {
+    const accessKey = await read(options["s3-access-key-file"], options["s3-access-key"]);
+    const secretKey = await read(options["s3-secret-key-file"], process.env["CAIRN_S3_SECRET_KEY"]);
+    // `cairn s3 key create` reads the variable too, so it may be set for that alone.
+    const isAsked = accessKey !== undefined || Boolean(options["s3-secret-key-file"]);
+    const key = isAsked ? credentialsIn({ accessKey: accessKey ?? "", secretKey }) : null;
+    return key === null && buckets.length === 0 ? undefined : { key, buckets };
+  } catch (cause) {
+    const why = cause instanceof Error ? cause.message : String(cause);
+    throw new EngineError("BAD_OPTION", `CAIRN_S3_ACCESS_KEY and CAIRN_S3_SECRET_KEY: ${why}`, {
+      cause,
+    });
+  }
 }

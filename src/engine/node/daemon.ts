@@ -29,7 +29,7 @@ import { Zones } from "../operations/zones.ts";
 import type { LargeReads } from "../paxos/services/large-read.ts";
 import type { Answer } from "../wire/messages.ts";
 import type { NodeConfig } from "./config/config.ts";
-import { LiveConfig } from "./config/live-config.ts";
+import { type EditConfig, LiveConfig } from "./config/live-config.ts";
 import { removeRunning } from "./config/running.ts";
 import { urlOf } from "./config/security-config.ts";
 import { type AdminParts, adminHandler } from "./daemon/admin-port.ts";
@@ -56,7 +56,7 @@ import { Marks } from "./events/marks.ts";
 import { ClientPorts } from "./http/client-ports.ts";
 import type { HttpServer } from "./http/server.ts";
 import { signFirstHead } from "./join/first-head.ts";
-import { peerListCheck } from "./join/peer-list.ts";
+import { MemberMoves, peerListCheck } from "./join/peer-list.ts";
 import { markedDiskOf } from "./join/ports.ts";
 import { startPrepared } from "./join/prepared.ts";
 import { EtcdHost, etcdUrlOf } from "./kv/host.ts";
@@ -77,6 +77,7 @@ import { type DecidedMembers, watchDecidedMembers } from "./replica/decided-memb
 import { openReplica, type Replica } from "./replica/replica.ts";
 import { mustBeOnlyOne } from "./replica/twin.ts";
 import { S3Host } from "./s3/host.ts";
+import { PresetStart } from "./s3/presets.ts";
 import { Activity } from "./store/activity.ts";
 import { birthOf } from "./store/birth.ts";
 import { type Disk, openDisk } from "./store/disk.ts";
@@ -132,6 +133,7 @@ class NodeDaemon implements Daemon, AdminParts {
   readonly events: EventLog;
   readonly marks: Marks;
   private readonly checkPeerList: () => void;
+  private moves: MemberMoves | null = null;
   private readonly stalls: StallWatch;
   readonly dataDisks: DataDisks;
   readonly damage = new DamageRegistry((text, level) => this.events.note(text, level));
@@ -174,7 +176,11 @@ class NodeDaemon implements Daemon, AdminParts {
     };
     this.events = options.events ?? new EventLog({ write: options.note });
     this.marks = new Marks(this.events);
-    this.checkPeerList = peerListCheck(this.node, options.listed, this.events);
+    this.checkPeerList = peerListCheck(
+      this.node,
+      options.listed?.map(({ name }) => name),
+      this.events,
+    );
     this.stalls = new StallWatch(this.events);
     this.dataDisks = new DataDisks(node, this.events, this.stalls);
     this.clients = new ClientPorts(this.node, this.events, (name) => this.mark(name));
@@ -183,6 +189,7 @@ class NodeDaemon implements Daemon, AdminParts {
       times: this.clients.times,
       reads: this.reads,
       dataDisks: this.dataDisks,
+      presets: new PresetStart(options.presets, this.events),
       health: () => this.health(),
       log: () => this.logPort,
       mark: (name, text) => this.mark(name, text),
@@ -298,13 +305,13 @@ class NodeDaemon implements Daemon, AdminParts {
     this.scrubs = new Scrubs({ ...parts, node, disk, volumes, others, mark, fail });
     this.closers.push(() => this.scrubs?.close());
     const isWhole = (): boolean => !replica.sync().synchronizing;
-    const decided = watchDecidedMembers(disk, node, {
-      isWhole,
-      take: (edit) => this.relink(this.config.take(edit)),
-      note: options.note,
-    });
+    const take = (edit: EditConfig): Promise<unknown> => this.relink(this.config.take(edit));
+    const decided = watchDecidedMembers(disk, node, { isWhole, take, note: options.note });
     this.decided = decided;
     this.closers.push(() => decided.close());
+    this.moves = new MemberMoves({ node, listed: options.listed ?? [], events: this.events, take });
+    this.closers.push(() => this.moves?.close());
+    this.moves.look();
     core.care.start(core.schedule);
     this.watchTerms(disk, core, replica);
     const running = { pid: process.pid, boot: this.boot, ports: this.ports };
@@ -443,7 +450,8 @@ class NodeDaemon implements Daemon, AdminParts {
     const isReady = (): boolean => this.health().ready;
     const zones = new Zones(parts, finalizer);
     this.zones = zones;
-    this.closers.push(startZoneChores({ node, zones, replica, log, volumes, events }));
+    const zone = node.zone ?? (this.options.leavesZone === true ? "" : null);
+    this.closers.push(startZoneChores({ node, zone, zones, replica, log, volumes, events }));
     const reservations = new Reservations({ ...parts, isReady });
     this.reservations = reservations;
     const chores = new Chores(events);
@@ -550,6 +558,7 @@ class NodeDaemon implements Daemon, AdminParts {
     for (const lanes of this.lanes) lanes.relink(changed);
     this.s3.cutLinks(changed);
     this.checkPeerList();
+    this.moves?.look();
     return changed;
   }
 

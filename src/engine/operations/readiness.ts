@@ -22,7 +22,7 @@ const KEEP_MS = 500;
 /** In a working cluster, even idle followers call each other within this time. */
 const IDLE_CALL_MS = 20_000;
 /** These steps may need the members that are not running. */
-const SHARED_STEPS: readonly string[] = ["quorum", "secret", "copies"];
+const SHARED_STEPS: readonly string[] = ["quorum", "secret", "presets", "copies"];
 
 export type ReadinessParts = Pick<Clock, "upMs"> & {
   readonly self: string;

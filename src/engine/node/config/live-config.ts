@@ -1,5 +1,5 @@
 /**
- * The config of a running node. Only the tokens, the members, their keys and roles, and the log's quorums can
+ * The config of a running node. Only the tokens, the members, their keys, addresses and roles, and the log's quorums can
  * change: `config.toml` is updated when a member is added, removed, promoted or given a new
  * identity (docs/operations.md). Links and allow lists look them up here on every use. Other edits
  * to the file take effect at the next start. Never writes a config that a start would reject.
@@ -20,6 +20,7 @@ import {
 import type { Term } from "../../paxos/services/register.ts";
 import { type PublicKeys, publicKeyText } from "../../wire/identity.ts";
 import { allowedOf } from "../link/member-links.ts";
+import { endpointText } from "../os/endpoint.ts";
 import { CONFIG_LIMIT, readText } from "../os/read-whole.ts";
 import { rewriteFile } from "../os/replace-file.ts";
 import { CONFIG_FILE, loadNode, loadSettings, type Member, type NodeConfig } from "./config.ts";
@@ -100,7 +101,7 @@ export class LiveConfig {
 
   /**
    * Edits the file and applies it. Returns the members that were added or removed, or whose keys
-   * changed.
+   * or address changed.
    */
   take(edit: EditConfig): Promise<readonly NodeId[]> {
     return this.inTurn(() => this.takeNext(edit));
@@ -199,7 +200,12 @@ export class LiveConfig {
       .map(({ name }) => name);
     now.members = members.map((member) => {
       const before = known.get(member.name);
-      if (before !== undefined && (member.name === node.self.name || sameKeys(before, member)))
+      const isSelf = member.name === node.self.name;
+      if (
+        before !== undefined &&
+        isSamePlace(before, member) &&
+        (isSelf || sameKeys(before, member))
+      )
         return areSameRoles(before.roles, member.roles)
           ? before
           : { ...before, roles: member.roles };
@@ -232,6 +238,9 @@ export class LiveConfig {
 
 export const roleHoldersOf = ({ members }: Pick<NodeConfig, "members">): RoleHolder[] =>
   members.map(({ name, roles }) => ({ id: name, roles }));
+
+const isSamePlace = (a: Member, b: Member): boolean =>
+  endpointText(a.peer) === endpointText(b.peer);
 
 export const sameKeys = (a: PublicKeys<Uint8Array>, b: PublicKeys<Uint8Array>): boolean =>
   equalBytes(a.key, b.key) &&

@@ -71,7 +71,7 @@ export function withoutMember(text: string, name: string): string {
   });
 }
 
-/** Writes the member's keys into its section. Throws UNKNOWN_NODE, naming the file. */
+/** Writes the member's keys or addresses into its section. Throws UNKNOWN_NODE, naming the file. */
 export function withKeys(
   text: string,
   name: string,

@@ -2,7 +2,9 @@
  * What a node's daemon is started with, and the line with which it reports that it has started.
  */
 import type { NodeId } from "../../base/ids.ts";
+import type { Presets } from "../../s3/admin/presets.ts";
 import type { EventLog, Note } from "../events/event-log.ts";
+import type { Peer } from "../join/settings.ts";
 import type { Endpoint } from "../os/endpoint.ts";
 import type { Suspicion } from "./store-guard.ts";
 
@@ -27,8 +29,12 @@ export type DaemonOptions = {
   /** Ends a start that is waiting for other nodes. */
   readonly signal?: AbortSignal;
   readonly suspicion?: Suspicion;
-  /** The names in `--peers`. With them, the primary does what `cairn log init` does. */
-  readonly listed?: readonly string[] | undefined;
+  /** `--peers`. With them, the primary does what `cairn log init` does. */
+  readonly listed?: readonly Peer[] | undefined;
+  /** The key and the buckets that must exist before the node is ready. */
+  readonly presets?: Presets | undefined;
+  /** The settings have taken `[node] zone` away, so the member leaves the zone that they gave it. */
+  readonly leavesZone?: boolean;
   /** Called if a first start has to wait for the other nodes, which a parent may start only then. */
   readonly onWait?: (ready: ReadyLine) => void;
 };

@@ -18,6 +18,8 @@ const WEIGH_MS = 15_000;
 
 export type ZoneChoreParts = {
   readonly node: NodeConfig;
+  /** What the settings say. Empty stands for no zone, and null for whichever the member is in. */
+  readonly zone: string | null;
   readonly zones: Zones;
   readonly replica: Replica;
   readonly log: LogHost;
@@ -27,7 +29,7 @@ export type ZoneChoreParts = {
 
 /** Returns a function that stops them. */
 export function startZoneChores(parts: ZoneChoreParts): () => void {
-  const { node, zones, replica, log, volumes, events } = parts;
+  const { node, zone, zones, replica, log, volumes, events } = parts;
   const others = new ZoneFile(node, log);
   const chores = new Chores(events);
   let passedOn: ClusterMap | null = null;
@@ -40,7 +42,7 @@ export function startZoneChores(parts: ZoneChoreParts): () => void {
   passOn();
   chores.repeat(LOOK_MS, "zones not followed", async () => passOn());
   chores.repeat(LOOK_MS, "zones not passed to the signer", () => others.record());
-  chores.repeat(LOOK_MS, "zone not recorded", () => promised(zones.recordOwn(node.zone)));
+  chores.repeat(LOOK_MS, "zone not recorded", () => promised(zones.recordOwn(zone)));
   chores.repeat(WEIGH_MS, "capacities not recorded", () => promised(zones.weigh()));
   return () => {
     chores.close();

@@ -34,7 +34,7 @@ import { answerJoin, askHello, type Entry, type Welcome } from "./exchange.ts";
 type Parts = MemberParts & { readonly events: EventLog };
 
 /** These belong to the machine, and a newcomer has its own. */
-const OWN_KEYS = ["peer", "admin", "log", ...SERVICE_PORTS, "etcdUrl"];
+const OWN_KEYS = ["peer", "admin", "log", ...SERVICE_PORTS, "etcdUrl", "console"];
 
 export function joinRoute(parts: Parts): (request: HttpRequest) => Promise<HttpAnswer> {
   const { node } = parts.config;

@@ -55,15 +55,9 @@ import {
   type NewDisk,
   type Welcome,
 } from "./exchange.ts";
+import { listenAddresses } from "./listen.ts";
 import { firstStartPorts, watchCalls } from "./ports.ts";
-import {
-  listenAddresses,
-  merged,
-  type Peer,
-  peersText,
-  type StartSettings,
-  type Values,
-} from "./settings.ts";
+import { merged, type Peer, peersText, type StartSettings, type Values } from "./settings.ts";
 
 const GRACE_MS = 500;
 

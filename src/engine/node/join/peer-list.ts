@@ -1,11 +1,27 @@
 /**
- * Warns when `--peers` lacks members. A node that has lost its disk finds its cluster through that
- * list, and founds another if every listed node is empty too (docs/design/founding.md).
+ * Compares `--peers` with the members of a running node (docs/design/founding.md). It warns when the list
+ * lacks members, and gives a member the list's address once that member has proved its key there.
  */
-import type { NodeConfig } from "../config/config.ts";
+import type { Member, NodeConfig } from "../config/config.ts";
+import type { EditConfig } from "../config/live-config.ts";
+import { withKeys } from "../config/member-text.ts";
+import { describeFailure } from "../driver.ts";
 import type { EventLog } from "../events/event-log.ts";
+import { type Endpoint, endpointText } from "../os/endpoint.ts";
+import { pause } from "../os/pause.ts";
+import { probeMember } from "../replica/twin.ts";
+import type { Peer } from "./settings.ts";
 
-/** Returns a function to call whenever the members may have changed. It warns once of each change. */
+const PROOF_MS = 2_000;
+const PAUSE_MS_MIN = 200;
+/** A list that is out of date stays so for as long as the node runs. */
+const PAUSE_MS_MAX = 5_000;
+
+/**
+ * Returns a function to call whenever the members may have changed. It warns once of each change. A node
+ * that has lost its disk finds its cluster through the list, and founds another if every listed node is
+ * empty too.
+ */
 export function peerListCheck(
   node: Pick<NodeConfig, "members">,
   listed: readonly string[] | undefined,
@@ -22,4 +38,81 @@ export function peerListCheck(
       );
     reported = missing;
   };
+}
+
+/** The members that the list has elsewhere, as they would be there. Their other ports move along. */
+export function movedMembers(members: readonly Member[], listed: readonly Peer[]): Member[] {
+  return members.flatMap((member) => {
+    const from = member.peer;
+    const to = listed.find(({ name }) => name === member.name)?.peer ?? from;
+    if (endpointText(to) === endpointText(from)) return [];
+    const along = (at: Endpoint): Endpoint =>
+      at.host === from.host ? { host: to.host, port: at.port - from.port + to.port } : at;
+    return { ...member, peer: to, admin: along(member.admin), log: along(member.log) };
+  });
+}
+
+export type MoveParts = {
+  readonly node: NodeConfig;
+  readonly listed: readonly Peer[];
+  readonly events: EventLog;
+  take(edit: EditConfig): Promise<unknown>;
+};
+
+/** So neither a mistyped name nor an old list can take a member away from where it runs. */
+export class MemberMoves {
+  private readonly parts: MoveParts;
+  private readonly closed = new AbortController();
+  private following: Promise<void> | null = null;
+
+  constructor(parts: MoveParts) {
+    this.parts = parts;
+  }
+
+  /** Call it whenever the members may have changed. */
+  look(): void {
+    this.following ??= this.follow().finally(() => {
+      this.following = null;
+    });
+  }
+
+  async close(): Promise<void> {
+    this.closed.abort();
+    await this.following;
+  }
+
+  private async follow(): Promise<void> {
+    const { node, listed, events } = this.parts;
+    const { signal } = this.closed;
+    let reported = "";
+    for (let ms = PAUSE_MS_MIN; !signal.aborted; ms = Math.min(1.5 * ms, PAUSE_MS_MAX)) {
+      const moved = movedMembers(node.members, listed);
+      if (moved.length === 0) return;
+      const failures = await Promise.all(moved.map((each) => probeMember(node, each, PROOF_MS)));
+      const proven = moved.filter((_, at) => failures[at] === null);
+      if (proven.length > 0 && !signal.aborted)
+        await this.move(proven).catch((error: unknown) => {
+          const { detail } = describeFailure(error);
+          if (detail !== reported) events.warn("new address not taken yet", { detail });
+          reported = detail;
+        });
+      await pause(ms, signal);
+    }
+  }
+
+  /** All in one edit, since two members may have exchanged their addresses. */
+  private async move(members: readonly Member[]): Promise<void> {
+    const { node, events, take } = this.parts;
+    const withAddress = (text: string, { name, peer, admin, log }: Member): string => {
+      const texts = {
+        peer: endpointText(peer),
+        admin: endpointText(admin),
+        log: endpointText(log),
+      };
+      return withKeys(text, name, texts, node.dir);
+    };
+    await take((text) => members.reduce(withAddress, text));
+    for (const { name, peer } of members)
+      events.info("member has a new address", { node: name, address: endpointText(peer) });
+  }
 }

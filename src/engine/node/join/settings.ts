@@ -2,7 +2,6 @@
  * The settings with which a node is started, from options and variables (docs/deployment.md). They
  * are written into `config.toml` at each start, so that commands and child processes see them too.
  */
-import { networkInterfaces } from "node:os";
 import { join } from "node:path";
 import { EngineError } from "../../base/errors.ts";
 import { NODE_ID_PATTERN, type NodeId, nodeId } from "../../base/ids.ts";
@@ -17,11 +16,12 @@ import {
 } from "../config/config.ts";
 import { parseToml } from "../config/toml-section.ts";
 import { HOST_PORTS } from "../directory/cluster-folder.ts";
-import { type Endpoint, endpointText, LOOPBACK_HOST, parseEndpoint } from "../os/endpoint.ts";
+import type { EventLog } from "../events/event-log.ts";
+import { type Endpoint, endpointText, parseEndpoint } from "../os/endpoint.ts";
 import { lockFile } from "../os/lock.ts";
-import { loopbackAddressesOf } from "../os/own-name.ts";
 import { CONFIG_LIMIT, readText } from "../os/read-whole.ts";
 import { rewriteFile } from "../os/replace-file.ts";
+import { isAnyAddress, listenValues, PORTS, portOf } from "./listen.ts";
 
 export type Peer = Pick<Member, "name" | "peer" | "admin" | "log">;
 
@@ -35,17 +35,14 @@ export type StartSettings = {
   readonly peers: readonly Peer[] | null;
   /** For a node that joins a running cluster. */
   readonly votes: boolean;
-  /** The address that an empty node listens on. */
+  /** The node is its whole cluster, and needs no `peers`. */
+  readonly isSingle: boolean;
+  /** The address that the node listens on. Empty stands for the default, and null for the one that it has. */
   readonly listenHost: string | null;
   readonly values: Values;
 };
 
-/** A node's ports follow its peer port in this order. */
-const PORTS = ["peer", "admin", "log", "nbd", "s3", "etcd"] as const;
 const PORT_MAX = 65_535;
-
-const portOf = ({ port }: Endpoint, name: (typeof PORTS)[number]): number =>
-  port + PORTS.indexOf(name);
 
 /** Takes `NAME=HOST[:PORT],…`. Throws BAD_OPTION. */
 export function parsePeers(text: string): Peer[] {
@@ -56,7 +53,7 @@ export function parsePeers(text: string): Peer[] {
     const [, name = "", address = ""] = /^\s*([^=]*)=(.*?)\s*$/.exec(item) ?? [];
     const host = address.toLowerCase();
     const peer = parseEndpoint(host) ?? parseEndpoint(`${host}:${HOST_PORTS[0]}`);
-    if (!NODE_ID_PATTERN.test(name) || peer === null || /^[0.:]+$/.test(peer.host))
+    if (!NODE_ID_PATTERN.test(name) || peer === null || isAnyAddress(peer.host))
       return refuse(`${JSON.stringify(item)} is not NAME=HOST or NAME=HOST:PORT`);
     if (peer.port === 0 || portOf(peer, "etcd") > PORT_MAX)
       refuse(`a node takes ${PORTS.length} ports, which do not fit from ${peer.port} on`);
@@ -87,7 +84,7 @@ export function merged(...all: readonly Values[]): Values {
   return result;
 }
 
-/** The file of `--config`. Throws BAD_CONFIG. */
+/** The file of `--config`, in which an empty string removes its key. Throws BAD_CONFIG. */
 export async function readValues(path: string): Promise<Values> {
   const text = await readText(path, CONFIG_LIMIT).catch((cause: Error) => {
     throw new EngineError("BAD_CONFIG", `--config ${path} cannot be read: ${cause.message}`, {
@@ -102,51 +99,41 @@ export async function readValues(path: string): Promise<Values> {
     if (own !== undefined)
       throw new EngineError("BAD_CONFIG", `${path}: ${own} cannot be set in this file`);
   }
+  for (const table of Object.values(values))
+    for (const key of Object.keys(table)) if (table[key] === "") table[key] = undefined;
   return values;
 }
 
-/**
- * A name may not resolve before its container runs, and may resolve to a gateway afterwards. So a
- * node listens on all addresses, unless every node is on this machine's loopback.
- */
-export async function listenAddresses(
-  { peer }: Peer,
-  peers: readonly Peer[],
-  given: string | null,
-): Promise<Record<(typeof PORTS)[number], Endpoint>> {
-  const hosts = [peer.host, ...peers.map((each) => each.peer.host)];
-  const loopback = (await loopbackAddressesOf(hosts))?.[0];
-  const hasIpv6 = Object.values(networkInterfaces())
-    .flat()
-    .some((each) => each?.family === "IPv6" && !each.internal && each.scopeid === 0);
-  const host = given ?? loopback ?? (hasIpv6 ? "::" : "0.0.0.0");
-  // NBD has no authentication.
-  const hostOf = (port: string): string => (port === "nbd" ? (loopback ?? LOOPBACK_HOST) : host);
-  return Object.fromEntries(
-    PORTS.map((port) => [port, { host: hostOf(port), port: portOf(peer, port) }]),
-  ) as Record<(typeof PORTS)[number], Endpoint>;
-}
-
 /** An existing config with the settings. `text` is null if it has them already. Throws what a start with them would. */
-export async function withSettings({
-  dir,
-  name,
-  values,
-}: StartSettings): Promise<{ node: NodeConfig; text: string | null }> {
-  const { cluster: _, ...own } = values;
+export async function withSettings(
+  settings: StartSettings,
+): Promise<{ node: NodeConfig; text: string | null; removed: string[] }> {
+  const { dir, name, values } = settings;
   const before = await readConfig(dir);
+  const stored = parseToml(join(dir, CONFIG_FILE), before) as Values;
+  const { cluster: _, ...own } = merged(await listenValues(settings, stored), values);
   const text = Object.keys(own).length === 0 ? before : withValues(before, own);
   const node = await loadNode(dir, text);
   if (name !== null && node.self.name !== name)
     throw new EngineError("BAD_CONFIG", `${dir} belongs to node ${node.self.name}, not to ${name}`);
-  return { node, text: text === before ? null : text };
+  const removed = Object.entries(own).flatMap(([section, table]) =>
+    Object.keys(stored[section] ?? {})
+      .filter((key) => key in table && table[key] === undefined)
+      .map((key) => `${section}.${key}`),
+  );
+  return { node, text: text === before ? null : text, removed };
 }
 
 /** Throws like `withSettings`, or NODE_RUNNING, and then changes nothing. */
-export async function applySettings(settings: StartSettings): Promise<NodeConfig> {
-  const { node, text } = await withSettings(settings);
+export async function applySettings(
+  settings: StartSettings,
+  events?: EventLog,
+): Promise<NodeConfig> {
+  const { node, text, removed } = await withSettings(settings);
   if (text === null) return node;
   await using _lock = await lockFile(join(node.dir, "lock.node"), { busy: "NODE_RUNNING" });
   await rewriteFile(join(node.dir, CONFIG_FILE), text);
+  if (removed.length > 0)
+    events?.warn("settings removed from config.toml", { keys: removed.join() });
   return node;
 }

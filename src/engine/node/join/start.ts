@@ -14,6 +14,7 @@ import { makeFolder } from "../os/make-folder.ts";
 import { pause } from "../os/pause.ts";
 import { askRound, type Joiner } from "./exchange.ts";
 import { joinCluster, type Listed } from "./newcomer.ts";
+import { movedMembers } from "./peer-list.ts";
 import { applySettings, type Peer, type StartSettings, withSettings } from "./settings.ts";
 
 /** A node that is down must not delay the start for longer. */
@@ -29,7 +30,7 @@ export async function prepareNode(
   signal: AbortSignal,
 ): Promise<NodeConfig | null> {
   const { dir, name, peers } = settings;
-  if (peers === null) return applySettings(settings);
+  if (peers === null) return applySettings(settings, events);
   const self = peers.find((each) => each.name === name);
   if (self === undefined)
     throw new EngineError(
@@ -43,7 +44,7 @@ export async function prepareNode(
     await makeFolder("--dir", dir);
     if (!(await joinCluster(listed, events, signal))) return null;
   }
-  return applySettings(settings);
+  return applySettings(settings, events);
 }
 
 /** An empty cluster would serve in the place of the restored one, and keep its restore from going on. */
@@ -62,14 +63,11 @@ async function mustBelong(listed: Listed, events: EventLog): Promise<void> {
   const { node } = await withSettings(listed);
   trustCluster(node);
   await checkPeers(node, peers, events, FIRST_CHECK_MS);
-  for (const { name, peer } of peers) {
-    const known = node.members.find((each) => each.name === name)?.peer ?? peer;
-    if (endpointText(known) !== endpointText(peer))
-      events.warn("--peers has another address than the cluster, whose address counts", {
-        node: name,
-        address: endpointText(known),
-      });
-  }
+  for (const { name, peer } of listed.isSingle ? [] : movedMembers(node.members, peers))
+    events.warn("--peers has a new address, which counts once the member answers there", {
+      node: name,
+      address: endpointText(peer),
+    });
 }
 
 /** Returns whether every listed node has said that it is a member. Throws BAD_CONFIG. */

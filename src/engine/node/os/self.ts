@@ -43,7 +43,7 @@ export const selfEnvironment = (heapHintBytes = HEAP_HINT_BYTES): Environment =>
 
 /** The variables of `node run` that describe one node. */
 const NODE_VARIABLE =
-  /^CAIRN_(NAME|PEERS|LISTEN|ZONE|DATA_DIRS|CONFIG|NO_VOTE|TLS_\w+|(SECRET|(ADMIN|READ|LOG)_TOKEN)(_FILE)?)$/;
+  /^CAIRN_(SINGLE|NAME|PEERS|LISTEN|CONSOLE|ZONE|DATA_DIRS|CONFIG|NO_VOTE|TLS_\w+|S3_BUCKETS|S3_\w+_KEY(_FILE)?|(SECRET|(ADMIN|READ|LOG)_TOKEN)(_FILE)?)$/;
 
 /** For the nodes of a local cluster, whose directories have their settings. */
 export const daemonEnvironment = (): Environment =>

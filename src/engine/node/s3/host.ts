@@ -47,6 +47,7 @@ import { REAL_CLOCK } from "../task-ports.ts";
 import { S3Lanes } from "./lanes.ts";
 import { answerForLog, isForLog } from "./log-requests.ts";
 import { NodeS3Ports } from "./ports.ts";
+import type { PresetStart } from "./presets.ts";
 import { ClusterSecret } from "./secret.ts";
 
 const CONNECTIONS_MAX = 4_096;
@@ -61,6 +62,7 @@ export type S3Hooks = {
   readonly times: RequestTimes;
   readonly reads: LargeReads;
   readonly dataDisks: DataDisks;
+  readonly presets: PresetStart;
   health(): Health;
   /** Null until the log is open. */
   log(): LogPort | null;
@@ -70,9 +72,6 @@ export type S3Hooks = {
 };
 
 export class S3Host {
-  /** `http://HOST:PORT`; null if this node has no S3 port. */
-  url: string | null = null;
-  consoleUrl: string | null = null;
   readonly secret: ClusterSecret;
   private readonly node: NodeConfig;
   private readonly hooks: S3Hooks;
@@ -81,6 +80,7 @@ export class S3Host {
   private lanes: S3Lanes | null = null;
   private server: LanePort | null = null;
   private port = 0;
+  private consoleAt: Endpoint | null = null;
   private console: { readonly port: LanePort; readonly parts: ConsoleParts } | null = null;
   private ports: NodeS3Ports | null = null;
   private table: S3Node | null = null;
@@ -126,7 +126,12 @@ export class S3Host {
     this.port = at.port;
     this.bind();
     await loadChecksums();
-    this.url = ownUrlOf(this.node, { host: at.host, port: this.port });
+  }
+
+  /** `http://HOST:PORT`; null if this node has no S3 port. */
+  get url(): string | null {
+    const at = this.node.listen.s3;
+    return at === null || this.port === 0 ? null : ownUrlOf(this.node, { ...at, port: this.port });
   }
 
   /** Opens the console's port, if the node serves S3. Its clients are served like those of S3. */
@@ -148,7 +153,11 @@ export class S3Host {
       answerAdmin,
     };
     this.console = { port, parts };
-    this.consoleUrl = ownUrlOf(this.node, { host: at.host, port: port.port });
+    this.consoleAt = { host: at.host, port: port.port };
+  }
+
+  get consoleUrl(): string | null {
+    return this.consoleAt && ownUrlOf(this.node, this.consoleAt);
   }
 
   open(disk: Disk, replica: Replica): void {
@@ -187,11 +196,12 @@ export class S3Host {
       promised(work).catch(fail);
     this.upgradeRows(table).catch((error) => this.failed(error));
     this.secret.follow(table).catch((error) => this.failed(error));
+    hooks.presets.run(this.admin, hooks.health).catch(fail);
   }
 
   /** The steps that the gateway waits for, beside those of the node. */
   missing(): Missing[] {
-    if (this.node.listen.s3 === null || !this.secret.isMissing) return [];
+    if (this.node.listen.s3 === null || !this.secret.isMissing) return this.hooks.presets.missing();
     return [
       step("cluster", "secret", 90, `S3 waits for the cluster secret: ${this.secret.lacking}`),
     ];
@@ -276,6 +286,7 @@ export class S3Host {
     await this.lanes?.closeClients(STOP_GRACE_MS);
     this.isClosed = true;
     this.secret.close();
+    this.hooks.presets.close();
     this.table = null;
     this.ports?.close();
     this.lanes?.closeChunks();

@@ -60,10 +60,10 @@ function checkDescription({ grants = [], name = "" }: Given<Described>): void {
 }
 
 /** Null if the request leaves the credentials to the node. */
-function credentialsIn({ accessKey, secretKey }: Given<Credentials>): Credentials | null {
+export function credentialsIn({ accessKey, secretKey }: Given<Credentials>): Credentials | null {
   if (accessKey === undefined && secretKey === undefined) return null;
   if (accessKey === undefined || secretKey === undefined)
-    throw usage("an existing key needs both its access key and its secret");
+    throw usage("a key needs both its access key and its secret");
   if (!isAccessKey(accessKey))
     throw usage(
       `invalid access key ${JSON.stringify(accessKey)}: expected at most 128 ASCII letters, digits and punctuation marks, without any of ,/*?`,

@@ -22,6 +22,11 @@ type CorsRule = {
   readonly maxAgeS: number | null;
 };
 
+/** Any site may send any request, as to MinIO. */
+export const OPEN_CORS: readonly CorsRule[] = [
+  { id: null, origins: ["*"], methods: METHODS, headers: ["*"], exposed: ["*"], maxAgeS: null },
+];
+
 function ruleIn(rule: XmlElement): CorsRule {
   const [origins = [], methods = [], headers = [], exposed = []] = [
     "AllowedOrigin",

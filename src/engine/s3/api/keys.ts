@@ -95,7 +95,7 @@ export class Keyring {
   /** Newest first. */
   readonly older: readonly Uint8Array[];
   readonly root: AccessKey;
-  /** By access key and grants. A key's secret never changes. Its row is read on every request. */
+  /** By access key, grants and sealed secret. A key's row is read on every request. */
   private readonly opened = new Map<string, AccessKey>();
   private readonly signingKeys = new Map<string, Uint8Array>();
   private readonly sealingKeys = new Map<string, Uint8Array>();
@@ -151,15 +151,19 @@ export class Keyring {
     const row = rows.get(rowKeys.accessKey(accessKey), keyRow);
     if (row === null) return accessKey === this.root.accessKey ? this.root : null;
     if (row.isRevoked) return null;
-    return cached(this.opened, JSON.stringify([accessKey, row.grants]), () => ({
-      accessKey,
-      secretKey: this.unseal(accessKey, row.sealed),
-      grants: row.grants.map(parseGrant),
-    }));
+    return cached(
+      this.opened,
+      JSON.stringify([accessKey, row.grants, row.sealed.toBase64()]),
+      () => ({
+        accessKey,
+        secretKey: this.unseal(accessKey, row.sealed),
+        grants: row.grants.map(parseGrant),
+      }),
+    );
   }
 
-  signingKeyOf({ accessKey, secretKey }: Credentials, scope: string): Uint8Array {
-    return cached(this.signingKeys, `${accessKey}/${scope}`, () => signingKey(secretKey, scope));
+  signingKeyOf({ secretKey }: Credentials, scope: string): Uint8Array {
+    return cached(this.signingKeys, `${secretKey}\n${scope}`, () => signingKey(secretKey, scope));
   }
 
   private unseal(accessKey: string, sealed: Uint8Array): string {

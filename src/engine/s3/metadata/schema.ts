@@ -293,6 +293,8 @@ export const SETTING_NAMES = [
   "acl",
   "publicAccessBlock",
   "ownership",
+  // What the nodes' settings have opened. It needs format 5.
+  "preset",
 ] as const;
 export type SettingName = (typeof SETTING_NAMES)[number];
 export const settingJson = text(1_024 * 1_024);

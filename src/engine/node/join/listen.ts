@@ -1,0 +1,72 @@
+/**
+ * Where a node that is started from settings listens (docs/reference/settings.md).
+ */
+import { networkInterfaces } from "node:os";
+import type { NodeConfig } from "../config/config.ts";
+import { type Endpoint, endpointText, LOOPBACK_HOST, parseEndpoint } from "../os/endpoint.ts";
+import { loopbackAddressesOf } from "../os/own-name.ts";
+import type { Peer, StartSettings, Values } from "./settings.ts";
+
+/** A node's ports follow its peer port in this order. */
+export const PORTS = ["peer", "admin", "log", "nbd", "s3", "etcd"] as const;
+type Port = (typeof PORTS)[number];
+
+export const portOf = ({ port }: Endpoint, name: Port): number => port + PORTS.indexOf(name);
+
+export const isAnyAddress = (host: string): boolean => /^[0.:]+$/.test(host);
+
+export function anyAddress(): string {
+  const hasIpv6 = Object.values(networkInterfaces())
+    .flat()
+    .some((each) => each?.family === "IPv6" && !each.internal && each.scopeid === 0);
+  return hasIpv6 ? "::" : "0.0.0.0";
+}
+
+/**
+ * A name may not resolve before its container runs, and may resolve to a gateway afterwards. So a
+ * node listens on all addresses, unless every node is on this machine's loopback.
+ */
+export async function listenAddresses(
+  { peer }: Pick<Peer, "peer">,
+  peers: readonly Pick<Peer, "peer">[],
+  given: string | null,
+): Promise<Record<Port, Endpoint>> {
+  const hosts = [peer.host, ...peers.map((each) => each.peer.host)];
+  const loopback = (await loopbackAddressesOf(hosts))?.[0];
+  const host = given || (loopback ?? anyAddress());
+  // NBD has no authentication.
+  const hostOf = (port: string): string => (port === "nbd" ? (loopback ?? LOOPBACK_HOST) : host);
+  return Object.fromEntries(
+    PORTS.map((port) => [port, { host: hostOf(port), port: portOf(peer, port) }]),
+  ) as Record<Port, Endpoint>;
+}
+
+/** The port after the node's others. Null if it has no S3 port. */
+export const consoleAddress = ({ listen }: Pick<NodeConfig, "listen">): Endpoint | null =>
+  listen.s3 && { host: listen.s3.host, port: listen.peer.port + PORTS.length };
+
+/**
+ * What `--listen` changes in a stored config: the host of the peer port, and of the others that are
+ * on the same one. NBD moves only through the config.
+ */
+export async function listenValues(
+  { listenHost, name, peers }: StartSettings,
+  stored: Values,
+): Promise<Values> {
+  const endpointIn = (text: unknown): Endpoint | null => parseEndpoint(String(text));
+  const { nbd: _, ...listen } = stored["listen"] ?? {};
+  const before = endpointIn(listen["peer"]);
+  if (listenHost === null || before === null) return {};
+  const members = [stored["member"] ?? []].flat().flatMap((member) => {
+    const peer = endpointIn(member["peer"]);
+    return peer === null ? [] : { name: member["name"], peer };
+  });
+  const all = peers ?? members;
+  const self = all.find((each) => each.name === (name ?? stored["node"]?.["name"]));
+  const { host } = (await listenAddresses(self ?? { peer: before }, all, listenHost)).peer;
+  const moved = Object.entries(listen).flatMap(([port, text]) => {
+    const at = endpointIn(text);
+    return at?.host === before.host ? [[port, endpointText({ ...at, host })]] : [];
+  });
+  return { listen: Object.fromEntries(moved) };
+}

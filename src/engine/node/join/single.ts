@@ -1,0 +1,70 @@
+/**
+ * `node run --single` (docs/deployment.md): a cluster of one, which needs no list of peers and no
+ * secret. It knows itself by an address that stays the same under any host name.
+ */
+import { existsSync } from "node:fs";
+import { join } from "node:path";
+import { EngineError } from "../../base/errors.ts";
+import { nodeId } from "../../base/ids.ts";
+import type { Table } from "../config/checked-edit.ts";
+import { CONFIG_FILE, readConfig } from "../config/config.ts";
+import { parseToml } from "../config/toml-section.ts";
+import { HOST_PORTS } from "../directory/cluster-folder.ts";
+import type { EventLog } from "../events/event-log.ts";
+import { type Endpoint, LOOPBACK_HOST, parseEndpoint } from "../os/endpoint.ts";
+import { makeFolder } from "../os/make-folder.ts";
+import { random } from "../os/random.ts";
+import { replaceFile } from "../os/replace-file.ts";
+import { anyAddress, isAnyAddress, listenValues } from "./listen.ts";
+import { merged, type StartSettings, type Values } from "./settings.ts";
+
+const SECRET_FILE = "secret";
+const SECRET_BYTES = 32;
+const FIRST_NAME = "a";
+
+/** The same settings with a list of one. Throws BAD_OPTION for a member of a larger cluster. */
+export async function singleSettings(
+  settings: StartSettings,
+  events: EventLog,
+): Promise<StartSettings> {
+  const { dir } = settings;
+  const isNew = !existsSync(join(dir, CONFIG_FILE));
+  const stored = (isNew ? {} : parseToml(CONFIG_FILE, await readConfig(dir))) as Values;
+  const members = [stored["member"] ?? []].flat().map((member) => member["name"]);
+  if (members.length > 1)
+    throw new EngineError(
+      "BAD_OPTION",
+      `--single does not fit ${dir}, whose cluster has the members ${members.join(", ")}: start it with --peers`,
+    );
+  const listenHost = isNew ? settings.listenHost || anyAddress() : settings.listenHost;
+  const given = { ...settings, listenHost: listenHost === "" ? anyAddress() : listenHost };
+  const { listen = {} } = merged(
+    { listen: stored["listen"] ?? {} },
+    await listenValues(given, stored),
+    settings.values,
+  );
+  const name = settings.name ?? nodeId(String(stored["node"]?.["name"] ?? FIRST_NAME));
+  const addressOf = (port: string, at: number): Endpoint => {
+    const usual = { host: given.listenHost ?? LOOPBACK_HOST, port: HOST_PORTS[at] ?? 0 };
+    const bound = parseEndpoint(String(listen[port])) ?? usual;
+    return isAnyAddress(bound.host) ? { ...bound, host: LOOPBACK_HOST } : bound;
+  };
+  const [peer, admin, log] = [addressOf("peer", 0), addressOf("admin", 1), addressOf("log", 2)];
+  const has = (token: string): boolean => (listen[token] ?? listen[`${token}File`]) !== undefined;
+  const tokens: Table = {};
+  if (!has("adminToken")) tokens["adminTokenFile"] = await keepSecret(dir, events);
+  // Nobody needs to know it, since the admin token adds entries too.
+  if (!has("logToken")) tokens["logToken"] = random(SECRET_BYTES).toHex();
+  const values = merged(settings.values, { listen: tokens });
+  return { ...given, name, peers: [{ name, peer, admin, log }], values };
+}
+
+/** Returns the name of the secret's file in the directory. */
+async function keepSecret(dir: string, events: EventLog): Promise<string> {
+  const file = join(dir, SECRET_FILE);
+  if (existsSync(file)) return SECRET_FILE;
+  await makeFolder("--dir", dir);
+  await replaceFile(file, `${random(SECRET_BYTES).toHex()}\n`, 0o600);
+  events.info("secret made, which is also the admin token", { file });
+  return SECRET_FILE;
+}

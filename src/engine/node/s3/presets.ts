@@ -1,0 +1,68 @@
+/**
+ * Applies the key and the buckets of a node's settings at its start. The node is not ready before they
+ * exist, but a setting that cannot be applied never keeps a working node from its clients for long.
+ */
+import { EngineError } from "../../base/errors.ts";
+import { promised } from "../../host/task.ts";
+import type { Health, Missing } from "../../http/health.ts";
+import { step } from "../../operations/missing.ts";
+import { applyPresets, type Presets } from "../../s3/admin/presets.ts";
+import type { S3Admin } from "../../s3/admin/routes.ts";
+import type { EventLog } from "../events/event-log.ts";
+import { pause } from "../os/pause.ts";
+
+const STEP = "presets";
+const LOOK_MS = 100;
+/** A new cluster has all its nodes by then. In a rolling upgrade, the others wait for this one. */
+const PATIENCE_MS = 60_000;
+const RETRY_MS = 5_000;
+
+export class PresetStart {
+  private readonly presets: Presets | undefined;
+  private readonly events: EventLog;
+  private readonly closed = new AbortController();
+  /** Null once the node no longer waits. */
+  private obstacle: string | null;
+
+  constructor(presets: Presets | undefined, events: EventLog) {
+    this.presets = presets;
+    this.events = events;
+    this.obstacle = presets === undefined ? null : "they are being checked";
+  }
+
+  missing(): Missing[] {
+    if (this.obstacle === null) return [];
+    return [step("cluster", STEP, 95, `the key and buckets of the settings: ${this.obstacle}`)];
+  }
+
+  async run(admin: S3Admin, health: () => Health): Promise<void> {
+    const { presets, events } = this;
+    const { signal } = this.closed;
+    let untilMs: number | undefined;
+    while (presets !== undefined && !signal.aborted) {
+      if (health().missing.every((each) => each.step === STEP))
+        try {
+          untilMs ??= performance.now() + PATIENCE_MS;
+          await promised(
+            applyPresets(admin, presets, (level, text, fields) => events[level](text, fields)),
+          );
+          this.obstacle = null;
+          return;
+        } catch (error) {
+          if (!(error instanceof EngineError)) throw error;
+          this.failed(error.message, performance.now() > (untilMs ?? 0));
+        }
+      await pause(this.obstacle === null ? RETRY_MS : LOOK_MS, signal);
+    }
+  }
+
+  close(): void {
+    this.closed.abort();
+  }
+
+  private failed(reason: string, isLate: boolean): void {
+    if (this.obstacle === null) return;
+    this.obstacle = isLate ? null : reason;
+    if (isLate) this.events.warn("key and buckets of the settings not applied yet", { reason });
+  }
+}

@@ -1,0 +1,180 @@
+/**
+ * The access key and the buckets that a node's settings ask for (docs/reference/settings.md). Any
+ * number of nodes may apply the same ones at the same time, and at every start.
+ */
+import { EngineError } from "../../base/errors.ts";
+import type { Task } from "../../host/task.ts";
+import { isBlocked } from "../api/access/settings.ts";
+import { newAuditKey } from "../api/audit/keys.ts";
+import { bucketIn } from "../api/call.ts";
+import { OPEN_CORS } from "../api/cors.ts";
+import { ALL_RIGHTS, type Credentials } from "../api/keys.ts";
+import { isBucketName } from "../api/request.ts";
+import { OWNER_ID } from "../api/unsupported.ts";
+import { auditOf } from "../audit/trail.ts";
+import { catchUp } from "../chunks/ports.ts";
+import type { S3Command } from "../metadata/commands.ts";
+import { PRESET_FORMAT } from "../metadata/format.ts";
+import { settingOf } from "../metadata/lifecycle.ts";
+import type { Rows } from "../metadata/rows.ts";
+import { type Bucket, keyRow, rowKeys, settingRow } from "../metadata/schema.ts";
+import { createKey } from "./keys.ts";
+import type { S3Admin } from "./routes.ts";
+
+/** These open a bucket, so the bucket remembers them: a restart must not open what an operator has closed. */
+const OPENINGS = ["public", "cors"] as const;
+const TRAITS = [...OPENINGS, "versioned", "audited"] as const;
+const BUCKETS_MAX = 1_000;
+
+type Opening = (typeof OPENINGS)[number];
+type PresetBucket = {
+  readonly name: string;
+  readonly traits: readonly (typeof TRAITS)[number][];
+};
+export type Presets = {
+  readonly key: Credentials | null;
+  readonly buckets: readonly PresetBucket[];
+};
+type Tell = (level: "info" | "warn", message: string, fields: Record<string, string>) => void;
+
+/** Takes `NAME[:TRAIT…],…`. Throws BAD_OPTION. */
+export function parseBuckets(text: string): PresetBucket[] {
+  const refuse = (why: string): never => {
+    throw new EngineError("BAD_OPTION", `--s3-buckets: ${why}`);
+  };
+  const items = text.split(/[\s,]+/).filter((item) => item !== "");
+  if (items.length > BUCKETS_MAX) refuse(`expected at most ${BUCKETS_MAX} buckets`);
+  const names = new Set<string>();
+  return items.map((item) => {
+    const [name = "", ...words] = item.split(":");
+    if (!isBucketName(name))
+      refuse(
+        `${JSON.stringify(name)} is not a bucket name: use 3 to 63 lower-case letters, digits, dots and hyphens`,
+      );
+    if (names.has(name)) refuse(`${name} is listed twice`);
+    names.add(name);
+    const unknown = words.find((word) => !TRAITS.some((trait) => trait === word));
+    if (unknown !== undefined)
+      refuse(`${name} has ${JSON.stringify(unknown)}, expected any of ${TRAITS.join(", ")}`);
+    return { name, traits: TRAITS.filter((trait) => words.includes(trait)) };
+  });
+}
+
+/** Throws an EngineError if something is left to do. It may then be run again. */
+export function* applyPresets(admin: S3Admin, { key, buckets }: Presets, tell: Tell): Task {
+  yield* catchUp(admin.table.ports);
+  if (key !== null) yield* applyKey(admin, key, tell);
+  for (const bucket of buckets) yield* applyBucket(admin, bucket, tell);
+}
+
+function* commit(admin: S3Admin, command: S3Command): Task {
+  const { error } = yield* admin.table.commit(command);
+  if (error !== "") throw new EngineError("S3_CONFLICT", `${command.kind} was refused: ${error}`);
+}
+
+/** The key keeps the grants that an operator has given it since. */
+function* applyKey(admin: S3Admin, key: Credentials, tell: Tell): Task {
+  const { table, keyring, view } = admin;
+  const { accessKey, secretKey } = key;
+  const rowKey = rowKeys.accessKey(accessKey);
+  const row = table.ports.read((rows) => rows.get(rowKey, keyRow));
+  const hasSecret = (): boolean =>
+    table.ports.read((rows) => keyring.find(rows, accessKey))?.secretKey === secretKey;
+  if (row?.isRevoked === true)
+    return tell("warn", "the key of the settings was revoked: choose another access key", {
+      accessKey,
+    });
+  if (row === null) {
+    if (hasSecret()) return; // It is the root key.
+    yield* createKey(admin, { ...key, grants: [ALL_RIGHTS] });
+    return tell("info", "access key created", { accessKey });
+  }
+  if (!keyring.isUnreadable(accessKey, row) && hasSecret()) return;
+  // An older node would go on accepting the secret that it has read.
+  yield* table.upgrader.require(PRESET_FORMAT, "a new secret for an access key");
+  const items = [{ key: rowKey, was: row.sealed, now: keyring.seal(key, view.random) }];
+  yield* commit(admin, { kind: "reseal", items });
+  yield* catchUp(table.ports);
+  if (!hasSecret()) throw new EngineError("S3_CONFLICT", `${accessKey} has just changed`);
+  tell("warn", "access key has the new secret of the settings", { accessKey });
+}
+
+/** Anyone may read the objects, and nobody may list them. */
+const publicPolicy = (bucket: string): string =>
+  JSON.stringify({
+    Version: "2012-10-17",
+    Statement: [
+      {
+        Effect: "Allow",
+        Principal: { AWS: ["*"] },
+        Action: ["s3:GetObject"],
+        Resource: [`arn:aws:s3:::${bucket}/*`],
+      },
+    ],
+  });
+
+const settingFor = (opening: Opening, bucket: string): { name: "policy" | "cors"; json: string } =>
+  opening === "public"
+    ? { name: "policy", json: JSON.stringify(publicPolicy(bucket)) }
+    : { name: "cors", json: JSON.stringify(OPEN_CORS) };
+
+function* applyBucket(admin: S3Admin, { name, traits }: PresetBucket, tell: Tell): Task {
+  const { ports } = admin.table;
+  const wanted = OPENINGS.filter((opening) => traits.includes(opening));
+  const preset = { name: "preset", json: JSON.stringify(wanted) };
+  const named = { by: OWNER_ID, bucket: name };
+  if (ports.read((rows) => bucketIn(rows, name)) === null) {
+    const opened = wanted.map((opening) => settingFor(opening, name));
+    const settings = opened.length === 0 ? null : [...opened, preset];
+    yield* commit(admin, {
+      kind: "create-bucket",
+      ...named,
+      isPublic: false,
+      settings,
+      lock: null,
+    });
+    tell("info", "bucket created", { bucket: name });
+    yield* catchUp(ports);
+  }
+  const bucket = ports.read((rows) => bucketIn(rows, name));
+  if (bucket === null) throw new EngineError("S3_CONFLICT", `${name} has just been deleted`);
+  const inBucket = { ...named, bucketId: bucket.id };
+  // Suspended versioning is an operator's choice.
+  if (traits.includes("versioned") && bucket.versioning === "")
+    yield* commit(admin, {
+      kind: "set-bucket",
+      ...inBucket,
+      versioning: "Enabled",
+      isPublic: null,
+    });
+  if (traits.includes("audited") && ports.read((rows) => auditOf(rows, bucket.id)) === null) {
+    const key = newAuditKey({ keyring: admin.keyring, random: admin.view.random });
+    const first = { replaces: null, isKeyLost: null };
+    yield* commit(admin, { kind: "audit-start", ...inBucket, ...key, ...first });
+  }
+  const before = ports.read((rows) => settingOf<Opening[]>(rows, bucket.id, "preset")) ?? [];
+  const changed = OPENINGS.filter((each) => wanted.includes(each) !== before.includes(each));
+  if (changed.length === 0) return;
+  yield* admin.table.upgrader.require(PRESET_FORMAT, `${changed.join(" and ")} in --s3-buckets`);
+  for (const opening of changed) {
+    const { name: setting, json } = settingFor(opening, name);
+    const isWanted = wanted.includes(opening);
+    if (ports.read((rows) => hasOwnRules(rows, bucket, setting, json)))
+      tell("warn", "bucket keeps its own rules", { bucket: name, setting });
+    else
+      yield* commit(admin, {
+        kind: "configure",
+        ...inBucket,
+        name: setting,
+        json: isWanted ? json : null,
+      });
+  }
+  yield* commit(admin, { kind: "configure", ...inBucket, ...preset });
+}
+
+/** Whether an operator has given the bucket something that the settings must not replace or override. */
+function hasOwnRules(rows: Rows, bucket: Bucket, name: "policy" | "cors", json: string): boolean {
+  const stored = rows.get(rowKeys.setting(bucket.id, name), settingRow)?.json;
+  if (stored !== undefined) return stored !== json;
+  return name === "policy" && isBlocked(rows, bucket, "BlockPublicPolicy");
+}

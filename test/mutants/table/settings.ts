@@ -1,0 +1,37 @@
+/** Deliberate bugs in the settings of `node run`, and in the key and the buckets that they ask for. */
+import type { Edit, Mutant } from "../mutant.ts";
+
+const tested = (name: string, file: string, title: string, edit: Edit): Mutant => ({
+  name: `settings.${name}`,
+  test: [`${file}.test.ts`, title],
+  edits: [edit],
+});
+
+const PRESETS = "s3/admin/presets";
+const CLOSED = "a restart neither opens what an operator has closed";
+const SECRET = "a new secret replaces the old one";
+
+export const settingsMutants: readonly Mutant[] = [
+  tested("restart-opens-again", "s3/presets", CLOSED, [
+    PRESETS,
+    "wanted.includes(each) !== before.includes(each)",
+    "wanted.includes(each)",
+  ]),
+  tested("own-rules-replaced", "s3/presets", CLOSED, [PRESETS, "stored !== json", "false"]),
+  tested("public-block-ignored", "s3/presets", CLOSED, [
+    PRESETS,
+    'isBlocked(rows, bucket, "BlockPublicPolicy")',
+    "false",
+  ]),
+  tested("old-secret-cached", "s3/presets", SECRET, ["s3/api/keys", "row.sealed.toBase64()", '""']),
+  tested("revoked-key-holds-up", "s3/presets", SECRET, [
+    PRESETS,
+    "row?.isRevoked === true",
+    "false",
+  ]),
+  tested("remembered-in-old-format", "s3/presets", "a bucket is opened only once every member", [
+    "s3/metadata/format",
+    "if («namesPreset(command)»)",
+    "false",
+  ]),
+];

@@ -1,0 +1,156 @@
+/** The key and the buckets of the nodes' settings, applied by simulated nodes. */
+import { expect, test } from "bun:test";
+import { nextBelow, nextChance, nextOf, prng } from "../../src/engine/base/prng.ts";
+import { applyPresets, parseBuckets } from "../../src/engine/s3/admin/presets.ts";
+import { S3Admin } from "../../src/engine/s3/admin/routes.ts";
+import { isPublicPolicy } from "../../src/engine/s3/api/access/policy.ts";
+import { policyOf } from "../../src/engine/s3/api/access/settings.ts";
+import { bucketIn } from "../../src/engine/s3/api/call.ts";
+import { Keyring } from "../../src/engine/s3/api/keys.ts";
+import { auditOf } from "../../src/engine/s3/audit/trail.ts";
+import { changedAt, formatOf } from "../../src/engine/s3/metadata/format.ts";
+import { settingOf } from "../../src/engine/s3/metadata/lifecycle.ts";
+import { outcomeOf } from "../../src/engine/sim/s3/clients.ts";
+import { A, B, Background, C } from "./background-bench.ts";
+import { randomBytes } from "./cluster.ts";
+
+const KEY = { accessKey: "app", secretKey: "first-secret" };
+
+class Started extends Background {
+  readonly keyring = new Keyring(randomBytes(32));
+  readonly told: string[] = [];
+
+  constructor() {
+    super(3, {}, false);
+  }
+
+  /** Each node tries until it has succeeded, and all begin at once. */
+  start(nodes, buckets: string, key = null, triesMax = 10): string[] {
+    const secret = { keyring: () => this.keyring };
+    const tell = (_level, message) => this.told.push(message);
+    const presets = { key, buckets: parseBuckets(buckets) };
+    for (let left = nodes, tries = 1; ; tries++) {
+      const asked = left.map((id) =>
+        this.clients.operate(id, "presets", function* (table) {
+          const admin = new S3Admin({ table: () => table, secret, random: randomBytes });
+          yield* applyPresets(admin, presets, tell);
+          return "ok";
+        }),
+      );
+      this.wait(asked);
+      left = left.filter((_, at) => outcomeOf(asked[at]) !== "ok");
+      if (left.length === 0 || tries === triesMax) return left;
+    }
+  }
+
+  rows(read) {
+    return read(this.cluster.rowsAt(this.cluster.newest()));
+  }
+
+  /** What an operator does. */
+  commit(command, bucket = null): void {
+    const named = bucket && { by: "", bucket, bucketId: this.rows((r) => bucketIn(r, bucket).id) };
+    const asked = this.clients.operate(A, "commit", function* (table) {
+      return (yield* table.commit({ ...command, ...named })).error;
+    });
+    this.wait([asked]);
+    expect(outcomeOf(asked)).toBe("");
+  }
+
+  traitsOf(name: string): string[] {
+    return this.rows((rows) => {
+      const bucket = bucketIn(rows, name);
+      const has = {
+        public: isPublicPolicy(policyOf(rows, name, bucket)),
+        cors: settingOf(rows, bucket.id, "cors") !== null,
+        versioned: bucket.versioning === "Enabled",
+        audited: auditOf(rows, bucket.id) !== null,
+      };
+      return Object.keys(has).filter((trait) => has[trait]);
+    });
+  }
+
+  key() {
+    return this.rows((rows) => this.keyring.find(rows, KEY.accessKey));
+  }
+}
+
+test("a list of buckets with a mistake is refused, and names it", () => {
+  expect(parseBuckets(" one, two:cors:public,")).toEqual([
+    { name: "one", traits: [] },
+    { name: "two", traits: ["public", "cors"] },
+  ]);
+  expect(() => parseBuckets("one,My_Bucket")).toThrow('"My_Bucket" is not a bucket name');
+  expect(() => parseBuckets("one:download")).toThrow("expected any of public, cors");
+  expect(() => parseBuckets("one,one:public")).toThrow("one is listed twice");
+});
+
+test("three nodes apply the same settings at once, and a repeat or a shorter list changes nothing", () => {
+  const scene = new Started();
+  const buckets = "one,two:public:cors,three:versioned:audited";
+  expect(scene.start([A, B, C], buckets, KEY)).toEqual([]);
+  expect(["one", "two", "three"].map((name) => scene.traitsOf(name))).toEqual([
+    [],
+    ["public", "cors"],
+    ["versioned", "audited"],
+  ]);
+  expect(scene.key()).toMatchObject({ ...KEY, grants: [{ bucket: "*", rights: "rwldakb" }] });
+  const version = scene.rows(changedAt);
+  expect([scene.start([A, B, C], buckets, KEY), scene.start([B], "one")]).toEqual([[], []]);
+  expect(scene.rows(changedAt)).toBe(version);
+});
+
+test("a restart neither opens what an operator has closed, nor replaces an operator's rules", () => {
+  const scene = new Started();
+  scene.start([A], "site:public:versioned,own", KEY);
+  scene.commit({ kind: "configure", name: "policy", json: null }, "site");
+  scene.commit({ kind: "set-bucket", versioning: "Suspended", isPublic: null }, "site");
+  scene.commit({ kind: "configure", name: "cors", json: "[]" }, "own");
+  scene.commit({ kind: "update-key", accessKey: "app", grants: ["site:r"], name: null });
+  for (const own of ["own:cors", "own"]) {
+    expect(scene.start([B], `site:public:versioned,${own}`, KEY)).toEqual([]);
+    expect(scene.rows((rows) => settingOf(rows, bucketIn(rows, "own").id, "cors"))).toEqual([]);
+  }
+  expect([scene.traitsOf("site"), scene.key().grants]).toMatchObject([[], [{ rights: "r" }]]);
+  scene.commit(
+    { kind: "configure", name: "publicAccessBlock", json: '["BlockPublicPolicy"]' },
+    "own",
+  );
+  scene.start([B], "own:public");
+  expect(scene.traitsOf("own")).not.toContain("public");
+});
+
+test("a new secret replaces the old one, and a revoked key stays revoked", () => {
+  const scene = new Started();
+  scene.start([A], "one", KEY);
+  const signingKey = () => scene.keyring.signingKeyOf(scene.key(), "20300101/us-east-1/s3");
+  const before = signingKey();
+  expect(scene.rows(formatOf)).toBeLessThan(5);
+  expect(scene.start([A, B], "", { ...KEY, secretKey: "second-secret" })).toEqual([]);
+  expect([scene.key().secretKey, scene.rows(formatOf)]).toEqual(["second-secret", 5]);
+  expect(signingKey()).not.toEqual(before);
+  scene.commit({ kind: "revoke-key", accessKey: "app" });
+  expect([scene.start([C], "", KEY), scene.key()]).toEqual([[], null]);
+  expect(scene.told.at(-1)).toContain("was revoked");
+});
+
+test("a bucket is opened only once every member is known to read what it then remembers", () => {
+  const scene = new Started();
+  scene.start([A], "one");
+  scene.world.crashNode(C, "none");
+  expect(scene.start([A], "two:public", null, 2)).toEqual([A]);
+  expect(scene.start([A], "one:public", null, 2)).toEqual([A]);
+  expect([scene.buckets().includes("two"), scene.traitsOf("one")]).toEqual([false, []]);
+});
+
+test("whatever came before, a bucket is as open as the last settings say", () => {
+  for (let seed = 1; seed <= 4; seed++) {
+    const [dice, scene] = [prng(seed), new Started()];
+    for (let round = 0; round < 8; round++) {
+      const traits = ["public", "cors"].filter(() => nextChance(dice, 0.5));
+      const nodes = nextBelow(dice, 2) === 0 ? [A, B, C] : [nextOf(dice, [A, B, C])];
+      expect(scene.start(nodes, ["site", ...traits].join(":"))).toEqual([]);
+      expect([seed, round, scene.traitsOf("site")]).toEqual([seed, round, traits]);
+    }
+  }
+});
