@@ -109,7 +109,7 @@ export const nodeRun = command({
         keepsLeases: ctx.options["no-lease-expiry"],
         listed: settings.peers ?? undefined,
         presets,
-        console: wantsConsole(ctx.options, settings) ? consoleAddress(node) : null,
+        console: wantsConsole(ctx.options, settings) ? consoleAddress(node) : undefined,
         leavesZone: "zone" in (settings.values["node"] ?? {}),
         paranoidBytesMax: ctx.options.paranoid ? ctx.options["paranoid-max"] : undefined,
         version: versionLine,

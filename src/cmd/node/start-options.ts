@@ -4,7 +4,8 @@
 import { resolve } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
 import { nodeId } from "../../engine/base/ids.ts";
-import type { StartSettings, Values } from "../../engine/node/join/settings.ts";
+import type { Table, Values } from "../../engine/node/config/checked-edit.ts";
+import type { StartSettings } from "../../engine/node/join/settings.ts";
 import { namedFolder } from "../../engine/node/os/make-folder.ts";
 import type { Presets } from "../../engine/s3/admin/presets.ts";
 import { type Context, variableOf } from "../cli/spec.ts";
@@ -69,7 +70,6 @@ export const startOptions = [
 ] as const;
 
 type Options = Context<typeof startOptions>["options"];
-type Table = Record<string, unknown>;
 type TextName = Extract<(typeof startOptions)[number], { form: "string" }>["name"];
 /** The keys of one section that one option changes. An undefined value removes its key. */
 type Change = readonly [section: string, table: Table];

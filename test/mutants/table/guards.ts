@@ -47,7 +47,7 @@ export const guardMutants: readonly Mutant[] = [
   {
     name: "s3.grants-cached",
     test: ["s3/rights.test.ts", "new grants and a revocation"],
-    edits: [["s3/api/keys", "JSON.stringify([accessKey, row.grants])", "accessKey"]],
+    edits: [["s3/api/keys", "[accessKey, «row.grants», row.sealed", "accessKey"]],
   },
   {
     name: "s3.copy-takes-later-tags",

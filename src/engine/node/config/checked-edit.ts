@@ -7,6 +7,8 @@ import { EngineError } from "../../base/errors.ts";
 import { headerIn, keyIn, parseToml } from "./toml-section.ts";
 
 export type Table = Record<string, unknown>;
+/** By section and key. An undefined value removes the key. */
+export type Values = Readonly<Record<string, Table>>;
 
 const FILE = "config.toml";
 /** The four kinds of string, which may contain a `#`, and comments. */
@@ -41,8 +43,7 @@ export function tableIn(root: Table, key: string): Table {
   return root[key] as Table;
 }
 
-/** Sets keys, by section. An undefined value removes its key. */
-export function withValues(text: string, values: Readonly<Record<string, Table>>): string {
+export function withValues(text: string, values: Values): string {
   let lines = text.split("\n");
   for (const [section, table] of Object.entries(values))
     for (const [key, value] of Object.entries(table)) lines = withLine(lines, section, key, value);

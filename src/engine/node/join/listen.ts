@@ -2,10 +2,12 @@
  * Where a node that is started from settings listens (docs/reference/settings.md).
  */
 import { networkInterfaces } from "node:os";
+import type { Values } from "../config/checked-edit.ts";
 import type { NodeConfig } from "../config/config.ts";
 import { type Endpoint, endpointText, LOOPBACK_HOST, parseEndpoint } from "../os/endpoint.ts";
 import { loopbackAddressesOf } from "../os/own-name.ts";
-import type { Peer, StartSettings, Values } from "./settings.ts";
+
+type Peer = { readonly name?: unknown; readonly peer: Endpoint };
 
 /** A node's ports follow its peer port in this order. */
 export const PORTS = ["peer", "admin", "log", "nbd", "s3", "etcd"] as const;
@@ -27,8 +29,8 @@ export function anyAddress(): string {
  * node listens on all addresses, unless every node is on this machine's loopback.
  */
 export async function listenAddresses(
-  { peer }: Pick<Peer, "peer">,
-  peers: readonly Pick<Peer, "peer">[],
+  { peer }: Peer,
+  peers: readonly Peer[],
   given: string | null,
 ): Promise<Record<Port, Endpoint>> {
   const hosts = [peer.host, ...peers.map((each) => each.peer.host)];
@@ -41,16 +43,19 @@ export async function listenAddresses(
   ) as Record<Port, Endpoint>;
 }
 
-/** The port after the node's others. Null if it has no S3 port. */
-export const consoleAddress = ({ listen }: Pick<NodeConfig, "listen">): Endpoint | null =>
-  listen.s3 && { host: listen.s3.host, port: listen.peer.port + PORTS.length };
+/** The port after the node's others. Undefined if it has no S3 port. */
+export const consoleAddress = ({ listen }: Pick<NodeConfig, "listen">): Endpoint | undefined =>
+  listen.s3 === null ? undefined : { host: listen.s3.host, port: listen.peer.port + PORTS.length };
 
 /**
  * What `--listen` changes in a stored config: the host of the peer port, and of the others that are
  * on the same one. NBD moves only through the config.
  */
 export async function listenValues(
-  { listenHost, name, peers }: StartSettings,
+  {
+    listenHost,
+    peers,
+  }: { readonly listenHost: string | null; readonly peers: readonly Peer[] | null },
   stored: Values,
 ): Promise<Values> {
   const endpointIn = (text: unknown): Endpoint | null => parseEndpoint(String(text));
@@ -62,7 +67,7 @@ export async function listenValues(
     return peer === null ? [] : { name: member["name"], peer };
   });
   const all = peers ?? members;
-  const self = all.find((each) => each.name === (name ?? stored["node"]?.["name"]));
+  const self = all.find((each) => each.name === stored["node"]?.["name"]);
   const { host } = (await listenAddresses(self ?? { peer: before }, all, listenHost)).peer;
   const moved = Object.entries(listen).flatMap(([port, text]) => {
     const at = endpointIn(text);

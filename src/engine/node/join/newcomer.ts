@@ -23,7 +23,7 @@ import {
   publicKeyText,
   publicKeyTexts,
 } from "../../wire/identity.ts";
-import { withValues } from "../config/checked-edit.ts";
+import { type Values, withValues } from "../config/checked-edit.ts";
 import {
   CONFIG_FILE,
   defaultOrigin,
@@ -57,7 +57,7 @@ import {
 } from "./exchange.ts";
 import { listenAddresses } from "./listen.ts";
 import { firstStartPorts, watchCalls } from "./ports.ts";
-import { merged, type Peer, peersText, type StartSettings, type Values } from "./settings.ts";
+import { merged, type Peer, peersText, type StartSettings } from "./settings.ts";
 
 const GRACE_MS = 500;
 

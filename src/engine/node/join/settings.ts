@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { EngineError } from "../../base/errors.ts";
 import { NODE_ID_PATTERN, type NodeId, nodeId } from "../../base/ids.ts";
 import { MEMBERS_COUNT_MAX } from "../../wire/paxos-messages.ts";
-import { type Table, withValues } from "../config/checked-edit.ts";
+import { type Table, type Values, withValues } from "../config/checked-edit.ts";
 import {
   CONFIG_FILE,
   loadNode,
@@ -24,9 +24,6 @@ import { rewriteFile } from "../os/replace-file.ts";
 import { isAnyAddress, listenValues, PORTS, portOf } from "./listen.ts";
 
 export type Peer = Pick<Member, "name" | "peer" | "admin" | "log">;
-
-/** By section and key. An undefined value removes the key. */
-export type Values = Readonly<Record<string, Table>>;
 
 export type StartSettings = {
   readonly dir: string;

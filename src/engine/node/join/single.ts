@@ -6,7 +6,7 @@ import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { EngineError } from "../../base/errors.ts";
 import { nodeId } from "../../base/ids.ts";
-import type { Table } from "../config/checked-edit.ts";
+import type { Table, Values } from "../config/checked-edit.ts";
 import { CONFIG_FILE, readConfig } from "../config/config.ts";
 import { parseToml } from "../config/toml-section.ts";
 import { HOST_PORTS } from "../directory/cluster-folder.ts";
@@ -16,7 +16,7 @@ import { makeFolder } from "../os/make-folder.ts";
 import { random } from "../os/random.ts";
 import { replaceFile } from "../os/replace-file.ts";
 import { anyAddress, isAnyAddress, listenValues } from "./listen.ts";
-import { merged, type StartSettings, type Values } from "./settings.ts";
+import { merged, type StartSettings } from "./settings.ts";
 
 const SECRET_FILE = "secret";
 const SECRET_BYTES = 32;
