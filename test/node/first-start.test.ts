@@ -144,3 +144,13 @@ test("node init still accepts --renew", async () => {
     cairn(["node", "init", "--dir", dir, "--renew"], { folder: bench.path });
   expect([(await renew("a")).status, (await renew("none")).status]).toEqual([0, 3]);
 });
+
+test("an empty node that cannot reach itself by its name founds all the same", async () => {
+  await using folder = await emptyFolder();
+  const self = { name: "a", ...portsOn("127.0.0.2", await freePorts(6)) };
+  const listen = { adminToken: "the-secret-of-this-test" };
+  const settings = { dir: folder.path, name: "a", votes: true, listenHost: "127.0.0.1" };
+  const listed = { ...settings, self, peers: [self], values: { listen } };
+  const events = new EventLog({ write: () => {} });
+  expect(await joinCluster(listed, events, new AbortController().signal)).toBe(true);
+}, 60_000);

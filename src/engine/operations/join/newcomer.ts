@@ -110,9 +110,10 @@ export class Newcomer<Said extends Report, Welcome> {
   /** Before it proposes a founding, the node looks for signs that its cluster exists. */
   private *objection(round: Round, callers: readonly string[] | null): Task<Waiting | null> {
     const { name, birth } = this.founder.report();
-    const areEmpty = [...round.values()].every(({ kind }) => kind === "empty");
-    const own = round.get(name);
-    if (this.mayFound || !areEmpty || own?.kind !== "empty" || own.birth !== birth) return null;
+    // A node need not reach itself, as before its own name resolves.
+    const isFounder = ([id, said]: [string, Report]): boolean =>
+      said.kind === "empty" ? id !== name || said.birth === birth : id === name && "detail" in said;
+    if (this.mayFound || ![...round].every(isFounder)) return null;
     const signs = { callers, markedDisk: yield* findMarkedDisk(this.ports) };
     const objection = objectionTo(signs, "add that member to --peers, or stop it");
     this.mayFound = objection === null;
