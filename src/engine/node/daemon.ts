@@ -29,13 +29,14 @@ import { Zones } from "../operations/zones.ts";
 import type { LargeReads } from "../paxos/services/large-read.ts";
 import type { Answer } from "../wire/messages.ts";
 import type { NodeConfig } from "./config/config.ts";
-import { type EditConfig, LiveConfig } from "./config/live-config.ts";
+import { LiveConfig } from "./config/live-config.ts";
 import { removeRunning } from "./config/running.ts";
 import { urlOf } from "./config/security-config.ts";
 import { type AdminParts, adminHandler } from "./daemon/admin-port.ts";
 import { announce } from "./daemon/announce.ts";
 import { Chores } from "./daemon/chores.ts";
 import { DiskWatch } from "./daemon/disk-watch.ts";
+import { MemberWatch } from "./daemon/member-watch.ts";
 import { nodePartsOf } from "./daemon/node-parts.ts";
 import { resolveOwnNames } from "./daemon/own-names.ts";
 import { Sampler } from "./daemon/sampler.ts";
@@ -56,7 +57,6 @@ import { Marks } from "./events/marks.ts";
 import { ClientPorts } from "./http/client-ports.ts";
 import type { HttpServer } from "./http/server.ts";
 import { signFirstHead } from "./join/first-head.ts";
-import { MemberMoves, peerListCheck } from "./join/peer-list.ts";
 import { markedDiskOf } from "./join/ports.ts";
 import { startPrepared } from "./join/prepared.ts";
 import { EtcdHost, etcdUrlOf } from "./kv/host.ts";
@@ -73,7 +73,6 @@ import { endpointText } from "./os/endpoint.ts";
 import { lockFile } from "./os/lock.ts";
 import { bindable } from "./os/own-name.ts";
 import { random } from "./os/random.ts";
-import { type DecidedMembers, watchDecidedMembers } from "./replica/decided-members.ts";
 import { openReplica, type Replica } from "./replica/replica.ts";
 import { mustBeOnlyOne } from "./replica/twin.ts";
 import { S3Host } from "./s3/host.ts";
@@ -132,8 +131,7 @@ class NodeDaemon implements Daemon, AdminParts {
   readonly boot = toHex(random(16));
   readonly events: EventLog;
   readonly marks: Marks;
-  private readonly checkPeerList: () => void;
-  private moves: MemberMoves | null = null;
+  readonly members: MemberWatch;
   private readonly stalls: StallWatch;
   readonly dataDisks: DataDisks;
   readonly damage = new DamageRegistry((text, level) => this.events.note(text, level));
@@ -156,7 +154,6 @@ class NodeDaemon implements Daemon, AdminParts {
   log: LogHost | null = null;
   private logPort: LogPort | null = null;
   terms: TermDriver | null = null;
-  decided: DecidedMembers | null = null;
   sampler: Sampler | null = null;
   scrubs: Scrubs | null = null;
   private diskWatch: DiskWatch | null = null;
@@ -176,11 +173,13 @@ class NodeDaemon implements Daemon, AdminParts {
     };
     this.events = options.events ?? new EventLog({ write: options.note });
     this.marks = new Marks(this.events);
-    this.checkPeerList = peerListCheck(
-      this.node,
-      options.listed?.map(({ name }) => name),
-      this.events,
-    );
+    this.members = new MemberWatch({
+      config: this.config,
+      listed: options.listed,
+      events: this.events,
+      note: options.note,
+      cutLinks: (members) => this.cutLinks(members),
+    });
     this.stalls = new StallWatch(this.events);
     this.dataDisks = new DataDisks(node, this.events, this.stalls);
     this.clients = new ClientPorts(this.node, this.events, (name) => this.mark(name));
@@ -234,7 +233,7 @@ class NodeDaemon implements Daemon, AdminParts {
     this.closers.push(await watchTokens(this.config, this.events));
     await mustBeOnlyOne(node);
     await resolveOwnNames(node, this.events);
-    this.checkPeerList();
+    this.members.checkPeerList();
     warnOfWeakFlush(process.platform, this.events);
     const answerAdmin = adminHandler(this);
     const admin = this.serve(await this.clients.listen("admin", answerAdmin));
@@ -304,14 +303,7 @@ class NodeDaemon implements Daemon, AdminParts {
     const mark = (name: string, text: string): void => this.mark(name, text);
     this.scrubs = new Scrubs({ ...parts, node, disk, volumes, others, mark, fail });
     this.closers.push(() => this.scrubs?.close());
-    const isWhole = (): boolean => !replica.sync().synchronizing;
-    const take = (edit: EditConfig): Promise<unknown> => this.relink(this.config.take(edit));
-    const decided = watchDecidedMembers(disk, node, { isWhole, take, note: options.note });
-    this.decided = decided;
-    this.closers.push(() => decided.close());
-    this.moves = new MemberMoves({ node, listed: options.listed ?? [], events: this.events, take });
-    this.closers.push(() => this.moves?.close());
-    this.moves.look();
+    this.closers.push(this.members.follow(disk, replica));
     core.care.start(core.schedule);
     this.watchTerms(disk, core, replica);
     const running = { pid: process.pid, boot: this.boot, ports: this.ports };
@@ -550,16 +542,11 @@ class NodeDaemon implements Daemon, AdminParts {
     this.closers.push(() => watch.close());
   }
 
-  /** Applies a change of members or keys in `config.toml`. */
-  async relink(taking: Promise<readonly NodeId[]>): Promise<readonly NodeId[]> {
-    const changed = await taking;
+  private cutLinks(changed: readonly NodeId[]): void {
     this.log?.cutLinks(changed);
     this.replica?.cutLinks(changed);
     for (const lanes of this.lanes) lanes.relink(changed);
     this.s3.cutLinks(changed);
-    this.checkPeerList();
-    this.moves?.look();
-    return changed;
   }
 
   private watchTerms(disk: Disk, log: LogHost, replica: Replica): void {

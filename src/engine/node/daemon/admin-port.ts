@@ -15,7 +15,6 @@ import { answerTrace } from "../../admin/trace.ts";
 import { volumeHandlers } from "../../admin/volumes.ts";
 import { toHex } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
-import type { NodeId } from "../../base/ids.ts";
 import { promised } from "../../host/task.ts";
 import type { AdminAccess } from "../../http/access.ts";
 import type { Health } from "../../http/health.ts";
@@ -63,7 +62,6 @@ import { random } from "../os/random.ts";
 import { overviewMetrics } from "../overview/metrics.ts";
 import { findingsRoute, overviewRoute } from "../overview/route.ts";
 import { answerPage, isPage } from "../page/files.ts";
-import type { DecidedMembers } from "../replica/decided-members.ts";
 import type { Replica } from "../replica/replica.ts";
 import type { S3Host } from "../s3/host.ts";
 import type { Disk } from "../store/disk.ts";
@@ -76,6 +74,7 @@ import { compactRoute } from "./compact-route.ts";
 import { doctorRoute } from "./doctor-route.ts";
 import { MemberReach } from "./member-reach.ts";
 import { settingsPartsOf } from "./member-routes.ts";
+import type { MemberWatch } from "./member-watch.ts";
 import type { Sampler } from "./sampler.ts";
 import type { Scrubs } from "./scrubs.ts";
 import type { ReadyLine } from "./start.ts";
@@ -99,7 +98,7 @@ export type AdminParts = {
   readonly finalizer: Finalizer | null;
   readonly zones: Zones | null;
   readonly reservations: Reservations | null;
-  readonly decided: DecidedMembers | null;
+  readonly members: MemberWatch;
   readonly events: EventLog;
   readonly sampler: Sampler | null;
   readonly scrubs: Scrubs | null;
@@ -114,7 +113,6 @@ export type AdminParts = {
   health(): Health;
   view(): NodeView;
   drain(): Promise<void>;
-  relink(taking: Promise<readonly NodeId[]>): Promise<readonly NodeId[]>;
 };
 
 type ProcessStatus = ReturnType<typeof statusOf> &
@@ -331,8 +329,7 @@ function operatorOf(parts: AdminParts, replica: Replica, disk: Disk, ask: AskRep
     ask,
     force: () => mustBeClearable(disk, () => parts.isClosing).then(() => replica.force()),
     takeKeys: async (told, isDecided) => {
-      const changed = await parts.relink(config.takeKeys(told));
-      if (told !== null) parts.decided?.told(told.id, isDecided);
+      const changed = await parts.members.takeKeys(told, isDecided);
       return changed;
     },
     checkAdded: (member) => config.checkAdded(member),

@@ -1,0 +1,65 @@
+/**
+ * Keeps a running node's members current. Changes come from the cluster's decisions, from `--peers` and
+ * from the operator. Each is written into the config, and ends the links to the members that it concerns.
+ */
+import type { MemberKeys } from "../../admin/operate.ts";
+import type { NodeId } from "../../base/ids.ts";
+import type { EditConfig, LiveConfig } from "../config/live-config.ts";
+import type { EventLog, Note } from "../events/event-log.ts";
+import { MemberMoves, peerListCheck } from "../join/peer-list.ts";
+import type { Peer } from "../join/settings.ts";
+import { type DecidedMembers, watchDecidedMembers } from "../replica/decided-members.ts";
+import type { Replica } from "../replica/replica.ts";
+import type { Disk } from "../store/disk.ts";
+
+type Parts = {
+  readonly config: LiveConfig;
+  readonly listed: readonly Peer[] | undefined;
+  readonly events: EventLog;
+  readonly note: Note;
+  cutLinks(members: readonly NodeId[]): void;
+};
+
+export class MemberWatch {
+  readonly checkPeerList: () => void;
+  private readonly parts: Parts;
+  private decided: DecidedMembers | null = null;
+  private moves: MemberMoves | null = null;
+
+  constructor(parts: Parts) {
+    const names = parts.listed?.map(({ name }) => name);
+    this.parts = parts;
+    this.checkPeerList = peerListCheck(parts.config.node, names, parts.events);
+  }
+
+  /** Call it once the peer port is open. Returns what ends it. */
+  follow(disk: Disk, replica: Replica): () => Promise<void> {
+    const { config, listed = [], events, note } = this.parts;
+    const { node } = config;
+    const isWhole = (): boolean => !replica.sync().synchronizing;
+    const take = (edit: EditConfig): Promise<unknown> => this.relink(config.take(edit));
+    const decided = watchDecidedMembers(disk, node, { isWhole, take, note });
+    const moves = new MemberMoves({ node, listed, events, take });
+    [this.decided, this.moves] = [decided, moves];
+    moves.look();
+    return () => {
+      decided.close();
+      return moves.close();
+    };
+  }
+
+  /** Like `LiveConfig.takeKeys`. `isDecided` says whether the keys come from a decision or from an operator. */
+  async takeKeys(told: MemberKeys | null, isDecided: boolean): Promise<readonly NodeId[]> {
+    const changed = await this.relink(this.parts.config.takeKeys(told));
+    if (told !== null) this.decided?.told(told.id, isDecided);
+    return changed;
+  }
+
+  private async relink(taking: Promise<readonly NodeId[]>): Promise<readonly NodeId[]> {
+    const changed = await taking;
+    this.parts.cutLinks(changed);
+    this.checkPeerList();
+    this.moves?.look();
+    return changed;
+  }
+}
