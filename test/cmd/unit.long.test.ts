@@ -2,7 +2,7 @@
  * `cairn node unit`: the unit names this binary and the node's directory, and systemd accepts it.
  */
 import { expect, test } from "bun:test";
-import { realpathSync, statSync } from "node:fs";
+import { realpathSync, statSync, writeFileSync } from "node:fs";
 import { BINARY, cairn, emptyFolder, shell } from "../cli/run-cairn.ts";
 
 test("the unit runs this binary on the absolute directory, as its owner", async () => {
@@ -17,8 +17,21 @@ test("the unit runs this binary on the absolute directory, as its owner", async 
   );
 });
 
+test("a file of variables stays out of the unit, which waits for its data disks", async () => {
+  await using folder = await emptyFolder();
+  const [path, words] = [realpathSync(folder.path), ["node", "unit", "--env-file", "env"]];
+  writeFileSync(`${path}/env`, "CAIRN_SECRET=hidden\nCAIRN_DATA_DIRS=/mnt/d-1,/mnt/e\n");
+  const { stdout, stderr } = await cairn(words, { folder: path });
+  expect(stderr).toBe("");
+  expect(stdout).toContain(`\nEnvironmentFile=${path}/env\n`);
+  expect(stdout).toContain("\nAfter=mnt.mount mnt-d\\x2d1.mount mnt-e.mount\n");
+  expect(stdout).not.toContain("hidden");
+  writeFileSync(`${path}/env`, "CAIRN_DIR=/elsewhere\n");
+  expect(await cairn(words, { folder: path })).toMatchObject({ status: 2, stdout: "" });
+});
+
 test("a value that would add a line to the unit is refused", async () => {
-  for (const option of ["--dir=/a\nExecStartPre=/bin/true", "--user=a\nb"])
+  for (const option of ["--dir=/a\nExecStartPre=/bin/true", "--user=a\nb", "--env-file=a\nb"])
     expect(await cairn(["node", "unit", option])).toMatchObject({ status: 2, stdout: "" });
 });
 
@@ -28,12 +41,17 @@ for (const dir of ["/var/lib/cairn/a", `/srv/100% "odd" $HOME's node`])
     async () => {
       await using folder = await emptyFolder();
       const options = { folder: folder.path, env: { DIR: dir } };
-      await shell('cairn node unit --dir "$DIR" --user cairn > cairn.service', options);
+      writeFileSync(`${folder.path}/env`, "CAIRN_DATA_DIRS=/mnt/d-1\n");
+      await shell(
+        'cairn node unit --dir "$DIR" --user cairn --env-file env > cairn.service',
+        options,
+      );
       const verify = "systemd-analyze verify ./cairn.service";
       const { status, stderr } = await shell(verify, options);
       expect(stderr).not.toContain("cairn.service");
       expect(status).toBe(0);
       const { stdout: parsed } = await shell(`SYSTEMD_LOG_LEVEL=debug ${verify}`, options);
       expect(parsed).toContain(`RequiresMountsFor: ${dir} `);
+      expect(parsed).toContain("Wants: mnt-d\\x2d1.mount ");
     },
   );

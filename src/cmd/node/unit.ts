@@ -4,9 +4,12 @@
  */
 import { existsSync, statSync } from "node:fs";
 import { userInfo } from "node:os";
-import { join } from "node:path";
+import { dirname, isAbsolute, join, resolve } from "node:path";
+import { parseEnv } from "node:util";
+import { utf8 } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { namedFolder } from "../../engine/node/os/make-folder.ts";
+import { CONFIG_LIMIT, readText } from "../../engine/node/os/read-whole.ts";
 import { selfCommand } from "../../engine/node/os/self.ts";
 import { command } from "../cli/spec.ts";
 
@@ -15,7 +18,8 @@ const USER = /^(?:[a-zA-Z_][\w-]{0,30}|\d{1,10})$/;
 export const nodeUnit = command({
   name: "node unit",
   summary: "Print a systemd unit that runs a node",
-  details: "Run it on the node's machine: the unit holds the paths of this binary and of --dir.",
+  details:
+    "Run it on the node's machine: the unit holds the paths of this binary and of --dir.\nFor a start from settings, put the variables of `node run` into the file of --env-file. The node then replaces itself if its directory is lost. The directory may be empty, but must belong to the user.",
   args: [],
   options: [
     { name: "dir", form: "string", value: "DIR", default: ".", means: "the node's directory" },
@@ -25,9 +29,18 @@ export const nodeUnit = command({
       value: "USER",
       means: "the user that the node runs as (default: the directory's owner)",
     },
+    {
+      name: "env-file",
+      form: "string",
+      value: "FILE",
+      means: "a file of variables such as CAIRN_PEERS, which systemd reads at each start",
+    },
   ],
   errors: ["BAD_OPTION"],
-  examples: ["cairn node unit --dir /var/lib/cairn/a > /etc/systemd/system/cairn.service"],
+  examples: [
+    "cairn node unit --dir /var/lib/cairn/a > /etc/systemd/system/cairn.service",
+    "cairn node unit --dir /var/lib/cairn --user cairn --env-file /etc/cairn/env",
+  ],
   async run(ctx) {
     const dir = namedFolder("--dir", ctx.options.dir);
     const user = ctx.options.user ?? String(existsSync(dir) ? statSync(dir).uid : userInfo().uid);
@@ -36,31 +49,56 @@ export const nodeUnit = command({
         "BAD_OPTION",
         `--user ${JSON.stringify(user)} is not a user name or ID`,
       );
-    if (!existsSync(join(dir, "config.toml")))
-      ctx.note(`${dir} has no config.toml yet; the service cannot start without one`);
+    const given = ctx.options["env-file"];
+    const envFile = given === undefined ? null : namedFolder("--env-file", given);
+    // Only root may be able to read it, and it may be written later.
+    const text = envFile && (await readText(envFile, CONFIG_LIMIT).catch(() => null));
+    const variables = parseEnv(text ?? "");
+    if (namedFolder("CAIRN_DIR", variables["CAIRN_DIR"] || dir) !== dir)
+      throw new EngineError("BAD_OPTION", `${envFile} has another CAIRN_DIR than --dir ${dir}`);
+    if (!existsSync(dir)) ctx.note(`${dir} does not exist yet; create it, and give it to the user`);
+    else if (!existsSync(join(dir, "config.toml")) && envFile === null)
+      ctx.note(`${dir} has no config.toml yet; the service needs one, or settings in --env-file`);
     const { loadSettings } = await import("../../engine/node/config/config.ts");
     // The start reports a config that cannot be read.
-    const disks = (await loadSettings(dir).catch(() => null))?.data.dirs ?? [];
-    const unit = unitText(selfCommand("node", "run", "--dir", dir), user, disks);
+    const configured = (await loadSettings(dir).catch(() => null))?.data.dirs ?? [];
+    const disks = variables["CAIRN_DATA_DIRS"]?.split(",").filter(isAbsolute) ?? configured;
+    const unit = unitText(dir, user, disks, envFile);
     await ctx.answer({ dir, user, unit }, unit);
   },
 });
 
+/** As `systemd-escape --path`. */
+export const unitNameOf = (dir: string): string =>
+  dir
+    .slice(1)
+    .replace(/^\.|[^\w:./]+/g, (text) => utf8(text).toHex().replace(/../g, "\\x$&"))
+    .replaceAll("/", "-");
+
+/** The mount units that the path may lie on. systemd passes over those that do not exist. */
+const mountsOf = (path: string): string[] =>
+  dirname(path) === path ? [] : [...mountsOf(dirname(path)), `${unitNameOf(path)}.mount`];
+
 /** The node waits for its data disks to be mounted, but also runs without one. */
-function unitText(words: readonly string[], user: string, disks: readonly string[]): string {
-  const wanted = disks.map((disk) => `WantsMountsFor=${quoted(disk)}\n`).join("");
+function unitText(dir: string, user: string, disks: readonly string[], env: string | null): string {
+  const words = selfCommand("node", "run", "--dir", dir);
+  // `WantsMountsFor` would say the same, but only from systemd 256 on.
+  const mounts = [...new Set(disks.flatMap((disk) => mountsOf(resolve(disk))))].join(" ");
+  const wanted = mounts === "" ? "" : `Wants=${mounts}\nAfter=${mounts}\n`;
+  // This setting takes no quotes.
+  const environment = env === null ? "" : `EnvironmentFile=${escaped(env)}\n`;
   return `[Unit]
 Description=Cairn storage node
 Wants=network-online.target
 After=network-online.target
-RequiresMountsFor=${quoted(words.at(-1) ?? "")}
+RequiresMountsFor=${quoted(dir)}
 ${wanted}
 [Service]
 # A start ends when the node serves, or has waited 5 s for other nodes. Copying a store takes longer.
 Type=notify
 TimeoutStartSec=infinity
 User=${user}
-# The colon stops systemd from expanding $VARIABLES in the paths.
+${environment}# The colon stops systemd from expanding $VARIABLES in the paths.
 ExecStart=:${words.map(quoted).join(" ")}
 # Reloads the TLS certificate.
 ExecReload=kill -HUP $MAINPID
@@ -85,12 +123,14 @@ WantedBy=multi-user.target
 }
 
 /** One word of a unit file, as in systemd.syntax(7). */
-export function quoted(word: string): string {
+export const quoted = (word: string): string =>
+  /^[\w./-]+$/.test(word) ? word : `"${escaped(word).replaceAll('"', '\\"')}"`;
+
+function escaped(word: string): string {
   if (/[\p{Cc}\\]/u.test(word))
     throw new EngineError(
       "BAD_OPTION",
       `a path in a unit file cannot contain a backslash or control character: ${JSON.stringify(word)}`,
     );
-  if (/^[\w./-]+$/.test(word)) return word;
-  return `"${word.replaceAll('"', '\\"').replaceAll("%", "%%")}"`;
+  return word.replaceAll("%", "%%");
 }

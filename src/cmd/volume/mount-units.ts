@@ -3,7 +3,6 @@
  * it. They stand in a shell script that installs them, and nothing is installed here.
  */
 import { resolve } from "node:path";
-import { utf8 } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { mountablePath } from "../../engine/client/attach/device.ts";
 import { NodeAddresses } from "../../engine/client/attach/nodes.ts";
@@ -11,18 +10,11 @@ import { resolveCluster } from "../../engine/client/cluster.ts";
 import { parseNbdUri } from "../../engine/client/nbd-link.ts";
 import { selfCommand } from "../../engine/node/os/self.ts";
 import type { Context } from "../cli/spec.ts";
-import { quoted } from "../node/unit.ts";
+import { quoted, unitNameOf } from "../node/unit.ts";
 
 const TLS_VARIABLES = ["CAIRN_CA", "CAIRN_CERT", "CAIRN_KEY"];
 
 type Asked = Pick<Context, "cluster" | "answer">;
-
-/** As `systemd-escape --path`. */
-const unitNameOf = (dir: string): string =>
-  dir
-    .slice(1)
-    .replace(/^\.|[^\w:./]+/g, (text) => utf8(text).toHex().replace(/../g, "\\x$&"))
-    .replaceAll("/", "-");
 
 /** Addresses stand in for admin ports, so that the unit holds no token. */
 async function clusterWords(ctx: Asked, nodes: string | undefined): Promise<string[]> {
