@@ -177,6 +177,7 @@ test("a low descriptor limit, and one node that cannot reach another", async () 
     stderr: "ignore",
   });
   await finds([/^reachability c cannot reach b at /, /^descriptors c may open only 1024 files/]);
+  expect((await live.bench.run("doctor")).stdout).toContain("a disk that was replaced or removed");
   await node.stdin.end();
 });
 
@@ -193,6 +194,9 @@ test("without a majority, the quorums are lost and the last node is not ready", 
     /^quorums - S3: 1 of 3/,
     /^log - the log cannot sign: the cluster has no quorum/,
   ]);
+  const { stdout } = await live.bench.run("doctor");
+  expect(stdout).toContain('see "A majority is lost"');
+  expect(stdout).not.toContain("node replace");
 });
 
 test.skipIf(!canUnshare)(

@@ -3,7 +3,7 @@ import { statusLines } from "../../src/cmd/status/screen.ts";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import { assess, examine } from "../../src/engine/health/assess.ts";
-import { type Overview, ZONE_SERVICES } from "../../src/engine/health/overview.ts";
+import { type Overview, unevenVotes, ZONE_SERVICES } from "../../src/engine/health/overview.ts";
 import { LOG_PRIMARY, LOG_SECONDARIES } from "../../src/engine/health/quorums.ts";
 import { promised } from "../../src/engine/host/task.ts";
 import { METRICS, metricsText } from "../../src/engine/http/metrics.ts";
@@ -492,6 +492,13 @@ test("a zone's loss is survived only if each service keeps its quorum and its da
   expect(await failing("xyz", { volumes: [volumeOf("v", { writeQuorum: 1 })] })).toEqual([
     "x volumes",
   ]);
+});
+
+test("a zone whose votes the others cannot do without is named, unless it is the only one", async () => {
+  expect(unevenVotes(await zoned("xyy"))).toEqual([
+    expect.stringContaining("without zone y, Paxos needs 2 and would have 1"),
+  ]);
+  for (const zones of ["xyz", "xxx"]) expect(unevenVotes(await zoned(zones))).toEqual([]);
 });
 
 test("the screen shows the zones, and each volume names those that it needs", async () => {

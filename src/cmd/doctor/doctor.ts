@@ -8,7 +8,7 @@ import { escapeLine } from "../../engine/base/text.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
 import { wholeCluster } from "../../engine/client/discover.ts";
 import type { Survey } from "../../engine/health/machines.ts";
-import { AWAITS_FINALIZE, type Finding } from "../../engine/health/overview.ts";
+import { AWAITS_FINALIZE, type Finding, unevenVotes } from "../../engine/health/overview.ts";
 import { command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 
@@ -37,7 +37,7 @@ export const doctor = command({
   errors: ["NOT_FOUND"],
   examples: ["cairn doctor", "cairn doctor --cluster https://alpha:7102 --json"],
   async run(ctx) {
-    const { unsure, ...report } = await examine(ctx.cluster, ctx.timeoutMs);
+    const { unsure, ...report } = await examine(ctx.cluster, ctx.timeoutMs, ctx.note);
     if (!report.ok) ctx.exitWith(FOUND_PROBLEMS);
     await ctx.answer(report, reportText(report, unsure));
   },
@@ -47,6 +47,7 @@ export const doctor = command({
 async function examine(
   given: string | undefined,
   timeoutMs: number,
+  note: (text: string) => void,
 ): Promise<Report & { readonly unsure: readonly string[] }> {
   const { surveyOf } = await import("../../engine/client/health.ts");
   const { checksOf, findingsIn } = await import("../../engine/health/findings.ts");
@@ -72,6 +73,7 @@ async function examine(
     };
   }
   const { health } = surveyed;
+  for (const text of unevenVotes(health.overview)) note(text);
   const checks = checksOf(surveyed);
   const findings = findingsIn(checks);
   const unknown = [

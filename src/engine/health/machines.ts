@@ -10,6 +10,7 @@ import type { Assessment } from "./assess.ts";
 import { wrongClock } from "./clocks.ts";
 import { cannotReach } from "./members.ts";
 import { CERTIFICATE_MS_MIN, type Finding, type Problem } from "./overview.ts";
+import { isLost } from "./quorums.ts";
 import type { Gathered } from "./reports.ts";
 
 export type Surveyed = {
@@ -44,7 +45,13 @@ const TLS_FIX = "set cert and key in [tls] on every node (docs/security.md)";
 const isOlder = ({ status, error }: Surveyed): boolean =>
   status !== null && error?.code === "NOT_FOUND";
 
-export function reachability({ nodes }: Survey): Found[] {
+export function reachability({ nodes, health }: Survey): Found[] {
+  // Replacing a node takes a decision of Paxos.
+  const lacksQuorum = health.quorums.some((each) => each.name === "Paxos" && isLost(each));
+  const ifLost = (id: string): string =>
+    lacksQuorum
+      ? `if most disks are lost, see "A majority is lost" in docs/operations.md`
+      : `if its disk is lost, run \`cairn node replace ${id}\``;
   const links = nodes.flatMap(({ id, facts }) =>
     (facts?.peers ?? []).map((peer) => ({ from: id, peer })),
   );
@@ -62,7 +69,7 @@ export function reachability({ nodes }: Survey): Found[] {
           : isDown(id) && error.code === "TIMEOUT"
             ? `it may be hung: look at its process and its disk, or check the way to ${admin}`
             : isDown(id)
-              ? `start it with \`cairn node run --dir DIR\`, or check the way to ${admin}; if its disk is lost, run \`cairn node replace ${id}\``
+              ? `start it with \`cairn node run --dir DIR\`, or check the way to ${admin}; ${ifLost(id)}`
               : `it is running: check listen.admin, the certificate, and firewalls on the way to ${admin}`;
     const gist = `node ${id} ${isDown(id) ? "is down" : "gives no report"}`;
     return [{ node: id, problem: `gives no report: ${error.message}`, gist, fix }];
@@ -73,7 +80,7 @@ export function reachability({ nodes }: Survey): Found[] {
       node: from,
       problem: `cannot reach ${id} at ${address}: ${error}`,
       gist: cannotReach(from, id),
-      fix: `compare the [[member]] ${id} in ${from}'s config.toml with listen.peer in ${id}'s, and check name resolution and firewalls between them`,
+      fix: `if either runs on a disk that was replaced or removed, stop it and move its directory aside; otherwise compare the [[member]] ${id} in ${from}'s config.toml with listen.peer in ${id}'s, and check name resolution and firewalls between them`,
     }));
   return [...silent, ...broken];
 }

@@ -275,3 +275,12 @@ export const backupAge = (overview: {
   overview.lastBackup
     ? `${roughDuration(Math.max(0, Date.parse(overview.time) - Date.parse(overview.lastBackup)))} ago`
     : "none";
+
+/** These are no findings, because an operator may have only two sites. */
+export const unevenVotes = ({ zones }: Pick<Overview, "zones">): string[] =>
+  zones
+    .filter(({ paxos }) => zones.length > 1 && !paxos.survives)
+    .map(
+      ({ name, paxos }) =>
+        `without zone ${name}, ${paxos.reason}; no zone should have half of the votes`,
+    );

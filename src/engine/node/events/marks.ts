@@ -72,7 +72,7 @@ export class Marks {
     if (refusals === REFUSALS_TOLD)
       this.events.error("handshake failed", {
         peer,
-        detail: `${reason.message} (compare [cluster] and [[member]] of both config.toml)`,
+        detail: `${reason.message} (if either node runs on a disk that was replaced or removed, stop it and move its directory aside; otherwise compare [cluster] and [[member]] of both config.toml)`,
       });
   };
 }
