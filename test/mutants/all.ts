@@ -15,6 +15,7 @@ import { mergeMutants } from "./table/merge.ts";
 import { nodeMutants } from "./table/node.ts";
 import { paxosMutants } from "./table/paxos.ts";
 import { rehearseMutants } from "./table/rehearse.ts";
+import { relayMutants } from "./table/relay.ts";
 import { s3Mutants } from "./table/s3.ts";
 import { backgroundMutants } from "./table/s3-background.ts";
 import { expiryMutants } from "./table/s3-expiry.ts";
@@ -54,6 +55,7 @@ export const mutants: readonly Mutant[] = [
   ...healthMutants,
   ...drainMutants,
   ...rehearseMutants,
+  ...relayMutants,
   ...nodeMutants,
   ...kvMutants,
   ...laneMutants,

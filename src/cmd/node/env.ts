@@ -5,6 +5,7 @@
 import { EngineError } from "../../engine/base/errors.ts";
 import { shellWord } from "../../engine/base/text.ts";
 import { askStatuses, mustHaveAnswered, resolveCluster } from "../../engine/client/cluster.ts";
+import { usableUrl } from "../../engine/client/reach.ts";
 import { findGateway, isSkewed } from "../../engine/client/s3.ts";
 import { askNode } from "../../engine/node/http/ask-node.ts";
 import { command } from "../cli/spec.ts";
@@ -39,7 +40,7 @@ export const env = command({
   name: "env",
   summary: "Print a cluster's addresses and keys as exports for a shell",
   details:
-    'Run `eval "$(cairn env)"`. The addresses are those of the first node that is ready, but S3 goes to a node whose clock is right. The S3 key is the root key, so keep the output secret.',
+    'Run `eval "$(cairn env)"`. The addresses are those of the first node that is ready, but S3 goes to a node whose clock is right. An address that cannot be reached from here is left empty. The S3 key is the root key, so keep the output secret.',
   args: [],
   options: [],
   errors: ["NOT_FOUND", "NOT_READY", "NOT_ALLOWED", "UNAVAILABLE"],
@@ -53,14 +54,25 @@ export const env = command({
       throw new EngineError("NOT_READY", `no node of ${cluster.name} is ready`);
     const first = await askNode(node, "GET /s3/access", ctx.timeoutMs);
     // A node with a wrong clock refuses every signature.
-    const access = isSkewed(first) ? await findGateway(cluster, undefined, ctx.timeoutMs) : first;
-    const { url: s3, accessKey, secretKey } = access;
-    const { log, nbd } = status.addresses;
+    const other = isSkewed(first) ? await findGateway(cluster, undefined, ctx.timeoutMs) : null;
+    const { accessKey, secretKey } = other ?? first;
+    const usable = async (name: string, url: Text, teller = node): Promise<Text> => {
+      if (url == null || cluster.isPartial !== true) return url;
+      const found = await usableUrl(teller, status.fingerprint, url);
+      if (found === null) ctx.note(`${name} leaves out ${url}, which cannot be reached from here`);
+      return found;
+    };
+    const [log, nbd, s3, ...etcd] = await Promise.all([
+      usable("LOG_URL", node.log ?? status.addresses.log),
+      usable("NBD_URI", status.addresses.nbd),
+      usable("S3_ENDPOINT", other?.innerUrl ?? first.url),
+      ...answers.map((each) => usable("ETCDCTL_ENDPOINTS", each.value?.addresses.etcd, each.node)),
+    ]);
     const variables = clientVariables(
       cluster.name,
-      { admin: node.admin, log: node.log ?? log, nbd, s3 },
+      { admin: node.admin, log, nbd, s3 },
       { vkey: cluster.vkey ?? status.log?.vkey, accessKey, secretKey },
-      answers.map(({ value }) => value?.addresses.etcd),
+      [...new Set(etcd)],
     );
     // The cluster's name leaves out a token that was given in a URL.
     if (cluster.isPartial === true && node.token !== null) variables["CAIRN_TOKEN"] = node.token;

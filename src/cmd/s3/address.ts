@@ -55,6 +55,16 @@ export async function clientOf({ cluster, timeoutMs, options }: Asked): Promise<
   return new S3Client({ url, region: REGION, ...key }, timeoutMs);
 }
 
+/** For URLs that other programs use, which cannot pass a relay. */
+export async function presignerOf(ctx: Asked & Pick<Context, "note">): Promise<S3Client> {
+  const { cluster, timeoutMs, options } = ctx;
+  if (options.endpoint !== undefined) return clientOf(ctx);
+  const gateway = await findGateway(await wholeCluster(cluster), options.node, timeoutMs);
+  const usable = await gateway.usableUrl();
+  if (usable === null) ctx.note(`${gateway.innerUrl} cannot be reached from here; see --endpoint`);
+  return new S3Client({ ...gateway, url: usable ?? gateway.innerUrl, ...givenKey() }, timeoutMs);
+}
+
 export function splitPath(text: string): { readonly bucket: string; readonly key: string } {
   const [, bucket, key = ""] = /^(?:s3:\/\/)?([^/:]+)(?:\/(.*))?$/s.exec(text) ?? [];
   if (bucket === undefined) throw new EngineError("USAGE", `${shown(text)} names no bucket`);

@@ -11,9 +11,11 @@ import { formatTable } from "../cli/table.ts";
 import {
   bucketPath,
   clientOf,
+  endpointOption,
   nodeOption,
   objectArg,
   objectPath,
+  presignerOf,
   S3_ERRORS,
   shown,
   splitPath,
@@ -269,6 +271,7 @@ export const s3Presign = command({
     { name: "method", form: ["GET", "PUT"], default: "GET", means: "what the URL allows" },
     { name: "expires", form: "duration", value: "TIME", default: "1h", means: "at most 7d" },
     nodeOption,
+    endpointOption,
   ],
   errors: [...S3_ERRORS, "BAD_OPTION"],
   examples: ["cairn s3 presign docs/readme --expires 10m"],
@@ -277,7 +280,7 @@ export const s3Presign = command({
     const path = objectPath(ctx.args.object);
     if (expires < 1_000 || expires > EXPIRES_MS_MAX)
       throw new EngineError("BAD_OPTION", "--expires must be between 1s and 7d");
-    const url = (await clientOf(ctx)).presign({ method, path }, Math.floor(expires / 1_000));
+    const url = (await presignerOf(ctx)).presign({ method, path }, Math.floor(expires / 1_000));
     await ctx.answer({ url, method }, url);
   },
 });

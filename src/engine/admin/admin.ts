@@ -218,8 +218,9 @@ function patienceOf(request: HttpRequest): number | undefined {
 }
 
 /** For the log token: where to add entries, and nothing else. */
-const submitterStatus = ({ id, addresses }: Sent<typeof nodeStatus>): Sent<typeof whereabouts> => ({
-  id,
-  addresses: { log: addresses.log },
+const submitterStatus = (status: Sent<typeof nodeStatus>): Sent<typeof whereabouts> => ({
+  id: status.id,
+  addresses: { log: status.addresses.log },
   members: undefined,
+  fingerprint: status.fingerprint,
 });

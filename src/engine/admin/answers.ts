@@ -180,6 +180,8 @@ export const nodeStatus = {
   knowsUnfinished: optional(flag),
   /** They leave this out too. */
   scrubAgesMs: optional(byName(orNull(number))),
+  /** What its ports tell anyone. A node without one does not relay. */
+  fingerprint: optional(text),
 };
 export type NodeStatus = Read<typeof nodeStatus>;
 
@@ -195,6 +197,7 @@ export const whereabouts = {
   id: text,
   addresses: { log: text },
   members: optional(list({ id: text, admin: optional(text) })),
+  fingerprint: optional(text),
 };
 
 const survival = { survives: flag, reason: orNull(text) };

@@ -293,6 +293,7 @@ export const ROUTES = {
       secretKey: text,
       region: text,
       timeMs: someInteger,
+      node: optional({ id: text, fingerprint: text }),
     },
   },
   "GET /s3/keys": { answer: { keys: list(accessKey) }, answerBytesMax: 64 * MIB },
@@ -395,5 +396,11 @@ export const PATIENCE_HEADER = "x-cairn-timeout-ms";
 export const PATIENCE_MS_MAX = 999_999_999;
 /** Request header: the ID of the cluster that the client means, in hex. */
 export const CLUSTER_HEADER = "x-cairn-cluster";
+/** Begins the path of a request that the admin port passes on: `/via/NODE/PORT/…`. */
+export const RELAY_PATH = "/via/";
+/** Request header: stands for Authorization at the relay, if the far port needs that for itself. */
+export const RELAY_HEADER = "x-cairn-authorization";
+/** Request header: the name of the node that the client means. Another one relays the request to it. */
+export const MEMBER_HEADER = "x-cairn-member";
 /** Header of a refusal: this release does not know the `route`, or a `field` of the body. */
 export const UNKNOWN_HEADER = "x-cairn-unknown";

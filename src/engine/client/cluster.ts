@@ -18,6 +18,7 @@ import { CLUSTER_FILE_LIMIT, CONFIG_LIMIT, readText } from "../node/os/read-whol
 import type { AdminNode } from "../operations/admin-calls.ts";
 import { withNames } from "../operations/statuses.ts";
 import { environmentToken, fromAddresses, isAddressList } from "./addresses.ts";
+import { wayTo } from "./reach.ts";
 
 /** A node as a client sees it. Unknown fields are null. */
 export type ClientNode = AdminNode & {
@@ -165,13 +166,13 @@ export async function logAddresses(
 ): Promise<LogAddresses> {
   const known = cluster.nodes.flatMap(({ log }) => log ?? []);
   if (known.length === cluster.nodes.length) return { addresses: known, unknown: [] };
-  const addresses: string[] = [];
-  const unknown: EngineError[] = [];
-  for (const { node, value, error } of await askWhereabouts(cluster, timeoutMs)) {
-    const log = node.log ?? value?.addresses.log;
-    if (log !== undefined) addresses.push(log);
-    else if (error !== null) unknown.push(error);
-  }
+  const answers = await askWhereabouts(cluster, timeoutMs);
+  const found = answers.map(async ({ node, value }) => {
+    if (node.log !== null || value === null) return node.log ?? [];
+    return `${await wayTo(node, value, "log", value.addresses.log.replace(/\/log$/, ""))}/log`;
+  });
+  const addresses = (await Promise.all(found)).flat();
+  const unknown = answers.flatMap(({ node, error }) => (node.log === null ? (error ?? []) : []));
   if (addresses.length === 0 && unknown[0] !== undefined) throw unknown[0];
   return { addresses, unknown };
 }

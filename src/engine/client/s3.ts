@@ -7,10 +7,11 @@
 import { type IncomingMessage, request } from "node:http";
 import { request as requestTls } from "node:https";
 import { pipeline } from "node:stream/promises";
+import { RELAY_PATH } from "../admin/table.ts";
 import { joinBytes, utf8 } from "../base/bytes.ts";
 import { EngineError, type ErrorCode } from "../base/errors.ts";
 import { askNode } from "../node/http/ask-node.ts";
-import { clientTls, untrusted } from "../node/http/fetch-node.ts";
+import { clientTls, relayHeaders, untrusted } from "../node/http/fetch-node.ts";
 import type { Signer } from "../s3/api/data/plans.ts";
 import { LOCKED, refusalOf } from "../s3/api/errors.ts";
 import type { Credentials } from "../s3/api/keys.ts";
@@ -30,6 +31,7 @@ import {
 import { parseXml, type XmlElement } from "../s3/api/xml.ts";
 import { type ClientCluster, namedNode, shareMs } from "./cluster.ts";
 import { Refused, retryAfterMsOf } from "./patiently.ts";
+import { usableUrl, wayTo } from "./reach.ts";
 
 /** A page of 1,000 long keys. */
 const DOCUMENT_BYTES_MAX = 16 * 1_024 * 1_024;
@@ -53,6 +55,14 @@ const CODES: Readonly<Record<number, ErrorCode>> = {
 export type S3Access = Credentials & {
   readonly url: string;
   readonly region: string;
+};
+
+/** Its `url` may lead through a relay. */
+export type Gateway = S3Access & {
+  /** The address in the nodes' network. */
+  readonly innerUrl: string;
+  /** The address for other programs on this machine, or null if none is known to work. */
+  usableUrl(): Promise<string | null>;
 };
 
 /** A body that is not signed. An error of `parts` ends the request. */
@@ -81,19 +91,29 @@ export async function findGateway(
   cluster: ClientCluster,
   node: string | undefined,
   timeoutMs: number,
-): Promise<S3Access> {
+): Promise<Gateway> {
   const nodes = node === undefined ? cluster.nodes : [namedNode(cluster, node)];
   const reasons: string[] = [];
   let untrustedCount = 0;
   let refusal: EngineError | null = null;
-  let skewed: S3Access | null = null;
+  let skewed: Gateway | null = null;
   for (const each of nodes) {
     try {
       const answer = await askNode(each, "GET /s3/access", shareMs(timeoutMs, nodes));
-      const { url, timeMs, ...access } = answer;
-      if (url === null) reasons.push(`${each.id} is not ready or has no S3 port`);
-      else if (isSkewed({ timeMs })) skewed ??= { ...access, url };
-      else return { ...access, url };
+      const { url, timeMs, node: told, ...access } = answer;
+      if (url === null) {
+        reasons.push(`${each.id} is not ready or has no S3 port`);
+        continue;
+      }
+      const callee = cluster.isPartial === true ? told : undefined;
+      const gateway: Gateway = {
+        ...access,
+        url: callee ? await wayTo(each, callee, "s3", url) : url,
+        innerUrl: url,
+        usableUrl: () => usableUrl(each, callee?.fingerprint, url),
+      };
+      if (!isSkewed({ timeMs })) return gateway;
+      skewed ??= gateway;
     } catch (error) {
       if (!(error instanceof EngineError)) throw error;
       if (error.code === "NOT_ALLOWED") refusal = error;
@@ -108,13 +128,17 @@ export async function findGateway(
 export class S3Client {
   private readonly access: S3Access;
   private readonly host: string;
+  /** A relay removes it, so it is not signed. */
+  private readonly relayPath: string;
   /** How long the server may stay silent. */
   private readonly idleMs: number;
   private keyed: Pick<Signer, "key" | "scope"> | null = null;
 
   constructor(access: S3Access, idleMs: number) {
     this.access = access;
-    this.host = new URL(access.url).host;
+    const { host, pathname } = new URL(access.url);
+    this.host = host;
+    this.relayPath = pathname.startsWith(RELAY_PATH) ? pathname : "";
     this.idleMs = idleMs;
   }
 
@@ -155,8 +179,10 @@ export class S3Client {
     const { target, headers } = this.sign(stream ? { ...ask, payloadHash: UNSIGNED_PAYLOAD } : ask);
     const body = typeof ask.body === "string" ? utf8(ask.body) : ask.body;
     const length = { "content-length": String((stream ?? body)?.length ?? 0) };
-    const options = { method: ask.method, path: target, headers: { ...headers, ...length } };
     const { url } = this.access;
+    const relayed = relayHeaders(url);
+    const path = this.relayPath + target;
+    const options = { method: ask.method, path, headers: { ...headers, ...length, ...relayed } };
     const tls = url.startsWith("https:") ? await clientTls() : null;
     const response = await new Promise<IncomingMessage>((resolve, reject) => {
       const sent =

@@ -15,6 +15,7 @@ import { CLIENT, type NodeId } from "../base/ids.ts";
 import { invariant } from "../base/invariant.ts";
 import { promised } from "../host/task.ts";
 import type { Health, Missing } from "../http/health.ts";
+import type { HttpHandler } from "../http/types.ts";
 import { handOverDuties, stepAside } from "../operations/drain.ts";
 import { Finalizer, FOLLOW_FORMATS_MS } from "../operations/finalize.ts";
 import { Callers } from "../operations/join/callers.ts";
@@ -39,6 +40,7 @@ import { DiskWatch } from "./daemon/disk-watch.ts";
 import { MemberWatch } from "./daemon/member-watch.ts";
 import { nodePartsOf } from "./daemon/node-parts.ts";
 import { resolveOwnNames } from "./daemon/own-names.ts";
+import { withRelay } from "./daemon/relay-route.ts";
 import { Sampler } from "./daemon/sampler.ts";
 import { Scrubs } from "./daemon/scrubs.ts";
 import { StallWatch } from "./daemon/stall-watch.ts";
@@ -55,6 +57,7 @@ import { describeFailure } from "./driver.ts";
 import { EventLog } from "./events/event-log.ts";
 import { Marks } from "./events/marks.ts";
 import { ClientPorts } from "./http/client-ports.ts";
+import { withFingerprint } from "./http/fingerprint.ts";
 import type { HttpServer } from "./http/server.ts";
 import { signFirstHead } from "./join/first-head.ts";
 import { markedDiskOf } from "./join/ports.ts";
@@ -236,7 +239,8 @@ class NodeDaemon implements Daemon, AdminParts {
     this.members.checkPeerList();
     warnOfWeakFlush(process.platform, this.events);
     const answerAdmin = adminHandler(this);
-    const admin = this.serve(await this.clients.listen("admin", answerAdmin));
+    const relaying = withRelay(node, this.clients.entrance("admin").slots, answerAdmin);
+    const admin = this.serve(await this.clients.listen("admin", withFingerprint(node, relaying)));
     // Using a disk that another directory has marked would hide that sign from the first start.
     const hasMarkedDisk = (await markedDiskOf(node)) !== null;
     if (!hasMarkedDisk) this.closers.push(await this.dataDisks.follow(node.data));
@@ -494,9 +498,8 @@ class NodeDaemon implements Daemon, AdminParts {
     this.logPort = { node, disk, ask, guard };
     const answer = answerLog(this.logPort);
     const { clients } = this;
-    return this.serve(
-      await clients.listen("log", (request) => clients.times.timed("log", () => answer(request))),
-    );
+    const timed: HttpHandler = (request) => clients.times.timed("log", () => answer(request));
+    return this.serve(await clients.listen("log", withFingerprint(this.node, timed)));
   }
 
   private serve(server: HttpServer): HttpServer {

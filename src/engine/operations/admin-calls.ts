@@ -17,6 +17,8 @@ export type AdminNode = {
   readonly admin: string;
   readonly token: string | null;
   readonly clusterId?: Uint8Array;
+  /** Its name, if the address may lead to any node. */
+  readonly member?: string;
 };
 
 /** The routes that a task may call. The answer is a JSON object, or the text of the metrics. */

@@ -6,8 +6,9 @@ import { lookup } from "node:dns/promises";
 import { networkInterfaces } from "node:os";
 import { EngineError } from "../../base/errors.ts";
 import { isLoopback } from "../../node/os/endpoint.ts";
-import { askStatuses } from "../cluster.ts";
+import { askStatuses, type NodeAnswer } from "../cluster.ts";
 import { wholeCluster } from "../discover.ts";
+import { usableUrl } from "../reach.ts";
 
 const ASK_MS = 2_000;
 const WILDCARDS: readonly string[] = ["0.0.0.0", "[::]"];
@@ -43,7 +44,7 @@ export class NodeAddresses {
   }
 
   all(): string[] {
-    return [...this.byNode.values()].flatMap((each) => each ?? []);
+    return [...new Set(this.byNode.values())].flatMap((each) => each ?? []);
   }
 
   /** The nodes that offer no NBD to this machine. */
@@ -53,11 +54,20 @@ export class NodeAddresses {
 
   /** Throws if the cluster is named wrongly or refuses this client, and not if its nodes are down. */
   async refresh(): Promise<void> {
-    const answers = await askStatuses(await wholeCluster(this.cluster), ASK_MS);
+    const cluster = await wholeCluster(this.cluster);
+    const answers = await askStatuses(cluster, ASK_MS);
+    const addressOf = async ({ node, value }: NodeAnswer): Promise<string | null> => {
+      const { nbd } = value?.addresses ?? {};
+      if (!nbd || cluster.isPartial !== true || value?.fingerprint === undefined)
+        return reachable(nbd, node.admin);
+      // A port that was found once is not given up because it is slow to answer.
+      const found = await usableUrl(node, value.fingerprint, nbd);
+      return found ?? this.byNode.get(node.id) ?? null;
+    };
+    const addresses = await Promise.all(answers.map(addressOf));
     // A node that is still starting has not opened its NBD port.
-    for (const { node, value } of answers)
-      if (value?.addresses.nbd || value?.ready)
-        this.byNode.set(node.id, await reachable(value.addresses.nbd, node.admin));
+    for (const [at, { node, value }] of answers.entries())
+      if (value?.addresses.nbd || value?.ready) this.byNode.set(node.id, addresses[at] ?? null);
     this.silent = answers.flatMap(({ node }) => (this.byNode.has(node.id) ? [] : node.id));
     this.reason = answers.find(({ error }) => error !== null)?.error?.message ?? "it is starting";
     const refusal = answers.find(({ error }) => error?.row.retryable === false)?.error;
@@ -65,7 +75,7 @@ export class NodeAddresses {
     if (this.silent.length === 0 && this.all().length === 0)
       throw new EngineError(
         "BAD_CONFIG",
-        "no node offers NBD to this machine: set `nbd` under [listen]",
+        "no node offers NBD to this machine: set `nbd` under [listen], or name published ports with --nodes",
       );
   }
 }

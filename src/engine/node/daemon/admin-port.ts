@@ -53,6 +53,7 @@ import { describeEvent } from "../events/event.ts";
 import type { EventLog } from "../events/event-log.ts";
 import type { Marks } from "../events/marks.ts";
 import type { ClientPorts } from "../http/client-ports.ts";
+import { fingerprintOf } from "../http/fingerprint.ts";
 import { joinRoute } from "../join/admission.ts";
 import { JOIN_PATH } from "../join/exchange.ts";
 import type { EtcdHost } from "../kv/host.ts";
@@ -117,6 +118,7 @@ export type AdminParts = {
 
 type ProcessStatus = ReturnType<typeof statusOf> &
   Sent<Pick<typeof nodeStatus, "pid" | "addresses" | "canTakeOver">>;
+type S3Teller = { readonly id: string; readonly fingerprint: string };
 type Patience = Pick<Call, "patienceMs">;
 
 export function adminHandler(parts: AdminParts): HttpHandler {
@@ -179,6 +181,7 @@ export function adminView(parts: AdminParts): AdminView {
       knowsUnfinished: true,
       reserved: parts.isClosing ? null : (parts.reservations?.status() ?? null),
       scrubAgesMs: parts.isClosing ? {} : (parts.scrubs?.agesMs() ?? {}),
+      fingerprint: fingerprintOf(config.node),
     }),
     revisions: () => open(parts.etcd).store,
     handlers: {
@@ -261,7 +264,7 @@ export function adminView(parts: AdminParts): AdminView {
         operatorOf(parts, open(parts.replica), open(parts.disk), askFor(call)),
       ),
       ...volumeHandlers((call) => open(parts.volumes, "volume service").answer(call)),
-      ...s3Handlers(s3),
+      ...s3Handlers(s3, { id: config.node.self.name, fingerprint: fingerprintOf(config.node) }),
       ...backups.handlers,
       ...unfinishedHandlers(() => open(parts.nodeParts)),
     },
@@ -303,9 +306,9 @@ const processMetrics = ({ marks, damage }: AdminParts): Metric[] => [
   ),
 ];
 
-const s3Handlers = ({ admin, secret }: S3Host): Handlers<Below<"/s3/">> => ({
+const s3Handlers = ({ admin, secret }: S3Host, node: S3Teller): Handlers<Below<"/s3/">> => ({
   "GET /s3/status": () => admin.status(),
-  "GET /s3/access": () => admin.access(),
+  "GET /s3/access": async () => ({ ...(await admin.access()), node }),
   "GET /s3/keys": () => promised(listKeys(admin)),
   "POST /s3/keys": ({ body }) => promised(createKey(admin, body)),
   "POST /s3/add-key": ({ body }) => promised(createKey(admin, body)),

@@ -204,7 +204,9 @@ export function refusalIn(node: AdminNode, mayHaveActed: boolean, reply: Reply):
 export function brokenOff(node: AdminNode, mayHaveActed: boolean, cause: unknown): EngineError {
   if (cause instanceof EngineError && cause.code === "TLS_UNTRUSTED") return cause;
   const error = cause instanceof Error ? cause : new Error(String(cause));
-  const isUnheard = "code" in error && UNHEARD.includes(String(error.code));
+  const isUnheard =
+    ("code" in error && UNHEARD.includes(String(error.code))) ||
+    ("syscall" in error && (error.syscall === "getaddrinfo" || error.syscall === "connect"));
   const kind = isUnheard ? "refused" : "broken";
   return unanswered(node, mayHaveActed, { kind, detail: fetchReason(error), cause });
 }

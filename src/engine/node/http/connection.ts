@@ -5,6 +5,7 @@
  * parsed as a request. Hot path: a small response is one write, and a request arms no timer.
  */
 import { STATUS_CODES } from "node:http";
+import type { Duplex } from "node:stream";
 import { BrokenInvariant, invariant } from "../../base/invariant.ts";
 import type { BodyReader } from "../../http/body.ts";
 import { HEAD_BYTES_MAX, type HttpFields, type HttpHead, parseHead } from "../../http/head.ts";
@@ -16,7 +17,7 @@ import { Exchange, type ExchangeHost } from "./exchange.ts";
 export type ConnectionHost = ExchangeHost & {
   readonly isClosing: boolean;
   /** Never rejects. */
-  answer(request: HttpRequest): Promise<HttpAnswer>;
+  answer(request: HttpRequest): Promise<HttpAnswer | Relayed>;
   began(): void;
   ended(): void;
   /** Adjusts the count of bytes that clients have yet to read. */
@@ -26,6 +27,9 @@ export type ConnectionHost = ExchangeHost & {
   /** Throws LOG_BUSY if a large response would exceed `share` times the limit on unread bytes. */
   mustHaveRoom(bytes: number, share: number): void;
 };
+
+/** Stands for what `far` answers. It has been sent the head of the request, and gets the rest. */
+export type Relayed = HttpAnswer & { readonly far: Duplex };
 
 export type ClientSocket = Pick<
   Bun.Socket<unknown>,
@@ -43,6 +47,8 @@ const AHEAD_BYTES_MAX = 64 * 1_024;
 const JOINED_BYTES_MAX = 64 * 1_024;
 /** After this much of a body, others get a turn. The runtime would read on for as long as bytes arrive. */
 const TURN_BYTES = 1_024 * 1_024;
+/** The far port of a relay has its own deadlines. This one ends the wait for a port that hangs. */
+const RELAY_IDLE_MS = 3_600_000;
 const HEAD_END = Buffer.from("\r\n\r\n");
 const NOTHING = Buffer.alloc(0);
 const LINE_END = Buffer.from("\r\n");
@@ -77,6 +83,8 @@ export class HttpConnection {
   private fields: HttpFields | null = null;
   private outbox: Uint8Array[] = [];
   private whenTaken: (() => void) | null = null;
+  /** Gets all input while a request is relayed. */
+  private far: Duplex | null = null;
 
   constructor(socket: ClientSocket, host: ConnectionHost) {
     this.socket = socket;
@@ -88,6 +96,7 @@ export class HttpConnection {
 
   take(bytes: Buffer): void {
     if (this.phase !== "open") return;
+    if (this.far !== null) return void this.passOn(this.far, bytes);
     const left =
       this.exchange?.isReading === true ? bytes.subarray(this.exchange.take(bytes)) : bytes;
     if (left.length === 0) return void this.pace(bytes.length);
@@ -134,6 +143,7 @@ export class HttpConnection {
   peerEnded(): void {
     this.isHalfClosed = true;
     if (this.exchange === null || this.exchange.isReading || this.exchange.isStream) this.hangUp();
+    else if (this.far !== null) this.hangUp();
   }
 
   /** The socket is closed or abandoned. */
@@ -226,6 +236,7 @@ export class HttpConnection {
     if (this.exchange !== exchange) return; // the client is gone
     if (exchange.isStream) this.expect(host.limits.answerMs);
     exchange.isLast = exchange.isLast || host.isClosing || exchange.isUnread;
+    if ("far" in answer) return this.relay(exchange, answer.far);
     if (answer.stream !== undefined && head.method !== "HEAD")
       return this.isHalfClosed ? this.hangUp() : this.stream(exchange, answer, answer.stream);
     this.respond(exchange, answer);
@@ -281,6 +292,37 @@ export class HttpConnection {
     }
     if (isChunked) this.write(LAST_CHUNK);
     this.answered();
+  }
+
+  /** The framing of the far port's answer shows the client whether it is whole. */
+  private async relay(exchange: Exchange, far: Duplex): Promise<void> {
+    if (this.isHalfClosed) return this.hangUp();
+    const early = this.inbox.subarray(this.headBytes);
+    this.far = far.on("drain", () => this.read());
+    this.dropInbox(this.inbox.length);
+    this.read();
+    this.passOn(far, early);
+    try {
+      for await (const bytes of far) {
+        this.expect(this.host.limits.answerMs);
+        this.write(bytes);
+        if (this.outbox.length > 0) await this.taken();
+        this.expect(RELAY_IDLE_MS);
+      }
+    } catch {
+      // The far port has broken off.
+    }
+    if (this.exchange !== exchange) return;
+    this.leave();
+    this.linger();
+    this.expect(this.host.limits.answerMs); // a reset would discard the end of the answer
+  }
+
+  private passOn(far: Duplex, bytes: Buffer): void {
+    if (this.outbox.length === 0) this.expect(RELAY_IDLE_MS);
+    if (bytes.length === 0 || far.write(bytes)) return;
+    this.isPaused = true;
+    this.socket.pause();
   }
 
   /** A large piece may be shared with other streams, and is not copied. */

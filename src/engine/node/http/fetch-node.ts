@@ -4,7 +4,7 @@
  * and keeps tokens away from HTTP proxies.
  */
 import { createSecureContext } from "node:tls";
-import { CLUSTER_HEADER } from "../../admin/table.ts";
+import { CLUSTER_HEADER, MEMBER_HEADER, RELAY_HEADER, RELAY_PATH } from "../../admin/table.ts";
 import { toHex } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { type TlsFiles, type Tokens, tokenChanges } from "../config/security-config.ts";
@@ -27,12 +27,31 @@ type ClientTls = Identity & {
 };
 
 /** How a request identifies itself to an admin port. A node of another cluster refuses it. */
-export type Credentials = { readonly token: string | null; readonly clusterId?: Uint8Array };
+export type Credentials = {
+  readonly token: string | null;
+  readonly clusterId?: Uint8Array;
+  readonly member?: string;
+};
 
-export const headersOf = ({ token, clusterId }: Credentials): Record<string, string> => ({
+export const headersOf = ({ token, clusterId, member }: Credentials): Record<string, string> => ({
   ...(token !== null && { authorization: `Bearer ${token}` }),
   ...(clusterId && { [CLUSTER_HEADER]: toHex(clusterId) }),
+  ...(member && { [MEMBER_HEADER]: member }),
 });
+
+/** The token for each admin port that relays for this process, by origin. */
+const relays = new Map<string, string | null>();
+
+export const useRelay = (origin: string, token: string | null): void =>
+  void relays.set(origin, token);
+
+/** What a request for this URL needs to pass a relay. Null if it passes none, or needs nothing. */
+export function relayHeaders(url: string): Record<string, string> | null {
+  for (const [origin, token] of relays)
+    if (token !== null && url.startsWith(origin + RELAY_PATH))
+      return { [RELAY_HEADER]: `Bearer ${token}` };
+  return null;
+}
 
 let cluster: ClusterAccess = { tls: null };
 let loaded: { readonly paths: string; readonly tls: Promise<ClientTls> } | null = null;
@@ -102,10 +121,14 @@ export async function fetchNode(url: string, init: BunFetchRequestInit = {}): Pr
   return fetchOnce(url, { ...init, headers });
 }
 
-async function fetchOnce(url: string, init: BunFetchRequestInit): Promise<Response> {
+async function fetchOnce(url: string, given: BunFetchRequestInit): Promise<Response> {
+  const relayed = relayHeaders(url);
+  const headers = { ...Object.fromEntries(new Headers(given.headers)), ...relayed };
+  const init = relayed === null ? given : { ...given, headers };
   if (!url.startsWith("https:")) {
     // A proxy can read plain HTTP. It cannot read TLS, for which it only opens a tunnel.
     const isDirect =
+      relayed !== null ||
       new Headers(init.headers).has("authorization") ||
       isLoopback(URL.parse(url)?.hostname.replace(/^\[|\]$/g, "") ?? "");
     return fetch(url, isDirect ? { ...init, proxy: false } : init);

@@ -22,6 +22,7 @@ import type { LargeReads } from "../../paxos/services/large-read.ts";
 import type { NodeConfig } from "../config/config.ts";
 import { accessOf, ownUrlOf } from "../config/security-config.ts";
 import type { ClientPorts } from "../http/client-ports.ts";
+import { withFingerprint } from "../http/fingerprint.ts";
 import { HTTP_LIMITS, type HttpServer, listenHttp } from "../http/server.ts";
 import { BEAT_MS, nextRound, repeatEvery } from "../os/beat.ts";
 import { endpointText } from "../os/endpoint.ts";
@@ -101,10 +102,10 @@ export class EtcdHost {
     if (node.listen.etcd === null) return;
     this.server = await listenHttp(
       bindable(node.listen.etcd),
-      async (request) => {
+      withFingerprint(node, async (request) => {
         const { answerJson } = await import("../../kv/etcd/json.ts");
         return answerJson(request, await this.loaded(), this.parts.replica.store.pause);
-      },
+      }),
       LIMITS,
       {
         ...clients.entrance("etcd"),

@@ -32,6 +32,7 @@ import type { NodeConfig } from "../config/config.ts";
 import { ownUrlOf } from "../config/security-config.ts";
 import { answerConsole, type ConsoleParts } from "../console/answer.ts";
 import type { DataDisks } from "../data-disks/data-disks.ts";
+import { fingerprintAnswer } from "../http/fingerprint.ts";
 import type { RequestTimes } from "../http/request-times.ts";
 import type { Entrance } from "../http/server.ts";
 import type { Lanes } from "../lane/lanes.ts";
@@ -293,6 +294,8 @@ export class S3Host {
   }
 
   private answer(request: S3Request): Promise<S3Response | null> {
+    const own = fingerprintAnswer(this.node, request);
+    if (own !== null) return Promise.resolve(own);
     return this.hooks.times.timed("s3", () => this.gateway.answer(request));
   }
 

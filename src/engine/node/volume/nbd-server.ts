@@ -20,7 +20,10 @@ const KEEPALIVE_MS = 15_000;
 const HANDSHAKE_UNSENT_BYTES_MAX = 256 * 1_024;
 
 /** `progress` is that of a handshake which another lane has begun. */
-export type NbdClient = MovedClient & { readonly progress?: Progress };
+export type NbdClient = MovedClient & {
+  readonly progress?: Progress;
+  readonly fingerprint?: string;
+};
 /** A client that goes on in the lane of this volume. */
 export type Moving = { readonly volume: string; readonly client: NbdClient };
 type Ended = (moving: Moving | null) => void;
@@ -89,7 +92,7 @@ export class NbdServer {
   private negotiate(
     client: ClientSocket,
     socket: Bun.Socket<ClientSocket | null>,
-    { pem, progress }: NbdClient,
+    { pem, progress, fingerprint }: NbdClient,
   ): void {
     const { exports } = this;
     const tls =
@@ -124,6 +127,7 @@ export class NbdServer {
     const handshake: Handshake<VolumeExport> = new Handshake(
       {
         tls,
+        fingerprint,
         write: (bytes) =>
           client.unsentBytes() > HANDSHAKE_UNSENT_BYTES_MAX
             ? this.giveUp(client)

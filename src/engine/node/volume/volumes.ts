@@ -20,15 +20,17 @@ import { laneOfName, newTallies } from "../../volume/lanes.ts";
 import type { Compared } from "../../volume/owner/verify.ts";
 import type { Request } from "../../wire/messages.ts";
 import type { NodeConfig } from "../config/config.ts";
+import { fingerprintOf } from "../http/fingerprint.ts";
 import type { Entrance } from "../http/server.ts";
 import type { Lane, Lanes } from "../lane/lanes.ts";
-import { LanePort, type MovedClient } from "../lane/port.ts";
+import { LanePort } from "../lane/port.ts";
 import type { MovedChannel } from "../link/channel.ts";
 import { repeatEvery } from "../os/beat.ts";
 import { endpointText } from "../os/endpoint.ts";
 import { bindable } from "../os/own-name.ts";
 import type { Disk } from "../store/disk.ts";
 import type { VolumesOfLane, VolumesOfMain } from "./lane.ts";
+import type { NbdClient } from "./nbd-server.ts";
 
 const CONNECTIONS_MAX = 256;
 const MAPS_MS = 250;
@@ -82,11 +84,12 @@ export class Volumes {
   listen(entrance: Entrance): void {
     const { nbd } = this.config.listen;
     if (nbd === null) return;
+    const fingerprint = fingerprintOf(this.config);
     this.port = new LanePort({
       at: bindable(nbd),
       entrance,
       connectionsMax: CONNECTIONS_MAX,
-      serve: (client) => this.serveNbd(client),
+      serve: (client) => this.serveNbd({ ...client, fingerprint }),
     });
   }
 
@@ -201,7 +204,7 @@ export class Volumes {
   }
 
   /** The handshake begins in the first lane. It can move again if the default volume has changed. */
-  private async serveNbd(client: MovedClient): Promise<void> {
+  private async serveNbd(client: NbdClient): Promise<void> {
     let moving = await promised(this.first.pipe.call("serveNbd", client));
     while (moving !== null) {
       const opened = this.of(moving.volume);

@@ -70,6 +70,7 @@ export const simulatedStatus = (node: RunningNode): Sent<typeof nodeStatus> => (
   canTakeOver: node.services.log.canTakeOver(node.self),
   reserved: node.reservations.status(),
   knowsUnfinished: true,
+  fingerprint: undefined,
   scrubAgesMs: undefined,
 });
 

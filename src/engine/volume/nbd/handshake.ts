@@ -71,6 +71,8 @@ export type HandshakeHooks<E extends Export> = {
   moves?(found: E, progress: () => Progress): boolean;
   /** The transmission phase starts. `rest` is what the client has already sent for it. */
   start(rest: Uint8Array): void;
+  /** The node's, which any client may ask for, also before TLS. */
+  readonly fingerprint?: string | undefined;
   /** Left out by a server without TLS. After `start`, all bytes in both directions are in TLS. */
   readonly tls?: { readonly isRequired: boolean; start(): void } | undefined;
 };
@@ -168,7 +170,9 @@ export class Handshake<E extends Export> {
 
   /** Null if the handshake goes on. */
   private *answer(option: number, data: Uint8Array): Task<boolean | null> {
-    const { tls } = this.hooks;
+    const { tls, fingerprint } = this.hooks;
+    if (option === OPTION.cairnNode && fingerprint !== undefined)
+      return this.reply(option, OPTION_REPLY.ack, utf8(fingerprint));
     if (option === OPTION.startTls && tls !== undefined) return this.startTls(tls, data);
     if (tls?.isRequired === true && !this.isEncrypted && option !== OPTION.abort)
       return option === OPTION.exportName

@@ -32,6 +32,7 @@ export const OPTION = {
   setContexts: 10,
   /** Cairn's own, far from the numbers that the specification assigns. */
   cairnClient: 0x4341_4952,
+  cairnNode: 0x4341_4953,
 } as const;
 const ERROR_BIT = 2 ** 31;
 export const OPTION_REPLY = {

@@ -1,0 +1,92 @@
+/**
+ * Finds the way to a node's ports from this machine (docs/reference/access.md). The addresses that nodes
+ * tell are those of their own network. Here they may lead nowhere, or to something else, so one is used
+ * only if the port shows the node's fingerprint. Otherwise the admin port that was given relays.
+ */
+import { connect } from "node:net";
+import { RELAY_PATH } from "../admin/table.ts";
+import { concatBytes, readU32be, utf8 } from "../base/bytes.ts";
+import { fetchNode, useRelay } from "../node/http/fetch-node.ts";
+import { clusterPartOf, FINGERPRINT_HEADER, FINGERPRINT_PATH } from "../node/http/fingerprint.ts";
+import type { AdminNode } from "../operations/admin-calls.ts";
+import { GREETING, HANDSHAKE, OPTION, OPTION_MAGIC, u32 } from "../volume/nbd/protocol.ts";
+
+/** An address that takes longer is not waited for, since the relay works too. */
+const DIRECT_MS = 500;
+/** For an address that has no substitute. */
+const USABLE_MS = 2_000;
+/** The greeting with its flags, and the head of an option's reply, which ends in a length. */
+const NBD_HEAD_BYTES = GREETING.length + 2 + 20;
+
+/** A member. Earlier releases have no fingerprint and no relay, so their addresses are taken as told. */
+type Callee = { readonly id: string; readonly fingerprint?: string | undefined };
+type Teller = Pick<AdminNode, "admin" | "token">;
+
+/** The start of the URLs of that port. `inner` is its origin in the nodes' network. */
+export async function wayTo(
+  teller: Teller,
+  { id, fingerprint }: Callee,
+  port: "admin" | "log" | "s3",
+  inner: string,
+): Promise<string> {
+  if (fingerprint === undefined) return inner;
+  const { origin, pathname } = new URL(teller.admin);
+  // A token that was given for TLS is never sent without it.
+  const isDowngrade = teller.admin.startsWith("https:") && !inner.startsWith("https:");
+  const isWorthTrying = !isDowngrade && pathname === "/";
+  if (isWorthTrying && (await fingerprintAt(inner, DIRECT_MS)) === fingerprint) return inner;
+  useRelay(origin, teller.token);
+  return `${origin}${RELAY_PATH}${encodeURIComponent(id)}/${port}`;
+}
+
+/**
+ * For clients that cannot use the relay: `inner`, or the same port on the host that was given, if a node
+ * of the cluster answers there. Otherwise null.
+ */
+export async function usableUrl(
+  teller: Teller,
+  fingerprint: string | undefined,
+  inner: string,
+): Promise<string | null> {
+  if (fingerprint === undefined) return inner;
+  const outer = inner.replace(/(?<=\/\/)(?:\[.*?\]|[^:/]*)/, new URL(teller.admin).hostname);
+  const probes = [...new Set([inner, outer])].map(async (url) => {
+    const found = await fingerprintAt(url, USABLE_MS);
+    return found !== null && clusterPartOf(found) === clusterPartOf(fingerprint) ? url : null;
+  });
+  for (const probe of probes) if ((await probe) !== null) return probe;
+  return null;
+}
+
+/** Sends no credentials. Null if the port does not tell one in time. */
+async function fingerprintAt(address: string, withinMs: number): Promise<string | null> {
+  const [url, signal] = [URL.parse(address), AbortSignal.timeout(withinMs)];
+  if (url === null) return null;
+  if (url.protocol.startsWith("nbd")) return nbdFingerprint(url, signal).catch(() => null);
+  const answer = await fetchNode(`${url.origin}${FINGERPRINT_PATH}`, {
+    method: "HEAD",
+    redirect: "error",
+    signal,
+    ...(url.protocol === "http:" && { proxy: false }),
+  }).catch(() => null);
+  return answer?.headers.get(FINGERPRINT_HEADER) ?? null;
+}
+
+async function nbdFingerprint(
+  { hostname, port }: URL,
+  signal: AbortSignal,
+): Promise<string | null> {
+  const socket = connect({ host: hostname.replace(/^\[|\]$/g, ""), port: Number(port), signal });
+  const option = (code: number): Uint8Array => concatBytes(utf8(OPTION_MAGIC), u32(code), u32(0));
+  socket.write(
+    concatBytes(u32(HANDSHAKE.fixedNewstyle), option(OPTION.cairnNode), option(OPTION.abort)),
+  );
+  let bytes: Uint8Array = new Uint8Array(0);
+  for await (const part of socket) {
+    bytes = concatBytes(bytes, part);
+    if (bytes.length < NBD_HEAD_BYTES) continue;
+    const end = NBD_HEAD_BYTES + Math.min(readU32be(bytes, NBD_HEAD_BYTES - 4), 256);
+    if (bytes.length >= end) return new TextDecoder().decode(bytes.subarray(NBD_HEAD_BYTES, end));
+  }
+  return null;
+}

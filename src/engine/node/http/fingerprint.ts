@@ -1,0 +1,42 @@
+/**
+ * A node's fingerprint (docs/reference/access.md), which each of its client ports tells anyone. With
+ * it, a command finds out who listens at an address before it sends credentials there. It has a part
+ * for the cluster and a part for the node, and reveals neither the cluster's ID nor the node's name.
+ */
+import type { HttpAnswer, HttpHandler, HttpRequest } from "../../http/types.ts";
+import type { NodeConfig } from "../config/config.ts";
+
+export const FINGERPRINT_PATH = "/.well-known/cairn";
+/** In the answer for that path. In a relayed request, it names the node that is meant. */
+export const FINGERPRINT_HEADER = "x-cairn-node";
+
+const digest = (data: string | Uint8Array): string => Bun.SHA256.hash(data, "hex").slice(0, 16);
+
+export const clusterPartOf = (fingerprint: string): string => fingerprint.replace(/\..*/s, "");
+
+/** The fingerprint of the member `name`, from that of any node of its cluster. */
+export function memberFingerprint(known: string, name: string): string {
+  const cluster = clusterPartOf(known);
+  return `${cluster}.${digest(`${cluster}.${name}`)}`;
+}
+
+export const fingerprintOf = ({ clusterId, self }: NodeConfig): string =>
+  memberFingerprint(digest(clusterId), self.name);
+
+/** Null for any other request. */
+export const fingerprintAnswer = (
+  node: NodeConfig,
+  { method, target }: Pick<HttpRequest, "method" | "target">,
+): HttpAnswer | null =>
+  method === "HEAD" && target === FINGERPRINT_PATH
+    ? {
+        status: 200,
+        headers: { [FINGERPRINT_HEADER]: fingerprintOf(node), "cache-control": "no-store" },
+        body: new Uint8Array(0),
+      }
+    : null;
+
+export const withFingerprint =
+  (node: NodeConfig, handle: HttpHandler): HttpHandler =>
+  (request) =>
+    fingerprintAnswer(node, request) ?? handle(request);

@@ -1,0 +1,48 @@
+/** Bugs that let the relay give too much, or let a command send its requests to the wrong place. */
+import type { Edit, Mutant } from "../mutant.ts";
+
+const RELAY = "node/daemon/relay-route";
+const REACH = "client/reach";
+
+const caught = (name: string, title: string, edit: Edit): Mutant => ({
+  name: `relay.${name}`,
+  test: ["client/relay.test.ts", title],
+  edits: [edit],
+});
+
+export const relayMutants: readonly Mutant[] = [
+  caught("s3-for-any-token", "no more than its rights", [RELAY, '«port === "s3"» ?', "false"]),
+  caught("reader-writes", "no more than its rights", [RELAY, 'caller === "reader"', "false"]),
+  caught("chained", "and only once", [RELAY, '&& «port === "admin"») throw', "false"]),
+  caught("unbounded", "no slot left", [RELAY, "!slots.take()", "false"]),
+  caught("wrong-member", "does not act for it", [
+    RELAY,
+    "(request.header(FINGERPRINT_HEADER) ?? own) !== own",
+    "false",
+  ]),
+  caught("balancer-decides", "wherever a load balancer", [
+    RELAY,
+    "meant === node.self.name",
+    "true",
+  ]),
+  caught("certificate-lent", "lends its certificate", [
+    RELAY,
+    'node.tls?.clientCaPorts.includes("admin")',
+    "true",
+  ]),
+  caught("member-unverified", "must name its inner address", [
+    RELAY,
+    "member !== node.self.name",
+    "false",
+  ]),
+  caught("any-answer-will-do", "leads to another cluster or node", [
+    REACH,
+    "(await fingerprintAt(inner, DIRECT_MS)) === fingerprint",
+    "(await fingerprintAt(inner, DIRECT_MS)) !== null",
+  ]),
+  caught("guessed-port", "unless another cluster has it", [
+    REACH,
+    "clusterPartOf(found) === clusterPartOf(fingerprint)",
+    "true",
+  ]),
+];
