@@ -18,6 +18,7 @@ import { nodeBackup } from "./backup.ts";
 import { nodeDrain } from "./drain.ts";
 import { nodeFinalize } from "./finalize.ts";
 import { machineNames } from "./machine-name.ts";
+import { nodeProbe } from "./probe.ts";
 import { nodeRecover } from "./recover.ts";
 import { nodeRemove } from "./remove.ts";
 import { nodeReplace } from "./replace.ts";
@@ -176,6 +177,7 @@ export const nodeCommands = [
   nodeInit,
   nodeRun,
   nodeStatus,
+  nodeProbe,
   nodeDrain,
   nodeFinalize,
   nodeAdd,
