@@ -1,11 +1,12 @@
 # Three nodes on one machine (docs/deployment.md):
-#   export CAIRN_SECRET=$(openssl rand -hex 32)
-#   docker compose -f scripts/containers/compose.yaml up -d
+#   (umask 077 && echo CAIRN_SECRET=$(openssl rand -hex 32) > scripts/containers/.env)
+#   docker compose -f scripts/containers/compose.yaml up --wait
+# Compose reads the file .env for every command. The variable may also come from the shell.
 name: cairn
 
 x-settings: &settings
   CAIRN_PEERS: a=a,b=b,c=c
-  CAIRN_SECRET: ${CAIRN_SECRET:?set it to the output of openssl rand -hex 32, and keep it}
+  CAIRN_SECRET: ${CAIRN_SECRET:?put the output of openssl rand -hex 32 into .env beside this file}
 
 x-node: &node
   image: ${CAIRN_IMAGE:-cairn}
@@ -19,6 +20,11 @@ x-node: &node
   security_opt: ["no-new-privileges:true"]
   ulimits:
     nofile: 65536
+  healthcheck:
+    test: cairn node probe || exit 1
+    interval: 5s
+    timeout: 10s
+    start_period: 10m
 
 services:
   a:
@@ -31,10 +37,14 @@ services:
     <<: *node
     environment: { <<: *settings, CAIRN_NAME: b }
     volumes: ["b:/data"]
+    ports:
+      ["127.0.0.1:7202:7102", "127.0.0.1:7203:7103", "127.0.0.1:7205:7105", "127.0.0.1:7206:7106"]
   c:
     <<: *node
     environment: { <<: *settings, CAIRN_NAME: c }
     volumes: ["c:/data"]
+    ports:
+      ["127.0.0.1:7302:7102", "127.0.0.1:7303:7103", "127.0.0.1:7305:7105", "127.0.0.1:7306:7106"]
 
 volumes:
   a:

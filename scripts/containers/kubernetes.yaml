@@ -1,51 +1,62 @@
 # Three nodes on Kubernetes (docs/deployment.md). Set the image and the size of the disks, and then:
 #   kubectl create secret generic cairn --from-literal=secret="$(openssl rand -hex 32)"
 #   kubectl apply -f scripts/containers/kubernetes.yaml
-
-# The nodes' own names. They must resolve before a node is ready.
-apiVersion: v1
-kind: Service
-metadata:
-  name: cairn-nodes
-  labels: { app.kubernetes.io/name: cairn }
-spec:
-  clusterIP: None
-  publishNotReadyAddresses: true
-  selector: { app.kubernetes.io/name: cairn }
-  ports:
-    - { name: peer, port: 7101 }
-    - { name: admin, port: 7102 }
-    - { name: log, port: 7103 }
----
-# For clients.
-apiVersion: v1
-kind: Service
-metadata:
-  name: cairn
-  labels: { app.kubernetes.io/name: cairn }
-spec:
-  selector: { app.kubernetes.io/name: cairn }
-  ports:
-    - { name: admin, port: 7102 }
-    - { name: log, port: 7103 }
-    - { name: s3, port: 7105 }
-    - { name: etcd, port: 7106 }
+# write-manifest.ts generates this file from the Helm chart in scripts/chart, which has more options.
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: cairn
-  labels: { app.kubernetes.io/name: cairn }
+  labels:
+    app.kubernetes.io/name: cairn
 spec:
   maxUnavailable: 1
+  # A pod that is not ready may still vote, so it may go only while the others are ready.
+  unhealthyPodEvictionPolicy: IfHealthyBudget
   selector:
-    matchLabels: { app.kubernetes.io/name: cairn }
+    matchLabels:
+      app.kubernetes.io/name: cairn
+---
+# The nodes' own names. They must resolve before a node is ready.
+apiVersion: v1
+kind: Service
+metadata:
+  name: cairn-nodes
+  labels:
+    app.kubernetes.io/name: cairn
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector:
+    app.kubernetes.io/name: cairn
+  ports:
+    - { name: peer, port: 7101 }
+    - { name: admin, port: 7102 }
+    - { name: log, port: 7103 }
+---
+# The address for clients, which leads to the nodes that are ready.
+apiVersion: v1
+kind: Service
+metadata:
+  name: cairn
+  labels:
+    app.kubernetes.io/name: cairn
+spec:
+  type: ClusterIP
+  selector:
+    app.kubernetes.io/name: cairn
+  ports:
+    - { name: admin, port: 7102 }
+    - { name: etcd, port: 7106 }
+    - { name: log, port: 7103 }
+    - { name: s3, port: 7105 }
 ---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: cairn
-  labels: { app.kubernetes.io/name: cairn }
+  labels:
+    app.kubernetes.io/name: cairn
 spec:
   serviceName: cairn-nodes
   replicas: 3
@@ -53,16 +64,18 @@ spec:
   podManagementPolicy: Parallel
   minReadySeconds: 5
   selector:
-    matchLabels: { app.kubernetes.io/name: cairn }
+    matchLabels:
+      app.kubernetes.io/name: cairn
   template:
     metadata:
-      labels: { app.kubernetes.io/name: cairn }
+      labels:
+        app.kubernetes.io/name: cairn
+      annotations:
+        # The file of CAIRN_CONFIG. Unlike a ConfigMap, it changes with each pod in its turn.
+        cairn/config: ""
     spec:
-      terminationGracePeriodSeconds: 30
       automountServiceAccountToken: false
       enableServiceLinks: false
-      # The pod's first process then collects the merge's processes if their parent dies.
-      shareProcessNamespace: true
       securityContext:
         runAsNonRoot: true
         runAsUser: 10001
@@ -70,58 +83,89 @@ spec:
         fsGroup: 10001
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: { type: RuntimeDefault }
+      # The pause of preStop, and 30 s for the node to hand over.
+      terminationGracePeriodSeconds: 35
+      # The pod's first process then collects the merge's processes if their parent dies.
+      shareProcessNamespace: true
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
             - topologyKey: kubernetes.io/hostname
               labelSelector:
-                matchLabels: { app.kubernetes.io/name: cairn }
+                matchLabels:
+                  app.kubernetes.io/name: cairn
       containers:
         - name: cairn
-          image: cairn
+          image: "cairn"
           imagePullPolicy: IfNotPresent
+          securityContext:
+            readOnlyRootFilesystem: true
+            allowPrivilegeEscalation: false
+            capabilities: { drop: [ALL] }
           env:
             - name: CAIRN_NAME
               valueFrom:
                 fieldRef: { fieldPath: metadata.name }
             - name: CAIRN_PEERS
               value: cairn-0=cairn-0.cairn-nodes,cairn-1=cairn-1.cairn-nodes,cairn-2=cairn-2.cairn-nodes
-            - name: CAIRN_SECRET_FILE
-              value: /etc/cairn/secret
+            - { name: CAIRN_SECRET_FILE, value: /etc/cairn/secret }
+            - { name: CAIRN_CONFIG, value: /etc/cairn-config/config.toml }
+            # An empty variable removes its setting from the node, so a rollback undoes a rollout.
+            - { name: CAIRN_ADMIN_TOKEN_FILE, value: "" }
+            - { name: CAIRN_LOG_TOKEN_FILE, value: "" }
+            - { name: CAIRN_READ_TOKEN_FILE, value: "" }
+            - { name: CAIRN_TLS_CERT, value: "" }
+            - { name: CAIRN_TLS_KEY, value: "" }
+            - { name: CAIRN_TLS_CA, value: "" }
+            - { name: CAIRN_TLS_CLIENT_CA, value: "" }
+            - { name: CAIRN_S3_ACCESS_KEY_FILE, value: "" }
+            - { name: CAIRN_S3_SECRET_KEY_FILE, value: "" }
+            - { name: CAIRN_CONSOLE, value: "" }
+            - { name: CAIRN_S3_BUCKETS, value: "" }
+            - { name: CAIRN_DATA_DIRS, value: "" }
+            - { name: CAIRN_ZONE, value: "" }
           ports:
             - { name: peer, containerPort: 7101 }
             - { name: admin, containerPort: 7102 }
+            - { name: etcd, containerPort: 7106 }
             - { name: log, containerPort: 7103 }
             - { name: s3, containerPort: 7105 }
-            - { name: etcd, containerPort: 7106 }
-          # With TLS, add `scheme: HTTPS` to the three probes.
           startupProbe:
-            httpGet: { path: /livez, port: admin }
+            httpGet: { path: /livez, port: admin, scheme: HTTP }
             periodSeconds: 2
             timeoutSeconds: 5
             failureThreshold: 300
           livenessProbe:
-            httpGet: { path: /livez, port: admin }
+            httpGet: { path: /livez, port: admin, scheme: HTTP }
             timeoutSeconds: 10
             failureThreshold: 6
           readinessProbe:
             httpGet: { path: /readyz, port: admin }
             periodSeconds: 2
             timeoutSeconds: 5
+          lifecycle:
+            # The node serves until the Service has stopped sending clients to it.
+            preStop:
+              exec: { command: [sleep, "5"] }
           resources:
-            requests: { cpu: "1", memory: 1Gi }
-            limits: { memory: 2Gi }
-          securityContext:
-            readOnlyRootFilesystem: true
-            allowPrivilegeEscalation: false
-            capabilities: { drop: [ALL] }
+            limits:
+              memory: 2Gi
+            requests:
+              cpu: "1"
+              memory: 1Gi
           volumeMounts:
             - { name: data, mountPath: /data }
             - { name: secret, mountPath: /etc/cairn, readOnly: true }
+            - { name: config, mountPath: /etc/cairn-config, readOnly: true }
             - { name: tmp, mountPath: /tmp }
       volumes:
         - name: secret
-          secret: { secretName: cairn, defaultMode: 0440 }
+          secret: { secretName: "cairn", defaultMode: 0440 }
+        - name: config
+          downwardAPI:
+            items:
+              - path: config.toml
+                fieldRef: { fieldPath: "metadata.annotations['cairn/config']" }
         - name: tmp
           emptyDir: { sizeLimit: 64Mi }
   volumeClaimTemplates:

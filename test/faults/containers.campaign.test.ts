@@ -1,5 +1,5 @@
 /**
- * Three containers from the shipped Containerfile, with a read-only root and no privileges. The base image
+ * Containers from the shipped Containerfile, with a read-only root and no privileges. The base image
  * is made of this machine's own libraries, and the network is a bridge that leads nowhere. Needs root.
  */
 import { expect, test } from "bun:test";
@@ -51,7 +51,7 @@ class Containers extends SettingsCluster {
     await $`tar -chf ${base} --hard-dereference ${[...files]}`.quiet();
     await $`${this.podman} import --change ENV=PATH=/usr/local/bin:/usr/bin:/bin ${base} localhost/base`.quiet();
     const file = join(ROOT, "scripts/containers/Containerfile");
-    await $`${this.podman} build --isolation chroot --pull-never --build-arg BASE=localhost/base -t cairn -f ${file} ${ROOT}/dist`.quiet();
+    await $`${this.podman} build --format docker --isolation chroot --pull-never --build-arg BASE=localhost/base -t cairn -f ${file} ${ROOT}/dist`.quiet();
   }
 
   async connect(): Promise<void> {
@@ -69,8 +69,11 @@ class Containers extends SettingsCluster {
     return join(this.bench.folder, "settings.toml");
   }
 
-  startContainer(name: string): void {
-    const variables = { NAME: name, PEERS: "a=a,b=b,c=c", SECRET, CONFIG: "/settings.toml" };
+  startContainer(
+    name: string,
+    variables: object = { NAME: name, PEERS: "a=a,b=b,c=c", SECRET, CONFIG: "/settings.toml" },
+    volume = name,
+  ): void {
     this.spawn(name, [
       ...[
         ...this.podman,
@@ -79,6 +82,7 @@ class Containers extends SettingsCluster {
         "--name",
         name,
         "--init",
+        `--hostname=host-${name}`,
         "--cgroups=no-conmon",
         "--cgroup-parent",
         OWN,
@@ -98,7 +102,7 @@ class Containers extends SettingsCluster {
         "--network",
         `ns:/run/netns/${OWN}${name}`,
         "-v",
-        `${name}:/data`,
+        `${volume}:/data`,
         "-v",
         `${this.settingsFile}:/settings.toml:ro`,
       ],
@@ -112,6 +116,21 @@ class Containers extends SettingsCluster {
     await $`${this.podman} kill ${name}`.quiet();
     await this.process(name).exited;
     await $`${this.podman} volume rm --force ${name}`.quiet();
+  }
+
+  /** Runs the image's health check, which podman would otherwise leave to a timer of systemd. */
+  async healthy(name: string): Promise<void> {
+    await eventually(
+      () => $`${this.podman} healthcheck run ${name}`.quiet().nothrow(),
+      ({ exitCode }) => exitCode === 0,
+      60_000,
+      () => this.output(name),
+    );
+  }
+
+  async remove(name: string): Promise<void> {
+    await $`${this.podman} stop --time 30 ${name}`.quiet();
+    await this.process(name).exited;
   }
 
   async statusIn(name: string): Promise<number> {
@@ -172,4 +191,61 @@ test.skipIf(!canRun)(
     );
   },
   600_000,
+);
+
+test.skipIf(!canRun || !["aws", "mc"].every((tool) => Bun.which(tool)))(
+  "a single container serves once it is healthy, and keeps its data under another host name (root, podman, runc, catatonit, aws, mc)",
+  async () => {
+    await using live = await new Containers().reserve(NAMES);
+    await live.build();
+    await live.connect();
+    const [key, secret] = ["developer", "only-for-development"];
+    const variables = {
+      SINGLE: "1",
+      S3_ACCESS_KEY: key,
+      S3_SECRET_KEY: secret,
+      S3_BUCKETS: "one,two:public",
+    };
+    const { folder } = live.bench;
+    const client = new $.Shell().cwd(folder).env({
+      PATH: process.env["PATH"],
+      HOME: folder,
+      AWS_ACCESS_KEY_ID: key,
+      AWS_SECRET_ACCESS_KEY: secret,
+      AWS_DEFAULT_REGION: "us-east-1",
+      AWS_EC2_METADATA_DISABLED: "true",
+      AWS_MAX_ATTEMPTS: "1",
+      MC_UPDATE: "off",
+    });
+    const url = (name: string): string => `http://${live.listen(name).s3}`;
+    const anonymously = (name: string, path: string): Promise<Response> => fetch(url(name) + path);
+    const text = "a note ".repeat(20_000);
+    writeFileSync(join(folder, "note"), text);
+
+    live.startContainer("a", variables, "single");
+    await live.healthy("a");
+    // This request is quicker than any client's start. A bucket that is missing gives 404.
+    expect((await anonymously("a", "/two")).status).toBe(403);
+    expect((await anonymously("a", "/three")).status).toBe(404);
+    await client`aws --endpoint-url ${url("a")} s3 cp note s3://one/note`.quiet();
+    expect((await anonymously("a", "/one/note")).status).toBe(403);
+    await client`mc alias set local ${url("a")} ${key} ${secret}`.quiet();
+    await client`mc ready local`.quiet();
+    await client`mc mb --ignore-existing local/one local/three`.quiet();
+    await client`mc anonymous set download local/three`.quiet();
+    for (const bucket of ["two", "three"]) await client`mc cp note local/${bucket}/note`.quiet();
+    await live.remove("a");
+
+    live.startContainer("b", variables, "single");
+    await live.healthy("b");
+    for (const bucket of ["two", "three"])
+      expect(await (await anonymously("b", `/${bucket}/note`)).text()).toBe(text);
+    expect(await client`aws --endpoint-url ${url("b")} s3 cp s3://one/note -`.text()).toBe(text);
+    await eventually(
+      () => live.statusIn("b"),
+      (status) => status === 0,
+      60_000,
+    );
+  },
+  300_000,
 );

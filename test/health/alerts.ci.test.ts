@@ -1,4 +1,4 @@
-/** The shipped alert rules, run by promtool, and the metrics of a real node that they rely on. */
+/** The shipped alert rules and dashboard, checked by promtool and against the metrics of a real node. */
 import { expect, test } from "bun:test";
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -8,6 +8,7 @@ import { eventually } from "../cluster/eventually.ts";
 import { tool } from "../volume/volume-cluster.ts";
 
 const RULES = join(import.meta.dir, "../../docs/alerts.yml");
+const DASHBOARD = join(import.meta.dir, "../../scripts/chart/files/dashboard.json");
 const RULE_TESTS = ["alerts.test.yml", "backup-alerts.test.yml"].map((name) =>
   join(import.meta.dir, name),
 );
@@ -23,7 +24,7 @@ promtoolTest("every alert fires when it should, and only then (promtool)", async
 });
 
 promtoolTest(
-  "a node's metrics are well formed, and have every name that the rules use (promtool)",
+  "a node's metrics are well formed, and have every name that the rules and the dashboard use (promtool)",
   async () => {
     await using cluster = await new Cluster().open(["--nodes", "1"]);
     const get = async (path: string): Promise<string> =>
@@ -38,16 +39,26 @@ promtoolTest(
       '\ncairn_request_duration_seconds_bucket{service="kv",le="+Inf"} 1\n',
     );
     expect(metrics).toContain('\ncairn_request_errors_total{service="kv"} 0\n');
-    const absent = namesIn(RULES, /cairn_\w+/g).filter(
-      (name) => !new RegExp(`^${name}[ {]`, "m").test(metrics),
-    );
+    const absentOf = (path: string): string[] =>
+      namesIn(path, /cairn_\w+/g).filter((name) => !new RegExp(`^${name}[ {]`, "m").test(metrics));
     // It has no backup, no TLS and no witnesses.
-    expect(absent).toEqual([
+    expect(absentOf(RULES)).toEqual([
       "cairn_backup_age_seconds",
       "cairn_certificate_expiry_timestamp_seconds",
       "cairn_log_witness_failing",
     ]);
+    expect(absentOf(DASHBOARD)).toEqual(["cairn_backup_age_seconds"]);
     const { folder } = cluster.bench;
+    const { panels }: { panels: { targets: { expr: string }[] }[] } =
+      await Bun.file(DASHBOARD).json();
+    const rules = panels
+      .flatMap(({ targets }) => targets)
+      .map(({ expr }, at) => ({
+        record: `query${at}`,
+        expr: expr.replace("$__rate_interval", "1m"),
+      }));
+    writeFileSync(join(folder, "queries"), JSON.stringify({ groups: [{ name: "all", rules }] }));
+    expect(await tool("promtool", "check", "rules", join(folder, "queries"))).toContain("SUCCESS");
     writeFileSync(join(folder, "metrics"), metrics);
     expect(
       await shell(`"${Bun.which("promtool")}" check metrics < metrics`, { folder }),

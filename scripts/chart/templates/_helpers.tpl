@@ -1,0 +1,124 @@
+{{/*
+The name of the StatefulSet. A pod's name is its node's, which has at most 32 characters.
+A release name that does not fit is shortened, and a hash keeps it apart from similar ones.
+*/}}
+{{- define "cairn.name" -}}
+{{- $name := ternary .Release.Name (print "cairn-" .Release.Name) (hasPrefix "cairn" .Release.Name) -}}
+{{- if or (gt (len $name) 29) (contains "." $name) -}}
+{{ $name | replace "." "-" | trunc 22 | trimAll "-" }}-{{ sha256sum $name | trunc 6 }}
+{{- else -}}
+{{ $name }}
+{{- end -}}
+{{- end }}
+
+{{/* The labels that select the nodes' pods. Kubernetes cannot change them later. */}}
+{{- define "cairn.labels" -}}
+app.kubernetes.io/name: cairn
+{{- if not .Values.plainManifest }}
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+{{- end }}
+
+{{/* The labels of the backup's pods, which no Service or budget may select. */}}
+{{- define "cairn.backupLabels" -}}
+app.kubernetes.io/name: cairn-backup
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
+{{- define "cairn.secretName" -}}
+{{ .Values.secretName | default (print (include "cairn.name" .) "-generated") }}
+{{- end }}
+
+{{/* What follows a pod's name in its host name. */}}
+{{- define "cairn.domain" -}}
+{{ include "cairn.name" . }}-nodes
+{{- if not .Values.plainManifest }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}{{ end }}
+{{- end }}
+
+{{- define "cairn.peers" -}}
+{{- range $number := until (int .Values.nodes) -}}
+{{- $node := printf "%s-%d" (include "cairn.name" $) $number -}}
+{{ if $number }},{{ end }}{{ $node }}={{ $node }}.{{ include "cairn.domain" $ }}
+{{- end -}}
+{{- end }}
+
+{{/* The nodes' admin addresses, as CAIRN_CLUSTER takes them. */}}
+{{- define "cairn.addresses" -}}
+{{- range $number := until (int .Values.nodes) -}}
+{{ if $number }},{{ end }}http{{ if $.Values.tls.secretName }}s{{ end }}://
+{{- include "cairn.name" $ }}-{{ $number }}.{{ include "cairn.domain" $ }}:7102
+{{- end -}}
+{{- end }}
+
+{{/* The ports for clients, by name. */}}
+{{- define "cairn.clientPorts" -}}
+admin: 7102
+log: 7103
+s3: 7105
+etcd: 7106
+{{- if .Values.nbd.enabled }}
+nbd: 7104
+{{- end }}
+{{- if .Values.console.enabled }}
+console: 7107
+{{- end }}
+{{- end }}
+
+{{/* The file of CAIRN_CONFIG. It always names the chart's own keys, so that a rollback resets them. */}}
+{{- define "cairn.config" -}}
+{{- $nbd := .Values.nbd.enabled -}}
+{{- $listen := dict "nbd" (ternary "0.0.0.0:7104" "127.0.0.1:7104" $nbd) "nbdAllowPlain" (and $nbd (not .Values.tls.secretName)) -}}
+{{- $tls := dict "clientCaPorts" (.Values.tls.clientCaPorts | default "") -}}
+{{- range $section, $table := mergeOverwrite (dict "listen" $listen "tls" $tls) .Values.config }}
+[{{ $section }}]
+{{- range $key, $value := $table }}
+{{ $key }} = {{ toJson $value }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* The settings that the nodes' pods and the backup's share. */}}
+{{- define "cairn.pod" -}}
+automountServiceAccountToken: false
+enableServiceLinks: false
+securityContext:
+  runAsNonRoot: true
+  {{- if and .Values.userId (not (.Capabilities.APIVersions.Has "security.openshift.io/v1")) }}
+  runAsUser: {{ int .Values.userId }}
+  runAsGroup: {{ int .Values.userId }}
+  fsGroup: {{ int .Values.userId }}
+  {{- end }}
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: { type: RuntimeDefault }
+{{- range $key := list "imagePullSecrets" "nodeSelector" "tolerations" "priorityClassName" }}
+{{- with get $.Values $key }}
+{{ $key }}: {{ toJson . }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* The settings that all containers share. */}}
+{{- define "cairn.container" -}}
+image: {{ .Values.image | quote }}
+imagePullPolicy: {{ .Values.imagePullPolicy }}
+securityContext:
+  readOnlyRootFilesystem: true
+  allowPrivilegeEscalation: false
+  capabilities: { drop: [ALL] }
+{{- end }}
+
+{{/* The variables with which a command outside a node's directory speaks TLS. */}}
+{{- define "cairn.clientTls" -}}
+{{- if and .Values.tls.secretName .Values.tls.caKey }}
+- { name: CAIRN_CA, value: /etc/cairn-tls/{{ .Values.tls.caKey }} }
+{{- end }}
+{{- if has "admin" .Values.tls.clientCaPorts }}
+- { name: CAIRN_CERT, value: /etc/cairn-tls/tls.crt }
+- { name: CAIRN_KEY, value: /etc/cairn-tls/tls.key }
+{{- end }}
+{{- end }}
+
+{{/* A variable of a node, from [NAME, IS_ON, VALUE]. An empty one removes its setting. */}}
+{{- define "cairn.setting" -}}
+- { name: {{ index . 0 }}, value: {{ if index . 1 }}{{ index . 2 | quote }}{{ else }}""{{ end }} }
+{{- end }}

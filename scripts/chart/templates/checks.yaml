@@ -1,0 +1,34 @@
+{{- /* The refusals that values.schema.json cannot put into words. This file has no output. */ -}}
+{{- $name := include "cairn.name" . }}
+
+{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
+{{- range $number := untilStep (int $.Values.nodes) (int .spec.replicas) 1 }}
+{{- $node := printf "%s-%d" $name $number }}
+{{- if not (has $node $.Values.removedNodes) }}
+{{- fail (printf "nodes=%d would stop the member %s. First run `cairn node remove %s`, and then add it to removedNodes" (int $.Values.nodes) $node $node) }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{- range $number := until (int .Values.nodes) }}
+{{- if has (printf "%s-%d" $name $number) $.Values.removedNodes }}
+{{- fail (printf "%s-%d is in removedNodes, but nodes=%d runs it. To add it again, delete its claims and take it off that list" $name $number (int $.Values.nodes)) }}
+{{- end }}
+{{- end }}
+
+{{- if and .Values.tls.clientCaPorts (not .Values.tls.secretName) }}
+{{- fail "tls.clientCaPorts needs tls.secretName" }}
+{{- end }}
+
+{{- if or .Values.backup.enabled .Values.restore.enabled }}
+{{- if not (and .Values.backup.target .Values.backup.secretName) }}
+{{- fail "a backup or a restore needs backup.target and backup.secretName" }}
+{{- end }}
+{{- if and (hasPrefix "dir:" .Values.backup.target) (not .Values.backup.claimName) }}
+{{- fail "a backup.target in dir:/backups needs backup.claimName" }}
+{{- end }}
+{{- end }}
+
+{{- if and .Values.monitoring.podMonitor (not .Values.tokens.read) }}
+{{- fail "monitoring.podMonitor needs tokens.read" }}
+{{- end }}

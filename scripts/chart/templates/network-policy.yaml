@@ -1,0 +1,30 @@
+{{- if .Values.networkPolicy.enabled }}
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: {{ include "cairn.name" . }}
+  labels: {{- include "cairn.labels" . | nindent 4 }}
+spec:
+  podSelector:
+    matchLabels: {{- include "cairn.labels" . | nindent 6 }}
+  policyTypes: [Ingress]
+  ingress:
+    - from:
+        - podSelector:
+            matchLabels: {{- include "cairn.labels" . | nindent 14 }}
+        - podSelector:
+            matchLabels: {{- include "cairn.backupLabels" . | nindent 14 }}
+    {{- /* A rule with an empty `from` would admit everybody, so it is left out. */}}
+    {{- with .Values.networkPolicy.clients }}
+    - from: {{- toYaml . | nindent 8 }}
+      ports:
+        {{- range include "cairn.clientPorts" $ | fromYaml }}
+        - port: {{ . }}
+        {{- end }}
+    {{- end }}
+    {{- with .Values.networkPolicy.monitors }}
+    - from: {{- toYaml . | nindent 8 }}
+      ports:
+        - port: 7102
+    {{- end }}
+{{- end }}

@@ -1,0 +1,30 @@
+{{- $name := include "cairn.name" . }}
+{{- $next := printf "%s-%d" $name (int .Values.nodes) -}}
+# A rollback renders no template, so this Job refuses one that would stop members.
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ $name }}-rollback-keeps-members
+  annotations:
+    helm.sh/hook: pre-rollback
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+spec:
+  backoffLimit: 0
+  ttlSecondsAfterFinished: 3600
+  template:
+    spec:
+      {{- include "cairn.pod" . | nindent 6 }}
+      restartPolicy: Never
+      containers:
+        - name: check
+          {{- include "cairn.container" . | nindent 10 }}
+          command:
+            - sh
+            - -c
+            - |
+              getent hosts {{ $next }}.{{ include "cairn.domain" . }} || exit 0
+              echo "This rollback would stop {{ $next }}. Run 'cairn node remove' for each pod from there on, and then pass --no-hooks."
+              exit 1
+          resources:
+            requests: { cpu: 10m, memory: 16Mi }
+            limits: { memory: 64Mi }

@@ -1,0 +1,195 @@
+{{- $name := include "cairn.name" . }}
+{{- $tls := .Values.tls }}
+{{- $dataDirs := list }}
+{{- range .Values.dataDisks }}
+{{- $dataDirs = append $dataDirs (print "/disks/" .name) }}
+{{- end -}}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ $name }}
+  labels: {{- include "cairn.labels" . | nindent 4 }}
+spec:
+  serviceName: {{ $name }}-nodes
+  replicas: {{ .Values.nodes }}
+  # An ordered start works too, but would not start a lost pod while an earlier one is broken.
+  podManagementPolicy: Parallel
+  minReadySeconds: 5
+  selector:
+    matchLabels: {{- include "cairn.labels" . | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- include "cairn.labels" . | nindent 8 }}
+      annotations:
+        # The file of CAIRN_CONFIG. Unlike a ConfigMap, it changes with each pod in its turn.
+        cairn/config: | {{- include "cairn.config" . | trim | nindent 10 }}
+        {{- with .Values.podAnnotations }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+    spec:
+      {{- include "cairn.pod" . | nindent 6 }}
+      # The pause of preStop, and 30 s for the node to hand over.
+      terminationGracePeriodSeconds: 35
+      # The pod's first process then collects the merge's processes if their parent dies.
+      shareProcessNamespace: true
+      {{- if .Values.oneNodePerMachine }}
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: {{- include "cairn.labels" . | nindent 18 }}
+      {{- end }}
+      {{- if .Values.zones.enabled }}
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: DoNotSchedule
+          labelSelector:
+            matchLabels: {{- include "cairn.labels" . | nindent 14 }}
+      {{- end }}
+      {{- if .Values.restore.enabled }}
+      initContainers:
+        - name: restore
+          {{- include "cairn.container" . | nindent 10 }}
+          command:
+            - sh
+            - -c
+            - | {{- .Files.Get "files/restore.sh" | trim | nindent 14 }}
+          envFrom:
+            # A node that has its data must start without this Secret too.
+            - secretRef: { name: {{ .Values.backup.secretName | quote }}, optional: true }
+          env:
+            - name: CAIRN_NAME
+              valueFrom:
+                fieldRef: { fieldPath: metadata.name }
+            - { name: CAIRN_PEERS, value: {{ include "cairn.peers" . | quote }} }
+            - { name: ADDRESSES, value: {{ include "cairn.addresses" . | quote }} }
+            - { name: TARGET, value: {{ .Values.backup.target | quote }} }
+            - { name: BACKUP, value: {{ int .Values.restore.backup | default "" | quote }} }
+            {{- include "cairn.clientTls" . | indent 12 }}
+          resources: {{- toYaml .Values.resources | nindent 12 }}
+          volumeMounts:
+            - { name: data, mountPath: /data }
+            - { name: tmp, mountPath: /tmp }
+            {{- if $tls.secretName }}
+            - { name: tls, mountPath: /etc/cairn-tls, readOnly: true }
+            {{- end }}
+            {{- if .Values.backup.claimName }}
+            - { name: backups, mountPath: /backups }
+            {{- end }}
+      {{- end }}
+      containers:
+        - name: cairn
+          {{- include "cairn.container" . | nindent 10 }}
+          env:
+            - name: CAIRN_NAME
+              valueFrom:
+                fieldRef: { fieldPath: metadata.name }
+            - name: CAIRN_PEERS
+              value: {{ include "cairn.peers" . }}
+            - { name: CAIRN_SECRET_FILE, value: /etc/cairn/secret }
+            - { name: CAIRN_CONFIG, value: /etc/cairn-config/config.toml }
+            # An empty variable removes its setting from the node, so a rollback undoes a rollout.
+            {{- range $token, $isOn := .Values.tokens }}
+            {{ include "cairn.setting" (list (printf "CAIRN_%s_TOKEN_FILE" (upper $token)) $isOn (printf "/etc/cairn/%s-token" $token)) }}
+            {{- end }}
+            {{ include "cairn.setting" (list "CAIRN_TLS_CERT" $tls.secretName "/etc/cairn-tls/tls.crt") }}
+            {{ include "cairn.setting" (list "CAIRN_TLS_KEY" $tls.secretName "/etc/cairn-tls/tls.key") }}
+            {{ include "cairn.setting" (list "CAIRN_TLS_CA" (and $tls.secretName $tls.caKey) (print "/etc/cairn-tls/" $tls.caKey)) }}
+            {{ include "cairn.setting" (list "CAIRN_TLS_CLIENT_CA" $tls.clientCaPorts (print "/etc/cairn-tls/" $tls.clientCaKey)) }}
+            {{ include "cairn.setting" (list "CAIRN_S3_ACCESS_KEY_FILE" .Values.s3.secretName "/etc/cairn-s3/access-key") }}
+            {{ include "cairn.setting" (list "CAIRN_S3_SECRET_KEY_FILE" .Values.s3.secretName "/etc/cairn-s3/secret-key") }}
+            {{ include "cairn.setting" (list "CAIRN_CONSOLE" .Values.console.enabled "1") }}
+            - { name: CAIRN_S3_BUCKETS, value: {{ join "," .Values.s3.buckets | quote }} }
+            - { name: CAIRN_DATA_DIRS, value: {{ join "," $dataDirs | quote }} }
+            {{- if .Values.zones.enabled }}
+            # Kubernetes copies this label from the machine to the pod.
+            - name: CAIRN_ZONE
+              valueFrom:
+                fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" }
+            {{- else }}
+            - { name: CAIRN_ZONE, value: "" }
+            {{- end }}
+          ports:
+            - { name: peer, containerPort: 7101 }
+            {{- range $port, $number := include "cairn.clientPorts" . | fromYaml }}
+            - { name: {{ $port }}, containerPort: {{ $number }} }
+            {{- end }}
+          {{- $isAlive := printf "httpGet: { path: /livez, port: admin, scheme: %s }" (ternary "HTTP" "HTTPS" (empty $tls.secretName)) }}
+          {{- if has "admin" $tls.clientCaPorts }}
+          # The kubelet has no client certificate, so it only opens a connection.
+          {{- $isAlive = "tcpSocket: { port: admin }" }}
+          {{- end }}
+          startupProbe:
+            {{ $isAlive }}
+            periodSeconds: 2
+            timeoutSeconds: 5
+            failureThreshold: 300
+          livenessProbe:
+            {{ $isAlive }}
+            timeoutSeconds: 10
+            failureThreshold: 6
+          readinessProbe:
+            {{- if $tls.secretName }}
+            # Unlike the kubelet, this command verifies the certificate, so a wrong one stops a rollout.
+            exec: { command: [cairn, node, probe, --readyz] }
+            periodSeconds: 5
+            {{- else }}
+            httpGet: { path: /readyz, port: admin }
+            periodSeconds: 2
+            {{- end }}
+            timeoutSeconds: 5
+          lifecycle:
+            # The node serves until the Service has stopped sending clients to it.
+            preStop:
+              exec: { command: [sleep, "5"] }
+          resources: {{- toYaml .Values.resources | nindent 12 }}
+          volumeMounts:
+            - { name: data, mountPath: /data }
+            - { name: secret, mountPath: /etc/cairn, readOnly: true }
+            - { name: config, mountPath: /etc/cairn-config, readOnly: true }
+            - { name: tmp, mountPath: /tmp }
+            {{- if $tls.secretName }}
+            - { name: tls, mountPath: /etc/cairn-tls, readOnly: true }
+            {{- end }}
+            {{- if .Values.s3.secretName }}
+            - { name: s3, mountPath: /etc/cairn-s3, readOnly: true }
+            {{- end }}
+            {{- range .Values.dataDisks }}
+            - { name: {{ .name }}, mountPath: /disks/{{ .name }} }
+            {{- end }}
+      volumes:
+        - name: secret
+          secret: { secretName: {{ include "cairn.secretName" . | quote }}, defaultMode: 0440 }
+        - name: config
+          downwardAPI:
+            items:
+              - path: config.toml
+                fieldRef: { fieldPath: "metadata.annotations['cairn/config']" }
+        - name: tmp
+          emptyDir: { sizeLimit: 64Mi }
+        {{- with $tls.secretName }}
+        - name: tls
+          secret: { secretName: {{ quote . }}, defaultMode: 0440 }
+        {{- end }}
+        {{- with .Values.s3.secretName }}
+        - name: s3
+          secret: { secretName: {{ quote . }}, defaultMode: 0440 }
+        {{- end }}
+        {{- if and .Values.restore.enabled .Values.backup.claimName }}
+        - name: backups
+          persistentVolumeClaim: { claimName: {{ .Values.backup.claimName | quote }} }
+        {{- end }}
+  volumeClaimTemplates:
+    {{- range prepend .Values.dataDisks (merge (dict "name" "data") .Values.storage) }}
+    - metadata:
+        name: {{ .name }}
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .className }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests: { storage: {{ .size }} }
+    {{- end }}

@@ -1,0 +1,118 @@
+# The chart's settings. docs/reference/chart.md has the exact rules.
+
+# There is no published image. Build one from scripts/containers/Containerfile.
+image: cairn
+imagePullPolicy: IfNotPresent
+imagePullSecrets: []
+
+# Three nodes survive the loss of one. You can raise the number at any time.
+nodes: 3
+# To lower it, first run `cairn node remove` for the last nodes, and name them here.
+removedNodes: []
+
+# Kubernetes cannot change these two after the installation.
+storage:
+  size: 100Gi
+  # Empty for the default class. Use local SSDs.
+  className: ""
+# Further disks of each node, such as [{name: disk1, size: 4Ti, className: hdd}].
+dataDisks: []
+
+# Your own Secret, with the key `secret` and a key for each token below.
+# If this is empty, the chart generates one. Name your own with Argo CD or `helm template`.
+secretName: ""
+tokens:
+  # The key `admin-token`. Without it, the secret is the admin token.
+  admin: false
+  # The key `read-token`, for status and metrics.
+  read: true
+  # The key `log-token`. Without it, any pod may add entries to the log.
+  log: true
+
+s3:
+  # A Secret with the keys `access-key` and `secret-key`.
+  secretName: ""
+  # For example [uploads, "assets:public", "records:versioned:audited"].
+  buckets: []
+
+tls:
+  # A Secret with the keys `tls.crt` and `tls.key`, for all nodes. Empty for no TLS.
+  secretName: ""
+  # Its key with the authority that signed that certificate. Empty for a public authority.
+  caKey: ca.crt
+  # The ports that require a client certificate: admin, log, s3, nbd or etcd.
+  clientCaPorts: []
+  # Its key with the authority that signs those.
+  clientCaKey: ca.crt
+
+# The web console, on port 7107.
+console:
+  enabled: false
+
+# Without client certificates, any pod that reaches port 7104 can write to every volume.
+nbd:
+  enabled: false
+
+# Further settings of config.toml, such as {s3: {domain: s3.example.com}}. "" removes one.
+config: {}
+
+zones:
+  # Spreads the pods over the zones, and tells each node its zone.
+  enabled: false
+
+backup:
+  # Runs `backup create` and `backup prune` on the schedule.
+  enabled: false
+  schedule: "17 2 * * *"
+  # s3:BUCKET/PREFIX, or dir:/backups with a claim.
+  target: ""
+  # A Secret with CAIRN_BACKUP_PASSPHRASE. A bucket also needs AWS_ENDPOINT_URL,
+  # AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
+  secretName: ""
+  # An existing claim to mount at /backups.
+  claimName: ""
+  keep: { daily: 14, weekly: 0, monthly: 6 }
+  resources:
+    requests: { cpu: 250m, memory: 512Mi }
+
+restore:
+  # Begins with a backup from `backup.target` if every node is empty.
+  enabled: false
+  # Its number, or 0 for the newest.
+  backup: 0
+
+monitoring:
+  # These two need the Prometheus Operator.
+  podMonitor: false
+  rules: false
+  # A ConfigMap for Grafana's sidecar.
+  dashboard: false
+  # The labels by which your Prometheus selects monitors and rules.
+  labels: {}
+
+networkPolicy:
+  enabled: false
+  # Who may use the client ports, as a policy's `from`. The default is this namespace.
+  clients: [{ podSelector: {} }]
+  # Who else may use the admin port, such as Prometheus.
+  monitors: []
+
+service:
+  type: ClusterIP
+  annotations: {}
+
+resources:
+  requests: { cpu: "1", memory: 1Gi }
+  limits: { memory: 2Gi }
+# Turn this off only for a trial: nodes on one machine fail together.
+oneNodePerMachine: true
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+podAnnotations: {}
+# The user and group of the pods. It is left out on OpenShift, which assigns its own, or if it is null.
+userId: 10001
+clusterDomain: cluster.local
+
+# Keeps the selector and the host names of scripts/containers/kubernetes.yaml.
+plainManifest: false

@@ -1,0 +1,171 @@
+/** The Helm chart as `helm` renders it without a cluster, and the manifest that is generated from it. */
+import { expect, test } from "bun:test";
+import { readFileSync } from "node:fs";
+import { join } from "node:path";
+import { $, YAML } from "bun";
+import { version } from "../../package.json";
+import { CHART, MANIFEST, plainManifest } from "../../scripts/containers/write-manifest.ts";
+import { parsePeers } from "../../src/engine/node/join/settings.ts";
+
+// biome-ignore lint/suspicious/noExplicitAny: the tests pick single fields from Kubernetes's objects
+type Resource = Record<string, any>;
+
+const helmTest = test.skipIf(Bun.which("helm") === null);
+const EVERYTHING = [
+  "tokens.admin=true,console.enabled=true,nbd.enabled=true,zones.enabled=true",
+  "s3.secretName=key,s3.buckets={one,two:public},dataDisks[0].name=disk1,dataDisks[0].size=1Ti",
+  "tls.secretName=tls,tls.clientCaPorts={admin,nbd},config.s3.gcGraceMs=604800000",
+  "backup.enabled=true,backup.target=s3:backups/cairn,backup.secretName=backup,restore.enabled=true",
+  "monitoring.podMonitor=true,monitoring.rules=true,monitoring.dashboard=true",
+  "networkPolicy.enabled=true",
+].join();
+
+const parse = (text: string): Resource[] => (YAML.parse(text) as Resource[]).filter(Boolean);
+const render = async (values: string, release = "cairn", ...more: string[]): Promise<Resource[]> =>
+  parse(await $`helm template ${release} ${CHART} -n shop --set ${values} ${more}`.text());
+const ofKind = (all: Resource[], kind: string): Resource =>
+  all.find((each) => each["kind"] === kind)!;
+const podOf = (all: Resource[]): Resource => ofKind(all, "StatefulSet")["spec"].template;
+const nodeOf = (all: Resource[]): Resource => podOf(all)["spec"].containers[0];
+const variablesOf = (all: Resource[]): Record<string, string> =>
+  Object.fromEntries(nodeOf(all)["env"].map(({ name, value }: Resource) => [name, value]));
+const configOf = (all: Resource[]): object =>
+  Bun.TOML.parse(podOf(all)["metadata"].annotations["cairn/config"]);
+
+helmTest("the chart passes lint, and has the version of the package (helm)", async () => {
+  for (const values of ["nodes=1", EVERYTHING])
+    expect(await $`helm lint --strict ${CHART} --set ${values}`.text()).toContain(
+      " 0 chart(s) failed",
+    );
+  expect(YAML.parse(readFileSync(join(CHART, "Chart.yaml"), "utf8"))).toMatchObject({
+    version,
+    appVersion: version,
+  });
+});
+
+helmTest(
+  "the manifest is current (helm; scripts/containers/write-manifest.ts writes it)",
+  async () => {
+    expect(readFileSync(MANIFEST, "utf8")).toBe(await plainManifest());
+  },
+);
+
+test("the manifest keeps the released StatefulSet's immutable fields, nodes and Secret", () => {
+  const all = parse(readFileSync(MANIFEST, "utf8"));
+  const { metadata, spec } = ofKind(all, "StatefulSet");
+  const { template, replicas: _, minReadySeconds: __, ...immutable } = spec;
+  expect(metadata.name).toBe("cairn");
+  expect(immutable).toEqual({
+    serviceName: "cairn-nodes",
+    podManagementPolicy: "Parallel",
+    selector: { matchLabels: { "app.kubernetes.io/name": "cairn" } },
+    volumeClaimTemplates: [
+      {
+        metadata: { name: "data" },
+        spec: { accessModes: ["ReadWriteOnce"], resources: { requests: { storage: "100Gi" } } },
+      },
+    ],
+  });
+  expect(variablesOf(all)).toMatchObject({
+    CAIRN_PEERS:
+      "cairn-0=cairn-0.cairn-nodes,cairn-1=cairn-1.cairn-nodes,cairn-2=cairn-2.cairn-nodes",
+    CAIRN_SECRET_FILE: "/etc/cairn/secret",
+    CAIRN_READ_TOKEN_FILE: "",
+    CAIRN_LOG_TOKEN_FILE: "",
+  });
+  expect(template.spec.volumes[0].secret.secretName).toBe("cairn");
+  expect(configOf(all)).toEqual({});
+});
+
+helmTest("a setting that is off is given as empty, so a rollback removes it (helm)", async () => {
+  const [on, off] = [await render(EVERYTHING), await render("tokens.read=false,tokens.log=false")];
+  expect(Object.values(variablesOf(on))).not.toContain("");
+  expect(Object.keys(variablesOf(off))).toEqual(Object.keys(variablesOf(on)));
+  expect(Object.keys(variablesOf(off)).filter((name) => variablesOf(off)[name] !== "")).toEqual([
+    "CAIRN_NAME",
+    "CAIRN_PEERS",
+    "CAIRN_SECRET_FILE",
+    "CAIRN_CONFIG",
+  ]);
+  expect(configOf(on)).toEqual({
+    listen: { nbd: "0.0.0.0:7104", nbdAllowPlain: false },
+    tls: { clientCaPorts: ["admin", "nbd"] },
+    s3: { gcGraceMs: 604_800_000 },
+  });
+  expect(configOf(off)).toEqual({
+    listen: { nbd: "127.0.0.1:7104", nbdAllowPlain: false },
+    tls: { clientCaPorts: "" },
+  });
+});
+
+helmTest("any release name gives valid node names of its own (helm)", async () => {
+  const long = "a-release-with-the-longest-name-that-helm-accepts-no";
+  const names = new Set<string>();
+  for (const release of [`${long}1`, `${long}2`, "1.5", "1-5"]) {
+    const all = await render("nodes=26", release);
+    const { name } = ofKind(all, "StatefulSet")["metadata"];
+    expect(name).toMatch(/^[a-z][a-z0-9-]*$/);
+    expect(parsePeers(variablesOf(all)["CAIRN_PEERS"]!)[0]).toMatchObject({
+      name: `${name}-0`,
+      peer: { host: `${name}-0.${name}-nodes.shop.svc.cluster.local` },
+    });
+    names.add(name);
+  }
+  expect(names.size).toBe(4);
+});
+
+helmTest(
+  "only a suspended job may begin a repository, and no selector has its pods (helm)",
+  async () => {
+    const all = await render(EVERYTHING);
+    const jobs = all.filter(({ kind }) => kind === "CronJob").map(({ spec }) => spec);
+    const pods = jobs.map(({ jobTemplate }) => jobTemplate.spec.template);
+    expect(jobs.map(({ suspend }) => suspend)).toEqual([false, true]);
+    expect(pods.map(({ spec }) => spec.initContainers[0].args.includes("--existing"))).toEqual([
+      true,
+      false,
+    ]);
+    for (const { metadata } of pods)
+      expect(metadata.labels).not.toMatchObject(ofKind(all, "Service")["spec"].selector);
+  },
+);
+
+helmTest("the rules are those of the manual, and the dashboard stays whole (helm)", async () => {
+  const all = await render(EVERYTHING);
+  expect(ofKind(all, "PrometheusRule")["spec"]).toEqual(
+    YAML.parse(readFileSync(join(CHART, "../../docs/alerts.yml"), "utf8")),
+  );
+  expect(JSON.parse(ofKind(all, "ConfigMap")["data"]["cairn.json"])).toEqual(
+    await Bun.file(join(CHART, "files/dashboard.json")).json(),
+  );
+});
+
+helmTest(
+  "a generated Secret cannot be overwritten, and OpenShift chooses the user (helm)",
+  async () => {
+    const all = await render("nodes=3", "cairn", "--api-versions", "security.openshift.io/v1");
+    expect(ofKind(all, "Secret")["immutable"]).toBe(true);
+    expect(Object.keys(podOf(all)["spec"].securityContext)).toEqual([
+      "runAsNonRoot",
+      "fsGroupChangePolicy",
+      "seccompProfile",
+    ]);
+  },
+);
+
+for (const [values, cause] of [
+  ["replicas=3", "replicas"],
+  ["nodes=0", "nodes"],
+  ["s3.buckets={Upper}", "buckets"],
+  ["removedNodes={cairn-2}", "cairn-2 is in removedNodes"],
+  ["tls.clientCaPorts={nbd}", "needs tls.secretName"],
+  ["restore.enabled=true", "needs backup.target"],
+  ["backup.enabled=true,backup.secretName=s,backup.target=dir:/backups", "needs backup.claimName"],
+  ["monitoring.podMonitor=true,tokens.read=false", "needs tokens.read"],
+] as const)
+  helmTest(`${values} is refused (helm)`, async () => {
+    const { exitCode, stderr } =
+      await $`helm template ${CHART} --name-template cairn --set ${values}`.quiet().nothrow();
+    expect(exitCode).toBe(1);
+    expect(stderr.toString()).toContain(cause);
+  });
