@@ -4,6 +4,7 @@ import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import { readFileSync, writeFileSync } from "node:fs";
 import { ports } from "../../src/engine/health/machines.ts";
 import { faultsOf } from "../../src/engine/node/http/certificate.ts";
+import { fetchNode, trustCluster } from "../../src/engine/node/http/fetch-node.ts";
 import { shell } from "../cli/run-cairn.ts";
 import { Cluster } from "../cluster/cluster.ts";
 import { eventually } from "../cluster/eventually.ts";
@@ -114,6 +115,24 @@ describe.skipIf(!hasTools)("with tls.clientCa (needs openssl, curl and nbdinfo)"
     );
     const ours = await byAddress(`${USER} CAIRN_CA=bundle.pem`, "kv get k");
     expect([curl.status === 0, ours.status]).toEqual([isTrusted, isTrusted ? 0 : 4]);
+  });
+
+  test("a port on 127.0.0.1 may show a certificate for the name in the node's own, and for no other", async () => {
+    const file = (name: string): string => `${cluster.bench.data}/${name}`;
+    const tls = { cert: Bun.file(file("elsewhere.crt")), key: Bun.file(file("elsewhere.key")) };
+    using server = Bun.serve({ hostname: "127.0.0.1", port: 0, tls, fetch: () => new Response() });
+    const outcomes = [];
+    for (const own of ["node", "elsewhere"]) {
+      trustCluster({ tls: { ca: file("ca.crt"), cert: file(`${own}.crt`) } });
+      outcomes.push(
+        await fetchNode(server.url.href).then(
+          ({ status }) => status,
+          ({ code }) => code,
+        ),
+      );
+    }
+    trustCluster({ tls: null });
+    expect(outcomes).toEqual(["TLS_UNTRUSTED", 200]);
   });
 
   test.each([

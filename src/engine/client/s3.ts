@@ -11,7 +11,7 @@ import { RELAY_PATH } from "../admin/table.ts";
 import { joinBytes, utf8 } from "../base/bytes.ts";
 import { EngineError, type ErrorCode } from "../base/errors.ts";
 import { askNode } from "../node/http/ask-node.ts";
-import { clientTls, relayHeaders, untrusted } from "../node/http/fetch-node.ts";
+import { clientTlsFor, relayHeaders, untrusted } from "../node/http/fetch-node.ts";
 import type { Signer } from "../s3/api/data/plans.ts";
 import { LOCKED, refusalOf } from "../s3/api/errors.ts";
 import type { Credentials } from "../s3/api/keys.ts";
@@ -183,7 +183,7 @@ export class S3Client {
     const relayed = relayHeaders(url);
     const path = this.relayPath + target;
     const options = { method: ask.method, path, headers: { ...headers, ...length, ...relayed } };
-    const tls = url.startsWith("https:") ? await clientTls() : null;
+    const tls = url.startsWith("https:") ? await clientTlsFor(url) : null;
     const response = await new Promise<IncomingMessage>((resolve, reject) => {
       const sent =
         tls === null

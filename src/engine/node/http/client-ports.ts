@@ -14,7 +14,7 @@ import { watchFiles } from "../config/file-watch.ts";
 import { tokenChanges } from "../config/security-config.ts";
 import type { EventLog } from "../events/event-log.ts";
 import { ClientDescriptors, type ClientPort } from "../os/descriptors.ts";
-import { endpointText } from "../os/endpoint.ts";
+import { endpointText, LOOPBACK_HOST } from "../os/endpoint.ts";
 import { bindable } from "../os/own-name.ts";
 import { type Certificate, faultsOf, readCertificate } from "./certificate.ts";
 import { clientTls, trustCluster } from "./fetch-node.ts";
@@ -119,7 +119,8 @@ export class ClientPorts {
     const { tls, self } = this.node;
     if (tls === null) return;
     const [old, next] = [this.certificate, await readCertificate(tls)];
-    const hosts = [self.admin.host, self.log.host];
+    const isSingle = this.node.members.length === 1 && self.admin.host === LOOPBACK_HOST;
+    const hosts = isSingle ? [] : [self.admin.host, self.log.host];
     const faults = faultsOf(next, hosts);
     if (old !== null && old.expires > new Date()) {
       const added = faults.filter((fault) => !faultsOf(old, hosts).includes(fault));

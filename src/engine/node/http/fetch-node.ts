@@ -3,12 +3,13 @@
  * against CAIRN_CA or the cluster's `tls.ca`, shows a client certificate to a port that asks for one,
  * and keeps tokens away from HTTP proxies.
  */
+import { X509Certificate } from "node:crypto";
 import { createSecureContext } from "node:tls";
 import { CLUSTER_HEADER, MEMBER_HEADER, RELAY_HEADER, RELAY_PATH } from "../../admin/table.ts";
 import { toHex } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { type TlsFiles, type Tokens, tokenChanges } from "../config/security-config.ts";
-import { isLoopback } from "../os/endpoint.ts";
+import { isLoopback, LOOPBACK_HOST } from "../os/endpoint.ts";
 import { readText } from "../os/read-whole.ts";
 import { authoritiesIn, NO_BUNDLE, PEM_LIMIT, pemOf } from "./authorities.ts";
 
@@ -17,7 +18,9 @@ const UNTRUSTED = /CERT|^UNABLE_TO_|^INVALID_(?:CA|PURPOSE)$|^PATH_LENGTH_EXCEED
 const NEEDS_CERTIFICATE = "a client certificate: set CAIRN_CERT and CAIRN_KEY";
 
 export type ClusterAccess = Partial<Tokens> & {
-  readonly tls: Pick<TlsFiles, "ca" | "clientCert" | "clientKey"> | null;
+  readonly tls:
+    | (Pick<TlsFiles, "ca" | "clientCert" | "clientKey"> & { readonly cert?: string })
+    | null;
 };
 type Identity = { cert?: string; key?: string };
 type ClientTls = Identity & {
@@ -55,11 +58,13 @@ export function relayHeaders(url: string): Record<string, string> | null {
 
 let cluster: ClusterAccess = { tls: null };
 let loaded: { readonly paths: string; readonly tls: Promise<ClientTls> } | null = null;
+let ownName: Promise<string | null> | null = null;
 
 /** A node's settings, for what the environment does not name. All files are read again after this. */
 export function trustCluster(access: ClusterAccess): void {
   cluster = access;
   loaded = null;
+  ownName = null;
 }
 
 export const caPath = (): string | null => process.env["CAIRN_CA"] || (cluster.tls?.ca ?? null);
@@ -75,6 +80,25 @@ export function clientTls(): Promise<ClientTls> {
   });
   if (loaded?.paths !== paths) loaded = { paths, tls: load() };
   return loaded.tls;
+}
+
+/**
+ * The options for this URL. A single node calls itself at 127.0.0.1, for which no public authority signs,
+ * so a port there may show a certificate for the name in the node's own.
+ */
+export async function clientTlsFor(url: string): Promise<ClientTls & { servername?: string }> {
+  const tls = await clientTls();
+  if (cluster.tls?.cert === undefined || new URL(url).hostname !== LOOPBACK_HOST) return tls;
+  ownName ??= nameForLoopback(cluster.tls.cert).catch(() => null);
+  const servername = await ownName;
+  return servername === null ? tls : { ...tls, servername };
+}
+
+/** Null if the certificate is for the address itself. */
+async function nameForLoopback(path: string): Promise<string | null> {
+  const leaf = new X509Certificate(await readText(path, PEM_LIMIT));
+  const name = /(?:^|, )DNS:([\w*.-]+)/.exec(leaf.subjectAltName ?? "")?.[1];
+  return leaf.checkIP(LOOPBACK_HOST) === undefined ? (name?.replace("*", "node") ?? null) : null;
 }
 
 async function readCa(path: string): Promise<string> {
@@ -133,7 +157,7 @@ async function fetchOnce(url: string, given: BunFetchRequestInit): Promise<Respo
       isLoopback(URL.parse(url)?.hostname.replace(/^\[|\]$/g, "") ?? "");
     return fetch(url, isDirect ? { ...init, proxy: false } : init);
   }
-  const tls = await clientTls();
+  const tls = await clientTlsFor(url);
   try {
     return await fetch(url, { ...init, tls });
   } catch (cause) {
