@@ -13,6 +13,8 @@ const RIGHTS = ["r", "w", "l", "d", "a", "k", "b"];
 /** The right that each route needs, written independently of the gateway's table. `*`: any. */
 const NEEDS: Readonly<Record<string, string>> = {
   "GET /": "*",
+  "GET /?cairn-grants": "*",
+  "GET /bucket?cairn-usage": "l",
   "PUT /bucket": "a",
   "DELETE /bucket": "a",
   "HEAD /bucket": "*",
@@ -105,7 +107,7 @@ const TAMPERINGS: Readonly<Record<string, (raw: Raw) => Raw>> = {
   path: (raw) => {
     const path = raw.path.replace("/bucket", "/second");
     return path === raw.path
-      ? { ...raw, method: "GET", path: `/second${path.slice(1)}` }
+      ? { ...raw, method: "GET", path: `/second${path.slice(1).replace("grants", "usage")}` }
       : { ...raw, path };
   },
   host: (raw) => withHeaders(raw, { host: "localhost" }),
@@ -143,7 +145,7 @@ test("no request is wrongly accepted or wrongly refused", async () => {
     "wrong secret": { accepted: false, keys: { ...root, secretKey: elsewhere.secretKey } },
     "unknown key": { accepted: false, keys: { ...root, accessKey: "CK000000000000000000" } },
     "revoked key": { accepted: false, keys: revoked },
-    "another bucket's key": { accepted: route === "GET /", keys: elsewhere },
+    "another bucket's key": { accepted: !route.includes("/bucket"), keys: elsewhere },
     "another prefix's key": { accepted: need === "*", keys: otherPrefix },
     ...Object.fromEntries(
       RIGHTS.map((right, at) => [

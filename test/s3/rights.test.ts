@@ -2,7 +2,7 @@
 
 import { expect, test } from "bun:test";
 import { EngineError } from "../../src/engine/base/errors.ts";
-import { Future } from "../../src/engine/host/task.ts";
+import { atOnce, Future } from "../../src/engine/host/task.ts";
 import { learnTime, policyNeedsTime } from "../../src/engine/s3/api/access/context.ts";
 import { Permissions } from "../../src/engine/s3/api/access/permissions.ts";
 import { putPolicy } from "../../src/engine/s3/api/access/policy-operations.ts";
@@ -17,6 +17,7 @@ import {
 import { putObject } from "../../src/engine/s3/api/copy.ts";
 import { Gateway, type GatewayOptions } from "../../src/engine/s3/api/gateway.ts";
 import { Keyring, parseGrant } from "../../src/engine/s3/api/keys.ts";
+import { getUsage } from "../../src/engine/s3/api/own-operations.ts";
 import { postObject } from "../../src/engine/s3/api/post.ts";
 import { parseTarget, type S3Request } from "../../src/engine/s3/api/request.ts";
 import { PartList } from "../../src/engine/s3/metadata/manifest.ts";
@@ -385,4 +386,26 @@ test("a write that was admitted to a deleted bucket does not reach a new one of 
   const { stamp } = master.run({ ...newBucket, bucket: "docs" });
   expect(master.put("k").error).toBe("NoSuchBucket");
   expect(master.put("k", { bucketId: stamp }).error).toBe("");
+});
+
+test("a key for a prefix does not get the totals of its bucket", async () => {
+  const master = new Master();
+  master.run({ ...newBucket, bucket: "totals" });
+  const totalsFor = (grant: string, query = ""): ReturnType<typeof getUsage> => {
+    const call = callOf(master, requestOf("GET", `/totals?cairn-usage${query}`));
+    Object.assign(call.services.table.ports, {
+      ask: () => atOnce(() => ({ kind: "table.version" })),
+      timer: (_ms: number, _name: string, work: () => void) => {
+        setImmediate(work);
+        return () => {};
+      },
+    });
+    call.caller = { ...ANONYMOUS, key: { ...credentials, grants: [parseGrant(grant)] } };
+    return getUsage(call);
+  };
+  expect((await totalsFor("totals:l")).body).toContain('"isComplete":true');
+  await expect(totalsFor("totals/mine/*:l")).rejects.toMatchObject({ code: "AccessDenied" });
+  await expect(totalsFor("totals:l", "&prefix=mine/")).rejects.toMatchObject({
+    code: "InvalidArgument",
+  });
 });

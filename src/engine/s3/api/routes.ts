@@ -52,6 +52,7 @@ import {
   deleteObjectTagging,
   putObjectTagging,
 } from "./object-write.ts";
+import { getGrants, getUsage } from "./own-operations.ts";
 import { postObject } from "./post.ts";
 import type { S3Response, Target } from "./request.ts";
 import { isRefusedParameter } from "./unsupported.ts";
@@ -117,6 +118,8 @@ const setting = (
 export const ROUTES: ReadonlyMap<string, Route> = new Map(
   Object.entries({
     "GET /": route("ListBuckets", "key", listBuckets),
+    "GET /?cairn-grants": route("GetGrants", "key", getGrants),
+    "GET /bucket?cairn-usage": route("GetBucketUsage", "key", getUsage),
     "PUT /bucket": named("CreateBucket", createBucket),
     "DELETE /bucket": named("DeleteBucket", deleteBucket),
     "HEAD /bucket": route("HeadBucket", "any", headBucket),

@@ -11,11 +11,11 @@ export const OWNER_ID = "cairn";
 
 const OBJECT_SUBRESOURCES = `acl attributes cairn-proof legal-hold renameObject restore retention
   select select-type tagging torrent`;
-const BUCKET_SUBRESOURCES = `abac accelerate analytics cairn-audit cors delete encryption events
-  intelligent-tiering inventory lifecycle location logging metadataConfiguration
-  metadataInventoryTable metadataJournalTable metadataTable metrics notification object-lock
-  ownershipControls policy policyStatus publicAccessBlock replication requestPayment session uploads
-  versioning versions website`;
+const BUCKET_SUBRESOURCES = `abac accelerate analytics cairn-audit cairn-grants cairn-usage cors
+  delete encryption events intelligent-tiering inventory lifecycle location logging
+  metadataConfiguration metadataInventoryTable metadataJournalTable metadataTable metrics
+  notification object-lock ownershipControls policy policyStatus publicAccessBlock replication
+  requestPayment session uploads versioning versions website`;
 const OF_OBJECTS: ReadonlySet<string> = new Set(OBJECT_SUBRESOURCES.split(/\s+/));
 /** The parameters that name an operation, with or without a route. `events` is MinIO's. */
 export const SUBRESOURCES: ReadonlySet<string> = OF_OBJECTS.union(

@@ -2,10 +2,10 @@
  * Translates a bucket's rules between S3's XML and the JSON of the aws CLI. XML cannot say "null" or
  * "an empty list", and a rule that lacks a condition covers more objects. So such members are refused.
  */
-import { EngineError } from "../../engine/base/errors.ts";
-import { element, leaf, type XmlElement } from "../../engine/s3/api/xml.ts";
-import type { Schema } from "../../engine/s3/api/xml-schemas.ts";
-import { shown } from "./address.ts";
+import { EngineError } from "../../base/errors.ts";
+import { escapeLine } from "../../base/text.ts";
+import { element, leaf, type XmlElement } from "./xml.ts";
+import type { Schema } from "./xml-schemas.ts";
 
 /** Elements that may repeat. In JSON each is a list, whose name ends in an s. */
 const LISTS = [
@@ -44,7 +44,8 @@ export function jsonOf(xml: XmlElement, name: string, schema: Schema): unknown {
 
 /** Keeps every member, so that the server refuses those that it does not know. `path` is for errors. */
 export function xmlOf(name: string, value: unknown, path = ""): string {
-  if (!/^[A-Za-z]\w*$/.test(name)) throw new EngineError("USAGE", `unknown member ${shown(name)}`);
+  if (!/^[A-Za-z]\w*$/.test(name))
+    throw new EngineError("USAGE", `unknown member ${escapeLine(name)}`);
   const json = JSON.stringify(value);
   if (MEANT_EMPTY[json]?.includes(name) === false)
     throw new EngineError(

@@ -1,0 +1,31 @@
+/**
+ * Cairn's own S3 operations that tell a key where it stands: its grants, and how much a bucket holds.
+ */
+import { promised } from "../../host/task.ts";
+import { readUsage, type UsagePage } from "../admin/usage.ts";
+import { Permissions } from "./access/permissions.ts";
+import type { Call } from "./call.ts";
+import { S3Error } from "./errors.ts";
+import type { S3Response } from "./request.ts";
+
+/** Unless it is complete, the bucket holds more. */
+export type Totals = Omit<UsagePage, "next"> & { readonly isComplete: boolean };
+
+const jsonResponse = (value: object): S3Response => ({
+  status: 200,
+  headers: { "content-type": "application/json", "cache-control": "no-store" },
+  body: JSON.stringify(value),
+});
+
+export const getGrants = ({ caller }: Call): S3Response =>
+  jsonResponse({ grants: caller.key?.grants });
+
+export async function getUsage(call: Call): Promise<S3Response> {
+  // A policy may allow listing with these, which is not enough for the totals.
+  if (["prefix", "delimiter", "max-keys"].some((name) => call.query.has(name)))
+    throw new S3Error("InvalidArgument", "The totals are of the whole bucket.");
+  new Permissions(call).require({ action: "ListBucketVersions" });
+  const query = new URLSearchParams({ bucket: call.bucketName });
+  const { next, ...usage } = await promised(readUsage(call.services.table, query));
+  return jsonResponse({ ...usage, isComplete: next === null } satisfies Totals);
+}
