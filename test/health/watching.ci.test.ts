@@ -167,6 +167,15 @@ browserTest("the page shows disk space, missing copies and the latency of reques
   await page.unrouteAll({ behavior: "wait" });
 });
 
+browserTest("the page shows the S3 address, the verifier key and the stored bytes", async () => {
+  const { url } = (await (await get("b", "/s3/status")).json()) as { url: string };
+  await pageShows("#addresses", `S3 address${url}Verifier key${MARKUP}+`);
+  await admin("s3", "gc", "--yes");
+  await pageShows("#s3 dl", "Stored0 B");
+  expect(await page.locator("#s3 canvas").count()).toBe(0);
+  await page.locator("#requests canvas").first().waitFor();
+});
+
 browserTest("the page shows releases, the last backup and the advice of doctor", async () => {
   await pageShows("#nodes [data-name=a] [data-column=Release]", /^\d+\.\d+\.\d+$/);
   await pageShows("header", "last backup none");

@@ -208,6 +208,7 @@ function answeringNode({ admin, metrics }: NodeReport, status: NodeStatus): Node
       failedRequests: sum(METRICS.s3Requests, "5"), // no operation's name begins with a digit
       writtenBytes: sum(METRICS.chunkIoBytes, "written"),
       readBytes: sum(METRICS.chunkIoBytes, "read"),
+      storedBytes: metricSum(metrics, METRICS.chunkBytes, "live"),
       garbageBytes: metricSum(metrics, METRICS.chunkBytes, "waiting"),
     },
   };

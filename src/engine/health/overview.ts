@@ -149,13 +149,14 @@ export type NodeOverview = {
   readonly requests: Readonly<
     Record<RequestService, Readonly<Record<"count" | "failed" | "seconds", number>>>
   > | null;
-  /** Counted since the node started. `garbageBytes` is null before its first collection. */
+  /** Counted since the node started. The last two are as of its last collection, and null before it. */
   readonly s3: {
     readonly isServing: boolean;
     readonly requests: number;
     readonly failedRequests: number;
     readonly writtenBytes: number;
     readonly readBytes: number;
+    readonly storedBytes: number | null;
     readonly garbageBytes: number | null;
   } | null;
 };

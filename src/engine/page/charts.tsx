@@ -62,16 +62,20 @@ export function S3Panel({ overview: { s3, nodes, services }, history }: Shown): 
     values: ratesOf(history, counter),
     isFilled: true,
   });
-  const garbage = nodes.flatMap((node) => node.s3?.garbageBytes ?? []);
+  const total = (figure: "storedBytes" | "garbageBytes"): string => {
+    const all = nodes.flatMap((node) => node.s3?.[figure] ?? []);
+    return all.length === 0 ? "–" : sizeText(all.reduce((a, b) => a + b));
+  };
   return (
-    <Panel id="s3" title="S3">
+    <Panel id="s3" title="S3" note="bytes of all copies, as of the last garbage collection">
       <Figures
         figures={{
           Buckets: count(s3?.buckets ?? null),
+          Stored: total("storedBytes"),
           "Open uploads": count(s3?.uploads ?? null),
           "Missing copies": count(faults && faults.underReplicated + faults.missingCopies),
           "Lost chunks": count(faults?.lostChunks ?? null),
-          Garbage: garbage.length === 0 ? "–" : sizeText(garbage.reduce((a, b) => a + b)),
+          Garbage: total("garbageBytes"),
         }}
       />
       <h3>Requests per second</h3>

@@ -6,6 +6,7 @@ import { type JSX, render } from "preact";
 import "uplot/dist/uPlot.min.css";
 import "./page.css";
 import { backupAge } from "../health/overview.ts";
+import { Addresses } from "./addresses.tsx";
 import { Advice, Problems } from "./advice.tsx";
 import { MergePanel, S3Panel } from "./charts.tsx";
 import { type Feed, useFeed } from "./feed.ts";
@@ -44,6 +45,7 @@ function Page(): JSX.Element {
           <Services overview={overview} />
           <Problems overview={overview} />
           <Advice overview={overview} token={feed.token} />
+          <Addresses token={feed.token} isReady={overview.state === "healthy"} />
           <Nodes overview={overview} />
           <MergePanel overview={overview} history={history} />
           <S3Panel overview={overview} history={history} />
@@ -72,7 +74,9 @@ function TokenForm({ feed, message }: { feed: Feed; message: string }): JSX.Elem
         Token
         <input name="token" type="password" autocomplete="off" pattern="\s*[!-~]+\s*" required />
       </label>
-      <button type="submit">Show the cluster</button>
+      <button type="submit" class="main">
+        Show the cluster
+      </button>
       {feed.token !== null && <p role="alert">The token was refused: {message}</p>}
     </form>
   );

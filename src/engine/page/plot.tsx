@@ -40,11 +40,16 @@ type PlotProps = {
 
 export function Plot(props: PlotProps): JSX.Element {
   const { history, lines, height, format } = props;
+  // A rate is idle at zero, and a position while it stays the same.
+  const isIdle = lines.every(({ values }) => {
+    const known = values.filter((value) => value !== null);
+    return known.every((value) => value === (props.isFromZero ? 0 : known[0]));
+  });
   const box = useRef<HTMLDivElement | null>(null);
   const plot = useRef<uPlot | null>(null);
   useLayoutEffect(() => {
     const target = box.current;
-    if (target === null) return;
+    if (target === null || isIdle) return;
     const chart = new uPlot(optionsOf(props, target.clientWidth), undefined, target);
     const observer = new ResizeObserver(() => chart.setSize({ width: target.clientWidth, height }));
     observer.observe(target);
@@ -52,8 +57,9 @@ export function Plot(props: PlotProps): JSX.Element {
     return () => {
       observer.disconnect();
       chart.destroy();
+      plot.current = null;
     };
-  }, [lines.map(({ label }) => label).join()]);
+  }, [lines.map(({ label }) => label).join(), isIdle]);
   useLayoutEffect(() => {
     const times = history.map(({ timeMs }) => timeMs / 1_000);
     plot.current?.setData([times, ...lines.map(({ values }) => [...values])]);
@@ -61,7 +67,7 @@ export function Plot(props: PlotProps): JSX.Element {
   return (
     <>
       <div class="plot" ref={box} />
-      <ul class="legend">
+      <ul class={isIdle ? "legend idle" : "legend"}>
         {lines.map(({ label, colour, values, isDashed }) => {
           const newest = values.at(-1) ?? null;
           return (
