@@ -4,6 +4,7 @@ import { attachMutants } from "./table/attach.ts";
 import { auditMutants } from "./table/audit.ts";
 import { backupMutants } from "./table/backup.ts";
 import { captureMutants } from "./table/capture.ts";
+import { consoleMutants } from "./table/console.ts";
 import { diskMutants } from "./table/disks.ts";
 import { drainMutants } from "./table/drain.ts";
 import { foundingMutants } from "./table/founding.ts";
@@ -62,4 +63,5 @@ export const mutants: readonly Mutant[] = [
   ...diskMutants,
   ...zoneMutants,
   ...wallMutants,
+  ...consoleMutants,
 ];

@@ -214,6 +214,12 @@ describe("invalid configurations", () => {
       "clientCaPorts",
     ],
     [
+      "a console without S3",
+      add("listen", 'console = "127.0.0.1:7107"'),
+      "needs listen.s3",
+      "console",
+    ],
+    [
       "a URL for etcd clients with a path",
       add("listen", 'etcdUrl = "http://etcd.example:2379/v3"'),
       "without a path",

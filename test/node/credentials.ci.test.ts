@@ -52,6 +52,8 @@ describe.skipIf(!hasTools)("with tls.clientCa (needs openssl, curl and nbdinfo)"
     expect((await sh(`set -e; ${CERTIFY}`)).status).toBe(0);
     const tls = `cert = "tls.crt"\nkey = "tls.key"\nca = "../ca.crt"\nclientCa = "../ca.crt"`;
     cluster.runsMerge = true;
+    const port = new URL(cluster.node("a").console).host;
+    edit(cluster, "a", (text) => text.replace("[listen]", `[listen]\nconsole = "${port}"`));
     for (const id of cluster.ids) {
       edit(cluster, id, (text) => `${text}\n[tls]\n${tls}\n`);
       cluster.launch(id);
@@ -61,7 +63,7 @@ describe.skipIf(!hasTools)("with tls.clientCa (needs openssl, curl and nbdinfo)"
   }, 90_000);
   afterAll(() => cluster[Symbol.asyncDispose]());
 
-  test.each(["admin", "log", "s3", "nbd"])(
+  test.each(["admin", "log", "s3", "nbd", "console"])(
     "the %s port serves only a client with a valid certificate of that authority",
     async (port) => {
       const served: string[] = [];
@@ -149,7 +151,7 @@ describe.skipIf(!hasTools)("with tls.clientCa (needs openssl, curl and nbdinfo)"
       () => cluster.output("a").slice(before),
       (text) => text.includes(said),
     );
-    for (const port of ["admin", "s3"]) {
+    for (const port of ["admin", "s3", "console"]) {
       const curl = `curl -sv --cacert ca.crt https://${at(port)}/health`;
       const { stderr, status } = await sh(`${curl} --cert user.crt --key user.key`);
       expect([port, status, /subject: CN=(\w+)/.exec(stderr)?.[1]]).toEqual([port, 0, served]);

@@ -1,7 +1,78 @@
 /**
- * The console. It runs in the browser, as a client of the node's S3 API.
+ * The console (docs/console.md). It runs in the browser, as a client of the node's S3 API and key routes.
  */
-import { render } from "preact";
-import "../page/page.css";
+import { type JSX, render } from "preact";
+import { useEffect } from "preact/hooks";
+import "./console.css";
+import { resume, session, signOut } from "./api/session.ts";
+import { isOpen, uploads } from "./api/uploads.ts";
+import { dialog } from "./parts/dialog.tsx";
+import { Button } from "./parts/elements.tsx";
+import { type Place, Shared } from "./parts/state.ts";
+import { Buckets, Connect } from "./views/buckets.tsx";
+import { Folder } from "./views/folder.tsx";
+import { Keys } from "./views/keys.tsx";
+import { ObjectView } from "./views/object.tsx";
+import { Settings } from "./views/settings.tsx";
+import { SignIn } from "./views/sign-in.tsx";
+import { UploadPanel } from "./views/upload-panel.tsx";
 
-render(<h1>Cairn</h1>, document.body);
+const TABS = [
+  ["", "Buckets"],
+  ["keys", "Keys"],
+  ["connect", "Connect"],
+] as const;
+const address = new Shared(location.hash);
+
+function viewOf({ view, bucket, prefix = "", key, version }: Place): JSX.Element {
+  if (view === "keys") return <Keys />;
+  if (view === "connect") return <Connect />;
+  if (!bucket) return <Buckets />;
+  if (view === "settings") return <Settings bucket={bucket} />;
+  if (key) return <ObjectView bucket={bucket} name={key} version={version} />;
+  return <Folder bucket={bucket} prefix={prefix} hasVersions={view === "deleted"} />;
+}
+
+function Console(): JSX.Element {
+  const [user, hash, shown] = [session.use(), address.use(), dialog.use()];
+  const place: Place = Object.fromEntries(new URLSearchParams(hash.slice(1)));
+  const tab = TABS.find(([view]) => view === place.view) ?? TABS[0];
+  document.title = user === null ? "Cairn" : `${place.bucket ?? tab[1]} · Cairn`;
+  // The link that was followed is gone, and the keyboard would have to start at the top.
+  useEffect(() => {
+    if (document.activeElement === document.body) document.querySelector("main")?.focus();
+  }, [hash, user]);
+  if (user === null) return <SignIn />;
+  return (
+    <>
+      <header class="row">
+        <img src="icon.svg" alt="" width="26" height="26" />
+        <strong>Cairn</strong>
+        <nav class="grow" aria-label="Main">
+          {TABS.map(([view, label]) => (
+            <a key={view} href={view ? `#view=${view}` : "#"} aria-current={view === tab[0]}>
+              {label}
+            </a>
+          ))}
+        </nav>
+        <span class="muted">{user.token === null ? user.accessKey : "Administrator"}</span>
+        <Button label="Sign out" onClick={signOut} />
+      </header>
+      <main class="stack" tabIndex={-1} key={hash}>
+        {viewOf(place)}
+      </main>
+      <UploadPanel />
+      {shown}
+    </>
+  );
+}
+
+addEventListener("hashchange", () => {
+  dialog.set(null);
+  address.set(location.hash);
+});
+addEventListener("beforeunload", (event) => uploads.value.some(isOpen) && event.preventDefault());
+// A file that is dropped beside its target would replace the page.
+for (const name of ["dragover", "drop"]) addEventListener(name, (event) => event.preventDefault());
+await resume().catch(() => {});
+render(<Console />, document.body);

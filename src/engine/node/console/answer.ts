@@ -1,5 +1,5 @@
 /**
- * Answers the requests of the console's port: the console's own files,
+ * Answers the requests of the console's port (docs/reference/console.md): the console's own files,
  * signed S3 requests, and the admin port's routes for keys. It decides no access itself.
  */
 import { EngineError } from "../../base/errors.ts";

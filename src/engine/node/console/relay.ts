@@ -33,23 +33,23 @@ export async function relayS3(
   // Another site could send an unsigned request from an address that a policy trusts.
   if (!isLink && !headers.has("authorization"))
     throw new EngineError("NOT_ALLOWED", "the console's port takes only signed requests");
+  const name = path.slice(path.lastIndexOf("/") + 1) + (query.has("cairn-proof") ? ".proof" : "");
   const parameters = [...query].map((pair) => pair.map(encode).join("="));
   const response = await gateway({
     ...request,
     target: `${encodePath(path)}?${parameters.join("&")}`,
     headers,
-    sendAhead: (head, text) => request.sendAhead(harmless(head, path), text),
+    sendAhead: (head, text) => request.sendAhead(harmless(head, name), text),
     lane: lane && {
       store: lane.store,
-      download: (head, plan, ended) => lane.download(harmless(head, path), plan, ended),
+      download: (head, plan, ended) => lane.download(harmless(head, name), plan, ended),
     },
   });
-  return response && { ...response, ...harmless(response, path) };
+  return response && { ...response, ...harmless(response, name) };
 }
 
-function harmless({ status, headers }: ResponseHead, path: string): ResponseHead {
+function harmless({ status, headers }: ResponseHead, name: string): ResponseHead {
   const type = headers["content-type"] ?? "";
-  const name = path.slice(path.lastIndexOf("/") + 1);
   const kept = Object.entries(headers).filter(([header]) => KEPT_HEADER.test(header));
   return {
     status,

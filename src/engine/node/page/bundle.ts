@@ -9,11 +9,21 @@ import { invariant } from "../../base/invariant.ts";
 export type PageName = "page" | "console";
 export type PageBundle = { readonly script: string; readonly styles: string };
 
+/** The console imports pure functions from files whose other functions need the runtime's modules. */
+const WITHOUT_BUILT_INS: Bun.BunPlugin = {
+  name: "without-built-ins",
+  setup(build) {
+    build.onResolve({ filter: /^node:/ }, ({ path }) => ({ path, namespace: "empty" }));
+    build.onLoad({ filter: /^/, namespace: "empty" }, () => ({ contents: "module.exports = {};" }));
+  },
+};
+
 export async function pageBundle(name: PageName): Promise<PageBundle> {
   const { outputs } = await Bun.build({
     entrypoints: [join(import.meta.dir, `../../${name}/main.tsx`)],
     target: "browser",
     minify: true,
+    plugins: [WITHOUT_BUILT_INS],
     // Stated here, since a tsconfig.json below node_modules is ignored.
     jsx: { runtime: "automatic", importSource: "preact", development: false },
   });

@@ -1,0 +1,96 @@
+/**
+ * Lists objects and versions a page at a time, and deletes them in pages.
+ */
+import { element, leaf, type XmlElement } from "../../s3/api/xml.ts";
+import type { Page } from "../parts/state.ts";
+import { readXml } from "./read-xml.ts";
+import { Failure } from "./send.ts";
+import { askS3, askXml } from "./session.ts";
+import type { Texts } from "./sign.ts";
+
+export type Entry = {
+  readonly key: string;
+  readonly kind: "folder" | "object" | "marker";
+  readonly size: number;
+  readonly modified: string | null;
+  readonly versionId: string | null;
+  readonly isLatest: boolean;
+};
+export type Listing = {
+  readonly bucket: string;
+  readonly prefix: string;
+  readonly hasVersions?: boolean;
+};
+
+const nameIn = (xml: XmlElement, name: string): string => decodeURIComponent(xml.text(name) ?? "");
+
+function entryIn(xml: XmlElement): Entry {
+  const [isFolder, size] = [xml.name === "CommonPrefixes", xml.text("Size")];
+  return {
+    key: nameIn(xml, isFolder ? "Prefix" : "Key"),
+    kind: isFolder ? "folder" : size === null ? "marker" : "object",
+    size: Number(size),
+    modified: xml.text("LastModified"),
+    versionId: xml.text("VersionId"),
+    isLatest: xml.text("IsLatest") !== "false",
+  };
+}
+
+export async function listPage(
+  { bucket, prefix, hasVersions }: Listing,
+  more: Texts,
+): Promise<Page<Entry, Texts>> {
+  const kind: Texts = hasVersions ? { versions: "" } : { "list-type": "2" };
+  const query = { ...kind, prefix, "encoding-type": "url", "max-keys": "100", ...more };
+  const { responseText } = await askS3({ path: bucket, query });
+  // Under one name, versions and delete markers keep their order.
+  const xml = readXml(responseText.replaceAll("DeleteMarker>", "Version>"));
+  const versionId = xml.text("NextVersionIdMarker");
+  const next: Texts = hasVersions
+    ? {
+        "key-marker": nameIn(xml, "NextKeyMarker"),
+        ...(versionId && { "version-id-marker": versionId }),
+      }
+    : { "continuation-token": xml.text("NextContinuationToken") ?? "" };
+  const all = ["CommonPrefixes", "Contents", "Version"].flatMap((name) => xml.all(name));
+  return { items: all.map(entryIn), next: xml.flag("IsTruncated") ? next : null };
+}
+
+/** The objects that were chosen, and all that lie below the chosen folders. */
+export async function* pagesOf(
+  bucket: string,
+  chosen: readonly Entry[],
+  hasVersions: boolean,
+  signal: AbortSignal,
+): AsyncGenerator<readonly Entry[]> {
+  const isListed = ({ kind }: Entry): boolean => kind === "folder" || hasVersions;
+  yield chosen.flatMap((entry) =>
+    isListed(entry) || entry.kind === "marker" ? [] : { ...entry, versionId: null },
+  );
+  for (const { key, kind } of chosen.filter(isListed))
+    for (let from: Texts | null = {}; from !== null; ) {
+      signal.throwIfAborted();
+      const page = await listPage(
+        { bucket, prefix: key, hasVersions },
+        { ...from, "max-keys": "1000" },
+      );
+      const items = page.items.filter((each) => kind === "folder" || each.key === key);
+      from = items.length < page.items.length ? null : page.next;
+      yield items;
+    }
+}
+
+/** Throws the first refusal, after deleting whatever is allowed. */
+export async function deletePage(bucket: string, entries: readonly Entry[]): Promise<void> {
+  if (entries.length === 0) return;
+  const objects = entries.map(({ key, versionId }) =>
+    element("Object", leaf("Key", key), leaf("VersionId", versionId)),
+  );
+  const body = element("Delete", leaf("Quiet", true), ...objects);
+  const result = await askXml({ method: "POST", path: bucket, query: { delete: "" }, body });
+  const [first, ...others] = result.all("Error");
+  if (first === undefined) return;
+  const { message } = new Failure(403, first.required("Code"), first.required("Message"));
+  const more = others.length === 0 ? "" : ` and ${others.length} more`;
+  throw new Error(`${first.text("Key")}${more} could not be deleted. ${message}`);
+}

@@ -1,0 +1,91 @@
+/**
+ * One HTTP request, with progress for its body, and its failure in words.
+ */
+import { S3Error } from "../../s3/api/errors.ts";
+import { readXml } from "./read-xml.ts";
+import type { Texts } from "./sign.ts";
+
+/** A request fails if no byte moves for this long. */
+const STALL_MS = 90_000;
+const DENIED = "This key is not allowed to do that.";
+const WORDS: Texts = {
+  InvalidAccessKeyId: "This access key does not exist, or was deleted.",
+  SignatureDoesNotMatch: "The secret key is wrong.",
+  BucketNotEmpty: "The bucket still has objects or old versions. Delete them first.",
+};
+/** For an answer without an error document, such as that of a HEAD or of a proxy. */
+const STATUS_WORDS: Readonly<Record<number, string>> = {
+  0: "The node is not answering.",
+  403: DENIED,
+  404: "It does not exist, or was deleted.",
+  413: "A proxy refused the request as too large.",
+};
+
+export class Failure extends Error {
+  /** 0 if no answer came. */
+  readonly status: number;
+  readonly code: string;
+
+  constructor(status: number, code = "", message = "") {
+    const isPlainDenial = message === new S3Error("AccessDenied").message;
+    const words = isPlainDenial ? DENIED : (WORDS[code] ?? message);
+    super(words || (STATUS_WORDS[status] ?? `The request failed with HTTP status ${status}.`));
+    this.status = status;
+    this.code = code;
+  }
+
+  get isPassing(): boolean {
+    return [0, 408, 500, 502, 503, 504].includes(this.status) || this.code === "RequestTimeout";
+  }
+}
+
+export type Sending = {
+  readonly body?: Blob | string;
+  /** It has no effect once the whole body is sent, since the write may then be stored. */
+  readonly signal?: AbortSignal;
+  onProgress?(sentBytes: number): void;
+};
+
+export function failureIn(status: number, text: string): Failure {
+  if (text.startsWith('{"error"')) {
+    const { code, message } = JSON.parse(text).error;
+    return new Failure(status, code, message);
+  }
+  const xml = readXml(text);
+  return new Failure(status, xml.text("Code") ?? "", xml.text("Message") ?? "");
+}
+
+export function send(
+  method: string,
+  url: string,
+  headers: Texts,
+  { body, signal, onProgress }: Sending = {},
+): Promise<XMLHttpRequest> {
+  return new Promise((resolve, reject) => {
+    signal?.throwIfAborted();
+    const request = new XMLHttpRequest();
+    const abort = (): void => request.abort();
+    let timer = setTimeout(abort, STALL_MS);
+    const moved = (): void => {
+      clearTimeout(timer);
+      timer = setTimeout(abort, STALL_MS);
+    };
+    signal?.addEventListener("abort", abort);
+    request.onprogress = moved;
+    request.upload.onprogress = ({ loaded }) => {
+      moved();
+      onProgress?.(loaded);
+    };
+    request.upload.onload = () => signal?.removeEventListener("abort", abort);
+    request.onloadend = () => {
+      const { status, responseText } = request;
+      clearTimeout(timer);
+      signal?.removeEventListener("abort", abort);
+      if (status >= 200 && status < 300) resolve(request);
+      else reject(failureIn(status, responseText));
+    };
+    request.open(method, url);
+    for (const [name, value] of Object.entries(headers)) request.setRequestHeader(name, value);
+    request.send(body);
+  });
+}

@@ -1,0 +1,127 @@
+/**
+ * Who is signed in, and requests in that name. The secret stays in this tab's memory, or in its
+ * session storage if the user asks for that.
+ */
+import type { About } from "../../node/console/about.ts";
+import { allows, type Credentials, type Grant, isAccessKey } from "../../s3/api/keys.ts";
+import type { XmlElement } from "../../s3/api/xml.ts";
+import { Shared } from "../parts/state.ts";
+import { readXml } from "./read-xml.ts";
+import { Failure, failureIn, type Sending, send } from "./send.ts";
+import { type Ask, signedHeaders, signedUrl, urlOf } from "./sign.ts";
+
+const STORED = "cairn-console";
+/** As long as an election may take. */
+const READ_PATIENCE_MS = 8_000;
+const RETRY_MS = 1_000;
+
+export type Login = Credentials | { readonly token: string };
+type Session = Credentials & { readonly token: string | null; readonly grants: readonly Grant[] };
+export type Call = Ask & Sending & { readonly patienceMs?: number; onRetry?(): Promise<void> };
+
+export const session = new Shared<Session | null>(null);
+let clockOffsetMs = 0;
+
+export const nowMs = (): number => Date.now() + clockOffsetMs;
+
+/** Also sets the clock by which requests are signed. */
+export async function askAbout(): Promise<About> {
+  const about: About = JSON.parse((await send("GET", "about", {})).responseText);
+  clockOffsetMs = about.timeMs - Date.now();
+  return about;
+}
+
+export function signedIn(): Session {
+  if (session.value === null) throw new Error("You are signed out.");
+  return session.value;
+}
+
+export async function signIn(login: Login, isKept: boolean): Promise<void> {
+  await askAbout();
+  const token = "token" in login ? login.token : null;
+  if (token !== null && !/^[!-~]+$/.test(token)) throw new Error("The token is wrong.");
+  // As in `cairn s3`, the admin token acts on objects with the root key.
+  const keys = "token" in login ? await askAdmin<Credentials>("access", undefined, token) : login;
+  if (!isAccessKey(keys.accessKey)) throw new Failure(403, "InvalidAccessKeyId");
+  const { grants } = await askS3({ path: "", query: { "cairn-grants": "" } }, keys).then(
+    ({ responseText }) => JSON.parse(responseText),
+    // The token still manages keys if the root key is deleted.
+    (error: unknown) => (token === null ? Promise.reject(error) : { grants: [] }),
+  );
+  if (isKept) sessionStorage.setItem(STORED, JSON.stringify(login));
+  session.set({ accessKey: keys.accessKey, secretKey: keys.secretKey, token, grants });
+}
+
+export async function resume(): Promise<void> {
+  const stored = sessionStorage.getItem(STORED);
+  if (stored !== null) await signIn(JSON.parse(stored), true);
+}
+
+/** Loading the page again leaves nothing of the session in memory. */
+export function signOut(): void {
+  sessionStorage.removeItem(STORED);
+  location.replace(location.pathname);
+}
+
+export async function askAdmin<T>(
+  route: string,
+  body?: object,
+  token = signedIn().token,
+): Promise<T> {
+  const headers = { authorization: `Bearer ${token}` };
+  const sending = body && { body: JSON.stringify(body) };
+  const answer = await send(body ? "POST" : "GET", `admin/s3/${route}`, headers, sending);
+  return JSON.parse(answer.responseText);
+}
+
+/** A read is repeated while the failure may pass, and a write only if it has `patienceMs`. */
+export async function askS3(call: Call, keys: Credentials = signedIn()): Promise<XMLHttpRequest> {
+  const { method = "GET", patienceMs = method === "GET" ? READ_PATIENCE_MS : 0 } = call;
+  for (let failedMs: number | undefined; ; ) {
+    try {
+      return await send(method, urlOf(call), signedHeaders(keys, call, nowMs()), call);
+    } catch (error) {
+      if (!(error instanceof Failure) || call.signal?.aborted) throw error;
+      if (error.code === "RequestTimeTooSkewed" && failedMs === undefined) await askAbout();
+      else if (
+        !error.isPassing ||
+        performance.now() - (failedMs ?? performance.now()) >= patienceMs
+      )
+        throw error;
+      failedMs ??= performance.now();
+      await call.onRetry?.();
+      await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
+    }
+  }
+}
+
+export async function askXml(call: Call): Promise<XmlElement> {
+  const { responseText } = await askS3(call);
+  const xml = readXml(responseText);
+  // A long copy or completion reports its failure after the status 200.
+  if (xml.name === "Error") throw failureIn(500, responseText);
+  return xml;
+}
+
+/** For `catch`: null if the failure says that the thing is not there. */
+export const unlessMissing = (error: unknown): Promise<null> =>
+  error instanceof Failure && error.status === 404 && error.code !== "NoSuchBucket"
+    ? Promise.resolve(null)
+    : Promise.reject(error);
+
+/** Sets a sub-resource of a bucket, such as `policy`. */
+export const putSetting = (bucket: string, name: string, body = ""): Promise<unknown> =>
+  askS3({ method: "PUT", path: bucket, query: { [name]: "" }, body });
+
+export const linkTo = (ask: Ask, lastsS = 3_600): string =>
+  signedUrl(signedIn(), ask, nowMs(), lastsS);
+
+/** The prefixes at which this key's grants begin in a bucket. They guide the user, and decide nothing. */
+export function entrancesOf(bucket: string): string[] {
+  const { grants } = signedIn();
+  const prefixes = grants.flatMap((grant) =>
+    allows([grant], null, bucket, null) ? [grant.prefix ?? ""] : [],
+  );
+  const isOpen = prefixes.length === 0 || allows(grants, "l", bucket, null);
+  return isOpen ? [""] : [...new Set(prefixes)];
+}

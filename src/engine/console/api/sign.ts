@@ -1,0 +1,80 @@
+/**
+ * Signs S3 requests for the console's port with Signature Version 4. The URLs are relative, so they
+ * also work below a proxy's prefix.
+ */
+import { createSHA256, type IHasher } from "hash-wasm";
+import { joinBytes, utf8 } from "../../base/bytes.ts";
+import { SIGNED_HOST } from "../../node/console/about.ts";
+import { type Credentials, REGION } from "../../s3/api/keys.ts";
+import { encode, encodePath } from "../../s3/api/request.ts";
+import { ALGORITHM, amzTime, canonicalRequest, UNSIGNED_PAYLOAD } from "../../s3/api/sigv4.ts";
+
+export type Texts = Readonly<Record<string, string>>;
+export type Ask = {
+  readonly method?: string;
+  /** `BUCKET/KEY`, not encoded. */
+  readonly path: string;
+  readonly query?: Texts;
+  readonly headers?: Texts;
+};
+
+const BLOCK_BYTES = 64;
+const hasher: IHasher = await createSHA256();
+
+const sha256 = (bytes: Uint8Array): Uint8Array => hasher.init().update(bytes).digest("binary");
+const hex = (bytes: Uint8Array): string =>
+  Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("");
+
+/** RFC 2104. The library's own is asynchronous, and a link is signed while it is clicked. */
+function hmac(key: Uint8Array, text: string): Uint8Array {
+  const block = new Uint8Array(BLOCK_BYTES);
+  block.set(key.length > BLOCK_BYTES ? sha256(key) : key);
+  const inner = sha256(joinBytes([block.map((byte) => byte ^ 0x36), utf8(text)]));
+  return sha256(joinBytes([block.map((byte) => byte ^ 0x5c), inner]));
+}
+
+const scopeOf = (time: string): string => `${time.slice(0, 8)}/${REGION}/s3/aws4_request`;
+
+function signatureOf({ secretKey }: Credentials, ask: Ask, time: string): string {
+  const headers = new Map(Object.entries({ ...ask.headers, host: SIGNED_HOST }));
+  const canonical = canonicalRequest({
+    method: ask.method ?? "GET",
+    path: encodePath(`/${ask.path}`),
+    query: Object.entries(ask.query ?? {}),
+    headers,
+    signedHeaders: [...headers.keys()].sort(),
+    payloadHash: UNSIGNED_PAYLOAD,
+  });
+  const scope = scopeOf(time);
+  const key = scope.split("/").reduce(hmac, utf8(`AWS4${secretKey}`));
+  return hex(hmac(key, [ALGORITHM, time, scope, hex(sha256(utf8(canonical)))].join("\n")));
+}
+
+export function urlOf({ path, query = {} }: Ask): string {
+  const parameters = Object.entries(query).map((pair) => `&${pair.map(encode).join("=")}`);
+  return `s3?path=${encodePath(`/${path}`)}${parameters.join("")}`;
+}
+
+export function signedHeaders(keys: Credentials, ask: Ask, nowMs: number): Texts {
+  const time = amzTime(nowMs);
+  const headers = { ...ask.headers, "x-amz-content-sha256": UNSIGNED_PAYLOAD, "x-amz-date": time };
+  const fields = [
+    `Credential=${keys.accessKey}/${scopeOf(time)}`,
+    `SignedHeaders=${[...Object.keys(headers), "host"].sort().join(";")}`,
+    `Signature=${signatureOf(keys, { ...ask, headers }, time)}`,
+  ];
+  return { ...headers, authorization: `${ALGORITHM} ${fields.join(", ")}` };
+}
+
+export function signedUrl(keys: Credentials, ask: Ask, nowMs: number, lastsS: number): string {
+  const time = amzTime(nowMs);
+  const query = {
+    ...ask.query,
+    "X-Amz-Algorithm": ALGORITHM,
+    "X-Amz-Credential": `${keys.accessKey}/${scopeOf(time)}`,
+    "X-Amz-Date": time,
+    "X-Amz-Expires": String(lastsS),
+    "X-Amz-SignedHeaders": "host",
+  };
+  return `${urlOf({ ...ask, query })}&X-Amz-Signature=${signatureOf(keys, { ...ask, query }, time)}`;
+}

@@ -1,0 +1,175 @@
+/**
+ * The small components that every view uses. Preact inserts every string as text, never as markup.
+ */
+import type { ComponentChildren, JSX } from "preact";
+import { useRef, useState } from "preact/hooks";
+import { escapeLine } from "../../base/text.ts";
+import { entrancesOf, linkTo } from "../api/session.ts";
+import type { Ask } from "../api/sign.ts";
+import { folderOf, hrefOf, type Loaded, messageOf, type Pages, type Place } from "./state.ts";
+
+type Parent = { readonly children?: ComponentChildren };
+
+const TIMES = new Intl.DateTimeFormat([], { dateStyle: "medium", timeStyle: "medium" });
+export const timeText = (time: string | number | null): string =>
+  time === null ? "" : TIMES.format(new Date(time));
+
+/** Text of a user. Control and direction characters show as their codes, and affect nothing. */
+export function Name(props: { text: string; to?: Place | undefined; icon?: string }): JSX.Element {
+  const shown = (char: string): JSX.Element | string =>
+    escapeLine(char) === char ? char : <mark>{escapeLine(char)}</mark>;
+  const name = <bdi>{props.text.split(/([\p{C}\p{Z}])/u).map(shown)}</bdi>;
+  if (props.to === undefined) return name;
+  return (
+    <a class={props.icon && `icon ${props.icon}`} href={hrefOf(props.to)}>
+      {name}
+    </a>
+  );
+}
+
+export const Problem = ({ error }: { error: unknown }): JSX.Element | null =>
+  error === undefined ? null : (
+    <p class="note bad" role="alert">
+      <Name text={messageOf(error)} />
+    </p>
+  );
+
+/** Shows what was loaded, or why it is not there. */
+export function Await<T>(props: {
+  for: Loaded<T>;
+  children(value: T): ComponentChildren;
+}): ComponentChildren {
+  const { value, error } = props.for;
+  if (error !== undefined) return <Problem error={error} />;
+  return value === undefined ? <p class="muted loading">Loading…</p> : props.children(value);
+}
+
+export const Section = (
+  props: Parent & { title: string; actions?: ComponentChildren },
+): JSX.Element => (
+  <section class="panel stack" aria-label={props.title}>
+    <div class="row">
+      <h2 class="grow">{props.title}</h2>
+      {props.actions}
+    </div>
+    {props.children}
+  </section>
+);
+
+type ButtonProps = JSX.IntrinsicElements["button"] & { label: string };
+
+export const Button = ({ label, ...button }: ButtonProps): JSX.Element => (
+  <button type="button" {...button}>
+    {label}
+  </button>
+);
+
+type FieldProps = JSX.IntrinsicElements["input"] & { label: string; hint?: string };
+
+export const Field = ({ label, hint, ...input }: FieldProps): JSX.Element => (
+  <label class={input.type === "checkbox" ? "check" : "field"}>
+    <span>{label}</span>
+    <input autocomplete="off" autocapitalize="off" spellcheck={false} {...input} />
+    {hint && <small>{hint}</small>}
+  </label>
+);
+
+type Fact = readonly [name: string, value: string | null];
+
+export function Facts({ facts }: { facts: readonly Fact[] }): JSX.Element {
+  const line = ([name, value]: Fact): JSX.Element => (
+    <p key={name} class="fact">
+      <Name text={name} /> <Name text={value ?? ""} />
+    </p>
+  );
+  return <div>{facts.filter(([, value]) => value !== null).map(line)}</div>;
+}
+
+export function Table<Item>(props: {
+  pages: Pages<Item>;
+  columns: readonly ComponentChildren[];
+  empty: ComponentChildren;
+  children(item: Item): JSX.Element;
+}): JSX.Element {
+  const { pages } = props;
+  const next = pages.value?.next ?? null;
+  const table = (items: readonly Item[]): JSX.Element => (
+    <table>
+      <thead>
+        <tr>
+          {props.columns.map((column) => (
+            <th>{column}</th>
+          ))}
+        </tr>
+      </thead>
+      <tbody>{items.map(props.children)}</tbody>
+    </table>
+  );
+  return (
+    <>
+      <Await for={pages}>
+        {({ items }) => (items.length === 0 ? <p class="empty">{props.empty}</p> : table(items))}
+      </Await>
+      {(pages.number > 1 || next !== null) && (
+        <nav class="row end" aria-label="Pages">
+          <span class="muted">Page {pages.number}</span>
+          <Button label="Previous" disabled={pages.number === 1} onClick={() => pages.turn(-1)} />
+          <Button label="Next" disabled={next === null} onClick={() => pages.turn(1)} />
+        </nav>
+      )}
+    </>
+  );
+}
+
+/** It copies the selection, since the clipboard's own interface needs HTTPS. */
+export function Copyable({ text }: { text: string }): JSX.Element {
+  const code = useRef<HTMLPreElement | null>(null);
+  const [copied, setCopied] = useState("");
+  const copy = (): void => {
+    if (code.current !== null) getSelection()?.selectAllChildren(code.current);
+    if (document.execCommand("copy")) setCopied(text);
+  };
+  return (
+    <div class="copyable">
+      <pre ref={code}>{text}</pre>
+      <Button label={copied === text ? "Copied" : "Copy"} onClick={copy} />
+    </div>
+  );
+}
+
+/** A plain link, which is signed again when it is used. */
+export function Download({ ask, label = "Download" }: { ask: Ask; label?: string }): JSX.Element {
+  const renew = ({ currentTarget }: Event): void =>
+    (currentTarget as Element).setAttribute("href", linkTo(ask));
+  return (
+    <a class="button" download href={linkTo(ask)} onClick={renew} onContextMenu={renew}>
+      {label}
+    </a>
+  );
+}
+
+/** The heading of a view in a bucket. Folders that the key cannot list are not links. */
+export function Trail(
+  props: Parent & { bucket: string; path: string; last?: string },
+): JSX.Element {
+  const { bucket, last } = props;
+  const entrances = entrancesOf(bucket);
+  const names = [bucket, ...(props.path.match(/[^/]*\//g) ?? [])];
+  const step = (name: string, at: number): JSX.Element => {
+    const folder = names.slice(1, at + 1).join("");
+    const prefix = entrances.some((each) => folder.startsWith(each))
+      ? folder
+      : entrances.find((each) => folderOf(each) === folder);
+    const text = name.length > 1 ? name.replace(/\/$/, "") : name;
+    return <Name text={text} to={prefix === undefined ? undefined : { bucket, prefix }} />;
+  };
+  return (
+    <div class="row">
+      <h1 class="trail grow">
+        {names.map(step)}
+        {last && <Name text={last} />}
+      </h1>
+      {props.children}
+    </div>
+  );
+}

@@ -1,0 +1,78 @@
+/**
+ * State that components share, the place in the address, and hooks that load what a view shows.
+ */
+import { useEffect, useLayoutEffect, useState } from "preact/hooks";
+
+export class Shared<T> {
+  value: T;
+  private readonly listeners = new Set<(state: object) => void>();
+
+  constructor(value: T) {
+    this.value = value;
+  }
+
+  set(value: T): void {
+    this.value = value;
+    for (const listener of this.listeners) listener({});
+  }
+
+  /** A hook. */
+  use(): T {
+    const [, redraw] = useState({});
+    useLayoutEffect(() => {
+      this.listeners.add(redraw);
+      return () => void this.listeners.delete(redraw);
+    }, []);
+    return this.value;
+  }
+}
+
+export type Place = Partial<Record<"view" | "bucket" | "prefix" | "key" | "version", string>>;
+
+export const hrefOf = (place: Place): string =>
+  `#${new URLSearchParams(Object.entries(place).filter(([, value]) => value))}`;
+export const go = (place: Place): void => location.assign(hrefOf(place));
+export const folderOf = (key: string): string => key.slice(0, key.lastIndexOf("/") + 1);
+
+export const messageOf = (error: unknown): string =>
+  error instanceof Error ? error.message : String(error);
+
+const changes = new Shared(0);
+/** Loads everything that is shown again. */
+export const refresh = (): void => changes.set(changes.value + 1);
+
+/** It has neither until the first answer. */
+export type Loaded<T> = { readonly value?: T; readonly error?: unknown };
+
+export function useLoad<T>(
+  load: (signal: AbortSignal) => Promise<T>,
+  ...inputs: unknown[]
+): Loaded<T> {
+  const [loaded, setLoaded] = useState<Loaded<T>>({});
+  useLayoutEffect(() => setLoaded({}), inputs);
+  useEffect(() => {
+    const stop = new AbortController();
+    load(stop.signal).then(
+      (value) => stop.signal.aborted || setLoaded({ value }),
+      (error: unknown) => stop.signal.aborted || setLoaded({ error }),
+    );
+    return () => stop.abort();
+  }, [changes.use(), ...inputs]);
+  return loaded;
+}
+
+export type Page<Item, From> = { readonly items: readonly Item[]; readonly next: From | null };
+export type Pages<Item> = Loaded<Page<Item, unknown>> & {
+  readonly number: number;
+  turn(by: 1 | -1): void;
+};
+
+export function usePages<Item, From>(
+  load: (from: From | undefined) => Promise<Page<Item, From>>,
+): Pages<Item> {
+  const [trail, setTrail] = useState<readonly From[]>([]);
+  const loaded = useLoad(() => load(trail.at(-1)), trail);
+  const turn = (by: 1 | -1): void =>
+    setTrail(by < 0 ? trail.slice(0, -1) : trail.concat(loaded.value?.next ?? []));
+  return { ...loaded, number: trail.length + 1, turn };
+}

@@ -1,0 +1,130 @@
+/**
+ * The list of buckets, creating one, and how to connect a client.
+ */
+import type { JSX } from "preact";
+import { Slots } from "../../base/slots.ts";
+import { counted, shellWord, sizeText } from "../../base/text.ts";
+import { LOCK_ENABLED_HEADER } from "../../s3/api/lock/headers.ts";
+import type { Totals } from "../../s3/api/own-operations.ts";
+import { askAbout, askS3, askXml, entrancesOf, putSetting, signedIn } from "../api/session.ts";
+import { Dialog, type Fields, Opener } from "../parts/dialog.tsx";
+import { Await, Copyable, Field, Name, Section, Table, timeText } from "../parts/elements.tsx";
+import { go, type Loaded, useLoad, usePages } from "../parts/state.ts";
+
+/** A bucket without a quota has no counters, and a node counts it for up to a second. */
+const counting = new Slots(1);
+
+export const useTotals = (bucket: string): Loaded<Totals> =>
+  useLoad(async (signal) => {
+    await counting.take();
+    const call = { path: bucket, query: { "cairn-usage": "" }, signal };
+    return JSON.parse((await askS3(call).finally(() => counting.release())).responseText);
+  });
+
+export const totalText = (
+  { count, bytes }: Totals["current"],
+  noun: string,
+  isComplete = true,
+): string =>
+  `${isComplete ? "" : "at least "}${counted(count, noun).replace(/\d+/, count.toLocaleString())}, ${sizeText(bytes)}`;
+
+function Total({ bucket }: { bucket: string }): JSX.Element {
+  const { value } = useTotals(bucket);
+  return <td>{value && totalText(value.current, "object", value.isComplete)}</td>;
+}
+
+export function Buckets(): JSX.Element {
+  const pages = usePages(async (from: string | undefined) => {
+    const query = { "max-buckets": "50", "continuation-token": from ?? "" };
+    const xml = await askXml({ path: "", query });
+    const items = (xml.child("Buckets")?.all("Bucket") ?? []).flatMap((each) => {
+      const [bucket, created] = [each.required("Name"), each.text("CreationDate")];
+      return entrancesOf(bucket).map((prefix) => ({ bucket, prefix, created }));
+    });
+    return { items, next: xml.text("ContinuationToken") };
+  });
+  return (
+    <>
+      <div class="row">
+        <h1 class="grow">Buckets</h1>
+        <Opener label="Create bucket" class="main">
+          <CreateBucket />
+        </Opener>
+      </div>
+      <section class="panel stack">
+        <Table
+          pages={pages}
+          columns={["Name", "Holds", "Created"]}
+          empty="There are no buckets yet. Create one here, or with any S3 client."
+        >
+          {({ bucket, prefix, created }) => (
+            <tr key={`${bucket}/${prefix}`}>
+              <th>
+                <Name
+                  text={prefix ? `${bucket}/${prefix}` : bucket}
+                  to={{ bucket, prefix }}
+                  icon="bucket"
+                />
+              </th>
+              {prefix === "" ? <Total bucket={bucket} /> : <td />}
+              <td>{timeText(created)}</td>
+            </tr>
+          )}
+        </Table>
+      </section>
+      {pages.value?.items.length === 0 && <Connect />}
+    </>
+  );
+}
+
+function CreateBucket(): JSX.Element {
+  const create = async (field: Fields): Promise<void> => {
+    const bucket = field("name");
+    const headers = field("lock") ? { [LOCK_ENABLED_HEADER]: "true" } : {};
+    // Without a body, an existing bucket is no error.
+    await askS3({ method: "PUT", path: bucket, headers, body: "<CreateBucketConfiguration/>" });
+    if (field("audit")) await putSetting(bucket, "cairn-audit");
+    go({ bucket });
+  };
+  return (
+    <Dialog title="Create a bucket" verb="Create" action={create}>
+      <Field
+        label="Name"
+        name="name"
+        required
+        pattern="[a-z0-9][a-z0-9.\-]{1,61}[a-z0-9]"
+        hint="3 to 63 lower-case letters, digits, dots and hyphens. A new bucket is private."
+      />
+      <Field
+        label="Audited"
+        name="audit"
+        type="checkbox"
+        hint="Every change is committed to the log. This cannot be turned off."
+      />
+      <Field
+        label="Object Lock"
+        name="lock"
+        type="checkbox"
+        hint="Versions are kept, and can be locked. This cannot be turned off."
+      />
+    </Dialog>
+  );
+}
+
+export function Connect(): JSX.Element {
+  const script = (s3: string): string => `export S3_ENDPOINT=${shellWord(s3)}
+export AWS_ACCESS_KEY_ID=${shellWord(signedIn().accessKey)}
+export AWS_SECRET_ACCESS_KEY=YOUR-SECRET-KEY
+
+aws --endpoint-url "$S3_ENDPOINT" s3 ls
+mc alias set cairn "$S3_ENDPOINT" "$AWS_ACCESS_KEY_ID" "$AWS_SECRET_ACCESS_KEY"`;
+  return (
+    <Section title="Connect a client">
+      <p>
+        Any S3 client works, with path-style addressing and any region. This is the node's own S3
+        address. Behind a proxy or a published port, use that address instead.
+      </p>
+      <Await for={useLoad(askAbout)}>{({ s3 }) => <Copyable text={script(s3 ?? "")} />}</Await>
+    </Section>
+  );
+}

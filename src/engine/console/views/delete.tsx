@@ -1,0 +1,73 @@
+/**
+ * The dialog that deletes objects and folders. It first counts what it would delete.
+ */
+import type { JSX } from "preact";
+import { useEffect, useState } from "preact/hooks";
+import { deletePage, type Entry, pagesOf } from "../api/objects.ts";
+import { askXml } from "../api/session.ts";
+import { Dialog } from "../parts/dialog.tsx";
+import { Await, Field, Name } from "../parts/elements.tsx";
+import { useLoad } from "../parts/state.ts";
+import { totalText } from "./buckets.tsx";
+
+const NAMED_MAX = 5;
+
+/** Empty if it was never on. */
+export const versioningOf = async (bucket: string): Promise<string> =>
+  (await askXml({ path: bucket, query: { versioning: "" } })).text("Status") ?? "";
+
+type Props = { bucket: string; chosen: readonly Entry[]; after?(): void };
+
+export function DeleteObjects(props: Props): JSX.Element {
+  const { bucket, chosen } = props;
+  const [hasVersions, setHasVersions] = useState(false);
+  const [deleted, setDeleted] = useState(0);
+  const [closed] = useState(new AbortController());
+  useEffect(() => () => closed.abort(), []);
+  const versioning = useLoad(() => versioningOf(bucket)).value;
+  const total = useLoad(async (signal) => {
+    const sum = { count: 0, bytes: 0 };
+    for await (const page of pagesOf(bucket, chosen, hasVersions, signal)) {
+      sum.count += page.length;
+      for (const { size } of page) sum.bytes += size;
+    }
+    return sum;
+  }, hasVersions);
+  const remove = async (): Promise<void> => {
+    for await (const page of pagesOf(bucket, chosen, hasVersions, closed.signal)) {
+      closed.signal.throwIfAborted();
+      await deletePage(bucket, page);
+      setDeleted((before) => before + page.length);
+    }
+    props.after?.();
+  };
+  const isKept = versioning === "Enabled" && !hasVersions;
+  return (
+    <Dialog title="Delete" verb="Delete" isDanger isBlocked={!total.value} action={remove}>
+      <ul>
+        {chosen.slice(0, NAMED_MAX).map(({ key }) => (
+          <li key={key}>
+            <Name text={key} />
+          </li>
+        ))}
+        {chosen.length > NAMED_MAX && <li>and {chosen.length - NAMED_MAX} more</li>}
+      </ul>
+      <Await for={total}>
+        {(sum) => (
+          <p class="note warn">
+            This deletes {totalText(sum, hasVersions ? "version" : "object")}.{" "}
+            {isKept ? "Their versions stay, and can be brought back." : "It cannot be undone."}
+          </p>
+        )}
+      </Await>
+      {versioning && (
+        <Field
+          label="Delete all their versions too"
+          type="checkbox"
+          onChange={() => setHasVersions(!hasVersions)}
+        />
+      )}
+      {deleted > 0 && <p role="status">{deleted.toLocaleString()} deleted so far.</p>}
+    </Dialog>
+  );
+}

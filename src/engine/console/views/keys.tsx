@@ -1,0 +1,170 @@
+/**
+ * Access keys and their grants. The admin token manages them, and a key sees only its own grants.
+ */
+import type { JSX } from "preact";
+import { useState } from "preact/hooks";
+import { shellWord } from "../../base/text.ts";
+import { type Credentials, type Grant, parseGrant } from "../../s3/api/keys.ts";
+import { askAbout, askAdmin, signedIn } from "../api/session.ts";
+import { Confirm, Dialog, dialog, type Fields, Opener } from "../parts/dialog.tsx";
+import { Button, Copyable, Field, Name, Section, Table } from "../parts/elements.tsx";
+import { useLoad, usePages } from "../parts/state.ts";
+
+const PAGE_KEYS = 100;
+const RIGHTS = Object.entries({
+  r: "read",
+  w: "write",
+  l: "list",
+  d: "delete",
+  a: "configure",
+  k: "set locks",
+  b: "bypass locks",
+});
+const NEW_GRANT: Grant = { bucket: "", prefix: null, rights: "rl" };
+
+type Key = {
+  readonly accessKey: string;
+  readonly name?: string;
+  readonly grants: readonly string[];
+  readonly isRoot: boolean;
+  readonly isRevoked: boolean;
+};
+
+const placeOf = ({ bucket, prefix }: Grant): string => (prefix ? `${bucket}/${prefix}*` : bucket);
+
+function grantLine(grant: Grant): JSX.Element {
+  const rights = RIGHTS.flatMap(([letter, word]) => (grant.rights.includes(letter) ? word : []));
+  return (
+    <p>
+      <Name text={placeOf(grant).replace(/^\*/, "All buckets")} />{" "}
+      <small>{rights.join(", ")}</small>
+    </p>
+  );
+}
+
+export const Keys = (): JSX.Element => (signedIn().token === null ? <OwnKey /> : <AllKeys />);
+
+function OwnKey(): JSX.Element {
+  const { accessKey, grants } = signedIn();
+  const hasAdminToken = useLoad(askAbout).value?.hasAdminToken ?? true;
+  return (
+    <Section title={`Your key, ${accessKey}`}>
+      {grants.map(grantLine)}
+      <p class="note">
+        {hasAdminToken
+          ? "To manage keys, sign in with the admin token."
+          : "This node has no admin token, so keys are managed with the command cairn s3 key."}
+      </p>
+    </Section>
+  );
+}
+
+const revoke = ({ accessKey }: Key): Promise<unknown> => askAdmin("revoke", { accessKey });
+
+function AllKeys(): JSX.Element {
+  const pages = usePages(async (from: number | undefined = 0) => {
+    const keys = (await askAdmin<{ keys: Key[] }>("keys")).keys.filter((key) => !key.isRevoked);
+    const end = from + PAGE_KEYS;
+    return { items: keys.slice(from, end), next: end < keys.length ? end : null };
+  });
+  const row = (key: Key): JSX.Element => (
+    <tr key={key.accessKey}>
+      <th>
+        <Name text={key.isRoot ? "Root key" : (key.name ?? "Unnamed")} />
+        <p class="muted">{key.accessKey}</p>
+      </th>
+      <td>{key.grants.map(parseGrant).map(grantLine)}</td>
+      <td class="actions">
+        {!key.isRoot && (
+          <>
+            <Opener label="Edit">
+              <KeyEditor old={key} />
+            </Opener>
+            <Confirm verb="Delete" title="Delete this key" isDanger action={() => revoke(key)}>
+              {key.accessKey} and its shared links stop working at once. This cannot be undone.
+            </Confirm>
+          </>
+        )}
+      </td>
+    </tr>
+  );
+  return (
+    <>
+      <div class="row">
+        <h1 class="grow">Access keys</h1>
+        <Opener label="Create key" class="main">
+          <KeyEditor />
+        </Opener>
+      </div>
+      <section class="panel stack keys">
+        <Table pages={pages} columns={["Key", "Grants", ""]} empty="There are no keys.">
+          {row}
+        </Table>
+      </section>
+    </>
+  );
+}
+
+function KeyEditor({ old }: { old?: Key }): JSX.Element {
+  const [grants, setGrants] = useState(old?.grants.map(parseGrant) ?? [NEW_GRANT]);
+  const save = async (field: Fields): Promise<unknown> => {
+    const body = {
+      name: field("name"),
+      grants: grants.map((each) => `${placeOf(each)}:${each.rights}`),
+    };
+    if (old !== undefined) return askAdmin("update-key", { ...body, accessKey: old.accessKey });
+    const { accessKey, secretKey } = await askAdmin<Credentials>("add-key", body);
+    return dialog.set(
+      <Dialog title="The key is created">
+        <p class="note warn">Copy the secret now. It is not shown again.</p>
+        <Copyable
+          text={`AWS_ACCESS_KEY_ID=${accessKey}\nAWS_SECRET_ACCESS_KEY=${shellWord(secretKey)}`}
+        />
+      </Dialog>,
+    );
+  };
+  const editor = (grant: Grant, at: number): JSX.Element => {
+    const { bucket, prefix, rights } = grant;
+    const change = (changes: Partial<Grant>): void =>
+      setGrants(grants.with(at, { ...grant, ...changes }));
+    const toggle = (letter: string): void =>
+      change({ rights: rights.includes(letter) ? rights.replaceAll(letter, "") : rights + letter });
+    return (
+      <fieldset class="stack" aria-label={`Grant ${at + 1}`}>
+        <div class="row">
+          <Field
+            label="Bucket, or * for all"
+            required
+            pattern="\*|[a-z0-9.\-]+"
+            value={bucket}
+            onInput={(event) => change({ bucket: event.currentTarget.value })}
+          />
+          <Field
+            label="Prefix, if any"
+            value={prefix ?? ""}
+            onInput={(event) => change({ prefix: event.currentTarget.value.replace(/\*$/, "") })}
+          />
+        </div>
+        <div class="row">
+          {RIGHTS.map(([letter, word]) => (
+            <Field
+              key={letter}
+              label={word}
+              type="checkbox"
+              checked={rights.includes(letter)}
+              onChange={() => toggle(letter)}
+            />
+          ))}
+        </div>
+        <Button label="Remove grant" onClick={() => setGrants(grants.toSpliced(at, 1))} />
+      </fieldset>
+    );
+  };
+  return (
+    <Dialog title={old?.accessKey ?? "Create a key"} verb={old ? "Save" : "Create"} action={save}>
+      <Field label="Name" name="name" defaultValue={old?.name ?? ""} />
+      {grants.map(editor)}
+      <Button label="Add grant" onClick={() => setGrants([...grants, NEW_GRANT])} />
+    </Dialog>
+  );
+}

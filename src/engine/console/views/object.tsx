@@ -1,0 +1,169 @@
+/**
+ * One object, or one version of it: its preview, details, locks and tags, and a link to share.
+ */
+import type { JSX } from "preact";
+import { useState } from "preact/hooks";
+import { escapeText, sizeText, spanText } from "../../base/text.ts";
+import { PLAIN_IMAGE, TYPE_HEADER } from "../../node/console/about.ts";
+import { askAbout, askS3, askXml, linkTo, nowMs, unlessMissing } from "../api/session.ts";
+import type { Ask } from "../api/sign.ts";
+import { Dialog, Opener } from "../parts/dialog.tsx";
+import { Await, Copyable, Download, Facts, Section, Trail, timeText } from "../parts/elements.tsx";
+import { folderOf, go, useLoad } from "../parts/state.ts";
+import { DeleteObjects } from "./delete.tsx";
+import { History, Versions } from "./past.tsx";
+
+const TEXT_BYTES_MAX = 64 * 1_024;
+const IMAGE_BYTES_MAX = 32 * 1_024 * 1_024;
+const LINK_SPANS_S = [600, 3_600, 86_400, 604_800];
+
+type Shown = { readonly ask: Ask; readonly head: XMLHttpRequest };
+
+/** A proxy that compresses may drop the Content-Length. */
+const sizeIn = (head: XMLHttpRequest): number =>
+  Number(head.getResponseHeader("content-length") ?? Number.NaN);
+
+export function ObjectView(props: {
+  bucket: string;
+  name: string;
+  version: string | undefined;
+}): JSX.Element {
+  const { bucket, name: key, version } = props;
+  const ask: Ask = { path: `${bucket}/${key}`, query: version ? { versionId: version } : {} };
+  const loaded = useLoad(() => askS3({ ...ask, method: "HEAD" }).catch(unlessMissing));
+  const [head, folder] = [loaded.value, folderOf(key)];
+  const entry = { key, kind: "object", modified: null, versionId: null, isLatest: true } as const;
+  return (
+    <>
+      <Trail bucket={bucket} path={folder} last={key.slice(folder.length)}>
+        {head && <Download ask={ask} />}
+        {head && (
+          <Opener label="Share">
+            <Share ask={ask} />
+          </Opener>
+        )}
+        {head && !version && (
+          <Opener label="Delete" class="bad">
+            <DeleteObjects
+              bucket={bucket}
+              chosen={[{ ...entry, size: sizeIn(head) }]}
+              after={() => go({ bucket, prefix: folder })}
+            />
+          </Opener>
+        )}
+      </Trail>
+      {version && <p class="note">You are looking at one version of this object.</p>}
+      <Await for={loaded}>
+        {(found) =>
+          found === null ? (
+            <p class="note warn">This object does not exist, or was deleted.</p>
+          ) : (
+            <div class="columns" key={found.getResponseHeader("etag")}>
+              <Section title="Preview">
+                <Preview ask={ask} head={found} />
+              </Section>
+              <Details ask={ask} head={found} />
+            </div>
+          )
+        }
+      </Await>
+      <Versions bucket={bucket} name={key} />
+      <History bucket={bucket} name={key} ask={head ? ask : null} />
+    </>
+  );
+}
+
+function Details({ ask, head }: Shown): JSX.Element {
+  const header = (name: string): string | null => head.getResponseHeader(name);
+  const tags = useLoad(async () => {
+    const xml = await askXml({ ...ask, query: { ...ask.query, tagging: "" } });
+    const all = xml.child("TagSet")?.all("Tag") ?? [];
+    return all.map((tag) => [tag.required("Key"), tag.text("Value")] as const);
+  });
+  const mode = header("x-amz-object-lock-mode")?.toLowerCase();
+  const until = timeText(header("x-amz-object-lock-retain-until-date"));
+  return (
+    <Section title="Details">
+      <Facts
+        facts={[
+          ["Size", Number.isNaN(sizeIn(head)) ? null : sizeText(sizeIn(head))],
+          ["Type", header(TYPE_HEADER)],
+          ["Modified", timeText(header("last-modified"))],
+          ["ETag", header("etag")?.replaceAll('"', "") ?? null],
+          ["Version", header("x-amz-version-id")],
+          ["Encryption", header("x-amz-server-side-encryption")],
+          ["Retention", mode ? `${mode}, until ${until}` : null],
+          ["Legal hold", header("x-amz-object-lock-legal-hold")?.toLowerCase() ?? null],
+        ]}
+      />
+      <h2>Tags</h2>
+      <Await for={tags}>
+        {(facts) => (facts.length === 0 ? <p class="muted">None</p> : <Facts facts={facts} />)}
+      </Await>
+    </Section>
+  );
+}
+
+/** Only an image without scripts is drawn. HTML and SVG show as their text. */
+function Preview({ ask, head }: Shown): JSX.Element {
+  const size = sizeIn(head);
+  const preview = useLoad(async (signal) => {
+    if (size === 0) return <p class="empty">This object is empty.</p>;
+    const none = <p class="empty">There is no preview for this object.</p>;
+    if (PLAIN_IMAGE.test(head.getResponseHeader(TYPE_HEADER) ?? ""))
+      return size > IMAGE_BYTES_MAX ? (
+        none
+      ) : (
+        <img class="preview" src={linkTo(ask)} alt="Preview" />
+      );
+    // The browser would unpack it, to any size.
+    if (head.getResponseHeader("content-encoding") !== null && !Number.isNaN(size)) return none;
+    const range = `bytes=0-${TEXT_BYTES_MAX - 1}`;
+    const text = (await askS3({ ...ask, headers: { range }, signal })).responseText;
+    if (text.includes("\0") || text.slice(0, -1).includes("\ufffd")) return none;
+    const rest = size > TEXT_BYTES_MAX ? `\n… (the first ${sizeText(TEXT_BYTES_MAX)})` : "";
+    return <pre class="preview">{escapeText(text) + rest}</pre>;
+  });
+  return <Await for={preview}>{(shown) => shown}</Await>;
+}
+
+function Share({ ask }: { ask: Ask }): JSX.Element {
+  const [lastsS, setLastsS] = useState(86_400);
+  const link = useLoad(async () => {
+    await askAbout();
+    return {
+      url: new URL(linkTo(ask, lastsS), location.href).href,
+      endMs: nowMs() + lastsS * 1_000,
+    };
+  }, lastsS);
+  return (
+    <Dialog title="Share by link">
+      <label class="field">
+        Valid for
+        <select value={lastsS} onChange={(event) => setLastsS(Number(event.currentTarget.value))}>
+          {LINK_SPANS_S.map((spanS) => (
+            <option key={spanS} value={spanS}>
+              {spanText(spanS * 1_000)}
+            </option>
+          ))}
+        </select>
+      </label>
+      <Await for={link}>
+        {({ url, endMs }) => (
+          <>
+            <Copyable text={url} />
+            <p>
+              Anyone with this link can download the object until {timeText(endMs)}, unless your key
+              loses that right first.
+            </p>
+          </>
+        )}
+      </Await>
+      {/^(localhost$|127\.|\[::1\])/.test(location.hostname) && (
+        <p class="note warn">
+          You opened the console at {location.hostname}, so the link works only on this machine.
+        </p>
+      )}
+    </Dialog>
+  );
+}

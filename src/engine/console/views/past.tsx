@@ -1,0 +1,146 @@
+/**
+ * The past of an object: its versions and, in an audited bucket, its records and its proof.
+ */
+import type { JSX } from "preact";
+import { escapeLine, shellWord, sizeText } from "../../base/text.ts";
+import { encode, encodePath } from "../../s3/api/request.ts";
+import type { AuditRecord } from "../../s3/audit/record.ts";
+import { deletePage, type Entry, listPage } from "../api/objects.ts";
+import { Failure } from "../api/send.ts";
+import { askS3, askXml, unlessMissing } from "../api/session.ts";
+import type { Ask, Texts } from "../api/sign.ts";
+import { Confirm } from "../parts/dialog.tsx";
+import { Copyable, Download, Name, Section, Table, timeText } from "../parts/elements.tsx";
+import { useLoad, usePages } from "../parts/state.ts";
+import { versioningOf } from "./delete.tsx";
+
+/** A page of the history covers this many records of the bucket. */
+const SCANNED_RECORDS = 10_000;
+const CHANGES: Texts = {
+  put: "Stored",
+  adopt: "Found",
+  mark: "Marked as deleted",
+  delete: "Deleted",
+};
+
+type Named = { readonly bucket: string; readonly name: string };
+type Audit = { readonly id: string; readonly count: number; readonly records: AuditRecord[] };
+
+export function Versions({ bucket, name }: Named): JSX.Element | null {
+  const versioning = useLoad(() => versioningOf(bucket)).value;
+  const pages = usePages(async (from: Texts | undefined) => {
+    const page = await listPage({ bucket, prefix: name, hasVersions: true }, { ...from });
+    const items = page.items.filter(({ key }) => key === name);
+    return { items, next: items.length < page.items.length ? null : page.next };
+  });
+  const row = (entry: Entry): JSX.Element => {
+    const [version, time] = [entry.versionId ?? "null", timeText(entry.modified)];
+    const path = `${bucket}/${name}`;
+    const headers = { "x-amz-copy-source": `${encodePath(path)}?versionId=${encode(version)}` };
+    const restore = (): Promise<unknown> => askXml({ method: "PUT", path, headers });
+    const remove = (): Promise<void> => deletePage(bucket, [entry]);
+    const isMarker = entry.kind === "marker";
+    return (
+      <tr key={version}>
+        <th>
+          <Name text={time} to={isMarker ? undefined : { bucket, key: name, version }} />{" "}
+          {entry.isLatest && <span class="badge leader">current</span>}
+        </th>
+        <td>{isMarker ? "delete marker" : sizeText(entry.size)}</td>
+        <td class="actions">
+          {!isMarker && !entry.isLatest && (
+            <Confirm verb="Restore" title="Restore this version" action={restore}>
+              A copy of the version of {time} becomes the current one.{" "}
+              {versioning === "Enabled"
+                ? "The others stay."
+                : "It replaces what was stored while versioning was off."}
+            </Confirm>
+          )}
+          <Confirm verb="Delete" title="Delete this version" isDanger action={remove}>
+            The {isMarker ? "delete marker" : "version"} of {time} is deleted for good.
+          </Confirm>
+        </td>
+      </tr>
+    );
+  };
+  return versioning ? (
+    <Section title="Versions">
+      <Table pages={pages} columns={["Stored", "Size", ""]} empty="There are none.">
+        {row}
+      </Table>
+    </Section>
+  ) : null;
+}
+
+export async function auditOf(bucket: string, query: Texts = {}): Promise<Audit> {
+  const { responseText } = await askS3({ path: bucket, query: { "cairn-audit": "", ...query } });
+  const lines = responseText.trimEnd().split("\n");
+  const [state, ...records] = lines.map((line) => JSON.parse(line));
+  return { ...state, records };
+}
+
+/** Null in a bucket that is not audited. `ask` is null if the object does not exist. */
+export function History({ bucket, name, ask }: Named & { ask: Ask | null }): JSX.Element | null {
+  const proof = ask && { ...ask, query: { ...ask.query, "cairn-proof": "" } };
+  const isAudited = useLoad(async () => {
+    // A key for a prefix may not read the records, but it gets proofs.
+    const found = auditOf(bucket).catch((error: unknown) =>
+      proof !== null && error instanceof Failure && error.status === 403
+        ? askS3(proof)
+        : Promise.reject(error),
+    );
+    return (await found.catch(unlessMissing)) !== null;
+  }, proof === null).value;
+  if (!isAudited) return null;
+  // A browser changes other names when it saves a file.
+  const file = /(?:^|\/)(\w[\w -]*(?:\.\w+)*)$/.exec(name)?.[1] ?? "FILE";
+  const words = [`${file}.proof`, "--object", file, "--bucket", bucket];
+  if (escapeLine(name) === name) words.push(`--key=${name}`);
+  const download = proof && <Download ask={proof} label="Download proof" />;
+  return (
+    <Section title="Audit history" actions={download}>
+      <Records bucket={bucket} name={name} />
+      <p>
+        The cluster serves this page, so the page proves nothing. Download the object and its proof,
+        and check them with the verifier key and the audit's ID that you saved earlier:
+      </p>
+      <Copyable
+        text={`cairn s3 verify ${words.map(shellWord).join(" ")} --vkey "$LOG_VKEY" --id "$AUDIT_ID"`}
+      />
+    </Section>
+  );
+}
+
+function Records({ bucket, name }: Named): JSX.Element {
+  const pages = usePages(async (before: number | undefined) => {
+    const end = before ?? (await auditOf(bucket)).count;
+    const start = Math.max(0, end - SCANNED_RECORDS);
+    const items: AuditRecord[] = [];
+    for (let from = start; from < end; ) {
+      const { records } = await auditOf(bucket, { from: String(from) });
+      items.push(...records.filter(({ key, seq }) => key === name && seq < end));
+      from = (records.at(-1)?.seq ?? end) + 1;
+    }
+    return { items: items.reverse(), next: start > 0 ? start : null };
+  });
+  return (
+    <Table
+      pages={pages}
+      columns={["Change", "By", "Time", "Record"]}
+      empty="No record on this page is about the object."
+    >
+      {({ seq, op, by, timeMs, size }) => (
+        <tr key={seq}>
+          <th>
+            {CHANGES[op] ?? `Changed: ${op}`} <small>{size !== undefined && sizeText(size)}</small>
+          </th>
+          <td>
+            <Name text={by} />
+          </td>
+          <td>{timeText(timeMs)}</td>
+          <td>no. {seq}</td>
+        </tr>
+      )}
+    </Table>
+  );
+}

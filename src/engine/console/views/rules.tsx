@@ -1,0 +1,210 @@
+/**
+ * A bucket's policy, lifecycle rules and CORS rules. The editor keeps the whole setting as JSON, and
+ * its form only adds or removes a rule, so nothing that the form does not know is lost.
+ */
+import type { JSX } from "preact";
+import { useState } from "preact/hooks";
+import { repeatsMember } from "../../base/json-text.ts";
+import { jsonOf, xmlOf } from "../../s3/api/setting-json.ts";
+import { SCHEMAS } from "../../s3/api/xml-schemas.ts";
+import { readXml } from "../api/read-xml.ts";
+import {
+  corsWords,
+  lifecycleWords,
+  type Rule,
+  statementWords,
+  type Words,
+} from "../api/rule-words.ts";
+import { askS3, putSetting, unlessMissing } from "../api/session.ts";
+import { Dialog, type Fields, fieldsOf, Opener } from "../parts/dialog.tsx";
+import { Await, Button, Field, Name, Problem, Section } from "../parts/elements.tsx";
+import { useLoad } from "../parts/state.ts";
+
+type Kind = {
+  readonly name: string;
+  readonly title: string;
+  /** Of its XML. Null if the node takes JSON. */
+  readonly root: string | null;
+  /** The member that has the rules. */
+  readonly list: string;
+  readonly none: string;
+  readonly words: (rule: Rule) => Words;
+  readonly form: JSX.Element;
+  readonly verb: string;
+  ruleOf(field: Fields, bucket: string): Rule;
+};
+
+export const KINDS: readonly Kind[] = [
+  {
+    name: "policy",
+    title: "Policy",
+    root: null,
+    list: "Statement",
+    none: "There is no policy.",
+    words: statementWords,
+    form: (
+      <Field
+        label="Prefix to publish"
+        name="prefix"
+        hint="Empty for the whole bucket. Nobody gets to list the names."
+      />
+    ),
+    verb: "Add public reading",
+    ruleOf: (field, bucket) => ({
+      Effect: "Allow",
+      Principal: "*",
+      Action: "s3:GetObject",
+      Resource: `arn:aws:s3:::${bucket}/${field("prefix")}*`,
+    }),
+  },
+  {
+    name: "lifecycle",
+    title: "Lifecycle rules",
+    root: "LifecycleConfiguration",
+    list: "Rules",
+    none: "Nothing is deleted by age.",
+    words: lifecycleWords,
+    form: (
+      <>
+        <Field
+          label="Prefix"
+          name="prefix"
+          hint="Empty for the whole bucket. Existing objects count too."
+        />
+        <Field label="Days to keep objects" name="days" type="number" min="1" />
+        <Field label="Days to keep old versions" name="old" type="number" min="1" />
+        <Field label="Days to keep unfinished uploads" name="parts" type="number" min="1" />
+      </>
+    ),
+    verb: "Add rule",
+    ruleOf(field) {
+      const days = (name: string, member: string): object | undefined =>
+        field(name) === "" ? undefined : { [member]: Number(field(name)) };
+      return {
+        ID: `rule-${Date.now().toString(36)}`,
+        Status: "Enabled",
+        Filter: { Prefix: field("prefix") },
+        Expiration: days("days", "Days"),
+        NoncurrentVersionExpiration: days("old", "NoncurrentDays"),
+        AbortIncompleteMultipartUpload: days("parts", "DaysAfterInitiation"),
+      };
+    },
+  },
+  {
+    name: "cors",
+    title: "CORS rules",
+    root: "CORSConfiguration",
+    list: "CORSRules",
+    none: "Pages of other sites cannot use this bucket.",
+    words: corsWords,
+    form: (
+      <>
+        <Field label="Site" name="origin" placeholder="https://app.example" />
+        <Field label="Also uploads and deletes" name="writes" type="checkbox" />
+      </>
+    ),
+    verb: "Add site",
+    ruleOf: (field) => ({
+      AllowedOrigins: [field("origin")],
+      AllowedMethods: ["GET", "HEAD", ...(field("writes") ? ["PUT", "POST", "DELETE"] : [])],
+      AllowedHeaders: ["*"],
+      ExposeHeaders: ["ETag"],
+    }),
+  },
+];
+
+type Props = { readonly bucket: string; readonly kind: Kind };
+
+const pretty = (setting: Rule): string => JSON.stringify(setting, null, 2);
+
+function RuleList(props: {
+  kind: Kind;
+  words: readonly Words[];
+  remove?(at: number): void;
+}): JSX.Element {
+  return (
+    <>
+      {props.words.length === 0 && <p class="muted">{props.kind.none}</p>}
+      {props.words.map(({ text, isRisky }, at) => (
+        <div class={`note row ${isRisky ? "warn" : ""}`}>
+          <p class="grow">
+            <Name text={text} />
+          </p>
+          {props.remove && <Button label="Remove" onClick={() => props.remove?.(at)} />}
+        </div>
+      ))}
+    </>
+  );
+}
+
+async function settingOf(bucket: string, { name, root, list }: Kind): Promise<Rule> {
+  const answer = await askS3({ path: bucket, query: { [name]: "" } }).catch(unlessMissing);
+  if (answer === null) return { ...(root === null && { Version: "2012-10-17" }), [list]: [] };
+  const text = answer.responseText;
+  return root === null ? JSON.parse(text) : jsonOf(readXml(text), root, SCHEMAS[root] ?? {});
+}
+
+export function Rules({ bucket, kind }: Props): JSX.Element {
+  const loaded = useLoad(() => settingOf(bucket, kind));
+  const editor = <Editor bucket={bucket} kind={kind} stored={pretty(loaded.value)} />;
+  return (
+    <Section title={kind.title} actions={loaded.value && <Opener label="Edit">{editor}</Opener>}>
+      <Await for={loaded}>
+        {(setting) => <RuleList kind={kind} words={[setting[kind.list]].flat().map(kind.words)} />}
+      </Await>
+    </Section>
+  );
+}
+
+function draftOf(
+  text: string,
+  kind: Kind,
+): { setting?: Rule; rules: Rule[]; words?: Words[]; error?: string } {
+  try {
+    const setting = JSON.parse(text);
+    const rules = [setting[kind.list]].flat();
+    if (repeatsMember(text, setting)) return { rules, error: "Two members have the same name." };
+    return { setting, rules, words: rules.map(kind.words) };
+  } catch {
+    return { rules: [], error: `This is not JSON with a list of valid "${kind.list}".` };
+  }
+}
+
+function Editor({ bucket, kind, stored }: Props & { stored: string }): JSX.Element {
+  const [text, setText] = useState(stored);
+  const { setting, rules, words, error } = draftOf(text, kind);
+  const setRules = (next: Rule[]): void => setText(pretty({ ...setting, [kind.list]: next }));
+  const add = ({ currentTarget }: Event): void =>
+    setRules([...rules, kind.ruleOf(fieldsOf((currentTarget as HTMLButtonElement).form), bucket)]);
+  const save = async (): Promise<unknown> => {
+    if (pretty(await settingOf(bucket, kind)) !== stored)
+      throw new Error("Somebody has changed this setting meanwhile. Cancel, and edit it again.");
+    if (rules.length === 0)
+      return askS3({ method: "DELETE", path: bucket, query: { [kind.name]: "" } });
+    const body = kind.root === null ? text : xmlOf(kind.root, setting);
+    return putSetting(bucket, kind.name, body);
+  };
+  return (
+    <Dialog title={kind.title} verb="Save" action={save} isBlocked={!words || text === stored}>
+      <fieldset class="stack" disabled={!words}>
+        {kind.form}
+        <Button label={kind.verb} onClick={add} />
+      </fieldset>
+      <details>
+        <summary>Edit as JSON</summary>
+        <textarea
+          aria-label="JSON"
+          rows={12}
+          spellcheck={false}
+          value={text}
+          onInput={(event) => setText(event.currentTarget.value)}
+        />
+      </details>
+      <h3>After saving</h3>
+      <Problem error={error} />
+      {words && (
+        <RuleList kind={kind} words={words} remove={(at) => setRules(rules.toSpliced(at, 1))} />
+      )}
+    </Dialog>
+  );
+}

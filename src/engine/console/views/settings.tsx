@@ -1,0 +1,127 @@
+/**
+ * The settings of a bucket, and deleting it.
+ */
+import type { JSX } from "preact";
+import { shellWord, sizeText } from "../../base/text.ts";
+import { element, leaf } from "../../s3/api/xml.ts";
+import { askS3, askXml, putSetting, unlessMissing } from "../api/session.ts";
+import { Confirm } from "../parts/dialog.tsx";
+import { Await, Copyable, Facts, Section, Trail } from "../parts/elements.tsx";
+import { go, useLoad } from "../parts/state.ts";
+import { totalText, useTotals } from "./buckets.tsx";
+import { versioningOf } from "./delete.tsx";
+import { auditOf } from "./past.tsx";
+import { KINDS, Rules } from "./rules.tsx";
+
+type Props = { readonly bucket: string };
+
+export function Settings({ bucket }: Props): JSX.Element {
+  const remove = (): Promise<void> => askS3({ method: "DELETE", path: bucket }).then(() => go({}));
+  return (
+    <>
+      <Trail bucket={bucket} path="" last="Settings">
+        <Confirm verb="Delete bucket" title={`Delete ${bucket}`} isDanger action={remove}>
+          The bucket must be empty. Its settings and its audit records are deleted with it.
+        </Confirm>
+      </Trail>
+      <PublicAcl bucket={bucket} />
+      <div class="columns">
+        <div class="stack">
+          {KINDS.map((kind) => (
+            <Rules key={kind.name} bucket={bucket} kind={kind} />
+          ))}
+          <Versioning bucket={bucket} />
+        </div>
+        <div class="stack">
+          <Size bucket={bucket} />
+          <Audit bucket={bucket} />
+        </div>
+      </div>
+    </>
+  );
+}
+
+function PublicAcl({ bucket }: Props): JSX.Element | null {
+  const target = { path: bucket, query: { acl: "" } };
+  const grants = useLoad(() => askXml(target))
+    .value?.child("AccessControlList")
+    ?.all("Grant");
+  const close = (): Promise<unknown> =>
+    askS3({ ...target, method: "PUT", headers: { "x-amz-acl": "private" } });
+  return grants?.some((grant) => grant.child("Grantee")?.text("URI")) ? (
+    <div class="note warn row">
+      <p class="grow">The bucket's ACL lets others list it, and maybe read or write objects.</p>
+      <Confirm verb="Make private" title="Make the ACL private" action={close}>
+        The bucket's ACL then allows nothing. The policy stays as it is.
+      </Confirm>
+    </div>
+  ) : null;
+}
+
+function Size({ bucket }: Props): JSX.Element {
+  return (
+    <Section title="Size">
+      <Await for={useTotals(bucket)}>
+        {({ current, older, parts, quotaBytes, isComplete }) => (
+          <Facts
+            facts={[
+              ["Current", totalText(current, "object", isComplete)],
+              ["Older", totalText(older, "version", isComplete)],
+              ["Unfinished", totalText(parts, "part", isComplete)],
+              ["Quota", quotaBytes === null ? "None" : sizeText(quotaBytes)],
+            ]}
+          />
+        )}
+      </Await>
+      <p class="muted">An operator sets the quota with this command:</p>
+      <Copyable text={`cairn s3 bucket quota ${shellWord(bucket)} 10G`} />
+    </Section>
+  );
+}
+
+function Versioning({ bucket }: Props): JSX.Element {
+  const loaded = useLoad(() => versioningOf(bucket));
+  const lock = useLoad(() => askXml({ path: bucket, query: { "object-lock": "" } })).value;
+  const isOn = loaded.value === "Enabled";
+  const body = element("VersioningConfiguration", leaf("Status", isOn ? "Suspended" : "Enabled"));
+  const set = (): Promise<unknown> => putSetting(bucket, "versioning", body);
+  const effect = (keeps: boolean): string =>
+    `Replacing or deleting an object ${keeps ? "keeps its old version" : "loses what it held"}.`;
+  const change = (
+    <Confirm verb={isOn ? "Suspend" : "Enable"} title="Change versioning" action={set}>
+      {effect(!isOn)} The versions that exist stay.
+    </Confirm>
+  );
+  return (
+    <Section title="Versioning" actions={loaded.value !== undefined && !lock && change}>
+      <Await for={loaded}>
+        {(status) => (
+          <p>
+            <span class={`badge ${isOn ? "good" : ""}`}>{status.toLowerCase() || "off"}</span>{" "}
+            {effect(isOn)} {lock && "Object Lock is on, so this cannot change."}
+          </p>
+        )}
+      </Await>
+    </Section>
+  );
+}
+
+function Audit({ bucket }: Props): JSX.Element {
+  const loaded = useLoad(() => auditOf(bucket).catch(unlessMissing));
+  const begin = (): Promise<unknown> => putSetting(bucket, "cairn-audit");
+  const start = (
+    <Confirm verb="Start audit" title={`Audit ${bucket}`} action={begin}>
+      Its objects, and every later change, are committed to the log. This cannot be turned off.
+    </Confirm>
+  );
+  return (
+    <Section title="Audit" actions={loaded.value === null && start}>
+      <Await for={loaded}>
+        {(audit) => (
+          <p>Changes are {audit ? "committed to the log, under this ID:" : "not audited."}</p>
+        )}
+      </Await>
+      {loaded.value && <Copyable text={loaded.value.id} />}
+    </Section>
+  );
+}

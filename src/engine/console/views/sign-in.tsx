@@ -1,0 +1,56 @@
+/**
+ * Signing in, with an access key or with the admin token. A key for one prefix lands there.
+ */
+import type { JSX } from "preact";
+import { useState } from "preact/hooks";
+import { signedIn, signIn } from "../api/session.ts";
+import { useSubmit } from "../parts/dialog.tsx";
+import { Button, Field, Problem } from "../parts/elements.tsx";
+import { go } from "../parts/state.ts";
+
+export function SignIn(): JSX.Element {
+  const [isAdmin, setAdmin] = useState(false);
+  const { isBusy, error, onSubmit } = useSubmit(async (field) => {
+    const login = isAdmin
+      ? { token: field("token").trim() }
+      : { accessKey: field("accessKey").trim(), secretKey: field("secretKey") };
+    await signIn(login, field("keep") !== "");
+    const [first, ...others] = signedIn().grants;
+    if (first === undefined || first.bucket === "*" || location.hash !== "") return;
+    const { bucket, prefix } = first;
+    if (others.every((each) => each.bucket === bucket && each.prefix === prefix))
+      go({ bucket, prefix: prefix ?? "" });
+  });
+  return (
+    <main class="sign-in">
+      <form class="panel stack" onSubmit={onSubmit}>
+        <img src="icon.svg" alt="" width="44" height="44" />
+        <h1>Sign in to Cairn</h1>
+        {isAdmin ? (
+          <Field label="Admin token" name="token" type="password" required />
+        ) : (
+          <>
+            <Field label="Access key" name="accessKey" autocomplete="username" required autofocus />
+            <Field
+              label="Secret key"
+              name="secretKey"
+              type="password"
+              autocomplete="current-password"
+              required
+            />
+          </>
+        )}
+        <Field label="Stay signed in when this tab reloads" name="keep" type="checkbox" />
+        <Problem error={error} />
+        <Button label="Sign in" type="submit" class="main" disabled={isBusy} />
+        <Button
+          label={isAdmin ? "Use an access key" : "Use the admin token"}
+          onClick={() => setAdmin(!isAdmin)}
+        />
+        <p class="muted">
+          On a node, <code>cairn env</code> prints the root key.
+        </p>
+      </form>
+    </main>
+  );
+}

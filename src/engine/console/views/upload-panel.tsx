@@ -1,0 +1,74 @@
+/**
+ * The progress of the uploads. Of thousands of files, it lists only those that run or need attention.
+ */
+import type { JSX } from "preact";
+import { counted, sizeText } from "../../base/text.ts";
+import { cancel, isOpen, start, type Upload, uploads } from "../api/uploads.ts";
+import { Button, Name } from "../parts/elements.tsx";
+
+const LISTED_MAX = 50;
+
+type Act = (upload: Upload) => unknown;
+
+const button = (label: string, some: readonly Upload[], act: Act): JSX.Element | false =>
+  some.length > 0 && <Button label={label} onClick={() => some.map(act)} />;
+
+function stateText({ state, reason, sentBytes, file }: Upload): string {
+  if (state === "failed") return reason;
+  if (state === "exists") return "An object of this name exists.";
+  if (state === "retrying") return "The node did not take it. Trying again…";
+  return `${sizeText(sentBytes)} of ${sizeText(file.size)}`;
+}
+
+export function UploadPanel(): JSX.Element | null {
+  const all = uploads.use();
+  if (all.length === 0) return null;
+  const having = (...states: Upload["state"][]): Upload[] =>
+    all.filter(({ state }) => states.includes(state));
+  const [open, done] = [all.filter(isOpen), having("done")];
+  const [taken, failed] = [having("exists"), having("failed")];
+  const sum = (bytesOf: (upload: Upload) => number): number =>
+    [...open, ...done].reduce((total, upload) => total + bytesOf(upload), 0);
+  const others = Object.entries({ failed, cancelled: having("cancelled") }).map(
+    ([word, { length }]) => length > 0 && `, ${length} ${word}`,
+  );
+  return (
+    <aside class="panel stack uploads" aria-label="Uploads">
+      <div class="row">
+        <strong class="grow" role="status">
+          {done.length} of {counted(all.length, "file")} uploaded{others}
+        </strong>
+        {button("Try again", failed, (upload) => start(upload, upload.mayReplace))}
+        {button("Cancel all", open, cancel)}
+        {open.length === 0 && <Button label="Close" onClick={() => uploads.set([])} />}
+      </div>
+      {open.length > 0 && (
+        <progress
+          aria-label="Bytes sent"
+          value={sum(({ sentBytes }) => sentBytes)}
+          max={sum(({ file }) => file.size)}
+        />
+      )}
+      {taken.length > 0 && (
+        <div class="note warn row" role="alert">
+          <span class="grow">Replace {counted(taken.length, "existing object")}?</span>
+          {button("Skip", taken, cancel)}
+          {button("Replace", taken, (upload) => start(upload, true))}
+        </div>
+      )}
+      {[...having("sending", "retrying"), ...failed, ...taken]
+        .slice(0, LISTED_MAX)
+        .map((upload) => (
+          <div class="row">
+            <p class="grow">
+              <Name text={upload.key} />
+              <small class={upload.state === "failed" ? "bad" : ""}>
+                <Name text={stateText(upload)} />
+              </small>
+            </p>
+            {button("Cancel", [upload].filter(isOpen), cancel)}
+          </div>
+        ))}
+    </aside>
+  );
+}

@@ -1,0 +1,126 @@
+/** The rules of the console's port, with a stand-in for the gateway that checks signatures as the real one does. */
+import { expect, test } from "bun:test";
+import { type Ask, signedHeaders, signedUrl, urlOf } from "../../src/engine/console/api/sign.ts";
+import { jsonAnswer } from "../../src/engine/http/types.ts";
+import { answerConsole } from "../../src/engine/node/console/answer.ts";
+import { ClientPorts } from "../../src/engine/node/http/client-ports.ts";
+import { claimOf, verify } from "../../src/engine/s3/api/auth.ts";
+import type { ReadPlan, ResponseHead } from "../../src/engine/s3/api/data/plans.ts";
+import { parseTarget, type S3Request } from "../../src/engine/s3/api/request.ts";
+import { signingKey } from "../../src/engine/s3/api/sigv4.ts";
+
+const NOW_MS = Date.UTC(2030, 0, 31);
+const KEYS = { accessKey: "key", secretKey: "sécret ".repeat(12) };
+const STORED = {
+  "content-type": "text/html",
+  "content-disposition": "inline",
+  "cache-control": "public",
+  "access-control-allow-origin": "*",
+  etag: '"1"',
+};
+
+async function ask(method: string, url: string, headers = {}, hasAdminToken = true) {
+  const [reached, heads]: [S3Request[], ResponseHead[]] = [[], []];
+  const adminTargets: string[] = [];
+  const request: S3Request = {
+    method,
+    target: `/${url}`,
+    headers: new Map(Object.entries({ host: "docs.s3.example", ...headers })),
+    address: "192.0.2.1",
+    isSecure: true,
+    tlsVersion: 1.3,
+    isGone: () => false,
+    sendAhead: (head) => void heads.push(head),
+    read: async () => null,
+    lane: { store: () => Promise.reject(), download: async (head) => void heads.push(head) },
+  };
+  const response = await answerConsole(request, {
+    about: () => ({ timeMs: NOW_MS, s3: null, hasAdminToken }),
+    async s3(relayed) {
+      const head = { status: 200, headers: { ...STORED } };
+      reached.push(relayed);
+      relayed.sendAhead(head, " ");
+      await relayed.lane?.download(head, {} as ReadPlan, () => {});
+      return head;
+    },
+    answerAdmin: ({ target }) => jsonAnswer(200, adminTargets.push(target)),
+  });
+  return { status: response!.status, reached, heads: [...heads, response!], adminTargets };
+}
+
+const signed = (call: Ask, more = {}): ReturnType<typeof ask> =>
+  ask(call.method ?? "GET", urlOf(call), { ...signedHeaders(KEYS, call, NOW_MS), ...more });
+
+test("a request or a link reaches the gateway with its exact name and a valid signature", async () => {
+  for (const key of ["a/../b", "./", "x//y", "%2e%2e/%", "a+b c&path=/d?e#f", "\u202e😀\n'"]) {
+    const call = { path: `bucket/${key}`, query: { versionId: "a+b" } };
+    const { pathname, search } = new URL(signedUrl(KEYS, call, NOW_MS, 60), "http://proxy/");
+    for (const { reached } of [await signed(call), await ask("GET", pathname.slice(1) + search)]) {
+      const target = parseTarget(reached[0]!, "s3.example");
+      expect([target.bucket, target.key]).toEqual(["bucket", key]);
+      const claim = claimOf(reached[0]!, target, NOW_MS) as Parameters<typeof verify>[2];
+      verify(reached[0]!, target, claim, {
+        ...claim,
+        key: signingKey(KEYS.secretKey, claim.scope),
+      });
+    }
+  }
+});
+
+test("the gateway sees the real connection, and no origin", async () => {
+  const [request] = (await signed({ path: "bucket" }, { origin: "https://other.example" })).reached;
+  expect(request).toMatchObject({ address: "192.0.2.1", isSecure: true, tlsVersion: 1.3 });
+  expect(request!.headers.has("origin")).toBe(false);
+});
+
+test("what another site could send does not reach the gateway", async () => {
+  for (const [method, query, headers] of [
+    ["GET", "", {}],
+    ["OPTIONS", "", {}],
+    ["POST", "&X-Amz-Signature=0", {}],
+    ["POST", "", { authorization: "Basic cHJveHk6" }],
+  ] as const)
+    expect(await ask(method, `s3?path=/bucket${query}`, headers)).toMatchObject({
+      status: 403,
+      reached: [],
+    });
+});
+
+test("whatever comes from storage is a sandboxed attachment", async () => {
+  const { heads } = await signed({ path: 'bucket/dir/a"é.html' });
+  expect(heads).toHaveLength(3);
+  for (const { headers } of heads)
+    expect(headers).toEqual({
+      etag: '"1"',
+      "content-type": "application/octet-stream",
+      "x-cairn-content-type": "text/html",
+      "content-disposition": "attachment; filename*=UTF-8''a%22%C3%A9.html",
+      "content-security-policy": "sandbox; default-src 'none'; frame-ancestors 'none'",
+      "x-content-type-options": "nosniff",
+      "cache-control": "no-store",
+    });
+});
+
+test("of the admin port only the routes for keys are there, and only if it has a token", async () => {
+  expect((await ask("GET", "admin/s3/keys")).adminTargets).toEqual(["/s3/keys"]);
+  expect(await ask("GET", "admin/s3/keys", {}, false)).toMatchObject({
+    status: 403,
+    adminTargets: [],
+  });
+  for (const path of ["admin/kv/", "admin/s3/rotate-secret", "admin/s3/keys/../job", "s3/keys"])
+    expect(await ask("GET", path)).toMatchObject({ status: 404, adminTargets: [] });
+});
+
+test("the port wants a client certificate if the S3 port or the admin port does", () => {
+  const certificate = { mutual: {} };
+  const isMutual = (port: string): boolean => {
+    const ports = new ClientPorts(
+      { tls: { clientCaPorts: [port] } } as never,
+      {} as never,
+      () => {},
+    );
+    Object.assign(ports, { certificate });
+    return ports.consoleEntrance().certificate() === certificate.mutual;
+  };
+  expect(["s3", "admin", "log"].map(isMutual)).toEqual([true, true, false]);
+});

@@ -1,0 +1,81 @@
+/** Deliberate bugs in the guards of the console's port. */
+import type { Mutant } from "../mutant.ts";
+
+const RELAY = "node/console/relay";
+const ANSWER = "node/console/answer";
+const OWN = "s3/api/own-operations";
+const PORT_TEST = "console/port.test.ts";
+const OTHER_SITE = [PORT_TEST, "what another site could send"] as const;
+const ATTACHMENT = [PORT_TEST, "a sandboxed attachment"] as const;
+const KEY_ROUTES = [PORT_TEST, "only the routes for keys"] as const;
+const TOTALS = ["s3/rights.test.ts", "does not get the totals"] as const;
+
+export const consoleMutants: readonly Mutant[] = [
+  {
+    name: "console.takes-unsigned-requests",
+    test: OTHER_SITE,
+    edits: [[RELAY, '!isLink && !headers.has("authorization")', "false"]],
+  },
+  {
+    name: "console.takes-a-form-for-a-link",
+    test: OTHER_SITE,
+    edits: [[RELAY, 'method === "GET" || method === "HEAD"', "true"]],
+  },
+  {
+    name: "console.answers-with-cors",
+    test: [PORT_TEST, "and no origin"],
+    edits: [[RELAY, 'headers.delete("origin");', ""]],
+  },
+  {
+    name: "console.keeps-stored-headers",
+    test: ATTACHMENT,
+    edits: [[RELAY, "KEPT_HEADER.test(header)", "true"]],
+  },
+  {
+    name: "console.keeps-any-type",
+    test: ATTACHMENT,
+    edits: [[RELAY, "PLAIN_IMAGE.test(type)", "true"]],
+  },
+  {
+    name: "console.downloads-as-stored",
+    test: ATTACHMENT,
+    edits: [
+      [
+        RELAY,
+        "lane.download(harmless(head, name), plan, ended)",
+        "lane.download(head, plan, ended)",
+      ],
+    ],
+  },
+  {
+    name: "console.relays-every-admin-route",
+    test: KEY_ROUTES,
+    edits: [[ANSWER, "KEY_ROUTES.includes(path)", 'path.startsWith("/admin/")']],
+  },
+  {
+    name: "console.trusts-local-callers",
+    test: KEY_ROUTES,
+    edits: [[ANSWER, "!parts.about().hasAdminToken", "false"]],
+  },
+  {
+    name: "console.gets-round-client-certificates",
+    test: [PORT_TEST, "wants a client certificate"],
+    edits: [
+      [
+        "node/http/client-ports",
+        'this.node.tls?.clientCaPorts.includes("admin") === true',
+        "false",
+      ],
+    ],
+  },
+  {
+    name: "console.totals-for-any-key",
+    test: TOTALS,
+    edits: [[OWN, 'new Permissions(call).require({ action: "ListBucketVersions" });', ""]],
+  },
+  {
+    name: "console.totals-take-a-prefix",
+    test: TOTALS,
+    edits: [[OWN, "call.query.has(name)", "false"]],
+  },
+];
