@@ -184,6 +184,9 @@ test("a key or a mode that cannot work is refused before the directory is touche
   const key = { "s3-access-key": "app", "s3-secret-key-file": node.file };
   await expect(presetsOf(key)).rejects.toThrow("8 to 128 bytes");
   await expect(presetsOf({ "s3-access-key": "app" })).rejects.toThrow("needs both");
+  await expect(startSettingsOf({ dir: ".", listen: "0.0.0.0:9000" })).rejects.toThrow(
+    "without a port",
+  );
   await expect(startSettingsOf({ dir: ".", single: true, peers: "a=alpha" })).rejects.toThrow(
     "--single and --peers exclude each other",
   );

@@ -137,6 +137,8 @@ function changesOf(options: Options): Change[] {
 /** Throws BAD_OPTION, BAD_CONFIG. */
 export async function startSettingsOf(options: Options): Promise<StartSettings> {
   const { merged, parsePeers, readValues } = await import("../../engine/node/join/settings.ts");
+  const { parseListenHost } = await import("../../engine/node/join/listen.ts");
+  const listen = givenIn(options, "listen");
   if (options.single && options.peers !== undefined)
     throw new EngineError(
       "BAD_OPTION",
@@ -154,7 +156,7 @@ export async function startSettingsOf(options: Options): Promise<StartSettings> 
     peers: options.peers === undefined ? null : parsePeers(options.peers),
     votes: !options["no-vote"],
     isSingle: options.single,
-    listenHost: givenIn(options, "listen") ?? null,
+    listenHost: listen === undefined ? null : parseListenHost(listen),
     // An empty variable leaves the setting to the file, if that has it.
     values: merged(...those(false), file, ...those(true)),
   };

@@ -1,7 +1,9 @@
 /**
  * Where a node that is started from settings listens (docs/reference/settings.md).
  */
+import { isIP } from "node:net";
 import { networkInterfaces } from "node:os";
+import { EngineError } from "../../base/errors.ts";
 import type { Values } from "../config/checked-edit.ts";
 import type { NodeConfig } from "../config/config.ts";
 import { type Endpoint, endpointText, LOOPBACK_HOST, parseEndpoint } from "../os/endpoint.ts";
@@ -14,6 +16,16 @@ export const PORTS = ["peer", "admin", "log", "nbd", "s3", "etcd"] as const;
 type Port = (typeof PORTS)[number];
 
 export const portOf = ({ port }: Endpoint, name: Port): number => port + PORTS.indexOf(name);
+
+/** Takes the value of `--listen`, which may be empty. Throws BAD_OPTION. */
+export function parseListenHost(text: string): string {
+  const host = text.replace(/^\[(.*)\]$/, "$1");
+  if (text === "" || isIP(host) !== 0 || /^[A-Za-z0-9.-]+$/.test(host)) return host;
+  throw new EngineError(
+    "BAD_OPTION",
+    `--listen ${JSON.stringify(text)}: expected an address without a port; the ports are set under [listen] in the file of --config`,
+  );
+}
 
 export const isAnyAddress = (host: string): boolean => /^[0.:]+$/.test(host);
 

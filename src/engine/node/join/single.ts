@@ -12,7 +12,7 @@ import { parseToml } from "../config/toml-section.ts";
 import { HOST_PORTS } from "../directory/cluster-folder.ts";
 import type { EventLog } from "../events/event-log.ts";
 import { type Endpoint, LOOPBACK_HOST, parseEndpoint } from "../os/endpoint.ts";
-import { makeFolder } from "../os/make-folder.ts";
+import { makeWritableFolder } from "../os/make-folder.ts";
 import { random } from "../os/random.ts";
 import { replaceFile } from "../os/replace-file.ts";
 import { anyAddress, isAnyAddress, listenValues } from "./listen.ts";
@@ -63,7 +63,7 @@ export async function singleSettings(
 async function keepSecret(dir: string, events: EventLog): Promise<string> {
   const file = join(dir, SECRET_FILE);
   if (existsSync(file)) return SECRET_FILE;
-  await makeFolder("--dir", dir);
+  await makeWritableFolder("--dir", dir);
   await replaceFile(file, `${random(SECRET_BYTES).toHex()}\n`, 0o600);
   events.info("secret made, which is also the admin token", { file });
   return SECRET_FILE;

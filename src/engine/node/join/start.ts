@@ -2,6 +2,7 @@
  * Takes a directory and its settings to the point where a daemon can run on it (docs/deployment.md).
  */
 import { existsSync } from "node:fs";
+import { access } from "node:fs/promises";
 import { join } from "node:path";
 import { EngineError } from "../../base/errors.ts";
 import { strangenessOf } from "../../paxos/founding.ts";
@@ -10,7 +11,7 @@ import { RESTORE_FOLDER } from "../directory/cluster-folder.ts";
 import type { EventLog } from "../events/event-log.ts";
 import { trustCluster } from "../http/fetch-node.ts";
 import { endpointText } from "../os/endpoint.ts";
-import { makeFolder } from "../os/make-folder.ts";
+import { makeWritableFolder } from "../os/make-folder.ts";
 import { pause } from "../os/pause.ts";
 import { askRound, type Joiner } from "./exchange.ts";
 import { joinCluster, type Listed } from "./newcomer.ts";
@@ -30,6 +31,11 @@ export async function prepareNode(
   signal: AbortSignal,
 ): Promise<NodeConfig | null> {
   const { dir, name, peers } = settings;
+  if (peers === null && (await isAbsent(join(dir, CONFIG_FILE))))
+    throw new EngineError(
+      "NOT_FOUND",
+      `${dir} is not a node's directory, since it has no ${CONFIG_FILE}: to start a new node there, give --single (CAIRN_SINGLE=1), or --name, --peers and --secret-file`,
+    );
   if (peers === null) return applySettings(settings, events);
   const self = peers.find((each) => each.name === name);
   if (self === undefined)
@@ -41,11 +47,18 @@ export async function prepareNode(
   if (existsSync(join(dir, CONFIG_FILE))) await mustBelong(listed, events);
   else {
     mustAwaitNoRestore(dir);
-    await makeFolder("--dir", dir);
+    await makeWritableFolder("--dir", dir);
     if (!(await joinCluster(listed, events, signal))) return null;
   }
   return applySettings(settings, events);
 }
+
+/** A file that this user may not see is not absent. */
+const isAbsent = (path: string): Promise<boolean> =>
+  access(path).then(
+    () => false,
+    ({ code }: NodeJS.ErrnoException) => code === "ENOENT",
+  );
 
 /** An empty cluster would serve in the place of the restored one, and keep its restore from going on. */
 function mustAwaitNoRestore(dir: string): void {

@@ -2,7 +2,7 @@
  * Creates the directory named by an option, if it is missing. An error names the option and how to
  * fix it. Never changes what already exists.
  */
-import { mkdir, stat } from "node:fs/promises";
+import { access, constants, mkdir, stat } from "node:fs/promises";
 import { dirname, resolve } from "node:path";
 import { EngineError } from "../../base/errors.ts";
 import { syncFolder } from "../../store/os/file-system.ts";
@@ -31,6 +31,23 @@ export async function makeFolder(option: string, dir: string): Promise<void> {
       : `cannot be created: ${cause instanceof Error ? cause.message : String(cause)}`;
     throw new EngineError("BAD_OPTION", `${option} ${dir} ${what}`, { cause });
   }
+}
+
+/** A mounted volume often belongs to root. Throws BAD_OPTION. */
+export async function makeWritableFolder(option: string, dir: string): Promise<void> {
+  await makeFolder(option, dir);
+  await access(dir, constants.W_OK | constants.X_OK).catch((cause: NodeJS.ErrnoException) => {
+    const user = process.getuid?.();
+    const fix =
+      cause.code === "EROFS"
+        ? "it is read-only"
+        : `run \`chown ${user}\` on it, or start the node as its owner`;
+    throw new EngineError(
+      "BAD_OPTION",
+      `${option} ${dir} cannot be written by user ${user}: ${fix}`,
+      { cause },
+    );
+  });
 }
 
 /** Syncs the parent of each new folder, or a power cut could lose the files in it. */

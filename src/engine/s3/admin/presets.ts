@@ -161,13 +161,11 @@ function* applyBucket(admin: S3Admin, { name, traits }: PresetBucket, tell: Tell
     const isWanted = wanted.includes(opening);
     if (ports.read((rows) => hasOwnRules(rows, bucket, setting, json)))
       tell("warn", "bucket keeps its own rules", { bucket: name, setting });
-    else
-      yield* commit(admin, {
-        kind: "configure",
-        ...inBucket,
-        name: setting,
-        json: isWanted ? json : null,
-      });
+    else {
+      const rules = { name: setting, json: isWanted ? json : null };
+      yield* commit(admin, { kind: "configure", ...inBucket, ...rules });
+      tell("info", isWanted ? "bucket opened" : "bucket closed", { bucket: name, setting });
+    }
   }
   yield* commit(admin, { kind: "configure", ...inBucket, ...preset });
 }
