@@ -7,10 +7,12 @@ import { createMark, MARK_FILE, writeKnown } from "../../src/engine/node/data-di
 import { createCluster, freePorts } from "../../src/engine/node/directory/cluster-folder.ts";
 import { portsOn } from "../../src/engine/node/directory/derived-config.ts";
 import { EventLog } from "../../src/engine/node/events/event-log.ts";
+import { anyAddress } from "../../src/engine/node/join/listen.ts";
 import { joinCluster } from "../../src/engine/node/join/newcomer.ts";
 import { peerListCheck } from "../../src/engine/node/join/peer-list.ts";
 import { markedDiskOf } from "../../src/engine/node/join/ports.ts";
 import { startPrepared } from "../../src/engine/node/join/prepared.ts";
+import { singleSettings } from "../../src/engine/node/join/single.ts";
 import { prepareNode } from "../../src/engine/node/join/start.ts";
 import { probeMember } from "../../src/engine/node/replica/twin.ts";
 import { lifeOf, setLife } from "../../src/engine/node/store/birth.ts";
@@ -143,6 +145,24 @@ test("node init still accepts --renew", async () => {
   const renew = (dir: string) =>
     cairn(["node", "init", "--dir", dir, "--renew"], { folder: bench.path });
   expect([(await renew("a")).status, (await renew("none")).status]).toEqual([0, 3]);
+});
+
+test("a single node founds nothing beside a restored directory, and gives that one its ports once", async () => {
+  await using bench = await prepared();
+  const events = new EventLog({ write: () => {} });
+  const start = async (dir: string, listenHost: string | null) => {
+    const given = { dir, name: null, isSingle: true, votes: true, listenHost, values: {} };
+    const settings = await singleSettings(given, events);
+    // Another program may use the usual ports, so they are never asked.
+    const peers = [{ ...settings.peers[0], admin: bench.node.self.admin }];
+    return prepareNode({ ...settings, peers }, events, AbortSignal.abort());
+  };
+  writeFileSync(join(bench.path, "old-config.toml"), "");
+  await expect(start(bench.path, null)).rejects.toThrow(`start that with --dir ${bench.node.dir}`);
+  const s3After = async (listenHost) => (await start(bench.node.dir, listenHost)).listen.s3;
+  expect(await s3After(null)).toEqual({ host: anyAddress(), port: 7105 });
+  expect(await s3After("127.0.0.7")).toEqual({ host: "127.0.0.7", port: 7105 });
+  expect(await s3After(null)).toEqual({ host: "127.0.0.7", port: 7105 });
 });
 
 test("an empty node that cannot reach itself by its name founds all the same", async () => {

@@ -120,6 +120,15 @@ test("a restart neither opens what an operator has closed, nor replaces an opera
   expect(scene.traitsOf("own")).not.toContain("public");
 });
 
+test("a bucket that takes the place of a listed one, as from a backup, is not opened", () => {
+  const scene = new Started();
+  scene.start([A], "site:public");
+  scene.commit({ kind: "delete-bucket" }, "site");
+  const plain = { isPublic: false, settings: null, lock: null };
+  scene.commit({ kind: "create-bucket", by: "", bucket: "site", ...plain });
+  expect([scene.start([B], "site:public"), scene.traitsOf("site")]).toEqual([[], []]);
+});
+
 test("a new secret replaces the old one, and a revoked key stays revoked", () => {
   const scene = new Started();
   scene.start([A], "one", KEY);
@@ -134,7 +143,7 @@ test("a new secret replaces the old one, and a revoked key stays revoked", () =>
   expect(scene.told.at(-1)).toContain("was revoked");
 });
 
-test("a bucket is opened only once every member is known to read what it then remembers", () => {
+test("a bucket is opened only once every member is known to read what the cluster then remembers", () => {
   const scene = new Started();
   scene.start([A], "one");
   scene.world.crashNode(C, "none");

@@ -120,9 +120,8 @@ export const backupRestore = command({
 
 async function restoreAll(ctx: Restoring): Promise<void> {
   const { CLUSTER_NODES_MAX } = await import("../../engine/node/directory/cluster-folder.ts");
-  const { mustBeFree, OLD_CONFIG_FILE, restoreCluster } = await import(
-    "../../engine/backup/restore-cluster.ts"
-  );
+  const { OLD_CONFIG_FILE } = await import("../../engine/node/directory/cluster-folder.ts");
+  const { mustBeFree, restoreCluster } = await import("../../engine/backup/restore-cluster.ts");
   if (ctx.options.dir === undefined)
     throw new EngineError("USAGE", "--dir or --only is required: where to restore to");
   const dir = namedFolder("--dir", ctx.options.dir);

@@ -60,11 +60,11 @@ export const startOptions = [
   },
   text("s3-access-key", "ID", "an access key with all rights, which the node creates"),
   text("s3-access-key-file", "FILE", "the same from a file"),
-  text("s3-secret-key-file", "FILE", "its secret"),
+  text("s3-secret-key-file", "FILE", "its secret; changing it ends the way back to 0.4.0"),
   text(
     "s3-buckets",
     "NAME[:WORD…],…",
-    "buckets that the node creates; the words are public, versioned, audited and cors",
+    "buckets that the node creates; the words are public, versioned, audited and cors; public and cors end the way back to 0.4.0",
   ),
   text("config", "FILE", "further settings, as in config.toml"),
 ] as const;

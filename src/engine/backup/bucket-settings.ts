@@ -31,7 +31,7 @@ import type { SavedBucket } from "./saved-bucket.ts";
 
 /** Each with its name in a request, and what renders it. `finishLike` sets the ACL and the policy itself. */
 const SETTINGS: Record<
-  Exclude<SettingName, "acl" | "policy" | "preset">,
+  Exclude<SettingName, "acl" | "policy">,
   readonly [query: string, render: (call: BucketRead) => S3Response]
 > = {
   cors: ["cors", getCors],

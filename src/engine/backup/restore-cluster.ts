@@ -22,6 +22,7 @@ import {
   CLUSTER_FILE,
   type Cluster,
   createCluster,
+  OLD_CONFIG_FILE,
   type PlacedNode,
   RESTORE_FOLDER,
 } from "../node/directory/cluster-folder.ts";
@@ -58,7 +59,6 @@ import { carriedSettings } from "./settings.ts";
 const LOCK_FILE = "lock.restore";
 const JOURNAL_FILE = "journal";
 const CHUNK_ROWS_AT_ONCE = 4_096;
-export const OLD_CONFIG_FILE = "old-config.toml";
 /** Rows about the old members and their disks. The log's and the volumes' are made anew. */
 const LEFT_BEHIND = [
   ...["cluster/", "log/", "volume/"].map(utf8),

@@ -141,6 +141,7 @@ export function maskedS3Row(mask: Mask, key: Uint8Array): MaskedRow | null {
     case "auditWork":
       return { key, value: asItIs };
     case "accessKey":
+    case "preset":
     case "secret":
     case "tail":
       return null;

@@ -17,6 +17,12 @@ export const settingsMutants: readonly Mutant[] = [
     "wanted.includes(each) !== before.includes(each)",
     "wanted.includes(each)",
   ]),
+  tested(
+    "founds-beside-a-restore",
+    "node/first-start",
+    "founds nothing beside a restored directory",
+    ["node/join/start", "inner !== undefined", "false"],
+  ),
   tested("own-rules-replaced", "s3/presets", CLOSED, [PRESETS, "stored !== json", "false"]),
   tested("public-block-ignored", "s3/presets", CLOSED, [
     PRESETS,
@@ -30,8 +36,8 @@ export const settingsMutants: readonly Mutant[] = [
     "false",
   ]),
   tested("remembered-in-old-format", "s3/presets", "a bucket is opened only once every member", [
-    "s3/metadata/format",
-    "if («namesPreset(command)»)",
+    PRESETS,
+    "changed.length > 0",
     "false",
   ]),
 ];

@@ -44,6 +44,8 @@ import { startCommand } from "../os/start-command.ts";
 import { createStore } from "./init.ts";
 
 export const CLUSTER_FILE = "cluster.json";
+/** A restore puts the saved config beside the nodes' folders. */
+export const OLD_CONFIG_FILE = "old-config.toml";
 /** A restore builds its cluster in this folder, and then moves it up. */
 export const RESTORE_FOLDER = "unfinished-restore";
 /** A marker file that exists while a cluster is being created. */

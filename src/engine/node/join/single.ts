@@ -11,14 +11,16 @@ import { CONFIG_FILE, readConfig } from "../config/config.ts";
 import { parseToml } from "../config/toml-section.ts";
 import { HOST_PORTS } from "../directory/cluster-folder.ts";
 import type { EventLog } from "../events/event-log.ts";
-import { type Endpoint, LOOPBACK_HOST, parseEndpoint } from "../os/endpoint.ts";
+import { type Endpoint, endpointText, LOOPBACK_HOST, parseEndpoint } from "../os/endpoint.ts";
 import { makeWritableFolder } from "../os/make-folder.ts";
 import { random } from "../os/random.ts";
 import { replaceFile } from "../os/replace-file.ts";
-import { anyAddress, isAnyAddress, listenValues } from "./listen.ts";
+import { anyAddress, isAnyAddress, listenAddresses, listenValues } from "./listen.ts";
 import { merged, type StartSettings } from "./settings.ts";
 
 const SECRET_FILE = "secret";
+/** This empty file says that the directory has run as a single node. */
+const SINGLE_FILE = "single";
 const SECRET_BYTES = 32;
 const FIRST_NAME = "a";
 
@@ -36,27 +38,41 @@ export async function singleSettings(
       "BAD_OPTION",
       `--single does not fit ${dir}, whose cluster has the members ${members.join(", ")}: start it with --peers`,
     );
-  const listenHost = isNew ? settings.listenHost || anyAddress() : settings.listenHost;
-  const given = { ...settings, listenHost: listenHost === "" ? anyAddress() : listenHost };
+  // A restored directory has the ports of its restore, and gets those of a single node once.
+  const isFirst = isNew || !existsSync(join(dir, SINGLE_FILE));
+  const listenHost =
+    settings.listenHost || (isFirst || settings.listenHost === "" ? anyAddress() : null);
+  const values = merged(isFirst ? await usualPorts(listenHost) : {}, settings.values);
+  const given = { ...settings, listenHost };
   const { listen = {} } = merged(
     { listen: stored["listen"] ?? {} },
     await listenValues(given, stored),
-    settings.values,
+    values,
   );
   const name = settings.name ?? nodeId(String(stored["node"]?.["name"] ?? FIRST_NAME));
-  const addressOf = (port: string, at: number): Endpoint => {
-    const usual = { host: given.listenHost ?? LOOPBACK_HOST, port: HOST_PORTS[at] ?? 0 };
-    const bound = parseEndpoint(String(listen[port])) ?? usual;
+  const addressOf = (port: string): Endpoint => {
+    const bound = parseEndpoint(String(listen[port]));
+    if (bound === null) throw new EngineError("BAD_CONFIG", `listen.${port} must be HOST:PORT`);
     return isAnyAddress(bound.host) ? { ...bound, host: LOOPBACK_HOST } : bound;
   };
-  const [peer, admin, log] = [addressOf("peer", 0), addressOf("admin", 1), addressOf("log", 2)];
+  const self = { name, peer: addressOf("peer"), admin: addressOf("admin"), log: addressOf("log") };
   const has = (token: string): boolean => (listen[token] ?? listen[`${token}File`]) !== undefined;
   const tokens: Table = {};
   if (!has("adminToken")) tokens["adminTokenFile"] = await keepSecret(dir, events);
   // Nobody needs to know it, since the admin token adds entries too.
   if (!has("logToken")) tokens["logToken"] = random(SECRET_BYTES).toHex();
-  const values = merged(settings.values, { listen: tokens });
-  return { ...given, name, peers: [{ name, peer, admin, log }], values };
+  return { ...given, name, peers: [self], values: merged(values, { listen: tokens }) };
+}
+
+/** Call it once the config has the settings. */
+export async function markSingle(dir: string): Promise<void> {
+  if (!existsSync(join(dir, SINGLE_FILE))) await replaceFile(join(dir, SINGLE_FILE), "", 0o644);
+}
+
+async function usualPorts(host: string | null): Promise<Values> {
+  const self = { peer: { host: LOOPBACK_HOST, port: HOST_PORTS[0] ?? 0 } };
+  const addresses = Object.entries(await listenAddresses(self, [], host));
+  return { listen: Object.fromEntries(addresses.map(([port, at]) => [port, endpointText(at)])) };
 }
 
 /** Returns the name of the secret's file in the directory. */

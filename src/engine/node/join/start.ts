@@ -1,13 +1,13 @@
 /**
  * Takes a directory and its settings to the point where a daemon can run on it (docs/deployment.md).
  */
-import { existsSync } from "node:fs";
+import { existsSync, readdirSync } from "node:fs";
 import { access } from "node:fs/promises";
 import { join } from "node:path";
 import { EngineError } from "../../base/errors.ts";
 import { strangenessOf } from "../../paxos/founding.ts";
 import { CONFIG_FILE, type NodeConfig } from "../config/config.ts";
-import { RESTORE_FOLDER } from "../directory/cluster-folder.ts";
+import { CLUSTER_FILE, OLD_CONFIG_FILE, RESTORE_FOLDER } from "../directory/cluster-folder.ts";
 import type { EventLog } from "../events/event-log.ts";
 import { trustCluster } from "../http/fetch-node.ts";
 import { endpointText } from "../os/endpoint.ts";
@@ -17,6 +17,7 @@ import { askRound, type Joiner } from "./exchange.ts";
 import { joinCluster, type Listed } from "./newcomer.ts";
 import { movedMembers } from "./peer-list.ts";
 import { applySettings, type Peer, type StartSettings, withSettings } from "./settings.ts";
+import { markSingle } from "./single.ts";
 
 /** A node that is down must not delay the start for longer. */
 const FIRST_CHECK_MS = 500;
@@ -47,10 +48,13 @@ export async function prepareNode(
   if (existsSync(join(dir, CONFIG_FILE))) await mustBelong(listed, events);
   else {
     mustAwaitNoRestore(dir);
+    mustHoldNoNodes(dir);
     await makeWritableFolder("--dir", dir);
     if (!(await joinCluster(listed, events, signal))) return null;
   }
-  return applySettings(settings, events);
+  const node = await applySettings(settings, events);
+  if (settings.isSingle) await markSingle(dir);
+  return node;
 }
 
 /** A file that this user may not see is not absent. */
@@ -67,6 +71,17 @@ function mustAwaitNoRestore(dir: string): void {
     throw new EngineError(
       "NODE_EXISTS",
       `${work} holds a restore that has not finished: run \`cairn backup restore\` again, or delete that folder`,
+    );
+}
+
+/** `backup restore` and `cairn up` write a folder for each node, and an empty cluster must not serve beside them. */
+function mustHoldNoNodes(dir: string): void {
+  if (![OLD_CONFIG_FILE, CLUSTER_FILE].some((name) => existsSync(join(dir, name)))) return;
+  const inner = readdirSync(dir).find((name) => existsSync(join(dir, name, CONFIG_FILE)));
+  if (inner !== undefined)
+    throw new EngineError(
+      "NODE_EXISTS",
+      `${dir} holds the directory of a node: start that with --dir ${join(dir, inner)} (in a container, set CAIRN_DIR and CAIRN_CLUSTER to it)`,
     );
 }
 

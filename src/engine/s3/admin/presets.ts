@@ -15,13 +15,12 @@ import { auditOf } from "../audit/trail.ts";
 import { catchUp } from "../chunks/ports.ts";
 import type { S3Command } from "../metadata/commands.ts";
 import { PRESET_FORMAT } from "../metadata/format.ts";
-import { settingOf } from "../metadata/lifecycle.ts";
 import type { Rows } from "../metadata/rows.ts";
-import { type Bucket, keyRow, rowKeys, settingRow } from "../metadata/schema.ts";
+import { type Bucket, keyRow, presetRow, rowKeys, settingRow } from "../metadata/schema.ts";
 import { createKey } from "./keys.ts";
 import type { S3Admin } from "./routes.ts";
 
-/** These open a bucket, so the bucket remembers them: a restart must not open what an operator has closed. */
+/** These open a bucket, so the cluster remembers them: a restart must not open what an operator has closed. */
 const OPENINGS = ["public", "cors"] as const;
 const TRAITS = [...OPENINGS, "versioned", "audited"] as const;
 const BUCKETS_MAX = 1_000;
@@ -121,11 +120,14 @@ const settingFor = (opening: Opening, bucket: string): { name: "policy" | "cors"
 function* applyBucket(admin: S3Admin, { name, traits }: PresetBucket, tell: Tell): Task {
   const { ports } = admin.table;
   const wanted = OPENINGS.filter((opening) => traits.includes(opening));
-  const preset = { name: "preset", json: JSON.stringify(wanted) };
+  const before = ports.read((rows) => rows.get(rowKeys.preset(name), presetRow))?.openings ?? [];
+  const changed = OPENINGS.filter((each) => wanted.includes(each) !== before.includes(each));
+  if (changed.length > 0)
+    yield* admin.table.upgrader.require(PRESET_FORMAT, `${changed.join(" and ")} in --s3-buckets`);
   const named = { by: OWNER_ID, bucket: name };
   if (ports.read((rows) => bucketIn(rows, name)) === null) {
     const opened = wanted.map((opening) => settingFor(opening, name));
-    const settings = opened.length === 0 ? null : [...opened, preset];
+    const settings = opened.length === 0 ? null : opened;
     yield* commit(admin, {
       kind: "create-bucket",
       ...named,
@@ -152,10 +154,7 @@ function* applyBucket(admin: S3Admin, { name, traits }: PresetBucket, tell: Tell
     const first = { replaces: null, isKeyLost: null };
     yield* commit(admin, { kind: "audit-start", ...inBucket, ...key, ...first });
   }
-  const before = ports.read((rows) => settingOf<Opening[]>(rows, bucket.id, "preset")) ?? [];
-  const changed = OPENINGS.filter((each) => wanted.includes(each) !== before.includes(each));
   if (changed.length === 0) return;
-  yield* admin.table.upgrader.require(PRESET_FORMAT, `${changed.join(" and ")} in --s3-buckets`);
   for (const opening of changed) {
     const { name: setting, json } = settingFor(opening, name);
     const isWanted = wanted.includes(opening);
@@ -167,7 +166,7 @@ function* applyBucket(admin: S3Admin, { name, traits }: PresetBucket, tell: Tell
       tell("info", isWanted ? "bucket opened" : "bucket closed", { bucket: name, setting });
     }
   }
-  yield* commit(admin, { kind: "configure", ...inBucket, ...preset });
+  yield* commit(admin, { kind: "preset", name, openings: wanted });
 }
 
 /** Whether an operator has given the bucket something that the settings must not replace or override. */

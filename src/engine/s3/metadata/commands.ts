@@ -36,6 +36,7 @@ import {
   nodeName,
   OBJECT_KEY_BYTES_MAX,
   objectKey,
+  openings,
   pairs,
   retention,
   retentionRule,
@@ -205,6 +206,8 @@ export const commands = messages({
   "update-key": [40, { accessKey, grants: nullable(grants), name: nullable(keyName) }],
   /** The node has durably deleted its garbage of the queue's rows below this stamp. */
   collected: [41, { node: nodeName, below: u53 }],
+  /** No openings remove the row. */
+  preset: [42, { name: bucketName, openings }],
 });
 
 export type S3Command = MessageOf<typeof commands>;

@@ -21,7 +21,7 @@ import {
 export const S3_FORMAT = 5;
 /** With it, garbage is queued and small chunks lie on the data disks. */
 export const QUEUE_FORMAT = 5;
-/** With it, a bucket remembers what the nodes' settings have opened, and a key's secret may change. */
+/** With it, the rows say which buckets the nodes' settings have opened, and a key's secret may change. */
 export const PRESET_FORMAT = 5;
 /** The cluster raises its rows to this format by itself. A later one waits for its first use, or `node finalize`. */
 export const AUTOMATIC_FORMAT = 3;
@@ -76,16 +76,8 @@ export const parseUploadId = (id: string): number | null => parseStampId(id.repl
 /** The format that the rows must have before this command, or 0 if any will do. */
 export function formatNeededBy(command: S3Command): number {
   if (command.kind === "collected") return QUEUE_FORMAT;
-  if (namesPreset(command)) return PRESET_FORMAT;
+  if (command.kind === "preset") return PRESET_FORMAT;
   return needsFormat4(command) ? 4 : needsFormat3(command) ? 3 : 0;
-}
-
-function namesPreset(command: S3Command): boolean {
-  if (command.kind === "configure") return command.name === "preset";
-  return (
-    command.kind === "create-bucket" &&
-    command.settings?.some(({ name }) => name === "preset") === true
-  );
 }
 
 const isNewAlgorithm = (name: string): boolean =>

@@ -293,12 +293,14 @@ export const SETTING_NAMES = [
   "acl",
   "publicAccessBlock",
   "ownership",
-  // What the nodes' settings have opened. It needs format 5.
-  "preset",
 ] as const;
 export type SettingName = (typeof SETTING_NAMES)[number];
 export const settingJson = text(1_024 * 1_024);
 export const settingRow = record("bucket setting", { json: settingJson });
+
+/** The words with which the nodes' settings have opened a bucket. */
+export const openings = list(text(32), 8);
+export const presetRow = record("bucket preset", { openings });
 
 const prefixOf = (tag: string): Uint8Array => utf8(`table/${tag}/`);
 export const PREFIX_BYTES = 8;
@@ -331,6 +333,7 @@ export const prefixes = {
   tail: prefixOf("t"),
   garbage: prefixOf("G"),
   collected: prefixOf("C"),
+  preset: prefixOf("P"),
 } as const;
 
 /** Ends an object key inside a row key. Object keys contain no NUL, so the order is kept. */
@@ -339,6 +342,8 @@ const newestFirst = (stamp: number): Uint8Array => u64be(Number.MAX_SAFE_INTEGER
 
 export const rowKeys = {
   bucket: (name: string) => concatBytes(prefixes.bucket, utf8(name)),
+  /** It goes by the name, so that it also holds for a bucket that is restored in the place of this one. */
+  preset: (bucket: string) => concatBytes(prefixes.preset, utf8(bucket)),
   setting: (bucket: number, name: SettingName) =>
     concatBytes(prefixes.setting, u64be(bucket), utf8(name)),
   /** The newest version of a key, unless that is a delete marker. */

@@ -35,6 +35,7 @@ import {
   indexCountAt,
   keyRow,
   prefixes,
+  presetRow,
   rowKeys,
   SETTING_NAMES,
   settingRow,
@@ -178,6 +179,10 @@ function apply(change: Change, command: S3Command): Outcome {
       return {};
     case "audit-logged":
       noteLogged(rows, command);
+      return {};
+    case "preset":
+      if (command.openings.length === 0) rows.delete(rowKeys.preset(command.name));
+      else rows.put(rowKeys.preset(command.name), presetRow.encode(command));
       return {};
     case "create-bucket": {
       const key = rowKeys.bucket(command.bucket);
