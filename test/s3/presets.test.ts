@@ -1,5 +1,6 @@
 /** The key and the buckets of the nodes' settings, applied by simulated nodes. */
 import { expect, test } from "bun:test";
+import fixture from "../../fixtures/formats/s3-v5-preset/row.json";
 import { nextBelow, nextChance, nextOf, prng } from "../../src/engine/base/prng.ts";
 import { applyPresets, parseBuckets } from "../../src/engine/s3/admin/presets.ts";
 import { S3Admin } from "../../src/engine/s3/admin/routes.ts";
@@ -10,6 +11,7 @@ import { Keyring } from "../../src/engine/s3/api/keys.ts";
 import { auditOf } from "../../src/engine/s3/audit/trail.ts";
 import { changedAt, formatOf } from "../../src/engine/s3/metadata/format.ts";
 import { settingOf } from "../../src/engine/s3/metadata/lifecycle.ts";
+import { presetRow, rowKeys } from "../../src/engine/s3/metadata/schema.ts";
 import { outcomeOf } from "../../src/engine/sim/s3/clients.ts";
 import { A, B, Background, C } from "./background-bench.ts";
 import { randomBytes } from "./cluster.ts";
@@ -83,6 +85,13 @@ test("a list of buckets with a mistake is refused, and names it", () => {
   expect(() => parseBuckets("one,My_Bucket")).toThrow('"My_Bucket" is not a bucket name');
   expect(() => parseBuckets("one:download")).toThrow("expected any of public, cors");
   expect(() => parseBuckets("one,one:public")).toThrow("one is listed twice");
+});
+
+test("the stored row of an opened bucket reads as it was written", () => {
+  expect([
+    rowKeys.preset("site").toHex(),
+    presetRow.decode(Uint8Array.fromHex(fixture.value)),
+  ]).toEqual([fixture.key, { openings: ["public", "cors"] }]);
 });
 
 test("three nodes apply the same settings at once, and a repeat or a shorter list changes nothing", () => {
