@@ -97,8 +97,13 @@ networkPolicy:
   # Who else may use the admin port, such as Prometheus.
   monitors: []
 
-service:
-  type: ClusterIP
+# A second Service, for clients outside Kubernetes.
+outside:
+  # LoadBalancer or NodePort. Empty for none.
+  type: ""
+  # Any of admin, log, s3, etcd, console and nbd.
+  ports: [s3]
+  sourceRanges: []
   annotations: {}
 
 resources:
@@ -110,6 +115,9 @@ nodeSelector: {}
 tolerations: []
 priorityClassName: ""
 podAnnotations: {}
+podLabels: {}
+# Further variables of the nodes, such as {CAIRN_LOG_FORMAT: json}.
+extraEnv: {}
 # The user and group of the pods. It is left out on OpenShift, which assigns its own, or if it is null.
 userId: 10001
 clusterDomain: cluster.local

@@ -42,7 +42,6 @@ metadata:
   labels:
     app.kubernetes.io/name: cairn
 spec:
-  type: ClusterIP
   selector:
     app.kubernetes.io/name: cairn
   ports:

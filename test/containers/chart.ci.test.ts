@@ -17,7 +17,7 @@ const EVERYTHING = [
   "tls.secretName=tls,tls.clientCaPorts={admin,nbd},config.s3.gcGraceMs=604800000",
   "backup.enabled=true,backup.target=s3:backups/cairn,backup.secretName=backup,restore.enabled=true",
   "monitoring.podMonitor=true,monitoring.rules=true,monitoring.dashboard=true",
-  "networkPolicy.enabled=true",
+  "networkPolicy.enabled=true,outside.type=LoadBalancer,enabled=true,podLabels.team=data",
 ].join();
 
 const parse = (text: string): Resource[] => (YAML.parse(text) as Resource[]).filter(Boolean);
@@ -96,6 +96,17 @@ helmTest("a setting that is off is given as empty, so a rollback removes it (hel
     listen: { nbd: "127.0.0.1:7104", nbdAllowPlain: false },
     tls: { clientCaPorts: "" },
   });
+});
+
+helmTest("only the chosen ports get an address outside Kubernetes (helm)", async () => {
+  const all = await render(`${EVERYTHING},extraEnv.CAIRN_LOG_FORMAT=json`);
+  const outside = all.filter(({ kind, spec }) => kind === "Service" && spec.type !== undefined);
+  expect(outside.map(({ spec }) => spec.ports)).toEqual([[{ name: "s3", port: 7105 }]]);
+  expect([variablesOf(all)["CAIRN_LOG_FORMAT"], podOf(all)["metadata"].labels.team]).toEqual([
+    "json",
+    "data",
+  ]);
+  await expect(render("outside.type=NodePort,outside.ports={nbd}")).rejects.toThrow();
 });
 
 helmTest("any release name gives valid node names of its own (helm)", async () => {

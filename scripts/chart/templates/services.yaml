@@ -19,13 +19,32 @@ kind: Service
 metadata:
   name: {{ include "cairn.name" . }}
   labels: {{- include "cairn.labels" . | nindent 4 }}
-  {{- with .Values.service.annotations }}
-  annotations: {{- toYaml . | nindent 4 }}
-  {{- end }}
 spec:
-  type: {{ .Values.service.type }}
   selector: {{- include "cairn.labels" . | nindent 4 }}
   ports:
     {{- range $name, $port := include "cairn.clientPorts" . | fromYaml }}
     - { name: {{ $name }}, port: {{ $port }} }
     {{- end }}
+{{- with .Values.outside }}
+{{- if .type }}
+{{- $ports := include "cairn.clientPorts" $ | fromYaml }}
+---
+# The address outside Kubernetes, with only the chosen ports.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "cairn.name" $ }}-outside
+  labels: {{- include "cairn.labels" $ | nindent 4 }}
+  annotations: {{ toJson .annotations }}
+spec:
+  type: {{ .type }}
+  {{- with .sourceRanges }}
+  loadBalancerSourceRanges: {{ toJson . }}
+  {{- end }}
+  selector: {{- include "cairn.labels" $ | nindent 4 }}
+  ports:
+    {{- range .ports }}
+    - { name: {{ . }}, port: {{ get $ports . | required (printf "outside.ports has %s, which is not enabled" .) }} }
+    {{- end }}
+{{- end }}
+{{- end }}

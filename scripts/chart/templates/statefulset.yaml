@@ -20,6 +20,9 @@ spec:
   template:
     metadata:
       labels: {{- include "cairn.labels" . | nindent 8 }}
+        {{- with omit .Values.podLabels "app.kubernetes.io/name" "app.kubernetes.io/instance" }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
       annotations:
         # The file of CAIRN_CONFIG. Unlike a ConfigMap, it changes with each pod in its turn.
         cairn/config: | {{- include "cairn.config" . | trim | nindent 10 }}
@@ -110,6 +113,9 @@ spec:
                 fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" }
             {{- else }}
             - { name: CAIRN_ZONE, value: "" }
+            {{- end }}
+            {{- range $name, $value := .Values.extraEnv }}
+            - { name: {{ quote $name }}, value: {{ quote $value }} }
             {{- end }}
           ports:
             - { name: peer, containerPort: 7101 }
