@@ -24,6 +24,7 @@ spec:
             - |
               getent hosts {{ $next }}.{{ include "cairn.domain" . }} || exit 0
               echo "This rollback would stop {{ $next }}. Run 'cairn node remove' for each pod from there on, and then pass --no-hooks."
+              echo "Or give it up with 'helm rollback {{ .Release.Name }}', since Helm refuses upgrades while a rollback is pending."
               exit 1
           resources:
             requests: { cpu: 10m, memory: 16Mi }
