@@ -27,8 +27,12 @@ export function UploadPanel(): JSX.Element | null {
     all.filter(({ state }) => states.includes(state));
   const [open, done] = [all.filter(isOpen), having("done")];
   const [taken, failed] = [having("exists"), having("failed")];
-  const sum = (bytesOf: (upload: Upload) => number): number =>
-    [...open, ...done].reduce((total, upload) => total + bytesOf(upload), 0);
+  const running = having("sending", "retrying");
+  // The browser blocks to learn a file's size, so those of waiting files are not read.
+  const shares = running.reduce(
+    (sum, { sentBytes, file }) => sum + sentBytes / (file.size || 1),
+    0,
+  );
   const others = Object.entries({ failed, cancelled: having("cancelled") }).map(
     ([word, { length }]) => length > 0 && `, ${length} ${word}`,
   );
@@ -44,9 +48,9 @@ export function UploadPanel(): JSX.Element | null {
       </div>
       {open.length > 0 && (
         <progress
-          aria-label="Bytes sent"
-          value={sum(({ sentBytes }) => sentBytes)}
-          max={sum(({ file }) => file.size)}
+          aria-label="Progress"
+          value={done.length + shares}
+          max={done.length + open.length}
         />
       )}
       {taken.length > 0 && (
@@ -56,19 +60,17 @@ export function UploadPanel(): JSX.Element | null {
           {button("Replace", taken, (upload) => start(upload, true))}
         </div>
       )}
-      {[...having("sending", "retrying"), ...failed, ...taken]
-        .slice(0, LISTED_MAX)
-        .map((upload) => (
-          <div class="row">
-            <p class="grow">
-              <Name text={upload.key} />
-              <small class={upload.state === "failed" ? "bad" : ""}>
-                <Name text={stateText(upload)} />
-              </small>
-            </p>
-            {button("Cancel", [upload].filter(isOpen), cancel)}
-          </div>
-        ))}
+      {[...running, ...failed, ...taken].slice(0, LISTED_MAX).map((upload) => (
+        <div class="row">
+          <p class="grow">
+            <Name text={upload.key} />
+            <small class={upload.state === "failed" ? "bad" : ""}>
+              <Name text={stateText(upload)} />
+            </small>
+          </p>
+          {button("Cancel", [upload].filter(isOpen), cancel)}
+        </div>
+      ))}
     </aside>
   );
 }
