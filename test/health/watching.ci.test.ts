@@ -170,6 +170,10 @@ browserTest("the page shows disk space, missing copies and the latency of reques
 browserTest("the page shows the S3 address, the verifier key and the stored bytes", async () => {
   const { url } = (await (await get("b", "/s3/status")).json()) as { url: string };
   await pageShows("#addresses", `S3 address${url}Verifier key${MARKUP}+`);
+  const own = await page.context().browser().newPage();
+  await own.goto(`${admins.b}/ui/#token=${ADMIN_TOKEN}`);
+  await own.getByText(/^0 B in 0 objects$/).waitFor({ timeout: 60_000 });
+  await own.close();
   await admin("s3", "gc", "--yes");
   await pageShows("#s3 dl", "Stored0 B");
   expect(await page.locator("#s3 canvas").count()).toBe(0);

@@ -1,17 +1,44 @@
 /**
  * What a client needs of the cluster: the S3 address of the node that served the page, and the log's
- * verifier key.
+ * verifier key. It also says how much the buckets hold.
  */
 import type { JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
+import { counted, sizeText } from "../base/text.ts";
 import { ask } from "./feed.ts";
 
 type Addresses = Readonly<Record<"S3 address" | "Verifier key", string | null | undefined>>;
 
+type Tally = { readonly count: number; readonly bytes: number };
+type UsagePage = Record<"current" | "older" | "parts", Tally> & { readonly next: string | null };
+
+/** The node counts rows for this, so it is asked once, and not for longer. */
+const COUNTING_MS = 2_000;
+const BUCKETS_PAGE = 1_000;
+
+/** Null for a token that may not count. */
+async function storedText(token: string | null): Promise<string | null> {
+  const listed = await ask<{ buckets: string[] }>("../s3/buckets", token);
+  if ("kind" in listed) return null;
+  const untilMs = performance.now() + COUNTING_MS;
+  const sum = { count: 0, bytes: 0, isComplete: listed.buckets.length < BUCKETS_PAGE };
+  for (const bucket of listed.buckets) {
+    const isLate = performance.now() > untilMs;
+    const usage = isLate ? null : await ask<UsagePage>(`../s3/usage?bucket=${bucket}`, token);
+    if (usage === null || "kind" in usage || usage.next !== null) sum.isComplete = false;
+    if (usage === null || "kind" in usage) continue;
+    sum.count += usage.current.count;
+    sum.bytes += usage.current.bytes + usage.older.bytes + usage.parts.bytes;
+  }
+  return `${sum.isComplete ? "" : "at least "}${sizeText(sum.bytes)} in ${counted(sum.count, "object")}`;
+}
+
 /** `isReady` makes it ask again, since a node that starts does not know them yet. */
 export function Addresses(props: { token: string | null; isReady: boolean }): JSX.Element {
   const [addresses, setAddresses] = useState<Addresses | null>(null);
+  const [stored, setStored] = useState<string | null>(null);
   useEffect(() => {
+    void storedText(props.token).then(setStored);
     void Promise.all([
       ask<{ url: string | null }>("../s3/status", props.token),
       ask<{ log: { vkey: string } | null }>("../status", props.token),
@@ -24,12 +51,14 @@ export function Addresses(props: { token: string | null; isReady: boolean }): JS
   }, [props.token, props.isReady]);
   return (
     <dl class="panel" id="addresses">
-      {Object.entries(addresses ?? {}).map(([name, value]) => (
-        <div key={name}>
-          <dt>{name}</dt>
-          <dd class="text">{value ?? "–"}</dd>
-        </div>
-      ))}
+      {Object.entries({ ...addresses, ...(stored && { "Stored in buckets": stored }) }).map(
+        ([name, value]) => (
+          <div key={name}>
+            <dt>{name}</dt>
+            <dd class="text">{value ?? "–"}</dd>
+          </div>
+        ),
+      )}
     </dl>
   );
 }
