@@ -205,6 +205,22 @@ browserTest("a folder is listed in pages, and its deletion says how much it dele
   await page.getByLabel("Select many/").check();
   await click("Delete 1 selected");
   await shows("dialog", "This deletes 105 objects, 210 B. It cannot be undone.");
+  const [counted] = (await s3.listObjectsV2({ Bucket, Prefix: "many/" })).Contents.map(
+    ({ LastModified }) => +LastModified,
+  )
+    .sort()
+    .reverse();
+  await eventually(
+    () =>
+      s3
+        .putObject({ Bucket, Key: "many/late", Body: "12" })
+        .then(() => s3.headObject({ Bucket, Key: "many/late" })),
+    ({ LastModified }) => +LastModified > counted,
+  );
+  await click("Delete", page.locator("dialog"));
+  await shows("dialog [role=alert]", "Kept 1 object stored since the count.");
+  expect(await keysIn("many")).toEqual(["many/late"]);
+  await shows("dialog", "This deletes 1 object, 2 B.");
   await confirm("Delete");
   expect(await keysIn("many")).toEqual([]);
 });
@@ -255,6 +271,10 @@ browserTest("settings are told in words before they are saved, and keep other ru
   await s3.putBucketLifecycleConfiguration({ Bucket, LifecycleConfiguration: { Rules: [rule] } });
   await visit({ view: "settings", bucket: Bucket });
   await shows(".fact", "Quota 1 GiB");
+  await click("Set quota");
+  await page.getByLabel("GiB").fill("2");
+  await confirm("Save");
+  await shows(".fact", "Quota 2 GiB");
   await click("Edit", section("Lifecycle rules"));
   await page.getByLabel("Prefix").fill("logs/");
   await page.getByLabel("Days to keep objects").fill("30");
@@ -306,6 +326,63 @@ browserTest("a deleted object is found, and one of its versions is brought back"
   expect(await textAt("keep")).toBe("another");
 });
 
+browserTest(
+  "in a public bucket, an object that is restored or replaced is no more public than before",
+  async () => {
+    const site = { Bucket: "site" };
+    expect((await live.run("s3", "bucket", "create", "site", "--public-read")).status).toBe(0);
+    await s3.putBucketVersioning({ ...site, VersioningConfiguration: { Status: "Enabled" } });
+    for (const Body of ["1", "22"]) {
+      await s3.putObject({ ...site, Key: "closed", Body, ACL: "private" });
+      await s3.putObject({ ...site, Key: "open", Body });
+    }
+    const anonymous = (): Promise<unknown[]> =>
+      Promise.all(
+        ["closed", "open"].map(async (key) => {
+          const answer = await fetch(`${live.node("a").s3}/site/${key}`);
+          return answer.ok ? answer.text() : answer.status;
+        }),
+      );
+    for (const key of ["closed", "open"]) {
+      await visit({ bucket: "site", key });
+      await shows("pre.preview", "22");
+      await click("Restore");
+      await confirm("Restore");
+      await shows("pre.preview", /^1$/);
+    }
+    expect(await anonymous()).toEqual([403, "1"]);
+    const setVersioning = (Status) =>
+      s3.putBucketVersioning({ ...site, VersioningConfiguration: { Status } });
+    await page.getByRole("button", { name: "Restore" }).first().click();
+    await setVersioning("Suspended");
+    await click("Restore", page.locator("dialog"));
+    await shows("dialog [role=alert]", "versioning has changed");
+    await setVersioning("Enabled");
+    await visit({ bucket: "site" });
+    for (const Key of ["closed", "open"]) {
+      await pick(fileWith(Key, "333"));
+      await page
+        .getByRole("button", { name: /^Replace/ })
+        .first()
+        .click();
+      await eventually(
+        () => s3.headObject({ ...site, Key }),
+        ({ ContentLength }) => ContentLength === 3,
+        WAIT_MS,
+      );
+    }
+    expect(await anonymous()).toEqual([403, "333"]);
+  },
+);
+
+browserTest("an object with an encoding is downloaded as it is stored", async () => {
+  const Body = Bun.gzipSync("text ".repeat(100));
+  await s3.putObject({ Bucket, Key: "packed", Body, ContentEncoding: "gzip" });
+  await visit({ bucket: Bucket, key: "packed" });
+  await shows(".fact", "Encoding gzip");
+  expect(md5(readFileSync(await download("Download")))).toBe(md5(Body));
+});
+
 browserTest("an audited object shows its lock and history, and its proof verifies", async () => {
   await visit({});
   await click("Create bucket");
@@ -344,7 +421,11 @@ browserTest("an empty bucket is deleted, and a key is created and changed", asyn
   await visit({ view: "settings", bucket: "spare" });
   await click("Delete bucket");
   await confirm("Delete bucket");
-  expect((await s3.listBuckets()).Buckets?.map(({ Name }) => Name)).toEqual([Bucket, "ledger"]);
+  expect((await s3.listBuckets()).Buckets?.map(({ Name }) => Name)).toEqual([
+    Bucket,
+    "ledger",
+    "site",
+  ]);
   await page.getByRole("link", { name: "Keys" }).click();
   await click("Create key");
   await page.getByLabel("Name").fill(MARKUP);

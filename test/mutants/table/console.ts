@@ -50,7 +50,7 @@ export const consoleMutants: readonly Mutant[] = [
   {
     name: "console.relays-every-admin-route",
     test: KEY_ROUTES,
-    edits: [[ANSWER, "KEY_ROUTES.includes(path)", 'path.startsWith("/admin/")']],
+    edits: [[ANSWER, "ADMIN_ROUTES.includes(path)", 'path.startsWith("/admin/")']],
   },
   {
     name: "console.trusts-local-callers",

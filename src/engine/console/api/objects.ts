@@ -80,6 +80,24 @@ export async function* pagesOf(
     }
 }
 
+/**
+ * The ACL for an object that takes the place of these versions of it, where null is the current one. In a
+ * public bucket it would otherwise be public too. What this key cannot read counts as private.
+ */
+export async function aclAfter(path: string, ...versions: (string | null)[]): Promise<string> {
+  const found = versions.map((versionId) =>
+    askXml({ path, query: { acl: "", ...(versionId && { versionId }) } }).then(
+      (xml) => xml.child("AccessControlList")?.all("Grant").some(isForAll) === true,
+      (error: unknown) => (error instanceof Failure && error.status === 404 ? [] : false),
+    ),
+  );
+  const arePublic = (await Promise.all(found)).flat();
+  return arePublic.length > 0 && arePublic.every(Boolean) ? "public-read" : "private";
+}
+
+const isForAll = (grant: XmlElement): boolean =>
+  grant.child("Grantee")?.text("URI")?.endsWith("/AllUsers") === true;
+
 /** Throws the first refusal, after deleting whatever is allowed. */
 export async function deletePage(bucket: string, entries: readonly Entry[]): Promise<void> {
   if (entries.length === 0) return;

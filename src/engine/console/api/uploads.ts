@@ -5,6 +5,7 @@
 import { Slots } from "../../base/slots.ts";
 import { element, leaf } from "../../s3/api/xml.ts";
 import { messageOf, refresh, Shared } from "../parts/state.ts";
+import { aclAfter } from "./objects.ts";
 import { Failure } from "./send.ts";
 import { askS3, askXml, type Call } from "./session.ts";
 
@@ -81,8 +82,9 @@ export async function start(upload: Upload, mayReplace: boolean): Promise<void> 
 async function store(upload: Upload, signal: AbortSignal): Promise<void> {
   const { file } = upload;
   const condition = upload.mayReplace ? {} : { "if-none-match": "*" };
-  const headers = { ...condition, "content-type": file.type || "application/octet-stream" };
   const base = { path: `${upload.bucket}/${upload.key}`, patienceMs: PATIENCE_MS };
+  const acl = upload.mayReplace && { "x-amz-acl": await aclAfter(base.path, null) };
+  const headers = { ...condition, ...acl, "content-type": file.type || "application/octet-stream" };
   const inDoubt = (error: unknown): never => {
     if (error instanceof Failure && error.isPassing)
       upload.reason = "If the node got all of it, the object may be stored.";

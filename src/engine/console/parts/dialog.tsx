@@ -55,8 +55,10 @@ export function Dialog(props: DialogProps): JSX.Element {
     close();
   });
   const onClose = (): void => dialog.set(dialog.value === own.current ? null : dialog.value);
+  // Only the button stops an action, so that Escape cannot leave one half done.
+  const onCancel = (event: Event): unknown => isBusy && event.preventDefault();
   return (
-    <dialog ref={element} onClose={onClose} aria-labelledby="dialog-title">
+    <dialog ref={element} onClose={onClose} onCancel={onCancel} aria-labelledby="dialog-title">
       <form class="stack" onSubmit={onSubmit}>
         <h2 id="dialog-title">{props.title}</h2>
         {props.children}

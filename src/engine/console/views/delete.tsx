@@ -3,6 +3,7 @@
  */
 import type { JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
+import { counted } from "../../base/text.ts";
 import { deletePage, type Entry, pagesOf } from "../api/objects.ts";
 import { askXml } from "../api/session.ts";
 import { Dialog } from "../parts/dialog.tsx";
@@ -11,6 +12,7 @@ import { useLoad } from "../parts/state.ts";
 import { totalText } from "./buckets.tsx";
 
 const NAMED_MAX = 5;
+const storedMs = ({ modified }: Entry): number => Date.parse(modified ?? "") || 0;
 
 /** Empty if it was never on. */
 export const versioningOf = async (bucket: string): Promise<string> =>
@@ -26,19 +28,25 @@ export function DeleteObjects(props: Props): JSX.Element {
   useEffect(() => () => closed.abort(), []);
   const versioning = useLoad(() => versioningOf(bucket)).value;
   const total = useLoad(async (signal) => {
-    const sum = { count: 0, bytes: 0 };
+    const sum = { count: 0, bytes: 0, newestMs: 0 };
     for await (const page of pagesOf(bucket, chosen, hasVersions, signal)) {
       sum.count += page.length;
       for (const { size } of page) sum.bytes += size;
+      sum.newestMs = Math.max(sum.newestMs, ...page.map(storedMs));
     }
     return sum;
   }, hasVersions);
   const remove = async (): Promise<void> => {
-    for await (const page of pagesOf(bucket, chosen, hasVersions, closed.signal)) {
+    let newCount = 0;
+    for await (const listed of pagesOf(bucket, chosen, hasVersions, closed.signal)) {
       closed.signal.throwIfAborted();
+      const page = listed.filter((entry) => storedMs(entry) <= (total.value?.newestMs ?? 0));
+      newCount += listed.length - page.length;
       await deletePage(bucket, page);
       setDeleted((before) => before + page.length);
     }
+    if (newCount > 0)
+      throw new Error(`Kept ${counted(newCount, "object")} stored since the count.`);
     props.after?.();
   };
   const isKept = versioning === "Enabled" && !hasVersions;

@@ -4,7 +4,7 @@
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { escapeText, sizeText, spanText } from "../../base/text.ts";
-import { PLAIN_IMAGE, TYPE_HEADER } from "../../node/console/about.ts";
+import { ENCODING_HEADER, PLAIN_IMAGE, TYPE_HEADER } from "../../node/console/about.ts";
 import { askAbout, askS3, askXml, linkTo, nowMs, unlessMissing } from "../api/session.ts";
 import type { Ask } from "../api/sign.ts";
 import { Dialog, Opener } from "../parts/dialog.tsx";
@@ -88,6 +88,7 @@ function Details({ ask, head }: Shown): JSX.Element {
         facts={[
           ["Size", Number.isNaN(sizeIn(head)) ? null : sizeText(sizeIn(head))],
           ["Type", header(TYPE_HEADER)],
+          ["Encoding", header(ENCODING_HEADER) || null],
           ["Modified", timeText(header("last-modified"))],
           ["ETag", header("etag")?.replaceAll('"', "") ?? null],
           ["Version", header("x-amz-version-id")],
@@ -110,14 +111,13 @@ function Preview({ ask, head }: Shown): JSX.Element {
   const preview = useLoad(async (signal) => {
     if (size === 0) return <p class="empty">This object is empty.</p>;
     const none = <p class="empty">There is no preview for this object.</p>;
+    if (head.getResponseHeader(ENCODING_HEADER)) return none;
     if (PLAIN_IMAGE.test(head.getResponseHeader(TYPE_HEADER) ?? ""))
       return size > IMAGE_BYTES_MAX ? (
         none
       ) : (
         <img class="preview" src={linkTo(ask)} alt="Preview" />
       );
-    // The browser would unpack it, to any size.
-    if (head.getResponseHeader("content-encoding") !== null && !Number.isNaN(size)) return none;
     const range = `bytes=0-${TEXT_BYTES_MAX - 1}`;
     const text = (await askS3({ ...ask, headers: { range }, signal })).responseText;
     if (text.includes("\0") || text.slice(0, -1).includes("\ufffd")) return none;
@@ -154,7 +154,8 @@ function Share({ ask }: { ask: Ask }): JSX.Element {
             <Copyable text={url} />
             <p>
               Anyone with this link can download the object until {timeText(endMs)}, unless your key
-              loses that right first.
+              loses that right first.{" "}
+              {!ask.query?.["versionId"] && "It also gives what is stored under this name later."}
             </p>
           </>
         )}

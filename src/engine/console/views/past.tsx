@@ -5,7 +5,7 @@ import type { JSX } from "preact";
 import { escapeLine, shellWord, sizeText } from "../../base/text.ts";
 import { encode, encodePath } from "../../s3/api/request.ts";
 import type { AuditRecord } from "../../s3/audit/record.ts";
-import { deletePage, type Entry, listPage } from "../api/objects.ts";
+import { aclAfter, deletePage, type Entry, listPage } from "../api/objects.ts";
 import { Failure } from "../api/send.ts";
 import { askS3, askXml, unlessMissing } from "../api/session.ts";
 import type { Ask, Texts } from "../api/sign.ts";
@@ -36,8 +36,13 @@ export function Versions({ bucket, name }: Named): JSX.Element | null {
   const row = (entry: Entry): JSX.Element => {
     const [version, time] = [entry.versionId ?? "null", timeText(entry.modified)];
     const path = `${bucket}/${name}`;
-    const headers = { "x-amz-copy-source": `${encodePath(path)}?versionId=${encode(version)}` };
-    const restore = (): Promise<unknown> => askXml({ method: "PUT", path, headers });
+    const restore = async (): Promise<unknown> => {
+      if ((await versioningOf(bucket)) !== versioning)
+        throw new Error("The bucket's versioning has changed. Cancel, and look again.");
+      const source = { "x-amz-copy-source": `${encodePath(path)}?versionId=${encode(version)}` };
+      const headers = { ...source, "x-amz-acl": await aclAfter(path, version, null) };
+      return askXml({ method: "PUT", path, headers });
+    };
     const remove = (): Promise<void> => deletePage(bucket, [entry]);
     const isMarker = entry.kind === "marker";
     return (
@@ -102,7 +107,8 @@ export function History({ bucket, name, ask }: Named & { ask: Ask | null }): JSX
       <Records bucket={bucket} name={name} />
       <p>
         The cluster serves this page, so the page proves nothing. Download the object and its proof,
-        and check them with the verifier key and the audit's ID that you saved earlier:
+        and check them with the verifier key and the audit's ID that you saved earlier
+        {file === "FILE" && ". FILE is the name of the download"}:
       </p>
       <Copyable
         text={`cairn s3 verify ${words.map(shellWord).join(" ")} --vkey "$LOG_VKEY" --id "$AUDIT_ID"`}

@@ -46,7 +46,8 @@ export const KINDS: readonly Kind[] = [
       <Field
         label="Prefix to publish"
         name="prefix"
-        hint="Empty for the whole bucket. Nobody gets to list the names."
+        pattern="[^*?]*"
+        hint="Every name that begins like this, without * or ?. Empty for the whole bucket. Nobody gets to list the names."
       />
     ),
     verb: "Add public reading",
@@ -174,8 +175,10 @@ function Editor({ bucket, kind, stored }: Props & { stored: string }): JSX.Eleme
   const [text, setText] = useState(stored);
   const { setting, rules, words, error } = draftOf(text, kind);
   const setRules = (next: Rule[]): void => setText(pretty({ ...setting, [kind.list]: next }));
-  const add = ({ currentTarget }: Event): void =>
-    setRules([...rules, kind.ruleOf(fieldsOf((currentTarget as HTMLButtonElement).form), bucket)]);
+  const add = ({ currentTarget }: Event): void => {
+    const { form } = currentTarget as HTMLButtonElement;
+    if (form?.reportValidity()) setRules([...rules, kind.ruleOf(fieldsOf(form), bucket)]);
+  };
   const save = async (): Promise<unknown> => {
     if (pretty(await settingOf(bucket, kind)) !== stored)
       throw new Error("Somebody has changed this setting meanwhile. Cancel, and edit it again.");

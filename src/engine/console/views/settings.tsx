@@ -2,11 +2,11 @@
  * The settings of a bucket, and deleting it.
  */
 import type { JSX } from "preact";
-import { shellWord, sizeText } from "../../base/text.ts";
+import { sizeText } from "../../base/text.ts";
 import { element, leaf } from "../../s3/api/xml.ts";
-import { askS3, askXml, putSetting, unlessMissing } from "../api/session.ts";
-import { Confirm } from "../parts/dialog.tsx";
-import { Await, Copyable, Facts, Section, Trail } from "../parts/elements.tsx";
+import { askAdmin, askS3, askXml, putSetting, signedIn, unlessMissing } from "../api/session.ts";
+import { Confirm, Dialog, type Fields, Opener } from "../parts/dialog.tsx";
+import { Await, Copyable, Facts, Field, Section, Trail } from "../parts/elements.tsx";
 import { go, useLoad } from "../parts/state.ts";
 import { totalText, useTotals } from "./buckets.tsx";
 import { versioningOf } from "./delete.tsx";
@@ -59,8 +59,31 @@ function PublicAcl({ bucket }: Props): JSX.Element | null {
 }
 
 function Size({ bucket }: Props): JSX.Element {
+  const save = async (field: Fields): Promise<void> => {
+    const body = {
+      bucket,
+      quotaBytes: field("GiB") ? Math.round(Number(field("GiB")) * 2 ** 30) : null,
+    };
+    // Each request counts some more of the bucket.
+    for (let isSet = false; !isSet; )
+      ({ isSet } = await askAdmin<{ isSet: boolean }>("quota", body));
+  };
+  const edit = signedIn().token !== null && (
+    <Opener label="Set quota">
+      <Dialog title="Set the quota" verb="Save" action={save}>
+        <Field
+          label="GiB"
+          name="GiB"
+          type="number"
+          min="0"
+          step="any"
+          hint="Empty for none. Writes beyond it are refused, and nothing is deleted."
+        />
+      </Dialog>
+    </Opener>
+  );
   return (
-    <Section title="Size">
+    <Section title="Size" actions={edit}>
       <Await for={useTotals(bucket)}>
         {({ current, older, parts, quotaBytes, isComplete }) => (
           <Facts
@@ -73,8 +96,7 @@ function Size({ bucket }: Props): JSX.Element {
           />
         )}
       </Await>
-      <p class="muted">An operator sets the quota with this command:</p>
-      <Copyable text={`cairn s3 bucket quota ${shellWord(bucket)} 10G`} />
+      {!edit && <p class="muted">A quota needs the admin token, or cairn s3 bucket quota.</p>}
     </Section>
   );
 }

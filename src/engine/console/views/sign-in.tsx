@@ -48,7 +48,9 @@ export function SignIn(): JSX.Element {
           onClick={() => setAdmin(!isAdmin)}
         />
         <p class="muted">
-          On a node, <code>cairn env</code> prints the root key.
+          {isAdmin
+            ? "It is the node's secret, unless its config.toml has another."
+            : "On a node, cairn env prints the root key."}
         </p>
       </form>
     </main>

@@ -12,7 +12,8 @@ export type About = {
 
 /** Requests are signed for this host, since a proxy may change the real one. */
 export const SIGNED_HOST = "console";
-/** Has the Content-Type that S3 answered with. */
+/** These have the Content-Type and the Content-Encoding that S3 answered with. */
 export const TYPE_HEADER = "x-cairn-content-type";
+export const ENCODING_HEADER = "x-cairn-content-encoding";
 /** Images that cannot hold a script. */
 export const PLAIN_IMAGE = /^image\/(png|jpeg|gif|webp|avif|bmp)$/;

@@ -1,6 +1,6 @@
 /**
  * Answers the requests of the console's port (docs/reference/console.md): the console's own files,
- * signed S3 requests, and the admin port's routes for keys. It decides no access itself.
+ * signed S3 requests, and the admin port's routes for keys and quotas. It decides no access itself.
  */
 import { EngineError } from "../../base/errors.ts";
 import {
@@ -20,7 +20,7 @@ import { answerFile } from "../page/files.ts";
 import type { About } from "./about.ts";
 import { relayS3 } from "./relay.ts";
 
-const KEY_ROUTES = ["access", "keys", "add-key", "update-key", "revoke"].map(
+const ADMIN_ROUTES = ["access", "keys", "add-key", "update-key", "revoke", "quota"].map(
   (name) => `/admin/s3/${name}`,
 );
 
@@ -41,7 +41,7 @@ export async function answerConsole(
   try {
     if (path === "/s3") return await relayS3(request, parts.s3);
     if (path === "/about") return jsonAnswer(200, parts.about());
-    if (KEY_ROUTES.includes(path)) return await relayAdmin(request, parts);
+    if (ADMIN_ROUTES.includes(path)) return await relayAdmin(request, parts);
     return await answerFile("console", request.method, path.slice(1));
   } catch (error) {
     return error instanceof S3Error ? errorAnswer("USAGE", error.message) : failureAnswer(error);

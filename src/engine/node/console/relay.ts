@@ -11,10 +11,10 @@ import {
   type S3Request,
   type S3Response,
 } from "../../s3/api/request.ts";
-import { PLAIN_IMAGE, SIGNED_HOST, TYPE_HEADER } from "./about.ts";
+import { ENCODING_HEADER, PLAIN_IMAGE, SIGNED_HOST, TYPE_HEADER } from "./about.ts";
 
 const KEPT_HEADER =
-  /^(content-(length|range|encoding)|accept-ranges|etag|last-modified|retry-after|x-amz-.*)$/;
+  /^(content-(length|range)|accept-ranges|etag|last-modified|retry-after|x-amz-.*)$/;
 
 export async function relayS3(
   request: S3Request,
@@ -49,13 +49,15 @@ export async function relayS3(
 }
 
 function harmless({ status, headers }: ResponseHead, name: string): ResponseHead {
-  const type = headers["content-type"] ?? "";
+  const { "content-type": type = "", "content-encoding": encoding } = headers;
   const kept = Object.entries(headers).filter(([header]) => KEPT_HEADER.test(header));
   return {
     status,
     headers: {
       ...Object.fromEntries(kept),
       [TYPE_HEADER]: type,
+      // A browser would unpack the object, and save other bytes than those of its proof.
+      ...(encoding && { [ENCODING_HEADER]: encoding }),
       "content-type": PLAIN_IMAGE.test(type) ? type : "application/octet-stream",
       // A browser would report a refused download without its reason.
       ...(status >= 400

@@ -12,6 +12,7 @@ export const CONFIG_KEYS: Readonly<Record<string, readonly string[]>> = {
     "s3",
     "etcd",
     "etcdUrl",
+    "console",
     "nbdAllowPlain",
     "adminToken",
     "readToken",
