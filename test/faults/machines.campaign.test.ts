@@ -26,7 +26,8 @@ async function onOwnNetwork(script: string): ReturnType<typeof shell> {
     touch hosts; mount --bind hosts /etc/hosts
     hosts() { printf '%s\\n' '127.0.0.1 localhost' "$@" > hosts; }
     run() { cairn node run --dir c/$1 --no-merge > /dev/null 2>> $1.log & }
-    until_ok() { for n in {1..300}; do "$@" && return; sleep 0.1; done; return 1; }`;
+    until_ok() { for n in {1..300}; do "$@" && return; sleep 0.1; done; echo "never succeeded: $*" >&3; return 1; }
+    exec 3>&1`;
   writeFileSync(join(folder.path, "script"), `${setUp}\n${script}`);
   return await shell("unshare -rmnpf --mount-proc bash script", { folder: folder.path });
 }
@@ -205,7 +206,7 @@ test.skipIf(!canUnshare)(
 );
 
 test.skipIf(!canUnshare)(
-  "a prepared node that is filled again joins with its data disk, but does not found beside it (unshare, ip)",
+  "a prepared node that is filled again joins with its data disk, but does not found beside it (unshare, ip, curl)",
   async () => {
     const { status, stdout } = await onOwnNetwork(`
       cairn node init --dir c --hosts 127.0.0.11,127.0.0.12,127.0.0.13 > /dev/null
@@ -213,6 +214,8 @@ test.skipIf(!canUnshare)(
       cp -a c seed
       run a; first=$!; run b; run c
       until_ok cairn s3 bucket create docs --cluster c/c --timeout 60s > /dev/null
+      # Without the vote of c, the loss of a would be that of the majority.
+      for probe in health readyz; do until_ok curl -fso /dev/null --noproxy '*' 127.0.0.13:7102/$probe; done
       kill $first; wait $first || true; rm -r c/a; cp -a seed/a c; run a
       until_ok grep -q "admitted to the cluster" a.log
       head -c 500000 /dev/urandom > object
