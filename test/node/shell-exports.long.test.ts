@@ -47,3 +47,15 @@ test("what a node answers stays text in the shell, and a token in the URL is kep
   const line = `eval "$(cairn env --cluster http://:sesame@${node.url.host})"; printenv LOG_VKEY CAIRN_TOKEN; ls`;
   expect((await shell(line, { folder: folder.path })).stdout).toBe(`${text}\nsesame\n`);
 });
+
+test("`env` waits for a node that answers and is not ready yet", async () => {
+  const access = { url: null, accessKey: "key", secretKey: "", region: "" };
+  let askedCount = 0;
+  await using node = Bun.serve({
+    hostname: "127.0.0.1",
+    port: 0,
+    fetch: () => Response.json(statusOf("a", { ...access, ready: ++askedCount > 2 })),
+  });
+  const { status, stdout } = await cairn(["env", "--cluster", node.url.origin]);
+  expect([status, stdout]).toEqual([0, expect.stringContaining("AWS_ACCESS_KEY_ID=key")]);
+});

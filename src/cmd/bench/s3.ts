@@ -4,7 +4,8 @@
  * are measured under the same conditions. Payloads are signed, and every download is compared.
  */
 import { EngineError } from "../../engine/base/errors.ts";
-import { findGateway, type S3Access, type S3Ask, S3Client } from "../../engine/client/s3.ts";
+import { findGateway } from "../../engine/client/find-gateway.ts";
+import { type S3Access, type S3Ask, S3Client } from "../../engine/client/s3.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import { formatSize, parseSize } from "../cli/units.ts";

@@ -9,7 +9,8 @@ import { join } from "node:path";
 import { equalBytes, joinBytes } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { askStatuses } from "../../engine/client/cluster.ts";
-import { findGateway, S3Client } from "../../engine/client/s3.ts";
+import { findGateway } from "../../engine/client/find-gateway.ts";
+import { S3Client } from "../../engine/client/s3.ts";
 import { pause } from "../../engine/node/os/pause.ts";
 import { type DemoCluster, nodeOf } from "./cluster.ts";
 

@@ -3,10 +3,18 @@
  * sets the same ones. A node's answers are quoted, since a shell evaluates the output.
  */
 import { EngineError } from "../../engine/base/errors.ts";
+import { invariant } from "../../engine/base/invariant.ts";
 import { shellWord } from "../../engine/base/text.ts";
-import { askStatuses, mustHaveAnswered, resolveCluster } from "../../engine/client/cluster.ts";
+import {
+  askStatuses,
+  type ClientCluster,
+  mustHaveAnswered,
+  type NodeAnswer,
+  resolveCluster,
+} from "../../engine/client/cluster.ts";
+import { findGateway, isSkewed } from "../../engine/client/find-gateway.ts";
+import { patiently } from "../../engine/client/patiently.ts";
 import { usableUrl } from "../../engine/client/reach.ts";
-import { findGateway, isSkewed } from "../../engine/client/s3.ts";
 import { askNode } from "../../engine/node/http/ask-node.ts";
 import { command } from "../cli/spec.ts";
 
@@ -36,6 +44,19 @@ export const clientVariables = (
   AWS_SECRET_ACCESS_KEY: keys.secretKey ?? "",
 });
 
+const isReady = ({ value }: NodeAnswer): boolean => value?.ready === true;
+
+/** Nodes that answer are waited for, since none is ready during an election. */
+async function statusesOnceReady(cluster: ClientCluster, waitMs: number): Promise<NodeAnswer[]> {
+  const last = await patiently({ waitMs }, async () => {
+    const answers = await askStatuses(cluster, Math.min(waitMs, ASK_MS));
+    if (answers.some(isReady) || answers.every(({ value }) => value === null)) return answers;
+    throw new EngineError("NOT_READY", `no node of ${cluster.name} is ready`);
+  });
+  mustHaveAnswered(last);
+  return last;
+}
+
 export const env = command({
   name: "env",
   summary: "Print a cluster's addresses and keys as exports for a shell",
@@ -47,11 +68,9 @@ export const env = command({
   examples: ["cairn env", "cairn env --cluster /var/lib/cairn/a --json"],
   async run(ctx) {
     const cluster = await resolveCluster(ctx.cluster);
-    const answers = await askStatuses(cluster, Math.min(ctx.timeoutMs, ASK_MS));
-    mustHaveAnswered(answers);
-    const { node, value: status } = answers.find(({ value }) => value?.ready) ?? {};
-    if (node === undefined || status == null)
-      throw new EngineError("NOT_READY", `no node of ${cluster.name} is ready`);
+    const answers = await statusesOnceReady(cluster, ctx.timeoutMs);
+    const { node, value: status } = answers.find(isReady) ?? {};
+    invariant(node !== undefined && status != null, "one of the answers is of a ready node");
     const first = await askNode(node, "GET /s3/access", ctx.timeoutMs);
     // A node with a wrong clock refuses every signature.
     const other = isSkewed(first) ? await findGateway(cluster, undefined, ctx.timeoutMs) : null;

@@ -5,7 +5,8 @@
 
 import { EngineError } from "../../engine/base/errors.ts";
 import { wholeCluster } from "../../engine/client/discover.ts";
-import { findGateway, S3Client } from "../../engine/client/s3.ts";
+import { findGateway } from "../../engine/client/find-gateway.ts";
+import { S3Client } from "../../engine/client/s3.ts";
 import { type Credentials, isAccessKey, REGION } from "../../engine/s3/api/keys.ts";
 import type { Context } from "../cli/spec.ts";
 

@@ -3,7 +3,8 @@
  */
 import { EngineError } from "../base/errors.ts";
 import type { ClientCluster } from "../client/cluster.ts";
-import { findGateway, S3Client } from "../client/s3.ts";
+import { findGateway } from "../client/find-gateway.ts";
+import { S3Client } from "../client/s3.ts";
 
 const AGAIN_MS = 200;
 

@@ -1,6 +1,5 @@
 /**
- * A small S3 client for the `cairn s3` commands, the demo and the benchmark. It finds a serving
- * gateway through the admin ports, and signs with the cluster's root key unless another is given.
+ * A small S3 client for the `cairn s3` commands, the demo and the benchmark.
  * It uses `node:http`, because `fetch` would normalise keys such as `a/../b`.
  */
 
@@ -10,7 +9,6 @@ import { pipeline } from "node:stream/promises";
 import { RELAY_PATH } from "../admin/table.ts";
 import { joinBytes, utf8 } from "../base/bytes.ts";
 import { EngineError, type ErrorCode } from "../base/errors.ts";
-import { askNode } from "../node/http/ask-node.ts";
 import { clientTlsFor, relayHeaders, untrusted } from "../node/http/fetch-node.ts";
 import type { Signer } from "../s3/api/data/plans.ts";
 import { LOCKED, refusalOf } from "../s3/api/errors.ts";
@@ -29,14 +27,10 @@ import {
   UNSIGNED_PAYLOAD,
 } from "../s3/api/sigv4.ts";
 import { parseXml, type XmlElement } from "../s3/api/xml.ts";
-import { type ClientCluster, namedNode, shareMs } from "./cluster.ts";
 import { Refused, retryAfterMsOf } from "./patiently.ts";
-import { usableUrl, wayTo } from "./reach.ts";
 
 /** A page of 1,000 long keys. */
 const DOCUMENT_BYTES_MAX = 16 * 1_024 * 1_024;
-/** A gateway refuses signatures from 15 minutes on, and presigned URLs may be shorter-lived. */
-const SKEW_MS_MAX = 60_000;
 const TIMER_MS_MAX = 2 ** 31 - 1;
 const CODES_BY_TEXT = [
   ["QuotaExceeded:", "S3_QUOTA"],
@@ -57,14 +51,6 @@ export type S3Access = Credentials & {
   readonly region: string;
 };
 
-/** Its `url` may lead through a relay. */
-export type Gateway = S3Access & {
-  /** The address in the nodes' network. */
-  readonly innerUrl: string;
-  /** The address for other programs on this machine, or null if none is known to work. */
-  usableUrl(): Promise<string | null>;
-};
-
 /** A body that is not signed. An error of `parts` ends the request. */
 export type S3Stream = { readonly length: number; readonly parts: AsyncIterable<Uint8Array> };
 
@@ -81,49 +67,6 @@ export type S3Ask = {
   /** How much longer than usual the server may stay silent. */
   readonly workMs?: number;
 };
-
-/** An earlier release does not tell its time. */
-export const isSkewed = ({ timeMs }: { readonly timeMs?: number | undefined }): boolean =>
-  timeMs !== undefined && Math.abs(timeMs - Date.now()) > SKEW_MS_MAX;
-
-/** The named node, or the first whose gateway serves. One whose clock is far from ours comes last. */
-export async function findGateway(
-  cluster: ClientCluster,
-  node: string | undefined,
-  timeoutMs: number,
-): Promise<Gateway> {
-  const nodes = node === undefined ? cluster.nodes : [namedNode(cluster, node)];
-  const reasons: string[] = [];
-  let untrustedCount = 0;
-  let refusal: EngineError | null = null;
-  let skewed: Gateway | null = null;
-  for (const each of nodes) {
-    try {
-      const answer = await askNode(each, "GET /s3/access", shareMs(timeoutMs, nodes));
-      const { url, timeMs, node: told, ...access } = answer;
-      if (url === null) {
-        reasons.push(`${each.id} is not ready or has no S3 port`);
-        continue;
-      }
-      const callee = cluster.isPartial === true ? told : undefined;
-      const gateway: Gateway = {
-        ...access,
-        url: callee ? await wayTo(each, callee, "s3", url) : url,
-        innerUrl: url,
-        usableUrl: () => usableUrl(each, callee?.fingerprint, url),
-      };
-      if (!isSkewed({ timeMs })) return gateway;
-      skewed ??= gateway;
-    } catch (error) {
-      if (!(error instanceof EngineError)) throw error;
-      if (error.code === "NOT_ALLOWED") refusal = error;
-      if (error.code === "TLS_UNTRUSTED" && ++untrustedCount === nodes.length) throw error;
-      reasons.push(error.message);
-    }
-  }
-  if (skewed !== null) return skewed;
-  throw refusal ?? new EngineError("UNAVAILABLE", `no node serves S3: ${reasons.join("; ")}`);
-}
 
 export class S3Client {
   private readonly access: S3Access;

@@ -11,6 +11,16 @@ const caught = (name: string, title: string, edit: Edit): Mutant => ({
 });
 
 export const relayMutants: readonly Mutant[] = [
+  {
+    name: "gateway.gives-up-in-an-election",
+    test: ["client/find-gateway.test.ts", "is waited for"],
+    edits: [["client/find-gateway", 'error.code === "NOT_READY"', "false"]],
+  },
+  {
+    name: "gateway.waits-for-a-missing-port",
+    test: ["client/find-gateway.test.ts", "is asked only once"],
+    edits: [["client/find-gateway", "security?.listen.s3 === null", "false"]],
+  },
   caught("s3-for-any-token", "no more than its rights", [RELAY, '«port === "s3"» ?', "false"]),
   caught("reader-writes", "no more than its rights", [RELAY, 'caller === "reader"', "false"]),
   caught("chained", "and only once", [RELAY, '&& «port === "admin"») throw', "false"]),

@@ -1,0 +1,90 @@
+/**
+ * Finds a node that serves S3 through the admin ports, which also tell the cluster's root key.
+ */
+import { optional, orNull, text } from "../admin/shape.ts";
+import { EngineError } from "../base/errors.ts";
+import { answerIn, askNode, exchange } from "../node/http/ask-node.ts";
+import { type ClientCluster, type ClientNode, namedNode, shareMs } from "./cluster.ts";
+import { patiently } from "./patiently.ts";
+import { usableUrl, wayTo } from "./reach.ts";
+import type { S3Access } from "./s3.ts";
+
+/** A gateway refuses signatures from 15 minutes on, and presigned URLs may be shorter-lived. */
+const SKEW_MS_MAX = 60_000;
+const S3_PORT_IN_STATUS = { security: optional({ listen: { s3: orNull(text) } }) };
+
+/** Its `url` may lead through a relay. */
+type Gateway = S3Access & {
+  /** The address in the nodes' network. */
+  readonly innerUrl: string;
+  /** The address for other programs on this machine, or null if none is known to work. */
+  usableUrl(): Promise<string | null>;
+};
+
+type Search =
+  | { readonly gateway: Gateway }
+  | { readonly gateway: null; readonly error: EngineError; readonly mayServeSoon: boolean };
+
+/** An earlier release does not tell its time. */
+export const isSkewed = ({ timeMs }: { readonly timeMs?: number | undefined }): boolean =>
+  timeMs !== undefined && Math.abs(timeMs - Date.now()) > SKEW_MS_MAX;
+
+/**
+ * The named node, or the first whose gateway serves. One whose clock is far from ours comes last. The
+ * search goes on while a node answers that it is not ready, as in an election or at its start.
+ */
+export async function findGateway(
+  cluster: ClientCluster,
+  node: string | undefined,
+  timeoutMs: number,
+): Promise<Gateway> {
+  const nodes = node === undefined ? cluster.nodes : [namedNode(cluster, node)];
+  const last = await patiently({ waitMs: timeoutMs }, async () => {
+    const search = await searchOnce({ ...cluster, nodes }, shareMs(timeoutMs, nodes));
+    if (search.gateway === null && search.mayServeSoon) throw search.error;
+    return search;
+  });
+  if (last.gateway === null) throw last.error;
+  return last.gateway;
+}
+
+async function searchOnce({ nodes, isPartial }: ClientCluster, askMs: number): Promise<Search> {
+  const reasons: string[] = [];
+  let untrustedCount = 0;
+  let mayServeSoon = false;
+  let refusal: EngineError | null = null;
+  let skewed: Gateway | null = null;
+  for (const each of nodes) {
+    try {
+      const { url, timeMs, node: told, ...access } = await askNode(each, "GET /s3/access", askMs);
+      if (url === null) throw await whyNotServing(each, askMs);
+      const callee = isPartial === true ? told : undefined;
+      const gateway: Gateway = {
+        ...access,
+        url: callee ? await wayTo(each, callee, "s3", url) : url,
+        innerUrl: url,
+        usableUrl: () => usableUrl(each, callee?.fingerprint, url),
+      };
+      if (!isSkewed({ timeMs })) return { gateway };
+      skewed ??= gateway;
+    } catch (error) {
+      if (!(error instanceof EngineError)) throw error;
+      if (error.code === "NOT_READY") mayServeSoon = true;
+      if (error.code === "NOT_ALLOWED") refusal = error;
+      if (error.code === "TLS_UNTRUSTED" && ++untrustedCount === nodes.length) refusal = error;
+      reasons.push(error.message);
+    }
+  }
+  if (skewed !== null) return { gateway: skewed };
+  const error =
+    refusal ?? new EngineError("UNAVAILABLE", `no node serves S3: ${reasons.join("; ")}`);
+  return { gateway: null, error, mayServeSoon };
+}
+
+async function whyNotServing(node: ClientNode, askMs: number): Promise<EngineError> {
+  const answer = await exchange(node, "GET /status", askMs);
+  const { security } = answerIn(node, "GET /status", answer, S3_PORT_IN_STATUS);
+  return security?.listen.s3 === null
+    ? new EngineError("UNAVAILABLE", `${node.id} has no S3 port`)
+    : new EngineError("NOT_READY", `${node.id} is not ready`);
+}
