@@ -3,7 +3,7 @@ import { afterAll, expect, test } from "bun:test";
 import { fromUtf8 } from "../../src/engine/base/bytes.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import { urlSource } from "../../src/engine/client/log.ts";
-import { patientSource } from "../../src/engine/client/patiently.ts";
+import { patientSource, Refused } from "../../src/engine/client/patiently.ts";
 
 /** By path, the statuses of the next answers. The last one stays. */
 let statuses: Record<string, number[]> = {};
@@ -54,4 +54,13 @@ test("a log without a first checkpoint is not waited for", async () => {
   const patience = { waitMs: 0, triesMin: 3, clock: { nowMs: () => 0, pause: async () => {} } };
   const reading = patientSource(log, patience, "LOG_ENCODING").read("checkpoint");
   await expect(reading).rejects.toThrow("answer 1");
+});
+
+test.each([
+  ["STORE_CORRUPT", "STORE_CORRUPT"],
+  ["FAILED", "UNAVAILABLE"],
+])("a lasting refusal with the code %s ends as %s", async (code, ending) => {
+  const log = { read: () => Promise.reject(new Refused({ code, message: "no" }, { status: 500 })) };
+  const reading = patientSource(log, { waitMs: 0 }, "LOG_ENCODING").read("checkpoint");
+  await expect(reading).rejects.toMatchObject({ code: ending });
 });

@@ -79,7 +79,8 @@ export async function patiently<T>(patience: Patience, ask: () => Promise<T>): P
     } catch (error) {
       if (!(error instanceof EngineError && mayPass(error))) throw error;
       const leftMs = tries < triesMin ? ASKED_WAIT_MS_MAX : untilMs - clock.nowMs();
-      const code = error.row.retryable ? error.code : "UNAVAILABLE";
+      // FAILED stands for a bare HTTP status. A cause that the server has named keeps its code.
+      const code = error.code === "FAILED" ? "UNAVAILABLE" : error.code;
       if (leftMs <= 0) throw new EngineError(code, error.message, { cause: error });
       progress?.(() => `trying again: ${error.message}`);
       const usualMs = Math.min(USUAL_WAIT_MS_MAX, FIRST_WAIT_MS * 2 ** (tries - 1));
