@@ -272,6 +272,7 @@ browserTest("settings are told in words before they are saved, and keep other ru
   await visit({ view: "settings", bucket: Bucket });
   await shows(".fact", "Quota 1 GiB");
   await click("Set quota");
+  expect(await page.getByLabel("GiB").inputValue()).toBe("1");
   await page.getByLabel("GiB").fill("2");
   await confirm("Save");
   await shows(".fact", "Quota 2 GiB");

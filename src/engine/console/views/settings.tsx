@@ -59,6 +59,8 @@ function PublicAcl({ bucket }: Props): JSX.Element | null {
 }
 
 function Size({ bucket }: Props): JSX.Element {
+  const totals = useTotals(bucket);
+  const savedBytes = totals.value?.quotaBytes;
   const save = async (field: Fields): Promise<void> => {
     const body = {
       bucket,
@@ -77,14 +79,15 @@ function Size({ bucket }: Props): JSX.Element {
           type="number"
           min="0"
           step="any"
+          defaultValue={savedBytes == null ? "" : String(savedBytes / 2 ** 30)}
           hint="Empty for none. Writes beyond it are refused, and nothing is deleted."
         />
       </Dialog>
     </Opener>
   );
   return (
-    <Section title="Size" actions={edit}>
-      <Await for={useTotals(bucket)}>
+    <Section title="Size" actions={totals.value && edit}>
+      <Await for={totals}>
         {({ current, older, parts, quotaBytes, isComplete }) => (
           <Facts
             facts={[
