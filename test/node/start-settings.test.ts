@@ -191,3 +191,13 @@ test("a key or a mode that cannot work is refused before the directory is touche
     "--single and --peers exclude each other",
   );
 });
+
+test("spaces and blank lines at the end of a key's file are not part of the key", async () => {
+  await using node = await prepared();
+  const files = { "s3-access-key-file": node.file, "s3-secret-key-file": node.file };
+  for (const end of ["", " \n", "\n\n", "\r\n  \r\n"]) {
+    writeFileSync(node.file, `longenough${end}`);
+    const { key } = await presetsOf(files);
+    expect(key).toEqual({ accessKey: "longenough", secretKey: "longenough" });
+  }
+});

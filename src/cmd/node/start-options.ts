@@ -174,7 +174,7 @@ export async function presetsOf(options: Options): Promise<Presets | undefined> 
   const { credentialsIn } = await import("../../engine/s3/admin/keys.ts");
   const { parseBuckets } = await import("../../engine/s3/admin/presets.ts");
   const read = async (file?: string, value?: string): Promise<string | undefined> =>
-    (file ? await readText(file, KEY_FILE_LIMIT) : value)?.replace(/\r?\n$/, "") || undefined;
+    (file ? await readText(file, KEY_FILE_LIMIT) : value)?.trim() || undefined;
   const buckets = parseBuckets(options["s3-buckets"] ?? "");
   try {
     const accessKey = await read(options["s3-access-key-file"], options["s3-access-key"]);
