@@ -11,7 +11,7 @@ import { compareRequests } from "../test/release/requests.ts";
 import { checkVerbs } from "../test/release/verbs.ts";
 
 /** The commit of 0.4.0. */
-const LAST_RELEASE = "f1a14b896418d803db12741c5a27cbda6cb6b379";
+const LAST_RELEASE = "217e55bb33070a86615d30245fae4bdc4b48c8c3";
 const CACHE = process.env["XDG_CACHE_HOME"] ?? join(homedir(), ".cache");
 const TREE = join(CACHE, "cairn-ci", `release-${LAST_RELEASE}`);
 const BINARY = join(TREE, "dist", "cairn");
