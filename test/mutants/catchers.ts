@@ -5,21 +5,22 @@
  */
 import { test } from "bun:test";
 import { readFileSync } from "node:fs";
-import { join } from "node:path";
 import { mutants } from "./all.ts";
-import { changing, ROOT } from "./mutant.ts";
+import { testPathOf } from "./files.ts";
+import { changing } from "./mutant.ts";
 import { switchesOf, switchOn } from "./switched.ts";
 
 type Body = (...values: unknown[]) => unknown;
 
 const chosen = process.env["MUTANTS"]?.split(" ") ?? [];
 const bugs = mutants.filter(({ name }) => chosen.includes(name));
+const bugsByPath = Map.groupBy(bugs, (bug) => testPathOf(bug.test!));
 const caught = new Set<string>();
 
 /** What a file gets in place of `test`. It drops the tests that no bug names. */
-export function testOf(file: string) {
+export function testOf(path: string) {
   const register = (title: string, body: Body): void => {
-    const named = bugs.filter((bug) => bug.test?.[0] === file && title.includes(bug.test[1]));
+    const named = bugsByPath.get(path)!.filter((bug) => title.includes(bug.test![1]));
     let hasRun = false;
     for (const { name } of named)
       test(`with ${name}: ${title}`, async () => {
@@ -46,9 +47,8 @@ await Bun.plugin(changing(switchesOf(bugs)));
 await Bun.plugin({
   name: "catchers",
   setup(build) {
-    for (const file of new Set(bugs.map((bug) => bug.test?.[0] ?? ""))) {
-      const path = join(ROOT, "test", file);
-      const own = `import { testOf } from ${JSON.stringify(import.meta.path)}; const test = testOf(${JSON.stringify(file)});`;
+    for (const path of bugsByPath.keys()) {
+      const own = `import { testOf } from ${JSON.stringify(import.meta.path)}; const test = testOf(${JSON.stringify(path)});`;
       build.onLoad({ filter: new RegExp(`^${RegExp.escape(path)}$`) }, () => ({
         contents: readFileSync(path, "utf8").replace(
           /\btest\b,?([\w\s,]*\} from "bun:test";)/,

@@ -1,25 +1,29 @@
 /** What an entry of the table of deliberate bugs looks like, and how its edits are found in the source. */
 import { readFileSync } from "node:fs";
-import { join } from "node:path";
-
-export const ROOT = join(import.meta.dir, "..", "..");
+import { join, relative } from "node:path";
+import { ENGINE, sourcesWithWordsOf } from "./files.ts";
 
 /**
- * `file` is below `src/engine`, without `.ts`. `find` must occur in it exactly once; spacing and
- * trailing commas do not matter. If `find` has a part in «», only that part is replaced, and the
- * rest says where it is. In `replacement`, `$&` stands for the replaced text.
+ * `find` must occur exactly once in `src/engine`. If several files have it, `file` names one: a path
+ * below `src/engine`, without `.ts`. Spacing and trailing commas do not matter. If `find` has a part
+ * in «», only that part is replaced, and the rest says where it is. In `replacement`, `$&`
+ * stands for the replaced text.
  *
  * A bug is switched on while the code runs. So replace a whole expression, or whole statements with
  * their `;`, in code that runs after its module is loaded.
  */
-export type Edit = readonly [file: string, find: string, replacement: string];
+export type Edit = readonly [find: string, replacement: string] | EditInFile;
+export type EditInFile = readonly [file: string, find: string, replacement: string];
 
 export type Mutant = {
   readonly name: string;
   readonly edits: readonly Edit[];
   /** The area whose seeds must catch it. `npm run mutants` records a seed in `fixtures/mutants.txt`. */
   readonly area?: string;
-  /** A test that must fail: its file below `test`, and a part of its title. It must run the code in its own process. */
+  /**
+   * A test that must fail: its file below `test`, without the tier and `.test.ts`, and a part of its
+   * title. It must run the code in its own process.
+   */
   readonly test?: readonly [file: string, title: string];
 };
 
@@ -33,14 +37,20 @@ export type Change = {
 
 /** Throws unless every edit applies exactly once. */
 export function changesOf({ name, edits }: Mutant): Change[] {
-  return edits.map(([file, find, replacement]) => {
-    const path = join(ROOT, "src", "engine", `${file}.ts`);
-    const matches = [...readFileSync(path, "utf8").matchAll(patternOf(find))];
-    const span = matches[0]?.indices?.[1];
-    if (span === undefined || matches.length > 1)
-      throw new Error(`${name}: ${file}.ts has ${matches.length} matches of: ${find}`);
-    const [from, to] = span;
-    return { path, from, to, text: replacement.replaceAll("$&", () => matches[0]?.[1] ?? "") };
+  return edits.map((edit) => {
+    const [file, find, replacement] = edit.length === 3 ? edit : [null, ...edit];
+    const paths = file === null ? sourcesWithWordsOf(find) : [join(ENGINE, `${file}.ts`)];
+    const pattern = patternOf(find);
+    const changes = paths.flatMap((path) =>
+      Array.from(readFileSync(path, "utf8").matchAll(pattern), (match) => {
+        const [from, to] = match.indices![1]!;
+        return { path, from, to, text: replacement.replaceAll("$&", () => match[1] ?? "") };
+      }),
+    );
+    if (changes.length === 1) return changes[0]!;
+    const files = new Set(changes.map(({ path }) => relative(ENGINE, path)));
+    const problem = `${name}: ${file ?? "the engine"} has ${changes.length} matches of: ${find}`;
+    throw new Error([problem, ...files].join("\n  in "));
   });
 }
 

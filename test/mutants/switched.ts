@@ -6,7 +6,8 @@ import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { mutants } from "./all.ts";
-import { type Change, changesOf, changing, type Mutant, ROOT } from "./mutant.ts";
+import { ROOT } from "./files.ts";
+import { type Change, changesOf, changing, type Mutant } from "./mutant.ts";
 
 const switches = globalThis as { mutant?: string | null };
 

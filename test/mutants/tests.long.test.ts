@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { areas } from "../../src/engine/sim/areas.ts";
 import { HANG_MS, onlyComputes } from "../only-computes.ts";
 import { mutants } from "./all.ts";
-import { ROOT } from "./mutant.ts";
+import { ROOT, testPathOf } from "./files.ts";
 import { STALE_EDIT, switchedAreas } from "./seeds.ts";
 
 onlyComputes();
@@ -15,7 +15,7 @@ const bugs = mutants.filter((bug) => bug.test !== undefined && bug.name.includes
 let runs: string[] = [];
 
 beforeAll(async () => {
-  const files = new Set(bugs.map((bug) => `./test/${bug.test?.[0]}`));
+  const files = new Set(bugs.map((bug) => testPathOf(bug.test!)));
   expect(files.size).toBeGreaterThan(0); // without a file, every test would run
   const options = [`--preload=${join(import.meta.dir, "catchers.ts")}`, `--timeout=${HANG_MS}`];
   const child = Bun.spawn([process.execPath, "test", ...options, ...files], {

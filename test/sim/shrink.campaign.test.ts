@@ -10,7 +10,7 @@ import {
 import { areaNamed } from "../../src/engine/sim/story/area.ts";
 import { syncArea } from "../../src/engine/sim/sync/area.ts";
 import { Tape } from "../../src/engine/sim/world/tape.ts";
-import { recordedSeeds, switchedAreas } from "../mutants/seeds.ts";
+import { findCatch, recordedSeeds, switchedAreas } from "../mutants/seeds.ts";
 import { switchOn } from "../mutants/switched.ts";
 import { onlyComputes } from "../only-computes.ts";
 import { codeOf } from "../thrown.ts";
@@ -24,8 +24,8 @@ for (const [name, mutant] of [
   ["sync", "sync.ack-before-commit"],
 ] as const)
   test(`${mutant}: the remaining actions break the same invariant, and nothing without the bug`, async () => {
-    const seed = recordedSeeds().get(mutant)?.seed ?? 0;
     const area = areaNamed(name, await switchedAreas([mutant]));
+    const { seed } = findCatch([area], { name: mutant, area: name }, recordedSeeds().get(mutant));
     using bug = switchOn(mutant);
     const shrunk = await shrinkSeed(area, { seed, eventsMax: undefined }, quietly);
     if (shrunk === null) throw new Error("the seed sees its mistake");

@@ -1,7 +1,7 @@
 /** Deliberate bugs in snapshots. */
-import type { Edit, Mutant } from "../mutant.ts";
+import type { EditInFile, Mutant } from "../mutant.ts";
 
-const bySeed = (name: string, [file, ...edit]: Edit): Mutant => ({
+const bySeed = (name: string, [file, ...edit]: EditInFile): Mutant => ({
   name: `snapshot.${name}`,
   area: "snapshot",
   edits: [[`volume/${file}`, ...edit]],
@@ -9,7 +9,7 @@ const bySeed = (name: string, [file, ...edit]: Edit): Mutant => ({
 
 const byTestIn =
   (test: string) =>
-  (name: string, title: string, [file, ...edit]: Edit): Mutant => ({
+  (name: string, title: string, [file, ...edit]: EditInFile): Mutant => ({
     name: `snapshot.${name}`,
     test: [`sim/${test}.test.ts`, title],
     edits: [[`volume/${file}`, ...edit]],

@@ -1,11 +1,11 @@
 /** Each sync call of a mirror's journal and checkpoint, removed. */
-import type { Edit, Mutant } from "../mutant.ts";
+import type { EditInFile, Mutant } from "../mutant.ts";
 
 const POWER_CUT = "a power cut at any step";
 const KILL = "after a kill at any step";
 const FAILED_SYNC = "after any failed sync";
 
-const bug = (name: string, title: string, [file, ...edit]: Edit): Mutant => ({
+const bug = (name: string, title: string, [file, ...edit]: EditInFile): Mutant => ({
   name: `volume.${name}`,
   test: ["volume/power-cut.long.test.ts", title],
   edits: [[`volume/mirror/${file}`, ...edit]],

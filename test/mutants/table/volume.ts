@@ -1,13 +1,13 @@
 /** Deliberate bugs in volumes. */
-import type { Edit, Mutant } from "../mutant.ts";
+import type { EditInFile, Mutant } from "../mutant.ts";
 
-const byRevertTest = (name: string, title: string, [file, ...edit]: Edit): Mutant => ({
+const byRevertTest = (name: string, title: string, [file, ...edit]: EditInFile): Mutant => ({
   name: `volume.revert-${name}`,
   test: ["sim/volume-reverts.long.test.ts", title],
   edits: [[`volume/owner/${file}`, ...edit]],
 });
 
-const byTrailTest = (name: string, title: string, [file, ...edit]: Edit): Mutant => ({
+const byTrailTest = (name: string, title: string, [file, ...edit]: EditInFile): Mutant => ({
   name: `volume.revert-${name}`,
   test: ["sim/volume-trails.long.test.ts", title],
   edits: [[`volume/${file}`, ...edit]],
