@@ -1,6 +1,6 @@
 /** The real host, with real files, timers and links. */
 import { expect, spyOn, test } from "bun:test";
-import { mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
+import { existsSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { toHex } from "../../src/engine/base/bytes.ts";
@@ -101,6 +101,33 @@ test.each(["sync", "syncAll", "checkNames"] as const)(
     }
   },
 );
+
+test.each(["rename", "removeLater"])("the node's own %s is not taken for damage", async (call) => {
+  const dir = mkdtempSync(join(tmpdir(), "cairn-host-"));
+  const halted = Promise.withResolvers<string>();
+  const files = new DiskFiles(dir, "service", ({ message }) => halted.resolve(message), 4);
+  const change = () => (call === "rename" ? files.rename("f", "g") : files.removeLater("f"));
+  const check = async (changing) => {
+    files.checkNames();
+    await promised(changing);
+    files.checkNames();
+    return "running";
+  };
+  for (const name of ["f", "g"]) files.writeNow(name, 0, Uint8Array.of(1));
+  const done = change();
+  // The kernel has changed the name, and the event loop has not heard of it yet.
+  while (existsSync(join(dir, "service/f")));
+  expect(await Promise.race([halted.promise, check(done)])).toBe("running");
+
+  // The change waits for the only thread, while a read opens the file.
+  files.writeNow("f", 0, Uint8Array.of(1));
+  files.listLater("");
+  const waiting = change();
+  expect(files.readNow("f", 0, new Uint8Array(1), 0, 1)).toBe(1);
+  expect(await Promise.race([halted.promise, check(waiting)])).toBe("running");
+  files.close();
+  rmSync(dir, { recursive: true });
+});
 
 test("a quick write that stalls sends the next ones to the thread pool", async () => {
   const dir = mkdtempSync(join(tmpdir(), "cairn-host-"));

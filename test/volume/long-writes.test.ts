@@ -1,12 +1,19 @@
-/** When a long request is cut into writes of 1 MiB, instead of 256 KiB. */
+/** When a long request is cut into writes of 512 KiB, instead of 256 KiB. */
 import { expect, test } from "bun:test";
 import { randomBytes } from "node:crypto";
+import { messageOf } from "../../src/engine/volume/attach/requests.ts";
 import { Bodies } from "../../src/engine/volume/bodies.ts";
+import { LONG_WRITE_BLOCKS_MAX } from "../../src/engine/volume/disk.ts";
 import { VOLUME_LIMITS } from "../../src/engine/volume/host.ts";
 import { LanePlace, newTallies } from "../../src/engine/volume/lanes.ts";
 import { costOf, Window } from "../../src/engine/volume/owner/window.ts";
 import { Writes } from "../../src/engine/volume/owner/writes.ts";
-import { bodyBytes, DATA, DATA_BLOCKS_MAX } from "../../src/engine/wire/volume-messages.ts";
+import {
+  bodyBytes,
+  DATA,
+  DATA_BLOCKS_MAX,
+  volumeMessages,
+} from "../../src/engine/wire/volume-messages.ts";
 import { MemoryServer } from "./memory-server.ts";
 import { CMD, MIB } from "./raw-nbd.ts";
 
@@ -27,7 +34,7 @@ function newOwner() {
 }
 
 test.each([
-  [true, 3],
+  [true, 5],
   [false, 9],
 ])(
   "if the disk's consent is %p, an unaligned request of 2 MiB is %d writes",
@@ -41,6 +48,16 @@ test.each([
     expect((await server.client.read(7, payload.length)).equals(payload)).toBeTrue();
   },
 );
+
+test("the longest write of a local client fits into a message to the next owner", () => {
+  const count = LONG_WRITE_BLOCKS_MAX;
+  const body = new Uint8Array(bodyBytes(DATA, count));
+  const write = { kind: DATA, first: 0, count, keepHead: 0, keepTail: 0, body };
+  const operation = { kind: "write", write, isFirst: false, stamp: null };
+  const request = { id: 1, connection: null, operation, stream: 0 };
+  const message = messageOf(request, { volume: 1, stream: 1, number: 1 });
+  expect(volumeMessages.decode(volumeMessages.encode(message))).toEqual(message);
+});
 
 test("an owner takes no long writes while the disk of one mirror in use is nearly full", () => {
   const { peers, writes } = newOwner();

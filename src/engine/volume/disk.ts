@@ -12,6 +12,11 @@ export type Done = (error: IoError | null) => void;
 
 /** Blocks of one write with data: 256 KiB, unless `takesLongWrites`. Longer requests become several writes. */
 export const WRITE_BLOCKS_MAX = 64;
+/**
+ * Blocks of a long write: 512 KiB. After a takeover its gateway sends it to another node, and a write
+ * of 1 MiB with its checksums would not fit into that message.
+ */
+export const LONG_WRITE_BLOCKS_MAX = 128;
 
 export type Write = Range & {
   /** `DATA`, `ZERO` or `HOLE`. */
@@ -42,7 +47,7 @@ export type Disk = {
   readNow?(range: Range, target: Uint8Array, at: number): boolean;
   /** True only if the range is a hole and that is known without waiting. */
   isKnownHole?(range: Range): boolean;
-  /** Whether the next write may have `DATA_BLOCKS_MAX` blocks, which costs less than four of the usual size. */
+  /** Whether the next write may have `LONG_WRITE_BLOCKS_MAX` blocks, which costs less than two of the usual size. */
   takesLongWrites?(): boolean;
   /** A buffer for the body of a write. It may contain an earlier one. */
   newBody?(length: number): Uint8Array;

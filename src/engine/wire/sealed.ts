@@ -19,6 +19,8 @@ import { invariant } from "../base/invariant.ts";
 import { FRAME_BYTES_MAX, FRAME_HEADER_BYTES, setFrameLength } from "./frame.ts";
 
 export const TAG_BYTES = 16;
+/** A frame holds a request ID of 8 bytes, a message of at most this size, and the tag. */
+export const MESSAGE_BYTES_MAX = FRAME_BYTES_MAX - 8 - TAG_BYTES;
 const KEY_BYTES = 32;
 const NONCE_BYTES = 12;
 /** Up to this length, joining the parts is cheaper than another cipher call. */

@@ -15,7 +15,17 @@ export const volumeSyncMutants: readonly Mutant[] = [
   {
     name: "host.removed-file-synced",
     test: ["host/real.test.ts", "has removed or replaced an open file"],
-    edits: [["node/host/files", "named?.ino !== fstatSync(opened.fd).ino", "false"]],
+    edits: [["node/host/name-check", "named?.ino !== fstatSync(opened.fd).ino", "false"]],
+  },
+  {
+    name: "host.own-rename-is-damage",
+    test: ["host/real.test.ts", "is not taken for damage"],
+    edits: [["node/host/name-check", "this.changing.has(file)", "false"]],
+  },
+  {
+    name: "host.removed-file-stays-open",
+    test: ["host/real.test.ts", "is not taken for damage"],
+    edits: [["node/host/files", "«this.open.drop(file);» // a read may", ";"]],
   },
   bug("no-journal-sync", POWER_CUT, [
     "journal",

@@ -15,6 +15,11 @@ const byTrailTest = (name: string, title: string, [file, ...edit]: EditInFile): 
 
 export const volumeMutants: readonly Mutant[] = [
   {
+    name: "volume.long-write-exceeds-message",
+    test: ["volume/long-writes.test.ts", "fits into a message"],
+    edits: [["volume/disk", "LONG_WRITE_BLOCKS_MAX = «128»", "256"]],
+  },
+  {
     name: "volume.attach-without-sync",
     area: "volume",
     edits: [

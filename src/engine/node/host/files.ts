@@ -10,7 +10,6 @@ import {
   existsSync,
   fdatasync,
   fdatasyncSync,
-  fstatSync,
   mkdirSync,
   open,
   openSync,
@@ -47,6 +46,7 @@ import { Allocator } from "./allocator.ts";
 import { readWithoutWaiting } from "./cached-read.ts";
 import { FolderNames } from "./folder-names.ts";
 import { Measured } from "./measured.ts";
+import { NameCheck } from "./name-check.ts";
 import { type OpenFile, OpenFiles, writeAll } from "./open-files.ts";
 import { canSyncFileSystem, isFileSystemSyncCheap, syncFileSystem } from "./syncfs.ts";
 import { emptyTrash, newTrashName } from "./trash.ts";
@@ -66,7 +66,6 @@ const STALL_MS = 20;
 const STALL_MEMORY = 20;
 /** Nor is one made while no sync has ended for this long: the kernel will soon make writers wait too. */
 const SYNC_STALL_MS = 250;
-const CHECKED_AT_ONCE = 64;
 const NEW_FOLDER = { recursive: true, mode: 0o700 } as const;
 const CREATE = constants.O_RDWR | constants.O_CREAT;
 
@@ -89,6 +88,7 @@ export class DiskFiles implements Files {
   private readonly transfers: Slots;
   private readonly syncs: Slots;
   private readonly names: FolderNames;
+  private readonly nameCheck: NameCheck;
   /** Files that were closed with unsynced writes. A new descriptor might not report their failure. */
   private readonly evicted = new Map<string, OpenFile>();
   /** Open since before the first write, so that syncfs reports every failed one. */
@@ -104,7 +104,6 @@ export class DiskFiles implements Files {
   private stalledUntilMs = 0;
   /** The syncs in progress, and since when none has ended. */
   private readonly syncing = { count: 0, sinceMs: 0 };
-  private unchecked: string[] = [];
   private isClosed = false;
 
   constructor(
@@ -120,6 +119,7 @@ export class DiskFiles implements Files {
     this.root = join(nodeDir, folder);
     this.halt = halt;
     this.open = new OpenFiles(openMax, (file, opened) => this.evicting(file, opened));
+    this.nameCheck = new NameCheck(this.root, this.open);
     this.transfers = new Slots(atOnce);
     this.syncs = new Slots(atOnce);
     this.names = new FolderNames(nodeDir, this.root, async (path) => {
@@ -335,7 +335,8 @@ export class DiskFiles implements Files {
       this.renamed(from, to);
       return true;
     };
-    return this.futureOf(this.transferring(renaming), (cause) => this.failedWrite(from, cause));
+    const renamed = this.transferring(() => this.nameCheck.whileChanging([from, to], renaming));
+    return this.futureOf(renamed, (cause) => this.failedWrite(from, cause));
   }
 
   renameNow(from: string, to: string): void {
@@ -364,13 +365,15 @@ export class DiskFiles implements Files {
 
   removeLater(file: string): Future<void> {
     this.open.drop(file);
-    const removing = this.transferring(async () => {
+    const removing = async (): Promise<void> => {
       await unlink(join(this.root, file));
+      this.open.drop(file); // a read may have opened it again meanwhile
       this.evicted.delete(file);
       this.names.changed(folderOf(file));
       this.free.forget();
-    });
-    return this.futureOf(removing, (cause) => {
+    };
+    const removed = this.transferring(() => this.nameCheck.whileChanging([file], removing));
+    return this.futureOf(removed, (cause) => {
       this.unlessMissing(file, cause);
     });
   }
@@ -400,10 +403,9 @@ export class DiskFiles implements Files {
 
   /** Halts if one of the next few open files was removed or replaced by another program. */
   checkNames(): void {
-    if (this.unchecked.length === 0) this.unchecked = this.open.names();
-    for (const file of this.unchecked.splice(-CHECKED_AT_ONCE))
+    for (const file of this.nameCheck.nextFiles())
       try {
-        this.checkName(file);
+        this.nameCheck.check(file);
       } catch (cause) {
         this.failSync(file, cause);
       }
@@ -533,15 +535,7 @@ export class DiskFiles implements Files {
   /** Writes to a file that has lost its name succeed, and are gone after the next start. */
   private async flushNamed(file: string): Promise<void> {
     await this.flush(file);
-    this.checkName(file);
-  }
-
-  private checkName(file: string): void {
-    const opened = this.open.get(file);
-    if (opened === undefined) return;
-    const named = statSync(join(this.root, file), { throwIfNoEntry: false });
-    if (named?.ino !== fstatSync(opened.fd).ino)
-      throw new Error("it was removed or replaced while the node was running");
+    this.nameCheck.check(file);
   }
 
   /** One at a time: of two calls on one descriptor, only one would report a failed write. */

@@ -7,11 +7,12 @@
 import type { NodeId } from "../../base/ids.ts";
 import { BrokenInvariant } from "../../base/invariant.ts";
 import { nextBelow, nextChance, nextOf, type Prng, prng } from "../../base/prng.ts";
+import { LONG_WRITE_BLOCKS_MAX } from "../../volume/disk.ts";
 import { VOLUME_LIMITS, type VolumeLimits } from "../../volume/host.ts";
 import { ANSWER_MODES } from "../../volume/map.ts";
 import { EXTENT_BLOCKS, PAGE_BLOCKS } from "../../volume/mirror/table-page.ts";
 import type { Range } from "../../volume/runs.ts";
-import { BLOCK_BYTES, type VolumeMap } from "../../wire/volume-messages.ts";
+import { BLOCK_BYTES, DATA_BLOCKS_MAX, type VolumeMap } from "../../wire/volume-messages.ts";
 import type { FilesCopy } from "../host/files.ts";
 import { drawClockRates, runSeed, type SeedPart } from "../seeds/seed-run.ts";
 import { placing, zonesOfSeed } from "../seeds/zones.ts";
@@ -34,6 +35,9 @@ const KIB = 1_024;
 /** Between the two regions of `drawRegions`. */
 const VISITED: Range = { first: 100, count: 4 };
 const REMOTE: Range = { first: 110, count: 4 };
+/** The longest read lies here, after both regions, and the longest write at its start. */
+const LONGEST: Range = { first: EXTENT_BLOCKS + PAGE_BLOCKS, count: DATA_BLOCKS_MAX };
+const ROOM_FOR_LONGEST = { windowBytes: 4_096 * KIB, segmentBytes: 2_048 * KIB };
 const WAITING = { onOutage: "wait", requestMs: 800 } as const;
 const ANSWERS_MS = 120_000;
 /** Paxos elects faster than on a real node, like everything else here. */
@@ -89,7 +93,12 @@ export const runSnapshotSeed = (seed: number, how: SeedOptions = {}): SeedReport
 export const runAttachSeed = (seed: number, how: SeedOptions = {}): SeedReport =>
   runVolumeSeed(seed, how, { hasRemote: true });
 
-type Extras = { readonly hasSnapshots?: boolean; readonly hasRemote?: boolean };
+type Extras = {
+  readonly hasSnapshots?: boolean;
+  readonly hasRemote?: boolean;
+  /** Attached clients also make the longest reads and writes that an NBD session makes. */
+  readonly hasLongest?: boolean;
+};
 
 /** In every third seed, the nodes have one to three lanes. */
 export const laneCountsOf = (seed: number): number[] =>
@@ -98,7 +107,7 @@ export const laneCountsOf = (seed: number): number[] =>
 export function runVolumeSeed(
   seed: number,
   how: SeedOptions = {},
-  extras: Extras = {},
+  extras: Extras = { hasLongest: seed % 10 === 7 },
 ): SeedReport {
   const dice = prng(seed ^ 0x701);
   const drawnCount = nextChance(dice, 0.8) ? 3 : 5;
@@ -106,7 +115,11 @@ export function runVolumeSeed(
     seed,
     nodeCount: how.nodeCount ?? drawnCount,
     recording: false,
-    limits: { ...drawLimits(dice), ...(extras.hasRemote && WAITING) },
+    limits: {
+      ...drawLimits(dice),
+      ...(extras.hasRemote && WAITING),
+      ...(extras.hasLongest && ROOM_FOR_LONGEST),
+    },
     laneCounts: laneCountsOf(seed),
     timing: FAST_PAXOS,
     flushMs: [0, nextOf(dice, [2, 20])],
@@ -138,10 +151,11 @@ export function volumePart(
   const { nodeIds } = cluster;
   const regions = drawRegions(dice);
   const mirrors = nextChance(dice, 0.7) ? nodeIds.length : 1 + nextBelow(dice, nodeIds.length);
+  const used = extras.hasLongest ? [...regions, LONGEST] : regions;
   cluster.boot();
   const map = cluster.create({
     name: "v",
-    sizeBytes: Math.max(...regions.map(({ first, count }) => first + count)) * BLOCK_BYTES,
+    sizeBytes: Math.max(...used.map(({ first, count }) => first + count)) * BLOCK_BYTES,
     mirrors,
     writeQuorum: nextChance(dice, 0.75) ? undefined : 1 + nextBelow(dice, mirrors),
     answer: nextOf(dice, ["window", ...ANSWER_MODES]),
@@ -247,8 +261,18 @@ class VolumePart implements SeedPart {
     else if (roll < this.faultShare + this.repairShare) this.faults.endOne();
     else if (this.keeper !== null && nextChance(dice, 0.35)) this.keeper.act();
     else if (this.remote !== null && nextChance(dice, 0.6)) this.remote.act();
+    else if (this.setting.hasLongest && nextChance(dice, 0.05)) this.requestLongest();
     else if (roll < 99) this.workload.act();
     else for (const id of cluster.nodeIds) this.copies.set(id, cluster.world.filesOf(id).copy());
+  }
+
+  private requestLongest(): void {
+    const { workload } = this;
+    workload.visitors.submit(
+      nextChance(this.setting.dice, 0.5)
+        ? { kind: "read", range: LONGEST }
+        : workload.writeOf({ ...LONGEST, count: LONG_WRITE_BLOCKS_MAX }),
+    );
   }
 
   /**

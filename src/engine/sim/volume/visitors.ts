@@ -78,6 +78,12 @@ export class Visitors {
       client.submit(draw([this.region]));
   }
 
+  /** Sends a request through one of the clients that are attached now. */
+  submit(request: IoRequest): void {
+    const client = this.any();
+    if (client !== undefined && client.open.size < OPEN_MAX) client.submit(request);
+  }
+
   /** Every client leaves. */
   end(): void {
     for (const client of this.clients.splice(0)) client?.giveUp("closed");

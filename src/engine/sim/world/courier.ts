@@ -4,8 +4,9 @@
  * core when a frame arrives.
  */
 import { type NodeId, REGISTER } from "../../base/ids.ts";
-import { unreachable } from "../../base/invariant.ts";
+import { invariant, unreachable } from "../../base/invariant.ts";
 import type { Prng } from "../../base/prng.ts";
+import { MESSAGE_BYTES_MAX } from "../../wire/sealed.ts";
 import type { Agenda, Entry } from "./agenda.ts";
 import type { Frame, Network } from "./network.ts";
 import { type Caller, DAEMON, type Item, kindOf, LOG, type Process } from "./process.ts";
@@ -191,6 +192,7 @@ export class Courier<In, Ans, Send, Reply> {
   }
 
   private transmit(client: Process<In, Ans, Send, Reply>, frame: Frame): void {
+    invariant(frame.bytes.length <= MESSAGE_BYTES_MAX, "a message fits into one frame of a link");
     const fate = this.host.network.route(frame, this.host.dice);
     if (fate.fate !== "arrives" && this.host.trace.recording)
       this.host.trace.say(`${this.lineOf(frame)}  (${fate.fate})`);

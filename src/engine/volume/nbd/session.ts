@@ -16,7 +16,13 @@ import {
   ZERO,
 } from "../../wire/volume-messages.ts";
 import type { GatewayClient } from "../attach/connection.ts";
-import { type Disk, type IoError, WRITE_BLOCKS_MAX, type Write } from "../disk.ts";
+import {
+  type Disk,
+  type IoError,
+  LONG_WRITE_BLOCKS_MAX,
+  WRITE_BLOCKS_MAX,
+  type Write,
+} from "../disk.ts";
 import type { VolumeHost } from "../host.ts";
 import type { Range } from "../runs.ts";
 import { blockStatus, type Changes } from "./block-status.ts";
@@ -237,7 +243,7 @@ export class Session implements GatewayClient {
       const isLong =
         request.length - request.started > WRITE_BLOCKS_MAX * BLOCK_BYTES &&
         this.disk.takesLongWrites?.() === true;
-      const write = this.pieceOf(request, DATA, isLong ? DATA_BLOCKS_MAX : WRITE_BLOCKS_MAX);
+      const write = this.pieceOf(request, DATA, isLong ? LONG_WRITE_BLOCKS_MAX : WRITE_BLOCKS_MAX);
       this.arriving = {
         write,
         at: write.count * SUM_BYTES + write.keepHead,

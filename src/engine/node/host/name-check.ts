@@ -1,0 +1,54 @@
+/**
+ * Detects open files that another program has removed or replaced. The node's own renames and
+ * removals run on the thread pool, so a name changes on disk before the table of open files does.
+ * Such a name proves nothing until that call has returned.
+ */
+import { fstatSync, statSync } from "node:fs";
+import { join } from "node:path";
+import type { OpenFiles } from "./open-files.ts";
+
+const CHECKED_AT_ONCE = 64;
+
+export class NameCheck {
+  private readonly root: string;
+  private readonly open: OpenFiles;
+  /** For each name, the number of calls in progress that change it. */
+  private readonly changing = new Map<string, number>();
+  private unchecked: string[] = [];
+
+  constructor(root: string, open: OpenFiles) {
+    this.root = root;
+    this.open = open;
+  }
+
+  /** `change` must bring the table of open files up to date before it ends. */
+  async whileChanging<T>(files: readonly string[], change: () => Promise<T>): Promise<T> {
+    for (const file of files) this.count(file, 1);
+    try {
+      return await change();
+    } finally {
+      for (const file of files) this.count(file, -1);
+    }
+  }
+
+  /** Returns a few of the open files, and all of them over repeated calls. */
+  nextFiles(): string[] {
+    if (this.unchecked.length === 0) this.unchecked = this.open.names();
+    return this.unchecked.splice(-CHECKED_AT_ONCE);
+  }
+
+  /** Throws if the file is open, and its name no longer leads to it. */
+  check(file: string): void {
+    const opened = this.open.get(file);
+    if (opened === undefined || this.changing.has(file)) return;
+    const named = statSync(join(this.root, file), { throwIfNoEntry: false });
+    if (named?.ino !== fstatSync(opened.fd).ino)
+      throw new Error("it was removed or replaced while the node was running");
+  }
+
+  private count(file: string, change: number): void {
+    const calls = (this.changing.get(file) ?? 0) + change;
+    if (calls === 0) this.changing.delete(file);
+    else this.changing.set(file, calls);
+  }
+}
