@@ -5,6 +5,7 @@
  */
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import { COMPILED } from "../node/up-bench.ts";
+import { adminExtremes, EXTREMES_SETUP, etcdExtremes } from "./extremes.ts";
 import { STREAMS } from "./streams.ts";
 import { isWrong, Target } from "./target.ts";
 
@@ -28,5 +29,18 @@ for (const hasTls of [false, true])
             .map((step) => `${step.request}: expected ${step.wanted}, got ${step.stored}`);
           expect(wrong).toEqual([]);
         });
+
+      if (!hasTls)
+        test("no extreme value in a request to the admin port or the etcd API stops a node", async () => {
+          const processes = () => Promise.all(target.ids.map((id) => target.pidOf(id)));
+          const before = await processes();
+          for (const command of EXTREMES_SETUP)
+            expect((await target.run(...command.split(" "))).status).toBe(0);
+          for (const request of [...adminExtremes(), ...etcdExtremes()]) {
+            const answer = await fetch(target.admin("b") + request.path, request);
+            expect(answer.status, `${request.path}: ${await answer.text()}`).not.toBe(500);
+          }
+          expect(await processes()).toEqual(before);
+        }, 180_000);
     },
   );

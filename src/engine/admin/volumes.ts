@@ -2,10 +2,11 @@
  * The volume routes of the admin port (docs/http-api.md). Any node answers all of them.
  */
 
+import { utf8 } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { lastOf, promised, spawn, type Task } from "../host/task.ts";
 import { bytesAnswer, jsonAnswer, splitTarget } from "../http/types.ts";
-import { HEIR_LENGTH_MAX } from "../volume/access.ts";
+import { HEIR_BYTES_MAX } from "../volume/access.ts";
 import { commandOwner } from "../volume/asking.ts";
 import type { CompareResult, OwnerCommand } from "../volume/commands.ts";
 import type { Edit } from "../volume/edits.ts";
@@ -137,8 +138,8 @@ export function volumeTasks(node: VolumeNode, data: Uint8Array = new Uint8Array(
       ofOwner<VolumeStatus>(call, { kind: "resync", mirror: call.body.mirror ?? null }),
     "POST /volumes/:name/set": (call) => {
       const { answer, writeQuorum, exclusive, admit, heir } = call.body;
-      if ((heir?.length ?? 0) > HEIR_LENGTH_MAX)
-        throw new EngineError("BAD_OPTION", `a host has at most ${HEIR_LENGTH_MAX} characters`);
+      if (utf8(heir ?? "").length > HEIR_BYTES_MAX)
+        throw new EngineError("BAD_OPTION", `a host has at most ${HEIR_BYTES_MAX} bytes`);
       return edit(call, { kind: "set", answer, writeQuorum, exclusive, admit, heir });
     },
     "POST /volumes/:name/detach": (call) => {

@@ -5,7 +5,7 @@
  */
 import type { Access } from "../wire/volume-messages.ts";
 
-export const HEIR_LENGTH_MAX = 120;
+export const HEIR_BYTES_MAX = 120;
 const HEIR_SIGN = ">";
 const isHeir = (entry: string): boolean => entry.startsWith(HEIR_SIGN);
 
