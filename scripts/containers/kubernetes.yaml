@@ -109,20 +109,6 @@ spec:
               value: cairn-0=cairn-0.cairn-nodes,cairn-1=cairn-1.cairn-nodes,cairn-2=cairn-2.cairn-nodes
             - { name: CAIRN_SECRET_FILE, value: /etc/cairn/secret }
             - { name: CAIRN_CONFIG, value: /etc/cairn-config/config.toml }
-            # An empty variable removes its setting from the node, so a rollback undoes a rollout.
-            - { name: CAIRN_ADMIN_TOKEN_FILE, value: "" }
-            - { name: CAIRN_LOG_TOKEN_FILE, value: "" }
-            - { name: CAIRN_READ_TOKEN_FILE, value: "" }
-            - { name: CAIRN_TLS_CERT, value: "" }
-            - { name: CAIRN_TLS_KEY, value: "" }
-            - { name: CAIRN_TLS_CA, value: "" }
-            - { name: CAIRN_TLS_CLIENT_CA, value: "" }
-            - { name: CAIRN_S3_ACCESS_KEY_FILE, value: "" }
-            - { name: CAIRN_S3_SECRET_KEY_FILE, value: "" }
-            - { name: CAIRN_CONSOLE, value: "" }
-            - { name: CAIRN_S3_BUCKETS, value: "" }
-            - { name: CAIRN_DATA_DIRS, value: "" }
-            - { name: CAIRN_ZONE, value: "" }
           ports:
             - { name: peer, containerPort: 7101 }
             - { name: admin, containerPort: 7102 }

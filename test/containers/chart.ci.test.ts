@@ -70,9 +70,13 @@ test("the manifest keeps the released StatefulSet's immutable fields, nodes and 
     CAIRN_PEERS:
       "cairn-0=cairn-0.cairn-nodes,cairn-1=cairn-1.cairn-nodes,cairn-2=cairn-2.cairn-nodes",
     CAIRN_SECRET_FILE: "/etc/cairn/secret",
-    CAIRN_READ_TOKEN_FILE: "",
-    CAIRN_LOG_TOKEN_FILE: "",
   });
+  expect(Object.keys(variablesOf(all))).toEqual([
+    "CAIRN_NAME",
+    "CAIRN_PEERS",
+    "CAIRN_SECRET_FILE",
+    "CAIRN_CONFIG",
+  ]);
   expect(template.spec.volumes[0].secret.secretName).toBe("cairn");
   expect(configOf(all)).toEqual({});
 });
@@ -80,7 +84,9 @@ test("the manifest keeps the released StatefulSet's immutable fields, nodes and 
 helmTest("a setting that is off is given as empty, so a rollback removes it (helm)", async () => {
   const [on, off] = [await render(EVERYTHING), await render("tokens.read=false,tokens.log=false")];
   expect(Object.values(variablesOf(on))).not.toContain("");
-  expect(Object.keys(variablesOf(off))).toEqual(Object.keys(variablesOf(on)));
+  expect(Object.keys(variablesOf(off))).toEqual(
+    Object.keys(variablesOf(on)).filter((name) => !/_TOKEN_|_TLS_/.test(name)),
+  );
   expect(Object.keys(variablesOf(off)).filter((name) => variablesOf(off)[name] !== "")).toEqual([
     "CAIRN_NAME",
     "CAIRN_PEERS",
@@ -92,9 +98,19 @@ helmTest("a setting that is off is given as empty, so a rollback removes it (hel
     tls: { clientCaPorts: ["admin", "nbd"] },
     s3: { gcGraceMs: 604_800_000 },
   });
+  const removed = (...keys: string[]) => Object.fromEntries(keys.map((key) => [key, ""]));
   expect(configOf(off)).toEqual({
-    listen: { nbd: "127.0.0.1:7104", nbdAllowPlain: false },
-    tls: { clientCaPorts: "" },
+    listen: {
+      nbd: "127.0.0.1:7104",
+      nbdAllowPlain: false,
+      ...removed("joinToken", "joinTokenFile", "oldJoinToken"),
+      ...removed("readToken", "readTokenFile", "oldReadToken"),
+      ...removed("logToken", "logTokenFile", "oldLogToken"),
+    },
+    tls: {
+      ...removed("cert", "key", "ca", "clientCert", "clientKey"),
+      ...removed("clientCa", "clientCaPorts", "clientCertAuth"),
+    },
   });
 });
 

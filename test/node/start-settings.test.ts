@@ -18,6 +18,7 @@ import {
   peersText,
   readValues,
 } from "../../src/engine/node/join/settings.ts";
+import { startedWith } from "./started-with.ts";
 import { UpBench } from "./up-bench.ts";
 
 const [FIRST, SECOND] = ["first-token-0123456789", "second-token-0123456789"];
@@ -121,21 +122,7 @@ test("with TLS, a node that listens on one address tells clients the name in its
   expect(urlFor(null, "0.0.0.0")).toBe("http://alpha:7105");
 });
 
-/** The config after a start with these variables. */
-async function startedWith(dir: string, variables: Record<string, string>) {
-  const options = Object.entries(variables).flatMap(([name, value]) =>
-    value ? [[name.slice("CAIRN_".length).toLowerCase().replaceAll("_", "-"), value]] : [],
-  );
-  Object.assign(process.env, variables);
-  try {
-    await applySettings(await startSettingsOf({ dir, ...Object.fromEntries(options) }));
-  } finally {
-    for (const name of Object.keys(variables)) delete process.env[name];
-  }
-  return Bun.TOML.parse(await Bun.file(join(dir, "config.toml")).text());
-}
-
-test("any settings stay while they are left out, and are undone by empty ones", async () => {
+test("any settings stay while they are left out, and are undone by empty options", async () => {
   await using node = await prepared();
   writeFileSync(node.file, "token-in-a-file-0123456789");
   const groups = [
@@ -149,7 +136,7 @@ test("any settings stay while they are left out, and are undone by empty ones", 
   ];
   const secret = { CAIRN_SECRET: FIRST };
   const filled = (config) => Object.entries(config).filter(([, it]) => Object.keys(it).length > 0);
-  const plain = filled(await startedWith(node.dir, { ...secret, CAIRN_LISTEN: "" }));
+  const plain = filled(await startedWith(node.dir, secret, ["--listen="]));
   const dice = prng(1);
   for (let round = 0; round < 20; round++) {
     const given = Object.assign(
@@ -161,7 +148,12 @@ test("any settings stay while they are left out, and are undone by empty ones", 
     expect(filled(changed)).not.toEqual(plain);
     expect(await startedWith(node.dir, {})).toEqual(changed);
     const emptied = Object.fromEntries(Object.keys(given).map((name) => [name, ""]));
-    expect(filled(await startedWith(node.dir, { ...secret, ...emptied }))).toEqual(plain);
+    // The zone and the disks go with their empty variables alone.
+    const options = Object.keys(given)
+      .filter((name) => !/ZONE|DIRS/.test(name))
+      .map((name) => name.replace(/^CAIRN_/, "--").replace(/TOKEN$/, "TOKEN_FILE"))
+      .map((name) => `${name.toLowerCase().replaceAll("_", "-")}=`);
+    expect(filled(await startedWith(node.dir, { ...secret, ...emptied }, options))).toEqual(plain);
   }
 });
 

@@ -69,6 +69,19 @@ console: 7107
 {{- $nbd := .Values.nbd.enabled -}}
 {{- $listen := dict "nbd" (ternary "0.0.0.0:7104" "127.0.0.1:7104" $nbd) "nbdAllowPlain" (and $nbd (not .Values.tls.secretName)) -}}
 {{- $tls := dict "clientCaPorts" (.Values.tls.clientCaPorts | default "") -}}
+{{- /* An empty string removes its key. Without a separate admin token, the secret is no join token. */ -}}
+{{- range $token, $setting := dict "admin" "join" "read" "read" "log" "log" -}}
+{{- if not (get $.Values.tokens $token) -}}
+{{- range list (print $setting "Token") (print $setting "TokenFile") (print "old" (title $setting) "Token") -}}
+{{- $_ := set $listen . "" -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- $off := list -}}
+{{- if not .Values.tls.secretName }}{{ $off = list "cert" "key" "clientCert" "clientKey" }}{{ end -}}
+{{- if not (and .Values.tls.secretName .Values.tls.caKey) }}{{ $off = append $off "ca" }}{{ end -}}
+{{- if not .Values.tls.clientCaPorts }}{{ $off = concat $off (list "clientCa" "clientCertAuth") }}{{ end -}}
+{{- range $off }}{{ $_ := set $tls . "" }}{{ end -}}
 {{- range $section, $table := mergeOverwrite (dict "listen" $listen "tls" $tls) .Values.config }}
 [{{ $section }}]
 {{- range $key, $value := $table }}

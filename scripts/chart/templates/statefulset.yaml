@@ -93,14 +93,23 @@ spec:
               value: {{ include "cairn.peers" . }}
             - { name: CAIRN_SECRET_FILE, value: /etc/cairn/secret }
             - { name: CAIRN_CONFIG, value: /etc/cairn-config/config.toml }
-            # An empty variable removes its setting from the node, so a rollback undoes a rollout.
             {{- range $token, $isOn := .Values.tokens }}
-            {{ include "cairn.setting" (list (printf "CAIRN_%s_TOKEN_FILE" (upper $token)) $isOn (printf "/etc/cairn/%s-token" $token)) }}
+            {{- if $isOn }}
+            - { name: CAIRN_{{ upper $token }}_TOKEN_FILE, value: /etc/cairn/{{ $token }}-token }
             {{- end }}
-            {{ include "cairn.setting" (list "CAIRN_TLS_CERT" $tls.secretName "/etc/cairn-tls/tls.crt") }}
-            {{ include "cairn.setting" (list "CAIRN_TLS_KEY" $tls.secretName "/etc/cairn-tls/tls.key") }}
-            {{ include "cairn.setting" (list "CAIRN_TLS_CA" (and $tls.secretName $tls.caKey) (print "/etc/cairn-tls/" $tls.caKey)) }}
-            {{ include "cairn.setting" (list "CAIRN_TLS_CLIENT_CA" $tls.clientCaPorts (print "/etc/cairn-tls/" $tls.clientCaKey)) }}
+            {{- end }}
+            {{- if $tls.secretName }}
+            - { name: CAIRN_TLS_CERT, value: /etc/cairn-tls/tls.crt }
+            - { name: CAIRN_TLS_KEY, value: /etc/cairn-tls/tls.key }
+            {{- with $tls.caKey }}
+            - { name: CAIRN_TLS_CA, value: {{ print "/etc/cairn-tls/" . | quote }} }
+            {{- end }}
+            {{- end }}
+            {{- if $tls.clientCaPorts }}
+            - { name: CAIRN_TLS_CLIENT_CA, value: {{ print "/etc/cairn-tls/" $tls.clientCaKey | quote }} }
+            {{- end }}
+            {{- if not .Values.plainManifest }}
+            # These settings go with an empty variable. Tokens and TLS go through CAIRN_CONFIG.
             {{ include "cairn.setting" (list "CAIRN_S3_ACCESS_KEY_FILE" .Values.s3.secretName "/etc/cairn-s3/access-key") }}
             {{ include "cairn.setting" (list "CAIRN_S3_SECRET_KEY_FILE" .Values.s3.secretName "/etc/cairn-s3/secret-key") }}
             {{ include "cairn.setting" (list "CAIRN_CONSOLE" .Values.console.enabled "1") }}
@@ -113,6 +122,7 @@ spec:
                 fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" }
             {{- else }}
             - { name: CAIRN_ZONE, value: "" }
+            {{- end }}
             {{- end }}
             {{- range $name, $value := .Values.extraEnv }}
             - { name: {{ quote $name }}, value: {{ quote $value }} }

@@ -5,6 +5,12 @@ import { resolve } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
 import { nodeId } from "../../engine/base/ids.ts";
 import type { Table, Values } from "../../engine/node/config/checked-edit.ts";
+import {
+  type EmptyVariable,
+  judgeEmptyVariables,
+  PROTECTIONS,
+  type Protection,
+} from "../../engine/node/join/empty-variables.ts";
 import type { StartSettings } from "../../engine/node/join/settings.ts";
 import { namedFolder } from "../../engine/node/os/make-folder.ts";
 import type { Presets } from "../../engine/s3/admin/presets.ts";
@@ -78,8 +84,22 @@ const KEY_FILE_LIMIT = { of: "a key", bytesMax: 1_024 };
 
 /** Empty if the setting is to be removed, and undefined if it stays as it is. */
 function givenIn(options: Options, name: TextName): string | undefined {
+  if (name in PROTECTIONS) return options[name];
   return options[name] ?? (process.env[variableOf({ name })] === "" ? "" : undefined);
 }
+
+/** `CAIRN_SECRET` holds the token itself, in the place of the file that `CAIRN_SECRET_FILE` names. */
+const valueVariableOf = (name: Protection): string => variableOf({ name }).replace(/_FILE$/, "");
+const valueIn = (name: Protection): string | undefined =>
+  process.env[valueVariableOf(name)]?.trim() || undefined;
+
+const emptyVariablesOf = (options: Options): EmptyVariable[] =>
+  (Object.keys(PROTECTIONS) as Protection[]).flatMap((option) => {
+    if ((options[option] ?? valueIn(option)) !== undefined) return [];
+    const names = [variableOf({ name: option }), valueVariableOf(option)];
+    const variable = names.find((name) => process.env[name]?.trim() === "");
+    return variable === undefined ? [] : { option, variable };
+  });
 
 const setsAny = (table: Table): boolean => Object.values(table).some((each) => each !== undefined);
 
@@ -92,28 +112,36 @@ function tokenValues(setting: string, file: string | undefined, value?: string):
   return { [setting]: undefined, [old]: undefined, [`${setting}File`]: path };
 }
 
-function tokenChangesOf(options: Options): Change[] {
-  const token = (setting: string, option: TextName, variable: string): Table =>
-    tokenValues(setting, givenIn(options, option), process.env[variable]?.trim());
-  const admin = token("adminToken", "admin-token-file", "CAIRN_ADMIN_TOKEN");
-  const secret = token(setsAny(admin) ? "joinToken" : "adminToken", "secret-file", "CAIRN_SECRET");
-  if (options.peers !== undefined && !setsAny(secret) && !setsAny(admin))
+type Judgement = ReturnType<typeof judgeEmptyVariables>;
+
+function tokenChangesOf(options: Options, { verdicts, isSecretForJoining }: Judgement): Change[] {
+  const token = (setting: string, option: Protection): Table =>
+    tokenValues(setting, options[option], valueIn(option));
+  const keeps = (name: Protection): boolean =>
+    verdicts.some(({ option, fate }) => option === name && fate === "kept");
+  const admin = token("adminToken", "admin-token-file");
+  const secret = token(isSecretForJoining ? "joinToken" : "adminToken", "secret-file");
+  const hasToken =
+    setsAny(secret) || setsAny(admin) || keeps("secret-file") || keeps("admin-token-file");
+  if (options.peers !== undefined && !hasToken)
     throw new EngineError(
       "BAD_OPTION",
       "--peers needs --secret-file; `openssl rand -hex 32` makes a secret",
     );
   // The secret becomes the admin token again, so it is no longer a join token.
-  const isUndone = Object.keys(admin).length > 0 && !setsAny(admin);
+  const isUndone = Object.keys(admin).length > 0 && !setsAny(admin) && !keeps("secret-file");
   return [
     isUndone ? tokenValues("joinToken", "") : {},
     admin,
     secret,
-    token("readToken", "read-token-file", "CAIRN_READ_TOKEN"),
-    token("logToken", "log-token-file", "CAIRN_LOG_TOKEN"),
+    token("readToken", "read-token-file"),
+    token("logToken", "log-token-file"),
   ].map((table) => ["listen", table]);
 }
 
-function changesOf(options: Options): Change[] {
+function changesOf(typed: Options, judgement: Judgement): Change[] {
+  const options = { ...typed };
+  for (const { option, fate } of judgement.verdicts) if (fate !== "kept") options[option] = "";
   /** The further keys need the first, and are removed with it. */
   const value = (name: TextName, read: (text: string) => unknown, ...keys: string[]): Table => {
     const given = givenIn(options, name);
@@ -126,7 +154,7 @@ function changesOf(options: Options): Change[] {
   return [
     ["node", value("zone", String, "zone")],
     ["data", value("data-dirs", folders, "dirs", "useOwnDir")],
-    ...tokenChangesOf(options),
+    ...tokenChangesOf(options, judgement),
     ["tls", value("tls-cert", resolve, "cert", "clientCert", "clientKey")],
     ["tls", value("tls-key", resolve, "key")],
     ["tls", value("tls-ca", resolve, "ca")],
@@ -136,29 +164,44 @@ function changesOf(options: Options): Change[] {
 
 /** Throws BAD_OPTION, BAD_CONFIG. */
 export async function startSettingsOf(options: Options): Promise<StartSettings> {
-  const { merged, parsePeers, readValues } = await import("../../engine/node/join/settings.ts");
+  const { merged, parsePeers, readValues, storedValues } = await import(
+    "../../engine/node/join/settings.ts"
+  );
   const { parseListenHost } = await import("../../engine/node/join/listen.ts");
-  const listen = givenIn(options, "listen");
+  const { listen, "secret-file": secretFile } = options;
   if (options.single && options.peers !== undefined)
     throw new EngineError(
       "BAD_OPTION",
       "--single and --peers exclude each other: leave out --single (CAIRN_SINGLE) to let the cluster grow",
     );
-  const changes = changesOf(options).filter(([, table]) => Object.keys(table).length > 0);
+  const dir = namedFolder("--dir", options.dir);
+  const file = options.config ? await readValues(options.config) : {};
+  const empty = emptyVariablesOf(options);
+  const judgement = judgeEmptyVariables(empty, {
+    dir,
+    file,
+    stored: empty.length === 0 ? {} : await storedValues(dir),
+    secret: secretFile ? resolve(secretFile) : valueIn("secret-file"),
+    givesAdminToken: Boolean(options["admin-token-file"] || valueIn("admin-token-file")),
+  });
+  const changes = changesOf(options, judgement).filter(
+    ([, table]) => Object.keys(table).length > 0,
+  );
   const those = (sets: boolean): Values[] =>
     changes
       .filter(([, table]) => setsAny(table) === sets)
       .map(([section, table]) => ({ [section]: table }));
-  const file = options.config ? await readValues(options.config) : {};
   return {
-    dir: namedFolder("--dir", options.dir),
+    dir,
     name: options.name === undefined ? null : nodeId(options.name),
     peers: options.peers === undefined ? null : parsePeers(options.peers),
     votes: !options["no-vote"],
     isSingle: options.single,
     listenHost: listen === undefined ? null : parseListenHost(listen),
-    // An empty variable leaves the setting to the file, if that has it.
+    // An empty value leaves the setting to the file, if that has it.
     values: merged(...those(false), file, ...those(true)),
+    emptyVariables: judgement.verdicts,
+    isListenVariableEmpty: listen === undefined && process.env["CAIRN_LISTEN"] === "",
   };
 }
 

@@ -250,6 +250,8 @@ export const machine = {
   hasTls: flag,
   hasLogToken: flag,
   allowsPlainNbd: flag,
+  /** The protections that went with an empty variable and a missing file. */
+  rolledBack: optional(list({ setting: text, effect: text, marker: text })),
 };
 
 export const mapMember = { id: text, number: count, rank: count, birth: text };

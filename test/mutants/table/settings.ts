@@ -8,10 +8,36 @@ const tested = (name: string, file: string, title: string, edit: Edit): Mutant =
 });
 
 const PRESETS = "s3/admin/presets";
+const EMPTY = "node/join/empty-variables";
 const CLOSED = "a restart neither opens what an operator has closed";
 const SECRET = "a new secret replaces the old one";
 
 export const settingsMutants: readonly Mutant[] = [
+  tested("empty-variable-removes", "node/empty-variables", "absent variables opens", [
+    EMPTY,
+    "«isRollback» ?",
+    "true",
+  ]),
+  tested("secret-replaces-kept-token", "node/empty-variables", "absent variables opens", [
+    EMPTY,
+    "verdicts.some(sparesAdminToken)",
+    "false",
+  ]),
+  tested("unreadable-counts-as-gone", "node/empty-variables", "nor an unreadable one", [
+    EMPTY,
+    '(error as NodeJS.ErrnoException).code === "ENOENT"',
+    "true",
+  ]),
+  tested("rollback-unreported", "node/empty-variables", "is reported until", [
+    "node/config/rolled-back",
+    "key === loss.key",
+    "false",
+  ]),
+  tested("secret-readable", "node/empty-variables", "only its owner", [
+    "node/join/single",
+    "0o600",
+    "0o644",
+  ]),
   tested("restart-opens-again", "s3/presets", CLOSED, [
     PRESETS,
     "wanted.includes(each) !== before.includes(each)",

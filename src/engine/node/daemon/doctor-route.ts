@@ -8,6 +8,7 @@ import type { Result } from "../../admin/admin.ts";
 import { spaceOf } from "../../store/os/file-system.ts";
 import type { NodeConfig } from "../config/config.ts";
 import { exposedFiles } from "../config/key-files.ts";
+import { openedByRollback } from "../config/rolled-back.ts";
 import { CLIENT_PORTS } from "../config/security-config.ts";
 import { endpointText, isLoopback } from "../os/endpoint.ts";
 import { probeMember } from "../replica/twin.ts";
@@ -41,6 +42,7 @@ export function doctorRoute(node: NodeConfig): () => Promise<Result<"GET /doctor
       hasTls: node.tls !== null,
       hasLogToken: node.logToken !== null,
       allowsPlainNbd: node.nbdAllowPlain,
+      rolledBack: openedByRollback(node),
       answeredMs: Date.now(),
     };
   };

@@ -2,6 +2,7 @@
  * The settings with which a node is started, from options and variables (docs/deployment.md). They
  * are written into `config.toml` at each start, so that commands and child processes see them too.
  */
+import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { EngineError } from "../../base/errors.ts";
 import { NODE_ID_PATTERN, type NodeId, nodeId } from "../../base/ids.ts";
@@ -14,6 +15,7 @@ import {
   type NodeConfig,
   readConfig,
 } from "../config/config.ts";
+import { markRollbacks, openedByRollback } from "../config/rolled-back.ts";
 import { parseToml } from "../config/toml-section.ts";
 import { HOST_PORTS } from "../directory/cluster-folder.ts";
 import type { EventLog } from "../events/event-log.ts";
@@ -21,7 +23,15 @@ import { type Endpoint, endpointText, parseEndpoint } from "../os/endpoint.ts";
 import { lockFile } from "../os/lock.ts";
 import { CONFIG_LIMIT, readText } from "../os/read-whole.ts";
 import { rewriteFile } from "../os/replace-file.ts";
-import { isAnyAddress, listenValues, PORTS, portOf } from "./listen.ts";
+import type { Verdict } from "./empty-variables.ts";
+import {
+  anyAddress,
+  isAnyAddress,
+  listenAddresses,
+  listenValues,
+  PORTS,
+  portOf,
+} from "./listen.ts";
 
 export type Peer = Pick<Member, "name" | "peer" | "admin" | "log">;
 
@@ -37,6 +47,9 @@ export type StartSettings = {
   /** The address that the node listens on. Empty stands for the default, and null for the one that it has. */
   readonly listenHost: string | null;
   readonly values: Values;
+  /** `values` already has the removals that follow from these. */
+  readonly emptyVariables?: readonly Verdict[];
+  readonly isListenVariableEmpty?: boolean;
 };
 
 const PORT_MAX = 65_535;
@@ -101,6 +114,12 @@ export async function readValues(path: string): Promise<Values> {
   return values;
 }
 
+/** The values in `config.toml`, of which a new directory has none. */
+export async function storedValues(dir: string): Promise<Values> {
+  const path = join(dir, CONFIG_FILE);
+  return existsSync(path) ? (parseToml(path, await readConfig(dir)) as Values) : {};
+}
+
 /** An existing config with the settings. `text` is null if it has them already. Throws what a start with them would. */
 export async function withSettings(
   settings: StartSettings,
@@ -127,10 +146,50 @@ export async function applySettings(
   events?: EventLog,
 ): Promise<NodeConfig> {
   const { node, text, removed } = await withSettings(settings);
-  if (text === null) return node;
-  await using _lock = await lockFile(join(node.dir, "lock.node"), { busy: "NODE_RUNNING" });
-  await rewriteFile(join(node.dir, CONFIG_FILE), text);
+  const { values, emptyVariables = [] } = settings;
+  await using _lock =
+    text === null ? null : await lockFile(join(node.dir, "lock.node"), { busy: "NODE_RUNNING" });
+  // The markers come first, so that a crash cannot leave an opening unreported.
+  await markRollbacks(
+    node,
+    values,
+    emptyVariables.filter(({ fate }) => fate === "rolled-back"),
+  );
+  if (text !== null) await rewriteFile(join(node.dir, CONFIG_FILE), text);
   if (removed.length > 0)
     events?.warn("settings removed from config.toml", { keys: removed.join() });
+  if (events !== undefined) await warnOfEmptyVariables(settings, node, events);
   return node;
+}
+
+async function warnOfEmptyVariables(
+  settings: StartSettings,
+  node: NodeConfig,
+  events: EventLog,
+): Promise<void> {
+  const warnKept = (variable: string, setting: string, option: string): void =>
+    events.warn(`${variable} is empty, but ${setting} stays as it is`, {
+      fix: `set or unset the variable; to remove the setting, start once with --${option}=`,
+    });
+  for (const { variable, option, section, key, fate } of settings.emptyVariables ?? []) {
+    if (fate === "rolled-back")
+      events.warn(
+        `${section}.${key} is rolled back, since ${variable} is empty and a file that it needs is gone`,
+        {},
+      );
+    else if (!(key in (settings.values[section] ?? {})))
+      warnKept(variable, `${section}.${key}`, option);
+  }
+  for (const { setting, effect, marker } of openedByRollback(node))
+    events.warn(`a rollback has removed ${setting}, so ${effect}`, {
+      fix: `set it again, or delete ${marker} if that is intended`,
+    });
+  if (settings.isListenVariableEmpty !== true) return;
+  const { host } = node.listen.peer;
+  const usual = await listenAddresses(
+    node.self,
+    node.members,
+    settings.isSingle ? anyAddress() : null,
+  );
+  if (host !== usual.peer.host) warnKept("CAIRN_LISTEN", `the listening address ${host}`, "listen");
 }

@@ -7,8 +7,7 @@ import { join } from "node:path";
 import { EngineError } from "../../base/errors.ts";
 import { nodeId } from "../../base/ids.ts";
 import type { Table, Values } from "../config/checked-edit.ts";
-import { CONFIG_FILE, readConfig } from "../config/config.ts";
-import { parseToml } from "../config/toml-section.ts";
+import { CONFIG_FILE } from "../config/config.ts";
 import { HOST_PORTS } from "../directory/cluster-folder.ts";
 import type { EventLog } from "../events/event-log.ts";
 import { type Endpoint, endpointText, LOOPBACK_HOST, parseEndpoint } from "../os/endpoint.ts";
@@ -16,7 +15,7 @@ import { makeWritableFolder } from "../os/make-folder.ts";
 import { random } from "../os/random.ts";
 import { replaceFile } from "../os/replace-file.ts";
 import { anyAddress, isAnyAddress, listenAddresses, listenValues } from "./listen.ts";
-import { merged, type StartSettings } from "./settings.ts";
+import { merged, type StartSettings, storedValues } from "./settings.ts";
 
 const SECRET_FILE = "secret";
 /** This empty file says that the directory has run as a single node. */
@@ -31,7 +30,7 @@ export async function singleSettings(
 ): Promise<StartSettings> {
   const { dir } = settings;
   const isNew = !existsSync(join(dir, CONFIG_FILE));
-  const stored = (isNew ? {} : parseToml(CONFIG_FILE, await readConfig(dir))) as Values;
+  const stored = await storedValues(dir);
   const members = [stored["member"] ?? []].flat().map((member) => member["name"]);
   if (members.length > 1)
     throw new EngineError(

@@ -1,0 +1,102 @@
+/**
+ * Decides what an empty variable does to a token or a TLS setting (docs/reference/settings.md). A lost
+ * `.env` file empties variables too, so the setting stays unless something else says that it must go.
+ */
+import { statSync } from "node:fs";
+import { resolve } from "node:path";
+import type { Table, Values } from "../config/checked-edit.ts";
+
+/** Each option has its section and its setting. The secret may be the join token instead. */
+export const PROTECTIONS = {
+  "admin-token-file": ["listen", "adminToken"],
+  "secret-file": ["listen", "adminToken"],
+  "read-token-file": ["listen", "readToken"],
+  "log-token-file": ["listen", "logToken"],
+  "tls-cert": ["tls", "cert"],
+  "tls-key": ["tls", "key"],
+  "tls-ca": ["tls", "ca"],
+  "tls-client-ca": ["tls", "clientCa"],
+} as const;
+export type Protection = keyof typeof PROTECTIONS;
+
+export type EmptyVariable = { readonly option: Protection; readonly variable: string };
+export type Verdict = EmptyVariable & {
+  readonly section: string;
+  /** The key that `config.toml` has, such as `logToken` or `logTokenFile`. */
+  readonly key: string;
+  /** "overridden" means that the file of `--config` removes or replaces the setting. */
+  readonly fate: "kept" | "rolled-back" | "overridden";
+};
+
+type Start = {
+  readonly dir: string;
+  readonly stored: Values;
+  /** The file of `--config`. */
+  readonly file: Values;
+  /** The token or the absolute path that this start gives, if any. */
+  readonly secret: string | undefined;
+  readonly givesAdminToken: boolean;
+};
+
+const tokenIn = (listen: Table | undefined, name: string): unknown =>
+  listen?.[name] ?? listen?.[`${name}File`];
+
+/** A variable whose setting is not stored gets no verdict. */
+export function judgeEmptyVariables(
+  empty: readonly EmptyVariable[],
+  start: Start,
+): { verdicts: Verdict[]; isSecretForJoining: boolean } {
+  const admin = tokenIn(start.stored["listen"], "adminToken");
+  const join = tokenIn(start.stored["listen"], "joinToken");
+  const hasOwnAdminToken = join !== undefined && join !== admin && start.secret !== admin;
+  const verdicts = empty.flatMap((each) => {
+    const [section, setting] = PROTECTIONS[each.option];
+    if (each.option === "secret-file" && (start.givesAdminToken || hasOwnAdminToken))
+      return verdictOn(each, section, "joinToken", start);
+    // The stored admin token is the secret, so a new secret must still replace it.
+    if (each.option === "admin-token-file" && start.secret !== undefined && !hasOwnAdminToken)
+      return [];
+    return verdictOn(each, section, setting, start);
+  });
+  // The other TLS settings cannot stay without the certificate and its key.
+  const endsTls = verdicts.some(
+    ({ key, fate }) => ["cert", "key"].includes(key) && fate !== "kept",
+  );
+  const sparesAdminToken = ({ option, key, fate }: Verdict): boolean =>
+    key.startsWith("joinToken") || (option === "admin-token-file" && fate === "kept");
+  return {
+    verdicts: verdicts.map((each) =>
+      endsTls && each.section === "tls" && each.fate === "kept"
+        ? { ...each, fate: "rolled-back" }
+        : each,
+    ),
+    isSecretForJoining:
+      start.givesAdminToken || (hasOwnAdminToken && verdicts.some(sparesAdminToken)),
+  };
+}
+
+function verdictOn(
+  empty: EmptyVariable,
+  section: string,
+  setting: string,
+  start: Start,
+): Verdict[] {
+  const [stored, file] = [start.stored[section] ?? {}, start.file[section] ?? {}];
+  const pathKey = section === "tls" ? setting : `${setting}File`;
+  const key = [pathKey, setting].find((each) => each in stored);
+  if (key === undefined || file[key] !== undefined) return [];
+  if (key in file || tokenIn(file, setting) !== undefined)
+    return [{ ...empty, section, key, fate: "overridden" }];
+  const isRollback = key === pathKey && isGone(resolve(start.dir, String(stored[key])));
+  return [{ ...empty, section, key, fate: isRollback ? "rolled-back" : "kept" }];
+}
+
+/** A file that cannot be examined may still exist. */
+function isGone(path: string): boolean {
+  try {
+    statSync(path);
+    return false;
+  } catch (error) {
+    return (error as NodeJS.ErrnoException).code === "ENOENT";
+  }
+}
