@@ -1,4 +1,4 @@
-/** A long copy through the gateway and a real connection, on timers that the test fires. */
+/** Long copies and overtaken completions, through the gateway and a real connection, on timers that the test fires. */
 import { afterAll, expect, test } from "bun:test";
 import { once } from "node:events";
 import { connect } from "node:net";
@@ -9,8 +9,9 @@ import { type ClientRequest, S3_LIMITS } from "../../src/engine/node/s3/connecti
 import { Gateway, type GatewayOptions } from "../../src/engine/s3/api/gateway.ts";
 import { Keyring } from "../../src/engine/s3/api/keys.ts";
 import type { S3Command } from "../../src/engine/s3/metadata/commands.ts";
+import { uploadIdOf } from "../../src/engine/s3/metadata/format.ts";
 import type { Rows } from "../../src/engine/s3/metadata/rows.ts";
-import { Master } from "./master.ts";
+import { Master, PLAIN } from "./master.ts";
 import { listenS3 } from "./port.ts";
 
 const master = new Master();
@@ -20,6 +21,9 @@ const keyring = new Keyring(new Uint8Array(32));
 const timers = new Set<() => void>();
 /** How many timers fire while a copy waits for its commit. */
 let beatCount = 0;
+/** The next of these runs just before each commit of the gateway. */
+const rivals: (() => void)[] = [];
+let nowMs = 0;
 
 const doneWith = <T>(value: T): Future<T> => {
   const future = new Future<T>();
@@ -32,12 +36,13 @@ const table = {
   commit(command: S3Command) {
     for (let count = 0; count < beatCount; count++)
       for (const work of [...timers]) if (timers.delete(work)) work();
+    rivals.shift()?.();
     return doneWith(master.run(command));
   },
   ports: {
     read: (work: (rows: Rows) => unknown) => work(master.rows),
     ask: () => doneWith({ kind: "table.version", version: 0 }),
-    upMs: () => 0,
+    upMs: () => nowMs,
     timeMs: Date.now,
     timer(_ms: number, _name: string, work: () => void) {
       timers.add(work);
@@ -111,4 +116,33 @@ test("the SDK and Cairn's own client find the result or the error after the blan
   const own = () => client.xml(copyTo("own", { "if-none-match": "*" }), "CopyObjectResult");
   expect((await own()).text("ETag")).not.toBeNull();
   await expect(own()).rejects.toMatchObject({ code: "S3_CONFLICT" });
+});
+
+test("a completion that a part overtakes fails only if the part differs, or keeps coming", async () => {
+  beatCount = 0;
+  const [same, other] = ["a".repeat(32), "b".repeat(32)];
+  const completeAmid = async (...etags: string[]): Promise<string> => {
+    const upload = master.run({ kind: "begin", ...PLAIN, key: "parts" }).stamp;
+    const send = (etag: string): void => {
+      master.run({
+        kind: "part",
+        ...PLAIN,
+        key: "parts",
+        upload,
+        number: 1,
+        etag,
+        chunk: master.newChunk(9),
+      });
+      nowMs += 2_000;
+    };
+    send(same);
+    rivals.push(...etags.map((etag) => () => send(etag)));
+    const body = `<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>${same}</ETag></Part></CompleteMultipartUpload>`;
+    const query = { uploadId: uploadIdOf(master.rows, upload) };
+    const { target, headers } = client.sign({ method: "POST", path: "docs/parts", query, body });
+    return (await fetch(url + target, { method: "POST", headers, body })).text();
+  };
+  expect(await completeAmid(same, same)).toContain("<CompleteMultipartUploadResult");
+  expect(await completeAmid(other)).toContain("<Code>InvalidPart<");
+  expect(await completeAmid(same, same, same)).toContain("<Code>SlowDown<");
 });

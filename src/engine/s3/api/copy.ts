@@ -4,8 +4,6 @@
  * version that was read, so a copy takes effect at one moment and undoes no other write.
  */
 
-import { promised } from "../../host/task.ts";
-import { catchUp } from "../chunks/ports.ts";
 import { spansOf } from "../chunks/reader.ts";
 import type { CopySource } from "../metadata/commands.ts";
 import { versionIdOf } from "../metadata/schema.ts";
@@ -37,12 +35,10 @@ import {
 } from "./object-read.ts";
 import { checkRoomFor, receiveObject } from "./object-write.ts";
 import { digestInto, type Source } from "./payload.ts";
+import { asRace, untilUnchanged } from "./races.ts";
 import { copySourceOf, type S3Response } from "./request.ts";
 import { keepWaiting } from "./slow-answer.ts";
 import { isoTime, leaf, xmlResponse } from "./xml.ts";
-
-/** A copy whose source keeps changing begins again for this long. */
-const RETRY_MS = 5_000;
 
 type Original = Opened & {
   readonly dataKey: DataKey | null;
@@ -82,21 +78,11 @@ async function fromSource(
   sealer: Sealer | null,
   copy: (original: Original) => Promise<S3Response>,
 ): Promise<S3Response> {
-  const { ports } = call.services.table;
   using _ = keepWaiting(call, sealer);
   if (call.agreedMs === null && policyNeedsTime(call, sourceIn(call).name)) await learnTime(call);
-  for (
-    const untilMs = ports.upMs() + RETRY_MS;
-    ports.upMs() < untilMs;
-    await promised(catchUp(ports))
-  ) {
-    try {
-      return await copy(openSource(call));
-    } catch (error) {
-      if (!(error instanceof S3Error) || error.code !== "ConditionalRequestConflict") throw error;
-    }
-  }
-  throw new S3Error("SlowDown", "The source was replaced during the copy.");
+  return await untilUnchanged(call, "The source was replaced during the copy.", () =>
+    copy(openSource(call)),
+  );
 }
 
 function dataOf(call: Call, original: Original, range: Range): Source {
@@ -205,7 +191,7 @@ function copyObject(call: Call): Promise<S3Response> {
       source === null && isTarget ? guardOf(conditions.ifMatch, version.etag) : conditions.ifMatch;
     checkRoomFor(call, key, version.size);
     const dataKey = newDataKey(sealer, random);
-    const stored = await storeData(call, dataOf(call, original, { from: 0, to: version.size }), {
+    const storing = storeData(call, dataOf(call, original, { from: 0, to: version.size }), {
       algorithm,
       dataKey,
       isPart: false,
@@ -218,6 +204,8 @@ function copyObject(call: Call): Promise<S3Response> {
         source,
       }),
     });
+    const hasOnlyGuard = ifMatch !== conditions.ifMatch && conditions.ifNoneMatch === null;
+    const stored = await (hasOnlyGuard ? storing.catch(asRace("PreconditionFailed")) : storing);
     return objectResult(stored, stored.done);
   });
 }

@@ -49,6 +49,7 @@ import { listIn } from "./long-lists.ts";
 import { checksumXml, partNumberOf } from "./object-read.ts";
 import { dataPayload } from "./object-write.ts";
 import type { Source } from "./payload.ts";
+import { asRace, untilUnchanged } from "./races.ts";
 import { countOf, type S3Response } from "./request.ts";
 import { keepWaiting } from "./slow-answer.ts";
 import { element, isoTime, leaf, xmlResponse } from "./xml.ts";
@@ -184,9 +185,19 @@ function checkObject({ headers }: Call, checksum: Checksum | null, size: number)
 }
 
 export async function completeUpload(call: Call): Promise<S3Response> {
-  const { key, bucket } = call;
   const id = uploadIn(call);
-  const { items: listed } = await listIn(call, "CompleteMultipartUpload");
+  const { items } = await listIn(call, "CompleteMultipartUpload");
+  return untilUnchanged(call, "A part was replaced during the completion.", () =>
+    completeListed(call, id, items),
+  );
+}
+
+async function completeListed(
+  call: Call,
+  id: number,
+  listed: readonly ListItem[],
+): Promise<S3Response> {
+  const { key, bucket } = call;
   const uploadKey = rowKeys.upload(bucket.id, key, id);
   const stored = call.read((rows) => rows.has(uploadKey)) ? await uploadedParts(call, id) : [];
   const upload = call.read((rows) => rows.get(uploadKey, uploadRow));
@@ -220,15 +231,17 @@ export async function completeUpload(call: Call): Promise<S3Response> {
   const named = { ...call.inBucket, key, upload: id };
   const conditions = writeConditions(call);
   const digests = call.audit() && (await digestsOfParts(call.services, upload, parts));
-  await call.commit({
-    kind: "complete",
-    ...named,
-    parts: await manifestOf(call, parts),
-    ...result,
-    ...conditions,
-    digests,
-    agreedMs: null,
-  });
+  await call
+    .commit({
+      kind: "complete",
+      ...named,
+      parts: await manifestOf(call, parts),
+      ...result,
+      ...conditions,
+      digests,
+      agreedMs: null,
+    })
+    .catch(asRace("InvalidPart"));
   announce(call, upload.encryption);
   return completion(call, result, upload.algorithm !== "" || namesChecksum(call, listed));
 }

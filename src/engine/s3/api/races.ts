@@ -1,0 +1,37 @@
+/**
+ * Repeats a request whose command the leader refused because a row changed after the gateway had read
+ * it. That is no error of the client: the next attempt judges the request by the new rows.
+ */
+import { promised } from "../../host/task.ts";
+import { catchUp } from "../chunks/ports.ts";
+import type { Call } from "./call.ts";
+import { S3Error } from "./errors.ts";
+
+const RETRY_MS = 5_000;
+const RACE = "ConditionalRequestConflict";
+
+/** If the rows keep changing, it throws SlowDown with this message. Clients retry that. */
+export async function untilUnchanged<T>(
+  call: Call,
+  message: string,
+  attempt: () => Promise<T>,
+): Promise<T> {
+  const { ports } = call.services.table;
+  const untilMs = ports.upMs() + RETRY_MS;
+  while (ports.upMs() < untilMs) {
+    try {
+      return await attempt();
+    } catch (error) {
+      if (!(error instanceof S3Error) || error.code !== RACE) throw error;
+    }
+    await promised(catchUp(ports));
+  }
+  throw new S3Error("SlowDown", message);
+}
+
+/** Makes a handler for a commit that the leader refuses with this code only after such a change. */
+export const asRace =
+  (code: S3Error["code"]) =>
+  (error: unknown): never => {
+    throw error instanceof S3Error && error.code === code ? new S3Error(RACE) : error;
+  };
