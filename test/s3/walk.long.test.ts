@@ -22,7 +22,7 @@ const idsOf = (bench: Background): string[] => bench.cluster.chunksAt(A).ids().s
 const isReady = (bench: Background): boolean =>
   bench.cluster.isGateOpen(C) && bench.at(C).table.hasRefilled;
 
-test("a restart looks at a sample, and at all chunks if the oldest or the newest are missing", () => {
+test("a restart looks at a sample, and at all chunks if the oldest, the newest or a hundredth are missing", () => {
   const bench = many();
   const touchedByRestart = (lost: string[]): number =>
     bench.filesTouched(C, () => {
@@ -34,6 +34,7 @@ test("a restart looks at a sample, and at all chunks if the oldest or the newest
   expect(touchedByRestart([])).toBeLessThan(1_100);
   expect(touchedByRestart([ids[5]!, ids[1_200]!])).toBe(MANY);
   expect(touchedByRestart([ids.at(-2)!, ids[1_200]!])).toBe(MANY);
+  expect(touchedByRestart(ids.slice(1_150, 1_162))).toBe(MANY);
 }, 120_000);
 
 test("a node that has lost all its files finds that out, although its oldest and newest chunks are rows", () => {

@@ -2,6 +2,7 @@
  * Finds the copies that a node lacks after its disks or the members have changed, at full speed, and
  * goes on after a restart. A node whose disks are the same checks only a sample of its chunks, after
  * its start and every ten minutes. A copy that is missing there counts as a change of the disks.
+ * One that a reader or the walk finds missing begins the check too.
  */
 
 import { Note } from "../../host/note.ts";
@@ -68,6 +69,8 @@ export class CopyCheck {
   private readonly changes = { begun: 0, checked: 0 };
   private sampledMs = -SAMPLE_MS;
   private goneSeen = "";
+  /** Whether a copy was found missing that no running check would come to. */
+  private hasSeenLoss = false;
   /** A chunk that a lost disk had acknowledged may get its row only after the check has passed it. */
   private late: { readonly floors: readonly ChunkId[]; readonly dueMs: number } | null = null;
 
@@ -75,6 +78,9 @@ export class CopyCheck {
     this.parts = parts;
     this.landmarks = new Landmarks(parts.ports, parts.store);
     this.note = new Note(parts.ports, "s3/check", checkRow, { disks: "", members: "", pass: null });
+    parts.repairer.onMissing = (chunk) => {
+      this.hasSeenLoss ||= this.isPassed(chunk);
+    };
   }
 
   /** Whether it is fetching copies that it lacks, or has yet to find out what a change of its disks cost. */
@@ -136,14 +142,13 @@ export class CopyCheck {
     const [changes, disks, gone] = [ports.diskChanges(), disksText(ports), this.goneText()];
     const members = digestOf([ports.members(), ports.leaving()]);
     let areDisksNew = changes !== this.changes.begun || disks !== was.disks;
-    // A check that goes on will come to the later chunks anyway.
-    const isPassed = ({ id }: Chunk): boolean =>
-      was.pass?.looksAtDisks !== true || id < was.pass.from;
     if (isSampleDue && !areDisksNew) {
       const sample = [...(yield* sampleChunks(ports)), ...this.landmarks.chunks()];
-      areDisksNew = yield* repairer.lacksAny(sample.filter(isPassed));
+      const passed = sample.filter((chunk) => this.isPassed(chunk));
+      areDisksNew = (yield* repairer.newlyMissing(passed)).length > 0;
     }
-    const looksAtDisks = repairer.takeOverflow() || areDisksNew;
+    const looksAtDisks = repairer.takeOverflow() || areDisksNew || this.hasSeenLoss;
+    this.hasSeenLoss = false;
     if (looksAtDisks || members !== was.members || (gone !== "" && gone !== this.goneSeen)) {
       const pass = {
         from: FIRST_CHUNK,
@@ -156,6 +161,12 @@ export class CopyCheck {
     if (isSampleDue) this.sampledMs = ports.upMs();
     this.changes.begun = changes;
     this.goneSeen = gone;
+  }
+
+  /** A check that goes on will come to the later chunks anyway. */
+  private isPassed({ id }: Chunk): boolean {
+    const { pass } = this.note.value;
+    return pass?.looksAtDisks !== true || id < pass.from;
   }
 
   /** Empty unless some member's chunks can be copied elsewhere. */

@@ -1,6 +1,7 @@
 /**
  * Reads the rows of chunks for background work: one, a sample, or all in batches.
  */
+import { nextOf, nextU32, prng } from "../../base/prng.ts";
 import { sleep } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
 import type { Row, Rows } from "../metadata/rows.ts";
@@ -11,17 +12,25 @@ import {
   type ChunkId,
   chunkIdOf,
   chunkRow,
+  counterOf,
   FIRST_CHUNK,
   keyParts,
   prefixes,
   rowKeys,
 } from "../metadata/schema.ts";
-import { PAGE_ROWS, type S3Ports, scanPages } from "./ports.ts";
+import { type S3Ports, scanPages } from "./ports.ts";
 
 /** A batch is copied before any of it is listed, and is repeated after a restart. */
 export const BATCH_BYTES_MAX = 256 * 1_024 * 1_024;
-/** A sample has the oldest chunks, and the last ones of the newest and of the current boots. */
-const SAMPLE = { oldestCount: 1_024, bootCount: 32, lastCount: 32 };
+/** With fewer chunks than this, the sample has them all. */
+const WHOLE_COUNT = 1_024;
+/** A sample has the oldest chunks, some random ones, and the last ones of the newest and of the current boots. */
+const SAMPLE = { oldestCount: 512, drawnCount: 512, bootCount: 32, lastCount: 32 };
+const BOOTS_PER_TURN = 8;
+const DRAWS_PER_TURN = 128;
+
+/** The counters `[from, to)` of a boot, from its first live chunk to its last. */
+type BootRange = { readonly boot: number; readonly from: number; readonly to: number };
 
 export const chunkIn = ({ key, value }: Row): Chunk => ({
   id: keyParts.chunk(key),
@@ -70,32 +79,67 @@ export const floorsIn = (rows: Rows): ChunkId[] =>
 
 /** Whether there are so few chunks that the sample has them all. */
 export const isSampleWhole = (rows: Rows): boolean =>
-  rows.page(prefixes.chunk, prefixes.chunk, SAMPLE.oldestCount).length < SAMPLE.oldestCount;
+  rows.page(prefixes.chunk, prefixes.chunk, WHOLE_COUNT).length < WHOLE_COUNT;
 
-/** The oldest chunks, and the newest, which are those that an old copy of a disk lacks. */
+/** Each sample is drawn anew. It always has the newest chunks, which an old copy of a disk lacks. */
 export function* sampleChunks(ports: S3Ports): Task<Chunk[]> {
-  const found = new Map<ChunkId, Chunk>();
-  const add = (prefix: Uint8Array, first: ChunkId, count: number): void => {
+  const oldest = ports.read((rows) =>
+    rows.page(prefixes.chunk, prefixes.chunk, WHOLE_COUNT).map(chunkIn),
+  );
+  if (oldest.length < WHOLE_COUNT) return oldest;
+  const found = new Map(oldest.slice(0, SAMPLE.oldestCount).map((chunk) => [chunk.id, chunk]));
+  const add = (first: ChunkId, count: number): void => {
+    const prefix = rowKeys.chunksOf(bootOf(first));
     for (const row of ports.read((rows) => rows.page(prefix, rowKeys.chunk(first), count)))
       found.set(keyParts.chunk(row.key), chunkIn(row));
   };
-  add(prefixes.chunk, FIRST_CHUNK, SAMPLE.oldestCount);
-  if (found.size < SAMPLE.oldestCount) return [...found.values()];
-  const newest = (yield* bootsWithChunks(ports)).slice(-SAMPLE.bootCount);
-  for (const boot of new Set([...newest, ...ports.read(floorsIn).map(bootOf)])) {
-    const counter = ports.read((rows) => lastCounterOf(rows, boot)) - SAMPLE.lastCount + 1;
-    add(rowKeys.chunksOf(boot), chunkIdOf(boot, Math.max(0, counter)), SAMPLE.lastCount);
+  const ranges = yield* bootRanges(ports);
+  const current = ports.read(floorsIn).map(bootOf);
+  for (const [at, { boot, to }] of ranges.entries()) {
+    if (at < ranges.length - SAMPLE.bootCount && !current.includes(boot)) continue;
+    add(chunkIdOf(boot, Math.max(0, to - SAMPLE.lastCount)), SAMPLE.lastCount);
     yield* sleep(ports, 1, "scan");
+  }
+  for (const [at, id] of drawIds(ranges, ports.random()).entries()) {
+    if (at % DRAWS_PER_TURN === 0) yield* sleep(ports, 1, "scan");
+    add(id, 1);
   }
   return [...found.values()];
 }
 
-function* bootsWithChunks(ports: S3Ports): Task<number[]> {
-  for (const boots: number[] = []; ; ) {
-    const from = rowKeys.chunksOf((boots.at(-1) ?? 0) + 1);
-    const row = ports.read((rows) => rows.first(prefixes.chunk, from));
-    if (row === null) return boots;
-    if (boots.push(keyParts.number(row.key)) % PAGE_ROWS === 0) yield* sleep(ports, 1, "scan");
+/**
+ * Half of the IDs are spread over all counters, one in each of equal steps. For the other half every
+ * boot is as likely, since a boot with many counters may have few chunks left.
+ */
+function drawIds(ranges: readonly BootRange[], seed: number): ChunkId[] {
+  const dice = prng(seed);
+  const share = (): number => nextU32(dice) / 2 ** 32;
+  const step = ranges.reduce((sum, { from, to }) => sum + to - from, 0) / (SAMPLE.drawnCount / 2);
+  const ids: ChunkId[] = [];
+  let passed = 0;
+  let next = share() * step;
+  for (const { boot, from, to } of ranges) {
+    for (; next < passed + to - from; next = (ids.length + share()) * step)
+      ids.push(chunkIdOf(boot, from + Math.floor(next - passed)));
+    passed += to - from;
+  }
+  while (ranges.length > 0 && ids.length < SAMPLE.drawnCount) {
+    const { boot, from, to } = nextOf(dice, ranges);
+    ids.push(chunkIdOf(boot, from + Math.floor(share() * (to - from))));
+  }
+  return ids;
+}
+
+function* bootRanges(ports: S3Ports): Task<BootRange[]> {
+  for (const ranges: BootRange[] = []; ; ) {
+    const start = rowKeys.chunksOf((ranges.at(-1)?.boot ?? 0) + 1);
+    const row = ports.read((rows) => rows.first(prefixes.chunk, start));
+    if (row === null) return ranges;
+    const first = keyParts.chunk(row.key);
+    const boot = bootOf(first);
+    const to = ports.read((rows) => lastCounterOf(rows, boot)) + 1;
+    ranges.push({ boot, from: counterOf(first), to });
+    if (ranges.length % BOOTS_PER_TURN === 0) yield* sleep(ports, 1, "scan");
   }
 }
 

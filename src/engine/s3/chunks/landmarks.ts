@@ -58,15 +58,16 @@ export class Landmarks {
     if (places.length > 0) yield* this.note.save({ places });
   }
 
-  /** Null stands for the rows. */
+  /** Null stands for the rows. A disk's come from random folders, since an interrupted copy has the first ones. */
   private *find(disk: string | null): Task<ChunkId[]> {
     const { lane, small } = this.store;
     const found = disk === null ? this.ownAmong(small.pages().next().value ?? []) : [];
-    if (disk !== null)
-      for (const shard of yield* lane.call("shards")) {
-        if (found.length >= LANDMARK_COUNT) break;
-        found.push(...this.ownAmong(yield* lane.call("someOn", disk, shard, LANDMARK_COUNT)));
-      }
+    const shards = disk === null ? [] : [...(yield* lane.call("shards"))];
+    while (disk !== null && shards.length > 0 && found.length < LANDMARK_COUNT) {
+      const [shard = ""] = shards.splice(this.ports.random() % shards.length, 1);
+      const ids = yield* lane.call("someOn", disk, shard, LANDMARK_COUNT);
+      found.push(...this.ownAmong(ids).slice(0, 1));
+    }
     return found.slice(0, LANDMARK_COUNT).map(({ id }) => id);
   }
 

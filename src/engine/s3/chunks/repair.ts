@@ -67,6 +67,8 @@ type Parts = {
 export class Repairer {
   /** Held while chunks are copied or deleted, so that the collector never races a copy. */
   readonly lock = new Lock();
+  /** It is called when a reader or the walk meets a missing copy that this node did not know of. */
+  onMissing: (chunk: Chunk) => void = () => {};
   private readonly ports: S3Ports;
   private readonly placement: Placement;
   private readonly sessions: Sessions;
@@ -75,6 +77,8 @@ export class Repairer {
   /** Copies that this node should have and could not make. `review` takes them in turn. */
   private readonly unrestored = new Map<ChunkId, Failure>();
   private hasOverflowed = false;
+  /** The passes that are running. They find the other missing copies themselves. */
+  private passCount = 0;
   /** Of the newest `placed` command that this process sent. */
   private lastGuard: ChunkId | null = null;
 
@@ -141,18 +145,23 @@ export class Repairer {
     }
   }
 
-  /** Whether this node lacks a copy of these chunks, and did not know. */
-  *lacksAny(chunks: readonly Chunk[]): Task<boolean> {
+  /** The chunks of which this node lacks its copy, and did not know. */
+  *newlyMissing(chunks: readonly Chunk[]): Task<Chunk[]> {
     const isOwn = ({ id, holders }: Chunk): boolean =>
       holders.includes(this.ports.self) && !this.unrestored.has(id);
     const lacking = yield* this.store.lacking(chunks.filter(isOwn));
-    return this.chunksOf(lacking.map(({ id }) => id)).some(isOwn);
+    return this.chunksOf(lacking.map(({ id }) => id)).filter(isOwn);
   }
 
   /** Walks all chunks, or those that are listed on one node. */
   *pass(report: RepairReport, depth: Depth, node?: NodeId): Task {
     const isChosen = ({ holders }: Chunk): boolean => node === undefined || holders.includes(node);
-    yield* scanChunks(this.ports, (batch) => this.visit(batch.filter(isChosen), report, depth));
+    this.passCount++;
+    try {
+      yield* scanChunks(this.ports, (batch) => this.visit(batch.filter(isChosen), report, depth));
+    } finally {
+      this.passCount--;
+    }
   }
 
   /** Copies the chunks that lack a copy here. With `depth`, also replaces this node's bad copies. */
@@ -230,6 +239,9 @@ export class Repairer {
     report.damaged += bad.length;
     for (const { id } of bad)
       ports.mark("table.bad-copy", `the copy of ${chunkName(id)} is damaged or missing`);
+    // After an overflow, known losses would pass for new ones.
+    if (depth.reads && this.passCount === 0 && !this.hasOverflowed)
+      for (const chunk of yield* this.newlyMissing(bad)) this.onMissing(chunk);
     return bad;
   }
 
