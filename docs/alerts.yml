@@ -103,7 +103,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} refuses log entries for lack of space."
       - alert: CairnInodesLow
-        expr: cairn_disk_free_inodes / (cairn_disk_inodes > 0) < 0.05
+        expr: cairn_disk_free_inodes / (cairn_disk_inodes > 0) < 0.05 or cairn_data_disk_free_inodes / (cairn_data_disk_inodes > 0) < 0.05
         for: 10m
         labels: { severity: warning }
         annotations:

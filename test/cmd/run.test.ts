@@ -47,11 +47,11 @@ test("notes go to stderr, and a command may end with a status of its own", async
 test("an error prints code, detail and hint, and exits with the status from the table", async () => {
   const [error, hint] = [
     "! error[STORE_FULL]: store/ has 1 MiB free, wants 5 MiB",
-    "! hint: free some disk space; accepted data is kept, and reads still work",
+    "! hint: free some disk space or inodes (on a node, `cairn doctor` says how); accepted data is kept, and reads still work",
   ];
   expect(await run("refuse")).toEqual(["half", error, hint, "= 6"]);
   const json =
-    '{"error":{"code":"STORE_FULL","message":"store/ has 1 MiB free, wants 5 MiB","hint":"free some disk space; accepted data is kept, and reads still work","exit":6,"retryable":true}}';
+    '{"error":{"code":"STORE_FULL","message":"store/ has 1 MiB free, wants 5 MiB","hint":"free some disk space or inodes (on a node, `cairn doctor` says how); accepted data is kept, and reads still work","exit":6,"retryable":true}}';
   expect(await run("refuse --json")).toEqual(['{"half":true}', json, error, hint, "= 6"]);
 });
 
@@ -69,7 +69,7 @@ test("an unhandled rejection ends the process like any other error", async () =>
   expect(await run("stray")).toEqual([
     "ready",
     "! error[STORE_FULL]: nobody waits for it",
-    "! hint: free some disk space; accepted data is kept, and reads still work",
+    "! hint: free some disk space or inodes (on a node, `cairn doctor` says how); accepted data is kept, and reads still work",
     "= 6",
   ]);
 });

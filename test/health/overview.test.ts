@@ -522,3 +522,42 @@ test("a drained node is shown until it serves in another process, also with an e
     null,
   ]);
 });
+
+const DISK = {
+  dir: "/mnt/one",
+  state: "ok",
+  reason: null,
+  isSeparate: true,
+  freeBytes: 2 ** 30,
+  totalBytes: 2 ** 31,
+  sharesWith: null,
+};
+const healthWith = async (differences: Differences) =>
+  examine(await gather([node("a"), node("b"), node("c", differences)]), new Date());
+
+test("a data disk that is low on inodes is a problem, unless it has no fixed number", async () => {
+  const gistsWith = async (inodes: object): Promise<string[]> =>
+    (await healthWith({ status: { disks: [{ ...DISK, ...inodes }] } })).problems.map(
+      ({ gist }) => gist,
+    );
+  expect(await gistsWith({ freeInodes: 999, totalInodes: 100_000 })).toEqual([
+    "a data disk of node c is low on inodes",
+  ]);
+  for (const inodes of [
+    {},
+    { freeInodes: 0, totalInodes: 0 },
+    { freeInodes: 1_000, totalInodes: 100_000 },
+  ])
+    expect(await gistsWith(inodes)).toEqual([]);
+});
+
+test("the advice for a full disk names the garbage only where chunks are kept", async () => {
+  const metrics = `${METRICS.diskLow} 1\n${METRICS.chunkStoredBytes} ${3 * 2 ** 30}\n`;
+  const garbage = /garbage \(about 3(\.0)? GiB on this node\).*`cairn s3 gc --grace 0`/;
+  expect((await healthWith({ metrics })).problems[0]?.fix).toMatch(garbage);
+  const { problems } = await healthWith({
+    metrics,
+    status: { disks: [{ ...DISK, state: "full" }] },
+  });
+  expect(problems.map(({ fix }) => garbage.test(fix))).toEqual([true, false]);
+});

@@ -1,7 +1,7 @@
 /** Chunks on a simulated node with several disks, which are lost, come back, fill up and are emptied. */
 import { expect, test } from "bun:test";
 import type { NodeId } from "../../src/engine/base/ids.ts";
-import { type DataDisk, ownDisk } from "../../src/engine/host/disks.ts";
+import { type DataDisk, ownDisk, RESERVE_INODES } from "../../src/engine/host/disks.ts";
 import { type Future, spawn, type Task } from "../../src/engine/host/task.ts";
 import { makeBlock } from "../../src/engine/s3/chunks/blocks.ts";
 import { chunkPath, SEALED_FOLDER } from "../../src/engine/s3/chunks/chunks.ts";
@@ -255,4 +255,32 @@ test("a node is also refilling while it fetches copies that went without a chang
   until(() => node.table.check.isRefilling);
   until(() => !node.table.check.isRefilling);
   expect(isAllOnOwn()).toBe(true);
+});
+
+test("a small chunk keeps its row while no disk takes its file", () => {
+  const { scene, own, more, attach, settle } = bench();
+  const rowCount = (): number => smallKeysIn(scene.cluster.snapOf(C), new Uint8Array(1)).length;
+  scene.wait([scene.clients.put(A, "small", 500)]);
+  attach();
+  scene.useQueue();
+  runFor(scene.world, 1_000);
+  for (const files of [own, more]) files.space = () => ({ freeBytes: 0, totalBytes: 2 ** 40 });
+  settle();
+  expect([rowCount(), idsOn(own), idsOn(more)]).toEqual([1, [], []]);
+});
+
+test("chunks pass over a disk that is low on inodes, and leave the last ones alone", () => {
+  const { own, more, attach, fill } = bench();
+  const leave = (files: SimFiles, freeInodes: number): void => {
+    const space = { ...files.space(), freeInodes, totalInodes: 1_000_000 };
+    files.space = () => space;
+  };
+  attach();
+  leave(more, 5_000);
+  fill();
+  expect([idsOn(own).length, idsOn(more).length]).toEqual([COUNT, 0]);
+  leave(own, RESERVE_INODES);
+  leave(more, RESERVE_INODES + 3);
+  fill();
+  expect([idsOn(own).length, idsOn(more).length]).toEqual([COUNT, 3]);
 });

@@ -126,6 +126,8 @@ export const dataDisk = {
   isSeparate: flag,
   freeBytes: orNull(number),
   totalBytes: orNull(number),
+  freeInodes: optional(number),
+  totalInodes: optional(number),
   sharesWith: orNull(text),
   sameAs: optional(text),
   isStranded: optional(flag),

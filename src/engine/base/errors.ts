@@ -456,7 +456,7 @@ export const errorTable = {
     507,
     true,
     "the disk is full, or too nearly full to accept more writes",
-    "free some disk space; accepted data is kept, and reads still work",
+    "free some disk space or inodes (on a node, `cairn doctor` says how); accepted data is kept, and reads still work",
   ),
   BACKUP_FULL: row(
     6,
@@ -724,7 +724,7 @@ export const errorTable = {
     507,
     true,
     "too few nodes have disk space for an object's data",
-    "delete objects and run `cairn s3 gc`, or add space; reads and deletes still work",
+    "delete objects and run `cairn s3 gc --grace 0`, or add space or inodes; reads and deletes still work",
   ),
   TABLE_SESSION_OVER: row(
     6,

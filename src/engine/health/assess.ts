@@ -91,7 +91,7 @@ export function examine(gathered: Gathered, time: Date): Assessment {
     s3: degradedBy(assessS3(seen, s3, isS3Unknown, of("s3")), unfinished?.s3),
   };
   const problems = [
-    ...nodeProblems(seen, time),
+    ...nodeProblems(seen, volumes ?? [], time),
     ...clockProblems(gathered.reports),
     ...Object.values(verdicts).flatMap((verdict) => verdict.problems),
   ];

@@ -2,18 +2,24 @@
  * The part of the health model that judges a node's data disks (docs/deployment.md). Pure.
  */
 import { shellWord, sizeText } from "../base/text.ts";
+import { filesLeftIn, isLowOnInodes } from "../host/disks.ts";
 import type { DiskOverview, Problem } from "./overview.ts";
+import { dataDiskFix, type Holdings, INODES_FIX } from "./space.ts";
 
 const GIVE_UP =
   "to give up its data instead, put it back in [data] dirs, and take it off again ten seconds later";
 
-export function diskProblems(node: string, disks: readonly DiskOverview[]): Problem[] {
+export function diskProblems(
+  node: string,
+  disks: readonly DiskOverview[],
+  holdings: Holdings = { chunkBytes: null, mirrorBytes: 0 },
+): Problem[] {
   const hasRoom = disks.some(({ state }) => state === "ok");
   return disks.flatMap((disk): Problem[] => {
     const { dir, state, reason, isSeparate, freeBytes, totalBytes, sameAs, isStranded } = disk;
-    const problem = (what: string, fix: string): Problem[] => {
+    const problem = (what: string, fix: string, condition: string = state): Problem[] => {
       const text = `the disk ${dir} of node ${node} ${what}`;
-      const gist = `a data disk of node ${node} is ${state}`;
+      const gist = `a data disk of node ${node} is ${condition}`;
       return isStranded === true
         ? [
             {
@@ -49,7 +55,15 @@ export function diskProblems(node: string, disks: readonly DiskOverview[]): Prob
         const free = `${sizeText(freeBytes ?? 0)} of ${sizeText(totalBytes ?? 0)} are free`;
         // The node's directory has a problem of its own for that.
         if (!isSeparate) return [];
-        return problem(`is full: ${reason ?? free}`, `enlarge it, delete data, or ${addDisk}`);
+        return problem(
+          `is full: ${reason ?? free}`,
+          filesLeftIn(disk) <= 0 ? INODES_FIX : dataDiskFix(holdings),
+        );
+      }
+      case "ok": {
+        if (!isSeparate || !isLowOnInodes(disk)) return [];
+        const what = `has ${disk.freeInodes} of ${disk.totalInodes} inodes free, and will soon take no new data`;
+        return problem(what, INODES_FIX, "low on inodes");
       }
       case "emptying":
         return hasRoom ? [] : problem("cannot be emptied: no other disk has room", addDisk);

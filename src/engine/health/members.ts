@@ -5,11 +5,13 @@
 
 import { type NodeStatus, releaseOf, runOf } from "../admin/answers.ts";
 import { shellWord, sizeText } from "../base/text.ts";
+import { isLowOnInodes } from "../host/disks.ts";
 import { METRICS, type MetricName, metricSum } from "../http/metrics.ts";
 import type { Reservation } from "../paxos/reservation.ts";
 import { diskProblems } from "./disks.ts";
-import { type NodeOverview, type Problem, REQUEST_SERVICES } from "./overview.ts";
+import { type NodeOverview, type Problem, REQUEST_SERVICES, type SeenVolume } from "./overview.ts";
 import { isRefusal, type NodeReport } from "./reports.ts";
+import { hasBulkInOwnDir, holdingsOf, INODES_FIX, ownDiskFix } from "./space.ts";
 
 /** A node, with what it reported. The report is empty if it did not answer. */
 export type SeenNode = NodeOverview &
@@ -29,10 +31,6 @@ export type Seen = {
   /** Between nodes that are reached otherwise. */
   readonly brokenLinks: readonly { readonly from: string; readonly to: string }[];
 };
-
-/** Fewer free inodes than this, or than this share, are a problem. */
-const INODES_MIN = 100;
-const INODES_SHARE_MIN = 0.01;
 
 /** The metrics that tell of faults, by the release that added them. */
 const FAULT_METRICS: readonly (readonly MetricName[])[] = [
@@ -196,6 +194,8 @@ function answeringNode({ admin, metrics }: NodeReport, status: NodeStatus): Node
             totalInodes: sum(METRICS.diskInodes),
           },
     disks: (status.disks ?? []).map((disk) => ({
+      freeInodes: undefined,
+      totalInodes: undefined,
       sameAs: undefined,
       isStranded: undefined,
       ...disk,
@@ -227,7 +227,11 @@ const FIREWALL_FIX = "run `cairn doctor`, and check the peer addresses and firew
 export const cannotReach = (from: string, to: string): string =>
   `node ${from} cannot reach node ${to}`;
 
-export function nodeProblems({ nodes, leader, leaving, brokenLinks }: Seen, time: Date): Problem[] {
+export function nodeProblems(
+  { nodes, leader, leaving, brokenLinks }: Seen,
+  volumes: readonly SeenVolume[],
+  time: Date,
+): Problem[] {
   const states = nodes.flatMap(({ id: node, state, detail, isReached, status, gap }): Problem[] => {
     if (detail !== null) {
       const text = `node ${node} is ${state}: ${detail}`;
@@ -260,11 +264,16 @@ export function nodeProblems({ nodes, leader, leaving, brokenLinks }: Seen, time
     const text = `node ${node} is being removed, and takes no new objects or log entries; ${fix}`;
     return { check: "health", node, text, gist: `node ${node} is being removed`, fix };
   });
-  return [...states, ...links, ...removals, ...nodes.flatMap((node) => localProblems(node, time))];
+  return [
+    ...states,
+    ...links,
+    ...removals,
+    ...nodes.flatMap((node) => localProblems(node, volumes, time)),
+  ];
 }
 
 /** Problems of a node that do not show in its readiness. */
-function localProblems(seen: SeenNode, time: Date): Problem[] {
+function localProblems(seen: SeenNode, volumes: readonly SeenVolume[], time: Date): Problem[] {
   const { id: node, status, disk, certificateExpires } = seen;
   const problems: Problem[] = [];
   const add = (check: Problem["check"], gist: string, text: string, fix: string): void =>
@@ -288,7 +297,8 @@ function localProblems(seen: SeenNode, time: Date): Problem[] {
     );
   const isNamed = (folder: string): boolean =>
     seen.disks.some(({ dir, state }) => state === "stalled" && dir.endsWith(`/${folder}`));
-  problems.push(...diskProblems(node, seen.disks));
+  const holdings = holdingsOf(node, seen.metrics, volumes);
+  problems.push(...diskProblems(node, seen.disks, holdings));
   for (const folder of ["volumes", "chunks"])
     if (isSet(seen, METRICS.dataDiskStalled, folder) && !isNamed(folder))
       add(
@@ -303,16 +313,18 @@ function localProblems(seen: SeenNode, time: Date): Problem[] {
       "disk",
       `node ${node} is low on disk space`,
       `node ${node} is low on disk space${free ?? ""}, and rejects new log entries`,
-      `free at least 5% and 1 GiB: enlarge the disk, or delete data and run \`cairn debug store compact ${shellWord(node)}\``,
+      ownDiskFix(node, seen.disks, holdings),
     );
   }
   const { freeInodes = 0, totalInodes = 0 } = disk ?? {};
-  if (totalInodes > 0 && freeInodes < Math.max(INODES_MIN, totalInodes * INODES_SHARE_MIN))
+  if (isLowOnInodes({ freeInodes, totalInodes }))
     add(
       "disk",
       `node ${node} is low on inodes`,
       `node ${node} has ${freeInodes} of ${totalInodes} inodes free; without any it cannot create files`,
-      "delete files on that file system, or move the node to one with more inodes",
+      hasBulkInOwnDir(seen.disks)
+        ? INODES_FIX
+        : "delete files on that file system, or move the node to one with more inodes",
     );
   if (Date.parse(certificateExpires ?? "") <= time.getTime()) {
     const text = `the certificate of node ${node} expired at ${certificateExpires}`;

@@ -181,6 +181,9 @@ export type DiskOverview = {
   /** Null while it is out of use. */
   readonly freeBytes: number | null;
   readonly totalBytes: number | null;
+  /** Releases before 0.6.0 do not report the inodes. */
+  readonly freeInodes: number | undefined;
+  readonly totalInodes: number | undefined;
   /** For one of `[data] dirs`: another directory of the node on the same file system. */
   readonly sharesWith: string | null;
   /** For a foreign disk: the directory under which the node has its files already. */

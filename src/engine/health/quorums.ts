@@ -21,6 +21,8 @@ export type JudgedQuorum = Quorum & {
   readonly service: Service;
   /** Members that are neither available nor known to have a fault. */
   readonly unknown: readonly string[];
+  /** The members that run and are reached, whether or not they work. */
+  readonly reached: readonly string[];
   /** What stops without it. */
   readonly loss: string;
   /** What to do if it lacks a margin even with all of its members. */
@@ -50,7 +52,8 @@ export function quorumsOf(
       );
     const available = having(false);
     const margin = available.length - needed;
-    return { ...rest, members, available, unknown: having(true), needed, margin };
+    const reached = members.filter((id) => nodes.some((node) => node.id === id && node.isReached));
+    return { ...rest, members, available, reached, unknown: having(true), needed, margin };
   };
   const withRole = (role: string): string[] =>
     nodes.filter(({ roles }) => roles.includes(role)).map(({ id }) => id);
@@ -152,9 +155,14 @@ export const quorumGist = (quorum: JudgedQuorum): string =>
   `${quorum.name} has ${isLost(quorum) ? "lost its quorum" : "no node to spare"}`;
 
 /** What restores the margin. */
-export function quorumFix({ members, available, grow }: JudgedQuorum): string {
+export function quorumFix({ members, available, reached, grow }: JudgedQuorum): string {
   const missing = members.filter((id) => !available.includes(id));
-  return missing.length === 0
-    ? grow
-    : `bring back ${missing.join(", ")}, and stop no other node until then`;
+  if (missing.length === 0) return grow;
+  const running = missing.filter((id) => reached.includes(id));
+  const absent = missing.filter((id) => !reached.includes(id));
+  const steps = [
+    ...(absent.length > 0 ? [`bring back ${absent.join(", ")}`] : []),
+    ...(running.length > 0 ? [`fix the other findings about ${running.join(", ")}`] : []),
+  ];
+  return `${steps.join(", ")}, and stop no other node until then`;
 }

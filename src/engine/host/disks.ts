@@ -3,13 +3,25 @@
  * them while the service runs.
  */
 import type { EngineError } from "../base/errors.ts";
-import type { Space } from "../store/os/file-system.ts";
+import type { Inodes, Space } from "../store/os/file-system.ts";
 import type { Files } from "./files.ts";
 
 /** Of `[data] dirs`. */
 export const DATA_DIRS_MAX = 32;
 /** As many again may be being emptied. */
 export const DISK_SLOTS = 2 * DATA_DIRS_MAX;
+
+/** New chunks and mirrors leave this many inodes to the merge, the mirrors' journals and the node's own files. */
+export const RESERVE_INODES = 64;
+/** A disk with fewer free inodes than this count or share is reported, and is chosen last. */
+const LOW_INODES = { count: 100, share: 0.01 };
+
+/** How many more files the disk takes for new data. */
+export const filesLeftIn = ({ freeInodes = 0, totalInodes = 0 }: Inodes): number =>
+  totalInodes > 0 ? freeInodes - RESERVE_INODES : Number.POSITIVE_INFINITY;
+
+export const isLowOnInodes = ({ freeInodes = 0, totalInodes = 0 }: Inodes): boolean =>
+  totalInodes > 0 && freeInodes < Math.max(LOW_INODES.count, totalInodes * LOW_INODES.share);
 
 export type DataConfig = {
   /** Absolute paths. */

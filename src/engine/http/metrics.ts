@@ -34,6 +34,7 @@ export const METRICS = {
   s3Requests: "cairn_s3_requests_total",
   chunkIoBytes: "cairn_chunk_io_bytes_total",
   chunkBytes: "cairn_chunk_bytes",
+  chunkStoredBytes: "cairn_chunk_stored_bytes",
   chunkStoreFull: "cairn_chunk_store_full",
   chunksLost: "cairn_chunks_lost",
   chunkCopiesMissing: "cairn_chunk_copies_missing",

@@ -25,8 +25,6 @@ import type { ReplicaView } from "./replica-view.ts";
 type Status = Sent<typeof nodeStatus>;
 
 export type DiskSpace = Space & {
-  readonly freeInodes: number;
-  readonly totalInodes: number;
   /** The store refuses puts. */
   readonly isFull: boolean;
 };
@@ -200,8 +198,8 @@ const spaceMetrics = (space: DiskSpace): readonly Metric[] => [
   gauge(METRICS.diskFull, "1 while the store has no room for puts.", space.isFull),
   gauge(METRICS.diskFreeBytes, "Free space for the node's directory.", space.freeBytes),
   gauge(METRICS.diskSizeBytes, "Size of that file system.", space.totalBytes),
-  gauge(METRICS.diskFreeInodes, "Its free inodes.", space.freeInodes),
-  gauge(METRICS.diskInodes, "All its inodes; 0 if it has no fixed number.", space.totalInodes),
+  gauge(METRICS.diskFreeInodes, "Its free inodes.", space.freeInodes ?? 0),
+  gauge(METRICS.diskInodes, "All its inodes; 0 if it has no fixed number.", space.totalInodes ?? 0),
 ];
 
 function paxosMetrics(replica: ReplicaView): readonly Metric[] {

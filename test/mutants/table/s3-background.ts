@@ -3,6 +3,7 @@ import type { Mutant } from "../mutant.ts";
 
 type Edit = Mutant["edits"][number];
 const [QUEUE, WALK] = ["s3/garbage-queue.test.ts", "s3/walk.long.test.ts"];
+const [SAMPLE, DISKS] = ["s3/sample.test.ts", "s3/chunk-disks.test.ts"];
 
 const seeded = (name: string, edit: Edit): Mutant => ({
   name: `table.${name}`,
@@ -37,6 +38,31 @@ export const backgroundMutants: readonly Mutant[] = [
     "this.landmarks.chunks()",
     "[]",
   ]),
+  tested("sample-never-changes", SAMPLE, "each sample is another", [
+    "s3/chunks/chunk-rows",
+    "ports.random()",
+    "1",
+  ]),
+  tested("missing-copy-begins-no-check", SAMPLE, "one missing copy", [
+    "s3/chunks/check",
+    "|| «this.hasSeenLoss»;",
+    "false",
+  ]),
+  tested("row-removed-without-file", DISKS, "keeps its row", [
+    "s3/chunks/store",
+    'if (!this.takesRows) { «yield* this.laneOf(chunk).call("copy", chunk, sources);»',
+    'try { yield* this.laneOf(chunk).call("copy", chunk, sources); } catch {}',
+  ]),
+  tested("chunks-take-last-inodes", DISKS, "low on inodes", [
+    "s3/chunks/room",
+    "this.leftFiles--;",
+    ";",
+  ]),
+  tested("resent-part-is-invalid", "s3/slow-answer.test.ts", "a part overtakes", [
+    "s3/api/multipart",
+    'asRace("InvalidPart")',
+    'asRace("NoSuchKey")',
+  ]),
   seeded("walk-without-sweep", ["s3/chunks/node", "yield* this.collector.sweepSoon();", ";"]),
   tested("queue-erased-early", QUEUE, "for a node that is down", [
     "s3/metadata/garbage",
@@ -70,12 +96,12 @@ export const backgroundMutants: readonly Mutant[] = [
   ]),
   tested("sample-ignored", WALK, "looks at a sample", [
     "s3/chunks/check",
-    "yield* repairer.lacksAny(sample.filter(isPassed))",
+    "(yield* repairer.newlyMissing(passed)).length > 0",
     "false",
   ]),
   tested("sample-lacks-newest", WALK, "looks at a sample", [
     "s3/chunks/chunk-rows",
-    "found.size < SAMPLE.oldestCount",
+    "oldest.length < WHOLE_COUNT",
     "true",
   ]),
   tested("refill-begins-again", WALK, "a refill tells", [
@@ -85,7 +111,7 @@ export const backgroundMutants: readonly Mutant[] = [
   ]),
   tested("refilled-part-not-sampled", WALK, "a refill begins again", [
     "s3/chunks/check",
-    "id < was.pass.from",
+    "id < pass.from",
     "false",
   ]),
   tested("ready-before-owed", WALK, "the others rest", [

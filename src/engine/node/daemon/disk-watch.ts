@@ -3,10 +3,9 @@
  * room again, and releases the store snapshots of dead processes.
  */
 
-import { statfsSync } from "node:fs";
 import { join } from "node:path";
 import type { DiskSpace } from "../../operations/report.ts";
-import { spaceIn } from "../../store/os/file-system.ts";
+import { spaceOf } from "../../store/os/file-system.ts";
 import type { EventLog } from "../events/event-log.ts";
 import { BEAT_MS, repeatEvery } from "../os/beat.ts";
 import type { Disk } from "../store/disk.ts";
@@ -57,9 +56,7 @@ export class DiskWatch {
     const { dir, disk, events, onSpace } = this.options;
     this.isJournalReserved ||= reserveJournal(join(dir, JOURNAL_FILE));
     this.isCrowded = disk.isCrowded();
-    const found = statfsSync(dir);
-    const inodes = { freeInodes: found.ffree, totalInodes: found.files };
-    this.space = { ...spaceIn(found), ...inodes, isFull: disk.storeRoomBytes() <= 0 };
+    this.space = { ...spaceOf(dir), isFull: disk.storeRoomBytes() <= 0 };
     const low = disk.isNearlyFull();
     if (low === this.isSpaceLow) return;
     if (low)

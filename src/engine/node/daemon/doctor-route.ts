@@ -33,7 +33,11 @@ export function doctorRoute(node: NodeConfig): () => Promise<Result<"GET /doctor
       id: node.self.name,
       receivedMs,
       peers,
-      disk: { ...space, isLow: isNearlyFull(space) },
+      disk: {
+        freeBytes: space.freeBytes,
+        totalBytes: space.totalBytes,
+        isLow: isNearlyFull(space),
+      },
       exposedFiles: exposedFiles(node.dir, node),
       openPorts: CLIENT_PORTS.flatMap((name) => {
         const at = node.listen[name];

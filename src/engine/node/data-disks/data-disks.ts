@@ -11,6 +11,7 @@ import { promised, taskOf } from "../../host/task.ts";
 import { type Metric, metric } from "../../http/metrics.ts";
 import { CHECK_DISKS_MS, DiskSet } from "../../operations/disks/disk-set.ts";
 import type { DiskLocation } from "../../operations/disks/sight.ts";
+import type { Space } from "../../store/os/file-system.ts";
 import { CONFIG_FILE, loadSettings, type NodeSettings } from "../config/config.ts";
 import { watchFiles } from "../config/file-watch.ts";
 import type { StallWatch } from "../daemon/stall-watch.ts";
@@ -95,9 +96,9 @@ export class DataDisks extends DiskSet {
 
   metrics(): Metric[] {
     const disks = this.status();
-    const bytes = (name: string, help: string, field: "freeBytes" | "totalBytes"): Metric => {
+    const byDisk = (name: string, help: string, field: keyof Space): Metric => {
       const samples = disks.flatMap(({ dir, [field]: value }) =>
-        value === null ? [] : { labels: { dir }, value },
+        value == null ? [] : { labels: { dir }, value },
       );
       return metric("gauge", name, help, samples);
     };
@@ -108,8 +109,14 @@ export class DataDisks extends DiskSet {
         "1 for the state that a disk for chunks or mirrors is in.",
         disks.map(({ dir, state }) => ({ labels: { dir, state }, value: 1 })),
       ),
-      bytes("cairn_data_disk_free_bytes", "Free space of such a disk while in use.", "freeBytes"),
-      bytes("cairn_data_disk_size_bytes", "Size of its file system.", "totalBytes"),
+      byDisk("cairn_data_disk_free_bytes", "Free space of such a disk while in use.", "freeBytes"),
+      byDisk("cairn_data_disk_size_bytes", "Size of its file system.", "totalBytes"),
+      byDisk("cairn_data_disk_free_inodes", "Its free inodes.", "freeInodes"),
+      byDisk(
+        "cairn_data_disk_inodes",
+        "All its inodes; 0 if it has no fixed number.",
+        "totalInodes",
+      ),
     ];
   }
 

@@ -39,7 +39,6 @@ export async function look(nodeDir: string, place: DiskLocation, isKnown: boolea
   const mayHaveMark = exists && (!isOwn || isMounted || isKnown);
   const mark = mayHaveMark ? await readMark(dir).catch(damaged) : null;
   const content = exists && !isOwn && mark === null ? await contentOf(place) : null;
-  const hasInodes = system.files === 0 || system.ffree > 0;
   const folders = await lookAtFolders(place, !isOwn && mark === null);
   return {
     exists,
@@ -47,7 +46,6 @@ export async function look(nodeDir: string, place: DiskLocation, isKnown: boolea
     device,
     isMounted,
     space: spaceIn(system),
-    hasInodes,
     mark,
     content,
     ...folders,

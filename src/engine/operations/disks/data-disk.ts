@@ -3,6 +3,7 @@
  * found to `nextPhase`.
  */
 import type { DiskOverview } from "../../health/overview.ts";
+import { filesLeftIn } from "../../host/disks.ts";
 import { Future, spawn, type Task } from "../../host/task.ts";
 import { reserveOf } from "../../s3/chunks/room.ts";
 import { codeOf, isNoSpace } from "../../store/os/file-system.ts";
@@ -114,7 +115,9 @@ export class NodeDisk {
   }
 
   get takesNew(): boolean {
-    return this.phase.name === "serving" && this.sight?.hasInodes === true;
+    return (
+      this.phase.name === "serving" && this.sight !== null && filesLeftIn(this.sight.space) > 0
+    );
   }
 
   /** The node can forget it: it has been emptied, or it has left the list without ever being used. */
@@ -140,11 +143,11 @@ export class NodeDisk {
       return { state, reason };
     }
     if (!this.isListed) return { state: "emptying", reason: null };
-    const { space, hasInodes } = this.sight;
+    const { space } = this.sight;
     const keptBytes = this.place.folders.includes("chunks")
       ? reserveOf(space) + FULL_BYTES
       : 2 * VOLUME_LIMITS.reserveBytes;
-    if (!hasInodes) return { state: "full", reason: "it has no free inodes" };
+    if (filesLeftIn(space) <= 0) return { state: "full", reason: "it has too few free inodes" };
     return { state: space.freeBytes < keptBytes ? "full" : "ok", reason: null };
   }
 

@@ -156,7 +156,12 @@ export class DiskSet {
 
   private overviewOf(disk: NodeDisk): DiskOverview {
     const { place, sight, use, isSeparate } = disk;
-    const { freeBytes = null, totalBytes = null } = (use !== null && sight?.space) || {};
+    const {
+      freeBytes = null,
+      totalBytes = null,
+      freeInodes,
+      totalInodes,
+    } = (use !== null && sight?.space) || {};
     const sharer = this.disks
       .slice(0, this.disks.indexOf(disk))
       .find((other) => other.use !== null && other.sight?.device === sight?.device);
@@ -168,6 +173,8 @@ export class DiskSet {
       isSeparate,
       freeBytes,
       totalBytes,
+      freeInodes,
+      totalInodes,
       sharesWith,
       sameAs: disk.trouble?.sameAs,
       isStranded: disk.phase.name === "stranded" && !place.isOwn,

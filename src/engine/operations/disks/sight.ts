@@ -34,7 +34,6 @@ export type Sight = {
   /** Whether it is on another file system than the node's directory. */
   readonly isMounted: boolean;
   readonly space: Space;
-  readonly hasInodes: boolean;
   readonly mark: Mark | "damaged" | null;
   /** What a further directory without a mark holds. */
   readonly content: "node" | "data" | null;

@@ -261,6 +261,11 @@ export function s3Metrics(
       states.map(([state, { bytes }]) => ({ labels: { state }, value: bytes })),
     ),
     gauge(
+      METRICS.chunkStoredBytes,
+      "About how many bytes of chunks this node has now, with their garbage.",
+      table.collector.storedBytes,
+    ),
+    gauge(
       METRICS.chunkStoreFull,
       "1 while this node has no room for a new chunk.",
       !table.store.hasRoomForFile(table.ports.settings.blockBytes),

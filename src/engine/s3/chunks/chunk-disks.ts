@@ -4,7 +4,7 @@
  * looks for room and a reader looks for the chunk. Hot path.
  */
 import { EngineError } from "../../base/errors.ts";
-import type { DataDisk, Disks } from "../../host/disks.ts";
+import { type DataDisk, type Disks, isLowOnInodes } from "../../host/disks.ts";
 import { sleep } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
 import type { ChunkId } from "../metadata/schema.ts";
@@ -52,16 +52,21 @@ export class ChunkDisks {
 
   /** `bytes` is the chunk's size on disk, if that is known. Throws CHUNK_FULL. */
   stage(id: ChunkId, bytes = 0): ChunkDraft {
-    const order = this.orderOf(id);
+    const order = this.orderOf(id).filter(
+      ({ disk, chunks }) => disk.takesNew && chunks.room.hasFile(),
+    );
+    if (order.length === 0)
+      throw new EngineError("CHUNK_FULL", "no data disk is in use and has inodes to spare");
     const withRoom = (wanted: number): ChunkDisk | undefined =>
-      order.find(({ disk, chunks }) => disk.takesNew && (wanted === 0 || chunks.room.has(wanted)));
+      order.find(({ chunks }) => wanted === 0 || chunks.room.has(wanted));
+    const isRoomy = ({ disk, chunks }: ChunkDisk): boolean =>
+      chunks.room.has(bytes + ROOMY_BYTES) && !isLowOnInodes(disk.files.space());
     const best =
-      order.length === 1
+      this.all.length === 1
         ? withRoom(bytes)
-        : (withRoom(bytes + ROOMY_BYTES) ?? withRoom(bytes || this.ports.settings.blockBytes));
-    if (!order.some(({ disk }) => disk.takesNew))
-      throw new EngineError("CHUNK_FULL", "no data disk is in use");
+        : (order.find(isRoomy) ?? withRoom(bytes || this.ports.settings.blockBytes));
     if (best === undefined) throw diskFull();
+    best.chunks.room.countFile();
     return best.chunks.stage(id);
   }
 

@@ -1,8 +1,9 @@
 /**
- * The space that chunks may take. Some is kept free so that metadata, and with it deletes, can still
+ * The bytes and inodes that chunks may take. Some is kept free so that metadata, and with it deletes, can still
  * be written. Each thread measures the disk for itself, and counts what it has taken since.
  */
 import { EngineError } from "../../base/errors.ts";
+import { filesLeftIn } from "../../host/disks.ts";
 import type { Files } from "../../host/files.ts";
 import type { Space } from "../../store/os/file-system.ts";
 
@@ -23,6 +24,7 @@ export class Room {
   private readonly freePageBytes: () => number;
   private measured: Space | null = null;
   private leftBytes = 0;
+  private leftFiles = 0;
 
   /** `freePageBytes` gives the space that deleted rows have left inside a database. */
   constructor(files: Files, freePageBytes: () => number = () => 0) {
@@ -32,20 +34,34 @@ export class Room {
 
   /** Whether this many bytes would fit now. */
   has(bytes: number): boolean {
-    const space = this.files.space();
-    if (space !== this.measured) {
-      const reserve = reserveOf(space);
-      // Free pages may be too scattered to use, so half of the reserve is kept in any case.
-      const pages = space.freeBytes < 2 * reserve ? this.freePageBytes() : 0;
-      this.measured = space;
-      this.leftBytes = space.freeBytes - reserve + Math.min(pages, reserve / 2);
-    }
+    this.measure();
     return bytes <= this.leftBytes;
+  }
+
+  /** Whether an inode is left for one more chunk. */
+  hasFile(): boolean {
+    this.measure();
+    return this.leftFiles > 0;
+  }
+
+  countFile(): void {
+    this.leftFiles--;
   }
 
   /** Throws CHUNK_FULL. */
   take(bytes: number): void {
     if (!this.has(bytes)) throw diskFull();
     this.leftBytes -= bytes;
+  }
+
+  private measure(): void {
+    const space = this.files.space();
+    if (space === this.measured) return;
+    const reserve = reserveOf(space);
+    // Free pages may be too scattered to use, so half of the reserve is kept in any case.
+    const pages = space.freeBytes < 2 * reserve ? this.freePageBytes() : 0;
+    this.measured = space;
+    this.leftBytes = space.freeBytes - reserve + Math.min(pages, reserve / 2);
+    this.leftFiles = filesLeftIn(space);
   }
 }

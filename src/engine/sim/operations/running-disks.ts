@@ -19,7 +19,7 @@ import type { Machine } from "./machine.ts";
 type Service = Pick<SimHost, "disks" | "ownDisk" | "files" | "plan" | "isStarted">;
 type Node = Machine & Pick<DiskPorts, "events">;
 
-const NO_LINKS = { exists: true, hasInodes: true, innerMarks: [], folderIds: [], brokenLink: null };
+const NO_LINKS = { exists: true, innerMarks: [], folderIds: [], brokenLink: null };
 const brokenDisk = (): EngineError => new EngineError("FAILED", "cannot write: EIO");
 
 export const hasData = (files: SimFiles, folder: DataFolder): boolean =>

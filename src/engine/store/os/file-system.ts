@@ -7,7 +7,12 @@ import { open } from "node:fs/promises";
 import { constants } from "node:os";
 import { fromLibc } from "./libc.ts";
 
-export type Space = { readonly freeBytes: number; readonly totalBytes: number };
+/** A file system without a fixed number of inodes has no counts, or 0 of 0. */
+export type Inodes = {
+  readonly freeInodes?: number | undefined;
+  readonly totalInodes?: number | undefined;
+};
+export type Space = Inodes & { readonly freeBytes: number; readonly totalBytes: number };
 
 export const codeOf = (error: unknown): unknown =>
   error instanceof Error && "code" in error ? error.code : undefined;
@@ -116,9 +121,16 @@ export function spaceIn(found: {
   readonly blocks: number;
   readonly bsize: number;
   readonly frsize?: number;
+  readonly ffree?: number;
+  readonly files?: number;
 }): Space {
   const unitBytes = found.frsize || found.bsize;
-  return { freeBytes: found.bavail * unitBytes, totalBytes: found.blocks * unitBytes };
+  return {
+    freeBytes: found.bavail * unitBytes,
+    totalBytes: found.blocks * unitBytes,
+    freeInodes: found.ffree,
+    totalInodes: found.files,
+  };
 }
 
 /** Two paths lead to one file or folder exactly if this is equal. An inode may need all 64 bits. */

@@ -2,7 +2,9 @@
  * The disks of a lane as its mirrors see them (docs/design/disks.md). A mirror lives on one of them,
  * and gets a host whose files are that disk's.
  */
+
 import type { DataDisk } from "../../host/disks.ts";
+import { isLowOnInodes } from "../../host/disks.ts";
 import type { Files } from "../../host/files.ts";
 import { Future, firstOf } from "../../host/task.ts";
 import type { MirrorHost, VolumeHost } from "../host.ts";
@@ -73,8 +75,9 @@ export class Homes {
   best(roomBytesMin = Number.NEGATIVE_INFINITY): Home | undefined {
     const taking = this.all.filter(({ disk }) => disk.takesNew);
     const shareOf = ({ budget }: Home): number => budget.roomBytes() / (budget.mirrorCount + 1);
+    const lowOf = ({ disk }: Home): number => Number(isLowOnInodes(disk.files.space()));
     return taking
       .filter(({ budget }) => budget.roomBytes() >= roomBytesMin)
-      .sort((a, b) => shareOf(b) - shareOf(a))[0];
+      .sort((a, b) => lowOf(a) - lowOf(b) || shareOf(b) - shareOf(a))[0];
   }
 }

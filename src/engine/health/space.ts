@@ -1,0 +1,59 @@
+/**
+ * The advice for a disk that is short of space or inodes (docs/reference/health.md): what the node
+ * keeps, and the commands that give that space back. Pure.
+ */
+import { shellWord, sizeText } from "../base/text.ts";
+import { METRICS, metricSum } from "../http/metrics.ts";
+import type { DiskOverview, SeenVolume } from "./overview.ts";
+
+/** Without `--grace 0`, the data of deleted objects stays for an hour. */
+const FREE_OBJECTS = "delete objects and their old versions, then run `cairn s3 gc --grace 0`";
+
+export const INODES_FIX = `each chunk file of S3 takes an inode: ${FREE_OBJECTS}; or delete other programs' files there, or add a disk to [data] dirs`;
+
+/** What a node keeps on all its disks together. `chunkBytes` is null if its release does not tell. */
+export type Holdings = { readonly chunkBytes: number | null; readonly mirrorBytes: number };
+
+export const holdingsOf = (
+  id: string,
+  metrics: string,
+  volumes: readonly SeenVolume[],
+): Holdings => ({
+  chunkBytes: metricSum(metrics, METRICS.chunkStoredBytes),
+  mirrorBytes: volumes
+    .filter(({ mirrors }) => mirrors.some(({ node }) => node === id))
+    .reduce((sum, { allocatedBytes }) => sum + (allocatedBytes ?? 0), 0),
+});
+
+/** The larger one comes first. Both are always named, since a count may lag or be missing. */
+function bulkAdvice({ chunkBytes, mirrorBytes }: Holdings): string[] {
+  const amount = (bytes: number | null): string =>
+    bytes ? ` (about ${sizeText(bytes)} on this node)` : "";
+  const objects = `for objects and their garbage${amount(chunkBytes)}, ${FREE_OBJECTS}`;
+  const volumes = `for volumes${amount(mirrorBytes)}, delete snapshots or volumes`;
+  return mirrorBytes > (chunkBytes ?? 0) ? [volumes, objects] : [objects, volumes];
+}
+
+export const dataDiskFix = (holdings: Holdings): string =>
+  ["enlarge it, add a disk to [data] dirs, or free space", ...bulkAdvice(holdings)].join("; ");
+
+/** Whether chunks or mirrors may share the file system of the node's directory. */
+export const hasBulkInOwnDir = (disks: readonly DiskOverview[]): boolean =>
+  disks.length === 0 ||
+  disks.some(({ isSeparate, sharesWith, state }) =>
+    isSeparate
+      ? sharesWith !== null && !disks.some(({ dir }) => dir === sharesWith)
+      : state !== "empty",
+  );
+
+export const ownDiskFix = (
+  node: string,
+  disks: readonly DiskOverview[],
+  holdings: Holdings,
+): string =>
+  [
+    "enlarge the disk, or free at least 5% and 1 GiB",
+    ...(hasBulkInOwnDir(disks) ? bulkAdvice(holdings) : []),
+    `for keys and small objects, delete some, then run \`cairn debug store compact ${shellWord(node)}\``,
+    "the log never shrinks",
+  ].join("; ");
