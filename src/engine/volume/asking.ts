@@ -101,20 +101,22 @@ export function* askPaxos<Kind extends Answer["kind"]>(
   throw refusalError(answer);
 }
 
-/** Throws UNAVAILABLE unless these nodes are known to run this release. */
-export function checkUpgraded(presences: Presences, what: string): void {
+/** Throws UNAVAILABLE unless these nodes are known to run this release. One that is down may have shown that before. */
+export function checkUpgraded(
+  { releases }: Pick<VolumeNode, "releases">,
+  presences: Presences,
+  what: string,
+): void {
   for (const [node, presence] of presences)
-    if (presence === "old" || presence === "down")
+    if (presence === "old" || (presence === "down" && !releases.wasCurrent(node)))
       throw new EngineError(
         "UNAVAILABLE",
         `${what} needs this release on ${node}, which ${presence === "old" ? "runs an older one" : "does not answer"}`,
       );
 }
 
-/** Throws UNAVAILABLE unless every member can read layers. One that is down may have shown that before. */
+/** Throws UNAVAILABLE unless every member can read layers. */
 export function* checkLayersKnown(node: VolumeNode, what: string): Task {
   if (node.maps().some(({ tree }) => tree !== undefined)) return;
-  const presences = [...(yield* node.releases.survey())];
-  const isKnown = node.releases.hasHeardOfUpgrade;
-  checkUpgraded(new Map(presences.filter(([, each]) => !isKnown || each !== "down")), what);
+  checkUpgraded(node, yield* node.releases.survey(), what);
 }

@@ -27,6 +27,8 @@ export type VolumeHost = Omit<Host, "files"> & {
   /** A number that changes when this node's store has applied a change to a volume map. */
   mapCounter(): number;
   layout(): MemberLayout;
+  /** Whether the cluster was founded, restored or finalized under release 0.4.0 or a later one. */
+  wasFinalized(): boolean;
 };
 
 /** What a mirror needs. `files` is the folder of the volumes on its disk. */

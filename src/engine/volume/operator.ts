@@ -79,7 +79,7 @@ export function* createVolume(
   const obstacle = obstacleTo(map, presences);
   if (obstacle !== null)
     throw new EngineError("UNAVAILABLE", `${name} could not be opened: ${obstacle}`);
-  if (map.exclusive !== undefined) checkUpgraded(presences, "an exclusive volume");
+  if (map.exclusive !== undefined) checkUpgraded(node, presences, "an exclusive volume");
   if (yield* isRetired(node, name)) {
     if (draft.reusesName !== true)
       throw new EngineError(
@@ -200,7 +200,7 @@ export function* editVolume(
     } else {
       const presence = yield* node.releases.probe(map.owner as NodeId);
       if (presence === "old")
-        checkUpgraded(new Map([[map.owner, presence]]), `a change of ${name}`);
+        checkUpgraded(node, new Map([[map.owner, presence]]), `a change of ${name}`);
       const leftMs = Math.max(QUICK_MS, untilMs - host.upMs());
       const said =
         presence === "down"
@@ -237,7 +237,7 @@ function checkEdit(node: VolumeNode, map: VolumeMap, edit: Edit, presences: Pres
       `${JSON.stringify(edit.admit)} is not detached from ${map.name}; detached: ${detached.join(", ") || "none"}`,
     );
   if (edited(map, edit).exclusive !== undefined && map.exclusive === undefined)
-    checkUpgraded(presences, "an exclusive volume");
+    checkUpgraded(node, presences, "an exclusive volume");
 }
 
 /** Does not wake a volume that was never used. */

@@ -41,12 +41,14 @@ export class Releases {
   /** When another member last answered a probe. */
   heardMs = 0;
   /** Some member has seen every member run this release. */
-  hasHeardOfUpgrade = false;
+  private hasHeardOfUpgrade = false;
   private readonly host: VolumeHost;
   private readonly calls: Calls;
   private readonly tasks = new Scope();
   /** Holds until the link breaks, which it does when the node restarts. */
   private readonly known = new Map<NodeId, "current" | "old">();
+  /** What each member last said. It outlasts the link. */
+  private readonly lastSaid = new Map<string, "current" | "old">();
   private readonly levels = new Map<NodeId, number>();
   private readonly freeBytes = new Map<string, number>();
   private readonly asking = new Set<NodeId>();
@@ -68,6 +70,13 @@ export class Releases {
       });
     }
     return null;
+  }
+
+  /** Whether a member that is down can read what came after release 0.2.0. */
+  wasCurrent(node: string): boolean {
+    if (this.hasHeardOfUpgrade) return true;
+    const said = this.lastSaid.get(node);
+    return said === undefined ? this.host.wasFinalized() : said === "current";
   }
 
   /** Whether the node is known to take a link from each lane. If that is not known yet, it is asked. */
@@ -97,6 +106,7 @@ export class Releases {
       this.heardMs = this.host.upMs();
     if (reply.kind === "volume.result") {
       this.known.set(node, "current");
+      this.lastSaid.set(node, "current");
       const said = JSON.parse(reply.json) as Probed & { level?: number }; // made by a member
       this.levels.set(node, said.level ?? 0);
       this.freeBytes.set(node, said.freeBytes);
@@ -105,6 +115,7 @@ export class Releases {
     }
     if (!isOld) return "down";
     this.known.set(node, "old");
+    this.lastSaid.set(node, "old");
     return "old";
   }
 

@@ -2,9 +2,11 @@
  * Repeats a running node's work for zones and capacities (docs/deployment.md), and passes the cluster map
  * on to the volumes and the log.
  */
+import { EngineError } from "../../base/errors.ts";
 import { promised } from "../../host/task.ts";
 import type { Zones } from "../../operations/zones.ts";
 import { type ClusterMap, leavingOf, placesOf } from "../../paxos/cluster-map.ts";
+import { finalizedFormatOf } from "../../paxos/finalized.ts";
 import type { NodeConfig } from "../config/config.ts";
 import type { EventLog } from "../events/event-log.ts";
 import type { LogHost } from "../log/log-host.ts";
@@ -33,11 +35,20 @@ export function startZoneChores(parts: ZoneChoreParts): () => void {
   const others = new ZoneFile(node, log);
   const chores = new Chores(events);
   let passedOn: ClusterMap | null = null;
+  const finalizedFormat = (): number => {
+    try {
+      return replica.chosen(finalizedFormatOf);
+    } catch (error) {
+      if (!(error instanceof EngineError)) throw error;
+      return 0; // The store is being synchronised.
+    }
+  };
   const passOn = (): void => {
     const map = replica.map();
     if (map !== passedOn) volumes.setLayout({ places: placesOf(map), leaving: leavingOf(map) });
     passedOn = map;
     others.look(map);
+    volumes.followFinalized(finalizedFormat);
   };
   passOn();
   chores.repeat(LOOK_MS, "zones not followed", async () => passOn());

@@ -26,6 +26,7 @@ export class NodeVolumeHost extends LaneHost implements VolumeHost {
   /** The main thread keeps these two up to date. */
   counter: number;
   memberLayout: MemberLayout = { places: NO_PLACES, leaving: [] };
+  isKnownFinalized = false;
   private readonly messages: VolumeLinks;
 
   constructor(
@@ -52,6 +53,10 @@ export class NodeVolumeHost extends LaneHost implements VolumeHost {
 
   isBacklogged(to: NodeId): boolean {
     return this.messages.isBacklogged(to);
+  }
+
+  wasFinalized(): boolean {
+    return this.isKnownFinalized;
   }
 
   layout(): MemberLayout {

@@ -35,6 +35,7 @@ export type VolumesOfLane = {
   open(mapCounter: number, lane: number, tallies: Float64Array): void;
   setMapCounter(counter: number): void;
   setLayout(layout: MemberLayout): void;
+  setFinalized(): void;
   /** Ends when the connection does, or must move. */
   serveNbd(client: NbdClient): Promise<Moving | null>;
   takePassed(from: NodeId, message: VolumeMessage): void;
@@ -86,6 +87,9 @@ export class VolumeLane {
       },
       setLayout: (layout) => {
         open().host.memberLayout = layout;
+      },
+      setFinalized: () => {
+        open().host.isKnownFinalized = true;
       },
       serveNbd: (client) => open().server.serve(client),
       takePassed: (from, message) =>

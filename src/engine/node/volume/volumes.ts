@@ -54,6 +54,7 @@ export class Volumes {
   private readonly endMapWatch: () => void;
   private mapCounter: number;
   private layout: MemberLayout | null = null;
+  private isFinalized = false;
   private port: LanePort | null = null;
   private isLeft: VolumesOfMain["isLeft"] = () => false;
   private isClosing = false;
@@ -154,6 +155,13 @@ export class Volumes {
     for (const { pipe } of this.opened.values()) pipe.tell("setLayout", layout);
   }
 
+  /** Tells the lanes once the store says that the cluster was finalized. */
+  followFinalized(formatOf: () => number): void {
+    if (this.isFinalized || formatOf() === 0) return;
+    this.isFinalized = true;
+    for (const { pipe } of this.opened.values()) pipe.tell("setFinalized");
+  }
+
   async handOver(): Promise<void> {
     await this.askAll((pipe) => orLate(pipe.call("handOver"), STOP_MS));
   }
@@ -195,6 +203,7 @@ export class Volumes {
     });
     opened.pipe.tell("open", this.mapCounter, lane.number, this.tallies);
     if (this.layout !== null) opened.pipe.tell("setLayout", this.layout);
+    if (this.isFinalized) opened.pipe.tell("setFinalized");
     this.opened.set(lane.number, opened);
     return opened;
   }

@@ -116,6 +116,7 @@ export class VolumeDaemon extends SimHost<VolumeMessage> {
       release: (message) => bodies.releaseAll(message),
       isBacklogged: () => false,
       layout: hooks.layout,
+      wasFinalized: () => this.snap.get("replicated", replicatedKeys.finalized()) !== undefined,
       mapCounter: () => this.snap.wroteAt("replicated", MAPS_CHANGED) ?? 0,
     };
   }

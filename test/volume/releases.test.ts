@@ -1,0 +1,39 @@
+/** What a node concludes about the release of a member that is down. */
+import { expect, test } from "bun:test";
+import type { NodeId } from "../../src/engine/base/ids.ts";
+import { atOnce, promised } from "../../src/engine/host/task.ts";
+import { checkUpgraded } from "../../src/engine/volume/asking.ts";
+import { type Calls, failed } from "../../src/engine/volume/calls.ts";
+import { VOLUME_LIMITS, type VolumeHost } from "../../src/engine/volume/host.ts";
+import { Releases } from "../../src/engine/volume/releases.ts";
+
+const C = "c" as NodeId;
+const REPLIES = {
+  current: { kind: "volume.result", call: 1, json: '{"mayUpgrade":false}' },
+  old: failed(1, "c does not own the volume now"),
+  down: failed(1, "the connection to c broke"),
+};
+
+test.each([
+  ["current", false, true],
+  ["old", true, false],
+  ["down", true, true],
+  ["down", false, false],
+] as const)(
+  "a member that was last %s, with finalized %p, counts as upgraded: %p",
+  async (last, isFinalized, counts) => {
+    const host = {
+      self: "a",
+      limits: VOLUME_LIMITS,
+      upMs: () => 0,
+      wasFinalized: () => isFinalized,
+    };
+    const calls = { reply: () => atOnce(() => REPLIES[last]) };
+    const releases = new Releases(host as unknown as VolumeHost, calls as unknown as Calls);
+    expect(await promised(releases.probe(C))).toBe(last);
+    releases.lost(C);
+    const check = (): void => checkUpgraded({ releases }, new Map([[C, "down"]]), "a snapshot");
+    if (counts) expect(check).not.toThrow();
+    else expect(check).toThrow("needs this release on c");
+  },
+);
