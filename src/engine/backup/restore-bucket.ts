@@ -62,7 +62,7 @@ export async function restoreBucket(
   const { cluster, timeoutMs, progress, note } = into;
   if (!isBucketName(into.name))
     throw new EngineError("BAD_OPTION", `${JSON.stringify(into.name)} is not a valid bucket name`);
-  await using saved = await openSavedBucket(backup, name, progress);
+  const saved = await openSavedBucket(backup, name, progress);
   const copy = {
     ...into,
     gateway: new AnyGateway(cluster, timeoutMs),

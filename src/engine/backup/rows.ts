@@ -3,7 +3,7 @@
  * a change to one row leaves the other pages as they were.
  */
 
-import { compareBytes, equalBytes } from "../base/bytes.ts";
+import { equalBytes } from "../base/bytes.ts";
 import { batchesFrom, type Put } from "../client/store-rows.ts";
 import { UNFINISHED_ROWS, type Unfinished, unfinishedIn } from "../health/unfinished.ts";
 import { registerRecord } from "../paxos/services/register.ts";
@@ -15,10 +15,10 @@ import type { VolumeMap } from "../wire/volume-messages.ts";
 import { ChunkList, hasPrefix } from "./chunk-list.ts";
 import type { Advance } from "./progress.ts";
 import type { Blobs } from "./repository/blobs.ts";
-import { type BlobId, ID_BYTES } from "./repository/keys.ts";
+import type { BlobId } from "./repository/keys.ts";
 import { readList, writeList } from "./repository/lists.ts";
 import type { Manifest } from "./repository/manifest.ts";
-import { Entries } from "./repository/scratch.ts";
+import { prefixesOf, RowSearch } from "./row-search.ts";
 import type { Source } from "./source.ts";
 
 const PAGE_BYTES_MEAN = 4_096;
@@ -133,33 +133,11 @@ export async function* readRows(
 /** The buckets of a backup, and what was unfinished when it was made. A manifest names neither. */
 export async function savedContents(
   blobs: Blobs,
-  { store }: Manifest,
+  manifest: Manifest,
 ): Promise<{ readonly buckets: string[]; readonly unfinished: Unfinished }> {
-  const pages = new Entries(ID_BYTES);
-  for await (const id of readList(blobs, store.list)) pages.add().setFromHex(id);
-  const read = new Map<number, Promise<Put[]>>();
-  const rowsAt = (at: number): Promise<Put[]> =>
-    read.getOrInsertComputed(at, async () =>
-      (await Array.fromAsync(blobs.read([pages.at(at).toHex()]))).flatMap(
-        (page) => decodeBatch(page).batch as readonly Put[],
-      ),
-    );
   const found: Put[] = [];
-  for (const prefix of TELLING) {
-    // The pages are in the order of their keys, so a binary search finds the first with the prefix.
-    let from = 0;
-    for (let to = pages.count; from < to; ) {
-      const middle = (from + to) >>> 1;
-      if ((await rowsAt(middle)).every(({ key }) => compareBytes(key, prefix) < 0))
-        from = middle + 1;
-      else to = middle;
-    }
-    for (let at = from; at < pages.count; at++) {
-      const rows = await rowsAt(at);
-      found.push(...rows.filter(({ key }) => hasPrefix(key, prefix)));
-      if (found.at(-1) !== rows.at(-1)) break;
-    }
-  }
+  const search = await RowSearch.open(blobs, manifest);
+  await search.each(prefixesOf(...TELLING), (row) => found.push(row));
   const buckets = found.filter(({ key }) => hasPrefix(key, prefixes.bucket));
   return {
     buckets: buckets.map(({ key }) => keyParts.name(key)),

@@ -1,46 +1,38 @@
 /**
  * The metadata of one bucket in a backup. Its rows refer to each other and may be too many for memory,
- * so they are copied to a temporary store.
+ * so they are copied to scratch space. The rows of other buckets are not.
  */
 
-import { mkdtemp, rm } from "node:fs/promises";
-import { tmpdir } from "node:os";
-import { join } from "node:path";
-import { concatBytes, equalBytes, u64be } from "../base/bytes.ts";
+import { concatBytes, u64be } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
-import type { View } from "../paxos/services/view.ts";
 import { keyringFor } from "../s3/api/data/secret-row.ts";
 import { Keyring } from "../s3/api/keys.ts";
-import { AS_STORED, Rows } from "../s3/metadata/rows.ts";
+import { manifestRow } from "../s3/metadata/manifest.ts";
+import { AS_STORED, type Row, Rows, SPLIT_BYTES, tailsOf } from "../s3/metadata/rows.ts";
 import {
   type Bucket,
   bucketRow,
   chunkRow,
   keyParts,
+  objectRow,
   prefixes,
   rowKeys,
   secretRow,
 } from "../s3/metadata/schema.ts";
-import { openEnvironmentSync } from "../store/lmdb/store.ts";
 import type { SizedChunk } from "./chunk-list.ts";
-import { hasPrefix } from "./chunk-list.ts";
 import { type Piece, pieceFinder, spansOf } from "./pieces.ts";
-import type { Progress } from "./progress.ts";
+import type { Advance, Progress } from "./progress.ts";
 import { ID_BYTES } from "./repository/keys.ts";
 import type { OpenBackup } from "./repository/repository.ts";
-import { readRows } from "./rows.ts";
+import { Scratch } from "./repository/scratch.ts";
+import { isUnder, type Prefixes, prefixesOf, RowSearch } from "./row-search.ts";
+import { ScratchKeys, ScratchRows } from "./scratch-rows.ts";
 
-/** Rows whose keys begin with their bucket's ID, and rows whose keys do not tell their bucket. */
-const BY_BUCKET = [
-  prefixes.current,
-  prefixes.older,
-  prefixes.setting,
-  prefixes.usage,
-  prefixes.audit,
-];
-const OF_ANY = [prefixes.inline, prefixes.manifest, prefixes.tail, prefixes.secret];
+/** The keys of these rows go on with their bucket's ID. */
+const VERSIONS = [prefixes.current, prefixes.older];
+const SETTINGS = [prefixes.setting, prefixes.usage, prefixes.audit];
 
-export type SavedBucket = AsyncDisposable & {
+export type SavedBucket = {
   readonly bucket: Bucket;
   readonly keyring: Keyring | null;
   read<T>(work: (rows: Rows) => T): T;
@@ -50,57 +42,13 @@ export type SavedBucket = AsyncDisposable & {
 
 /** Throws NOT_FOUND. */
 export async function openSavedBucket(
-  { blobs, manifest, number }: OpenBackup,
+  backup: OpenBackup,
   name: string,
   progress: Progress,
 ): Promise<SavedBucket> {
-  await using closers = new AsyncDisposableStack();
-  const folder = closers.adopt(await mkdtemp(join(tmpdir(), "cairn-restore-")), (path) =>
-    rm(path, { recursive: true, force: true }),
-  );
-  const { stores } = closers.adopt(
-    openEnvironmentSync(folder, ["rows"], { create: true }),
-    (each) => each.close(),
-  );
-  const own = rowKeys.bucket(name);
-  let [bucket, wanted] = [null as Bucket | null, OF_ANY];
-  const findPieces = pieceFinder(blobs, manifest);
-  for await (const { rows } of readRows(
-    blobs,
-    manifest,
-    progress("metadata", manifest.store.bytes),
-  )) {
-    // The bucket's own row sorts before all that name its ID.
-    const row = rows.find(({ key }) => equalBytes(key, own));
-    if (row !== undefined) {
-      bucket = bucketRow.decode(row.value);
-      const { id } = bucket;
-      wanted = [...OF_ANY, ...BY_BUCKET.map((prefix) => concatBytes(prefix, u64be(id)))];
-    }
-    const batch = rows.filter(({ key }) => wanted.some((prefix) => hasPrefix(key, prefix)));
-    // In this store the row of a chunk holds the IDs of its blobs.
-    for (const { key, value } of rows.filter(({ key }) => hasPrefix(key, prefixes.chunk))) {
-      const pieces = await findPieces({ id: keyParts.chunk(key), ...chunkRow.decode(value) });
-      const ids = pieces.map(({ blob }) => blob).join("");
-      batch.push({ op: "put", key, value: Uint8Array.fromHex(ids) });
-    }
-    if (batch.length > 0) await stores.rows.commit(batch);
-  }
-  if (bucket === null)
-    throw new EngineError("NOT_FOUND", `backup ${number} has no bucket ${JSON.stringify(name)}`);
-  const read = <T>(work: (rows: Rows) => T): T => {
-    using snapshot = stores.rows.snapshot();
-    const view: View = {
-      get(key) {
-        const value = snapshot.get(key);
-        return value === undefined ? null : { value, version: 0 };
-      },
-      *range(from, to) {
-        for (const [key, value] of snapshot.iterate(from, to)) yield { key, value, version: 0 };
-      },
-    };
-    return work(new Rows(view, manifest.store.version));
-  };
+  const { manifest, number } = backup;
+  const { bucket, copied } = await copyRows(backup, name, progress("metadata"));
+  const read = <T>(work: (rows: Rows) => T): T => work(new Rows(copied, manifest.store.version));
   const secret = manifest.secret === null ? null : Uint8Array.fromHex(manifest.secret);
   const row = read((rows) => rows.get(rowKeys.secret(), secretRow));
   const keyring = row === null ? secret && new Keyring(secret) : keyringFor(row, [secret]);
@@ -113,6 +61,62 @@ export async function openSavedBucket(
       blob: ids.subarray(at * ID_BYTES, (at + 1) * ID_BYTES).toHex(),
     }));
   };
-  const kept = closers.move();
-  return { bucket, keyring, read, piecesOf, [Symbol.asyncDispose]: () => kept.disposeAsync() };
+  return { bucket, keyring, read, piecesOf };
+}
+
+/** Copies the bucket's own rows, and then those that they refer to. */
+async function copyRows(
+  { blobs, manifest, number }: OpenBackup,
+  name: string,
+  advance: Advance,
+): Promise<{ readonly bucket: Bucket; readonly copied: ScratchRows }> {
+  const search = await RowSearch.open(blobs, manifest);
+  const scratch = new Scratch();
+  const copied = new ScratchRows(scratch);
+  const copy = (wanted: Prefixes, follow?: (row: Row) => void): Promise<void> =>
+    search.each(wanted, (row) => {
+      advance(row.key.length + row.value.length);
+      copied.add(row);
+      follow?.(row);
+    });
+  await copy(prefixesOf(rowKeys.bucket(name), prefixes.secret));
+  const own = copied.get(rowKeys.bucket(name));
+  if (own === null)
+    throw new EngineError("NOT_FOUND", `backup ${number} has no bucket ${JSON.stringify(name)}`);
+  const bucket = bucketRow.decode(own.value);
+  const ofBucket = (starts: readonly Uint8Array[]): Prefixes =>
+    prefixesOf(...starts.map((start) => concatBytes(start, u64be(bucket.id))));
+
+  const tails = new ScratchKeys(scratch);
+  const inline = new ScratchKeys(scratch);
+  const manifests = new ScratchKeys(scratch);
+  const chunks = new ScratchKeys(scratch);
+  const followVersion = ({ value }: Row): void => {
+    const version = objectRow.decode(value);
+    if (version.chunk !== null) chunks.add(rowKeys.chunk(version.chunk));
+    else if (version.manifest !== null) manifests.add(rowKeys.manifest(version.manifest));
+    else if (version.size > 0) inline.add(rowKeys.inline(version.stamp));
+  };
+  await copy(ofBucket(SETTINGS));
+  await copy(ofBucket(VERSIONS), (row) =>
+    row.key.length > SPLIT_BYTES ? tails.add(tailsOf(row.key)) : followVersion(row),
+  );
+  await copy(tails.sorted(), followVersion);
+  await copy(inline.sorted());
+  await copy(manifests.sorted(), ({ value }) => {
+    for (const { chunk } of manifestRow.decode(value).parts)
+      if (chunk !== null) chunks.add(rowKeys.chunk(chunk));
+  });
+
+  // A chunk's blobs are found by counting, which takes the sizes of all chunks. Its copied row holds their IDs.
+  const wanted = chunks.sorted();
+  const findPieces = pieceFinder(blobs, manifest);
+  if (wanted.count > 0)
+    await search.each(prefixesOf(prefixes.chunk), async ({ key, value }) => {
+      advance(key.length + value.length);
+      const pieces = await findPieces({ id: keyParts.chunk(key), ...chunkRow.decode(value) });
+      if (isUnder(key, wanted))
+        copied.add({ key, value: Uint8Array.fromHex(pieces.map(({ blob }) => blob).join("")) });
+    });
+  return { bucket, copied };
 }

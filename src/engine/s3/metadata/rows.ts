@@ -25,7 +25,8 @@ export const AS_STORED: RecordCodec<Uint8Array> = { encode: (raw) => raw, decode
 
 const stubOf = (key: Uint8Array): Uint8Array => concatBytes(key.slice(0, SPLIT_BYTES), ZERO);
 
-function tailsOf(key: Uint8Array): Uint8Array {
+/** The prefix under which the long rows of a stub are stored. */
+export function tailsOf(key: Uint8Array): Uint8Array {
   const hash = new Uint8Array(32);
   Bun.SHA256.hash(key.slice(0, SPLIT_BYTES), hash);
   return concatBytes(prefixes.tail, hash);

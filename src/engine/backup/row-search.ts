@@ -1,0 +1,99 @@
+/**
+ * Finds some of a backup's rows without reading the rest. The pages are in the order of their keys, so
+ * one bisection serves any number of prefixes, and reads no page twice.
+ */
+import { compareBytes } from "../base/bytes.ts";
+import { invariant } from "../base/invariant.ts";
+import type { Put } from "../client/store-rows.ts";
+import { decodeBatch } from "../store/batch.ts";
+import { endOf } from "../store/keys.ts";
+import { hasPrefix } from "./chunk-list.ts";
+import type { Blobs } from "./repository/blobs.ts";
+import { type BlobId, ID_BYTES } from "./repository/keys.ts";
+import { readList } from "./repository/lists.ts";
+import type { Manifest } from "./repository/manifest.ts";
+import { Entries } from "./repository/scratch.ts";
+
+/** They are in ascending order, and none begins with a shorter one. */
+export type Prefixes = { readonly count: number; at(index: number): Uint8Array };
+type Span = { readonly from: number; readonly to: number };
+/** `before` and `after` are the keys next to these pages, where they are known. */
+type Pages = Span & { readonly before?: Uint8Array; readonly after?: Uint8Array };
+
+/** Up to this many pages for each prefix are read in one go, which takes far fewer requests. */
+const DENSE_PAGES = 2;
+
+export function prefixesOf(...keys: Uint8Array[]): Prefixes {
+  keys.sort(compareBytes);
+  return { count: keys.length, at: (index) => keys[index] as Uint8Array };
+}
+
+/** The first index from which on the condition holds, or `to`. */
+export function firstWhere({ from, to }: Span, holds: (index: number) => boolean): number {
+  while (from < to) {
+    const middle = (from + to) >>> 1;
+    if (holds(middle)) to = middle;
+    else from = middle + 1;
+  }
+  return from;
+}
+
+export function isUnder(
+  key: Uint8Array,
+  prefixes: Prefixes,
+  among: Span = { from: 0, to: prefixes.count },
+): boolean {
+  const next = firstWhere(among, (at) => compareBytes(prefixes.at(at), key) > 0);
+  return next > among.from && hasPrefix(key, prefixes.at(next - 1));
+}
+
+export class RowSearch {
+  private readonly blobs: Blobs;
+  private readonly ids = new Entries(ID_BYTES);
+
+  private constructor(blobs: Blobs) {
+    this.blobs = blobs;
+  }
+
+  static async open(blobs: Blobs, { store }: Manifest): Promise<RowSearch> {
+    const search = new RowSearch(blobs);
+    for await (const id of readList(blobs, store.list)) search.ids.add().setFromHex(id);
+    return search;
+  }
+
+  /** Passes each row that has one of the prefixes to `take`, in key order. Throws BACKUP_DAMAGED. */
+  async each(prefixes: Prefixes, take: (row: Put) => unknown): Promise<void> {
+    const visit = async (pages: Pages, among: Span): Promise<void> => {
+      if (pages.from === pages.to || among.from === among.to) return;
+      const takeFrom = async (rows: readonly Put[]): Promise<void> => {
+        for (const row of rows) if (isUnder(row.key, prefixes, among)) await take(row);
+      };
+      const isInside = [pages.before, pages.after].every(
+        (key) => key !== undefined && hasPrefix(key, prefixes.at(among.from)),
+      );
+      if (isInside || pages.to - pages.from <= DENSE_PAGES * (among.to - among.from)) {
+        for await (const rows of this.read(pages)) await takeFrom(rows);
+        return;
+      }
+      const middle = (pages.from + pages.to) >>> 1;
+      const [rows = []] = await Array.fromAsync(this.read({ from: middle, to: middle + 1 }));
+      const [first, last] = [rows[0]?.key, rows.at(-1)?.key];
+      invariant(first !== undefined && last !== undefined, "no saved page is empty");
+      const to = firstWhere(among, (at) => compareBytes(prefixes.at(at), first) >= 0);
+      const from = firstWhere(among, (at) => compareBytes(endOf(prefixes.at(at)), last) > 0);
+      await visit({ ...pages, to: middle, after: first }, { ...among, to });
+      await takeFrom(rows);
+      await visit({ ...pages, from: middle + 1, before: last }, { ...among, from });
+    };
+    await visit({ from: 0, to: this.ids.count }, { from: 0, to: prefixes.count });
+  }
+
+  private async *read(pages: Span): AsyncGenerator<readonly Put[]> {
+    for await (const page of this.blobs.read(this.idsOf(pages)))
+      yield decodeBatch(page).batch as readonly Put[];
+  }
+
+  private *idsOf({ from, to }: Span): Generator<BlobId> {
+    for (let at = from; at < to; at++) yield this.ids.at(at).toHex();
+  }
+}
