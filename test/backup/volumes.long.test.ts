@@ -121,7 +121,7 @@ test("the snapshot of a backup is deleted when its hold ends, and no other is", 
   expect(await snapshotsOf("vol0")).toEqual(names.slice(1));
 });
 
-test("with the log's primary down, only a first backup fails, and a suspended volume must be skipped", async () => {
+test("with the log's primary down, a first backup has its key only from its directory, and a suspended volume must be skipped", async () => {
   const to = await repository("down");
   await must(live, "volume", "create", "lone", "--size", "1M", "--on", "c");
   await must(live, "volume", "snapshot", "lone", "used");
@@ -129,9 +129,19 @@ test("with the log's primary down, only a first backup fails, and a suspended vo
   await live.kill("a");
   const tried = async (target: string, ...words: string[]) =>
     backup(["create", "--to", target, ...words, "--cluster", live.bench.data]);
-  expect(failureOf(await tried(await repository("first")))).toMatch(
-    /^6 UNAVAILABLE: no node that has log.key/,
-  );
+  const first = await repository("first");
+  expect(
+    await backup(["create", "--to", first, "--cluster", join(live.bench.data, "b")]),
+  ).toMatchObject({
+    status: 0,
+    stderr: expect.stringContaining("this backup lacks it"),
+  });
+  const whole = ["restore", "--from", first, "--dir", join(live.bench.folder, "keyless")];
+  expect(failureOf(await backup(whole))).toMatch(/NOT_FOUND: backup 1 was made without log.key/);
+  expect(await tried(first)).toMatchObject({
+    status: 0,
+    stderr: expect.not.stringContaining("log.key"),
+  });
   expect(await tried(to)).toMatchObject({
     status: 0,
     stderr: expect.stringContaining("going on without a node: a "),

@@ -43,6 +43,13 @@ for (const [name, line] of Object.entries({
   "merge and log init": "cairn merge queue --dir $C/a; ! cairn log init --dir $C/a --timeout 1s",
   up: "cairn up --data $C --run 'cairn kv put k w'",
   "up in an empty directory": `install -d -o ${USER} ../srv/n; cairn up --data ../srv/n --nodes 1 --run true`,
+  "backups and publishing": `install -d -o ${USER} ../srv/r ../srv/p; R=dir:$(realpath ../srv/r)
+    export CAIRN_BACKUP_PASSPHRASE=first CAIRN_BACKUP_NEW_PASSPHRASE=second
+    ${RUN_TWO}
+    cairn backup create --to $R --cluster $C
+    cairn log publish dir:$(realpath ../srv/p) --cluster $C
+    rmdir ../srv/r/locks; cairn backup restore --from $R --dir restored --nodes 1
+    cairn backup passphrase --from $R`,
   "node run, replace and add": `${RUN_TWO}
     rm -r $C/c; cairn node replace c --cluster $C --yes
     cairn node run --dir $C/c > c.log 2>&1 &

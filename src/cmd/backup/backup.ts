@@ -6,6 +6,7 @@ import { sizeText } from "../../engine/base/text.ts";
 import { command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import {
+  becomeOwnerOfRepository,
   fromOption,
   openRepository,
   passphrase,
@@ -70,6 +71,8 @@ const backupCreate = command({
       const startMs = performance.now();
       const target = await targetIn(ctx, "to");
       await using source = await Source.open(ctx);
+      const { seedsBeside } = await import("../../engine/backup/log-key.ts");
+      const localSeeds = seedsBeside(source.cluster);
       let isNewRepository = false;
       await using repository = await openRepository(target, "create", () => {
         const text = `${target.name} has no repository`;
@@ -84,6 +87,7 @@ const backupCreate = command({
       const options = {
         skipped: ctx.options["skip-volume"],
         allowsSameCluster: ctx.options["allow-same-cluster"],
+        localSeeds,
         isFull: ctx.options.full,
         progress: progressOf(ctx),
         note: ctx.note,
@@ -183,6 +187,7 @@ const backupPassphrase = command({
     untilStopped(ctx, async () => {
       const { changePassphrase } = await import("../../engine/backup/repository/passphrase.ts");
       const target = await targetIn(ctx, "from");
+      await becomeOwnerOfRepository(target);
       const changed = await changePassphrase(target, (isNew) =>
         isNew ? passphrase(true, NEW_PASSPHRASE_VARIABLE) : passphrase(false),
       );

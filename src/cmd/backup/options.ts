@@ -62,12 +62,30 @@ export async function targetIn<Name extends string>(
   return openTarget(target, BACKUP_FILES, { timeoutMs, note, signal, retrying: {} });
 }
 
+/** Root must have read all else that it needs by now. */
+export async function becomeOwnerOfRepository(target: Target): Promise<void> {
+  const { becomeOwnerOfTarget } = await import("../../engine/client/target/owner.ts");
+  const { KEY_FILE } = await import("../../engine/backup/repository/keys.ts");
+  becomeOwnerOfTarget(target, KEY_FILE);
+}
+
+/** A restore writes only its lock there, and may need root's rights for its destination. */
+export async function openToRestore(target: Target): Promise<Repository> {
+  const { makeFolderAsOwner } = await import("../../engine/client/target/owner.ts");
+  const { KEY_FILE } = await import("../../engine/backup/repository/keys.ts");
+  const { LOCKS } = await import("../../engine/backup/repository/lock.ts");
+  const { Repository } = await import("../../engine/backup/repository/repository.ts");
+  makeFolderAsOwner(target, KEY_FILE, LOCKS);
+  return Repository.open(target, "read", passphrase);
+}
+
 export async function openRepository(
   target: Target,
   purpose: Purpose | null,
   beforeNew?: () => void,
 ): Promise<Repository> {
   const { Repository } = await import("../../engine/backup/repository/repository.ts");
+  if (purpose !== null) await becomeOwnerOfRepository(target);
   return Repository.open(target, purpose, passphrase, beforeNew);
 }
 

@@ -16,7 +16,7 @@ import { formatTable } from "../cli/table.ts";
 import { machineNames } from "../node/machine-name.ts";
 import {
   fromOption,
-  openRepository,
+  openToRestore,
   summaryOf,
   summaryText,
   TARGET_ERRORS,
@@ -67,6 +67,17 @@ const options = [
     means: "a newer checkpoint of the log, to say how many entries are lost",
   },
   {
+    name: "log-key",
+    form: "string",
+    value: "FILE",
+    means: "the log's key, for a backup that was made without it",
+  },
+  {
+    name: "new-log-key",
+    form: "flag",
+    means: "if that key is lost, sign the log with a new one, which its clients must be given",
+  },
+  {
     name: "only",
     form: "string",
     value: "KIND:NAME",
@@ -108,8 +119,8 @@ export const backupRestore = command({
     const { only } = ctx.options;
     for (const name of only === undefined
       ? (["as"] as const)
-      : (["dir", "nodes", "hosts", "peers", "checkpoint"] as const))
-      if (ctx.options[name] !== undefined)
+      : (["dir", "nodes", "hosts", "peers", "checkpoint", "log-key", "new-log-key"] as const))
+      if (ctx.options[name] !== undefined && ctx.options[name] !== false)
         throw new EngineError(
           "USAGE",
           `--${name} ${only === undefined ? "needs" : "cannot be used with"} --only`,
@@ -139,26 +150,38 @@ async function restoreAll(ctx: Restoring): Promise<void> {
   if (nodeCount < 1 || nodeCount > CLUSTER_NODES_MAX)
     throw new EngineError("BAD_OPTION", `--nodes ${nodeCount}: expected 1 to ${CLUSTER_NODES_MAX}`);
   await mustBeFree(dir);
+  const { logWithKey } = await import("../../engine/backup/log-key.ts");
+  const { readSeedFile } = await import("../../engine/node/config/identity-file.ts");
+  const { "log-key": keyFile, "new-log-key": allowsNew } = ctx.options;
+  const given = keyFile === undefined ? undefined : readSeedFile(keyFile).toHex();
   becomeOwnerOf(dir, process.execPath);
-  await using repository = await openRepository(await targetIn(ctx, "from"), "read");
+  await using repository = await openToRestore(await targetIn(ctx, "from"));
   const backup = await repository.openBackup(ctx.options.backup);
   const lostEntries = await entriesLost(backup.manifest, ctx.options.checkpoint);
   const { timeoutMs, note } = ctx;
-  const restored = await restoreCluster(backup, {
-    dir,
-    nodeCount,
-    hosts,
-    placed,
-    timeoutMs,
-    note,
-    progress: progressOf(ctx),
-  });
+  const { manifest } = backup;
+  const newest = manifest.log.seed === undefined ? await repository.newestIntact(note) : null;
+  const log = logWithKey(backup, { given, newest, allowsNew });
+  const restored = await restoreCluster(
+    { ...backup, manifest: { ...manifest, log } },
+    {
+      dir,
+      nodeCount,
+      hosts,
+      placed,
+      timeoutMs,
+      note,
+      progress: progressOf(ctx),
+    },
+  );
   const summary = summaryOf(backup.number, backup.manifest);
   const nodes = restored.nodes.map(({ id, peer, dir }) => ({ id, host: peer.host, dir }));
   await ctx.answer(
     { ...summary, firstVersion: restored.version, nodes, vkey: restored.vkey, lostEntries },
     `restored backup ${backup.number} of ${summary.time.slice(0, 19)}Z: ${summaryText(summary)}\n${formatTable([["NODE", "HOST", "FOLDER"], ...nodes.map(Object.values)])}`,
   );
+  if (log.key !== manifest.log.key)
+    note(`warning: the log has a new key; its clients and witnesses need ${restored.vkey}`);
   note(forkText(backup.manifest.log.size, lostEntries));
   note(`the old settings are in ${OLD_CONFIG_FILE}, for comparison`);
   note(
@@ -212,7 +235,7 @@ async function restoreOne(ctx: Restoring, only: string): Promise<void> {
     progress: progressOf(ctx),
     note: ctx.note,
   };
-  await using repository = await openRepository(target, "read");
+  await using repository = await openToRestore(target);
   const backup = await repository.openBackup(ctx.options.backup);
   const { savedContents } = await import("../../engine/backup/rows.ts");
   const { damageIn } = await import("../../engine/backup/repository/repository.ts");

@@ -64,6 +64,8 @@ export const logPublish = command({
       { endpoint },
     );
     const access = await openLogAccess(ctx);
+    const { becomeOwnerOfTarget } = await import("../../engine/client/target/owner.ts");
+    becomeOwnerOfTarget(target, "checkpoint");
     let notedMs = performance.now();
     const { checkpoint, previousSize, files } = await copyLog(target, {
       source: newestSource(access),

@@ -11,11 +11,12 @@ import { secretIdOf } from "../s3/api/keys.ts";
 import type { Span } from "../s3/chunks/reader.ts";
 import { saveChunks } from "./chunks.ts";
 import { saveLog } from "./log.ts";
+import { seedOf, WITHOUT_LOG_KEY } from "./log-key.ts";
 import type { Progress } from "./progress.ts";
 import { Recheck } from "./recheck.ts";
 import type { Blobs } from "./repository/blobs.ts";
 import type { Manifest } from "./repository/manifest.ts";
-import { damageIn, type Repository } from "./repository/repository.ts";
+import type { Repository } from "./repository/repository.ts";
 import { verify } from "./repository/verify.ts";
 import { saveRows } from "./rows.ts";
 import { differingSettings } from "./settings.ts";
@@ -29,6 +30,8 @@ export type CreateOptions = {
   readonly allowsSameCluster: boolean;
   /** Verify the repository, read everything again, and compare the two. */
   readonly isFull: boolean;
+  /** Keys of the log from the nodes' directories, for when its primary is down. */
+  readonly localSeeds?: readonly string[];
   readonly progress: Progress;
   note(text: string): void;
 };
@@ -50,7 +53,7 @@ export async function createBackup(
   options: CreateOptions,
 ): Promise<Created> {
   const startMs = performance.now();
-  const previous = await newestIntact(repository, options.note);
+  const previous = await repository.newestIntact(options.note);
   const isOlder = previous !== null && previous.objects.chunks === undefined;
   if (isOlder) options.note("an older release made the last backup, so this one is a full one");
   const recheck = options.isFull || isOlder ? new Recheck() : null;
@@ -89,7 +92,7 @@ type Into = {
 async function save(
   source: Source,
   { repository, blobs, previous, recheck }: Into,
-  { skipped: unwanted, allowsSameCluster, progress, note }: CreateOptions,
+  { skipped: unwanted, allowsSameCluster, localSeeds = [], progress, note }: CreateOptions,
 ): Promise<Manifest> {
   const [{ keys, target }, cluster, time] = [
     repository,
@@ -108,12 +111,13 @@ async function save(
     note(
       `the last backup is of cluster ${previous.cluster.slice(0, 8)}, and this one of ${cluster.slice(0, 8)}, which has the same log: restore and prune will count it as the newest`,
     );
-  const seed = before.find(({ logSeed }) => logSeed !== null)?.logSeed ?? previous?.log.seed;
+  const seed = seedOf(key, [
+    ...before.map(({ logSeed }) => logSeed),
+    previous?.log.seed,
+    ...localSeeds,
+  ]);
   if (seed === undefined)
-    throw new EngineError(
-      "UNAVAILABLE",
-      "no node that has log.key answers: start or upgrade the log's primary",
-    );
+    note(`warning: no node that has log.key answers, so this backup lacks it; ${WITHOUT_LOG_KEY}`);
 
   const rows = await saveRows(source, blobs, progress("keys and metadata"), (object) => {
     // The cluster has this command's lock among its objects, under whatever address it was written.
@@ -204,17 +208,4 @@ function secretIn(nodes: readonly NodeSecrets[], id: string | null): string | nu
     (each) => each,
   );
   return [...oldest.values()].sort((a, b) => b.length - a.length)[0]?.[0] ?? null;
-}
-
-async function newestIntact(
-  repository: Repository,
-  note: (text: string) => void,
-): Promise<Manifest | null> {
-  for (const number of repository.numbers.toReversed())
-    try {
-      return await repository.manifest(number);
-    } catch (error) {
-      note(damageIn(error).message);
-    }
-  return null;
 }

@@ -211,6 +211,7 @@ async function createNodes(
   { work, nodeCount, hosts, placed }: RestoreOptions & { readonly work: string },
 ) {
   const first = join(work, placed?.[0]?.name ?? "a");
+  invariant(manifest.log.seed !== undefined, "a restore has found the key of the log");
   const logSeed = Uint8Array.fromHex(manifest.log.seed);
   await mkdir(first, { mode: 0o700 });
   createSeedFile(join(first, LOG_KEY_FILE), logSeed);

@@ -16,6 +16,16 @@ const WIDE_DELETE = ["kv/current-rows.test.ts", "each step of a wide delete"] as
 
 export const backupMutants: readonly Mutant[] = [
   {
+    name: "backup.takes-any-log-key",
+    test: ["backup/log-key.test.ts", "the key comes from"],
+    edits: [["backup/log-key", "publicKeyOf(Uint8Array.fromHex(seed)).toHex() === key", "true"]],
+  },
+  {
+    name: "backup.down-member-counts-as-upgraded",
+    test: ["volume/releases.test.ts", "a member that was last old"],
+    edits: [["volume/releases", 'said === "current"', "true"]],
+  },
+  {
     name: "backup.has-history",
     test: ["kv/current-rows.test.ts", "no replaced or deleted value"],
     edits: [[CURRENT, "HISTORY.some(isUnder)", "false"]],

@@ -50,7 +50,8 @@ export type Manifest = {
   readonly log: {
     readonly origin: string;
     readonly key: string;
-    readonly seed: string;
+    /** It is left out if no node that has it could be reached, and no earlier backup has it. */
+    readonly seed?: string | undefined;
     /** Null before `log init`. */
     readonly checkpoint: string | null;
     readonly size: number;

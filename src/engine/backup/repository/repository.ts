@@ -118,6 +118,17 @@ export class Repository implements AsyncDisposable {
     throw new EngineError("BACKUP_DAMAGED", `${this.target.name}: ${path} is ${fault}`);
   }
 
+  /** `note` hears of each damaged manifest that is passed over. */
+  async newestIntact(note: (text: string) => void): Promise<Manifest | null> {
+    for (const number of this.numbers.toReversed())
+      try {
+        return await this.manifest(number);
+      } catch (error) {
+        note(damageIn(error).message);
+      }
+    return null;
+  }
+
   /** The newest by default. Throws NOT_FOUND or BACKUP_DAMAGED. */
   async openBackup(wanted: number | undefined): Promise<OpenBackup> {
     const { numbers, target, keys } = this;

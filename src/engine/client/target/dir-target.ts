@@ -22,7 +22,7 @@ const unlessMissing = (error: unknown): null => {
 
 export class DirTarget implements Target {
   readonly name: string;
-  private readonly root: string;
+  readonly root: string;
   private readonly kind: FileKind;
   private readonly patience: Patience;
   private readonly files: FileSystem;

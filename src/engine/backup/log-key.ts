@@ -1,0 +1,67 @@
+/**
+ * The log's signing key in backups (docs/reference/backup-rules.md). Often only the primary has it, so
+ * a first backup that is made while the primary is down may lack it.
+ */
+import { join } from "node:path";
+import { fromUtf8, utf8 } from "../base/bytes.ts";
+import { publicKeyOf } from "../base/ed25519.ts";
+import { EngineError } from "../base/errors.ts";
+import type { ClientCluster } from "../client/cluster.ts";
+import { signCheckpoint } from "../log/format/checkpoint.ts";
+import { verifyCheckpoint } from "../log/format/log-key.ts";
+import { LOG_KEY_FILE } from "../node/config/config.ts";
+import { readSeedFile } from "../node/config/identity-file.ts";
+import { vkeyIn } from "./log.ts";
+import type { Manifest } from "./repository/manifest.ts";
+import type { OpenBackup } from "./repository/repository.ts";
+
+export const WITHOUT_LOG_KEY =
+  "a restore of the whole cluster takes the key from a later backup, or needs --log-key FILE or --new-log-key";
+
+/** The keys in those of the nodes' directories that the command can read, in hex. */
+export const seedsBeside = ({ nodes }: ClientCluster): string[] =>
+  nodes.flatMap(({ dir }) => {
+    try {
+      return dir === null ? [] : readSeedFile(join(dir, LOG_KEY_FILE)).toHex();
+    } catch {
+      return [];
+    }
+  });
+
+/** The first of these seeds that belongs to the public key. */
+export const seedOf = (
+  key: string,
+  seeds: readonly (string | null | undefined)[],
+): string | undefined =>
+  seeds
+    .filter((seed) => seed != null)
+    .find((seed) => publicKeyOf(Uint8Array.fromHex(seed)).toHex() === key);
+
+export type KeySources = {
+  readonly given: string | undefined;
+  readonly newest: Manifest | null;
+  readonly allowsNew: boolean;
+};
+
+/** The log to restore, with a key that signs it. Throws BAD_OPTION or NOT_FOUND. */
+export function logWithKey(
+  { manifest: { log, time }, number, keys }: Omit<OpenBackup, "blobs">,
+  { given, newest, allowsNew }: KeySources,
+): Manifest["log"] {
+  if (given !== undefined && seedOf(log.key, [given]) === undefined)
+    throw new EngineError("BAD_OPTION", `--log-key is not the key of the log ${log.origin}`);
+  const known = seedOf(log.key, [log.seed, given, newest?.log.seed]);
+  if (known !== undefined) return { ...log, seed: known };
+  if (!allowsNew)
+    throw new EngineError(
+      "NOT_FOUND",
+      `backup ${number} was made without log.key: pass the primary's file, or your copy of it, as --log-key FILE; if it is lost, pass --new-log-key`,
+    );
+  // The key comes from the repository's secret, so that an interrupted restore goes on with the same one.
+  const seed = Uint8Array.fromHex(
+    Bun.SHA256.hash(keys.idOfName(`log key ${log.key} ${time}`), "hex"),
+  );
+  const head = log.checkpoint === null ? null : verifyCheckpoint(utf8(log.checkpoint), vkeyIn(log));
+  const checkpoint = head && fromUtf8(signCheckpoint(head, seed));
+  return { ...log, key: publicKeyOf(seed).toHex(), seed: seed.toHex(), checkpoint };
+}

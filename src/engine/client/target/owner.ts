@@ -1,0 +1,36 @@
+/**
+ * Keeps root from leaving files of its own in another user's directory target, which that user's jobs
+ * could then neither read nor replace.
+ */
+import { existsSync, lstatSync, mkdirSync } from "node:fs";
+import { join } from "node:path";
+import { asOwnerOf, becomeOwnerOf } from "../../store/os/owner.ts";
+import { DirTarget } from "./dir-target.ts";
+import type { Target } from "./target.ts";
+
+/** Null for a bucket, and for a target that root has begun, which its file `mainFile` shows. */
+function dirToKeep(target: Target, mainFile: string): string | null {
+  if (!(target instanceof DirTarget) || process.geteuid?.() !== 0) return null;
+  try {
+    return lstatSync(join(target.root, mainFile)).uid === 0 ? null : target.root;
+  } catch {
+    return target.root;
+  }
+}
+
+/** Gives up root for the rest of the process, if the directory is another user's. Throws NOT_ALLOWED. */
+export function becomeOwnerOfTarget(target: Target, mainFile: string): void {
+  const dir = dirToKeep(target, mainFile);
+  if (dir !== null) becomeOwnerOf(dir);
+}
+
+/** For a command that stays root. The owner of the folder can remove what root leaves in it. */
+export function makeFolderAsOwner(target: Target, mainFile: string, folder: string): void {
+  const dir = dirToKeep(target, mainFile);
+  if (dir === null || !existsSync(join(dir, mainFile))) return;
+  try {
+    asOwnerOf(dir, () => mkdirSync(join(dir, folder), { mode: 0o700 }));
+  } catch {
+    // The folder exists, or the owner cannot write there either.
+  }
+}
