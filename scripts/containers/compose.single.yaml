@@ -1,6 +1,6 @@
 # One node with a key and a bucket, for development and CI (docs/deployment.md):
+#   (umask 077 && echo CAIRN_S3_SECRET_KEY=$(openssl rand -hex 20) >> scripts/containers/.env)
 #   docker compose -f scripts/containers/compose.single.yaml up --wait
-# Choose another secret key before you publish a port beyond loopback.
 name: cairn-single
 
 services:
@@ -9,7 +9,7 @@ services:
     environment:
       CAIRN_SINGLE: "1"
       CAIRN_S3_ACCESS_KEY: ${CAIRN_S3_ACCESS_KEY:-developer}
-      CAIRN_S3_SECRET_KEY: ${CAIRN_S3_SECRET_KEY:-only-for-development}
+      CAIRN_S3_SECRET_KEY: ${CAIRN_S3_SECRET_KEY:?put the output of openssl rand -hex 20 into .env beside this file}
       CAIRN_S3_BUCKETS: ${CAIRN_S3_BUCKETS:-uploads}
     # S3 and the console.
     ports: ["127.0.0.1:7105:7105", "127.0.0.1:7107:7107"]

@@ -7,7 +7,7 @@ import { join } from "node:path";
 import { logAddresses } from "../../src/engine/client/cluster.ts";
 import { wholeCluster } from "../../src/engine/client/discover.ts";
 import { findGateway } from "../../src/engine/client/find-gateway.ts";
-import { usableUrl } from "../../src/engine/client/reach.ts";
+import { usableUrl, wayTo } from "../../src/engine/client/reach.ts";
 import { S3Client } from "../../src/engine/client/s3.ts";
 import { type HttpHandler, jsonAnswer } from "../../src/engine/http/types.ts";
 import type { NodeConfig } from "../../src/engine/node/config/config.ts";
@@ -127,8 +127,11 @@ test("the relay gives a token no more than its rights", async () => {
     const answers = await Promise.all(tokens.map((token) => nodes.via(path, token, { method })));
     return answers.map(({ status }) => status);
   };
-  expect(await statuses("a/log/x", "GET")).toEqual([403, 403, 200, 200, 200]);
-  expect(await statuses("b/log/x", "POST")).toEqual([403, 403, 200, 403, 200]);
+  for (const path of ["", "checkpoint", "proof?index=1", "tile/0/x001/002.p/3"])
+    expect(await statuses(`a/log/log/${path}`, "GET")).toEqual([403, 403, 200, 200, 200]);
+  for (const path of ["a/log/log/tile/entries/000.p/1", "b/log/log/tile/%65ntries/000"])
+    expect(await statuses(path, "GET")).toEqual([403, 403, 200, 403, 200]);
+  expect(await statuses("b/log/log/checkpoint", "POST")).toEqual([403, 403, 200, 403, 200]);
   expect(await statuses("b/s3/x", "GET")).toEqual([403, 403, 403, 403, 200]);
 });
 
@@ -186,6 +189,15 @@ test("an inner address that leads to another cluster or node gets no request", a
     expect(authorization).toStartWith("AWS4-HMAC-SHA256 ");
   }
   expect(strangers.heard).toEqual([]);
+});
+
+test("a token that was given for TLS never goes to an inner address without it", async () => {
+  await using nodes = await twoNodes();
+  const admin = nodes.url("b", "admin").replace("http:", "https:");
+  const callee = { id: "a", fingerprint: nodes.fingerprint };
+  expect(await wayTo({ admin, token: "admin" }, callee, "log", nodes.url("a", "log"))).toBe(
+    `${admin}/via/a/log`,
+  );
 });
 
 test("an inner address that never answers is given up", async () => {

@@ -15,7 +15,9 @@ function protectionOf({ adminToken, joinToken, readToken, logToken, tls, listen 
 }
 
 async function doctorOn(node: NodeConfig): Promise<string[]> {
-  const nodes = [{ id: "a", status: null, facts: await doctorRoute(node)() }];
+  const nodes = [
+    { id: "a", status: null, facts: await doctorRoute(node, async () => undefined)() },
+  ];
   return ports({ nodes, health: { overview: {} } }).map(({ problem }) => problem);
 }
 

@@ -65,6 +65,21 @@ test("it grows to three under another name, and is then no single node", async (
   for (const name of "abc") live.begin(name, "abc", { peers, listen: "127.0.0.1" });
   await live.formed([..."abc"]);
   expect(await bucket("one", "c").file("note").text()).toBe("hello");
+  // These settings name neither the key nor the public bucket.
+  const { stdout } = await live.bench.run(
+    "doctor",
+    "--cluster",
+    live.path("a"),
+    "--timeout",
+    "90s",
+  );
+  for (const command of ["cairn s3 key revoke app", "cairn s3 bucket policy two --delete"]) {
+    expect(stdout).toContain(command);
+    await eventually(
+      () => live.output("a"),
+      (text) => text.includes(command),
+    );
+  }
   await eventually(
     () => config("a"),
     (text) => text.includes(`admin = "localhost:${live.port("a", 1)}"`),

@@ -2,6 +2,8 @@
 import { expect, test } from "bun:test";
 import fixture from "../../fixtures/formats/s3-v5-preset/row.json";
 import { nextBelow, nextChance, nextOf, prng } from "../../src/engine/base/prng.ts";
+import { leftoverAccess } from "../../src/engine/health/machines.ts";
+import { findLeftovers } from "../../src/engine/s3/admin/leftovers.ts";
 import { applyPresets, parseBuckets } from "../../src/engine/s3/admin/presets.ts";
 import { S3Admin } from "../../src/engine/s3/admin/routes.ts";
 import { isPublicPolicy } from "../../src/engine/s3/api/access/policy.ts";
@@ -43,6 +45,19 @@ class Started extends Background {
       left = left.filter((_, at) => outcomeOf(asked[at]) !== "ok");
       if (left.length === 0 || tries === triesMax) return left;
     }
+  }
+
+  /** The first command of each fix by `doctor`, for nodes with these settings. */
+  advice(...settings: [buckets: string, accessKey?: string][]): string[] {
+    const nodes = settings.map(([buckets, accessKey]) => {
+      const presets = { key: accessKey ? { accessKey } : null, buckets: parseBuckets(buckets) };
+      const asked = this.clients.operate(A, "leftovers", function* ({ ports }) {
+        return JSON.stringify(yield* findLeftovers(ports, presets));
+      });
+      this.wait([asked]);
+      return { facts: { access: JSON.parse(outcomeOf(asked)) } };
+    });
+    return leftoverAccess({ nodes }).map(({ fix }) => /`cairn s3 (.*?)`/.exec(fix)[1]);
   }
 
   rows(read) {
@@ -171,4 +186,31 @@ test("whatever came before, a bucket is as open as the last settings say", () =>
       expect([seed, round, scene.traitsOf("site")]).toEqual([seed, round, traits]);
     }
   }
+});
+
+test("access that the settings no longer name is reported until it is ended or adopted", () => {
+  const scene = new Started();
+  scene.start([A], "site:public:cors");
+  for (const accessKey of ["app", "next"]) scene.start([A], "", { ...KEY, accessKey });
+  expect(scene.advice(["site:public:cors", "app"], ["", "next"])).toEqual([]);
+  expect(scene.advice([""], [""])).toEqual([
+    "key revoke app",
+    "key revoke next",
+    "bucket policy site --delete",
+    "bucket cors site --delete",
+  ]);
+  scene.commit({ kind: "revoke-key", accessKey: "app" });
+  scene.commit({ kind: "update-key", accessKey: "next", grants: null, name: "mine" });
+  scene.commit({ kind: "configure", name: "policy", json: null }, "site");
+  scene.commit({ kind: "configure", name: "cors", json: "[]" }, "site");
+  expect(scene.advice([""])).toEqual([]);
+});
+
+test("a key without a name, as 0.5.0 made it, is reported if it was replaced or is the sample", () => {
+  const scene = new Started();
+  for (const accessKey of ["developer", "CK0123456789ABCDEF01", "app", "next", "later"])
+    scene.start([A], "", { ...KEY, accessKey });
+  expect(scene.rows(formatOf)).toBeLessThan(4);
+  expect(scene.advice(["", "next"])).toEqual(["key revoke app", "key revoke developer"]);
+  expect(scene.advice([""])).toEqual(["key revoke developer"]);
 });

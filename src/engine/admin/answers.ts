@@ -254,6 +254,8 @@ export const machine = {
   allowsPlainNbd: flag,
   /** The protections that went with an empty variable and a missing file. */
   rolledBack: optional(list({ setting: text, effect: text, marker: text })),
+  /** The keys and open buckets of earlier settings, and the IDs of those that this node's settings name. */
+  access: optional({ leftovers: list({ id: text, problem: text, fix: text }), named: texts }),
 };
 
 export const mapMember = { id: text, number: count, rank: count, birth: text };

@@ -31,7 +31,7 @@ export function checksOf(survey: Survey): Readonly<Record<string, readonly Found
     quorums: margins(survey),
     log: shared("log"),
     volumes: [...shared("volumes"), ...answerModes(survey)],
-    s3: [...shared("s3"), ...heldGarbage(survey)],
+    s3: [...shared("s3"), ...heldGarbage(survey), ...machines.leftoverAccess(survey)],
     ports: [...machines.ports(survey), ...shared("ports")],
   };
 }

@@ -168,6 +168,26 @@ export const keyFiles = ({ nodes }: Survey): Found[] =>
     })),
   );
 
+/** The nodes' settings may differ, so access is left over only if none of them names it. */
+export function leftoverAccess({ nodes }: Survey): Found[] {
+  const reports = nodes.flatMap(({ facts }) => facts?.access ?? []);
+  const named = new Set(reports.flatMap((report) => report.named));
+  const byId = new Map(
+    reports.flatMap(({ leftovers }) => leftovers.map((each) => [each.id, each] as const)),
+  );
+  const silent = nodes.filter(({ facts }) => facts?.access === undefined).map(({ id }) => id);
+  const caution =
+    silent.length === 0 ? "" : `unless the settings of ${silent.join(", ")} name it, `;
+  return [...byId.values()]
+    .filter(({ id }) => !named.has(id))
+    .map(({ problem, fix }) => ({
+      node: null,
+      problem,
+      gist: "earlier settings still give access",
+      fix: caution + fix,
+    }));
+}
+
 export function ports({ nodes, health }: Survey): Found[] {
   return nodes.flatMap(({ id: node, facts, status }) => {
     const { certificateExpires, clientCaPorts = [], oldTokens = [] } = status?.security ?? {};

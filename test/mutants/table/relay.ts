@@ -22,7 +22,17 @@ export const relayMutants: readonly Mutant[] = [
     edits: [["client/find-gateway", "security?.listen.s3 === null", "false"]],
   },
   caught("s3-for-any-token", "no more than its rights", [RELAY, '«port === "s3"» ?', "false"]),
-  caught("reader-writes", "no more than its rights", [RELAY, 'caller === "reader"', "false"]),
+  caught("reader-writes", "no more than its rights", [
+    RELAY,
+    '«caller === "reader"» && request',
+    "false",
+  ]),
+  caught("reader-reads-entries", "no more than its rights", [
+    RELAY,
+    "WITHOUT_ENTRIES.test(target)",
+    "true",
+  ]),
+  caught("token-leaves-tls", "was given for TLS", [REACH, "!isDowngrade", "true"]),
   caught("chained", "and only once", [RELAY, '&& «port === "admin"») throw', "false"]),
   caught("unbounded", "no slot left", [RELAY, "!slots.take()", "false"]),
   caught("wrong-member", "does not act for it", [

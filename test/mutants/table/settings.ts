@@ -55,6 +55,16 @@ export const settingsMutants: readonly Mutant[] = [
     'isBlocked(rows, bucket, "BlockPublicPolicy")',
     "false",
   ]),
+  tested("key-not-remembered", "s3/presets", "no longer name", [
+    PRESETS,
+    "yield* nameKey(admin, key.accessKey);",
+    ";",
+  ]),
+  tested("key-name-raises-format", "s3/presets", "without a name", [
+    PRESETS,
+    "Math.max(ports.read(formatOf), ports.read(allowedFormatOf))",
+    "9",
+  ]),
   tested("old-secret-cached", "s3/presets", SECRET, ["s3/api/keys", "row.sealed.toBase64()", '""']),
   tested("revoked-key-holds-up", "s3/presets", SECRET, [
     PRESETS,

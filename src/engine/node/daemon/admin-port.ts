@@ -227,7 +227,7 @@ export function adminView(parts: AdminParts): AdminView {
         events: parts.events.recent().map((each) => ({ ...each, text: describeEvent(each) })),
       }),
       "GET /peers": async () => ({ unreached: await s3.unreached() }),
-      "GET /doctor": doctorRoute(config.node),
+      "GET /doctor": doctorRoute(config.node, () => s3.accessFromSettings()),
       "GET /overview": ({ request }) => overview(request),
       "GET /overview/findings": ({ request }) => findings(request),
       "GET /overview/metrics": ({ request }) =>

@@ -5,6 +5,7 @@
  */
 
 import type { Result } from "../../admin/admin.ts";
+import type { AccessReport } from "../../s3/admin/leftovers.ts";
 import { spaceOf } from "../../store/os/file-system.ts";
 import type { NodeConfig } from "../config/config.ts";
 import { exposedFiles } from "../config/key-files.ts";
@@ -19,7 +20,10 @@ const PROBE_MS = 4_000;
 
 type Peer = { readonly id: string; readonly address: string; readonly error: string | null };
 
-export function doctorRoute(node: NodeConfig): () => Promise<Result<"GET /doctor">> {
+export function doctorRoute(
+  node: NodeConfig,
+  access: () => Promise<AccessReport | undefined>,
+): () => Promise<Result<"GET /doctor">> {
   /** Shared by concurrent requests, so that they open no more links than one does. */
   let probing: Promise<Peer[]> | null = null;
   return async () => {
@@ -47,6 +51,7 @@ export function doctorRoute(node: NodeConfig): () => Promise<Result<"GET /doctor
       hasLogToken: node.logToken !== null,
       allowsPlainNbd: node.nbdAllowPlain,
       rolledBack: openedByRollback(node),
+      access: await access(),
       answeredMs: Date.now(),
     };
   };

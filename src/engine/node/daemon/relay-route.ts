@@ -24,6 +24,8 @@ import { bindable } from "../os/own-name.ts";
 
 const CONNECT_MS = 3_000;
 const TARGET = /^\/via\/([^/]+)\/(admin|log|s3)(\/.*)$/;
+/** These paths of the log port show hashes and sizes, and no entry. */
+const WITHOUT_ENTRIES = /^\/log(\/|\/checkpoint|\/proof|\/tile\/\d+(\/x?\d+)+(\.p\/\d+)?)?(\?|$)/;
 const HOP_HEADERS = ["connection", FINGERPRINT_HEADER, MEMBER_HEADER];
 const LOOPBACK_OF: Readonly<Record<string, string>> = { "0.0.0.0": LOOPBACK_HOST, "::": "::1" };
 
@@ -84,6 +86,8 @@ function hopOf(node: NodeConfig, request: HttpRequest, path: string): Hop {
   const caller = admitCaller({ header }, port === "s3" ? undefined : "submitter", access);
   if (caller === "reader" && request.method !== "GET" && request.method !== "HEAD")
     throw new EngineError("NOT_ALLOWED", "this token allows only reading: use the admin token");
+  if (caller === "reader" && port === "log" && !WITHOUT_ENTRIES.test(target))
+    throw new EngineError("NOT_ALLOWED", "this token reads no log entries: use the admin token");
   if (port !== "admin" && port !== "log" && port !== "s3")
     throw new EngineError("NOT_FOUND", "expected /via/NODE/PORT/…, where PORT is admin, log or s3");
   const member = node.members.find((each) => each.name === name);

@@ -15,6 +15,7 @@ import type { HttpHandler } from "../../http/types.ts";
 import { step } from "../../operations/missing.ts";
 import { unreachedOf } from "../../operations/report.ts";
 import type { LargeReads } from "../../paxos/services/large-read.ts";
+import type { AccessReport } from "../../s3/admin/leftovers.ts";
 import { S3Admin, s3Metrics } from "../../s3/admin/routes.ts";
 import { startAudits } from "../../s3/api/audit/work.ts";
 import { loadChecksums } from "../../s3/api/checksums.ts";
@@ -206,6 +207,17 @@ export class S3Host {
     return [
       step("cluster", "secret", 90, `S3 waits for the cluster secret: ${this.secret.lacking}`),
     ];
+  }
+
+  /** Undefined while the rows cannot be read, which the node's health reports. */
+  async accessFromSettings(): Promise<AccessReport | undefined> {
+    if (this.isClosed) return undefined;
+    try {
+      return await this.hooks.presets.access(this.admin);
+    } catch (error) {
+      if (error instanceof EngineError) return undefined;
+      throw error;
+    }
   }
 
   handles({ kind }: Request): boolean {

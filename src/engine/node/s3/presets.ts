@@ -1,11 +1,13 @@
 /**
  * Applies the key and the buckets of a node's settings at its start. The node is not ready before they
  * exist, but a setting that cannot be applied never keeps a working node from its clients for long.
+ * It also warns of the access that earlier settings have left.
  */
 import { EngineError } from "../../base/errors.ts";
 import { promised } from "../../host/task.ts";
 import type { Health, Missing } from "../../http/health.ts";
 import { step } from "../../operations/missing.ts";
+import { type AccessReport, findLeftovers } from "../../s3/admin/leftovers.ts";
 import { applyPresets, type Presets } from "../../s3/admin/presets.ts";
 import type { S3Admin } from "../../s3/admin/routes.ts";
 import type { EventLog } from "../events/event-log.ts";
@@ -39,21 +41,36 @@ export class PresetStart {
     const { presets, events } = this;
     const { signal } = this.closed;
     let untilMs: number | undefined;
-    while (presets !== undefined && !signal.aborted) {
+    let isReported = false;
+    const report = async (): Promise<void> => {
+      if (isReported || signal.aborted) return;
+      for (const { problem, fix } of (await this.access(admin)).leftovers)
+        events.warn(problem, { fix });
+      isReported = true;
+    };
+    while (!signal.aborted) {
       if (health().missing.every((each) => each.step === STEP))
         try {
           untilMs ??= performance.now() + PATIENCE_MS;
-          await promised(
-            applyPresets(admin, presets, (level, text, fields) => events[level](text, fields)),
-          );
+          // Settings that cannot be applied must not hide what earlier ones have left.
+          if (this.obstacle === null) await report();
+          if (presets !== undefined)
+            await promised(
+              applyPresets(admin, presets, (level, text, fields) => events[level](text, fields)),
+            );
+          await report();
           this.obstacle = null;
           return;
         } catch (error) {
           if (!(error instanceof EngineError)) throw error;
           this.failed(error.message, performance.now() > (untilMs ?? 0));
         }
-      await pause(this.obstacle === null ? RETRY_MS : LOOK_MS, signal);
+      await pause(this.obstacle === null && untilMs !== undefined ? RETRY_MS : LOOK_MS, signal);
     }
+  }
+
+  access(admin: S3Admin): Promise<AccessReport> {
+    return promised(findLeftovers(admin.table.ports, this.presets));
   }
 
   close(): void {

@@ -14,16 +14,19 @@ import { OWNER_ID } from "../api/unsupported.ts";
 import { auditOf } from "../audit/trail.ts";
 import { catchUp } from "../chunks/ports.ts";
 import type { S3Command } from "../metadata/commands.ts";
-import { PRESET_FORMAT } from "../metadata/format.ts";
+import { allowedFormatOf, formatOf, PRESET_FORMAT } from "../metadata/format.ts";
 import type { Rows } from "../metadata/rows.ts";
 import { type Bucket, keyRow, presetRow, rowKeys, settingRow } from "../metadata/schema.ts";
 import { createKey } from "./keys.ts";
 import type { S3Admin } from "./routes.ts";
 
 /** These open a bucket, so the cluster remembers them: a restart must not open what an operator has closed. */
-const OPENINGS = ["public", "cors"] as const;
+export const OPENINGS = ["public", "cors"] as const;
 const TRAITS = [...OPENINGS, "versioned", "audited"] as const;
 const BUCKETS_MAX = 1_000;
+/** By this name, the cluster remembers that a key came from settings. */
+export const PRESET_KEY_NAME = "from-settings";
+const KEY_NAME_FORMAT = 4;
 
 type Opening = (typeof OPENINGS)[number];
 type PresetBucket = {
@@ -62,7 +65,10 @@ export function parseBuckets(text: string): PresetBucket[] {
 /** Throws an EngineError if something is left to do. It may then be run again. */
 export function* applyPresets(admin: S3Admin, { key, buckets }: Presets, tell: Tell): Task {
   yield* catchUp(admin.table.ports);
-  if (key !== null) yield* applyKey(admin, key, tell);
+  if (key !== null) {
+    yield* applyKey(admin, key, tell);
+    yield* nameKey(admin, key.accessKey);
+  }
   for (const bucket of buckets) yield* applyBucket(admin, bucket, tell);
 }
 
@@ -98,6 +104,17 @@ function* applyKey(admin: S3Admin, key: Credentials, tell: Tell): Task {
   tell("warn", "access key has the new secret of the settings", { accessKey });
 }
 
+/** The name is left to a later start if it would end the way back to an earlier release, or wait for a member. */
+function* nameKey(admin: S3Admin, accessKey: string): Task {
+  const { ports, upgrader } = admin.table;
+  yield* catchUp(ports);
+  const row = ports.read((rows) => rows.get(rowKeys.accessKey(accessKey), keyRow));
+  if (row === null || row.isRevoked || row.name !== null) return;
+  if (Math.max(ports.read(formatOf), ports.read(allowedFormatOf)) < KEY_NAME_FORMAT) return;
+  if ((yield* upgrader.obstacle(KEY_NAME_FORMAT)) !== null) return;
+  yield* commit(admin, { kind: "update-key", accessKey, grants: null, name: PRESET_KEY_NAME });
+}
+
 /** Anyone may read the objects, and nobody may list them. */
 const publicPolicy = (bucket: string): string =>
   JSON.stringify({
@@ -112,7 +129,10 @@ const publicPolicy = (bucket: string): string =>
     ],
   });
 
-const settingFor = (opening: Opening, bucket: string): { name: "policy" | "cors"; json: string } =>
+export const settingFor = (
+  opening: Opening,
+  bucket: string,
+): { name: "policy" | "cors"; json: string } =>
   opening === "public"
     ? { name: "policy", json: JSON.stringify(publicPolicy(bucket)) }
     : { name: "cors", json: JSON.stringify(OPEN_CORS) };

@@ -1,0 +1,83 @@
+/**
+ * Finds the keys and open buckets that settings once gave and no longer name (docs/reference/settings.md).
+ * They stay in force, since clients may still use them, so each start and `doctor` report them.
+ */
+import { shellWord } from "../../base/text.ts";
+import type { Task } from "../../host/task.ts";
+import { bucketIn } from "../api/call.ts";
+import { ALL_RIGHTS } from "../api/keys.ts";
+import { type S3Ports, scanPages } from "../chunks/ports.ts";
+import type { Rows } from "../metadata/rows.ts";
+import { keyParts, keyRow, prefixes, presetRow, rowKeys, settingRow } from "../metadata/schema.ts";
+import { OPENINGS, PRESET_KEY_NAME, type Presets, settingFor } from "./presets.ts";
+
+/** The Compose file of 0.5.0 made this key with a published secret. */
+const SAMPLE_KEY = "developer";
+const GENERATED_KEY = /^CK[0-9A-F]{18}$/;
+/** Further ones are reported once these are gone. */
+const LEFTOVERS_MAX = 100;
+
+/** `id` is the same on every node. */
+export type Leftover = { readonly id: string; readonly problem: string; readonly fix: string };
+export type AccessReport = {
+  readonly leftovers: readonly Leftover[];
+  readonly named: readonly string[];
+};
+
+/** Reads this node's own rows, and so needs no quorum. */
+export function* findLeftovers(ports: S3Ports, presets: Presets | undefined): Task<AccessReport> {
+  const { key = null, buckets = [] } = presets ?? {};
+  const named = new Set(
+    buckets.flatMap(({ name, traits }) => traits.map((each) => `${each} ${name}`)),
+  );
+  if (key !== null) named.add(`key ${key.accessKey}`);
+  const current = key && ports.read((rows) => rows.get(rowKeys.accessKey(key.accessKey), keyRow));
+  const leftovers: Leftover[] = [];
+  const scan = (prefix: Uint8Array, find: (name: string, value: Uint8Array) => Leftover[]): Task =>
+    // biome-ignore lint/correctness/useYield: a page needs no waiting
+    scanPages(ports, prefix, function* (page) {
+      for (const found of page.flatMap((row) => find(keyParts.name(row.key), row.value)))
+        if (!named.has(found.id) && leftovers.length < LEFTOVERS_MAX) leftovers.push(found);
+    });
+  yield* scan(prefixes.accessKey, (name, value) =>
+    keyFromSettings(name, value, current?.createdMs ?? 0),
+  );
+  yield* scan(prefixes.preset, (name, value) =>
+    ports.read((rows) => openingsOf(rows, name, value)),
+  );
+  return { leftovers, named: [...named] };
+}
+
+/** 0.5.0 did not name its keys. One of them has a chosen ID and all rights, and is older than its successor. */
+function keyFromSettings(accessKey: string, value: Uint8Array, successorMs: number): Leftover[] {
+  const { name, grants, createdMs, isRevoked } = keyRow.decode(value);
+  const looksPreset =
+    name === null && grants.includes(ALL_RIGHTS) && !GENERATED_KEY.test(accessKey);
+  const isLikely = looksPreset && (createdMs < successorMs || accessKey === SAMPLE_KEY);
+  if (isRevoked || !(isLikely || name === PRESET_KEY_NAME)) return [];
+  const word = `${accessKey.startsWith("-") ? "-- " : ""}${shellWord(accessKey)}`;
+  return [
+    {
+      id: `key ${accessKey}`,
+      problem: `the access key ${accessKey} ${isLikely ? "may be" : "is"} from earlier settings, and still works`,
+      fix: `run \`cairn s3 key revoke ${word}\`, or keep it with \`cairn s3 key update --name NAME ${word}\``,
+    },
+  ];
+}
+
+/** Rules that an operator has changed since are the operator's own. */
+function openingsOf(rows: Rows, name: string, value: Uint8Array): Leftover[] {
+  const bucket = bucketIn(rows, name);
+  if (bucket === null) return [];
+  const { openings } = presetRow.decode(value);
+  return OPENINGS.filter((opening) => openings.includes(opening)).flatMap((opening) => {
+    const { name: setting, json } = settingFor(opening, name);
+    if (rows.get(rowKeys.setting(bucket.id, setting), settingRow)?.json !== json) return [];
+    const who = opening === "public" ? "anyone read" : "pages of every origin call";
+    return {
+      id: `${opening} ${name}`,
+      problem: `earlier settings still let ${who} the bucket ${name}`,
+      fix: `run \`cairn s3 bucket ${setting} ${name} --delete\`, or list ${name}:${opening} in --s3-buckets again`,
+    };
+  });
+}
