@@ -38,6 +38,10 @@ test("a node's backup that starts over leaves the files that were put beside it"
     mkdirSync(dirname(file), { recursive: true });
     writeFileSync(file, "");
   }
-  await using _mark = await beginBackup({ merge: { folder: "merge" } } as never, folder.path, 0);
+  await using _mark = await beginBackup(
+    { merge: { folder: "merge" }, tokenFiles: [] } as never,
+    folder.path,
+    0,
+  );
   expect([...ours, ...kept].filter((file) => existsSync(join(folder.path, file)))).toEqual(kept);
 });

@@ -1,7 +1,9 @@
 /** One real node from `--single`, with a key and buckets from its settings, which then grows and is renamed. */
 import { afterAll, beforeAll, expect, setDefaultTimeout, test } from "bun:test";
-import { readFileSync, writeFileSync } from "node:fs";
+import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { loadNode } from "../../src/engine/node/config/config.ts";
+import { contentsOf } from "../../src/engine/node/directory/contents.ts";
 import { eventually } from "../cluster/eventually.ts";
 import { SettingsCluster } from "../cluster/from-settings.ts";
 
@@ -59,8 +61,13 @@ test("the key and the buckets exist when the node is first ready, and no port le
     expect(live.output("a")).not.toContain(hidden);
 });
 
-test("it grows to three under another name, and is then no single node", async () => {
+test("the list of a directory's contents has everything that the node has written", async () => {
   await live.stop("a");
+  const listed = Object.values(contentsOf(await loadNode(live.path("a")))).flat();
+  expect(readdirSync(live.path("a")).filter((name) => !listed.includes(name))).toEqual([]);
+});
+
+test("it grows to three under another name, and is then no single node", async () => {
   const peers = live.peers("abc").replaceAll("127.0.0.1", "localhost");
   for (const name of "abc") live.begin(name, "abc", { peers, listen: "127.0.0.1" });
   await live.formed([..."abc"]);

@@ -61,6 +61,7 @@ export const nodeBackup = command({
     "NOT_READY",
     "PAXOS_REGRESSED",
     "BAD_OPTION",
+    "BAD_CONFIG",
     "NOT_FOUND",
     "UNKNOWN_NODE",
   ],

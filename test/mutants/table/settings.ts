@@ -65,6 +65,11 @@ export const settingsMutants: readonly Mutant[] = [
     "Math.max(ports.read(formatOf), ports.read(allowedFormatOf))",
     "9",
   ]),
+  tested("copy-not-loaded", "node/copied-files", "stays unfinished", [
+    "node/directory/backup",
+    "await mustLoad(dir, to, config);",
+    ";",
+  ]),
   tested("old-secret-cached", "s3/presets", SECRET, ["s3/api/keys", "row.sealed.toBase64()", '""']),
   tested("revoked-key-holds-up", "s3/presets", SECRET, [
     PRESETS,

@@ -3,8 +3,8 @@
  */
 import { type Stats, statSync } from "node:fs";
 import { join } from "node:path";
-import { SECRET_FILE } from "./cluster-secret.ts";
-import { CONFIG_FILE, IDENTITY_FILE, LOG_KEY_FILE, type NodeConfig } from "./config.ts";
+import { KEY_FILES } from "../directory/contents.ts";
+import { CONFIG_FILE, type NodeConfig } from "./config.ts";
 import { forbiddenModeOf } from "./identity-file.ts";
 
 export type ExposedFile = { readonly path: string; readonly mode: string };
@@ -15,7 +15,7 @@ const OTHERS = 0o007;
 /** `node` is null if its config is not known, and then only its keys are checked. */
 export function exposedFiles(dir: string, node: NodeConfig | null): ExposedFile[] {
   // A node does not start with such a key.
-  const files = [IDENTITY_FILE, LOG_KEY_FILE, SECRET_FILE].flatMap((name) => {
+  const files = KEY_FILES.flatMap((name) => {
     const path = join(dir, name);
     const stat = statOf(path);
     return stat === null ? [] : { path, forbidden: forbiddenModeOf(path, stat.gid) };

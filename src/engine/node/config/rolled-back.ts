@@ -52,6 +52,7 @@ const LOSSES: readonly Loss[] = [
 ];
 
 const markerOf = ({ section, key }: Loss): string => `rolled-back.${section}.${key}`;
+export const ROLLBACK_MARKERS = LOSSES.map(markerOf);
 
 /** A marker goes once the settings give its protection again, or remove it explicitly. */
 export async function markRollbacks(

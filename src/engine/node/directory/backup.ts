@@ -6,22 +6,24 @@
  */
 import { createReadStream, existsSync } from "node:fs";
 import { mkdir, readdir, rm } from "node:fs/promises";
-import { dirname, join } from "node:path";
+import { dirname, join, resolve } from "node:path";
 import type { Db, Snapshot } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { decodeText } from "../../base/text.ts";
-import { filePath } from "../../log/merge/files.ts";
 import { chunkRow, prefixes } from "../../s3/metadata/schema.ts";
 import { endOf, replicatedKeys } from "../../store/keys.ts";
 import { roomBytesOf, syncFolderNow } from "../../store/os/file-system.ts";
 import { openAsOwner } from "../../store/os/owner.ts";
 import type { StoreSnapshot } from "../../store/types.ts";
 import { mapRow, mayHoldData } from "../../volume/stored-map.ts";
+import { type Values, withValues } from "../config/checked-edit.ts";
 import { SECRET_FILE, writeSecret } from "../config/cluster-secret.ts";
-import { CONFIG_FILE, IDENTITY_FILE, LOG_KEY_FILE, type NodeConfig } from "../config/config.ts";
+import { CONFIG_FILE, loadNode, type NodeConfig } from "../config/config.ts";
 import { withoutData } from "../config/data-config.ts";
-import { copyWitnessPolicy, POLICY_FILE } from "../config/witness-config.ts";
+import { TOKEN_NAMES } from "../config/security-config.ts";
+import { parseToml } from "../config/toml-section.ts";
+import { copyWitnessPolicy } from "../config/witness-config.ts";
 import { type Lock, lockFile } from "../os/lock.ts";
 import { CONFIG_LIMIT, readStream } from "../os/read-whole.ts";
 import { replaceFile } from "../os/replace-file.ts";
@@ -29,6 +31,7 @@ import { markAsBackup } from "../store/backup-mark.ts";
 import { copyChunks } from "../store/compact.ts";
 import type { Disk } from "../store/disk.ts";
 import { JOURNAL_FILE, removeJournal } from "../store/journal.ts";
+import { contentsOf, pathWithin } from "./contents.ts";
 
 const MARK_FILE = "unfinished-backup";
 /** What the databases reserve ahead of what they write. */
@@ -45,19 +48,12 @@ export const SYSTEM_NAMES = [
   ".DS_Store",
   "System Volume Information",
 ];
-const SECRETS = [IDENTITY_FILE, LOG_KEY_FILE, SECRET_FILE];
-/** What an interrupted backup may have left, apart from its journal and the merge's latch. */
-const WRITTEN_NAMES = ["store", "log", "small", "chunks", POLICY_FILE, ...SECRETS];
 
 /**
  * Accepts an empty directory, or one with an interrupted backup, whose files it removes. Throws
  * NODE_EXISTS or STORE_FULL.
  */
-export async function beginBackup(
-  { merge }: NodeConfig,
-  to: string,
-  wantBytes: number,
-): Promise<Lock> {
+export async function beginBackup(node: NodeConfig, to: string, wantBytes: number): Promise<Lock> {
   const mark = join(to, MARK_FILE);
   const found = (await readdir(to)).filter((name) => !SYSTEM_NAMES.includes(name));
   if (found.length > 0 && !existsSync(mark))
@@ -71,7 +67,8 @@ export async function beginBackup(
   try {
     if (existsSync(join(to, CONFIG_FILE)))
       throw new EngineError("NODE_EXISTS", `${to} already contains a complete backup`); // it finished since we looked, or only the marker was left to remove
-    for (const name of [...WRITTEN_NAMES, filePath(merge, "latch")])
+    const { secrets, plain, rewritten } = contentsOf(node);
+    for (const name of [...secrets, ...plain, ...rewritten])
       await rm(join(to, name), { recursive: true, force: true });
     await removeJournal(join(to, JOURNAL_FILE));
     const [freeBytes, needed] = [roomBytesOf(to), wantBytes + SPARE_BYTES];
@@ -104,8 +101,8 @@ export function copyRows(
 }
 
 /**
- * Copies a node's files other than its databases. Of the merge's files only the latch is needed,
- * since the rest are rebuilt from the log. Returns the names of the secret files. `secret` is the cluster
+ * Copies a node's files other than its databases. Throws BAD_CONFIG unless the copy then loads.
+ * Returns the names of the secret files. `secret` is the cluster
  * secret from before the databases were read: one from a later rotation would not open them.
  */
 export async function finishBackup(
@@ -114,31 +111,49 @@ export async function finishBackup(
   mark: Lock,
   secret: Uint8Array | null,
 ): Promise<readonly string[]> {
-  const { dir, merge } = node;
+  const { dir } = node;
   const isThere = (name: string): boolean => existsSync(join(dir, name));
-  const copy = async (name: string): Promise<void> => {
+  const read = async (name: string): Promise<Uint8Array> => {
     const path = join(dir, name);
     using source = openAsOwner(dir, path);
     const parts = createReadStream(path, { fd: source.fd, autoClose: false });
-    const bytes = await readStream(parts, path, CONFIG_LIMIT);
-    // The copy has the chunks of all disks, and a trial of it must not take those of the node.
-    const hasDisks = name === CONFIG_FILE && node.data.dirs.length > 0;
-    await replaceFile(join(to, name), hasDisks ? withoutData(decodeText(bytes)) : bytes, 0o600);
+    return await readStream(parts, path, CONFIG_LIMIT);
   };
-  const secrets = SECRETS.filter(isThere);
-  for (const name of secrets) await copy(name);
-  if (secret !== null) await writeSecret(join(to, SECRET_FILE), secret);
-  const latch = filePath(merge, "latch");
-  if (isThere(latch)) {
-    await mkdir(join(to, merge.folder), { recursive: true });
-    await copy(latch);
+  const contents = contentsOf(node);
+  const secrets = contents.secrets.filter(isThere);
+  for (const name of [...secrets, ...contents.plain.filter(isThere)]) {
+    await mkdir(dirname(join(to, name)), { recursive: true });
+    await replaceFile(join(to, name), await read(name), 0o600);
   }
+  if (secret !== null) await writeSecret(join(to, SECRET_FILE), secret);
   await copyWitnessPolicy(node, to);
   await markAsBackup(to);
-  await copy(CONFIG_FILE);
+  const stored = decodeText(await read(CONFIG_FILE));
+  // The copy has the chunks of all disks, and a trial of it must not take those of the node.
+  const config = node.data.dirs.length > 0 ? withoutData(stored) : stored;
+  await mustLoad(dir, to, config);
+  await replaceFile(join(to, CONFIG_FILE), config, 0o600);
   await rm(mark.path);
   for (const folder of [to, dirname(to)]) syncFolderNow(folder);
   return secrets;
+}
+
+/** Loads the copy with the token files that it would find in the place of `dir`. */
+async function mustLoad(dir: string, to: string, config: string): Promise<void> {
+  const { listen = {} } = parseToml(CONFIG_FILE, config) as Values;
+  const files = TOKEN_NAMES.map((name) => `${name}File`)
+    .filter((key) => key in listen)
+    .map((key) => {
+      const path = resolve(dir, String(listen[key]));
+      return [key, pathWithin(dir, path) ?? path];
+    });
+  await loadNode(to, withValues(config, { listen: Object.fromEntries(files) })).catch(
+    (cause: Error) => {
+      throw new EngineError("BAD_CONFIG", `no node could start from ${to}: ${cause.message}`, {
+        cause,
+      });
+    },
+  );
 }
 
 /** The cluster's data that a copy of one node lacks. */

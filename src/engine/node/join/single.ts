@@ -9,6 +9,7 @@ import { nodeId } from "../../base/ids.ts";
 import type { Table, Values } from "../config/checked-edit.ts";
 import { CONFIG_FILE } from "../config/config.ts";
 import { HOST_PORTS } from "../directory/cluster-folder.ts";
+import { SINGLE_FILE } from "../directory/contents.ts";
 import type { EventLog } from "../events/event-log.ts";
 import { type Endpoint, endpointText, LOOPBACK_HOST, parseEndpoint } from "../os/endpoint.ts";
 import { makeWritableFolder } from "../os/make-folder.ts";
@@ -17,9 +18,7 @@ import { replaceFile } from "../os/replace-file.ts";
 import { anyAddress, isAnyAddress, listenAddresses, listenValues } from "./listen.ts";
 import { merged, type StartSettings, storedValues } from "./settings.ts";
 
-const SECRET_FILE = "secret";
-/** This empty file says that the directory has run as a single node. */
-const SINGLE_FILE = "single";
+const TOKEN_FILE = "secret";
 const SECRET_BYTES = 32;
 const FIRST_NAME = "a";
 
@@ -76,10 +75,10 @@ async function usualPorts(host: string | null): Promise<Values> {
 
 /** Returns the name of the secret's file in the directory. */
 async function keepSecret(dir: string, events: EventLog): Promise<string> {
-  const file = join(dir, SECRET_FILE);
-  if (existsSync(file)) return SECRET_FILE;
+  const file = join(dir, TOKEN_FILE);
+  if (existsSync(file)) return TOKEN_FILE;
   await makeWritableFolder("--dir", dir);
   await replaceFile(file, `${random(SECRET_BYTES).toHex()}\n`, 0o600);
   events.info("secret made, which is also the admin token", { file });
-  return SECRET_FILE;
+  return TOKEN_FILE;
 }

@@ -1,0 +1,68 @@
+/**
+ * Lists what belongs to a node's directory, and what a copy of the node does with each entry.
+ */
+import { relative } from "node:path";
+import { filePath } from "../../log/merge/files.ts";
+import { CHUNKS_FOLDER } from "../../s3/chunks/chunks.ts";
+import { SECRET_FILE } from "../config/cluster-secret.ts";
+import { CONFIG_FILE, IDENTITY_FILE, LOG_KEY_FILE, type NodeConfig } from "../config/config.ts";
+import { ROLLBACK_MARKERS } from "../config/rolled-back.ts";
+import { POLICY_FILE } from "../config/witness-config.ts";
+
+/** This empty file says that the directory has run as a single node. */
+export const SINGLE_FILE = "single";
+export const KEY_FILES = [IDENTITY_FILE, LOG_KEY_FILE, SECRET_FILE];
+
+/** The paths are relative to the directory, and need not exist. */
+type Contents = {
+  /** A copy gets these byte for byte, and must be kept as safe as the node because of them. */
+  readonly secrets: readonly string[];
+  /** A copy gets these byte for byte too. */
+  readonly plain: readonly string[];
+  /** A copy gets these in steps of their own, since they change or must be adapted. */
+  readonly rewritten: readonly string[];
+  /** A copy lacks these. Apart from the volumes, they are derived, or describe one run or one machine. */
+  readonly leftOut: readonly string[];
+};
+
+/** Null if the path leads out of the directory. */
+export function pathWithin(dir: string, path: string): string | null {
+  const within = relative(dir, path);
+  return within.startsWith("../") ? null : within;
+}
+
+/** A token or TLS file belongs to the directory if the config names it and it lies there. */
+export function contentsOf({
+  dir,
+  merge,
+  tls,
+  tokenFiles,
+}: Pick<NodeConfig, "dir" | "merge" | "tls" | "tokenFiles">): Contents {
+  const inside = (...paths: (string | null | undefined)[]): string[] =>
+    [...new Set(paths)].flatMap((path) => (path && pathWithin(dir, path)) || []);
+  const certificates = inside(tls?.cert, tls?.ca, tls?.clientCert, tls?.clientCa);
+  return {
+    secrets: [...KEY_FILES, ...inside(...tokenFiles, tls?.key, tls?.clientKey)],
+    plain: [SINGLE_FILE, ...ROLLBACK_MARKERS, filePath(merge, "latch"), ...certificates],
+    rewritten: [
+      "store",
+      "accepts.0",
+      "accepts.1",
+      "log",
+      "small",
+      CHUNKS_FOLDER,
+      POLICY_FILE,
+      CONFIG_FILE,
+    ],
+    leftOut: [
+      "volumes",
+      merge.folder,
+      "disks.json",
+      "running.json",
+      "lock.node",
+      "last-backup",
+      "log.stopped",
+      "log.suspect",
+    ],
+  };
+}
