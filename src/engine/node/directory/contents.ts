@@ -63,6 +63,9 @@ export function contentsOf({
       "last-backup",
       "log.stopped",
       "log.suspect",
+      "log.damaged",
+      "log.rebuild",
+      "replacing",
     ],
   };
 }
