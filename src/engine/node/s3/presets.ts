@@ -15,6 +15,8 @@ import { pause } from "../os/pause.ts";
 
 const STEP = "presets";
 const LOOK_MS = 100;
+/** No client waits for the warnings, so a node without such settings looks less often. */
+const REPORT_LOOK_MS = 1_000;
 /** A new cluster has all its nodes by then. In a rolling upgrade, the others wait for this one. */
 const PATIENCE_MS = 60_000;
 const RETRY_MS = 5_000;
@@ -65,7 +67,8 @@ export class PresetStart {
           if (!(error instanceof EngineError)) throw error;
           this.failed(error.message, performance.now() > (untilMs ?? 0));
         }
-      await pause(this.obstacle === null && untilMs !== undefined ? RETRY_MS : LOOK_MS, signal);
+      const restMs = isReported ? RETRY_MS : REPORT_LOOK_MS;
+      await pause(this.obstacle === null ? restMs : LOOK_MS, signal);
     }
   }
 

@@ -34,7 +34,6 @@ export function* findLeftovers(ports: S3Ports, presets: Presets | undefined): Ta
   const current = key && ports.read((rows) => rows.get(rowKeys.accessKey(key.accessKey), keyRow));
   const leftovers: Leftover[] = [];
   const scan = (prefix: Uint8Array, find: (name: string, value: Uint8Array) => Leftover[]): Task =>
-    // biome-ignore lint/correctness/useYield: a page needs no waiting
     scanPages(ports, prefix, function* (page) {
       for (const found of page.flatMap((row) => find(keyParts.name(row.key), row.value)))
         if (!named.has(found.id) && leftovers.length < LEFTOVERS_MAX) leftovers.push(found);
