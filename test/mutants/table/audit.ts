@@ -140,6 +140,16 @@ export const auditMutants: readonly Mutant[] = [
     "(told ?? 0) <= size",
     "true",
   ]),
+  {
+    name: "audit.witness-root-not-compared",
+    test: ["s3/audit/acts.test.ts", "a rollback passes only"],
+    edits: [["client/audit/witnesses", "equalBytes(root, checkpoint.root)", "true"]],
+  },
+  reported("outdated-witness-checkpoint-counts", "forged or outdated", [
+    "client/audit/witnesses",
+    "checkpoint.size < (told.size ?? 0)",
+    "false",
+  ]),
   reported("proxy-404-is-loss", "404 is no loss", [
     "client/patiently",
     "Boolean(error.answer.s3Code)",

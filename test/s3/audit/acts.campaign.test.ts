@@ -1,7 +1,7 @@
 /** Many seeds of a dishonest operator and of an unreliable honest cluster. `SEEDS` sets how many. */
 import { afterAll, expect, test } from "bun:test";
 import { onlyComputes } from "../../only-computes.ts";
-import { dishonestSeed, honestSeed } from "./acts.ts";
+import { dishonestSeed, honestSeed, rollbackSeed } from "./acts.ts";
 
 onlyComputes();
 
@@ -16,6 +16,13 @@ test.each(seeds)("a deep audit names what the operator has done at random (seed 
 test.each(seeds)("an honest cluster is not accused (seed %d)", async (seed) => {
   verdicts.push(...(await honestSeed(seed)));
 });
+
+test.each(seeds)(
+  "no rollback passes a witness that shows its checkpoint (seed %d)",
+  async (seed) => {
+    await rollbackSeed(seed);
+  },
+);
 
 test("the seeds name, accept and pass often enough to mean something", () => {
   expect(tally.named).toBeGreaterThan(seeds.length / 2);

@@ -7,7 +7,6 @@ import { fromUtf8, utf8 } from "../../../src/engine/base/bytes.ts";
 import { EngineError } from "../../../src/engine/base/errors.ts";
 import type { AuditPlan, AuditReport } from "../../../src/engine/client/audit/run.ts";
 import type { SavedAudit } from "../../../src/engine/client/audit/state-file.ts";
-import { trustIn } from "../../../src/engine/client/audit/trust.ts";
 import { hashOf } from "../../../src/engine/s3/audit/record.ts";
 import { auditOf } from "../../../src/engine/s3/audit/trail.ts";
 import { PartList } from "../../../src/engine/s3/metadata/manifest.ts";
@@ -20,8 +19,9 @@ import {
 } from "../../../src/engine/s3/metadata/schema.ts";
 import { Dice } from "../../requests/dice.ts";
 import { inBucket, PLAIN } from "../master.ts";
-import { digestOf, LOG_KEY, Operator, POLICY_WITH_URLS } from "./operator.ts";
+import { digestOf, Operator } from "./operator.ts";
 import { refusal, serve, textOf } from "./served.ts";
+import { Witnessed } from "./witnessed.ts";
 
 const KEYS = ["a", "b", "b/1", "c d", "e", "é", "f"];
 const START_MS = Date.UTC(2026, 0);
@@ -166,38 +166,6 @@ function tamper(operator: Operator, dice: Dice, past: readonly Row[]): void {
   layer.order = null;
 }
 
-/** Its witnesses cosign only what extends the last checkpoint that they saw. */
-class Witnessed {
-  readonly operator: Operator;
-  private seen: string[] = [];
-
-  constructor(operator: Operator) {
-    this.operator = operator;
-  }
-
-  publish(): void {
-    const { operator, seen } = this;
-    const entries = operator.publish().entries.map((each) => each.toHex());
-    const agrees = (each: string, at: number): boolean => (seen[at] ?? each) === each;
-    operator.agesMs = entries.every(agrees) ? [0, 0, 0] : [];
-    if (entries.every(agrees) && entries.length > seen.length) this.seen = entries;
-  }
-
-  forget(): void {
-    this.seen = [];
-    this.publish();
-  }
-
-  readonly plan: Partial<AuditPlan> = {
-    trust: trustIn(LOG_KEY, POLICY_WITH_URLS),
-    post: async ({ oldSize, size }) => {
-      const status = oldSize === this.seen.length ? 200 : 409;
-      const body = utf8(`${this.seen.length}\n`);
-      return { kind: "witness.answered", oldSize, size, status, body };
-    },
-  };
-}
-
 /** What a damaged bucket can no longer do is left undone. */
 function unlessBroken(step: () => unknown): void {
   try {
@@ -227,7 +195,7 @@ export async function dishonestSeed(seed: number, tally: Tally): Promise<void> {
     for (let count = dice.below(6); count > 0; count--) write(early, dice);
   });
   operator.pageCount = dice.pick([2, 5, 1_000]);
-  const witnessed = new Witnessed(operator);
+  const witnessed = new Witnessed(operator, seed);
   const report = (more: Partial<AuditPlan>) => operator.report({ ...witnessed.plan, ...more });
   const [backups, past] = [[operator.backUp()], rowsOf(operator)];
   /** The keys that were written since the last audit. */
@@ -257,6 +225,7 @@ export async function dishonestSeed(seed: number, tally: Tally): Promise<void> {
     areRecordsKept &&= recordsOf(operator).startsWith(recordsBefore);
   }
   unlessBroken(() => witnessed.publish());
+  witnessed.recall();
 
   const view = viewOf(operator);
   const found = await report({ saved }).catch((error: unknown) => {
@@ -296,6 +265,39 @@ export async function dishonestSeed(seed: number, tally: Tally): Promise<void> {
   tally.accepted++;
 }
 
+/** The cluster is put back and goes on, while witnesses come and go. Returns what became of the audit. */
+export async function rollbackSeed(seed: number): Promise<string> {
+  const dice = new Dice(seed);
+  const operator = new Operator();
+  const witnessed = new Witnessed(operator, seed);
+  const goOn = (count: number): void => {
+    for (let left = count; left > 0; left--) operator.put(dice.pick(KEYS), `${dice.below(1e9)}`);
+    witnessed.publish();
+  };
+  goOn(1);
+  const saved = dice.below(2) === 0 ? null : (await operator.audit(witnessed.plan)).saved;
+  const putBack = operator.backUp();
+  goOn(1 + dice.below(2));
+  putBack();
+  goOn(dice.below(8));
+  for (const each of witnessed.all) {
+    each.isAway = dice.below(4) === 0;
+    each.showsCheckpoint = dice.below(4) > 0;
+  }
+  const { verdict, log } = await operator.report({ ...witnessed.plan, saved });
+  const isShown = await operator.history(true, witnessed.plan).then(
+    () => true,
+    () => false,
+  );
+  expect(isShown, `seed ${seed}`).toBe(verdict === "passed");
+  if (verdict !== "passed") return log?.head.doubt === null ? "caught by a root" : "doubted";
+  for (const { name, isAway, showsCheckpoint } of witnessed.knowingBetter()) {
+    expect(isAway || !showsCheckpoint, `seed ${seed}: ${name} was not heard`).toBe(true);
+    expect(log?.witnesses.find((each) => each.name === name)?.problem).toBeString();
+  }
+  return "passed with a warning";
+}
+
 /** Returns the verdicts. Clients write during each audit, and the log and the gateway are unreliable. */
 export async function honestSeed(seed: number): Promise<string[]> {
   const dice = new Dice(seed);
@@ -304,7 +306,7 @@ export async function honestSeed(seed: number): Promise<string[]> {
     write(early, dice);
   });
   operator.pageCount = dice.pick([2, 5, 1_000]);
-  const witnessed = new Witnessed(operator);
+  const witnessed = new Witnessed(operator, seed);
   const verdicts: string[] = [];
   let saved: SavedAudit | null = null;
   let writeCount = 0;

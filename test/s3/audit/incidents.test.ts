@@ -1,5 +1,6 @@
 /** What an audit reports after a restore, a restart or a lie, and how its state moves on. */
 import { describe, expect, test } from "bun:test";
+import { uncheckedLines } from "../../../src/cmd/s3/audit/unchecked.ts";
 import { utf8 } from "../../../src/engine/base/bytes.ts";
 import type { AuditReport } from "../../../src/engine/client/audit/run.ts";
 import { trustIn } from "../../../src/engine/client/audit/trust.ts";
@@ -175,6 +176,19 @@ describe("what proves nothing", () => {
     expect((await write(new Operator(), "a").report({ trust, post })).verdict).toBe(
       verdict as never,
     );
+  });
+
+  test("a witness's checkpoint that is forged or outdated accuses nobody, and is named", async () => {
+    const operator = Object.assign(write(new Operator(), "a", "b"), { agesMs: [0, 0] });
+    const post = answering(409, () => "3\n");
+    const older = operator.checkpoint(2);
+    for (const note of [older, older.replace("\n2\n", "\n3\n"), "<html>"]) {
+      const get = async () => ({ status: 200, body: utf8(note) });
+      const { log } = await operator.audit({ trust, post, get });
+      expect(uncheckedLines(log!.witnesses)).toEqual([
+        expect.stringContaining("w3 did not show its checkpoint of 3 entries"),
+      ]);
+    }
   });
 
   test("an audit waits for what the witnesses have cosigned", async () => {

@@ -46,18 +46,23 @@ const witnessLine = (n: number): string =>
 const POLICY_TEXT = `${[1, 2, 3].map(witnessLine).join("")}group g 2 w1 w2 w3\nquorum g\n`;
 /** Two of three. */
 export const POLICY = parsePolicy(POLICY_TEXT);
-/** The same with URLs, which end in the witness's name. */
-export const POLICY_WITH_URLS = parsePolicy(
-  POLICY_TEXT.replace(/^witness (\w+) .*/gm, "$& http://127.0.0.1/$1"),
-);
+/** Any `count` of the three, with URLs that end in the witness's name. */
+export const policyWithUrls = (count: number) =>
+  parsePolicy(
+    POLICY_TEXT.replace("group g 2", `group g ${count}`).replace(
+      /^witness (\w+) .*/gm,
+      "$& http://127.0.0.1/$1",
+    ),
+  );
+export const POLICY_WITH_URLS = policyWithUrls(2);
 
 export const digestOf = (bytes: Uint8Array) => ({ size: bytes.length, sha256: hashOf(bytes) });
 
 export class Operator {
   readonly master = new Master();
   readonly entries: Uint8Array[] = [];
-  /** By witness, how long ago it cosigned the newest checkpoint. */
-  agesMs = [0, 0, 0];
+  /** By witness, how long ago it cosigned the newest checkpoint. Null if it has not. */
+  agesMs: (number | null)[] = [0, 0, 0];
   /** Changes an answer. `name` is `checkpoint`, a tile's path, `state`, `records`, `parts`, `listing`, `objects` or `object`. */
   change: (name: string, honest: Uint8Array) => Uint8Array | Iterable<Uint8Array> = (_, honest) =>
     honest;
@@ -153,6 +158,7 @@ export class Operator {
     const head = { origin: ORIGIN, size, root };
     const note = fromUtf8(signCheckpoint(head, LOG_SEED));
     const lines = this.agesMs.map((ageMs, at) => {
+      if (ageMs === null) return "";
       const timeSeconds = Math.max(0, Math.floor((Date.now() - ageMs) / 1_000));
       return cosign({ name: `w${at + 1}`, seed: seedOf(at + 1), note, timeSeconds });
     });
@@ -177,7 +183,8 @@ export class Operator {
     let nowMs = 0;
     const clock = { nowMs: () => nowMs, pause: async (forMs: number) => (nowMs += forMs) };
     const fixed = { saved: null, wantedId: undefined, isDeep: true, waitMs: 0, clock };
-    return { bucket: "docs", client, log: { read }, trust: trustIn(LOG_KEY), ...fixed };
+    const get = async () => ({ status: 404, body: utf8("") });
+    return { bucket: "docs", client, get, log: { read }, trust: trustIn(LOG_KEY), ...fixed };
   }
 
   report(more: Partial<AuditPlan> = {}): Promise<AuditReport> {
@@ -192,8 +199,8 @@ export class Operator {
   }
 
   /** The records that `s3 history` shows, if it passes. */
-  async history(hasLog = true): Promise<AuditRecord[]> {
-    const plan = this.plan();
+  async history(hasLog = true, more: Partial<AuditPlan> = {}): Promise<AuditRecord[]> {
+    const plan = { ...this.plan(), ...more };
     const shown: AuditRecord[] = [];
     await readHistory({
       ...plan,

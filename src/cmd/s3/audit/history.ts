@@ -11,6 +11,7 @@ import { patienceOf } from "../../cli/long-work.ts";
 import { command } from "../../cli/spec.ts";
 import { clientOf, endpointOption, nodeOption, S3_ERRORS, shown, splitPath } from "../address.ts";
 import { clusterLog, LIVE_LOG_ERRORS, liveLogOptions, logOf, trustOf } from "./trust-options.ts";
+import { uncheckedLines } from "./unchecked.ts";
 
 type Shown = Omit<AuditRecord, "bucket" | "prev" | "salt">;
 
@@ -60,6 +61,9 @@ export const s3History = command({
       client: await clientOf(ctx),
       wantedId,
       openLog,
+      onWitnesses(reports) {
+        for (const line of uncheckedLines(reports)) ctx.note(line);
+      },
       async onRecord(record) {
         if (isWanted(record)) await ctx.answer(record, historyLine(record));
       },

@@ -1,6 +1,7 @@
 /**
  * The report of `cairn s3 audit`, as text and as JSON.
  */
+
 import { counted } from "../../../engine/base/text.ts";
 import type { AuditPlan, AuditReport } from "../../../engine/client/audit/run.ts";
 import { ageText } from "../../../engine/client/audit/trust.ts";
@@ -8,6 +9,7 @@ import type { KeyChange } from "../../../engine/s3/audit/auditor.ts";
 import type { Finding } from "../../../engine/s3/audit/findings.ts";
 import { escapeLine, shown } from "../address.ts";
 import { historyLine } from "./history.ts";
+import { uncheckedLines } from "./unchecked.ts";
 
 /** `file` is that of --state. */
 type Asked = Pick<AuditPlan, "saved" | "isDeep" | "acceptCode"> & {
@@ -84,11 +86,7 @@ function idLine({ saved: { id, first } }: AuditReport, { saved, file }: Asked): 
 function evidenceLines({ log, saved }: AuditReport, asked: Asked): string[] {
   if (log === null) return [];
   const { cosignedMs, cosigned, doubt } = log.head;
-  const unasked = log.witnesses.flatMap(({ name, problem }) =>
-    problem === null
-      ? []
-      : `the witness ${shown(name)} did not say how far the log has come, so a recent rollback may be unseen: ${shown(problem)}`,
-  );
+  const unasked = uncheckedLines(log.witnesses);
   if (cosignedMs !== null)
     return [
       `cosigned ${ageText(cosignedMs, Date.now())} by ${shown(cosigned.join(", "))}`,
@@ -98,6 +96,7 @@ function evidenceLines({ log, saved }: AuditReport, asked: Asked): string[] {
   return [
     `the newest record was written ${ageText(saved.timeMs, Date.now())}, by the cluster's own clock`,
     `no witnesses: this audit cannot see whether changes ${asked.saved === null ? "" : "since the last one "}were rolled back, or whether others are shown another log`,
+    ...unasked,
   ];
 }
 

@@ -15,19 +15,31 @@ import { type Patience, patientSource, REAL_CLOCK } from "../patiently.ts";
 import { ProvenTiles } from "../proven-tiles.ts";
 import { type Gateway, recordsFrom } from "./records.ts";
 import type { Evidence, Trust } from "./trust.ts";
-import { askWitnesses, doubtFrom, type PostToWitness, type WitnessReport } from "./witnesses.ts";
+import {
+  askWitnesses,
+  doubtFrom,
+  reportOn,
+  type Testimony,
+  type WitnessCalls,
+  type WitnessReport,
+} from "./witnesses.ts";
 
 const POLL_MS = 100;
 /** A long wait polls less often, up to this. */
 const POLL_MS_MAX = 2_000;
 
-export type TrustedLog = Patience & {
-  readonly log: LogSource;
-  readonly trust: Trust;
-  readonly post?: PostToWitness;
-};
+export type TrustedLog = Patience &
+  WitnessCalls & {
+    readonly log: LogSource;
+    readonly trust: Trust;
+  };
 
-export type OpenedLog = { readonly head: Evidence; readonly witnesses: readonly WitnessReport[] };
+export type OpenedLog = {
+  readonly head: Evidence;
+  readonly witnesses: readonly WitnessReport[];
+  /** The caller passes these to `compareRoots`, once it has the tiles. */
+  readonly testimonies: readonly Testimony[];
+};
 
 const sourceOf = (trusted: TrustedLog): LogSource =>
   patientSource(trusted.log, trusted, "LOG_BEHIND");
@@ -65,11 +77,16 @@ async function newestHead(trusted: TrustedLog, sizeMin: number): Promise<Evidenc
 /** Also waits for as many entries as the witnesses have cosigned. */
 export async function openLog(trusted: TrustedLog, sizeMin: number): Promise<OpenedLog> {
   let head = await newestHead(trusted, sizeMin);
-  const witnesses = await askWitnesses(trusted, head);
-  const size = Math.max(0, ...witnesses.map((each) => each.size ?? 0));
+  const testimonies = await askWitnesses(trusted, head);
+  const size = Math.max(0, ...testimonies.map((each) => each.size ?? 0));
   if (head.size < size && head.size >= sizeMin && head.doubt === null)
     head = await newestHead(trusted, size);
-  return { head: { ...head, doubt: head.doubt ?? doubtFrom(witnesses, head.size) }, witnesses };
+  const witnesses = testimonies.map((each) => reportOn(each, head));
+  return {
+    head: { ...head, doubt: head.doubt ?? doubtFrom(witnesses, head.size) },
+    witnesses,
+    testimonies,
+  };
 }
 
 /** Returns the tiles of `head`, and throws LOG_HEAD_FORK unless it extends `old`. */

@@ -7,11 +7,13 @@ import { Findings } from "../../s3/audit/findings.ts";
 import type { AuditRecord } from "../../s3/audit/record.ts";
 import { Follower, openLog, type TrustedLog, tilesExtending } from "./follow.ts";
 import { type AuditState, checkStart, type Gateway, stateOf } from "./records.ts";
+import { compareRoots, type WitnessReport } from "./witnesses.ts";
 
 export type HistoryPlan = Gateway & {
   readonly wantedId: string | undefined;
   /** Null if only the chain can be checked. */
   openLog(): Promise<TrustedLog | null>;
+  onWitnesses?(reports: readonly WitnessReport[]): void;
   /** It gets a record before the log has confirmed it, so that a history that fails can be read too. */
   onRecord(record: AuditRecord): Promise<void>;
 };
@@ -31,12 +33,15 @@ export async function readHistory(plan: HistoryPlan): Promise<AuditState> {
   findings.throwFirst();
   const trusted = await plan.openLog();
   if (trusted === null) return state;
-  const { head } = await openLog(trusted, 0);
+  const { head, witnesses, testimonies } = await openLog(trusted, 0);
+  plan.onWitnesses?.(witnesses);
   if (head.doubt !== null) throw head.doubt;
   // A record that the gateway held back at first is shown now, or else its leaf is a finding.
   await follower.readRecords();
   follower.onRecord = null;
-  await follower.scan(await tilesExtending(trusted, head, null), 0);
+  const tiles = await tilesExtending(trusted, head, null);
+  await compareRoots(testimonies, tiles);
+  await follower.scan(tiles, 0);
   findings.throwFirst();
   await follower.awaitLeaves(trusted, head);
   checkStart(chain, state);

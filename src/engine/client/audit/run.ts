@@ -22,6 +22,7 @@ import {
   whyNotContinued,
 } from "./records.ts";
 import type { SavedAudit } from "./state-file.ts";
+import { compareRoots } from "./witnesses.ts";
 
 /** Tiles are not signed, so one that contradicts the checkpoint may be a cache's. */
 const TILE_ERRORS: readonly ErrorCode[] = ["LOG_ROOT_MISMATCH", "LOG_ENTRY_MISMATCH"];
@@ -105,6 +106,8 @@ class Run {
     if (isRestarted) reportRestart(findings, wantedId, state.id);
     const loss = saved && (await whyNotContinued(plan, saved));
     const scannable = await this.openLog(isRestarted || loss !== null);
+    if (scannable !== null)
+      await this.attempt(() => compareRoots(this.log?.testimonies ?? [], scannable.tiles));
     if (loss !== null) findings.add("records", loss, { evidence: `lost ${saved?.head}` });
     // An older state file lacks dates or locks, which are in the records.
     const isReplayed = isRestarted || loss !== null || scannable?.from === 0 || !saved?.hasDates;

@@ -25,7 +25,11 @@ export type Evidence = Checkpoint & {
 
 export type Trust = {
   /** Those of the policy that have a URL. */
-  readonly witnesses: readonly { readonly name: string; readonly url: string }[];
+  readonly witnesses: readonly {
+    readonly name: string;
+    readonly url: string;
+    readonly vkey: Vkey | null;
+  }[];
   keyFor(note: string): LogKey;
   /** Checks the log's signature, and those of the policy's quorum. */
   open(note: string): Evidence;
@@ -38,7 +42,9 @@ export function trustIn(given: Vkey | null, policy?: Policy, maxAgeMs = MAX_AGE_
     throw new EngineError("LOG_SIGNATURE", "no log of the policy has signed the checkpoint");
   };
   return {
-    witnesses: policy?.named.flatMap(({ name, url }) => (url === null ? [] : { name, url })) ?? [],
+    witnesses:
+      policy?.named.flatMap(({ name, url, vkey }) => (url === null ? [] : { name, url, vkey })) ??
+      [],
     keyFor,
     open(note) {
       const vkey = keyFor(note);

@@ -1,12 +1,20 @@
 /**
- * Asks a policy's witnesses how far the log has come. The request offers a checkpoint as its own
- * predecessor, so it moves no witness. The answer is not signed: it can only make an audit stale.
+ * Asks a policy's witnesses what they have cosigned, and compares that with the log. The first request
+ * offers a checkpoint as its own predecessor, so it moves no witness. Its answer is not signed, and can
+ * only make an audit stale. A witness at another size is then asked for its checkpoint. The log has
+ * signed that one, so it can prove a fork.
  */
-import { lenientText } from "../../base/bytes.ts";
+import { equalBytes, lenientText } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
+import type { Checkpoint } from "../../log/format/checkpoint.ts";
+import { witnessedAt } from "../../log/format/cosignature.ts";
+import { verifyCheckpoint } from "../../log/format/log-key.ts";
+import { noteText, type Vkey } from "../../log/format/note.ts";
 import { addCheckpointBody, sizeIn } from "../../log/format/witness.ts";
+import { hashOf } from "../../log/witness/directory.ts";
 import { WitnessLinks } from "../../node/log/witness-links.ts";
 import { type Patience, patiently, Refused } from "../patiently.ts";
+import type { ProvenTiles } from "../proven-tiles.ts";
 import type { Evidence, Trust } from "./trust.ts";
 
 const ANSWER_MS_MAX = 10_000;
@@ -17,36 +25,106 @@ export type WitnessReport = {
   readonly size: number | null;
   /** Whether it says that it has cosigned another history of the checkpoint's size. */
   readonly objects: boolean;
+  /** Why what it has cosigned cannot be compared with the log. */
   readonly problem: string | null;
 };
 
-export type PostToWitness = WitnessLinks["post"];
-type Asking = Patience & { readonly trust: Trust; readonly post?: PostToWitness };
+/** `checkpoint` is one that it has cosigned, with a verified signature of the log. */
+export type Testimony = WitnessReport & {
+  readonly vkey: Vkey | null;
+  readonly checkpoint: Checkpoint | null;
+};
 
-export function askWitnesses(asking: Asking, { size, note }: Evidence): Promise<WitnessReport[]> {
+export type WitnessCalls = Partial<Pick<WitnessLinks, "post" | "get">>;
+type Asking = Patience & WitnessCalls & { readonly trust: Trust };
+
+const refusalIn = ({ status, body }: { status: number; body: Uint8Array }): Refused =>
+  new Refused(
+    { code: "UNAVAILABLE", message: status ? `HTTP ${status}` : lenientText(body) },
+    { status },
+  );
+
+export function askWitnesses(asking: Asking, head: Evidence): Promise<Testimony[]> {
   const links = new WitnessLinks(Math.min(asking.waitMs, ANSWER_MS_MAX));
-  const { post = links.post.bind(links) } = asking;
-  const body = addCheckpointBody(size, new Uint8Array(0), note);
-  const ask = async (name: string, url: string): Promise<WitnessReport> => {
-    const { status, body: said } = await post({ url, oldSize: size, size, body });
-    const text = lenientText(said);
-    const told = status === 409 ? sizeIn(text) : null;
-    const objects = status === 422 || told === size;
-    if (status === 200 || objects || told !== null)
-      return { name, size: told ?? size, objects, problem: null };
-    throw new Refused(
-      { code: "UNAVAILABLE", message: status ? `HTTP ${status}` : text },
-      { status },
-    );
+  const { trust, post = links.post.bind(links), get = links.get.bind(links) } = asking;
+  const { size, origin } = head;
+  const body = addCheckpointBody(size, new Uint8Array(0), head.note);
+  const offer = async (url: string): Promise<{ size: number; objects: boolean }> => {
+    const reply = await post({ url, oldSize: size, size, body });
+    const told = reply.status === 409 ? sizeIn(lenientText(reply.body)) : null;
+    const objects = reply.status === 422 || told === size;
+    if (reply.status === 200 || objects || told !== null) return { size: told ?? size, objects };
+    throw refusalIn(reply);
+  };
+  const fetchCheckpoint = async (url: string): Promise<Checkpoint> => {
+    const reply = await get(`${url}/${hashOf(origin)}/checkpoint`);
+    if (reply.status !== 200) throw refusalIn(reply);
+    const checkpoint = verifyCheckpoint(reply.body, trust.keyFor(noteText(reply.body)));
+    if (checkpoint.origin === origin) return checkpoint;
+    throw new EngineError("LOG_SIGNATURE", "it gave the checkpoint of another log");
+  };
+  const attempt = <T>(ask: () => Promise<T>): Promise<T | EngineError> =>
+    patiently(asking, ask).catch((error: unknown) => {
+      if (error instanceof EngineError) return error;
+      throw error;
+    });
+  const hear = async (url: string): Promise<Omit<Testimony, "name" | "vkey">> => {
+    const said = await attempt(() => offer(url));
+    const told =
+      said instanceof EngineError
+        ? { size: null, objects: false, problem: said.message }
+        : { ...said, problem: null };
+    const isSilent = said instanceof Refused && said.answer.status === 0;
+    if (isSilent || told.objects || told.size === 0) return { ...told, checkpoint: null };
+    if (told.size === size) return { ...told, checkpoint: head };
+    const checkpoint = await attempt(() => fetchCheckpoint(url));
+    if (checkpoint instanceof EngineError)
+      return { ...told, checkpoint: null, problem: told.problem ?? checkpoint.message };
+    if (checkpoint.size < (told.size ?? 0))
+      return {
+        ...told,
+        checkpoint,
+        problem: `it gave an older checkpoint, of ${checkpoint.size} entries`,
+      };
+    return { ...told, checkpoint, size: checkpoint.size, problem: null };
   };
   return Promise.all(
-    asking.trust.witnesses.map(({ name, url }) =>
-      patiently(asking, () => ask(name, url.replace(/\/$/, ""))).catch((error: unknown) => {
-        if (!(error instanceof EngineError)) throw error;
-        return { name, size: null, objects: false, problem: error.message };
-      }),
-    ),
+    trust.witnesses.map(async ({ name, url, vkey }) => ({
+      name,
+      vkey,
+      ...(await hear(url.replace(/\/$/, ""))),
+    })),
   );
+}
+
+/** A witness that has cosigned `head` has compared it with its own earlier checkpoints. */
+export function reportOn(
+  { name, size, objects, problem, vkey }: Testimony,
+  head: Evidence,
+): WitnessReport {
+  const isCovered =
+    size !== null &&
+    size <= head.size &&
+    head.cosigned.length > 0 &&
+    vkey !== null &&
+    witnessedAt(head.note, vkey) !== null;
+  return { name, size, objects, problem: isCovered ? null : problem };
+}
+
+/** Throws LOG_HEAD_FORK. A witness that is ahead of the log is left to `doubtFrom`. */
+export async function compareRoots(
+  testimonies: readonly Testimony[],
+  tiles: ProvenTiles,
+): Promise<void> {
+  for (const { name, checkpoint } of testimonies) {
+    if (checkpoint === null || checkpoint.size > tiles.head.size) continue;
+    const root = await tiles.compute((reader) => reader.rootAt(checkpoint.size));
+    if (!equalBytes(root, checkpoint.root))
+      throw new EngineError(
+        "LOG_HEAD_FORK",
+        `the log does not extend the checkpoint of size ${checkpoint.size} that the witness ${name} has cosigned`,
+      );
+  }
 }
 
 /** Null unless a witness knows more than this checkpoint. */

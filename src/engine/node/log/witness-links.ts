@@ -14,6 +14,7 @@ import { fetchReason, isLoopback } from "../os/endpoint.ts";
 import { readStream } from "../os/read-whole.ts";
 
 type Answered = AnswerOf<"witness.answered">;
+type Reply = Pick<Answered, "status" | "body">;
 type Exchange = { readonly url: string; readonly answer: Promise<Answered> };
 
 const ANSWER_LIMIT = { of: "a witness's answer", bytesMax: WITNESS_ANSWER_BYTES_MAX };
@@ -66,13 +67,17 @@ export class WitnessLinks {
     size,
     body,
   }: Omit<RequestOf<"witness.add">, "kind">): Promise<Answered> {
-    const answered = (status: number, body: Uint8Array): Answered => ({
-      kind: "witness.answered",
-      oldSize,
-      size,
-      status,
-      body,
-    });
+    const reply = await this.send(`${url}/add-checkpoint`, { method: "POST", body });
+    return { kind: "witness.answered", oldSize, size, ...reply };
+  }
+
+  /** Never rejects. */
+  get(url: string): Promise<Reply> {
+    return this.send(url, { method: "GET" });
+  }
+
+  private async send(url: string, asked: { method: string; body?: Uint8Array }): Promise<Reply> {
+    const answered = (status: number, body: Uint8Array): Reply => ({ status, body });
     const request = new AbortController();
     const timer = setTimeout(() => request.abort(), this.timeoutMs);
     this.inFlight.add(request);
@@ -81,9 +86,8 @@ export class WitnessLinks {
         status,
         headers,
         body: parts,
-      } = await fetch(`${url}/add-checkpoint`, {
-        method: "POST",
-        body,
+      } = await fetch(url, {
+        ...asked,
         redirect: "manual",
         decompress: false,
         headers: { "accept-encoding": "identity" },
