@@ -6,6 +6,8 @@ import { $, YAML } from "bun";
 import { version } from "../../package.json";
 import { CHART, MANIFEST, plainManifest } from "../../scripts/containers/write-manifest.ts";
 import { parsePeers } from "../../src/engine/node/join/settings.ts";
+import { releasedNode } from "../node/released-settings.ts";
+import { settle } from "../node/started-with.ts";
 
 // biome-ignore lint/suspicious/noExplicitAny: the tests pick single fields from Kubernetes's objects
 type Resource = Record<string, any>;
@@ -113,6 +115,25 @@ helmTest("a setting that is off is given as empty, so a rollback removes it (hel
     },
   });
 });
+
+helmTest(
+  "a rollback removes a node's tokens and TLS, although their files remain (helm)",
+  async () => {
+    const off = podOf(await render("tokens.read=false,tokens.log=false"));
+    for (const name of ["0.5.0-files", "0.4.0-values"]) {
+      await using old = await releasedNode(name);
+      await Bun.write(old.path("more"), off["metadata"].annotations["cairn/config"]);
+      const variables = { CAIRN_CONFIG: old.path("more"), CAIRN_SECRET_FILE: old.path("secret") };
+      expect((await settle(old.dir, variables)).node).toMatchObject({
+        adminToken: "secret-of-the-fixture",
+        joinToken: null,
+        readToken: null,
+        logToken: null,
+        tls: null,
+      });
+    }
+  },
+);
 
 helmTest("only the chosen ports get an address outside Kubernetes (helm)", async () => {
   const all = await render(`${EVERYTHING},extraEnv.CAIRN_LOG_FORMAT=json`);

@@ -66,6 +66,7 @@ export function contentsOf({
       "log.damaged",
       "log.rebuild",
       "replacing",
+      "recheck",
     ],
   };
 }
