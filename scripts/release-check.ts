@@ -2,19 +2,23 @@
  * `npm run release-check [-- STEP…]`: what must pass before a release (CONTRIBUTING.md). It builds the
  * last release from git, compares this tree with it, and runs both tiers of tests. Every step runs,
  * even after another has failed. The exit status is 0 only if all passed.
+ *
+ * `--ci-passed=HASH` says that CI has passed on this very commit, so the step `ci` does not repeat it.
  */
 import { existsSync, mkdirSync } from "node:fs";
 import { homedir } from "node:os";
 import { join } from "node:path";
 import { runUpgrade } from "../test/node/rolling.ts";
 import { compareRequests } from "../test/release/requests.ts";
+import { checkTreeIs } from "../test/release/tested-commit.ts";
 import { checkVerbs } from "../test/release/verbs.ts";
 
-/** The commit of 0.4.0. */
+/** The commit of 0.5.0. */
 const LAST_RELEASE = "217e55bb33070a86615d30245fae4bdc4b48c8c3";
 const CACHE = process.env["XDG_CACHE_HOME"] ?? join(homedir(), ".cache");
 const TREE = join(CACHE, "cairn-ci", `release-${LAST_RELEASE}`);
 const BINARY = join(TREE, "dist", "cairn");
+const CI_PASSED = "--ci-passed=";
 
 /** Each step returns the lines of its report, or throws. */
 const STEPS: Readonly<Record<string, () => Promise<string[]> | string[]>> = {
@@ -23,14 +27,24 @@ const STEPS: Readonly<Record<string, () => Promise<string[]> | string[]>> = {
   verbs: () => checkVerbs(TREE),
   manual: () => runTier(["ci", "test/docs/"], { MANUAL_ROOT: TREE }),
   campaign: () => runTier(["campaign"]),
-  ci: () => runTier(["ci"]),
+  ci: () => (testedHash === undefined ? runTier(["ci"]) : acceptCi(testedHash)),
 };
 
-const asked = process.argv.slice(2);
+const given = process.argv.slice(2);
+const testedHash = given.findLast((word) => word.startsWith(CI_PASSED))?.slice(CI_PASSED.length);
+const asked = given.filter((word) => !word.startsWith(CI_PASSED));
 if (!asked.every((name) => Object.hasOwn(STEPS, name))) {
-  process.stderr.write(`usage: npm run release-check [-- ${Object.keys(STEPS).join("|")} …]\n`);
+  process.stderr.write(
+    `usage: npm run release-check [-- [${CI_PASSED}HASH] ${Object.keys(STEPS).join("|")} …]\n`,
+  );
   process.exit(2);
 }
+// A wrong hash is reported at once, and not after the other steps.
+if (testedHash !== undefined)
+  await acceptCi(testedHash).catch((error: Error) => {
+    process.stderr.write(`${error.message}\n`);
+    process.exit(2);
+  });
 if (!existsSync(BINARY)) await buildLastRelease();
 
 const verdicts: string[] = [];
@@ -54,6 +68,11 @@ async function buildLastRelease(): Promise<void> {
   mkdirSync(TREE, { recursive: true });
   await Bun.$`git archive ${LAST_RELEASE} | tar -x -C ${TREE}`;
   await Bun.$`npm run build`.cwd(TREE);
+}
+
+async function acceptCi(hash: string): Promise<string[]> {
+  await checkTreeIs(hash, ".");
+  return [`not run again: --ci-passed says that CI has passed on ${hash}`];
 }
 
 async function runTier(
