@@ -49,6 +49,7 @@ async function build(target: Target, outfile: string): Promise<void> {
       ...(executablePath === undefined ? {} : { target: `bun-${target}`, executablePath }),
     },
     format: "esm",
+    splitting: true, // a command or thread then loads only the modules that it imports
     minify: true,
     bytecode: true,
     sourcemap: "inline",

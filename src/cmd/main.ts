@@ -6,7 +6,7 @@
 import { restartWithSettings } from "../engine/node/os/runtime-settings.ts";
 import { giveBackPipes } from "./cli/pipes.ts";
 import { endOnStrayErrors, runWords } from "./cli/run.ts";
-import { registry } from "./registry.ts";
+import { loadCommands } from "./load-commands.ts";
 
 const LAST_MOMENT_MS = 1_000;
 const { env } = process;
@@ -18,7 +18,7 @@ env["no_proxy"] = env["NO_PROXY"] = [env["no_proxy"] ?? env["NO_PROXY"], "localh
   .filter(Boolean)
   .join(",");
 endOnStrayErrors(words);
-await runWords(words, registry, ({ name }) => {
+await runWords(words, await loadCommands(words), ({ name }) => {
   if (name === "node run") restartWithSettings();
 });
 // the command is done: anything that still keeps the process alive, such as a connection to a dead

@@ -9,7 +9,7 @@ import { completeCommand } from "./cli/complete.ts";
 import { completion } from "./cli/completion.ts";
 import { explain } from "./cli/explain.ts";
 import { manCommand } from "./cli/man.ts";
-import { underDebug } from "./cli/names.ts";
+import { asListed } from "./cli/names.ts";
 import type { CommandSpec } from "./cli/spec.ts";
 import { versionCommand } from "./cli/version.ts";
 import { demo } from "./demo/demo.ts";
@@ -41,9 +41,6 @@ import { suggest } from "./suggestions.ts";
 import { paxosCommands } from "./sync/paxos.ts";
 import { syncCommands } from "./sync/sync.ts";
 import { volumeCommands } from "./volume/volume.ts";
-
-/** The commands for developers and for rare repairs. */
-const DEBUG = /^((paxos|sync|store|sim|bench) |(volume (diff|txns)|capture)$)/;
 
 export const registry: readonly CommandSpec[] = [
   up,
@@ -82,4 +79,4 @@ export const registry: readonly CommandSpec[] = [
   manCommand(() => registry),
   versionCommand,
   completeCommand(() => registry, suggest),
-].map((spec) => (DEBUG.test(spec.name) ? underDebug(spec) : spec));
+].map(asListed);

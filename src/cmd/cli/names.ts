@@ -39,8 +39,15 @@ export const startsWithWords = (words: readonly string[], start: readonly string
 const spellingsOf = (spec: CommandSpec): string[][] =>
   [spec.name, ...(spec.spellings ?? [])].map((name) => name.split(" "));
 
+/** The commands for developers and for rare repairs. */
+const DEBUG = /^((paxos|sync|store|sim|bench) |(volume (diff|txns)|capture)$)/;
+
+/** The command with the name that help shows. */
+export const asListed = (spec: CommandSpec): CommandSpec =>
+  DEBUG.test(spec.name) ? underDebug(spec) : spec;
+
 /** Lists a command under `cairn debug`. That word may be left out. */
-export const underDebug = (spec: CommandSpec): CommandSpec => ({
+const underDebug = (spec: CommandSpec): CommandSpec => ({
   ...spec,
   name: `debug ${spec.name}`,
   spellings: [spec.name, ...(spec.spellings ?? []).flatMap((each) => [each, `debug ${each}`])],

@@ -55,7 +55,7 @@ export function parseWords(words: readonly string[], specs: readonly CommandSpec
 }
 
 /** Common options may come before the command: `cairn --json merge status`. */
-function leadingOptions(words: readonly string[]): readonly string[] {
+export function leadingOptions(words: readonly string[]): readonly string[] {
   let count = 0;
   for (let word = words[0]; word?.startsWith("-") && word !== "--"; word = words[count]) {
     const option = commonOptions.find(

@@ -41,7 +41,6 @@ import { loopbackAddressesOf } from "../os/own-name.ts";
 import { CLUSTER_FILE_LIMIT, readText } from "../os/read-whole.ts";
 import { replaceFile, rewriteFile } from "../os/replace-file.ts";
 import { startCommand } from "../os/start-command.ts";
-import { createStore } from "./init.ts";
 
 export const CLUSTER_FILE = "cluster.json";
 /** A restore puts the saved config beside the nodes' folders. */
@@ -140,6 +139,8 @@ export async function createCluster(dir: string, draft: ClusterDraft): Promise<C
     );
   await mkdir(dir, { recursive: true });
   await replaceFile(mark, "", 0o600);
+  // Every client command imports this file to read `cluster.json`, and must not load LMDB for that.
+  const { createStore } = await import("./init.ts");
   const members: Member[] = [];
   for (const [at, { name, peer, admin, log }] of placed.entries()) {
     await mkdir(join(dir, name), { recursive: true, mode: 0o700 });

@@ -1,0 +1,42 @@
+/**
+ * Loads the commands that a command line needs. The whole registry imports about 500 modules, which
+ * takes longer than most commands run, so the common groups are loaded alone.
+ */
+import { asListed } from "./cli/names.ts";
+import { leadingOptions, parseWords } from "./cli/parse.ts";
+import type { CommandSpec } from "./cli/spec.ts";
+
+type LoadGroup = () => Promise<readonly CommandSpec[]>;
+
+/** The key is the first word of a command. A command that is missing here only starts more slowly. */
+const GROUPS: ReadonlyMap<string, LoadGroup> = new Map<string, LoadGroup>([
+  ["backup", async () => (await import("./backup/backup.ts")).backupCommands],
+  ["doctor", async () => [(await import("./doctor/doctor.ts")).doctor]],
+  ["env", async () => [(await import("./node/env.ts")).env]],
+  ["kv", async () => (await import("./kv/kv.ts")).kvCommands],
+  ["lock", async () => [(await import("./kv/lock.ts")).lock]],
+  ["log", async () => (await import("./log/log.ts")).logCommands],
+  ["merge", async () => (await import("./merge/merge.ts")).mergeCommands],
+  ["node", async () => (await import("./node/node.ts")).nodeCommands],
+  ["s3", async () => (await import("./s3/s3.ts")).s3Commands],
+  ["status", async () => [(await import("./status/status.ts")).status]],
+  ["store", async () => (await import("./store/store.ts")).storeCommands],
+  ["up", async () => [(await import("./node/up.ts")).up]],
+  ["volume", async () => (await import("./volume/volume.ts")).volumeCommands],
+]);
+
+/** Help and usage errors get the whole registry, because they mention other commands. */
+export async function loadCommands(words: readonly string[]): Promise<readonly CommandSpec[]> {
+  const first = words[leadingOptions(words).length] ?? "";
+  const group = (await GROUPS.get(first)?.())?.map(asListed);
+  if (group !== undefined && runsOneOf(words, group)) return group;
+  return (await import("./registry.ts")).registry;
+}
+
+function runsOneOf(words: readonly string[], specs: readonly CommandSpec[]): boolean {
+  try {
+    return parseWords(words, specs).kind === "run";
+  } catch {
+    return false;
+  }
+}
