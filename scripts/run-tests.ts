@@ -14,6 +14,7 @@ import { readFileSync } from "node:fs";
 import { availableParallelism } from "node:os";
 import { parseArgs } from "node:util";
 import { type Counts, type How, type Outcome, runCommand, runFile } from "./tests/run-file.ts";
+import { COMPUTING_SETTINGS, SHORT_RUN_SETTINGS } from "./tests/runtime.ts";
 import { costText, recordedTimes, recordTimes } from "./tests/times.ts";
 
 /** Two on one core too, because tests wait half of the time. */
@@ -23,11 +24,6 @@ const ONLY_COMPUTES = /^onlyComputes\(\);$/m;
 const RUNS_ALONE = /^test\/(limits\/\w+|faults\/zones|node\/retire)\.campaign\./;
 /** At the lowest priority, a job would hardly move beside other busy programs. */
 const LOW_PRIORITY = ["nice", "-n", "10"];
-/**
- * The compiler's top tier costs a simulation or a node a sixth of its CPU time, and gains nothing in so
- * short a run. The campaign tier runs its nodes with it, as users do.
- */
-const WITHOUT_TOP_TIER = ["env", "BUN_JSC_useFTLJIT=0"];
 /** These lie below the ports of outgoing connections. */
 const PORTS = { first: 10_100, end: 32_000 };
 /** The files of each tier, by the word before `.test.ts`. */
@@ -89,13 +85,14 @@ await checkJob(["build", process.execPath, "scripts/build-binary/build.ts"])({
   prefix: [],
   env: {},
 });
-const lowPrefix = [...(waiting.length > 0 ? LOW_PRIORITY : []), ...WITHOUT_TOP_TIER];
-const waitingPrefix = values.tier === "campaign" ? [] : WITHOUT_TOP_TIER;
-await work(alone.map(fileJob), 0, waitingPrefix);
+const computingHow: How = { prefix: [], env: COMPUTING_SETTINGS };
+const lowHow: How = { ...computingHow, prefix: waiting.length > 0 ? LOW_PRIORITY : [] };
+const waitingHow: How = { prefix: [], env: values.tier === "campaign" ? {} : SHORT_RUN_SETTINGS };
+await work(alone.map(fileJob), 0, waitingHow);
 await Promise.all(
   Array.from({ length: WORKER_COUNT }, (_, at) => [
-    work(lowJobs, WORKER_COUNT + at, lowPrefix),
-    work(waitingJobs, at, waitingPrefix).then(() => work(lowJobs, at, WITHOUT_TOP_TIER)),
+    work(lowJobs, WORKER_COUNT + at, lowHow),
+    work(waitingJobs, at, waitingHow).then(() => work(lowJobs, at, computingHow)),
   ]).flat(),
 );
 if (files.length === 0 && positionals.length > 0) {
@@ -115,11 +112,11 @@ process.exitCode = total.failed > 0 || (values["forbid-skips"] && total.skipped 
 process.stdout.write(`${total.passed} passed, ${total.failed} failed${skips}\n`);
 
 /** Each worker draws ports from a range of its own, so none takes those of a cluster that is down. */
-async function work(jobs: Job[], worker: number, prefix: readonly string[]): Promise<void> {
+async function work(jobs: Job[], worker: number, how: How): Promise<void> {
   const size = Math.floor((PORTS.end - PORTS.first) / (2 * WORKER_COUNT));
   const first = PORTS.first + worker * size;
-  const env = { CAIRN_TIER: values.tier, CAIRN_PORTS: `${first}-${first + size - 1}` };
-  for (let job = jobs.shift(); job !== undefined; job = jobs.shift()) await job({ prefix, env });
+  const env = { ...how.env, CAIRN_TIER: values.tier, CAIRN_PORTS: `${first}-${first + size - 1}` };
+  for (let job = jobs.shift(); job !== undefined; job = jobs.shift()) await job({ ...how, env });
 }
 
 function fileJob(file: string): Job {

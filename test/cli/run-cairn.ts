@@ -5,6 +5,7 @@ import { existsSync } from "node:fs";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
+import { inheritedSettings } from "../../scripts/tests/runtime.ts";
 
 export const BINARY = join(import.meta.dir, "..", "..", "dist", "cairn");
 if (!existsSync(BINARY))
@@ -28,6 +29,7 @@ async function run(command: readonly string[], { folder, env = {} }: Options): P
       PATH: `${dirname(BINARY)}:/usr/bin:/bin`,
       LC_ALL: "C.UTF-8",
       CAIRN_PORTS: process.env["CAIRN_PORTS"],
+      ...inheritedSettings(),
       ...env,
     },
     stdin: "ignore",

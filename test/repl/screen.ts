@@ -1,5 +1,6 @@
 /** The compiled binary on a pseudo-terminal, in an empty directory: keys go in, and the text that it shows is awaited. */
 
+import { inheritedSettings } from "../../scripts/tests/runtime.ts";
 import { BINARY, emptyFolder } from "../cli/run-cairn.ts";
 import { until } from "../cluster/eventually.ts";
 
@@ -24,7 +25,7 @@ export async function openScreen(
   const text = (): string => Bun.stripANSI(raw).replaceAll("\r", "");
   const child = Bun.spawn([program, ...words], {
     cwd: folder.path,
-    env: { HOME: home ?? folder.path, TERM: "xterm" },
+    env: { ...inheritedSettings(), HOME: home ?? folder.path, TERM: "xterm" },
     terminal: {
       cols: columns,
       rows: 30,
