@@ -33,7 +33,7 @@ function gatewayWith(shutBy: (nowMs: number) => string | null) {
   const probe = async (name: string) =>
     (await gateway.answer({ ...request, method: "GET", target: `/minio/health/${name}` } as never))
       ?.status;
-  return { clock, status, probe };
+  return { gateway, clock, status, probe };
 }
 
 test("a request waits through an election, and through the next one too", async () => {
@@ -70,4 +70,10 @@ test("a node that is starting or synchronising does not hold requests", async ()
   await syncing.status();
   syncing.clock.nowMs = 1;
   expect([await syncing.status(), syncing.clock.nowMs]).toEqual([503, 1]);
+});
+
+test("the first request to a node that has called itself ready waits through an election", async () => {
+  const { gateway, clock, status } = gatewayWith((nowMs) => (nowMs < 2_000 ? "quorum" : null));
+  gateway.noteReady();
+  expect([await status(), clock.nowMs]).toEqual([405, 2_000]);
 });

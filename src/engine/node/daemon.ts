@@ -597,6 +597,7 @@ class NodeDaemon implements Daemon, AdminParts {
         ? this.missing
         : [...this.missing, ...this.stalls.missing(), ...missingOf(replica)];
     const missing = steps.length > 0 ? steps : this.s3.missing();
+    if (missing.length === 0) this.s3.noteReady();
     const damage = this.damage.list();
     return { ready: missing.length === 0, missing, ...(damage.length > 0 ? { damage } : {}) };
   }

@@ -16,6 +16,16 @@ const WIDE_DELETE = ["kv/current-rows.test.ts", "each step of a wide delete"] as
 
 export const backupMutants: readonly Mutant[] = [
   {
+    name: "backup.first-read-charged-for-waiting",
+    test: ["volume/nbd-waiting.test.ts", "a client has ten seconds"],
+    edits: [["host/countdown", "!this.isHeld", "true"]],
+  },
+  {
+    name: "backup.first-read-refused-without-quorum",
+    test: ["volume/nbd-waiting.test.ts", "not refused at once"],
+    edits: [["node/volume/exports", "«isCurrent» || wait.isOver", "true"]],
+  },
+  {
     name: "backup.takes-any-log-key",
     test: ["backup/log-key.test.ts", "the key comes from"],
     edits: [["backup/log-key", "publicKeyOf(Uint8Array.fromHex(seed)).toHex() === key", "true"]],

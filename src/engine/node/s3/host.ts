@@ -220,6 +220,10 @@ export class S3Host {
     }
   }
 
+  noteReady(): void {
+    this.gateway.noteReady();
+  }
+
   handles({ kind }: Request): boolean {
     return kind.startsWith("chunk.");
   }

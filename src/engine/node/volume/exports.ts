@@ -6,6 +6,7 @@
  */
 
 import type { NodeId } from "../../base/ids.ts";
+import { Countdown } from "../../host/countdown.ts";
 import { sleep } from "../../host/host.ts";
 import { allOf, Scope, type Task, until } from "../../host/task.ts";
 import type { Connection } from "../../volume/attach/connection.ts";
@@ -29,7 +30,7 @@ import type { ClientSocket, Served } from "./client-socket.ts";
 import { RELAY_ACCEPTED, Relay, relayTransport } from "./relay.ts";
 
 /** A client waits this long for an owner: enough for an election and a takeover after it. */
-export const OPEN_MS = 15_000;
+const OPEN_MS = 15_000;
 const RETRY_MS = 20;
 const REFRESH_MS = 250;
 /** Clients that nodes of release 0.2.0 relay to this one. */
@@ -93,35 +94,40 @@ export class Exports {
 
   /** The empty name is the oldest volume, until a volume that it has meant is deleted. */
   *find(name: string): Task<VolumeExport | Refusal> {
-    const [path = "", mirror = null, ...rest] = name.split("@");
-    const [, volume = "", snapshot] = /^([^:]*)(?::(.*))?$/s.exec(path) ?? [];
-    const { host } = this.node;
-    const untilMs = host.upMs() + OPEN_MS / 2;
+    const { node } = this;
+    using wait = new Countdown(node.host, OPEN_MS / 2);
     while (!this.isStopping) {
-      yield* until((done) => this.node.refresh(done));
-      const map = this.node.maps().find((each) => volume === "" || each.name === volume);
-      if (map !== undefined && rest.length === 0) {
-        // The name is retired before the volume is deleted, so it is looked up after the maps.
-        if (volume === "" && (yield* isRetired(this.node, "")))
-          return unknown("the default volume was deleted; name the volume that you want");
-        const refusal = yield* this.refusalOfUnfinished(map);
-        if (refusal !== null) return refusal;
-        if (snapshot !== undefined)
-          return mirror === null
-            ? snapshotExport(map, snapshot)
-            : unknown("a snapshot cannot be read from one mirror alone");
-        const isKnown = mirror === null || map.mirrors.some(({ node }) => node === mirror);
-        return isKnown
-          ? exportOf(map, mirror as NodeId | null)
-          : unknown(`${map.name} has mirrors on ${map.mirrors.map(({ node }) => node).join(", ")}`);
-      }
-      if (this.node.isCurrent || rest.length > 0)
-        return unknown("no such volume; `cairn volume list` shows them");
-      if (host.upMs() >= untilMs)
-        return notNow("this node does not know the volume, and has no Paxos quorum to ask");
-      yield* sleep(host, REFRESH_MS, "export");
+      yield* until((done) => node.refresh(done));
+      const { isCurrent } = node;
+      const found = yield* this.lookUp(name, isCurrent);
+      // Without a quorum, a refusal may come from a replica that is behind or is being synchronised.
+      if (!("refused" in found) || isCurrent || wait.isOver) return found;
+      yield* sleep(node.host, REFRESH_MS, "export");
     }
     return STOPPING;
+  }
+
+  private *lookUp(name: string, isCurrent: boolean): Task<VolumeExport | Refusal> {
+    const [path = "", mirror = null, ...rest] = name.split("@");
+    const [, volume = "", snapshot] = /^([^:]*)(?::(.*))?$/s.exec(path) ?? [];
+    const map = this.node.maps().find((each) => volume === "" || each.name === volume);
+    if (map === undefined || rest.length > 0)
+      return isCurrent || rest.length > 0
+        ? unknown("no such volume; `cairn volume list` shows them")
+        : notNow("this node does not know the volume, and has no Paxos quorum to ask");
+    // The name is retired before the volume is deleted, so it is looked up after the maps.
+    if (volume === "" && (yield* isRetired(this.node, "")))
+      return unknown("the default volume was deleted; name the volume that you want");
+    const refusal = yield* this.refusalOfUnfinished(map);
+    if (refusal !== null) return refusal;
+    if (snapshot !== undefined)
+      return mirror === null
+        ? snapshotExport(map, snapshot)
+        : unknown("a snapshot cannot be read from one mirror alone");
+    const isKnown = mirror === null || map.mirrors.some(({ node }) => node === mirror);
+    return isKnown
+      ? exportOf(map, mirror as NodeId | null)
+      : unknown(`${map.name} has mirrors on ${map.mirrors.map(({ node }) => node).join(", ")}`);
   }
 
   *open(served: VolumeExport, terms: Terms, client: ClientSocket): Task<Opened | Refusal> {
@@ -143,12 +149,12 @@ export class Exports {
       client.id + (terms.tag ?? ""),
       this.hostOf(client.id, host.self),
     );
-    const untilMs = host.upMs() + OPEN_MS;
+    using wait = new Countdown(host, OPEN_MS);
     for (let waitMs = 1; connection.state === "joining"; waitMs = Math.min(2 * waitMs, RETRY_MS)) {
       const map = node.mapOf(id);
-      if (map === undefined || this.isStopping || client.isClosing || host.upMs() >= untilMs) break;
+      if (map === undefined || this.isStopping || client.isClosing || wait.isOver) break;
       const isOld = map.epoch > 0 && node.releases.of(map.owner as NodeId) === "old";
-      const relay = isOld ? yield* this.relay(map, terms, client, untilMs) : null;
+      const relay = isOld ? yield* this.relay(map, terms, client, wait) : null;
       if (relay !== null) {
         connection.close();
         return relay;
@@ -254,7 +260,7 @@ export class Exports {
     map: VolumeMap,
     terms: Terms,
     client: ClientSocket,
-    untilMs: number,
+    wait: Countdown,
   ): Task<Opened | null> {
     const { host } = this.node;
     const first = { kind: "volume.relay", volume: map.id, client: client.id, ...terms } as const;
@@ -263,7 +269,7 @@ export class Exports {
     this.relays.set(relay, map.id);
     for (
       let waitMs = 1;
-      relay.state === "opening" && host.upMs() < untilMs && !client.isClosing;
+      relay.state === "opening" && !wait.isOver && !client.isClosing;
       waitMs = Math.min(2 * waitMs, RETRY_MS)
     )
       yield* sleep(host, waitMs, "export");

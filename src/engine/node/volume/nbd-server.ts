@@ -5,16 +5,17 @@
  */
 
 import { Scope, type Task, until } from "../../host/task.ts";
+import { HandshakeDeadline } from "../../volume/nbd/deadline.ts";
 import { type Export, Handshake, type Progress, type Refusal } from "../../volume/nbd/handshake.ts";
 import { startTls } from "../http/certificate.ts";
 import type { MovedClient } from "../lane/port.ts";
 import { adoptSocket } from "../os/move-socket.ts";
+import { REAL_CLOCK } from "../task-ports.ts";
 import { ClientSocket } from "./client-socket.ts";
-import { type Exports, OPEN_MS, type Opened, type VolumeExport } from "./exports.ts";
+import type { Exports, Opened, VolumeExport } from "./exports.ts";
 
 /** A further handshake takes the place of the oldest one. */
 const HANDSHAKES_MAX = 64;
-const HANDSHAKE_MS = 10_000;
 const KEEPALIVE_MS = 15_000;
 /** The answers to options are small, so a client with this much unread is not reading them. */
 const HANDSHAKE_UNSENT_BYTES_MAX = 256 * 1_024;
@@ -33,7 +34,7 @@ export class NbdServer {
   /** Each with what is called at its end. */
   private readonly clients = new Map<ClientSocket, Ended>();
   /** Oldest first, each with its deadline. */
-  private readonly handshakes = new Map<ClientSocket, Timer>();
+  private readonly handshakes = new Map<ClientSocket, HandshakeDeadline>();
   private readonly allowsPlain: boolean;
   private isClosed = false;
   private readonly handlers = {
@@ -84,15 +85,17 @@ export class NbdServer {
     const client = new ClientSocket(socket);
     socket.data = client;
     this.clients.set(client, ended);
-    this.setDeadline(client, HANDSHAKE_MS);
+    const deadline = new HandshakeDeadline(REAL_CLOCK, () => this.giveUp(client));
+    this.handshakes.set(client, deadline);
     if (this.isClosed) this.giveUp(client);
-    else this.negotiate(client, socket, moved);
+    else this.negotiate(client, socket, moved, deadline);
   }
 
   private negotiate(
     client: ClientSocket,
     socket: Bun.Socket<ClientSocket | null>,
     { pem, progress, fingerprint }: NbdClient,
+    deadline: HandshakeDeadline,
   ): void {
     const { exports } = this;
     const tls =
@@ -112,13 +115,12 @@ export class NbdServer {
               }),
           };
     let opened: Opened | null = null;
-    let isExtended = false;
     /** Runs to its end even if the client leaves, so that a relay is never left open. */
     const open = (task: Task<Opened | Refusal>): Task<Export | Refusal> =>
       until((done) => {
-        if (!isExtended) this.setDeadline(client, HANDSHAKE_MS + OPEN_MS);
-        isExtended = true;
-        new Scope().run(task, (result) => {
+        // A client that has come this far is the last to make way for new ones.
+        if (this.handshakes.delete(client)) this.handshakes.set(client, deadline);
+        new Scope().run(deadline.excuse(task), (result) => {
           if (!("refused" in result)) opened = result;
           if (client.isClosing) opened?.cancel();
           else done("refused" in result ? result : result.served);
@@ -133,8 +135,8 @@ export class NbdServer {
             ? this.giveUp(client)
             : client.write(bytes),
         close: () => this.giveUp(client),
-        list: () => exports.list(),
-        find: (name) => exports.find(name),
+        list: () => deadline.excuse(exports.list()),
+        find: (name) => deadline.excuse(exports.find(name)),
         open: (found, terms) => open(exports.open(found, terms, client)),
         moves: ({ map }, progressNow) => {
           if (exports.isHere(map) || exports.isStopping) return false;
@@ -148,7 +150,7 @@ export class NbdServer {
           return true;
         },
         start: (rest) => {
-          this.setDeadline(client, null);
+          this.endHandshake(client);
           if (client.isClosing || opened === null) {
             opened?.cancel();
             return;
@@ -169,24 +171,19 @@ export class NbdServer {
     if (progress !== undefined) client.onData(progress.input);
   }
 
-  private setDeadline(client: ClientSocket, ms: number | null): void {
-    clearTimeout(this.handshakes.get(client));
+  private endHandshake(client: ClientSocket): void {
+    this.handshakes.get(client)?.end();
     this.handshakes.delete(client);
-    if (ms !== null)
-      this.handshakes.set(
-        client,
-        setTimeout(() => this.giveUp(client), ms),
-      );
   }
 
   private giveUp(client: ClientSocket): void {
-    this.setDeadline(client, null);
+    this.endHandshake(client);
     client.close();
   }
 
   private forget(client: ClientSocket | null): void {
     if (client === null) return;
-    this.setDeadline(client, null);
+    this.endHandshake(client);
     this.clients.get(client)?.(null);
     this.clients.delete(client);
     client.onClose();

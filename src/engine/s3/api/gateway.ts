@@ -153,6 +153,11 @@ export class Gateway {
     return this.services;
   }
 
+  /** The node has called itself ready, so even its first request may wait through an election. */
+  noteReady(): void {
+    this.election = "none";
+  }
+
   private healthResponse(check: "live" | "ready"): S3Response {
     const isWell =
       check === "live" || (this.openServices() !== null && this.options.keyring() !== null);
@@ -163,11 +168,11 @@ export class Gateway {
   private openServices(): Services | null {
     const table = this.options.table();
     if (!this.options.health().ready || table === null) return null;
-    this.election = "none";
+    this.noteReady();
     return this.servicesOf(table);
   }
 
-  /** A node that has served holds its requests through an election. Any other shut gate refuses. */
+  /** A node that has been ready holds its requests through an election. Any other shut gate refuses. */
   private async afterElection(): Promise<Services> {
     const table = this.options.table();
     if (this.election === "none" && table !== null) this.election = this.waitForLeader(table);
