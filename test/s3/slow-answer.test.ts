@@ -136,7 +136,7 @@ test("a completion that a part overtakes fails only if the part differs, or keep
       nowMs += 2_000;
     };
     send(same);
-    rivals.push(...etags.map((etag) => () => send(etag)));
+    rivals.splice(0, rivals.length, ...etags.map((etag) => () => send(etag)));
     const body = `<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>${same}</ETag></Part></CompleteMultipartUpload>`;
     const query = { uploadId: uploadIdOf(master.rows, upload) };
     const { target, headers } = client.sign({ method: "POST", path: "docs/parts", query, body });

@@ -53,6 +53,15 @@ test("a node that has lost all its files finds that out, although its oldest and
   bench.fill("new", 40, 500);
   bench.run(35_000);
   bench.restart(C, files);
+  // Among millions of rows, the random draws would miss these few files. Here they find nothing.
+  const read = bench.at(C).read.bind(bench.at(C));
+  bench.at(C).read = (work) =>
+    read((rows) => {
+      const page = rows.page.bind(rows);
+      rows.page = (prefix, from, count, ...rest) =>
+        count === 1 ? [] : page(prefix, from, count, ...rest);
+      return work(rows);
+    });
   bench.until(() => isReady(bench));
   expect(bench.cluster.chunksAt(C).ids()).toEqual(expect.arrayContaining(files));
 }, 120_000);

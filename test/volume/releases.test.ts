@@ -14,14 +14,13 @@ const REPLIES = {
   down: failed(1, "the connection to c broke"),
 };
 
-test.each([
-  ["current", false, true],
-  ["old", true, false],
-  ["down", true, true],
-  ["down", false, false],
-] as const)(
-  "a member that was last %s, with finalized %p, counts as upgraded: %p",
-  async (last, isFinalized, counts) => {
+test("a member that is down counts as it last said, or else as upgraded in a finalized cluster", async () => {
+  for (const [last, isFinalized, counts] of [
+    ["current", false, true],
+    ["old", true, false],
+    ["down", true, true],
+    ["down", false, false],
+  ] as const) {
     const host = {
       self: "a",
       limits: VOLUME_LIMITS,
@@ -35,5 +34,5 @@ test.each([
     const check = (): void => checkUpgraded({ releases }, new Map([[C, "down"]]), "a snapshot");
     if (counts) expect(check).not.toThrow();
     else expect(check).toThrow("needs this release on c");
-  },
-);
+  }
+});

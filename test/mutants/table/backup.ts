@@ -32,7 +32,7 @@ export const backupMutants: readonly Mutant[] = [
   },
   {
     name: "backup.down-member-counts-as-upgraded",
-    test: ["volume/releases.test.ts", "a member that was last old"],
+    test: ["volume/releases.test.ts", "a member that is down"],
     edits: [["volume/releases", 'said === "current"', "true"]],
   },
   {
