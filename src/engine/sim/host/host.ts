@@ -45,6 +45,7 @@ export abstract class SimHost<Extra = never>
   readonly disks: Disks;
   isStarted = false;
   private readonly service: keyof typeof FIRST_IDS;
+  private readonly timerPrefix: string;
   private readonly options: SimHostOptions<Request | Extra>;
   /** By timer name. */
   private readonly planned = new Map<string, () => void>();
@@ -62,6 +63,7 @@ export abstract class SimHost<Extra = never>
 
   constructor(service: keyof typeof FIRST_IDS, options: SimHostOptions<Request | Extra>) {
     this.service = service;
+    this.timerPrefix = `${service}.`;
     this.options = options;
     this.self = options.self;
     this.files = options.files;
@@ -93,7 +95,7 @@ export abstract class SimHost<Extra = never>
     }
     if (!this.take(event)) this.stepInner(event);
     this.turn = null;
-    return [...turn.own, ...turn.later];
+    return turn.own.length === 0 ? turn.later : turn.own.concat(turn.later);
   }
 
   /** Whether nothing waits for Paxos, a peer, the disk, or a timer whose name is not `periodic`. */
@@ -104,7 +106,7 @@ export abstract class SimHost<Extra = never>
 
   /** Returns the name of a timer event that runs this work, for the world to inject. */
   plan(name: string, work: () => void): string {
-    const timer = `${this.service}.${name}.${++this.timerCount}`;
+    const timer = `${this.timerPrefix}${name}.${++this.timerCount}`;
     this.planned.set(timer, work);
     return timer;
   }
@@ -203,10 +205,11 @@ export abstract class SimHost<Extra = never>
   private take(event: Event<Request | Extra, Answer>): boolean {
     switch (event.kind) {
       case "timer": {
+        if (!event.timer.startsWith(this.timerPrefix)) return false;
         const work = this.planned.get(event.timer);
         this.planned.delete(event.timer);
         work?.();
-        return event.timer.startsWith(`${this.service}.`);
+        return true;
       }
       case "request":
         return this.serve(event);

@@ -21,10 +21,7 @@ export class HostWorld<In, Ans, Send = In, Reply = Ans> extends World<In, Ans, S
   }
 
   filesOf(id: NodeId, folder: DataFolder = "volumes"): SimFiles {
-    const folders = this.foldersOf(id);
-    const files = folders.get(folder) ?? new SimFiles();
-    folders.set(folder, files);
-    return files;
+    return this.foldersOf(id).getOrInsertComputed(folder, () => new SimFiles());
   }
 
   drivesOf(id: NodeId): Drives {
@@ -33,9 +30,12 @@ export class HostWorld<In, Ans, Send = In, Reply = Ans> extends World<In, Ans, S
 
   /** The folder in the node's directory, and on each of its data disks, mounted or not. */
   allFilesOf(id: NodeId, folder: DataFolder = "volumes"): [SimFiles, ...SimFiles[]] {
-    const found = [...this.drivesOf(id).byDir.values()];
-    const drives = [...found, ...found.flatMap(({ unmounted }) => unmounted ?? [])];
-    return [this.filesOf(id, folder), ...drives.map(({ files }) => files[folder])];
+    const { byDir } = this.drivesOf(id);
+    const all: [SimFiles, ...SimFiles[]] = [this.filesOf(id, folder)];
+    for (const { files } of byDir.values()) all.push(files[folder]);
+    for (const { unmounted } of byDir.values())
+      if (unmounted !== null) all.push(unmounted.files[folder]);
+    return all;
   }
 
   override crashNode(id: NodeId, keep: Keep = this.keep): void {
@@ -68,8 +68,6 @@ export class HostWorld<In, Ans, Send = In, Reply = Ans> extends World<In, Ans, S
   }
 
   private foldersOf(id: NodeId): Map<DataFolder, SimFiles> {
-    const folders = this.folders.get(this.node(id).id) ?? new Map<DataFolder, SimFiles>();
-    this.folders.set(id, folders);
-    return folders;
+    return this.folders.getOrInsertComputed(this.node(id).id, () => new Map());
   }
 }

@@ -30,14 +30,17 @@ export function withoutProgram(typed: Call): Call {
 }
 
 /** The rows that a world with these verbs can run, each with its verb. */
-function rowsFor(verbs: readonly VerbInfo[]): { row: Command; verb: VerbInfo }[] {
+function rowsFor(
+  verbs: readonly VerbInfo[],
+  among: readonly Command[] = COMMANDS,
+): { row: Command; verb: VerbInfo }[] {
   const own = verbs.filter(({ standsFor }) => standsFor === undefined);
   // A world's own verb of a command's name replaces the rows that lead elsewhere.
   const isReplaced = ({ name, leavesOut }: Command): boolean =>
     own.some((verb) => verb.name === name) &&
     (leavesOut !== undefined ||
       !COMMANDS.some((row) => row.name === name && row.verb === undefined));
-  return COMMANDS.flatMap((row) => {
+  return among.flatMap((row) => {
     const verb = own.find(
       ({ name, service }) =>
         name === (row.verb ?? row.name) && service === (row.service ?? service),
@@ -87,10 +90,11 @@ export function withCommands(verbs: readonly VerbInfo[]): VerbInfo[] {
 
 /** The rows of the longest name that the call begins with, and the words after that name. */
 function match(call: Call, verbs: readonly VerbInfo[]): { rows: Command[]; rest: Call } {
-  const found = rowsFor(verbs).flatMap(({ row }) =>
-    [row.name, ...(row.spellings ?? [])]
-      .filter((name) => startsWithName(call, name))
-      .map((name) => ({ row, length: name.split(" ").length })),
+  const typedNames = ({ name, spellings = [] }: Command): string[] =>
+    [name, ...spellings].filter((each) => startsWithName(call, each));
+  const named = COMMANDS.filter((row) => typedNames(row).length > 0);
+  const found = rowsFor(verbs, named).flatMap(({ row }) =>
+    typedNames(row).map((name) => ({ row, length: name.split(" ").length })),
   );
   const longest = Math.max(0, ...found.map(({ length }) => length));
   return {

@@ -33,14 +33,16 @@ export type ClusterOptions = {
 } & (PaxosWorldOptions | { readonly paxos: PaxosCluster });
 
 const CREATE_MS = 5_000;
+const REQUEST_PREFIX = Uint8Array.of(0);
+const VOLUME_PREFIX = Uint8Array.of(1);
 
 /** Real nodes use separate connections for the two tables. Here the first byte tells them apart. */
 export const volumeWire: WireCodec<Body, Answer, Body, Answer> = {
   encodeRequest: (body) =>
     isVolumeMessage(body)
-      ? concatBytes(Uint8Array.of(1), volumeMessages.encode(body))
-      : concatBytes(Uint8Array.of(0), requests.encode(body)),
-  decodeRequest: (raw) => (raw[0] === 1 ? volumeMessages : requests).decode(raw.subarray(1)),
+      ? concatBytes(VOLUME_PREFIX, volumeMessages.encode(body))
+      : concatBytes(REQUEST_PREFIX, requests.encode(body)),
+  decodeRequest: (raw) => (raw[0] === 1 ? volumeMessages : requests).decode(raw, 1),
   encodeAnswer: (body) => answers.encode(body),
   decodeAnswer: (raw) => answers.decode(raw),
 };

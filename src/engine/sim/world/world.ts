@@ -414,7 +414,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
         return;
       case "timer":
         process.timers.delete(item.timer);
-        this.trace.lead(`${labelOf(process)}: timer ${item.timer}`);
+        if (this.trace.recording) this.trace.lead(`${labelOf(process)}: timer ${item.timer}`);
         this.stepper.deliver(process, { kind: "timer", timer: item.timer });
         return;
       case "flush":
