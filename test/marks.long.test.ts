@@ -20,6 +20,9 @@ import { applyFlush, setFile } from "../src/engine/sim/world/disk.ts";
 import { CoreBench, newDisk } from "./log/merge/core-bench.ts";
 import { A, configOf, hashesOf, P } from "./log/merge/fixture.ts";
 import { QueueCluster } from "./log/merge/queue-cluster.ts";
+import { onlyComputes } from "./only-computes.ts";
+
+onlyComputes();
 
 const root = join(import.meta.dir, "..");
 const config = configOf(P);

@@ -4,8 +4,7 @@
  * its nodes without them, as users do.
  */
 
-/** These are for the files that only compute. */
-export const COMPUTING_SETTINGS: Readonly<Record<string, string>> = {
+const COMMON_SETTINGS: Readonly<Record<string, string>> = {
   // The compiler's top tier and its inlining cost more than they gain in so short a run.
   BUN_JSC_useFTLJIT: "0",
   BUN_JSC_maximumInliningDepth: "1",
@@ -14,9 +13,20 @@ export const COMPUTING_SETTINGS: Readonly<Record<string, string>> = {
   BUN_JSC_useWarmUpMarkedBlocks: "0",
 };
 
+/** These are for the files that only compute. They allocate gigabytes, and no pause harms them. */
+export const COMPUTING_SETTINGS: Readonly<Record<string, string>> = {
+  ...COMMON_SETTINGS,
+  BUN_JSC_useConcurrentGC: "0",
+  // Freed memory is kept, in huge pages, which saves most page faults. The delay is in ms.
+  BUN_JSC_decommitUnusedMarkedBlockPages: "0",
+  MIMALLOC_ALLOW_THP: "1",
+  MIMALLOC_PURGE_DELAY: "10000",
+  MIMALLOC_PURGE_HOLES: "0",
+};
+
 /** These are for all other files. */
 export const SHORT_RUN_SETTINGS: Readonly<Record<string, string>> = {
-  ...COMPUTING_SETTINGS,
+  ...COMMON_SETTINGS,
   // A function is compiled after ten times as many calls.
   BUN_JSC_startupJITDeferralScale: "10",
   // Each thread otherwise collects once a second, however little it has allocated. This is in ms.

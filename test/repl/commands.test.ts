@@ -7,7 +7,10 @@ import { areas } from "../../src/engine/sim/areas.ts";
 import { COMMANDS } from "../../src/engine/sim/story/command-table.ts";
 import { parseCalls } from "../../src/engine/sim/story/grammar.ts";
 import { Story } from "../../src/engine/sim/story/script.ts";
+import { onlyComputes } from "../only-computes.ts";
 import { InMemory } from "./in-memory.ts";
+
+onlyComputes();
 
 const errorsIn = (lines: readonly string[]) => lines.filter((line) => line.includes("error["));
 const POINTER = /`cairn repl --live`|runs in your shell|`world off; world \w+`/;

@@ -13,6 +13,9 @@ import { Guide } from "../../src/repl/guide.ts";
 import { withFixtures } from "../../src/repl/menu.ts";
 import { simulatedSession } from "../../src/repl/session.ts";
 import { allTours, tourNamed } from "../../src/repl/tours.ts";
+import { onlyComputes } from "../only-computes.ts";
+
+onlyComputes();
 
 const root = join(import.meta.dir, "..", "..");
 const errorsIn = (lines: readonly string[]) => lines.filter((line) => line.startsWith("error["));
