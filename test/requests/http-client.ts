@@ -132,16 +132,22 @@ export class HttpClient implements Disposable {
   }
 
   private async take(length: number): Promise<Buffer> {
-    while (this.unread.length < length) await this.fill();
+    if (this.unread.length < length) await this.fill(length - this.unread.length);
     const taken = this.unread.subarray(0, length);
     this.unread = this.unread.subarray(length);
     return taken;
   }
 
-  private async fill(): Promise<true> {
-    const { done, value } = await this.input!.next();
-    if (done) throw new Error("the server closed the connection before its answer ended");
-    this.unread = joined(this.unread, value);
+  /** Reads at least so many more bytes. */
+  private async fill(bytes = 1): Promise<true> {
+    const pieces = [this.unread];
+    for (let missing = bytes; missing > 0; ) {
+      const { done, value } = await this.input!.next();
+      if (done) throw new Error("the server closed the connection before its answer ended");
+      pieces.push(value);
+      missing -= value.length;
+    }
+    this.unread = Buffer.concat(pieces);
     return true;
   }
 }
