@@ -8,8 +8,8 @@ const byTestIn =
     test: [file, title],
     edits: [edit],
   });
-const decided = byTestIn("volume/attach-failover.test.ts");
-const simulated = byTestIn("sim/volume-clients.test.ts");
+const decided = byTestIn("volume/attach-failover");
+const simulated = byTestIn("sim/volume-clients");
 
 const FAILOVER = "volume/attach/failover";
 
@@ -36,26 +36,16 @@ export const attachMutants: readonly Mutant[] = [
     "false",
   ]),
   decided("history-unchecked", "vouched for by its stamp", [
-    "volume/attach/lineage",
     "compareStamps(kept, flushed) < 0",
     "false",
   ]),
   decided("newest-unchecked", "vouched for by its stamp", [
-    "volume/attach/lineage",
     "compareStamps(newest, flushed) < 0",
     "false",
   ]),
   decided("empty-epoch-noted", "vouched for by its stamp", [FAILOVER, "flushed.seq > 0", "true"]),
-  decided("changed-block-sampled", "proves nothing", [
-    "volume/attach/samples",
-    "writes.some(mayChange)",
-    "false",
-  ]),
-  decided("old-sample-kept", "proves nothing", [
-    "volume/attach/samples",
-    "this.samples.some(isIn)",
-    "false",
-  ]),
+  decided("changed-block-sampled", "proves nothing", ["writes.some(mayChange)", "false"]),
+  decided("old-sample-kept", "proves nothing", ["this.samples.some(isIn)", "false"]),
   decided("first-eio-believed", "gives it too", [FAILOVER, "!this.doubted.has(request)", "false"]),
   decided("patience-constant", "gets more time", [FAILOVER, "2 * this.patienceMs", "0"]),
   decided("smaller-volume-used", "deleted or smaller", [
@@ -69,12 +59,10 @@ export const attachMutants: readonly Mutant[] = [
     "false",
   ]),
   simulated("old-connection-stays", "closes an earlier connection", [
-    "volume/owner/gateways",
     "this.generations.note(id)",
     "false",
   ]),
   simulated("owner-fails-in-outage", "through a long outage", [
-    "volume/owner/guest",
     'host.limits.onOutage === "wait"',
     "false",
   ]),
@@ -84,13 +72,8 @@ export const attachMutants: readonly Mutant[] = [
     "true",
   ]),
   simulated("heir-writes-at-once", "an heir writes only", [
-    "volume/owner/exclusive",
     'verdict !== "go" || «holder === host»',
     "true",
   ]),
-  simulated("detached-heir-stays", "an heir writes only", [
-    "volume/edits",
-    "heirOf(before) === host",
-    "false",
-  ]),
+  simulated("detached-heir-stays", "an heir writes only", ["heirOf(before) === host", "false"]),
 ];

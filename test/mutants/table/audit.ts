@@ -3,18 +3,18 @@ import type { Edit, Mutant } from "../mutant.ts";
 
 const byTest = (name: string, title: string, edit: Edit): Mutant => ({
   name: `audit.${name}`,
-  test: ["s3/audit/records.test.ts", title],
+  test: ["s3/audit/records", title],
   edits: [edit],
 });
 
 const caught = (name: string, title: string, edit: Edit): Mutant => ({
   ...byTest(name, title, edit),
-  test: ["s3/audit/dishonest.test.ts", title],
+  test: ["s3/audit/dishonest", title],
 });
 
 const reported = (name: string, title: string, edit: Edit): Mutant => ({
   ...byTest(name, title, edit),
-  test: ["s3/audit/incidents.test.ts", title],
+  test: ["s3/audit/incidents", title],
 });
 
 const RUN = "client/audit/run";
@@ -29,7 +29,7 @@ export const auditMutants: readonly Mutant[] = [
   {
     name: "audit.cursor-moves-before-publication",
     area: "audit",
-    edits: [["s3/audit/relay", "this.flight.splice(0, «count»)", "asked.length"]],
+    edits: [["this.flight.splice(0, «count»)", "asked.length"]],
   },
   byTest("begins-twice", "begins once", [TRAIL, "(state?.id ?? null) !== replaces", "false"]),
   byTest("backlog-unbounded", "backlog is full", [
@@ -54,11 +54,7 @@ export const auditMutants: readonly Mutant[] = [
   ]),
   byTest("chain-unchecked", "dropped, moved", [CHAIN, "prev !== this.head", "false"]),
   byTest("leaf-hash-unchecked", "a second leaf", [CHAIN, "own === hash", "true"]),
-  byTest("imitation-believed", "a second leaf", [
-    "s3/audit/record",
-    "await verifyEd25519InPool(...signed)",
-    "true",
-  ]),
+  byTest("imitation-believed", "a second leaf", ["await verifyEd25519InPool(...signed)", "true"]),
   byTest("write-excuses-its-key", "excuses only its own version", [
     COMPARISON,
     "!seen.has(each) && «!auditor.hasChanged(each)»",
@@ -70,22 +66,13 @@ export const auditMutants: readonly Mutant[] = [
     "true",
   ]),
   caught("old-copy-passes", "an audit refuses", [TRUST, "nowMs - cosignedMs <= maxAgeMs", "true"]),
-  caught("future-is-fresh", "an audit refuses", [
-    "log/format/policy",
-    "timeSeconds <= secondsMax",
-    "true",
-  ]),
+  caught("future-is-fresh", "an audit refuses", ["timeSeconds <= secondsMax", "true"]),
   caught("time-zero-counts", "without a time", [
-    "log/format/cosignature",
     "cosignedAt(note, witness) || null",
     "cosignedAt(note, witness)",
   ]),
   caught("unlogged-change-listed", "very end", [AUDITOR, "seq < count", "true"]),
-  caught("short-page-accepted", "even without the log", [
-    "client/audit/follow",
-    "chain.count >= end",
-    "true",
-  ]),
+  caught("short-page-accepted", "even without the log", ["chain.count >= end", "true"]),
   caught("date-believed", "dated ahead", [RETENTION, "Math.min(timeMs, rules.nowMs())", "timeMs"]),
   caught("weakened-lock-passes", "weakened first", [
     AUDITOR,
@@ -98,16 +85,8 @@ export const auditMutants: readonly Mutant[] = [
     "Math.max(this.timeMs, agreedMs ?? 0)",
     "this.timeMs",
   ]),
-  caught("old-state-unchecked", "older state file", [
-    "client/audit/records",
-    "records.slice(0, 2).some(isLink)",
-    "true",
-  ]),
-  caught("object-read-for-ever", "no further than its size", [
-    "client/audit/deep",
-    "at > size",
-    "false",
-  ]),
+  caught("old-state-unchecked", "older state file", ["records.slice(0, 2).some(isLink)", "true"]),
+  caught("object-read-for-ever", "no further than its size", ["at > size", "false"]),
   reported("any-code-accepts", "accepts its own findings", [
     RUN,
     "acceptCode === plan.acceptCode",
@@ -130,71 +109,40 @@ export const auditMutants: readonly Mutant[] = [
     "listed.dateS === wanted.dateS",
     "true",
   ]),
-  reported("marker-date-believed", "dated by the voters", [
-    "s3/audit/versions",
-    "timeMs !== previousMs",
-    "true",
-  ]),
-  reported("witness-not-heard", "whether the audit is stale", [
-    "client/audit/witnesses",
-    "(told ?? 0) <= size",
-    "true",
-  ]),
+  reported("marker-date-believed", "dated by the voters", ["timeMs !== previousMs", "true"]),
+  reported("witness-not-heard", "whether the audit is stale", ["(told ?? 0) <= size", "true"]),
   {
     name: "audit.witness-root-not-compared",
-    test: ["s3/audit/acts.test.ts", "a rollback passes only"],
-    edits: [["client/audit/witnesses", "equalBytes(root, checkpoint.root)", "true"]],
+    test: ["s3/audit/acts", "a rollback passes only"],
+    edits: [["equalBytes(root, checkpoint.root)", "true"]],
   },
   reported("outdated-witness-checkpoint-counts", "forged or outdated", [
-    "client/audit/witnesses",
     "checkpoint.size < (told.size ?? 0)",
     "false",
   ]),
-  reported("proxy-404-is-loss", "404 is no loss", [
-    "client/patiently",
-    "Boolean(error.answer.s3Code)",
-    "true",
-  ]),
-  reported("refusals-unbounded", "hides no other", [
-    "client/audit/deep",
-    "refusedCount >= REFUSED_COUNT_MAX",
-    "false",
-  ]),
+  reported("proxy-404-is-loss", "404 is no loss", ["Boolean(error.answer.s3Code)", "true"]),
+  reported("refusals-unbounded", "hides no other", ["refusedCount >= REFUSED_COUNT_MAX", "false"]),
   {
     name: "audit.cache-believed",
-    test: ["s3/audit/acts.test.ts", "never called tampering"],
+    test: ["s3/audit/acts", "never called tampering"],
     edits: [["client/audit/records", "crypto.randomUUID()", '""']],
   },
-  reported("one-download-believed", "one maintenance page", [
-    "client/audit/deep",
-    "wrong && «checkOnce()»",
-    "wrong",
-  ]),
-  reported("proxy-page-believed", "accuses nobody", [
-    "client/audit/deep",
-    "«isProxyPage(response)»)",
-    "false",
-  ]),
+  reported("one-download-believed", "one maintenance page", ["wrong && «checkOnce()»", "wrong"]),
+  reported("proxy-page-believed", "accuses nobody", ["«isProxyPage(response)»)", "false"]),
   byTest("lost-key-awaited", "unless its key is lost", [TRAIL, "isKeyLost === true", "false"]),
   {
     name: "audit.renewal-not-copied",
-    test: ["client/publish.test.ts", "gets renewed cosignatures"],
-    edits: [["client/publish/copy", "«isRenewed» ||", "false"]],
+    test: ["client/publish", "gets renewed cosignatures"],
+    edits: [["«isRenewed» ||", "false"]],
   },
   {
     name: "audit.binary-entry-throws",
-    test: ["s3/audit/inputs.prop.test.ts", "no entry that others add"],
-    edits: [
-      [
-        "s3/audit/record",
-        "lenientText(entry)",
-        'new TextDecoder("utf-8", { fatal: true }).decode(entry)',
-      ],
-    ],
+    test: ["s3/audit/inputs.prop", "no entry that others add"],
+    edits: [["lenientText(entry)", 'new TextDecoder("utf-8", { fatal: true }).decode(entry)']],
   },
   {
     name: "gate.election-refused",
-    test: ["s3/gate.test.ts", "waits through an election"],
-    edits: [["s3/api/gateway", "await this.election;", ""]],
+    test: ["s3/gate", "waits through an election"],
+    edits: [["await this.election;", ""]],
   },
 ];

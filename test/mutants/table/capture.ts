@@ -1,7 +1,7 @@
 /** Deliberate bugs in the masks and the reader of a capture. */
 import type { Mutant } from "../mutant.ts";
 
-const TESTS = "capture/capture.test.ts";
+const TESTS = "capture/capture";
 const STORE = "capture/mask-store";
 
 export const captureMutants: readonly Mutant[] = [
@@ -23,26 +23,26 @@ export const captureMutants: readonly Mutant[] = [
   {
     name: "capture.tokens-unkeyed",
     test: [TESTS, "differently in each capture"],
-    edits: [["capture/mask", "this.input.set(key);", ""]],
+    edits: [["this.input.set(key);", ""]],
   },
   {
     name: "capture.any-field-passes",
     test: [TESTS, "of an event"],
-    edits: [["capture/events", "isPlain(name, value)", "true"]],
+    edits: [["isPlain(name, value)", "true"]],
   },
   {
     name: "capture.quoted-key-passes",
     test: [TESTS, "of an event"],
-    edits: [["capture/events", "QUOTING.test(text)", "false"]],
+    edits: [["QUOTING.test(text)", "false"]],
   },
   {
     name: "capture.one-clock-decides",
     test: [TESTS, "keeps a wrong clock"],
-    edits: [["sim/real/store", "timeMs <= median + APART_MS_MAX", "true"]],
+    edits: [["timeMs <= median + APART_MS_MAX", "true"]],
   },
   {
     name: "capture.cut-unnoticed",
     test: [TESTS, "gets a clear error"],
-    edits: [["capture/read", "!isEnded || reader.isInsideFrame", "false"]],
+    edits: [["!isEnded || reader.isInsideFrame", "false"]],
   },
 ];

@@ -4,11 +4,11 @@ import type { Mutant } from "../mutant.ts";
 const RELAY = "node/console/relay";
 const ANSWER = "node/console/answer";
 const OWN = "s3/api/own-operations";
-const PORT_TEST = "console/port.test.ts";
+const PORT_TEST = "console/port";
 const OTHER_SITE = [PORT_TEST, "what another site could send"] as const;
 const ATTACHMENT = [PORT_TEST, "a sandboxed attachment"] as const;
 const KEY_ROUTES = [PORT_TEST, "only the routes for keys"] as const;
-const TOTALS = ["s3/rights.test.ts", "does not get the totals"] as const;
+const TOTALS = ["s3/rights", "does not get the totals"] as const;
 
 export const consoleMutants: readonly Mutant[] = [
   {
@@ -60,13 +60,7 @@ export const consoleMutants: readonly Mutant[] = [
   {
     name: "console.gets-round-client-certificates",
     test: [PORT_TEST, "wants a client certificate"],
-    edits: [
-      [
-        "node/http/client-ports",
-        'this.node.tls?.clientCaPorts.includes("admin") === true',
-        "false",
-      ],
-    ],
+    edits: [['this.node.tls?.clientCaPorts.includes("admin") === true', "false"]],
   },
   {
     name: "console.totals-for-any-key",

@@ -1,25 +1,25 @@
 /** Deliberate bugs in the handling of several disks. */
 import type { Mutant } from "../mutant.ts";
 
-const MARKS = "node/data-disks.test.ts";
-const CHUNKS = "s3/chunk-disks.test.ts";
-const MIRRORS = "sim/volume-disks.test.ts";
+const MARKS = "node/data-disks";
+const CHUNKS = "s3/chunk-disks";
+const MIRRORS = "sim/volume-disks";
 
 export const diskMutants: readonly Mutant[] = [
   {
     name: "disks.unmarked-directory-filled",
     test: [MARKS, "has lost its mark"],
-    edits: [["operations/disks/sight", "mark === null && known !== null", "false"]],
+    edits: [["mark === null && known !== null", "false"]],
   },
   {
     name: "disks.another-nodes-disk-taken",
     test: [MARKS, "another node or cluster"],
-    edits: [["operations/disks/sight", "owner.node !== node", "false"]],
+    edits: [["owner.node !== node", "false"]],
   },
   {
     name: "disks.failed-disk-used-again",
     test: [MARKS, "has failed stays out"],
-    edits: [["operations/disks/data-disk", "this.trouble?.isLasting === true", "false"]],
+    edits: [["this.trouble?.isLasting === true", "false"]],
   },
   {
     name: "disks.written-below-mount-point",
@@ -29,32 +29,32 @@ export const diskMutants: readonly Mutant[] = [
   {
     name: "disks.opened-beside-old-writes",
     test: [MARKS, "earlier calls have ended"],
-    edits: [["node/host/lane-disks", "activity.progressOf(kind) !== null", "false"]],
+    edits: [["activity.progressOf(kind) !== null", "false"]],
   },
   {
     name: "disks.lost-chunks-not-audited",
     test: [CHUNKS, "are made again"],
-    edits: [["s3/chunks/check", "changes !== this.changes.begun || disks !== was.disks", "false"]],
+    edits: [["changes !== this.changes.begun || disks !== was.disks", "false"]],
   },
   {
     name: "disks.damaged-twin-kept",
     test: [CHUNKS, "are made again"],
-    edits: [["s3/chunks/lane", "!(yield* this.isWhole(chunk, { reads: true }, kept))", "false"]],
+    edits: [["!(yield* this.isWhole(chunk, { reads: true }, kept))", "false"]],
   },
   {
     name: "disks.late-upload-left",
     test: [CHUNKS, "an upload that began before"],
-    edits: [["s3/chunks/settle", '!(yield* this.store.lane.call("isEmptying"))', "true"]],
+    edits: [['!(yield* this.store.lane.call("isEmptying"))', "true"]],
   },
   {
     name: "disks.full-mirror-stays",
     test: [MIRRORS, "has no room on any disk"],
-    edits: [["volume/owner/replacing", "fullMs >= replaceMs", "false"]],
+    edits: [["fullMs >= replaceMs", "false"]],
   },
   {
     name: "disks.changes-not-copied",
     test: [MIRRORS, "while it is written"],
-    edits: [["volume/mirror/folder-copy", "change.pieces.add(piece);", ";"]],
+    edits: [["change.pieces.add(piece);", ";"]],
   },
   {
     name: "disks.moved-mirror-not-synced",
@@ -64,48 +64,44 @@ export const diskMutants: readonly Mutant[] = [
   {
     name: "disks.moved-state-not-synced",
     test: [MIRRORS, "is durable when the original"],
-    edits: [["volume/mirror/folder-copy", "yield* this.target.disk.files.sync(file);", ";"]],
+    edits: [["yield* this.target.disk.files.sync(file);", ";"]],
   },
   {
     name: "disks.returned-mirror-ignored",
     test: [MIRRORS, "needs the lost mirror"],
     edits: [
-      [
-        "volume/local-mirrors",
-        "if (this.busy.has(name) || «this.extras.get(name)?.some(isInMap) !== true»)",
-        "true",
-      ],
+      ["if (this.busy.has(name) || «this.extras.get(name)?.some(isInMap) !== true»)", "true"],
     ],
   },
   {
     name: "disks.original-not-removed-durably",
     test: [MIRRORS, "original cannot come back"],
-    edits: [["volume/mirror/move", 'yield* unlessLost(files.syncNames(""), home);', ";"]],
+    edits: [['yield* unlessLost(files.syncNames(""), home);', ";"]],
   },
   {
     name: "disks.state-not-removed-durably",
     test: [MIRRORS, "original cannot come back"],
-    edits: [["volume/mirror/move", "yield* unlessLost(files.syncNames(name), home);", ";"]],
+    edits: [["yield* unlessLost(files.syncNames(name), home);", ";"]],
   },
   {
     name: "disks.foreign-files-removed",
     test: [MIRRORS, "original cannot come back"],
-    edits: [["volume/mirror/folder", "!files.list(folder).every(isMirrorFile)", "false"]],
+    edits: [["!files.list(folder).every(isMirrorFile)", "false"]],
   },
   {
     name: "disks.mirror-is-its-own-extra",
     test: [MIRRORS, "reached by two paths"],
-    edits: [["volume/mirror/folder", "identity !== spare.identity(file)", "true"]],
+    edits: [["identity !== spare.identity(file)", "true"]],
   },
   {
     name: "disks.move-replaces-a-mirror",
     test: [MIRRORS, "no known mirror"],
-    edits: [["volume/mirror/move", "hadState(to.disk.files, name)", "false"]],
+    edits: [["hadState(to.disk.files, name)", "false"]],
   },
   {
     name: "disks.kept-disk-is-lost",
     test: [CHUNKS, "is no duplicate"],
-    edits: [["s3/chunks/chunk-disks", "kept.isLost", "false"]],
+    edits: [["kept.isLost", "false"]],
   },
   {
     name: "disks.kept-chunk-is-gone",
@@ -115,61 +111,61 @@ export const diskMutants: readonly Mutant[] = [
   {
     name: "disks.chunk-is-its-own-duplicate",
     test: [CHUNKS, "is no duplicate"],
-    edits: [["s3/chunks/chunk-disks", "copy !== original", "true"]],
+    edits: [["copy !== original", "true"]],
   },
   {
     name: "disks.folder-used-twice",
     test: [MARKS, "once the link is gone"],
-    edits: [["operations/disks/disk-set", "other.sight?.folderIds.includes(id)", "false"]],
+    edits: [["other.sight?.folderIds.includes(id)", "false"]],
   },
   {
     name: "disks.broken-link-is-empty",
     test: [MARKS, "a link to nothing"],
-    edits: [["operations/disks/sight", "sight.brokenLink !== null", "false"]],
+    edits: [["sight.brokenLink !== null", "false"]],
   },
   {
     name: "disks.inner-mark-ignored",
     test: [MARKS, "whose folder has the mark"],
-    edits: [["operations/disks/sight", "sight.innerMarks", "[]"]],
+    edits: [["sight.innerMarks", "[]"]],
   },
   {
     name: "disks.foreign-draft-removed",
     test: [MARKS, "used until it is empty"],
-    edits: [["node/data-disks/sight", "names.filter(isDraftName)", "names"]],
+    edits: [["names.filter(isDraftName)", "names"]],
   },
   {
     name: "disks.emptying-disk-given-up",
     test: [MARKS, "until the operator acts"],
-    edits: [["operations/disks/phase", 'phase.name === "emptying"', "false"]],
+    edits: [['phase.name === "emptying"', "false"]],
   },
   {
     name: "disks.emptying-forgotten-at-start",
     test: [MARKS, "until the operator acts"],
-    edits: [["operations/disks/data-disk", "known?.leaving !== undefined", "false"]],
+    edits: [["known?.leaving !== undefined", "false"]],
   },
   {
     name: "disks.stall-taken-for-loss",
     test: [MARKS, "for the second time"],
-    edits: [["operations/disks/phase", 'state !== "stalled"', "true"]],
+    edits: [['state !== "stalled"', "true"]],
   },
   {
     name: "disks.full-mirror-never-returns",
-    test: ["sim/volume-space.test.ts", "runs full during its resync"],
+    test: ["sim/volume-space", "runs full during its resync"],
     edits: [["volume/owner/resync", "peer.isFull = false;", ";"]],
   },
   {
     name: "disks.foreign-file-among-tiles-removed",
-    test: ["client/publish.test.ts", "a foreign file among"],
-    edits: [["client/publish/copy", "paths.every(isTile)", "true"]],
+    test: ["client/publish", "a foreign file among"],
+    edits: [["paths.every(isTile)", "true"]],
   },
   {
     name: "disks.foreign-file-pruned",
-    test: ["backup/repository.test.ts", "pruned from between two others"],
-    edits: [["backup/repository/prune", "PRUNED_PATH.test(path)", "true"]],
+    test: ["backup/repository", "pruned from between two others"],
+    edits: [["PRUNED_PATH.test(path)", "true"]],
   },
   {
     name: "disks.mount-point-filled-through-link",
     test: [MARKS, "does not fill its mount point"],
-    edits: [["operations/disks/disk-set", "disk.sight?.realDir === other.sight?.realDir", "false"]],
+    edits: [["disk.sight?.realDir === other.sight?.realDir", "false"]],
   },
 ];

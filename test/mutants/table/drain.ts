@@ -13,7 +13,7 @@ const NEVER_ANSWERS = "does not hold up the handover";
 
 const bug = (name: string, title: string, edit: Edit): Mutant => ({
   name: `drain.${name}`,
-  test: ["operations/drain.test.ts", title],
+  test: ["operations/drain", title],
   edits: [edit],
 });
 
@@ -26,7 +26,7 @@ export const drainMutants: readonly Mutant[] = [
   ]),
   {
     name: "drain.counts-next-primary",
-    test: ["health/overview.test.ts", "a drain leaves one secondary to take its place"],
+    test: ["health/overview", "a drain leaves one secondary to take its place"],
     edits: [[OBSTACLES, "«lacksPrimary» && left === needed", "false"]],
   },
   bug("ignores-links", WAITS, [OBSTACLES, "from !== id && to !== id", "false"]),

@@ -10,7 +10,7 @@ const seeded = (name: string, ...edits: Edit[]): Mutant => ({
 /** These need an order of events that a seed rarely draws. */
 const tested = (name: string, file: string, title: string, edit: Edit): Mutant => ({
   name: `founding.${name}`,
-  test: [`${file}.test.ts`, title],
+  test: [file, title],
   edits: [edit],
 });
 
@@ -55,17 +55,14 @@ export const foundingMutants: readonly Mutant[] = [
   seeded("newcomer-ignores-its-data-disk", [NEWCOMER, "yield* findMarkedDisk(this.ports)", "null"]),
   seeded("copy-ignores-its-data-disk", [PREPARED, "yield* findMarkedDisk(ports)", "null"]),
   tested("own-mark-stops-the-founding", "node/first-start", "a damaged mark counts", [
-    "operations/join/marked-disk",
     "yield* ports.knowsDataDisks()",
     "false",
   ]),
   tested("restored-disk-counts-as-started", "node/first-start", "a restored disk", [
-    "node/store/birth",
     "restoredPromises(disk) === null",
     "true",
   ]),
   tested("used-disk-counts-as-restored", "node/first-start", "a restored disk", [
-    "node/store/restored",
     "epoch !== restored.epoch",
     "false",
   ]),
@@ -75,17 +72,14 @@ export const foundingMutants: readonly Mutant[] = [
     "true",
   ]),
   tested("caller-counts-as-not-started", "node/readiness", "may be cut off", [
-    "paxos/reach",
     "unreachedCallers(contacts).length > 0",
     "false",
   ]),
   tested("ready-without-a-resolver", "node/readiness", "may be cut off", [
-    "paxos/reach",
     'reach.get(self) === "unresolved"',
     "false",
   ]),
   tested("ready-without-earlier-nodes", "node/readiness", "may be cut off", [
-    "paxos/reach",
     "startsBefore(self, name)",
     "true",
   ]),
@@ -95,7 +89,6 @@ export const foundingMutants: readonly Mutant[] = [
     "false",
   ]),
   tested("stays-ready-without-links", "node/readiness", "not without all", [
-    "operations/readiness",
     "others.every(isDown)",
     "false",
   ]),
@@ -108,17 +101,17 @@ export const foundingMutants: readonly Mutant[] = [
     "0 && «admitter.isFounder»",
     "true",
   ]),
-  tested("own-invitation-cancelled", "scenarios.long", "founding/two-members-invite", [
+  tested("own-invitation-cancelled", "scenarios", "founding/two-members-invite", [
     ADMISSION,
     'if (isAdmitted(admitter, applicant)) return "known";',
     "",
   ]),
-  tested("invitation-removed", "scenarios.long", "founding/late-cancel", [
+  tested("invitation-removed", "scenarios", "founding/late-cancel", [
     ADMISSION,
     'what: «"cancel"»',
     '"remove"',
   ]),
-  tested("map-read-after-asking", "scenarios.long", "founding/late-renewal", [
+  tested("map-read-after-asking", "scenarios", "founding/late-renewal", [
     ADMISSION,
     "was = «member»?.birth",
     "anyMemberOf(admitter.map(), id)",

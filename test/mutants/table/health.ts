@@ -1,51 +1,45 @@
 /** Bugs that let the health model, and with it `node drain`, take a fault or a missing report for good news. */
 import type { Mutant } from "../mutant.ts";
 
-const FILE = "health/overview.test.ts";
-const WHOLE_NODES = "operations/whole-nodes.test.ts";
+const FILE = "health/overview";
+const WHOLE_NODES = "operations/whole-nodes";
 const MISSING = [FILE, "a missing report is no good news"] as const;
 
 export const healthMutants: readonly Mutant[] = [
   {
     name: "health.leader-is-enough",
     area: "node",
-    edits: [["health/assess", '«problems.length > 0» ? "degraded"', "false"]],
+    edits: [['«problems.length > 0» ? "degraded"', "false"]],
   },
   {
     name: "health.volumes-not-judged",
     test: [WHOLE_NODES, "before a stale mirror is clean"],
-    edits: [
-      [
-        "health/assess",
-        'assessVolumes(seen, volumes, of("volumes"))',
-        "assessVolumes(seen, [], [])",
-      ],
-    ],
+    edits: [['assessVolumes(seen, volumes, of("volumes"))', "assessVolumes(seen, [], [])"]],
   },
   {
     name: "health.owed-copies-not-judged",
     test: [WHOLE_NODES, "before a chunk has all its copies"],
-    edits: [["health/assess", "if («underReplicated > 0»)", "false"]],
+    edits: [["if («underReplicated > 0»)", "false"]],
   },
   {
     name: "health.lost-disk-is-no-refill",
-    test: ["s3/chunk-disks.test.ts", "says that it is refilling"],
-    edits: [["s3/chunks/check", "return «ports.diskChanges() !== this.changes.checked»", "false"]],
+    test: ["s3/chunk-disks", "says that it is refilling"],
+    edits: [["return «ports.diskChanges() !== this.changes.checked»", "false"]],
   },
   {
     name: "health.unfinished-unknown-is-none",
     test: [FILE, "tells what is unfinished"],
-    edits: [["health/assess", "&& «unfinished === null»", "false"]],
+    edits: [["&& «unfinished === null»", "false"]],
   },
   {
     name: "health.stale-mirror-counted",
     test: [FILE, "a mirror that is stale"],
-    edits: [["health/quorums", '&& «each.state === "clean" && !each.reason»', "true"]],
+    edits: [['&& «each.state === "clean" && !each.reason»', "true"]],
   },
   {
     name: "health.uncounted-chunks-are-none",
     test: MISSING,
-    edits: [["health/assess", "const isS3Unknown = «gathered.s3 === null»", "false"]],
+    edits: [["const isS3Unknown = «gathered.s3 === null»", "false"]],
   },
   {
     name: "health.only-leader-asked",
@@ -55,11 +49,11 @@ export const healthMutants: readonly Mutant[] = [
   {
     name: "health.stopping-node-counted",
     test: [FILE, "a node that is stopping"],
-    edits: [["health/quorums", "&& «!isOutOfService(node)»", "true"]],
+    edits: [["&& «!isOutOfService(node)»", "true"]],
   },
   {
     name: "health.missing-gauge-is-zero",
     test: MISSING,
-    edits: [["health/members", "«metricSum(metrics, name) === null»)", "false"]],
+    edits: [["«metricSum(metrics, name) === null»)", "false"]],
   },
 ];

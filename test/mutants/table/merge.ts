@@ -5,14 +5,13 @@ export const mergeMutants: readonly Mutant[] = [
   {
     name: "merge.quorum-off-by-one",
     area: "merge",
-    edits: [["log/merge/publish/choose", "...positions])[«k»]", "Math.max(0, k - 1)"]],
+    edits: [["...positions])[«k»]", "Math.max(0, k - 1)"]],
   },
   {
     name: "merge.position-before-root",
     area: "merge",
     edits: [
       [
-        "log/merge/copy/backup",
         "sender.at, timeMs)); «return effects;»",
         'if (sender.phase === "proving") effects.push(record(state, { size: sender.size, root: state.root }, timeMs, false)); $&',
       ],
@@ -23,7 +22,6 @@ export const mergeMutants: readonly Mutant[] = [
     area: "merge",
     edits: [
       [
-        "log/merge/queue/commit",
         "if (ops.length + cursorOps.length === 0) return effects;",
         'effects.push({ kind: "write", ticket: ++state.lastTicket, db: "log", batch: [], files: files.splice(1) }); $&',
       ],
@@ -34,7 +32,6 @@ export const mergeMutants: readonly Mutant[] = [
     area: "merge",
     edits: [
       [
-        "log/merge/queue/commit",
         "if (ops.length + cursorOps.length === 0) return effects;",
         'effects.push({ kind: "write", ticket: ++state.lastTicket, db: "log", batch: cursorOps.splice(0) }); $&',
       ],
@@ -43,14 +40,13 @@ export const mergeMutants: readonly Mutant[] = [
   {
     name: "merge.torn-line-accepted",
     area: "merge",
-    test: ["log/merge/files.test.ts", "bytes after the last LF are a torn tail"],
+    test: ["log/merge/files", "bytes after the last LF are a torn tail"],
     edits: [
       [
-        "log/merge/queue/file",
         "LINE_BYTES_MAX) badAt = offset + at; «break;»",
         "const to = digitsEnd(raw, at + SEQ_AT); if (raw[to] === 0x2c) { slots.seqs[count++] = readDigits(raw, at + SEQ_AT, to); at = raw.length; } break;",
       ],
-      ["log/merge/queue/file", "Math.min(countMax, «lineCountMax(raw.length)»)", "$& + 1"],
+      ["Math.min(countMax, «lineCountMax(raw.length)»)", "$& + 1"],
     ],
   },
   {
@@ -58,12 +54,10 @@ export const mergeMutants: readonly Mutant[] = [
     area: "merge",
     edits: [
       [
-        "log/merge/queue/read",
         "else if («isSequenced(state, state.sources[source] as QueueSource, lines.hashes, i * 32, reader)»)",
         "false",
       ],
       [
-        "log/merge/queue/read",
         "if (hashes.length === 0) return new Float64Array(0);",
         "return new Float64Array(hashes.length / 32).fill(-1);",
       ],
@@ -72,21 +66,18 @@ export const mergeMutants: readonly Mutant[] = [
   {
     name: "merge.receipt-before-quorum",
     area: "merge",
-    edits: [
-      ["log/merge/storage/copies", "if («add.missingCount === 0») ready.push(add); else", "true"],
-    ],
+    edits: [["if («add.missingCount === 0») ready.push(add); else", "true"]],
   },
   {
     name: "merge.sign-unstaged",
     area: "merge",
-    edits: [["log/merge/publish/signer", "[rows.putStage(state.config.log, stage)]", "[]"]],
+    edits: [["[rows.putStage(state.config.log, stage)]", "[]"]],
   },
   {
     name: "merge.unknown-swap-forgotten",
     area: "merge",
     edits: [
       [
-        "log/merge/publish/signer",
         '«enter(state, "reading");» return [{ kind: "mark"',
         'return [{ kind: "write", ticket: ++state.lastTicket, db: "log", batch: [rows.delStage(state.config.log)] }, ...finish(state, { code: "UNAVAILABLE", detail: "the register did not answer" })];',
       ],
@@ -97,7 +88,6 @@ export const mergeMutants: readonly Mutant[] = [
     area: "merge",
     edits: [
       [
-        "log/merge/publish/signer",
         "}; return «swap(state)»;",
         '[...config.frontends.map((to) => ({ kind: "send", to, requestId: ++state.lastRequestId, body: { kind: "dist.publish", ...scope(config), checkpoint: note, proof: new Uint8Array(0) } })), ...$&]',
       ],
@@ -107,72 +97,53 @@ export const mergeMutants: readonly Mutant[] = [
     name: "merge.frontend-skips-consistency",
     area: "merge",
     edits: [
-      ["log/merge/copy/verifier", "rolledBack(state, head, published)", "null"],
-      [
-        "log/merge/copy/verifier",
-        "!equalBytes(mine, proving.root)",
-        '$& && asked.body.kind !== "dist.publish"',
-      ],
+      ["rolledBack(state, head, published)", "null"],
+      ["!equalBytes(mine, proving.root)", '$& && asked.body.kind !== "dist.publish"'],
     ],
   },
   {
     name: "merge.stale-rows-are-foreign",
-    test: ["log/merge/backup.test.ts", "a currentsize that is newer than the step's snapshot"],
-    edits: [
-      [
-        "log/merge/copy/backup",
-        "current.value.size <= readEdge(snap, state.config.log).size",
-        "true",
-      ],
-    ],
+    test: ["log/merge/backup", "a currentsize that is newer than the step's snapshot"],
+    edits: [["current.value.size <= readEdge(snap, state.config.log).size", "true"]],
   },
   {
     name: "merge.gate-by-size",
-    test: ["scenarios.long.test.ts", "merge/gate-unsigned.txt"],
-    edits: [
-      [
-        "log/merge/publish/signer",
-        "compare(secondary, size, root, reader, edgeSize)",
-        "size <= edgeSize ? null : $&",
-      ],
-    ],
+    test: ["scenarios", "merge/gate-unsigned.txt"],
+    edits: [["compare(secondary, size, root, reader, edgeSize)", "size <= edgeSize ? null : $&"]],
   },
   {
     name: "merge.gate-without-floor",
-    test: ["scenarios.long.test.ts", "merge/gate-floor.txt"],
-    edits: [
-      ["log/merge/publish/signer", "state.floor = Math.max(state.floor, at.verifiedSize);", ";"],
-    ],
+    test: ["scenarios", "merge/gate-floor.txt"],
+    edits: [["state.floor = Math.max(state.floor, at.verifiedSize);", ";"]],
   },
   {
     name: "merge.born-ignored",
     area: "merge",
-    edits: [["log/merge/queue/fetch", "state.born !== null && born !== state.born", "false"]],
+    edits: [["state.born !== null && born !== state.born", "false"]],
   },
   {
     name: "promotion.fence-ignored",
     area: "promotion",
     edits: [
-      ["paxos/services/register", "swap.epoch !== row.epoch || next.epoch !== row.epoch", "false"],
-      ["paxos/services/register", "from !== row.primary", "false"],
+      ["swap.epoch !== row.epoch || next.epoch !== row.epoch", "false"],
+      ["from !== row.primary", "false"],
     ],
   },
   {
     name: "promotion.epoch-unchecked",
     area: "promotion",
-    edits: [["paxos/services/register", "body.epoch !== row.epoch", "false"]],
+    edits: [["body.epoch !== row.epoch", "false"]],
   },
   {
     name: "promotion.head-unchecked",
     area: "promotion",
-    edits: [["paxos/services/register", "body.verifiedSize < size", "false"]],
+    edits: [["body.verifiedSize < size", "false"]],
   },
   {
     name: "promotion.copy-unfenced",
     area: "promotion",
     edits: [
       [
-        "log/merge/copy/receiver",
         "request.epoch === promised.epoch && (event.from === promised.primary || isCandidate)",
         "true",
       ],
@@ -181,31 +152,23 @@ export const mergeMutants: readonly Mutant[] = [
   {
     name: "promotion.tail-kept",
     area: "promotion",
-    edits: [
-      ["log/merge/promotion/follow", "keptSize(snap, log, heldSize, missed.first)", "heldSize"],
-    ],
+    edits: [["keptSize(snap, log, heldSize, missed.first)", "heldSize"]],
   },
   {
     name: "promotion.signed-dropped",
     area: "promotion",
-    edits: [
-      ["log/merge/promotion/follow", "if (heldSize < size) return heldSize;", "return provenSize;"],
-    ],
+    edits: [["if (heldSize < size) return heldSize;", "return provenSize;"]],
   },
   {
     name: "promotion.skipped-term-ignored",
     area: "promotion",
     edits: [
-      [
-        "log/merge/promotion/follow",
-        "keptSize(snap, log, heldSize, missed.first)",
-        "Math.min(heldSize, missed.last.size)",
-      ],
+      ["keptSize(snap, log, heldSize, missed.first)", "Math.min(heldSize, missed.last.size)"],
     ],
   },
   {
     name: "promotion.cursors-kept",
     area: "promotion",
-    edits: [["log/merge/promotion/follow", "...«forgetOps(log)»", "[]"]],
+    edits: [["...«forgetOps(log)»", "[]"]],
   },
 ];

@@ -30,18 +30,12 @@ const automatic: readonly Mutant[] = [
   {
     name: "node.log.answer-ends-no-silence",
     area: "node",
-    edits: [
-      [
-        "operations/log/member-probe",
-        "{ isInFlight: false, unansweredMs: null }",
-        "{ isInFlight: false }",
-      ],
-    ],
+    edits: [["{ isInFlight: false, unansweredMs: null }", "{ isInFlight: false }"]],
   },
   {
     name: "node.log.new-term-not-followed",
     area: "node",
-    edits: [["operations/log/term-watch", "term !== null", "term?.primary === config.self"]],
+    edits: [["term !== null", "term?.primary === config.self"]],
   },
 ];
 
@@ -50,32 +44,30 @@ const operated: readonly Mutant[] = [
   {
     name: "node.drain.counts-itself",
     area: "node",
-    edits: [
-      ["operations/drain-obstacles", "available.filter((each) => «each !== id»).length", "true"],
-    ],
+    edits: [["available.filter((each) => «each !== id»).length", "true"]],
   },
   {
     name: "node.drain.ignores-reservation",
     area: "node",
-    edits: [["operations/reserver", "return «held.id === this.id» ? null", "true"]],
+    edits: [["return «held.id === this.id» ? null", "true"]],
   },
   {
     name: "node.disks.mount-point-filled",
     area: "node",
     edits: [
-      ["operations/disks/sight", "known?.isMounted === true", "false"],
-      ["operations/disks/sight", "mark === null && known !== null", "false"],
+      ["known?.isMounted === true", "false"],
+      ["mark === null && known !== null", "false"],
     ],
   },
   {
     name: "node.disks.forgotten-with-data",
     area: "node",
-    edits: [["operations/disks/phase", "«event.hasData» ? 0", "false"]],
+    edits: [["«event.hasData» ? 0", "false"]],
   },
   {
     name: "node.remove.drops-last-mirror",
     area: "node",
-    edits: [["operations/members/held-volumes", "epoch > 0 && «isAlone» && clean", "false"]],
+    edits: [["epoch > 0 && «isAlone» && clean", "false"]],
   },
 ];
 

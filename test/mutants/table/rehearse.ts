@@ -1,8 +1,8 @@
 /** Bugs that let a rehearsal overlook an outage or a loss. */
 import type { Mutant } from "../mutant.ts";
 
-const REPORTS = "sim/rehearsal-report.test.ts";
-const RUNS = "sim/rehearse.long.test.ts";
+const REPORTS = "sim/rehearsal-report";
+const RUNS = "sim/rehearse";
 const REPORT = "sim/rehearse/report";
 
 export const rehearseMutants: readonly Mutant[] = [
@@ -29,11 +29,11 @@ export const rehearseMutants: readonly Mutant[] = [
   {
     name: "rehearse.unreadable-chunks-pass",
     test: [RUNS, "only on a stopped node"],
-    edits: [["sim/rehearse/s3", "holders.some(isAwake)", "true"]],
+    edits: [["holders.some(isAwake)", "true"]],
   },
   {
     name: "rehearse.lost-chunks-pass",
     test: [RUNS, "only on a stopped node"],
-    edits: [["sim/rehearse/s3", "this.holdersOf(chunk).length === 0", "false"]],
+    edits: [["this.holdersOf(chunk).length === 0", "false"]],
   },
 ];

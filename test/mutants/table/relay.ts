@@ -6,20 +6,20 @@ const REACH = "client/reach";
 
 const caught = (name: string, title: string, edit: Edit): Mutant => ({
   name: `relay.${name}`,
-  test: ["client/relay.test.ts", title],
+  test: ["client/relay", title],
   edits: [edit],
 });
 
 export const relayMutants: readonly Mutant[] = [
   {
     name: "gateway.gives-up-in-an-election",
-    test: ["client/find-gateway.test.ts", "is waited for"],
-    edits: [["client/find-gateway", 'error.code === "NOT_READY"', "false"]],
+    test: ["client/find-gateway", "is waited for"],
+    edits: [['error.code === "NOT_READY"', "false"]],
   },
   {
     name: "gateway.waits-for-a-missing-port",
-    test: ["client/find-gateway.test.ts", "is asked only once"],
-    edits: [["client/find-gateway", "security?.listen.s3 === null", "false"]],
+    test: ["client/find-gateway", "is asked only once"],
+    edits: [["security?.listen.s3 === null", "false"]],
   },
   caught("s3-for-any-token", "no more than its rights", [RELAY, '«port === "s3"» ?', "false"]),
   caught("reader-writes", "no more than its rights", [

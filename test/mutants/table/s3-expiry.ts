@@ -9,52 +9,32 @@ const seeded = (name: string, edit: Edit): Mutant => ({
 
 const tested = (name: string, file: string, title: string, edit: Edit): Mutant => ({
   name: `expiry.${name}`,
-  test: [`s3/${file}.test.ts`, title],
+  test: [`s3/${file}`, title],
   edits: [edit],
 });
 
 export const expiryMutants: readonly Mutant[] = [
-  seeded("on-own-clock", [
-    "s3/chunks/expiry",
-    "return «yield* clock.passedMs()»;",
-    "ports.timeMs()",
-  ]),
+  seeded("on-own-clock", ["return «yield* clock.passedMs()»;", "ports.timeMs()"]),
   seeded("uploads-on-own-clock", ["s3/chunks/expiry", "isIdle = «nowMs» -", "ports.timeMs()"]),
-  seeded("answers-on-own-clock", ["s3/chunks/expiry", "«nowMs» - completedRow", "ports.timeMs()"]),
-  seeded("dated-by-master", ["s3/metadata/dated", "return «dating.agreedMs»;", "ownMs"]),
-  seeded("dated-by-gateway", [
-    "s3/chunks/clock",
-    "present.offsetMs + ports.upMs()",
-    "ports.timeMs()",
-  ]),
-  seeded("earlier-of-two-clocks", ["s3/chunks/clock", "known ?? «high»", "low"]),
+  seeded("answers-on-own-clock", ["«nowMs» - completedRow", "ports.timeMs()"]),
+  seeded("dated-by-master", ["return «dating.agreedMs»;", "ownMs"]),
+  seeded("dated-by-gateway", ["present.offsetMs + ports.upMs()", "ports.timeMs()"]),
+  seeded("earlier-of-two-clocks", ["known ?? «high»", "low"]),
   seeded("later-of-two-clocks-passed", [
-    "s3/chunks/clock",
     '(yield* this.bounds("steadyMs")).low',
     '(yield* this.bounds("steadyMs")).high',
   ]),
-  tested("earlier-time-forgotten", "expiry", "with one node down", [
-    "s3/chunks/clock",
-    "known ?? high",
-    "high",
-  ]),
+  tested("earlier-time-forgotten", "expiry", "with one node down", ["known ?? high", "high"]),
   tested("surprise-accepted", "expiry", "own node was frozen", [
-    "s3/metadata/dated",
     "!agree(ownMs, dating.leaderMs)",
     "false",
   ]),
   tested("older-than-bucket", "expiry", "before its bucket was made", [
-    "s3/chunks/expiry",
     "? 0 : «bucket.createdMs»",
     "0",
   ]),
-  tested("older-voter-asked", "expiry", "an older release", [
-    "s3/chunks/clock",
-    "if («!isAble»)",
-    "false",
-  ]),
+  tested("older-voter-asked", "expiry", "an older release", ["if («!isAble»)", "false"]),
   tested("open-upload-swept", "large-objects", "no part of an open upload", [
-    "s3/chunks/expiry",
     "!open.has(upload)",
     "true",
   ]),

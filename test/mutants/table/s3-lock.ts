@@ -1,8 +1,8 @@
 /** Deliberate bugs in S3's Object Lock. */
 import type { Edit, Mutant } from "../mutant.ts";
 
-const MASTER = "s3/lock/master.test.ts";
-const CLOCKS = "s3/lock/clocks.test.ts";
+const MASTER = "s3/lock/master";
+const CLOCKS = "s3/lock/clocks";
 
 const bug = (name: string, file: string, title: string, edit: Edit): Mutant => ({
   name: `lock.${name}`,
@@ -12,37 +12,24 @@ const bug = (name: string, file: string, title: string, edit: Edit): Mutant => (
 
 export const lockMutants: readonly Mutant[] = [
   bug("delete-unchecked", MASTER, "a retention ends at", [
-    "s3/metadata/objects",
     "if («lock !== null») return lock",
     "false",
   ]),
   bug("compliance-bypassed", MASTER, "a retention ends at", [
-    "s3/metadata/locks",
     'retention.mode !== "GOVERNANCE"',
     "false",
   ]),
-  bug("bypass-assumed", MASTER, "yields to a bypass", [
-    "s3/metadata/locks",
-    "bypasses === true",
-    "true",
-  ]),
-  bug("hold-ignored", MASTER, "yields to a bypass", [
-    "s3/metadata/locks",
-    "isHeld === true",
-    "false",
-  ]),
+  bug("bypass-assumed", MASTER, "yields to a bypass", ["bypasses === true", "true"]),
+  bug("hold-ignored", MASTER, "yields to a bypass", ["isHeld === true", "false"]),
   bug("retention-shortened", MASTER, "can only be extended", [
-    "s3/metadata/locks",
     "wanted.untilMs >= old.untilMs",
     "true",
   ]),
   bug("mode-changed", MASTER, "can only be extended", [
-    "s3/metadata/locks",
     "wanted?.mode === old.mode",
     "wanted !== null",
   ]),
   bug("versioning-suspended", MASTER, "keeps it on", [
-    "s3/metadata/service",
     'bucket.lock !== null && versioning !== "Enabled"',
     "false",
   ]),
@@ -62,17 +49,14 @@ export const lockMutants: readonly Mutant[] = [
     "false",
   ]),
   bug("fastest-clock-decides", CLOCKS, "ten years ahead", [
-    "s3/chunks/clock",
     "times[times.length - majority]",
     "times.at(-1)",
   ]),
   bug("step-believed", CLOCKS, "a jump of every clock", [
-    "s3/chunks/clock",
     "Math.min(wallMs, Math.ceil(this.originMs + upMs))",
     "wallMs",
   ]),
   bug("clocks-may-differ", CLOCKS, "a default retention begins", [
-    "s3/chunks/clock",
     "high - low <= SPREAD_MS_MAX",
     "true",
   ]),

@@ -1,9 +1,9 @@
 /** Deliberate bugs in the scheduled scrubs of the store, the log and the volumes. */
 import type { Mutant } from "../mutant.ts";
 
-const STORE = "node/recheck.test.ts";
-const LOG = "log/merge/scheduled-scrub.test.ts";
-const VOLUMES = "operations/volume-scrub.test.ts";
+const STORE = "node/recheck";
+const LOG = "log/merge/scheduled-scrub";
+const VOLUMES = "operations/volume-scrub";
 const [CARE, VOLUME_SCRUB] = ["operations/log/care", "operations/volume-scrub"];
 const RESUMES = "a scrub goes on after a restart";
 
@@ -17,13 +17,9 @@ export const scrubMutants: readonly Mutant[] = [
   tested(
     "log-passes-damaged-row",
     [LOG, "a restart meets unrepaired damage again"],
-    ["log/merge/repair/scrub", "schedule !== null && «findings.length === 0»", "true"],
+    ["schedule !== null && «findings.length === 0»", "true"],
   ),
-  tested(
-    "store-begins-again",
-    [STORE, RESUMES],
-    ["node/store/recheck", "«schedule.position» ?? (await", "null"],
-  ),
+  tested("store-begins-again", [STORE, RESUMES], ["«schedule.position» ?? (await", "null"]),
   tested(
     "store-aborted-is-complete",
     [STORE, RESUMES],
@@ -32,7 +28,7 @@ export const scrubMutants: readonly Mutant[] = [
   tested(
     "log-passes-finding",
     [LOG, "a restart meets unrepaired damage again"],
-    ["log/merge/repair/tree", "«this.findings.length === 0») yield* reached", "true"],
+    ["«this.findings.length === 0») yield* reached", "true"],
   ),
   tested(
     "log-damaged-is-complete",
@@ -51,8 +47,8 @@ export const scrubMutants: readonly Mutant[] = [
   ),
   tested(
     "log-stop-remembered",
-    ["node/log-start.test.ts", "only an orderly stop"],
-    ["node/log/log-files", "if (wasStopped) rmSync(join(dir, STOPPED_FILE));", ";"],
+    ["node/log-start", "only an orderly stop"],
+    ["if (wasStopped) rmSync(join(dir, STOPPED_FILE));", ";"],
   ),
   tested(
     "volumes-without-rest",

@@ -3,7 +3,7 @@ import type { Edit, Mutant } from "../mutant.ts";
 
 const tested = (name: string, file: string, title: string, edit: Edit): Mutant => ({
   name: `settings.${name}`,
-  test: [`${file}.test.ts`, title],
+  test: [file, title],
   edits: [edit],
 });
 
@@ -29,7 +29,6 @@ export const settingsMutants: readonly Mutant[] = [
     "true",
   ]),
   tested("rollback-unreported", "node/empty-variables", "is reported until", [
-    "node/config/rolled-back",
     "key === loss.key",
     "false",
   ]),
@@ -47,7 +46,7 @@ export const settingsMutants: readonly Mutant[] = [
     "founds-beside-a-restore",
     "node/first-start",
     "founds nothing beside a restored directory",
-    ["node/join/start", "inner !== undefined", "false"],
+    ["inner !== undefined", "false"],
   ),
   tested("own-rules-replaced", "s3/presets", CLOSED, [PRESETS, "stored !== json", "false"]),
   tested("public-block-ignored", "s3/presets", CLOSED, [
@@ -66,11 +65,10 @@ export const settingsMutants: readonly Mutant[] = [
     "9",
   ]),
   tested("copy-not-loaded", "node/copied-files", "stays unfinished", [
-    "node/directory/backup",
     "await mustLoad(dir, to, config);",
     ";",
   ]),
-  tested("old-secret-cached", "s3/presets", SECRET, ["s3/api/keys", "row.sealed.toBase64()", '""']),
+  tested("old-secret-cached", "s3/presets", SECRET, ["row.sealed.toBase64()", '""']),
   tested("revoked-key-holds-up", "s3/presets", SECRET, [
     PRESETS,
     "row?.isRevoked === true",

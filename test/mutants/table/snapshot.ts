@@ -11,11 +11,11 @@ const byTestIn =
   (test: string) =>
   (name: string, title: string, [file, ...edit]: EditInFile): Mutant => ({
     name: `snapshot.${name}`,
-    test: [`sim/${test}.test.ts`, title],
+    test: [`sim/${test}`, title],
     edits: [[`volume/${file}`, ...edit]],
   });
 const byTest = byTestIn("volume-snapshots");
-const byChangesTest = byTestIn("volume-changes.long");
+const byChangesTest = byTestIn("volume-changes");
 const bySpaceTest = byTestIn("volume-space");
 
 export const snapshotMutants: readonly Mutant[] = [

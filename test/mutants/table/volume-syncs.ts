@@ -7,25 +7,25 @@ const FAILED_SYNC = "after any failed sync";
 
 const bug = (name: string, title: string, [file, ...edit]: EditInFile): Mutant => ({
   name: `volume.${name}`,
-  test: ["volume/power-cut.long.test.ts", title],
+  test: ["volume/power-cut", title],
   edits: [[`volume/mirror/${file}`, ...edit]],
 });
 
 export const volumeSyncMutants: readonly Mutant[] = [
   {
     name: "host.removed-file-synced",
-    test: ["host/real.test.ts", "has removed or replaced an open file"],
-    edits: [["node/host/name-check", "named?.ino !== fstatSync(opened.fd).ino", "false"]],
+    test: ["host/real", "has removed or replaced an open file"],
+    edits: [["named?.ino !== fstatSync(opened.fd).ino", "false"]],
   },
   {
     name: "host.own-rename-is-damage",
-    test: ["host/real.test.ts", "is not taken for damage"],
-    edits: [["node/host/name-check", "this.changing.has(file)", "false"]],
+    test: ["host/real", "is not taken for damage"],
+    edits: [["this.changing.has(file)", "false"]],
   },
   {
     name: "host.removed-file-stays-open",
-    test: ["host/real.test.ts", "is not taken for damage"],
-    edits: [["node/host/files", "«this.open.drop(file);» // a read may", ";"]],
+    test: ["host/real", "is not taken for damage"],
+    edits: [["«this.open.drop(file);» // a read may", ";"]],
   },
   bug("no-journal-sync", POWER_CUT, [
     "journal",

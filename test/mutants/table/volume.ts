@@ -3,39 +3,32 @@ import type { EditInFile, Mutant } from "../mutant.ts";
 
 const byRevertTest = (name: string, title: string, [file, ...edit]: EditInFile): Mutant => ({
   name: `volume.revert-${name}`,
-  test: ["sim/volume-reverts.long.test.ts", title],
+  test: ["sim/volume-reverts", title],
   edits: [[`volume/owner/${file}`, ...edit]],
 });
 
 const byTrailTest = (name: string, title: string, [file, ...edit]: EditInFile): Mutant => ({
   name: `volume.revert-${name}`,
-  test: ["sim/volume-trails.long.test.ts", title],
+  test: ["sim/volume-trails", title],
   edits: [[`volume/${file}`, ...edit]],
 });
 
 export const volumeMutants: readonly Mutant[] = [
   {
     name: "volume.long-write-exceeds-message",
-    test: ["volume/long-writes.test.ts", "fits into a message"],
-    edits: [["volume/disk", "LONG_WRITE_BLOCKS_MAX = «128»", "256"]],
+    test: ["volume/long-writes", "fits into a message"],
+    edits: [["LONG_WRITE_BLOCKS_MAX = «128»", "256"]],
   },
   {
     name: "volume.attach-without-sync",
     area: "volume",
-    edits: [
-      [
-        "volume/mirror/mirror",
-        "answer reports. «yield* until((done) => open.store.journal.sync(done));»",
-        ";",
-      ],
-    ],
+    edits: [["answer reports. «yield* until((done) => open.store.journal.sync(done));»", ";"]],
   },
   {
     name: "volume.copy-stamp-now",
     area: "volume",
     edits: [
       [
-        "volume/mirror/attachment",
         'store.put(«run», "equal", applied)',
         "{ ...run, epoch: store.position.epoch, seq: applied + 1 }",
       ],
@@ -44,52 +37,43 @@ export const volumeMutants: readonly Mutant[] = [
   {
     name: "volume.demote-skipped",
     area: "volume",
-    edits: [
-      [
-        "volume/mirror/attachment",
-        "if (!(«yield* this.demote(base, lower)»)) return false;",
-        "true",
-      ],
-    ],
+    edits: [["if (!(«yield* this.demote(base, lower)»)) return false;", "true"]],
   },
   {
     name: "volume.edges-not-reread",
     area: "volume",
-    edits: [["volume/owner/writes", 'other.edges = "overtaken";', ";"]],
+    edits: [['other.edges = "overtaken";', ";"]],
   },
   {
     name: "volume.excused-still-counts",
     area: "volume",
-    edits: [["volume/owner/peer", "!this.isShort && «!this.isLeaving»", "true"]],
+    edits: [["!this.isShort && «!this.isLeaving»", "true"]],
   },
   {
     name: "volume.extent-before-sync",
     area: "volume",
-    edits: [["volume/mirror/checkpoint", "yield* journal.settle()", "true"]],
+    edits: [["yield* journal.settle()", "true"]],
   },
   {
     name: "volume.fence-per-volume",
     area: "volume",
-    edits: [
-      ["volume/mirror/store", "this.winningParts(run, fence)", 'fence === "newer" ? [] : $&'],
-    ],
+    edits: [["this.winningParts(run, fence)", 'fence === "newer" ? [] : $&']],
   },
   {
     name: "volume.few-answers",
     area: "volume",
-    edits: [["volume/map", "cleanNodes(map).length - map.writeQuorum + 1", "1"]],
+    edits: [["cleanNodes(map).length - map.writeQuorum + 1", "1"]],
   },
   {
     name: "volume.flush-counts-applied",
     area: "volume",
-    edits: [["volume/owner/answers", "=> «peer.durable»;", "peer.applied"]],
+    edits: [["=> «peer.durable»;", "peer.applied"]],
   },
   {
     name: "volume.flush-skips-empty-window",
     area: "volume",
     edits: [
       [
-        "volume/owner/owner",
         'when(«"durable"», this.state.window.newest',
         'this.state.window.count === 0 ? "lease" : $&',
       ],
@@ -98,29 +82,26 @@ export const volumeMutants: readonly Mutant[] = [
   {
     name: "volume.no-fence",
     area: "volume",
-    edits: [["volume/mirror/store", 'isNewest || fence === "any"', "true"]],
+    edits: [['isNewest || fence === "any"', "true"]],
   },
   {
     name: "volume.no-lease-check",
     area: "volume",
     edits: [
-      ["volume/owner/answers", "if («this.owner.hasLease()» && seq", "true"],
-      ["volume/owner/answers", "=== 0 || «!this.owner.hasLease()»", "false"],
+      ["if («this.owner.hasLease()» && seq", "true"],
+      ["=== 0 || «!this.owner.hasLease()»", "false"],
     ],
   },
   {
     name: "volume.no-lease-wait",
     area: "volume",
-    edits: [
-      ["volume/mirror/mirror", "if («store.position.epoch === 0») this.lease.untilMs", "true"],
-    ],
+    edits: [["if («store.position.epoch === 0») this.lease.untilMs", "true"]],
   },
   {
     name: "volume.nospace-as-ack",
     area: "volume",
     edits: [
       [
-        "volume/owner/replicator",
         'if (status === "stale") owner.counters.stale += count;',
         '$& if (status === "nospace") peer.applied = Math.max(peer.applied, seq + count - 1);',
       ],
@@ -129,19 +110,18 @@ export const volumeMutants: readonly Mutant[] = [
   {
     name: "volume.prefix-not-lowered",
     area: "volume",
-    edits: [["volume/map", "earlierStamp(valid, from)", "valid"]],
+    edits: [["earlierStamp(valid, from)", "valid"]],
   },
   {
     name: "volume.read-skips-window",
     area: "volume",
-    edits: [["volume/owner/reads", "if («window.count > 0»)", "false"]],
+    edits: [["if («window.count > 0»)", "false"]],
   },
   {
     name: "volume.release-before-commit",
     area: "volume",
     edits: [
       [
-        "volume/owner/peer",
         'this.isClean || this.isJoining || (this.resync !== null && this.resync.phase !== "resetting")',
         "this.link !== 0 && ($&)",
       ],
@@ -150,33 +130,27 @@ export const volumeMutants: readonly Mutant[] = [
   {
     name: "volume.rot-as-torn-tail",
     area: "volume",
-    edits: [["volume/mirror/replay", "synced = Math.max(synced, found.record.synced);", ";"]],
+    edits: [["synced = Math.max(synced, found.record.synced);", ";"]],
   },
   {
     name: "volume.share-not-credited",
     area: "volume",
-    edits: [["volume/owner/window", "share.bytes -= bytes;", ";"]],
+    edits: [["share.bytes -= bytes;", ";"]],
   },
   {
     name: "volume.short-prefix-ignored",
     area: "volume",
-    edits: [["volume/owner/replicator", "isSame && «seq >= window.released»", "true"]],
+    edits: [["isSame && «seq >= window.released»", "true"]],
   },
   {
     name: "volume.source-first-answer",
     area: "volume",
-    edits: [["volume/owner/takeover", "answers.toSorted(newestFirst)", "answers"]],
+    edits: [["answers.toSorted(newestFirst)", "answers"]],
   },
   {
     name: "volume.top-not-compared",
     area: "volume",
-    edits: [
-      [
-        "volume/owner/takeover",
-        "compareStamps(report.top, start) === 0 && compareStamps(top, start) === 0",
-        "true",
-      ],
-    ],
+    edits: [["compareStamps(report.top, start) === 0 && compareStamps(top, start) === 0", "true"]],
   },
   byRevertTest("future-ack-taken", "as many writes of an abandoned history is resynced if", [
     "replicator",

@@ -4,9 +4,9 @@ import type { Mutant } from "../mutant.ts";
 const HELD = "node/replica/held-snapshot";
 const SCRATCH = "backup/repository/scratch";
 const FILTER = "log/format/hash-filter";
-const HELD_TEST = "node/held-snapshot.test.ts";
-const FILTER_TEST = "log/format/hash-filter.test.ts";
-const BEYOND_MEMORY = ["backup/scratch.test.ts", "an index beyond its share"] as const;
+const HELD_TEST = "node/held-snapshot";
+const FILTER_TEST = "log/format/hash-filter";
+const BEYOND_MEMORY = ["backup/scratch", "an index beyond its share"] as const;
 
 export const wallMutants: readonly Mutant[] = [
   {
@@ -31,7 +31,7 @@ export const wallMutants: readonly Mutant[] = [
   },
   {
     name: "walls.garbage-piles-up",
-    test: ["backup/scratch.test.ts", "garbage does not pile up"],
+    test: ["backup/scratch", "garbage does not pile up"],
     edits: [[SCRATCH, "++this.viewCount % COLLECT_VIEWS === 0", "false"]],
   },
   {

@@ -1,81 +1,61 @@
 /** Deliberate bugs in how the log deals with outside witnesses, and in our own witness. */
 import type { Mutant } from "../mutant.ts";
 
-const CORE = "log/merge/witnessing.test.ts";
-const LINKS = "log/merge/witness-links.test.ts";
-const OWN = "log/witness/witness.test.ts";
-const CRASHES = "log/witness/crashes.prop.test.ts";
+const CORE = "log/merge/witnessing";
+const LINKS = "log/merge/witness-links";
+const OWN = "log/witness/witness";
+const CRASHES = "log/witness/crashes.prop";
 
 export const witnessMutants: readonly Mutant[] = [
   {
     name: "witness.quorum-unchecked",
     area: "witness",
-    edits: [["log/merge/publish/witnessing", "withheld ?? noteOf(own)", "noteOf(own)"]],
+    edits: [["withheld ?? noteOf(own)", "noteOf(own)"]],
   },
   {
     name: "witness.flag-ignored",
     area: "witness",
-    edits: [["log/merge/publish/release", "isNeeded: «needsWitnesses(final)»", "false"]],
+    edits: [["isNeeded: «needsWitnesses(final)»", "false"]],
   },
   {
     name: "witness.flag-dropped",
     area: "witness",
-    edits: [
-      [
-        "log/merge/publish/witness-policy",
-        "policy !== undefined || needsWitnesses(head)",
-        "policy !== undefined",
-      ],
-    ],
+    edits: [["policy !== undefined || needsWitnesses(head)", "policy !== undefined"]],
   },
   {
     name: "witness.old-cosignatures-published",
     test: [CORE, "after a long stop"],
-    edits: [["log/merge/publish/witnessing", "asked.some(isDue)", "false"]],
+    edits: [["asked.some(isDue)", "false"]],
   },
   {
     name: "witness.idle-log-unflagged",
     test: [CORE, "swapped once more to set it"],
-    edits: [
-      [
-        "log/merge/publish/signer",
-        "flagAfter(head, config.witnessPolicy) !== needsWitnesses(head)",
-        "false",
-      ],
-    ],
+    edits: [["flagAfter(head, config.witnessPolicy) !== needsWitnesses(head)", "false"]],
   },
   {
     name: "witness.flag-makes-another-head",
     test: [CORE, "differs in the flag alone"],
-    edits: [
-      [
-        "log/merge/publish/signer",
-        "a.size === b.size && «equalBytes(a.root, b.root)»",
-        "equalBytes(a.note, b.note)",
-      ],
-    ],
+    edits: [["a.size === b.size && «equalBytes(a.root, b.root)»", "equalBytes(a.note, b.note)"]],
   },
   {
     name: "witness.line-unverified",
     test: [CORE, "a cosignature in the file is verified again"],
-    edits: [
-      ["log/format/cosignature", "(signedTime(body, each, cosigner) ?? 0) > 0", "each !== null"],
-    ],
+    edits: [["(signedTime(body, each, cosigner) ?? 0) > 0", "each !== null"]],
   },
   {
     name: "witness.earlier-answer-counts",
     test: [CORE, "the answer to an earlier run"],
-    edits: [["log/merge/publish/witnessing", "if (isEarlier) return again();", ""]],
+    edits: [["if (isEarlier) return again();", ""]],
   },
   {
     name: "witness.retries-unbounded",
     test: [CORE, "a bounded number of times"],
-    edits: [["log/merge/publish/witnessing", "asked.requestCount < REQUEST_COUNT_MAX", "true"]],
+    edits: [["asked.requestCount < REQUEST_COUNT_MAX", "true"]],
   },
   {
     name: "witness.full-disk-hangs",
     test: [CORE, "a full disk does not keep"],
-    edits: [["log/merge/publish/state", "state.ending = body;", ""]],
+    edits: [["state.ending = body;", ""]],
   },
   {
     name: "witness.redirect-followed",
@@ -85,22 +65,22 @@ export const witnessMutants: readonly Mutant[] = [
   {
     name: "witness.requests-pile-up",
     test: [LINKS, "a request outlives its run"],
-    edits: [["node/log/witness-links", "each.url === url", "false"]],
+    edits: [["each.url === url", "false"]],
   },
   {
     name: "witness.shared-answer-repeated",
     test: [LINKS, "two keys at one URL"],
-    edits: [["node/log/witness-links", "each === exchange", "peer === to"]],
+    edits: [["each === exchange", "peer === to"]],
   },
   {
     name: "witness.own-proof-lines-unbounded",
     test: [OWN, "each bad request gets"],
-    edits: [["log/witness/decide", "hashes.length > PROOF_LINES_MAX", "false"]],
+    edits: [["hashes.length > PROOF_LINES_MAX", "false"]],
   },
   {
     name: "witness.own-signature-unchecked",
     test: [OWN, "each bad request gets"],
-    edits: [["log/witness/decide", "if (first !== undefined) verifyCheckpoint(signed, key);", ""]],
+    edits: [["if (first !== undefined) verifyCheckpoint(signed, key);", ""]],
   },
   {
     name: "witness.own-unsigned-accepted",
@@ -110,65 +90,60 @@ export const witnessMutants: readonly Mutant[] = [
   {
     name: "witness.own-shrinking-accepted",
     test: [OWN, "each bad request gets"],
-    edits: [["log/witness/decide", "oldSize > checkpoint.size", "false"]],
+    edits: [["oldSize > checkpoint.size", "false"]],
   },
   {
     name: "witness.own-old-size-unchecked",
     test: [OWN, "each bad request gets"],
-    edits: [["log/witness/decide", "oldSize !== known.size", "false"]],
+    edits: [["oldSize !== known.size", "false"]],
   },
   {
     name: "witness.own-twin-cosigned",
     test: [OWN, "each bad request gets"],
-    edits: [["log/witness/decide", "if («isTwin») return", "false"]],
+    edits: [["if («isTwin») return", "false"]],
   },
   {
     name: "witness.own-needless-proof-accepted",
     test: [OWN, "each bad request gets"],
-    edits: [["log/witness/decide", "offer.path.length === 0", "true"]],
+    edits: [["offer.path.length === 0", "true"]],
   },
   {
     name: "witness.own-new-root-unchecked",
     test: [OWN, "each bad request gets"],
-    edits: [["log/witness/decide", "!equalBytes(newNode, checkpoint.root)", "false"]],
+    edits: [["!equalBytes(newNode, checkpoint.root)", "false"]],
   },
   {
     name: "witness.own-old-root-unchecked",
     test: [OWN, "each bad request gets"],
-    edits: [["log/witness/decide", "equalBytes(oldNode, known.root)", "true"]],
+    edits: [["equalBytes(oldNode, known.root)", "true"]],
   },
   {
     name: "witness.own-requests-unordered",
     test: [OWN, "of two requests at once"],
-    edits: [["log/witness/witness", "this.lock.hold(this.decide(offer))", "this.decide(offer)"]],
+    edits: [["this.lock.hold(this.decide(offer))", "this.decide(offer)"]],
   },
   {
     name: "witness.own-time-zero",
     test: [OWN, "a clock at zero"],
     edits: [
-      [
-        "log/witness/witness",
-        "Math.max(1, Math.floor(ports.timeMs() / 1_000))",
-        "Math.floor(ports.timeMs() / 1_000)",
-      ],
+      ["Math.max(1, Math.floor(ports.timeMs() / 1_000))", "Math.floor(ports.timeMs() / 1_000)"],
     ],
   },
   {
     name: "witness.own-repeats-written",
     test: [OWN, "at most once in a second"],
-    edits: [["log/witness/witness", "logs[log] !== known", "true"]],
+    edits: [["logs[log] !== known", "true"]],
   },
   {
     name: "witness.own-read-state-taken-as-durable",
     test: [CRASHES, "with a fault at any storage step"],
-    edits: [["log/witness/witness", "!this.isSynced", "false"]],
+    edits: [["!this.isSynced", "false"]],
   },
   {
     name: "witness.own-lost-state-restarts",
     test: [OWN, "does not start with a lost"],
     edits: [
       [
-        "log/witness/witness",
         "readState(files, dir)",
         'readState(files, dir) ?? (ports.readKey() && { vkey: vkeyOf("w", 4, publicKeyOf(ports.readKey())), logs: {} })',
       ],
@@ -177,56 +152,56 @@ export const witnessMutants: readonly Mutant[] = [
   {
     name: "witness.own-lost-key-replaced",
     test: [OWN, "does not start with a lost"],
-    edits: [["log/witness/witness", "Object.keys(state?.logs ?? {}).length === 0", "true"]],
+    edits: [["Object.keys(state?.logs ?? {}).length === 0", "true"]],
   },
   {
     name: "witness.own-foreign-state-used",
     test: [OWN, "does not start with a lost"],
-    edits: [["log/witness/witness", "state.vkey !== vkeyOf(own, 4, publicKeyOf(seed))", "false"]],
+    edits: [["state.vkey !== vkeyOf(own, 4, publicKeyOf(seed))", "false"]],
   },
   {
     name: "witness.own-checksum-unchecked",
     test: [OWN, "does not start with a lost"],
-    edits: [["log/witness/directory", "sum !== hashOf(json)", "false"]],
+    edits: [["sum !== hashOf(json)", "false"]],
   },
   {
     name: "witness.own-newer-format-read",
     test: [OWN, "refuses a newer format"],
-    edits: [["log/witness/directory", "format !== STATE_FORMAT", "false"]],
+    edits: [["format !== STATE_FORMAT", "false"]],
   },
   {
     name: "witness.own-draft-reused",
     test: [OWN, "a draft that a crash left"],
-    edits: [["log/witness/directory", "files.remove(draft);", ""]],
+    edits: [["files.remove(draft);", ""]],
   },
   {
     name: "witness.own-content-unsynced",
     test: [CRASHES, "with a fault at any storage step"],
-    edits: [["log/witness/directory", "(yield* files.syncData(draft))", "true"]],
+    edits: [["(yield* files.syncData(draft))", "true"]],
   },
   {
     name: "witness.own-name-unsynced",
     test: [CRASHES, "with a fault at any storage step"],
-    edits: [["log/witness/directory", "yield* files.syncNames(folderOf(file));", ""]],
+    edits: [["yield* files.syncNames(folderOf(file));", ""]],
   },
   {
     name: "witness.own-found-evidence-unsynced",
     test: [CRASHES, "with a fault at any storage step"],
-    edits: [["log/witness/directory", "yield* files.syncNames(folder);", ""]],
+    edits: [["yield* files.syncNames(folder);", ""]],
   },
   {
     name: "witness.own-full-disk-ignored",
     test: [OWN, "on a full disk"],
-    edits: [["log/witness/directory", "!isWritten", "false"]],
+    edits: [["!isWritten", "false"]],
   },
   {
     name: "witness.own-evidence-overwritten",
     test: [OWN, "wrong proofs neither fill"],
-    edits: [["log/witness/directory", "files.identity(last) === null", "true"]],
+    edits: [["files.identity(last) === null", "true"]],
   },
   {
     name: "witness.own-evidence-unbounded",
     test: [OWN, "wrong proofs neither fill"],
-    edits: [["log/witness/directory", "others.slice(CASES_MAX - 1)", "[]"]],
+    edits: [["others.slice(CASES_MAX - 1)", "[]"]],
   },
 ];
