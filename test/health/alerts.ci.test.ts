@@ -41,10 +41,12 @@ promtoolTest(
     expect(metrics).toContain('\ncairn_request_errors_total{service="kv"} 0\n');
     const absentOf = (path: string): string[] =>
       namesIn(path, /cairn_\w+/g).filter((name) => !new RegExp(`^${name}[ {]`, "m").test(metrics));
-    // It has no backup, no TLS and no witnesses.
+    // It has no backup, no TLS, no data disks and no witnesses.
     expect(absentOf(RULES)).toEqual([
       "cairn_backup_age_seconds",
       "cairn_certificate_expiry_timestamp_seconds",
+      "cairn_data_disk_free_inodes",
+      "cairn_data_disk_inodes",
       "cairn_log_witness_failing",
     ]);
     expect(absentOf(DASHBOARD)).toEqual(["cairn_backup_age_seconds"]);
