@@ -5,7 +5,7 @@
 
 import { foundingArea } from "./founding/area.ts";
 import { logArea, mergeArea, promotionArea, witnessArea } from "./log/area.ts";
-import { auditArea, nodeArea } from "./node/area.ts";
+import { auditArea, nodeArea, slowArea } from "./node/area.ts";
 import { expiryArea, s3Area } from "./s3/area.ts";
 import type { Area } from "./story/area.ts";
 import { syncArea } from "./sync/area.ts";
@@ -25,4 +25,5 @@ export const areas: readonly Area[] = [
   auditArea,
   expiryArea,
   foundingArea,
+  slowArea,
 ];

@@ -71,6 +71,10 @@ const conditions = { ifMatch: nullable(u53), ifNoneMatch: flag };
  */
 const freshness = { local: flag, minVersion: u53 };
 
+/** Leases and their acks have a connection of their own, so that they never wait behind values. */
+export const isLease = (kind: string): boolean =>
+  kind === "paxos.lease" || kind === "paxos.lease-ack";
+
 export const paxosRequests = {
   "paxos.probe": [40, { ...scope }],
   "paxos.elect": [41, { ...scope, rank: u32, first: u53, last: u53 }],

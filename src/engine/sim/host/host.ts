@@ -19,6 +19,7 @@ import type { SimFiles } from "./files.ts";
 /** Each service numbers its requests and writes in a range of its own, far above the inner core's. */
 const FIRST_IDS = { volume: 2 ** 30, table: 2 ** 31, repair: 2 ** 32, join: 2 ** 35 };
 const ID_COUNT = 2 ** 30;
+const SYNCS = ["fsync", "syncfs"];
 const PAUSED_POLL_MS = 50;
 
 export type SimHostOptions<Body> = {
@@ -30,6 +31,8 @@ export type SimHostOptions<Body> = {
   /** The node's monotonic clock. Its disk and its clients read it between steps too. */
   upMs(): number;
   isDiskPaused(): boolean;
+  /** The time that a slow disk adds to each sync. */
+  flushMs?(): number;
 };
 export type Asked<Body> = Extract<Event<Body, Answer>, { kind: "request" }>;
 
@@ -260,7 +263,8 @@ export abstract class SimHost<Extra = never>
   }
 
   private afterDisk(name: string, [min, max]: readonly [number, number], work: () => void): void {
-    this.timer(min + nextBelow(this.options.dice, max - min + 1), name, () => {
+    const slowMs = SYNCS.includes(name) ? (this.options.flushMs?.() ?? 0) : 0;
+    this.timer(slowMs + min + nextBelow(this.options.dice, max - min + 1), name, () => {
       if (!this.options.isDiskPaused()) work();
       else this.timer(PAUSED_POLL_MS, name, () => this.afterDisk(name, [min, max], work));
     });

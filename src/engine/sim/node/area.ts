@@ -48,6 +48,7 @@ import { syncVerbs } from "../sync/verbs.ts";
 import { STORY_LIMITS, volumeConditions, volumeVerbs } from "../volume/area.ts";
 import { DRAFT_FORM, draftOf } from "../volume/operator-verbs.ts";
 import { type VolumeScene, VolumeStory } from "../volume/story.ts";
+import { runSlowSeed } from "../slow/seed.ts";
 import { runAuditSeed } from "./audit-seed.ts";
 import { auditVerb } from "./audit-verb.ts";
 import { ALL_MESSAGES } from "./cluster.ts";
@@ -274,4 +275,13 @@ export const auditArea: Area = {
   summary: "the same nodes; its seeds carry the changes of an audited bucket into the log",
   example: "world audit nodes=3",
   runSeed: runAuditSeed,
+};
+
+export const slowArea: Area = {
+  ...nodeArea,
+  name: "slow",
+  summary: "the same nodes; in its seeds a slow or stuck part stays, and every service must go on",
+  example: "world slow nodes=3",
+  runSeed: runSlowSeed,
+  nodeCounts: { min: 3, max: 3 },
 };

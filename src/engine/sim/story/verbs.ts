@@ -19,6 +19,7 @@ import { ANSWER_PREFIX, foldMarks, isNeverHidden } from "../world/trace.ts";
 import { type OpenScene, type Scene, traced, type Verb } from "./area.ts";
 import type { Breaks } from "./breaks.ts";
 import { PERIODIC_TIMER } from "./cause-of.ts";
+import { slowVerb } from "./slow-verb.ts";
 import { diskVerbs } from "./disk-verbs.ts";
 import { fileVerbs } from "./file-verbs.ts";
 import { MESSAGE, messagesBefore } from "./why.ts";
@@ -243,6 +244,7 @@ export const worldVerbs: readonly Verb<StoryScene>[] = [
     isReading: true,
     run: ({ world }, words) => diff(world, words),
   },
+  slowVerb,
   ...diskVerbs,
   ...fileVerbs,
 ];
@@ -413,10 +415,7 @@ function delay(world: AnyWorld, words: Words): string[] {
   words.done();
   if (!("frame" in picked || "kind" in picked)) {
     const route = picked;
-    world.network.setLink(route.from, route.to, {
-      ...world.network.linkOf(route.from, route.to),
-      delayMs: [ms, ms],
-    });
+    world.network.changeLink(route.from, route.to, { delayMs: [ms, ms] });
     return [`${route.from}→${route.to} takes ${ms}ms`];
   }
   const found = "frame" in picked ? picked : oldest(world, picked);

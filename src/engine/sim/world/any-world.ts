@@ -34,6 +34,7 @@ export interface AnyWorld {
   changeDisk(id: NodeId, change: (disk: DiskImage) => DiskImage): void;
   /** Faults of a node's disk, to be set; a paused disk is resumed by `resumeDisk`. */
   diskFaults(id: NodeId): DiskFaults;
+  setCpuShare(id: NodeId, percent: number): void;
   /** Shifts a node's wall clock and returns its total skew. */
   skewClock(id: NodeId, byMs: number): number;
   step(): boolean;

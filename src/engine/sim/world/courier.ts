@@ -193,7 +193,7 @@ export class Courier<In, Ans, Send, Reply> {
 
   private transmit(client: Process<In, Ans, Send, Reply>, frame: Frame): void {
     invariant(frame.bytes.length <= MESSAGE_BYTES_MAX, "a message fits into one frame of a link");
-    const fate = this.host.network.route(frame, this.host.dice);
+    const fate = this.host.network.route(frame, this.host.dice, this.host.agenda.nowMs);
     if (fate.fate !== "arrives" && this.host.trace.recording)
       this.host.trace.say(`${this.lineOf(frame)}  (${fate.fate})`);
     switch (fate.fate) {

@@ -6,6 +6,7 @@
  */
 import type { NodeId } from "../../base/ids.ts";
 import { nextBelow, nextChance, type Prng } from "../../base/prng.ts";
+import { LinkQueues } from "./link-queues.ts";
 
 export type LinkFaults = {
   /** Inclusive range. A wide range reorders frames. */
@@ -14,6 +15,8 @@ export type LinkFaults = {
   readonly loss: number;
   readonly repeat: number;
   readonly corrupt: number;
+  /** Without a rate, or with 0, a frame's size costs no time. */
+  readonly mbitPerSecond?: number;
 };
 
 export const PERFECT_LINK: LinkFaults = { delayMs: [1, 1], loss: 0, repeat: 0, corrupt: 0 };
@@ -60,6 +63,7 @@ const routeOf = (from: string, to: string): string => `${from}→${to}`;
 export class Network {
   faults: LinkFaults;
   readonly held: Frame[] = [];
+  readonly queues = new LinkQueues();
   private readonly links = new Map<string, LinkFaults>();
   private readonly cuts = new Set<string>();
   private readonly blockedCalls = new Set<string>();
@@ -76,6 +80,10 @@ export class Network {
   setLink(from: NodeId, to: NodeId, faults: LinkFaults | null): void {
     if (faults === null) this.links.delete(routeOf(from, to));
     else this.links.set(routeOf(from, to), faults);
+  }
+
+  changeLink(from: NodeId, to: NodeId, change: Partial<LinkFaults>): void {
+    this.setLink(from, to, { ...this.linkOf(from, to), ...change });
   }
 
   linkOf(from: NodeId, to: NodeId): LinkFaults {
@@ -120,8 +128,8 @@ export class Network {
   /** Describes the faults in effect. */
   faultList(): string[] {
     const slow = [...this.links].map(
-      ([route, { delayMs }]) =>
-        `${route} takes ${delayMs[0] === delayMs[1] ? delayMs[0] : delayMs.join(" to ")}ms`,
+      ([route, { delayMs, mbitPerSecond }]) =>
+        `${route} takes ${delayMs[0] === delayMs[1] ? delayMs[0] : delayMs.join(" to ")}ms${mbitPerSecond ? ` at ${mbitPerSecond} Mbit/s` : ""}`,
     );
     const drops = this.drops.map(
       ({ match, left }) => `the next ${left} ${matchText(match)} will be lost`,
@@ -162,7 +170,7 @@ export class Network {
   }
 
   /** Decides what happens to a frame that was just sent. */
-  route(frame: Frame, dice: Prng): Fate {
+  route(frame: Frame, dice: Prng, nowMs: number): Fate {
     if (this.isCut(frame.from, frame.to)) return { fate: "cut" };
     if (frame.toward === "server" && this.areCallsBlocked(frame.from, frame.to))
       return { fate: "cut" };
@@ -174,9 +182,10 @@ export class Network {
     const faults = this.linkOf(frame.from, frame.to);
     if (faults.loss > 0 && nextChance(dice, faults.loss)) return { fate: "lost" };
     if (faults.corrupt > 0 && nextChance(dice, faults.corrupt)) return { fate: "corrupt" };
-    const delaysMs = [drawDelayMs(faults, dice)];
+    const queuedMs = faults.mbitPerSecond ? this.queues.add(frame, faults.mbitPerSecond, nowMs) : 0;
+    const delaysMs = [queuedMs + drawDelayMs(faults, dice)];
     if (faults.repeat > 0 && nextChance(dice, faults.repeat))
-      delaysMs.push(drawDelayMs(faults, dice));
+      delaysMs.push(queuedMs + drawDelayMs(faults, dice));
     return { fate: "arrives", delaysMs };
   }
 

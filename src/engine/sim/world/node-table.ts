@@ -19,7 +19,7 @@ export class NodeTable<In, Ans, Send, Reply> {
     disk: DiskImage = emptyDisk,
   ): void {
     invariant(!this.nodes.has(id), `node ${id} is added once`);
-    const faults = { paused: false, full: false, fullNext: 0, failNext: 0 };
+    const faults = { paused: false, full: false, fullNext: 0, failNext: 0, flushMs: 0 };
     const empty = { saved: new Map(), running: new Map<string, number>() };
     this.nodes.set(id, {
       id,
@@ -29,6 +29,7 @@ export class NodeTable<In, Ans, Send, Reply> {
       services: new Map(Object.entries(services)),
       clockSkewMs: 0,
       clockRate: 1,
+      cpuPercent: 100,
       paused: false,
       hasDirectory: true,
       crashCount: 0,
@@ -68,6 +69,10 @@ export class NodeTable<In, Ans, Send, Reply> {
 
   diskFaults(id: NodeId): DiskFaults {
     return this.node(id).faults;
+  }
+
+  setCpuShare(id: NodeId, percent: number): void {
+    this.node(id).cpuPercent = percent;
   }
 
   skewClock(id: NodeId, byMs: number): number {

@@ -133,6 +133,8 @@ export type DiskFaults = {
   fullNext: number;
   /** This many next flushes fail, which halts their process. */
   failNext: number;
+  /** Each flush takes this much longer. */
+  flushMs: number;
 };
 
 export type SimNode<In, Ans, Send, Reply> = {
@@ -153,6 +155,8 @@ export type SimNode<In, Ans, Send, Reply> = {
    * less than 10 %.
    */
   clockRate: number;
+  /** The share of a core that the node gets (`cpu-share.ts`). */
+  cpuPercent: number;
   /** Stopped as by SIGSTOP: its agenda items are parked. */
   paused: boolean;
   /** Nothing starts on a node whose directory was deleted. */

@@ -14,6 +14,7 @@ import { Agenda, type Entry } from "./agenda.ts";
 import type { AnyWorld, Violation } from "./any-world.ts";
 import { NO_CAUSE } from "./causes.ts";
 import { Courier, type WireCodec } from "./courier.ts";
+import { nextRunMs } from "./cpu-share.ts";
 import { CrashPoints } from "./crash-points.ts";
 import { describeBody } from "./describe.ts";
 import { type Frame, type LinkFaults, Network, PERFECT_LINK } from "./network.ts";
@@ -258,11 +259,13 @@ export class World<In, Ans, Send = In, Reply = Ans>
 
   resumeNode(id: NodeId): void {
     this.node(id).paused = false;
-    for (const { atMs, item } of this.parked.splice(0)) {
-      const afterMs = Math.max(0, atMs - this.nowMs);
-      if (item.kind === "frame") this.courier.launch(item.frame, afterMs);
-      else this.agenda.push(afterMs, item);
-    }
+    for (const { atMs, item } of this.parked.splice(0)) this.reschedule(atMs, item);
+  }
+
+  private reschedule(atMs: number, item: Item<In, Ans>): void {
+    const afterMs = Math.max(0, atMs - this.nowMs);
+    if (item.kind === "frame") this.courier.launch(item.frame, afterMs);
+    else this.agenda.push(afterMs, item);
   }
 
   unpark(frame: Frame): boolean {
@@ -473,13 +476,16 @@ export class World<In, Ans, Send = In, Reply = Ans>
     );
   }
 
-  /** Puts an item of a paused node aside. */
+  /** Puts an item of a paused node aside, or puts it off until its node has the processor. */
   private park(atMs: number, item: Item<In, Ans>): boolean {
     const process =
       item.kind === "frame" ? this.courier.targetOf(item.frame) : this.alive(item.process ?? 0);
-    if (process === null || !this.node(process.node).paused) return false;
-    this.parked.push({ atMs, item });
-    return true;
+    if (process === null) return false;
+    const { id, paused, cpuPercent } = this.node(process.node);
+    const runMs = cpuPercent === 100 ? atMs : nextRunMs(id, cpuPercent, atMs);
+    if (paused) this.parked.push({ atMs, item });
+    else if (runMs > atMs) this.reschedule(runMs, item);
+    return paused || runMs > atMs;
   }
 
   private runCheck(): void {

@@ -72,7 +72,8 @@ export class Writes<In, Ans, Send, Reply> {
     for (const queue of WRITE_QUEUES) {
       if (process.flushing.has(queue) || underWay(process, queue) === undefined) continue;
       process.flushing.add(queue);
-      this.host.agenda.push(min === max ? min : min + nextBelow(this.host.dice, max - min + 1), {
+      const usualMs = min === max ? min : min + nextBelow(this.host.dice, max - min + 1);
+      this.host.agenda.push(usualMs + this.host.node(process.node).faults.flushMs, {
         kind: "flush",
         process: process.id,
         queue,

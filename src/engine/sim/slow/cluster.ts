@@ -1,0 +1,78 @@
+/**
+ * The cluster of a seed of the area `slow`: three whole nodes with the timeouts and sizes of real
+ * ones, whose log runs and fails over by itself. The seed decides which nodes have the roles.
+ */
+import type { NodeId } from "../../base/ids.ts";
+import { nextBelow, type Prng } from "../../base/prng.ts";
+import { VOLUME_LIMITS } from "../../volume/host.ts";
+import { LogAutomation } from "../log/automation.ts";
+import { StoryCluster } from "../log/story.ts";
+import { ALL_MESSAGES, logRoles } from "../node/cluster.ts";
+import { Operations } from "../operations/operations.ts";
+import type { Probe } from "../rehearse/client.ts";
+import { KvProbe } from "../rehearse/kv.ts";
+import { SigningProbe } from "../rehearse/log.ts";
+import { S3Probe } from "../rehearse/s3.ts";
+import { VolumeProbe } from "../rehearse/volume.ts";
+import { S3Scene } from "../s3/scene.ts";
+import { profileNamed } from "../sync/area.ts";
+import { PaxosStory } from "../sync/story.ts";
+import { type StoryVolume, VolumeStory } from "../volume/story.ts";
+
+const NODE_IDS = ["a", "b", "c"] as NodeId[];
+const VOLUME_BYTES = 64 * 1_024 * 1_024;
+
+function rotated(dice: Prng): NodeId[] {
+  const first = nextBelow(dice, NODE_IDS.length);
+  return [...NODE_IDS.slice(first), ...NODE_IDS.slice(0, first)];
+}
+
+export class SlowCluster {
+  readonly paxos: PaxosStory;
+  readonly world: PaxosStory["world"];
+  readonly s3: S3Scene;
+  readonly volumes: VolumeStory;
+  readonly volume: StoryVolume;
+  readonly log: StoryCluster;
+  /** There is one probe for each service. */
+  readonly probes: readonly Probe[];
+
+  constructor(seed: number, dice: Prng) {
+    const shape = { ...logRoles(rotated(dice)), failover: "auto" } as const;
+    const paxos = new PaxosStory({
+      ...ALL_MESSAGES,
+      seed,
+      nodeCount: NODE_IDS.length,
+      sync: profileNamed("default", 2_000, "full"),
+      primary: shape.primary,
+    });
+    this.paxos = paxos;
+    this.world = paxos.world;
+    this.world.trace.recording = false;
+    this.s3 = new S3Scene({ paxos, settings: {} });
+    this.volumes = new VolumeStory({ paxos, limits: VOLUME_LIMITS });
+    this.s3.cluster.begin();
+    this.volume = this.volumes.create({ name: "v", sizeBytes: VOLUME_BYTES, on: rotated(dice) });
+    this.log = new StoryCluster(seed, shape, { paxos, checkers: paxos.clients.checkers });
+    this.log.begin(0);
+    this.world.trace.recording = false;
+    const services = { paxos, s3: this.s3.cluster, volumes: this.volumes.cluster, log: this.log };
+    new LogAutomation(new Operations(services)).turn(true);
+    this.probes = [
+      new KvProbe(paxos),
+      new SigningProbe(this.log),
+      new S3Probe(this.s3, paxos),
+      new VolumeProbe(this.volumes, paxos, this.volume),
+    ];
+  }
+
+  /** Counts the elections, takeovers of the volume and promotions so far. */
+  roleChanges(): Readonly<Record<string, number>> {
+    const { marks } = this.world.trace;
+    return {
+      leader: marks.get("paxos.won") ?? 0,
+      owner: marks.get("volume.claimed") ?? 0,
+      primary: this.log.register()?.epoch ?? 0,
+    };
+  }
+}

@@ -1,0 +1,61 @@
+/**
+ * The verb `slow`, which every area has. It makes disks, processors or links slow until further notice.
+ */
+import type { NodeId } from "../../base/ids.ts";
+import type { AnyWorld } from "../world/any-world.ts";
+import type { Scene, Verb } from "./area.ts";
+import { nodeAmong, type Words } from "./words.ts";
+
+export const slowVerb: Verb<Scene> = {
+  name: "slow",
+  forms: ["disk NODE|all 600ms", "cpu NODE|all percent=10", "link b→a|NODE|all mbit=20"],
+  example: "slow disk all 600ms",
+  summary:
+    "add time to each flush, give a node a share of a core, or limit the rate of links; 0ms, percent=100 and mbit=0 undo it",
+  run({ world }, words) {
+    if (words.flag("disk")) return slowDisks(world, words);
+    if (words.flag("cpu")) return slowProcessors(world, words);
+    if (words.flag("link")) return slowLinks(world, words);
+    throw words.refuse("expected disk, cpu or link");
+  },
+};
+
+const nodesOf = (world: AnyWorld, words: Words): readonly NodeId[] =>
+  words.flag("all") ? world.nodeIds() : [nodeAmong(world.nodeIds(), words.text("node"))];
+
+function slowDisks(world: AnyWorld, words: Words): string[] {
+  const nodes = nodesOf(world, words);
+  const ms = words.duration();
+  words.done();
+  if (ms === null) throw words.refuse("a duration is missing, such as 600ms");
+  for (const node of nodes) world.diskFaults(node).flushMs = ms;
+  return [`${nodes.join(" ")}: each flush takes ${ms}ms longer than usual`];
+}
+
+function slowProcessors(world: AnyWorld, words: Words): string[] {
+  const nodes = nodesOf(world, words);
+  const percent = words.count("percent", undefined, 100);
+  words.done();
+  if (percent === 0) throw words.refuse("percent is 0, expected 1 to 100; `pause` stops a node");
+  for (const node of nodes) world.setCpuShare(node, percent);
+  return [`${nodes.join(" ")}: ${percent}% of a core`];
+}
+
+function slowLinks(world: AnyWorld, words: Words): string[] {
+  const route = words.route(world.nodeIds());
+  const routes = route === null ? routesOf(nodesOf(world, words), world.nodeIds()) : [route];
+  const mbit = words.count("mbit");
+  words.done();
+  for (const { from, to } of routes) world.network.changeLink(from, to, { mbitPerSecond: mbit });
+  const names = routes.map(({ from, to }) => `${from}→${to}`).join(" ");
+  return [`${names}: ${mbit === 0 ? "no limit on the rate" : `${mbit} Mbit/s`}`];
+}
+
+/** Returns both directions of each link that has one of `ends` at an end. */
+export const routesOf = (
+  ends: readonly NodeId[],
+  all: readonly NodeId[],
+): { from: NodeId; to: NodeId }[] =>
+  all
+    .flatMap((from) => all.map((to) => ({ from, to })))
+    .filter(({ from, to }) => from !== to && (ends.includes(from) || ends.includes(to)));
