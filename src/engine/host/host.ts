@@ -28,7 +28,7 @@ export type Host = {
   /** Asks this node's replica. A failure or an unknown outcome is a `refused` answer. */
   ask(request: Request, timeoutMs?: number): Future<Answer>;
   /**
-   * Asks a member, on links that Paxos does not share. A lost link, or no answer within `CALL_MS`,
+   * Asks a member, on links that Paxos does not share. A lost link, or no progress for `CALL_MS`,
    * is a `refused` answer.
    */
   call(to: NodeId, request: Request): Future<Answer>;

@@ -9,6 +9,7 @@
 import { readU64be } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
+import { Unanswered } from "../../host/unanswered.ts";
 import { FRAME_BYTES_MAX } from "../../wire/frame.ts";
 import {
   EPHEMERAL_SEED_BYTES,
@@ -35,7 +36,7 @@ export type LinkIdentity = {
 };
 
 export type LinkLimits = ChannelLimits & {
-  /** Timeout from `send` to its answer. The first request to exceed it drops the link. */
+  /** The link is dropped when a request has been the oldest unanswered one for this long. */
   readonly answerMs: number;
   /**
    * Limit for a link's queued requests. Beyond it the peer is too slow to be useful, and the link
@@ -174,8 +175,7 @@ class OpenLink implements Link {
   private readonly options: LinkOptions;
   private readonly limits: LinkLimits;
   private readonly channel: Channel;
-  /** Deadlines by request id, on the monotonic clock, in the order sent: the first is the next to pass. */
-  private readonly unanswered = new Map<number, number>();
+  private readonly unanswered: Unanswered;
   /** Requests without a deadline, in the order sent. */
   private readonly patient = new Set<number>();
   private timer: NodeJS.Timeout | undefined;
@@ -183,6 +183,7 @@ class OpenLink implements Link {
   constructor(options: LinkOptions) {
     this.options = options;
     this.limits = { ...LINK_LIMITS, ...options.limits };
+    this.unanswered = new Unanswered(this.limits.answerMs);
     this.channel = new Channel({
       name: `${options.to} at ${options.host}:${options.port}`,
       limits: this.limits,
@@ -214,8 +215,7 @@ class OpenLink implements Link {
     const isCopied = this.channel.send(pieces); // send first, so that the peer works while we record the deadline
     if (mayTakeLong(body)) this.wait(requestId);
     else {
-      this.unanswered.delete(requestId); // sent again: it moves to the end
-      this.unanswered.set(requestId, performance.now() + this.limits.answerMs);
+      this.unanswered.add(requestId, performance.now());
       this.watch();
     }
     return isCopied;
@@ -227,7 +227,6 @@ class OpenLink implements Link {
 
   close(): void {
     clearTimeout(this.timer);
-    this.unanswered.clear();
     this.patient.clear();
     this.channel.close();
   }
@@ -244,7 +243,10 @@ class OpenLink implements Link {
     // no open request: this is the second answer to a request that was sent twice
     if (
       answer === null ||
-      !(this.unanswered.delete(answer.requestId) || this.patient.delete(answer.requestId))
+      !(
+        this.unanswered.answer(answer.requestId, performance.now()) ||
+        this.patient.delete(answer.requestId)
+      )
     )
       return;
     this.options.onAnswer(answer.requestId, answer.body);
@@ -253,20 +255,23 @@ class OpenLink implements Link {
   /** One timer, for the oldest request. Answers do not reset it; it checks when it fires. */
   private watch(): void {
     if (this.timer !== undefined) return;
-    const first = this.unanswered.entries().next().value;
-    if (first === undefined) return;
-    this.timer = setTimeout(() => this.onTimer(), Math.max(0, first[1] - performance.now()));
+    const { oldest } = this.unanswered;
+    if (oldest === undefined) return;
+    this.timer = setTimeout(
+      () => this.onTimer(),
+      this.unanswered.leftMs(oldest, performance.now()),
+    );
   }
 
   private onTimer(): void {
     this.timer = undefined;
-    const first = this.unanswered.entries().next().value;
-    if (first === undefined || first[1] > performance.now()) this.watch();
+    const { oldest } = this.unanswered;
+    if (oldest === undefined || this.unanswered.leftMs(oldest, performance.now()) > 0) this.watch();
     else
       this.channel.fail(
         new EngineError(
           "TIMEOUT",
-          `${this.channel.name}: request ${first[0]} was not answered within ${this.limits.answerMs} ms`,
+          `${this.channel.name}: request ${oldest} was not answered within ${this.limits.answerMs} ms`,
         ),
       );
   }

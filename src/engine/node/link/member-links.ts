@@ -7,10 +7,11 @@ import { letGo, toHex } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { type NodeId, REGISTER } from "../../base/ids.ts";
 import type { Answer, Request } from "../../wire/messages.ts";
+import { isLease } from "../../wire/paxos-messages.ts";
 import type { Member, NodeConfig } from "../config/config.ts";
 import type { Connect } from "../driver.ts";
 import { type LinkAddress, type LinkIdentity, openLink } from "./link.ts";
-import { type OpenPeer, openPeers, type PeerTransport } from "./peers.ts";
+import { type OpenPeer, openPeers, type PeersOptions, type PeerTransport } from "./peers.ts";
 
 type Hooks = Parameters<Connect<Answer, Request>>[0];
 
@@ -41,6 +42,8 @@ export function addressesOf(node: LinkConfig): (to: NodeId) => LinkAddress {
 /** Links to the members, shared by the runs of this process. */
 export class MemberLinks {
   private readonly peers: PeerTransport;
+  /** Only a leader opens these links. */
+  private readonly leases: PeerTransport;
   private readonly runs = new Set<Hooks>();
   private readonly self: NodeId;
   private lastWireId = 0;
@@ -63,12 +66,14 @@ export class MemberLinks {
       else this.refusals.delete(peer);
       note(peer, reason);
     };
-    this.peers = openPeers({
+    const options: PeersOptions = {
       open,
       message: (_from, wireId, body) => this.answered(wireId, body),
       lost: (peer) => this.lost(peer),
       note: noted,
-    });
+    };
+    this.peers = openPeers(options);
+    this.leases = openPeers(options);
   }
 
   /** Why the last attempt to reach the peer failed, if retrying is useless. */
@@ -89,6 +94,7 @@ export class MemberLinks {
   cut(members: readonly NodeId[]): void {
     for (const member of members) {
       this.peers.cut(member);
+      this.leases.cut(member);
       this.lost(member);
     }
   }
@@ -97,12 +103,14 @@ export class MemberLinks {
     this.runs.clear();
     this.asked.clear();
     this.peers.close();
+    this.leases.close();
   }
 
   private send(run: Hooks, to: NodeId, requestId: number, body: Request): void {
     if (!this.runs.has(run)) return;
     this.asked.set(++this.lastWireId, { run, to, requestId });
-    const isCopied = this.peers.send(to === REGISTER ? this.self : to, this.lastWireId, body);
+    const links = isLease(body.kind) ? this.leases : this.peers;
+    const isCopied = links.send(to === REGISTER ? this.self : to, this.lastWireId, body);
     // Nothing else references it: the sender packs it again if needed.
     if (isCopied && body.kind === "sync.chunk") letGo(body.batch);
   }
@@ -111,6 +119,8 @@ export class MemberLinks {
     const asked = this.asked.get(wireId);
     if (asked === undefined) return;
     this.asked.delete(wireId);
+    this.peers.heard(asked.to);
+    this.leases.heard(asked.to);
     asked.run.message(asked.to, asked.requestId, body);
   }
 

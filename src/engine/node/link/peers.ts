@@ -20,6 +20,8 @@ export type PeerTransport = {
   send(to: NodeId, requestId: number, body: Request): boolean;
   /** Closes the link to a peer whose identity has changed. The next send reconnects. */
   cut(to: NodeId): void;
+  /** The peer has answered on another link, so this one need not wait to be opened again. */
+  heard(from: NodeId): void;
   close(): void;
 };
 /** Opens a link to a peer; exactly one `lost` ends it, unless `close` did. Throws UNKNOWN_NODE. */
@@ -28,7 +30,7 @@ export type OpenPeer = (
   on: { answer(requestId: number, body: Answer): void; lost(reason: EngineError): void },
 ) => PeerLink;
 
-type PeersOptions = {
+export type PeersOptions = {
   readonly open: OpenPeer;
   readonly message: (from: NodeId, requestId: number, body: Answer) => void;
   readonly lost: (peer: NodeId) => void;
@@ -71,6 +73,7 @@ export function openPeers(options: PeersOptions): PeerTransport {
   return {
     send,
     cut: (to) => void pool.cut(to),
+    heard: (from) => pool.heard(from),
     close() {
       isClosed = true;
       pool.close();

@@ -13,6 +13,7 @@ import { type DataDisk, Disks, ownDisk } from "../../host/disks.ts";
 import { CALL_MS, type Host } from "../../host/host.ts";
 import type { NoteRows } from "../../host/note.ts";
 import { Future } from "../../host/task.ts";
+import { Unanswered } from "../../host/unanswered.ts";
 import { type Answer, type Request, refused } from "../../wire/messages.ts";
 import type { SimFiles } from "./files.ts";
 
@@ -53,6 +54,7 @@ export abstract class SimHost<Extra = never>
   /** By timer name. */
   private readonly planned = new Map<string, () => void>();
   private readonly calls: OpenCalls<Answer>;
+  private readonly links = new Map<NodeId, Unanswered>();
   private readonly tickets = new Map<number, Future<boolean>>();
   private timerCount = 0;
   private lastTicket: number;
@@ -142,7 +144,7 @@ export abstract class SimHost<Extra = never>
   ask(body: Request, timeoutMs = CALL_MS): Future<Answer> {
     const code = body.kind === "table.command" ? "PAXOS_OUTCOME_UNKNOWN" : "TIMEOUT";
     const late = refused(code, `Paxos did not answer within ${timeoutMs} ms`);
-    return this.request(CLIENT, timeoutMs, late, (id) =>
+    return this.request(CLIENT, new Unanswered(timeoutMs), late, (id) =>
       this.timer(0, "ask", () => {
         const { timeMs, upMs } = this.now.event;
         const asked = { id, from: CLIENT, body, patienceMs: timeoutMs };
@@ -152,7 +154,8 @@ export abstract class SimHost<Extra = never>
   }
 
   call(to: NodeId, body: Request): Future<Answer> {
-    return this.request(to, CALL_MS, refused("UNAVAILABLE", `${to} did not answer`), (requestId) =>
+    const link = this.links.getOrInsertComputed(to, () => new Unanswered(CALL_MS));
+    return this.request(to, link, refused("UNAVAILABLE", `${to} did not answer`), (requestId) =>
       this.emit({ kind: "send", to, requestId, body }),
     );
   }
@@ -237,16 +240,24 @@ export abstract class SimHost<Extra = never>
 
   private request(
     to: NodeId,
-    timeoutMs: number,
+    link: Unanswered,
     late: Answer,
     send: (id: number) => void,
   ): Future<Answer> {
     const answer = new Future<Answer>();
-    const cancel = this.timer(timeoutMs, "timeout", () => this.calls.end(id, late));
     const id = this.calls.add(to, (body) => {
       cancel();
+      if (body === late) link.forget(id);
+      else link.answer(id, this.upMs());
       answer.resolve(body);
     });
+    const leftMs = (): number => Math.round(link.leftMs(id, this.upMs()));
+    const expire = (): void => {
+      if (leftMs() === 0) this.calls.end(id, late);
+      else cancel = this.timer(leftMs(), "timeout", expire);
+    };
+    link.add(id, this.upMs());
+    let cancel = this.timer(leftMs(), "timeout", expire);
     send(id);
     return answer;
   }

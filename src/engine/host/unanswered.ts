@@ -1,0 +1,54 @@
+/**
+ * The unanswered requests on one link, for the real and the simulated host. A request's time begins
+ * again whenever the oldest one is answered, so a long queue that moves never times out. Answers to
+ * later requests do not count: a peer whose disk hangs still answers pings.
+ */
+
+type Sent = { readonly id: number; readonly sentMs: number };
+
+export class Unanswered {
+  private readonly timeoutMs: number;
+  private readonly waiting = new Map<number, Sent>();
+  /**
+   * The requests in the order sent, with some that are answered. Finding the first entry of a map
+   * would pass over all that were deleted before it.
+   */
+  private readonly order: Sent[] = [];
+  private progressMs = Number.NEGATIVE_INFINITY;
+
+  constructor(timeoutMs: number) {
+    this.timeoutMs = timeoutMs;
+  }
+
+  get oldest(): number | undefined {
+    return this.order[0]?.id;
+  }
+
+  /** A request that is sent again moves to the end. */
+  add(id: number, nowMs: number): void {
+    const sent = { id, sentMs: nowMs };
+    this.forget(id);
+    this.waiting.set(id, sent);
+    this.order.push(sent);
+  }
+
+  /** Returns whether the request was waiting. */
+  answer(id: number, nowMs: number): boolean {
+    if (id === this.oldest) this.progressMs = nowMs;
+    return this.forget(id);
+  }
+
+  /** Returns whether the request was waiting. */
+  forget(id: number): boolean {
+    const { waiting, order } = this;
+    if (!waiting.delete(id)) return false;
+    while (order[0] !== undefined && waiting.get(order[0].id) !== order[0]) order.shift();
+    return true;
+  }
+
+  /** Returns the time that a request has left, which is 0 once it is overdue. */
+  leftMs(id: number, nowMs: number): number {
+    const sinceMs = Math.max(this.waiting.get(id)?.sentMs ?? nowMs, this.progressMs);
+    return Math.max(0, sinceMs + this.timeoutMs - nowMs);
+  }
+}
