@@ -13,6 +13,7 @@ import { answer, arm, mark } from "../base/effect-list.ts";
 import { EngineError } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
 import { invariant } from "../base/invariant.ts";
+import { slowestMs } from "../base/progress.ts";
 import {
   type Answer,
   type AnswerOf,
@@ -25,6 +26,7 @@ import {
 import { sameBallot } from "./ballot.ts";
 import { involve } from "./bystanders.ts";
 import { type Refusal, refuse, scopeOf, send } from "./effects.ts";
+import { LARGE_BATCH_BYTES } from "./inflights.ts";
 import { isInSuccession, isSettled, leasesHold } from "./queries.ts";
 import type { Call, Command, Outcome } from "./services/command.ts";
 import { bytesOf, serviceOf } from "./services/services.ts";
@@ -46,6 +48,10 @@ const CALLS_REMEMBERED = 32_768;
 const CALLS_FORGOTTEN = 4_096;
 /** Process lifetimes tracked per follower: a request sent before a restart can arrive after it. */
 const RUNS_REMEMBERED = 4;
+/** A write waits at most this long in a queue that moves. A full one takes 27 s at 20 Mbit/s. */
+const QUEUED_MS_MAX = 30_000;
+/** On slow disks, a write may wait for this many flushes: its own, and those of the versions before it. */
+const WRITE_FLUSHES = 10;
 const SWEEP_MS = 250;
 export const SWEEP_TIMER = "sweep";
 /**
@@ -78,8 +84,17 @@ export function onClient(
     );
   const service = serviceOf(services, body);
   invariant(service !== null, "what a client asks is a request of a service");
-  if (service.keysOf(body).length > 0)
-    return admit(turn, { id, isForwarded: false, deadlineMs: call.deadlineMs, from, body });
+  if (service.keysOf(body).length > 0) {
+    const queuedUntilMs = upMs + Math.min(QUEUED_MS_MAX, patienceMs);
+    return admit(turn, {
+      id,
+      isForwarded: false,
+      deadlineMs: call.deadlineMs,
+      queuedUntilMs,
+      from,
+      body,
+    });
+  }
   const isLocal = "local" in body && body.local;
   const onVersion = "minVersion" in body ? body.minVersion : 0;
   const read: Read = {
@@ -126,7 +141,7 @@ export function onCall(
   const service = asked === null ? null : serviceOf(services, asked);
   if (asked === null || service === null || service.keysOf(asked).length === 0)
     return respond(turn, call, refused("USAGE", `a call of ${from} is no command of a service`), 0);
-  admit(turn, { ...call, from: from as NodeId, body: asked });
+  admit(turn, { ...call, queuedUntilMs: upMs + QUEUED_MS_MAX, from: from as NodeId, body: asked });
 }
 
 const notLeading = ({ state, upMs }: Turn): Refusal =>
@@ -244,6 +259,7 @@ function giveUp(turn: Turn, call: Call, code: "PAXOS_NO_QUORUM" | "PAXOS_OUTCOME
  */
 export function settleOutcomes(turn: Turn, entry: Entry): void {
   const { outcomes } = turn.state;
+  if (entry.batch.length >= LARGE_BATCH_BYTES) turn.state.largeChosenMs = turn.upMs;
   const waiting = outcomes.get(entry.version);
   if (waiting === undefined) return;
   outcomes.delete(entry.version);
@@ -283,8 +299,16 @@ export function dropHeldBack(turn: Turn): void {
  * be.
  */
 export function holdBack({ state }: Turn, outcomes: readonly Outcome[], onVersion: number): void {
-  for (const { id, isForwarded, deadlineMs, body } of outcomes)
-    state.reads.push({ id, isForwarded, deadlineMs, ask: null, outcome: body, onVersion });
+  for (const { id, isForwarded, deadlineMs, queuedUntilMs, body } of outcomes)
+    state.reads.push({
+      id,
+      isForwarded,
+      deadlineMs,
+      queuedUntilMs,
+      ask: null,
+      outcome: body,
+      onVersion,
+    });
 }
 
 // ------------------------------------------------------------------ reads
@@ -429,6 +453,7 @@ export function onResult(
     id: command.id,
     isForwarded: false,
     deadlineMs: command.deadlineMs,
+    queuedUntilMs: command.queuedUntilMs,
     ask: null,
     outcome,
     onVersion: version,
@@ -486,7 +511,12 @@ export function sweepLater(turn: Turn): void {
 export function sweep(turn: Turn): void {
   const { state, upMs } = turn;
   state.isSweeping = false;
-  const isLate = ({ deadlineMs }: Call): boolean => deadlineMs <= upMs;
+  const { requestMs } = state.config.timing;
+  const slackMs = Math.max(0, WRITE_FLUSHES * slowestMs(state.flushTime, upMs) - requestMs);
+  const movingUntilMs = state.largeChosenMs + requestMs;
+  const isLate = ({ deadlineMs, queuedUntilMs = 0 }: Call): boolean =>
+    deadlineMs <= upMs &&
+    Math.min(Math.max(deadlineMs, movingUntilMs) + slackMs, queuedUntilMs) <= upMs;
   if (state.queue.some(isLate)) {
     for (const command of state.queue)
       if (isLate(command)) giveUp(turn, command, "PAXOS_NO_QUORUM");

@@ -20,6 +20,7 @@ import { decodedEntry, follows, putVote } from "./records.ts";
 import { remember, showsLess } from "./remembered.ts";
 import { COLLECT_TIMER, demote, ELECT_TIMER, fall, see } from "./standing.ts";
 import { type Collecting, type Entry, enter, type PaxosState, type Turn } from "./state.ts";
+import { backOff, resetBackoff, roundMs } from "./timeouts.ts";
 
 /**
  * After this many won elections in a row without a finished collect, the others evidently cannot
@@ -48,7 +49,7 @@ export function startCollect(turn: Turn) {
   for (const { id } of othersOf(state))
     send(turn, id, { kind: "paxos.collect", ...scopeOf(state), ballot, first, last, hash });
   turn.out.push({ kind: "disarm", timer: ELECT_TIMER });
-  arm(turn, COLLECT_TIMER, state.config.timing.collectMs);
+  arm(turn, COLLECT_TIMER, roundMs(turn, state.config.timing.collectMs));
 }
 
 export function onPromiseStored(turn: Turn, ballot: Ballot): void {
@@ -62,8 +63,10 @@ export function onLast(turn: Turn, from: NodeId, body: AnswerOf<"paxos.last">) {
   const { state } = turn;
   const { collecting } = state;
   const member = memberOf(state.map, from);
-  if (collecting === null || !sameBallot(collecting.ballot, body.ballot) || member === null)
+  if (collecting === null || !sameBallot(collecting.ballot, body.ballot) || member === null) {
+    backOff(state, body.epoch);
     return mark(turn, "paxos.late-last");
+  }
   if (checkIfBehind(turn, from, body.first)) return fall(turn);
   if (!compareHistory(turn, from, body.last, body.hash)) return;
   const accepted = body.accepted.map(({ version, ballot, batch }) =>
@@ -112,6 +115,7 @@ export function choose(turn: Turn, collecting: Collecting) {
   if (!hasMajority(state, collecting, newest)) return;
   state.failedCollects = 0;
   state.vainAcks = 0;
+  resetBackoff(state);
   turn.out.push({ kind: "disarm", timer: COLLECT_TIMER });
   enter(turn, "leading");
   const dropped = [...state.accepted.values()].filter(

@@ -26,6 +26,7 @@ import {
   see,
 } from "./standing.ts";
 import { enter, type PaxosState, type Turn } from "./state.ts";
+import { backOff, pendingVoteMs, roundMs } from "./timeouts.ts";
 
 /** The rank of a member that has demoted itself. */
 const LAST_RANK = 2 ** 32 - 1;
@@ -53,6 +54,8 @@ export function onElectTimer(turn: Turn) {
   const { state, upMs } = turn;
   if (state.electing !== null && state.electing.acks.size >= majorityOf(state.map))
     return win(turn);
+  // Nobody can answer what still waits for this member's own disk.
+  if (state.phase !== "following" && pendingVoteMs(state) !== null) return awaitWinner(turn);
   const { acked, epoch } = state;
   // Shun once per ack: a member that needs a sync never stands, so it stays in that epoch.
   if (
@@ -118,7 +121,7 @@ function stand(turn: Turn, epoch: number): void {
       first,
       last,
     });
-  arm(turn, ELECT_TIMER, electMs, electMs);
+  arm(turn, ELECT_TIMER, roundMs(turn, electMs), electMs);
 }
 
 export function onElect(turn: Turn, id: number, from: NodeId, body: RequestOf<"paxos.elect">) {
@@ -156,7 +159,17 @@ export function onElect(turn: Turn, id: number, from: NodeId, body: RequestOf<"p
   state.acked = { epoch: body.epoch, candidate: from };
   writeVote(turn, { kind: "vote", ballot: state.promised }, [putVote(state)]);
   answer(turn, id, { kind: "paxos.ack", ...scopeOf(state) });
-  arm(turn, ELECT_TIMER, ACK_WAIT * state.config.timing.electMs, state.config.timing.electMs);
+  awaitWinner(turn);
+}
+
+function awaitWinner(turn: Turn): void {
+  const { electMs } = turn.state.config.timing;
+  arm(
+    turn,
+    ELECT_TIMER,
+    Math.max(roundMs(turn, ACK_WAIT * electMs), 2 * roundMs(turn, electMs)),
+    electMs,
+  );
 }
 
 /**
@@ -186,6 +199,7 @@ export function onAck(turn: Turn, from: NodeId, body: AnswerOf<"paxos.ack">) {
   const { state } = turn;
   const { electing } = state;
   const member = memberOf(state.map, from);
+  if (state.phase !== "collecting" && body.epoch < state.epoch) backOff(state, body.epoch);
   if (electing === null || electing.epoch !== body.epoch || member === null)
     return mark(turn, "paxos.late-ack");
   if (!birthCounts(state.map, member.number, body.birth))
@@ -222,6 +236,7 @@ function win(turn: Turn): void {
 export function onVictory(turn: Turn, id: number, from: NodeId, body: RequestOf<"paxos.victory">) {
   const { state } = turn;
   answer(turn, id, { kind: "paxos.noted" });
+  if (body.epoch < state.epoch) backOff(state, body.epoch);
   if (
     state.phase === "syncing" ||
     memberOf(state.map, from) === null ||
@@ -233,7 +248,12 @@ export function onVictory(turn: Turn, id: number, from: NodeId, body: RequestOf<
   fall(turn);
   state.epoch = body.epoch;
   writeVote(turn, { kind: "vote", ballot: state.promised }, [putVote(state)]);
-  arm(turn, ELECT_TIMER, 2 * state.config.timing.collectMs, state.config.timing.electMs);
+  arm(
+    turn,
+    ELECT_TIMER,
+    2 * roundMs(turn, state.config.timing.collectMs),
+    state.config.timing.electMs,
+  );
 }
 
 /**

@@ -7,6 +7,7 @@
 import { equalBytes } from "../base/bytes.ts";
 import { answer, arm, halt, mark } from "../base/effect-list.ts";
 import type { Hash, NodeId } from "../base/ids.ts";
+import { timeoutAfter } from "../base/progress.ts";
 import { batchOf, recentBatches, replicatedOf } from "../store/versions.ts";
 import type { AnswerOf, RequestOf } from "../wire/messages.ts";
 import { RECENT_COUNT_MAX } from "../wire/paxos-messages.ts";
@@ -21,7 +22,7 @@ import type { Turn } from "./state.ts";
 export const FETCH_TIMER = "fetch";
 /**
  * After this long a fetch may be sent again, since a trim may overtake a node that waits. A late
- * reply is still used.
+ * reply is still used. The time grows on a link where fetches take longer.
  */
 const FETCH_MS = 250;
 
@@ -51,8 +52,8 @@ export function fetchFrom(turn: Turn, peer: NodeId): void {
     ...scopeOf(state),
     from: state.last + 1,
   });
-  state.fetching = { peer, requestId };
-  arm(turn, FETCH_TIMER, FETCH_MS);
+  state.fetching = { peer, requestId, sentMs: turn.upMs };
+  arm(turn, FETCH_TIMER, timeoutAfter(FETCH_MS, state.fetchTookMs));
   moveAhead(turn, from);
 }
 
@@ -73,7 +74,12 @@ export function fetchOn(turn: Turn): void {
 }
 
 /** The fetch timed out. The next peer that shows a newer version is asked. */
-export function onFetchTimer({ state }: Turn): void {
+export function onFetchTimer(turn: Turn): void {
+  endFetch(turn);
+}
+
+function endFetch({ state, upMs }: Turn): void {
+  if (state.fetching !== null) state.fetchTookMs = upMs - state.fetching.sentMs;
   state.fetching = null;
 }
 
@@ -111,7 +117,7 @@ export function onRecent(
   body: AnswerOf<"paxos.recent">,
 ) {
   const { state } = turn;
-  if (state.fetching?.requestId === requestId) state.fetching = null;
+  if (state.fetching?.requestId === requestId) endFetch(turn);
   else mark(turn, "paxos.late-recent");
   if (state.leading !== null) return; // a leader determines what is chosen itself
   for (const [at, batch] of body.batches.entries()) {

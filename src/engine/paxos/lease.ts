@@ -7,29 +7,40 @@
 import { answer, arm, mark } from "../base/effect-list.ts";
 import { CLOCK_MARGIN } from "../base/effects.ts";
 import type { NodeId } from "../base/ids.ts";
+import { recordResponse, slowestMs, timeoutAfter } from "../base/progress.ts";
 import type { AnswerOf, RequestOf } from "../wire/messages.ts";
-import { ballotText, compareBallots, sameBallot } from "./ballot.ts";
+import { type Ballot, ballotText, compareBallots, sameBallot } from "./ballot.ts";
 import { pickBystanders } from "./bystanders.ts";
 import { unask } from "./clients.ts";
 import { birthCounts, isNonVoter, majorityOf, memberOf, nonVotersOf } from "./cluster-map.ts";
 import { refuse, scopeOf, send, writeVote } from "./effects.ts";
+import { hasLagRoom } from "./history.ts";
+import { lowestVersion } from "./inflights.ts";
 import { checkIfBehind, commitUpTo, compareHistory, fetchFrom } from "./learner.ts";
 import { beginAgain, commitP99Us } from "./proposer.ts";
-import { leaseHolds, leaseRuns, leasesHold, mapOf, othersOf } from "./queries.ts";
-import { putVote } from "./records.ts";
+import { isMajorityPresent, leaseHolds, leaseRuns, mapOf, othersOf } from "./queries.ts";
+import { heldHash, putVote } from "./records.ts";
 import { firstOrRoom, hearRoom } from "./space.ts";
 import { demote, ELECT_TIMER, fall, RENEW_TIMER, see } from "./standing.ts";
 import { enter, type Leading, type PaxosState, type Turn } from "./state.ts";
+import { resetBackoff } from "./timeouts.ts";
 import { isNear } from "./trim.ts";
 
 /**
- * A leader steps down after this many lease periods without a majority's leases, so that another
+ * A leader steps down after this many lease periods without a majority's acks, so that another
  * can lead.
  */
 const LEASES_MISSED_MAX = 2;
 
+/** An ack is ignored if its lease was sent this many lease periods ago. */
+const LEASES_REMEMBERED = 10;
+/** A follower waits at most this many lease periods for a leader whose leases have been late. */
+const LEASES_AWAITED_MAX = 4;
+
 /** A disk that takes this long for one write counts as hung. */
 const HUNG_MS = 10_000;
+/** A disk that alone holds up clients gets less time, so that the next leader can still answer them. */
+const OUTPACED_MS = 2_500;
 
 /** Gives every member, this one included, a new lease. */
 export function renew(turn: Turn) {
@@ -37,7 +48,10 @@ export function renew(turn: Turn) {
   const { leading } = state;
   if (leading === null) return;
   const { leaseMs, renewMs } = state.config.timing;
-  if (leasesHold(state, upMs)) leading.lastHeldMs = upMs;
+  // While this process stood still, it asked nobody, and the acks may be waiting to be read.
+  leading.lastHeldMs += Math.max(0, upMs - leading.renewedMs - 2 * renewMs);
+  leading.renewedMs = upMs;
+  if (isMajorityPresent(state, upMs)) leading.lastHeldMs = upMs;
   if (upMs - leading.lastHeldMs > LEASES_MISSED_MAX * leaseMs) {
     mark(
       turn,
@@ -56,9 +70,13 @@ export function renew(turn: Turn) {
     demote(turn, `its disk has not stored anything for ${HUNG_MS / 1_000} s`);
     return fall(turn);
   }
+  if (oldest !== undefined && upMs - oldest.sinceMs > OUTPACED_MS && isOutpaced(turn, leading)) {
+    demote(turn, "writes wait for its disk, and for no other");
+    return fall(turn);
+  }
   beginAgain(turn, leading);
   for (const [requestId, sentMs] of leading.leases)
-    if (upMs - sentMs > leaseMs) leading.leases.delete(requestId);
+    if (upMs - sentMs > LEASES_REMEMBERED * leaseMs) leading.leases.delete(requestId);
   state.lease = { ballot: leading.ballot, leader: state.config.self, untilMs: upMs + leaseMs };
   leading.told = state.last;
   leading.bystandersTold = state.last;
@@ -76,17 +94,39 @@ function canOthersLead(state: PaxosState, leading: Leading, upMs: number): boole
   );
 }
 
+/** Whether writes wait for this member's store, while a majority without it has applied everything. */
+function isOutpaced({ state, upMs }: Turn, leading: Leading): boolean {
+  if (state.queue.length === 0 || hasLagRoom(state)) return false;
+  const ahead = othersOf(state).filter(
+    (member) =>
+      leaseHolds(leading, member, upMs) && leading.reached.get(member.number) === state.last,
+  );
+  return ahead.length >= majorityOf(state.map);
+}
+
 function sendLease(turn: Turn, leading: Leading, to: NodeId): number {
   const { state, upMs } = turn;
   const { leaseMs } = state.config.timing;
   const { ballot } = leading;
   const told = {
-    reached: state.last,
-    hash: state.lastHash,
+    ...chosenFor(turn, leading, to),
     first: state.first,
     commitP99Us: commitP99Us(leading, upMs),
   };
   return send(turn, to, { kind: "paxos.lease", ...scopeOf(state), ballot, leaseMs, ...told });
+}
+
+/** A lease overtakes large BEGINs. If it named their versions, the follower would fetch them too. */
+function chosenFor(
+  { state, snap }: Turn,
+  leading: Leading,
+  to: NodeId,
+): Pick<RequestOf<"paxos.lease">, "reached" | "hash"> {
+  const inflights = leading.inflights.get(to);
+  const reached = inflights === undefined ? state.last : lowestVersion(inflights) - 1;
+  const hash =
+    reached < state.last && reached >= state.first ? heldHash(state, snap, reached) : null;
+  return hash === null ? { reached: state.last, hash: state.lastHash } : { reached, hash };
 }
 
 /** Whether a LEASE is of the newest leader that this member knows. If not, it has been dealt with. */
@@ -140,22 +180,36 @@ function follow(
   if (!sameBallot(state.leaderBallot, ballot)) unask(state);
   if (state.phase === "looking")
     mark(turn, "paxos.follows", `follows ${from} under ballot ${ballotText(ballot)}`);
+  const silenceMs = allowedSilenceMs(turn, ballot, leaseMs);
   // Even if we have no vote: the leader may already know that this disk has one.
   state.lease = { ballot, leader: from, untilMs: upMs + leaseMs };
   state.leader = from;
   state.leaderBallot = ballot;
   state.shunned = null;
   state.vainAcks = 0;
+  resetBackoff(state);
   enter(turn, "following");
   if (epoch > state.epoch && epoch % 2 === 0) {
     state.epoch = epoch;
     writeVote(turn, { kind: "vote", ballot: state.promised }, [putVote(state)]);
   }
-  arm(turn, ELECT_TIMER, leaseMs, state.config.timing.electMs);
+  arm(turn, ELECT_TIMER, silenceMs, state.config.timing.electMs);
   if (!checkIfBehind(turn, from, first)) {
     state.mustSync = null;
     commitUpTo(turn, from, ballot, reached);
   }
+}
+
+/** Records how late this lease has come, and returns how long to wait for the next one. */
+function allowedSilenceMs({ state, upMs }: Turn, ballot: Ballot, leaseMs: number): number {
+  const { lease, leaseDelay, config } = state;
+  const limitMs = LEASES_AWAITED_MAX * leaseMs;
+  if (lease !== null && sameBallot(lease.ballot, ballot)) {
+    const delayMs = upMs - (lease.untilMs - leaseMs + config.timing.renewMs);
+    // A longer gap was an outage, and says nothing about the leader's pace.
+    if (delayMs < limitMs) recordResponse(leaseDelay, delayMs, upMs);
+  }
+  return Math.min(limitMs, timeoutAfter(leaseMs, slowestMs(leaseDelay, upMs)));
 }
 
 export function onLeaseAck(
@@ -182,6 +236,7 @@ export function onLeaseAck(
   leading.reached.set(member.number, Math.max(body.last, leading.reached.get(member.number) ?? 0));
   if (!birthCounts(map, member.number, body.birth))
     return mark(turn, "paxos.old-birth", `a lease of another disk of ${from} does not count`);
+  leading.ackedMs.set(member.number, turn.upMs);
   leading.heardAtVersion.set(member.number, state.last);
   if (isNear(state, body.last)) leading.nearAtBytes.set(member.number, leading.proposedBytes);
   const { leaseMs } = state.config.timing;
@@ -190,6 +245,15 @@ export function onLeaseAck(
     member.number,
     Math.max(untilMs, leading.heldUntilMs.get(member.number) ?? 0),
   );
+}
+
+/** A leader whose connection breaks is not slow, so the election follows as soon as its lease ends. */
+export function onLeaderLost(turn: Turn): void {
+  const { state, upMs } = turn;
+  const { leaseMs, electMs } = state.config.timing;
+  const isExtended = timeoutAfter(leaseMs, state.leaseDelay.peakMs) > leaseMs;
+  if (state.phase === "following" && state.lease !== null && isExtended)
+    arm(turn, ELECT_TIMER, Math.ceil(Math.max(0, state.lease.untilMs - upMs)), electMs);
 }
 
 /** Handles COMMIT, unless its ballot is below this member's promise. */

@@ -9,6 +9,7 @@ import { answer, arm, mark } from "../base/effect-list.ts";
 import type { Clocks, Event, Snapshot } from "../base/effects.ts";
 import type { NodeId } from "../base/ids.ts";
 import { unreachable } from "../base/invariant.ts";
+import { recordResponse, slowestMs } from "../base/progress.ts";
 import { localKeys } from "../store/keys.ts";
 import { hashAt, historyIn, replicatedOf, ZERO_HASH } from "../store/versions.ts";
 import { type Answer, type AnswerOf, type Request, refused } from "../wire/messages.ts";
@@ -51,7 +52,7 @@ import {
   onRecentRefused,
   onRecentReq,
 } from "./learner.ts";
-import { onCommit, onLease, onLeaseAck, renew, takeUp } from "./lease.ts";
+import { onCommit, onLeaderLost, onLease, onLeaseAck, renew, takeUp } from "./lease.ts";
 import { announce, askAnew, isOfEarlierRun, keepRegressed, onOwn, onReturn } from "./peers.ts";
 import {
   BYSTANDER_TIMER,
@@ -59,6 +60,7 @@ import {
   choose,
   GATHER_TIMER,
   onAccept,
+  onBeginAnswered,
   onBeginRefused,
   onBystanderTimer,
   onGatherTimer,
@@ -89,6 +91,8 @@ import {
 import { enter, type PaxosEffect, type PaxosState, type Turn } from "./state.ts";
 import { trimInFlight } from "./trim.ts";
 
+/** A longer flush was a stall, which must not slow the elections of the next minutes. */
+const FLUSH_MS_MAX = 1_500;
 const SPACE_TIMER = "space";
 const SPACE_MS = 500;
 
@@ -296,6 +300,7 @@ function onMessage(turn: Turn, from: NodeId, requestId: number, body: Answer) {
     case "paxos.last":
       return onLast(turn, from, body);
     case "paxos.accept":
+      onBeginAnswered(turn, from, requestId);
       return onAccept(turn, from, body);
     case "paxos.lease-ack":
       return onLeaseAck(turn, from, requestId, body);
@@ -324,6 +329,7 @@ function onRefused(
   onCallRefused(turn, from, requestId, body.why);
   onOfferFailed(turn, from, requestId);
   onRecentRefused(turn, from, requestId, body);
+  onBeginAnswered(turn, from, requestId);
   onBeginRefused(turn, from, body);
   onElectRefused(turn, from, body);
 }
@@ -356,6 +362,8 @@ function onStored(turn: Turn, ticket: number): void {
   state.writing.delete(ticket);
   if (write === undefined) return;
   const { purpose, sinceMs } = write;
+  if (purpose.kind !== "apply")
+    recordResponse(state.flushTime, Math.min(turn.upMs - sinceMs, FLUSH_MS_MAX), turn.upMs);
   if (purpose.kind !== "apply" && compareBallots(purpose.ballot, state.storedPromise) > 0)
     state.storedPromise = purpose.ballot;
   if (purpose.kind === "apply") {
@@ -440,6 +448,8 @@ function onLost(turn: Turn, peer: NodeId): void {
   if (peer === state.config.self) return;
   if (state.unansweredMs.has(peer) || peer === state.leader)
     state.unansweredMs.set(peer, Number.NEGATIVE_INFINITY);
+  if (peer === state.leader) onLeaderLost(turn);
+  state.leading?.inflights.delete(peer);
   onLinkLost(turn, peer);
   onOfferFailed(turn, peer, null);
   if (state.fetching?.peer === peer) state.fetching = null;
@@ -470,6 +480,8 @@ export type ReplicaFacts = {
   readonly isRegressed: boolean;
   /** A write found no space. Voting or applying is suspended until one succeeds. */
   readonly isFull: boolean;
+  /** The longest that a vote has lately taken to reach the disk, up to `FLUSH_MS_MAX`. */
+  readonly flushMs: number;
 };
 
 export function factsOf(state: PaxosState, upMs: number): ReplicaFacts {
@@ -487,6 +499,7 @@ export function factsOf(state: PaxosState, upMs: number): ReplicaFacts {
     mustSync,
     isRegressed,
     isFull: state.isFull || state.refusedUpTo !== null,
+    flushMs: Math.round(slowestMs(state.flushTime, upMs)),
   };
 }
 

@@ -8,6 +8,7 @@ import { utf8 } from "../base/bytes.ts";
 import { answer, arm, mark } from "../base/effect-list.ts";
 import type { Op } from "../base/effects.ts";
 import type { NodeId } from "../base/ids.ts";
+import { slowestMs, timeoutAfter } from "../base/progress.ts";
 import { encodeBatch, encodedBatchBytes } from "../store/batch.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import { type Answer, type AnswerOf, refused } from "../wire/messages.ts";
@@ -27,10 +28,11 @@ import {
 } from "./cluster-map.ts";
 import { moveAhead, scopeOf, send } from "./effects.ts";
 import { hasLagRoomForClients, learn } from "./history.ts";
+import { expire, hasVersion, isFull, LARGE_BATCH_BYTES, newInflights } from "./inflights.ts";
 import {
+  isMajorityPresent,
   isSettled,
   leaseHolds,
-  leasesHold,
   mapFor,
   mapOf,
   newestMap,
@@ -101,12 +103,15 @@ export function lead(turn: Turn, ballot: Ballot, found: readonly Entry[]): void 
     accepts: new Map(),
     sentAtMs: new Map(),
     heldUntilMs: new Map(),
+    ackedMs: new Map(),
+    inflights: new Map(),
     leases: new Map(),
     reached: new Map(),
     heardAtVersion: new Map(),
     proposedBytes: 0,
     nearAtBytes: new Map(),
     lastHeldMs: upMs,
+    renewedMs: upMs,
     bystanders: new Set(),
     away: new Set(),
     helped: new Map(),
@@ -189,9 +194,10 @@ function sendBegins(turn: Turn, leading: Leading, entry: Entry): void {
   leading.sentAtMs.set(entry.version, upMs);
   leading.told = state.last;
   const from = out.length;
-  for (const { id } of state.map.members)
-    if (id !== state.config.self && !leading.bystanders.has(id) && !leading.away.has(id))
-      sendBegin(turn, id, entry);
+  for (const { id } of state.map.members) {
+    if (id === state.config.self || leading.bystanders.has(id) || leading.away.has(id)) continue;
+    if (leading.inflights.get(id)?.isBehind !== true) sendBegin(turn, leading, id, entry);
+  }
   if (leading.bystanders.size > 0) {
     leading.passedBy = entry.version;
     passBy(turn, leading);
@@ -199,10 +205,23 @@ function sendBegins(turn: Turn, leading: Leading, entry: Entry): void {
   moveAhead(turn, from);
 }
 
-function sendBegin(turn: Turn, to: NodeId, { ballot, version, batch }: Entry): void {
-  const { state } = turn;
+/** Sends nothing if the version is on its way to that follower, or too much else is. */
+function sendBegin(
+  turn: Turn,
+  leading: Leading,
+  to: NodeId,
+  { ballot, version, batch }: Entry,
+): void {
+  const { state, upMs } = turn;
+  const inflights = leading.inflights.getOrInsertComputed(to, newInflights);
+  const isLarge = batch.length >= LARGE_BATCH_BYTES;
+  if (isLarge && hasVersion(inflights, version)) return;
+  if (isFull(inflights)) {
+    inflights.isBehind = true;
+    return;
+  }
   const { cluster, epoch, birth } = scopeOf(state);
-  send(turn, to, {
+  const requestId = send(turn, to, {
     kind: "paxos.begin",
     cluster,
     epoch,
@@ -212,16 +231,27 @@ function sendBegin(turn: Turn, to: NodeId, { ballot, version, batch }: Entry): v
     batch,
     reached: state.last,
   });
+  if (!isLarge) return;
+  if (inflights.begins.size === 0) inflights.progressMs = upMs;
+  inflights.begins.set(requestId, { version, bytes: batch.length });
+}
+
+/** A follower has accepted or refused a request, which may be a large BEGIN. */
+export function onBeginAnswered({ state, upMs }: Turn, from: NodeId, requestId: number): void {
+  const inflights = state.leading?.inflights.get(from);
+  if (inflights?.begins.delete(requestId) === true) inflights.progressMs = upMs;
 }
 
 /**
- * Resends versions that a follower has not accepted for a renewal period: the message or its reply
- * was lost.
+ * Resends versions that a follower has not accepted for a renewal period, or longer on slow disks:
+ * the message or its reply was lost.
  */
 export function beginAgain(turn: Turn, leading: Leading): void {
-  const { state } = turn;
+  const { state, upMs } = turn;
+  const answerMs = timeoutAfter(state.config.timing.renewMs, slowestMs(state.flushTime, upMs));
+  for (const inflights of leading.inflights.values()) expire(inflights, answerMs, upMs);
   leading.away.clear();
-  beginFor(turn, leading, othersOf(state), state.config.timing.renewMs);
+  beginFor(turn, leading, othersOf(state), answerMs);
 }
 
 /**
@@ -238,7 +268,7 @@ function beginFor(turn: Turn, leading: Leading, members: readonly Member[], sinc
     const entry = state.accepted.get(version);
     if (entry === undefined || upMs - (leading.sentAtMs.get(version) ?? upMs) < sinceMs) continue;
     for (const { id, number } of members)
-      if (leading.accepts.get(version)?.has(number) !== true) sendBegin(turn, id, entry);
+      if (leading.accepts.get(version)?.has(number) !== true) sendBegin(turn, leading, id, entry);
   }
 }
 
@@ -249,7 +279,13 @@ export function beginBehind(turn: Turn, to: NodeId): void {
   const member = memberOf(state.map, to);
   if (leading === null || member === null || leading.away.has(to)) return;
   leading.heardAtVersion.set(member.number, state.last);
+  hasCaughtUp(leading, to);
   if (!leading.bystanders.has(to)) beginFor(turn, leading, [member], 0);
+}
+
+function hasCaughtUp(leading: Leading, follower: NodeId): void {
+  const inflights = leading.inflights.get(follower);
+  if (inflights !== undefined) inflights.isBehind = false;
 }
 
 function passBy(turn: Turn, leading: Leading): void {
@@ -442,8 +478,8 @@ const trimEnd = (ops: readonly Op[]): string => {
 };
 
 /**
- * Client proposals need valid leases, so that in a minority they fail definitely instead of being
- * left in doubt.
+ * Client proposals need a majority's recent acks, so that in a minority they fail definitely instead
+ * of being left in doubt.
  */
 function mayPropose(turn: Turn, leading: Leading): boolean {
   const { state, upMs } = turn;
@@ -451,7 +487,7 @@ function mayPropose(turn: Turn, leading: Leading): boolean {
     leading.isResting ||
     leading.newest - state.last >= IN_FLIGHT_MAX ||
     !hasLagRoomForClients(state) ||
-    !leasesHold(state, upMs)
+    !isMajorityPresent(state, upMs)
   )
     return false;
   // A membership change is in flight alone.
@@ -483,6 +519,7 @@ export function onAccept(turn: Turn, from: NodeId, body: AnswerOf<"paxos.accept"
     return mark(turn, "paxos.late-accept");
   remember(state.memory, member.number, body.birth, body.ballot, body.version);
   leading.heardAtVersion.set(member.number, state.last);
+  if (body.version === leading.newest) hasCaughtUp(leading, from);
   const accepts = leading.accepts.get(body.version);
   accepts?.set(member.number, body.birth);
   if (accepts !== undefined) leading.helped.set(from, 1 + (leading.helped.get(from) ?? 0));

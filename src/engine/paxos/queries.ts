@@ -2,6 +2,7 @@
  * Questions that the parts of Paxos ask about a replica's state. None of them changes it.
  */
 
+import { CLOCK_MARGIN } from "../base/effects.ts";
 import type { NodeId } from "../base/ids.ts";
 import { birthCounts, type ClusterMap, type Member, majorityOf, memberOf } from "./cluster-map.ts";
 import type { Chosen, Leading, PaxosState } from "./state.ts";
@@ -69,6 +70,16 @@ export const leaseHolds = (
   { number }: Pick<Member, "number">,
   upMs: number,
 ): boolean => (heldUntilMs.get(number) ?? 0) > upMs;
+
+/** Whether a majority has acked a lease lately, however late. That is enough to propose, but not to read. */
+export function isMajorityPresent({ leading, map, config }: PaxosState, upMs: number): boolean {
+  if (leading === null) return false;
+  const sinceMs = upMs - config.timing.leaseMs * (1 - CLOCK_MARGIN);
+  let count = 0;
+  for (const { id, number } of map.members)
+    if (id === config.self || (leading.ackedMs.get(number) ?? sinceMs) > sinceMs) count++;
+  return count >= majorityOf(map);
+}
 
 /** Whether a majority's leases hold at this moment, this member's own included. */
 export function leasesHold({ leading, map, config }: PaxosState, upMs: number): boolean {

@@ -7,11 +7,13 @@
 import type { Batch, Effect, Snapshot } from "../base/effects.ts";
 import type { Hash, NodeId } from "../base/ids.ts";
 import { invariant } from "../base/invariant.ts";
+import { newResponseTime, type ResponseTime } from "../base/progress.ts";
 import { ZERO_HASH } from "../store/versions.ts";
 import type { Answer, Request } from "../wire/messages.ts";
 import { type Ballot, NO_BALLOT } from "./ballot.ts";
 import { type ClusterMap, configMap, type Member } from "./cluster-map.ts";
 import type { PaxosConfig } from "./config.ts";
+import type { Inflights } from "./inflights.ts";
 import type { Memory } from "./remembered.ts";
 import type { Call, Command, Outcome } from "./services/command.ts";
 import { emptyLayer, type Layer } from "./services/layer.ts";
@@ -71,6 +73,9 @@ export type Leading = {
   readonly sentAtMs: Map<number, number>;
   /** Until when each member's lease may be counted on. */
   readonly heldUntilMs: Map<number, number>;
+  /** When each member last acked a lease, however late. This gives no right to read. */
+  readonly ackedMs: Map<number, number>;
+  readonly inflights: Map<NodeId, Inflights>;
   /** When each outstanding LEASE was sent, by request ID. */
   readonly leases: Map<number, number>;
   /** Newest version each member said it has applied. An ACCEPT says nothing of the versions below. */
@@ -84,7 +89,9 @@ export type Leading = {
   proposedBytes: number;
   /** `proposedBytes` when each member last answered and was not far behind (`absence.ts`). */
   readonly nearAtBytes: Map<number, number>;
+  /** When a majority last counted as present, and when the leases were last renewed. */
   lastHeldMs: number;
+  renewedMs: number;
   /** Followers that a proposal is not sent to at once (`bystanders.ts`). */
   readonly bystanders: Set<NodeId>;
   /** Members that refused to vote since the last renewal. Another BEGIN would be refused too. */
@@ -250,10 +257,20 @@ export type PaxosState = {
   demotedUntilMs: number;
   /** Acks received since there last was a leader, none of which led to a majority. */
   vainAcks: number;
+  /** The elections since there last was a leader whose timeouts were too short, and the newest of them. */
+  lateRounds: { readonly count: number; readonly epoch: number };
+  /** How long this member's votes take to reach its disk. */
+  readonly flushTime: ResponseTime;
+  /** By how much the leases of a leader have come later than they were due. */
+  readonly leaseDelay: ResponseTime;
+  /** When a large version was last chosen. Such versions show that a queue of writes is moving. */
+  largeChosenMs: number;
   /** A candidate that we acked but that never led: our replies probably do not reach it. */
   shunned: { readonly candidate: NodeId; readonly epoch: number; readonly untilMs: number } | null;
   /** The catch-up under way. */
-  fetching: { readonly peer: NodeId; readonly requestId: number } | null;
+  fetching: { readonly peer: NodeId; readonly requestId: number; readonly sentMs: number } | null;
+  /** How long the last fetch took, or had taken when it timed out. */
+  fetchTookMs: number;
   /** The peer to fetch from once the backlog is in the store. */
   fetchNext: NodeId | null;
   /**
@@ -384,8 +401,13 @@ export function initialPaxos(config: PaxosConfig): PaxosState {
     failedCollects: 0,
     demotedUntilMs: 0,
     vainAcks: 0,
+    lateRounds: { count: 0, epoch: 0 },
+    flushTime: newResponseTime(),
+    leaseDelay: newResponseTime(),
+    largeChosenMs: Number.NEGATIVE_INFINITY,
     shunned: null,
     fetching: null,
+    fetchTookMs: 0,
     fetchNext: null,
     awaited: 0,
     mustSync: null,

@@ -90,7 +90,7 @@ export const paxosMutants: readonly Mutant[] = [
     name: "paxos.self-vote-in-lease",
     area: "sync",
     edits: [
-      ["paxos/lease", "ELECT_TIMER, «leaseMs», state", "leaseMs / 3"],
+      ["paxos/lease", "ELECT_TIMER, «silenceMs», state", "leaseMs / 3"],
       [
         "paxos/elector",
         "«abstains(turn) !== null» ||",

@@ -9,6 +9,8 @@ export type Call = {
   readonly id: number;
   readonly isForwarded: boolean;
   readonly deadlineMs: number;
+  /** A write may wait beyond its deadline until then, behind large versions or on slow disks. */
+  readonly queuedUntilMs?: number | undefined;
 };
 export type Command = Call & { readonly from: NodeId; readonly body: Request };
 export type Outcome = Call & { readonly body: Answer };

@@ -179,6 +179,7 @@ export function evaluate(
       id: command.id,
       isForwarded: command.isForwarded,
       deadlineMs: command.deadlineMs,
+      queuedUntilMs: command.queuedUntilMs,
       body: outcome,
     });
     for (const op of ops) {
