@@ -197,6 +197,8 @@ export class AgreedClock {
     }
     yield* within(ports, LAGGARD_MS, enough);
     if (!isClose(round, "wallMs", SPREAD_MS_MAX)) yield* within(ports, ANSWER_MS, enough);
+    // The questions may wait behind blocks. They end by themselves if their links stop moving.
+    if (boundsOf(round, "wallMs") === null && ports.isGateOpen()) yield* enough;
     const present = presentOf(round, this.present);
     if (present !== null) {
       this.present = present;

@@ -13,8 +13,10 @@ import { type Chunk, type ChunkId, chunkName } from "../metadata/schema.ts";
 import { makeBlock } from "./blocks.ts";
 import type { MoverPorts, Router } from "./ports.ts";
 
-/** Once enough stores have caught up, the others get this long before they are dropped. */
+/** Once enough stores have caught up, the others get at least this long in all before they are dropped. */
 const LAG_MS = 500;
+/** Beyond that, they may add this share to the time that the chunk takes without them. */
+const LAG_SHARE = 0.5;
 /** A slow client sends a block in many small pieces, and each costs more memory than its data. */
 const PIECE_COUNT_MAX = 512;
 
@@ -42,11 +44,15 @@ export class ChunkWriter {
   private heldBytes = 0;
   private size = 0;
   private index = 0;
+  private readonly startedMs: number;
+  /** The time spent waiting for stores that were not needed. */
+  private laggedMs = 0;
   private changed = new Future<void>();
 
   constructor(ports: MoverPorts, router: Router, chunk: NewChunk, window: () => number) {
     this.id = chunk.id;
     this.ports = ports;
+    this.startedMs = ports.upMs();
     this.router = router;
     this.ackCount = chunk.ackCount;
     this.vital = chunk.vital;
@@ -125,6 +131,7 @@ export class ChunkWriter {
   /** Waits until every remaining store has at most `limit` unacknowledged blocks. */
   private *drainTo(limit: number): Task<void> {
     const { ports, router, ackCount } = this;
+    const sinceMs = ports.upMs();
     let deadlineMs: number | null = null;
     for (;;) {
       const live = this.live();
@@ -139,14 +146,23 @@ export class ChunkWriter {
         yield* this.changed;
         continue;
       }
-      deadlineMs ??= ports.upMs() + LAG_MS;
-      if (yield* within(ports, Math.max(0, deadlineMs - ports.upMs()), this.changed)) continue;
+      const nowMs = ports.upMs();
+      deadlineMs ??= nowMs + this.allowedLagMs(nowMs - sinceMs);
+      const hasChanged = yield* within(ports, Math.max(0, deadlineMs - nowMs), this.changed);
+      this.laggedMs += ports.upMs() - nowMs;
+      if (hasChanged) continue;
       for (const target of behind) {
         ports.mark("table.slow-store", `${target.node} is too slow for ${chunkName(this.id)}`);
         router.failed(target.node);
         this.drop(target, "TIMEOUT");
       }
     }
+  }
+
+  /** Returns how long the other stores get for a step that the needed ones made in `tookMs`. */
+  private allowedLagMs(tookMs: number): number {
+    const neededMs = this.ports.upMs() - this.startedMs - this.laggedMs;
+    return Math.min(Math.max(LAG_MS, tookMs), LAG_MS + LAG_SHARE * neededMs - this.laggedMs);
   }
 
   private failure(): EngineError {
