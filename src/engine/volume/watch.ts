@@ -5,6 +5,7 @@
  * owner, and costs nothing, until a client or an operator wakes it.
  */
 import type { NodeId } from "../base/ids.ts";
+import { backedOffMs } from "../base/progress.ts";
 import { sleep } from "../host/host.ts";
 import { Scope, type Task } from "../host/task.ts";
 import type { VolumeMap } from "../wire/volume-messages.ts";
@@ -35,6 +36,8 @@ export class Watch {
   private readonly isHere: boolean;
   private isAwake = false;
   private isBusy = false;
+  /** The polls since an owner was last heard, and the claims since one was last won. */
+  private readonly failures = { polls: 0, claims: 0 };
   /** This node has given the volume up, and leaves it to the others until then. */
   private resignedMs = 0;
   /** The owner counts as alive until then. */
@@ -68,6 +71,7 @@ export class Watch {
 
   hear(from: string): void {
     const { host } = this.node;
+    this.failures.polls = 0;
     this.heard = { from, untilMs: host.upMs() + host.limits.leaseMs };
   }
 
@@ -116,8 +120,9 @@ export class Watch {
       .indexOf(host.self);
     yield* sleep(host, rank * STAGGER_MS, "campaign");
     if (this.hearsOwner()) return;
+    const pollMs = Math.min(backedOffMs(POLL_MS, this.failures.polls++), host.limits.leaseMs / 2);
     const replies = yield* this.tasks.all(
-      others.map((node) => calls.reply(node, { kind: "volume.poll", volume: map.id }, POLL_MS)),
+      others.map((node) => calls.reply(node, { kind: "volume.poll", volume: map.id }, pollMs)),
     );
     const deaf =
       1 + replies.filter((reply) => reply.kind === "volume.polled" && !reply.hearsOwner).length;
@@ -138,13 +143,17 @@ export class Watch {
       epoch,
       session: host.random(),
     };
-    const answer = yield* host.ask({ kind: "volume.swap", map }, SWAP_MS);
+    const answer = yield* host.ask(
+      { kind: "volume.swap", map },
+      backedOffMs(SWAP_MS, this.failures.claims++),
+    );
     // After an unknown outcome, the next claim finds out: it fails and returns the map.
     if (answer.kind !== "volume.map") return yield* sleep(host, host.limits.tickMs, "campaign");
     const isWon = answer.map?.session === map.session;
     const isForced = forcedAbove !== null && this.forcedAbove !== null;
     if (isWon) {
       this.forcedAbove = null;
+      this.failures.claims = 0;
       host.mark("volume.claimed", `${map.name}: claims epoch ${epoch}`);
     }
     this.node.claimed(map.id, answer.map?.id === map.id ? answer.map : null, { isWon, isForced });

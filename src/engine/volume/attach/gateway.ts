@@ -4,6 +4,7 @@
  * the next owner, so a client sees only a pause. Hot path.
  */
 import type { NodeId } from "../../base/ids.ts";
+import { newSendWindow, recordAck, windowBytes } from "../../base/progress.ts";
 import type { Message, VolumeMap } from "../../wire/volume-messages.ts";
 import type { Disk, IoError } from "../disk.ts";
 import { TALLY } from "../lanes.ts";
@@ -26,6 +27,7 @@ export class Gateway implements ConnectionHooks, UplinkHooks {
   /** The open requests that this stream has not carried yet, and the bytes of those that it has. */
   private unsent: Request[] = [];
   private sentBytes = 0;
+  private readonly sendWindow = newSendWindow();
   /** The owner serves nobody until this stream has carried everything that was open. */
   private isResuming = false;
   private isSending = false;
@@ -251,7 +253,11 @@ export class Gateway implements ConnectionHooks, UplinkHooks {
       if (stream === null) break;
       if (owner !== host.self) {
         if (this.isResuming && host.isBacklogged(owner)) break;
-        if (!this.isResuming && this.sentBytes >= host.limits.inFlightBytes) break;
+        const limitBytes = Math.min(
+          windowBytes(this.sendWindow, host.upMs()),
+          host.limits.inFlightBytes,
+        );
+        if (!this.isResuming && this.sentBytes >= limitBytes) break;
       }
       this.unsent.shift();
       if (!this.requests.open.has(next.id)) continue;
@@ -283,6 +289,7 @@ export class Gateway implements ConnectionHooks, UplinkHooks {
     const { operation } = request;
     const error = (answer.error || null) as IoError | null; // made by a member
     const wasAnswered = isReplay(request);
+    recordAck(this.sendWindow, request.bytes, this.node.host.upMs());
     this.end(request, error === null ? answer.stamp : null);
     if (wasAnswered) {
       if (error !== null) this.loseWrites();

@@ -4,6 +4,7 @@
  * A transaction leaves the window without a mirror's ack only once a committed map calls it stale.
  */
 
+import { slowestMs, timeoutAfter } from "../../base/progress.ts";
 import type { Task } from "../../host/task.ts";
 import { cleanReason, type MirrorRow } from "../map.ts";
 import { stampText } from "../stamp.ts";
@@ -90,11 +91,21 @@ export class MapChanges {
     if (peer.isDown && (peer.lagMs >= DOWN_MS || peer.silentMs >= lagMs))
       return peer.reason || "it is unreachable";
     // Writes wait for a mirror that is behind, so it has no work that could lag.
-    if (peer.silentMs >= (peer.isBehind ? 1 : IDLE_FACTOR) * lagMs) return "it does not answer";
-    if (peer.lagMs >= lagMs) return `it acked no write for ${lagMs} ms`;
+    const allowedMs = this.allowedLagMs(peer);
+    if (peer.silentMs >= Math.max(allowedMs, peer.isBehind ? 0 : IDLE_FACTOR * lagMs))
+      return "it does not answer";
+    if (peer.lagMs >= allowedMs) return `it acked no write for ${allowedMs} ms`;
     return peer.syncLagMs >= SYNC_FACTOR * lagMs
       ? `its disk finished no sync for ${SYNC_FACTOR * lagMs} ms`
       : null;
+  }
+
+  /** A mirror is measured against the others, so that none goes stale where all are slow. */
+  private allowedLagMs(peer: Peer): number {
+    const { host, peers } = this.owner;
+    const others = peers.filter((other) => other !== peer && other.counts);
+    const tookMs = Math.max(0, ...others.map(({ ackTime }) => slowestMs(ackTime, host.upMs())));
+    return timeoutAfter(host.limits.lagMs, tookMs);
   }
 
   private *makeStale(peers: readonly Peer[]): Task {

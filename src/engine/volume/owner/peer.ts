@@ -2,6 +2,7 @@
  * What the owner knows of one mirror: its link, how far it has acked, and its part in the map.
  */
 import type { NodeId } from "../../base/ids.ts";
+import { newResponseTime, newSendWindow } from "../../base/progress.ts";
 import type { Scope } from "../../host/task.ts";
 import type { Message } from "../../wire/volume-messages.ts";
 import type { Stamp } from "../stamp.ts";
@@ -69,6 +70,9 @@ export class Peer {
   silentMs = 0;
   lagMs = 0;
   syncLagMs = 0;
+  /** How long it takes from one ack of writes to the next, and how much it may be sent ahead. */
+  readonly ackTime = newResponseTime();
+  readonly sendWindow = newSendWindow();
   /** For how long it has been stale for lack of space. */
   fullMs = 0;
   /** The lag at which unacked transactions are sent again, and the wait after that. */

@@ -3,6 +3,8 @@
  * takes their acks and resends what stays unacked, with backoff. A resend is the same bytes, and
  * the mirror's fence makes it harmless. Hot path.
  */
+
+import { recordAck, recordResponse, transferMs, windowBytes } from "../../base/progress.ts";
 import { isForLackOfSpace } from "../../wire/released-sentences.ts";
 import type { Message, Run } from "../../wire/volume-messages.ts";
 import { compareStamps, earlierStamp, stampText } from "../stamp.ts";
@@ -11,6 +13,10 @@ import type { OwnerState } from "./state.ts";
 
 /** So many unsent bytes leave without waiting for more, in one message. */
 const BATCH_BYTES = 1_024 * 1_024;
+/** Less than this crosses any link within the usual timeouts. */
+const QUICK_BYTES_MAX = 128 * 1_024;
+/** An owner that cannot commit a change of its map for this long asks the mirrors to replace it. */
+const UNCOMMITTED_MS = 10_000;
 /** An owner that is still attaching tells the mirrors for this long not to replace it. */
 const ATTACH_GRACE_MS = 5_000;
 
@@ -51,11 +57,13 @@ export class Replicator {
   send(peer: Peer): void {
     const { window, host, syncTo, phase } = this.owner;
     if (phase !== "active" || !peer.isStreaming) return;
-    const limitBytes = window.bytesUpTo(peer.applied) + host.limits.inFlightBytes;
+    const aheadBytes = windowBytes(peer.sendWindow, host.upMs());
+    const limitBytes =
+      window.bytesUpTo(peer.applied) + Math.min(aheadBytes, host.limits.inFlightBytes);
     peer.sent = Math.max(peer.sent, peer.applied, window.released);
     while (peer.sent < this.batched && window.bytesUpTo(peer.sent) < limitBytes) {
       const runs: Run[] = [];
-      const endBytes = window.bytesUpTo(peer.sent) + BATCH_BYTES;
+      const endBytes = window.bytesUpTo(peer.sent) + Math.min(aheadBytes / 2, BATCH_BYTES);
       while (peer.sent < this.batched && window.bytesUpTo(peer.sent) < endBytes)
         runs.push(window.at(++peer.sent).run);
       this.write(peer, runs);
@@ -137,7 +145,7 @@ export class Replicator {
     peer.syncLagMs = peer.holds && peer.durable < peer.applied ? peer.syncLagMs + elapsedMs : 0;
     const isPingDue = this.isPingDue(peer, nowMs);
     if ((!hasWork && !isPingDue) || host.isBacklogged(peer.node)) return;
-    if (peer.isStreaming && hasWork && peer.lagMs >= peer.resendAtMs) {
+    if (peer.isStreaming && hasWork && peer.lagMs >= peer.resendAtMs + this.transitMs(peer)) {
       const seqs: number[] = [];
       const endBytes = window.bytesUpTo(peer.applied) + BATCH_BYTES;
       for (
@@ -175,6 +183,13 @@ export class Replicator {
         ...this.beat(peer),
       });
     }
+  }
+
+  /** Returns how long the oldest unacked batch may still be in a link that works. */
+  private transitMs(peer: Peer): number {
+    const { window } = this.owner;
+    const bytes = window.bytesUpTo(peer.sent) - window.bytesUpTo(peer.applied);
+    return bytes < QUICK_BYTES_MAX ? 0 : transferMs(Math.min(bytes, BATCH_BYTES));
   }
 
   /** Whether the mirror is clean, has synced everything, and answers. */
@@ -261,6 +276,13 @@ export class Replicator {
           peer.ahead.add(each);
     }
     if (applied > peer.applied) {
+      const { window, host } = owner;
+      recordAck(
+        peer.sendWindow,
+        window.bytesUpTo(applied) - window.bytesUpTo(peer.applied),
+        host.upMs(),
+      );
+      recordResponse(peer.ackTime, peer.lagMs, host.upMs());
       peer.applied = applied;
       peer.acked.push({ seq: applied, bytes: owner.window.bytesUpTo(applied) });
       if (peer.isClean) peer.prefix = owner.stampOf(applied);
@@ -322,13 +344,14 @@ export class Replicator {
   }
 
   private beat(peer: Peer): { epoch: number; sentMs: number; hasQuorum: boolean } {
-    const { host, epoch, leaseUntilMs, progressMs } = this.owner;
+    const { host, epoch, leaseUntilMs, progressMs, proposed, proposedMs } = this.owner;
     const nowMs = host.upMs();
+    const isStuck = proposed !== null && nowMs - proposedMs >= UNCOMMITTED_MS;
     peer.sentMs = nowMs;
     return {
       epoch,
       sentMs: Math.floor(nowMs),
-      hasQuorum: nowMs < leaseUntilMs || nowMs - progressMs < ATTACH_GRACE_MS,
+      hasQuorum: !isStuck && (nowMs < leaseUntilMs || nowMs - progressMs < ATTACH_GRACE_MS),
     };
   }
 }

@@ -2,6 +2,8 @@
  * Commits a change of the volume map. An unknown outcome is retried until Paxos gives a definite
  * answer: the owner must know which map holds before it goes on.
  */
+
+import { backedOffMs } from "../../base/progress.ts";
 import { sleep } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
 import type { VolumeMap } from "../../wire/volume-messages.ts";
@@ -23,10 +25,14 @@ export function* swapMap(owner: OwnerState, change: Partial<VolumeMap>): Task<bo
   const { host } = owner;
   const map = { ...owner.map, ...change, version: owner.map.version + 1 };
   owner.proposed = map;
+  owner.proposedMs = host.upMs();
   owner.renewLease();
   const stored = map.tree === undefined ? map : { ...map, tree: storedForm(map.tree) };
-  for (;;) {
-    const answer = yield* host.ask({ kind: "volume.swap", map: stored }, SWAP_MS);
+  for (let failureCount = 0; ; failureCount++) {
+    const answer = yield* host.ask(
+      { kind: "volume.swap", map: stored },
+      backedOffMs(SWAP_MS, failureCount),
+    );
     if (answer.kind === "volume.map") {
       const isOurs = answer.map?.session === map.session && answer.map.version === map.version;
       if (isOurs) owner.adopt(map);

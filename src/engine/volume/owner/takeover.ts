@@ -202,6 +202,7 @@ function* activate(
   const history = withEpoch(map.history, epoch, isForced ? NO_STAMP : start);
   owner.start = start;
   owner.inherited = top;
+  owner.progressMs = owner.host.upMs();
   if (!(yield* swapMap(owner, { ...layers, mirrors, history, flushed: start }))) return null;
   const stale = mirrors.filter(({ isClean }) => !isClean).map(({ node }) => node);
   owner.host.mark(

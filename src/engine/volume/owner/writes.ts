@@ -3,6 +3,8 @@
  * have space and keep up, and its partial blocks are merged with their current content. Until then
  * it waits, and its connection is not read. Mirrors only ever see whole blocks. Hot path.
  */
+
+import { windowBytes } from "../../base/progress.ts";
 import type { Tree } from "../../wire/volume-layers.ts";
 import { BLOCK_BYTES, DATA, HOLE, type Run, ZERO } from "../../wire/volume-messages.ts";
 import type { IoError, Write } from "../disk.ts";
@@ -40,6 +42,9 @@ type Parts = {
 const roomOf = (peer: Peer): number => peer.roomBytes;
 const isNearlyFull = (roomBytes: number, { windowBytes }: VolumeLimits): boolean =>
   roomBytes < 4 * windowBytes;
+
+/** Clients may get this far ahead of a write quorum, which is a few seconds of its work. */
+const SEND_WINDOWS_AHEAD = 16;
 
 export class Writes {
   /** Told of each transaction of a client. */
@@ -138,6 +143,7 @@ export class Writes {
     if (entry.isWanted?.() === false) return fail(write, "EPERM");
     if (owner.phase !== "active" || roomBytes < 0) return false;
     if (!this.record(share) || !window.fits(share, bytes)) return false;
+    if (this.isFarAhead()) return false;
     for (const peer of owner.peers) if (peer.isBehind && peer.holds) return false;
     if (write.kind !== HOLE && !this.hasRoom(entry, bytes, roomBytes)) {
       const isStuck = owner.quorumOf((peer) => (peer.isFull ? -1 : 0)) < 0;
@@ -150,6 +156,15 @@ export class Writes {
     if (entry.edges !== "merged") return false;
     this.admit(entry, this.needOf(write, roomBytes));
     return true;
+  }
+
+  /** On thin links, a flush behind a full window would run out of time. */
+  private isFarAhead(): boolean {
+    const { window, host } = this.owner;
+    const nowMs = host.upMs();
+    const limitOf = ({ applied, sendWindow }: Peer): number =>
+      window.bytesUpTo(applied) + SEND_WINDOWS_AHEAD * windowBytes(sendWindow, nowMs);
+    return window.bytesUpTo(window.newest) > this.owner.quorumOf(limitOf);
   }
 
   /** Mirrors that report any room at all can overwrite what they have, one write at a time. */
