@@ -184,6 +184,8 @@ export const nodeStatus = {
   scrubAgesMs: optional(byName(orNull(number))),
   /** What its ports tell anyone. A node without one does not relay. */
   fingerprint: optional(text),
+  /** Whether it runs the merge loop when it is the primary. Releases up to 0.5.0 leave it out. */
+  runsMerge: optional(flag),
 };
 export type NodeStatus = Read<typeof nodeStatus>;
 

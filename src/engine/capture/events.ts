@@ -34,6 +34,7 @@ export const MESSAGES: readonly string[] = [
   ...["first checkpoint signed", "first checkpoint not signed yet"],
   ...["log handed over", "log not handed over", "log primary changed", "log failover failed"],
   ...["log primary is down; taking over", "cannot follow the log's primary"],
+  "log primary signs nothing; taking over",
   ...["rebuilding the log", "rebuilt the log", "missing or damaged log entries are copied again"],
   ...["writing host changed", "clients resumed", "client disconnected", "answered writes lost"],
   ...["volume journal damaged", "volume checkpoint failed", "garbage collected"],

@@ -472,6 +472,10 @@ class NodeDaemon implements Daemon, AdminParts {
     return replica;
   }
 
+  get runsMerge(): boolean {
+    return this.options.merge;
+  }
+
   /** A halted core or disk ends the node: it stops answering, and the process reports why. */
   private halt(error: EngineError): void {
     if (error.code === "STORE_SYNC_FAILED") void latchAfterSyncFailure(this.node, error.message); // the process exits afterwards

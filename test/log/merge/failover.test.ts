@@ -5,6 +5,7 @@ import {
   DEPOSED_MS,
   DOWN_MS,
   Failover,
+  STUCK_MS,
   TURN_MS,
 } from "../../../src/engine/log/merge/promotion/failover.ts";
 
@@ -57,4 +58,34 @@ test("a deposed primary rests before it stands again", () => {
   const failover = new Failover();
   failover.deposed(0);
   expect(dueAt({}, failover)).toBe(DEPOSED_MS);
+});
+
+/** The first moment within five minutes at which b takes the primary for stuck, or null. */
+function stuckAt(changeAt: (upMs: number) => object): number | null {
+  const failover = new Failover();
+  const roles = { self: "b", primary: "a", epoch: 1, secondaries: ["b", "c"], backupquorum: 1 };
+  const usual = {
+    hasQuorum: true,
+    hasWaiting: true,
+    signedSize: 7,
+    flushMs: 0,
+    isDown: () => false,
+  };
+  for (let upMs = 0; upMs < 300_000; upMs += 100) {
+    const change = changeAt(upMs);
+    if (failover.isStuck({ ...roles, ...change }, { ...usual, upMs, ...change })) return upMs;
+  }
+  return null;
+}
+
+test("a primary is stuck only while entries wait, a majority works, and nothing is signed", () => {
+  expect(stuckAt(() => ({}))).toBe(STUCK_MS);
+  expect(stuckAt(() => ({ hasWaiting: false }))).toBeNull();
+  expect(stuckAt((upMs) => ({ signedSize: Math.floor(upMs / 15_000) }))).toBeNull();
+  expect(stuckAt((upMs) => ({ hasQuorum: upMs >= 60_000 }))).toBe(60_000 + STUCK_MS);
+});
+
+test("a primary gets more time on slow disks, and after another that signed nothing", () => {
+  expect(stuckAt(() => ({ flushMs: 1_000 }))).toBe(STUCK_MS + 30_000);
+  expect(stuckAt((upMs) => ({ epoch: upMs < 5_000 ? 1 : 2 }))).toBe(5_000 + 2 * STUCK_MS);
 });

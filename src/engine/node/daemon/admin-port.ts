@@ -87,6 +87,7 @@ export type AdminParts = {
   readonly s3: S3Host;
   readonly clients: ClientPorts;
   readonly boot: string;
+  readonly runsMerge: boolean;
   readonly callers: Callers | null;
   readonly disk: Disk | null;
   readonly dataDisks: DataDisks;
@@ -117,7 +118,7 @@ export type AdminParts = {
 };
 
 type ProcessStatus = ReturnType<typeof statusOf> &
-  Sent<Pick<typeof nodeStatus, "pid" | "addresses" | "canTakeOver">>;
+  Sent<Pick<typeof nodeStatus, "pid" | "addresses" | "canTakeOver" | "runsMerge">>;
 type S3Teller = { readonly id: string; readonly fingerprint: string };
 type Patience = Pick<Call, "patienceMs">;
 
@@ -292,6 +293,7 @@ function processStatus(parts: AdminParts): ProcessStatus {
     sync,
     canTakeOver: config.node.merge.failover === "auto" && hasLogKey(config.node),
     links: listener?.stats() ?? null,
+    runsMerge: parts.runsMerge,
   };
 }
 

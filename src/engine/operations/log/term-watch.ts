@@ -13,6 +13,7 @@ import type { StepResult } from "../../log/merge/config.ts";
 import { readLatch } from "../../log/merge/files.ts";
 import { Failover } from "../../log/merge/promotion/failover.ts";
 import { objectionTo } from "../../log/merge/promotion/promote.ts";
+import { hasUnsignedEntries } from "../../log/merge/promotion/waiting.ts";
 import { rows } from "../../log/merge/records.ts";
 import { lacksWholeLog } from "../../log/merge/repair/scrub.ts";
 import type { Term } from "../../paxos/services/register.ts";
@@ -32,6 +33,7 @@ export const TERM_RETRY_MS = 2_000;
 const FOLLOW_WAIT_MS = 30_000;
 /** For all secondaries together, when the primary hands the log over. */
 const HAND_OVER_MS = 3_000;
+const STATUS_MS = 5_000;
 
 /** The log's signing key on one node. */
 export type LogKey = {
@@ -44,7 +46,7 @@ export type LogKey = {
 
 export type TermPorts = FollowPorts &
   AdminPorts & {
-    readonly replica: Pick<ReplicaView, "sync" | "hasQuorum" | "isStillSilent">;
+    readonly replica: Pick<ReplicaView, "sync" | "facts" | "hasQuorum" | "isStillSilent">;
     readonly care: LogCare;
     readonly events: Events;
     readonly key: LogKey;
@@ -182,21 +184,51 @@ export class TermWatch {
   }
 
   private considerFailover(probe: MemberProbe, signedSize: number): void {
-    const { replica, key, background } = this.ports;
+    const { replica, key, background, read } = this.ports;
     const config = this.ports.config();
     const upMs = this.ports.upMs();
-    // The other secondaries are probed only while the primary is down.
+    // The other secondaries are probed only while a failover is near.
     const isDown = (id: NodeId): boolean =>
       probe.isSilent(config, id, upMs) || replica.isStillSilent(id);
-    const sample = { signedSize, hasQuorum: replica.hasQuorum(), isDown, upMs };
-    if (this.failover.isDue(config, sample) && !this.isPromoting && key.isHeld())
-      background("failover", this.takeOver());
+    const hasWaiting = read((snap) => hasUnsignedEntries(snap, config, signedSize));
+    const { flushMs } = replica.facts();
+    const sample = {
+      signedSize,
+      hasQuorum: replica.hasQuorum(),
+      hasWaiting,
+      flushMs,
+      isDown,
+      upMs,
+    };
+    const isDue = this.failover.isDue(config, sample);
+    if (!(isDue || this.failover.isStuck(config, sample)) || this.isPromoting || !key.isHeld())
+      return;
+    background(
+      "failover",
+      isDue ? this.takeOver("log primary is down; taking over") : this.replaceStuck(signedSize),
+    );
   }
 
-  private *takeOver(): Task {
+  /**
+   * A primary keeps its role if it has halted on purpose, or if an operator runs its steps by hand. If it
+   * has signed more than this node knows, this node is the one that is stuck.
+   */
+  private *replaceStuck(signedSize: number): Task {
+    const { ports } = this;
+    const { primary, epoch } = ports.config();
+    const node = ports.members().find(({ id }) => id === primary);
+    const status = node && (yield* attempt(ports.admin(node, "GET /status", STATUS_MS)));
+    if (status === undefined || status instanceof EngineError || status.runsMerge !== true) return;
+    const merge = status.log?.merge;
+    if (merge?.latch !== null || (merge.signedSize ?? 0) > signedSize) return;
+    if (ports.config().epoch === epoch)
+      yield* this.takeOver("log primary signs nothing; taking over");
+  }
+
+  private *takeOver(event: string): Task {
     const { events } = this.ports;
     const { primary, backupquorum } = this.ports.config();
-    events.warn("log primary is down; taking over", { primary });
+    events.warn(event, { primary });
     const size = yield* attempt(this.stand(backupquorum));
     if (size instanceof EngineError)
       events.warn("log failover failed", { primary, detail: size.message });

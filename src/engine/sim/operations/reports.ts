@@ -68,6 +68,7 @@ export const simulatedStatus = (node: RunningNode): Sent<typeof nodeStatus> => (
   isFinalized: node.finalizer.status(),
   run: node.run,
   canTakeOver: node.services.log.canTakeOver(node.self),
+  runsMerge: true,
   reserved: node.reservations.status(),
   knowsUnfinished: true,
   fingerprint: undefined,

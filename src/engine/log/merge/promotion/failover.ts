@@ -3,6 +3,7 @@
  * pause in signing, never safety: the register admits one primary at a time.
  */
 import type { NodeId } from "../../../base/ids.ts";
+import { backedOffMs } from "../../../base/progress.ts";
 import type { MergeConfig } from "../config.ts";
 
 /** Longer than a supervisor takes to restart a node. */
@@ -12,11 +13,20 @@ export const TURN_MS = 1_500;
 /** Two nodes that cannot reach each other would otherwise keep deposing each other. */
 export const DEPOSED_MS = 60_000;
 
+/** A primary that answers may leave entries waiting for this long, on fast parts. */
+export const STUCK_MS = 20_000;
+/** A round of the merge makes fewer flushes than this, one after the other. */
+const ROUND_FLUSHES = 30;
+
 export type FailoverSample = {
   readonly upMs: number;
   readonly signedSize: number;
   /** Whether this node is in a majority. If not, it may be the one that is cut off. */
   readonly hasQuorum: boolean;
+  /** Whether this node stores entries that wait to be signed. */
+  readonly hasWaiting: boolean;
+  /** How long this node's own flushes have taken lately. */
+  readonly flushMs: number;
   isDown(member: NodeId): boolean;
 };
 
@@ -26,6 +36,13 @@ export class Failover {
   /** Since when the primary has been down and has signed nothing. */
   private since: { readonly upMs: number; readonly epoch: number; readonly size: number } | null =
     null;
+  /** Since when entries have waited, and in which epoch they began to. */
+  private waiting: {
+    readonly upMs: number;
+    readonly epoch: number;
+    readonly firstEpoch: number;
+    readonly size: number;
+  } | null = null;
   private restsUntilMs = 0;
 
   deposed(upMs: number): void {
@@ -33,21 +50,50 @@ export class Failover {
   }
 
   /** After each true, the wait begins again. */
-  isDue(
-    { self, primary, epoch, secondaries, backupquorum }: Roles,
-    sample: FailoverSample,
-  ): boolean {
-    const { upMs, signedSize: size, hasQuorum, isDown } = sample;
+  isDue(roles: Roles, sample: FailoverSample): boolean {
+    const { self, primary, epoch, secondaries } = roles;
+    const { upMs, signedSize: size, isDown } = sample;
     if (!secondaries.includes(self) || !isDown(primary)) {
       this.since = null;
       return false;
     }
     if (this.since?.epoch !== epoch || this.since.size !== size) this.since = { upMs, epoch, size };
-    const others = secondaries.filter((id) => id !== self && !isDown(id));
-    const waitMs = DOWN_MS + TURN_MS * others.filter((id) => id < self).length;
-    const couldSign = hasQuorum && others.length >= backupquorum;
-    if (!couldSign || upMs < Math.max(this.since.upMs + waitMs, this.restsUntilMs)) return false;
+    if (!this.isOwnTurn(roles, sample, this.since.upMs + DOWN_MS)) return false;
     this.since = null;
     return true;
+  }
+
+  /**
+   * Whether entries have waited so long that this node should take over from a primary that answers.
+   * Each successor that signs nothing either gets twice the time. After each true, the wait begins again.
+   */
+  isStuck(roles: Roles, sample: FailoverSample): boolean {
+    const { epoch } = roles;
+    const { upMs, signedSize: size, hasQuorum, hasWaiting, flushMs } = sample;
+    const known = this.waiting?.size === size ? this.waiting : null;
+    if (!hasWaiting || !hasQuorum) {
+      this.waiting = null;
+      return false;
+    }
+    const firstEpoch = known?.firstEpoch ?? epoch;
+    this.waiting = known?.epoch === epoch ? known : { upMs, epoch, firstEpoch, size };
+    const waitMs = backedOffMs(STUCK_MS, epoch - firstEpoch) + ROUND_FLUSHES * flushMs;
+    const dueMs = this.waiting.upMs + waitMs;
+    // The other secondaries are probed only from shortly before.
+    if (upMs < dueMs - DOWN_MS || !this.isOwnTurn(roles, sample, dueMs)) return false;
+    this.waiting = { ...this.waiting, upMs };
+    return true;
+  }
+
+  /** Whether this node could sign, and the secondaries before it have had their turns since `dueMs`. */
+  private isOwnTurn(
+    { self, secondaries, backupquorum }: Roles,
+    { upMs, hasQuorum, isDown }: FailoverSample,
+    dueMs: number,
+  ): boolean {
+    const others = secondaries.filter((id) => id !== self && !isDown(id));
+    const turnMs = dueMs + TURN_MS * others.filter((id) => id < self).length;
+    const couldSign = hasQuorum && others.length >= backupquorum;
+    return couldSign && upMs >= Math.max(turnMs, this.restsUntilMs);
   }
 }

@@ -11,6 +11,7 @@ import { markOf } from "../../../base/effect-list.ts";
 import type { Snapshot } from "../../../base/effects.ts";
 import { EngineError } from "../../../base/errors.ts";
 import type { NodeId } from "../../../base/ids.ts";
+import { timeoutAfter, transferMs } from "../../../base/progress.ts";
 import { logKeys } from "../../../store/keys.ts";
 import { finish } from "../../../store/steps.ts";
 import { type Answer, BUNDLE_BYTES_MAX, refused } from "../../../wire/messages.ts";
@@ -29,7 +30,8 @@ import {
 
 /**
  * A storage node commits in milliseconds. A slower one is replaced, which leaves time to try two
- * more before the client's timeout.
+ * more before the client's timeout. The time grows if this node's own disk is slow too, and with the
+ * bytes that are on their way.
  */
 export const PUT_WAIT_MS = 2_000;
 /** Receipts for more entries, or for more that are not in the lots at hand, take long to print. */
@@ -213,7 +215,9 @@ function packed(lots: readonly Lot[]): Lot[][] {
 function sendPut(state: StorageState, to: NodeId, lots: readonly Lot[]): StorageEffect[] {
   const requestId = ++state.lastRequestId;
   const { log, epoch } = state.config;
+  const waitMs = Math.max(timeoutAfter(PUT_WAIT_MS, state.writeTookMs), transferMs(state.lotBytes));
   state.puts.set(requestId, {
+    waitMs,
     to,
     lots: lots.map((lot) => lot.firstSeq),
     count: lots.reduce((sum, lot) => sum + lot.count, 0),
@@ -225,7 +229,7 @@ function sendPut(state: StorageState, to: NodeId, lots: readonly Lot[]): Storage
       requestId,
       body: { kind: "storage.put", log, epoch, bundle: joinBundles(lots.map((lot) => lot.bundle)) },
     },
-    { kind: "arm", timer: putTimer(requestId), afterMs: PUT_WAIT_MS },
+    { kind: "arm", timer: putTimer(requestId), afterMs: waitMs },
   ];
 }
 
@@ -286,9 +290,9 @@ function advance(state: StorageState, lots: readonly Lot[], snap: Snapshot): Sto
 
 export function onPutTimer(state: StorageState, timer: string, snap: Snapshot): StorageEffect[] {
   const requestId = Number(timer.slice(putTimer(0).length - 1));
-  const to = state.puts.get(requestId)?.to;
+  const put = state.puts.get(requestId);
   return [
-    markOf("storage.put-silent", `${to}: no answer in ${PUT_WAIT_MS} ms`),
+    markOf("storage.put-silent", `${put?.to}: no answer in ${put?.waitMs} ms`),
     ...onSilent(state, [requestId], "silent", snap),
   ];
 }

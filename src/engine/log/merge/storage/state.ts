@@ -158,6 +158,9 @@ export type StorageState = {
   /** Invariant: at most one of these two is set. */
   forming: Forming | null;
   writing: Group | null;
+  /** When the write in progress began, and how long the last one took. */
+  writingSinceMs: number;
+  writeTookMs: number;
   /** The hash index is being rebuilt. Nothing is looked up, and requests that need a write wait. */
   isRenewing: boolean;
   /** By first sequence number: stored here, copies on their way. */
@@ -168,7 +171,12 @@ export type StorageState = {
   /** By request id: lots that a storage node was asked to keep. */
   readonly puts: Map<
     number,
-    { readonly to: NodeId; readonly lots: readonly number[]; readonly count: number }
+    {
+      readonly to: NodeId;
+      readonly lots: readonly number[];
+      readonly count: number;
+      readonly waitMs: number;
+    }
   >;
   /**
    * Storage nodes that failed a put and have neither confirmed nor sent one since. They are asked

@@ -73,6 +73,8 @@ export const initialStorage = (config: MergeConfig): StorageState => ({
   waitingBytes: 0,
   forming: null,
   writing: null,
+  writingSinceMs: 0,
+  writeTookMs: 0,
   isRenewing: false,
   lots: new Map(),
   lotBytes: 0,
@@ -106,6 +108,8 @@ export function stepStorage(
   snap: Snapshot,
 ): StorageEffect[] {
   if (state.phase === "failed") return [];
+  if (event.kind === "stored") state.writeTookMs = event.upMs - state.writingSinceMs;
+  if (event.kind === "stored" || state.writing === null) state.writingSinceMs = event.upMs;
   try {
     return [...take(state, event, snap), ...pump(state, snap, event.timeMs), ...drained(state)];
   } catch (cause) {

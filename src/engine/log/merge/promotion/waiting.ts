@@ -1,0 +1,23 @@
+/**
+ * Tells a secondary whether the primary has work to do, from the entries that it stores itself.
+ */
+import type { Snapshot } from "../../../base/effects.ts";
+import type { MergeConfig } from "../config.ts";
+import { findEntries } from "../find.ts";
+import { receiptsAt } from "../storage/receipt.ts";
+import { readCounters } from "../storage/state.ts";
+
+const HASH_BYTES = 32;
+
+/** The primary may settle an entry long after it has signed it, so the newest one is looked up. */
+export function hasUnsignedEntries(
+  snap: Snapshot,
+  config: MergeConfig,
+  signedSize: number,
+): boolean {
+  const { nextSeq, settledSeq } = readCounters(snap, config);
+  const newest = nextSeq > settledSeq ? receiptsAt(snap, config.log, nextSeq - 1) : null;
+  if (newest === null) return false;
+  const [index] = findEntries(snap, config, newest.row.hashes.slice(-HASH_BYTES)).indexes;
+  return (index ?? signedSize) >= signedSize;
+}
