@@ -150,6 +150,11 @@ const campaigns: readonly Campaign[] = [
     run: ([seeds]) => runSeeds("founding", seeds ?? "1000"),
   },
   {
+    name: "slow-seeds",
+    means: "1000 seeds in which a slow or stuck part stays (or: slow-seeds N|A..B)",
+    run: ([seeds]) => runSeeds("slow", seeds ?? "1000"),
+  },
+  {
     name: "expiry-seeds",
     means: "1000 seeds of S3's expiry with one wrong clock (or: expiry-seeds N|A..B)",
     run: ([seeds]) => runSeeds("expiry", seeds ?? "1000"),

@@ -11,6 +11,7 @@ import paxosWrite from "../../fixtures/tours/paxos-write.txt";
 import rehearse from "../../fixtures/tours/rehearse.txt";
 import repair from "../../fixtures/tours/repair.txt";
 import s3LeaderDies from "../../fixtures/tours/s3-leader-dies.txt";
+import slowDisk from "../../fixtures/tours/slow-disk.txt";
 import slowSecondary from "../../fixtures/tours/slow-secondary.txt";
 import snapshot from "../../fixtures/tours/snapshot.txt";
 import staleMirror from "../../fixtures/tours/stale-mirror.txt";
@@ -40,6 +41,7 @@ export type Tour = {
 const TEXTS: Readonly<Record<string, string>> = {
   "paxos-write": paxosWrite,
   "leader-dies": leaderDies,
+  "slow-disk": slowDisk,
   "lock-fence": lockFence,
   "store-sync": storeSync,
   founding,

@@ -23,6 +23,7 @@ import { expiryMutants } from "./table/s3-expiry.ts";
 import { lockMutants } from "./table/s3-lock.ts";
 import { scrubMutants } from "./table/scrubs.ts";
 import { settingsMutants } from "./table/settings.ts";
+import { slowMutants } from "./table/slow.ts";
 import { snapshotMutants } from "./table/snapshot.ts";
 import { storeMutants } from "./table/store.ts";
 import { syncMutants } from "./table/sync.ts";
@@ -62,6 +63,7 @@ export const mutants: readonly Mutant[] = [
   ...laneMutants,
   ...diskMutants,
   ...zoneMutants,
+  ...slowMutants,
   ...wallMutants,
   ...consoleMutants,
 ];

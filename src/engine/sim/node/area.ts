@@ -24,6 +24,7 @@ import { Trial, trialVerbs } from "../rehearse/verbs.ts";
 import { BLOCK_BYTES, s3Conditions, s3Verbs } from "../s3/area.ts";
 import { SimulatedAudit } from "../s3/audit.ts";
 import { S3Scene } from "../s3/scene.ts";
+import { runSlowSeed } from "../slow/seed.ts";
 import {
   type Area,
   type AreaSpec,
@@ -48,7 +49,6 @@ import { syncVerbs } from "../sync/verbs.ts";
 import { STORY_LIMITS, volumeConditions, volumeVerbs } from "../volume/area.ts";
 import { DRAFT_FORM, draftOf } from "../volume/operator-verbs.ts";
 import { type VolumeScene, VolumeStory } from "../volume/story.ts";
-import { runSlowSeed } from "../slow/seed.ts";
 import { runAuditSeed } from "./audit-seed.ts";
 import { auditVerb } from "./audit-verb.ts";
 import { ALL_MESSAGES } from "./cluster.ts";

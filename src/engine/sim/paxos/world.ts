@@ -232,7 +232,7 @@ export class PaxosCluster {
           members: () => allMembers(core.state.map).map((member) => member.id),
           upMs: () => world.nowMs * node.clockRate,
           isDiskPaused: () => node.faults.paused,
- flushMs: () => node.faults.flushMs,
+          flushMs: () => node.faults.flushMs,
         }) as DaemonCore,
       core as DaemonCore,
     );

@@ -22,8 +22,8 @@ export type Burst = {
 
 const PUT_COUNT = 16;
 const WRITE_COUNT = 32;
-const UPLOAD_COUNT = 56;
-const UPLOAD_BYTES = 512 * 1_024;
+const UPLOAD_COUNT = 112;
+const UPLOAD_BYTES = 256 * 1_024;
 
 const stateOf = (isAnswered: boolean, isDone: boolean): ReturnType<Attempt> =>
   isAnswered ? (isDone ? "acknowledged" : "failed") : "waiting";

@@ -37,7 +37,7 @@ export class SlowCluster {
   /** There is one probe for each service. */
   readonly probes: readonly Probe[];
 
-  constructor(seed: number, dice: Prng) {
+  constructor(seed: number, dice: Prng, answer = seed % 2 === 0 ? "window" : "applied") {
     const shape = { ...logRoles(rotated(dice)), failover: "auto" } as const;
     const paxos = new PaxosStory({
       ...ALL_MESSAGES,
@@ -52,7 +52,12 @@ export class SlowCluster {
     this.s3 = new S3Scene({ paxos, settings: {} });
     this.volumes = new VolumeStory({ paxos, limits: VOLUME_LIMITS });
     this.s3.cluster.begin();
-    this.volume = this.volumes.create({ name: "v", sizeBytes: VOLUME_BYTES, on: rotated(dice) });
+    this.volume = this.volumes.create({
+      name: "v",
+      sizeBytes: VOLUME_BYTES,
+      answer,
+      on: rotated(dice),
+    });
     this.log = new StoryCluster(seed, shape, { paxos, checkers: paxos.clients.checkers });
     this.log.begin(0);
     this.world.trace.recording = false;

@@ -40,10 +40,18 @@ export function runSlowSeed(seed: number, how: SeedOptions = {}): SeedReport {
   return runSeed(cluster.world, how, { seed, dice, events: CALM_EVENTS, driftMax: 100, begin });
 }
 
-function endure(cluster: SlowCluster, dice: Prng, fault: LastingFault, burst: Burst): string | null {
+function endure(
+  cluster: SlowCluster,
+  dice: Prng,
+  fault: LastingFault,
+  burst: Burst,
+): string | null {
   const { world } = cluster;
   const anyNodeBut = (others: readonly NodeId[]): NodeId =>
-    nextOf(dice, world.nodeIds().filter((id) => !others.includes(id)));
+    nextOf(
+      dice,
+      world.nodeIds().filter((id) => !others.includes(id)),
+    );
   const before = cluster.roleChanges();
   const struck = fault.start(world, dice);
   const wrong =

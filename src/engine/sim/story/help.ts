@@ -31,7 +31,7 @@ const GROUPS: Readonly<Record<string, string>> = {
   time: "step run continue break undo redo goto commands schedule",
   messages: "deliver drop dup delay hold release",
   faults:
-    "crash start pause resume partition heal clock disk flip folder file forge liar lose-disk mirror corrupt damage space data-disk fault",
+    "crash start pause resume partition heal slow clock disk flip folder file forge liar lose-disk mirror corrupt damage space data-disk fault",
   session: "world story save load rehearse help",
 };
 const COLUMNS_MAX = 80;
@@ -161,7 +161,7 @@ function overview(offered: Offered): string[] {
   );
   return [
     ...(offered.area === null
-      ? ["Begin with a world, which adds its own verbs:", ...worlds, "Verbs, by purpose:"]
+      ? ["Begin with a world, which adds its own verbs:", ...worlds]
       : []),
     ...groups,
     "`help VERB` gives a verb's arguments, and `help GROUP` one line for each verb.",

@@ -19,9 +19,9 @@ import { ANSWER_PREFIX, foldMarks, isNeverHidden } from "../world/trace.ts";
 import { type OpenScene, type Scene, traced, type Verb } from "./area.ts";
 import type { Breaks } from "./breaks.ts";
 import { PERIODIC_TIMER } from "./cause-of.ts";
-import { slowVerb } from "./slow-verb.ts";
 import { diskVerbs } from "./disk-verbs.ts";
 import { fileVerbs } from "./file-verbs.ts";
+import { slowVerb } from "./slow-verb.ts";
 import { MESSAGE, messagesBefore } from "./why.ts";
 import { nodeAmong, type Words } from "./words.ts";
 

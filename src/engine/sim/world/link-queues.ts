@@ -3,7 +3,12 @@
  * does. The connections that are sending when a frame is queued share the rate equally.
  */
 import { isLease } from "../../wire/paxos-messages.ts";
-import type { Frame } from "./network.ts";
+
+/** What a queue needs to know of a frame. */
+type Frame = Readonly<Record<"from" | "to" | "toward" | "kind", string>> & {
+  readonly client: number;
+  readonly bytes: Uint8Array;
+};
 
 /** A frame waits at most this long behind the packets of other connections. */
 const SHARED_QUEUE_MS = 50;

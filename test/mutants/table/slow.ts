@@ -1,0 +1,85 @@
+/** Deliberate bugs that take a slow part for a dead one, or a stuck part for a working one. */
+import type { Edit, Mutant } from "../mutant.ts";
+
+const bySeed = (name: string, ...edits: Edit[]): Mutant => ({
+  name: `slow.${name}`,
+  area: "slow",
+  edits,
+});
+
+const byTest = (name: string, title: string, ...edits: Edit[]): Mutant => ({
+  name: `slow.${name}`,
+  test: ["sim/slow-parts", title],
+  edits,
+});
+
+export const slowMutants: readonly Mutant[] = [
+  bySeed(
+    "fixed-election-timer",
+    [
+      "Math.max(backedOffMs(floorMs, state.lateRounds.count), timeoutAfter(floorMs, flushMs))",
+      "floorMs",
+    ],
+    ["pendingVoteMs(state) !== null", "false"],
+  ),
+  bySeed("begin-resent-into-moving-link", ["hasVersion(inflights, version)", "false"]),
+  bySeed("stuck-primary-keeps-log", ["this.failover.isStuck(config, sample)", "false"]),
+  bySeed("queued-write-times-out", ["state.largeChosenMs + requestMs", "0"]),
+  bySeed("moving-link-times-out", ["id === this.oldest", "false"]),
+  bySeed("clock-not-awaited", [
+    'boundsOf(round, "wallMs") === null && ports.isGateOpen()',
+    "false",
+  ]),
+  byTest("send-window-unbounded", "on thin links", [
+    "Math.max(WINDOW_BYTES_MIN, recentBytes(window, nowMs))",
+    "Infinity",
+  ]),
+  byTest("late-ack-ignored", "a late ack keeps", ["LEASES_REMEMBERED * leaseMs", "leaseMs / 2"]),
+  byTest("late-ack-allows-reads", "a late ack keeps", [
+    "paxos/lease",
+    "untilMs = «sentMs» +",
+    "turn.upMs",
+  ]),
+  byTest("batch-resent-into-moving-link", "on thin links", ["this.transitMs(peer)", "0"]),
+  byTest("client-far-ahead", "on thin links", ["this.isFarAhead()", "false"]),
+  byTest("fixed-mirror-lag", "on thin links", [
+    "timeoutAfter(host.limits.lagMs, tookMs)",
+    "host.limits.lagMs",
+  ]),
+  byTest("no-election-backoff", "elections back off", ["lateRounds.count + 1", "0"]),
+  byTest("late-leader-deposed", "followers wait longer", ["delayMs < limitMs", "false"]),
+  byTest("own-pause-counted", "followers wait longer", [
+    "upMs - leading.renewedMs - 2 * renewMs",
+    "0",
+  ]),
+  byTest("dead-leader-awaited", "followers wait longer", ["&& «isExtended»", "false"]),
+  byTest("outpaced-leader-stays", "disk alone holds up", ["isOutpaced(turn, leading)", "false"]),
+  byTest("inflights-unbounded", "a bounded amount", [
+    "bytesOf(inflights) >= INFLIGHT_BYTES_MAX",
+    "false",
+  ]),
+  byTest("lease-names-unsent", "a bounded amount", ["lowestVersion(inflights) - 1", "state.last"]),
+  byTest("fetch-repeated", "a bounded amount", [
+    "timeoutAfter(FETCH_MS, state.fetchTookMs)",
+    "FETCH_MS",
+  ]),
+  byTest("lag-for-each-block", "does not pace", ["this.allowedLagMs(nowMs - sinceMs)", "LAG_MS"]),
+  byTest("cut-off-owner-stays", "gives the volume up", [
+    "nowMs - proposedMs >= UNCOMMITTED_MS",
+    "false",
+  ]),
+  byTest("latched-primary-replaced", "halted on purpose", ["merge?.latch !== null", "false"]),
+  byTest("stuck-secondary-takes-over", "leaves a working primary", [
+    "(merge.signedSize ?? 0) > signedSize",
+    "false",
+  ]),
+  byTest("unsettled-counts-as-unsigned", "leaves a working primary", [
+    "log/merge/promotion/waiting",
+    "(index ?? signedSize) >= signedSize",
+    "true",
+  ]),
+  byTest("fixed-wait-for-receipt", "a receipt waits", [
+    "timeoutAfter(PUT_WAIT_MS, state.writeTookMs)",
+    "PUT_WAIT_MS",
+  ]),
+];

@@ -1,0 +1,179 @@
+/** Single slow parts, in the arrangements that seeds draw too seldom or do not judge. */
+import { expect, test } from "bun:test";
+import { utf8 } from "../../src/engine/base/bytes.ts";
+import { nodeId } from "../../src/engine/base/ids.ts";
+import { prng } from "../../src/engine/base/prng.ts";
+import { Unanswered } from "../../src/engine/host/unanswered.ts";
+import { latchFile } from "../../src/engine/log/merge/files.ts";
+import { mayRead } from "../../src/engine/paxos/clients.ts";
+import { put } from "../../src/engine/sim/paxos/clients.ts";
+import { ReceiptProbe } from "../../src/engine/sim/rehearse/log.ts";
+import { BURSTS } from "../../src/engine/sim/slow/bursts.ts";
+import { SlowCluster } from "../../src/engine/sim/slow/cluster.ts";
+import { routesOf } from "../../src/engine/sim/story/slow-verb.ts";
+import { PaxosStory } from "../../src/engine/sim/sync/story.ts";
+import { setFile } from "../../src/engine/sim/world/disk.ts";
+import { runFor } from "../../src/engine/sim/world/steer.ts";
+import { onlyComputes } from "../only-computes.ts";
+
+onlyComputes();
+
+const all = ["a", "b", "c"].map(nodeId);
+const [a, b, c] = all;
+const MIB = 1_024 * 1_024;
+const [LARGE_PUTS, LONG_WRITES] = BURSTS;
+
+function store() {
+  const paxos = new PaxosStory({ seed: 1, nodeCount: 3 });
+  paxos.begin(1);
+  const { world } = paxos;
+  world.trace.recording = false;
+  return { paxos, world, electionCount: () => world.trace.marks.get("paxos.won") - 1 };
+}
+
+function changeLinks(world, ends, change) {
+  for (const { from, to } of routesOf(ends, all)) world.network.changeLink(from, to, change);
+}
+
+function outcomesOf(world, attempts, ms) {
+  runFor(world, ms, () => attempts.every((attempt) => attempt() !== "waiting"));
+  expect(world.violations).toEqual([]);
+  return [...new Set(attempts.map((attempt) => attempt()))];
+}
+
+function pause(world, id, ms) {
+  world.pauseNode(id);
+  runFor(world, ms);
+  world.resumeNode(id);
+  runFor(world, 1_000);
+}
+
+test("a late ack keeps the leader in office, and gives it no right to read", () => {
+  const { paxos, world, electionCount } = store();
+  changeLinks(world, all, { delayMs: [600, 600] });
+  runFor(world, 5_000);
+  const call = paxos.clients.ask(a, put("k", utf8("v")));
+  expect(runFor(world, 10_000, () => mayRead(paxos.stateOf(a), paxos.upMs(a)))).toBe("time");
+  expect([call.body?.kind, electionCount()]).toEqual(["kv.written", 0]);
+});
+
+test("elections back off until a round outlasts the round trip", () => {
+  const { paxos, world } = store();
+  changeLinks(world, all, { delayMs: [400, 400] });
+  world.crashNode(a);
+  expect(runFor(world, 30_000, () => paxos.stateOf(b).phase === "leading")).toBe("met");
+});
+
+test("followers wait longer for a leader that has been late, unless its connection breaks", () => {
+  const { paxos, world, electionCount } = store();
+  for (const ms of [900, 1_400, 2_500]) pause(world, a, ms);
+  expect([paxos.stateOf(a).phase, electionCount()]).toEqual(["leading", 0]);
+  world.crashNode(a);
+  expect(runFor(world, 1_700, () => electionCount() > 0)).toBe("met");
+});
+
+test("a leader whose disk alone holds up writes gives up its role in time for them", () => {
+  const { paxos, world, electionCount } = store();
+  world.diskFaults(a).flushMs = 9_000;
+  expect(outcomesOf(world, LARGE_PUTS.send({ paxos }, b), 8_000)).toEqual(["acknowledged"]);
+  expect(electionCount()).toBe(1);
+});
+
+test("a follower behind a thin link is sent a bounded amount, and each value about once", () => {
+  const { paxos, world } = store();
+  changeLinks(world, [c], { mbitPerSecond: 10 });
+  expect(outcomesOf(world, LARGE_PUTS.send({ paxos }, a), 500)).toEqual(["acknowledged"]);
+  expect(world.network.queues.sentBytes).toBeLessThan(10 * MIB);
+  expect(runFor(world, 30_000, () => paxos.stateOf(c).last === paxos.stateOf(a).last)).toBe("met");
+  expect(world.network.queues.sentBytes).toBeLessThan(19 * MIB);
+});
+
+test("one node behind a thin link does not pace an upload", () => {
+  const { world, s3 } = new SlowCluster(1, prng(1));
+  changeLinks(world, [c], { mbitPerSecond: 10 });
+  const asked = s3.clients.put(a, "large", 8 * MIB);
+  runFor(world, 1_500);
+  expect(asked.outcome).toStartWith("200");
+});
+
+/** The leader is a. The owner and the primary are other nodes. */
+function withRolesApart() {
+  for (let seed = 1; ; seed++) {
+    const cluster = new SlowCluster(seed, prng(seed), "window");
+    const owner = cluster.volumes.mapOf(cluster.volume).owner;
+    const { primary } = cluster.log;
+    if (owner !== a && primary !== a) return { cluster, world: cluster.world, owner, primary };
+  }
+}
+
+test("an owner on thin links keeps its lease and its mirrors, slows its client, and resends nothing", () => {
+  const { cluster, world, owner } = withRolesApart();
+  changeLinks(world, all, { mbitPerSecond: 10 });
+  changeLinks(world, [a], { mbitPerSecond: 7 });
+  const { state } = cluster.volumes.cluster.activeOwner(cluster.volume.map.id);
+  world.addCheck(() => (state.hasLease() ? null : "the lease has run out"));
+  const writes = LONG_WRITES.send(cluster, owner);
+  runFor(world, 200);
+  expect(state.window.bytes).toBeWithin(MIB, 10 * MIB);
+  expect(outcomesOf(world, writes, 30_000)).toEqual(["acknowledged"]);
+  expect([state.counters.resent, world.trace.marks.get("volume.mirror-stale")]).toEqual([
+    0,
+    undefined,
+  ]);
+});
+
+test("an owner that cannot reach the leader gives the volume up", () => {
+  const { cluster, world, owner } = withRolesApart();
+  const before = cluster.roleChanges().owner;
+  world.network.cut(owner, a);
+  world.network.cut(a, owner);
+  runFor(world, 20_000);
+  expect(cluster.roleChanges().owner).toBe(before + 1);
+  const write = cluster.probes[3].write(owner === b ? c : b);
+  expect(outcomesOf(world, [write], 1_000)).toEqual(["acknowledged"]);
+});
+
+test("a primary that has halted on purpose keeps its role while entries wait", () => {
+  const { cluster, world, primary } = withRolesApart();
+  const latch = { code: "STORE_SYNC_FAILED", detail: "test", timeMs: 0 };
+  const { file, bytes } = latchFile(cluster.log.config(primary), latch);
+  world.changeDisk(primary, (disk) => setFile(disk, file, bytes));
+  const write = cluster.probes[1].write(a);
+  runFor(world, 30_000);
+  expect([write(), cluster.log.register().primary]).toEqual(["waiting", primary]);
+});
+
+test.each([
+  ["is itself stuck", (world, id) => world.pauseDisk(id)],
+  [
+    "has only not been told of a signature",
+    (world, to) => world.network.hold({ kind: "storage.settle", from: "*", to }),
+  ],
+])("a secondary that %s leaves a working primary alone", (_, makeFault) => {
+  const { cluster, world, primary } = withRolesApart();
+  const secondary = primary === b ? c : b;
+  const promoting = [];
+  world.onStart.push(({ name, node }) => name.includes("promote") && promoting.push(node));
+  const receipt = new ReceiptProbe(cluster.log).write(secondary);
+  expect(outcomesOf(world, [receipt], 1_000)).toEqual(["acknowledged"]);
+  makeFault(world, secondary);
+  runFor(world, 30_000);
+  expect([cluster.log.register().head.size, promoting]).toEqual([1, []]);
+});
+
+test("a receipt waits for another storage node that is as slow as the first", () => {
+  const { world, probes } = new SlowCluster(1, prng(1));
+  for (const id of all) world.diskFaults(id).flushMs = 2_500;
+  const write = probes[1].write(a);
+  runFor(world, 10_000);
+  expect([write(), world.trace.marks.get("storage.put-silent")]).toEqual(["waiting", undefined]);
+});
+
+test("only the answer to a link's oldest request gives the others more time", () => {
+  const link = new Unanswered(10);
+  for (const id of [1, 2, 3]) link.add(id, 0);
+  link.answer(3, 8);
+  expect(link.leftMs(1, 9)).toBe(1);
+  link.answer(1, 9);
+  expect([link.leftMs(2, 12), link.leftMs(2, 19)]).toEqual([7, 0]);
+});
