@@ -37,6 +37,12 @@ beforeAll(async () => {
       if (((key + 1) & (1 << round)) !== 0)
         await s3.putObject({ Bucket: "docs", Key: `k${key}`, Body: randomBytes(200_000) });
   }
+  // The longest tags do not fit into a request's head. An older version gets them.
+  const TagSet = Array.from({ length: 10 }, (_, at) => ({
+    Key: `${at}`.padEnd(128, "語"),
+    Value: "語".repeat(256),
+  }));
+  await s3.putObjectTagging({ Bucket: "docs", Key: "k6", VersionId: "null", Tagging: { TagSet } });
   for (let key = 0; key < 4; key++) await must(live, "kv", "put", `k${key}`, "value");
   const entries = Array.from({ length: 600 }, (_, at) => `${at} ${"x".repeat(4_000)}\n`).join("");
   await Bun.write(join(live.bench.folder, "entries"), entries);

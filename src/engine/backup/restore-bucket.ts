@@ -9,6 +9,8 @@ import { inLanes } from "../base/in-order.ts";
 import { counted } from "../base/text.ts";
 import { uploadInParts } from "../client/multipart.ts";
 import type { S3Client, S3Stream } from "../client/s3.ts";
+import { HEAD_BYTES_MAX } from "../http/head.ts";
+import { tagXml } from "../s3/api/attributes.ts";
 import { headerOf, isCrc, parseAlgorithm, typeOf } from "../s3/api/checksums.ts";
 import { Decryptor, openInline } from "../s3/api/data/cipher.ts";
 import { DATA_KEY_CONTEXT } from "../s3/api/keys.ts";
@@ -46,6 +48,8 @@ import { openSavedBucket, type SavedBucket } from "./saved-bucket.ts";
 
 const UPLOADS_MAX = 8;
 const NAMED_MAX = 5;
+/** Stored headers and tags may take this much of a request's head. The key and the signature need the rest. */
+const ATTRIBUTE_BYTES_MAX = HEAD_BYTES_MAX / 4;
 /**
  * A version gets the ID "null" only while its bucket's versioning is not enabled. So the versions of
  * all keys are written in three passes: those before a key's null version, that one, and those after it.
@@ -77,11 +81,11 @@ export async function restoreBucket(
     for (const pass of saved.bucket.versioning === "" ? (["null"] as const) : PASSES)
       await inLanes(keysOf(saved), UPLOADS_MAX, (key) => writer.writeKey(key, pass));
     // Only now, so that a restore which fails while it copies can still be deleted.
-    if (saved.bucket.lock !== null) {
-      await enableLock(copy);
+    if (saved.bucket.lock !== null) await enableLock(copy);
+    if (saved.bucket.lock !== null || writer.hasLateTags) {
       await inLanes(keysOf(saved), UPLOADS_MAX, (key) => {
         advance(0);
-        return lockKey(saved, copy, key);
+        return finishKey(saved, copy, key);
       });
     }
     await finishLike(saved, copy);
@@ -147,31 +151,46 @@ function* savedVersions({ read, bucket }: SavedBucket, key: string): Generator<O
   }
 }
 
-/** Gives the restored versions of a key their retentions and legal holds. */
-async function lockKey(saved: SavedBucket, { gateway, name }: BucketCopy, key: string) {
+const taggingOf = ({ tags }: ObjectVersion): string =>
+  tags.map(({ name, value }) => `${encode(name)}=${encode(value)}`).join("&");
+
+/** Tags that may not fit into the head of a version's upload get a request of their own. */
+function lateTagsOf(version: ObjectVersion): ObjectVersion["tags"] | null {
+  if (version.tags.length === 0) return null;
+  const headerBytes = version.headers.reduce(
+    (sum, { name, value }) => sum + name.length + value.length,
+    0,
+  );
+  return headerBytes + taggingOf(version).length > ATTRIBUTE_BYTES_MAX ? version.tags : null;
+}
+
+/** Gives the restored versions of a key their long tags, retentions and legal holds. */
+async function finishKey(saved: SavedBucket, { gateway, name }: BucketCopy, key: string) {
   const all = savedVersions(saved, key)
     .filter(({ isMarker, encryption }) => !isMarker && encryption?.isCustomer !== true)
-    .map(({ retention, isHeld }) => ({ retention, isHeld }))
+    .map((each) => ({ tags: lateTagsOf(each), retention: each.retention, isHeld: each.isHeld }))
     .toArray();
-  if (all.every(({ retention, isHeld }) => (retention ?? isHeld) === null)) return;
+  if (all.every(({ tags, retention, isHeld }) => (tags ?? retention ?? isHeld) === null)) return;
   const { ids } = await gateway.run((client) => versionsOf(client, name, key));
   if (ids.length !== all.length)
     throw new EngineError(
       "S3_CONFLICT",
       `another client changed ${JSON.stringify(key)} during the restore: it has ${counted(ids.length, "version")} instead of ${all.length}`,
     );
-  for (const { retention, isHeld } of all) {
+  for (const { tags, retention, isHeld } of all) {
     const versionId = ids.pop() ?? "";
-    const put = (lock: string, body: string) =>
+    const put = (subresource: string, body: string) =>
       gateway.run((client) =>
         client.headersOf({
           method: "PUT",
           path: `${name}/${key}`,
-          query: { [lock]: "", versionId },
+          query: { [subresource]: "", versionId },
           headers: { [ANY_DATE_HEADER]: "true" },
           body,
         }),
       );
+    if (tags !== null)
+      await put("tagging", element("Tagging", element("TagSet", ...tags.map(tagXml))));
     if (retention !== null) await put("retention", element("Retention", retentionXml(retention)));
     if (isHeld !== null)
       await put("legal-hold", element("LegalHold", leaf("Status", holdText(isHeld))));
@@ -185,6 +204,7 @@ const checksumHeader = (checksum: Checksum | null): Record<string, string> =>
 
 class VersionWriter {
   count = 0;
+  hasLateTags = false;
   readonly leftOut = { count: 0, keys: [] as string[] };
   private readonly backup: OpenBackup;
   private readonly saved: SavedBucket;
@@ -231,6 +251,7 @@ class VersionWriter {
         }),
       );
       this.count++;
+      this.hasLateTags ||= lateTagsOf(version) !== null;
     }
   }
 
@@ -307,14 +328,9 @@ class VersionWriter {
     });
   }
 
-  private headersOf({
-    headers,
-    tags,
-    acl,
-    isReduced,
-    encryption,
-  }: ObjectVersion): Record<string, string> {
-    const tagging = tags.map(({ name, value }) => `${encode(name)}=${encode(value)}`).join("&");
+  private headersOf(version: ObjectVersion): Record<string, string> {
+    const { headers, acl, isReduced, encryption } = version;
+    const tagging = lateTagsOf(version) === null ? taggingOf(version) : "";
     return {
       ...Object.fromEntries(headers.map(({ name, value }) => [name, value])),
       ...(tagging !== "" && { "x-amz-tagging": tagging }),

@@ -181,4 +181,9 @@ export const backupMutants: readonly Mutant[] = [
     test: ["backup/repository", "without a lock file"],
     edits: [["if («this.seenBackups !== null») await", "false"]],
   },
+  {
+    name: "backup.padding-signed",
+    test: ["client/s3-signature.test.ts", "white space"],
+    edits: [["s3/api/sigv4", "/^ | $/g", "/^$/g"]],
+  },
 ];

@@ -48,11 +48,14 @@ export type Signed = {
 export function canonicalRequest(request: Signed): string {
   const { method, path, query, headers, signedHeaders, payloadHash } = request;
   let lines = "";
-  for (const name of signedHeaders)
-    lines += `${name}:${(headers.get(name) ?? "").replace(/[ \t]+/g, " ")}\n`;
+  for (const name of signedHeaders) lines += `${name}:${canonicalValue(headers.get(name) ?? "")}\n`;
   const names = signedHeaders.join(";");
   return `${method}\n${path}\n${canonicalQuery(query)}\n${lines}\n${names}\n${payloadHash}`;
 }
+
+/** A value has one character for each byte, so `trim` would also cut the last byte of "à". */
+const canonicalValue = (value: string): string =>
+  value.replace(/[ \t]+/g, " ").replace(/^ | $/g, "");
 
 export const stringToSign = ({ time, scope }: Signer, canonical: string): string =>
   `${ALGORITHM}\n${time}\n${scope}\n${sha256Hex(canonical)}`;
