@@ -38,6 +38,7 @@ export const MESSAGES: readonly string[] = [
   ...["rebuilding the log", "rebuilt the log", "missing or damaged log entries are copied again"],
   ...["writing host changed", "clients resumed", "client disconnected", "answered writes lost"],
   ...["volume journal damaged", "volume checkpoint failed", "garbage collected"],
+  ...["volume files missing", "volume mirror verified"],
   ...["S3 port closed on the leader", "S3 port open again"],
   ...["certificate loaded", "certificate not reloaded", "tokens loaded", "tokens not reloaded"],
 ];

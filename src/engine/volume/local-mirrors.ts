@@ -17,6 +17,7 @@ import { moveMirror } from "./mirror/move.ts";
 import { hadState, readState } from "./mirror/state-file.ts";
 import type { VolumeIdentity } from "./mirror/store.ts";
 import { hadOtherName } from "./names.ts";
+import { refill } from "./refill.ts";
 import type { Releases } from "./releases.ts";
 import type { VolumeStatus } from "./status.ts";
 
@@ -54,6 +55,7 @@ export class LocalMirrors {
   private readonly extras = new Map<string, readonly Stored[]>();
   /** The mirrors whose owner is being asked whether it needs them, or their extras. */
   private readonly doubted = new Set<Mirror>();
+  private readonly refilling = new Set<Mirror>();
   /** The folders that are being removed, moved or exchanged. They are looked for again afterwards. */
   private readonly busy = new Set<string>();
   /** One mirror moves at a time. */
@@ -145,6 +147,10 @@ export class LocalMirrors {
         continue;
       mirror.open?.upkeep.dead.learn(map);
       const isListed = map.mirrors.some(({ node }) => node === host.self);
+      if (isListed && mirror.lacksFiles && !this.refilling.has(mirror)) {
+        this.refilling.add(mirror);
+        this.tasks.run(refill(this.node, mirror), () => this.refilling.delete(mirror));
+      }
       if (isListed && (!this.extras.has(map.name) || this.exchange(mirror))) continue;
       this.doubted.add(mirror);
       this.tasks.run(this.removeIfSpare(mirror, map), () => this.doubted.delete(mirror));

@@ -16,8 +16,18 @@ const byTrailTest = (name: string, title: string, [file, ...edit]: EditInFile): 
 export const volumeMutants: readonly Mutant[] = [
   {
     name: "volume.long-write-exceeds-message",
-    test: ["volume/long-writes", "fits into a message"],
-    edits: [["LONG_WRITE_BLOCKS_MAX = «128»", "256"]],
+    test: ["volume/long-writes", "an unaligned request"],
+    edits: [["isLong ? «LONG_WRITE_BLOCKS_MAX»", "DATA_BLOCKS_MAX"]],
+  },
+  {
+    name: "volume.missing-extent-unnoticed",
+    test: ["sim/volume-missing-files", "has all its blocks"],
+    edits: [["host.files.size(file) < extentOffset(first + last) + BLOCK_BYTES", "false"]],
+  },
+  {
+    name: "volume.missing-table-unnoticed",
+    test: ["sim/volume-missing-files", "has all its blocks"],
+    edits: [["host.files.size(tableFile) === 0", "false"]],
   },
   {
     name: "volume.attach-without-sync",

@@ -28,6 +28,8 @@ const EVENTS = new Map<string, readonly ["info" | "warn" | "error", string]>([
   ["volume.repaired", ["warn", "damaged blocks repaired"]],
   ["volume.block-lost", ["error", "blocks lost"]],
   ["volume.journal-damaged", ["error", "volume journal damaged"]],
+  ["volume.files-missing", ["error", "volume files missing"]],
+  ["volume.refilled", ["info", "volume mirror verified"]],
   ["volume.checkpoint-full", ["error", "volume checkpoint failed"]],
   ["disk.no-holes", ["warn", "space not freed"]],
   ["volume.move-failed", ["warn", "mirror not moved"]],

@@ -160,9 +160,7 @@ function overview(offered: Offered): string[] {
     ({ name, summary }) => `${`world ${name}`.padEnd(15)} ${summary}`,
   );
   return [
-    ...(offered.area === null
-      ? ["Begin with a world, which adds its own verbs:", ...worlds]
-      : []),
+    ...(offered.area === null ? ["Begin with a world, which adds its own verbs:", ...worlds] : []),
     ...groups,
     "`help VERB` gives a verb's arguments, and `help GROUP` one line for each verb.",
     `More topics: ${Object.keys(GENERAL_TOPICS).join(", ")}.`,

@@ -26,6 +26,8 @@ export function checkDamage(
   marks: ReadonlyMap<string, number>,
   damaged: { readonly blocks: boolean; readonly journal: boolean },
 ): string | null {
+  if (!damaged.blocks && !damaged.journal && marks.has("volume.files-missing"))
+    return "V9 a file of a mirror counts as missing, and none was removed";
   if (!damaged.journal && marks.has("volume.journal-damaged"))
     return "V9 a journal counts as damaged, and no bit of it was flipped";
   if (!damaged.blocks && (marks.has("volume.repaired") || marks.has("volume.block-lost")))

@@ -17,6 +17,7 @@ import { Answers, type Query } from "./answers.ts";
 import { Attachment, type OpenMirror } from "./attachment.ts";
 import type { MirrorBudget } from "./budget.ts";
 import type { Home } from "./homes.ts";
+import { findMissingFile } from "./missing-files.ts";
 import { openStore } from "./open-store.ts";
 import { entriesOf } from "./queries.ts";
 import { prefixOf } from "./state-file.ts";
@@ -49,6 +50,8 @@ export class Mirror {
   /** Null while it is being opened, and after a failure. */
   open: OpenMirror | null = null;
   attachment: Attachment | null = null;
+  /** Some of its files were missing when it was opened, and it has not been repaired since. */
+  lacksFiles = false;
   /** When the last transaction arrived. */
   writtenMs = Number.NEGATIVE_INFINITY;
   private readonly host: MirrorHost;
@@ -191,6 +194,10 @@ export class Mirror {
     const context = { host, budget, writes, folder: volume.name };
     const { store, isDamaged } = yield* openStore(context, volume);
     const upkeep = new Upkeep(store, tasks);
+    const missing = findMissingFile(store);
+    this.lacksFiles ||= missing !== null;
+    if (missing !== null)
+      host.mark("volume.files-missing", `volumes/${missing} is missing or cut short`);
     if (isDamaged) {
       host.mark(
         "volume.journal-damaged",

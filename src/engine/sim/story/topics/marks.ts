@@ -329,6 +329,8 @@ export const MARKS: Readonly<Record<string, string>> = {
   "volume.edited": "The owner has committed an operator's change to the volume's map.",
   "volume.handover": "The owner gives the volume up, and asks a clean mirror to claim it.",
   "volume.holder": "A host has taken or released an exclusive volume.",
+  "volume.files-missing": "A mirror starts without some of its files, so its node has it repaired.",
+  "volume.refilled": "A mirror that lacked files has been compared with the others, and repaired.",
   "volume.journal-damaged": "A mirror's journal or trail is damaged, so it needs a full copy.",
   "volume.late-answer":
     "The owner ignores an acknowledgement from an earlier attachment of a mirror.",
