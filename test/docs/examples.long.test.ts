@@ -20,6 +20,8 @@ const SEPARATOR = "\x1e";
 const STOP_JOBS = "trap 'kill $(jobs -p) 2> /dev/null; wait' EXIT";
 /** `up --run` sets the variables that the pages use. One that shows `cairn env` must do without. */
 const UNSET = "unset ADMIN_URL LOG_URL LOG_VKEY NBD_URI S3_ENDPOINT ETCDCTL_ENDPOINTS";
+/** A backup command prints such lines only if it takes long. */
+const PROGRESS = /^[\w -]+: [\d.]+ (B|[KMG]iB)( of [\d.]+ (B|[KMG]iB))?\n/gm;
 
 function stepsOf(block: string): Step[] {
   return block
@@ -43,7 +45,10 @@ async function play(steps: readonly Step[], up: string | undefined): Promise<Ste
   });
   const parts = stdout.split(SEPARATOR);
   return steps.map(({ command, output }, index) => {
-    const printed = (parts[2 * index] ?? "").trimEnd();
+    const text = parts[2 * index] ?? "";
+    const printed = (
+      command.includes("cairn backup") ? text.replace(PROGRESS, "") : text
+    ).trimEnd();
     return {
       command,
       output: keepFitting(output, printed === "" ? [] : printed.split("\n")),
