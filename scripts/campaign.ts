@@ -19,6 +19,7 @@ import { runSyncKills } from "../test/faults/sync-kill-run.ts";
 import { runTrimReal } from "../test/faults/trim-run.ts";
 import { runMinio } from "../test/interop/minio-run.ts";
 import { etcdCampaigns } from "../test/kv/etcd/campaigns.ts";
+import { labCampaigns } from "../test/lab/campaigns.ts";
 import { runArm64 } from "../test/node/arm64-run.ts";
 import { runLanes } from "../test/node/lanes-run.ts";
 import { runLeaderRestarts, runUpgrade } from "../test/node/rolling.ts";
@@ -212,6 +213,7 @@ const campaigns: readonly Campaign[] = [
   },
   ...volumeCampaigns(outcomeOf),
   ...backupCampaigns(outcomeOf),
+  ...labCampaigns(outcomeOf),
   {
     name: "arm64",
     means:

@@ -1,5 +1,5 @@
-# Three machines and a workstation, for secure-cluster.ci.test.ts. It runs as root in new network, mount
-# and PID namespaces, so everything ends with it. Each machine has its own network, /var/lib and users.
+# Three machines and a workstation, for secure-cluster.ci.test.ts and test/lab. It runs as root in new network,
+# mount and PID namespaces, so everything ends with it. Each machine has its own name, network, /var/lib and users.
 # `ssh` enters a machine, `useradd` adds to its users, and `systemctl` runs the commands of the unit file.
 set -euo pipefail
 mkdir bin machines
@@ -10,7 +10,7 @@ cat > bin/ssh <<'SCRIPT'
 export MACHINE=$MACHINES/${1#root@}
 shift
 exec env -u CAIRN_CLUSTER -u CAIRN_TOKEN -u CAIRN_CA \
-  nsenter --target "$(cat "$MACHINE.holder")" --net --mount bash -c "$*"
+  nsenter --target "$(cat "$MACHINE.holder")" --net --mount --uts bash -c "$*"
 SCRIPT
 cat > bin/systemctl <<'SCRIPT'
 #!/bin/bash
@@ -43,9 +43,12 @@ for host in alpha beta gamma; do
   number=$((number + 1))
   mkdir "machines/$host"
   cp /etc/passwd /etc/group "machines/$host"
-  unshare --net --mount sh -c "mount --bind machines/$host /var/lib &&
+  # Debian's installer gives a machine's own name a loopback address.
+  sed "s/.* $host$/127.0.1.1 $host/" hosts > "machines/$host/hosts"
+  unshare --net --mount --uts sh -c "mount --bind machines/$host /var/lib &&
+    hostname $host && mount --bind /var/lib/hosts /etc/hosts &&
     mount --bind /var/lib/passwd /etc/passwd && mount --bind /var/lib/group /etc/group &&
-    mount -t tmpfs none /etc/systemd/system && echo \$\$ > machines/$host.holder && exec sleep 600" &
+    mount -t tmpfs none /etc/systemd/system && echo \$\$ > machines/$host.holder && exec sleep infinity" &
   until [ -s "machines/$host.holder" ]; do kill -0 $!; sleep 0.02; done
   ip link add "$host" type veth peer name eth0 netns "$(cat "machines/$host.holder")"
   ip link set "$host" master switch up
