@@ -7,7 +7,6 @@
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { rm } from "node:fs/promises";
-import { join } from "node:path";
 import { eventually } from "../cluster/eventually.ts";
 import { Links } from "../node/links.ts";
 import {
@@ -19,12 +18,11 @@ import {
   statusOf,
   UpBench,
 } from "../node/up-bench.ts";
+import { buildChecker, KvClient, mustBeLinearizable, type Operation, pick } from "./kv-history.ts";
 
 const BUILD_MS_MAX = 300_000;
 const LIMIT_MS = 400_000;
 const OPERATIONS_MIN = 10_000;
-/** Few, so that clients meet; enough that unknown outcomes, which the judge must try everywhere, spread. */
-const KEYS = 12;
 const CLIENTS = 10;
 /** A node that is stopped answers nobody: longer than its requests' own limit of 5 s. */
 const ASK_MS = 8_000;
@@ -40,14 +38,11 @@ const PACE_MS = 60;
 let bench: UpBench;
 let ready: Ready;
 let links: Links;
+let checker: string;
 
 beforeAll(async () => {
   bench = await UpBench.open(COMPILED);
-  const go = Bun.spawn(
-    ["go", "build", "-o", join(bench.folder, "linearizable"), "./cmd/linearizable"],
-    { cwd: import.meta.dir, stderr: "inherit" },
-  );
-  expect(await go.exited).toBe(0);
+  checker = await buildChecker(bench.folder);
   const first = await bench.up("--no-merge");
   first.child.kill("SIGTERM");
   await first.child.exited;
@@ -60,106 +55,9 @@ afterAll(async () => {
   await rm(bench.folder, { recursive: true, force: true });
 });
 
-type Operation = {
-  readonly client: number;
-  readonly op: "get" | "put" | "cas" | "delete";
-  readonly key: string;
-  readonly value?: string;
-  readonly expected?: string | null;
-  readonly out?: string | null;
-  readonly failed?: boolean;
-  readonly call: number;
-  /** Null where nobody knows the outcome. */
-  readonly return: number | null;
-};
-type Seen = { readonly value: string; readonly version: number };
-
 const node = (at: number): ReadyNode => ready.nodes[at] as ReadyNode;
-const nowNs = (): number => Math.round(performance.now() * 1e6);
-const pick = (count: number): number => Math.floor(Math.random() * count);
-
-class Client {
-  private readonly number: number;
-  private readonly history: Operation[];
-  private readonly seen = new Map<string, Seen>();
-  private count = 0;
-
-  constructor(number: number, history: Operation[]) {
-    this.number = number;
-    this.history = history;
-  }
-
-  async once(): Promise<void> {
-    const key = `key-${pick(KEYS)}`;
-    const dice = Math.random();
-    const known = this.seen.get(key);
-    if (dice < 0.5) await this.get(key);
-    else if (dice < 0.8 || known === undefined) await this.write("put", key, {});
-    else if (dice < 0.95)
-      await this.write("cas", key, { "if-match": `"${known.version}"` }, known.value);
-    else await this.write("delete", key, {});
-  }
-
-  private async get(key: string): Promise<void> {
-    const call = nowNs();
-    const answer = await this.ask(key, { method: "GET" });
-    // a read that failed says nothing about the key
-    if (typeof answer === "string" || (answer.status !== 200 && answer.status !== 404)) return;
-    const out = answer.status === 200 ? answer.text : null;
-    this.history.push({ client: this.number, op: "get", key, out, call, return: nowNs() });
-    if (out !== null) this.seen.set(key, { value: out, version: answer.version });
-  }
-
-  private async write(
-    op: "put" | "cas" | "delete",
-    key: string,
-    headers: Record<string, string>,
-    expected: string | null = null,
-  ): Promise<void> {
-    const value = `${this.number}.${++this.count}`;
-    const call = nowNs();
-    const answer = await this.ask(
-      key,
-      op === "delete" ? { method: "DELETE" } : { method: "PUT", headers, body: value },
-    );
-    const done = { client: this.number, op, key, value, expected, call };
-    if (answer === "unheard") return;
-    if (answer === "unknown" || answer.code === "PAXOS_OUTCOME_UNKNOWN")
-      this.history.push({ ...done, return: null });
-    else if (answer.status === 412) this.history.push({ ...done, failed: true, return: nowNs() });
-    else if (answer.status < 300) {
-      this.history.push({ ...done, return: nowNs() });
-      if (op !== "delete") this.seen.set(key, { value, version: answer.version });
-    } else expect(answer.code).toBeOneOf(["PAXOS_NO_QUORUM", "NOT_READY"]); // surely not done
-  }
-
-  private async ask(
-    key: string,
-    init: RequestInit,
-  ): Promise<
-    "unheard" | "unknown" | { status: number; text: string; version: number; code: string }
-  > {
-    try {
-      const answer = await fetch(`${node(pick(3)).admin}/kv/${key}`, {
-        ...init,
-        signal: AbortSignal.timeout(ASK_MS),
-      });
-      const text = await answer.text();
-      const code =
-        answer.status === 503 ? (JSON.parse(text) as { error: { code: string } }).error.code : "";
-      return {
-        status: answer.status,
-        text,
-        version: Number(answer.headers.get("x-cairn-version")),
-        code,
-      };
-    } catch (error) {
-      return error instanceof Error && "code" in error && error.code === "ConnectionRefused"
-        ? "unheard"
-        : "unknown";
-    }
-  }
-}
+const askAnyNode = (path: string, init: RequestInit): Promise<Response> =>
+  fetch(`${node(pick(3)).admin}${path}`, { ...init, signal: AbortSignal.timeout(ASK_MS) });
 
 /** What befalls one node, until it is over. */
 const FAULT_KINDS: readonly ((at: number, pids: number[]) => Promise<void>)[] = [
@@ -239,7 +137,7 @@ test(
     let isOver = false;
     let paceMs = 0;
     const clients = Array.from({ length: CLIENTS }, async (_, number) => {
-      const client = new Client(number, history);
+      const client = new KvClient(number, history, askAnyNode);
       while (!isOver || history.length < OPERATIONS_MIN) {
         await client.once();
         await Bun.sleep(paceMs);
@@ -260,18 +158,7 @@ test(
       history.filter((each) => each.op !== "get" && each.return !== null).length,
     ).toBeGreaterThan(OPERATIONS_MIN / 10);
 
-    const judge = Bun.spawn([join(bench.folder, "linearizable")], {
-      stdin: new Blob([history.map((each) => `${JSON.stringify(each)}\n`).join("")]),
-      stdout: "pipe",
-      stderr: "pipe",
-    });
-    const [status, said, why] = await Promise.all([
-      judge.exited,
-      judge.stdout.text(),
-      judge.stderr.text(),
-    ]);
-    expect([status, why]).toEqual([0, ""]);
-    expect(JSON.parse(said)).toMatchObject({ operations: history.length, linearizable: true });
+    await mustBeLinearizable(checker, history);
 
     const applied = (): Promise<(number | undefined)[]> =>
       Promise.all(ready.nodes.map(async (each) => (await statusOf(each))?.paxos.applied));

@@ -1,13 +1,75 @@
-/** The campaigns that run in a lab. They need root, a C compiler, iproute2 and openssl. */
-import { runInLab } from "./run-in-lab.ts";
+/** The campaigns that run in a lab. They need root, a C compiler, Go, iproute2 and openssl. */
+import { mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { BINARY } from "../cli/run-cairn.ts";
+import { buildChecker } from "../interop/kv-history.ts";
+import { BOUNDS } from "./bounds.ts";
+import { type LabOptions, runInLab } from "./run-in-lab.ts";
 
 type Outcome = { readonly isOk: boolean; readonly says: readonly string[] };
 type Campaign = { name: string; means: string; run(words: readonly string[]): Promise<Outcome> };
 
+/** By default garbage stays for an hour, in which it could not be told from a leak. */
+const SOAK_SETTINGS = [
+  ["s3", "gcGraceMs = 60000"],
+  ["merge", "storageKeepMs = 120000"],
+] as const;
+
+/** The checker is built here, since a lab has no network from which Go could fetch modules. */
+async function runChecked(
+  script: string,
+  word: string,
+  options: LabOptions = {},
+): Promise<string[]> {
+  const folder = mkdtempSync(join(tmpdir(), "cairn-checker-"));
+  try {
+    await runInLab(join(import.meta.dir, script), [await buildChecker(folder), word], options);
+    return ["passed"];
+  } finally {
+    rmSync(folder, { recursive: true });
+  }
+}
+
 export function labCampaigns(
   outcomeOf: (run: Promise<readonly string[]>) => Promise<Outcome>,
 ): Campaign[] {
+  const bounds = Object.keys(BOUNDS);
   return [
+    {
+      name: "bounds",
+      means:
+        "service, failover and store sync at each bound of slow parts, in a lab (or: bounds NAME…)",
+      async run(names) {
+        if (!names.every((name) => bounds.includes(name)))
+          return { isOk: false, says: [`the bounds are ${bounds.join(", ")}`] };
+        const all = { isOk: true, says: [] as string[] };
+        for (const name of names.length > 0 ? names : bounds) {
+          const { isOk, says } = await outcomeOf(runChecked("bound-run.ts", name));
+          all.isOk &&= isOk;
+          all.says.push(`${name}: ${says}`);
+        }
+        return all;
+      },
+    },
+    {
+      name: "soak",
+      means: "an hour of checked load on all services, in a lab (or: soak MINUTES)",
+      async run([minutes = "60"]) {
+        if (!/^[1-9]\d*$/.test(minutes))
+          return { isOk: false, says: [`${minutes} is not a number of minutes`] };
+        return outcomeOf(runChecked("soak-run.ts", minutes, { settings: SOAK_SETTINGS }));
+      },
+    },
+    {
+      name: "lab-upgrade",
+      means: "a rolling upgrade under checked load, in a lab: lab-upgrade EARLIER-BINARY",
+      async run([binary]) {
+        if (binary === undefined)
+          return { isOk: false, says: ["name the earlier release's binary"] };
+        return outcomeOf(runChecked("upgrade-run.ts", BINARY, { binary }));
+      },
+    },
     {
       name: "lab",
       means:

@@ -55,6 +55,7 @@ do_flush() {
 
 do_cpu() {
   local group=$LAB_CGROUP-$node quota=max network=/proc/$(holder "$node")/ns/net process
+  [ "$1" != max ] || [ -d "$group" ] || return 0
   [ "$1" = max ] || quota=$((CPU_PERIOD_US * $1 / 100))
   mkdir -p "$group"
   if [ -e "$group/cpu.max" ]; then

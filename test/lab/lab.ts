@@ -28,6 +28,11 @@ export function variable(name: string): string {
   return value;
 }
 
+/** Prints a line with the time, by which it can be found in the nodes' logs. */
+export function say(text: string): void {
+  process.stdout.write(`${new Date().toISOString().slice(11, 19)} ${text}\n`);
+}
+
 /** Returns the command's output, and throws if it fails. */
 export async function must(...command: string[]): Promise<string> {
   const child = Bun.spawn(command, { stderr: "pipe" });
@@ -105,6 +110,22 @@ export const lab = {
       .admin(id, "/status", { signal: AbortSignal.timeout(STATUS_MS) })
       .then((answer) => (answer.ok ? (answer.json() as Promise<NodeStatus>) : null))
       .catch(() => null),
+
+  /** How often the mark has occurred on these nodes since they started. */
+  async marks(nodes: readonly LabNode[], mark: string): Promise<number> {
+    let count = 0;
+    for (const id of nodes) {
+      const metrics = await (await lab.admin(id, "/metrics")).text();
+      count += Number.parseFloat(metrics.split(`cairn_marks_total{mark="${mark}"}`)[1] ?? "0");
+    }
+    return count;
+  },
+
+  /** Waits until `cairn status` succeeds, and otherwise fails with its output. */
+  async healthy(): Promise<void> {
+    const status = (): Promise<string> => must("cairn", "status");
+    await awaitThat("health", () => status().catch(() => null)).catch(status);
+  },
 
   /** Waits until one of these nodes leads. */
   leader: (among: readonly LabNode[] = NODES): Promise<LabNode> =>

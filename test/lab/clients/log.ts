@@ -1,0 +1,66 @@
+/** A client that adds an entry to the log, waits until it is published, and reads it back. */
+import { strictEqual } from "node:assert";
+import { parseProof } from "../../../src/engine/log/format/proof-file.ts";
+import { TILE_WIDTH, tilePath } from "../../../src/engine/log/format/tile.ts";
+import { type LabNode, lab, variable } from "../lab.ts";
+import { ask, type LoadClient, REQUEST_MS, Unserved } from "./client.ts";
+
+const POLL_MS = 500;
+
+/** Every entry that has a receipt, with its index once that has been published. */
+export type Promised = Map<string, number | null>;
+
+export function logClient(via: LabNode, promised: Promised): LoadClient {
+  const url = `https://${lab.address(via, "log")}/log`;
+  const headers = { authorization: `Bearer ${variable("LAB_LOG_TOKEN")}` };
+
+  async function get(path: string): Promise<Buffer> {
+    const body = await ask(`${url}/${path}`);
+    if (body === null) throw new Error(`${url}/${path} is missing`);
+    return body;
+  }
+
+  async function entriesFrom(first: number): Promise<string[]> {
+    const size = Number(String(await get("checkpoint")).split("\n")[1]);
+    const entries: string[] = [];
+    for (let tile = Math.floor(first / TILE_WIDTH); tile * TILE_WIDTH < size; tile++) {
+      let bundle = await get(
+        tilePath("entries", tile, Math.min(TILE_WIDTH, size - tile * TILE_WIDTH)),
+      );
+      while (bundle.length > 0) {
+        const end = 2 + bundle.readUInt16BE();
+        entries.push(bundle.toString("utf8", 2, end));
+        bundle = bundle.subarray(end);
+      }
+    }
+    return entries.slice(first % TILE_WIDTH);
+  }
+
+  async function awaitIndex(entry: string): Promise<number> {
+    for (const endMs = performance.now() + REQUEST_MS; performance.now() < endMs; ) {
+      const proof = await ask(`${url}/proof?hash=${Bun.SHA256.hash(`\0${entry}`, "hex")}`);
+      if (proof !== null) return parseProof(String(proof)).index;
+      await Bun.sleep(POLL_MS);
+    }
+    throw new Unserved(`entry ${entry} has a receipt, and is not published after ${REQUEST_MS} ms`);
+  }
+
+  return {
+    async round() {
+      const entry = crypto.randomUUID();
+      await ask(`${url}/add`, { method: "POST", headers, body: entry });
+      promised.set(entry, null);
+      const index = await awaitIndex(entry);
+      promised.set(entry, index);
+      strictEqual((await entriesFrom(index))[0], entry, `entry ${index} is not ${entry}`);
+    },
+    async readAll() {
+      for (const [entry, index] of promised)
+        promised.set(entry, index ?? (await awaitIndex(entry)));
+      const entries = await entriesFrom(0);
+      for (const [entry, index] of promised)
+        strictEqual(entries[index!], entry, `entry ${index} is not ${entry}`);
+      strictEqual(new Set(entries).size, entries.length, "an entry is in the log twice");
+    },
+  };
+}
