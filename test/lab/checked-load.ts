@@ -132,6 +132,7 @@ export class CheckedLoad {
 
   private async run(worker: Worker, pauseMs: number): Promise<void> {
     while (!this.isStopped) {
+      if (this.down.has(worker.via)) worker.client.close?.();
       const isServed = !this.down.has(worker.via) && (await this.round(worker));
       await Bun.sleep(isServed ? 2 * Math.random() * pauseMs : RETRY_MS);
     }
