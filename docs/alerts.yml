@@ -28,6 +28,32 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "S3 has chunks with too few copies."
+      - alert: CairnDiskSlow
+        expr: min by (job, node, name) (cairn_cluster_slow_part_seconds{kind="disk"})
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "A flush of {{ $labels.name }} on {{ $labels.node }} takes {{ $value | humanizeDuration }}."
+      # This limit is the tested bound. Lower it if all nodes are at one site.
+      - alert: CairnLinkSlow
+        expr: min by (job, node, name) (cairn_cluster_slow_part_seconds{kind="link"}) > 0.2
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "A round trip between {{ $labels.node }} and {{ $labels.name }} takes {{ $value | humanizeDuration }}."
+      - alert: CairnNodeShortOfCpu
+        expr: min by (job, node) (cairn_cluster_slow_part_seconds{kind="cpu"})
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.node }} is short of CPU time."
+      # An election raises the epoch by two.
+      - alert: CairnElectionsFrequent
+        expr: min by (job) (delta(cairn_paxos_epoch[1h])) / 2 > 10
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The cluster has held over ten elections in an hour. Run `cairn doctor`."
       # These two suit a nightly backup. Remove the second for a cluster that needs no backups.
       - alert: CairnBackupOverdue
         expr: min by (job) (cairn_backup_age_seconds) > 36 * 3600
@@ -90,6 +116,12 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} has not ended a scrub of its {{ $labels.part }} in 30 days."
+      # This rule needs 14 days of history. Prometheus keeps 15 by default.
+      - alert: CairnFirstScrubOverdue
+        expr: cairn_scrub_completed == 0 and cairn_scrub_completed offset 14d == 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has not ended the first scrub of its {{ $labels.part }} in 14 days."
       - alert: CairnDiskFilling
         expr: cairn_disk_free_bytes / cairn_disk_size_bytes < 0.15
         for: 10m

@@ -37,10 +37,14 @@ function parseTranscript(text: string): Stanza[] {
     });
 }
 
+/** `status` and `doctor` name slow parts if the machine that runs the tests stays busy. */
+export const withoutSlowParts = (text: string): string =>
+  text.replace(/^slow: .*\n( {2}fix: .*\n\n)?/gm, "");
+
 export function formatEnd({ stdout, stderr, status }: Ended): string[] {
   const lines = (text: string): string[] =>
     text === "" ? [] : text.replace(/\n$/, "").split("\n");
-  const shown = lines(stdout).map((line) => (line === "" ? "." : line));
+  const shown = lines(withoutSlowParts(stdout)).map((line) => (line === "" ? "." : line));
   return [
     ...shown,
     ...lines(stderr).map((line) => `! ${line}`),

@@ -8,7 +8,7 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { fencedBlocks, MANUAL_ROOT, ROOT, readPages } from "../../scripts/docs/pages.ts";
 import { emptyFolder, shell } from "../cli/run-cairn.ts";
-import { keepFitting } from "../cli/transcript.ts";
+import { keepFitting, withoutSlowParts } from "../cli/transcript.ts";
 
 type Step = { readonly command: string; readonly output: readonly string[]; readonly ok: boolean };
 
@@ -45,7 +45,7 @@ async function play(steps: readonly Step[], up: string | undefined): Promise<Ste
   });
   const parts = stdout.split(SEPARATOR);
   return steps.map(({ command, output }, index) => {
-    const text = parts[2 * index] ?? "";
+    const text = withoutSlowParts(parts[2 * index] ?? "");
     const printed = (
       command.includes("cairn backup") ? text.replace(PROGRESS, "") : text
     ).trimEnd();

@@ -9,8 +9,8 @@ import { tool } from "../volume/volume-cluster.ts";
 
 const RULES = join(import.meta.dir, "../../docs/alerts.yml");
 const DASHBOARD = join(import.meta.dir, "../../scripts/chart/files/dashboard.json");
-const RULE_TESTS = ["alerts.test.yml", "backup-alerts.test.yml"].map((name) =>
-  join(import.meta.dir, name),
+const RULE_TESTS = ["alerts.test.yml", "backup-alerts.test.yml", "slow-alerts.test.yml"].map(
+  (name) => join(import.meta.dir, name),
 );
 const promtoolTest = test.skipIf(Bun.which("promtool") === null);
 const namesIn = (path: string, pattern: RegExp): string[] =>
@@ -42,7 +42,10 @@ promtoolTest(
     const absentOf = (path: string): string[] =>
       namesIn(path, /cairn_\w+/g).filter((name) => !new RegExp(`^${name}[ {]`, "m").test(metrics));
     // It has no backup, no TLS, no data disks and no witnesses.
-    expect(absentOf(RULES)).toEqual([
+    // It has a slow part only on a busy machine.
+    const slow = "cairn_cluster_slow_part_seconds";
+    expect(metrics).toContain(`# TYPE ${slow} gauge`);
+    expect(absentOf(RULES).filter((name) => name !== slow)).toEqual([
       "cairn_backup_age_seconds",
       "cairn_certificate_expiry_timestamp_seconds",
       "cairn_data_disk_free_inodes",

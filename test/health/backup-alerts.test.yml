@@ -28,3 +28,14 @@ tests:
         exp_samples:
           - { labels: '{alertname="CairnBackupOverdue",job="stopped"}', value: 1 }
           - { labels: '{alertname="CairnBackupMissing",job="never"}', value: 1 }
+  - name: a first scrub that never ends, one that took a week, and one that has just begun
+    interval: 1h
+    input_series:
+      - { series: 'cairn_scrub_completed{job="never"}', values: 0+0x100 _x3 0+0x240 }
+      - { series: 'cairn_scrub_completed{job="week"}', values: 0+0x170 1+0x170 }
+      - { series: 'cairn_scrub_completed{job="new"}', values: _x300 0+0x40 }
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 338h
+        exp_samples:
+          - { labels: '{alertname="CairnFirstScrubOverdue",job="never"}', value: 1 }

@@ -296,7 +296,7 @@ test("a node whose disk is stalled counts towards no quorum", async () => {
     node: { members: [], self: { name: "c" }, merge: {} },
     disk: { snapshot },
     replica,
-    s3: { lastCollect: null },
+    s3: { lastCollect: null, roundTripMs: () => ({}) },
     events,
     stalls: new StallWatch(events),
   } as unknown as SamplerOptions);

@@ -73,3 +73,22 @@ test("a stop waits for a slow disk as long as it takes, and for a stalled one br
   jest.advanceTimersByTime(16_000);
   await stop;
 });
+
+test("flushes are timed for each disk, also one that has not returned", async () => {
+  const { watch, store, volumes, chunks } = watched();
+  volumes.during(FLUSH, never());
+  for (let round = 0; round < 20; round++) {
+    const { promise, resolve } = Promise.withResolvers<void>();
+    store.during(FLUSH, promise);
+    for (const disk of [store, chunks]) disk.during(TRANSFER, promise);
+    jest.advanceTimersByTime(750);
+    resolve();
+    await promise;
+  }
+  jest.advanceTimersByTime(BEAT_MS);
+  expect(watch.timings()).toEqual({
+    flushMs: { store: 750 },
+    openFlushMs: { store: 0, volumes: 15_000, chunks: 0 },
+    timerDelayMs: 0,
+  });
+});

@@ -8,7 +8,13 @@ import { escapeLine } from "../../engine/base/text.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
 import { wholeCluster } from "../../engine/client/discover.ts";
 import type { Survey } from "../../engine/health/machines.ts";
-import { AWAITS_FINALIZE, type Finding, unevenVotes } from "../../engine/health/overview.ts";
+import {
+  AWAITS_FINALIZE,
+  type Finding,
+  type SlowPart,
+  slowAdvice,
+  unevenVotes,
+} from "../../engine/health/overview.ts";
 import { command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 
@@ -25,13 +31,15 @@ type Report = {
   readonly findings: readonly Finding[];
   /** It is no finding, because an operator may wait on purpose. */
   readonly awaitsFinalize: boolean;
+  /** These are no findings either, because the cluster works. */
+  readonly slow: readonly SlowPart[];
 };
 
 export const doctor = command({
   name: "doctor",
   summary: "Check the nodes and their machines, and say what to fix",
   details:
-    "Reports every problem that `cairn status` lists. Also checks the links between each pair of nodes, clocks, versions, descriptor limits, key file modes, quorum margins and unprotected ports.\nExits with 0 if it finds nothing, and 8 otherwise. A read-only token is enough.",
+    "Reports every problem that `cairn status` lists. Also checks the links between each pair of nodes, clocks, versions, descriptor limits, key file modes, quorum margins and unprotected ports. Names slow disks, links and nodes, which are not findings.\nExits with 0 if it finds nothing, and 8 otherwise. A read-only token is enough.",
   args: [],
   options: [],
   errors: ["NOT_FOUND"],
@@ -69,6 +77,7 @@ async function examine(
       quorums: [],
       findings,
       awaitsFinalize: false,
+      slow: [],
       unsure: [],
     };
   }
@@ -96,11 +105,12 @@ async function examine(
     quorums: health.quorums.map(plainQuorum),
     findings,
     awaitsFinalize: health.overview.awaitsFinalize,
+    slow: health.overview.slow,
   };
 }
 
 function reportText(
-  { nodes, checks, quorums, findings, awaitsFinalize }: Report,
+  { nodes, checks, quorums, findings, awaitsFinalize, slow }: Report,
   unsure: readonly string[],
 ): string {
   const rows = checks.map((name) => {
@@ -120,6 +130,7 @@ function reportText(
         .map(escapeLine)
         .join("\n"),
     ),
+    ...slow.map((part) => slowAdvice(part).map(escapeLine).join("\n")),
     ...(awaitsFinalize ? [AWAITS_FINALIZE] : []),
     nodes.length === 0 ? "no node answered" : escapeLine(`checked ${nodes.join(", ")}`),
   ];

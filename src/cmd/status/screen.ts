@@ -10,6 +10,7 @@ import {
   backupAge,
   reservedText,
   roughDuration,
+  slowLine,
   ZONE_SERVICES,
 } from "../../engine/health/overview.ts";
 import { formatTable } from "../cli/table.ts";
@@ -53,6 +54,7 @@ export function statusLines(overview: OverviewAnswer): string[] {
         ]
       : []),
     ...(overview.reserved ? [escapeLine(reservedText(overview.reserved))] : []),
+    ...(overview.slow ?? []).map((part) => escapeLine(slowLine(part))),
     ...(problems.length === 0 ? [] : ["", "PROBLEMS"]),
     ...problems.map((problem) => `- ${escapeLine(problem)}`),
   ];

@@ -67,7 +67,8 @@ async function poll(cluster: ClientCluster, timeoutMs: number): Promise<Polled> 
     const overview = await overviewOf(cluster, timeoutMs);
     const lines = statusLines(overview);
     const { state, services, problems, nodes } = overview;
-    const shown = [state, services, problems, nodes.map((node) => node.state)];
+    const slow = overview.slow?.map(({ kind, node, name }) => [kind, node, name]);
+    const shown = [state, services, problems, slow, nodes.map((node) => node.state)];
     // A block that is taller than the terminal cannot be redrawn.
     const fitting = lines.slice(0, (process.stdout.rows || lines.length + 1) - 1);
     return {

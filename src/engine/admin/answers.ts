@@ -135,6 +135,16 @@ export const dataDisk = {
 
 export const reservation = { id: text, run: text };
 
+/** A disk goes by `store`, `chunks`, `volumes` or its path. What has no recent figure is left out. */
+const timings = {
+  flushMs: byName(number),
+  /** The time for which a flush has been open while none has ended. */
+  openFlushMs: byName(number),
+  roundTripMs: byName(number),
+  timerDelayMs: orNull(number),
+};
+export type Timings = Read<typeof timings>;
+
 export const nodeStatus = {
   id: text,
   cluster: text,
@@ -186,6 +196,8 @@ export const nodeStatus = {
   fingerprint: optional(text),
   /** Whether it runs the merge loop when it is the primary. Releases up to 0.5.0 leave it out. */
   runsMerge: optional(flag),
+  /** They leave this out too. */
+  timings: optional(timings),
 };
 export type NodeStatus = Read<typeof nodeStatus>;
 
@@ -228,6 +240,7 @@ export const overview = {
   scrubAgesMs: optional(byName(orNull(number))),
   awaitsFinalize: optional(flag),
   fewMirrors: optional(texts),
+  slow: optional(list({ kind: text, node: text, name: orNull(text), text })),
   reserved: optional(orNull(text)),
   zones: optional(
     list({

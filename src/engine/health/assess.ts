@@ -45,6 +45,7 @@ import {
 import { refillText } from "./refill.ts";
 import type { Gathered, S3Counts } from "./reports.ts";
 import { signingOf } from "./signing.ts";
+import { slowParts } from "./slow-parts.ts";
 import { unfinishedProblems } from "./unfinished.ts";
 import { zonesOf } from "./zones.ts";
 
@@ -112,6 +113,7 @@ export function examine(gathered: Gathered, time: Date): Assessment {
       s3: brief(verdicts.s3),
     },
     problems: problems.map(({ text }) => text),
+    slow: slowParts(nodes),
     nodes: nodes.map(
       ({ status: _status, metrics: _metrics, events: _events, gap: _gap, ...node }) => node,
     ),

@@ -64,6 +64,21 @@ export type Finding = {
   readonly fix: string;
 };
 
+export type SlowPart = {
+  readonly kind: "disk" | "link" | "cpu";
+  readonly node: string;
+  /** The disk's folder or path, or the node at the link's other end. */
+  readonly name: string | null;
+  /** The flush time, the round trip, or the delay of the node's timers. */
+  readonly ms: number;
+  readonly text: string;
+  readonly fix: string;
+};
+
+export const slowLine = ({ text }: Pick<SlowPart, "text">): string => `slow: ${text}`;
+
+export const slowAdvice = (part: SlowPart): string[] => [slowLine(part), `  fix: ${part.fix}`];
+
 export type Quorum = {
   readonly name: string;
   readonly members: readonly string[];
@@ -91,6 +106,8 @@ export type Overview = {
     Record<Service, { readonly state: ServiceState; readonly summary: string }>
   >;
   readonly problems: readonly string[];
+  /** Slow parts are not problems, and change no state. */
+  readonly slow: readonly SlowPart[];
   readonly nodes: readonly NodeOverview[];
   /** Of Paxos, the log and S3. */
   readonly quorums: readonly Quorum[];

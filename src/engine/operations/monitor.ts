@@ -2,6 +2,7 @@
  * The facts about a node that need a clock: whether entries have waited too long for the merge, or
  * versions for the disk. A driver calls `sample` twice a second.
  */
+
 import type { Snapshot } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
@@ -9,6 +10,7 @@ import { type Signing, STALLED_MS, signingOf } from "../health/signing.ts";
 import { gauge, METRICS, type Metric } from "../http/metrics.ts";
 import { logStatus } from "../log/api/status.ts";
 import type { MergeConfig } from "../log/merge/config.ts";
+import { ROUND_FLUSHES } from "../log/merge/promotion/failover.ts";
 import { readCounters } from "../log/merge/storage/state.ts";
 import type { ReplicaView } from "./replica-view.ts";
 
@@ -33,7 +35,11 @@ export class Stall {
   }
 
   isStalledAt(point: string | null, upMs: number): boolean {
-    return point !== null && point === this.point && upMs - this.sinceMs >= this.limitMs;
+    return this.stoodMs(point, upMs) >= this.limitMs;
+  }
+
+  stoodMs(point: string | null, upMs: number): number {
+    return point !== null && point === this.point ? upMs - this.sinceMs : 0;
   }
 }
 
@@ -43,7 +49,7 @@ export type MonitorParts = {
   /** The members in the node's settings. */
   configured(): readonly NodeId[];
   read<T>(work: (snap: Snapshot) => T): T;
-  /** Whether the member's chunk store failed to answer when it was last asked. */
+  /** Whether the member's chunk store did not answer its last ping. */
   isDown(member: NodeId): boolean;
   /** Whether calls on the store's files do not finish. */
   isStoreStalled(): boolean;
@@ -106,7 +112,7 @@ export class Monitor {
       ),
       gauge(
         METRICS.logStalled,
-        "1 while entries have waited for 15 seconds without any being signed.",
+        "1 while entries have waited for 15 seconds, or longer on a slow disk, without any being signed.",
         log?.isStalled === true,
       ),
       gauge(
@@ -147,7 +153,9 @@ export class Monitor {
       const isWaiting =
         nextSeq > settledSeq || (merge !== undefined && orderSize > (signedSize ?? 0));
       const point = isWaiting ? `${settledSeq} ${signedSize}` : null;
-      const isStalled = this.mergeStall.isStalledAt(point, upMs);
+      const roundMs = ROUND_FLUSHES * this.parts.replica.facts().flushMs;
+      const isStalled =
+        this.mergeStall.isStalledAt(point, upMs) && this.mergeStall.stoodMs(point, upMs) >= roundMs;
       const signing = signingOf({
         ...config,
         down,

@@ -3,7 +3,7 @@
  * (docs/http-api.md). Each driver adds the facts of its machine. Nothing here changes the cluster.
  */
 
-import type { nodeStatus } from "../admin/answers.ts";
+import type { nodeStatus, Timings } from "../admin/answers.ts";
 import type { Sent } from "../admin/shape.ts";
 import type { NodeId } from "../base/ids.ts";
 import { type Unfinished, unfinishedIn } from "../health/unfinished.ts";
@@ -11,7 +11,7 @@ import { type Host, within } from "../host/host.ts";
 import { lastOf, type Task } from "../host/task.ts";
 import type { Damage, Health } from "../http/health.ts";
 import type { Metric } from "../http/metrics.ts";
-import { gauge, METRICS } from "../http/metrics.ts";
+import { gauge, METRICS, metric } from "../http/metrics.ts";
 import { mustBe } from "../kv/api/routes.ts";
 import type { LogStatus, MergeStatus } from "../log/api/status.ts";
 import { isNonVoter, leavingOf, nonVotersOf, placesOf } from "../paxos/cluster-map.ts";
@@ -176,6 +176,34 @@ export const damagedMetric = (damage: readonly Pick<Damage, "part">[]): Metric =
     value: Number(damage.some((each) => each.part === part)),
   })),
 });
+
+export function timingMetrics({ flushMs, openFlushMs, roundTripMs }: Timings): Metric[] {
+  const by = (label: string, times: Timings["flushMs"]): Metric["samples"] =>
+    Object.entries(times).map(([name, ms]) => ({
+      labels: { [label]: name },
+      value: Math.round(ms * 1_000) / 1e6,
+    }));
+  return [
+    metric(
+      "gauge",
+      "cairn_disk_flush_seconds",
+      "The usual time of a flush in the last minute.",
+      by("disk", flushMs),
+    ),
+    metric(
+      "gauge",
+      "cairn_disk_open_flush_seconds",
+      "For how long a flush has not returned.",
+      by("disk", openFlushMs),
+    ),
+    metric(
+      "gauge",
+      "cairn_peer_round_trip_seconds",
+      "The usual time of a ping in the last minute.",
+      by("peer", roundTripMs),
+    ),
+  ];
+}
 
 const witnessMetrics = ({ witnesses, withheld }: MergeStatus): readonly Metric[] => [
   gauge(

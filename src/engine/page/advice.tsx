@@ -4,7 +4,13 @@
  */
 import type { JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
-import { AWAITS_FINALIZE, type Finding, type Overview, reservedText } from "../health/overview.ts";
+import {
+  AWAITS_FINALIZE,
+  type Finding,
+  type Overview,
+  reservedText,
+  slowLine,
+} from "../health/overview.ts";
 import { ask } from "./feed.ts";
 import { Panel } from "./panels.tsx";
 
@@ -53,10 +59,11 @@ export function Problems({ overview }: Pick<Props, "overview">): JSX.Element | n
 
 export function Advice(props: Props): JSX.Element | null {
   const findings = useFindings(props);
-  const { awaitsFinalize, reserved } = props.overview;
+  const { awaitsFinalize, reserved, slow } = props.overview;
   const notes = [
     ...(awaitsFinalize ? [AWAITS_FINALIZE] : []),
     ...(reserved === null ? [] : [reservedText(reserved)]),
+    ...slow.map((part) => `${slowLine(part)}; ${part.fix}`),
   ];
   if (findings.length + notes.length === 0) return null;
   return (

@@ -3,9 +3,25 @@ import type { Mutant } from "../mutant.ts";
 
 const FILE = "health/overview";
 const WHOLE_NODES = "operations/whole-nodes";
+const SLOW = "health/slow-parts";
 const MISSING = [FILE, "a missing report is no good news"] as const;
 
 export const healthMutants: readonly Mutant[] = [
+  {
+    name: "health.slow-after-a-hiccup",
+    test: [SLOW, "a hiccup never"],
+    edits: [["const HICCUP_PERIODS = «2»", "0"]],
+  },
+  {
+    name: "health.slow-cpu-blames-others",
+    test: [SLOW, "is not blamed"],
+    edits: [["const TIMER_DELAY_FACTOR = «10»", "0"]],
+  },
+  {
+    name: "health.slow-log-is-stalled",
+    test: [SLOW, "entries may wait longer"],
+    edits: [["stoodMs(point, upMs) >= «roundMs»", "0"]],
+  },
   {
     name: "health.leader-is-enough",
     area: "node",

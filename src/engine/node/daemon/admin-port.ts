@@ -182,6 +182,7 @@ export function adminView(parts: AdminParts): AdminView {
       knowsUnfinished: true,
       reserved: parts.isClosing ? null : (parts.reservations?.status() ?? null),
       scrubAgesMs: parts.isClosing ? {} : (parts.scrubs?.agesMs() ?? {}),
+      timings: parts.sampler?.timings(),
       fingerprint: fingerprintOf(config.node),
     }),
     revisions: () => open(parts.etcd).store,

@@ -2,9 +2,11 @@
  * Samples a running node's state twice a second, for its metrics and its event log.
  */
 
+import type { Timings } from "../../admin/answers.ts";
 import type { Metric } from "../../http/metrics.ts";
 import { missingOf } from "../../operations/missing.ts";
 import { Monitor, SAMPLE_EVERY_MS } from "../../operations/monitor.ts";
+import { timingMetrics } from "../../operations/report.ts";
 import type { NodeConfig } from "../config/config.ts";
 import { Changes } from "../events/changes.ts";
 import type { EventLog } from "../events/event-log.ts";
@@ -63,7 +65,16 @@ export class Sampler {
 
   metrics(): readonly Metric[] {
     this.sample();
-    return [...this.monitor.metrics(this.uptimeMs), ...this.options.stalls.metrics()];
+    return [
+      ...this.monitor.metrics(this.uptimeMs),
+      ...this.options.stalls.metrics(),
+      ...timingMetrics(this.timings()),
+    ];
+  }
+
+  timings(): Timings {
+    const { stalls, s3 } = this.options;
+    return { ...stalls.timings(), roundTripMs: s3.roundTripMs() };
   }
 
   private get uptimeMs(): number {

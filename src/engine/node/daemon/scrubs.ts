@@ -66,11 +66,20 @@ export class Scrubs {
   }
 
   metrics(): Metric[] {
-    const samples = Object.entries(this.agesMs()).flatMap(([part, ageMs]) =>
+    const ages = Object.entries(this.agesMs());
+    const samples = ages.flatMap(([part, ageMs]) =>
       ageMs === null ? [] : { labels: { part }, value: Math.floor(ageMs / 1_000) },
     );
     const help = "Time since the last complete scrub of this part ended.";
-    return [metric("gauge", "cairn_scrub_age_seconds", help, samples)];
+    return [
+      metric("gauge", "cairn_scrub_age_seconds", help, samples),
+      metric(
+        "gauge",
+        "cairn_scrub_completed",
+        "0 until the first complete scrub of this part has ended.",
+        ages.map(([part, ageMs]) => ({ labels: { part }, value: Number(ageMs !== null) })),
+      ),
+    ];
   }
 
   close(): void {

@@ -1,14 +1,17 @@
 /**
  * Notices what holds a node up: a disk on which calls are open and none ends, and a main thread whose
  * timers are late. It counts its own checks and not the time, so a paused process blames no disk.
+ * It also keeps the recent times of flushes and timers.
  */
 
+import type { Timings } from "../../admin/answers.ts";
+import { RecentTimes, TimesByName } from "../../base/recent-times.ts";
 import type { Missing } from "../../http/health.ts";
 import { gauge, METRICS, type Metric, metric } from "../../http/metrics.ts";
 import { stalledStoreSteps } from "../../operations/missing.ts";
 import type { EventLog } from "../events/event-log.ts";
 import { BEAT_MS, repeatEvery } from "../os/beat.ts";
-import { Activity, type Counts, KINDS, type Kind, newCounts } from "../store/activity.ts";
+import { Activity, type Counts, FLUSH, KINDS, type Kind, newCounts } from "../store/activity.ts";
 
 const CHECK_MS = BEAT_MS;
 const STALLED_MS = 10_000;
@@ -32,6 +35,8 @@ export class StallWatch {
   private readonly events: EventLog;
   private readonly watched: Watched[] = [];
   private readonly endChecks: () => void;
+  private readonly flushes = new TimesByName();
+  private readonly timerDelays = new RecentTimes();
   private stalled: readonly Watched[] = [];
   private checkedMs = performance.now();
   private delay = { period: 0, maxMs: 0, earlierMaxMs: 0, totalMs: 0 };
@@ -56,6 +61,18 @@ export class StallWatch {
 
   missing(): Missing[] {
     return stalledStoreSteps(this.isStalled("store"));
+  }
+
+  timings(): Omit<Timings, "roundTripMs"> {
+    const openFlushMs: Record<string, number> = {};
+    for (const { folder, kind, checkCount } of this.watched)
+      if (kind === FLUSH)
+        openFlushMs[folder] = Math.max(openFlushMs[folder] ?? 0, checkCount * CHECK_MS);
+    return {
+      flushMs: this.flushes.usualMs(this.checkedMs),
+      openFlushMs,
+      timerDelayMs: this.timerDelays.usualMs(this.checkedMs),
+    };
   }
 
   metrics(): Metric[] {
@@ -108,6 +125,9 @@ export class StallWatch {
       const progress = each.activity.progressOf(each.kind);
       each.checkCount = progress !== null && progress === each.progress ? each.checkCount + 1 : 0;
       each.progress = progress;
+      const ended = each.kind === FLUSH ? each.activity.takeFlushes() : null;
+      if (ended !== null)
+        this.flushes.of(each.folder).record(ended.totalMs, this.checkedMs, ended.count);
     }
     const stuck = this.watched.filter(({ checkCount }) => checkCount * CHECK_MS >= STALLED_MS);
     if (stuck.length + this.stalled.length === 0) return;
@@ -128,5 +148,6 @@ export class StallWatch {
     this.checkedMs = nowMs;
     delay.maxMs = Math.max(delay.maxMs, lateMs);
     delay.totalMs += lateMs;
+    this.timerDelays.record(lateMs, nowMs);
   }
 }

@@ -18,7 +18,7 @@ import type { StallWatch } from "../daemon/stall-watch.ts";
 import type { EventLog } from "../events/event-log.ts";
 import type { DiskUse } from "../host/lane-disks.ts";
 import { repeatEvery } from "../os/beat.ts";
-import { Activity, type Counts, FLUSH } from "../store/activity.ts";
+import { Activity, type Counts, FLUSH, TRANSFER } from "../store/activity.ts";
 import { REAL_CLOCK } from "../task-ports.ts";
 import { createMark, MARK_FILE, readKnown, writeKnown } from "./marks.ts";
 import { draftsIn, holdsData, look, PROBE_FILE, probe, unlessFull } from "./sight.ts";
@@ -51,13 +51,16 @@ export class DataDisks extends DiskSet {
       look: (place, isKnown) => taskOf(look(nodeDir, place, isKnown)),
       writeMark: ({ dir }, mark, isDamaged) => taskOf(createMark(dir, mark, isDamaged)),
       removeMark: ({ dir }) => taskOf(removeMark(dir)),
-      probe: (place) => taskOf(probe(place).catch(unlessFull)),
+      probe: (place) =>
+        taskOf(
+          new Activity(this.countsOf("main", place)).during(FLUSH, probe(place).catch(unlessFull)),
+        ),
       holdsData: (place) => taskOf(holdsData(place)),
       draftsIn: (place) => taskOf(draftsIn(place)),
       removeDraft: (_, path) => taskOf(rm(path, { force: true })),
       saveKnown: (disks) => taskOf(writeKnown(nodeDir, disks)),
       watched: (place, call) =>
-        taskOf(new Activity(this.countsOf("main", place)).during(FLUSH, promised(call))),
+        taskOf(new Activity(this.countsOf("main", place)).during(TRANSFER, promised(call))),
       isStalled: (place) => stalls.isStalled(labelOf(place)),
     });
     this.stalls = stalls;

@@ -18,6 +18,7 @@ export const overviewMetrics = ({
   state,
   services,
   problems,
+  slow,
   nodes,
   quorums,
   s3,
@@ -57,6 +58,15 @@ export const overviewMetrics = ({
     type: "gauge",
     help: "1 while the other nodes reach this one.",
     samples: nodes.map(({ id, isReached }) => ({ labels: { node: id }, value: Number(isReached) })),
+  },
+  {
+    name: "cairn_cluster_slow_part_seconds",
+    type: "gauge",
+    help: "The flush time, round trip or timer delay of each part that `cairn status` calls slow.",
+    samples: slow.map(({ kind, node, name, ms }) => ({
+      labels: { kind, node, name: name ?? "" },
+      value: Math.round(ms) / 1_000,
+    })),
   },
   {
     name: "cairn_cluster_quorum_margin",

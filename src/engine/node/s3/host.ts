@@ -261,9 +261,13 @@ export class S3Host {
       : s3Metrics(table, gateway, server !== null, this.hooks.health().ready);
   }
 
-  /** Whether the member's chunk store failed to answer when it was last asked. */
+  /** Whether the member's chunk store did not answer its last ping. */
   isDown(member: NodeId): boolean {
-    return this.table?.placement.isDown(member) === true;
+    return this.table?.placement.silent.has(member) === true;
+  }
+
+  roundTripMs(): Record<string, number> {
+    return this.table?.placement.roundTrips.usualMs(this.table.ports.upMs()) ?? {};
   }
 
   /** The members that do not answer a ping now. A store without room answers too. */

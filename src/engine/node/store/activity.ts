@@ -10,14 +10,16 @@ export const TRANSFER = 2;
 export const KINDS = [BLOCKING, FLUSH, TRANSFER] as const;
 export type Kind = (typeof KINDS)[number];
 
-/** For each kind, the calls that have begun and those that have ended. */
+/** For each kind, the calls that have begun and those that have ended. The time of all flushes follows. */
 export type Counts = Int32Array;
+const FLUSH_US = 2 * KINDS.length;
 
 export const newCounts = (): Counts =>
-  new Int32Array(new SharedArrayBuffer(2 * KINDS.length * Int32Array.BYTES_PER_ELEMENT));
+  new Int32Array(new SharedArrayBuffer((FLUSH_US + 1) * Int32Array.BYTES_PER_ELEMENT));
 
 export class Activity {
   private readonly counts: Counts;
+  private taken = { count: 0, us: 0 };
 
   constructor(counts: Counts = newCounts()) {
     this.counts = counts;
@@ -33,10 +35,24 @@ export class Activity {
   }
 
   during<T>(kind: Kind, call: Promise<T>): Promise<T> {
-    const end = (): void => void Atomics.add(this.counts, 2 * kind + 1, 1);
+    const beganMs = performance.now();
+    const end = (): void => {
+      if (kind === FLUSH) Atomics.add(this.counts, FLUSH_US, 1_000 * (performance.now() - beganMs));
+      Atomics.add(this.counts, 2 * kind + 1, 1);
+    };
     Atomics.add(this.counts, 2 * kind, 1);
     call.then(end, end);
     return call;
+  }
+
+  /** Returns the flushes that have ended since the last call, or null. The counts wrap around. */
+  takeFlushes(): { readonly count: number; readonly totalMs: number } | null {
+    const { counts, taken } = this;
+    const count = Atomics.load(counts, 2 * FLUSH + 1);
+    if (count === taken.count) return null;
+    const us = Atomics.load(counts, FLUSH_US);
+    this.taken = { count, us };
+    return { count: (count - taken.count) >>> 0, totalMs: ((us - taken.us) >>> 0) / 1_000 };
   }
 
   /** How many calls of this kind have ended, or null if none is open. */

@@ -3,7 +3,9 @@
  * rendezvous hash of its ID and the node names, weighted by capacity and spread over the zones. It
  * only picks targets: the nodes that acknowledged are recorded in the chunk's row, and readers use that row.
  */
+
 import type { NodeId } from "../../base/ids.ts";
+import { TimesByName } from "../../base/recent-times.ts";
 import {
   countInZone,
   NO_PLACES,
@@ -42,6 +44,10 @@ export const homesAmong = (nodes: readonly NodeId[], id: ChunkId, places = NO_PL
   spread(places, byScore(places, nodes, id)).slice(0, COPY_COUNT);
 
 export class Placement {
+  /** The times of the pings that other stores have answered. */
+  readonly roundTrips = new TimesByName();
+  /** Stores that did not answer their last ping. One that is only slow is down, but not silent. */
+  readonly silent = new Set<NodeId>();
   private readonly ports: S3Ports;
   /** Stores that failed or were slow, with the time of the first failure. */
   private readonly downSinceMs = new Map<NodeId, number>();
@@ -215,11 +221,20 @@ export class Placement {
   }
 
   private *ping(node: NodeId): Task<void> {
+    const sentMs = this.ports.upMs();
     const answer = yield* this.ports.call(node, { kind: "chunk.ping" });
     const isCrowded = answer.kind === "refused" && answer.code === "CHUNK_FULL";
     if (isCrowded) this.crowded.add(node);
     else this.crowded.delete(node);
     if (answer.kind === "chunk.ack" || isCrowded) this.downSinceMs.delete(node);
     else this.failed(node);
+    if (node !== this.ports.self) this.recordPing(node, sentMs);
+  }
+
+  private recordPing(node: NodeId, sentMs: number): void {
+    if (this.isDown(node)) return void this.silent.add(node);
+    const nowMs = this.ports.upMs();
+    this.silent.delete(node);
+    this.roundTrips.of(node).record(nowMs - sentMs, nowMs);
   }
 }

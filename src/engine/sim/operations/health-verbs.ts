@@ -1,7 +1,7 @@
 /**
  * How a world of whole nodes shows its real assessment: the end of `status`, and `doctor`.
  */
-import { reservedText } from "../../health/overview.ts";
+import { reservedText, slowAdvice, slowLine } from "../../health/overview.ts";
 import type { Verb } from "../story/area.ts";
 import { assessWorld, findingsOfWorld, NOT_SIMULATED } from "./assessment.ts";
 import type { Operations } from "./operations.ts";
@@ -9,14 +9,15 @@ import type { OperatedScene } from "./verbs.ts";
 
 export const problemLine = (text: string): string => `problem: ${text}`;
 
-/** A healthy cluster without a drain has none. */
+/** A healthy cluster without a drain or a slow part has none. */
 export function healthLines(operations: Operations): string[] {
-  const { state, services, problems, reserved, nodes } = assessWorld(operations).overview;
+  const { state, services, problems, reserved, slow, nodes } = assessWorld(operations).overview;
   if (nodes.length === 0) return ["the cluster is unavailable: no node answers"];
   const states = Object.entries(services).map(([name, each]) => `${name} ${each.state}`);
   return [
     ...(state === "healthy" ? [] : [`the cluster is ${state}: ${states.join(", ")}`]),
     ...(reserved === null ? [] : [reservedText(reserved)]),
+    ...slow.map(slowLine),
     ...problems.map(problemLine),
   ];
 }
@@ -35,6 +36,7 @@ export const doctorVerb: Verb<OperatedScene> = {
     ]);
     return [
       ...(lines.length === 0 ? ["no findings"] : lines),
+      ...assessWorld(operations).overview.slow.flatMap(slowAdvice),
       `not simulated: ${NOT_SIMULATED.join(", ")}`,
     ];
   },

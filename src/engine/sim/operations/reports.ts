@@ -7,7 +7,13 @@ import type { Sent } from "../../admin/shape.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { metricsText } from "../../http/metrics.ts";
 import type { MergeConfig } from "../../log/merge/config.ts";
-import { damagedMetric, metricsOf, type NodeView, statusOf } from "../../operations/report.ts";
+import {
+  damagedMetric,
+  metricsOf,
+  type NodeView,
+  statusOf,
+  timingMetrics,
+} from "../../operations/report.ts";
 import { s3Metrics } from "../../s3/admin/routes.ts";
 import { adminNodeOf } from "./admin-transport.ts";
 import type { RunningNode } from "./running-node.ts";
@@ -73,6 +79,7 @@ export const simulatedStatus = (node: RunningNode): Sent<typeof nodeStatus> => (
   knowsUnfinished: true,
   fingerprint: undefined,
   scrubAgesMs: undefined,
+  timings: node.timings(),
 });
 
 export function simulatedMetrics(node: RunningNode): string {
@@ -83,5 +90,6 @@ export function simulatedMetrics(node: RunningNode): string {
     damagedMetric(view.health.damage ?? []),
     ...s3Metrics(table, { counts: new Map() }, isServing, view.health.ready),
     ...node.monitor.metrics(node.upMs()),
+    ...timingMetrics(node.timings()),
   ]);
 }

@@ -3,10 +3,12 @@
  * work only within their own steps, so a task reaches them by local requests.
  */
 
+import type { Timings } from "../../admin/answers.ts";
 import type { MemberCore } from "../../assembly/member.ts";
 import { EngineError } from "../../base/errors.ts";
 import { CLIENT, type NodeId } from "../../base/ids.ts";
 import { invariant } from "../../base/invariant.ts";
+import { RecentTimes, TimesByName } from "../../base/recent-times.ts";
 import { CALL_MS, sleep } from "../../host/host.ts";
 import { Future, Scope, type Task } from "../../host/task.ts";
 import type { Damage, Health } from "../../http/health.ts";
@@ -32,6 +34,7 @@ import type { PaxosCluster } from "../paxos/world.ts";
 import type { S3Cluster } from "../s3/cluster.ts";
 import type { SimulatedNode } from "../s3/node.ts";
 import type { VolumeCluster } from "../volume/cluster.ts";
+import { meanDelayMs } from "../world/cpu-share.ts";
 import { DAEMON } from "../world/process.ts";
 import { Machine } from "./machine.ts";
 import { RunningDisks } from "./running-disks.ts";
@@ -71,6 +74,8 @@ export class RunningNode extends Machine implements NodeParts {
     random: (length) => new Uint8Array(length),
   });
   private readonly storeStall = new Stall(DISK_STALLED_MS);
+  private readonly flushes = new TimesByName();
+  private readonly timerDelays = new RecentTimes();
   private readonly startedMs: number;
 
   constructor(
@@ -99,7 +104,7 @@ export class RunningNode extends Machine implements NodeParts {
       merge: () => services.log.config(this.self),
       configured: () => this.configured(),
       read: (work) => work(paxos.snapOf(this.self)),
-      isDown: (id) => s3.table.placement.isDown(id),
+      isDown: (id) => s3.table.placement.silent.has(id),
       isStoreStalled: () => this.isStoreStalled,
     });
     const log = (message: string, fields: EventFields = {}): void => {
@@ -116,7 +121,7 @@ export class RunningNode extends Machine implements NodeParts {
       self,
       upMs,
       replica: () => replica,
-      isDown: (id) => s3.table.placement.isDown(id),
+      isDown: (id) => s3.table.placement.silent.has(id),
       hasRefilled: () => s3.table.hasRefilled,
       health: () => this.health(),
       firstStart: () => null,
@@ -146,6 +151,21 @@ export class RunningNode extends Machine implements NodeParts {
   sample(): void {
     this.storeStall.sample(this.waitingWrite, this.upMs());
     this.monitor.sample(this.upMs());
+    // A real node measures these two. Here they follow from the machine's faults.
+    const { faults, cpuPercent } = this.world.node(this.self);
+    for (const disk of ["store", ...this.disks.drives.config.dirs])
+      this.flushes.of(disk).record(faults.flushMs, this.upMs());
+    this.timerDelays.record(meanDelayMs(cpuPercent), this.upMs());
+  }
+
+  timings(): Timings {
+    const upMs = this.upMs();
+    return {
+      flushMs: this.flushes.usualMs(upMs),
+      openFlushMs: { store: this.storeStall.stoodMs(this.waitingWrite, upMs) },
+      roundTripMs: this.s3.table.placement.roundTrips.usualMs(this.s3.upMs()),
+      timerDelayMs: this.timerDelays.usualMs(upMs),
+    };
   }
 
   private get isStoreStalled(): boolean {

@@ -12,3 +12,7 @@ export function nextRunMs(node: NodeId, cpuPercent: number, atMs: number): numbe
   const intoPeriodMs = (atMs + node.charCodeAt(node.length - 1) * STAGGER_MS) % PERIOD_MS;
   return intoPeriodMs < (PERIOD_MS * cpuPercent) / 100 ? atMs : atMs - intoPeriodMs + PERIOD_MS;
 }
+
+/** Returns how late a timer is on average. */
+export const meanDelayMs = (cpuPercent: number): number =>
+  (PERIOD_MS * (1 - cpuPercent / 100) ** 2) / 2;

@@ -16,7 +16,7 @@ export const DEPOSED_MS = 60_000;
 /** A primary that answers may leave entries waiting for this long, on fast parts. */
 export const STUCK_MS = 20_000;
 /** A round of the merge makes fewer flushes than this, one after the other. */
-const ROUND_FLUSHES = 30;
+export const ROUND_FLUSHES = 30;
 
 export type FailoverSample = {
   readonly upMs: number;
