@@ -108,3 +108,16 @@ test("on slow disks, entries may wait longer before the log counts as stalled", 
   write(8);
   expect(overview().log?.signing).toBe("blocked");
 });
+
+test("members whose acks have been late are given more time, but not for ever", () => {
+  const { node, type } = session("run 1s show=none");
+  const standStill = (ms: number): void => type(`pause b; pause c; run ${ms}ms show=none`);
+  const seen = () => [node("a").replica.silent().length, node("a").health().ready];
+  standStill(1_000);
+  expect(seen()).toEqual([2, false]);
+  type("resume b; resume c; run 1s show=none");
+  standStill(1_000);
+  expect(seen()).toEqual([0, true]);
+  type("resume b; run 3s show=none");
+  expect(seen()).toEqual([1, true]);
+});

@@ -11,7 +11,7 @@ import type { PaxosConfig } from "../paxos/config.ts";
 import { factsOf, type ReplicaFacts } from "../paxos/paxos.ts";
 import { isInSuccession } from "../paxos/queries.ts";
 import { type View, viewAt } from "../paxos/services/view.ts";
-import { isStillSilent, silentMembers } from "../paxos/silence.ts";
+import { isStillSilent, leadsMajority, lostMembers } from "../paxos/silence.ts";
 import { voteless } from "../paxos/standing.ts";
 import { type TrimFacts, trimFacts } from "../paxos/trim.ts";
 import { replicatedKeys } from "../store/keys.ts";
@@ -70,10 +70,12 @@ export function replicaView({ core, upMs, read, refusalOf }: ReplicaSource): Rep
     explainSync: () => explain(core.sync, facts(), upMs()),
     hasQuorum() {
       if (isInSuccession(core.state, upMs())) return true;
-      const { phase, leader, isSettledLeader } = facts();
-      return phase === "leading" ? isSettledLeader : phase === "following" && leader !== null;
+      const { phase, leader } = facts();
+      return phase === "leading"
+        ? leadsMajority(core.state, upMs())
+        : phase === "following" && leader !== null;
     },
-    silent: () => silentMembers(core.state, upMs()),
+    silent: () => lostMembers(core.state, upMs()),
     isStillSilent: (member) => isStillSilent(core.state, member, upMs()),
     refusalOf,
     isMember: () => anyMemberOf(core.state.map, core.state.config.self) !== null,

@@ -4,6 +4,7 @@
  * from sending, minus a margin for clock drift; the follower counts from receipt. A lease writes
  * nothing to disk. LEASE also carries the newest chosen version and its chain hash.
  */
+
 import { answer, arm, mark } from "../base/effect-list.ts";
 import { CLOCK_MARGIN } from "../base/effects.ts";
 import type { NodeId } from "../base/ids.ts";
@@ -20,6 +21,7 @@ import { checkIfBehind, commitUpTo, compareHistory, fetchFrom } from "./learner.
 import { beginAgain, commitP99Us } from "./proposer.ts";
 import { isMajorityPresent, leaseHolds, leaseRuns, mapOf, othersOf } from "./queries.ts";
 import { heldHash, putVote } from "./records.ts";
+import { recordAckGap } from "./silence.ts";
 import { firstOrRoom, hearRoom } from "./space.ts";
 import { demote, ELECT_TIMER, fall, RENEW_TIMER, see } from "./standing.ts";
 import { enter, type Leading, type PaxosState, type Turn } from "./state.ts";
@@ -236,6 +238,7 @@ export function onLeaseAck(
   leading.reached.set(member.number, Math.max(body.last, leading.reached.get(member.number) ?? 0));
   if (!birthCounts(map, member.number, body.birth))
     return mark(turn, "paxos.old-birth", `a lease of another disk of ${from} does not count`);
+  recordAckGap(turn, leading, member);
   leading.ackedMs.set(member.number, turn.upMs);
   leading.heardAtVersion.set(member.number, state.last);
   if (isNear(state, body.last)) leading.nearAtBytes.set(member.number, leading.proposedBytes);

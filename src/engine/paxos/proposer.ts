@@ -104,6 +104,7 @@ export function lead(turn: Turn, ballot: Ballot, found: readonly Entry[]): void 
     sentAtMs: new Map(),
     heldUntilMs: new Map(),
     ackedMs: new Map(),
+    ackGaps: new Map(),
     inflights: new Map(),
     leases: new Map(),
     reached: new Map(),

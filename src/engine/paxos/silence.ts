@@ -2,15 +2,19 @@
  * Lists the members that are not responding, for errors, `/health` and `/status`. It is
  * informational: no vote or lease depends on it.
  */
+
 import type { NodeId } from "../base/ids.ts";
-import type { Member } from "./cluster-map.ts";
-import { leaseHolds, othersOf } from "./queries.ts";
-import type { PaxosState } from "./state.ts";
+import { newResponseTime, recordResponse, slowestMs, timeoutAfter } from "../base/progress.ts";
+import { type Member, majorityOf } from "./cluster-map.ts";
+import { isSettled, leaseHolds, othersOf } from "./queries.ts";
+import type { Leading, PaxosState, Turn } from "./state.ts";
 
 /**
  * A member counts as silent after this many lease periods. One may pass during a normal election.
  */
 const SILENT_LEASES = 2;
+/** A gap of this many lease periods between two acks is an outage, however slow the member is. */
+const LATE_LEASES_MAX = 4;
 
 /**
  * The shorter threshold used when a client's request has timed out: a healthy member answers in a
@@ -45,6 +49,35 @@ export function isStillSilent(state: PaxosState, member: NodeId, upMs: number): 
   const isAsked = state.leading !== null || state.leader === null || state.leader === member;
   return isAsked && silentMembers(state, upMs).includes(member);
 }
+
+export function recordAckGap({ state, upMs }: Turn, leading: Leading, { number }: Member): void {
+  const gapMs = upMs - (leading.ackedMs.get(number) ?? upMs);
+  if (gapMs < LATE_LEASES_MAX * state.config.timing.leaseMs)
+    recordResponse(leading.ackGaps.getOrInsertComputed(number, newResponseTime), gapMs, upMs);
+}
+
+/** Whether the leader may still expect the member's next ack, since its recent ones came late. */
+function isOnlyLate({ leading, config }: PaxosState, { number }: Member, upMs: number): boolean {
+  const gaps = leading?.ackGaps.get(number);
+  const ackedMs = leading?.ackedMs.get(number);
+  if (gaps === undefined || ackedMs === undefined) return false;
+  const { leaseMs } = config.timing;
+  const allowedMs = timeoutAfter(leaseMs, slowestMs(gaps, upMs));
+  return allowedMs > leaseMs && upMs - ackedMs < Math.min(allowedMs, LATE_LEASES_MAX * leaseMs);
+}
+
+/** Returns the silent members, without those that are only late. A node reports these. */
+export function lostMembers(state: PaxosState, upMs: number): NodeId[] {
+  const silent = silentMembers(state, upMs);
+  return othersOf(state)
+    .filter((member) => silent.includes(member.id) && !isOnlyLate(state, member, upMs))
+    .map(({ id }) => id);
+}
+
+/** Whether this member leads, and has not lost its majority. That gives it no right to read. */
+export const leadsMajority = (state: PaxosState, upMs: number): boolean =>
+  isSettled(state) &&
+  state.map.members.length - lostMembers(state, upMs).length >= majorityOf(state.map);
 
 /** The reason given to a client whose request timed out. */
 export function silenceText(state: PaxosState, upMs: number): string {

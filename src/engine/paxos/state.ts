@@ -75,6 +75,8 @@ export type Leading = {
   readonly heldUntilMs: Map<number, number>;
   /** When each member last acked a lease, however late. This gives no right to read. */
   readonly ackedMs: Map<number, number>;
+  /** By member number: the longest recent time between two such acks (`silence.ts`). */
+  readonly ackGaps: Map<number, ResponseTime>;
   readonly inflights: Map<NodeId, Inflights>;
   /** When each outstanding LEASE was sent, by request ID. */
   readonly leases: Map<number, number>;

@@ -8,6 +8,11 @@ const MISSING = [FILE, "a missing report is no good news"] as const;
 
 export const healthMutants: readonly Mutant[] = [
   {
+    name: "health.slow-member-is-lost",
+    test: [SLOW, "acks have been late"],
+    edits: [["!isOnlyLate(state, member, upMs)", "true"]],
+  },
+  {
     name: "health.slow-after-a-hiccup",
     test: [SLOW, "a hiccup never"],
     edits: [["const HICCUP_PERIODS = «2»", "0"]],
