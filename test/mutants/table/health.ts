@@ -15,12 +15,12 @@ export const healthMutants: readonly Mutant[] = [
   {
     name: "health.slow-after-a-hiccup",
     test: [SLOW, "a hiccup never"],
-    edits: [["const HICCUP_PERIODS = «2»", "0"]],
+    edits: [["Math.max(«HICCUP_PERIODS», means", "0"]],
   },
   {
     name: "health.slow-cpu-blames-others",
     test: [SLOW, "is not blamed"],
-    edits: [["const TIMER_DELAY_FACTOR = «10»", "0"]],
+    edits: [["«TIMER_DELAY_FACTOR» * (timerDelayMs", "0"]],
   },
   {
     name: "health.slow-log-is-stalled",
