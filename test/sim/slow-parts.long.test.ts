@@ -6,7 +6,7 @@ import { prng } from "../../src/engine/base/prng.ts";
 import { Unanswered } from "../../src/engine/host/unanswered.ts";
 import { latchFile } from "../../src/engine/log/merge/files.ts";
 import { mayRead } from "../../src/engine/paxos/clients.ts";
-import { put } from "../../src/engine/sim/paxos/clients.ts";
+import { put, read } from "../../src/engine/sim/paxos/clients.ts";
 import { ReceiptProbe } from "../../src/engine/sim/rehearse/log.ts";
 import { BURSTS } from "../../src/engine/sim/slow/bursts.ts";
 import { SlowCluster } from "../../src/engine/sim/slow/cluster.ts";
@@ -62,6 +62,40 @@ test("elections back off until a round outlasts the round trip", () => {
   changeLinks(world, all, { delayMs: [400, 400] });
   world.crashNode(a);
   expect(runFor(world, 30_000, () => paxos.stateOf(b).phase === "leading")).toBe("met");
+});
+
+test("a fast member waits for a better candidate whose disk is slow", () => {
+  const { paxos, world } = store();
+  world.diskFaults(b).flushMs = 1_000;
+  world.crashNode(a);
+  expect(runFor(world, 20_000, () => paxos.leader() !== null)).toBe("met");
+});
+
+test("a read at a follower waits for large values that are on their way to it", () => {
+  const { paxos, world } = store();
+  changeLinks(world, [c], { mbitPerSecond: 10 });
+  expect(outcomesOf(world, LARGE_PUTS.send({ paxos }, a), 500)).toEqual(["acknowledged"]);
+  const call = paxos.clients.ask(c, read("absent"));
+  runFor(world, 30_000, () => call.state !== "waiting");
+  expect(call.body?.kind).toBe("kv.value");
+});
+
+test("a follower's reads do not wait behind the values that it forwards", () => {
+  const { paxos, world } = store();
+  changeLinks(world, [c], { mbitPerSecond: 10 });
+  LARGE_PUTS.send({ paxos }, c);
+  runFor(world, 10);
+  const call = paxos.clients.ask(c, read("absent"));
+  runFor(world, 500);
+  expect(call.body?.kind).toBe("kv.value");
+});
+
+test("thousands of puts through a distant follower wait, and none fails", () => {
+  const { paxos, world } = store();
+  changeLinks(world, all, { delayMs: [300, 300] });
+  const calls = Array.from({ length: 3_000 }, () => paxos.put(c));
+  runFor(world, 15_000);
+  expect(new Set(calls.map(({ body }) => body?.kind))).toEqual(new Set(["kv.written"]));
 });
 
 test("followers wait longer for a leader that has been late, unless its connection breaks", () => {
@@ -131,6 +165,15 @@ test("an owner that cannot reach the leader gives the volume up", () => {
   expect(cluster.roleChanges().owner).toBe(before + 1);
   const write = cluster.probes[3].write(owner === b ? c : b);
   expect(outcomesOf(world, [write], 1_000)).toEqual(["acknowledged"]);
+});
+
+test("a primary whose signing step is stuck loses its role", () => {
+  const { cluster, world, primary } = withRolesApart();
+  world.setStuckProcess(primary, "dist");
+  const write = cluster.probes[1].write(a);
+  expect(outcomesOf(world, [write], 10_000)).toEqual(["waiting"]);
+  expect(outcomesOf(world, [write], 20_000)).toEqual(["acknowledged"]);
+  expect(cluster.log.register().primary).not.toBe(primary);
 });
 
 test("a primary that has halted on purpose keeps its role while entries wait", () => {

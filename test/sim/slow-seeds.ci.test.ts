@@ -4,4 +4,4 @@ import { testSeeds } from "./seed-sample.ts";
 onlyComputes();
 
 // This many seeds pair each fault with each burst.
-testSeeds({ slow: 27 });
+testSeeds({ slow: 70 });

@@ -2,6 +2,7 @@
 
 import { afterEach, describe, expect, test } from "bun:test";
 import { EngineError } from "../../src/engine/base/errors.ts";
+import { NO_BALLOT } from "../../src/engine/paxos/ballot.ts";
 import type { Answer, Request } from "../../src/engine/wire/messages.ts";
 import { REKEY_LIMITS } from "../../src/engine/wire/sealed.ts";
 import { until } from "../cluster/eventually.ts";
@@ -164,6 +165,18 @@ describe("bounds", () => {
       await Bun.sleep(1);
     }
     expect(client.answers.map(([id]) => id)).toEqual(Array.from({ length: 50 }, (_, i) => i));
+  });
+  test("forwarded writes do not count towards the requests in progress", async () => {
+    const { waiting, onRequest, release } = gate();
+    const server = await listen({ onRequest, limits: { inFlightCountMax: 4 } });
+    const client = dial(server.port);
+    const scope = { cluster: new Uint8Array(8), epoch: 2, birth: new Uint8Array(8) };
+    const call = { ballot: NO_BALLOT, run: 1, number: 1, from: "a", body: new Uint8Array(1) };
+    client.send(1, { kind: "paxos.call", ...scope, ...call });
+    client.send(2, ask(2));
+    await until(() => waiting.length === 2, "two requests");
+    expect(server.stats().inFlightCount).toBe(1);
+    release(2);
   });
   test("a connection holds a bounded number of request bytes, and backpressure reaches the sender", async () => {
     const { waiting, onRequest, release } = gate();

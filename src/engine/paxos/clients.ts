@@ -38,17 +38,19 @@ import { type Entry, expectSuccessor, type PaxosState, type Read, type Turn } fr
 const QUEUE_COUNT_MAX = 16_384;
 const QUEUE_BYTES_MAX = 64 * 1_024 * 1_024;
 /**
- * Limits on commands forwarded to the leader at once. A link carries 64 requests and at most two
- * frames' worth of bytes.
+ * A follower forwards few commands at first, since a lost leader leaves their outcome unknown. While
+ * more are waiting, each answer widens the window by FORWARDS_STEP.
  */
-const FORWARDS_MAX = 48;
+const FORWARDS_MIN = 48;
+const FORWARDS_STEP = 3;
+const FORWARDS_MAX = 1_024;
 const FORWARD_BYTES_MAX = 8 * 1_024 * 1_024;
 /** Forwarded request numbers kept per follower process, to detect duplicates. */
 const CALLS_REMEMBERED = 32_768;
 const CALLS_FORGOTTEN = 4_096;
 /** Process lifetimes tracked per follower: a request sent before a restart can arrive after it. */
 const RUNS_REMEMBERED = 4;
-/** A write waits at most this long in a queue that moves. A full one takes 27 s at 20 Mbit/s. */
+/** A request waits at most this long behind a queue that moves. A full one takes 27 s at 20 Mbit/s. */
 const QUEUED_MS_MAX = 30_000;
 /** On slow disks, a write may wait for this many flushes: its own, and those of the versions before it. */
 const WRITE_FLUSHES = 10;
@@ -84,8 +86,8 @@ export function onClient(
     );
   const service = serviceOf(services, body);
   invariant(service !== null, "what a client asks is a request of a service");
+  const queuedUntilMs = upMs + Math.min(QUEUED_MS_MAX, patienceMs);
   if (service.keysOf(body).length > 0) {
-    const queuedUntilMs = upMs + Math.min(QUEUED_MS_MAX, patienceMs);
     return admit(turn, {
       id,
       isForwarded: false,
@@ -101,6 +103,7 @@ export function onClient(
     id,
     isForwarded: false,
     deadlineMs: call.deadlineMs,
+    queuedUntilMs,
     ask: body,
     outcome: null,
     onVersion,
@@ -259,7 +262,7 @@ function giveUp(turn: Turn, call: Call, code: "PAXOS_NO_QUORUM" | "PAXOS_OUTCOME
  */
 export function settleOutcomes(turn: Turn, entry: Entry): void {
   const { outcomes } = turn.state;
-  if (entry.batch.length >= LARGE_BATCH_BYTES) turn.state.largeChosenMs = turn.upMs;
+  if (entry.batch.length >= LARGE_BATCH_BYTES) turn.state.queueMovedMs = turn.upMs;
   const waiting = outcomes.get(entry.version);
   if (waiting === undefined) return;
   outcomes.delete(entry.version);
@@ -411,18 +414,19 @@ export function onVersion({ state }: Turn, requestId: number, version: number): 
 
 // ------------------------------------------------------------------ forwarding
 
-/** Forwards waiting commands to the leader, but leaves room on the link for a catch-up request. */
+/** Forwards waiting commands to the leader, as far as the window allows. */
 export function forward(turn: Turn, leader: NodeId): void {
   const { state } = turn;
   let [count, bytes] = [0, 0];
   for (const { command, to } of state.forwards.values())
     if (to === leader) [count, bytes] = [count + 1, bytes + bytesOf(command.body)];
-  if (count >= FORWARDS_MAX && !state.queue.some(({ isForwarded }) => isForwarded)) return;
+  const window = Math.min(FORWARDS_MIN + state.forwardGrowth, FORWARDS_MAX);
+  if (count >= window && !state.queue.some(({ isForwarded }) => isForwarded)) return;
   const later: Command[] = [];
   for (const command of state.queue) {
     if (command.isForwarded)
       refuse(turn, command.id, "not-leader", "a call came to a member that leads no more");
-    else if (count >= FORWARDS_MAX || bytes >= FORWARD_BYTES_MAX) later.push(command);
+    else if (count >= window || bytes >= FORWARD_BYTES_MAX) later.push(command);
     else {
       const [number, body] = [state.lastRequestId + 1, requests.encode(command.body)];
       const call = { ballot: state.leaderBallot, run: state.run, number, from: command.from, body };
@@ -446,6 +450,9 @@ export function onResult(
   const command = state.forwards.get(requestId)?.command;
   if (command === undefined) return; // its client was already told that the outcome is unknown
   state.forwards.delete(requestId);
+  if (state.queue.length > 0 && version > 0) state.forwardGrowth += FORWARDS_STEP;
+  else if (state.forwards.size === 0) state.forwardGrowth = 0;
+  if (state.forwardGrowth > 0 && version > 0) state.queueMovedMs = turn.upMs;
   state.awaited = Math.max(state.awaited, version);
   const outcome = decoded(() => answers.decode(body));
   if (outcome === null) return giveUp(turn, command, "PAXOS_OUTCOME_UNKNOWN");
@@ -488,6 +495,7 @@ export function onLinkLost(turn: Turn, peer: NodeId): void {
     giveUp(turn, command, "PAXOS_OUTCOME_UNKNOWN");
   }
   if (peer !== state.leader) return;
+  state.forwardGrowth = 0;
   unask(state);
   state.leader = null;
 }
@@ -513,7 +521,7 @@ export function sweep(turn: Turn): void {
   state.isSweeping = false;
   const { requestMs } = state.config.timing;
   const slackMs = Math.max(0, WRITE_FLUSHES * slowestMs(state.flushTime, upMs) - requestMs);
-  const movingUntilMs = state.largeChosenMs + requestMs;
+  const movingUntilMs = state.queueMovedMs + requestMs;
   const isLate = ({ deadlineMs, queuedUntilMs = 0 }: Call): boolean =>
     deadlineMs <= upMs &&
     Math.min(Math.max(deadlineMs, movingUntilMs) + slackMs, queuedUntilMs) <= upMs;

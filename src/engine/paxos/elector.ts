@@ -135,6 +135,8 @@ export function onElect(turn: Turn, id: number, from: NodeId, body: RequestOf<"p
       "behind",
       `${from} has last ${body.last}, the first here is ${state.first}`,
     );
+  // A better candidate with a slower disk would otherwise always be an epoch late.
+  if (body.epoch < state.epoch && yields(turn, from, body)) backOff(state, body.epoch);
   if (body.epoch < state.epoch || body.epoch % 2 === 0)
     return refuse(
       turn,

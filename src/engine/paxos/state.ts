@@ -265,8 +265,10 @@ export type PaxosState = {
   readonly flushTime: ResponseTime;
   /** By how much the leases of a leader have come later than they were due. */
   readonly leaseDelay: ResponseTime;
-  /** When a large version was last chosen. Such versions show that a queue of writes is moving. */
-  largeChosenMs: number;
+  /** When a large version or the leader's answer last showed that a long queue of writes is moving. */
+  queueMovedMs: number;
+  /** By how much the window of forwarded commands has grown since it was last idle. */
+  forwardGrowth: number;
   /** A candidate that we acked but that never led: our replies probably do not reach it. */
   shunned: { readonly candidate: NodeId; readonly epoch: number; readonly untilMs: number } | null;
   /** The catch-up under way. */
@@ -406,7 +408,8 @@ export function initialPaxos(config: PaxosConfig): PaxosState {
     lateRounds: { count: 0, epoch: 0 },
     flushTime: newResponseTime(),
     leaseDelay: newResponseTime(),
-    largeChosenMs: Number.NEGATIVE_INFINITY,
+    queueMovedMs: Number.NEGATIVE_INFINITY,
+    forwardGrowth: 0,
     shunned: null,
     fetching: null,
     fetchTookMs: 0,

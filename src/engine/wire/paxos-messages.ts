@@ -71,9 +71,16 @@ const conditions = { ifMatch: nullable(u53), ifNoneMatch: flag };
  */
 const freshness = { local: flag, minVersion: u53 };
 
-/** Leases and their acks have a connection of their own, so that they never wait behind values. */
-export const isLease = (kind: string): boolean =>
-  kind === "paxos.lease" || kind === "paxos.lease-ack";
+export type LinkPurpose = "leases" | "calls" | "general";
+
+/**
+ * Leases have a connection of their own, so that they never wait behind values. So have forwarded
+ * writes, which would hold up a follower's reads and fetches.
+ */
+export function linkPurposeOf(kind: string): LinkPurpose {
+  if (kind === "paxos.lease" || kind === "paxos.lease-ack") return "leases";
+  return kind === "paxos.call" || kind === "paxos.result" ? "calls" : "general";
+}
 
 export const paxosRequests = {
   "paxos.probe": [40, { ...scope }],

@@ -24,7 +24,7 @@ export const slowMutants: readonly Mutant[] = [
   ),
   bySeed("begin-resent-into-moving-link", ["hasVersion(inflights, version)", "false"]),
   bySeed("stuck-primary-keeps-log", ["this.failover.isStuck(config, sample)", "false"]),
-  bySeed("queued-write-times-out", ["state.largeChosenMs + requestMs", "0"]),
+  bySeed("queued-write-times-out", ["state.queueMovedMs + requestMs", "0"]),
   bySeed("moving-link-times-out", ["id === this.oldest", "false"]),
   bySeed("clock-not-awaited", [
     'boundsOf(round, "wallMs") === null && ports.isGateOpen()',
@@ -47,6 +47,31 @@ export const slowMutants: readonly Mutant[] = [
     "host.limits.lagMs",
   ]),
   byTest("no-election-backoff", "elections back off", ["lateRounds.count + 1", "0"]),
+  byTest("slow-candidate-outrun", "a fast member waits", [
+    "body.epoch < state.epoch && yields(turn, from, body)",
+    "false",
+  ]),
+  byTest("read-times-out-behind-values", "a read at a follower", [
+    "Math.min(QUEUED_MS_MAX, patienceMs)",
+    'body.kind === "kv.read" ? 0 : QUEUED_MS_MAX',
+  ]),
+  byTest("calls-share-a-link", "reads do not wait behind", [
+    'kind === "paxos.call" || kind === "paxos.result"',
+    "false",
+  ]),
+  byTest("fixed-forward-window", "thousands of puts", [
+    "FORWARDS_MIN + state.forwardGrowth",
+    "FORWARDS_MIN",
+  ]),
+  byTest("forwarded-queue-times-out", "thousands of puts", [
+    "state.forwardGrowth > 0 && version > 0",
+    "false",
+  ]),
+  {
+    name: "slow.calls-fill-the-link",
+    test: ["wire/link", "forwarded writes"],
+    edits: [['body.kind === "paxos.call" ? 0 : 1', "1"]],
+  },
   byTest("late-leader-deposed", "followers wait longer", ["delayMs < limitMs", "false"]),
   byTest("own-pause-counted", "followers wait longer", [
     "upMs - leading.renewedMs - 2 * renewMs",

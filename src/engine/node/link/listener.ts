@@ -342,7 +342,9 @@ export class Connections {
     { requestId, body }: { requestId: number; body: Request },
     bytes: number,
   ): Promise<void> {
-    connection.inFlightCount += 1;
+    // Forwarded writes wait in the replica's queue, which has its own limit.
+    const count = body.kind === "paxos.call" ? 0 : 1;
+    connection.inFlightCount += count;
     connection.heldBytes += bytes;
     this.regulate(connection);
     let answer: Answer;
@@ -353,7 +355,7 @@ export class Connections {
       answer = refused(error.code, error.message, { retry: error.row.retryable });
     }
     connection.channel.send(answers.encodePieces(answer, requestId));
-    connection.inFlightCount -= 1;
+    connection.inFlightCount -= count;
     connection.heldBytes -= bytes;
     this.regulate(connection);
   }

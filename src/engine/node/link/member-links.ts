@@ -7,7 +7,7 @@ import { letGo, toHex } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { type NodeId, REGISTER } from "../../base/ids.ts";
 import type { Answer, Request } from "../../wire/messages.ts";
-import { isLease } from "../../wire/paxos-messages.ts";
+import { type LinkPurpose, linkPurposeOf } from "../../wire/paxos-messages.ts";
 import type { Member, NodeConfig } from "../config/config.ts";
 import type { Connect } from "../driver.ts";
 import { type LinkAddress, type LinkIdentity, openLink } from "./link.ts";
@@ -41,9 +41,8 @@ export function addressesOf(node: LinkConfig): (to: NodeId) => LinkAddress {
 
 /** Links to the members, shared by the runs of this process. */
 export class MemberLinks {
-  private readonly peers: PeerTransport;
-  /** Only a leader opens these links. */
-  private readonly leases: PeerTransport;
+  private readonly byPurpose: Readonly<Record<LinkPurpose, PeerTransport>>;
+  private readonly transports: readonly PeerTransport[];
   private readonly runs = new Set<Hooks>();
   private readonly self: NodeId;
   private lastWireId = 0;
@@ -72,8 +71,12 @@ export class MemberLinks {
       lost: (peer) => this.lost(peer),
       note: noted,
     };
-    this.peers = openPeers(options);
-    this.leases = openPeers(options);
+    this.byPurpose = {
+      general: openPeers(options),
+      leases: openPeers(options),
+      calls: openPeers(options),
+    };
+    this.transports = Object.values(this.byPurpose);
   }
 
   /** Why the last attempt to reach the peer failed, if retrying is useless. */
@@ -93,8 +96,7 @@ export class MemberLinks {
   /** Drops the links to members whose keys have changed. */
   cut(members: readonly NodeId[]): void {
     for (const member of members) {
-      this.peers.cut(member);
-      this.leases.cut(member);
+      for (const links of this.transports) links.cut(member);
       this.lost(member);
     }
   }
@@ -102,14 +104,13 @@ export class MemberLinks {
   close(): void {
     this.runs.clear();
     this.asked.clear();
-    this.peers.close();
-    this.leases.close();
+    for (const links of this.transports) links.close();
   }
 
   private send(run: Hooks, to: NodeId, requestId: number, body: Request): void {
     if (!this.runs.has(run)) return;
     this.asked.set(++this.lastWireId, { run, to, requestId });
-    const links = isLease(body.kind) ? this.leases : this.peers;
+    const links = this.byPurpose[linkPurposeOf(body.kind)];
     const isCopied = links.send(to === REGISTER ? this.self : to, this.lastWireId, body);
     // Nothing else references it: the sender packs it again if needed.
     if (isCopied && body.kind === "sync.chunk") letGo(body.batch);
@@ -119,8 +120,7 @@ export class MemberLinks {
     const asked = this.asked.get(wireId);
     if (asked === undefined) return;
     this.asked.delete(wireId);
-    this.peers.heard(asked.to);
-    this.leases.heard(asked.to);
+    for (const links of this.transports) links.heard(asked.to);
     asked.run.message(asked.to, asked.requestId, body);
   }
 

@@ -44,14 +44,13 @@ export class Machine implements Clock {
   after(ms: number, line: string, work: () => void): () => void {
     const { agenda, trace } = this.world;
     const { process } = this;
-    const entry = agenda.push(ms, {
-      kind: "task",
-      process,
-      line,
-      work,
-      cause: trace.causes.current,
-    });
-    return () => agenda.cancel(entry);
+    const task = { kind: "task" as const, process, line, work, cause: trace.causes.current };
+    const entry = agenda.push(ms, task);
+    return () => {
+      agenda.cancel(entry);
+      // A paused or slow node has put the task off, under another entry.
+      task.work = () => {};
+    };
   }
 
   /** Starts a task in an event of its own. The future never ends if the daemon does so first. */

@@ -2,10 +2,14 @@
  * Bursts of the largest requests that each service takes. A burst is more than a thin link carries
  * within the usual timeouts, and none of its requests may fail.
  */
+
+import { utf8 } from "../../base/bytes.ts";
 import type { NodeId } from "../../base/ids.ts";
+import { bundleOf, ENTRY_BYTES_MAX } from "../../log/format/entry.ts";
 import { LONG_WRITE_BLOCKS_MAX } from "../../volume/disk.ts";
 import { KV_VALUE_BYTES_MAX } from "../../wire/paxos-messages.ts";
 import { BLOCK_BYTES, DATA } from "../../wire/volume-messages.ts";
+import { receiptOf } from "../log/adds.ts";
 import { put } from "../paxos/clients.ts";
 import type { Attempt } from "../rehearse/client.ts";
 import { outcomeOf } from "../s3/clients.ts";
@@ -17,22 +21,33 @@ export type Burst = {
   readonly name: string;
   /** The size of its data. */
   readonly bytes: number;
+  /** How often the data must cross a link, if the client's node has no role. */
+  readonly crossings: number;
   send(cluster: SlowCluster, via: NodeId): Attempt[];
 };
 
 const PUT_COUNT = 16;
+const SMALL_PUT_COUNT = 600;
+const SMALL_PUT_BYTES = 200;
 const WRITE_COUNT = 32;
+const ADD_COUNT = 12;
+const ENTRIES_PER_ADD = 16;
 const UPLOAD_COUNT = 112;
 const UPLOAD_BYTES = 256 * 1_024;
 
 const stateOf = (isAnswered: boolean, isDone: boolean): ReturnType<Attempt> =>
   isAnswered ? (isDone ? "acknowledged" : "failed") : "waiting";
 
-function sendPuts({ paxos: { clients } }: SlowCluster, via: NodeId): Attempt[] {
-  return Array.from({ length: PUT_COUNT }, (_, at) => {
-    const value = new Uint8Array(KV_VALUE_BYTES_MAX);
+function sendPuts(
+  { paxos: { clients } }: SlowCluster,
+  via: NodeId,
+  count: number,
+  bytes: number,
+): Attempt[] {
+  return Array.from({ length: count }, (_, at) => {
+    const value = new Uint8Array(bytes);
     value.set(clients.nextValue());
-    const call = clients.ask(via, put(`large/${at}`, value));
+    const call = clients.ask(via, put(`burst/${at}`, value));
     return () => stateOf(call.state !== "waiting", call.body?.kind === "kv.written");
   });
 }
@@ -59,12 +74,40 @@ function sendUploads({ s3: { clients } }: SlowCluster, via: NodeId): Attempt[] {
   });
 }
 
+function sendAdds({ log }: SlowCluster, via: NodeId): Attempt[] {
+  return Array.from({ length: ADD_COUNT }, (_, add) => {
+    const entries = Array.from({ length: ENTRIES_PER_ADD }, (_, at) =>
+      utf8(`${add} ${at}`.padEnd(ENTRY_BYTES_MAX)),
+    );
+    const call = log.world.request(via, { kind: "add", bundle: bundleOf(entries) }, log.service);
+    return () => stateOf(call.state !== "waiting", receiptOf(call) !== null);
+  });
+}
+
 export const BURSTS: readonly Burst[] = [
-  { name: "large puts", bytes: PUT_COUNT * KV_VALUE_BYTES_MAX, send: sendPuts },
+  {
+    name: "large puts",
+    bytes: PUT_COUNT * KV_VALUE_BYTES_MAX,
+    crossings: 3,
+    send: (cluster, via) => sendPuts(cluster, via, PUT_COUNT, KV_VALUE_BYTES_MAX),
+  },
   {
     name: "long writes",
     bytes: WRITE_COUNT * LONG_WRITE_BLOCKS_MAX * BLOCK_BYTES,
+    crossings: 3,
     send: sendWrites,
   },
-  { name: "uploads", bytes: UPLOAD_COUNT * UPLOAD_BYTES, send: sendUploads },
+  { name: "uploads", bytes: UPLOAD_COUNT * UPLOAD_BYTES, crossings: 3, send: sendUploads },
+  {
+    name: "large adds",
+    bytes: ADD_COUNT * ENTRIES_PER_ADD * ENTRY_BYTES_MAX,
+    crossings: 6,
+    send: sendAdds,
+  },
+  {
+    name: "small puts",
+    bytes: SMALL_PUT_COUNT * SMALL_PUT_BYTES,
+    crossings: 3,
+    send: (cluster, via) => sendPuts(cluster, via, SMALL_PUT_COUNT, SMALL_PUT_BYTES),
+  },
 ];

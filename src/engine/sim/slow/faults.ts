@@ -4,21 +4,23 @@
  */
 import type { NodeId } from "../../base/ids.ts";
 import { nextOf, type Prng } from "../../base/prng.ts";
+import { roundOf, stepKey } from "../../operations/log/merge-loop.ts";
 import { routesOf } from "../story/slow-verb.ts";
 import type { AnyWorld } from "../world/any-world.ts";
-import type { LinkFaults } from "../world/network.ts";
+import type { LinkFaults, Network } from "../world/network.ts";
+import type { SlowCluster } from "./cluster.ts";
 
 export type LastingFault = {
   readonly name: string;
   /** Starts the fault, and returns the nodes whose own clients may go unserved. */
-  start(world: AnyWorld, dice: Prng): NodeId[];
+  start(cluster: SlowCluster, dice: Prng): NodeId[];
 };
 
 type NodeFault = (world: AnyWorld, node: NodeId, dice: Prng) => void;
 
 const onEveryNode = (name: string, make: NodeFault): LastingFault => ({
   name,
-  start(world, dice) {
+  start({ world }, dice) {
     for (const node of world.nodeIds()) make(world, node, dice);
     return [];
   },
@@ -26,7 +28,7 @@ const onEveryNode = (name: string, make: NodeFault): LastingFault => ({
 
 const onOneNode = (name: string, make: NodeFault): LastingFault => ({
   name,
-  start(world, dice) {
+  start({ world }, dice) {
     const node = nextOf(dice, world.nodeIds());
     make(world, node, dice);
     return [node];
@@ -46,11 +48,22 @@ const links =
       world.network.changeLink(from, to, change);
   };
 
-function cutOneLink(world: AnyWorld, dice: Prng): NodeId[] {
-  const { from, to } = nextOf(dice, routesOf(world.nodeIds(), world.nodeIds()));
-  world.network.cut(from, to);
-  world.network.cut(to, from);
-  return [from, to];
+type RouteFault = (network: Network, from: NodeId, to: NodeId) => void;
+
+const onOneLink = (name: string, make: RouteFault): LastingFault => ({
+  name,
+  start({ world }, dice) {
+    const { from, to } = nextOf(dice, routesOf(world.nodeIds(), world.nodeIds()));
+    make(world.network, from, to);
+    make(world.network, to, from);
+    return [from, to];
+  },
+});
+
+function stickOneStep({ world, log }: SlowCluster, dice: Prng): NodeId[] {
+  const step = nextOf(dice, nextOf(dice, roundOf(log.config(log.primary))));
+  world.setStuckProcess(log.primary, stepKey(step));
+  return [log.primary];
 }
 
 export const LASTING_FAULTS: readonly LastingFault[] = [
@@ -62,5 +75,12 @@ export const LASTING_FAULTS: readonly LastingFault[] = [
   onOneNode("one stuck disk", (world, node) => world.pauseDisk(node)),
   onOneNode("one very slow disk", flushes([3_000, 8_000, 30_000])),
   onOneNode("one node behind 10 Mbit/s", links({ mbitPerSecond: 10 })),
-  { name: "one cut link", start: cutOneLink },
+  onOneNode("one node with a hundredth of a core", (world, node) => world.setCpuShare(node, 1)),
+  onOneNode("one paused node", (world, node) => world.pauseNode(node)),
+  onOneLink("one cut link", (network, from, to) => network.cut(from, to)),
+  onOneLink("one silent link", (network, from, to) => network.changeLink(from, to, { loss: 1 })),
+  onOneLink("one link of 1 Mbit/s", (network, from, to) =>
+    network.changeLink(from, to, { mbitPerSecond: 1 }),
+  ),
+  { name: "one stuck merge step", start: stickOneStep },
 ];

@@ -2,13 +2,15 @@
  * One seed run in which a fault stays (docs/design/progress.md). The checkers of all services run, and
  * these must hold while the fault lasts:
  *   P1  every service acknowledges writes, and loses none
- *   P2  a burst of large requests succeeds, and its data crosses each link about once
- *   P3  where every node is slow, none loses its role
+ *   P2  a burst of requests succeeds, as do reads beside it, and its data crosses each link about once
+ *   P3  no role goes back and forth, and where every node is slow, none moves
  *   P4  where every node is slow, every service goes on after the loss of any one
+ *   P5  that node returns, finishes a store sync, and serves
  */
 import type { NodeId } from "../../base/ids.ts";
 import { invariant } from "../../base/invariant.ts";
 import { nextOf, type Prng, prng } from "../../base/prng.ts";
+import { read } from "../paxos/clients.ts";
 import { TICK_MS } from "../rehearse/client.ts";
 import { runSeed, type SeedPart } from "../seeds/seed-run.ts";
 import type { SeedOptions, SeedReport } from "../story/area.ts";
@@ -21,8 +23,17 @@ import { LASTING_FAULTS, type LastingFault } from "./faults.ts";
 const CALM_EVENTS = 1_000;
 /** A write to each service, or a burst, may take this long. That includes a change of every role. */
 const SERVED_MS = 120_000;
-/** Data goes to two other nodes, and first to the leader or owner if that is not the client's node. */
-const CROSSINGS_MAX = 3.3;
+/** A forced sync is refused while the other nodes lack a version, and is asked for again after this time. */
+const FORCE_AGAIN_MS = 10_000;
+/** Clients write for at least this long under the fault, which outlasts every fixed timeout. */
+const LASTING_MS = 40_000;
+const WRITE_PAUSE_MS = 3_000;
+/** A role may leave a faulty part, and once more if it has gone to the other end of a faulty link. */
+const ROLE_CHANGES_MAX = 2;
+/** Links may carry this multiple of what a burst needs. */
+const OVERHEAD_MAX = 1.1;
+/** Headers and heartbeats may add this much. */
+const CHATTER_BYTES = 256 * 1_024;
 
 export function runSlowSeed(seed: number, how: SeedOptions = {}): SeedReport {
   const dice = prng(seed ^ 0x5107);
@@ -53,22 +64,59 @@ function endure(
       world.nodeIds().filter((id) => !others.includes(id)),
     );
   const before = cluster.roleChanges();
-  const struck = fault.start(world, dice);
+  const struck = fault.start(cluster, dice);
+  const endMs = world.nowMs + LASTING_MS;
   const wrong =
     checkServed(cluster, anyNodeBut(struck), "P1") ??
-    checkBurst(cluster, anyNodeBut(struck), burst) ??
-    checkServed(cluster, anyNodeBut(struck), "P1");
-  if (wrong !== null || struck.length > 0) return wrong ?? checkKept(cluster);
-  for (const [role, count] of Object.entries(cluster.roleChanges()))
-    if (count !== before[role]) return `P3 a working ${role} lost its role around ${burst.name}`;
+    checkBurst(cluster, anyNodeBut(struck), anyNodeBut(struck), burst) ??
+    checkServedUntil(cluster, () => anyNodeBut(struck), endMs);
+  if (wrong !== null) return wrong;
+  for (const [role, count] of Object.entries(cluster.roleChanges())) {
+    const changeCount = count - (before[role] ?? 0);
+    if (changeCount > (struck.length > 0 ? ROLE_CHANGES_MAX : 0))
+      return `P3 the ${role} changed ${changeCount} times around ${burst.name}`;
+  }
+  if (struck.length > 0) return checkKept(cluster);
   const lost = anyNodeBut([]);
   world.crashNode(lost);
-  return checkServed(cluster, anyNodeBut([lost]), `P4 without ${lost},`) ?? checkKept(cluster);
+  return (
+    checkServed(cluster, anyNodeBut([lost]), `P4 without ${lost},`) ??
+    checkSynced(cluster, lost) ??
+    checkServed(cluster, lost, "P5") ??
+    checkKept(cluster)
+  );
 }
 
-function waitUntil({ world }: SlowCluster, holds: () => boolean): void {
+function checkSynced(cluster: SlowCluster, id: NodeId): string | null {
+  const { world, paxos } = cluster;
+  world.startNode(id);
+  const hasBegun = waitUntil(cluster, () => {
+    if (!paxos.isCopying(id)) world.request(id, { kind: "sync.force" });
+    return runFor(world, FORCE_AGAIN_MS, () => paxos.isCopying(id)) === "met";
+  });
+  if (
+    hasBegun &&
+    waitUntil(cluster, () => paxos.stateOf(id)?.phase === "following" && !paxos.isCopying(id))
+  )
+    return null;
+  return `P5 the store sync of ${id} does not ${hasBegun ? "end" : "begin"}`;
+}
+
+function waitUntil({ world }: SlowCluster, holds: () => boolean): boolean {
   const endMs = world.nowMs + SERVED_MS;
-  while (world.nowMs < endMs && world.violations.length === 0 && !holds()) runFor(world, TICK_MS);
+  while (world.nowMs < endMs && world.violations.length === 0) {
+    if (holds()) return true;
+    runFor(world, TICK_MS);
+  }
+  return false;
+}
+
+function checkServedUntil(cluster: SlowCluster, via: () => NodeId, endMs: number): string | null {
+  for (;;) {
+    const wrong = checkServed(cluster, via(), "P1");
+    if (wrong !== null || cluster.world.nowMs >= endMs) return wrong;
+    if (runFor(cluster.world, WRITE_PAUSE_MS) !== "time") return null;
+  }
 }
 
 /** Each service gets one write, and another whenever that fails. */
@@ -86,15 +134,28 @@ function checkServed(cluster: SlowCluster, via: NodeId, rule: string): string | 
   return open.size === 0 ? null : `${rule} no write through ${via} succeeds for ${unserved}`;
 }
 
-function checkBurst(cluster: SlowCluster, via: NodeId, burst: Burst): string | null {
+function checkBurst(
+  cluster: SlowCluster,
+  via: NodeId,
+  reader: NodeId,
+  burst: Burst,
+): string | null {
   const { queues } = cluster.world.network;
   const bytesBefore = queues.sentBytes;
   const attempts = burst.send(cluster, via);
-  waitUntil(cluster, () => attempts.every((attempt) => attempt() !== "waiting"));
+  const { clients } = cluster.paxos;
+  let reading = clients.ask(reader, read("absent"));
+  waitUntil(cluster, () => {
+    if (reading.body?.kind === "kv.value") reading = clients.ask(reader, read("absent"));
+    return attempts.every((attempt) => attempt() !== "waiting");
+  });
   const failedCount = attempts.filter((attempt) => attempt() !== "acknowledged").length;
   if (failedCount > 0) return `P2 ${failedCount} ${burst.name} through ${via} do not succeed`;
-  const crossings = (queues.sentBytes - bytesBefore) / burst.bytes;
-  if (crossings <= CROSSINGS_MAX) return null;
+  const crossings = (queues.sentBytes - bytesBefore - CHATTER_BYTES) / burst.bytes;
+  waitUntil(cluster, () => reading.state !== "waiting");
+  if (reading.body?.kind !== "kv.value")
+    return `P2 a read through ${reader} fails beside ${burst.name}`;
+  if (crossings <= burst.crossings * OVERHEAD_MAX) return null;
   return `P2 ${burst.name} through ${via} are sent ${crossings.toFixed(1)} times`;
 }
 

@@ -1,22 +1,30 @@
 /**
- * The verb `slow`, which every area has. It makes disks, processors or links slow until further notice.
+ * The verb `slow`, which every area has. It makes disks, processors or links slow, or a step of the
+ * merge stuck, until further notice.
  */
 import type { NodeId } from "../../base/ids.ts";
+import { roundOf, stepKey } from "../../operations/log/merge-loop.ts";
 import type { AnyWorld } from "../world/any-world.ts";
 import type { Scene, Verb } from "./area.ts";
 import { nodeAmong, type Words } from "./words.ts";
 
 export const slowVerb: Verb<Scene> = {
   name: "slow",
-  forms: ["disk NODE|all 600ms", "cpu NODE|all percent=10", "link b→a|NODE|all mbit=20"],
+  forms: [
+    "disk NODE|all 600ms",
+    "cpu NODE|all percent=10",
+    "link b→a|NODE|all mbit=20",
+    "step NODE dist|queue|fetch.b|backup.b|none",
+  ],
   example: "slow disk all 600ms",
   summary:
-    "add time to each flush, give a node a share of a core, or limit the rate of links; 0ms, percent=100 and mbit=0 undo it",
+    "add time to each flush, give a node a share of a core, limit the rate of links, or make a merge step stick; 0ms, percent=100, mbit=0 and none undo it",
   run({ world }, words) {
     if (words.flag("disk")) return slowDisks(world, words);
     if (words.flag("cpu")) return slowProcessors(world, words);
     if (words.flag("link")) return slowLinks(world, words);
-    throw words.refuse("expected disk, cpu or link");
+    if (words.flag("step")) return stickStep(world, words);
+    throw words.refuse("expected disk, cpu, link or step");
   },
 };
 
@@ -49,6 +57,18 @@ function slowLinks(world: AnyWorld, words: Words): string[] {
   for (const { from, to } of routes) world.network.changeLink(from, to, { mbitPerSecond: mbit });
   const names = routes.map(({ from, to }) => `${from}→${to}`).join(" ");
   return [`${names}: ${mbit === 0 ? "no limit on the rate" : `${mbit} Mbit/s`}`];
+}
+
+function stickStep(world: AnyWorld, words: Words): string[] {
+  const nodes = world.nodeIds();
+  const node = nodeAmong(nodes, words.text("node"));
+  const step = words.text("step");
+  words.done();
+  const steps = roundOf({ storages: nodes, secondaries: nodes }).flat().map(stepKey);
+  if (step !== "none" && !steps.includes(step))
+    throw words.refuse(`expected none, or one of ${steps.join(", ")}`);
+  world.setStuckProcess(node, step === "none" ? null : step);
+  return [`${node}: ${step === "none" ? "no step" : `each run of ${step}`} is stuck`];
 }
 
 /** Returns both directions of each link that has one of `ends` at an end. */

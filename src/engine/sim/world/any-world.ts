@@ -46,6 +46,7 @@ export interface AnyWorld {
   killByName(id: NodeId, name: string, keep?: Keep): void;
   pauseNode(id: NodeId): void;
   resumeNode(id: NodeId): void;
+  setStuckProcess(id: NodeId, name: string | null): void;
   crashAt(point: CrashPoint): void;
   /** Points requested with `crashAt` that have not been reached. */
   readonly crashPoints: Pick<CrashPoints, "list" | "clear">;

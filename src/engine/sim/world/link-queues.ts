@@ -2,7 +2,7 @@
  * The queues of simulated links that have a rate. Each connection sends its frames in order, as TCP
  * does. The connections that are sending when a frame is queued share the rate equally.
  */
-import { isLease } from "../../wire/paxos-messages.ts";
+import { linkPurposeOf } from "../../wire/paxos-messages.ts";
 
 /** What a queue needs to know of a frame. */
 type Frame = Readonly<Record<"from" | "to" | "toward" | "kind", string>> & {
@@ -14,9 +14,9 @@ type Frame = Readonly<Record<"from" | "to" | "toward" | "kind", string>> & {
 const SHARED_QUEUE_MS = 50;
 const BYTES_PER_MS_AT_ONE_MBIT = 125;
 
-/** A real node has separate connections for leases, for blocks, for chunks and for the rest. */
+/** A real node has separate connections for blocks, for chunks, and for each purpose of the rest. */
 function connectionOf({ client, toward, kind }: Frame): string {
-  const purpose = isLease(kind) ? "lease" : (/^(volume|chunk)\./.exec(kind)?.[1] ?? "");
+  const purpose = /^(volume|chunk)\./.exec(kind)?.[1] ?? linkPurposeOf(kind);
   return `${client} ${toward} ${purpose}`;
 }
 

@@ -30,6 +30,7 @@ export class NodeTable<In, Ans, Send, Reply> {
       clockSkewMs: 0,
       clockRate: 1,
       cpuPercent: 100,
+      stuckProcess: null,
       paused: false,
       hasDirectory: true,
       crashCount: 0,

@@ -63,6 +63,8 @@ export type PendingWrite<Send, Reply> = {
   readonly flushes: readonly Flush[];
   /** Flushes `[0, next)` are on disk. */
   next: number;
+  /** A slow flush of an earlier vote has covered this one too. */
+  isInGroup?: boolean;
   waiting: Effect<Send, Reply>[];
 };
 
@@ -159,6 +161,8 @@ export type SimNode<In, Ans, Send, Reply> = {
   cpuPercent: number;
   /** Stopped as by SIGSTOP: its agenda items are parked. */
   paused: boolean;
+  /** Each process of this name stands still, while the rest of the node runs. */
+  stuckProcess: string | null;
   /** Nothing starts on a node whose directory was deleted. */
   hasDirectory: boolean;
   /** How often its power was cut, also while it was down. */

@@ -259,6 +259,16 @@ export class World<In, Ans, Send = In, Reply = Ans>
 
   resumeNode(id: NodeId): void {
     this.node(id).paused = false;
+    this.unparkAll();
+  }
+
+  /** Freezes every run of one process of a node, or none. */
+  setStuckProcess(id: NodeId, name: string | null): void {
+    this.node(id).stuckProcess = name;
+    this.unparkAll();
+  }
+
+  private unparkAll(): void {
     for (const { atMs, item } of this.parked.splice(0)) this.reschedule(atMs, item);
   }
 
@@ -481,11 +491,12 @@ export class World<In, Ans, Send = In, Reply = Ans>
     const process =
       item.kind === "frame" ? this.courier.targetOf(item.frame) : this.alive(item.process ?? 0);
     if (process === null) return false;
-    const { id, paused, cpuPercent } = this.node(process.node);
+    const { id, paused, cpuPercent, stuckProcess } = this.node(process.node);
+    const isFrozen = paused || process.name === stuckProcess;
     const runMs = cpuPercent === 100 ? atMs : nextRunMs(id, cpuPercent, atMs);
-    if (paused) this.parked.push({ atMs, item });
+    if (isFrozen) this.parked.push({ atMs, item });
     else if (runMs > atMs) this.reschedule(runMs, item);
-    return paused || runMs > atMs;
+    return isFrozen || runMs > atMs;
   }
 
   private runCheck(): void {

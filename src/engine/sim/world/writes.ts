@@ -70,15 +70,28 @@ export class Writes<In, Ans, Send, Reply> {
     if (process.writes.length === 0 || this.host.node(process.node).faults.paused) return;
     const [min, max] = this.flushMs;
     for (const queue of WRITE_QUEUES) {
-      if (process.flushing.has(queue) || underWay(process, queue) === undefined) continue;
+      const write = process.flushing.has(queue) ? undefined : underWay(process, queue);
+      if (write === undefined) continue;
       process.flushing.add(queue);
       const usualMs = min === max ? min : min + nextBelow(this.host.dice, max - min + 1);
-      this.host.agenda.push(usualMs + this.host.node(process.node).faults.flushMs, {
+      this.host.agenda.push(usualMs + this.beginSlowFlush(process, write), {
         kind: "flush",
         process: process.id,
         queue,
       });
     }
+  }
+
+  /** Returns the time that a slow disk adds. The votes that wait share it, as in the real journal. */
+  private beginSlowFlush(
+    process: Process<In, Ans, Send, Reply>,
+    write: PendingWrite<Send, Reply>,
+  ): number {
+    const { flushMs } = this.host.node(process.node).faults;
+    if (flushMs === 0 || write.isInGroup === true) return 0;
+    if (write.queue === "accepts")
+      for (const each of process.writes) each.isInGroup = each.queue === "accepts";
+    return flushMs;
   }
 
   /**
