@@ -3,9 +3,10 @@
  * leader is replaced, and that node comes back by a store sync.
  */
 import { randomBytes } from "node:crypto";
-import { BOUNDS, liftFaults } from "./bounds.ts";
+import { LOAD_VOLUME } from "../cluster/service-load.ts";
+import { BOUNDS, liftFaults, next } from "./bounds.ts";
 import { CheckedLoad } from "./checked-load.ts";
-import { awaitThat, type LabNode, lab, NODES, PROGRESS_MS, say } from "./lab.ts";
+import { awaitThat, type LabNode, lab, must, NODES, PROGRESS_MS, say } from "./lab.ts";
 
 const PAUSE_MS = 1_000;
 /** A fault lasts for longer than any fixed timeout before the service is judged. */
@@ -19,7 +20,7 @@ const [checker = "", name = ""] = process.argv.slice(2);
 const bound = BOUNDS[name]!;
 const without = (id: LabNode): LabNode[] => NODES.filter((each) => each !== id);
 const working = (struck: LabNode): readonly LabNode[] =>
-  bound.scope === "every node" ? NODES : without(struck);
+  bound.scope === "every node" || bound.scope === "one link" ? NODES : without(struck);
 const since = (startMs: number): string =>
   `${((performance.now() - startMs) / 1_000).toFixed(1)} s`;
 
@@ -29,15 +30,34 @@ async function put(via: LabNode, key: string, bytes: number): Promise<boolean> {
   return answer.ok;
 }
 
+/** A bad link may count as the fault of either end, so each service must serve through one of them. */
+async function mustServe(load: CheckedLoad, struck: LabNode): Promise<void> {
+  if (bound.scope !== "one link") return load.mustServe(working(struck));
+  const ends = [struck, next(struck)];
+  await Promise.all([
+    load.mustServe(ends, 1),
+    load.mustServe(NODES.filter((id) => !ends.includes(id))),
+  ]);
+}
+
+/** Returns the leader, and makes it the log's primary too, so that a fault strikes both roles. */
+async function gatherRoles(): Promise<LabNode> {
+  const leader = await lab.leader();
+  await must("cairn", "log", "promote", leader, "--yes", "--timeout", "60s");
+  await lab.healthy();
+  const { owner } = JSON.parse(await must("cairn", "volume", "status", LOAD_VOLUME, "--json"));
+  say(`${name}: ${leader} is leader and primary, and ${owner} owns the volume`);
+  return leader;
+}
+
 async function serve(load: CheckedLoad, struck: LabNode): Promise<void> {
   const nodes = working(struck);
   const wonBefore = await lab.marks(nodes, "paxos.won");
   await bound.impose(struck);
-  say(`${name}: begins while ${struck} leads`);
   await Bun.sleep(HOLD_MS);
-  await load.mustServe(nodes);
+  await mustServe(load, struck);
   const won = (await lab.marks(nodes, "paxos.won")) - wonBefore;
-  say(`${name}: ${nodes} serve, and won ${won} elections: ${load.report(nodes)}`);
+  say(`${name}: served with the fault; ${nodes} won ${won} elections: ${load.report(nodes)}`);
 }
 
 /** A fault of one node first moves to whichever leads now, so that a working majority remains. */
@@ -80,14 +100,13 @@ async function sync(load: CheckedLoad, laggard: LabNode): Promise<void> {
   const startMs = performance.now();
   await lab.start(laggard);
   const hasJoined = async (): Promise<boolean> =>
-    (await lab.status(laggard))?.sync?.phase === "joined";
+    (await lab.status(laggard))?.sync?.phase === "joined" &&
+    (await lab.marks([laggard], "sync.verified")) > 0;
   await awaitThat(`the sync of ${laggard}`, hasJoined, 3 * PROGRESS_MS);
-  if ((await lab.marks([laggard], "sync.verified")) === 0)
-    throw new Error(`${laggard} has joined without a sync`);
   say(`${name}: ${laggard} has copied the store and joined after ${since(startMs)}`);
   load.down.delete(laggard);
-  await load.mustServe(working(laggard));
-  say(`${name}: ${working(laggard)} serve: ${load.report(working(laggard))}`);
+  await mustServe(load, laggard);
+  say(`${name}: served after the sync: ${load.report(working(laggard))}`);
 }
 
 for (let at = 0; at < BALLAST_COUNT; at++)
@@ -95,7 +114,7 @@ for (let at = 0; at < BALLAST_COUNT; at++)
 const load = await CheckedLoad.start(PAUSE_MS);
 await load.mustServe(NODES);
 say(`${name}: good rounds and the longest, without the fault: ${load.report(NODES)}`);
-await serve(load, await lab.leader());
+await serve(load, await gatherRoles());
 const laggard = await killLeader(load);
 await trimPast(laggard);
 await sync(load, laggard);

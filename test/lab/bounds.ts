@@ -3,11 +3,12 @@ import { type LabNode, lab, NODES } from "./lab.ts";
 
 export type Bound = {
   /** A fault of one node strikes the leader. A node that is stuck cannot copy a store. */
-  readonly scope: "every node" | "one slow node" | "one stuck node";
+  readonly scope: "every node" | "one slow node" | "one stuck node" | "one link";
   impose(id: LabNode): Promise<unknown>;
 };
 
-const next = (id: LabNode): LabNode => NODES[(NODES.indexOf(id) + 1) % NODES.length]!;
+/** The other end of the link that a fault strikes. */
+export const next = (id: LabNode): LabNode => NODES[(NODES.indexOf(id) + 1) % NODES.length]!;
 
 /** A node and its children are one process group. */
 async function signal(id: LabNode, name: "SIGSTOP" | "SIGCONT"): Promise<void> {
@@ -29,10 +30,10 @@ export const BOUNDS: Readonly<Record<string, Bound>> = {
   "slow-disk": { scope: "one slow node", impose: (id) => lab.flush(id, 3_000) },
   "stuck-disk": { scope: "one stuck node", impose: (id) => lab.flush(id, "stuck") },
   "slow-link": {
-    scope: "one slow node",
+    scope: "one link",
     impose: (id) => lab.link(id, next(id), { rttMs: 1_000, mbit: 1 }),
   },
-  "cut-link": { scope: "one slow node", impose: (id) => lab.cut(id, next(id)) },
+  "cut-link": { scope: "one link", impose: (id) => lab.cut(id, next(id)) },
   "slow-node": { scope: "one slow node", impose: (id) => lab.cpu(id, 3) },
   "stuck-node": { scope: "one stuck node", impose: (id) => signal(id, "SIGSTOP") },
   "stuck-merge": { scope: "one stuck node", impose: pauseChildren },

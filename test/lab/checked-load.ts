@@ -71,13 +71,14 @@ export class CheckedLoad {
       if (!this.down.has(id) && (await lab.pid(id)) === null) throw new Error(`${id} has stopped`);
   }
 
-  /** Waits until every service serves through each of these nodes. */
-  async mustServe(nodes: readonly LabNode[]): Promise<void> {
+  /** Waits until every service serves through these nodes, except for `spareCount` of them. */
+  async mustServe(nodes: readonly LabNode[], spareCount = 0): Promise<void> {
     let waiting = this.workers.filter(({ via }) => nodes.includes(via));
     for (const worker of waiting) worker.streak = 0;
     const isServed = await awaitThat("service", () => {
       waiting = waiting.filter(({ streak }) => streak < SERVED_ROUNDS);
-      return waiting.length === 0 || this.wrong !== null;
+      const groups = [...Map.groupBy(waiting, ({ service }) => service).values()];
+      return groups.every(({ length }) => length <= spareCount) || this.wrong !== null;
     }).catch(() => false);
     await this.mustBeSound();
     if (!isServed)
