@@ -1,6 +1,7 @@
 /**
  * `bound-run.ts CHECKER NAME`, in a lab: at one bound and under load, every service serves, a killed
- * leader is replaced, and that node comes back by a store sync.
+ * leader is replaced, and that node comes back by a store sync. A fault of one node strikes the leader
+ * first, and then a follower.
  */
 import { randomBytes } from "node:crypto";
 import { LOAD_VOLUME } from "../cluster/service-load.ts";
@@ -58,16 +59,15 @@ async function serve(load: CheckedLoad, struck: LabNode): Promise<void> {
   await mustServe(load, struck);
   const won = (await lab.marks(nodes, "paxos.won")) - wonBefore;
   say(`${name}: served with the fault; ${nodes} won ${won} elections: ${load.report(nodes)}`);
+  if (bound.scope === "every node") return;
+  await liftFaults();
+  await load.mustServe(NODES);
+  await lab.healthy();
+  say(`${name}: all recover without the fault: ${load.report(NODES)}`);
 }
 
-/** A fault of one node first moves to whichever leads now, so that a working majority remains. */
+/** A fault of one node strikes the one that is killed, so that a working majority remains. */
 async function killLeader(load: CheckedLoad): Promise<LabNode> {
-  if (bound.scope !== "every node") {
-    await liftFaults();
-    await load.mustServe(NODES);
-    await lab.healthy();
-    say(`${name}: all recover without the fault: ${load.report(NODES)}`);
-  }
   const killed = await lab.leader();
   const rest = without(killed);
   await bound.impose(killed);
@@ -115,6 +115,7 @@ const load = await CheckedLoad.start(PAUSE_MS);
 await load.mustServe(NODES);
 say(`${name}: good rounds and the longest, without the fault: ${load.report(NODES)}`);
 await serve(load, await gatherRoles());
+if (bound.scope !== "every node") await serve(load, next(await gatherRoles()));
 const laggard = await killLeader(load);
 await trimPast(laggard);
 await sync(load, laggard);

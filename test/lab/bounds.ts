@@ -2,7 +2,7 @@
 import { type LabNode, lab, NODES } from "./lab.ts";
 
 export type Bound = {
-  /** A fault of one node strikes the leader. A node that is stuck cannot copy a store. */
+  /** A node that is stuck cannot copy a store, so it does that without its fault. */
   readonly scope: "every node" | "one slow node" | "one stuck node" | "one link";
   impose(id: LabNode): Promise<unknown>;
 };

@@ -63,7 +63,7 @@ function setupScript({ settings = [] }: LabOptions): string {
     ...connect.split("\n").filter((line) => line.includes("export CAIRN_")),
     CREDENTIALS,
     "export -f eventually",
-    "trap '[ $? = 0 ] || cairn status > machines/status.txt' EXIT",
+    "trap '[ $? = 0 ] || cairn status > machines/status.txt || true' EXIT",
     // The shell stays, since the first process of a PID namespace must reap the orphans.
     '"$@" >&3 2>&4 3>&- 4>&-',
     "exit",
