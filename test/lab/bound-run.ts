@@ -41,14 +41,14 @@ async function mustServe(load: CheckedLoad, struck: LabNode): Promise<void> {
   ]);
 }
 
-/** Returns the leader, and makes it the log's primary too, so that a fault strikes both roles. */
-async function gatherRoles(): Promise<LabNode> {
+/** Makes the leader the log's primary too. Returns it and a follower, of which one owns the volume. */
+async function gatherRoles(): Promise<{ leader: LabNode; follower: LabNode }> {
   const leader = await lab.leader();
   await must("cairn", "log", "promote", leader, "--yes", "--timeout", "60s");
   await lab.healthy();
   const { owner } = JSON.parse(await must("cairn", "volume", "status", LOAD_VOLUME, "--json"));
   say(`${name}: ${leader} is leader and primary, and ${owner} owns the volume`);
-  return leader;
+  return { leader, follower: owner === leader ? next(leader) : owner };
 }
 
 async function serve(load: CheckedLoad, struck: LabNode): Promise<void> {
@@ -114,8 +114,8 @@ for (let at = 0; at < BALLAST_COUNT; at++)
 const load = await CheckedLoad.start(PAUSE_MS);
 await load.mustServe(NODES);
 say(`${name}: good rounds and the longest, without the fault: ${load.report(NODES)}`);
-await serve(load, await gatherRoles());
-if (bound.scope !== "every node") await serve(load, next(await gatherRoles()));
+await serve(load, (await gatherRoles()).leader);
+if (bound.scope !== "every node") await serve(load, (await gatherRoles()).follower);
 const laggard = await killLeader(load);
 await trimPast(laggard);
 await sync(load, laggard);

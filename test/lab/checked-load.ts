@@ -25,7 +25,7 @@ type Worker = {
   streak: number;
   servedAtMs: number;
 };
-type Tally = { rounds: number; failures: number; longestMs: number };
+type Tally = { rounds: number; failures: number; longestMs: number; lastFailure?: string };
 
 export class CheckedLoad {
   /** The nodes that are down on purpose. Their clients rest. */
@@ -94,7 +94,10 @@ export class CheckedLoad {
       .map(nameOf);
   }
 
-  /** For each service since the last report: its good rounds, all its rounds, and the longest one. */
+  /**
+   * Gives each service's good rounds, all its rounds and the longest one since the last report, and
+   * then each client's last failure.
+   */
   report(nodes: readonly LabNode[]): string {
     const workers = this.workers.filter(({ via }) => nodes.includes(via));
     const parts = [...Map.groupBy(workers, ({ service }) => service)].map(([service, group]) => {
@@ -104,8 +107,9 @@ export class CheckedLoad {
       const longestMs = Math.max(0, ...tallies.map((each) => each.longestMs));
       return `${service} ${rounds - failures}/${rounds} ${(longestMs / 1_000).toFixed(1)} s`;
     });
+    const failures = workers.flatMap((worker) => this.tallies.get(worker)?.lastFailure ?? []);
     this.tallies.clear();
-    return parts.join(", ");
+    return [parts.join(", "), ...failures].join("\n    ");
   }
 
   /** Stops the load, reads all data through every node, and checks the history and the copies. */
@@ -157,6 +161,7 @@ export class CheckedLoad {
     worker.streak = 0;
     tally.failures++;
     const text = `${nameOf(worker)}: ${failure.message.replaceAll("\n", " ")}`;
+    tally.lastFailure = text.replace(/<\?xml.*<Message>|<\/Message>.*|,"hint".*/g, "");
     appendFileSync("machines/clients.log", `${new Date().toISOString()} ${text}\n`);
     if (!(failure instanceof Unserved)) this.wrong ??= text;
     return false;
