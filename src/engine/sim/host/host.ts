@@ -22,6 +22,8 @@ const FIRST_IDS = { volume: 2 ** 30, table: 2 ** 31, repair: 2 ** 32, join: 2 **
 const ID_COUNT = 2 ** 30;
 const SYNCS = ["fsync", "syncfs"];
 const PAUSED_POLL_MS = 50;
+/** As on a real node, Paxos decides how long a request waits. It lets none wait longer than this. */
+const ASK_MS = 30_000;
 
 export type SimHostOptions<Body> = {
   readonly self: NodeId;
@@ -141,7 +143,7 @@ export abstract class SimHost<Extra = never>
     };
   }
 
-  ask(body: Request, timeoutMs = CALL_MS): Future<Answer> {
+  ask(body: Request, timeoutMs = ASK_MS): Future<Answer> {
     const code = body.kind === "table.command" ? "PAXOS_OUTCOME_UNKNOWN" : "TIMEOUT";
     const late = refused(code, `Paxos did not answer within ${timeoutMs} ms`);
     return this.request(CLIENT, new Unanswered(timeoutMs), late, (id) =>
