@@ -56,5 +56,14 @@ export function recordAck(window: SendWindow, bytes: number, nowMs: number): voi
   window.atMs = nowMs;
 }
 
+/**
+ * Records an ack in a transfer that always has more to send. A slow disk acknowledges much at once,
+ * after long gaps. A smaller window would not shorten those, so they count as short ones.
+ */
+export function recordBulkAck(window: SendWindow, bytes: number, nowMs: number): void {
+  window.atMs = Math.max(window.atMs, nowMs - WINDOW_MS / RESPONSE_FACTOR);
+  recordAck(window, bytes, nowMs);
+}
+
 export const windowBytes = (window: SendWindow, nowMs: number): number =>
   Math.max(WINDOW_BYTES_MIN, recentBytes(window, nowMs));

@@ -9,6 +9,7 @@ import { answer, arm, disarm, mark } from "../base/effect-list.ts";
 import { CLOCK_MARGIN } from "../base/effects.ts";
 import type { NodeId } from "../base/ids.ts";
 import { invariant } from "../base/invariant.ts";
+import { newSendWindow } from "../base/progress.ts";
 import { newDigestBuild, TOP_ONLY } from "../store/digest.ts";
 import { hashAt, historyIn, historyOf, isPassedOver, replicatedOf } from "../store/versions.ts";
 import type { AnswerOf, RequestOf } from "../wire/messages.ts";
@@ -110,6 +111,7 @@ export function onSyncReq(turn: Turn, id: number, from: NodeId, body: RequestOf<
     sent: 0,
     acked: 0,
     flying: new Map(),
+    sendWindow: newSendWindow(),
     creditChunks: 0,
     creditBytes: 0,
     sentBytes: 0,

@@ -8,6 +8,7 @@
 import type { Effect, Event, Snapshot } from "../base/effects.ts";
 import type { Hash, NodeId } from "../base/ids.ts";
 import { invariant } from "../base/invariant.ts";
+import type { SendWindow } from "../base/progress.ts";
 import type { DigestBuild } from "../store/digest.ts";
 import type { StoreSnapshot } from "../store/types.ts";
 import type { Answer, AnswerOf, Request, RequestOf } from "../wire/messages.ts";
@@ -350,6 +351,7 @@ export type Transfer = {
   sent: number;
   acked: number;
   flying: Map<number, FlyingChunk>;
+  readonly sendWindow: SendWindow;
   creditChunks: number;
   creditBytes: number;
   sentBytes: number;

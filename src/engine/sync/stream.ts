@@ -6,6 +6,7 @@
  */
 import { answer, arm, disarm, mark } from "../base/effect-list.ts";
 import type { NodeId } from "../base/ids.ts";
+import { recordBulkAck, windowBytes } from "../base/progress.ts";
 import { digestRow, finishDigest } from "../store/digest.ts";
 import { mustBeAll } from "../store/steps.ts";
 import { batchOf, historyOf, recentBatches, replicatedOf } from "../store/versions.ts";
@@ -58,8 +59,10 @@ export function onChunkAck(
     return;
   }
   transfer.ackedDigest = transfer.flying.get(ack.number)?.digest ?? transfer.ackedDigest;
-  for (let number = transfer.acked + 1; number <= ack.number; number++)
+  for (let number = transfer.acked + 1; number <= ack.number; number++) {
+    recordBulkAck(transfer.sendWindow, transfer.flying.get(number)?.bytes ?? 0, turn.upMs);
     transfer.flying.delete(number);
+  }
   if (ack.number > transfer.acked) transfer.steps++;
   transfer.acked = Math.max(transfer.acked, ack.number);
   transfer.creditChunks = ack.chunks;
@@ -77,12 +80,13 @@ export function pump(turn: Turn, transfer: Transfer): void {
   if (!transfer.isReady || transfer.at === null || transfer.view === null) return;
   let flyingBytes = 0;
   for (const { bytes } of transfer.flying.values()) flyingBytes += bytes;
-  const { windowChunks, windowBytes } = transfer.limits;
-  const room = Math.min(windowChunks, Math.max(1, transfer.creditChunks));
+  const { limits } = transfer;
+  const room = Math.min(limits.windowChunks, Math.max(1, transfer.creditChunks));
   const isFull =
     transfer.flying.size >= room ||
+    flyingBytes >= windowBytes(transfer.sendWindow, turn.upMs) ||
     (transfer.flying.size > 0 &&
-      flyingBytes + transfer.limits.chunkBytes > Math.min(windowBytes, transfer.creditBytes));
+      flyingBytes + limits.chunkBytes > Math.min(limits.windowBytes, transfer.creditBytes));
   transfer.limitedBy = isFull ? "window" : "disk";
   if (isFull) return;
   if (isViewOld(turn, transfer)) {
