@@ -88,7 +88,10 @@ export const slowMutants: readonly Mutant[] = [
     "timeoutAfter(FETCH_MS, state.fetchTookMs)",
     "FETCH_MS",
   ]),
-  byTest("lag-for-each-block", "does not pace", ["this.allowedLagMs(nowMs - sinceMs)", "LAG_MS"]),
+  byTest("lag-for-each-block", "does not pace", [
+    "this.allowedLagMs(behind, nowMs - sinceMs)",
+    "LAG_MS",
+  ]),
   byTest("cut-off-owner-stays", "gives the volume up", [
     "nowMs - proposedMs >= UNCOMMITTED_MS",
     "false",

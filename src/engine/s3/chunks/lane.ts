@@ -10,7 +10,8 @@ import type { NodeId } from "../../base/ids.ts";
 import type { Disks } from "../../host/disks.ts";
 import { type Host, sleep } from "../../host/host.ts";
 import type { Pipe } from "../../host/pipe.ts";
-import type { Task } from "../../host/task.ts";
+import { SharedWindow } from "../../host/shared-window.ts";
+import { type Future, lastOf, type Task } from "../../host/task.ts";
 import { type Answer, type Request, type RequestOf, refused } from "../../wire/messages.ts";
 import { type ChunkId, chunkIdOf, chunkName } from "../metadata/schema.ts";
 import {
@@ -25,7 +26,8 @@ import { ChunkDisks } from "./chunk-disks.ts";
 import type { ChunkDraft, DiskChunks } from "./chunks.ts";
 import { Mover } from "./mover.ts";
 import type { Router, S3Settings } from "./ports.ts";
-import { readBlock } from "./reader.ts";
+import { BlockReader } from "./reader.ts";
+import { WINDOW_BLOCKS_MAX } from "./transfer-window.ts";
 
 /** A lane reads this chunk first on each of its links, and the peer hands such a link to a lane. */
 export const LANE_CHUNK = chunkIdOf(0, 1);
@@ -71,12 +73,15 @@ export class ChunkLane {
   readonly mover: Mover;
   private readonly ports: LanePorts;
   private readonly main: Pipe<ChunksOfMain>;
+  /** All background copies of this lane share it. */
+  private readonly copyWindow: SharedWindow;
   private readonly staging = new Map<ChunkId, Staging>();
   private readonly sealed: Stored[] = [];
 
   constructor(ports: LanePorts, main: Pipe<ChunksOfMain>) {
     this.ports = ports;
     this.main = main;
+    this.copyWindow = new SharedWindow(ports, WINDOW_BLOCKS_MAX * ports.settings.blockBytes);
     this.chunks = new ChunkDisks(ports, ports.number);
     const router: Router = {
       *sourcesOf(id) {
@@ -223,15 +228,37 @@ export class ChunkLane {
     const staged = chunks.stage(chunk.id, storedBytesOf(chunk.size, blockBytes));
     staged.isCopy = true;
     try {
-      for (let index = 0; index <= last; index++) {
-        const block = yield* readBlock(ports, this.mover.router, chunk, index, sources);
-        yield* index === last ? staged.seal(index, block) : staged.write(index, block);
-      }
+      yield* staged.seal(last, yield* this.fill(staged, chunk, sources));
     } catch (error) {
       staged.discard();
       throw error;
     }
     yield* chunks.removeDuplicates(chunk.id, staged.chunks);
+  }
+
+  /** Fetches a chunk's blocks side by side, and writes all but the last, which it returns. */
+  private *fill(draft: ChunkDraft, chunk: Sized, sources: readonly NodeId[]): Task<Uint8Array> {
+    const { copyWindow } = this;
+    const { blockBytes } = this.ports.settings;
+    const last = blockCountOf(chunk.size, blockBytes) - 1;
+    const reader = new BlockReader(this.mover);
+    function* copyBlock(index: number): Task {
+      yield* draft.write(index, yield* reader.read(chunk, index, sources));
+    }
+    const open: Future<void>[] = [];
+    try {
+      for (let index = 0; index < last; index++) {
+        while (open[0]?.isDone === true) open.shift()?.result();
+        open.push(yield* copyWindow.start(blockBytes, copyBlock(index)));
+      }
+      const lastBytes = chunk.size - last * blockBytes;
+      const lastBlock = yield* copyWindow.start(lastBytes, reader.read(chunk, last, sources));
+      for (const copied of open) yield* copied;
+      return yield* lastBlock;
+    } finally {
+      // A write after the draft is discarded would make its file again.
+      yield* lastOf(open);
+    }
   }
 }
 

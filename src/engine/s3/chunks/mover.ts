@@ -5,15 +5,17 @@
 import type { NodeId } from "../../base/ids.ts";
 import type { MoverPorts, Router } from "./ports.ts";
 import { ChunkReader, type Span } from "./reader.ts";
+import { StorePaces } from "./store-paces.ts";
+import { TransferWindow, WINDOW_BLOCKS_MAX } from "./transfer-window.ts";
 import { ChunkWriter, type NewChunk } from "./writer.ts";
 
-/** Blocks in flight for all transfers of a node together, and for one of them. */
+/** Blocks in flight for all transfers of a node together. */
 const BLOCKS_IN_FLIGHT = 64;
-const WINDOW_BLOCKS_MAX = 8;
 
 export class Mover {
   readonly ports: MoverPorts;
   readonly router: Router;
+  readonly paces = new StorePaces();
   /** This many threads share the node's limits. */
   readonly sharers: number;
   /** Uploads and downloads in progress. */
@@ -26,16 +28,17 @@ export class Mover {
   }
 
   openWriter(chunk: NewChunk): ChunkWriter {
-    return new ChunkWriter(this.ports, this.router, chunk, this.window);
+    return new ChunkWriter(this, chunk, new TransferWindow(this.ports, this.shareOf));
   }
 
   /** `firstSources` are those of the first span, if the caller knows them. */
   openReader(spans: readonly Span[], firstSources?: readonly NodeId[]): ChunkReader {
-    return new ChunkReader(this.ports, this.router, spans, this.window, firstSources);
+    return new ChunkReader(this, spans, new TransferWindow(this.ports, this.shareOf), firstSources);
   }
 
-  private readonly window = (): number => {
-    const share = Math.floor(BLOCKS_IN_FLIGHT / this.sharers / this.transferCount);
-    return Math.max(1, Math.min(WINDOW_BLOCKS_MAX, share));
+  /** Towards far stores, each thread has room for one whole window. */
+  private readonly shareOf = (isFar: boolean): number => {
+    const blockCount = Math.max(BLOCKS_IN_FLIGHT / this.sharers, isFar ? WINDOW_BLOCKS_MAX : 0);
+    return Math.floor(blockCount / this.transferCount);
   };
 }

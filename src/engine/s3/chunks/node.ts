@@ -84,7 +84,7 @@ export class S3Node {
     this.ports = ports;
     this.placement = placement;
     this.mover = new Mover(ports, router, 1);
-    this.store = new ChunkStore(ports, lanes, router);
+    this.store = new ChunkStore(ports, lanes, this.mover);
     this.upgrader = new Upgrader(ports);
     this.clock = new AgreedClock(ports);
     this.sessions = new Sessions(ports);

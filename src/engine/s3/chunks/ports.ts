@@ -20,6 +20,7 @@ import { type Dating, encodeDated } from "../metadata/dated.ts";
 import { after, type Row, type Rows } from "../metadata/rows.ts";
 import type { ChunkId } from "../metadata/schema.ts";
 import type { Done } from "../metadata/service.ts";
+import type { StorePaces } from "./store-paces.ts";
 
 export type S3Settings = {
   /** `slaves-only`: the leader serves no S3 requests and is given no new chunks. */
@@ -170,6 +171,13 @@ export const digestOf = (facts: unknown): string =>
 /** What the writers and readers of chunks need, in any thread. */
 export type MoverPorts = Pick<Host, "self" | "call" | "timer" | "upMs" | "mark"> & {
   readonly settings: Pick<S3Settings, "blockBytes">;
+};
+
+/** What the writers and readers of one thread share. */
+export type MoverParts = {
+  readonly ports: MoverPorts;
+  readonly router: Router;
+  readonly paces: StorePaces;
 };
 
 /** What only the main thread knows. */

@@ -6,6 +6,7 @@
 
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
+import { recordResponse, slowestMs, timeoutAfter } from "../../base/progress.ts";
 import { within } from "../../host/host.ts";
 import { Future, firstOf, spawn, type Task } from "../../host/task.ts";
 import type { Answer } from "../../wire/messages.ts";
@@ -20,9 +21,10 @@ import {
   rowKeys,
 } from "../metadata/schema.ts";
 import { dataOf, isBlockOf, type Sized } from "./blocks.ts";
-import type { MoverPorts, Router } from "./ports.ts";
+import type { MoverParts } from "./ports.ts";
+import type { TransferWindow } from "./transfer-window.ts";
 
-/** A holder that takes longer for one block is not waited for alone. */
+/** A holder that takes longer for one block is not waited for alone, unless the next is as slow. */
 const SLOW_MS = 1_000;
 const REMEMBERED_BYTES_MAX = 16 * 1_024 * 1_024;
 /** A shorter manifest costs no more than the object's own row. */
@@ -86,71 +88,100 @@ export function spansOf(pieces: PartList | readonly [Piece], from: number, to: n
   return spans;
 }
 
-/** One verified block, from the first of these nodes that has it. Throws if none has. */
-export function* readBlock(
-  ports: MoverPorts,
-  router: Pick<Router, "failed">,
-  chunk: Sized,
-  index: number,
-  sources: readonly NodeId[],
-): Task<Uint8Array> {
-  const { id } = chunk;
-  const waiting = new Map<NodeId, Future<Answer>>();
-  let isUnreachable = false;
-  for (let next = 0; next < sources.length || waiting.size > 0; next++) {
-    const source = sources[next];
-    if (source !== undefined)
-      waiting.set(source, ports.call(source, { kind: "chunk.read", id, index }));
-    const any = firstOf([...waiting.values()]);
-    if (source === undefined) yield* any;
-    else if (!(yield* within(ports, SLOW_MS, any))) router.failed(source);
-    for (const [node, call] of waiting) {
-      if (!call.isDone) continue;
-      waiting.delete(node);
-      const answer = call.result();
-      if (answer.kind !== "chunk.block") {
-        isUnreachable = true;
-        router.failed(node);
-        continue;
-      }
-      const { block } = answer;
-      if (block !== null && isBlockOf(chunk, index, block, ports.settings.blockBytes)) return block;
-      const fault = block === null ? "missing" : "damaged";
-      ports.mark("table.bad-block", `block ${index} of ${chunkName(id)} is ${fault} on ${node}`);
-      ports.call(node, { kind: "chunk.suspect", id });
-    }
+/** Reads the blocks of one download or copy. */
+export class BlockReader {
+  private readonly parts: MoverParts;
+  /** The other nodes that have failed this reader. It asks them last. */
+  private readonly avoided = new Set<NodeId>();
+
+  constructor(parts: MoverParts) {
+    this.parts = parts;
   }
-  throw new EngineError(
-    isUnreachable ? "UNAVAILABLE" : "CHUNK_UNREADABLE",
-    `no intact copy of block ${index} of chunk ${chunkName(id)} on ${sources.join(", ")}`,
-  );
+
+  /** One verified block, from the first of these nodes that has it. Throws if none has. */
+  *read(chunk: Sized, index: number, holders: readonly NodeId[]): Task<Uint8Array> {
+    const { avoided } = this;
+    const { ports } = this.parts;
+    const { id } = chunk;
+    const sources = holders.toSorted((a, b) => Number(avoided.has(a)) - Number(avoided.has(b)));
+    const waiting = new Map<NodeId, Future<Answer>>();
+    let isUnreachable = false;
+    for (let next = 0; next < sources.length || waiting.size > 0; next++) {
+      const source = sources[next];
+      if (source !== undefined) waiting.set(source, this.ask(source, id, index));
+      const any = firstOf([...waiting.values()]);
+      if (source === undefined) yield* any;
+      else if (!(yield* within(ports, this.slowMs(sources[next + 1] ?? source), any)))
+        this.failed(source);
+      for (const [node, call] of waiting) {
+        if (!call.isDone) continue;
+        waiting.delete(node);
+        const answer = call.result();
+        if (answer.kind !== "chunk.block") {
+          isUnreachable = true;
+          this.failed(node);
+          continue;
+        }
+        const { block } = answer;
+        if (block !== null && isBlockOf(chunk, index, block, ports.settings.blockBytes))
+          return block;
+        const fault = block === null ? "missing" : "damaged";
+        ports.mark("table.bad-block", `block ${index} of ${chunkName(id)} is ${fault} on ${node}`);
+        ports.call(node, { kind: "chunk.suspect", id });
+      }
+    }
+    throw new EngineError(
+      isUnreachable ? "UNAVAILABLE" : "CHUNK_UNREADABLE",
+      `no intact copy of block ${index} of chunk ${chunkName(id)} on ${sources.join(", ")}`,
+    );
+  }
+
+  private ask(source: NodeId, id: ChunkId, index: number): Future<Answer> {
+    const { ports, paces } = this.parts;
+    const askedMs = ports.upMs();
+    const call = ports.call(source, { kind: "chunk.read", id, index });
+    call.onDone(() => {
+      const nowMs = ports.upMs();
+      if (call.result().kind === "chunk.block")
+        recordResponse(paces.of(source).readTime, nowMs - askedMs, nowMs);
+    });
+    return call;
+  }
+
+  /** Returns how long to wait before `next` is asked too. */
+  private slowMs(next: NodeId): number {
+    const { ports, paces } = this.parts;
+    return timeoutAfter(SLOW_MS, slowestMs(paces.of(next).readTime, ports.upMs()));
+  }
+
+  private failed(node: NodeId): void {
+    if (node !== this.parts.ports.self) this.avoided.add(node);
+    this.parts.router.failed(node);
+  }
 }
 
 export class ChunkReader {
-  private readonly ports: MoverPorts;
-  private readonly router: Router;
-  /** The other nodes that have failed this reader. It asks them last. */
-  private readonly avoided = new Set<NodeId>();
-  private readonly window: () => number;
+  private readonly parts: MoverParts;
+  private readonly blocks: BlockReader;
+  private readonly window: TransferWindow;
   private readonly planned: Generator<Task<Uint8Array>>;
   private readonly ahead: Future<Uint8Array>[] = [];
 
   constructor(
-    ports: MoverPorts,
-    router: Router,
+    parts: MoverParts,
     spans: readonly Span[],
-    window: () => number,
+    window: TransferWindow,
     firstSources?: readonly NodeId[],
   ) {
-    this.ports = ports;
-    this.router = router;
+    this.parts = parts;
+    this.blocks = new BlockReader(parts);
     this.window = window;
     this.planned = this.plan(spans, firstSources);
   }
 
   /** The next piece of data, or null after the last. Throws UNAVAILABLE or CHUNK_UNREADABLE. */
   *next(): Task<Uint8Array | null> {
-    while (this.ahead.length < this.window()) {
+    while (this.ahead.length < this.window.blockCount) {
       const { done, value } = this.planned.next();
       if (done === true) break;
       this.ahead.push(spawn(value));
@@ -159,32 +190,27 @@ export class ChunkReader {
     return first === undefined ? null : yield* first;
   }
 
-  failed(node: NodeId): void {
-    if (node !== this.ports.self) this.avoided.add(node);
-    this.router.failed(node);
-  }
-
   private *plan(
     spans: readonly Span[],
     firstSources?: readonly NodeId[],
   ): Generator<Task<Uint8Array>> {
-    const { blockBytes } = this.ports.settings;
+    const { blockBytes } = this.parts.ports.settings;
     for (const span of spans) {
       const holders =
         span === spans[0] && firstSources !== undefined
           ? new Future<readonly NodeId[]>().resolve(firstSources)
-          : spawn(this.router.sourcesOf(span.id));
+          : spawn(this.parts.router.sourcesOf(span.id));
       for (let index = Math.floor(span.from / blockBytes); index * blockBytes < span.to; index++)
         yield this.piece(span, index, holders);
     }
   }
 
   private *piece(span: Span, index: number, holders: Future<readonly NodeId[]>): Task<Uint8Array> {
-    const { ports, avoided } = this;
-    const sources = (yield* holders).toSorted(
-      (a, b) => Number(avoided.has(a)) - Number(avoided.has(b)),
-    );
-    const block = yield* readBlock(ports, this, span, index, sources);
+    const { ports } = this.parts;
+    const sources = yield* holders;
+    const askedMs = ports.upMs();
+    const block = yield* this.blocks.read(span, index, sources);
+    this.window.arrived(askedMs);
     const start = index * ports.settings.blockBytes;
     return dataOf(block).subarray(Math.max(span.from - start, 0), span.to - start);
   }

@@ -28,8 +28,8 @@ import {
   type Traffic,
   WRITTEN,
 } from "./lane.ts";
-import type { Router, S3Ports } from "./ports.ts";
-import { readBlock } from "./reader.ts";
+import type { MoverParts, S3Ports } from "./ports.ts";
+import { BlockReader } from "./reader.ts";
 import { diskFull, ROOMY_BYTES, Room, reserveOf } from "./room.ts";
 import { PAGE_COUNT, SmallChunks } from "./small.ts";
 
@@ -57,17 +57,17 @@ export class ChunkStore {
   private readonly room: Room;
   private readonly ports: S3Ports;
   private readonly lanes: LaneEnds;
-  private readonly router: Router;
+  private readonly mover: MoverParts;
   private readonly ownTraffic = new Float64Array(2);
   private readonly sealed: Stored[] = [];
   /** By lane: what it had written at the last look, and since when. */
   private readonly written: { readonly bytes: number; readonly atMs: number }[] = [];
   private mayUseFiles = false;
 
-  constructor(ports: S3Ports, lanes: LaneEnds, router: Router) {
+  constructor(ports: S3Ports, lanes: LaneEnds, mover: MoverParts) {
     this.lanes = lanes;
     this.ports = ports;
-    this.router = router;
+    this.mover = mover;
     this.room = new Room(ports.files);
     this.small = new SmallChunks(ports);
   }
@@ -251,7 +251,7 @@ export class ChunkStore {
       return;
     }
     if (!small.room.has(storedBytesOf(chunk.size, ports.settings.blockBytes))) throw diskFull();
-    yield* small.write(chunk.id, yield* readBlock(ports, this.router, chunk, 0, sources));
+    yield* small.write(chunk.id, yield* new BlockReader(this.mover).read(chunk, 0, sources));
     yield* this.lane.call("remove", [chunk.id]);
   }
 

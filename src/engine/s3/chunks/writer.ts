@@ -11,10 +11,14 @@ import { within } from "../../host/host.ts";
 import { Future, type Task } from "../../host/task.ts";
 import { type Chunk, type ChunkId, chunkName } from "../metadata/schema.ts";
 import { makeBlock } from "./blocks.ts";
-import type { MoverPorts, Router } from "./ports.ts";
+import type { MoverParts, MoverPorts, Router } from "./ports.ts";
+import type { StorePace } from "./store-paces.ts";
+import type { TransferWindow } from "./transfer-window.ts";
 
 /** Once enough stores have caught up, the others get at least this long in all before they are dropped. */
 const LAG_MS = 500;
+/** A store that needs more than this is late. One that is known to be slow gets no more. */
+const BRIEF_LAG_MS = 50;
 /** Beyond that, they may add this share to the time that the chunk takes without them. */
 const LAG_SHARE = 0.5;
 /** A slow client sends a block in many small pieces, and each costs more memory than its data. */
@@ -29,7 +33,14 @@ export type NewChunk = {
   readonly vital: NodeId | null;
 };
 
-type Target = { readonly node: NodeId; pending: number; failure: string | null };
+type Target = {
+  readonly node: NodeId;
+  readonly pace: StorePace;
+  pending: number;
+  /** The time for which it has held up the chunk without being needed. */
+  laggedMs: number;
+  failure: string | null;
+};
 
 export class ChunkWriter {
   readonly id: ChunkId;
@@ -38,7 +49,7 @@ export class ChunkWriter {
   private readonly ackCount: number;
   private readonly vital: NodeId | null;
   /** Unacknowledged blocks allowed per store. It shrinks when the node has many transfers. */
-  private readonly window: () => number;
+  private readonly window: TransferWindow;
   private readonly targets: readonly Target[];
   private pieces: Uint8Array[] = [];
   private heldBytes = 0;
@@ -49,7 +60,7 @@ export class ChunkWriter {
   private laggedMs = 0;
   private changed = new Future<void>();
 
-  constructor(ports: MoverPorts, router: Router, chunk: NewChunk, window: () => number) {
+  constructor({ ports, router, paces }: MoverParts, chunk: NewChunk, window: TransferWindow) {
     this.id = chunk.id;
     this.ports = ports;
     this.startedMs = ports.upMs();
@@ -57,7 +68,14 @@ export class ChunkWriter {
     this.ackCount = chunk.ackCount;
     this.vital = chunk.vital;
     this.window = window;
-    this.targets = chunk.targets.map((node) => ({ node, pending: 0, failure: null }));
+    this.targets = chunk.targets.map((node) => ({
+      node,
+      pace: paces.of(node),
+      pending: 0,
+      laggedMs: 0,
+      failure: null,
+    }));
+    for (const target of this.targets) if (this.isSkipped(target)) this.dropSlow(target);
   }
 
   /** The caller must not change `data` afterwards. Waits while the window is full. */
@@ -79,7 +97,7 @@ export class ChunkWriter {
 
   /** Waits until the window has room for another block. */
   *drain(): Task<void> {
-    yield* this.drainTo(this.window() - 1);
+    yield* this.drainTo(this.window.blockCount - 1);
   }
 
   /** Returns when enough copies are durable. Throws CHUNK_FULL or UNAVAILABLE otherwise. */
@@ -87,6 +105,9 @@ export class ChunkWriter {
     yield* this.drainTo(0);
     this.send(true);
     yield* this.drainTo(0);
+    for (const { pace, laggedMs } of this.live())
+      if (laggedMs <= BRIEF_LAG_MS + LAG_SHARE * this.neededMs()) pace.keptUp();
+      else pace.wasLate(this.startedMs, this.ports.upMs());
     return { id: this.id, size: this.size, holders: this.live().map(({ node }) => node) };
   }
 
@@ -99,12 +120,20 @@ export class ChunkWriter {
     return this.targets.filter(({ failure }) => failure === null);
   }
 
+  /** Further blocks would only lengthen the queue to a slow store, so it gets none if others suffice. */
+  private isSkipped({ node, pace }: Target): boolean {
+    if (!pace.isSlow || pace.droppedCount === 0 || node === this.vital) return false;
+    const others = this.live().filter((other) => other.node !== node && !other.pace.hasFailed);
+    return others.length >= this.ackCount;
+  }
+
   private send(isLast: boolean): void {
     const { id } = this;
     const index = this.index++;
     const block = makeBlock(id, index, this.pieces, this.heldBytes);
     [this.pieces, this.heldBytes] = [[], 0];
     const live = this.live();
+    const sentMs = this.ports.upMs();
     let unanswered = live.length;
     for (const target of live) {
       target.pending++;
@@ -112,7 +141,10 @@ export class ChunkWriter {
       call.onDone(() => {
         const answer = call.result();
         target.pending--;
+        target.pace.hasFailed = answer.kind === "refused";
+        if (target.failure !== null) target.pace.droppedCount--;
         if (--unanswered === 0) letGo(block);
+        if (live.length - unanswered === this.ackCount) this.window.arrived(sentMs);
         if (answer.kind === "refused") {
           this.router.failed(target.node);
           this.drop(target, answer.code);
@@ -125,12 +157,21 @@ export class ChunkWriter {
   private drop(target: Target, failure: string): void {
     if (target.failure !== null) return;
     target.failure = failure;
+    target.pace.droppedCount += target.pending;
     if (this.index > 0) this.ports.call(target.node, { kind: "chunk.abandon", id: this.id });
+  }
+
+  private dropSlow(target: Target): void {
+    const { ports } = this;
+    ports.mark("table.slow-store", `${target.node} is too slow for ${chunkName(this.id)}`);
+    target.pace.wasLate(this.startedMs, ports.upMs());
+    this.router.failed(target.node);
+    this.drop(target, "TIMEOUT");
   }
 
   /** Waits until every remaining store has at most `limit` unacknowledged blocks. */
   private *drainTo(limit: number): Task<void> {
-    const { ports, router, ackCount } = this;
+    const { ports, ackCount } = this;
     const sinceMs = ports.upMs();
     let deadlineMs: number | null = null;
     for (;;) {
@@ -147,22 +188,26 @@ export class ChunkWriter {
         continue;
       }
       const nowMs = ports.upMs();
-      deadlineMs ??= nowMs + this.allowedLagMs(nowMs - sinceMs);
+      deadlineMs ??= nowMs + this.allowedLagMs(behind, nowMs - sinceMs);
       const hasChanged = yield* within(ports, Math.max(0, deadlineMs - nowMs), this.changed);
-      this.laggedMs += ports.upMs() - nowMs;
-      if (hasChanged) continue;
+      const waitedMs = ports.upMs() - nowMs;
+      this.laggedMs += waitedMs;
       for (const target of behind) {
-        ports.mark("table.slow-store", `${target.node} is too slow for ${chunkName(this.id)}`);
-        router.failed(target.node);
-        this.drop(target, "TIMEOUT");
+        target.laggedMs += waitedMs;
+        if (!hasChanged) this.dropSlow(target);
       }
     }
   }
 
   /** Returns how long the other stores get for a step that the needed ones made in `tookMs`. */
-  private allowedLagMs(tookMs: number): number {
-    const neededMs = this.ports.upMs() - this.startedMs - this.laggedMs;
-    return Math.min(Math.max(LAG_MS, tookMs), LAG_MS + LAG_SHARE * neededMs - this.laggedMs);
+  private allowedLagMs(behind: readonly Target[], tookMs: number): number {
+    const lagMs = behind.every(({ pace }) => pace.isSlow) ? BRIEF_LAG_MS : LAG_MS;
+    return Math.min(Math.max(LAG_MS, tookMs), lagMs + LAG_SHARE * this.neededMs() - this.laggedMs);
+  }
+
+  /** Returns the time that the chunk has taken so far, without the waits for stores that were not needed. */
+  private neededMs(): number {
+    return this.ports.upMs() - this.startedMs - this.laggedMs;
   }
 
   private failure(): EngineError {

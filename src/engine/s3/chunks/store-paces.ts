@@ -1,0 +1,42 @@
+/**
+ * What one thread has seen of each chunk store's pace (docs/design/progress.md). A store is measured
+ * against the others, so none is slow where all are.
+ */
+import type { NodeId } from "../../base/ids.ts";
+import { newResponseTime } from "../../base/progress.ts";
+
+/** A store is slow once it has held up this many chunks, one after the other. */
+const LATE_COUNT_MIN = 3;
+
+export class StorePace {
+  readonly readTime = newResponseTime();
+  /** The blocks that are on their way to the store, although their writers have dropped it. */
+  droppedCount = 0;
+  /** Whether its last write failed. */
+  hasFailed = false;
+  private lateCount = 0;
+  private lateMs = 0;
+
+  get isSlow(): boolean {
+    return this.lateCount >= LATE_COUNT_MIN;
+  }
+
+  /** The store has held up a chunk that began at `startedMs`. One pause counts once for all chunks. */
+  wasLate(startedMs: number, nowMs: number): void {
+    if (startedMs < this.lateMs) return;
+    this.lateCount++;
+    this.lateMs = nowMs;
+  }
+
+  keptUp(): void {
+    this.lateCount = 0;
+  }
+}
+
+export class StorePaces {
+  private readonly paces = new Map<NodeId, StorePace>();
+
+  of(node: NodeId): StorePace {
+    return this.paces.getOrInsertComputed(node, () => new StorePace());
+  }
+}

@@ -1,0 +1,45 @@
+/**
+ * How many blocks one upload or download has in flight (docs/design/progress.md): enough to fill a
+ * long link, and so few on a thin one that its queue stays short. Hot path.
+ */
+import { newSendWindow, recordAck, recordBulkAck, windowBytes } from "../../base/progress.ts";
+import type { MoverPorts } from "./ports.ts";
+
+/** No window is larger. This many blocks fill 800 Mbit/s at a round trip of 80 ms. */
+export const WINDOW_BLOCKS_MAX = 32;
+/** This many are enough for a store that is near, and more would only crowd the CPU's caches. */
+const NEAR_BLOCKS_MAX = 8;
+/** A store is far if no block has taken less than this. */
+const FAR_MS = 10;
+const INITIAL_BYTES = 1_024 * 1_024;
+
+type Ports = Pick<MoverPorts, "upMs" | "settings">;
+
+export class TransferWindow {
+  private readonly ports: Ports;
+  /** Returns the transfer's part of its thread's memory, in blocks. */
+  private readonly shareOf: (isFar: boolean) => number;
+  private readonly window = newSendWindow();
+  private shortestMs: number | null = null;
+
+  constructor(ports: Ports, shareOf: (isFar: boolean) => number) {
+    this.ports = ports;
+    this.shareOf = shareOf;
+    recordAck(this.window, INITIAL_BYTES, ports.upMs());
+  }
+
+  get blockCount(): number {
+    const { ports } = this;
+    const isFar = (this.shortestMs ?? 0) >= FAR_MS;
+    const wanted = Math.round(windowBytes(this.window, ports.upMs()) / ports.settings.blockBytes);
+    const limit = Math.min(isFar ? WINDOW_BLOCKS_MAX : NEAR_BLOCKS_MAX, this.shareOf(isFar));
+    return Math.max(1, Math.min(wanted, limit));
+  }
+
+  /** A block that was sent or asked for at `sinceMs` has arrived. */
+  arrived(sinceMs: number): void {
+    const nowMs = this.ports.upMs();
+    this.shortestMs = Math.min(this.shortestMs ?? Number.POSITIVE_INFINITY, nowMs - sinceMs);
+    recordBulkAck(this.window, this.ports.settings.blockBytes, nowMs);
+  }
+}
