@@ -58,6 +58,7 @@ export function* runCommand(owner: Owner, command: OwnerCommand): Task<object> {
         ? state.peers
         : [mirrorNamed(state, command.mirror)]) {
         peer.retryMs = 0;
+        peer.deferredMs = 0;
         peer.failures = 0;
       }
       return ownerStatus(state);

@@ -9,6 +9,7 @@ import type { Task } from "../../host/task.ts";
 import { cleanReason, type MirrorRow } from "../map.ts";
 import { stampText } from "../stamp.ts";
 import { FlushRecord } from "./flush-record.ts";
+import { deferIfSlow, isPacing, PACING_REASON } from "./pacing.ts";
 import type { Peer } from "./peer.ts";
 import { dueForReplacement, replaceMirror } from "./replacing.ts";
 import type { Replicator } from "./replicator.ts";
@@ -51,7 +52,9 @@ export class MapChanges {
   private next(): Task | null {
     const { owner } = this;
     const { peers, host, map } = owner;
-    const joining = peers.find(({ resync }) => resync?.phase === "done");
+    const joining = peers.find(
+      ({ resync, pacingMs }) => resync?.phase === "done" && pacingMs === 0,
+    );
     if (joining !== undefined) return this.makeClean(joining);
     if (!peers.some((peer) => peer.counts)) {
       host.mark(
@@ -95,6 +98,7 @@ export class MapChanges {
     if (peer.silentMs >= Math.max(allowedMs, peer.isBehind ? 0 : IDLE_FACTOR * lagMs))
       return "it does not answer";
     if (peer.lagMs >= allowedMs) return `it acked no write for ${allowedMs} ms`;
+    if (isPacing(peer)) return PACING_REASON;
     return peer.syncLagMs >= SYNC_FACTOR * lagMs
       ? `its disk finished no sync for ${SYNC_FACTOR * lagMs} ms`
       : null;
@@ -133,6 +137,7 @@ export class MapChanges {
         `${owner.map.name}: ${peer.node} is stale from ${stampText(peer.prefix)}: ${peer.reason}`,
       );
       peer.isFull = false;
+      deferIfSlow(owner, peer);
       this.replicator.detach(peer, peer.reason);
     }
   }

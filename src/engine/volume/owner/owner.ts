@@ -15,6 +15,7 @@ import { lacksFlush } from "./flush-record.ts";
 import { Gateways } from "./gateways.ts";
 import { hasForeignWrites } from "./histories.ts";
 import { MapChanges } from "./map-changes.ts";
+import { Pacing } from "./pacing.ts";
 import type { Peer } from "./peer.ts";
 import { Reads } from "./reads.ts";
 import { Replicator } from "./replicator.ts";
@@ -37,6 +38,7 @@ export class Owner {
   readonly cleanup: Cleanup;
   private readonly answers: Answers;
   private readonly changes: MapChanges;
+  private readonly pacing: Pacing;
   private readonly spreading = new Spreading(this);
 
   /** `map` must be the committed map that names this node and its new epoch. */
@@ -54,6 +56,7 @@ export class Owner {
       replicator: this.replicator,
     });
     this.changes = new MapChanges(state, this.replicator, this.changed);
+    this.pacing = new Pacing(state);
     this.gateways = new Gateways(state, {
       connect: (client) => this.connect(client),
       flush: (done) => this.flush(done),
@@ -135,6 +138,7 @@ export class Owner {
   tick(nowMs: number, elapsedMs: number): void {
     const { state } = this;
     for (const peer of state.peers) this.replicator.tick(peer, nowMs, elapsedMs);
+    this.pacing.tick(elapsedMs, this.writes.isAnyWaiting);
     this.gateways.tick(elapsedMs);
     this.cleanup.wake();
     this.spreading.tick(nowMs);

@@ -73,6 +73,11 @@ export class Peer {
   /** How long it takes from one ack of writes to the next, and how much it may be sent ahead. */
   readonly ackTime = newResponseTime();
   readonly sendWindow = newSendWindow();
+  /** How much longer clients have lately waited for it alone than done anything else. */
+  pacingMs = 0;
+  /** For how long its resync is still put off, and how often that has happened lately. */
+  deferredMs = 0;
+  deferrals = { count: 0, atMs: 0 };
   /** For how long it has been stale for lack of space. */
   fullMs = 0;
   /** The lag at which unacked transactions are sent again, and the wait after that. */

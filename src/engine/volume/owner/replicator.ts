@@ -170,6 +170,7 @@ export class Replicator {
         });
     } else if (
       nowMs >= peer.retryMs &&
+      peer.deferredMs === 0 &&
       (owner.phase === "active" || peer.isClean || owner.isForced)
     ) {
       const { id: volume, name, sizeBytes, session } = map;

@@ -35,6 +35,7 @@ import {
   stampText,
 } from "../stamp.ts";
 import { CopySize } from "./copy-size.ts";
+import { deferIfSlow } from "./pacing.ts";
 import type { Peer, Resync } from "./peer.ts";
 import type { Reads } from "./reads.ts";
 import type { Replicator } from "./replicator.ts";
@@ -89,12 +90,14 @@ export function startResync(owner: OwnerState, peer: Peer, parts: Parts): void {
 
 /** It is tried again later, with backoff. */
 export function abandonResync(
-  { host }: OwnerState,
+  owner: OwnerState,
   peer: Peer,
   replicator: Replicator,
   reason: string,
 ): void {
+  const { host } = owner;
   replicator.detach(peer, reason);
+  deferIfSlow(owner, peer);
   peer.retryMs = host.upMs() + Math.min(RETRY_MAX_MS, host.limits.pingMs * 2 ** peer.failures++);
 }
 

@@ -62,6 +62,10 @@ export class Writes {
     this.parts = parts;
   }
 
+  get isAnyWaiting(): boolean {
+    return this.waiting.length > 0;
+  }
+
   /** Short writes share a crowded window among more clients, and fit into the small journal of a full disk. */
   takesLongOnes(): boolean {
     const { window, peers, host } = this.owner;

@@ -1,0 +1,92 @@
+/**
+ * Finds a mirror that keeps acking, but so slowly that clients wait for it alone
+ * (docs/design/progress.md). Such a mirror becomes stale. A resync would hold the clients up in the
+ * same way, so it is put off while they go on writing.
+ */
+import { backedOffMs } from "../../base/progress.ts";
+import type { Peer } from "./peer.ts";
+import type { OwnerState } from "./state.ts";
+
+/** Clients may wait for one mirror alone this much longer than they do anything else. */
+const PACING_MS_MAX = 2_000;
+/** The resync is put off for this long under load, and twice as long each further time. */
+const DEFER_MS = 30_000;
+/** Time without writes counts this many times. */
+const QUIET_FACTOR = 15;
+/** The backoff begins anew for a mirror that has kept up for this long. */
+const FORGET_MS = 600_000;
+/** The owner's own mirror needs no link, so it alone does not show that another one is slow. */
+const FASTER_COUNT_MIN = 2;
+
+export const PACING_REASON = "it is much slower than the other mirrors";
+
+export const isPacing = (peer: Peer): boolean => peer.pacingMs >= PACING_MS_MAX;
+
+/** A mirror that is behind with the copies of its resync shows nothing about its pace. */
+const keepsUp = (peer: Peer): boolean =>
+  peer.isClean ? !peer.isLeaving : peer.holds && !peer.isBehind;
+
+export class Pacing {
+  private readonly owner: OwnerState;
+  /** The newest transaction at the last tick. */
+  private newest = 0;
+
+  constructor(owner: OwnerState) {
+    this.owner = owner;
+  }
+
+  /** `isWriteWaiting` tells whether some write waits to be admitted. */
+  tick(elapsedMs: number, isWriteWaiting: boolean): void {
+    const { owner } = this;
+    const isQuiet = owner.window.newest === this.newest && owner.window.count === 0;
+    this.newest = owner.window.newest;
+    for (const peer of owner.peers) {
+      if (peer.deferredMs > 0) this.countDown(peer, elapsedMs * (isQuiet ? QUIET_FACTOR : 1));
+      else if (isWriteWaiting && this.isAwaitedAlone(peer))
+        peer.pacingMs = Math.min(PACING_MS_MAX, peer.pacingMs + elapsedMs);
+      else if (keepsUp(peer)) peer.pacingMs = Math.max(0, peer.pacingMs - elapsedMs);
+    }
+  }
+
+  /** A volume that cannot serve needs the mirror at once, however slow it is. */
+  private countDown(peer: Peer, ms: number): void {
+    const { owner } = this;
+    const isStalled =
+      owner.quorumOf(({ lagMs }) => (lagMs < owner.host.limits.leaseMs ? 0 : -1)) < 0;
+    peer.deferredMs = owner.isServing() && !isStalled ? Math.max(0, peer.deferredMs - ms) : 0;
+    // It is not asked, so its silence is no reason to replace it.
+    peer.silentMs = 0;
+  }
+
+  /** Whether the mirror has work left, while a write quorum of the others has none. */
+  private isAwaitedAlone(peer: Peer): boolean {
+    const { peers, window, map } = this.owner;
+    if (!peer.isStreaming) return false;
+    const isAhead = (other: Peer): boolean =>
+      peer.isBehind ? this.syncsFaster(other, peer) : peer.applied < window.newest;
+    const idle = peers.filter(
+      (other) =>
+        other.isReadable && other.applied === window.newest && !other.isBehind && isAhead(other),
+    );
+    return idle.length >= Math.max(FASTER_COUNT_MIN, map.writeQuorum);
+  }
+
+  /** Of equal disks, the first that is behind stops the writes. So being behind alone shows nothing. */
+  private syncsFaster(one: Peer, other: Peer): boolean {
+    const { syncBytes, syncMs } = this.owner.host.limits;
+    if (one.durableBytes - other.durableBytes > 2 * syncBytes) return true;
+    return one.durable === one.applied && other.syncLagMs >= syncMs;
+  }
+}
+
+/** Puts off the resync of a mirror that was just given up, if it paced the writes or lags again after that. */
+export function deferIfSlow({ host }: OwnerState, peer: Peer): void {
+  const nowMs = host.upMs();
+  const count = nowMs - peer.deferrals.atMs < FORGET_MS ? peer.deferrals.count : 0;
+  const lagsAgain = count > 0 && !peer.isDown && peer.lagMs >= host.limits.lagMs;
+  if (!isPacing(peer) && !lagsAgain) return;
+  peer.deferredMs = backedOffMs(DEFER_MS, count);
+  peer.deferrals = { count: count + 1, atMs: nowMs };
+  // It becomes clean only after it has worked this off.
+  peer.pacingMs = PACING_MS_MAX / 2;
+}
