@@ -24,6 +24,7 @@ import { lockMutants } from "./table/s3-lock.ts";
 import { scrubMutants } from "./table/scrubs.ts";
 import { settingsMutants } from "./table/settings.ts";
 import { slowMutants } from "./table/slow.ts";
+import { slowDataMutants } from "./table/slow-data.ts";
 import { snapshotMutants } from "./table/snapshot.ts";
 import { storeMutants } from "./table/store.ts";
 import { syncMutants } from "./table/sync.ts";
@@ -64,6 +65,7 @@ export const mutants: readonly Mutant[] = [
   ...diskMutants,
   ...zoneMutants,
   ...slowMutants,
+  ...slowDataMutants,
   ...wallMutants,
   ...consoleMutants,
 ];

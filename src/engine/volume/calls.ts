@@ -4,6 +4,7 @@
  */
 import type { NodeId } from "../base/ids.ts";
 import { OpenCalls } from "../host/calls.ts";
+import { SharedWindow } from "../host/shared-window.ts";
 import { type Task, until } from "../host/task.ts";
 import type { Message, VolumeMessage } from "../wire/volume-messages.ts";
 import type { VolumeHost } from "./host.ts";
@@ -16,11 +17,21 @@ export type Reply = Numbered;
 
 export class Calls extends OpenCalls<Reply> {
   private readonly host: VolumeHost;
+  private readonly windows = new Map<NodeId, SharedWindow>();
 
   /** IDs start at random, so that a reply to an earlier run of this node matches nothing. */
   constructor(host: VolumeHost) {
     super(host.lane.number * CALLS_PER_LANE + (host.random() % (CALLS_PER_LANE / 2)), failed);
     this.host = host;
+  }
+
+  /** Calls with large replies go through this window, since the peer's heartbeats wait behind them. */
+  windowOf(peer: NodeId): SharedWindow {
+    const { host } = this;
+    return this.windows.getOrInsertComputed(
+      peer,
+      () => new SharedWindow(host, host.limits.inFlightBytes),
+    );
   }
 
   /** A call under an attachment is in the group of its volume. */

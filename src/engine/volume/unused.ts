@@ -6,7 +6,7 @@ import type { Scope, Task } from "../host/task.ts";
 import type { VolumeMap } from "../wire/volume-messages.ts";
 import type { VolumeHost } from "./host.ts";
 import { newMirror, wasActivated } from "./map.ts";
-import { SWAP_MS } from "./owner/swap.ts";
+import { askSwap } from "./owner/swap.ts";
 import {
   byOwners,
   nodesOf,
@@ -87,7 +87,7 @@ export class UnusedVolumes {
       if (map === undefined || wasActivated(map) || !(isInCharge || wanted.has(id))) continue;
       const next = this.moved(map, presences, wanted.has(id));
       if (next === null) continue;
-      const answer = yield* host.ask({ kind: "volume.swap", map: next }, SWAP_MS);
+      const answer = yield* askSwap(host, next);
       if (answer.kind !== "volume.map" || answer.map?.id !== id) continue;
       const nodes = answer.map.mirrors.map((row) => row.node).join(", ");
       host.mark(

@@ -12,7 +12,7 @@ import type { VolumeMap } from "../wire/volume-messages.ts";
 import type { Calls } from "./calls.ts";
 import type { VolumeHost } from "./host.ts";
 import { answersNeeded, cleanNodes } from "./map.ts";
-import { SWAP_MS } from "./owner/swap.ts";
+import { askSwap } from "./owner/swap.ts";
 
 export type WatchNode = {
   readonly host: VolumeHost;
@@ -36,8 +36,8 @@ export class Watch {
   private readonly isHere: boolean;
   private isAwake = false;
   private isBusy = false;
-  /** The polls since an owner was last heard, and the claims since one was last won. */
-  private readonly failures = { polls: 0, claims: 0 };
+  /** The polls since an owner was last heard. */
+  private pollCount = 0;
   /** This node has given the volume up, and leaves it to the others until then. */
   private resignedMs = 0;
   /** The owner counts as alive until then. */
@@ -71,7 +71,7 @@ export class Watch {
 
   hear(from: string): void {
     const { host } = this.node;
-    this.failures.polls = 0;
+    this.pollCount = 0;
     this.heard = { from, untilMs: host.upMs() + host.limits.leaseMs };
   }
 
@@ -120,7 +120,7 @@ export class Watch {
       .indexOf(host.self);
     yield* sleep(host, rank * STAGGER_MS, "campaign");
     if (this.hearsOwner()) return;
-    const pollMs = Math.min(backedOffMs(POLL_MS, this.failures.polls++), host.limits.leaseMs / 2);
+    const pollMs = Math.min(backedOffMs(POLL_MS, this.pollCount++), host.limits.leaseMs / 2);
     const replies = yield* this.tasks.all(
       others.map((node) => calls.reply(node, { kind: "volume.poll", volume: map.id }, pollMs)),
     );
@@ -143,17 +143,13 @@ export class Watch {
       epoch,
       session: host.random(),
     };
-    const answer = yield* host.ask(
-      { kind: "volume.swap", map },
-      backedOffMs(SWAP_MS, this.failures.claims++),
-    );
+    const answer = yield* askSwap(host, map);
     // After an unknown outcome, the next claim finds out: it fails and returns the map.
     if (answer.kind !== "volume.map") return yield* sleep(host, host.limits.tickMs, "campaign");
     const isWon = answer.map?.session === map.session;
     const isForced = forcedAbove !== null && this.forcedAbove !== null;
     if (isWon) {
       this.forcedAbove = null;
-      this.failures.claims = 0;
       host.mark("volume.claimed", `${map.name}: claims epoch ${epoch}`);
     }
     this.node.claimed(map.id, answer.map?.id === map.id ? answer.map : null, { isWon, isForced });

@@ -93,7 +93,7 @@ export const slowMutants: readonly Mutant[] = [
     "LAG_MS",
   ]),
   byTest("cut-off-owner-stays", "gives the volume up", [
-    "nowMs - proposedMs >= UNCOMMITTED_MS",
+    "nowMs - leaderHeardMs >= UNCOMMITTED_MS",
     "false",
   ]),
   byTest("latched-primary-replaced", "halted on purpose", ["merge?.latch !== null", "false"]),

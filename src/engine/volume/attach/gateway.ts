@@ -30,6 +30,8 @@ export class Gateway implements ConnectionHooks, UplinkHooks {
   private readonly sendWindow = newSendWindow();
   /** The owner serves nobody until this stream has carried everything that was open. */
   private isResuming = false;
+  /** The owner answers nothing meanwhile, so requests go in rounds of one send window. */
+  private round = { bytes: 0, isFull: false };
   private isSending = false;
   private isFlushing = false;
   private lastNumber = 0;
@@ -159,6 +161,7 @@ export class Gateway implements ConnectionHooks, UplinkHooks {
     this.unsent = [...this.requests.open.values()];
     this.sentBytes = 0;
     this.isResuming = true;
+    this.round = { bytes: 0, isFull: false };
     const replays = this.unsent.filter(isReplay).length;
     const others = this.unsent.filter(({ stream }) => stream !== 0).length - replays;
     if (replays + others > 0)
@@ -257,22 +260,34 @@ export class Gateway implements ConnectionHooks, UplinkHooks {
           windowBytes(this.sendWindow, host.upMs()),
           host.limits.inFlightBytes,
         );
-        if (!this.isResuming && this.sentBytes >= limitBytes) break;
+        if (this.isResuming && !this.round.isFull && this.round.bytes >= limitBytes)
+          this.endRound();
+        if (this.isResuming ? this.round.isFull : this.sentBytes >= limitBytes) break;
       }
       this.unsent.shift();
       if (!this.requests.open.has(next.id)) continue;
       const message = messageOf(next, stream.next());
       next.stream = stream.id;
       this.sentBytes += next.bytes;
+      this.round.bytes += next.bytes;
       uplink.send(message);
     }
     this.isSending = false;
-    if (!this.isResuming || uplink.stream === null) return;
+    if (!this.isResuming || uplink.stream === null || this.round.isFull) return;
     if (this.unsent.length > 0) this.sendLater();
     else {
       this.isResuming = false;
       uplink.ping();
     }
+  }
+
+  private endRound(): void {
+    this.round.isFull = true;
+    this.uplink.whenDelivered((isDelivered) => {
+      if (isDelivered) recordAck(this.sendWindow, this.round.bytes, this.node.host.upMs());
+      this.round = { bytes: 0, isFull: false };
+      this.sendMore();
+    });
   }
 
   private sendLater(): void {

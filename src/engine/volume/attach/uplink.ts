@@ -5,6 +5,7 @@
  */
 import type { NodeId } from "../../base/ids.ts";
 import type { Message, VolumeMap, VolumeMessage } from "../../wire/volume-messages.ts";
+import type { Calls } from "../calls.ts";
 import type { Disk } from "../disk.ts";
 import type { VolumeHost } from "../host.ts";
 import type { Attachments } from "../names.ts";
@@ -16,6 +17,7 @@ import { type OwnerSays, Stream } from "../stream.ts";
 /** What a gateway needs from its node. */
 export type GatewayNode = {
   readonly host: VolumeHost;
+  readonly calls: Calls;
   readonly releases: Releases;
   readonly attachments: Attachments;
   /** The bytes of writes that the gateways of all volumes hold. */
@@ -81,6 +83,25 @@ export class Uplink {
         ...this.stream.next(),
         unread: this.hooks.unreadBytes(),
       });
+  }
+
+  /**
+   * Calls back once the owner's node has read all that was sent, or is late with that. The question is
+   * a poll, which every release answers, since a ping would tell the owner that the stream has resumed.
+   */
+  whenDelivered(done: (isDelivered: boolean) => void): void {
+    const { node, stream, volume } = this;
+    node.calls.ask(
+      this.owner,
+      { kind: "volume.poll", volume },
+      node.host.limits.leaseMs / 2,
+      (reply) => {
+        if (this.stream !== stream) return;
+        const isDelivered = reply.kind === "volume.polled";
+        if (isDelivered) this.silentMs = 0;
+        done(isDelivered);
+      },
+    );
   }
 
   /** A new owner has announced itself, perhaps before this node's store knows of it. */

@@ -5,7 +5,7 @@
 import type { NodeId } from "../../base/ids.ts";
 import { sleep } from "../../host/host.ts";
 import { Scope, type Task } from "../../host/task.ts";
-import type { VolumeMap } from "../../wire/volume-messages.ts";
+import { BLOCK_BYTES, type VolumeMap } from "../../wire/volume-messages.ts";
 import type { Call, Calls, Reply } from "../calls.ts";
 import type { Disk } from "../disk.ts";
 import type { VolumeHost } from "../host.ts";
@@ -27,11 +27,20 @@ function* callOwner(node: Reader, volume: number, call: Call): Task<Reply | null
   const { host, calls } = node;
   const { requestMs, leaseMs, tickMs } = host.limits;
   const startMs = host.upMs();
+  function* ask(owner: NodeId): Task<Reply | undefined> {
+    const spentMs = host.upMs() - startMs;
+    if (node.mapOf(volume)?.owner !== owner || spentMs >= requestMs) return undefined;
+    // An owner that hangs is given up soon, and one with a slow disk gets longer with each try.
+    return yield* calls.reply(owner, call, Math.max(leaseMs, spentMs));
+  }
+  function* askInTurn(owner: NodeId): Task<Reply | undefined> {
+    if (call.kind !== "volume.snapshot-read" || owner === host.self) return yield* ask(owner);
+    return yield* yield* calls.windowOf(owner).start(call.count * BLOCK_BYTES, ask(owner));
+  }
   for (let spentMs = 0; spentMs < requestMs; spentMs = host.upMs() - startMs) {
     const owner = node.mapOf(volume)?.owner as NodeId | undefined;
     if (owner === undefined && spentMs >= leaseMs) break;
-    // An owner that hangs is given up soon, and one with a slow disk gets longer with each try.
-    const reply = owner && (yield* calls.reply(owner, call, Math.max(leaseMs, spentMs)));
+    const reply = owner && (yield* askInTurn(owner));
     if (reply !== undefined && reply.kind !== "volume.failed") return reply;
     node.refresh();
     yield* sleep(host, tickMs, "snapshot");

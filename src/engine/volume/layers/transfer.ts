@@ -71,7 +71,10 @@ export function* readBytes(asking: Asking, offset: number, bytes: number): Task<
     throw new EngineError("BAD_OPTION", `at most ${TRANSFER_BYTES_MAX} bytes are read at once`);
   const { volume, found } = yield* known(asking);
   const data = new Uint8Array(bytes);
-  const reads = piecesOf(offset, bytes, found.sizeBytes, DATA_BLOCKS_MAX).map((range) => {
+  // Smaller pieces let heartbeats pass on a thin link.
+  const isLocal = asking.node.mapOf(volume)?.owner === asking.node.host.self;
+  const blocksMax = isLocal ? DATA_BLOCKS_MAX : WRITE_BLOCKS_MAX;
+  const reads = piecesOf(offset, bytes, found.sizeBytes, blocksMax).map((range) => {
     const at = range.first * BLOCK_BYTES - offset;
     return readSnapshot(asking.node, { volume, snapshot: found.id, range }, data, at);
   });

@@ -109,7 +109,9 @@ export class MapChanges {
     const { host, peers } = this.owner;
     const others = peers.filter((other) => other !== peer && other.counts);
     const tookMs = Math.max(0, ...others.map(({ ackTime }) => slowestMs(ackTime, host.upMs())));
-    return timeoutAfter(host.limits.lagMs, tookMs);
+    // Other traffic may share its link, so large batches get more time unless clients wait for them.
+    const transitMs = peer.pacingMs > 0 ? 0 : this.replicator.transitMs(peer);
+    return timeoutAfter(host.limits.lagMs, tookMs) + transitMs;
   }
 
   private *makeStale(peers: readonly Peer[]): Task {

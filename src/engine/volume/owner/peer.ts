@@ -86,6 +86,9 @@ export class Peer {
   /** Reads that it has not answered, and all that it has served. */
   pending = 0;
   reads = 0;
+  /** The bytes of its pending reads, and how many it may be asked for. */
+  pendingBytes = 0;
+  readonly readWindow = newSendWindow();
 
   resync: Resync | null = null;
   lastResync: ResyncFigures | null = null;

@@ -6,6 +6,7 @@
  * repaired. A block with no good copy is an error, never zeros or old data. Hot path.
  */
 
+import { recordAck, windowBytes } from "../../base/progress.ts";
 import { sleep, within } from "../../host/host.ts";
 import { type Task, until } from "../../host/task.ts";
 import { BLOCK_BYTES, EMPTY_BLOCKS_MAX, type Run, UNKNOWN } from "../../wire/volume-messages.ts";
@@ -123,6 +124,7 @@ export class Reads {
       const asked = yield* this.ask(
         (peer) => peer.applied >= seq && isLeft(peer),
         (link) => ({ kind: "volume.read", volume: owner.map.id, link, ranges: wanted }),
+        blocksIn(wanted) * BLOCK_BYTES,
       );
       if (asked?.reply.kind !== "volume.data") return null;
       const bad: Run[] = [];
@@ -167,13 +169,16 @@ export class Reads {
   *ask(
     suits: (peer: Peer) => boolean,
     call: (link: number) => Call,
+    replyBytes = 0,
   ): Task<{ peer: Peer; reply: Reply } | null> {
     const { owner } = this;
     const { host } = owner;
     const sinceMs = host.upMs();
     const avoided = new Set<Peer>();
     for (;;) {
-      const peer = this.choose((each) => suits(each) && !avoided.has(each));
+      const peer = this.choose(
+        (each) => suits(each) && !avoided.has(each) && this.hasRoom(each, replyBytes),
+      );
       if (peer === null) {
         avoided.clear();
         yield* sleep(host, host.limits.tickMs, "read");
@@ -182,9 +187,12 @@ export class Reads {
       }
       const { link } = peer;
       peer.pending++;
+      peer.pendingBytes += replyBytes;
       const reply = yield* until<Reply>((done) =>
         owner.node.calls.ask(peer.node, call(link), CALL_MS, (said) => {
           peer.pending--;
+          peer.pendingBytes -= replyBytes;
+          if (said.kind === "volume.data") recordAck(peer.readWindow, replyBytes, host.upMs());
           done(said);
         }),
       );
@@ -192,6 +200,13 @@ export class Reads {
       if (reply.kind !== "volume.failed" && peer.link === link) return { peer, reply };
       avoided.add(peer);
     }
+  }
+
+  /** A mirror's acks renew the lease, and must not wait long behind the blocks that it sends. */
+  private hasRoom({ node, pendingBytes, readWindow }: Peer, bytes: number): boolean {
+    const { host } = this.owner;
+    if (node === host.self || bytes === 0 || pendingBytes === 0) return true;
+    return pendingBytes + bytes <= windowBytes(readWindow, host.upMs());
   }
 
   private choose(suits: (peer: Peer) => boolean): Peer | null {

@@ -15,7 +15,7 @@ import type { OwnerState } from "./state.ts";
 const BATCH_BYTES = 1_024 * 1_024;
 /** Less than this crosses any link within the usual timeouts. */
 const QUICK_BYTES_MAX = 128 * 1_024;
-/** An owner that cannot commit a change of its map for this long asks the mirrors to replace it. */
+/** An owner that has a change of its map, and hears no leader for this long, asks the mirrors to replace it. */
 const UNCOMMITTED_MS = 10_000;
 /** An owner that is still attaching tells the mirrors for this long not to replace it. */
 const ATTACH_GRACE_MS = 5_000;
@@ -187,7 +187,7 @@ export class Replicator {
   }
 
   /** Returns how long the oldest unacked batch may still be in a link that works. */
-  private transitMs(peer: Peer): number {
+  transitMs(peer: Peer): number {
     const { window } = this.owner;
     const bytes = window.bytesUpTo(peer.sent) - window.bytesUpTo(peer.applied);
     return bytes < QUICK_BYTES_MAX ? 0 : transferMs(Math.min(bytes, BATCH_BYTES));
@@ -345,9 +345,9 @@ export class Replicator {
   }
 
   private beat(peer: Peer): { epoch: number; sentMs: number; hasQuorum: boolean } {
-    const { host, epoch, leaseUntilMs, progressMs, proposed, proposedMs } = this.owner;
+    const { host, epoch, leaseUntilMs, progressMs, proposed, leaderHeardMs } = this.owner;
     const nowMs = host.upMs();
-    const isStuck = proposed !== null && nowMs - proposedMs >= UNCOMMITTED_MS;
+    const isStuck = proposed !== null && nowMs - leaderHeardMs >= UNCOMMITTED_MS;
     peer.sentMs = nowMs;
     return {
       epoch,

@@ -61,12 +61,13 @@ export class OwnerState {
   /** `volume recover`: start from whichever mirror answers. */
   readonly isForced: boolean;
   readonly startedMs: number;
-  /** When the takeover began, last finished a step of comparing tables, or proposed its map. */
+  /** When the takeover began, last finished a step of comparing tables, or heard the leader. */
   progressMs: number;
   /** The committed map, and the one that is in flight. */
   map: VolumeMap;
   proposed: VolumeMap | null = null;
-  proposedMs = 0;
+  /** When that was proposed, or when the leader last answered since. */
+  leaderHeardMs = 0;
   /** The layers that clients read, from the one that they write to downwards. */
   chain: Chain = headChain(PLAIN);
   peers: Peer[] = [];

@@ -4,13 +4,15 @@
  */
 
 import { backedOffMs } from "../../base/progress.ts";
-import { sleep } from "../../host/host.ts";
-import type { Task } from "../../host/task.ts";
+import { type Host, sleep, within } from "../../host/host.ts";
+import { Future, type Task } from "../../host/task.ts";
+import type { Answer } from "../../wire/messages.ts";
 import type { VolumeMap } from "../../wire/volume-messages.ts";
 import { storedForm } from "../layers/tree.ts";
 import type { OwnerState } from "./state.ts";
 
-export const SWAP_MS = 1_000;
+/** A swap is sent again after this long, since the leader that got it may hang. */
+const SWAP_MS = 1_000;
 
 const IDLE_POLL_MS = 2;
 
@@ -20,20 +22,43 @@ export function* idleMap(owner: OwnerState): Task {
     yield* sleep(owner.host, Math.min(waitMs, owner.host.limits.tickMs), "map");
 }
 
+/** Asks Paxos to swap a map. Every attempt stays open, so none loses its place in a slow queue. */
+export function* askSwap(host: Pick<Host, "ask" | "timer">, map: VolumeMap): Task<Answer> {
+  const outcome = new Future<Answer>();
+  for (let count = 0; !outcome.isDone; count++) {
+    const answer = host.ask({ kind: "volume.swap", map });
+    answer.onDone(() => outcome.resolve(answer.result()));
+    yield* within(host, backedOffMs(SWAP_MS, count), outcome);
+  }
+  return outcome.result();
+}
+
+/** While the leader answers reads, a change is only slow, and no other owner would commit it sooner. */
+function* watchLeader(owner: OwnerState, map: VolumeMap): Task {
+  const { host } = owner;
+  while (owner.proposed === map) {
+    const answer = yield* host.ask({ kind: "volume.list", local: false, stored: [] });
+    if (answer.kind === "volume.maps") {
+      owner.leaderHeardMs = host.upMs();
+      if (owner.phase === "attaching") owner.progressMs = host.upMs();
+    }
+    yield* sleep(host, SWAP_MS, "map");
+  }
+}
+
 /** Returns false if another owner changed the map first, or the volume was deleted. */
 export function* swapMap(owner: OwnerState, change: Partial<VolumeMap>): Task<boolean> {
   const { host } = owner;
   const map = { ...owner.map, ...change, version: owner.map.version + 1 };
   owner.proposed = map;
-  owner.proposedMs = host.upMs();
+  owner.leaderHeardMs = host.upMs();
   owner.renewLease();
   const stored = map.tree === undefined ? map : { ...map, tree: storedForm(map.tree) };
-  for (let failureCount = 0; ; failureCount++) {
-    const answer = yield* host.ask(
-      { kind: "volume.swap", map: stored },
-      backedOffMs(SWAP_MS, failureCount),
-    );
+  const cancel = host.timer(SWAP_MS, "map", () => owner.tasks.run(watchLeader(owner, map)));
+  for (;;) {
+    const answer = yield* askSwap(host, stored);
     if (answer.kind === "volume.map") {
+      cancel();
       const isOurs = answer.map?.session === map.session && answer.map.version === map.version;
       if (isOurs) owner.adopt(map);
       owner.node.learn(map.id, answer.map?.id === map.id ? answer.map : null);

@@ -78,6 +78,7 @@ export function missingSource(owner: OwnerState): string {
     return `${answersNeeded(map)} of the clean mirrors must answer, and ${answers.length} did${lacking}`;
   if (withSides(owner, answers) !== answers)
     return `its mirrors have different histories, because some machines were put back to a copy; stop the nodes that were not${lacking}`;
+  if (owner.proposed !== null) return "its new owner waits for Paxos to commit the takeover";
   return `no mirror that answered has the flushed write ${stampText(map.flushed)}${lacking}`;
 }
 

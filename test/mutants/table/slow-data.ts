@@ -1,0 +1,69 @@
+/** Deliberate bugs in how S3, volumes and store sync follow the pace of links and disks. */
+import type { Edit, Mutant } from "../mutant.ts";
+
+const caughtIn =
+  (file: string) =>
+  (name: string, title: string, ...edits: Edit[]): Mutant => ({
+    name: `pace.${name}`,
+    test: [file, title],
+    edits,
+  });
+
+const stores = caughtIn("s3/slow-stores");
+const mirror = caughtIn("volume/slow-mirror");
+const owner = caughtIn("volume/slow-owner");
+const sync = caughtIn("sync/window");
+
+export const slowDataMutants: readonly Mutant[] = [
+  stores("far-store-counts-as-near", "an upload fills", [
+    "(this.shortestMs ?? 0) >= FAR_MS",
+    "false",
+  ]),
+  stores("upload-floods-link", "thin link short", ["Math.min(wanted, limit)", "limit"]),
+  stores("refills-flood-link", "thin link short", ["this.heldBytes < limitBytes", "true"]),
+  stores("fixed-wait-for-holder", "a second holder", [
+    "slowestMs(paces.of(next).readTime, ports.upMs())",
+    "0",
+  ]),
+  stores("slow-store-awaited", "one slow disk", [
+    "behind.every(({ pace }) => pace.isSlow)",
+    "false",
+  ]),
+  stores("one-pause-makes-slow", "one slow disk", ["startedMs < this.lateMs", "false"]),
+  stores("backlog-grows", "has a backlog", ["this.isSkipped(target)", "false"]),
+  stores("needed-store-skipped", "has a backlog", ["!other.pace.hasFailed", "true"]),
+  mirror("mirror-paces-writes", "a slow link stays", ["peer.pacingMs >= PACING_MS_MAX", "false"]),
+  mirror("resync-not-deferred", "a slow link stays", ["peer.deferredMs === 0", "true"]),
+  mirror("slow-mirror-flaps", "a slow disk stays", ["&& «pacingMs === 0»", "true"]),
+  mirror("own-mirror-sets-pace", "quorum of 1", [
+    "Math.max(FASTER_COUNT_MIN, map.writeQuorum)",
+    "map.writeQuorum",
+  ]),
+  mirror("harmless-lag-counts", "no write waits", ["this.writes.isAnyWaiting", "true"]),
+  mirror("needed-mirror-deferred", "needs it", ["owner.isServing() && !isStalled", "true"]),
+  owner("snapshot-reads-flood-link", "through another node", [
+    'call.kind !== "volume.snapshot-read"',
+    "true",
+  ]),
+  owner("mirror-reads-flood-link", "from other mirrors", [
+    "this.hasRoom(each, replyBytes)",
+    "true",
+  ]),
+  owner("replay-floods-link", "its lost writes", ["this.round.bytes >= limitBytes", "false"]),
+  owner("batch-gets-no-transfer-time", "crowded for a moment", [
+    "this.replicator.transitMs(peer)",
+    "0",
+  ]),
+  owner("slow-commit-deposes-owner", "a working leader", ["owner.proposed === map", "false"]),
+  owner("claim-cut-short", "the first claim", [
+    "volume/owner/swap",
+    'host.ask({ kind: "volume.swap", map })',
+    'host.ask({ kind: "volume.swap", map }, SWAP_MS)',
+  ]),
+  owner("no-poll-backoff", "polls back off", ["this.pollCount++", "0"]),
+  sync("sync-floods-link", "a thin link", [
+    "flyingBytes >= windowBytes(transfer.sendWindow, turn.upMs)",
+    "false",
+  ]),
+  sync("slow-disk-shrinks-window", "a slow disk", ["nowMs - WINDOW_MS / RESPONSE_FACTOR", "0"]),
+];
