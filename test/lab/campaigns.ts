@@ -72,8 +72,10 @@ export function labCampaigns(
     },
     {
       name: "long-links",
-      means: "how well transfers fill a long link, in a lab (or: long-links put|refill|resync|sync|thin…)",
-      run: (names) => outcomeOf(runInLab(join(import.meta.dir, "long-links-run.ts"), names).then(() => [])),
+      means:
+        "how well transfers fill a long link, in a lab (or: long-links put|refill|resync|sync|thin…)",
+      run: (names) =>
+        outcomeOf(runInLab(join(import.meta.dir, "long-links-run.ts"), names).then(() => [])),
     },
     {
       name: "lab",

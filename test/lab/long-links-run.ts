@@ -40,7 +40,11 @@ async function measureUpload(): Promise<void> {
 }
 
 /** Node c misses what `write` stores. The time runs from the last poll before data flows, until `isDone`. */
-async function measureReturn(work: string, write: () => Promise<unknown>, isDone: () => Promise<boolean>): Promise<void> {
+async function measureReturn(
+  work: string,
+  write: () => Promise<unknown>,
+  isDone: () => Promise<boolean>,
+): Promise<void> {
   await lab.stop("c");
   await write();
   await lab.link("all", "all", LONG);
@@ -72,13 +76,18 @@ async function fillStore(): Promise<void> {
   const leader = await lab.leader(["a", "b"]);
   async function put(key: string, bytes: number): Promise<void> {
     await awaitThat("a put", async () => {
-      const answer = await lab.admin(leader, `/kv/${key}`, { method: "PUT", body: randomBytes(bytes) });
+      const answer = await lab.admin(leader, `/kv/${key}`, {
+        method: "PUT",
+        body: randomBytes(bytes),
+      });
       await answer.text();
       return answer.ok;
     });
   }
   for (let at = 0; at < DATA_BYTES / VALUE_BYTES; at += PUTS_AT_ONCE)
-    await Promise.all(Array.from({ length: PUTS_AT_ONCE }, (_, more) => put(`k${at + more}`, VALUE_BYTES)));
+    await Promise.all(
+      Array.from({ length: PUTS_AT_ONCE }, (_, more) => put(`k${at + more}`, VALUE_BYTES)),
+    );
   const { last } = (await awaitThat("a status", () => lab.status(leader))).paxos;
   await awaitThat("a trim", async () => {
     for (let count = 0; count < 100; count++) await put("filler", 1);
@@ -100,7 +109,8 @@ async function measureThinNode(): Promise<void> {
   );
 }
 
-const hasMarked = (mark: string) => async (): Promise<boolean> => (await lab.marks(["c"], mark)) > 0;
+const hasMarked = (mark: string) => async (): Promise<boolean> =>
+  (await lab.marks(["c"], mark)) > 0;
 
 const MEASUREMENTS: Record<string, () => Promise<void>> = {
   put: measureUpload,
@@ -116,7 +126,8 @@ await must("cairn", "s3", "bucket", "create", "long");
 say(`each moves ${DATA_BYTES / MIB} MiB; a link has ${LONG.rttMs} ms and ${LONG.mbit} Mbit/s`);
 for (const name of names) {
   const measure = MEASUREMENTS[name];
-  if (measure === undefined) throw new Error(`choose among ${Object.keys(MEASUREMENTS).join(", ")}`);
+  if (measure === undefined)
+    throw new Error(`choose among ${Object.keys(MEASUREMENTS).join(", ")}`);
   await lab.link("all", "all", {});
   await lab.healthy();
   await measure();

@@ -4,8 +4,8 @@
  */
 import type { NodeId } from "../base/ids.ts";
 import { OpenCalls } from "../host/calls.ts";
-import { SharedWindow } from "../host/shared-window.ts";
 import { type Task, until } from "../host/task.ts";
+import { TransferQueue } from "../host/transfer-queue.ts";
 import type { Message, VolumeMessage } from "../wire/volume-messages.ts";
 import type { VolumeHost } from "./host.ts";
 import { CALLS_PER_LANE } from "./lanes.ts";
@@ -17,7 +17,7 @@ export type Reply = Numbered;
 
 export class Calls extends OpenCalls<Reply> {
   private readonly host: VolumeHost;
-  private readonly windows = new Map<NodeId, SharedWindow>();
+  private readonly queues = new Map<NodeId, TransferQueue>();
 
   /** IDs start at random, so that a reply to an earlier run of this node matches nothing. */
   constructor(host: VolumeHost) {
@@ -25,12 +25,12 @@ export class Calls extends OpenCalls<Reply> {
     this.host = host;
   }
 
-  /** Calls with large replies go through this window, since the peer's heartbeats wait behind them. */
-  windowOf(peer: NodeId): SharedWindow {
+  /** Calls with large replies go through this queue, since the peer's heartbeats wait behind them. */
+  queueOf(peer: NodeId): TransferQueue {
     const { host } = this;
-    return this.windows.getOrInsertComputed(
+    return this.queues.getOrInsertComputed(
       peer,
-      () => new SharedWindow(host, host.limits.inFlightBytes),
+      () => new TransferQueue(host, host.limits.inFlightBytes),
     );
   }
 

@@ -10,8 +10,8 @@ import type { NodeId } from "../../base/ids.ts";
 import type { Disks } from "../../host/disks.ts";
 import { type Host, sleep } from "../../host/host.ts";
 import type { Pipe } from "../../host/pipe.ts";
-import { SharedWindow } from "../../host/shared-window.ts";
 import { type Future, lastOf, type Task } from "../../host/task.ts";
+import { TransferQueue } from "../../host/transfer-queue.ts";
 import { type Answer, type Request, type RequestOf, refused } from "../../wire/messages.ts";
 import { type ChunkId, chunkIdOf, chunkName } from "../metadata/schema.ts";
 import {
@@ -74,14 +74,14 @@ export class ChunkLane {
   private readonly ports: LanePorts;
   private readonly main: Pipe<ChunksOfMain>;
   /** All background copies of this lane share it. */
-  private readonly copyWindow: SharedWindow;
+  private readonly copyQueue: TransferQueue;
   private readonly staging = new Map<ChunkId, Staging>();
   private readonly sealed: Stored[] = [];
 
   constructor(ports: LanePorts, main: Pipe<ChunksOfMain>) {
     this.ports = ports;
     this.main = main;
-    this.copyWindow = new SharedWindow(ports, WINDOW_BLOCKS_MAX * ports.settings.blockBytes);
+    this.copyQueue = new TransferQueue(ports, WINDOW_BLOCKS_MAX * ports.settings.blockBytes);
     this.chunks = new ChunkDisks(ports, ports.number);
     const router: Router = {
       *sourcesOf(id) {
@@ -238,7 +238,7 @@ export class ChunkLane {
 
   /** Fetches a chunk's blocks side by side, and writes all but the last, which it returns. */
   private *fill(draft: ChunkDraft, chunk: Sized, sources: readonly NodeId[]): Task<Uint8Array> {
-    const { copyWindow } = this;
+    const { copyQueue } = this;
     const { blockBytes } = this.ports.settings;
     const last = blockCountOf(chunk.size, blockBytes) - 1;
     const reader = new BlockReader(this.mover);
@@ -249,10 +249,10 @@ export class ChunkLane {
     try {
       for (let index = 0; index < last; index++) {
         while (open[0]?.isDone === true) open.shift()?.result();
-        open.push(yield* copyWindow.start(blockBytes, copyBlock(index)));
+        open.push(yield* copyQueue.start(blockBytes, copyBlock(index)));
       }
       const lastBytes = chunk.size - last * blockBytes;
-      const lastBlock = yield* copyWindow.start(lastBytes, reader.read(chunk, last, sources));
+      const lastBlock = yield* copyQueue.start(lastBytes, reader.read(chunk, last, sources));
       for (const copied of open) yield* copied;
       return yield* lastBlock;
     } finally {

@@ -2,7 +2,15 @@
  * How many blocks one upload or download has in flight (docs/design/progress.md): enough to fill a
  * long link, and so few on a thin one that its queue stays short. Hot path.
  */
-import { newSendWindow, recordAck, recordBulkAck, windowBytes } from "../../base/progress.ts";
+import {
+  newResponseTime,
+  newSendWindow,
+  recordAck,
+  recordBulkAck,
+  recordResponse,
+  slowestMs,
+  windowBytes,
+} from "../../base/progress.ts";
 import type { MoverPorts } from "./ports.ts";
 
 /** No window is larger. This many blocks fill 800 Mbit/s at a round trip of 80 ms. */
@@ -20,6 +28,7 @@ export class TransferWindow {
   /** Returns the transfer's part of its thread's memory, in blocks. */
   private readonly shareOf: (isFar: boolean) => number;
   private readonly window = newSendWindow();
+  private readonly blockTime = newResponseTime();
   private shortestMs: number | null = null;
 
   constructor(ports: Ports, shareOf: (isFar: boolean) => number) {
@@ -36,10 +45,16 @@ export class TransferWindow {
     return Math.max(1, Math.min(wanted, limit));
   }
 
+  /** The time that the slowest recent block took. */
+  get slowestMs(): number {
+    return slowestMs(this.blockTime, this.ports.upMs());
+  }
+
   /** A block that was sent or asked for at `sinceMs` has arrived. */
   arrived(sinceMs: number): void {
     const nowMs = this.ports.upMs();
     this.shortestMs = Math.min(this.shortestMs ?? Number.POSITIVE_INFINITY, nowMs - sinceMs);
+    recordResponse(this.blockTime, nowMs - sinceMs, nowMs);
     recordBulkAck(this.window, this.ports.settings.blockBytes, nowMs);
   }
 }

@@ -7,6 +7,7 @@
 import { joinBytes, letGo } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
+import { timeoutAfter } from "../../base/progress.ts";
 import { within } from "../../host/host.ts";
 import { Future, type Task } from "../../host/task.ts";
 import { type Chunk, type ChunkId, chunkName } from "../metadata/schema.ts";
@@ -202,7 +203,8 @@ export class ChunkWriter {
   /** Returns how long the other stores get for a step that the needed ones made in `tookMs`. */
   private allowedLagMs(behind: readonly Target[], tookMs: number): number {
     const lagMs = behind.every(({ pace }) => pace.isSlow) ? BRIEF_LAG_MS : LAG_MS;
-    return Math.min(Math.max(LAG_MS, tookMs), lagMs + LAG_SHARE * this.neededMs() - this.laggedMs);
+    const stepMs = Math.max(timeoutAfter(LAG_MS, this.window.slowestMs), tookMs);
+    return Math.min(stepMs, lagMs + LAG_SHARE * this.neededMs() - this.laggedMs);
   }
 
   /** Returns the time that the chunk has taken so far, without the waits for stores that were not needed. */

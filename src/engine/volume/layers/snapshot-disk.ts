@@ -35,7 +35,7 @@ function* callOwner(node: Reader, volume: number, call: Call): Task<Reply | null
   }
   function* askInTurn(owner: NodeId): Task<Reply | undefined> {
     if (call.kind !== "volume.snapshot-read" || owner === host.self) return yield* ask(owner);
-    return yield* yield* calls.windowOf(owner).start(call.count * BLOCK_BYTES, ask(owner));
+    return yield* yield* calls.queueOf(owner).start(call.count * BLOCK_BYTES, ask(owner));
   }
   for (let spentMs = 0; spentMs < requestMs; spentMs = host.upMs() - startMs) {
     const owner = node.mapOf(volume)?.owner as NodeId | undefined;

@@ -103,9 +103,10 @@ export class Reads {
 
   /**
    * Blocks with their stamps, from clean mirrors that have applied `seq`. Blocks without a good
-   * copy come back as unknown. Null if no mirror answered in time.
+   * copy come back as unknown. Null if no mirror answered in time. `prefersLocal` is for blocks that
+   * go on to another node, and should cross only one link.
    */
-  *fetchRuns(ranges: readonly Range[], seq: number): Task<Run[] | null> {
+  *fetchRuns(ranges: readonly Range[], seq: number, prefersLocal = false): Task<Run[] | null> {
     const { owner } = this;
     const good: Run[] = [];
     const damaged: { peer: Peer; link: number; runs: Run[] }[] = [];
@@ -124,7 +125,7 @@ export class Reads {
       const asked = yield* this.ask(
         (peer) => peer.applied >= seq && isLeft(peer),
         (link) => ({ kind: "volume.read", volume: owner.map.id, link, ranges: wanted }),
-        blocksIn(wanted) * BLOCK_BYTES,
+        { replyBytes: blocksIn(wanted) * BLOCK_BYTES, prefersLocal },
       );
       if (asked?.reply.kind !== "volume.data") return null;
       const bad: Run[] = [];
@@ -169,7 +170,7 @@ export class Reads {
   *ask(
     suits: (peer: Peer) => boolean,
     call: (link: number) => Call,
-    replyBytes = 0,
+    { replyBytes, prefersLocal } = { replyBytes: 0, prefersLocal: false },
   ): Task<{ peer: Peer; reply: Reply } | null> {
     const { owner } = this;
     const { host } = owner;
@@ -178,6 +179,7 @@ export class Reads {
     for (;;) {
       const peer = this.choose(
         (each) => suits(each) && !avoided.has(each) && this.hasRoom(each, replyBytes),
+        prefersLocal,
       );
       if (peer === null) {
         avoided.clear();
@@ -209,11 +211,12 @@ export class Reads {
     return pendingBytes + bytes <= windowBytes(readWindow, host.upMs());
   }
 
-  private choose(suits: (peer: Peer) => boolean): Peer | null {
+  private choose(suits: (peer: Peer) => boolean, prefersLocal: boolean): Peer | null {
     const { peers, host } = this.owner;
     let best: Peer | null = null;
     for (const peer of peers) {
       if (!peer.isReadable || !suits(peer)) continue;
+      if (prefersLocal && peer.node === host.self) return peer;
       if (
         best === null ||
         peer.pending < best.pending ||

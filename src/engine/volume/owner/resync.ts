@@ -329,7 +329,7 @@ class Resyncing {
     for (let ranges = batches.next().value; ranges !== undefined; ranges = batches.next().value) {
       const allowed = size.blocks;
       while (peer.isBehind) yield* sleep(owner.host, owner.host.limits.tickMs, "resync");
-      const fetched = yield* this.parts.reads.fetchRuns(ranges, this.cut);
+      const fetched = yield* this.parts.reads.fetchRuns(ranges, this.cut, true);
       if (fetched === null) throw unavailable("no clean mirror answers");
       // A block that is lost everywhere must still replace the mirror's older content.
       const lost = { epoch: owner.epoch, seq: this.cut };

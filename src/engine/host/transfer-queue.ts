@@ -6,7 +6,7 @@ import { newSendWindow, recordBulkAck, windowBytes } from "../base/progress.ts";
 import type { Host } from "./host.ts";
 import { Future, spawn, type Task } from "./task.ts";
 
-export class SharedWindow {
+export class TransferQueue {
   private readonly host: Pick<Host, "upMs">;
   private readonly bytesMax: number;
   private readonly window = newSendWindow();
