@@ -4,12 +4,12 @@
  *   P1  every service acknowledges writes, and loses none
  *   P2  a burst of requests succeeds, as do reads beside it, and its data crosses each link about once
  *   P3  no role goes back and forth, and where every node is slow, none moves
- *   P4  where every node is slow, every service goes on after the loss of any one
+ *   P4  where every node is slow, every service goes on after the loss of any one amid a burst
  *   P5  that node returns, finishes a store sync, and serves
  */
 import type { NodeId } from "../../base/ids.ts";
 import { invariant } from "../../base/invariant.ts";
-import { nextOf, type Prng, prng } from "../../base/prng.ts";
+import { nextBelow, nextOf, type Prng, prng } from "../../base/prng.ts";
 import { read } from "../paxos/clients.ts";
 import { TICK_MS } from "../rehearse/client.ts";
 import { runSeed, type SeedPart } from "../seeds/seed-run.ts";
@@ -28,6 +28,8 @@ const FORCE_AGAIN_MS = 10_000;
 /** Clients write for at least this long under the fault, which outlasts every fixed timeout. */
 const LASTING_MS = 40_000;
 const WRITE_PAUSE_MS = 3_000;
+/** A node is lost up to this long after its clients have sent a second burst. */
+const INTO_BURST_MS_MAX = 4_000;
 /** A role may leave a faulty part, and once more if it has gone to the other end of a faulty link. */
 const ROLE_CHANGES_MAX = 2;
 /** Links may carry this multiple of what a burst needs. */
@@ -78,6 +80,8 @@ function endure(
   }
   if (struck.length > 0) return checkKept(cluster);
   const lost = anyNodeBut([]);
+  burst.send(cluster, lost);
+  runFor(world, nextBelow(dice, INTO_BURST_MS_MAX));
   world.crashNode(lost);
   return (
     checkServed(cluster, anyNodeBut([lost]), `P4 without ${lost},`) ??
