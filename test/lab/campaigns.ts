@@ -5,6 +5,7 @@ import { join } from "node:path";
 import { BINARY } from "../cli/run-cairn.ts";
 import { buildChecker } from "../interop/kv-history.ts";
 import { BOUNDS } from "./bounds.ts";
+import { must } from "./lab.ts";
 import { type LabOptions, runInLab } from "./run-in-lab.ts";
 
 type Outcome = { readonly isOk: boolean; readonly says: readonly string[] };
@@ -29,6 +30,13 @@ async function runChecked(
   } finally {
     rmSync(folder, { recursive: true });
   }
+}
+
+async function runBesideEtcd(names: readonly string[]): Promise<string[]> {
+  const module = join(import.meta.dir, "../interop/etcd");
+  const etcd = await must("go", "-C", module, "tool", "-n", "go.etcd.io/etcd/server/v3");
+  await runInLab(join(import.meta.dir, "beside-etcd-run.ts"), [etcd.trim(), ...names]);
+  return ["measured"];
 }
 
 export function labCampaigns(
@@ -76,6 +84,12 @@ export function labCampaigns(
         "how well transfers fill a long link, in a lab (or: long-links put|refill|resync|sync|thin…)",
       run: (names) =>
         outcomeOf(runInLab(join(import.meta.dir, "long-links-run.ts"), names).then(() => [])),
+    },
+    {
+      name: "slow-figures",
+      means:
+        "failovers, large puts and a busy machine beside etcd, in a lab (or: slow-figures NAME…)",
+      run: (names) => outcomeOf(runBesideEtcd(names)),
     },
     {
       name: "lab",
