@@ -385,6 +385,18 @@ test("growth that a killed process left unsynced is synced before a record is wr
   expect(await reopened(path)).toEqual(rows);
 });
 
+test("after a slow flush, commits that come a moment apart share one record", async () => {
+  const path = await fresh();
+  const store = openJournal(path, { ...journalCalls, datasync: () => Bun.sleep(220) });
+  await store.commit([put("slow", "value")]);
+  const countBefore = recordEnds(`${path}.0`).length;
+  const first = store.commit([put("first", "value")]);
+  for (let hop = 0; hop < 100; hop++) await null;
+  await Promise.all([first, store.commit([put("second", "value")])]);
+  expect(recordEnds(`${path}.0`).length).toBe(countBefore + 1);
+  await store.close();
+});
+
 test("a journal that is gone is never replaced by an empty one", () => {
   expect(() => openJournal(join(folder, "nowhere"))).toThrow(
     /neither \S+nowhere\.0 nor \S+nowhere\.1 is there/,

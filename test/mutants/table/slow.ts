@@ -72,6 +72,11 @@ export const slowMutants: readonly Mutant[] = [
     test: ["wire/link", "forwarded writes"],
     edits: [['body.kind === "paxos.call" ? 0 : 1', "1"]],
   },
+  {
+    name: "slow.no-commit-delay",
+    test: ["node/journal", "after a slow flush"],
+    edits: [["if («this.wasSlow»)", "false"]],
+  },
   byTest("late-leader-deposed", "followers wait longer", ["delayMs < limitMs", "false"]),
   byTest("own-pause-counted", "followers wait longer", [
     "upMs - leading.renewedMs - 2 * renewMs",

@@ -60,6 +60,9 @@ const PAGE = new Uint8Array(PAGE_BYTES);
 const NO_RECORD = new Uint8Array(8);
 /** Maximum bytes of queued batches per flush. */
 const GROUP_BYTES_MAX = 4 * 1_024 * 1_024;
+/** After a commit that took this long, the next waits for batches that would miss it by a moment. */
+const SLOW_COMMIT_MS = 200;
+const COMMIT_DELAY_MS = 10;
 /**
  * The files switch when at most this many new rows must be carried over, as just after an erasure.
  * Carrying two thousand stalls the node for 30 ms.
@@ -199,6 +202,7 @@ class Journal {
   private sequence: number;
   private end: number;
   private readonly queue: Pending[] = [];
+  private wasSlow = false;
   private running: Promise<void> | null = null;
   private broken: EngineError | null = null;
   private mustRotate = false;
@@ -275,8 +279,11 @@ class Journal {
   private async drain(): Promise<void> {
     await null; // group the batches submitted in the same turn
     while (this.queue.length > 0) {
+      if (this.wasSlow) await Bun.sleep(COMMIT_DELAY_MS);
       const group = this.nextGroup();
+      const startMs = performance.now();
       const failure = this.broken ?? (await this.write(group));
+      this.wasSlow = performance.now() - startMs >= SLOW_COMMIT_MS;
       for (const { resolve, reject } of group) failure === null ? resolve() : reject(failure);
     }
     this.running = null;
