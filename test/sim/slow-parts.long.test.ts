@@ -212,6 +212,18 @@ test("a receipt waits for another storage node that is as slow as the first", ()
   expect([write(), world.trace.marks.get("storage.put-silent")]).toEqual(["waiting", undefined]);
 });
 
+test.each([500, 3_000])(
+  "a storage node with flushes of %d ms delays only the first receipt",
+  (ms) => {
+    const { world, log } = new SlowCluster(1, prng(1));
+    const receipts = new ReceiptProbe(log);
+    world.diskFaults(b).flushMs = ms;
+    expect(outcomesOf(world, [receipts.write(a)], 100)).toEqual(["waiting"]);
+    runFor(world, 10_000);
+    expect(outcomesOf(world, [receipts.write(a)], 100)).toEqual(["acknowledged"]);
+  },
+);
+
 test("only the answer to a link's oldest request gives the others more time", () => {
   const link = new Unanswered(10);
   for (const id of [1, 2, 3]) link.add(id, 0);

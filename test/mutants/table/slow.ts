@@ -77,6 +77,7 @@ export const slowMutants: readonly Mutant[] = [
     test: ["node/journal", "after a slow flush"],
     edits: [["if («this.wasSlow»)", "false"]],
   },
+  byTest("slow-storage-asked-first", "only the first receipt", ["paceMs(a) - paceMs(b)", "0"]),
   byTest("late-leader-deposed", "followers wait longer", ["delayMs < limitMs", "false"]),
   byTest("own-pause-counted", "followers wait longer", [
     "upMs - leading.renewedMs - 2 * renewMs",

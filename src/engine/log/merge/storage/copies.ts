@@ -2,7 +2,8 @@
  * Copies clients' entries to `storagequorum` storage nodes before a receipt is sent
  * (docs/design/log.md). A `storage.put` is sent only after the local commit, so its receiver knows
  * that the sender has the entries on disk. One copy goes to another zone if a node answers there.
- * The next storage nodes by name are asked first. One that is silent for 2 s, down or refusing is replaced by another, and asked last from then on. If too
+ * The next storage nodes by name are asked first, unless they have been slow. One that is silent
+ * for 2 s, down or refusing is replaced by another, and asked last from then on. If too
  * few remain, the add fails and names them; the entries are still kept and merged, and adding them
  * again is harmless.
  */
@@ -11,7 +12,13 @@ import { markOf } from "../../../base/effect-list.ts";
 import type { Snapshot } from "../../../base/effects.ts";
 import { EngineError } from "../../../base/errors.ts";
 import type { NodeId } from "../../../base/ids.ts";
-import { timeoutAfter, transferMs } from "../../../base/progress.ts";
+import {
+  newResponseTime,
+  recordResponse,
+  slowestMs,
+  timeoutAfter,
+  transferMs,
+} from "../../../base/progress.ts";
 import { logKeys } from "../../../store/keys.ts";
 import { finish } from "../../../store/steps.ts";
 import { type Answer, BUNDLE_BYTES_MAX, refused } from "../../../wire/messages.ts";
@@ -34,6 +41,8 @@ import {
  * bytes that are on their way.
  */
 export const PUT_WAIT_MS = 2_000;
+/** Nodes that keep a put within this time count as equally fast. */
+const QUICK_PUT_MS = 150;
 /** Receipts for more entries, or for more that are not in the lots at hand, take long to print. */
 const PRINTED_COUNT_MAX = 4_096;
 const READ_COUNT_MAX = 32;
@@ -181,13 +190,20 @@ function askedFor(lot: Lot): number {
 
 /**
  * The other storage nodes, starting with the next by name. Those that failed recently come last, or
- * every add would first wait for a dead one.
+ * every add would first wait for a dead one. Slow ones come before them, the slowest last.
  */
-function others({ config: { storages, self }, failing }: StorageState): readonly NodeId[] {
+function others({
+  config: { storages, self },
+  failing,
+  putTimes,
+  upMs,
+}: StorageState): readonly NodeId[] {
+  const paceMs = (name: NodeId): number =>
+    Math.max(QUICK_PUT_MS, slowestMs(putTimes.get(name) ?? newResponseTime(), upMs));
   const ring = [
     ...storages.filter((name) => name > self),
     ...storages.filter((name) => name < self),
-  ];
+  ].sort((a, b) => paceMs(a) - paceMs(b));
   return [
     ...ring.filter((name) => !failing.has(name)),
     ...ring.filter((name) => failing.has(name)),
@@ -217,6 +233,7 @@ function sendPut(state: StorageState, to: NodeId, lots: readonly Lot[]): Storage
   const { log, epoch } = state.config;
   const waitMs = Math.max(timeoutAfter(PUT_WAIT_MS, state.writeTookMs), transferMs(state.lotBytes));
   state.puts.set(requestId, {
+    sentMs: state.upMs,
     waitMs,
     to,
     lots: lots.map((lot) => lot.firstSeq),
@@ -258,7 +275,14 @@ export function onPutAnswer(
   ];
 }
 
+function recordPutTime({ puts, putTimes, upMs }: StorageState, requestId: number): void {
+  const put = puts.get(requestId);
+  if (put === undefined) return;
+  recordResponse(putTimes.getOrInsertComputed(put.to, newResponseTime), upMs - put.sentMs, upMs);
+}
+
 function onKept(state: StorageState, requestId: number, snap: Snapshot): StorageEffect[] {
+  recordPutTime(state, requestId);
   const put = state.puts.get(requestId);
   state.puts.delete(requestId);
   const lots: Lot[] = [];
@@ -290,6 +314,7 @@ function advance(state: StorageState, lots: readonly Lot[], snap: Snapshot): Sto
 
 export function onPutTimer(state: StorageState, timer: string, snap: Snapshot): StorageEffect[] {
   const requestId = Number(timer.slice(putTimer(0).length - 1));
+  recordPutTime(state, requestId);
   const put = state.puts.get(requestId);
   return [
     markOf("storage.put-silent", `${put?.to}: no answer in ${put?.waitMs} ms`),

@@ -6,6 +6,7 @@
 import type { Effect, Op, Snapshot } from "../../../base/effects.ts";
 import type { NodeId } from "../../../base/ids.ts";
 import { invariant } from "../../../base/invariant.ts";
+import type { ResponseTime } from "../../../base/progress.ts";
 import { logKeys } from "../../../store/keys.ts";
 import { text, u53 } from "../../../wire/codec.ts";
 import type { Answer, Request } from "../../../wire/messages.ts";
@@ -175,6 +176,7 @@ export type StorageState = {
       readonly to: NodeId;
       readonly lots: readonly number[];
       readonly count: number;
+      readonly sentMs: number;
       readonly waitMs: number;
     }
   >;
@@ -183,6 +185,10 @@ export type StorageState = {
    * last.
    */
   readonly failing: Set<NodeId>;
+  /** How long each storage node has lately taken for a put. */
+  readonly putTimes: Map<NodeId, ResponseTime>;
+  /** The time of the event at hand. */
+  upMs: number;
   /** Sizes the primary settled, and when: bytes go `storageKeepMs` later. */
   readonly settled: { readonly seq: number; readonly timeMs: number }[];
   /**

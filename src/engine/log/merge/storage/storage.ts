@@ -81,6 +81,8 @@ export const initialStorage = (config: MergeConfig): StorageState => ({
   adds: new Map(),
   puts: new Map(),
   failing: new Set(),
+  putTimes: new Map(),
+  upMs: 0,
   settled: [],
   lost: new Map(),
   draining: [],
@@ -108,6 +110,7 @@ export function stepStorage(
   snap: Snapshot,
 ): StorageEffect[] {
   if (state.phase === "failed") return [];
+  state.upMs = event.upMs;
   if (event.kind === "stored") state.writeTookMs = event.upMs - state.writingSinceMs;
   if (event.kind === "stored" || state.writing === null) state.writingSinceMs = event.upMs;
   try {
