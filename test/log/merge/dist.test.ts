@@ -2,15 +2,16 @@
 import { describe, expect, test } from "bun:test";
 import { fromUtf8 } from "../../../src/engine/base/bytes.ts";
 import type { Op } from "../../../src/engine/base/effects.ts";
-import { REGISTER } from "../../../src/engine/base/ids.ts";
+import { type Hash, REGISTER } from "../../../src/engine/base/ids.ts";
 import { entryOps, orderOps, tileOps } from "../../../src/engine/log/format/append.ts";
 import { signCheckpoint } from "../../../src/engine/log/format/checkpoint.ts";
-import { EMPTY_EDGE, EMPTY_ROOT, rootOf } from "../../../src/engine/log/format/merkle.ts";
+import { EMPTY_EDGE, EMPTY_ROOT, edgeRoot, rootOf } from "../../../src/engine/log/format/merkle.ts";
 import type { Head, MergeConfig, StepResult } from "../../../src/engine/log/merge/config.ts";
 import { putCovered } from "../../../src/engine/log/merge/cursor.ts";
+import { currentSizeFile } from "../../../src/engine/log/merge/files.ts";
 import { stepDist } from "../../../src/engine/log/merge/publish/dist.ts";
 import { type DistState, initialDist } from "../../../src/engine/log/merge/publish/state.ts";
-import { putEdge, rows } from "../../../src/engine/log/merge/records.ts";
+import { putEdge, readEdge, rows } from "../../../src/engine/log/merge/records.ts";
 import { applyFlush, DiskSnapshot, fileOf, flushesOf } from "../../../src/engine/sim/world/disk.ts";
 import { type Answer, type Request, refused } from "../../../src/engine/wire/messages.ts";
 import { CoreBench, type Disk, newDisk } from "./core-bench.ts";
@@ -220,5 +221,55 @@ describe("a frontend that lies", () => {
       verifiedSize: SIZE,
     });
     expect(sentKinds(bench)).toEqual(["dist.publish g"]);
+  });
+});
+
+describe("a frontend that answers and stores nothing", () => {
+  /** A run with nothing to sign. Of three frontends, all but the slow ones have the head. */
+  function catchingUp(slow: readonly string[]): Bench {
+    const bench = releasing({ secondaries: [], backupquorum: 0, frontends: [P, F, G] });
+    for (const { to, requestId, body } of bench.takeSent()) {
+      if (body.kind !== "copy.where") continue;
+      const publishedSize = slow.includes(to) ? 0 : SIZE;
+      const sizes = { orderSize: SIZE, storedSize: SIZE, verifiedSize: SIZE, headSize: SIZE };
+      const at = {
+        ...sizes,
+        publishedSize,
+        verifiedRoot: root,
+        headRoot: root,
+        epoch: 1,
+        pairs: [],
+      };
+      bench.message(to, requestId, { kind: "copy.at", ...at });
+    }
+    return bench;
+  }
+
+  function orderOneMore({ disk, snap }: Bench): void {
+    const config = configWith({});
+    const hash = hashesOf(SIZE) as Hash;
+    const { ops, edge } = tileOps(snap, config.log, readEdge(snap, config.log), hash);
+    const current = { epoch: 1, size: edge.size, root: edgeRoot(edge), timeMs: 2 };
+    const files = [currentSizeFile(config, { ...current, last: { index: SIZE, hash } })];
+    const batch = [...orderOps(snap, config.log, SIZE, hash), ...ops, putEdge(config.log, edge)];
+    for (const flush of flushesOf({ db: "log", batch, files }))
+      disk.image = applyFlush(disk.image, flush);
+  }
+
+  test("is waited for only until there is more to sign", () => {
+    const bench = catchingUp([G]);
+    bench.fire("look");
+    expect(bench.done).toBeNull();
+    orderOneMore(bench);
+    bench.fire("look");
+    expect(bench.done).toMatchObject({ counts: { published: 2 } });
+  });
+
+  test("keeps its time if most frontends are as slow", () => {
+    const bench = catchingUp([F, G]);
+    orderOneMore(bench);
+    expect([bench.fire("look"), bench.done]).toEqual([true, null]);
+    bench.fire("publish");
+    expect(bench.done).toMatchObject({ counts: { published: 1 } });
   });
 });

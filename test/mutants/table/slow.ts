@@ -102,6 +102,16 @@ export const slowMutants: readonly Mutant[] = [
     "nowMs - leaderHeardMs >= UNCOMMITTED_MS",
     "false",
   ]),
+  {
+    name: "slow.frontend-paces-log",
+    test: ["log/merge/dist", "until there is more to sign"],
+    edits: [["areMostDone && canSign", "false"]],
+  },
+  {
+    name: "slow.frontends-get-no-time",
+    test: ["log/merge/dist", "most frontends are as slow"],
+    edits: [["2 * senders.filter(isOver).length > senders.length", "true"]],
+  },
   byTest("latched-primary-replaced", "halted on purpose", ["merge?.latch !== null", "false"]),
   byTest("stuck-secondary-takes-over", "leaves a working primary", [
     "(merge.signedSize ?? 0) > signedSize",

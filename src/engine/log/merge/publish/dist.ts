@@ -13,6 +13,7 @@ import {
   onCosignEnd,
   onFrontend,
   onFrontendSilence,
+  onLookAgain,
   onPublishEnd,
   onWitnessAnswer,
   onWitnessTimer,
@@ -81,6 +82,7 @@ function onTimer(state: DistState, timer: string, snap: Snapshot, timeMs: number
     return state.phase === "swapping" || state.phase === "reading" ? onUnknown(state) : [];
   if (timer === "cosign") return state.phase === "releasing" ? onCosignEnd(state, snap) : [];
   if (timer === "witnesses") return onWitnessTimer(state, snap, timeMs);
+  if (timer === "look") return state.phase === "releasing" ? onLookAgain(state, snap) : [];
   if (timer === "publish" || timer === "silent")
     return state.phase === "releasing" ? onPublishEnd(state) : [];
   return timer.startsWith("peer.") ? onFrontendSilence(state, timer.slice(5), "timer", snap) : [];

@@ -24,6 +24,7 @@ import {
 import { readCovered } from "../cursor.ts";
 import { readSth, sthFile } from "../files.ts";
 import { rows } from "../records.ts";
+import { choose } from "./choose.ts";
 import { type DistEffect, type DistState, enter, finish } from "./state.ts";
 import { readWitnessFile } from "./witness-file.ts";
 import { lacksPolicyText, needsWitnesses, unusablePolicy, withFlag } from "./witness-policy.ts";
@@ -52,6 +53,7 @@ const SILENT_WAIT_MS = 150;
  */
 const CATCH_UP_MS = 10_000;
 const SILENT_CATCH_UP_MS = 1_000;
+const LOOK_AGAIN: DistEffect = { kind: "arm", timer: "look", afterMs: PUBLISH_WAIT_MS };
 
 export function release(
   state: DistState,
@@ -240,8 +242,17 @@ function publish(state: DistState, head: Head, note: Uint8Array, snap: Snapshot)
 
 function awaitPeers(state: DistState): DistEffect[] {
   if (everyoneIsDone(state)) return finish(state, refusal(state));
-  const isBrief = state.signedNow || state.failure !== null;
-  return [{ kind: "arm", timer: "publish", afterMs: isBrief ? PUBLISH_WAIT_MS : CATCH_UP_MS }];
+  if (state.signedNow || state.failure !== null)
+    return [{ kind: "arm", timer: "publish", afterMs: PUBLISH_WAIT_MS }];
+  return [{ kind: "arm", timer: "publish", afterMs: CATCH_UP_MS }, LOOK_AGAIN];
+}
+
+/** A minority of the frontends gets its time to catch up only while there is nothing to sign. */
+export function onLookAgain(state: DistState, snap: Snapshot): DistEffect[] {
+  const { config, head, senders } = state;
+  const areMostDone = 2 * senders.filter(isOver).length > senders.length;
+  const canSign = head !== null && choose(snap, config).size > head.size;
+  return areMostDone && canSign ? onPublishEnd(state) : [LOOK_AGAIN];
 }
 
 function startSenders(state: DistState, head: Head, snap: Snapshot): DistEffect[] {
