@@ -197,6 +197,28 @@ describe("add", () => {
     expect(written).toBeLessThan(4_096);
   });
 
+  test("a slow node's answer still counts after the next node has been asked", async () => {
+    const nextIsAsked = Promise.withResolvers<void>();
+    const never = new Promise<Response>(() => {});
+    let askedCount = 0;
+    const slow: Behaviour = async (request) => {
+      const answer = await receipts(request);
+      return ++askedCount > 1 ? never : nextIsAsked.promise.then(() => answer);
+    };
+    const silent: Behaviour = () => {
+      nextIsAsked.resolve();
+      return never;
+    };
+    const run = await add(cluster(slow, ...Array(9).fill(silent)), "one\n");
+    expect([run.status, rowsOf(run.stdout).length]).toEqual([0, 1]);
+  });
+
+  test("a proof comes from another node if the first one gets no checkpoints", async () => {
+    const file = cluster((request) => receipts(request), signed(foreignProof("entry", [])));
+    const run = await add(file, "entry\n", "--wait", "signed");
+    expect([run.status, rowsOf(run.stdout)[0].index]).toEqual([0, 2]);
+  });
+
   test("busy, full and silent nodes are retried in turn until the timeout", async () => {
     let asked = 0;
     const busyTwice: Behaviour = (request) =>

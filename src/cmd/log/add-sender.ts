@@ -1,0 +1,265 @@
+/**
+ * Sends one batch of `cairn log add` to the storage nodes, and checks their answer.
+ */
+import { setTimeout as sleep } from "node:timers/promises";
+import { toHex } from "../../engine/base/bytes.ts";
+import { EngineError, errorTable } from "../../engine/base/errors.ts";
+import { HASH_BYTES } from "../../engine/base/ids.ts";
+import { shareMs, submitterOf } from "../../engine/client/cluster.ts";
+import { askedFirst, askLog, type LogAccess, worstOf } from "../../engine/client/log.ts";
+import type { Checkpoint } from "../../engine/log/format/checkpoint.ts";
+import { LENGTH_BYTES } from "../../engine/log/format/entry.ts";
+import type { Vkey } from "../../engine/log/format/note.ts";
+import { checkInclusion } from "../../engine/log/format/proof.ts";
+import { type LogProof, openProof, parseProof } from "../../engine/log/format/proof-file.ts";
+import type { Receipted } from "../../engine/log/merge/storage/check-receipt.ts";
+import { countedEntries } from "./entries.ts";
+import type { ReceiptCheck } from "./receipts.ts";
+
+/** A receipt is about a kilobyte, its proof two or three. */
+const ANSWER_BYTES_MAX = 64 * 1_024 * 1_024;
+const RETRY_MS = 100;
+/** The share of one node's time that it may spend waiting before it returns 202. */
+const WAIT_SHARE = 0.8;
+const WAIT_MS_MAX = 30_000;
+const ATTEMPT_MS_MIN = 250;
+
+export type Until = "kept" | "sequenced" | "signed";
+/** `offsets` holds the start of each record, then the end of the bundle. */
+export type Batch = {
+  readonly bundle: Uint8Array;
+  readonly offsets: Uint32Array;
+  readonly count: number;
+  readonly hashes: Uint8Array;
+};
+export type Line = {
+  readonly text: string;
+  readonly value: object;
+  readonly hash: string;
+  readonly proof: string | null;
+};
+/** `lines` is empty if nothing is known to be stored. */
+export type Sent = { readonly lines: readonly Line[]; readonly failure: EngineError | null };
+
+/** One batch on its way. The maps are by address. */
+type Sending = {
+  readonly batch: Batch;
+  readonly startMs: number;
+  readonly open: Map<string, Promise<void>>;
+  readonly failures: Map<string, EngineError>;
+  readonly ended: AbortController;
+  kept: readonly Line[];
+  result: Sent | null;
+};
+
+export class Sender {
+  private readonly access: LogAccess;
+  private readonly until: Until;
+  /** Storage nodes, in the order in which to try them. */
+  private addresses: readonly string[];
+  private readonly checker: LineChecker;
+
+  /** A batch that is kept may take this long in all, until it is sequenced or signed. */
+  private readonly mergeMs: number;
+  /** A node has this long before the next one is asked too. */
+  private readonly turnMs: number;
+
+  constructor(access: LogAccess, until: Until, mergeMs: number, checkReceipt: ReceiptCheck) {
+    this.mergeMs = mergeMs;
+    this.turnMs = Math.max(ATTEMPT_MS_MIN, shareMs(access.timeoutMs, access.addresses));
+    this.access = access;
+    this.until = until;
+    this.addresses = access.addresses;
+    this.checker = new LineChecker(access.vkey, checkReceipt);
+  }
+
+  /**
+   * Asks the nodes in turn. One that has had its share of the time may be slow and not dead, so its
+   * request stays open. Operational errors are returned in `failure`, never thrown.
+   */
+  async send(batch: Batch): Promise<Sent> {
+    const sending: Sending = {
+      batch,
+      startMs: performance.now(),
+      open: new Map(),
+      failures: new Map(),
+      ended: new AbortController(),
+      kept: [],
+      result: null,
+    };
+    const { open, ended } = sending;
+    const goesOn = (): boolean => sending.result === null && this.leftMs(sending) > 0;
+    const waitFor = (ms: number): Promise<void> =>
+      Promise.race([...open.values(), sleep(ms, undefined, { signal: ended.signal })]);
+    while (goesOn() && this.addresses.length > 0) {
+      for (const address of this.addresses) {
+        if (open.has(address) || !goesOn()) continue;
+        open.set(
+          address,
+          this.attempt(sending, address).finally(() => open.delete(address)),
+        );
+        await waitFor(this.turnMs);
+      }
+      if (goesOn()) await waitFor(RETRY_MS);
+    }
+    while (sending.result === null && open.size > 0) await Promise.race(open.values());
+    ended.abort();
+    return sending.result ?? { lines: sending.kept, failure: this.failureOf(sending) };
+  }
+
+  private leftMs({ startMs, kept }: Sending): number {
+    return startMs + (kept.length > 0 ? this.mergeMs : this.access.timeoutMs) - performance.now();
+  }
+
+  private async attempt(sending: Sending, address: string): Promise<void> {
+    try {
+      const { lines, isDone } = await this.ask(address, sending);
+      sending.kept = lines;
+      if (!isDone) return;
+      this.prefer(address);
+      sending.result ??= { lines, failure: null };
+    } catch (error) {
+      if (sending.ended.signal.aborted) return;
+      if (!(error instanceof EngineError)) throw error;
+      // It is not a storage node, or does not know this token.
+      if (error.code === "NOT_FOUND" || error.code === "NOT_ALLOWED")
+        this.addresses = this.addresses.filter((each) => each !== address);
+      else if (!errorTable[error.code].retryable)
+        sending.result ??= { lines: sending.kept, failure: error };
+      // While storage nodes are left, their failures are the cause.
+      if (error.code !== "NOT_FOUND" || this.addresses.length === 0)
+        sending.failures.set(address, error);
+    }
+  }
+
+  private failureOf({ kept, failures }: Sending): EngineError {
+    if (kept.length > 0)
+      return new EngineError(
+        "TIMEOUT",
+        `${countedEntries(kept.length)} not ${this.until} within ${this.mergeMs} ms`,
+      );
+    if (failures.size === 0) return new EngineError("UNAVAILABLE", "no storage node was asked");
+    const ofRemaining = this.addresses.flatMap((address) => failures.get(address) ?? []);
+    return worstOf(ofRemaining.length > 0 ? ofRemaining : [...failures.values()]);
+  }
+
+  private prefer(address: string): void {
+    if (this.addresses[0] !== address) this.addresses = askedFirst(address, this.addresses);
+  }
+
+  private async ask(
+    address: string,
+    sending: Sending,
+  ): Promise<{ lines: readonly Line[]; isDone: boolean }> {
+    const { batch, ended } = sending;
+    const timeoutMs = Math.max(ATTEMPT_MS_MIN, this.leftMs(sending));
+    const waitMs = Math.floor(Math.min(WAIT_MS_MAX, WAIT_SHARE * Math.min(timeoutMs, this.turnMs)));
+    const query = this.until === "kept" ? "" : `?wait=${this.until}&timeoutMs=${waitMs}`;
+    const { status, body } = await askLog(`${address}/add-many${query}`, {
+      timeoutMs: Math.ceil(timeoutMs),
+      body: batch.bundle,
+      headers: submitterOf(this.access.cluster, address),
+      bytesMax: ANSWER_BYTES_MAX,
+      signal: ended.signal,
+    });
+    const isDone = this.until === "kept" || status === 200;
+    return {
+      lines: this.checker.check(address, batch, body, isDone ? this.until : "kept"),
+      isDone,
+    };
+  }
+}
+
+/**
+ * Checks a response against what was sent: each entry has one signed receipt for its hash, and its
+ * proof leads to a head that the log signed.
+ */
+class LineChecker {
+  private readonly vkey: Vkey;
+  private readonly checkReceipt: ReceiptCheck;
+  /** The entries of a batch usually share one head, whose signature is verified once. */
+  private opened: { readonly note: string; readonly checkpoint: Checkpoint } | null = null;
+
+  constructor(vkey: Vkey, checkReceipt: ReceiptCheck) {
+    this.vkey = vkey;
+    this.checkReceipt = checkReceipt;
+  }
+
+  check(
+    address: string,
+    { count, hashes, offsets }: Batch,
+    body: Uint8Array,
+    until: Until,
+  ): Line[] {
+    const texts = new TextDecoder().decode(body).split("\n");
+    texts.pop();
+    if (texts.length !== count)
+      throw new EngineError(
+        "FRAME_CORRUPT",
+        `${address}: ${texts.length} receipts for ${count} entries`,
+      );
+    return texts.map((text, i) => {
+      const leaf = hashes.subarray(i * HASH_BYTES, (i + 1) * HASH_BYTES);
+      return this.checkLine(
+        address,
+        text,
+        { leaf, bytes: (offsets[i + 1] as number) - (offsets[i] as number) - LENGTH_BYTES },
+        until,
+      );
+    });
+  }
+
+  private checkLine(address: string, text: string, entry: Receipted, until: Until): Line {
+    const { leaf } = entry;
+    const value = parseLine(address, text);
+    const receipt =
+      until === "kept"
+        ? value
+        : (value["receipt"] as Readonly<Record<string, unknown>> | undefined);
+    const hash = toHex(leaf);
+    const told = receipt?.["leafHash"];
+    if (receipt === undefined || told !== hash)
+      throw new EngineError(
+        "LOG_ENTRY_MISMATCH",
+        `${address}: the receipt is for ${String(told)}, the entry hashes to ${hash}`,
+      );
+    this.checkReceipt(receipt, entry);
+    if (until !== "signed") return { text, value, hash, proof: null };
+    const proof = String(value["proof"]);
+    const { index } = this.checkProof(proof, leaf);
+    if (value["index"] !== index)
+      throw new EngineError(
+        "LOG_PROOF",
+        `${address}: the receipt has index ${String(value["index"])}, but the proof is for ${index}`,
+      );
+    return { text, value, hash, proof };
+  }
+
+  private checkProof(text: string, leaf: Uint8Array): LogProof {
+    const proof = parseProof(text);
+    if (this.opened?.note !== proof.checkpoint) {
+      this.opened = {
+        note: proof.checkpoint,
+        checkpoint: openProof(proof, { vkey: this.vkey, leaf }),
+      };
+      return proof;
+    }
+    const { size, root } = this.opened.checkpoint;
+    checkInclusion({ index: proof.index, size, leaf, root, path: proof.path });
+    return proof;
+  }
+}
+
+function parseLine(address: string, text: string): Readonly<Record<string, unknown>> {
+  try {
+    const value: unknown = JSON.parse(text);
+    if (typeof value === "object" && value !== null)
+      return value as Readonly<Record<string, unknown>>;
+  } catch {
+    // reported below, with the line
+  }
+  throw new EngineError(
+    "FRAME_CORRUPT",
+    `${address}: ${JSON.stringify(text.slice(0, 80))} is not a receipt`,
+  );
+}
