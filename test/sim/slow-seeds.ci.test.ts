@@ -3,5 +3,5 @@ import { testSeeds } from "./seed-sample.ts";
 
 onlyComputes();
 
-// This many seeds pair each fault with each burst.
-testSeeds({ slow: 70 });
+// This many seeds give each fault two bursts. The campaign has every pair.
+testSeeds({ slow: 28 });

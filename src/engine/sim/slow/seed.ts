@@ -41,7 +41,8 @@ export function runSlowSeed(seed: number, how: SeedOptions = {}): SeedReport {
   const dice = prng(seed ^ 0x5107);
   const cluster = new SlowCluster(seed, dice);
   const fault = LASTING_FAULTS[seed % LASTING_FAULTS.length];
-  const burst = BURSTS[Math.floor(seed / LASTING_FAULTS.length) % BURSTS.length];
+  // The two lengths have no common factor, so each fault meets each burst.
+  const burst = BURSTS[seed % BURSTS.length];
   invariant(fault !== undefined && burst !== undefined, "a seed selects a fault and a burst");
   const begin = (): SeedPart => ({
     act: () => void runFor(cluster.world, TICK_MS),
