@@ -610,6 +610,11 @@ test("init: a log gets one first checkpoint; until then nothing can be read, and
     () => cairn(["node", "status"], here),
     ({ status }) => status === 0,
   );
+  // The log's port opens after the admin port.
+  await eventually(
+    () => cairn(["log", "tail"], here),
+    (run) => failureOf(run) !== "UNAVAILABLE 6",
+  );
   for (const words of ["tail", "checkpoint", "proof 0", "verify"])
     expect(failureOf(await cairn(["log", ...words.split(" ")], here))).toBe("LOG_UNINITIALISED 6");
   expect(
