@@ -57,6 +57,18 @@ test("a late ack keeps the leader in office, and gives it no right to read", () 
   expect([call.body?.kind, electionCount()]).toEqual(["kv.written", 0]);
 });
 
+test("a follower's reads wait for the moments in which the leader may read", () => {
+  const { paxos, world } = store();
+  changeLinks(world, all, { delayMs: [420, 420] });
+  runFor(world, 5_000);
+  const calls = Array.from({ length: 5 }, () => {
+    const call = paxos.clients.ask(c, read("absent"));
+    runFor(world, 1_260);
+    return call.body?.kind;
+  });
+  expect(calls).toEqual(Array(5).fill("kv.value"));
+});
+
 test("elections back off until a round outlasts the round trip", () => {
   const { paxos, world } = store();
   changeLinks(world, all, { delayMs: [400, 400] });
@@ -92,9 +104,9 @@ test("a follower's reads do not wait behind the values that it forwards", () => 
 
 test("thousands of puts through a distant follower wait, and none fails", () => {
   const { paxos, world } = store();
-  changeLinks(world, all, { delayMs: [300, 300] });
+  changeLinks(world, all, { delayMs: [600, 600] });
   const calls = Array.from({ length: 3_000 }, () => paxos.put(c));
-  runFor(world, 15_000);
+  runFor(world, 25_000);
   expect(new Set(calls.map(({ body }) => body?.kind))).toEqual(new Set(["kv.written"]));
 });
 

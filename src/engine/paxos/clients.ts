@@ -54,6 +54,8 @@ const RUNS_REMEMBERED = 4;
 const QUEUED_MS_MAX = 30_000;
 /** On slow disks, a write may wait for this many flushes: its own, and those of the versions before it. */
 const WRITE_FLUSHES = 10;
+/** This many requests for the version may wait until the leader can read. Each node sends one at a time. */
+const EARLY_ASKS_MAX = 32;
 const SWEEP_MS = 250;
 export const SWEEP_TIMER = "sweep";
 /**
@@ -389,8 +391,8 @@ export function onVersionReq(turn: Turn, id: number, from: NodeId) {
   const { state, upMs } = turn;
   if (state.leading === null)
     return refuse(turn, id, notLeading(turn), "a member asks for a version here");
-  // A refusal would make the follower wait for the next lease.
-  if (!mayRead(state, upMs) && isInSuccession(state, upMs))
+  // A refusal would make the follower wait for the next lease, with its writes too.
+  if (!mayRead(state, upMs) && state.leading.earlyAsks.length < EARLY_ASKS_MAX)
     return void state.leading.earlyAsks.push({ id, from });
   if (!mayRead(state, upMs))
     return refuse(

@@ -130,7 +130,7 @@ export type Leading = {
   readonly memory: Map<string, unknown>;
   /** Nothing is proposed until the timer for batching fires. */
   isResting: boolean;
-  /** Followers' version requests that came during a handover, before this leader could read. */
+  /** Followers' version requests that came while this leader could not read. */
   readonly earlyAsks: { readonly id: number; readonly from: NodeId }[];
 };
 

@@ -78,6 +78,10 @@ export const slowMutants: readonly Mutant[] = [
     edits: [["if («this.wasSlow»)", "false"]],
   },
   byTest("slow-storage-asked-first", "only the first receipt", ["paceMs(a) - paceMs(b)", "0"]),
+  byTest("early-read-refused", "for the moments", [
+    "state.leading.earlyAsks.length < EARLY_ASKS_MAX",
+    "false",
+  ]),
   byTest("late-leader-deposed", "followers wait longer", ["delayMs < limitMs", "false"]),
   byTest("own-pause-counted", "followers wait longer", [
     "upMs - leading.renewedMs - 2 * renewMs",
