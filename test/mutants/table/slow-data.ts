@@ -32,20 +32,23 @@ export const slowDataMutants: readonly Mutant[] = [
   stores("one-pause-makes-slow", "one slow disk", ["startedMs < this.lateMs", "false"]),
   stores("backlog-grows", "has a backlog", ["this.isSkipped(target)", "false"]),
   stores("needed-store-skipped", "has a backlog", ["!other.pace.hasFailed", "true"]),
-  mirror("mirror-paces-writes", "a slow link stays", ["peer.pacingMs >= PACING_MS_MAX", "false"]),
-  mirror("resync-not-deferred", "a slow link stays", ["peer.deferredMs === 0", "true"]),
-  mirror("slow-mirror-flaps", "a slow disk stays", ["&& «pacingMs === 0»", "true"]),
-  mirror("own-mirror-sets-pace", "quorum of 1", [
+  mirror("mirror-paces-writes", "stays stale under load", [
+    "peer.pacingMs >= PACING_MS_MAX",
+    "false",
+  ]),
+  mirror("resync-not-deferred", "stays stale under load", ["peer.deferredMs === 0", "true"]),
+  mirror("slow-mirror-flaps", "stays stale under load", ["&& «pacingMs === 0»", "true"]),
+  mirror("own-mirror-sets-pace", "no mirror becomes stale", [
     "Math.max(FASTER_COUNT_MIN, map.writeQuorum)",
     "map.writeQuorum",
   ]),
   mirror("harmless-lag-counts", "no write waits", ["this.writes.isAnyWaiting", "true"]),
   mirror("needed-mirror-deferred", "needs it", ["owner.isServing() && !isStalled", "true"]),
-  owner("snapshot-reads-flood-link", "through another node", [
+  owner("snapshot-reads-flood-link", "room for heartbeats", [
     'call.kind !== "volume.snapshot-read"',
     "true",
   ]),
-  owner("mirror-reads-flood-link", "from other mirrors", [
+  owner("mirror-reads-flood-link", "room for heartbeats", [
     "this.hasRoom(each, replyBytes)",
     "true",
   ]),

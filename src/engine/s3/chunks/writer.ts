@@ -98,7 +98,7 @@ export class ChunkWriter {
 
   /** Waits until the window has room for another block. */
   *drain(): Task<void> {
-    yield* this.drainTo(this.window.blockCount - 1);
+    yield* this.drainTo(0, this.window);
   }
 
   /** Returns when enough copies are durable. Throws CHUNK_FULL or UNAVAILABLE otherwise. */
@@ -170,12 +170,14 @@ export class ChunkWriter {
     this.drop(target, "TIMEOUT");
   }
 
-  /** Waits until every remaining store has at most `limit` unacknowledged blocks. */
-  private *drainTo(limit: number): Task<void> {
+  /** Waits until every remaining store has at most `count` unacknowledged blocks, or room in `window`. */
+  private *drainTo(count: number, window?: TransferWindow): Task<void> {
     const { ports, ackCount } = this;
     const sinceMs = ports.upMs();
     let deadlineMs: number | null = null;
-    for (;;) {
+    for (let limit = count; ; ) {
+      // The window grows with the acks that come meanwhile.
+      if (window !== undefined) limit = Math.max(limit, window.blockCount - 1);
       const live = this.live();
       if (live.length < ackCount) throw this.failure();
       const behind = live.filter(({ pending }) => pending > limit);
