@@ -67,6 +67,28 @@ test.each([
   ]);
 });
 
+test("an owner sends heartbeats into a link that has a backlog", () => {
+  const { world, state } = volume();
+  state()!.host.isBacklogged = () => true;
+  runFor(world, 10_000);
+  expect([state()?.epoch, state()?.hasLease()]).toEqual([1, true]);
+});
+
+test("a mirror may lag for longer where another one is slow too", () => {
+  const { world, write } = volume();
+  changeLinks(world, [A], { delayMs: [200, 200] });
+  changeLinks(world, [B], { delayMs: [400, 400] });
+  write(C, 0).submit({
+    kind: "write",
+    content: DATA,
+    sectors: sectorsOf({ first: 0, count: 1 }),
+    value: 1,
+    isFua: false,
+  });
+  runFor(world, 3_000);
+  expect(markCount(world, "volume.mirror-stale")).toBe(0);
+});
+
 test("a gateway brings its lost writes to the next owner over a thin link, and sends them once", () => {
   const { world, state, write } = volume();
   for (const to of [A, B]) world.network.hold({ kind: "volume.write", from: C, to });

@@ -52,6 +52,14 @@ export const slowDataMutants: readonly Mutant[] = [
     "this.hasRoom(each, replyBytes)",
     "true",
   ]),
+  owner("backlog-stops-pings", "has a backlog", [
+    "this.isPingDue(peer, nowMs)",
+    "this.isPingDue(peer, nowMs) && !host.isBacklogged(peer.node)",
+  ]),
+  owner("fixed-mirror-lag", "is slow too", [
+    "timeoutAfter(host.limits.lagMs, tookMs)",
+    "host.limits.lagMs",
+  ]),
   owner("replay-floods-link", "its lost writes", ["this.round.bytes >= limitBytes", "false"]),
   owner("batch-gets-no-transfer-time", "crowded for a moment", [
     "this.replicator.transitMs(peer)",

@@ -42,10 +42,6 @@ export const slowMutants: readonly Mutant[] = [
   ]),
   byTest("batch-resent-into-moving-link", "on thin links", ["this.transitMs(peer)", "0"]),
   byTest("client-far-ahead", "on thin links", ["this.isFarAhead()", "false"]),
-  byTest("fixed-mirror-lag", "on thin links", [
-    "timeoutAfter(host.limits.lagMs, tookMs)",
-    "host.limits.lagMs",
-  ]),
   byTest("no-election-backoff", "elections back off", ["lateRounds.count + 1", "0"]),
   byTest("slow-candidate-outrun", "a fast member waits", [
     "body.epoch < state.epoch && yields(turn, from, body)",

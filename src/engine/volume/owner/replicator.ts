@@ -144,8 +144,10 @@ export class Replicator {
     else this.progressed(peer);
     peer.syncLagMs = peer.holds && peer.durable < peer.applied ? peer.syncLagMs + elapsedMs : 0;
     const isPingDue = this.isPingDue(peer, nowMs);
-    if ((!hasWork && !isPingDue) || host.isBacklogged(peer.node)) return;
-    if (peer.isStreaming && hasWork && peer.lagMs >= peer.resendAtMs + this.transitMs(peer)) {
+    const isResendDue =
+      peer.isStreaming && hasWork && peer.lagMs >= peer.resendAtMs + this.transitMs(peer);
+    // Pings go out regardless: a thin link has a backlog for as long as somebody reads through it.
+    if (isResendDue && !host.isBacklogged(peer.node)) {
       const seqs: number[] = [];
       const endBytes = window.bytesUpTo(peer.applied) + BATCH_BYTES;
       for (
