@@ -358,6 +358,14 @@ test("a mirror that is stale or cannot be read does not count towards the write 
     ]);
 });
 
+test("a node whose chunk store is stalled can be drained although it lacks copies", async () => {
+  const s3 = { underReplicated: 1 };
+  const metrics = 'cairn_data_disk_stalled{folder="chunks"} 1\n';
+  const sources = all({ s3 }).with(2, node("c", { s3, metrics }));
+  expect(await obstaclesTo("c", ...sources)).toEqual([]);
+  expect(await obstaclesTo("b", ...sources)).toContain("S3 has chunks with too few copies");
+});
+
 const LATE = new EngineError("TIMEOUT", "too late");
 
 test("another node is asked when the leader does not count S3 or list the volumes", async () => {

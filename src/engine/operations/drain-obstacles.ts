@@ -12,6 +12,11 @@ import { OlderRelease } from "./admin-calls.ts";
 /** A node votes in no election for 1.1 s after its start. */
 const STARTING_MS = 2_000;
 
+/** A node with several disks may still serve the only copy of a chunk from one of them. */
+const isChunkStoreStalled = (node: Assessment["nodes"][number]): boolean =>
+  isSet(node, METRICS.dataDiskStalled, "chunks") &&
+  node.disks.every(({ isSeparate, freeBytes }) => !isSeparate || freeBytes === null);
+
 /** Why the others cannot do without the node now. */
 export function obstacles(health: Assessment, id: string): string[] {
   const { nodes, quorums, brokenLinks, isS3Unknown } = health;
@@ -50,8 +55,8 @@ export function obstacles(health: Assessment, id: string): string[] {
     if (from !== id && to !== id) reasons.push(`${from} cannot reach ${to}`);
   if (volumes === null) reasons.push("no node could list the volumes");
   if (isS3Unknown) reasons.push("no node could count the chunks of S3");
-  // The copies that a node lacks while it is down cannot be made before it returns.
-  const isUp = nodes.some((node) => node.id === id && node.isReached);
+  // The copies that a node lacks while it is down or stalled cannot be made before it returns.
+  const isUp = nodes.some((node) => node.id === id && node.isReached && !isChunkStoreStalled(node));
   if (isUp && (s3?.underReplicated ?? 0) + (s3?.missingCopies ?? 0) > 0)
     reasons.push("S3 has chunks with too few copies");
   return reasons;
