@@ -69,6 +69,20 @@ test("a follower's reads wait for the moments in which the leader may read", () 
   expect(calls).toEqual(Array(5).fill("kv.value"));
 });
 
+test("with flushes of 1 s, a busy leader hands over in four flushes once its writes are done", () => {
+  const { paxos, world } = store();
+  for (const id of all) world.diskFaults(id).flushMs = 1_000;
+  paxos.wait(paxos.put(a));
+  changeLinks(world, all, { delayMs: [60, 60] });
+  for (const _ of [1, 2]) {
+    paxos.put(a);
+    runFor(world, 40);
+  }
+  world.request(a, { kind: "paxos.step-aside", forMs: 60_000 });
+  expect(runFor(world, 2_500, () => paxos.leader() === null)).toBe("met");
+  expect(runFor(world, 4_500, () => paxos.leader() === b)).toBe("met");
+});
+
 test("elections back off until a round outlasts the round trip", () => {
   const { paxos, world } = store();
   changeLinks(world, all, { delayMs: [400, 400] });

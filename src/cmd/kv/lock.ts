@@ -112,15 +112,17 @@ class Contender {
     return null;
   }
 
-  /** A node that is cut off gets only a share of the time. */
+  /** A node that is cut off gets only a share of the time. The share grows, since all may be slow. */
   private renew(untilMs: number, hasKey: boolean): Promise<void> {
+    const shareMs = Math.max(500, RENEW_SHARE * this.ttlMs);
+    const startMs = performance.now();
     return askInTurn(this.cluster, {
       timeoutMs: Math.max(1, untilMs - performance.now()),
       tryNext: MAYBE_DONE,
       ifOlder: "UNAVAILABLE",
       ask: async (node, leftMs) => {
         const sentMs = performance.now();
-        const withinMs = Math.ceil(Math.min(leftMs, Math.max(500, RENEW_SHARE * this.ttlMs)));
+        const withinMs = Math.ceil(Math.min(leftMs, shareMs + sentMs - startMs));
         const [renewed, found] = await Promise.all([
           postEtcd(node, "lease/keepalive", { ID: this.lease }, withinMs),
           hasKey ? postEtcd(node, "kv/range", { key: this.key }, withinMs) : null,

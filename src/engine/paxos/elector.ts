@@ -11,7 +11,7 @@ import { replicatedKeys } from "../store/keys.ts";
 import type { AnswerOf, RequestOf } from "../wire/messages.ts";
 import { anyMemberOf, birthCounts, invitationRow, majorityOf, memberOf } from "./cluster-map.ts";
 import { startCollect } from "./collector.ts";
-import { refuse, scopeOf, send, writeVote } from "./effects.ts";
+import { moveAhead, refuse, scopeOf, send, writeVote } from "./effects.ts";
 import { takeUp } from "./lease.ts";
 import { canVote, isInSuccession, isSuccessor, othersOf, selfOf } from "./queries.ts";
 import { putVote } from "./records.ts";
@@ -93,8 +93,17 @@ export function join(turn: Turn, leader: NodeId): void {
   send(turn, leader, { kind: "cluster.change", what: "join", id, rank: invitation.rank, birth });
 }
 
-/** The resigned leader has named this member. */
-export const standNow = (turn: Turn): void => stand(turn, nextOdd(turn.state.epoch));
+/**
+ * The resigned leader has named this member. On a slow disk it asks for acks while it writes the epoch,
+ * or the others would stand too. Its victory still waits for that write.
+ */
+export function standNow(turn: Turn): void {
+  const { state, out } = turn;
+  const { electMs } = state.config.timing;
+  stand(turn, nextOdd(state.epoch));
+  if (roundMs(turn, electMs) > electMs)
+    moveAhead(turn, out.findLastIndex(({ kind }) => kind === "write") + 1);
+}
 
 /** Stands for election in an epoch: writes the epoch to disk, then tells all members. */
 function stand(turn: Turn, epoch: number): void {

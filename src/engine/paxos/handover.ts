@@ -22,6 +22,7 @@ import {
   type PaxosState,
   type Turn,
 } from "./state.ts";
+import { roundMs } from "./timeouts.ts";
 
 export const HANDOVER_TIMER = "handover";
 /** After this long the request is answered, whatever is unfinished. A leader then leads on. */
@@ -45,7 +46,7 @@ export function onStepAside(
     return;
   }
   state.demotedUntilMs = Math.max(state.demotedUntilMs, upMs + forMs);
-  if (state.handover === null) arm(turn, HANDOVER_TIMER, HANDOVER_MS);
+  if (state.handover === null) arm(turn, HANDOVER_TIMER, roundMs(turn, HANDOVER_MS));
   state.handover ??= { askers: [], offer: null };
   state.handover.askers.push(id);
 }

@@ -78,6 +78,14 @@ export const slowMutants: readonly Mutant[] = [
     "state.leading.earlyAsks.length < EARLY_ASKS_MAX",
     "false",
   ]),
+  byTest("successor-writes-first", "hands over in four", [
+    "roundMs(turn, electMs) > electMs",
+    "false",
+  ]),
+  byTest("successor-never-named", "hands over in four", [
+    "roundMs(turn, HANDOVER_MS)",
+    "HANDOVER_MS",
+  ]),
   byTest("late-leader-deposed", "followers wait longer", ["delayMs < limitMs", "false"]),
   byTest("own-pause-counted", "followers wait longer", [
     "upMs - leading.renewedMs - 2 * renewMs",
