@@ -79,6 +79,16 @@ test("uploads and refills keep the queue of a thin link short", () => {
   expect(peakBytesUntil(() => put.outcome !== null) / 2).toBeLessThan(1.5 * MIB);
 });
 
+test("uploads that crowd a thin link end one after the other, and keep it busy", () => {
+  const { world, clients, msOf } = cluster();
+  changeLinks(world, ALL, { mbitPerSecond: 5 });
+  const puts = ["w", "x", "y", "z"].map((key) => clients.put(A, key, 5 * MIB));
+  const firstMs = msUntil(world, () => puts.some(({ outcome }) => outcome !== null));
+  // The link needs 33.6 s for all of them.
+  expect(firstMs).toBeLessThan(24_000);
+  expect(firstMs + msOf(...puts)).toBeLessThan(35_000);
+});
+
 test("downloads stop asking a second holder that is as slow as the first", () => {
   const { world, clients, msOf, putWithoutC } = cluster();
   putWithoutC(1, MIB / 4);

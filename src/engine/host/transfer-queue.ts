@@ -1,6 +1,6 @@
 /**
  * A send window that several tasks share (docs/design/progress.md). Their transfers start in the order
- * of arrival, so a long list of them fills a link without building a queue in it.
+ * of their tickets, so a long list of them fills a link without building a queue in it.
  */
 import { newSendWindow, recordBulkAck, windowBytes } from "../base/progress.ts";
 import type { Host } from "./host.ts";
@@ -10,7 +10,8 @@ export class TransferQueue {
   private readonly host: Pick<Host, "upMs">;
   private readonly bytesMax: number;
   private readonly window = newSendWindow();
-  private readonly waiting: (() => void)[] = [];
+  private readonly waiting: { readonly ticket: number; begin(): void }[] = [];
+  private lastTicket = 0;
   private heldBytes = 0;
   private isAdmitting = false;
 
@@ -19,15 +20,22 @@ export class TransferQueue {
     this.bytesMax = bytesMax;
   }
 
+  /** Returns a place at the end of the queue, which several transfers may use. */
+  takeTicket(): number {
+    return ++this.lastTicket;
+  }
+
   /** Waits for room, and starts work that moves so many bytes. The work runs even if its caller is stopped. */
-  *start<T>(bytes: number, work: Task<T>): Task<Future<T>> {
+  *start<T>(bytes: number, work: Task<T>, ticket = this.takeTicket()): Task<Future<T>> {
     const started = new Future<Future<T>>();
-    this.waiting.push(() => {
+    const begin = (): void => {
       this.heldBytes += bytes;
       const result = spawn(work);
       result.onDone(() => this.release(bytes));
       started.resolve(result);
-    });
+    };
+    const at = this.waiting.findLastIndex((other) => other.ticket <= ticket) + 1;
+    this.waiting.splice(at, 0, { ticket, begin });
     this.admit();
     return yield* started;
   }
@@ -43,7 +51,7 @@ export class TransferQueue {
     if (this.isAdmitting) return;
     this.isAdmitting = true;
     const limitBytes = Math.min(windowBytes(this.window, this.host.upMs()), this.bytesMax);
-    while (this.waiting.length > 0 && this.heldBytes < limitBytes) this.waiting.shift()?.();
+    while (this.waiting.length > 0 && this.heldBytes < limitBytes) this.waiting.shift()?.begin();
     this.isAdmitting = false;
   }
 }

@@ -30,6 +30,7 @@ export const slowDataMutants: readonly Mutant[] = [
     "false",
   ]),
   stores("one-pause-makes-slow", "one slow disk", ["startedMs < this.lateMs", "false"]),
+  stores("uploads-end-together", "one after the other", ["other.ticket <= ticket", "true"]),
   stores("backlog-grows", "has a backlog", ["this.isSkipped(target)", "false"]),
   stores("needed-store-skipped", "has a backlog", ["!other.pace.hasFailed", "true"]),
   mirror("mirror-paces-writes", "stays stale under load", [

@@ -3,6 +3,7 @@
  * one for small bodies.
  */
 import type { NodeId } from "../../base/ids.ts";
+import { TransferQueue } from "../../host/transfer-queue.ts";
 import type { MoverPorts, Router } from "./ports.ts";
 import { ChunkReader, type Span } from "./reader.ts";
 import { StorePaces } from "./store-paces.ts";
@@ -16,6 +17,7 @@ export class Mover {
   readonly ports: MoverPorts;
   readonly router: Router;
   readonly paces = new StorePaces();
+  readonly uploads: TransferQueue;
   /** This many threads share the node's limits. */
   readonly sharers: number;
   /** Uploads and downloads in progress. */
@@ -24,6 +26,7 @@ export class Mover {
   constructor(ports: MoverPorts, router: Router, sharers: number) {
     this.ports = ports;
     this.router = router;
+    this.uploads = new TransferQueue(ports, BLOCKS_IN_FLIGHT * ports.settings.blockBytes);
     this.sharers = sharers;
   }
 

@@ -13,6 +13,7 @@ import { type Host, sleep } from "../../host/host.ts";
 import type { NoteRows } from "../../host/note.ts";
 import { SCRUB_PERIOD_MS } from "../../host/scrub-schedule.ts";
 import type { Future, Task } from "../../host/task.ts";
+import type { TransferQueue } from "../../host/transfer-queue.ts";
 import type { Space } from "../../store/os/file-system.ts";
 import { type Answer, refusalError } from "../../wire/messages.ts";
 import type { S3Command } from "../metadata/commands.ts";
@@ -178,6 +179,8 @@ export type MoverParts = {
   readonly ports: MoverPorts;
   readonly router: Router;
   readonly paces: StorePaces;
+  /** Uploads take turns here once their links are crowded. */
+  readonly uploads: TransferQueue;
 };
 
 /** What only the main thread knows. */

@@ -9,7 +9,8 @@ import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { timeoutAfter } from "../../base/progress.ts";
 import { within } from "../../host/host.ts";
-import { Future, type Task } from "../../host/task.ts";
+import { Future, type Task, until } from "../../host/task.ts";
+import type { TransferQueue } from "../../host/transfer-queue.ts";
 import { type Chunk, type ChunkId, chunkName } from "../metadata/schema.ts";
 import { makeBlock } from "./blocks.ts";
 import type { MoverParts, MoverPorts, Router } from "./ports.ts";
@@ -22,6 +23,10 @@ const LAG_MS = 500;
 const BRIEF_LAG_MS = 50;
 /** Beyond that, they may add this share to the time that the chunk takes without them. */
 const LAG_SHARE = 0.5;
+/** A block that takes this long shows that the links are crowded. */
+const CROWDED_MS = 1_000;
+/** An upload then keeps its place in the queue for this many blocks, which is a usual part. */
+const TURN_BLOCKS = 32;
 /** A slow client sends a block in many small pieces, and each costs more memory than its data. */
 const PIECE_COUNT_MAX = 512;
 
@@ -52,6 +57,9 @@ export class ChunkWriter {
   /** Unacknowledged blocks allowed per store. It shrinks when the node has many transfers. */
   private readonly window: TransferWindow;
   private readonly targets: readonly Target[];
+  private readonly uploads: TransferQueue;
+  /** Its place among the uploads. Null while it has met no crowded link. */
+  private ticket: number | null = null;
   private pieces: Uint8Array[] = [];
   private heldBytes = 0;
   private size = 0;
@@ -61,7 +69,11 @@ export class ChunkWriter {
   private laggedMs = 0;
   private changed = new Future<void>();
 
-  constructor({ ports, router, paces }: MoverParts, chunk: NewChunk, window: TransferWindow) {
+  constructor(
+    { ports, router, paces, uploads }: MoverParts,
+    chunk: NewChunk,
+    window: TransferWindow,
+  ) {
     this.id = chunk.id;
     this.ports = ports;
     this.startedMs = ports.upMs();
@@ -69,6 +81,7 @@ export class ChunkWriter {
     this.ackCount = chunk.ackCount;
     this.vital = chunk.vital;
     this.window = window;
+    this.uploads = uploads;
     this.targets = chunk.targets.map((node) => ({
       node,
       pace: paces.of(node),
@@ -86,7 +99,8 @@ export class ChunkWriter {
       // A full block is held until more data comes, because it may be the last one.
       if (this.heldBytes === blockBytes) {
         yield* this.drain();
-        this.send(false);
+        if (this.ticket === null && this.window.slowestMs < CROWDED_MS) this.send(false);
+        else yield* this.sendInTurn();
       }
       const piece = rest.subarray(0, blockBytes - this.heldBytes);
       if (this.pieces.push(piece) > PIECE_COUNT_MAX) this.pieces = [joinBytes(this.pieces)];
@@ -128,13 +142,26 @@ export class ChunkWriter {
     return others.length >= this.ackCount;
   }
 
-  private send(isLast: boolean): void {
+  /** With even shares of a thin link, all uploads would end so late that their clients had given up. */
+  private *sendInTurn(): Task {
+    const { uploads } = this;
+    if (this.ticket === null || this.index % TURN_BLOCKS === 0) this.ticket = uploads.takeTicket();
+    yield* uploads.start(
+      this.heldBytes,
+      until((done) => this.send(false, done)),
+      this.ticket,
+    );
+  }
+
+  /** `arrived` is called once enough stores have answered, or at once if too few are left. */
+  private send(isLast: boolean, arrived?: () => void): void {
     const { id } = this;
     const index = this.index++;
     const block = makeBlock(id, index, this.pieces, this.heldBytes);
     [this.pieces, this.heldBytes] = [[], 0];
     const live = this.live();
     const sentMs = this.ports.upMs();
+    if (live.length < this.ackCount) arrived?.();
     let unanswered = live.length;
     for (const target of live) {
       target.pending++;
@@ -145,7 +172,10 @@ export class ChunkWriter {
         target.pace.hasFailed = answer.kind === "refused";
         if (target.failure !== null) target.pace.droppedCount--;
         if (--unanswered === 0) letGo(block);
-        if (live.length - unanswered === this.ackCount) this.window.arrived(sentMs);
+        if (live.length - unanswered === this.ackCount) {
+          this.window.arrived(sentMs);
+          arrived?.();
+        }
         if (answer.kind === "refused") {
           this.router.failed(target.node);
           this.drop(target, answer.code);
