@@ -89,6 +89,33 @@ test("a mirror may lag for longer where another one is slow too", () => {
   expect(markCount(world, "volume.mirror-stale")).toBe(0);
 });
 
+test.each([
+  ["move", (nowMs: number) => nowMs, true],
+  ["stand still", () => 1, false],
+])(
+  "a stream outlasts a long message only while its bytes arrive: they %s",
+  (_, bytesAt, isKept) => {
+    const { world, cluster, write } = volume();
+    const client = write(B, MIB / 4);
+    const range = { first: 0, count: 64 };
+    const requests = [
+      [C, { kind: "write", content: DATA, sectors: sectorsOf(range), value: 2, isFua: false }],
+      [B, { kind: "read", range }],
+    ] as const;
+    for (const [receiver, request] of requests) {
+      runFor(world, 2_000);
+      world.network.changeLink(receiver === C ? B : C, receiver, { mbitPerSecond: 0.5 });
+      // A simulated message arrives whole, so the test reports its parts.
+      cluster.nodeOf(receiver)!.host.partialBytes = () => bytesAt(world.nowMs);
+      const io = client.submit(request);
+      runFor(world, 15_000, () => io.outcome !== null);
+      expect(io.outcome?.error === null && markCount(world, "volume.client-resumed") === 0).toBe(
+        isKept,
+      );
+    }
+  },
+);
+
 test("a gateway brings its lost writes to the next owner over a thin link, and sends them once", () => {
   const { world, state, write } = volume();
   for (const to of [A, B]) world.network.hold({ kind: "volume.write", from: C, to });

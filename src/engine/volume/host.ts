@@ -22,6 +22,8 @@ export type VolumeHost = Omit<Host, "files"> & {
   pass(lane: number | null, from: NodeId, message: VolumeMessage): void;
   /** Whether earlier messages to this node have not left yet. */
   isBacklogged(to: NodeId): boolean;
+  /** How much has arrived of the messages from this node that are not whole yet. */
+  partialBytes(from: NodeId): number;
   /** The bytes of this message, which came from `send`, are no longer needed. */
   release(message: VolumeMessage): void;
   /** A number that changes when this node's store has applied a change to a volume map. */

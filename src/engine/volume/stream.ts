@@ -24,6 +24,7 @@ export class Stream<Received extends Streamed> {
   /** Messages that came before an earlier one, and for how long that one has been missing. */
   private readonly ahead = new Map<number, Received>();
   private gapMs = 0;
+  private partialBytes = 0;
 
   constructor(volume: number, id: number, handle: (message: Received) => void) {
     this.volume = volume;
@@ -47,6 +48,13 @@ export class Stream<Received extends Streamed> {
       due = this.ahead.get(this.handledCount + 1);
       this.ahead.delete(this.handledCount + 1);
     }
+  }
+
+  /** Whether a long message from the other end has moved since the last call. The stream is then not silent. */
+  isArriving(partialBytes: number): boolean {
+    const before = this.partialBytes;
+    this.partialBytes = partialBytes;
+    return partialBytes > 0 && partialBytes !== before;
   }
 
   /** Lets time pass. Returns whether a message has been missing for longer than `limitMs`. */

@@ -80,6 +80,11 @@ export class FrameDecoder {
     return rest;
   }
 
+  /** How much of the next frame has arrived. */
+  get partialBytes(): number {
+    return this.bodyUsed;
+  }
+
   /** Whether the stream stopped inside a frame. */
   get isInside(): boolean {
     return this.headerUsed > 0 || this.wanted !== null;

@@ -61,6 +61,15 @@ export const slowDataMutants: readonly Mutant[] = [
     "timeoutAfter(host.limits.lagMs, tookMs)",
     "host.limits.lagMs",
   ]),
+  owner("no-pong-without-ping", "a long message", [
+    "host.upMs() - known.pongMs >= 2 * host.limits.pingMs",
+    "false",
+  ]),
+  owner("arriving-answer-is-silence", "a long message", [
+    "stream.isArriving(node.host.partialBytes(this.owner))",
+    "false",
+  ]),
+  owner("stuck-message-keeps-stream", "a long message", ["partialBytes !== before", "true"]),
   owner("replay-floods-link", "its lost writes", ["this.round.bytes >= limitBytes", "false"]),
   owner("batch-gets-no-transfer-time", "crowded for a moment", [
     "this.replicator.transitMs(peer)",

@@ -194,6 +194,11 @@ export class Channel {
     return this.phase !== "open";
   }
 
+  /** How much of the next frame has arrived. */
+  partialBytes(): number {
+    return this.decoder.partialBytes;
+  }
+
   /** Bytes that wait for the peer to take more. */
   queuedBytes(): number {
     return this.waitingBytes;

@@ -51,6 +51,10 @@ export class NodeVolumeHost extends LaneHost implements VolumeHost {
     this.messages.release(message);
   }
 
+  partialBytes(from: NodeId): number {
+    return this.messages.partialBytes(from);
+  }
+
   isBacklogged(to: NodeId): boolean {
     return this.messages.isBacklogged(to);
   }

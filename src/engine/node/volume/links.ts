@@ -88,6 +88,13 @@ export class VolumeLinks {
     return (this.outgoing.existing(to)?.queuedBytes() ?? 0) > BACKLOG_BYTES;
   }
 
+  partialBytes(from: NodeId): number {
+    let bytes = 0;
+    for (const [key, channel] of this.incoming)
+      if (key.startsWith(`${from} `)) bytes += channel.partialBytes();
+    return bytes;
+  }
+
   /** Takes a link that a peer's lane has opened. It replaces that lane's earlier one. */
   accept(from: NodeId, channel: Channel, lane = 0): StreamHooks {
     const key = `${from} ${lane}`;

@@ -114,6 +114,7 @@ export class VolumeDaemon extends SimHost<VolumeMessage> {
             this.timer(PASS_MS, "local", () => this.lane(each).takePassed(from, copy));
       },
       release: (message) => bodies.releaseAll(message),
+      partialBytes: () => 0,
       isBacklogged: () => false,
       layout: hooks.layout,
       wasFinalized: () => this.snap.get("replicated", replicatedKeys.finalized()) !== undefined,

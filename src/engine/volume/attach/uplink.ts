@@ -146,6 +146,7 @@ export class Uplink {
     this.noteStall();
     if (stream !== null) {
       this.silentMs += elapsedMs;
+      if (stream.isArriving(node.host.partialBytes(this.owner))) this.silentMs = 0;
       const isSilent = this.silentMs >= (isResuming ? AWAY_FACTOR : 1) * leaseMs;
       if (isSilent || stream.hasLost(elapsedMs, resendMs) || (map?.epoch ?? 0) > this.epoch)
         this.end();

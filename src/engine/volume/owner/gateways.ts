@@ -27,6 +27,8 @@ type Known = {
   /** It may still bring lost writes. */
   isResuming: boolean;
   silentMs: number;
+  /** When it was last sent a pong. */
+  pongMs: number;
   /** It missed the start of the epoch or was silent for a lease, and has not been told so yet. */
   wasAway: boolean;
   readonly guests: Map<number, Guest>;
@@ -114,6 +116,7 @@ export class Gateways {
     this.releaseLeavers();
     for (const known of this.known.values()) {
       known.silentMs += elapsedMs;
+      this.noteArriving(known);
       const isSilent = known.silentMs >= leaseMs;
       known.wasAway ||= isSilent;
       if (isSilent || known.stream?.hasLost(elapsedMs, resendMs) === true) this.end(known);
@@ -189,6 +192,7 @@ export class Gateways {
       opened: null,
       isResuming: false,
       silentMs: 0,
+      pongMs: 0,
       wasAway,
       guests: new Map(),
       replayer: null,
@@ -242,13 +246,26 @@ export class Gateways {
   }
 
   private onPing(known: Known, { unread }: Message<"volume.client-ping">): void {
-    const { epoch, window } = this.owner;
-    const seen = { epoch, seq: window.newest };
     for (const guest of known.guests.values())
       guest.unread = unread.find(({ client }) => client === guest.number)?.bytes ?? 0;
-    this.send(known, (head) => ({ kind: "volume.client-pong", ...head, seen }));
+    this.pong(known);
     this.resumed(known);
     this.guests.pumpHeld();
+  }
+
+  /** The gateway's pings wait behind a long message on a thin link, so it gets pongs without them. */
+  private noteArriving(known: Known): void {
+    const { host } = this.owner;
+    if (known.stream?.isArriving(host.partialBytes(known.node)) !== true) return;
+    known.silentMs = 0;
+    if (host.upMs() - known.pongMs >= 2 * host.limits.pingMs) this.pong(known);
+  }
+
+  private pong(known: Known): void {
+    const { epoch, window, host } = this.owner;
+    const seen = { epoch, seq: window.newest };
+    known.pongMs = host.upMs();
+    this.send(known, (head) => ({ kind: "volume.client-pong", ...head, seen }));
   }
 
   private join(known: Known, { client, id, host, isResumed }: Message<"volume.client-join">): void {
