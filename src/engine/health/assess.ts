@@ -296,7 +296,7 @@ function assessLog(
   if (signing.state !== "ok") {
     const text = `the log cannot sign: ${signing.reason}`;
     const promotion = down.includes(primary)
-      ? `start ${primary}, or let a secondary take over with \`cairn log promote NODE\`; `
+      ? `bring ${primary} back, or let a secondary take over with \`cairn log promote NODE\`; `
       : "";
     const fix = `${promotion}see "When the log is stuck" in docs/log.md`;
     return {

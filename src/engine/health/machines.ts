@@ -80,7 +80,7 @@ export function reachability({ nodes, health }: Survey): Found[] {
       node: from,
       problem: `cannot reach ${id} at ${address}: ${error}`,
       gist: cannotReach(from, id),
-      fix: `if either runs on a disk that was replaced or removed, stop it and move its directory aside; otherwise compare the [[member]] ${id} in ${from}'s config.toml with listen.peer in ${id}'s, and check name resolution and firewalls between them`,
+      fix: `check name resolution and firewalls between them, and compare the [[member]] ${id} in ${from}'s config.toml with listen.peer in ${id}'s; if either runs on a disk that was replaced or removed, stop it and move its directory aside`,
     }));
   return [...silent, ...broken];
 }
