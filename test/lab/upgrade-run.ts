@@ -7,13 +7,15 @@ import { lab, must, NODES, say } from "./lab.ts";
 
 const PAUSE_MS = 500;
 const MIXED_MS = 15_000;
+/** A leader hands over to the next node, so in this order each release leads the other once. */
+const ORDER = ["b", "a", "c"] as const;
 
 const [checker = "", binary = ""] = process.argv.slice(2);
 const load = await CheckedLoad.start(PAUSE_MS);
 await lab.link("all", "all", { rttMs: 20, mbit: 200 });
 await lab.flush("all", 10);
 await load.mustServe(NODES);
-for (const id of NODES) {
+for (const id of ORDER) {
   const others = NODES.filter((each) => each !== id);
   await must(binary, "node", "drain", id, "--timeout", "10m");
   load.down.add(id);
