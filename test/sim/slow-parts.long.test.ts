@@ -83,6 +83,16 @@ test("with flushes of 1 s, a busy leader hands over in four flushes once its wri
   expect(runFor(world, 4_500, () => paxos.leader() === b)).toBe("met");
 });
 
+test("after a stall of its disk, a candidate that has been overtaken stands again at once", () => {
+  const { paxos, world } = store();
+  world.pauseDisk(b);
+  world.crashNode(a);
+  runFor(world, 5_000);
+  world.network.dropNext({ kind: "paxos.elect", from: b, to: c }, 1);
+  world.resumeDisk(b);
+  expect(runFor(world, 1_000, () => paxos.leader() === b)).toBe("met");
+});
+
 test("elections back off until a round outlasts the round trip", () => {
   const { paxos, world } = store();
   changeLinks(world, all, { delayMs: [400, 400] });

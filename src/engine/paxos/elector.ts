@@ -26,7 +26,7 @@ import {
   see,
 } from "./standing.ts";
 import { enter, type PaxosState, type Turn } from "./state.ts";
-import { backOff, pendingVoteMs, roundMs } from "./timeouts.ts";
+import { areRoundsLong, backOff, pendingVoteMs, roundMs } from "./timeouts.ts";
 
 /** The rank of a member that has demoted itself. */
 const LAST_RANK = 2 ** 32 - 1;
@@ -99,10 +99,8 @@ export function join(turn: Turn, leader: NodeId): void {
  */
 export function standNow(turn: Turn): void {
   const { state, out } = turn;
-  const { electMs } = state.config.timing;
   stand(turn, nextOdd(state.epoch));
-  if (roundMs(turn, electMs) > electMs)
-    moveAhead(turn, out.findLastIndex(({ kind }) => kind === "write") + 1);
+  if (areRoundsLong(turn)) moveAhead(turn, out.findLastIndex(({ kind }) => kind === "write") + 1);
 }
 
 /** Stands for election in an epoch: writes the epoch to disk, then tells all members. */
@@ -155,12 +153,8 @@ export function onElect(turn: Turn, id: number, from: NodeId, body: RequestOf<"p
     );
   if (!yields(turn, from, body)) {
     refuse(turn, id, "rank", `${from} does not rank before this member`);
-    if (
-      state.electing === null &&
-      state.phase === "looking" &&
-      state.mustSync === null &&
-      state.acked?.epoch !== body.epoch
-    )
+    const isFree = state.phase === "looking" || isOvertaken(turn, body.epoch);
+    if (isFree && state.mustSync === null && state.acked?.epoch !== body.epoch)
       stand(turn, body.epoch);
     return;
   }
@@ -171,6 +165,14 @@ export function onElect(turn: Turn, id: number, from: NodeId, body: RequestOf<"p
   writeVote(turn, { kind: "vote", ballot: state.promised }, [putVote(state)]);
   answer(turn, id, { kind: "paxos.ack", ...scopeOf(state) });
   awaitWinner(turn);
+}
+
+/** Whether this candidate would wait out a long round, while another is in a later epoch already. */
+function isOvertaken(turn: Turn, epoch: number): boolean {
+  const { state } = turn;
+  const { electing, map } = state;
+  if (electing === null || !areRoundsLong(turn) || pendingVoteMs(state) !== null) return false;
+  return epoch > electing.epoch && electing.acks.size < majorityOf(map);
 }
 
 function awaitWinner(turn: Turn): void {

@@ -16,6 +16,12 @@ export function roundMs({ state, upMs }: Turn, floorMs: number): number {
   return Math.max(backedOffMs(floorMs, state.lateRounds.count), timeoutAfter(floorMs, flushMs));
 }
 
+/** Whether slow parts have made the rounds of an election longer. */
+export function areRoundsLong(turn: Turn): boolean {
+  const { electMs } = turn.state.config.timing;
+  return roundMs(turn, electMs) > electMs;
+}
+
 /** A message of the election in `epoch` came after this member had given that election up. */
 export function backOff(state: PaxosState, epoch: number): void {
   const { lateRounds, phase } = state;

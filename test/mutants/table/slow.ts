@@ -78,13 +78,14 @@ export const slowMutants: readonly Mutant[] = [
     "state.leading.earlyAsks.length < EARLY_ASKS_MAX",
     "false",
   ]),
-  byTest("successor-writes-first", "hands over in four", [
-    "roundMs(turn, electMs) > electMs",
-    "false",
-  ]),
+  byTest("successor-writes-first", "hands over in four", ["if («areRoundsLong(turn)»)", "false"]),
   byTest("successor-never-named", "hands over in four", [
     "roundMs(turn, HANDOVER_MS)",
     "HANDOVER_MS",
+  ]),
+  byTest("overtaken-candidate-waits", "has been overtaken", [
+    "isOvertaken(turn, body.epoch)",
+    "false",
   ]),
   byTest("late-leader-deposed", "followers wait longer", ["delayMs < limitMs", "false"]),
   byTest("own-pause-counted", "followers wait longer", [
