@@ -153,8 +153,10 @@ export function onElect(turn: Turn, id: number, from: NodeId, body: RequestOf<"p
     );
   if (!yields(turn, from, body)) {
     refuse(turn, id, "rank", `${from} does not rank before this member`);
-    const isFree = state.phase === "looking" || isOvertaken(turn, body.epoch);
-    if (isFree && state.mustSync === null && state.acked?.epoch !== body.epoch)
+    if (state.mustSync !== null) return;
+    // The other members may have used their ack of that epoch, so it takes the next.
+    if (isOvertaken(turn, body.epoch)) stand(turn, nextOdd(body.epoch));
+    else if (state.phase === "looking" && state.acked?.epoch !== body.epoch)
       stand(turn, body.epoch);
     return;
   }
