@@ -20,7 +20,7 @@ export const slowMutants: readonly Mutant[] = [
       "Math.max(backedOffMs(floorMs, state.lateRounds.count), timeoutAfter(floorMs, flushMs))",
       "floorMs",
     ],
-    ["pendingVoteMs(state) !== null", "false"],
+    ["&& «pendingVoteMs(state) !== null»", "false"],
   ),
   bySeed("begin-resent-into-moving-link", ["hasVersion(inflights, version)", "false"]),
   bySeed("stuck-primary-keeps-log", ["this.failover.isStuck(config, sample)", "false"]),
