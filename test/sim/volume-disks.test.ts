@@ -133,7 +133,8 @@ test("a mirror leaves a disk that is being emptied while it is written, and is t
   const { lastResync } = peer;
   // Every flush now needs this mirror, so only a bad copy leads to a resync.
   cluster.kill(b);
-  two.transferMs = [2, 4];
+  // The copy must outlast the resend of a write that met the closed mirror, or nothing changes meanwhile.
+  two.transferMs = [20, 30];
   use([one, two], one);
   let count = 0;
   for (; one.list("").length > 0 && count < 1_000; count++)
