@@ -151,13 +151,12 @@ async function largePuts(): Promise<void> {
   await lab.link("all", "all", {});
 }
 
-/** Both stores run at once. Only Cairn also carries the mixed load. */
+/** Both stores run at once. */
 async function busyMachine(): Promise<void> {
-  await lab.healthy();
-  const load = await CheckedLoad.start(BUSY.mixedPauseMs);
   // Linux shares the cores among sessions first, so each process gets one, as each node has.
-  for (let count = 0; count < BUSY.processCount; count++)
-    Bun.spawn(["sh", "-c", "while :; do :; done"], { detached: true });
+  const busy = Array.from({ length: BUSY.processCount }, () =>
+    Bun.spawn(["sh", "-c", "while :; do :; done"], { detached: true }),
+  );
   const endMs = performance.now() + BUSY.ms;
   const goesOn = () => Bun.sleep(BUSY.pauseMs).then(() => performance.now() < endMs);
   await Promise.all(
@@ -166,6 +165,14 @@ async function busyMachine(): Promise<void> {
       say(`${store.name}: beside ${BUSY.processCount} busy processes, ${outcome}`);
     }),
   );
+  for (const child of busy) child.kill();
+}
+
+/** Only Cairn also carries a load on its other services. */
+async function busyMachineWithMixedLoad(): Promise<void> {
+  await lab.healthy();
+  const load = await CheckedLoad.start(BUSY.mixedPauseMs);
+  await busyMachine();
   await load.mustBeSound();
   say(`the mixed load: ${load.report(NODES)}`);
 }
@@ -174,8 +181,9 @@ const FIGURES = {
   failover: () => failover(0),
   "slow-failover": () => failover(600),
   "large-puts": largePuts,
-  // This one is last, since its processes end only with the lab.
   busy: busyMachine,
+  // This one is last, since its load ends only with the lab.
+  "busy-mixed": busyMachineWithMixedLoad,
 };
 if (!chosen.every((name) => name in FIGURES))
   throw new Error(`the figures are ${Object.keys(FIGURES).join(", ")}`);
