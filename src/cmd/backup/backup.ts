@@ -3,6 +3,7 @@
  */
 import { EngineError } from "../../engine/base/errors.ts";
 import { sizeText } from "../../engine/base/text.ts";
+import { followCluster } from "../../engine/client/follow.ts";
 import { command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import {
@@ -70,6 +71,7 @@ const backupCreate = command({
       const { createBackup } = await import("../../engine/backup/create.ts");
       const startMs = performance.now();
       const target = await targetIn(ctx, "to");
+      using _pinned = await followCluster(ctx.cluster);
       await using source = await Source.open(ctx);
       const { seedsBeside } = await import("../../engine/backup/log-key.ts");
       const localSeeds = seedsBeside(source.cluster);

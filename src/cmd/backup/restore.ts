@@ -7,6 +7,7 @@ import type { Manifest } from "../../engine/backup/repository/manifest.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { counted, shellWord } from "../../engine/base/text.ts";
 import { wholeCluster } from "../../engine/client/discover.ts";
+import { followCluster } from "../../engine/client/follow.ts";
 import type { PlacedNode } from "../../engine/node/directory/cluster-folder.ts";
 import { namedFolder } from "../../engine/node/os/make-folder.ts";
 import { fileError } from "../../engine/node/os/write-file.ts";
@@ -228,6 +229,7 @@ async function restoreOne(ctx: Restoring, only: string): Promise<void> {
       `--only ${JSON.stringify(only)}: expected volume:NAME or bucket:NAME`,
     );
   const target = await targetIn(ctx, "from");
+  using _pinned = await followCluster(ctx.cluster);
   const into = {
     cluster: await wholeCluster(ctx.cluster),
     name: ctx.options.as ?? name,

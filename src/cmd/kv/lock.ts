@@ -6,8 +6,9 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { concatBytes, utf8 } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { askInTurn } from "../../engine/client/ask-in-turn.ts";
-import { type ClientCluster, resolveCluster } from "../../engine/client/cluster.ts";
+import type { ClientCluster } from "../../engine/client/cluster.ts";
 import { askEtcd, ETCD_ERRORS, listIn, postEtcd, UPGRADE_TOLD } from "../../engine/client/etcd.ts";
+import { followCluster } from "../../engine/client/follow.ts";
 import { bytesOf } from "../../engine/client/kv.ts";
 import { type Fields, fieldsOf } from "../../engine/node/http/http-answer.ts";
 import { MAYBE_DONE } from "../../engine/operations/ask-in-turn.ts";
@@ -205,7 +206,8 @@ export const lock = command({
       throw new EngineError("USAGE", "expected the lock's name, then -- and a command");
     if (ttl < TTL_MS_MIN || ttl > TTL_MS_MAX)
       throw new EngineError("BAD_OPTION", `--ttl is ${ttl} ms: expected 2s to 24h`);
-    const contender = new Contender(await resolveCluster(ctx.cluster), name, ttl, ctx.timeoutMs);
+    using cluster = await followCluster(ctx.cluster);
+    const contender = new Contender(cluster, name, ttl, ctx.timeoutMs);
     const lostError = (why: string): EngineError =>
       new EngineError("KV_LOCK_LOST", `the lock ${JSON.stringify(name)} is lost: ${why}`);
     const over = new AbortController();

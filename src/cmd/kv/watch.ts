@@ -4,7 +4,8 @@
  * are trimmed before they are read, it ends with an error; nothing is skipped silently.
  */
 import { EngineError } from "../../engine/base/errors.ts";
-import { type ClientCluster, resolveCluster } from "../../engine/client/cluster.ts";
+import type { ClientCluster } from "../../engine/client/cluster.ts";
+import { followCluster } from "../../engine/client/follow.ts";
 import { askKv, bytesOf, CELLS_TOLD, cellOf, encodeKey } from "../../engine/client/kv.ts";
 import { streamLines } from "../../engine/client/line-stream.ts";
 import type { Fields } from "../../engine/node/http/http-answer.ts";
@@ -13,6 +14,13 @@ import { command } from "../cli/spec.ts";
 
 /** Pause before reconnecting. */
 const AGAIN_MS = 200;
+/** Another node may know a token that is being changed, and any server may have taken over an address. */
+const OF_ONE_ADDRESS: readonly string[] = [
+  "NOT_ALLOWED",
+  "TLS_UNTRUSTED",
+  "FAILED",
+  "FRAME_CORRUPT",
+];
 
 export const kvWatch = command({
   name: "kv watch",
@@ -34,7 +42,7 @@ export const kvWatch = command({
     const prefix = bytesOf("the prefix", ctx.args.prefix ?? "");
     const { limit = Number.POSITIVE_INFINITY } = ctx.options;
     if (limit < 1) throw new EngineError("BAD_OPTION", "--limit 0: expected at least 1");
-    const cluster = await resolveCluster(ctx.cluster);
+    using cluster = await followCluster(ctx.cluster);
     const from = ctx.options.from ?? (await newestVersion(cluster, ctx.timeoutMs));
     let count = 0;
     const watch = { prefix, from, timeoutMs: ctx.timeoutMs, signal: ctx.signal, note: ctx.note };
@@ -65,16 +73,17 @@ type Watch = {
 
 /** Streams from one node until it fails, then from the next, without repeating changes. */
 export async function* changes(
-  { nodes, name }: ClientCluster,
+  cluster: ClientCluster,
   { prefix, from, timeoutMs, silenceMs, signal, note }: Watch,
 ): AsyncGenerator<Fields> {
   const told = new Told(from);
-  const refusing = new Set<object>();
-  let last = new EngineError("UNAVAILABLE", `${name}: the cluster has no nodes`);
+  const refusing = new Set<string>();
+  let last = new EngineError("UNAVAILABLE", `${cluster.name}: the cluster has no nodes`);
   /** When the nodes started failing. The time taken to notice a silence is not counted. */
   let failingMs: number | null = performance.now();
-  for (let at = 0; !signal.aborted; at = (at + 1) % nodes.length) {
-    const node = nodes[at];
+  for (let at = 0; !signal.aborted; at++) {
+    const { nodes } = cluster;
+    const node = nodes[at % nodes.length];
     if (node === undefined) throw last;
     const rest = `?prefix=${encodeKey(prefix)}&watch=${told.upTo}`;
     try {
@@ -82,13 +91,14 @@ export async function* changes(
       const following = { timeoutMs: Math.ceil(timeoutMs / nodes.length), silenceMs, signal };
       for await (const line of streamLines(node, "GET /kv/*", { rest }, following)) {
         failingMs = null;
+        refusing.clear();
         if (told.isNew(line)) yield line;
       }
       last = new EngineError("UNAVAILABLE", `${node.id} at ${node.admin}: the connection was lost`);
     } catch (error) {
       if (!(error instanceof EngineError)) throw error;
-      // While a token is being changed, another node may know it.
-      const mayGoOn = error.code === "NOT_ALLOWED" && refusing.add(node).size < nodes.length;
+      const mayGoOn =
+        OF_ONE_ADDRESS.includes(error.code) && refusing.add(node.admin).size < nodes.length;
       if (!mayGoOn && !MAYBE_DONE.includes(error.code)) throw error;
       last = error;
     }

@@ -3,6 +3,7 @@
  */
 import { toHex } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
+import { followCluster } from "../../engine/client/follow.ts";
 import { openLogAccess } from "../../engine/client/log.ts";
 import { newestSource } from "../../engine/client/log-head.ts";
 import { parseTarget, TARGET_FORMS } from "../../engine/node/config/publish-config.ts";
@@ -63,7 +64,8 @@ export const logPublish = command({
       { timeoutMs: ctx.timeoutMs, note: ctx.note },
       { endpoint },
     );
-    const access = await openLogAccess(ctx);
+    using cluster = await followCluster(ctx.cluster);
+    const access = await openLogAccess({ ...ctx, cluster });
     const { becomeOwnerOfTarget } = await import("../../engine/client/target/owner.ts");
     becomeOwnerOfTarget(target, "checkpoint");
     let notedMs = performance.now();

@@ -6,7 +6,8 @@
 import { X509Certificate } from "node:crypto";
 import { equalBytes, fromUtf8, toBase64, toHex } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
-import { openLogAccess } from "../../engine/client/log.ts";
+import { followCluster } from "../../engine/client/follow.ts";
+import { openLogAccess, soonKnown } from "../../engine/client/log.ts";
 import { newestSource, readHead } from "../../engine/client/log-head.ts";
 import { type ProvenEntry, ProvenTiles } from "../../engine/client/proven-tiles.ts";
 import type { Checkpoint } from "../../engine/log/format/checkpoint.ts";
@@ -21,6 +22,7 @@ import { logOption } from "./options.ts";
 /** The default number of entries, as with `tail`. */
 const LAST_COUNT = 10;
 const POLL_MS = 250;
+const SEARCH_MS = 3_000;
 
 export const logTail = command({
   name: "log tail",
@@ -72,10 +74,11 @@ type TailContext = Pick<Context, "cluster" | "timeoutMs" | "answer"> & {
 async function tail(ctx: TailContext, signal?: AbortSignal): Promise<void> {
   const { from, text } = ctx.options;
   const isOver = (): boolean => signal?.aborted === true;
-  const opening = openLogAccess(ctx);
+  using cluster = signal && (await followCluster(ctx.cluster));
+  const opening = openLogAccess({ ...ctx, cluster: cluster ?? ctx.cluster });
   const access = signal === undefined ? await opening : await untilTold(opening, signal);
   if (access === null) return;
-  const source = newestSource(access, signal);
+  let source = newestSource(access, signal);
   let { checkpoint: head } = await readHead(source, access.vkey);
   let next = from ?? Math.max(0, head.size - LAST_COUNT);
   if (next > head.size && signal === undefined)
@@ -100,7 +103,12 @@ async function tail(ctx: TailContext, signal?: AbortSignal): Promise<void> {
   while (!isOver()) {
     if (!isAllShown()) await unlessAway(showNew());
     await pause(POLL_MS, signal);
-    if (!isOver()) head = (await unlessAway(newerHead(head, source, access.vkey))) ?? head;
+    if (isOver()) return;
+    const newer = await unlessAway(newerHead(head, source, access.vkey));
+    head = newer ?? head;
+    // The frontends may have been replaced, or have been down at the start.
+    const found = newer === null ? await unlessAway(soonKnown(access.cluster, SEARCH_MS)) : null;
+    if (found !== null) source = newestSource({ ...access, ...found }, signal);
   }
 }
 

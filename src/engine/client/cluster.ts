@@ -37,6 +37,9 @@ export type ClientCluster = {
   readonly isPartial?: boolean;
 };
 
+/** `isUnread` says that the settings of one of the nodes could not be read. */
+type InFiles = ClientCluster & { readonly access?: ClusterAccess; readonly isUnread?: boolean };
+
 export type NodeAnswer<T = NodeStatus> = { readonly node: ClientNode } & (
   | { readonly value: T; readonly error: null }
   | { readonly value: null; readonly error: EngineError }
@@ -52,7 +55,7 @@ export async function resolveCluster(given: string | undefined): Promise<ClientC
   if (given !== undefined)
     return isAddressList(given) && !existsSync(given)
       ? fromAddresses(given)
-      : fromPath(resolve(given));
+      : trusted(await fromPath(resolve(given)));
   const { newestCluster } = await import("../node/up/running-clusters.ts");
   const dir = await newestCluster();
   if (dir === null)
@@ -60,7 +63,12 @@ export async function resolveCluster(given: string | undefined): Promise<ClientC
       "NOT_FOUND",
       "no `cairn up` is running here: name a cluster with --cluster or CAIRN_CLUSTER",
     );
-  return fromPath(dir);
+  return trusted(await fromPath(dir));
+}
+
+function trusted({ access, isUnread, ...cluster }: InFiles): ClientCluster {
+  if (access !== undefined) trustCluster(access);
+  return cluster;
 }
 
 /**
@@ -193,7 +201,7 @@ export function submitterOf(
   return headersOf({ token: isDowngrade ? null : logToken });
 }
 
-async function fromPath(path: string): Promise<ClientCluster> {
+export async function fromPath(path: string): Promise<InFiles> {
   const found = await stat(path).catch(() => null);
   if (found === null)
     throw new EngineError("NOT_FOUND", `--cluster ${path}: no such file or directory`);
@@ -201,7 +209,7 @@ async function fromPath(path: string): Promise<ClientCluster> {
   return (await fromDataFolder(path)) ?? (await fromNodeFolder(path));
 }
 
-async function fromDataFolder(dir: string): Promise<ClientCluster | null> {
+async function fromDataFolder(dir: string): Promise<InFiles | null> {
   const { readCluster } = await import("../node/directory/cluster-folder.ts");
   const cluster = await readCluster(dir);
   if (cluster === null) return null;
@@ -210,7 +218,7 @@ async function fromDataFolder(dir: string): Promise<ClientCluster | null> {
   );
   const changing = secured.find((node) => tokenChanges(node).length > 0);
   const trusting = secured.find(({ tls }) => tls?.ca) ?? secured.find(({ tls }) => tls);
-  trustCluster({ ...changing, tls: trusting?.tls ?? null });
+  const access = { ...changing, tls: trusting?.tls ?? null };
   const nodes = secured.map((node) => ({
     id: node.id,
     admin: urlOf(node, node.admin),
@@ -220,7 +228,8 @@ async function fromDataFolder(dir: string): Promise<ClientCluster | null> {
     token: node.adminToken ?? environmentToken(),
   }));
   const logToken = secured.find((node) => node.logToken !== null)?.logToken ?? environmentToken();
-  return { name: dir, vkey: cluster.vkey, nodes, logToken };
+  const isUnread = secured.some((node) => node.isUnread);
+  return { name: dir, vkey: cluster.vkey, nodes, logToken, access, isUnread };
 }
 
 /**
@@ -229,7 +238,7 @@ async function fromDataFolder(dir: string): Promise<ClientCluster | null> {
  */
 async function securityIn(
   dir: string,
-): Promise<ClusterAccess & Pick<NodeConfig, "adminToken" | "logToken">> {
+): Promise<ClusterAccess & Pick<NodeConfig, "adminToken" | "logToken"> & { isUnread: boolean }> {
   const { CONFIG_FILE } = await import("../node/config/config.ts");
   const config = await readText(join(dir, CONFIG_FILE), CONFIG_LIMIT)
     .then((text) => fieldsOf(Bun.TOML.parse(text)))
@@ -250,6 +259,7 @@ async function securityIn(
   const clientCert = path("clientCert") ?? path("cert");
   const clientKey = path("clientKey") ?? path("key");
   return {
+    isUnread: config["listen"] === undefined,
     adminToken: inFile("adminToken")?.[0] ?? setting("listen", "adminToken"),
     logToken: inFile("logToken")?.[0] ?? setting("listen", "logToken"),
     oldAdminToken: inFile("adminToken")?.[1] ?? setting("listen", "oldAdminToken"),
@@ -263,7 +273,7 @@ async function securityIn(
  * A node's directory lists all members. Its token is used for all of them, since a cluster shares
  * one token.
  */
-async function fromNodeFolder(dir: string): Promise<ClientCluster> {
+async function fromNodeFolder(dir: string): Promise<InFiles> {
   const { loadNode } = await import("../node/config/config.ts");
   const { logVkey } = await import("../log/api/reads.ts");
   const node = await loadNode(dir);
@@ -275,8 +285,8 @@ async function fromNodeFolder(dir: string): Promise<ClientCluster> {
     clusterId: node.clusterId,
     token: node.adminToken ?? environmentToken(),
   }));
-  trustCluster(node);
   return {
+    access: node,
     name: dir,
     vkey: logVkey(node.merge),
     nodes,
@@ -285,7 +295,7 @@ async function fromNodeFolder(dir: string): Promise<ClientCluster> {
 }
 
 /** `cluster.json`, or a file that holds the ready line of `up`. */
-async function fromFile(path: string): Promise<ClientCluster> {
+async function fromFile(path: string): Promise<InFiles> {
   const text = await readText(path, CLUSTER_FILE_LIMIT);
   const ready = parseReady(text);
   if (ready !== null) return { name: path, ...ready, logToken: environmentToken() };

@@ -65,7 +65,7 @@ type Asked = {
 };
 
 type Addressed = {
-  readonly cluster: string | undefined;
+  readonly cluster: ClientCluster | string | undefined;
   readonly timeoutMs: number;
   readonly options: { readonly log: string };
 };
@@ -78,7 +78,7 @@ export async function openLogAccess(
   { cluster: given, timeoutMs, options }: Addressed,
   addressesOf = soonKnown,
 ): Promise<LogAccess> {
-  const cluster = await resolveCluster(given);
+  const cluster = typeof given === "object" ? given : await resolveCluster(given);
   mustBeMain(options.log, cluster.name);
   const found = await addressesOf(cluster, timeoutMs);
   const vkey = parseVkey(cluster.vkey ?? (await firstAnswer(found.addresses, timeoutMs, toldVkey)));
@@ -86,7 +86,7 @@ export async function openLogAccess(
 }
 
 /** When any node will do, avoids waiting for a hung node if another reports its address at once. */
-async function soonKnown(cluster: ClientCluster, timeoutMs: number): Promise<LogAddresses> {
+export async function soonKnown(cluster: ClientCluster, timeoutMs: number): Promise<LogAddresses> {
   const soonMs = Math.ceil(Math.min(SOON_MS, timeoutMs / 2));
   return await logAddresses(cluster, soonMs).catch(() =>
     logAddresses(cluster, Math.max(1, timeoutMs - soonMs)),

@@ -8,6 +8,7 @@ import { RELAY_PATH } from "../admin/table.ts";
 import { concatBytes, readU32be, utf8 } from "../base/bytes.ts";
 import { fetchNode, useRelay } from "../node/http/fetch-node.ts";
 import { clusterPartOf, FINGERPRINT_HEADER, FINGERPRINT_PATH } from "../node/http/fingerprint.ts";
+import { isWildcard } from "../node/os/endpoint.ts";
 import type { AdminNode } from "../operations/admin-calls.ts";
 import { GREETING, HANDSHAKE, OPTION, OPTION_MAGIC, u32 } from "../volume/nbd/protocol.ts";
 
@@ -48,9 +49,10 @@ export async function usableUrl(
   fingerprint: string | undefined,
   inner: string,
 ): Promise<string | null> {
-  if (fingerprint === undefined) return inner;
   const outer = inner.replace(/(?<=\/\/)(?:\[.*?\]|[^:/]*)/, new URL(teller.admin).hostname);
-  const probes = [...new Set([inner, outer])].map(async (url) => {
+  const told = isWildcard(URL.parse(inner)?.hostname ?? "") ? outer : inner;
+  if (fingerprint === undefined) return told;
+  const probes = [...new Set([told, outer])].map(async (url) => {
     const found = await fingerprintAt(url, USABLE_MS);
     return found !== null && clusterPartOf(found) === clusterPartOf(fingerprint) ? url : null;
   });
@@ -59,7 +61,7 @@ export async function usableUrl(
 }
 
 /** Sends no credentials. Null if the port does not tell one in time. */
-async function fingerprintAt(address: string, withinMs: number): Promise<string | null> {
+export async function fingerprintAt(address: string, withinMs: number): Promise<string | null> {
   const [url, signal] = [URL.parse(address), AbortSignal.timeout(withinMs)];
   if (url === null) return null;
   if (url.protocol.startsWith("nbd")) return nbdFingerprint(url, signal).catch(() => null);

@@ -10,7 +10,24 @@ const caught = (name: string, title: string, edit: Edit): Mutant => ({
   edits: [edit],
 });
 
+const followed = (name: string, title: string, edit: Edit): Mutant => ({
+  name: `follow.${name}`,
+  test: ["client/follow", title],
+  edits: [edit],
+});
+
 export const relayMutants: readonly Mutant[] = [
+  followed("any-cluster-answers", "passes to another", [
+    "expected !== clusterFingerprint(node.clusterId)",
+    "false",
+  ]),
+  followed("tie-is-guessed", "refuses a tie", ["first[1].length === second?.[1].length", "false"]),
+  followed("refusing-cluster-counts", "no candidate", ["(await refusesToken(node))", "false"]),
+  followed("wildcard-is-dialled", "a wildcard", [REACH, "? «outer» : inner", "inner"]),
+  followed("other-directory", "a changed token", ["inFiles(found) !== pinned", "false"]),
+  followed("unread-settings", "a changed token", ["found.isUnread === true", "false"]),
+  followed("old-certificate", "a renewed", ["performance.now() < keptUntilMs", "true"]),
+  followed("half-renewed", "a renewed", ["load().catch(() => last)", "load()"]),
   {
     name: "gateway.gives-up-in-an-election",
     test: ["client/find-gateway", "is waited for"],

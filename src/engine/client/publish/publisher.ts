@@ -12,6 +12,7 @@ import type { PublishTarget } from "../../node/config/publish-config.ts";
 import { type Lock, lockFile } from "../../node/os/lock.ts";
 import { pause } from "../../node/os/pause.ts";
 import { replaceFile } from "../../node/os/replace-file.ts";
+import { followCluster } from "../follow.ts";
 import { type LogAccess, openLogAccess } from "../log.ts";
 import { newestSource, readHead } from "../log-head.ts";
 import { openTarget } from "../target/open-target.ts";
@@ -69,6 +70,8 @@ class Publisher {
       await using lock = await this.lock().catch(() => null);
       if (lock === null) continue;
       await this.save();
+      // If the directory cannot be read, each attempt reports that.
+      using _pinned = await followCluster(this.node.dir).catch(() => null);
       await Promise.all(targets.map((target) => this.follow(target)));
     }
   }

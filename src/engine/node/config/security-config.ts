@@ -8,7 +8,7 @@ import { resolve } from "node:path";
 import { decodeText } from "../../base/text.ts";
 import type { AdminAccess } from "../../http/access.ts";
 import type { ClientPort } from "../os/descriptors.ts";
-import { type Endpoint, endpointText } from "../os/endpoint.ts";
+import { type Endpoint, endpointText, isWildcard } from "../os/endpoint.ts";
 import { choiceForm, flagForm, listForm, type TomlSection, textForm } from "./toml-section.ts";
 
 export type Tokens = {
@@ -184,7 +184,6 @@ type Serving = {
 
 /** The URL that clients are told for one of a node's own ports. Its certificate names the member's host. */
 export function ownUrlOf(node: Serving, { host, port }: Endpoint): string {
-  const isWildcard = host === "0.0.0.0" || host === "::";
-  const isNamed = isWildcard || (node.tls !== null && host === node.listen.peer.host);
+  const isNamed = isWildcard(host) || (node.tls !== null && host === node.listen.peer.host);
   return urlOf(node, { host: isNamed ? node.self.peer.host : host, port });
 }

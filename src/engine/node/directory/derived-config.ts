@@ -9,7 +9,7 @@ import type { Member as Voter } from "../../paxos/cluster-map.ts";
 import { CONFIG_FILE, type Member, type NodeSettings, SERVICE_PORTS } from "../config/config.ts";
 import { withoutData } from "../config/data-config.ts";
 import { textFor, textOf, withListen, withMember } from "../config/member-text.ts";
-import { type Endpoint, endpointText, isLoopback } from "../os/endpoint.ts";
+import { type Endpoint, endpointText, isLoopback, isWildcard } from "../os/endpoint.ts";
 import { loopbackAddressesOf } from "../os/own-name.ts";
 import { CONFIG_LIMIT, readText } from "../os/read-whole.ts";
 import { HOST_PORTS } from "./cluster-folder.ts";
@@ -77,7 +77,7 @@ function configLike(
   if (own.peer.host === self.peer.host) return edited;
   // Loopback addresses stand for one machine, where two nodes cannot share an address.
   const isShared = (host: string): boolean =>
-    !isLoopback(own.peer.host) && (host === "0.0.0.0" || host === "::" || isLoopback(host));
+    !isLoopback(own.peer.host) && (isWildcard(host) || isLoopback(host));
   const hostLike = (host: string): string =>
     host === siblingLoopback ? (ownLoopback ?? host) : host;
   for (const port of ["peer", "admin", "log"] as const)

@@ -128,7 +128,7 @@ export class ClientPorts {
         throw new EngineError("BAD_CONFIG", `tls.cert ${tls.cert}: ${added.join(", and ")}`);
     }
     this.certificate = next;
-    trustCluster(this.node);
+    trustCluster(this.node, { isWatched: true });
     // Read now, since the files may next hold a certificate that is refused.
     await clientTls().catch(() => {});
     const fields = { cert: tls.cert, expires: next.expires.toISOString() };

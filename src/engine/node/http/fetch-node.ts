@@ -12,10 +12,13 @@ import { type TlsFiles, type Tokens, tokenChanges } from "../config/security-con
 import { isLoopback, LOOPBACK_HOST } from "../os/endpoint.ts";
 import { readText } from "../os/read-whole.ts";
 import { authoritiesIn, NO_BUNDLE, PEM_LIMIT, pemOf } from "./authorities.ts";
+import { EXPECTED_HEADER } from "./fingerprint.ts";
 
 /** The codes of X.509 verification errors, such as CERT_HAS_EXPIRED. */
 const UNTRUSTED = /CERT|^UNABLE_TO_|^INVALID_(?:CA|PURPOSE)$|^PATH_LENGTH_EXCEEDED$/;
 const NEEDS_CERTIFICATE = "a client certificate: set CAIRN_CERT and CAIRN_KEY";
+/** Certificates are renewed in place, so older contents of their files are read again. */
+const KEEP_MS = 1_000;
 
 export type ClusterAccess = Partial<Tokens> & {
   readonly tls:
@@ -58,13 +61,25 @@ export function relayHeaders(url: string): Record<string, string> | null {
 
 let cluster: ClusterAccess = { tls: null };
 let loaded: { readonly paths: string; readonly tls: Promise<ClientTls> } | null = null;
+let keepMs = KEEP_MS;
+let keptUntilMs = 0;
+let expected = (): string | null => null;
 let ownName: Promise<string | null> | null = null;
 
-/** A node's settings, for what the environment does not name. All files are read again after this. */
-export function trustCluster(access: ClusterAccess): void {
+/**
+ * A node's settings, for what the environment does not name. All files are read again after this. With
+ * `isWatched` that is the only time, since the caller first judges each change of them.
+ */
+export function trustCluster(access: ClusterAccess, { isWatched = false } = {}): void {
   cluster = access;
-  loaded = null;
+  keepMs = isWatched ? Number.POSITIVE_INFINITY : KEEP_MS;
+  keptUntilMs = 0;
   ownName = null;
+}
+
+/** Each later request names the cluster with this fingerprint, unless it is null. */
+export function expectCluster(fingerprint: () => string | null): void {
+  expected = fingerprint;
 }
 
 export const caPath = (): string | null => process.env["CAIRN_CA"] || (cluster.tls?.ca ?? null);
@@ -72,13 +87,17 @@ export const caPath = (): string | null => process.env["CAIRN_CA"] || (cluster.t
 /** The TLS options of a client. Any certificate in the file ends a chain. Without a file, the public authorities do. */
 export function clientTls(): Promise<ClientTls> {
   const [ca, cert, key] = [caPath(), process.env["CAIRN_CERT"], process.env["CAIRN_KEY"]];
-  const paths = JSON.stringify([ca, cert, key]);
+  const paths = JSON.stringify([ca, cert, key, cluster.tls?.clientCert]);
+  const last = loaded?.paths === paths ? loaded.tls : null;
+  if (last !== null && performance.now() < keptUntilMs) return last;
   const load = async (): Promise<ClientTls> => ({
     ...(ca === null ? {} : { ca: await readCa(ca), allowPartialTrustChain: true }),
-    ...(await (cert ? readIdentity(cert, key || cert) : nodeIdentity())),
+    ...(await (cert ? readIdentity(cert, key || cert) : nodeIdentity(last))),
     rejectUnauthorized: true,
   });
-  if (loaded?.paths !== paths) loaded = { paths, tls: load() };
+  // Amid a renewal, a file may be missing, or a key may not fit its certificate.
+  loaded = { paths, tls: last === null ? load() : load().catch(() => last) };
+  keptUntilMs = performance.now() + keepMs;
   return loaded.tls;
 }
 
@@ -124,9 +143,13 @@ async function readIdentity(certPath: string, keyPath: string): Promise<Identity
 }
 
 /** A user who may not read the node's key can still use the ports that ask for no certificate. */
-async function nodeIdentity(): Promise<Identity> {
+async function nodeIdentity(last: Promise<Identity> | null): Promise<Identity> {
   const { tls } = cluster;
-  return tls === null ? {} : readIdentity(tls.clientCert, tls.clientKey).catch(() => ({}));
+  if (tls === null) return {};
+  return readIdentity(tls.clientCert, tls.clientKey).catch(async () => {
+    const { cert, key } = (await last?.catch(() => null)) ?? {};
+    return cert === undefined || key === undefined ? {} : { cert, key };
+  });
 }
 
 /**
@@ -147,8 +170,10 @@ export async function fetchNode(url: string, init: BunFetchRequestInit = {}): Pr
 
 async function fetchOnce(url: string, given: BunFetchRequestInit): Promise<Response> {
   const relayed = relayHeaders(url);
-  const headers = { ...Object.fromEntries(new Headers(given.headers)), ...relayed };
-  const init = relayed === null ? given : { ...given, headers };
+  const fingerprint = expected();
+  const added = fingerprint === null ? relayed : { ...relayed, [EXPECTED_HEADER]: fingerprint };
+  const headers = { ...Object.fromEntries(new Headers(given.headers)), ...added };
+  const init = added === null ? given : { ...given, headers };
   if (!url.startsWith("https:")) {
     // A proxy can read plain HTTP. It cannot read TLS, for which it only opens a tunnel.
     const isDirect =

@@ -3,15 +3,19 @@
  * it, a command finds out who listens at an address before it sends credentials there. It has a part
  * for the cluster and a part for the node, and reveals neither the cluster's ID nor the node's name.
  */
+import { EngineError } from "../../base/errors.ts";
 import type { HttpAnswer, HttpHandler, HttpRequest } from "../../http/types.ts";
 import type { NodeConfig } from "../config/config.ts";
 
 export const FINGERPRINT_PATH = "/.well-known/cairn";
 /** In the answer for that path. In a relayed request, it names the node that is meant. */
 export const FINGERPRINT_HEADER = "x-cairn-node";
+/** In a request, the cluster's part of the fingerprint. The nodes of another cluster refuse it. */
+export const EXPECTED_HEADER = "x-cairn-expect";
 
 const digest = (data: string | Uint8Array): string => Bun.SHA256.hash(data, "hex").slice(0, 16);
 
+export const clusterFingerprint = (clusterId: Uint8Array): string => digest(clusterId);
 export const clusterPartOf = (fingerprint: string): string => fingerprint.replace(/\..*/s, "");
 
 /** The fingerprint of the member `name`, from that of any node of its cluster. */
@@ -21,7 +25,7 @@ export function memberFingerprint(known: string, name: string): string {
 }
 
 export const fingerprintOf = ({ clusterId, self }: NodeConfig): string =>
-  memberFingerprint(digest(clusterId), self.name);
+  memberFingerprint(clusterFingerprint(clusterId), self.name);
 
 /** Null for any other request. */
 export const fingerprintAnswer = (
@@ -38,5 +42,9 @@ export const fingerprintAnswer = (
 
 export const withFingerprint =
   (node: NodeConfig, handle: HttpHandler): HttpHandler =>
-  (request) =>
-    fingerprintAnswer(node, request) ?? handle(request);
+  (request) => {
+    const expected = request.header(EXPECTED_HEADER);
+    if (expected !== undefined && expected !== clusterFingerprint(node.clusterId))
+      throw new EngineError("UNAVAILABLE", "the node at this address belongs to another cluster");
+    return fingerprintAnswer(node, request) ?? handle(request);
+  };

@@ -46,5 +46,8 @@ export const fetchReason = (cause: unknown): string =>
     "",
   );
 
+/** A listener may have such a host, but it is no address: whoever dials it reaches their own machine. */
+export const isWildcard = (host: string): boolean => ["0.0.0.0", "::", "[::]"].includes(host);
+
 export const isLoopback = (host: string): boolean =>
   host === "localhost" || host === "::1" || /^127(?:\.[0-9]{1,3}){3}$/.test(host);

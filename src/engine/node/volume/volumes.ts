@@ -26,7 +26,7 @@ import type { Lane, Lanes } from "../lane/lanes.ts";
 import { LanePort } from "../lane/port.ts";
 import type { MovedChannel } from "../link/channel.ts";
 import { repeatEvery } from "../os/beat.ts";
-import { endpointText } from "../os/endpoint.ts";
+import { endpointText, isWildcard } from "../os/endpoint.ts";
 import { bindable } from "../os/own-name.ts";
 import type { Disk } from "../store/disk.ts";
 import type { VolumesOfLane, VolumesOfMain } from "./lane.ts";
@@ -75,9 +75,7 @@ export class Volumes {
   get uri(): string | null {
     const { listen, tls, self } = this.config;
     if (listen.nbd === null || this.port === null) return null;
-    // A certificate is never for a wildcard address.
-    const isWildcard = listen.nbd.host === "0.0.0.0" || listen.nbd.host === "::";
-    const host = isWildcard && tls !== null ? self.peer.host : listen.nbd.host;
+    const host = isWildcard(listen.nbd.host) ? self.peer.host : listen.nbd.host;
     return `${tls === null ? "nbd" : "nbds"}://${endpointText({ host, port: this.port.port })}`;
   }
 

@@ -1,0 +1,77 @@
+/**
+ * The cluster of a command that runs for long (docs/reference/access.md). Meanwhile members are replaced,
+ * tokens change, and an address may pass to a node of another cluster.
+ */
+import { EngineError } from "../base/errors.ts";
+import { askNode } from "../node/http/ask-node.ts";
+import { expectCluster, trustCluster } from "../node/http/fetch-node.ts";
+import { clusterFingerprint, clusterPartOf } from "../node/http/fingerprint.ts";
+import { type ClientCluster, type ClientNode, fromPath, resolveCluster } from "./cluster.ts";
+import { fingerprintAt } from "./reach.ts";
+
+const ASK_MS = 2_000;
+const REFRESH_MS = 2_000;
+
+export type FollowedCluster = ClientCluster & Disposable & { refresh(): Promise<void> };
+
+/**
+ * Until the result is disposed of, nodes of other clusters refuse this process, and so count as down.
+ * Its `nodes` are those that its directory names now. Throws BAD_OPTION if the addresses are ambiguous.
+ */
+export async function followCluster(given: string | undefined): Promise<FollowedCluster> {
+  let cluster = await resolveCluster(given);
+  let pinned = inFiles(cluster) ?? (await atAddresses(cluster));
+  const refresh = async (): Promise<void> => {
+    pinned ??= await atAddresses(cluster).catch(() => null);
+    if (inFiles(cluster) === null) return;
+    const found = await fromPath(cluster.name).catch(() => null);
+    if (found?.access === undefined || inFiles(found) !== pinned) return;
+    // The process may have given up the right to read the nodes' settings.
+    if (found.isUnread === true) return;
+    trustCluster(found.access);
+    cluster = found;
+  };
+  expectCluster(() => pinned);
+  const timer = setInterval(refresh, REFRESH_MS).unref();
+  return {
+    ...cluster,
+    get nodes() {
+      return cluster.nodes;
+    },
+    refresh,
+    [Symbol.dispose]() {
+      clearInterval(timer);
+      expectCluster(() => null);
+    },
+  };
+}
+
+const inFiles = ({ nodes: [first] }: ClientCluster): string | null =>
+  first?.clusterId === undefined ? null : clusterFingerprint(first.clusterId);
+
+/** The cluster at most of the addresses, or null if none tells one. */
+async function atAddresses({ nodes }: ClientCluster): Promise<string | null> {
+  const found = new Map<string, string[]>();
+  const majority = Promise.withResolvers<void>();
+  const ask = async (node: ClientNode): Promise<void> => {
+    const fingerprint = await fingerprintAt(node.admin, ASK_MS);
+    if (fingerprint === null || (await refusesToken(node))) return;
+    const addresses = [...(found.get(clusterPartOf(fingerprint)) ?? []), node.admin];
+    found.set(clusterPartOf(fingerprint), addresses);
+    if (2 * addresses.length > nodes.length) majority.resolve();
+  };
+  await Promise.race([Promise.all(nodes.map(ask)), majority.promise]);
+  const [first, second] = [...found].sort(([, a], [, b]) => b.length - a.length);
+  if (first !== undefined && first[1].length === second?.[1].length)
+    throw new EngineError(
+      "BAD_OPTION",
+      `${first[1][0]} and ${second[1][0]} belong to different clusters: remove the wrong one from --cluster or CAIRN_CLUSTER`,
+    );
+  return first?.[0] ?? null;
+}
+
+const refusesToken = (node: ClientNode): Promise<boolean> =>
+  askNode(node, "GET /health", ASK_MS).then(
+    () => false,
+    (error: unknown) => error instanceof EngineError && error.code === "NOT_ALLOWED",
+  );
