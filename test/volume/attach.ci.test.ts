@@ -66,6 +66,25 @@ test.skipIf(lacksTools)(
   },
 );
 
+test.skipIf(lacksTools)(
+  "it outlives a terminal that hangs up before it is ready (needs nbdinfo)",
+  async () => {
+    await cluster.create("hangup", MIB, "abc");
+    const { program, folder, env } = cluster.bench;
+    const [socket, pid] = [join(folder, "hangup.sock"), await cluster.pidOf("c")];
+    const words = ["volume", "attach", "hangup", "--socket", socket, "--nodes", cluster.uri("c")];
+    process.kill(pid, "SIGSTOP");
+    await using child = Bun.spawn([...program, ...words], { env, terminal: {} });
+    await eventually(() => existsSync(socket), Boolean);
+    child.terminal?.close();
+    child.kill("SIGHUP");
+    process.kill(pid, "SIGCONT");
+    expect(await tool("nbdinfo", "--size", `nbd+unix:///?socket=${socket}`)).toBe(`${MIB}\n`);
+    child.kill();
+    expect(await child.exited).toBe(143);
+  },
+);
+
 test("an unknown volume is refused, and a file at the socket's path is left alone", async () => {
   await expect(attachTo(cluster, "none", "--nodes", cluster.uri("a"))).rejects.toThrow("NOT_FOUND");
   const file = join(cluster.bench.folder, "kept.sock");

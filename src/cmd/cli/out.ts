@@ -39,6 +39,8 @@ export function openOut(stream: NodeJS.WriteStream): Out {
   // Each write's callback gets the error too; without a listener it would kill the process.
   stream.on("error", () => {});
   const isTerminal = stream.isTTY === true;
+  // A terminal that has hung up answers EIO.
+  const quietCodes = isTerminal ? [...QUIET_CODES, "EIO"] : QUIET_CODES;
   // stderr is for people, even when it gets to them through a pager or a journal.
   const safe = isTerminal || stream === process.stderr ? escaper() : null;
   return {
@@ -48,9 +50,7 @@ export function openOut(stream: NodeJS.WriteStream): Out {
         const text = safe === null ? given : safe(given);
         if (text.length === 0) return resolve();
         stream.write(text, (error) =>
-          error
-            ? reject(QUIET_CODES.includes(codeOf(error)) ? new PipeClosed() : error)
-            : resolve(),
+          error ? reject(quietCodes.includes(codeOf(error)) ? new PipeClosed() : error) : resolve(),
         );
       }),
   };

@@ -194,7 +194,7 @@ export const volumeAttach = command({
   finishesUnread: true,
   summary: "Serve a volume on this machine, through whichever node is up",
   details:
-    "It runs until it gets a signal, and waits for as long as the cluster is away. When its node fails, it sends the unflushed writes to another. Without --socket it needs root, nbd-client and Linux's nbd module.",
+    "It runs until SIGINT or SIGTERM, and waits for as long as the cluster is away. When its node fails, it sends the unflushed writes to another. Without --socket it needs root, nbd-client and Linux's nbd module.",
   args: [nameArg],
   options,
   errors: [
@@ -219,6 +219,8 @@ export const volumeAttach = command({
     if (units !== undefined && socket !== undefined)
       throw new EngineError("USAGE", "volume attach: give --socket or --units, not both");
     if (units !== undefined) return printUnits(ctx, name, resolve(units), ctx.options.nodes);
+    // A mount or a virtual machine outlives the terminal from which this was started.
+    process.on("SIGHUP", () => {});
     if (socket === undefined) await prepareDevices();
     const [failures, bodies, over] = [[] as string[], new Bodies(false), new AbortController()];
     {
