@@ -10,6 +10,7 @@ import { drainMutants } from "./table/drain.ts";
 import { foundingMutants } from "./table/founding.ts";
 import { guardMutants } from "./table/guards.ts";
 import { healthMutants } from "./table/health.ts";
+import { holderMutants } from "./table/holders.ts";
 import { kvMutants } from "./table/kv.ts";
 import { laneMutants } from "./table/lanes.ts";
 import { mergeMutants } from "./table/merge.ts";
@@ -44,6 +45,7 @@ export const mutants: readonly Mutant[] = [
   ...syncMutants,
   ...s3Mutants,
   ...attachMutants,
+  ...holderMutants,
   ...auditMutants,
   ...lockMutants,
   ...backgroundMutants,

@@ -1,7 +1,7 @@
 /**
  * `cairn volume attach`: serves a volume on this machine, as a socket or a device that outlives any node.
  */
-import { randomBytes } from "node:crypto";
+
 import { mkdir } from "node:fs/promises";
 import { dirname, resolve } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -13,6 +13,7 @@ import {
   prepareDevices,
   socketPath,
 } from "../../engine/client/attach/device.ts";
+import { thisAttachment } from "../../engine/client/attach/identity.ts";
 import { NodeAddresses } from "../../engine/client/attach/nodes.ts";
 import { SocketServer } from "../../engine/client/attach/socket-server.ts";
 import { NbdLink, parseNbdUri } from "../../engine/client/nbd-link.ts";
@@ -23,7 +24,7 @@ import { Bodies } from "../../engine/volume/bodies.ts";
 import { VOLUME_LIMITS } from "../../engine/volume/host.ts";
 import { VOLUME_NAME } from "../../engine/volume/map.ts";
 import type { Refusal } from "../../engine/volume/nbd/handshake.ts";
-import { tagOf } from "../../engine/volume/owner/generations.ts";
+import { attachmentTag } from "../../engine/volume/owner/generations.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { nameArg } from "./arguments.ts";
 import { printUnits } from "./mount-units.ts";
@@ -87,7 +88,7 @@ function failoverOf(
   bodies: Bodies,
 ): Failover {
   const { name } = ctx.args;
-  const client = randomBytes(8).toString("hex");
+  const client = thisAttachment(resolve(ctx.options.socket ?? socketPath(name)));
   const told = new Set<string>();
   return new Failover({
     limits: VOLUME_LIMITS,
@@ -96,7 +97,7 @@ function failoverOf(
     dial: (node, generation, { opened, ended }) =>
       new NbdLink(
         node,
-        { name, tag: tagOf(client, generation) },
+        { name, tag: attachmentTag(client, generation) },
         {
           opened,
           ended(why) {

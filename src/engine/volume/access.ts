@@ -1,25 +1,93 @@
 /**
- * The heir of an exclusive volume: the host that may open it for writing beside its holder, and writes
- * once that has left. The map lists it among the detached hosts, behind a sign that no address has, so
- * that earlier releases store it and pass over it.
+ * Who may write to an exclusive volume, as pure functions of its map (docs/design/volume-clients.md).
+ * The heir is the host that may open it for writing beside its holder, and writes once that has left.
+ * A binding says which attachment stands for the holder or for a detached host. The map lists both
+ * among the detached hosts, behind a sign that no address has, so earlier releases store them.
  */
-import type { Access } from "../wire/volume-messages.ts";
+import { utf8 } from "../base/bytes.ts";
+import { type Access, DETACHED_MAX } from "../wire/volume-messages.ts";
+import { type Attachment, attachmentOf } from "./owner/generations.ts";
 
 export const HEIR_BYTES_MAX = 120;
-const HEIR_SIGN = ">";
-const isHeir = (entry: string): boolean => entry.startsWith(HEIR_SIGN);
+const BOUND_HOST_BYTES_MAX = 100;
+const SIGN = ">";
+const isSigned = (entry: string): boolean => entry.startsWith(SIGN);
+
+/** A connection: its ID, which ends with any tag, and the address that its gateway sees. */
+export type Caller = { readonly id: string; readonly host: string };
+/** `formerRun` is the run that this one has replaced, or empty. */
+type Binding = Attachment & { readonly formerRun: string; readonly host: string };
 
 /** Empty if there is none. */
 export const heirOf = ({ detached }: Access): string =>
-  detached.find(isHeir)?.slice(HEIR_SIGN.length) ?? "";
+  detached.find(isSigned)?.slice(SIGN.length) ?? "";
 
-export function withHeir(access: Access, host: string): Access {
-  const detached = access.detached.filter((entry) => !isHeir(entry));
-  return { ...access, detached: host === "" ? detached : [...detached, HEIR_SIGN + host] };
+export const detachedOf = ({ detached }: Access): string[] =>
+  detached.filter((entry) => !isSigned(entry));
+
+/** A binding ends when its host neither holds the volume nor is detached. */
+function bindingsOf({ holder, detached }: Access): Binding[] {
+  const [, ...entries] = detached.filter(isSigned);
+  return entries.flatMap((entry) => {
+    const [id = "", run = "", formerRun = "", host = ""] = entry.slice(SIGN.length).split(" ");
+    return host === holder || detached.includes(host) ? { id, run, formerRun, host } : [];
+  });
+}
+
+export const holdingAttachment = (access: Access): Binding | undefined =>
+  bindingsOf(access).find(({ host }) => host === access.holder);
+
+/** The heir comes first, even an empty one. In a full list, the oldest bindings make room. */
+export function withHeir(access: Access, heir: string, bindings = bindingsOf(access)): Access {
+  const hosts = detachedOf(access);
+  const entries = bindings
+    .slice(Math.max(0, hosts.length + 1 + bindings.length - DETACHED_MAX))
+    .map(({ id, run, formerRun, host }) => [id, run, formerRun, host].join(" "));
+  const signed = heir === "" && entries.length === 0 ? [] : [heir, ...entries];
+  return { ...access, detached: [...hosts, ...signed.map((entry) => SIGN + entry)] };
+}
+
+/** Drops the bindings that have ended or have no room. */
+export const tidied = (access: Access): Access => withHeir(access, heirOf(access));
+
+/** The host that a connection counts as. An attachment that only shares the holder's address is another. */
+export function hostIn(access: Access | undefined, { id, host }: Caller): string {
+  const attachment = attachmentOf(id);
+  if (access === undefined || attachment === null) return host;
+  const stranger = `attach-${attachment.id}`;
+  // An owner of 0.5.0 may have recorded that name.
+  if (access.holder === stranger || access.detached.includes(stranger)) return stranger;
+  const own = bindingsOf(access).find((each) => each.id === attachment.id);
+  if (own === undefined) return holdingAttachment(access)?.host === host ? stranger : host;
+  return own.formerRun === attachment.run && own.host === access.holder ? stranger : own.host;
+}
+
+/** Whether it gets a writable export. */
+export function admits(access: Access | undefined, caller: Caller): boolean {
+  const host = hostIn(access, caller);
+  if (access === undefined || access.holder === host) return true;
+  if (access.detached.includes(host)) return false;
+  return access.holder === "" || heirOf(access) === caller.host;
+}
+
+/** What the map must say before it writes. That is `access` itself if all is said, or it may not write. */
+export function takenBy(access: Access, caller: Caller): Access {
+  const host = hostIn(access, caller);
+  if (access.holder === "" && admits(access, caller)) {
+    const heir = heirOf(access) === host ? "" : heirOf(access);
+    return takenBy({ ...withHeir(access, heir), holder: host }, caller);
+  }
+  const attachment = attachmentOf(caller.id);
+  const formerRun = holdingAttachment(access)?.run ?? "";
+  if (access.holder !== host || attachment === null || attachment.run === formerRun) return access;
+  const others = bindingsOf(access).filter((each) => each.host !== host);
+  const bound = withHeir(access, heirOf(access), [...others, { ...attachment, formerRun, host }]);
+  const fits = utf8(host).length <= BOUND_HOST_BYTES_MAX && holdingAttachment(bound) !== undefined;
+  return fits ? bound : access;
 }
 
 export type ShownAccess = Access & { readonly heir: string | undefined };
 
 export function shownAccess(access: Access): ShownAccess {
-  return { ...withHeir(access, ""), heir: heirOf(access) || undefined };
+  return { ...access, detached: detachedOf(access), heir: heirOf(access) || undefined };
 }

@@ -4,7 +4,7 @@
  */
 import { EngineError } from "../base/errors.ts";
 import { type Access, DETACHED_MAX, MIRRORS_MAX, type VolumeMap } from "../wire/volume-messages.ts";
-import { heirOf, withHeir } from "./access.ts";
+import { heirOf, holdingAttachment, tidied, withHeir } from "./access.ts";
 import { changed, treeOf } from "./layers/tree.ts";
 import {
   checkAnswerMode,
@@ -91,7 +91,7 @@ function withSettings(
     exclusive === false ? undefined : (map.exclusive ?? (exclusive ? NO_HOLDER : undefined));
   if (access === undefined || admit === undefined) return { ...map, answer, exclusive: access };
   const detached = access.detached.filter((host) => host !== admit);
-  return { ...map, answer, exclusive: { ...access, detached } };
+  return { ...map, answer, exclusive: tidied({ ...access, detached }) };
 }
 
 function accessOf({ exclusive, name }: VolumeMap): Access {
@@ -110,14 +110,19 @@ function handedTo(map: VolumeMap, host: string | undefined): VolumeMap {
       "VOLUME_CONFLICT",
       `${host} is detached from ${map.name}; admit it first`,
     );
-  return withAccess(map, withHeir(access, host === access.holder ? "" : host));
+  // Another attachment may have the address of one that holds the volume.
+  const isHolder = host === access.holder && holdingAttachment(access) === undefined;
+  return withAccess(map, withHeir(access, isHolder ? "" : host));
 }
 
 function withoutHost(map: VolumeMap, host: string): VolumeMap {
   const before = accessOf(map);
   if (before.detached.includes(host)) return map;
   const { holder, detached } = heirOf(before) === host ? withHeir(before, "") : before;
-  return withAccess(map, { holder: holder === host ? "" : holder, detached: [...detached, host] });
+  return withAccess(
+    map,
+    tidied({ holder: holder === host ? "" : holder, detached: [...detached, host] }),
+  );
 }
 
 function withAccess(map: VolumeMap, exclusive: Access): VolumeMap {

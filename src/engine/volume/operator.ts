@@ -9,6 +9,7 @@ import { sleep } from "../host/host.ts";
 import { allOf, type Task, until } from "../host/task.ts";
 import type { Tree } from "../wire/volume-layers.ts";
 import type { VolumeMap } from "../wire/volume-messages.ts";
+import { detachedOf } from "./access.ts";
 import {
   askOwner,
   askPaxos,
@@ -230,7 +231,7 @@ function checkEdit(node: VolumeNode, map: VolumeMap, edit: Edit, presences: Pres
       "NOT_FOUND",
       `${map.name} has no mirror on ${JSON.stringify(edit.node)}; its mirrors are ${nodes.join(", ")}`,
     );
-  const detached = map.exclusive?.detached ?? [];
+  const detached = map.exclusive === undefined ? [] : detachedOf(map.exclusive);
   if (edit.kind === "set" && edit.admit !== undefined && !detached.includes(edit.admit))
     throw new EngineError(
       "NOT_FOUND",

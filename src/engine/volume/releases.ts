@@ -19,7 +19,8 @@ export const PROBED_VOLUME = 0;
 /** Each level adds messages to the one before. Releases that name none have level 0. */
 export const TRAIL_LEVEL = 1;
 const LANES_LEVEL = 2;
-const LEVEL = LANES_LEVEL;
+const BINDINGS_LEVEL = 3;
+const LEVEL = BINDINGS_LEVEL;
 
 export const isUp = (presence: Presence | undefined): boolean =>
   presence === "current" || presence === "old";
@@ -82,6 +83,11 @@ export class Releases {
   /** Whether the node is known to take a link from each lane. If that is not known yet, it is asked. */
   takesLaneLinks(node: NodeId): boolean {
     return this.of(node) !== null && (this.levels.get(node) ?? 0) >= LANES_LEVEL;
+  }
+
+  /** Whether the node, as an owner, is known to tell attachments apart by their IDs. */
+  readsBindings(node: NodeId): boolean {
+    return node === this.host.self || (this.levels.get(node) ?? 0) >= BINDINGS_LEVEL;
   }
 
   /** Whether the node's mirrors keep trails. Null if that is not known yet; the node is then asked. */

@@ -72,7 +72,7 @@ export const attachMutants: readonly Mutant[] = [
     "true",
   ]),
   simulated("heir-writes-at-once", "an heir writes only", [
-    'verdict !== "go" || «holder === host»',
+    "else if («this.holds(caller)»)",
     "true",
   ]),
   simulated("detached-heir-stays", "an heir writes only", ["heirOf(before) === host", "false"]),

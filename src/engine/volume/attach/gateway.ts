@@ -6,6 +6,7 @@
 import type { NodeId } from "../../base/ids.ts";
 import { newSendWindow, recordAck, windowBytes } from "../../base/progress.ts";
 import type { Message, VolumeMap } from "../../wire/volume-messages.ts";
+import { hostIn } from "../access.ts";
 import type { Disk, IoError } from "../disk.ts";
 import { TALLY } from "../lanes.ts";
 import type { OwnerSays } from "../stream.ts";
@@ -211,8 +212,13 @@ export class Gateway implements ConnectionHooks, UplinkHooks {
     this.sendMore();
   }
 
-  private announce({ number: client, id, host, state }: Connection): void {
-    const { stream } = this.uplink;
+  /** An owner of 0.5.0 compares only hosts, so it is told the one that an attachment counts as. */
+  private announce(connection: Connection): void {
+    const { number: client, id, state } = connection;
+    const { stream, owner } = this.uplink;
+    const host = this.node.releases.readsBindings(owner)
+      ? connection.host
+      : hostIn(this.node.mapOf(this.volume)?.exclusive, connection);
     const isResumed = state !== "joining";
     if (stream !== null)
       this.uplink.send({

@@ -1,71 +1,108 @@
 /**
- * The rule of an exclusive volume: one client host writes. A host takes the volume with its first
- * write, and keeps it until it closes its last connection or is detached. The map records both, so
+ * The rule of an exclusive volume: one client host or attachment writes. It takes the volume with its
+ * first write, and keeps it until it closes its last connection or is detached. The map records both, so
  * they outlive the owner. The writes of an heir wait until then.
  */
 import type { Task } from "../../host/task.ts";
-import { heirOf, withHeir } from "../access.ts";
+import type { Access } from "../../wire/volume-messages.ts";
+import { admits, type Caller, holdingAttachment, hostIn, takenBy, tidied } from "../access.ts";
+import { attachmentOf, isOtherRun } from "./generations.ts";
 import type { OwnerState } from "./state.ts";
 import { idleMap, swapMap } from "./swap.ts";
 
 export type Verdict = "go" | "wait" | "refuse";
 
+export type ExclusiveHooks = {
+  callers(): ReadonlySet<Caller>;
+  disconnect(isMeant: (caller: Caller) => boolean): void;
+  changed(): void;
+};
+
 export class Exclusive {
   private readonly owner: OwnerState;
-  private readonly changed: () => void;
+  private readonly hooks: ExclusiveHooks;
+  /** The access under which each last wrote, so that its next write needs no parsing. */
+  private readonly writers = new WeakMap<Caller, Access>();
   private changeCount = 0;
 
-  constructor(owner: OwnerState, changed: () => void) {
+  constructor(owner: OwnerState, hooks: ExclusiveHooks) {
     this.owner = owner;
-    this.changed = changed;
+    this.hooks = hooks;
+  }
+
+  hostOf(caller: Caller): string {
+    return hostIn(this.owner.map.exclusive, caller);
+  }
+
+  holds(caller: Caller): boolean {
+    return this.owner.map.exclusive?.holder === this.hostOf(caller);
   }
 
   /** `refuse`: it gets a read-only export. */
-  mayJoin(host: string): Verdict {
+  mayJoin(caller: Caller): Verdict {
     const { map, proposed } = this.owner;
     const { exclusive } = map;
     if (this.changeCount > 0 || (proposed ?? map).exclusive !== exclusive) return "wait";
-    if (exclusive === undefined || exclusive.holder === host) return "go";
-    if (heirOf(exclusive) === host) return "go";
-    return exclusive.holder === "" && !exclusive.detached.includes(host) ? "go" : "refuse";
+    if (exclusive === undefined || this.writers.get(caller) === exclusive) return "go";
+    if (!admits(exclusive, caller)) return "refuse";
+    return [...this.hooks.callers()].some((each) => this.mayBeClone(caller, each)) ? "wait" : "go";
   }
 
-  mayWrite(host: string): Verdict {
-    const verdict = this.mayJoin(host);
-    const holder = this.owner.map.exclusive?.holder ?? host;
-    if (verdict !== "go" || holder === host) return verdict;
-    if (holder === "") this.pass("", host);
+  mayWrite(caller: Caller): Verdict {
+    const verdict = this.mayJoin(caller);
+    const { exclusive } = this.owner.map;
+    if (verdict !== "go" || exclusive === undefined || this.writers.get(caller) === exclusive)
+      return verdict;
+    if (takenBy(exclusive, caller) !== exclusive) this.change(this.taking(caller));
+    else if (this.holds(caller)) {
+      this.writers.set(caller, exclusive);
+      return "go";
+    }
     return "wait";
   }
 
-  /** Whether the host's writes cannot start before this other host has left. */
-  waitsFor(host: string, other: string): boolean {
-    return host !== other && this.owner.map.exclusive?.holder === other;
+  /** Whether the caller's writes cannot start before this other one has left. */
+  waitsFor(caller: Caller, other: Caller): boolean {
+    return this.holds(other) && (!this.holds(caller) || this.mayBeClone(caller, other));
   }
 
   /** The host has closed its last connection. */
   release(host: string): void {
-    if (this.owner.map.exclusive?.holder === host) this.pass(host, "");
+    if (this.owner.map.exclusive?.holder === host) this.change(this.releasing(host));
   }
 
-  private pass(from: string, to: string): void {
+  /** Whether it has the ID of a holder that is still connected from another address. */
+  private mayBeClone(caller: Caller, other: Caller): boolean {
+    const { exclusive } = this.owner.map;
+    if (exclusive === undefined || caller.host === other.host) return false;
+    const holdingRun = holdingAttachment(exclusive)?.run;
+    return isOtherRun(caller.id, other.id) && attachmentOf(other.id)?.run === holdingRun;
+  }
+
+  private change(task: Task): void {
     this.changeCount++;
-    this.owner.tasks.run(this.passing(from, to), () => {
+    this.owner.tasks.run(task, () => {
       this.changeCount--;
-      this.changed();
+      this.hooks.changed();
     });
   }
 
-  private *passing(from: string, to: string): Task {
+  private *taking(caller: Caller): Task {
+    const { owner } = this;
+    yield* idleMap(owner);
+    const { exclusive: before, name } = owner.map;
+    const exclusive = before && takenBy(before, caller);
+    if (exclusive === before || !(yield* swapMap(owner, { exclusive }))) return;
+    this.hooks.disconnect((each) => isOtherRun(each.id, caller.id));
+    owner.host.mark("volume.holder", `${name}: ${this.hostOf(caller)} writes`);
+  }
+
+  private *releasing(host: string): Task {
     const { owner } = this;
     yield* idleMap(owner);
     const { exclusive, name } = owner.map;
-    if (exclusive?.holder !== from || exclusive.detached.includes(to)) return;
-    const access = to === heirOf(exclusive) ? withHeir(exclusive, "") : exclusive;
-    if (yield* swapMap(owner, { exclusive: { ...access, holder: to } }))
-      owner.host.mark(
-        "volume.holder",
-        `${name}: ${to === "" ? `${from} has left` : `${to} writes`}`,
-      );
+    if (exclusive?.holder !== host) return;
+    if (yield* swapMap(owner, { exclusive: tidied({ ...exclusive, holder: "" }) }))
+      owner.host.mark("volume.holder", `${name}: ${host} has left`);
   }
 }

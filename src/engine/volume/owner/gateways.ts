@@ -60,7 +60,11 @@ export class Gateways {
   constructor(owner: OwnerState, parts: GatewaysParts) {
     this.owner = owner;
     this.parts = parts;
-    this.exclusive = new Exclusive(owner, () => this.guests.pumpHeld());
+    this.exclusive = new Exclusive(owner, {
+      callers: () => this.guests.all,
+      disconnect: (isMeant) => this.disconnect(isMeant),
+      changed: () => this.guests.pumpHeld(),
+    });
     this.guests = new Guests(
       {
         isGathering: () => this.isReclaiming || this.resumingCount > 0,
@@ -134,7 +138,7 @@ export class Gateways {
 
   /** Closes the connections of a host. */
   detach(host: string): void {
-    this.disconnect((guest) => guest.host === host);
+    this.disconnect((guest) => this.exclusive.hostOf(guest) === host);
   }
 
   /** The newest transaction counts as another client's write, for each gateway that is not in touch now. */
@@ -208,7 +212,7 @@ export class Gateways {
     known.stream = null;
     known.opened = null;
     for (const guest of [...known.guests.values()]) {
-      this.leavers.delete(guest.host);
+      this.leavers.delete(this.exclusive.hostOf(guest));
       this.remove(guest);
     }
     this.closed(known.node, stream.id);
@@ -290,9 +294,9 @@ export class Gateways {
   ): void {
     this.remove(guest);
     if (isClosedByClient) this.say(guest, "volume.client-detached");
-    if (!isClosedByClient && wasWriter) this.leavers.delete(guest.host);
-    else if (wasWriter && this.owner.map.exclusive?.holder === guest.host)
-      this.leavers.add(guest.host);
+    if (!isClosedByClient && wasWriter) this.leavers.delete(this.exclusive.hostOf(guest));
+    else if (wasWriter && this.exclusive.holds(guest))
+      this.leavers.add(this.exclusive.hostOf(guest));
     this.releaseLeavers();
     this.guests.pumpHeld();
   }
@@ -300,7 +304,7 @@ export class Gateways {
   private releaseLeavers(): void {
     if (this.leavers.size === 0 || !this.guests.isOpen) return;
     for (const host of this.leavers) {
-      if (this.guests.all.values().some((guest) => guest.host === host)) continue;
+      if (this.guests.all.values().some((guest) => this.exclusive.hostOf(guest) === host)) continue;
       this.leavers.delete(host);
       this.exclusive.release(host);
     }

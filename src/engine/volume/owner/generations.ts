@@ -6,9 +6,33 @@
 const CLIENTS_MAX = 1_024;
 const TAG = /#([0-9a-f]{16})\.(\d{1,10})/;
 
-/** What such a client sends in its handshake. */
-export const tagOf = (client: string, generation: number): string => `#${client}.${generation}`;
+export const ID_DIGITS = 10;
+export const RUN_DIGITS = 6;
+
+/** Both are hexadecimal. `id` outlasts a restart, and each process draws its own `run`. */
+export type Attachment = { readonly id: string; readonly run: string };
+
+/** What such a client of 0.5.0 sends in its handshake. */
+export const tagOf = (client: string, generation: number | string): string =>
+  `#${client}.${generation}`;
 export const isTag = (text: string): boolean => TAG.exec(text)?.[0] === text;
+
+/** A zero before the generation says that the client begins with an ID. Nodes of 0.5.0 pass it on. */
+export const attachmentTag = ({ id, run }: Attachment, generation: number): string =>
+  tagOf(id + run, `0${generation}`);
+
+/** Null unless the connection's ID has such a tag. */
+export function attachmentOf(id: string): Attachment | null {
+  const [, client = "", generation = ""] = TAG.exec(id) ?? [];
+  if (!generation.startsWith("0")) return null;
+  return { id: client.slice(0, ID_DIGITS), run: client.slice(ID_DIGITS) };
+}
+
+/** Whether two connections come from different processes with one ID. */
+export function isOtherRun(id: string, otherId: string): boolean {
+  const [one, other] = [attachmentOf(id), attachmentOf(otherId)];
+  return one?.id === other?.id && one?.run !== other?.run;
+}
 
 export class Generations {
   /** By client, in the order in which they last joined. */

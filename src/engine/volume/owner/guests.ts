@@ -126,7 +126,7 @@ export class Guests {
   }
 
   private verdictOn(guest: Guest, message: GuestRequest): Verdict {
-    if (message.kind === "volume.client-join") return this.exclusive.mayJoin(guest.host);
+    if (message.kind === "volume.client-join") return this.exclusive.mayJoin(guest);
     if (message.kind !== "volume.client-write") return "go";
     if (guest.confirmedAt < this.firstWriteCount) {
       if (guest.askedAt === null) {
@@ -139,14 +139,12 @@ export class Guests {
       const { firstArrival } = guest;
       const earlier = [...this.all].filter(
         (other) =>
-          other !== guest &&
-          other.oldest < firstArrival &&
-          !this.exclusive.waitsFor(other.host, guest.host),
+          other !== guest && other.oldest < firstArrival && !this.exclusive.waitsFor(other, guest),
       );
       if (earlier.some((other) => other.isAboutToWrite(message, firstArrival))) return "wait";
       if (earlier.length === 0) guest.firstArrival = 0;
     }
-    return this.exclusive.mayWrite(guest.host);
+    return this.exclusive.mayWrite(guest);
   }
 
   /** In the order of their first stamps, one after the other. */

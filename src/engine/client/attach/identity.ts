@@ -1,0 +1,60 @@
+/**
+ * The ID of an attachment. It is derived and never stored: a file would be copied with a machine's
+ * image, or be gone after a reboot. Clones share a machine ID, and containers the hardware, so all count.
+ */
+import { createHash, randomBytes } from "node:crypto";
+import { existsSync, readFileSync } from "node:fs";
+import { hostname, networkInterfaces } from "node:os";
+import { join } from "node:path";
+import { type Attachment, ID_DIGITS, RUN_DIGITS } from "../../volume/owner/generations.ts";
+
+/** Linux's `addr_assign_type` for a MAC address that is drawn at each boot. */
+const RANDOM_MAC = "1";
+
+export type Machine = { readonly root: string; readonly name: string; readonly ip: string };
+
+function thisMachine(): Machine {
+  const addresses = Object.values(networkInterfaces()).flatMap((each) => each ?? []);
+  return {
+    root: "/",
+    name: hostname(),
+    ip: addresses.find((each) => !each.internal)?.address ?? "",
+  };
+}
+
+/** Empty if the file is missing, or only root may read it. */
+function factAt(...path: string[]): string {
+  try {
+    return readFileSync(join(...path), "utf8").trim();
+  } catch {
+    return "";
+  }
+}
+
+/** Bridges and tunnels come and go, so only a card counts. A container usually has none. */
+function firstMac(root: string): string | undefined {
+  const names = factAt(root, "proc/net/dev").match(/\S+(?=:)/g) ?? [];
+  const card = names
+    .toSorted()
+    .map((name) => join(root, "sys/class/net", name))
+    .find((at) => existsSync(join(at, "device")) && factAt(at, "addr_assign_type") !== RANDOM_MAC);
+  return card && factAt(card, "address");
+}
+
+/** `socket` is an absolute path, which only one process of a machine can serve. */
+export function thisAttachment(
+  socket: string,
+  { root, name, ip }: Machine = thisMachine(),
+): Attachment {
+  const facts = [
+    factAt(root, "etc/machine-id"),
+    factAt(root, "sys/class/dmi/id/product_uuid"),
+    name,
+    firstMac(root) ?? ip,
+    socket,
+  ];
+  return {
+    id: createHash("sha256").update(JSON.stringify(facts)).digest("hex").slice(0, ID_DIGITS),
+    run: randomBytes(RUN_DIGITS / 2).toString("hex"),
+  };
+}

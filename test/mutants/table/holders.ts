@@ -1,0 +1,67 @@
+/** Deliberate bugs in how an attachment holds an exclusive volume. */
+import type { Edit, Mutant } from "../mutant.ts";
+
+const byTestIn =
+  (file: string) =>
+  (name: string, title: string, edit: Edit): Mutant => ({
+    name: `holder.${name}`,
+    test: [file, title],
+    edits: [edit],
+  });
+const simulated = byTestIn("sim/volume-holders");
+const derived = byTestIn("volume/attach-identity");
+
+const ACCESS = "volume/access";
+const EXCLUSIVE = "volume/owner/exclusive";
+const IDENTITY = "client/attach/identity";
+
+export const holderMutants: readonly Mutant[] = [
+  simulated("address-admits-two", "from any address", [
+    ACCESS,
+    "holdingAttachment(access)?.host === host",
+    "false",
+  ]),
+  simulated("lost-by-moving", "from any address", [ACCESS, ": «own.host»;", "host"]),
+  simulated("binding-outlives-hold", "from any address", [
+    ACCESS,
+    "host === holder || detached.includes(host)",
+    "true",
+  ]),
+  simulated("former-run-returns", "a restart", [
+    ACCESS,
+    "own.formerRun === attachment.run",
+    "false",
+  ]),
+  simulated("former-run-stays", "a restart", [
+    EXCLUSIVE,
+    "isOtherRun(each.id, caller.id)",
+    "false",
+  ]),
+  simulated("restart-waits", "a restart", [EXCLUSIVE, "caller.host === other.host", "false"]),
+  simulated("clone-joins", "a clone waits", [EXCLUSIVE, "this.mayBeClone(caller, each)", "false"]),
+  simulated("old-tag-is-id", "without an ID", [
+    "volume/owner/generations",
+    '!generation.startsWith("0")',
+    "!generation",
+  ]),
+  simulated("detached-moves", "detaching bars", [ACCESS, "|| «detached.includes(host)»", "false"]),
+  simulated("no-heir-at-own-address", "inherits", [
+    "volume/edits",
+    "holdingAttachment(access) === undefined",
+    "true",
+  ]),
+  simulated("old-owner-gets-address", "is told the host", [
+    "volume/attach/gateway",
+    "this.node.releases.readsBindings(owner)",
+    "true",
+  ]),
+  simulated("old-owners-name-unknown", "is told the host", [
+    ACCESS,
+    "access.holder === stranger",
+    "false",
+  ]),
+  simulated("binding-too-long", "bindings fit", [ACCESS, "fits ? bound : access", "bound"]),
+  simulated("too-many-bindings", "bindings fit", [ACCESS, "hosts.length + «1»", "0"]),
+  derived("clones-share-id", "differ in one fact", [IDENTITY, "firstMac(root) ?? ip", "0"]),
+  derived("random-mac-counts", "outlasts", [IDENTITY, "!== «RANDOM_MAC»", "null"]),
+];

@@ -1,0 +1,156 @@
+/** Attachments of an exclusive volume, which hold it by their IDs. */
+import { expect, test } from "bun:test";
+import type { NodeId } from "../../src/engine/base/ids.ts";
+import { AttachedClient } from "../../src/engine/sim/volume/attached.ts";
+import { VolumeStory } from "../../src/engine/sim/volume/story.ts";
+import { runFor } from "../../src/engine/sim/world/steer.ts";
+import { admits, shownAccess, takenBy } from "../../src/engine/volume/access.ts";
+import { type Edit, edited } from "../../src/engine/volume/edits.ts";
+import { VOLUME_LIMITS } from "../../src/engine/volume/host.ts";
+import { NO_HOLDER } from "../../src/engine/volume/map.ts";
+import { editVolume } from "../../src/engine/volume/operator.ts";
+import { attachmentTag, tagOf } from "../../src/engine/volume/owner/generations.ts";
+import { DATA, DETACHED_MAX } from "../../src/engine/wire/volume-messages.ts";
+
+const [a, b, c] = ["a", "b", "c"] as [NodeId, NodeId, NodeId];
+const tag = (id: number, run = 1, generation = 1): string =>
+  attachmentTag({ id: `${id}`.padStart(10, "0"), run: `${run}`.padStart(6, "0") }, generation);
+
+function exclusiveVolume() {
+  const limits = { ...VOLUME_LIMITS, segmentBytes: 2 ** 20 };
+  const story = new VolumeStory({ seed: 1, nodeCount: 3, recording: false, limits });
+  const { cluster } = story;
+  const { map, history } = story.create({
+    name: "v",
+    sizeBytes: 2 ** 22,
+    mirrors: 3,
+    exclusive: true,
+  });
+  const run = (): unknown => runFor(cluster.world, 700);
+  const join = (id: string, host: string, node = b) => {
+    const client = new AttachedClient({
+      id,
+      host,
+      cluster,
+      history,
+      map,
+      node,
+      keepsAnswered: () => false,
+    });
+    run();
+    const write = (): string => {
+      const io = client.submit({
+        kind: "write",
+        content: DATA,
+        sectors: { from: 0, to: 8 },
+        value: 1,
+        isFua: true,
+      });
+      run();
+      return io.outcome === null ? "waits" : (io.outcome.error ?? "ok");
+    };
+    const close = (): void => {
+      client.giveUp("closed");
+      run();
+    };
+    return { client, write, close };
+  };
+  const edit = (change: Edit) =>
+    cluster.finish(a, 10_000, (node) => editVolume(node, "v", change, 10_000));
+  const owner = () => cluster.activeOwner(map.id)!;
+  return { cluster, map, join, edit, owner, access: () => owner().state.map.exclusive! };
+}
+
+test("an attachment holds a volume from any address, and no other does from its own", () => {
+  const { cluster, join, access } = exclusiveVolume();
+  const early = join(tag(2), "proxy");
+  expect([join(tag(1), "proxy").write(), early.write()]).toEqual(["ok", "EPERM"]);
+  cluster.kill(a);
+  runFor(cluster.world, 5_000);
+  const moved = join(tag(1, 1, 2), "alpha", c);
+  expect([moved.write(), early.write(), join("plain", "alpha").write()]).toEqual([
+    "ok",
+    "EPERM",
+    "EPERM",
+  ]);
+  expect(shownAccess(access())).toEqual({ holder: "proxy", detached: [], heir: undefined });
+  moved.close();
+  expect(access()).toEqual(NO_HOLDER);
+  expect(early.write()).toBe("ok");
+});
+
+test("a restart gets the volume back, and cuts off the process before it", () => {
+  const { join } = exclusiveVolume();
+  const old = join(tag(1, 1, 7), "one");
+  expect(old.write()).toBe("ok");
+  const restarted = join(tag(1, 2), "one", c);
+  expect([restarted.write(), old.client.isAlive]).toEqual(["ok", false]);
+  expect([join(tag(1, 1, 8), "one").write(), restarted.write()]).toEqual(["EPERM", "ok"]);
+});
+
+test("a clone waits while the holder is connected from another address", () => {
+  const { cluster, join } = exclusiveVolume();
+  const holder = join(tag(1), "one", c);
+  holder.write();
+  const clone = join(tag(1, 2), "two");
+  expect([clone.client.isReady, holder.write()]).toEqual([false, "ok"]);
+  cluster.kill(c);
+  runFor(cluster.world, 5_000);
+  expect(clone.write()).toBe("ok");
+});
+
+test("clients without an ID go by their address, and an attachment takes over their hold", () => {
+  const { join } = exclusiveVolume();
+  const writers = [tagOf("a".repeat(16), 1), tagOf("b".repeat(16), 1), tag(1), "plain"];
+  for (const id of writers) expect(join(id, "one").write()).toBe("ok");
+  expect([join(tag(2), "one").write(), join(tag(1, 1, 2), "two").write()]).toEqual(["EPERM", "ok"]);
+});
+
+test("detaching bars the ID and the address until the host is admitted", () => {
+  const { join, edit, access } = exclusiveVolume();
+  join(tag(1), "one").write();
+  const moved = join(tag(1, 1, 2), "alpha");
+  edit({ kind: "detach", host: "one" });
+  const barred = [join(tag(1, 2), "alpha"), join(tag(2), "one"), join("plain", "one")];
+  expect(barred.map((each) => each.write())).toEqual(["EPERM", "EPERM", "EPERM"]);
+  expect(moved.client.isAlive).toBe(false);
+  edit({ kind: "set", admit: "one" });
+  expect(access()).toEqual(NO_HOLDER);
+  expect(barred[0]?.write()).toBe("ok");
+});
+
+test.each(["one", "two"])("an attachment at %s inherits once the holder has left", (heir) => {
+  const { join, edit, access } = exclusiveVolume();
+  join(tag(1), "one").write();
+  edit({ kind: "set", heir });
+  const next = join(tag(2), heir);
+  const holder = join(tag(1, 1, 2), "alpha");
+  expect([next.write(), holder.write()]).toEqual(["waits", "ok"]);
+  holder.close();
+  expect([next.write(), join(tag(1, 1, 3), "one").write()]).toEqual(["ok", "EPERM"]);
+  expect(shownAccess(access())).toEqual({ holder: heir, detached: [], heir: undefined });
+});
+
+test("an owner of 0.5.0 is told the host that each attachment counts as", () => {
+  const { cluster, join, owner } = exclusiveVolume();
+  join(tag(1), "proxy").write();
+  cluster.nodeOf(c)!.releases.readsBindings = () => false;
+  join(tag(1, 1, 2), "alpha", c);
+  join(tag(2), "proxy", c);
+  const stranger = "attach-0000000002";
+  expect([...owner().gateways.guests.all].map(({ host }) => host)).toEqual(["proxy", stranger]);
+  expect(admits({ holder: stranger, detached: [] }, { id: tag(2), host: "proxy" })).toBe(true);
+});
+
+test("bindings fit into the map, and take no place from detached hosts", () => {
+  let { map } = exclusiveVolume();
+  for (let count = 0; count < DETACHED_MAX; count++) {
+    const caller = { id: tag(count), host: `${count}`.padEnd(90 + (count % 30), "x") };
+    const exclusive = takenBy(map.exclusive!, caller);
+    expect(takenBy(exclusive, caller)).toBe(exclusive);
+    expect(exclusive.detached.length).toBeLessThanOrEqual(DETACHED_MAX);
+    expect(exclusive.detached.filter(({ length }) => length > 128)).toEqual([]);
+    map = edited({ ...map, exclusive }, { kind: "detach", host: caller.host });
+  }
+  expect(shownAccess(map.exclusive!).detached).toHaveLength(DETACHED_MAX);
+});
