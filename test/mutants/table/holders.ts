@@ -10,6 +10,7 @@ const byTestIn =
   });
 const simulated = byTestIn("sim/volume-holders");
 const derived = byTestIn("volume/attach-identity");
+const told = byTestIn("volume/nbd-info");
 
 const ACCESS = "volume/access";
 const EXCLUSIVE = "volume/owner/exclusive";
@@ -62,6 +63,17 @@ export const holderMutants: readonly Mutant[] = [
   ]),
   simulated("binding-too-long", "bindings fit", [ACCESS, "fits ? bound : access", "bound"]),
   simulated("too-many-bindings", "bindings fit", [ACCESS, "hosts.length + «1»", "0"]),
+  told("info-ignores-holder", "GO repeats", ["node/volume/exports", "!isAdmitted", "false"]),
+  told("go-differs-from-info", "GO repeats", [
+    "node/volume/exports",
+    "terms.isReadOnly",
+    "undefined",
+  ]),
+  told("info-binds-for-good", "GO repeats", [
+    "volume/nbd/handshake",
+    "option !== OPTION.go",
+    "false",
+  ]),
   derived("clones-share-id", "differ in one fact", [IDENTITY, "firstMac(root) ?? ip", "0"]),
   derived("random-mac-counts", "outlasts", [IDENTITY, "!== «RANDOM_MAC»", "null"]),
 ];

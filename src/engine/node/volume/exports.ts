@@ -9,6 +9,7 @@ import type { NodeId } from "../../base/ids.ts";
 import { Countdown } from "../../host/countdown.ts";
 import { sleep } from "../../host/host.ts";
 import { allOf, Scope, type Task, until } from "../../host/task.ts";
+import { admits, type Caller } from "../../volume/access.ts";
 import type { Connection } from "../../volume/attach/connection.ts";
 import { lineageOf } from "../../volume/attach/lineage.ts";
 import { askExtents, snapshotDisk } from "../../volume/layers/snapshot-disk.ts";
@@ -130,6 +131,12 @@ export class Exports {
       : unknown(`${map.name} has mirrors on ${map.mirrors.map(({ node }) => node).join(", ")}`);
   }
 
+  /** The map decides, so that a mere question wakes no volume and waits for no owner. */
+  describe(served: VolumeExport, terms: Terms, client: ClientSocket): Export {
+    const isAdmitted = admits(served.map.exclusive, this.callerOf(client, terms));
+    return { ...served, isReadOnly: served.isReadOnly || !isAdmitted };
+  }
+
   *open(served: VolumeExport, terms: Terms, client: ClientSocket): Task<Opened | Refusal> {
     const { node } = this;
     const { host } = node;
@@ -145,10 +152,8 @@ export class Exports {
       return { served, serve, cancel() {} };
     }
     const gateway = node.gatewayOf(served.map);
-    const connection = gateway.join(
-      client.id + (terms.tag ?? ""),
-      this.hostOf(client.id, host.self),
-    );
+    const caller = this.callerOf(client, terms);
+    const connection = gateway.join(caller.id, caller.host);
     using wait = new Countdown(host, OPEN_MS);
     for (let waitMs = 1; connection.state === "joining"; waitMs = Math.min(2 * waitMs, RETRY_MS)) {
       const map = node.mapOf(id);
@@ -166,7 +171,9 @@ export class Exports {
       const lineage = terms.tag && {
         lineage: lineageOf(node.mapOf(id) ?? served.map, gateway.history),
       };
-      const granted = { ...served, isReadOnly: connection.isReadOnly, ...lineage };
+      // The holder may have changed since `INFO`. The owner checks each write in any case.
+      const isReadOnly = terms.isReadOnly ?? connection.isReadOnly;
+      const granted = { ...served, isReadOnly, ...lineage };
       const serve = (socket: ClientSocket): Served =>
         this.session(socket.id, socket, granted, terms, attachTo(connection));
       return { served: granted, serve, cancel: () => connection.close() };
@@ -230,6 +237,10 @@ export class Exports {
     const isComplete = yield* this.complete.has(map);
     if (isComplete === null) return notNow("this node cannot read its store now");
     return isComplete ? null : notNow(`${unfinishedText(map.name)}; see \`cairn doctor\``);
+  }
+
+  private callerOf({ id }: ClientSocket, { tag = "" }: Terms): Caller {
+    return { id: id + tag, host: this.hostOf(id, this.node.host.self) };
   }
 
   /** A loopback address names a different host on each machine. */

@@ -137,6 +137,7 @@ export class NbdServer {
         close: () => this.giveUp(client),
         list: () => deadline.excuse(exports.list()),
         find: (name) => deadline.excuse(exports.find(name)),
+        describe: (found, terms) => exports.describe(found, terms, client),
         open: (found, terms) => open(exports.open(found, terms, client)),
         moves: ({ map }, progressNow) => {
           if (exports.isHere(map) || exports.isStopping) return false;

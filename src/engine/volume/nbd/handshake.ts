@@ -42,6 +42,8 @@ export type Terms = {
   readonly hasContext: boolean;
   /** What a connection of `cairn volume attach` has said of itself. */
   readonly tag?: string;
+  /** What `INFO` has said just before, which `GO` must repeat. */
+  readonly isReadOnly?: boolean;
   /** Their ids follow that of `base:allocation`. */
   readonly changeContexts?: readonly string[];
 };
@@ -55,6 +57,7 @@ export type Progress = {
   readonly isStructured: boolean;
   readonly tag: string;
   readonly chosen: { readonly name: string; readonly contexts: readonly string[] } | null;
+  readonly told: { readonly name: string; readonly isReadOnly: boolean } | null;
   readonly input: Uint8Array;
 };
 
@@ -65,6 +68,8 @@ export type HandshakeHooks<E extends Export> = {
   list(): Task<readonly E[]>;
   /** The export of this name, or why there is none. The empty name is the default export. */
   find(name: string): Task<E | Refusal>;
+  /** The export as this client would get it now. */
+  describe?(found: E, terms: Terms): Export;
   /** Gets ready to serve the export. Returns it as this client gets it, or why it cannot. */
   open(found: E, terms: Terms): Task<Export | Refusal>;
   /** Returns true if the handshake goes on elsewhere, from what `progress` gives. It then ends here. */
@@ -98,6 +103,8 @@ export class Handshake<E extends Export> {
   private tag = "";
   /** The meta contexts that were chosen, and for which export. */
   private chosen: Progress["chosen"] = null;
+  /** The answer to the last option, if that was `INFO`. */
+  private told: Progress["told"] = null;
   private hasMoved = false;
 
   /** With `resumed`, the caller pushes its input. */
@@ -108,6 +115,7 @@ export class Handshake<E extends Export> {
       this.isStructured = resumed.isStructured;
       this.chosen = resumed.chosen;
       this.tag = resumed.tag;
+      this.told = resumed.told;
     }
     this.tasks.run(resumed === null ? this.negotiate() : this.answerAll(), (isOpen) => {
       if (isOpen) hooks.start(this.input.next(this.input.bytes) as Uint8Array);
@@ -171,6 +179,7 @@ export class Handshake<E extends Export> {
   /** Null if the handshake goes on. */
   private *answer(option: number, data: Uint8Array): Task<boolean | null> {
     const { tls, fingerprint } = this.hooks;
+    if (option !== OPTION.go) this.told = null;
     if (option === OPTION.cairnNode && fingerprint !== undefined)
       return this.reply(option, OPTION_REPLY.ack, utf8(fingerprint));
     if (option === OPTION.startTls && tls !== undefined) return this.startTls(tls, data);
@@ -245,9 +254,13 @@ export class Handshake<E extends Export> {
     const found = yield* this.find(option, name);
     if (found === null) return null;
     if (option === OPTION.go && this.moves(found, option, data)) return false;
+    const terms = this.termsFor(name.text);
     const opened =
-      option === OPTION.go ? yield* this.hooks.open(found, this.termsFor(name.text)) : found;
+      option === OPTION.go
+        ? yield* this.hooks.open(found, terms)
+        : (this.hooks.describe?.(found, terms) ?? found);
     if ("refused" in opened) return this.turnAway(option, opened);
+    this.told = { name: name.text, isReadOnly: opened.isReadOnly };
     const wanted = Array.from({ length: count }, (_, at) => readU16be(data, name.end + 2 + 2 * at));
     this.reply(option, OPTION_REPLY.info, u16(INFO.export), this.sizeAndFlags(opened));
     if (opened.lineage !== undefined)
@@ -299,11 +312,11 @@ export class Handshake<E extends Export> {
   }
 
   private moves(found: E, option: number, data: Uint8Array): boolean {
-    const { wantsZeroes, isStructured, chosen, tag } = this;
+    const { wantsZeroes, isStructured, chosen, tag, told } = this;
     const progress = (): Progress => {
       const rest = this.input.next(this.input.bytes) as Uint8Array;
       const input = concatBytes(utf8(OPTION_MAGIC), u32(option), u32(data.length), data, rest);
-      return { wantsZeroes, isStructured, chosen, tag, input };
+      return { wantsZeroes, isStructured, chosen, tag, told, input };
     };
     this.hasMoved = this.hooks.moves?.(found, progress) === true;
     return this.hasMoved;
@@ -334,6 +347,7 @@ export class Handshake<E extends Export> {
       isStructured,
       hasContext: contexts[0] === ALLOCATION.name,
       ...(tag && { tag }),
+      ...(this.told?.name === name && { isReadOnly: this.told.isReadOnly }),
     };
     return changeContexts.length === 0 ? terms : { ...terms, changeContexts };
   }

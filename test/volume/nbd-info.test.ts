@@ -1,0 +1,62 @@
+/** The flags that a node's handshake gives for an exclusive volume whose holder changes. */
+import { expect, test } from "bun:test";
+import { atOnce } from "../../src/engine/host/task.ts";
+import type { ClientSocket } from "../../src/engine/node/volume/client-socket.ts";
+import { Exports, type VolumeExport } from "../../src/engine/node/volume/exports.ts";
+import { Handshake } from "../../src/engine/volume/nbd/handshake.ts";
+import type { VolumeNode } from "../../src/engine/volume/node.ts";
+import { infoData, OPT, optionHeader, u32 } from "./raw-nbd.ts";
+
+const OTHER = "10.0.0.2";
+const [EXPORT_REPLY_BYTES, READ_ONLY] = [32, 2];
+
+/** Each step is an option, and the holder at that time. */
+function readOnlyFlags(...steps: [number, string][]): boolean[] {
+  const exclusive = { holder: "", detached: [] };
+  const found = {
+    sizeBytes: 4_096,
+    isReadOnly: false,
+    map: { exclusive },
+  } as unknown as VolumeExport;
+  const node = {
+    host: { self: "a", timer: () => () => {} },
+    mapOf: () => found.map,
+    gatewayOf: () => ({ join: () => ({ state: "open", isReadOnly: exclusive.holder === OTHER }) }),
+  };
+  const exports = new Exports(node as unknown as VolumeNode, () => null, String);
+  const client = { id: "10.0.0.1:5000" } as ClientSocket;
+  const flags: boolean[] = [];
+  const handshake = new Handshake<VolumeExport>({
+    write(bytes) {
+      if (bytes.length === EXPORT_REPLY_BYTES) flags.push((bytes.at(-1)! & READ_ONLY) !== 0);
+    },
+    close() {},
+    start() {},
+    list: () => atOnce(() => []),
+    find: () => atOnce(() => found),
+    describe: (each, terms) => exports.describe(each, terms, client),
+    *open(each, terms) {
+      const opened = yield* exports.open(each, terms, client);
+      return "refused" in opened ? opened : opened.served;
+    },
+  });
+  handshake.push(u32(3));
+  for (const [option, holder] of steps) {
+    exclusive.holder = holder;
+    const data = option === OPT.list ? Buffer.alloc(0) : infoData("v");
+    handshake.push(Buffer.concat([optionHeader(option, data.length), data]));
+  }
+  return flags;
+}
+
+test("INFO tells whether this host may write, and the next GO repeats that", () => {
+  for (const before of ["", "10.0.0.1", OTHER])
+    for (const after of ["", OTHER]) {
+      const [told, now] = [before === OTHER, after === OTHER];
+      expect(readOnlyFlags([OPT.info, before], [OPT.go, after])).toEqual([told, told]);
+      expect(readOnlyFlags([OPT.info, before], [OPT.list, after], [OPT.go, after])).toEqual([
+        told,
+        now,
+      ]);
+    }
+});
