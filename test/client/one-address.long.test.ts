@@ -74,6 +74,6 @@ test("env and attach find the published ports, and env leaves out the others", a
   expect(printed).toContain("LOG_URL leaves out http://127.0.0.9:");
   const addresses = new NodeAddresses(`http://:${SECRET}@${outer(ADMIN)}`);
   await addresses.refresh();
-  expect(addresses.all()).toEqual([`nbd://${outer(NBD)}`]);
-  expect(addresses.closed().sort()).toEqual(["b", "c"]);
+  expect(addresses.roster.addresses()).toEqual([`nbd://${outer(NBD)}`]);
+  expect(addresses.roster.closed().sort()).toEqual(["b", "c"]);
 });

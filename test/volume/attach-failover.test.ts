@@ -3,6 +3,7 @@ import { expect, test } from "bun:test";
 import { Failover, type Granted } from "../../src/engine/volume/attach/failover.ts";
 import type { Answered, LinkHooks, Sendable } from "../../src/engine/volume/attach/finder.ts";
 import type { Lineage } from "../../src/engine/volume/attach/lineage.ts";
+import { Roster } from "../../src/engine/volume/attach/roster.ts";
 import { Bodies } from "../../src/engine/volume/bodies.ts";
 import type { Done, IoError } from "../../src/engine/volume/disk.ts";
 import { VOLUME_LIMITS } from "../../src/engine/volume/host.ts";
@@ -21,11 +22,11 @@ class Bench {
   readonly failover: Failover;
   granted!: Granted;
 
-  constructor(limits = {}) {
+  constructor(limits = {}, nodes = ["a", "b"]) {
     this.failover = new Failover({
       limits: { ...VOLUME_LIMITS, ...limits },
       bodies: new Bodies(true),
-      nodes: () => ["a", "b"],
+      roster: new Roster(nodes),
       dial: (node, generation, hooks) => {
         this.links.push(new FakeLink(this, node, generation, hooks));
         return this.links.at(-1)!;
@@ -221,13 +222,13 @@ test("a silent node is left only for one that serves, and the next one gets more
   const { bench, a } = begun();
   bench.write(3, 3);
   bench.pass(600_000);
-  expect([a.closed, bench.told, bench.links.length]).toEqual([null, [], 3]);
+  expect([a.closed, bench.told, bench.links.length]).toEqual([null, [], 4]);
   const b = bench.open("b");
   const dialledCount = bench.links.length;
   bench.pass(3_900);
   expect([a.closed, bench.links.length]).toEqual(["reset", dialledCount]);
   bench.pass(200);
-  expect([b.closed, bench.links.length]).toEqual([null, dialledCount + 1]);
+  expect([b.closed, bench.links.length]).toEqual([null, dialledCount + 2]);
   const next = bench.open("a");
   for (let round = 0; round < 4; round++) next.answer();
   bench.flush();

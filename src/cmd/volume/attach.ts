@@ -14,12 +14,13 @@ import {
   socketPath,
 } from "../../engine/client/attach/device.ts";
 import { thisAttachment } from "../../engine/client/attach/identity.ts";
-import { NodeAddresses } from "../../engine/client/attach/nodes.ts";
+import { givenRoster, NodeAddresses } from "../../engine/client/attach/nodes.ts";
 import { SocketServer } from "../../engine/client/attach/socket-server.ts";
-import { NbdLink, parseNbdUri } from "../../engine/client/nbd-link.ts";
+import { NbdLink } from "../../engine/client/nbd-link.ts";
 import { openNotifier } from "../../engine/node/daemon/supervisor.ts";
 import { pause } from "../../engine/node/os/pause.ts";
 import { Failover, type Granted } from "../../engine/volume/attach/failover.ts";
+import type { Roster } from "../../engine/volume/attach/roster.ts";
 import { Bodies } from "../../engine/volume/bodies.ts";
 import { VOLUME_LIMITS } from "../../engine/volume/host.ts";
 import { VOLUME_NAME } from "../../engine/volume/map.ts";
@@ -31,7 +32,7 @@ import { printUnits } from "./mount-units.ts";
 
 /** The cluster is asked for its nodes this often while one is unknown, and otherwise rarely. */
 const ASK_SOON_MS = 1_000;
-const ASK_AGAIN_MS = 60_000;
+const ASK_AGAIN_MS = 10_000;
 const TRIM_MS = 10_000;
 const STOP_POLL_MS = 100;
 
@@ -58,13 +59,13 @@ const options = [
 type Asked = Context<typeof options, readonly [typeof nameArg]>;
 
 /** Returns the nodes as they are known at each moment. */
-async function watchNodes(ctx: Asked, until: AbortSignal): Promise<() => readonly string[]> {
-  const given = ctx.options.nodes?.split(",").map((each) => parseNbdUri(each).href);
-  if (given !== undefined) return () => given;
+async function watchNodes(ctx: Asked, until: AbortSignal): Promise<Roster> {
+  if (ctx.options.nodes !== undefined) return givenRoster(ctx.options.nodes);
   const addresses = new NodeAddresses(ctx.cluster);
   await addresses.refresh();
-  if (addresses.all().length === 0) ctx.note(`waiting for the cluster: ${addresses.reason}`);
-  for (const id of addresses.closed())
+  const { roster } = addresses;
+  if (roster.addresses().length === 0) ctx.note(`waiting for the cluster: ${addresses.reason}`);
+  for (const id of roster.closed())
     ctx.note(`${id} offers no NBD to this machine, and cannot take over`);
   const watch = async (): Promise<void> => {
     while (!until.aborted) {
@@ -73,7 +74,7 @@ async function watchNodes(ctx: Asked, until: AbortSignal): Promise<() => readonl
     }
   };
   void watch();
-  return () => addresses.all();
+  return roster;
 }
 
 function unlessEngineError(error: unknown): void {
@@ -81,30 +82,25 @@ function unlessEngineError(error: unknown): void {
 }
 
 /** Each reason why a node cannot be used is told once, until a node serves again. */
-function failoverOf(
-  ctx: Asked,
-  nodes: () => readonly string[],
-  failures: string[],
-  bodies: Bodies,
-): Failover {
+function failoverOf(ctx: Asked, roster: Roster, failures: string[], bodies: Bodies): Failover {
   const { name } = ctx.args;
   const client = thisAttachment(resolve(ctx.options.socket ?? socketPath(name)));
   const told = new Set<string>();
   return new Failover({
     limits: VOLUME_LIMITS,
     bodies,
-    nodes,
-    dial: (node, generation, { opened, ended }) =>
+    roster,
+    dial: (node, generation, hooks) =>
       new NbdLink(
         node,
         { name, tag: attachmentTag(client, generation) },
         {
-          opened,
+          ...hooks,
           ended(why) {
             const text = `${name}: ${node}: ${why.refused}`;
             if (!told.has(text)) ctx.note(text);
             told.add(text);
-            ended(why);
+            hooks.ended(why);
           },
         },
       ),

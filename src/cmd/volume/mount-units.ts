@@ -5,9 +5,8 @@
 import { resolve } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
 import { mountablePath } from "../../engine/client/attach/device.ts";
-import { NodeAddresses } from "../../engine/client/attach/nodes.ts";
+import { givenRoster, NodeAddresses, nodesOption } from "../../engine/client/attach/nodes.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
-import { parseNbdUri } from "../../engine/client/nbd-link.ts";
 import { selfCommand } from "../../engine/node/os/self.ts";
 import type { Context } from "../cli/spec.ts";
 import { quoted, unitNameOf } from "../node/unit.ts";
@@ -18,12 +17,12 @@ type Asked = Pick<Context, "cluster" | "answer">;
 
 /** Addresses stand in for admin ports, so that the unit holds no token. */
 async function clusterWords(ctx: Asked, nodes: string | undefined): Promise<string[]> {
-  if (nodes !== undefined) return ["--nodes", nodes.split(",").map(parseNbdUri).join()];
+  if (nodes !== undefined) return ["--nodes", nodesOption(await givenRoster(nodes))];
   const cluster = await resolveCluster(ctx.cluster);
   if (cluster.isPartial !== true) return ["--cluster", cluster.name];
   const addresses = new NodeAddresses(ctx.cluster);
   await addresses.refresh();
-  if (addresses.silent.length === 0) return ["--nodes", addresses.all().join()];
+  if (addresses.silent.length === 0) return ["--nodes", nodesOption(addresses.roster)];
   const names = addresses.silent.join(", ");
   throw new EngineError("UNAVAILABLE", `no answer from ${names}; name the nodes with --nodes`);
 }

@@ -23,7 +23,11 @@ type Told = {
 /** The given nodes come first, at the given addresses. One that does not answer stays as it is. */
 export async function wholeCluster(name: string | undefined): Promise<ClientCluster> {
   const cluster = await resolveCluster(name);
-  if (cluster.isPartial !== true) return cluster;
+  return cluster.isPartial === true ? completed(cluster) : cluster;
+}
+
+/** Adds the members that the cluster's nodes report. */
+export async function completed(cluster: ClientCluster): Promise<ClientCluster> {
   const answers = await askWhereabouts(cluster, ASK_MS);
   const refusals = answers.flatMap(({ error }) =>
     error && REFUSALS.includes(error.code) ? [error] : [],

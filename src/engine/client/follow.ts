@@ -6,7 +6,8 @@ import { EngineError } from "../base/errors.ts";
 import { askNode } from "../node/http/ask-node.ts";
 import { expectCluster, trustCluster } from "../node/http/fetch-node.ts";
 import { clusterFingerprint, clusterPartOf } from "../node/http/fingerprint.ts";
-import { type ClientCluster, type ClientNode, fromPath, resolveCluster } from "./cluster.ts";
+import type { AdminNode } from "../operations/admin-calls.ts";
+import { type ClientCluster, fromPath, resolveCluster } from "./cluster.ts";
 import { fingerprintAt } from "./reach.ts";
 
 const ASK_MS = 2_000;
@@ -20,9 +21,9 @@ export type FollowedCluster = ClientCluster & Disposable & { refresh(): Promise<
  */
 export async function followCluster(given: string | undefined): Promise<FollowedCluster> {
   let cluster = await resolveCluster(given);
-  let pinned = inFiles(cluster) ?? (await atAddresses(cluster));
+  let pinned = await pinOf(cluster);
   const refresh = async (): Promise<void> => {
-    pinned ??= await atAddresses(cluster).catch(() => null);
+    pinned ??= await pinOf(cluster).catch(() => null);
     if (inFiles(cluster) === null) return;
     const found = await fromPath(cluster.name).catch(() => null);
     if (found?.access === undefined || inFiles(found) !== pinned) return;
@@ -49,28 +50,45 @@ export async function followCluster(given: string | undefined): Promise<Followed
 const inFiles = ({ nodes: [first] }: ClientCluster): string | null =>
   first?.clusterId === undefined ? null : clusterFingerprint(first.clusterId);
 
-/** The cluster at most of the addresses, or null if none tells one. */
-async function atAddresses({ nodes }: ClientCluster): Promise<string | null> {
+/** The cluster's part of the fingerprint, or null while no node tells it. */
+export async function pinOf(cluster: ClientCluster): Promise<string | null> {
+  const { nodes } = cluster;
+  const refuses = (admin: string): Promise<boolean> =>
+    refusesToken({
+      id: admin,
+      admin,
+      token: nodes.find((each) => each.admin === admin)?.token ?? null,
+    });
+  const addresses = nodes.map(({ admin }) => admin);
+  return inFiles(cluster) ?? clusterAt(addresses, "--cluster or CAIRN_CLUSTER", refuses);
+}
+
+/** The cluster at most of the addresses, or null if none tells one. `source` says where they were given. */
+export async function clusterAt(
+  given: readonly string[],
+  source: string,
+  refuses?: (address: string) => Promise<boolean>,
+): Promise<string | null> {
   const found = new Map<string, string[]>();
   const majority = Promise.withResolvers<void>();
-  const ask = async (node: ClientNode): Promise<void> => {
-    const fingerprint = await fingerprintAt(node.admin, ASK_MS);
-    if (fingerprint === null || (await refusesToken(node))) return;
-    const addresses = [...(found.get(clusterPartOf(fingerprint)) ?? []), node.admin];
+  const ask = async (address: string): Promise<void> => {
+    const fingerprint = await fingerprintAt(address, ASK_MS);
+    if (fingerprint === null || (await refuses?.(address))) return;
+    const addresses = [...(found.get(clusterPartOf(fingerprint)) ?? []), address];
     found.set(clusterPartOf(fingerprint), addresses);
-    if (2 * addresses.length > nodes.length) majority.resolve();
+    if (2 * addresses.length > given.length) majority.resolve();
   };
-  await Promise.race([Promise.all(nodes.map(ask)), majority.promise]);
+  await Promise.race([Promise.all(given.map(ask)), majority.promise]);
   const [first, second] = [...found].sort(([, a], [, b]) => b.length - a.length);
   if (first !== undefined && first[1].length === second?.[1].length)
     throw new EngineError(
       "BAD_OPTION",
-      `${first[1][0]} and ${second[1][0]} belong to different clusters: remove the wrong one from --cluster or CAIRN_CLUSTER`,
+      `${first[1][0]} and ${second[1][0]} belong to different clusters: remove the wrong one from ${source}`,
     );
   return first?.[0] ?? null;
 }
 
-const refusesToken = (node: ClientNode): Promise<boolean> =>
+const refusesToken = (node: AdminNode): Promise<boolean> =>
   askNode(node, "GET /health", ASK_MS).then(
     () => false,
     (error: unknown) => error instanceof EngineError && error.code === "NOT_ALLOWED",

@@ -19,6 +19,8 @@ import { BLOCK_BYTES, DATA, ZERO } from "../wire/volume-messages.ts";
 const NBD_PORT = 10_809;
 /** A machine that is down answers nothing, and TCP would try again ever more rarely. */
 const CONNECT_MS = 3_000;
+/** A load balancer may lead to a node that hangs, and the next time to another. */
+const FINGERPRINT_MS = 5_000;
 /** A node waits up to 15 s for the volume's owner. */
 const HANDSHAKE_MS = 30_000;
 const KEEPALIVE_MS = 15_000;
@@ -62,7 +64,7 @@ export class NbdLink implements Link {
   private readonly hooks: LinkHooks;
   private readonly hostname: string;
   private transport: ClientSocket | null = null;
-  private deadline: Timer;
+  private deadline: Timer | undefined;
   private isClosed = false;
   /** From STARTTLS until the export is open. */
   private isProving = false;
@@ -91,7 +93,7 @@ export class NbdLink implements Link {
     this.node = node;
     this.hooks = hooks;
     this.hostname = hostname.replace(/^\[|\]$/g, "");
-    this.deadline = this.limit(CONNECT_MS);
+    this.limit(CONNECT_MS);
     const open = (socket: Socket): void => this.begin(socket, wanted, protocol === "nbds:");
     const address = { hostname: this.hostname, port: port === "" ? NBD_PORT : Number(port) };
     // The runtime may call back before `connect` returns.
@@ -139,13 +141,17 @@ export class NbdLink implements Link {
     }
   }
 
-  private limit(ms: number): Timer {
-    return setTimeout(() => this.end({ refused: "it does not answer", isTemporary: true }), ms);
+  private limit(ms: number): void {
+    clearTimeout(this.deadline);
+    this.deadline = setTimeout(
+      () => this.end({ refused: "it does not answer", isTemporary: true }),
+      ms,
+    );
   }
 
   private end(why: LinkEnd): void {
     if (this.isClosed) return;
-    this.close(false);
+    this.close(this.session?.hasAborted === true);
     this.hooks.ended(why);
   }
 
@@ -161,13 +167,18 @@ export class NbdLink implements Link {
     }
     socket.setNoDelay(true);
     socket.setKeepAlive(true, KEEPALIVE_MS);
-    clearTimeout(this.deadline);
-    this.deadline = this.limit(HANDSHAKE_MS);
+    const { objection } = this.hooks;
+    const judge = (fingerprint: string | null): string | null => {
+      this.limit(HANDSHAKE_MS);
+      return objection?.(fingerprint) ?? null;
+    };
+    this.limit(objection === undefined ? HANDSHAKE_MS : FINGERPRINT_MS);
     const transport = new ClientSocket(socket);
     [this.socket, this.transport] = [socket, transport];
     this.session = new ClientSession({
       ...wanted,
       transport,
+      objection: objection && judge,
       startTls: isSecure ? (done) => void this.startTls(socket, transport, done) : undefined,
       opened: () => {
         clearTimeout(this.deadline);

@@ -10,7 +10,14 @@ import { fetchNode, useRelay } from "../node/http/fetch-node.ts";
 import { clusterPartOf, FINGERPRINT_HEADER, FINGERPRINT_PATH } from "../node/http/fingerprint.ts";
 import { isWildcard } from "../node/os/endpoint.ts";
 import type { AdminNode } from "../operations/admin-calls.ts";
-import { GREETING, HANDSHAKE, OPTION, OPTION_MAGIC, u32 } from "../volume/nbd/protocol.ts";
+import {
+  GREETING,
+  HANDSHAKE,
+  OPTION,
+  OPTION_MAGIC,
+  OPTION_REPLY,
+  u32,
+} from "../volume/nbd/protocol.ts";
 
 /** An address that takes longer is not waited for, since the relay works too. */
 const DIRECT_MS = 500;
@@ -87,6 +94,7 @@ async function nbdFingerprint(
   for await (const part of socket) {
     bytes = concatBytes(bytes, part);
     if (bytes.length < NBD_HEAD_BYTES) continue;
+    if (readU32be(bytes, NBD_HEAD_BYTES - 8) !== OPTION_REPLY.ack) return null;
     const end = NBD_HEAD_BYTES + Math.min(readU32be(bytes, NBD_HEAD_BYTES - 4), 256);
     if (bytes.length >= end) return new TextDecoder().decode(bytes.subarray(NBD_HEAD_BYTES, end));
   }

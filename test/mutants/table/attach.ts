@@ -26,13 +26,13 @@ export const attachMutants: readonly Mutant[] = [
   ]),
   decided("flush-passes-replay", "in their first order", [
     FAILOVER,
-    "this.unansweredCount > 0",
+    "this.link === null || «this.unansweredCount > 0»",
     "false",
   ]),
   decided("lost-flush-unseen", "has lost a flushed write", [FAILOVER, "!matches(target)", "false"]),
   decided("identity-unchecked", "vouched for by its stamp", [
     FAILOVER,
-    "(identity ?? this.identity) !== this.identity",
+    "!isSame && this.offer !== null",
     "false",
   ]),
   decided("history-unchecked", "vouched for by its stamp", [
@@ -50,8 +50,8 @@ export const attachMutants: readonly Mutant[] = [
   decided("patience-constant", "gets more time", [FAILOVER, "2 * this.patienceMs", "0"]),
   decided("smaller-volume-used", "deleted or smaller", [
     FAILOVER,
-    "link.sizeBytes < this.offer.sizeBytes",
-    "false",
+    "link.sizeBytes >= this.offer.sizeBytes",
+    "true",
   ]),
   decided("unbounded", "held to a limit", [
     FAILOVER,

@@ -22,7 +22,7 @@ export const relayMutants: readonly Mutant[] = [
     "false",
   ]),
   followed("tie-is-guessed", "refuses a tie", ["first[1].length === second?.[1].length", "false"]),
-  followed("refusing-cluster-counts", "no candidate", ["(await refusesToken(node))", "false"]),
+  followed("refusing-cluster-counts", "no candidate", ["(await refuses?.(address))", "false"]),
   followed("wildcard-is-dialled", "a wildcard", [REACH, "? «outer» : inner", "inner"]),
   followed("other-directory", "a changed token", ["inFiles(found) !== pinned", "false"]),
   followed("unread-settings", "a changed token", ["found.isUnread === true", "false"]),

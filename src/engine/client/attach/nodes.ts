@@ -1,17 +1,20 @@
 /**
- * The NBD addresses of a cluster's nodes, as its admin ports tell them. A node that is down keeps the
- * address that it had.
+ * Fills the `Roster` of `cairn volume attach`, from the cluster's admin ports or from `--nodes`.
  */
 import { lookup } from "node:dns/promises";
 import { networkInterfaces } from "node:os";
+import type { NodeStatus } from "../../admin/answers.ts";
 import { EngineError } from "../../base/errors.ts";
-import { isLoopback } from "../../node/os/endpoint.ts";
-import { askStatuses, type NodeAnswer } from "../cluster.ts";
-import { wholeCluster } from "../discover.ts";
-import { usableUrl } from "../reach.ts";
+import { memberFingerprint } from "../../node/http/fingerprint.ts";
+import { isLoopback, isWildcard } from "../../node/os/endpoint.ts";
+import { type Report, Roster } from "../../volume/attach/roster.ts";
+import { askStatuses, type ClientCluster, type ClientNode, resolveCluster } from "../cluster.ts";
+import { completed } from "../discover.ts";
+import { clusterAt, pinOf } from "../follow.ts";
+import { parseNbdUri } from "../nbd-link.ts";
+import { fingerprintAt, usableUrl } from "../reach.ts";
 
 const ASK_MS = 2_000;
-const WILDCARDS: readonly string[] = ["0.0.0.0", "[::]"];
 const bare = (hostname: string): string => hostname.replace(/^\[|\]$/g, "");
 
 async function isThisMachine(hostname: string): Promise<boolean> {
@@ -23,59 +26,114 @@ async function isThisMachine(hostname: string): Promise<boolean> {
 }
 
 /** Null if the node offers no NBD to this machine. Another machine's loopback port may be anything here. */
-async function reachable(nbd: string | null | undefined, admin: string): Promise<string | null> {
-  const [url, { hostname }] = [URL.parse(nbd ?? ""), new URL(admin)];
+async function nbdOf(
+  node: ClientNode,
+  status: NodeStatus,
+  isPartial: boolean,
+): Promise<string | null> {
+  const url = URL.parse(status.addresses.nbd ?? "");
   if (url === null) return null;
-  if (WILDCARDS.includes(url.hostname)) url.hostname = hostname;
-  else if (isLoopback(bare(url.hostname)) && !(await isThisMachine(hostname))) return null;
-  return url.href;
+  const isProbed = isPartial && status.fingerprint !== undefined;
+  // The node may have been asked through another one, whose host is not its own.
+  const own = isProbed ? status.members.find(({ id }) => id === status.id)?.admin : undefined;
+  const { hostname } = URL.parse(own ?? "") ?? new URL(node.admin);
+  if (isWildcard(url.hostname)) url.hostname = hostname;
+  if (isProbed) return usableUrl(node, status.fingerprint, url.href);
+  return isLoopback(bare(url.hostname)) && !(await isThisMachine(hostname)) ? null : url.href;
+}
+
+async function reportOf(node: ClientNode, status: NodeStatus, isPartial: boolean): Promise<Report> {
+  const { id, fingerprint = null, paxos } = status;
+  const members = status.members.map((member) => ({
+    id: member.id,
+    fingerprint: fingerprint && memberFingerprint(fingerprint, member.id),
+    // A token that was given for TLS is never sent without it.
+    admin: member.admin?.startsWith(new URL(node.admin).protocol) ? member.admin : null,
+  }));
+  const isStarting = !status.addresses.nbd && !status.ready;
+  const nbd = isStarting ? undefined : await nbdOf(node, status, isPartial);
+  const isLeader = paxos?.isSettledLeader === true;
+  return { id, fingerprint, nbd, members, version: paxos?.applied ?? 0, isLeader };
+}
+
+/** Takes `URL,…`. An address may name its cluster after a `#`. Throws BAD_OPTION. */
+export async function givenRoster(list: string): Promise<Roster> {
+  const urls = list.split(",").map(parseNbdUri);
+  const [named, other] = new Set(urls.flatMap(({ hash }) => hash.slice(1) || []));
+  if (other !== undefined)
+    throw new EngineError("BAD_OPTION", `--nodes names two clusters, ${named} and ${other}`);
+  const roster = new Roster(urls.map(({ href }) => href.replace(/#.*/, "")));
+  roster.pin(named ?? (await clusterAt(roster.addresses(), "--nodes")));
+  return roster;
+}
+
+/** The value of `--nodes` with which a later process stays with the same cluster. */
+export function nodesOption(roster: Roster): string {
+  const suffix = roster.cluster === null ? "" : `#${roster.cluster}`;
+  return roster
+    .addresses()
+    .map((address) => address + suffix)
+    .join();
 }
 
 export class NodeAddresses {
-  /** The nodes that have never answered. */
-  silent: readonly string[] = [];
-  /** Why the first of them has not. */
-  reason = "";
+  readonly roster = new Roster();
+  /** Why the first node that is silent has not answered. */
+  reason = "its addresses lead to another cluster";
   private readonly cluster: string | undefined;
-  private readonly byNode = new Map<string, string | null>();
+  private given: ClientCluster | null = null;
 
   constructor(cluster: string | undefined) {
     this.cluster = cluster;
   }
 
-  all(): string[] {
-    return [...new Set(this.byNode.values())].flatMap((each) => each ?? []);
-  }
-
-  /** The nodes that offer no NBD to this machine. */
-  closed(): string[] {
-    return [...this.byNode].flatMap(([id, address]) => (address === null ? id : []));
+  /** The nodes that have never answered. */
+  get silent(): string[] {
+    const { roster, given } = this;
+    return roster.members.length > 0 ? roster.silent() : (given?.nodes ?? []).map(({ id }) => id);
   }
 
   /** Throws if the cluster is named wrongly or refuses this client, and not if its nodes are down. */
   async refresh(): Promise<void> {
-    const cluster = await wholeCluster(this.cluster);
-    const answers = await askStatuses(cluster, ASK_MS);
-    const addressOf = async ({ node, value }: NodeAnswer): Promise<string | null> => {
-      const { nbd } = value?.addresses ?? {};
-      if (!nbd || cluster.isPartial !== true || value?.fingerprint === undefined)
-        return reachable(nbd, node.admin);
-      // A port that was found once is not given up because it is slow to answer.
-      const found = await usableUrl(node, value.fingerprint, nbd);
-      return found ?? this.byNode.get(node.id) ?? null;
-    };
-    const addresses = await Promise.all(answers.map(addressOf));
-    // A node that is still starting has not opened its NBD port.
-    for (const [at, { node, value }] of answers.entries())
-      if (value?.addresses.nbd || value?.ready) this.byNode.set(node.id, addresses[at] ?? null);
-    this.silent = answers.flatMap(({ node }) => (this.byNode.has(node.id) ? [] : node.id));
+    const { roster } = this;
+    const given = await this.resolve();
+    const nodes = await this.tellers(given);
+    if (nodes.length === 0) return;
+    const answers = await askStatuses(await completed({ ...given, nodes }), ASK_MS);
+    const reports = answers.flatMap(({ node, value }) =>
+      value === null ? [] : reportOf(node, value, given.isPartial === true),
+    );
+    roster.learn(await Promise.all(reports));
     this.reason = answers.find(({ error }) => error !== null)?.error?.message ?? "it is starting";
     const refusal = answers.find(({ error }) => error?.row.retryable === false)?.error;
-    if (refusal && this.byNode.size === 0) throw refusal;
-    if (this.silent.length === 0 && this.all().length === 0)
+    if (refusal && roster.members.length === 0) throw refusal;
+    if (this.silent.length === 0 && roster.addresses().length === 0)
       throw new EngineError(
         "BAD_CONFIG",
         "no node offers NBD to this machine: set `nbd` under [listen], or name published ports with --nodes",
       );
+  }
+
+  /** The files are read again for new tokens. A removed node's directory may be gone. */
+  private async resolve(): Promise<ClientCluster> {
+    const before = this.given;
+    const reading = resolveCluster(this.cluster ?? before?.name);
+    this.given = await (before === null ? reading : reading.catch(() => before));
+    if (this.roster.cluster === null) this.roster.pin(await pinOf(this.given));
+    return this.given;
+  }
+
+  /** The admin ports that show the cluster's fingerprint, or else the given ones that show none. */
+  private async tellers({ nodes }: ClientCluster): Promise<ClientNode[]> {
+    const { roster } = this;
+    const token = nodes[0]?.token ?? null;
+    const admins = roster.admins(nodes.map(({ admin }) => admin));
+    const shown = await Promise.all(admins.map((admin) => fingerprintAt(admin, ASK_MS)));
+    const own = admins.filter((_, at) => shown[at] && !roster.isForeign(shown[at]));
+    if (own.length === 0) return nodes.filter(({ admin }) => !shown[admins.indexOf(admin)]);
+    return own.map((admin) => {
+      const learned = { id: new URL(admin).host, admin, log: null, dir: null, token };
+      return nodes.find((each) => each.admin === admin) ?? learned;
+    });
   }
 }

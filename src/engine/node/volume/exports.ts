@@ -169,7 +169,7 @@ export class Exports {
     }
     if (connection.state === "open") {
       const lineage = terms.tag && {
-        lineage: lineageOf(node.mapOf(id) ?? served.map, gateway.history),
+        lineage: lineageOf(node.mapOf(id) ?? served.map, gateway.history, connection),
       };
       // The holder may have changed since `INFO`. The owner checks each write in any case.
       const isReadOnly = terms.isReadOnly ?? connection.isReadOnly;

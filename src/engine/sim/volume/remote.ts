@@ -8,6 +8,7 @@ import type { Connection, GatewayClient } from "../../volume/attach/connection.t
 import { Failover } from "../../volume/attach/failover.ts";
 import type { Answered, Link, LinkHooks, Sendable } from "../../volume/attach/finder.ts";
 import { type Lineage, lineageOf } from "../../volume/attach/lineage.ts";
+import { Roster } from "../../volume/attach/roster.ts";
 import { Bodies } from "../../volume/bodies.ts";
 import type { Done, IoError } from "../../volume/disk.ts";
 import type { VolumeNode } from "../../volume/node.ts";
@@ -65,7 +66,7 @@ class SimulatedLink implements Link {
         if (connection.state === "joining") lane.host.timer(POLL_MS, "socket", poll);
         else if (connection.state !== "ended") this.inbox.push(() => hooks.opened());
         this.isReadOnly = connection.isReadOnly;
-        this.lineage = lineageOf(map, gateway.history);
+        this.lineage = lineageOf(map, gateway.history, connection);
       };
       poll();
     });
@@ -173,7 +174,7 @@ export class RemoteClient {
     this.failover = new Failover({
       limits,
       bodies: new Bodies(true),
-      nodes: () => nodeIds,
+      roster: new Roster(nodeIds),
       dial: (node, generation, hooks) => {
         const id = `r${++linkCount}${tagOf(CLIENT, generation)}`;
         const link = new SimulatedLink(options, node as NodeId, id, hooks);

@@ -18,14 +18,15 @@ import {
   type Link,
   type Sendable,
 } from "./finder.ts";
-import { hasLost } from "./lineage.ts";
+import { hasLost, isSameVolume } from "./lineage.ts";
 import { isReplay, type Request, Requests } from "./requests.ts";
-import { Samples } from "./samples.ts";
+import { type Sample, Samples } from "./samples.ts";
 
 /** A node may be silent for a lease, and on a slow volume for up to this. */
 const PATIENCE_MS_MAX = 60_000;
 /** A full volume gets the kept writes again this much later. */
 const FULL_MS = 1_000;
+const REPLACED = "the volume was restored, rolled back or created again";
 
 export type FailoverPorts = Dialer & {
   readonly limits: VolumeLimits;
@@ -47,10 +48,14 @@ export class Failover implements ConnectionHooks, FinderHooks {
   private readonly samples = new Samples();
   /** Requests that have got EIO from one connection. The next one decides. */
   private readonly doubted = new WeakSet<Request>();
+  /** Samples of the unflushed writes that the last client has left behind. Null before it leaves. */
+  private orphans: Samples | null = null;
   private link: Link | null = null;
+  /** The connection that asks for the volume's size for a further client. */
+  private probe: Link | null = null;
   /** Whether the link has proved the volume and has taken the kept writes. */
   private isResumed = false;
-  /** What the first link offered, while there are clients. */
+  /** What the newest client was offered, while there are clients. */
   private offer: Pick<Link, "sizeBytes" | "isReadOnly"> | null = null;
   private identity: string | undefined;
   /** How far its flushes have reached in the volume's own stamps. */
@@ -59,6 +64,7 @@ export class Failover implements ConnectionHooks, FinderHooks {
   /** The newest request that a flush on this link has covered. */
   private flushedId = 0;
   private isFlushing = false;
+  private hadWriter = false;
   private flushAtMs = 0;
   private clockMs = 0;
   private silentMs = 0;
@@ -88,15 +94,21 @@ export class Failover implements ConnectionHooks, FinderHooks {
 
   /** `elapsedMs` leaves out time in which this process stood still. */
   tick(elapsedMs: number): void {
+    const { requests } = this;
     const { limits } = this.ports;
     this.clockMs += elapsedMs;
-    this.silentMs = this.unansweredCount === 0 ? 0 : this.silentMs + elapsedMs;
-    if (this.failure !== null && this.connections.size === 0) this.reset();
-    if (this.isResumed || this.failure !== null) this.admit();
+    const isAsking = this.unansweredCount > 0 || this.probe !== null;
+    this.silentMs = isAsking ? this.silentMs + elapsedMs : 0;
+    const isSettled = this.orphans !== null && requests.open.size + requests.heldBytes === 0;
+    if (isSettled || (this.failure !== null && this.connections.size === 0)) this.reset();
+    if (this.failure !== null) this.refuse({ refused: this.failure, isTemporary: false });
+    if (this.isResumed && this.joining.size > 0) this.measure();
     if (this.isIdle) this.reset();
     if (this.isIdle || this.failure !== null) return;
+    // In the end the same node will do, since the connection alone may be dead.
+    const wantsOther = this.link !== null && this.silentMs < PATIENCE_MS_MAX;
     if (this.link !== null && this.silentMs < this.patienceMs) this.finder.stop();
-    else this.finder.search(this.clockMs, this.link?.node ?? null);
+    else this.finder.search(this.clockMs, wantsOther);
     if (this.clockMs - this.requests.keptSinceMs >= limits.syncMs) this.flush();
   }
 
@@ -125,11 +137,27 @@ export class Failover implements ConnectionHooks, FinderHooks {
     return null;
   }
 
-  /** Its requests are still carried out. A host lets go of a volume only on a connection that has flushed. */
+  /**
+   * Its unanswered writes must not land after those of another writer. NBD cannot take a request back,
+   * so the link ends with them. A host lets go of a volume only on a connection that has flushed.
+   */
   leave(connection: Connection): void {
+    const { requests } = this;
     connection.state = "ended";
     this.connections.delete(connection);
-    if (connection.hasWritten || connection.hasFlushed)
+    if (this.connections.size === 0) {
+      this.orphans = new Samples();
+      this.orphans.take(requests.writes(), Number.POSITIVE_INFINITY);
+    }
+    const abandoned = this.openWrites().filter(
+      (each) => each.connection === connection && !isReplay(each),
+    );
+    for (const request of abandoned) requests.end(request, null);
+    if (abandoned.length > 0 || (this.orphans !== null && !this.isResumed))
+      this.drop("a client has left writes unanswered");
+    const isWriter = connection.hasWritten || connection.hasFlushed;
+    this.hadWriter ||= isWriter;
+    if (isWriter || (this.hadWriter && this.orphans !== null))
       this.submit(null, { kind: "flush", done() {} });
   }
 
@@ -137,13 +165,18 @@ export class Failover implements ConnectionHooks, FinderHooks {
   found(link: Link): void {
     this.drop("another node serves the volume");
     this.link = link;
-    this.offer ??= { sizeBytes: link.sizeBytes, isReadOnly: link.isReadOnly };
     const identity = link.lineage?.identity;
-    this.identity ??= identity;
-    if (link.sizeBytes < this.offer.sizeBytes) this.giveUp("the volume has become smaller");
-    else if ((identity ?? this.identity) !== this.identity)
-      this.giveUp("the volume was restored, rolled back or created again");
-    else this.check(link, () => this.replay(link));
+    const isSame = identity === undefined || isSameVolume(identity, this.identity ?? identity);
+    if (!isSame && this.offer !== null) {
+      this.giveUp(REPLACED);
+      return;
+    }
+    if (!isSame) this.ports.tell("moves", `${REPLACED}; new clients get it as it is now`);
+    this.identity = identity ?? this.identity;
+    this.offer ??= { sizeBytes: link.sizeBytes, isReadOnly: link.isReadOnly };
+    if (link.sizeBytes >= this.offer.sizeBytes) this.check(link, () => this.replay(link));
+    else if (identity === undefined) this.giveUp("the volume has become smaller");
+    else this.check(link, () => this.retreat("it does not know the volume's new size"));
   }
 
   lost(link: Link, why: string): void {
@@ -152,23 +185,38 @@ export class Failover implements ConnectionHooks, FinderHooks {
 
   /** While the volume is open, only its deletion is final. */
   refused(refusal: Refusal): void {
-    if (this.offer === null) for (const done of this.takeJoining()) done(refusal);
+    if (this.offer === null) this.refuse(refusal);
     else if (this.link === null && !refusal.isTemporary) this.giveUp(refusal.refused);
   }
 
-  private takeJoining(): Joining[] {
-    const joining = [...this.joining];
-    this.joining.clear();
-    return joining;
+  private refuse(refusal: Refusal): void {
+    for (const done of [...this.joining]) if (this.joining.delete(done)) done(refusal);
   }
 
-  private admit(): void {
-    const { offer, failure } = this;
-    for (const done of this.takeJoining()) {
-      if (failure !== null || offer === null) {
-        done({ refused: failure ?? "", isTemporary: false });
-        continue;
-      }
+  /** A link keeps the size with which it opened, so a volume that has grown needs a new one. */
+  private measure(): void {
+    if (this.probe !== null || this.isParting()) return;
+    const joining = [...this.joining];
+    this.probe = this.finder.measure((sizeBytes) => {
+      this.probe = null;
+      if (sizeBytes > (this.link?.sizeBytes ?? 0)) this.drop("the volume has grown");
+      else this.admit(joining);
+    });
+  }
+
+  /** New clients wait meanwhile, so that none reads a write that may yet be given up. */
+  private isParting(): boolean {
+    const { open, heldBytes } = this.requests;
+    // Writes that stay after their flush has failed pass to the next client, which may make room.
+    return this.orphans !== null && (open.size > 0 || heldBytes === 0);
+  }
+
+  private admit(joining: readonly Joining[]): void {
+    if (this.link === null || this.isParting()) return;
+    const offer = { sizeBytes: this.link.sizeBytes, isReadOnly: this.link.isReadOnly };
+    for (const done of joining) {
+      if (!this.joining.delete(done)) continue;
+      [this.offer, this.orphans] = [offer, null];
       const connection = new Connection(this, 0, "", "");
       connection.state = "open";
       this.connections.add(connection);
@@ -181,21 +229,25 @@ export class Failover implements ConnectionHooks, FinderHooks {
     const { flushed } = this;
     const judge = (operation: Sendable, isLost: (newest?: Stamp) => boolean, what: string): void =>
       this.ask(operation, (error, newest) => {
-        if (error === "ESHUTDOWN" || (error === "EIO" && operation.kind === "flush")) {
-          this.drop(`it has answered ${error}`);
-          this.finder.rest(this.clockMs + FULL_MS);
-        } else if (error === null && isLost(newest)) this.giveUp(`the volume has lost ${what}`);
+        if (error === "ESHUTDOWN") this.disconnect();
+        else if (error === "EIO" && operation.kind === "flush") this.retreat("it has answered EIO");
+        else if (error === null && isLost(newest)) this.giveUp(`the volume has lost ${what}`);
         else if (this.unansweredCount === 0) then();
       });
     if (lineage !== null && flushed !== null) {
       const isLost = (newest = flushed): boolean => hasLost(lineage, flushed, newest);
       judge({ kind: "flush", done() {} }, isLost, "flushed writes");
     }
-    for (const { block, matches } of this.samples.all()) {
+    // Another writer may have followed a client that has left, unless this attachment holds the volume.
+    const orphans = lineage?.isHolder === true ? null : this.orphans;
+    if (orphans !== null) this.forgetAnswered();
+    const compare = ({ block, matches }: Sample, what: string): void => {
       const [range, target] = [{ first: block, count: 1 }, new Uint8Array(BLOCK_BYTES)];
       const read = { kind: "read", range, target, at: 0, done() {} } as const;
-      judge(read, () => !matches(target), `a flushed write at ${block * BLOCK_BYTES}`);
-    }
+      judge(read, () => !matches(target), `${what} write at ${block * BLOCK_BYTES}`);
+    };
+    for (const sample of this.samples.all()) compare(sample, "a flushed");
+    for (const sample of orphans?.all() ?? []) compare(sample, "an unflushed");
     if (this.unansweredCount === 0) then();
   }
 
@@ -203,9 +255,7 @@ export class Failover implements ConnectionHooks, FinderHooks {
   private replay(link: Link): void {
     const { requests } = this;
     requests.reopenAll();
-    const writes = [...requests.open.values()].filter(
-      ({ operation }) => operation.kind === "write",
-    );
+    const writes = this.openWrites();
     this.ports.tell(
       "resumed",
       `uses ${link.node}${link.isReadOnly ? ", read-only since this host may not write" : ""}; writes sent again: ${writes.length}`,
@@ -214,11 +264,21 @@ export class Failover implements ConnectionHooks, FinderHooks {
     this.resumeIfReplayed();
   }
 
+  private openWrites(): Request[] {
+    return [...this.requests.open.values()].filter(({ operation }) => operation.kind === "write");
+  }
+
+  private forgetAnswered(): void {
+    const { requests } = this;
+    for (const request of this.openWrites()) if (isReplay(request)) requests.end(request, null);
+    requests.forgetKept();
+  }
+
   private resumeIfReplayed(): void {
     if (this.isResumed || this.link === null || this.unansweredCount > 0) return;
     this.isResumed = true;
     for (const request of [...this.requests.open.values()]) this.send(request);
-    this.admit();
+    this.admit([...this.joining]);
   }
 
   /** An answer from a link that was dropped reaches nobody. */
@@ -264,7 +324,7 @@ export class Failover implements ConnectionHooks, FinderHooks {
 
   /** A node that has lost answered writes fails everything with EIO, although they are still here. */
   private onError(request: Request, error: IoError): void {
-    if (error === "ESHUTDOWN") this.drop("it is stopping");
+    if (error === "ESHUTDOWN") this.disconnect();
     else if (error === "EIO" && !this.doubted.has(request)) {
       this.doubted.add(request);
       this.drop("it has answered EIO");
@@ -272,10 +332,8 @@ export class Failover implements ConnectionHooks, FinderHooks {
       this.requests.end(request, null);
       fail(request.operation, error);
       this.relieve();
-    } else if (error === "ENOSPC") {
-      this.drop("the volume has no room for the kept writes");
-      this.finder.rest(this.clockMs + FULL_MS);
-    } else this.giveUp(`an answered write was refused with ${error}`);
+    } else if (error === "ENOSPC") this.retreat("the volume has no room for the kept writes");
+    else this.giveUp(`an answered write was refused with ${error}`);
   }
 
   private relieve(): void {
@@ -301,14 +359,24 @@ export class Failover implements ConnectionHooks, FinderHooks {
     this.patienceMs = Math.min(Math.max(forMs, this.ports.limits.leaseMs), PATIENCE_MS_MAX);
   }
 
-  private drop(why: string): void {
+  /** The protocol demands a soft disconnect. The node has cut the connection, so the volume stays held. */
+  private disconnect(): void {
+    this.drop("it is stopping", true);
+  }
+
+  private retreat(why: string): void {
+    this.drop(why);
+    this.finder.rest(this.clockMs + FULL_MS);
+  }
+
+  private drop(why: string, isOrderly = false): void {
     const { link } = this;
     if (link === null) return;
     const isSilent = this.silentMs >= this.patienceMs;
     if (isSilent) this.bePatient(2 * this.patienceMs);
     const silence = `it has not answered for ${Math.round(this.silentMs / 1_000)} s`;
     this.ports.tell("moves", `leaves ${link.node}: ${isSilent ? silence : why}`);
-    this.unlink(false);
+    this.unlink(isOrderly);
     this.finder.avoid(link.node);
   }
 
@@ -317,6 +385,8 @@ export class Failover implements ConnectionHooks, FinderHooks {
     const { link } = this;
     [this.link, this.isResumed, this.unansweredCount, this.flushedId] = [null, false, 0, 0];
     this.silentMs = 0;
+    this.probe?.close(true);
+    this.probe = null;
     link?.close(isOrderly);
   }
 
@@ -327,12 +397,11 @@ export class Failover implements ConnectionHooks, FinderHooks {
     this.ports.tell("failed", `${why}; its clients now get EIO`);
     this.unlink(false);
     this.finder.stop();
+    this.forgetAnswered();
     for (const request of [...requests.open.values()]) {
-      const wasAnswered = isReplay(request);
       requests.end(request, null);
-      if (!wasAnswered) fail(request.operation, "EIO");
+      fail(request.operation, "EIO");
     }
-    requests.forgetKept();
     for (const connection of this.connections) connection.resume();
   }
 
@@ -340,6 +409,7 @@ export class Failover implements ConnectionHooks, FinderHooks {
     this.unlink(true);
     this.finder.stop();
     this.samples.clear();
-    [this.offer, this.failure, this.flushed, this.identity] = [null, null, null, undefined];
+    this.hadWriter = false;
+    [this.offer, this.failure, this.flushed, this.orphans] = [null, null, null, null];
   }
 }

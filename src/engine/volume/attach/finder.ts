@@ -7,6 +7,7 @@ import type { Refusal } from "../nbd/handshake.ts";
 import type { Stamp } from "../stamp.ts";
 import type { Operation } from "./connection.ts";
 import type { Lineage } from "./lineage.ts";
+import type { Roster } from "./roster.ts";
 
 const RETRY_MS = 250;
 
@@ -31,11 +32,15 @@ export type Link = {
 
 /** `isMisconfigured`: it will not pass by itself, but is no reason to fail a volume that is open. */
 export type LinkEnd = Refusal & { readonly isMisconfigured?: boolean };
-export type LinkHooks = { opened(): void; ended(why: LinkEnd): void };
+export type LinkHooks = {
+  /** The link asks this before it names the volume, and ends if it gets a reason. */
+  objection?(fingerprint: string | null): string | null;
+  opened(): void;
+  ended(why: LinkEnd): void;
+};
 
 export type Dialer = {
-  /** They may change. */
-  nodes(): readonly string[];
+  readonly roster: Roster;
   /** The owner closes this client's connections of earlier generations. */
   dial(node: string, generation: number, hooks: LinkHooks): Link;
 };
@@ -59,25 +64,47 @@ export class Finder {
   private nowMs = 0;
   private restsUntilMs = 0;
   private avoided: string | null = null;
+  /** The link that was found last. `server` is the fingerprint of its node, or else its address. */
+  private last = { node: "", server: "", generation: 0 };
+  private wantsOther = false;
 
   constructor(dialer: Dialer, hooks: FinderHooks) {
     this.dialer = dialer;
     this.hooks = hooks;
   }
 
-  /** Call it at each tick while a node is wanted. It dials one more each time, so the first have a head start. */
-  search(nowMs: number, except: string | null): void {
+  /**
+   * Call it at each tick while a node is wanted. It dials one more each time, so the first have a head
+   * start. `wantsOther` rules out the last node but not its address, which may lead to another by now.
+   */
+  search(nowMs: number, wantsOther: boolean): void {
     this.nowMs = nowMs;
+    this.wantsOther = wantsOther;
     const isDue = (node: string): boolean => {
       const attempt = this.attempts.get(node);
       return attempt === undefined || (attempt.link === null && attempt.dueMs <= nowMs);
     };
-    const due = this.dialer.nodes().filter((node) => node !== except && isDue(node));
+    const due = this.dialer.roster.addresses().filter(isDue);
+    const avoided = wantsOther ? this.last.node : this.avoided;
     const node =
-      due.find((each) => !this.attempts.has(each) && each !== this.avoided) ?? this.oldest(due);
+      due.find((each) => !this.attempts.has(each) && each !== avoided) ?? this.oldest(due);
     if (node === undefined || nowMs < this.restsUntilMs) return;
     if (this.attempts.size === 0) this.generation++;
     this.dial(node);
+  }
+
+  /** Asks for the volume's size beside the last link, whose generation it shares. A failure gives 0. */
+  measure(done: (sizeBytes: number) => void): Link {
+    const { node, generation } = this.last;
+    const link = this.dialer.dial(node, generation, {
+      objection: (fingerprint) => this.dialer.roster.objection(node, fingerprint),
+      opened() {
+        link.close(true);
+        done(link.sizeBytes);
+      },
+      ended: () => done(0),
+    });
+    return link;
   }
 
   /** The next search asks this node last. */
@@ -103,8 +130,19 @@ export class Finder {
     const attempt = this.attempts.get(node) ?? { link: null, dueMs: 0, end: null };
     this.attempts.set(node, attempt);
     let isFound = false;
-    const link = this.dialer.dial(node, this.generation, {
+    let shown: string | null = null;
+    const { dialer, generation } = this;
+    const link = dialer.dial(node, generation, {
+      objection: (fingerprint) => {
+        shown = fingerprint;
+        const isSame = this.wantsOther && (shown ?? node) === this.last.server;
+        return isSame
+          ? "it leads to the node that is silent"
+          : dialer.roster.objection(node, shown);
+      },
       opened: () => {
+        dialer.roster.pin(shown);
+        this.last = { node, server: shown ?? node, generation };
         [isFound, attempt.link] = [true, null];
         this.stop();
         this.hooks.found(link);
@@ -119,9 +157,11 @@ export class Finder {
   }
 
   private judge(): void {
-    const ends = this.dialer.nodes().map((node) => this.attempts.get(node)?.end ?? null);
+    const ends = this.dialer.roster.addresses().map((node) => this.attempts.get(node)?.end ?? null);
     if (ends.includes(null)) return;
-    const final = ends.find((end) => !end?.isTemporary) ?? ends.find((end) => end?.isMisconfigured);
+    // Once a node has served, a server that speaks wrongly may be a stranger at a reused address.
+    const mistake = ends.find((end) => end?.isMisconfigured && this.last.generation === 0);
+    const final = ends.find((end) => !end?.isTemporary) ?? mistake;
     if (final) this.hooks.refused(final);
   }
 }

@@ -3,18 +3,35 @@
  * volume still has what it flushed through another node.
  */
 import type { VolumeMap } from "../../wire/volume-messages.ts";
-import { treeOf } from "../layers/tree.ts";
+import { type Caller, hostIn } from "../access.ts";
+import { flattenedBranch, treeOf } from "../layers/tree.ts";
 import { validPrefix } from "../map.ts";
 import { compareStamps, type Stamp } from "../stamp.ts";
 
-/** `identity` changes when the volume is created again, restored or rolled back. */
-export type Lineage = Pick<VolumeMap, "history"> & { readonly identity: string };
+export type Lineage = Pick<VolumeMap, "history"> & {
+  /** It changes when the volume is created again, restored or rolled back. */
+  readonly identity: string;
+  /** This attachment holds the exclusive volume. Nodes of 0.5.0 do not tell. */
+  readonly isHolder?: boolean;
+};
 
 /** The history is the owner's, since this node's map may lack the newest epoch. */
-export const lineageOf = (map: VolumeMap, history: Lineage["history"]): Lineage => ({
+export const lineageOf = (
+  map: VolumeMap,
+  history: Lineage["history"],
+  caller: Caller,
+): Lineage => ({
   identity: [map.id, map.created, treeOf(map).branch].join("."),
   history,
+  isHolder: hostIn(map.exclusive, caller) === map.exclusive?.holder,
 });
+
+/** Flattening may move a volume to the next branch, and a node's map may still have the one before. */
+export function isSameVolume(one: string, other: string): boolean {
+  const flattened = (identity: string): string =>
+    identity.replace(/\d+$/, (branch) => String(flattenedBranch(Number(branch))));
+  return one === other || flattened(one) === other || one === flattened(other);
+}
 
 /** `newest` is the stamp of a flush just now. The history forgets its oldest epochs. */
 export function hasLost({ history }: Lineage, flushed: Stamp, newest: Stamp): boolean {

@@ -15,7 +15,7 @@ import { answered, commitTree, flushAll, notNow, type OwnerParts } from "./chang
 import { hasFirmOrigin, recovered } from "./descent.ts";
 import type { Mover } from "./mover.ts";
 import { askExtents, readSnapshot } from "./snapshot-disk.ts";
-import { changed, treeOf } from "./tree.ts";
+import { changed, flattenedBranch, treeOf } from "./tree.ts";
 import { REGION_BLOCKS } from "./views.ts";
 
 export type Flattened = {
@@ -116,7 +116,7 @@ export class Flattening {
     yield* this.mover.settle();
     yield* commitTree(this.owner, (tree) => {
       if (hasFirmOrigin(state.node, state.map)) return changed(tree, { origin: null });
-      const branch = state.host.random();
+      const branch = flattenedBranch(tree.branch);
       return changed(tree, { origin: null, branch, snapshots: recovered(tree) });
     });
   }

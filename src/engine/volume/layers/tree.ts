@@ -38,6 +38,9 @@ export const startOf = ({ area }: Pick<Layer, "area">): number => area * AREA_BL
 export const endOf = ({ tree, sizeBytes }: VolumeMap): number =>
   tree === undefined ? sizeBytes / BLOCK_BYTES : END_BLOCK;
 
+/** All other branches are random, so a client can tell that this one has changed no content. */
+export const flattenedBranch = (branch: number): number => branch + 1;
+
 export const snapshotOf = (map: VolumeMap, id: number): Snapshot | undefined =>
   map.tree?.snapshots.find((each) => each.id === id);
 

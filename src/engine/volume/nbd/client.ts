@@ -13,7 +13,7 @@ import {
   writeU64be,
 } from "../../base/bytes.ts";
 import { Scope, type Task, until } from "../../host/task.ts";
-import type { LinkEnd } from "../attach/finder.ts";
+import type { LinkEnd, LinkHooks } from "../attach/finder.ts";
 import type { Lineage } from "../attach/lineage.ts";
 import { Input } from "./input.ts";
 import { Output, type Transport } from "./output.ts";
@@ -46,6 +46,7 @@ export type ClientOptions = {
   readonly transport: Transport;
   /** Calls back once all bytes are in TLS, with a server whose certificate is trusted. */
   readonly startTls?: ((done: () => void) => void) | undefined;
+  readonly objection?: LinkHooks["objection"];
   opened(): void;
   /** The server has refused the export or broken the protocol. */
   ended(why: LinkEnd): void;
@@ -71,6 +72,8 @@ export class ClientSession {
   sizeBytes = 0;
   isReadOnly = false;
   lineage: Lineage | null = null;
+  /** It has ended the handshake by the protocol, so the socket must not be reset. */
+  hasAborted = false;
   private readonly options: ClientOptions;
   private readonly input = new Input();
   private readonly output: Output;
@@ -81,6 +84,8 @@ export class ClientSession {
   private phase: "handshake" | "open" | "closed" = "handshake";
   /** The request whose data is arriving. */
   private reading: { readonly asked: Asked; at: number } | null = null;
+  /** The data of the last acknowledged option. */
+  private acknowledged = "";
   private lastCookie = 0;
   private isFlushPlanned = false;
 
@@ -168,7 +173,7 @@ export class ClientSession {
 
   /** Null once the export is open. */
   private *negotiate(): Task<LinkEnd | null> {
-    const { name, tag, transport, startTls } = this.options;
+    const { name, tag, transport, startTls, objection } = this.options;
     const greeting = lenientText(yield* this.take(GREETING.length + 2));
     if (!greeting.startsWith(GREETING)) return broken("this is not an NBD port");
     transport.write(u32(HANDSHAKE.fixedNewstyle | HANDSHAKE.noZeroes));
@@ -177,24 +182,43 @@ export class ClientSession {
         return broken("it does not offer TLS: use nbd://");
       yield* until(startTls);
     }
+    if (objection !== undefined) {
+      const isShown = (yield* this.option(OPTION.cairnNode)) === null;
+      const refused = objection(isShown ? this.acknowledged : null);
+      if (refused !== null) return this.abort({ refused, isTemporary: true });
+    }
     // Other servers refuse this option, and that does no harm.
     if (tag !== undefined) yield* this.option(OPTION.cairnClient, utf8(tag));
-    return yield* this.option(OPTION.go, u32(utf8(name).length), utf8(name), u16(0));
+    const end = yield* this.option(OPTION.go, u32(utf8(name).length), utf8(name), u16(0));
+    return end === null ? null : this.abort(end);
+  }
+
+  /** The soft disconnect of the handshake. */
+  private abort(end: LinkEnd): LinkEnd {
+    this.sendOption(OPTION.abort, new Uint8Array(0));
+    this.hasAborted = true;
+    return end;
+  }
+
+  private sendOption(option: number, data: Uint8Array): void {
+    this.options.transport.write(
+      concatBytes(utf8(OPTION_MAGIC), u32(option), u32(data.length), data),
+    );
   }
 
   /** Null if the server acknowledges it. */
   private *option(option: number, ...parts: readonly Uint8Array[]): Task<LinkEnd | null> {
     const { tag } = this.options;
-    const data = concatBytes(...parts);
-    this.options.transport.write(
-      concatBytes(utf8(OPTION_MAGIC), u32(option), u32(data.length), data),
-    );
+    this.sendOption(option, concatBytes(...parts));
     for (;;) {
       const header = yield* this.take(OPTION_REPLY_BYTES);
       const [type, length] = [readU32be(header, 12), readU32be(header, 16)];
       if (length > OPTION_BYTES_MAX) return broken("its handshake is malformed");
       const body = yield* this.take(length);
-      if (type === OPTION_REPLY.ack) return null;
+      if (type === OPTION_REPLY.ack) {
+        this.acknowledged = lenientText(body);
+        return null;
+      }
       if (type !== OPTION_REPLY.info) {
         const refused = lenientText(body) || `it refuses option ${option}`;
         if (type === OPTION_REPLY.unknown) return { refused, isTemporary: false };

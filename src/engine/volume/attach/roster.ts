@@ -1,0 +1,103 @@
+/**
+ * The nodes that `cairn volume attach` may use (docs/design/volume-clients.md). An address only says
+ * where to look. The server there counts if its fingerprint is of the cluster that was met first.
+ */
+
+const REMOVED_MAX = 64;
+
+/** A node of 0.4.0 has no fingerprint. */
+export type Member = {
+  readonly id: string;
+  readonly fingerprint: string | null;
+  readonly admin: string | null;
+};
+
+/** What one node has said on its admin port. */
+export type Report = Omit<Member, "admin"> & {
+  /** Null if it offers no NBD to this machine, and undefined while it is starting. */
+  readonly nbd: string | null | undefined;
+  readonly members: readonly Member[];
+  /** The version of its store, by which the lists of members are ordered. */
+  readonly version: number;
+  readonly isLeader: boolean;
+};
+
+export class Roster {
+  /** The cluster's part of its nodes' fingerprints. It never changes once it is known. */
+  cluster: string | null = null;
+  members: readonly Member[] = [];
+  private readonly given: readonly string[];
+  /** The last report of each member that has told its address. A node that is down keeps it. */
+  private readonly reports = new Map<string, Report>();
+  private removed: readonly Member[] = [];
+  private version = 0;
+
+  constructor(given: readonly string[] = []) {
+    this.given = given;
+  }
+
+  addresses(): string[] {
+    const learned = [...this.reports.values()].flatMap(({ nbd }) => nbd ?? []);
+    return [...new Set([...this.given, ...learned])];
+  }
+
+  /** The admin ports to ask. Those that were given may all have been replaced. */
+  admins(given: readonly string[]): string[] {
+    return [...new Set([...given, ...this.members.flatMap(({ admin }) => admin ?? [])])];
+  }
+
+  /** The members that offer no NBD to this machine. */
+  closed(): string[] {
+    return [...this.reports].flatMap(([id, { nbd }]) => (nbd === null ? id : []));
+  }
+
+  /** The members that have never answered. */
+  silent(): string[] {
+    return this.members.flatMap(({ id }) => (this.reports.has(id) ? [] : id));
+  }
+
+  pin(fingerprint: string | null): void {
+    this.cluster ??= fingerprint?.split(".")[0] ?? null;
+  }
+
+  isForeign(fingerprint: string | null): boolean {
+    return this.cluster !== null && fingerprint?.startsWith(`${this.cluster}.`) === false;
+  }
+
+  /** Why the server at this NBD address counts as down, or null if it may be used. */
+  objection(address: string, fingerprint: string | null): string | null {
+    if (this.isForeign(fingerprint)) return "it belongs to another cluster";
+    if (fingerprint !== null) {
+      const gone = this.removed.find((each) => each.fingerprint === fingerprint);
+      return gone === undefined ? null : `${gone.id} was removed from the cluster`;
+    }
+    const isOld = (report: Report): boolean => report.nbd === address && !report.fingerprint;
+    if (this.cluster === null || this.reports.values().some(isOld)) return null;
+    return "it does not show that it belongs to the cluster";
+  }
+
+  learn(reports: readonly Report[]): void {
+    for (const { fingerprint } of reports) this.pin(fingerprint);
+    const own = reports.filter(({ fingerprint }) => !this.isForeign(fingerprint));
+    const [newest] = own.toSorted((a, b) => b.version - a.version);
+    // A leader is believed in any case, since the cluster may have been put back to a copy.
+    if (newest !== undefined && (newest.version >= this.version || own.some(isOfLeader)))
+      this.replaceMembers(newest);
+    for (const report of own) {
+      if (report.nbd === undefined || !this.members.some(({ id }) => id === report.id)) continue;
+      // A port that was found once is not given up because it is slow to answer.
+      const nbd = report.nbd ?? this.reports.get(report.id)?.nbd ?? null;
+      this.reports.set(report.id, { ...report, nbd });
+    }
+  }
+
+  private replaceMembers({ members, version }: Report): void {
+    const isGone = ({ id }: Member): boolean => !members.some((each) => each.id === id);
+    this.removed = [...this.removed, ...this.members].filter(isGone).slice(-REMOVED_MAX);
+    for (const { id } of this.removed) this.reports.delete(id);
+    this.members = members;
+    this.version = version;
+  }
+}
+
+const isOfLeader = ({ isLeader }: Report): boolean => isLeader;
