@@ -33,6 +33,7 @@ export class MemoryServer {
   /** While not null, the disk's answers collect here. */
   held: (() => void)[] | null = null;
   /** Whether the server reads the client's socket. */
+  isClosedByClient: boolean | null = null;
   isReading = true;
   /** The client's bytes reach the server in pieces of at most this size. */
   pieceBytes = 64 * 1_024;
@@ -41,7 +42,7 @@ export class MemoryServer {
   private readonly kinds = new Uint8Array(SIZE_BYTES / BLOCK).fill(HOLE);
   private readonly transport: Transport;
   private served: { push(chunk: Uint8Array): void };
-  private session: Session | null = null;
+  session: Session | null = null;
   private unread: Uint8Array[] | null = null;
 
   constructor(tls?: HandshakeHooks<Export>["tls"]) {
@@ -141,7 +142,10 @@ export class MemoryServer {
         for (const kind of this.kinds.subarray(first, first + count)) addExtent(extents, kind, 1);
         this.answer(() => done(this.errorIn(first, count) === null ? extents : null));
       },
-      close: () => void this.calls.push(`close ${client.id}`),
+      close: (isClosedByClient = false) => {
+        this.isClosedByClient = isClosedByClient;
+        this.calls.push(`close ${client.id}`);
+      },
     };
   }
 

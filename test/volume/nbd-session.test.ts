@@ -1,5 +1,6 @@
 import { describe, expect, test } from "bun:test";
 import { randomBytes } from "node:crypto";
+import { OPTION } from "../../src/engine/volume/nbd/protocol.ts";
 import { runByteModel } from "./byte-model.ts";
 import { MemoryServer, SIZE_BYTES } from "./memory-server.ts";
 import {
@@ -13,7 +14,9 @@ import {
   EOVERFLOW,
   EPERM,
   FLAG,
+  infoData,
   MIB,
+  OPT,
   requestHeader,
 } from "./raw-nbd.ts";
 
@@ -225,4 +228,19 @@ test("at most 128 requests are open, and their answers may come in any order", a
   expect(server.held).toHaveLength(128);
   server.release();
   expect(Buffer.concat(await Promise.all(reads))).toEqual(data);
+});
+
+test.each([
+  ["#00000000000000a1.1", false, true],
+  ["#00000000000000a1.01", false, false],
+  ["#00000000000000a1.01", true, true],
+])("only an attachment needs DISC to let go: %s, DISC %p", async (tag, sendsDisc, letsGo) => {
+  const server = new MemoryServer();
+  await server.client.greet();
+  await server.client.option(OPTION.cairnClient, Buffer.from(tag));
+  await server.client.option(OPT.go, infoData("disk"));
+  if (sendsDisc) server.client.wire.write(requestHeader({ type: CMD.disconnect }, 1n));
+  await settle();
+  server.session?.close(true);
+  expect(server.isClosedByClient).toBe(letsGo);
 });

@@ -74,6 +74,10 @@ export const holderMutants: readonly Mutant[] = [
     "option !== OPTION.go",
     "false",
   ]),
+  byTestIn("volume/nbd-session")("proxy-lets-go", "needs DISC", [
+    "isByClient && «isMeant»",
+    "true",
+  ]),
   derived("clones-share-id", "differ in one fact", [IDENTITY, "firstMac(root) ?? ip", "0"]),
   derived("random-mac-counts", "outlasts", [IDENTITY, "!== «RANDOM_MAC»", "null"]),
 ];

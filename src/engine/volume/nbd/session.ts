@@ -3,6 +3,7 @@
  * The socket is not read while a write waits, too many requests are open, or the client leaves its
  * replies unread, so a client can slow only itself and holds a bounded amount of memory. Hot path.
  */
+
 import { readU32be, writeU32be, writeU64be } from "../../base/bytes.ts";
 import {
   BLOCK_BYTES,
@@ -24,6 +25,7 @@ import {
   type Write,
 } from "../disk.ts";
 import type { VolumeHost } from "../host.ts";
+import { attachmentOf } from "../owner/generations.ts";
 import type { Range } from "../runs.ts";
 import { blockStatus, type Changes } from "./block-status.ts";
 import { confirmClient, READ_AHEAD_BYTES } from "./confirm.ts";
@@ -138,11 +140,14 @@ export class Session implements GatewayClient {
     this.plan();
   }
 
+  /** An attachment lets go of a volume only with `DISC`, since a mere close may come from a proxy. */
   close(isByClient = false): void {
     if (this.phase === "closed") return;
+    const isMeant =
+      this.phase === "disconnecting" || attachmentOf(this.options.terms.tag ?? "") === null;
     this.phase = "closed";
     this.output.flush();
-    this.disk.close(isByClient);
+    this.disk.close(isByClient && isMeant);
     this.options.transport.close();
   }
 
