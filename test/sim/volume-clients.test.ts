@@ -161,6 +161,37 @@ test.each([
   }
 });
 
+test("an heir that has died while it waited writes nothing, although its close was not read", () => {
+  const { cluster, world, map, history, client, write } = attached(3);
+  for (const change of [{ exclusive: true }, { heir: "host-2" }])
+    cluster.finish(a, 10_000, (node) => editVolume(node, "v", { kind: "set", ...change }, 10_000));
+  write(0);
+  runFor(world, 1_000);
+  const heir = new AttachedClient({
+    id: "2",
+    cluster,
+    history,
+    map,
+    node: b,
+    keepsAnswered: () => false,
+  });
+  heir.submit({
+    kind: "write",
+    content: DATA,
+    sectors: { from: 0, to: 8 },
+    value: 2,
+    isFua: false,
+  });
+  runFor(world, 1_000);
+  const { state } = cluster.activeOwner(map.id)!;
+  const { newest } = state.window;
+  client.giveUp("closed");
+  runFor(world, 400);
+  heir.giveUp("closed");
+  runFor(world, 2_000);
+  expect([state.window.newest, state.map.exclusive?.holder]).toEqual([newest, ""]);
+});
+
 test("an heir writes only once the holder has left, and not after it was detached", () => {
   const { cluster, world, map, history, client, write } = attached(3);
   const edit = (change: Edit) =>

@@ -1,6 +1,7 @@
 /**
  * Serves one volume over NBD on a Unix socket that only its user can open, from a `Failover`.
  */
+import { writeSync } from "node:fs";
 import { lstat, unlink } from "node:fs/promises";
 import { EngineError } from "../../base/errors.ts";
 import { type Task, until } from "../../host/task.ts";
@@ -13,6 +14,7 @@ import { Session, type SessionOptions } from "../../volume/nbd/session.ts";
 import { DATA_BLOCKS_MAX } from "../../wire/volume-messages.ts";
 
 const CLIENTS_MAX = 64;
+const WATCH_MS = 50;
 const OWNER_ONLY = 0o177;
 
 const host: SessionOptions["host"] = {
@@ -37,10 +39,20 @@ async function clear(path: string): Promise<void> {
   await unlink(path);
 }
 
+/** A socket that is full is not read, which hides its close. An empty write shows it all the same. */
+function readIfClosed(socket: Bun.Socket<ClientSocket>): void {
+  try {
+    writeSync((socket as typeof socket & { fd: number }).fd, new Uint8Array(0));
+  } catch (error) {
+    if ((error as { code?: string }).code === "EPIPE") socket.data.setReading(true);
+  }
+}
+
 export class SocketServer {
   private readonly name: string;
   private readonly failover: Failover;
-  private readonly clients = new Set<ClientSocket>();
+  /** Each has a timer that watches for its close. */
+  private readonly clients = new Map<ClientSocket, Timer>();
   private listener: Bun.UnixSocketListener<ClientSocket> | null = null;
 
   constructor(name: string, failover: Failover) {
@@ -56,6 +68,7 @@ export class SocketServer {
       drain: ({ data }) => data.onDrain(),
       end: ({ data }) => data.onEnd(),
       close: ({ data }) => {
+        clearInterval(this.clients.get(data));
         this.clients.delete(data);
         data.onClose();
       },
@@ -82,13 +95,14 @@ export class SocketServer {
   /** Every connection finishes the requests that have arrived. The runtime removes the socket's file. */
   shutDown(): void {
     this.listener?.stop();
-    for (const client of this.clients) client.served.shutDown();
+    for (const client of this.clients.keys()) client.served.shutDown();
   }
 
   private accept(socket: Bun.Socket<ClientSocket>): void {
     const client = new ClientSocket(socket);
     socket.data = client;
-    if (this.clients.add(client).size > CLIENTS_MAX) client.close();
+    this.clients.set(client, setInterval(readIfClosed, WATCH_MS, socket));
+    if (this.clients.size > CLIENTS_MAX) client.close();
     else this.negotiate(client);
   }
 

@@ -38,6 +38,10 @@ export class Exclusive {
     return this.owner.map.exclusive?.holder === this.hostOf(caller);
   }
 
+  isHeldAgainst(caller: Caller): boolean {
+    return (this.owner.map.exclusive?.holder ?? "") !== "" && !this.holds(caller);
+  }
+
   /** `refuse`: it gets a read-only export. */
   mayJoin(caller: Caller): Verdict {
     const { map, proposed } = this.owner;

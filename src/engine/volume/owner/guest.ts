@@ -67,6 +67,8 @@ export class Guest implements Client {
   confirmedAt = -1;
   /** The same count at the check that is under way, or null. */
   askedAt: number | null = null;
+  /** Its next write has waited for another host to let go of the volume. */
+  hasAwaitedHolder = false;
   unread = 0;
   isPumping = false;
   isClosed = false;

@@ -144,7 +144,13 @@ export class Guests {
       if (earlier.some((other) => other.isAboutToWrite(message, firstArrival))) return "wait";
       if (earlier.length === 0) guest.firstArrival = 0;
     }
-    return this.exclusive.mayWrite(guest);
+    const verdict = this.exclusive.mayWrite(guest);
+    if (verdict === "wait") guest.hasAwaitedHolder ||= this.exclusive.isHeldAgainst(guest);
+    if (verdict !== "go" || !guest.hasAwaitedHolder) return verdict;
+    // The holder wrote meanwhile, and a full socket would hide that this client has died.
+    guest.hasAwaitedHolder = false;
+    guest.confirmedAt = -1;
+    return this.verdictOn(guest, message);
   }
 
   /** In the order of their first stamps, one after the other. */
