@@ -44,7 +44,8 @@ test("an address that passes to another cluster counts as a node that is down", 
 
 test("a command takes the cluster at most of its addresses, and refuses a tie", async () => {
   await using ports = await portsOf(2, 1, 1);
-  await expect(followCluster(ports.given.replace(/,[^,]*$/, ""))).rejects.toThrow(
+  const tied = followCluster(ports.given.replace(/,[^,]*$/, ""));
+  await expect(tied.then((taken) => taken[Symbol.dispose]())).rejects.toThrow(
     "belong to different clusters",
   );
   using cluster = await followCluster(ports.given);
