@@ -20,9 +20,11 @@ const TTL_MS_MIN = 2_000;
 const TTL_MS_MAX = 86_400_000;
 const POLL_MS = 100;
 /** Shares of the lease's time, counted from when its last renewal was sent. */
-const RENEW_SHARE = 0.15;
+const RENEW_SHARE = 0.05;
 const TERM_SHARE = 0.7;
 const KILL_SHARE = 0.9;
+/** At first, each node gets this share to answer. */
+const ANSWER_SHARE = 0.15;
 /** A suspended holder would renew nothing, and its command would later go on without the lock. */
 const SUSPENDING = ["SIGTSTP", "SIGTTIN", "SIGTTOU"] as const;
 
@@ -96,7 +98,7 @@ class Contender {
   /** If this fails, the lease expires. */
   async leave(): Promise<void> {
     if (this.lease === null) return;
-    const timeoutMs = Math.min(this.asking.timeoutMs, RENEW_SHARE * this.ttlMs + 1_000);
+    const timeoutMs = Math.min(this.asking.timeoutMs, ANSWER_SHARE * this.ttlMs + 1_000);
     await askEtcd(this.cluster, "lease/revoke", { ID: this.lease }, { timeoutMs }).catch(() => {});
   }
 
@@ -115,7 +117,7 @@ class Contender {
 
   /** A node that is cut off gets only a share of the time. The share grows, since all may be slow. */
   private renew(untilMs: number, hasKey: boolean): Promise<void> {
-    const shareMs = Math.max(500, RENEW_SHARE * this.ttlMs);
+    const shareMs = Math.max(500, ANSWER_SHARE * this.ttlMs);
     const startMs = performance.now();
     return askInTurn(this.cluster, {
       timeoutMs: Math.max(1, untilMs - performance.now()),

@@ -67,3 +67,6 @@ export function recordBulkAck(window: SendWindow, bytes: number, nowMs: number):
 
 export const windowBytes = (window: SendWindow, nowMs: number): number =>
   Math.max(WINDOW_BYTES_MIN, recentBytes(window, nowMs));
+
+/** On a slow disk, votes that come within this time of each other share a flush. */
+export const COMMIT_DELAY_MS = 10;

@@ -1,7 +1,7 @@
 /**
  * Leases (docs/design/revisions.md). The store has each lease and its keys. Only the leader's memory
  * has the deadlines, so a new leader starts every lease's time afresh. Renewing and expiring are
- * commands in one queue, which puts them in one order.
+ * commands that see all that is proposed, which puts them in one order.
  */
 import { invariant } from "../base/invariant.ts";
 import type { View } from "../paxos/services/view.ts";
@@ -50,8 +50,8 @@ function clockOf({ reign: { memory, upMs } }: Draft): Clock {
   return memory.get("kv") as Clock;
 }
 
-function restart(draft: Draft, id: bigint, { ttlSeconds }: Lease): number {
-  const deadlineMs = draft.reign.upMs + ttlSeconds * 1_000;
+function restart(draft: Draft, id: bigint, { ttlSeconds }: Lease, earliestMs = 0): number {
+  const deadlineMs = Math.max(earliestMs, draft.reign.upMs + ttlSeconds * 1_000);
   setDeadline(clockOf(draft).deadlines, id, deadlineMs);
   return deadlineMs;
 }
@@ -132,7 +132,8 @@ export function renew(draft: Draft, ids: readonly bigint[], caller: string): KvR
   draft.meter.spend(ids.length, 0);
   const ttlsSeconds = ids.map((id) => {
     const lease = liveLease(draft, id, caller, "write");
-    if (lease !== null) restart(draft, id, lease);
+    // A longer lease with this ID may be proposed already, beyond what the draft sees.
+    if (lease !== null) restart(draft, id, lease, deadlineOf(clockOf(draft).deadlines, id));
     return lease?.ttlSeconds ?? 0;
   });
   return { kind: "renewed", revision: draft.state.revision, ttlsSeconds };

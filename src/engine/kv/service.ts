@@ -4,7 +4,7 @@
  * also a plain put or delete, takes a revision. A second `kv.upgrade` may raise format 2 to 3.
  */
 
-import { utf8 } from "../base/bytes.ts";
+import { equalBytes, utf8 } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { invariant } from "../base/invariant.ts";
 import { allMembers, decodeMap } from "../paxos/cluster-map.ts";
@@ -45,6 +45,8 @@ import { transact } from "./txn.ts";
 const WRITES = [rowKeys.state];
 /** A batch of this size still has room for a step of a removal. */
 const STEP_BESIDE_BYTES_MAX = 1_536 * 1_024;
+/** A keep-alive for more than about 60 leases waits in the queue, where its work is metered. */
+const URGENT_BYTES_MAX = 512;
 
 /** The reads of one step share a view, and so read the service's state once. */
 let lastRead: { view?: View; version?: number; plain?: View } = {};
@@ -62,6 +64,20 @@ export const storeService: Service = {
     if (body.kind === "kv.upgrade") return upgrade(body, view, version);
     if (body.kind !== "kv.command") return kvService.evaluate(command, view, version, place);
     return { ops: [], outcome: refused("NOT_READY", "the store has no revisions yet") };
+  },
+  isUrgent: (body) =>
+    body.kind === "kv.command" &&
+    body.body.length <= URGENT_BYTES_MAX &&
+    commands.isKind(body.body, "renew"),
+  answerAhead(command, chosen, proposed, reign) {
+    const state = stateIfAny(chosen);
+    if (state === null) return null;
+    // Both answers name the chosen revision, so they differ only in what they say of the leases.
+    const [now, later] = [chosen, proposed].map(
+      (view) => proposalOf(new Draft(view, 0, state, reign)).evaluate(command, true)?.outcome,
+    );
+    if (now?.kind !== "kv.done" || later?.kind !== "kv.done") return null;
+    return equalBytes(now.body, later.body) ? now : null;
   },
   appended: rowKeys.values,
   read(body, view, readVersion) {

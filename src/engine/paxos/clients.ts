@@ -33,6 +33,7 @@ import { bytesOf, serviceOf } from "./services/services.ts";
 import { type View, viewAt } from "./services/view.ts";
 import { silenceText } from "./silence.ts";
 import { type Entry, expectSuccessor, type PaxosState, type Read, type Turn } from "./state.ts";
+import { passesQueue } from "./urgent.ts";
 
 /** Limits on requests and bytes waiting for a proposal. Beyond them, new requests are rejected. */
 const QUEUE_COUNT_MAX = 16_384;
@@ -178,6 +179,7 @@ function isNew({ calls }: PaxosState, peer: NodeId, run: number, number: number)
 
 function admit(turn: Turn, command: Command) {
   const { state } = turn;
+  if (passesQueue(turn, command)) return sweepLater(turn);
   const bytes = bytesOf(command.body);
   if (state.queue.length >= QUEUE_COUNT_MAX || state.queueBytes + bytes > QUEUE_BYTES_MAX)
     return giveUp(turn, command, "PAXOS_NO_QUORUM");

@@ -11,7 +11,7 @@ import { replicatedKeys } from "../store/keys.ts";
 import type { AnswerOf, RequestOf } from "../wire/messages.ts";
 import { anyMemberOf, birthCounts, invitationRow, majorityOf, memberOf } from "./cluster-map.ts";
 import { startCollect } from "./collector.ts";
-import { moveAhead, refuse, scopeOf, send, writeVote } from "./effects.ts";
+import { refuse, scopeOf, send, writeVote } from "./effects.ts";
 import { takeUp } from "./lease.ts";
 import { canVote, isInSuccession, isSuccessor, othersOf, selfOf } from "./queries.ts";
 import { putVote } from "./records.ts";
@@ -26,7 +26,7 @@ import {
   see,
 } from "./standing.ts";
 import { enter, type PaxosState, type Turn } from "./state.ts";
-import { areRoundsLong, backOff, pendingVoteMs, roundMs } from "./timeouts.ts";
+import { areRoundsLong, backOff, isDiskMerelySlow, pendingVoteMs, roundMs } from "./timeouts.ts";
 
 /** The rank of a member that has demoted itself. */
 const LAST_RANK = 2 ** 32 - 1;
@@ -93,19 +93,15 @@ export function join(turn: Turn, leader: NodeId): void {
   send(turn, leader, { kind: "cluster.change", what: "join", id, rank: invitation.rank, birth });
 }
 
-/**
- * The resigned leader has named this member. On a slow disk it asks for acks while it writes the epoch,
- * or the others would stand too. Its victory still waits for that write.
- */
-export function standNow(turn: Turn): void {
-  const { state, out } = turn;
-  stand(turn, nextOdd(state.epoch));
-  if (areRoundsLong(turn)) moveAhead(turn, out.findLastIndex(({ kind }) => kind === "write") + 1);
-}
+/** The resigned leader has named this member. */
+export const standNow = (turn: Turn): void => stand(turn, nextOdd(turn.state.epoch));
 
-/** Stands for election in an epoch: writes the epoch to disk, then tells all members. */
+/**
+ * Stands for election in an epoch: writes the epoch to disk, then tells all members. That write only shows
+ * that the disk works, since a victory waits for a write of its own. So a slow disk is spared it.
+ */
 function stand(turn: Turn, epoch: number): void {
-  const { state, upMs } = turn;
+  const { state } = turn;
   const self = selfOf(state);
   if (self === null) return;
   const { electMs } = state.config.timing;
@@ -118,17 +114,22 @@ function stand(turn: Turn, epoch: number): void {
   state.leader = null;
   state.acked = { epoch, candidate: state.config.self };
   state.electing = { epoch, acks: new Map([[self.number, state.config.birth]]) };
-  writeVote(turn, { kind: "vote", ballot: state.promised }, [putVote(state)]);
-  const { first, last } = state;
-  for (const { id } of othersOf(state))
-    send(turn, id, {
-      kind: "paxos.elect",
-      ...scopeOf(state),
-      rank: rankOf(state, upMs),
-      first,
-      last,
-    });
+  if (!isDiskMerelySlow(turn))
+    writeVote(turn, { kind: "vote", ballot: state.promised }, [putVote(state)]);
+  for (const { id } of othersOf(state)) askForAck(turn, id);
   arm(turn, ELECT_TIMER, roundMs(turn, electMs), electMs);
+}
+
+function askForAck(turn: Turn, to: NodeId): void {
+  const { state, upMs } = turn;
+  const { first, last } = state;
+  send(turn, to, {
+    kind: "paxos.elect",
+    ...scopeOf(state),
+    rank: rankOf(state, upMs),
+    first,
+    last,
+  });
 }
 
 export function onElect(turn: Turn, id: number, from: NodeId, body: RequestOf<"paxos.elect">) {
@@ -158,6 +159,8 @@ export function onElect(turn: Turn, id: number, from: NodeId, body: RequestOf<"p
     if (isOvertaken(turn, body.epoch)) stand(turn, nextOdd(body.epoch));
     else if (state.phase === "looking" && state.acked?.epoch !== body.epoch)
       stand(turn, body.epoch);
+    // The first request may have come while that member's lease still ran.
+    else if (state.electing?.epoch === body.epoch && isDiskMerelySlow(turn)) askForAck(turn, from);
     return;
   }
   takeUp(turn, from, body.first, body.last);

@@ -49,6 +49,7 @@ import { admit, affordableOps, isMajorityTight, NO_ROOM, useRoom } from "./space
 import { fall, see, WRITING_MAX } from "./standing.ts";
 import type { Entry, Leading, PaxosState, Turn } from "./state.ts";
 import { dueTrim, trimFacts } from "./trim.ts";
+import { passesQueue } from "./urgent.ts";
 
 const IN_FLIGHT_MAX = 4;
 /**
@@ -146,6 +147,10 @@ export function lead(turn: Turn, ballot: Ballot, found: readonly Entry[]): void 
     ...(state.config.foundingOps ?? []),
   ];
   propose(turn, leading, newestMap(state).version === 0 ? genesis : [], []);
+  setQueue(
+    state,
+    state.queue.filter((command) => !passesQueue(turn, command)),
+  );
 }
 
 /** Proposes the next version, to the active followers and to the local disk. */

@@ -379,6 +379,9 @@ export function messages<
       from.end(found.kind);
       return message as Message;
     },
+    /** Whether the bytes begin with the tag of this kind. */
+    isKind: (raw: Uint8Array, kind: keyof Table & string): boolean =>
+      raw[0] === byKind.get(kind)?.tag,
     kinds: [...byKind.keys()] as (keyof Table & string)[],
   };
 }

@@ -47,6 +47,8 @@ function runSeed(seed: number): readonly [number, number, number] {
   // A third of the seeds each: format 2, format 3, and the step between them amid the faults.
   cluster.request(nodeIds[0]!, upgradeTo(seed % 3 === 0 ? 3 : 2, nodeIds));
   runFor(world, 1_000);
+  // On slow disks, keep-alives pass the versions in flight.
+  if (seed % 2 === 0) for (const id of nodeIds) world.diskFaults(id).flushMs = 150;
 
   let open: Asked[] = [];
   let [floor, seenMod, lease, expired] = [0, 0, 1n, 0];

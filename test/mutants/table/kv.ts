@@ -52,7 +52,7 @@ export const kvMutants: readonly Mutant[] = [
   {
     name: "kv.renewal-forgotten",
     test: [SERVICE, "expires with its keys"],
-    edits: [["if («lease !== null») restart(draft, id, lease);", "false"]],
+    edits: [["if («lease !== null») restart(draft, id, lease,", "false"]],
   },
   {
     name: "kv.lease-of-another-token",

@@ -13,6 +13,12 @@ const byTest = (name: string, title: string, ...edits: Edit[]): Mutant => ({
   edits,
 });
 
+const byLease = (name: string, title: string, edit: Edit): Mutant => ({
+  name: `slow.${name}`,
+  test: ["sim/slow-leases", title],
+  edits: [edit],
+});
+
 export const slowMutants: readonly Mutant[] = [
   bySeed(
     "fixed-election-timer",
@@ -78,7 +84,24 @@ export const slowMutants: readonly Mutant[] = [
     "state.leading.earlyAsks.length < EARLY_ASKS_MAX",
     "false",
   ]),
-  byTest("successor-writes-first", "hands over in four", ["if («areRoundsLong(turn)»)", "false"]),
+  byTest("successor-writes-first", "hands over in four", ["!isDiskMerelySlow(turn)", "true"]),
+  byLease("keep-alive-queued", "waits for no flush", [
+    "if («passesQueue(turn, command)»)",
+    "false",
+  ]),
+  byLease("keep-alive-passes-expiry", "once the expiry", [
+    "equalBytes(now.body, later.body)",
+    "true",
+  ]),
+  byLease("keep-alive-passes-found", "at a new leader", [
+    "Math.max(state.last, leading.ownVersion)",
+    "state.last",
+  ]),
+  byLease("keep-alive-shortens", "does not shorten", ["Math.max(«earliestMs», draft", "0"]),
+  byLease("refused-candidate-waits", "after the loss", [
+    "state.electing?.epoch === body.epoch",
+    "false",
+  ]),
   byTest("successor-never-named", "hands over in four", [
     "roundMs(turn, HANDOVER_MS)",
     "HANDOVER_MS",

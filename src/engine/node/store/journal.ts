@@ -27,6 +27,7 @@ import { promisify } from "node:util";
 import type { Batch, Op } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
+import { COMMIT_DELAY_MS } from "../../base/progress.ts";
 import { BATCH_OPS_MAX, copiedOps, encodeBatch, encodedOpBytes } from "../../store/batch.ts";
 import { encodeRecord, recordBytes } from "../../store/journal-record.ts";
 import { JournalRows, ownOp } from "../../store/journal-rows.ts";
@@ -62,7 +63,6 @@ const NO_RECORD = new Uint8Array(8);
 const GROUP_BYTES_MAX = 4 * 1_024 * 1_024;
 /** After a commit that took this long, the next waits for batches that would miss it by a moment. */
 const SLOW_COMMIT_MS = 200;
-const COMMIT_DELAY_MS = 10;
 /**
  * The files switch when at most this many new rows must be carried over, as just after an erasure.
  * Carrying two thousand stalls the node for 30 ms.

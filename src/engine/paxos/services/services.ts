@@ -73,6 +73,10 @@ export type Service = {
   readonly seesBatch?: boolean;
   /** Unless it returns null, this replaces `evaluate` and the waiting for rows. */
   begin?(view: View, version: number, reign: Reign): Proposal | null;
+  /** Whether a command never writes, and is to be answered without waiting for a disk. */
+  isUrgent?(body: Request): boolean;
+  /** Its answer on the `chosen` state, or null if what is `proposed` beyond that would change it. */
+  answerAhead?(command: Command, chosen: View, proposed: View, reign: Reign): Answer | null;
   /** The prefix of rows that are written once, at the end of their range. */
   readonly appended?: Uint8Array;
   read(body: Request, view: View, readVersion: number): Answer;

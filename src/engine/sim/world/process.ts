@@ -65,6 +65,8 @@ export type PendingWrite<Send, Reply> = {
   next: number;
   /** A slow flush of an earlier vote has covered this one too. */
   isInGroup?: boolean;
+  /** Votes that come until then share its flush too. */
+  groupOpenUntilMs?: number;
   waiting: Effect<Send, Reply>[];
 };
 

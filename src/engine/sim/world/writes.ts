@@ -8,6 +8,7 @@ import type { ErrorCode } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { invariant } from "../../base/invariant.ts";
 import { nextBelow, type Prng } from "../../base/prng.ts";
+import { COMMIT_DELAY_MS } from "../../base/progress.ts";
 import type { Agenda } from "./agenda.ts";
 import { applyFlush, type Flush, flushTarget, flushText, tearFlush } from "./disk.ts";
 import {
@@ -61,6 +62,8 @@ export class Writes<In, Ans, Send, Reply> {
   }
 
   ask(process: Process<In, Ans, Send, Reply>, write: PendingWrite<Send, Reply>): void {
+    const openUntilMs = underWay(process, write.queue)?.groupOpenUntilMs ?? -1;
+    if (this.host.agenda.nowMs <= openUntilMs) write.isInGroup = true;
     process.writes.push(write);
     this.schedule(process);
   }
@@ -89,8 +92,9 @@ export class Writes<In, Ans, Send, Reply> {
   ): number {
     const { flushMs } = this.host.node(process.node).faults;
     if (flushMs === 0 || write.isInGroup === true) return 0;
-    if (write.queue === "accepts")
-      for (const each of process.writes) each.isInGroup = each.queue === "accepts";
+    if (write.queue !== "accepts") return flushMs;
+    write.groupOpenUntilMs = this.host.agenda.nowMs + COMMIT_DELAY_MS;
+    for (const each of process.writes) each.isInGroup = each.queue === "accepts";
     return flushMs;
   }
 

@@ -1,0 +1,27 @@
+/**
+ * Commands that pass the leader's queue and the versions in flight (docs/design/revisions.md). On slow
+ * disks, a keep-alive would otherwise spend much of its lease's time behind other clients' writes.
+ */
+import type { Command } from "./services/command.ts";
+import { serviceOf } from "./services/services.ts";
+import { viewAt } from "./services/view.ts";
+import type { Turn } from "./state.ts";
+
+/** With this many answers held back, further commands stay in the queue, which is evaluated in parts. */
+const HELD_COUNT_MAX = 256;
+
+/** Whether the command has been evaluated. Its answer then leaves under the conditions of a read. */
+export function passesQueue(turn: Turn, command: Command): boolean {
+  const { state, services, upMs } = turn;
+  const { leading } = state;
+  if (leading === null || state.reads.length >= HELD_COUNT_MAX) return false;
+  const service = serviceOf(services, command.body);
+  if (service?.isUrgent?.(command.body) !== true) return false;
+  // What a new leader has found may have been chosen, and answered, before.
+  const onVersion = Math.max(state.last, leading.ownVersion);
+  const [chosen, proposed] = [viewAt(turn, onVersion), viewAt(turn, leading.newest)];
+  const reign = { upMs, isTight: false, opsMax: 0, memory: leading.memory };
+  const outcome = service.answerAhead?.(command, chosen, proposed, reign) ?? null;
+  if (outcome !== null) state.reads.push({ ...command, ask: null, outcome, onVersion });
+  return outcome !== null;
+}
