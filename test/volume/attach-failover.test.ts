@@ -33,6 +33,10 @@ class Bench {
       },
       tell() {},
     });
+    this.join();
+  }
+
+  join(): void {
     this.failover.join((outcome) => {
       this.granted = outcome as Granted;
     });
@@ -268,4 +272,111 @@ test("a client that never flushes is held to a limit, and the last one's leave i
   expect([a.answer(), a.closed]).toEqual([["flush"], null]);
   bench.pass(50);
   expect(a.closed).toBe("orderly");
+});
+
+const lineage = (isHolder: boolean, identity = "1.1.0"): Partial<FakeLink> => ({
+  lineage: { identity, history: [], isHolder },
+});
+
+test("the unanswered write of a client that has died ends with its link", () => {
+  const { bench, a } = begun();
+  bench.write(3, 3);
+  bench.granted.connection.close(true);
+  expect(a.closed).toBe("reset");
+  const b = bench.open("b", lineage(true));
+  expect([b.answer(), b.answer(), b.answer()]).toEqual([["read"], ["write 2"], ["flush"]]);
+  bench.pass(50);
+  expect(b.closed).toBe("orderly");
+});
+
+test.each([
+  [2, ["flush"], null],
+  [9, [], "an unflushed write"],
+])(
+  "without the hold, the writes of a client that has left are only looked for: %d",
+  (fill, sent, why) => {
+    const { bench, a } = begun();
+    a.hooks.ended(GONE);
+    const b = bench.open("b", lineage(false));
+    bench.granted.connection.close(true);
+    expect(b.closed).toBe("reset");
+    bench.blocks.set(2, fill);
+    const next = bench.open("a", lineage(false));
+    expect([next.answer(), next.answer()]).toEqual([["read", "read"], sent]);
+    expect(bench.failover.failure).toEqual(why && expect.stringContaining(why));
+  },
+);
+
+test("the next client waits for the last one's flush, and gets the volume as it is then", () => {
+  const bench = new Bench();
+  const a = bench.open("a", lineage(false));
+  const first = bench.granted;
+  bench.write(1, 1);
+  a.answer();
+  first.connection.close(true);
+  const { length } = bench.links;
+  bench.join();
+  expect([bench.granted === first, bench.links.length]).toEqual([true, length]);
+  a.answer();
+  bench.open("a", { ...lineage(false, "1.1.77"), sizeBytes: 1 << 19 });
+  expect([a.closed, bench.granted.sizeBytes]).toEqual(["orderly", 1 << 19]);
+});
+
+test("a further client gets the present size, and a node that does not know it is passed over", () => {
+  const bench = new Bench();
+  const a = bench.open("a");
+  bench.join();
+  expect([bench.open("a").generation, a.closed]).toEqual([a.generation, null]);
+  bench.join();
+  bench.open("a", { sizeBytes: 1 << 21 });
+  expect(a.closed).toBe("reset");
+  bench.open("b", { sizeBytes: 1 << 21 }).hooks.ended(GONE);
+  expect(bench.granted.sizeBytes).toBe(1 << 21);
+  expect([bench.open("a", lineage(false)).closed, bench.failover.failure]).toEqual(["reset", null]);
+});
+
+test("a reader that leaves last lets go of the volume, also after a move", () => {
+  const bench = new Bench();
+  const a = bench.open("a");
+  const writer = bench.granted.connection;
+  bench.flush();
+  bench.join();
+  bench.open("a");
+  writer.close(true);
+  a.answer();
+  a.hooks.ended(GONE);
+  const b = bench.open("b");
+  bench.granted.connection.close(true);
+  expect(b.answer()).toEqual(["flush"]);
+});
+
+test("behind one address, a silent node is left for another, and for itself only after a minute", () => {
+  const bench = new Bench({}, ["balancer"]);
+  const objections = () =>
+    ["own.a", "own.b", "other.a"].map(
+      (each) => bench.links.at(-1)!.hooks.objection!(each) !== null,
+    );
+  bench.links[0]!.hooks.objection!("own.a");
+  bench.open("balancer");
+  bench.write(1, 1);
+  bench.pass(2_000);
+  expect([bench.links.length, objections()]).toEqual([2, [true, false, true]]);
+  bench.pass(58_000);
+  expect(objections()).toEqual([false, false, true]);
+});
+
+test("a server that speaks wrongly refuses no client once a node has served", () => {
+  const bench = new Bench({}, ["a"]);
+  bench.open("a");
+  bench.granted.connection.close(true);
+  bench.join();
+  bench.links.at(-1)!.hooks.ended({ ...GONE, isMisconfigured: true });
+  expect(bench.granted).not.toHaveProperty("refused");
+});
+
+test("a node that is stopping gets a soft disconnect", () => {
+  const { bench, a } = begun();
+  bench.flush();
+  a.answer("ESHUTDOWN");
+  expect([a.closed, bench.told]).toEqual(["orderly", []]);
 });

@@ -10,15 +10,91 @@ const byTestIn =
   });
 const decided = byTestIn("volume/attach-failover");
 const simulated = byTestIn("sim/volume-clients");
+const connected = byTestIn("volume/attach-sockets");
+const seeded = (name: string, edit: Edit): Mutant => ({
+  name: `attach.${name}`,
+  area: "attach",
+  edits: [edit],
+});
 
+const ROSTER = "volume/attach/roster";
 const FAILOVER = "volume/attach/failover";
 
 export const attachMutants: readonly Mutant[] = [
-  {
-    name: "attach.kept-writes-forgotten",
-    area: "attach",
-    edits: [[FAILOVER, "requests.reopenAll();", ";"]],
-  },
+  seeded("kept-writes-forgotten", [FAILOVER, "requests.reopenAll();", ";"]),
+  seeded("other-cluster-used", [ROSTER, "if («this.isForeign(fingerprint)») return", "false"]),
+  seeded("other-program-used", ["this.reports.values().some(isOld)", "true"]),
+  seeded("other-cluster-believed", [ROSTER, "!this.isForeign(fingerprint)", "true"]),
+  seeded("removed-node-kept", ["this.reports.delete(id);", ";"]),
+  seeded("removed-node-returns", [
+    ROSTER,
+    "!this.members.some(({ id }) => id === report.id)",
+    "false",
+  ]),
+  seeded("new-admin-ports-unasked", [ROSTER, "admin ?? []", "[]"]),
+  seeded("abandoned-write-sent", [FAILOVER, "each.connection === connection", "false"]),
+  seeded("orphans-replayed", ["lineage?.isHolder === true", "true"]),
+  seeded("everyone-holds", [
+    "volume/attach/lineage",
+    "hostIn(map.exclusive, caller) === map.exclusive?.holder",
+    "true",
+  ]),
+  seeded("flattened-is-another", ["flattenedBranch(tree.branch)", "state.host.random()"]),
+  seeded("one-address-never-left", [
+    "volume/attach/finder",
+    "filter(«isDue»)",
+    "(each) => isDue(each) && each !== this.last.node",
+  ]),
+  seeded("second-attachment-writes", [
+    "volume/owner/guests",
+    "this.exclusive.mayWrite(guest)",
+    '"go"',
+  ]),
+  decided("abandoned-write-stays-at-node", "ends with its link", ["abandoned.length > 0", "false"]),
+  decided("replay-outlives-client", "only looked for", [
+    "this.orphans !== null && !this.isResumed",
+    "false",
+  ]),
+  decided("lost-orphan-unseen", "only looked for", ["orphans?.all() ?? []", "[]"]),
+  decided("client-passes-orphans", "waits for the last one", [
+    "open.size > 0 || heldBytes === 0",
+    "false",
+  ]),
+  decided("size-stays", "gets the present size", [
+    "sizeBytes > (this.link?.sizeBytes ?? 0)",
+    "false",
+  ]),
+  decided("reader-keeps-hold", "a reader that leaves last", [
+    "this.hadWriter && this.orphans !== null",
+    "false",
+  ]),
+  decided("slow-node-dialled-again", "behind one address", [
+    "(shown ?? node) === this.last.server",
+    "false",
+  ]),
+  decided("dead-link-kept", "behind one address", ["this.silentMs < PATIENCE_MS_MAX", "true"]),
+  decided("first-cluster-unpinned", "behind one address", ["dialer.roster.pin(shown);", ";"]),
+  decided("stranger-refuses-client", "speaks wrongly", ["this.last.generation === 0", "true"]),
+  decided("stopping-node-reset", "soft disconnect", [
+    'this.drop("it is stopping", «true»)',
+    "false",
+  ]),
+  connected("fingerprint-unasked", "a stored address", [
+    "volume/nbd/client",
+    "objection !== undefined",
+    "false",
+  ]),
+  connected("handshake-dropped", "a stored address", [
+    "this.sendOption(OPTION.abort, new Uint8Array(0));",
+    ";",
+  ]),
+  connected("removed-node-used", "a removed node", [ROSTER, "gone === undefined", "true"]),
+  connected("old-list-believed", "a removed node", ["newest.version >= this.version", "true"]),
+  connected("full-socket-hides-death", "socket is full", ["socket.data.setReading(true);", ";"]),
+  simulated("dead-heir-writes", "an heir that has died", [
+    "this.exclusive.isHeldAgainst(guest)",
+    "false",
+  ]),
   decided("replay-out-of-order", "in their first order", [
     "volume/attach/requests",
     "a.id - b.id",

@@ -25,7 +25,7 @@ import { VolumeCluster } from "./cluster.ts";
 import type { IoRequest } from "./connection.ts";
 import { VolumeFaults } from "./faults.ts";
 import { Keeper } from "./keeper.ts";
-import { RemoteClient } from "./remote.ts";
+import { Remotes } from "./remotes.ts";
 import { Workload } from "./workload.ts";
 
 const SEED_EVENTS = 5_000;
@@ -39,7 +39,6 @@ const REMOTE: Range = { first: 110, count: 4 };
 const LONGEST: Range = { first: EXTENT_BLOCKS + PAGE_BLOCKS, count: DATA_BLOCKS_MAX };
 const ROOM_FOR_LONGEST = { windowBytes: 4_096 * KIB, segmentBytes: 2_048 * KIB };
 const WAITING = { onOutage: "wait", requestMs: 800 } as const;
-const ANSWERS_MS = 120_000;
 /** Paxos elects faster than on a real node, like everything else here. */
 export const FAST_PAXOS = {
   leaseMs: 600,
@@ -89,7 +88,7 @@ function drawRegions(dice: Prng): Range[] {
 export const runSnapshotSeed = (seed: number, how: SeedOptions = {}): SeedReport =>
   runVolumeSeed(seed, how, { hasSnapshots: true });
 
-/** Requests wait through outages here, and one more client goes through `cairn volume attach`. */
+/** Requests wait through outages here, and more clients go through `cairn volume attach`. */
 export const runAttachSeed = (seed: number, how: SeedOptions = {}): SeedReport =>
   runVolumeSeed(seed, how, { hasRemote: true });
 
@@ -178,7 +177,7 @@ class VolumePart implements SeedPart {
   readonly faults: VolumeFaults;
   private readonly audit: Audit;
   private readonly keeper: Keeper | null;
-  private readonly remote: RemoteClient | null;
+  private readonly remote: Remotes | null;
   /** In percent of all actions. */
   private readonly faultShare: number;
   private readonly repairShare: number;
@@ -197,7 +196,7 @@ class VolumePart implements SeedPart {
     const { workload, audit, faults } = this;
     this.keeper = setting.hasSnapshots ? new Keeper({ ...setting, workload, audit, faults }) : null;
     const draw = (regions: readonly Range[]): IoRequest => workload.draw(regions);
-    this.remote = setting.hasRemote ? new RemoteClient({ ...setting, region: REMOTE, draw }) : null;
+    this.remote = setting.hasRemote ? new Remotes({ ...setting, region: REMOTE, draw }) : null;
     this.faultShare = nextOf(dice, [3, 6, 12]);
     this.repairShare = this.faultShare * nextOf(dice, [1.5, 3]);
     cluster.world.addCheck(() => this.check());
@@ -215,7 +214,8 @@ class VolumePart implements SeedPart {
     const { world } = cluster;
     this.faults.endAll();
     runFor(world, QUIET_MS, () => world.violations.length > 0);
-    this.checkRemote();
+    this.remote?.drill();
+    this.remote?.endClone();
     this.audit.checkContent();
     this.workload.visitors.end();
     this.keeper?.endClones();
@@ -227,25 +227,12 @@ class VolumePart implements SeedPart {
     this.faults.cutAllPower();
     this.faults.endAll();
     this.audit.checkContent();
-    this.checkRemote();
+    this.remote?.check();
     this.keeper?.end();
     for (const { node, name, end } of world.processes.values())
       if (name === DAEMON && end?.kind === "halted" && end.code !== "STORE_SYNC_FAILED")
         return `L1 ${node} halted: ${end.detail}`;
     return null;
-  }
-
-  /** Once its requests are answered, it reads its whole region. */
-  private checkRemote(): void {
-    const { remote } = this;
-    const { world } = this.setting.cluster;
-    if (remote === null) return;
-    for (const request of [{ kind: "flush" }, { kind: "read", range: REMOTE }] as const) {
-      remote.submit(request);
-      runFor(world, ANSWERS_MS, () => remote.openCount === 0 || world.violations.length > 0);
-      if (remote.openCount > 0 && world.violations.length === 0)
-        throw new BrokenInvariant(`L1 ${remote.openCount} requests through attach get no answer`);
-    }
   }
 
   private check(): string | null {

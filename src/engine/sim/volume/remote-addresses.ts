@@ -1,0 +1,75 @@
+/**
+ * What a simulated `cairn volume attach` finds at each address. A node is replaced by giving it a new
+ * name and address. The old address then leads to another cluster, another program, or the removed node.
+ */
+import type { NodeId } from "../../base/ids.ts";
+import { nextChance, nextOf, type Prng } from "../../base/prng.ts";
+import type { Report, Roster } from "../../volume/attach/roster.ts";
+import type { VolumeCluster } from "./cluster.ts";
+
+export const BALANCER = "balancer";
+export const OWN_CLUSTER = "own";
+
+/** It runs on the machine `node`. A member's `id` is also its address. */
+export type Server = {
+  readonly node: NodeId;
+  readonly id: string;
+  readonly fingerprint: string | null;
+  /** What it tells for ever, once it is no member. */
+  readonly report?: Report;
+};
+
+const serverOf = (node: NodeId, id: string, cluster = OWN_CLUSTER): Server => ({
+  node,
+  id,
+  fingerprint: `${cluster}.${id}`,
+});
+
+function reportOf({ id, fingerprint }: Server, all: readonly Server[], version: number): Report {
+  const members = all.map((each) => ({ ...each, admin: each.id }));
+  return { id, fingerprint, nbd: id, members, version, isLeader: false };
+}
+
+export class RemoteAddresses {
+  members: Server[];
+  private readonly others: Server[] = [];
+  private readonly cluster: VolumeCluster;
+  private readonly dice: Prng;
+
+  constructor(cluster: VolumeCluster, dice: Prng) {
+    this.cluster = cluster;
+    this.dice = dice;
+    this.members = cluster.nodeIds.map((node) => serverOf(node, node));
+  }
+
+  /** The load balancer leads to any of them. */
+  serverAt(address: string): Server {
+    const { members, others, dice } = this;
+    const found = [...members, ...others].find(({ id }) => id === address);
+    return found ?? nextOf(dice, nextChance(dice, 0.7) ? members : [...members, ...others]);
+  }
+
+  replaceOne(): void {
+    const { members, others, dice } = this;
+    const old = nextOf(dice, members);
+    const foreign = serverOf(old.node, old.id, "other");
+    const successors: Server[] = [
+      { ...old, report: reportOf(old, members, others.length) },
+      { ...foreign, report: reportOf(foreign, [foreign], Number.MAX_SAFE_INTEGER) },
+      { ...old, fingerprint: null },
+    ];
+    others.push(nextOf(dice, successors));
+    this.members = members.with(members.indexOf(old), serverOf(old.node, old.node + others.length));
+  }
+
+  /** Asks the admin ports, of which the first node's was given. Returns whether a member has answered. */
+  refresh(roster: Roster): boolean {
+    const { cluster, members, others } = this;
+    const asked = roster.admins(cluster.nodeIds.slice(0, 1)).map((each) => this.serverAt(each));
+    const running = members.filter(({ node }) => cluster.isUp(node));
+    const isAnswered = asked.some((each) => running.includes(each));
+    const reports = isAnswered ? running.map((each) => reportOf(each, members, others.length)) : [];
+    roster.learn([...asked.flatMap(({ report }) => report ?? []), ...reports]);
+    return isAnswered;
+  }
+}

@@ -1,0 +1,157 @@
+/**
+ * Both ends of one connection from a simulated `cairn volume attach`. It is a pair of queues to a node's
+ * gateway, and can be cut.
+ */
+import { nextBelow, type Prng } from "../../base/prng.ts";
+import type { Connection, GatewayClient } from "../../volume/attach/connection.ts";
+import type { Answered, Link, LinkHooks, Sendable } from "../../volume/attach/finder.ts";
+import { type Lineage, lineageOf } from "../../volume/attach/lineage.ts";
+import type { Done, IoError } from "../../volume/disk.ts";
+import type { VolumeNode } from "../../volume/node.ts";
+import { BLOCK_BYTES, type VolumeMap } from "../../wire/volume-messages.ts";
+import type { VolumeCluster } from "./cluster.ts";
+import type { Server } from "./remote-addresses.ts";
+
+const POLL_MS = 10;
+const CONFIRM_MS = 2;
+
+export type LinkOptions = {
+  readonly cluster: VolumeCluster;
+  readonly dice: Prng;
+  readonly map: VolumeMap;
+  /** Whether a cut also swallows a close. Only an exclusive volume is then safe from two writers. */
+  readonly losesCloses: boolean;
+};
+type Call = { readonly address: string; readonly server: Server; readonly id: string };
+
+export class SimulatedLink implements Link {
+  readonly node: string;
+  private readonly call: Call;
+  sizeBytes = 0;
+  isReadOnly = false;
+  lineage: Lineage | null = null;
+  /** What has reached the client's machine. */
+  private readonly inbox: (() => void)[] = [];
+  private readonly socket: ((connection: Connection) => void)[] = [];
+  private readonly options: LinkOptions;
+  private readonly hooks: LinkHooks;
+  private readonly process: VolumeNode | null;
+  private connection: Connection | null = null;
+  private isWaiting = false;
+  isClosed = false;
+  private hasCloseArrived = false;
+  /** Nothing passes any more, not even the close. The node reads what it has got only after this time. */
+  cutUntilMs: number | null = null;
+
+  constructor(options: LinkOptions, call: Call, hooks: LinkHooks) {
+    [this.options, this.node, this.call, this.hooks] = [options, call.address, call, hooks];
+    this.process = options.cluster.nodeOf(call.server.node);
+    const greeted = (): void => {
+      const objection = hooks.objection?.(call.server.fingerprint) ?? null;
+      if (objection === null) this.atNode((lane) => this.join(lane));
+      else this.end();
+    };
+    this.atNode(() => this.inbox.push(greeted));
+  }
+
+  send(operation: Sendable, done: Answered): void {
+    if (this.cutUntilMs !== null || this.isClosed) return;
+    const answer: Done = (error) => void this.inbox.push(() => done(error));
+    if (operation.kind === "write") {
+      const write = { ...operation.write, body: operation.write.body.slice(), done: answer };
+      this.socket.push((connection) => {
+        this.isWaiting = !connection.write(write);
+      });
+    } else if (operation.kind === "flush") {
+      const flushed = (connection: Connection, error: IoError | null): void => {
+        const { flushedUpTo } = connection;
+        this.inbox.push(() => done(error, error === null ? flushedUpTo : undefined));
+      };
+      this.socket.push((each) => each.flush((error) => flushed(each, error)));
+    } else {
+      const data = new Uint8Array(operation.range.count * BLOCK_BYTES);
+      const arrive = (error: IoError | null): void => {
+        operation.target.set(data, operation.at);
+        done(error);
+      };
+      const read: Done = (error) => void this.inbox.push(() => arrive(error));
+      this.socket.push((connection) => connection.read(operation.range, data, 0, read));
+    }
+    this.atNode((lane) =>
+      lane.host.timer(nextBelow(this.options.dice, 4), "socket", () => this.pump()),
+    );
+  }
+
+  close(isOrderly: boolean): void {
+    this.isClosed = true;
+    this.hasCloseArrived = this.cutUntilMs === null || !this.options.losesCloses;
+    if (this.hasCloseArrived) this.atNode(() => this.connection?.close(isOrderly));
+  }
+
+  /** Runs on the client's machine. A cut ends with a reset once it has healed. */
+  deliver(): void {
+    const { cluster } = this.options;
+    const isCut = this.cutUntilMs !== null;
+    if (isCut && cluster.world.nowMs < (this.cutUntilMs ?? 0)) return;
+    if (isCut) {
+      this.cutUntilMs = null;
+      this.atNode((lane) => {
+        this.pump();
+        lane.host.timer(cluster.limits.leaseMs, "socket", () => this.connection?.close());
+      });
+    }
+    const isGone =
+      isCut || this.process === null || cluster.nodeOf(this.call.server.node) !== this.process;
+    while (!this.isClosed && !isGone && this.inbox.length > 0) this.inbox.shift()?.();
+    if (isGone && !this.isClosed) this.end();
+  }
+
+  /** All attachments have the same address, which differs from node to node. */
+  private join(lane: VolumeNode): void {
+    const first = this.options.map;
+    const gateway = lane.gatewayOf(first);
+    const connection = gateway.join(this.call.id, `proxy-${lane.host.self}`);
+    connection.client = this.clientIn(lane);
+    this.connection = connection;
+    const poll = (): void => {
+      const map = lane.mapOf(first.id) ?? first;
+      if (connection.state === "joining") lane.host.timer(POLL_MS, "socket", poll);
+      else if (connection.state !== "ended") this.inbox.push(() => this.hooks.opened());
+      this.sizeBytes = map.sizeBytes;
+      this.isReadOnly = connection.isReadOnly;
+      this.lineage = lineageOf(map, gateway.history, connection);
+    };
+    poll();
+  }
+
+  private end(): void {
+    this.isClosed = true;
+    this.hooks.ended({ refused: "it closed the connection", isTemporary: true });
+  }
+
+  private clientIn({ host }: VolumeNode): GatewayClient {
+    return {
+      id: this.call.id,
+      unreadBytes: () => 0,
+      resume: () => {
+        this.isWaiting = false;
+        host.timer(0, "socket", () => this.pump());
+      },
+      confirm: (done) =>
+        void host.timer(CONFIRM_MS, "socket", () => this.hasCloseArrived || done()),
+      close: () => void this.inbox.push(() => this.end()),
+    };
+  }
+
+  private pump(): void {
+    const { connection, socket } = this;
+    while (connection?.client && !this.isWaiting && this.cutUntilMs === null && socket.length > 0)
+      socket.shift()?.(connection);
+  }
+
+  private atNode(work: (lane: VolumeNode) => void): void {
+    const { cluster, map } = this.options;
+    const { node } = this.call.server;
+    if (cluster.nodeOf(node) === this.process) cluster.act(node, work, map.name);
+  }
+}
