@@ -60,7 +60,7 @@ type Asked = Context<typeof options, readonly [typeof nameArg]>;
 
 /** Returns the nodes as they are known at each moment. */
 async function watchNodes(ctx: Asked, until: AbortSignal): Promise<Roster> {
-  if (ctx.options.nodes !== undefined) return givenRoster(ctx.options.nodes);
+  if (ctx.options.nodes !== undefined) return givenRoster(ctx.options.nodes, ctx.note);
   const addresses = new NodeAddresses(ctx.cluster);
   await addresses.refresh();
   const { roster } = addresses;

@@ -57,8 +57,11 @@ async function reportOf(node: ClientNode, status: NodeStatus, isPartial: boolean
 }
 
 /** Takes `URL,…`. An address may name its cluster after a `#`. Throws BAD_OPTION. */
-export async function givenRoster(list: string): Promise<Roster> {
+export async function givenRoster(list: string, note?: (text: string) => void): Promise<Roster> {
   const urls = list.split(",").map(parseNbdUri);
+  // Units of 0.5.0 may hold one, and a refusal would leave their volume unmounted after an upgrade.
+  for (const { host } of urls.filter(({ hostname }) => isWildcard(hostname)))
+    note?.(`${host} leads only to this machine: name each node's own address in --nodes`);
   const [named, other] = new Set(urls.flatMap(({ hash }) => hash.slice(1) || []));
   if (other !== undefined)
     throw new EngineError("BAD_OPTION", `--nodes names two clusters, ${named} and ${other}`);
