@@ -101,10 +101,12 @@ test("elections back off until a round outlasts the round trip", () => {
 });
 
 test("a fast member waits for a better candidate whose disk is slow", () => {
-  const { paxos, world } = store();
-  world.diskFaults(b).flushMs = 1_000;
-  world.crashNode(a);
-  expect(runFor(world, 20_000, () => paxos.leader() !== null)).toBe("met");
+  for (const flushMs of [1_000, 3_000]) {
+    const { paxos, world } = store();
+    world.diskFaults(b).flushMs = flushMs;
+    world.crashNode(a);
+    expect(runFor(world, 20 * flushMs, () => paxos.leader() !== null)).toBe("met");
+  }
 });
 
 test("a read at a follower waits for large values that are on their way to it", () => {
