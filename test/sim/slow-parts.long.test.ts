@@ -109,6 +109,13 @@ test("a fast member waits for a better candidate whose disk is slow", () => {
   }
 });
 
+test("a fast member waits for a better candidate whose messages are slow", () => {
+  const { paxos, world } = store();
+  world.network.changeLink(b, c, { delayMs: [900, 900] });
+  world.crashNode(a);
+  expect(runFor(world, 20_000, () => paxos.leader() !== null)).toBe("met");
+});
+
 test("a read at a follower waits for large values that are on their way to it", () => {
   const { paxos, world } = store();
   changeLinks(world, [c], { mbitPerSecond: 10 });
@@ -138,7 +145,7 @@ test("thousands of puts through a distant follower wait, and none fails", () => 
 
 test("followers wait longer for a leader that has been late, unless its connection breaks", () => {
   const { paxos, world, electionCount } = store();
-  for (const ms of [900, 1_400, 2_500]) pause(world, a, ms);
+  for (const ms of [500, 2_500]) pause(world, a, ms);
   expect([paxos.stateOf(a).phase, electionCount()]).toEqual(["leading", 0]);
   world.crashNode(a);
   expect(runFor(world, 1_700, () => electionCount() > 0)).toBe("met");

@@ -26,7 +26,7 @@ import {
   see,
 } from "./standing.ts";
 import { enter, type PaxosState, type Turn } from "./state.ts";
-import { areRoundsLong, backOff, isDiskMerelySlow, pendingVoteMs, roundMs } from "./timeouts.ts";
+import { areRoundsLong, backOff, isDiskSlow, pendingVoteMs, roundMs } from "./timeouts.ts";
 
 /** The rank of a member that has demoted itself. */
 const LAST_RANK = 2 ** 32 - 1;
@@ -114,7 +114,7 @@ function stand(turn: Turn, epoch: number): void {
   state.leader = null;
   state.acked = { epoch, candidate: state.config.self };
   state.electing = { epoch, acks: new Map([[self.number, state.config.birth]]) };
-  if (!isDiskMerelySlow(turn))
+  if (!isDiskSlow(turn))
     writeVote(turn, { kind: "vote", ballot: state.promised }, [putVote(state)]);
   for (const { id } of othersOf(state)) askForAck(turn, id);
   arm(turn, ELECT_TIMER, roundMs(turn, electMs), electMs);
@@ -160,7 +160,7 @@ export function onElect(turn: Turn, id: number, from: NodeId, body: RequestOf<"p
     else if (state.phase === "looking" && state.acked?.epoch !== body.epoch)
       stand(turn, body.epoch);
     // The first request may have come while that member's lease still ran.
-    else if (state.electing?.epoch === body.epoch && isDiskMerelySlow(turn)) askForAck(turn, from);
+    else if (state.electing?.epoch === body.epoch && isDiskSlow(turn)) askForAck(turn, from);
     return;
   }
   takeUp(turn, from, body.first, body.last);

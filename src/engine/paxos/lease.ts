@@ -8,7 +8,7 @@
 import { answer, arm, mark } from "../base/effect-list.ts";
 import { CLOCK_MARGIN } from "../base/effects.ts";
 import type { NodeId } from "../base/ids.ts";
-import { recordResponse, slowestMs, timeoutAfter } from "../base/progress.ts";
+import { recordResponse, slowestMs } from "../base/progress.ts";
 import type { AnswerOf, RequestOf } from "../wire/messages.ts";
 import { type Ballot, ballotText, compareBallots, sameBallot } from "./ballot.ts";
 import { pickBystanders } from "./bystanders.ts";
@@ -38,6 +38,11 @@ const LEASES_MISSED_MAX = 2;
 const LEASES_REMEMBERED = 10;
 /** A follower waits at most this many lease periods for a leader whose leases have been late. */
 const LEASES_AWAITED_MAX = 4;
+/**
+ * A leader that is short of CPU time stalls for up to this multiple of its usual delay, as when it loads
+ * and compiles a service for its first client.
+ */
+const STALL_FACTOR = 16;
 
 /** A disk that takes this long for one write counts as hung. */
 const HUNG_MS = 10_000;
@@ -211,7 +216,10 @@ function allowedSilenceMs({ state, upMs }: Turn, ballot: Ballot, leaseMs: number
     // A longer gap was an outage, and says nothing about the leader's pace.
     if (delayMs < limitMs) recordResponse(leaseDelay, delayMs, upMs);
   }
-  return Math.min(limitMs, timeoutAfter(leaseMs, slowestMs(leaseDelay, upMs)));
+  return Math.min(
+    limitMs,
+    Math.max(leaseMs, Math.floor(STALL_FACTOR * slowestMs(leaseDelay, upMs))),
+  );
 }
 
 export function onLeaseAck(
@@ -254,7 +262,7 @@ export function onLeaseAck(
 export function onLeaderLost(turn: Turn): void {
   const { state, upMs } = turn;
   const { leaseMs, electMs } = state.config.timing;
-  const isExtended = timeoutAfter(leaseMs, state.leaseDelay.peakMs) > leaseMs;
+  const isExtended = STALL_FACTOR * state.leaseDelay.peakMs > leaseMs;
   if (state.phase === "following" && state.lease !== null && isExtended)
     arm(turn, ELECT_TIMER, Math.ceil(Math.max(0, state.lease.untilMs - upMs)), electMs);
 }

@@ -6,19 +6,13 @@
 import { backedOffMs, slowestMs, timeoutAfter } from "../base/progress.ts";
 import type { PaxosState, Turn } from "./state.ts";
 
-/** With flushes of 1 s, a vote waits for the one before it and then for its own. */
-const SLOW_VOTE_MS_MAX = 2_500;
-
 /** Returns when the oldest vote that is on its way to disk was written, or null. */
 export const pendingVoteMs = ({ writing }: PaxosState): number | null =>
   writing.values().find(({ purpose }) => purpose.kind === "vote")?.sinceMs ?? null;
 
-const voteMs = (state: PaxosState, upMs: number): number =>
-  Math.max(slowestMs(state.flushTime, upMs), upMs - (pendingVoteMs(state) ?? upMs));
-
 /** Returns how long a step of an election may take. `floorMs` is its time on fast parts. */
 export function roundMs({ state, upMs }: Turn, floorMs: number): number {
-  const flushMs = voteMs(state, upMs);
+  const flushMs = Math.max(slowestMs(state.flushTime, upMs), upMs - (pendingVoteMs(state) ?? upMs));
   return Math.max(backedOffMs(floorMs, state.lateRounds.count), timeoutAfter(floorMs, flushMs));
 }
 
@@ -28,11 +22,10 @@ export function areRoundsLong(turn: Turn): boolean {
   return roundMs(turn, electMs) > electMs;
 }
 
-/** Whether this member's disk makes the rounds long, but works well enough for a leader's. */
-export function isDiskMerelySlow({ state, upMs }: Turn): boolean {
+/** Whether the votes that this member has lately written make the rounds long. */
+export function isDiskSlow({ state, upMs }: Turn): boolean {
   const { electMs } = state.config.timing;
-  const flushMs = voteMs(state, upMs);
-  return timeoutAfter(electMs, flushMs) > electMs && flushMs <= SLOW_VOTE_MS_MAX;
+  return timeoutAfter(electMs, slowestMs(state.flushTime, upMs)) > electMs;
 }
 
 /** A message of the election in `epoch` came after this member had given that election up. */

@@ -49,7 +49,7 @@ export const slowMutants: readonly Mutant[] = [
   byTest("batch-resent-into-moving-link", "on thin links", ["this.transitMs(peer)", "0"]),
   byTest("client-far-ahead", "on thin links", ["this.isFarAhead()", "false"]),
   byTest("no-election-backoff", "elections back off", ["lateRounds.count + 1", "0"]),
-  byTest("slow-candidate-outrun", "a fast member waits", [
+  byTest("slow-candidate-outrun", "whose messages are slow", [
     "body.epoch < state.epoch && yields(turn, from, body)",
     "false",
   ]),
@@ -84,7 +84,7 @@ export const slowMutants: readonly Mutant[] = [
     "state.leading.earlyAsks.length < EARLY_ASKS_MAX",
     "false",
   ]),
-  byTest("successor-writes-first", "hands over in four", ["!isDiskMerelySlow(turn)", "true"]),
+  byTest("successor-writes-first", "hands over in four", ["!isDiskSlow(turn)", "true"]),
   byLease("keep-alive-queued", "waits for no flush", [
     "if («passesQueue(turn, command)»)",
     "false",
