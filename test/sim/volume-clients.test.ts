@@ -221,6 +221,7 @@ test("an heir writes only once the holder has left, and not after it was detache
   runFor(world, 1_000);
   expect(heirOf(cluster.activeOwner(map.id)!.state.map.exclusive!)).toBe("host-2");
   edit({ kind: "detach", host: "host-2" });
+  expect(heirOf(cluster.activeOwner(map.id)!.state.map.exclusive!)).toBe("");
   expect(() => edit({ kind: "set", heir: "host-2" })).toThrow("admit it first");
   expect(writeAs("2").outcome).toEqual({ error: "EPERM" });
   edit({ kind: "set", heir: "host-3" });
