@@ -159,3 +159,21 @@ test("polls back off until they outlast the round trip", () => {
   world.crashNode(C);
   expect(msUntil(world, () => state() !== undefined)).toBeLessThan(10_000);
 });
+
+test.each([
+  ["its own", [C], 2],
+  ["all", ALL, 1],
+  ["the client's", [B], 1],
+])("an owner leaves only for its own thin links: %s", (_, ends, epoch) => {
+  const { world, state, write } = volume();
+  changeLinks(world, ends, { mbitPerSecond: 10 });
+  for (let count = 0; count < 3; count++) expect(write(B, 8 * MIB).hasFailed).toBe(false);
+  expect(state()?.epoch).toBe(epoch);
+});
+
+test("an owner that can only send slowly empties its window before it leaves", () => {
+  const { world, state, write } = volume();
+  for (const to of [A, B]) world.network.changeLink(C, to, { mbitPerSecond: 10 });
+  for (let count = 0; count < 3; count++) write(B, 8 * MIB);
+  expect([state()?.epoch, markCount(world, "volume.resync-start")]).toEqual([2, 0]);
+});

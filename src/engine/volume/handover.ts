@@ -28,7 +28,11 @@ const POLL_MS = 2;
 const ACTIVE_POLL_MS = 20;
 
 /** Hands over those of the volumes that have an heir, and waits a lease for their new epochs. */
-export function* handOver(node: HandoverNode, owners: readonly Owner[]): Task {
+export function* handOver(
+  node: HandoverNode,
+  owners: readonly Owner[],
+  drainMs: number = 2 * node.host.limits.lagMs,
+): Task {
   if (owners.length === 0) return;
   const { host } = node;
   const clean = (owner: Owner): NodeId[] =>
@@ -43,7 +47,7 @@ export function* handOver(node: HandoverNode, owners: readonly Owner[]): Task {
     const heir = ranked.find((each) => presences.get(each) === "current") ?? ranked[0];
     if (heir === undefined) continue;
     maps = maps.map((map) => (map.id === owner.state.map.id ? { ...map, owner: heir } : map));
-    steps.push(passTo(node, owner, heir));
+    steps.push(passTo(node, owner, heir, drainMs));
   }
   yield* allOf(steps);
 }
@@ -66,10 +70,10 @@ export function* drain(owner: Owner, untilMs: number): Task {
     yield* sleep(host, POLL_MS, "handover");
 }
 
-function* passTo(node: HandoverNode, owner: Owner, heir: NodeId): Task {
+function* passTo(node: HandoverNode, owner: Owner, heir: NodeId, drainMs: number): Task {
   const { host } = node;
   const { map, epoch } = owner.state;
-  yield* drain(owner, host.upMs() + 2 * host.limits.lagMs);
+  yield* drain(owner, host.upMs() + drainMs);
   if (node.owners.get(map.id) !== owner) return;
   host.mark("volume.handover", `${map.name}: hands the volume over to ${heir}`);
   node.resign(map.id);

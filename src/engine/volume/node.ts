@@ -17,6 +17,7 @@ import { handOver } from "./handover.ts";
 import type { VolumeHost } from "./host.ts";
 import { laneOfName, mayGoByFirstLane, TALLY } from "./lanes.ts";
 import { answerSnapshotRead } from "./layers/commands.ts";
+import { timesFor } from "./link-timing.ts";
 import { LocalMirrors } from "./local-mirrors.ts";
 import { cleanNodes, wasActivated } from "./map.ts";
 import type { Mirror, MirrorMessage } from "./mirror/mirror.ts";
@@ -191,11 +192,11 @@ export class VolumeNode {
     return this.leaving.size > 0;
   }
 
-  handOver(id: number): void {
+  handOver(id: number, drainMs?: number): void {
     const owner = this.owners.get(id);
     if (owner === undefined || this.leaving.has(id)) return;
     this.leaving.add(id);
-    this.tasks.run(handOver(this, [owner]), () => this.leaving.delete(id));
+    this.tasks.run(handOver(this, [owner], drainMs), () => this.leaving.delete(id));
   }
 
   resign(id: number): void {
@@ -290,15 +291,7 @@ export class VolumeNode {
         this.refresh();
         return;
       case "volume.command":
-        if (message.volume === PROBED_VOLUME)
-          this.host.send(
-            from,
-            probeReply(message, {
-              isStopping: this.isStopping,
-              freeBytes: this.host.disks.space().freeBytes,
-              mayUpgrade: this.mirrors.mayUpgrade,
-            }),
-          );
+        if (message.volume === PROBED_VOLUME) this.tasks.run(this.answerProbe(from, message));
         else this.onCommand(from, message);
         return;
       case "volume.snapshot-read":
@@ -408,6 +401,19 @@ export class VolumeNode {
     watch?.wake();
     if (!this.owners.has(id) && !this.isStopping) watch?.tick();
     this.planTick();
+  }
+
+  private *answerProbe(from: NodeId, message: Message<"volume.command">): Task {
+    const times = yield* timesFor(this, message.json);
+    this.host.send(
+      from,
+      probeReply(message, {
+        ...times,
+        isStopping: this.isStopping,
+        freeBytes: this.host.disks.space().freeBytes,
+        mayUpgrade: this.mirrors.mayUpgrade,
+      }),
+    );
   }
 
   private onCommand(from: NodeId, { call, volume, json }: Message<"volume.command">): void {

@@ -12,9 +12,38 @@ const caughtIn =
 const stores = caughtIn("s3/slow-stores");
 const mirror = caughtIn("volume/slow-mirror");
 const owner = caughtIn("volume/slow-owner");
+const thin = caughtIn("volume/thin-links");
 const sync = caughtIn("sync/window");
 
+const THIN = "volume/owner/thin-links";
+
 export const slowDataMutants: readonly Mutant[] = [
+  owner("thin-owner-stays", "its own thin links", [THIN, "node.handOver(map.id, DRAIN_MS);", ";"]),
+  owner("thin-owner-leaves-early", "empties its window", [THIN, "map.id, «DRAIN_MS»", "undefined"]),
+  thin("thin-owner-leaves-for-thin-links", "an owner stays", [THIN, "otherMs < THIN_MS", "true"]),
+  thin("thin-owner-leaves-for-little", "an owner stays", [
+    THIN,
+    "ownMs > FASTER_FACTOR * otherMs",
+    "true",
+  ]),
+  thin("thin-owner-leaves-fast-link", "an owner stays", [THIN, "ownMs > THIN_MS", "true"]),
+  thin("thin-owner-measures-once", "an owner stays", [THIN, "round < «ROUND_COUNT»", "1"]),
+  thin("thin-owner-leaves-own-client", "an owner stays", [
+    THIN,
+    "this.newestRemoteWrite() <= period.seq",
+    "false",
+  ]),
+  thin("thin-owner-leaves-no-quorum", "an owner stays", [
+    THIN,
+    "Math.max(2, map.writeQuorum)",
+    "2",
+  ]),
+  thin("thin-owner-measures-without-need", "an owner stays", [THIN, "!isPaced", "false"]),
+  thin("thin-owner-measures-without-rest", "asks once", [
+    THIN,
+    "nowMs < this.restsUntilMs",
+    "false",
+  ]),
   stores("far-store-counts-as-near", "an upload fills", [
     "(this.shortestMs ?? 0) >= FAR_MS",
     "false",

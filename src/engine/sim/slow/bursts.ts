@@ -84,6 +84,13 @@ function sendAdds({ log }: SlowCluster, via: NodeId): Attempt[] {
   });
 }
 
+export const LONG_WRITES: Burst = {
+  name: "long writes",
+  bytes: WRITE_COUNT * LONG_WRITE_BLOCKS_MAX * BLOCK_BYTES,
+  crossings: 3,
+  send: sendWrites,
+};
+
 export const BURSTS: readonly Burst[] = [
   {
     name: "large puts",
@@ -91,12 +98,7 @@ export const BURSTS: readonly Burst[] = [
     crossings: 3,
     send: (cluster, via) => sendPuts(cluster, via, PUT_COUNT, KV_VALUE_BYTES_MAX),
   },
-  {
-    name: "long writes",
-    bytes: WRITE_COUNT * LONG_WRITE_BLOCKS_MAX * BLOCK_BYTES,
-    crossings: 3,
-    send: sendWrites,
-  },
+  LONG_WRITES,
   { name: "uploads", bytes: UPLOAD_COUNT * UPLOAD_BYTES, crossings: 3, send: sendUploads },
   {
     name: "large adds",

@@ -66,6 +66,11 @@ function stickOneStep({ world, log }: SlowCluster, dice: Prng): NodeId[] {
   return [log.primary];
 }
 
+export const THIN_NODE: LastingFault = onOneNode(
+  "one node behind 10 Mbit/s",
+  links({ mbitPerSecond: 10 }),
+);
+
 export const LASTING_FAULTS: readonly LastingFault[] = [
   onEveryNode("flushes of 1 s", flushes([1_000])),
   onEveryNode("flushes of up to 1 s", flushes([0, 300, 600, 1_000])),
@@ -74,7 +79,7 @@ export const LASTING_FAULTS: readonly LastingFault[] = [
   onEveryNode("a tenth of a core", (world, node) => world.setCpuShare(node, 10)),
   onOneNode("one stuck disk", (world, node) => world.pauseDisk(node)),
   onOneNode("one very slow disk", flushes([3_000, 8_000, 30_000])),
-  onOneNode("one node behind 10 Mbit/s", links({ mbitPerSecond: 10 })),
+  THIN_NODE,
   onOneNode("one node with a hundredth of a core", (world, node) => world.setCpuShare(node, 1)),
   onOneNode("one paused node", (world, node) => world.pauseNode(node)),
   onOneLink("one cut link", (network, from, to) => network.cut(from, to)),

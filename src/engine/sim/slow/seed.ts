@@ -6,6 +6,7 @@
  *   P3  no role goes back and forth, and where every node is slow, none moves
  *   P4  where every node is slow, every service goes on after the loss of any one amid a burst
  *   P5  that node returns, finishes a store sync, and serves
+ *   P6  one node behind thin links does not go on pacing a volume
  */
 import type { NodeId } from "../../base/ids.ts";
 import { invariant } from "../../base/invariant.ts";
@@ -15,9 +16,9 @@ import { TICK_MS } from "../rehearse/client.ts";
 import { runSeed, type SeedPart } from "../seeds/seed-run.ts";
 import type { SeedOptions, SeedReport } from "../story/area.ts";
 import { runFor } from "../world/steer.ts";
-import { BURSTS, type Burst } from "./bursts.ts";
+import { BURSTS, type Burst, LONG_WRITES } from "./bursts.ts";
 import { SlowCluster } from "./cluster.ts";
-import { LASTING_FAULTS, type LastingFault } from "./faults.ts";
+import { LASTING_FAULTS, type LastingFault, THIN_NODE } from "./faults.ts";
 
 /** The fault begins after about this many events. */
 const CALM_EVENTS = 1_000;
@@ -36,6 +37,8 @@ const ROLE_CHANGES_MAX = 2;
 const OVERHEAD_MAX = 1.1;
 /** Headers and heartbeats may add this much. */
 const CHATTER_BYTES = 256 * 1_024;
+/** The long writes need twice this time to cross a link of 10 Mbit/s. */
+const UNPACED_MS = 6_700;
 
 export function runSlowSeed(seed: number, how: SeedOptions = {}): SeedReport {
   const dice = prng(seed ^ 0x5107);
@@ -72,6 +75,7 @@ function endure(
   const wrong =
     checkServed(cluster, anyNodeBut(struck), "P1") ??
     checkBurst(cluster, anyNodeBut(struck), anyNodeBut(struck), burst) ??
+    (fault === THIN_NODE ? checkUnpaced(cluster, anyNodeBut(struck)) : null) ??
     checkServedUntil(cluster, () => anyNodeBut(struck), endMs);
   if (wrong !== null) return wrong;
   for (const [role, count] of Object.entries(cluster.roleChanges())) {
@@ -162,6 +166,18 @@ function checkBurst(
     return `P2 a read through ${reader} fails beside ${burst.name}`;
   if (crossings <= burst.crossings * OVERHEAD_MAX) return null;
   return `P2 ${burst.name} through ${via} are sent ${crossings.toFixed(1)} times`;
+}
+
+/** The first burst shows the volume which node is slow, and the second is timed. */
+function checkUnpaced(cluster: SlowCluster, via: NodeId): string | null {
+  for (const limitMs of [SERVED_MS, UNPACED_MS]) {
+    const startMs = cluster.world.nowMs;
+    const attempts = LONG_WRITES.send(cluster, via);
+    waitUntil(cluster, () => attempts.every((attempt) => attempt() === "acknowledged"));
+    const tookMs = cluster.world.nowMs - startMs;
+    if (tookMs >= limitMs) return `P6 long writes through ${via} take ${tookMs} ms`;
+  }
+  return null;
 }
 
 function checkKept({ probes }: SlowCluster): string | null {

@@ -86,6 +86,11 @@ export class Gateways {
     });
   }
 
+  /** The newest transaction that came from another node. */
+  get newestRemoteWrite(): number {
+    return newestByOthers(this.writers, this.owner.host.self);
+  }
+
   /** The epoch has become active. */
   activate(): void {
     // Each of them may bring lost writes, so none is served before all have a stream.

@@ -23,6 +23,7 @@ import { startResync } from "./resync.ts";
 import { Spreading } from "./spreading.ts";
 import { type OwnerNode, OwnerState } from "./state.ts";
 import { takeOver } from "./takeover.ts";
+import { ThinLinks } from "./thin-links.ts";
 import type { Share } from "./window.ts";
 import { Writes } from "./writes.ts";
 
@@ -39,6 +40,7 @@ export class Owner {
   private readonly answers: Answers;
   private readonly changes: MapChanges;
   private readonly pacing: Pacing;
+  private readonly thinLinks: ThinLinks;
   private readonly spreading = new Spreading(this);
 
   /** `map` must be the committed map that names this node and its new epoch. */
@@ -57,6 +59,7 @@ export class Owner {
     });
     this.changes = new MapChanges(state, this.replicator, this.changed);
     this.pacing = new Pacing(state);
+    this.thinLinks = new ThinLinks(state, () => this.gateways.newestRemoteWrite);
     this.gateways = new Gateways(state, {
       connect: (client) => this.connect(client),
       flush: (done) => this.flush(done),
@@ -139,6 +142,7 @@ export class Owner {
     const { state } = this;
     for (const peer of state.peers) this.replicator.tick(peer, nowMs, elapsedMs);
     this.pacing.tick(elapsedMs, this.writes.isAnyWaiting);
+    this.thinLinks.tick(nowMs, elapsedMs);
     this.gateways.tick(elapsedMs);
     this.cleanup.wake();
     this.spreading.tick(nowMs);

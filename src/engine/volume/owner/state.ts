@@ -30,7 +30,7 @@ export type OwnerNode = {
   /** Like `host.send`, but a message to this node itself is handled at once. */
   tell(to: NodeId, message: VolumeMessage): void;
   /** Starts to give the volume to another clean mirror. */
-  handOver(id: number): void;
+  handOver(id: number, drainMs?: number): void;
   /** Takes a map that Paxos returned; null if the volume is gone. May close the owner. */
   learn(id: number, map: VolumeMap | null): void;
   /** Reads the maps again. */

@@ -1,0 +1,49 @@
+/**
+ * Measures the links between nodes with padded probes (docs/design/progress.md). They are commands
+ * for volume 0, to which earlier releases give their usual answer, without any time.
+ */
+import type { NodeId } from "../base/ids.ts";
+import { allOf, type Task } from "../host/task.ts";
+import type { Calls } from "./calls.ts";
+import type { VolumeHost } from "./host.ts";
+import { PROBED_VOLUME } from "./releases.ts";
+
+export const PADDING_BYTES = 256 * 1_024;
+const TIMEOUT_MS = 10_000;
+
+type Prober = { readonly host: VolumeHost; readonly calls: Calls };
+/** `passTo` asks for the round trip of a padded probe to that node. */
+type Question = { readonly passTo?: NodeId };
+/** `arrivedMs` is on the clock of the node that answers. */
+export type ProbeTimes = { readonly arrivedMs?: number; readonly passedMs?: number };
+
+function* ask({ calls }: Prober, to: NodeId, question: Question, bytes = 0): Task<ProbeTimes> {
+  const json = JSON.stringify(question).padEnd(bytes);
+  const reply = yield* calls.reply(
+    to,
+    { kind: "volume.command", volume: PROBED_VOLUME, json },
+    TIMEOUT_MS,
+  );
+  return reply.kind === "volume.result" ? (JSON.parse(reply.json) as ProbeTimes) : {}; // made by a member
+}
+
+/** Returns the times for the answer to a probe that has just arrived. */
+export function* timesFor(node: Prober, json: string): Task<ProbeTimes> {
+  const arrivedMs = node.host.upMs();
+  const { passTo } = JSON.parse(json) as Question; // made by a member
+  if (passTo === undefined) return { arrivedMs };
+  const passed = yield* ask(node, passTo, {}, PADDING_BYTES);
+  return passed.arrivedMs === undefined ? {} : { passedMs: node.host.upMs() - arrivedMs };
+}
+
+/** The padding's time in this node's link, or 0 if unknown. The gap after a bare probe leaves out queue and distance. */
+export function* ownLinkMs(node: Prober, to: NodeId): Task<number> {
+  const pair = yield* allOf([ask(node, to, {}), ask(node, to, {}, PADDING_BYTES)]);
+  const [bareMs, paddedMs] = pair.map(({ arrivedMs }) => arrivedMs);
+  return bareMs === undefined || paddedMs === undefined ? 0 : paddedMs - bareMs;
+}
+
+/** An upper bound of the padding's time in the link between two other nodes. */
+export function* otherLinkMs(node: Prober, from: NodeId, to: NodeId): Task<number> {
+  return (yield* ask(node, from, { passTo: to })).passedMs ?? Number.POSITIVE_INFINITY;
+}

@@ -1,0 +1,79 @@
+/**
+ * An owner whose own links pace the clients of other nodes hands its volume over
+ * (docs/design/progress.md). Its acks look the same if every link or disk is slow, so it first measures
+ * its links against those between the other mirrors.
+ */
+import type { NodeId } from "../../base/ids.ts";
+import { allOf, type Task } from "../../host/task.ts";
+import { otherLinkMs, ownLinkMs, PADDING_BYTES } from "../link-timing.ts";
+import type { Peer } from "./peer.ts";
+import type { OwnerState } from "./state.ts";
+
+/** A link that carries less than 50 Mbit/s is thin. */
+const THIN_BYTES_PER_MS = 6_250;
+const THIN_MS = PADDING_BYTES / THIN_BYTES_PER_MS;
+/** The links are measured if all had this much in flight for a quarter of a period. */
+const BUSY_BYTES = 32 * 1_024;
+const PERIOD_MS = 2_000;
+/** The other links must be this many times as fast, in so many rounds in a row. */
+const FASTER_FACTOR = 4;
+const ROUND_COUNT = 3;
+/** The next measurement comes no sooner than this. */
+const REST_MS = 30_000;
+/** The writes in the window get this long to reach the mirrors, which would otherwise need a resync. */
+const DRAIN_MS = 15_000;
+
+export class ThinLinks {
+  private readonly owner: OwnerState;
+  private readonly newestRemoteWrite: () => number;
+  /** `seq` and `bytes` are the window's at the start of the period. */
+  private period = { ms: 0, busyMs: 0, seq: 0, bytes: 0 };
+  private restsUntilMs = 0;
+
+  constructor(owner: OwnerState, newestRemoteWrite: () => number) {
+    this.owner = owner;
+    this.newestRemoteWrite = newestRemoteWrite;
+  }
+
+  tick(nowMs: number, elapsedMs: number): void {
+    const { window, tasks } = this.owner;
+    const { period } = this;
+    const isBusy = ({ sent, applied }: Peer): boolean =>
+      window.bytesUpTo(sent) - window.bytesUpTo(applied) >= BUSY_BYTES;
+    period.ms += elapsedMs;
+    if (window.count > 0 && this.others().every(isBusy)) period.busyMs += elapsedMs;
+    if (period.ms < PERIOD_MS) return;
+    this.period = { ms: 0, busyMs: 0, seq: window.newest, bytes: window.bytesUpTo(window.newest) };
+    const isSlow = this.period.bytes - period.bytes < THIN_BYTES_PER_MS * period.ms;
+    const isPaced = isSlow && period.busyMs >= period.ms / 4;
+    // The writes of this node's own clients would cross its links under any owner.
+    if (!isPaced || this.newestRemoteWrite() <= period.seq || nowMs < this.restsUntilMs) return;
+    this.restsUntilMs = nowMs + REST_MS;
+    tasks.run(this.leaveIfThin());
+  }
+
+  private others(): Peer[] {
+    const { peers, host } = this.owner;
+    return peers.filter((peer) => peer.isReadable && peer.node !== host.self);
+  }
+
+  private *leaveIfThin(): Task {
+    const { node, map } = this.owner;
+    for (let round = 0; round < ROUND_COUNT; round++) if (!(yield* this.isThin())) return;
+    node.handOver(map.id, DRAIN_MS);
+  }
+
+  /** Each other mirror measures its link to the next, so any of them may become the owner. */
+  private *isThin(): Task<boolean> {
+    const { node, map } = this.owner;
+    const ring = this.others().map((peer) => peer.node);
+    if (ring.length < Math.max(2, map.writeQuorum)) return false;
+    const timesMs = yield* allOf([
+      ...ring.map((from, at) => otherLinkMs(node, from, ring.at(at - 1) as NodeId)),
+      ...ring.map((to) => ownLinkMs(node, to)),
+    ]);
+    const otherMs = Math.max(...timesMs.slice(0, ring.length));
+    const ownMs = Math.min(...timesMs.slice(ring.length));
+    return otherMs < THIN_MS && ownMs > THIN_MS && ownMs > FASTER_FACTOR * otherMs;
+  }
+}
