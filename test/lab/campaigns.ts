@@ -17,6 +17,11 @@ const SOAK_SETTINGS = [
   ["merge", "storageKeepMs = 120000"],
 ] as const;
 
+const CLIENT_CERTIFICATES = [
+  ["tls", 'clientCa = "ca.crt"'],
+  ["tls", 'clientCaPorts = ["nbd"]'],
+] as const;
+
 /** The checker is built here, since a lab has no network from which Go could fetch modules. */
 async function runChecked(
   script: string,
@@ -76,6 +81,17 @@ export function labCampaigns(
         if (binary === undefined)
           return { isOk: false, says: ["name the earlier release's binary"] };
         return outcomeOf(runChecked("upgrade-run.ts", BINARY, { binary }));
+      },
+    },
+    {
+      name: "lab-postgres",
+      means:
+        "PostgreSQL on volume attach through restarts, a replaced node and a new authority, in a lab; needs what volume-postgres needs (or: lab-postgres BINARY)",
+      run([binary]) {
+        const options = { binary, settings: CLIENT_CERTIFICATES };
+        return outcomeOf(
+          runInLab(join(import.meta.dir, "postgres-run.ts"), [], options).then(() => ["passed"]),
+        );
       },
     },
     {
