@@ -96,7 +96,10 @@ test("an unknown volume is refused, and a file at the socket's path is left alon
 test("the units name the mount as systemd does, and hold addresses instead of a token", async () => {
   const words = ["volume", "attach", "disk", "--units", "/srv/my-data", "--json"];
   const { stdout } = await cluster.bench.run(...words, "--cluster", cluster.admin("a"));
-  const { units } = JSON.parse(stdout);
+  const { units, dropIns } = JSON.parse(stdout);
+  expect(dropIns["remote-fs.target.d/cairn-volume-disk.conf"]).toContain(
+    "After=srv-my\\x2ddata.mount",
+  );
   expect(Object.keys(units)).toEqual(["cairn-volume-disk.service", "srv-my\\x2ddata.mount"]);
   for (const id of cluster.ids)
     expect(units["cairn-volume-disk.service"]).toContain(cluster.uri(id).slice(0, -1));

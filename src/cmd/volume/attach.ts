@@ -2,6 +2,7 @@
  * `cairn volume attach`: serves a volume on this machine, as a socket or a device that outlives any node.
  */
 
+import { existsSync } from "node:fs";
 import { mkdir } from "node:fs/promises";
 import { dirname, resolve } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -10,12 +11,16 @@ import {
   Device,
   devicePath,
   endDeadDevice,
+  isBusy,
+  isShuttingDown,
   prepareDevices,
   socketPath,
+  unmount,
 } from "../../engine/client/attach/device.ts";
 import { thisAttachment } from "../../engine/client/attach/identity.ts";
 import { givenRoster, NodeAddresses } from "../../engine/client/attach/nodes.ts";
 import { SocketServer } from "../../engine/client/attach/socket-server.ts";
+import { WATCH_MS, Watchdog } from "../../engine/client/attach/watchdog.ts";
 import { NbdLink } from "../../engine/client/nbd-link.ts";
 import { openNotifier } from "../../engine/node/daemon/supervisor.ts";
 import { pause } from "../../engine/node/os/pause.ts";
@@ -137,6 +142,21 @@ async function waitUntil(
   }
 }
 
+/** Its error is left unhandled, which ends the process without the waits of an orderly stop. */
+async function watchDevice(ctx: Asked, failover: Failover): Promise<never> {
+  const { name } = ctx.args;
+  const watchdog = new Watchdog({ isShuttingDown, unmount: () => unmount(name) });
+  for (;;) {
+    await sleep(WATCH_MS, undefined, { ref: false });
+    const isDisconnected = failover.isIdle && !ctx.signal.aborted;
+    await watchdog.check({
+      failure: isDisconnected ? `${devicePath(name)} was disconnected` : failover.failure,
+      oldestId: failover.requests.open.keys().next().value,
+      awaitsUnmount: ctx.signal.aborted && existsSync(devicePath(name)),
+    });
+  }
+}
+
 async function serve(ctx: Asked, failover: Failover, stack: AsyncDisposableStack): Promise<void> {
   const { name } = ctx.args;
   const socket = resolve(ctx.options.socket ?? socketPath(name));
@@ -153,6 +173,8 @@ async function serve(ctx: Asked, failover: Failover, stack: AsyncDisposableStack
     );
   });
   if (isDevice) await endDeadDevice(name);
+  const notify = openNotifier(process.env["NOTIFY_SOCKET"]);
+  if (isDevice && notify !== null) void watchDevice(ctx, failover);
   const granted = await opened(ctx, failover);
   if (granted === null) return;
   const { sizeBytes, isReadOnly, connection } = granted;
@@ -163,7 +185,7 @@ async function serve(ctx: Asked, failover: Failover, stack: AsyncDisposableStack
     stack.defer(async () => {
       await waitUntil(
         ctx,
-        async () => !(await device.isBusy()),
+        async () => !(await isBusy(device.path)),
         `waiting for ${devicePath(name)} to be unmounted`,
       );
       await device.disconnect();
@@ -182,7 +204,7 @@ async function serve(ctx: Asked, failover: Failover, stack: AsyncDisposableStack
     },
     `${name} is attached${isReadOnly ? " read-only" : ""} as ${place}`,
   );
-  openNotifier(process.env["NOTIFY_SOCKET"])?.("READY=1\n");
+  notify?.("READY=1\n");
   while (!ctx.signal.aborted) await pause(ASK_AGAIN_MS, ctx.signal);
 }
 

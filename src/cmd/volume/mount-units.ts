@@ -2,15 +2,16 @@
  * `cairn volume attach --units`: prints a systemd service that attaches a volume, and a unit that mounts
  * it. They stand in a shell script that installs them, and nothing is installed here.
  */
-import { resolve } from "node:path";
+import { dirname, resolve } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
-import { mountablePath } from "../../engine/client/attach/device.ts";
+import { endDeadDeviceCommand, mountablePath } from "../../engine/client/attach/device.ts";
 import { givenRoster, NodeAddresses, nodesOption } from "../../engine/client/attach/nodes.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
 import { selfCommand } from "../../engine/node/os/self.ts";
 import type { Context } from "../cli/spec.ts";
 import { quoted, unitNameOf } from "../node/unit.ts";
 
+const DROP_INS = "remote-fs.target.d";
 const TLS_VARIABLES = ["CAIRN_CA", "CAIRN_CERT", "CAIRN_KEY"];
 
 type Asked = Pick<Context, "cluster" | "answer">;
@@ -40,23 +41,30 @@ export async function printUnits(
     const path = process.env[each];
     return path ? `Environment=${quoted(`${each}=${resolve(path)}`)}\n` : [];
   });
-  quoted(dir); // refuses what a unit file cannot hold
   const units = {
     [service]: `[Unit]
 Description=Cairn volume ${name}
 Wants=network-online.target ${mount}
 # A node on this machine stops only after the volume is unmounted.
 After=network-online.target cairn.service
+RequiresMountsFor=${quoted(dirname(dir))}
 
 [Service]
 # A start ends when the device exists, however long the cluster takes.
 Type=notify
 TimeoutStartSec=infinity
 # A stop waits for the unmount and the last flush, since a kill would lose writes.
+# At a shutdown, the process itself gives up if those are stuck.
 TimeoutStopSec=infinity
+# The bare directory becomes immutable, so that nothing is written there while the mount is missing.
+ExecStartPre=-:sh -c 'mkdir -p "$0" && mountpoint -q "$0" || chattr +i "$0"' ${quoted(dir)}
 ExecStart=:${words.map(quoted).join(" ")}
+# The device of a killed process is disconnected, or its requests would hang.
+ExecStopPost=-:sh -c '${endDeadDeviceCommand(name)}'
 ${variables.join("")}Restart=on-failure
 RestartSec=5
+# 7 is a dead mount, which needs an operator.
+RestartPreventExitStatus=7
 SuccessExitStatus=143
 KillMode=mixed
 OOMScoreAdjust=-1000
@@ -69,7 +77,6 @@ After=${service}
 [Mount]
 What=${mountablePath(name)}
 Where=${dir.replaceAll("%", "%%")}
-# With nofail, logins do not wait for the cluster.
 Options=_netdev,nofail
 TimeoutSec=infinity
 
@@ -77,9 +84,17 @@ TimeoutSec=infinity
 WantedBy=remote-fs.target
 `,
   };
-  const files = Object.entries(units).map(
+  const dropIns = {
+    [`${DROP_INS}/cairn-volume-${name}.conf`]: `[Unit]
+# What needs remote file systems starts after the mount, and stops before it.
+After=${mount}
+# Logins are among that, and must not wait for ever for the cluster.
+JobTimeoutSec=90
+`,
+  };
+  const files = Object.entries({ ...units, ...dropIns }).map(
     ([unit, text]) => `cat > '/etc/systemd/system/${unit}' <<'END'\n${text}END\n`,
   );
-  const script = `set -e\n${files.join("")}systemctl daemon-reload\nsystemctl enable --now '${mount}'`;
-  await ctx.answer({ name, dir, units }, script);
+  const script = `set -e\nmkdir -p /etc/systemd/system/${DROP_INS}\n${files.join("")}systemctl daemon-reload\nsystemctl enable --now '${mount}'`;
+  await ctx.answer({ name, dir, units, dropIns }, script);
 }

@@ -9,6 +9,7 @@ const byTestIn =
     edits: [edit],
   });
 const decided = byTestIn("volume/attach-failover");
+const watched = byTestIn("volume/attach-watchdog");
 const simulated = byTestIn("sim/volume-clients");
 const connected = byTestIn("volume/attach-sockets");
 const seeded = (name: string, edit: Edit): Mutant => ({
@@ -95,6 +96,14 @@ export const attachMutants: readonly Mutant[] = [
     "this.exclusive.isHeldAgainst(guest)",
     "false",
   ]),
+  watched("dead-device-unseen", "a dead device", [
+    "if (failure !== null) throw lost(failure);",
+    ";",
+  ]),
+  watched("outage-ends-device", "only a shutdown", ["await this.machine.isShuttingDown()", "true"]),
+  watched("shutdown-awaits-cluster", "only a shutdown", ["this.stalledMs >= STALLED_MS", "false"]),
+  watched("shutdown-awaits-unmount", "only a shutdown", ["this.busyMs >= BUSY_MS", "false"]),
+  watched("slow-taken-for-stalled", "idle or slow", ["oldestId === this.oldestId", "true"]),
   decided("replay-out-of-order", "in their first order", [
     "volume/attach/requests",
     "a.id - b.id",

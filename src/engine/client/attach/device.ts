@@ -1,11 +1,14 @@
 /**
  * Makes a Unix socket a block device of Linux's nbd driver, through `nbd-client`.
  */
+import { FFIType } from "bun:ffi";
 import { constants, existsSync } from "node:fs";
 import { mkdir, open, readdir, readFile, readlink, rm, symlink, writeFile } from "node:fs/promises";
 import { basename, dirname } from "node:path";
 import { EngineError } from "../../base/errors.ts";
+import { fromLibc } from "../../store/os/libc.ts";
 
+const PR_SET_IO_FLUSHER = 57;
 const TOOL_PATH = `${process.env["PATH"]}:/usr/sbin:/sbin`;
 
 export const devicePath = (name: string): string => `/dev/cairn/${name}`;
@@ -37,12 +40,24 @@ export async function prepareDevices(): Promise<void> {
     );
   const failure = existsSync("/sys/block/nbd0") ? null : await run("modprobe", "nbd");
   if (failure !== null) throw missing(`the kernel's nbd module cannot be loaded: ${failure}`);
+  // When memory is short, this thread must not wait for writes that only it can carry out.
+  const { i32, u64 } = FFIType;
+  const libc = fromLibc({ prctl: { args: [i32, u64, u64, u64, u64], returns: i32 } });
+  libc?.prctl(PR_SET_IO_FLUSHER, 1, 0, 0, 0);
 }
+
+export const isShuttingDown = async (): Promise<boolean> =>
+  (await run("sh", "-c", "systemctl is-system-running | grep -qx stopping")) === null;
+
+export const unmount = (name: string): Promise<unknown> =>
+  run("umount", "--all-targets", mountablePath(name));
 
 const pidPath = (device: string): string => `/sys/block/${basename(device)}/pid`;
 const isConnected = (device: string): boolean => existsSync(pidPath(device));
 /** It has what the kernel showed in `pidPath`, which tells this connection from a later one. */
 const notePath = (name: string): string => `/run/cairn-volumes/${name}.pid`;
+/** It names the run of the service that has connected the device. */
+const invocationPath = (name: string): string => `/run/cairn-volumes/${name}.invocation`;
 
 /** The requests on the device of a killed process wait for ever, until it is disconnected. */
 export async function endDeadDevice(name: string): Promise<void> {
@@ -52,8 +67,37 @@ export async function endDeadDevice(name: string): Promise<void> {
     readFile(path, "utf8").catch(() => null),
   );
   const [noted, shown] = await Promise.all(reading);
-  for (const link of [devicePath(name), mountablePath(name)]) await rm(link, { force: true });
-  if (noted !== null && noted === shown) await run("nbd-client", "-d", device);
+  await rm(devicePath(name), { force: true });
+  if (noted !== null && noted === shown) {
+    await run("nbd-client", "-d", device);
+    // A new device would not revive that mount, but would make its service look healthy.
+    if (await isBusy(device))
+      throw new EngineError(
+        "VOLUME_WRITES_LOST",
+        `${name}: its dead device ${device} is still in use`,
+      );
+  }
+  await rm(mountablePath(name));
+}
+
+/** The same disconnect for `ExecStopPost`, since systemd restarts nothing while an unmount hangs. */
+export const endDeadDeviceCommand = (name: string): string =>
+  [
+    `grep -qsx $INVOCATION_ID ${invocationPath(name)}`,
+    `device=$(readlink ${devicePath(name)})`,
+    `rm ${devicePath(name)}`,
+    `grep -qsxf ${notePath(name)} /sys/block/$(basename $device)/pid`,
+    "nbd-client -d $device",
+  ].join(" && ");
+
+/** Whether it is mounted, or held by something such as LVM. */
+export async function isBusy(device: string): Promise<boolean> {
+  try {
+    await (await open(device, constants.O_RDONLY | constants.O_EXCL)).close();
+    return false;
+  } catch (error) {
+    return error instanceof Error && "code" in error && error.code === "EBUSY";
+  }
 }
 
 export class Device {
@@ -75,6 +119,7 @@ export class Device {
       if (failure !== null) throw missing(failure);
       const device = new Device(`/dev/${each}`, [devicePath(name), mountablePath(name)]);
       await writeFile(notePath(name), await readFile(pidPath(each)));
+      await writeFile(invocationPath(name), process.env["INVOCATION_ID"] ?? "");
       for (const link of device.links) {
         await mkdir(dirname(link), { recursive: true });
         await rm(link, { force: true });
@@ -83,16 +128,6 @@ export class Device {
       return device;
     }
     throw missing("every nbd device is in use; load the module with a larger nbds_max");
-  }
-
-  /** Whether it is mounted, or held by something such as LVM. */
-  async isBusy(): Promise<boolean> {
-    try {
-      await (await open(this.path, constants.O_RDONLY | constants.O_EXCL)).close();
-      return false;
-    } catch (error) {
-      return error instanceof Error && "code" in error && error.code === "EBUSY";
-    }
   }
 
   /** It first writes out what the kernel has cached. */

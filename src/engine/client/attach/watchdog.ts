@@ -1,0 +1,57 @@
+/**
+ * Decides when `volume attach` gives up its device under systemd. A dead device must show as a failed
+ * unit, and a shutdown must end. A unit's own timeout cannot tell a slow unmount from a stuck one.
+ */
+import { EngineError } from "../../base/errors.ts";
+
+export const WATCH_MS = 1_000;
+/** A slow volume may be silent for a minute. */
+const STALLED_MS = 90_000;
+/** By default systemd kills a service that has not stopped after 90 s. */
+const BUSY_MS = 120_000;
+
+export type Watched = {
+  /** Why the device fails its requests. */
+  readonly failure: string | null;
+  /** The number of the oldest request that no node has answered. */
+  readonly oldestId: number | undefined;
+  /** Whether the process was told to stop, and the device is still mounted. */
+  readonly awaitsUnmount: boolean;
+};
+
+type Machine = {
+  isShuttingDown(): Promise<boolean>;
+  unmount(): Promise<unknown>;
+};
+
+export class Watchdog {
+  private readonly machine: Machine;
+  private oldestId: number | undefined;
+  private stalledMs = 0;
+  private busyMs = 0;
+  private unmounting: Promise<unknown> | null = null;
+
+  constructor(machine: Machine) {
+    this.machine = machine;
+  }
+
+  /** It is called every `WATCH_MS`, and throws if the process must end. */
+  async check({ failure, oldestId, awaitsUnmount }: Watched): Promise<void> {
+    if (failure !== null) throw lost(failure);
+    const isWaiting = oldestId !== undefined && oldestId === this.oldestId;
+    this.stalledMs = isWaiting ? this.stalledMs + WATCH_MS : 0;
+    this.oldestId = oldestId;
+    const isStalled = this.stalledMs >= STALLED_MS;
+    if (!(isStalled || awaitsUnmount) || !(await this.machine.isShuttingDown())) return;
+    if (isStalled) throw lost("the machine is shutting down, and no node serves the volume");
+    this.busyMs += WATCH_MS;
+    if (this.busyMs >= BUSY_MS)
+      throw lost("the machine is shutting down, and the device is in use");
+    // systemd does not repeat an unmount that has failed. This one may hang, so nothing waits for it.
+    this.unmounting ??= this.machine.unmount().finally(() => {
+      this.unmounting = null;
+    });
+  }
+}
+
+const lost = (why: string): EngineError => new EngineError("VOLUME_WRITES_LOST", why);
