@@ -7,6 +7,7 @@ import { runFailovers, runVolumeKills } from "./kill-run.ts";
 import { runPostgres } from "./postgres-run.ts";
 import { runSnapshotExt4, runSnapshotSpeed } from "./snapshot-run.ts";
 import { runVolumeSpeed } from "./speed-run.ts";
+import { runUnits } from "./units-run.ts";
 import { runVolumeUpgrade } from "./upgrade-run.ts";
 
 type Outcome = { readonly isOk: boolean; readonly says: readonly string[] };
@@ -55,6 +56,12 @@ export const volumeCampaigns = (
     means:
       "Linux's nbd driver and ext4 under qemu while nodes restart; needs nbd-client, a static busybox, cpio, and a kernel below ROOT (volume-kernel [ROOT])",
     run: ([root]) => outcomeOf(runKernel(root ?? "/", 4)),
+  },
+  {
+    name: "volume-units",
+    means:
+      "the units of volume attach in a Debian guest, through boots, kills and shutdowns; needs root, qemu and mmdebstrap (or: volume-units DIR, which keeps the download)",
+    run: ([root]) => outcomeOf(runUnits(root)),
   },
   {
     name: "volume-postgres",
