@@ -18,9 +18,9 @@ END`;
 
 /** These are the three ways in which a service can be ordered against a mount. */
 const SERVICES = {
-  required: { dir: "/srv/far", order: "RequiresMountsFor=/srv/far", stopSeconds: 3 },
-  after: { dir: "/srv/far", order: "After=remote-fs.target", stopSeconds: 6 },
-  unordered: { dir: "/srv/own", order: "", stopSeconds: 20 },
+  required: { dir: "/srv/far", order: "RequiresMountsFor=/srv/far", stopSeconds: 10 },
+  after: { dir: "/srv/far", order: "After=remote-fs.target", stopSeconds: 13 },
+  unordered: { dir: "/srv/own", order: "", stopSeconds: 25 },
 };
 type Service = keyof typeof SERVICES;
 const ALL = Object.keys(SERVICES) as Service[];

@@ -60,7 +60,8 @@ TimeoutStopSec=infinity
 ExecStartPre=-:sh -c 'mkdir -p "$0" && mountpoint -q "$0" || chattr +i "$0"' ${quoted(dir)}
 ExecStart=:${words.map(quoted).join(" ")}
 # The device of a killed process is disconnected, or its requests would hang.
-ExecStopPost=-:sh -c '${endDeadDeviceCommand(name)}'
+# The restart then waits for the unmount, however long the mount's services take to stop.
+ExecStopPost=-:sh -c '${endDeadDeviceCommand(name)} && systemctl stop "$0"' ${quoted(dir)}
 ${variables.join("")}Restart=on-failure
 RestartSec=5
 # 7 is a dead mount, which needs an operator.
