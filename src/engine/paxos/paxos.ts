@@ -34,6 +34,7 @@ import type { Member } from "./cluster-map.ts";
 import { choose as chooseFound, onCollectTimer, onLast, onPromiseStored } from "./collector.ts";
 import { moveAhead, refuse, scopeOf } from "./effects.ts";
 import { join, onAck, onElect, onElectRefused, onElectTimer, onVictory } from "./elector.ts";
+import { GATHER_TIMER, onGatherTimer } from "./gather.ts";
 import {
   advanceHandover,
   endHandover,
@@ -58,12 +59,10 @@ import {
   BYSTANDER_TIMER,
   beginBehind,
   choose,
-  GATHER_TIMER,
   onAccept,
   onBeginAnswered,
   onBeginRefused,
   onBystanderTimer,
-  onGatherTimer,
   onTellTimer,
   onTrim,
   pump,

@@ -27,6 +27,7 @@ import {
   putMap,
 } from "./cluster-map.ts";
 import { moveAhead, scopeOf, send } from "./effects.ts";
+import { GATHER_TIMER, mustGather, recordChosen } from "./gather.ts";
 import { hasLagRoomForClients, learn } from "./history.ts";
 import { expire, hasVersion, isFull, LARGE_BATCH_BYTES, newInflights } from "./inflights.ts";
 import {
@@ -57,24 +58,8 @@ const IN_FLIGHT_MAX = 4;
  * sent, or followers would refuse them.
  */
 const AHEAD_COUNT_MAX = WRITING_MAX / 2;
-/**
- * While a version is in flight, new writes wait up to this long for it to finish and are then
- * proposed together. A version costs every member an fsync and about fifty times the CPU of one
- * more operation in it. On a link slower than this, the window still fills.
- */
-const GATHER_MS = 2;
-/**
- * A version that takes longer than the shortest recent one has waited for a processor or a disk,
- * and more versions would only add to that queue. The wait grows by twice the difference, up to this.
- */
-const GATHER_MORE_MS_MAX = 30;
-/** With each version, the shortest time moves this far towards the newest, to follow a new route. */
-const SHORTEST_DRIFT = 0.002;
-/** A queue of this many bytes is proposed without waiting. */
-const GATHER_BYTES = 64 * 1_024;
 /** The pause after a proposal that took long to evaluate, in which votes and leases are handled. */
 const REST_MS = 1;
-export const GATHER_TIMER = "gather";
 /**
  * A COMMIT waits this long for a BEGIN to piggyback on: a client that writes sequentially sends its
  * next value by then. Under load the wait is BYSTANDER_MS.
@@ -82,11 +67,6 @@ export const GATHER_TIMER = "gather";
 const TELL_MS = 5;
 export const TELL_TIMER = "tell";
 export const BYSTANDER_TIMER = "bystanders";
-/**
- * Number of recent versions whose time in flight is kept. It is a ring buffer, because shifting the
- * array cost each put 1 µs.
- */
-const TOOK_COUNT = 256;
 
 /**
  * Starts leading: proposes the found values again under this ballot, then a version of its own. The
@@ -500,23 +480,6 @@ function mayPropose(turn: Turn, leading: Leading): boolean {
   return leading.maps.length === 0 && !mustGather(turn, leading);
 }
 
-function mustGather(turn: Turn, leading: Leading): boolean {
-  const { state, upMs } = turn;
-  const sentAtMs = leading.sentAtMs.get(leading.newest) ?? Number.NEGATIVE_INFINITY;
-  const leftMs = sentAtMs + GATHER_MS + leading.queuedMs - upMs;
-  if (leading.newest === state.last || state.queueBytes >= GATHER_BYTES || leftMs <= 0)
-    return false;
-  if (!leading.isGathering) arm(turn, GATHER_TIMER, Math.ceil(leftMs));
-  leading.isGathering = true;
-  return true;
-}
-
-export function onGatherTimer({ state }: Turn): void {
-  if (state.leading === null) return;
-  state.leading.isGathering = false;
-  state.leading.isResting = false;
-}
-
 export function onAccept(turn: Turn, from: NodeId, body: AnswerOf<"paxos.accept">) {
   const { state } = turn;
   const { leading } = state;
@@ -546,7 +509,7 @@ export function choose(turn: Turn, leading: Leading): void {
   ) {
     if (!sameBallot(next.ballot, leading.ballot) || !isChosen(turn, leading, next)) return;
     const { version } = next;
-    note(turn, leading, version);
+    recordChosen(turn, leading, version);
     if (!learn(turn, next)) return;
     // Announce a membership change at once: whoever elects the next leader must know the voters,
     // even if this leader dies now or was just removed.
@@ -573,27 +536,6 @@ function isChosen({ state }: Turn, leading: Leading, entry: Entry): boolean {
   for (const [number, birth] of leading.accepts.get(entry.version) ?? [])
     if (number !== self?.number && birthCounts(map, number, birth)) count++;
   return count >= majorityOf(map);
-}
-
-function note({ upMs }: Turn, leading: Leading, version: number): void {
-  const tookMs = upMs - (leading.sentAtMs.get(version) ?? upMs);
-  leading.took[version % TOOK_COUNT] = { atMs: upMs, tookMs };
-  const shortestMs = Math.min(leading.shortestMs ?? tookMs, tookMs);
-  leading.shortestMs = shortestMs + (tookMs - shortestMs) * SHORTEST_DRIFT;
-  leading.queuedMs = Math.min(
-    GATHER_MORE_MS_MAX,
-    Math.max(2 * (tookMs - shortestMs), leading.queuedMs / 2),
-  );
-}
-
-/**
- * The 99th percentile of the time that versions were in flight over the last second, in
- * microseconds. A sync provider adapts its rate to it.
- */
-export function commitP99Us(leading: Leading, upMs: number): number {
-  const took = leading.took.filter(({ atMs }) => atMs >= upMs - 1_000).map(({ tookMs }) => tookMs);
-  took.sort((a, b) => a - b);
-  return Math.min(0xffff_ffff, Math.round((took[Math.floor(took.length * 0.99)] ?? 0) * 1_000));
 }
 
 /**

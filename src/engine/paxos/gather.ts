@@ -1,0 +1,66 @@
+/**
+ * How long the leader gathers writes for its next proposal (docs/design/paxos.md). That follows the time
+ * for which recent versions were in flight.
+ */
+import { arm } from "../base/effect-list.ts";
+import type { Leading, Turn } from "./state.ts";
+
+/**
+ * While a version is in flight, new writes wait up to this long for it to finish and are then
+ * proposed together. A version costs every member an fsync and about fifty times the CPU of one
+ * more operation in it. On a link slower than this, the window still fills.
+ */
+const GATHER_MS = 2;
+/**
+ * A version that takes longer than the shortest recent one has waited for a processor or a disk,
+ * and more versions would only add to that queue. The wait grows by twice the difference, up to this.
+ */
+const GATHER_MORE_MS_MAX = 30;
+/** With each version, the shortest time moves this far towards the newest, to follow a new route. */
+const SHORTEST_DRIFT = 0.002;
+/** A queue of this many bytes is proposed without waiting. */
+const GATHER_BYTES = 64 * 1_024;
+export const GATHER_TIMER = "gather";
+/**
+ * Number of recent versions whose time in flight is kept. It is a ring buffer, because shifting the
+ * array cost each put 1 µs.
+ */
+const TOOK_COUNT = 256;
+
+export function mustGather(turn: Turn, leading: Leading): boolean {
+  const { state, upMs } = turn;
+  const sentAtMs = leading.sentAtMs.get(leading.newest) ?? Number.NEGATIVE_INFINITY;
+  const leftMs = sentAtMs + GATHER_MS + leading.queuedMs - upMs;
+  if (leading.newest === state.last || state.queueBytes >= GATHER_BYTES || leftMs <= 0)
+    return false;
+  if (!leading.isGathering) arm(turn, GATHER_TIMER, Math.ceil(leftMs));
+  leading.isGathering = true;
+  return true;
+}
+
+export function onGatherTimer({ state }: Turn): void {
+  if (state.leading === null) return;
+  state.leading.isGathering = false;
+  state.leading.isResting = false;
+}
+
+export function recordChosen({ upMs }: Turn, leading: Leading, version: number): void {
+  const tookMs = upMs - (leading.sentAtMs.get(version) ?? upMs);
+  leading.took[version % TOOK_COUNT] = { atMs: upMs, tookMs };
+  const shortestMs = Math.min(leading.shortestMs ?? tookMs, tookMs);
+  leading.shortestMs = shortestMs + (tookMs - shortestMs) * SHORTEST_DRIFT;
+  leading.queuedMs = Math.min(
+    GATHER_MORE_MS_MAX,
+    Math.max(2 * (tookMs - shortestMs), leading.queuedMs / 2),
+  );
+}
+
+/**
+ * The 99th percentile of the time that versions were in flight over the last second, in
+ * microseconds. A sync provider adapts its rate to it.
+ */
+export function commitP99Us(leading: Leading, upMs: number): number {
+  const took = leading.took.filter(({ atMs }) => atMs >= upMs - 1_000).map(({ tookMs }) => tookMs);
+  took.sort((a, b) => a - b);
+  return Math.min(0xffff_ffff, Math.round((took[Math.floor(took.length * 0.99)] ?? 0) * 1_000));
+}
