@@ -60,3 +60,23 @@ test("INFO tells whether this host may write, and the next GO repeats that", () 
       ]);
     }
 });
+
+test.each([
+  ["beta", [], true],
+  [OTHER, [], true],
+  ["alpha", [`>${OTHER}`], true],
+  ["alpha", [">beta"], true],
+  ["alpha", [], false],
+  ["", ["beta"], false],
+  ["", [OTHER], false],
+])("a member is one host by its name and its address: %p, %p", (holder, detached, mayWrite) => {
+  const machines = [
+    ["alpha", "10.0.0.1"],
+    ["beta", OTHER],
+  ];
+  const found = { map: { exclusive: { holder, detached } }, machines } as unknown as VolumeExport;
+  const exports = new Exports({ host: { self: "beta" } } as VolumeNode, () => null, String);
+  const terms = { isStructured: false, hasContext: false };
+  for (const id of ["127.0.0.1:5000", `${OTHER}:5000`])
+    expect(exports.describe(found, terms, { id } as ClientSocket).isReadOnly).toBe(!mayWrite);
+});

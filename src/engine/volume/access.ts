@@ -70,6 +70,15 @@ export function admits(access: Access | undefined, caller: Caller): boolean {
   return access.holder === "" || heirOf(access) === caller.host;
 }
 
+/** A machine may have several names. This gives the caller the one by which the map bars or admits it. */
+export function asKnownTo(access: Access, caller: Caller, aliases: readonly string[]): Caller {
+  const all = [caller, ...aliases.map((host) => ({ id: caller.id, host }))];
+  const holds = (each: Caller): boolean => hostIn(access, each) === access.holder;
+  if (holds(caller)) return caller;
+  const barred = all.find(({ host }) => access.detached.includes(host));
+  return barred ?? all.find(holds) ?? all.find(({ host }) => host === heirOf(access)) ?? caller;
+}
+
 /** What the map must say before it writes. That is `access` itself if all is said, or it may not write. */
 export function takenBy(access: Access, caller: Caller): Access {
   const host = hostIn(access, caller);

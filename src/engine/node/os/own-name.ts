@@ -59,6 +59,32 @@ export const bindable = ({ host, port }: Endpoint): Endpoint => ({
   port,
 });
 
+/** Each of the members' hosts that is a name, followed by the addresses at which the others see it. */
+export async function aliasesOf(own: string, hosts: readonly string[]): Promise<string[][]> {
+  const names = hosts.filter((host) => isIP(host) === 0 && !isLoopback(host));
+  if (names.length === 0) return [];
+  const resolved = await Promise.all(hosts.map(addressesOf));
+  const remote = resolved.map((all) => all.filter((each) => !isLoopback(each)));
+  const sources = (await Promise.all(remote.flat().map(sourceTowards))).flat();
+  return names.map((name) => [
+    name,
+    ...(name === own ? sources : (remote[hosts.indexOf(name)] ?? [])),
+  ]);
+}
+
+/** Connecting a UDP socket sends nothing, but makes the kernel choose a source. Empty without a route. */
+async function sourceTowards(address: string): Promise<string[]> {
+  try {
+    const hostname = isIP(address) === 6 ? "::" : "0.0.0.0";
+    const socket = await Bun.udpSocket({ hostname, connect: { hostname: address, port: 1 } });
+    const source = socket.address.address;
+    socket.close();
+    return [source];
+  } catch {
+    return [];
+  }
+}
+
 async function addressesOf(host: string): Promise<string[]> {
   const found = lookup(host, { all: true }).catch(() => []);
   const all = await Promise.race([found, sleep(LOOKUP_MS, [], { ref: false })]);

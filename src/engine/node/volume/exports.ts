@@ -8,8 +8,8 @@
 import type { NodeId } from "../../base/ids.ts";
 import { Countdown } from "../../host/countdown.ts";
 import { sleep } from "../../host/host.ts";
-import { allOf, Scope, type Task, until } from "../../host/task.ts";
-import { admits, type Caller } from "../../volume/access.ts";
+import { allOf, Scope, type Task, taskOf, until } from "../../host/task.ts";
+import { admits, asKnownTo, type Caller } from "../../volume/access.ts";
 import type { Connection } from "../../volume/attach/connection.ts";
 import { lineageOf } from "../../volume/attach/lineage.ts";
 import { askExtents, snapshotDisk } from "../../volume/layers/snapshot-disk.ts";
@@ -27,6 +27,7 @@ import type { VolumeMap } from "../../wire/volume-messages.ts";
 import type { Channel } from "../link/channel.ts";
 import type { StreamHooks } from "../link/listener.ts";
 import { isLoopback } from "../os/endpoint.ts";
+import { aliasesOf } from "../os/own-name.ts";
 import type { ClientSocket, Served } from "./client-socket.ts";
 import { RELAY_ACCEPTED, Relay, relayTransport } from "./relay.ts";
 
@@ -46,6 +47,8 @@ export type VolumeExport = Export & {
   readonly mirror: NodeId | null;
   /** Its id, or 0. */
   readonly snapshot: number;
+  /** For an exclusive volume, the name and the addresses of each member's machine. */
+  readonly machines?: readonly (readonly string[])[];
 };
 /** Starts serving a client whose handshake has ended. */
 export type Opened = {
@@ -101,11 +104,20 @@ export class Exports {
       yield* until((done) => node.refresh(done));
       const { isCurrent } = node;
       const found = yield* this.lookUp(name, isCurrent);
+      if (!("refused" in found)) return yield* this.withMachines(found);
       // Without a quorum, a refusal may come from a replica that is behind or is being synchronised.
-      if (!("refused" in found) || isCurrent || wait.isOver) return found;
+      if (isCurrent || wait.isOver) return found;
       yield* sleep(node.host, REFRESH_MS, "export");
     }
     return STOPPING;
+  }
+
+  /** A client on a member has that member's name at its own node, and an IP address at the others. */
+  private *withMachines(served: VolumeExport): Task<VolumeExport> {
+    if (served.map.exclusive === undefined || served.isReadOnly) return served;
+    const { host } = this.node;
+    const hosts = host.members().map((member) => this.addressOf(member));
+    return { ...served, machines: yield* taskOf(aliasesOf(this.addressOf(host.self), hosts)) };
   }
 
   private *lookUp(name: string, isCurrent: boolean): Task<VolumeExport | Refusal> {
@@ -133,7 +145,7 @@ export class Exports {
 
   /** The map decides, so that a mere question wakes no volume and waits for no owner. */
   describe(served: VolumeExport, terms: Terms, client: ClientSocket): Export {
-    const isAdmitted = admits(served.map.exclusive, this.callerOf(client, terms));
+    const isAdmitted = admits(served.map.exclusive, this.callerOf(served, client, terms));
     return { ...served, isReadOnly: served.isReadOnly || !isAdmitted };
   }
 
@@ -152,7 +164,7 @@ export class Exports {
       return { served, serve, cancel() {} };
     }
     const gateway = node.gatewayOf(served.map);
-    const caller = this.callerOf(client, terms);
+    const caller = this.callerOf(served, client, terms);
     const connection = gateway.join(caller.id, caller.host);
     using wait = new Countdown(host, OPEN_MS);
     for (let waitMs = 1; connection.state === "joining"; waitMs = Math.min(2 * waitMs, RETRY_MS)) {
@@ -239,8 +251,11 @@ export class Exports {
     return isComplete ? null : notNow(`${unfinishedText(map.name)}; see \`cairn doctor\``);
   }
 
-  private callerOf({ id }: ClientSocket, { tag = "" }: Terms): Caller {
-    return { id: id + tag, host: this.hostOf(id, this.node.host.self) };
+  private callerOf(served: VolumeExport, { id }: ClientSocket, { tag = "" }: Terms): Caller {
+    const caller = { id: id + tag, host: this.hostOf(id, this.node.host.self) };
+    const aliases = served.machines?.find((names) => names.includes(caller.host));
+    const { exclusive } = served.map;
+    return aliases && exclusive ? asKnownTo(exclusive, caller, aliases) : caller;
   }
 
   /** A loopback address names a different host on each machine. */
