@@ -380,3 +380,78 @@ test("a node that is stopping gets a soft disconnect", () => {
   a.answer("ESHUTDOWN");
   expect([a.closed, bench.told]).toEqual(["orderly", []]);
 });
+
+/** A writer has died with an answered write, and `bench.granted` is a client that stays. */
+function outlived() {
+  const bench = new Bench();
+  const a = bench.open("a");
+  const writer = bench.granted.connection;
+  bench.write(2, 2);
+  bench.join();
+  bench.open("a");
+  a.answer();
+  writer.close(true);
+  return { bench, a };
+}
+
+test.each([
+  [2, ["flush"], null],
+  [9, [], "an unflushed write"],
+])("readers that stay or come do not keep a dead writer's writes alive: %d", (fill, sent, why) => {
+  const { bench, a } = outlived();
+  bench.join();
+  bench.open("a");
+  a.hooks.ended(GONE);
+  bench.blocks.set(2, fill);
+  const b = bench.open("b", lineage(false));
+  expect([b.answer(), b.answer()]).toEqual([["read"], sent]);
+  expect(bench.failover.failure).toEqual(why && expect.stringContaining(why));
+});
+
+test.each([
+  [true, ["write 2", "write 3"]],
+  [false, ["write 3"]],
+])("a client that writes after a dead one keeps its own write: answered %p", (isAnswered, sent) => {
+  const { bench, a } = outlived();
+  bench.write(2, 3);
+  if (isAnswered) a.answer(null, 1);
+  a.hooks.ended(GONE);
+  expect(bench.open("b", lineage(false)).answer()).toEqual(sent);
+});
+
+test.each([
+  [2, ["write 2", "write 3"]],
+  [9, []],
+])("beside a busy writer, a dead one's write is sent again only over itself: %d", (fill, sent) => {
+  const bench = new Bench();
+  const a = bench.open("a");
+  const dying = bench.granted.connection;
+  bench.flush();
+  bench.write(2, 2);
+  bench.join();
+  bench.open("a");
+  bench.write(3, 3);
+  a.answer(null, 1);
+  dying.close(true);
+  // Only the flush from before the writes succeeds.
+  a.answer("ENOSPC", 1);
+  a.answer();
+  a.hooks.ended(GONE);
+  bench.blocks.set(2, fill).delete(3);
+  const b = bench.open("b", lineage(false));
+  expect([b.answer(), b.answer()]).toEqual([["read"], sent]);
+});
+
+test("a further client may write once the volume is free, but not beside a detached writer", () => {
+  const isReadOnlyBeside = (hasWritten: boolean): boolean => {
+    const bench = new Bench();
+    const a = bench.open("a", { isReadOnly: true });
+    if (hasWritten) bench.write(1, 1);
+    a.answer("EPERM");
+    bench.join();
+    bench.open("a");
+    if (a.closed !== null) bench.open("b");
+    return bench.granted.isReadOnly;
+  };
+  expect([isReadOnlyBeside(false), isReadOnlyBeside(true)]).toEqual([false, true]);
+});

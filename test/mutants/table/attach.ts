@@ -12,6 +12,7 @@ const decided = byTestIn("volume/attach-failover");
 const watched = byTestIn("volume/attach-watchdog");
 const simulated = byTestIn("sim/volume-clients");
 const connected = byTestIn("volume/attach-sockets");
+const described = byTestIn("volume/nbd-info");
 const seeded = (name: string, edit: Edit): Mutant => ({
   name: `attach.${name}`,
   area: "attach",
@@ -62,13 +63,42 @@ export const attachMutants: readonly Mutant[] = [
     "false",
   ]),
   decided("size-stays", "gets the present size", [
-    "sizeBytes > (this.link?.sizeBytes ?? 0)",
+    "(offer?.sizeBytes ?? 0) > (this.link?.sizeBytes ?? 0)",
     "false",
   ]),
   decided("reader-keeps-hold", "a reader that leaves last", [
-    "this.hadWriter && this.orphans !== null",
+    "this.hadWriter && this.isDeserted",
     "false",
   ]),
+  decided("reader-keeps-dead-write", "readers that stay", [
+    "if («connection.hasWritten») {",
+    "this.isDeserted",
+  ]),
+  decided("new-reader-keeps-dead-write", "readers that stay", [
+    "if («this.isDeserted») this.orphans",
+    "true",
+  ]),
+  decided("live-write-orphaned", "keeps its own write", [
+    "this.requests.writes().filter(isReplay).every(isOrphan)",
+    "true",
+  ]),
+  decided("overwritten-orphan-sought", "keeps its own write", [
+    "[this.samples, «this.orphans»]",
+    "null",
+  ]),
+  decided("live-write-sought", "beside a busy writer", ["writes.filter(isOrphan)", "writes"]),
+  decided("earlier-flush-ends-orphans", "beside a busy writer", [
+    "!requests.writes().some(isOrphan)",
+    "true",
+  ]),
+  decided("read-only-stays", "once the volume is free", ["«isFreed» && !hasWriter", "false"]),
+  decided("detached-writer-returns", "once the volume is free", [
+    "isFreed && «!hasWriter»",
+    "true",
+  ]),
+  described("alias-not-detached", "a member is one host", ["«barred» ?? all", "undefined"]),
+  described("alias-does-not-hold", "a member is one host", ["all.find(holds)", "undefined"]),
+  described("alias-is-no-heir", "a member is one host", ["host === heirOf(access)", "false"]),
   decided("slow-node-dialled-again", "behind one address", [
     "(shown ?? node) === this.last.server",
     "false",

@@ -16,6 +16,7 @@ import {
   Finder,
   type FinderHooks,
   type Link,
+  type Offer,
   type Sendable,
 } from "./finder.ts";
 import { hasLost, isSameVolume } from "./lineage.ts";
@@ -34,8 +35,10 @@ export type FailoverPorts = Dialer & {
   tell(event: "resumed" | "moves" | "failed", text: string): void;
 };
 
-export type Granted = Pick<Link, "sizeBytes" | "isReadOnly"> & { readonly connection: Connection };
+export type Granted = Offer & { readonly connection: Connection };
 type Joining = (outcome: Granted | Refusal) => void;
+
+const isOrphan = ({ connection }: Request): boolean => connection?.state === "ended";
 
 export class Failover implements ConnectionHooks, FinderHooks {
   readonly requests: Requests;
@@ -48,15 +51,17 @@ export class Failover implements ConnectionHooks, FinderHooks {
   private readonly samples = new Samples();
   /** Requests that have got EIO from one connection. The next one decides. */
   private readonly doubted = new WeakSet<Request>();
-  /** Samples of the unflushed writes that the last client has left behind. Null before it leaves. */
+  /** Samples of the unflushed writes that clients have left behind. Null once they are flushed. */
   private orphans: Samples | null = null;
+  /** Whether the last client has left. */
+  private isDeserted = false;
   private link: Link | null = null;
-  /** The connection that asks for the volume's size for a further client. */
+  /** The connection that asks what a further client may be offered. */
   private probe: Link | null = null;
   /** Whether the link has proved the volume and has taken the kept writes. */
   private isResumed = false;
   /** What the newest client was offered, while there are clients. */
-  private offer: Pick<Link, "sizeBytes" | "isReadOnly"> | null = null;
+  private offer: Offer | null = null;
   private identity: string | undefined;
   /** How far its flushes have reached in the volume's own stamps. */
   private flushed: Stamp | null = null;
@@ -99,7 +104,7 @@ export class Failover implements ConnectionHooks, FinderHooks {
     this.clockMs += elapsedMs;
     const isAsking = this.unansweredCount > 0 || this.probe !== null;
     this.silentMs = isAsking ? this.silentMs + elapsedMs : 0;
-    const isSettled = this.orphans !== null && requests.open.size + requests.heldBytes === 0;
+    const isSettled = this.isDeserted && requests.open.size + requests.heldBytes === 0;
     if (isSettled || (this.failure !== null && this.connections.size === 0)) this.reset();
     if (this.failure !== null) this.refuse({ refused: this.failure, isTemporary: false });
     if (this.isResumed && this.joining.size > 0) this.measure();
@@ -118,7 +123,8 @@ export class Failover implements ConnectionHooks, FinderHooks {
     else if (operation.kind === "extents")
       operation.done([{ kind: DATA, count: operation.range.count }]);
     else {
-      if (operation.kind === "write") this.samples.forget(operation.write);
+      if (operation.kind === "write")
+        for (const samples of [this.samples, this.orphans]) samples?.forget(operation.write);
       const request = this.requests.add(connection, operation, this.clockMs);
       if (this.isResumed) this.send(request);
     }
@@ -145,9 +151,11 @@ export class Failover implements ConnectionHooks, FinderHooks {
     const { requests } = this;
     connection.state = "ended";
     this.connections.delete(connection);
-    if (this.connections.size === 0) {
-      this.orphans = new Samples();
-      this.orphans.take(requests.writes(), Number.POSITIVE_INFINITY);
+    this.isDeserted = this.connections.size === 0;
+    if (connection.hasWritten) {
+      const writes = requests.writes();
+      this.orphans ??= new Samples();
+      this.orphans.take(writes, Number.POSITIVE_INFINITY, writes.filter(isOrphan));
     }
     const abandoned = this.openWrites().filter(
       (each) => each.connection === connection && !isReplay(each),
@@ -157,7 +165,7 @@ export class Failover implements ConnectionHooks, FinderHooks {
       this.drop("a client has left writes unanswered");
     const isWriter = connection.hasWritten || connection.hasFlushed;
     this.hadWriter ||= isWriter;
-    if (isWriter || (this.hadWriter && this.orphans !== null))
+    if (isWriter || (this.hadWriter && this.isDeserted))
       this.submit(null, { kind: "flush", done() {} });
   }
 
@@ -193,13 +201,17 @@ export class Failover implements ConnectionHooks, FinderHooks {
     for (const done of [...this.joining]) if (this.joining.delete(done)) done(refusal);
   }
 
-  /** A link keeps the size with which it opened, so a volume that has grown needs a new one. */
+  /** A link keeps the size and the access with which it opened, so better ones need a new link. */
   private measure(): void {
     if (this.probe !== null || this.isParting()) return;
     const joining = [...this.joining];
-    this.probe = this.finder.measure((sizeBytes) => {
+    this.probe = this.finder.measure((offer) => {
       this.probe = null;
-      if (sizeBytes > (this.link?.sizeBytes ?? 0)) this.drop("the volume has grown");
+      const hasWriter = this.connections.values().some(({ hasWritten }) => hasWritten);
+      const isFreed = this.link?.isReadOnly === true && offer?.isReadOnly === false;
+      if ((offer?.sizeBytes ?? 0) > (this.link?.sizeBytes ?? 0)) this.drop("the volume has grown");
+      // A writer that was detached has a stale cache, and a further client must not let it back in.
+      else if (isFreed && !hasWriter) this.drop("this host may write now");
       else this.admit(joining);
     });
   }
@@ -208,7 +220,7 @@ export class Failover implements ConnectionHooks, FinderHooks {
   private isParting(): boolean {
     const { open, heldBytes } = this.requests;
     // Writes that stay after their flush has failed pass to the next client, which may make room.
-    return this.orphans !== null && (open.size > 0 || heldBytes === 0);
+    return this.isDeserted && (open.size > 0 || heldBytes === 0);
   }
 
   private admit(joining: readonly Joining[]): void {
@@ -216,7 +228,8 @@ export class Failover implements ConnectionHooks, FinderHooks {
     const offer = { sizeBytes: this.link.sizeBytes, isReadOnly: this.link.isReadOnly };
     for (const done of joining) {
       if (!this.joining.delete(done)) continue;
-      [this.offer, this.orphans] = [offer, null];
+      if (this.isDeserted) this.orphans = null;
+      [this.offer, this.isDeserted] = [offer, false];
       const connection = new Connection(this, 0, "", "");
       connection.state = "open";
       this.connections.add(connection);
@@ -240,7 +253,9 @@ export class Failover implements ConnectionHooks, FinderHooks {
     }
     // Another writer may have followed a client that has left, unless this attachment holds the volume.
     const orphans = lineage?.isHolder === true ? null : this.orphans;
-    if (orphans !== null) this.forgetAnswered();
+    // The kept writes of a client that stays may lie below the orphans, so then all are sent again.
+    if (orphans !== null && this.requests.writes().filter(isReplay).every(isOrphan))
+      this.forgetAnswered();
     const compare = ({ block, matches }: Sample, what: string): void => {
       const [range, target] = [{ first: block, count: 1 }, new Uint8Array(BLOCK_BYTES)];
       const read = { kind: "read", range, target, at: 0, done() {} } as const;
@@ -317,6 +332,7 @@ export class Failover implements ConnectionHooks, FinderHooks {
     }
     const isCovered = operation.kind === "write" && id < this.flushedId;
     requests.end(request, isCovered ? null : { epoch: 1, seq: id });
+    if (operation.kind === "flush" && !requests.writes().some(isOrphan)) this.orphans = null;
     if (operation.kind === "write" && !wasAnswered) operation.write.done(null);
     else if (operation.kind === "read" || operation.kind === "flush") operation.done(null);
     this.relieve();
@@ -409,7 +425,7 @@ export class Failover implements ConnectionHooks, FinderHooks {
     this.unlink(true);
     this.finder.stop();
     this.samples.clear();
-    this.hadWriter = false;
+    [this.hadWriter, this.isDeserted] = [false, false];
     [this.offer, this.failure, this.flushed, this.orphans] = [null, null, null, null];
   }
 }

@@ -30,6 +30,8 @@ export type Link = {
   close(isOrderly: boolean): void;
 };
 
+export type Offer = Pick<Link, "sizeBytes" | "isReadOnly">;
+
 /** `isMisconfigured`: it will not pass by itself, but is no reason to fail a volume that is open. */
 export type LinkEnd = Refusal & { readonly isMisconfigured?: boolean };
 export type LinkHooks = {
@@ -93,16 +95,16 @@ export class Finder {
     this.dial(node);
   }
 
-  /** Asks for the volume's size beside the last link, whose generation it shares. A failure gives 0. */
-  measure(done: (sizeBytes: number) => void): Link {
+  /** Opens the volume once more beside the last link, whose generation it shares. A failure gives null. */
+  measure(done: (offer: Offer | null) => void): Link {
     const { node, generation } = this.last;
     const link = this.dialer.dial(node, generation, {
       objection: (fingerprint) => this.dialer.roster.objection(node, fingerprint),
       opened() {
         link.close(true);
-        done(link.sizeBytes);
+        done(link);
       },
-      ended: () => done(0),
+      ended: () => done(null),
     });
     return link;
   }

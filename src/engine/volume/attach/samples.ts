@@ -32,10 +32,10 @@ export class Samples {
   }
 
   /** `writes` are all that are open or kept. The flush with this id has covered the kept ones before it. */
-  take(writes: readonly Request<WriteOperation>[], flushId: number): void {
+  take(writes: readonly Request<WriteOperation>[], flushId: number, among = writes): void {
     const isSettled = ({ id, operation }: Request<WriteOperation>): boolean =>
       id < flushId && operation.stamp !== null;
-    const covered = writes.filter((each) => isSettled(each) && each.operation.write.kind === DATA);
+    const covered = among.filter((each) => isSettled(each) && each.operation.write.kind === DATA);
     for (const { id, operation } of covered.slice(-TRIED_COUNT_MAX)) {
       const { first: block, count, keepHead, keepTail, body } = operation.write;
       const range = { first: block, count: 1 };
