@@ -77,7 +77,9 @@ const databases = new Map(Object.keys(COMMANDS).map((name) => [name, new Databas
 async function mustCommit(when: string): Promise<void> {
   const longest = [...databases].map(async ([name, database]) => {
     await database.advance().catch((cause: unknown) => {
-      throw new Error(`${name} does not commit ${when}`, { cause });
+      // Errors of the clean-up would hide this one.
+      say(`${name} does not commit ${when}: ${cause}`);
+      throw cause;
     });
     const ms = Math.round(database.longestCommitMs);
     database.longestCommitMs = 0;
