@@ -29,6 +29,7 @@ export class Watchdog {
   private oldestId: number | undefined;
   private stalledMs = 0;
   private busyMs = 0;
+  private isShuttingDown = false;
   private unmounting: Promise<unknown> | null = null;
 
   constructor(machine: Machine) {
@@ -42,7 +43,9 @@ export class Watchdog {
     this.stalledMs = isWaiting ? this.stalledMs + WATCH_MS : 0;
     this.oldestId = oldestId;
     const isStalled = this.stalledMs >= STALLED_MS;
-    if (!(isStalled || awaitsUnmount) || !(await this.machine.isShuttingDown())) return;
+    if (!isStalled && !awaitsUnmount) return;
+    this.isShuttingDown ||= await this.machine.isShuttingDown();
+    if (!this.isShuttingDown) return;
     if (isStalled) throw lost("the machine is shutting down, and no node serves the volume");
     this.busyMs += WATCH_MS;
     if (this.busyMs >= BUSY_MS)
