@@ -8,6 +8,7 @@ import { givenRoster, nodesOption } from "../../src/engine/client/attach/nodes.t
 import { SocketServer } from "../../src/engine/client/attach/socket-server.ts";
 import { NbdLink } from "../../src/engine/client/nbd-link.ts";
 import { until } from "../../src/engine/host/task.ts";
+import { ClientSocket } from "../../src/engine/node/volume/client-socket.ts";
 import { Failover } from "../../src/engine/volume/attach/failover.ts";
 import type { LinkEnd } from "../../src/engine/volume/attach/finder.ts";
 import { type Report, Roster } from "../../src/engine/volume/attach/roster.ts";
@@ -15,7 +16,7 @@ import { Bodies } from "../../src/engine/volume/bodies.ts";
 import { VOLUME_LIMITS } from "../../src/engine/volume/host.ts";
 import { ClientSession } from "../../src/engine/volume/nbd/client.ts";
 import { type Export, Handshake, type Refusal } from "../../src/engine/volume/nbd/handshake.ts";
-import { COMMAND } from "../../src/engine/volume/nbd/protocol.ts";
+import { COMMAND, REQUEST_BYTES, REQUEST_MAGIC } from "../../src/engine/volume/nbd/protocol.ts";
 import { eventually } from "../cluster/eventually.ts";
 
 /** A node that is stopping. `end` says how its first connection has ended. */
@@ -128,4 +129,24 @@ test("a client's death is noticed while its socket is full", async () => {
   await Promise.race([write(new Uint8Array(4 << 20)), Bun.sleep(100)]);
   socket.destroy();
   expect(await eventually(heldBytes, (bytes) => bytes === 0)).toBe(0);
+});
+
+test("after a close, open requests get a short time only if the client has sent DISC", async () => {
+  for (const type of [COMMAND.flush, COMMAND.disconnect]) {
+    const client = new ClientSocket({});
+    let isServed = true;
+    client.served.close = () => {
+      isServed = false;
+    };
+    const request = Buffer.alloc(REQUEST_BYTES);
+    request.writeUInt32BE(REQUEST_MAGIC);
+    request.writeUInt16BE(type, 6);
+    client.onData(request);
+    client.onClose(1);
+    expect(isServed).toBe(type === COMMAND.disconnect);
+    await eventually(
+      () => isServed,
+      (is) => !is,
+    );
+  }
 });

@@ -23,6 +23,10 @@ const ROSTER = "volume/attach/roster";
 const FAILOVER = "volume/attach/failover";
 
 export const attachMutants: readonly Mutant[] = [
+  byTestIn("volume/attach-sockets")("disc-drops-writes", "has sent DISC", [
+    "«graceMs > 0» && isDisconnect",
+    "false",
+  ]),
   seeded("kept-writes-forgotten", [FAILOVER, "requests.reopenAll();", ";"]),
   seeded("other-cluster-used", [ROSTER, "if («this.isForeign(fingerprint)») return", "false"]),
   seeded("other-program-used", ["this.reports.values().some(isOld)", "true"]),

@@ -16,6 +16,8 @@ import { DATA_BLOCKS_MAX } from "../../wire/volume-messages.ts";
 const CLIENTS_MAX = 64;
 const WATCH_MS = 50;
 const OWNER_ONLY = 0o177;
+/** NBD demands that the requests before DISC are finished. Much later, they could replace another writer's. */
+const DISC_GRACE_MS = 2_000;
 
 const host: SessionOptions["host"] = {
   timer(ms, _name, work) {
@@ -70,7 +72,7 @@ export class SocketServer {
       close: ({ data }) => {
         clearInterval(this.clients.get(data));
         this.clients.delete(data);
-        data.onClose();
+        data.onClose(DISC_GRACE_MS);
       },
       error: (_, error) => {
         throw error; // ours: a connection's own errors close it

@@ -113,10 +113,13 @@ export class ClientSocket implements Transport {
     else if (this.queue.length === 0) this.socket.end();
   }
 
-  onClose(): void {
+  /** If the client has sent DISC, its open requests get `graceMs` to finish. */
+  onClose(graceMs = 0): void {
     this.isClosing = true;
     clearTimeout(this.linger);
     this.queue.length = 0;
-    this.served.close();
+    if (graceMs > 0 && isDisconnect(this.tail.subarray(-REQUEST_BYTES)))
+      setTimeout(() => this.served.close(), graceMs).unref();
+    else this.served.close();
   }
 }
