@@ -29,6 +29,7 @@ import { slowDataMutants } from "./table/slow-data.ts";
 import { snapshotMutants } from "./table/snapshot.ts";
 import { storeMutants } from "./table/store.ts";
 import { syncMutants } from "./table/sync.ts";
+import { unusedLogMutants } from "./table/unused-log.ts";
 import { volumeMutants } from "./table/volume.ts";
 import { volumeSyncMutants } from "./table/volume-syncs.ts";
 import { wallMutants } from "./table/walls.ts";
@@ -59,6 +60,7 @@ export const mutants: readonly Mutant[] = [
   ...guardMutants,
   ...healthMutants,
   ...drainMutants,
+  ...unusedLogMutants,
   ...rehearseMutants,
   ...relayMutants,
   ...nodeMutants,

@@ -1,7 +1,7 @@
-/** The merge's `separate` layout on a real cluster: steps that are frozen, killed, idle or orphaned. */
+/** The merge's processes on a real cluster: frozen, killed, idle, orphaned, or not needed at all. */
 
 import { expect, test } from "bun:test";
-import { existsSync, readFileSync } from "node:fs";
+import { copyFileSync, existsSync, readFileSync } from "node:fs";
 import { eventually } from "../cluster/eventually.ts";
 import { processesOf, type ReadyNode, UpBench } from "./up-bench.ts";
 
@@ -28,6 +28,12 @@ const only = (node: ReadyNode, ...steps: string[]) =>
     (found) => Object.keys(found).sort().join() === steps.sort().join(),
     WAIT_MS,
   );
+
+/** Waits until the loop has run and ended. */
+async function rests(node: ReadyNode): Promise<void> {
+  await eventually(() => existsSync(`${node.dir}/merge/currentsize`), Boolean, WAIT_MS);
+  await only(node);
+}
 
 async function signs({ log }: ReadyNode, entry: string): Promise<number> {
   const url = `${log}/add?wait=signed&timeoutMs=20000`;
@@ -72,5 +78,38 @@ test("the option overrides the setting, and a frozen step does not hold up the l
   process.kill(running["fetch.a"] as number, "SIGSTOP");
   loop.kill("SIGTERM");
   expect(await loop.exited).toBe(143);
+  expect(processes(a)).toEqual({});
+}, 120_000);
+
+test.each(["1", "3"])(
+  "an unused log on %s nodes has no process until its first add",
+  async (count) => {
+    await using bench = await UpBench.open();
+    const { ready } = await bench.up("--nodes", count);
+    const [a] = ready.nodes as [ReadyNode];
+    await rests(a);
+    for (const command of ["status", "doctor"])
+      await eventually(
+        () => bench.run(command, "--cluster", bench.data),
+        ({ status }) => status === 0,
+        WAIT_MS,
+      );
+    expect(processes(a)).toEqual({});
+    expect(await signs(ready.nodes.at(-1)!, "first")).toBe(200);
+    expect(processes(a)["run"]).toBeNumber();
+  },
+  120_000,
+);
+
+test("the promoted primary of an unused log rests too, and signs the first entry", async () => {
+  await using bench = await UpBench.open();
+  const { ready } = await bench.up();
+  const [a, b, c] = ready.nodes as [ReadyNode, ReadyNode, ReadyNode];
+  await rests(a);
+  copyFileSync(`${a.dir}/log.key`, `${b.dir}/log.key`);
+  const promoted = await bench.run("log", "promote", "b", "--yes", "--cluster", bench.data);
+  expect(promoted).toMatchObject({ status: 0 });
+  await rests(b);
+  expect(await signs(c, "first")).toBe(200);
   expect(processes(a)).toEqual({});
 }, 120_000);

@@ -39,6 +39,9 @@ test.skipIf(!isLinux)(
     cluster.launch("a", ["env", `BUN_JSC_largeHeapSize=${own.BUN_JSC_largeHeapSize}`, ...COMPILED]);
     cluster.runsMerge = false;
     await cluster.serves("a");
+    // Only a log that is used keeps its merge.
+    const add = () => fetch(`${cluster.node("a").log}/add`, { method: "POST", body: "entry" });
+    await eventually(add, ({ ok }) => ok);
     const { pid } = cluster.process("a");
     const childOf = (): number =>
       Number.parseInt(readFileSync(`/proc/${pid}/task/${pid}/children`, "utf8"), 10);

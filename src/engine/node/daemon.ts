@@ -20,6 +20,7 @@ import { handOverDuties, stepAside } from "../operations/drain.ts";
 import { Finalizer, FOLLOW_FORMATS_MS } from "../operations/finalize.ts";
 import { Callers } from "../operations/join/callers.ts";
 import type { WaitReport } from "../operations/join/wait-report.ts";
+import { USE_LOOK_MS } from "../operations/log/use-watch.ts";
 import { entriesRefusal } from "../operations/members/settings.ts";
 import { missingOf, step } from "../operations/missing.ts";
 import type { NodeParts } from "../operations/ports.ts";
@@ -454,6 +455,7 @@ class NodeDaemon implements Daemon, AdminParts {
     chores.repeat(END_RESERVATION_MS, "reservation not ended", () =>
       promised(reservations.endOwn()),
     );
+    chores.repeat(USE_LOOK_MS, "log not polled", async () => log.adjustLoop({ mayRest: true }));
     this.closers.push(() => chores.close());
   }
 

@@ -28,17 +28,19 @@ export type MergeChild = {
 };
 type Child = Bun.Subprocess<"pipe", "ignore", "pipe">;
 
-export function startMergeChild(dir: string, events: EventLog): MergeChild {
+/** `after` is the end of the previous loop, which this one waits for. */
+export function startMergeChild(dir: string, events: EventLog, after: Promise<void>): MergeChild {
   const stop = Promise.withResolvers<void>();
   let stopping = false;
   let current: Child | null = null;
-  const running = keepRunning(dir, events, {
+  const hooks: Stop = {
     promise: stop.promise,
     isSet: () => stopping,
     started: (child) => {
       current = child;
     },
-  });
+  };
+  const running = after.then(() => keepRunning(dir, events, hooks));
   return {
     ready: (storage) => {
       if (!stopping && current !== null) void tellChild(current, `ready ${storage}`);

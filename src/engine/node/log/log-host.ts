@@ -16,6 +16,7 @@ import type { MergeConfig } from "../../log/merge/config.ts";
 import { isUnreadable } from "../../log/merge/repair/findings.ts";
 import { type CarePorts, LogCare } from "../../operations/log/care.ts";
 import { roundOf, stepKey } from "../../operations/log/merge-loop.ts";
+import { UseWatch } from "../../operations/log/use-watch.ts";
 import { isDamage } from "../../store/lmdb/audit.ts";
 import { refused } from "../../wire/messages.ts";
 import type { NodeConfig } from "../config/config.ts";
@@ -23,6 +24,7 @@ import type { DamageRegistry } from "../damage.ts";
 import { CORE_TURN_MS, type Driver, describeFailure, openDriver } from "../driver.ts";
 import type { EventLog } from "../events/event-log.ts";
 import type { Marks } from "../events/marks.ts";
+import { MemberCalls } from "../host/member-calls.ts";
 import { MemberLinks } from "../link/member-links.ts";
 import { type Lock, lockFile } from "../os/lock.ts";
 import { random } from "../os/random.ts";
@@ -58,6 +60,8 @@ export class LogHost {
   elsewhere: readonly NodeId[] = [];
   private readonly options: LogHostOptions;
   private readonly links: MemberLinks;
+  private readonly calls: MemberCalls;
+  private readonly use: UseWatch;
   private readonly stop = new AbortController();
   private core: Driver<DaemonRequest, DaemonAnswer> | null = null;
   private loop: MergeChild | null = null;
@@ -78,6 +82,8 @@ export class LogHost {
     this.options = options;
     this.links = new MemberLinks(node, marks.linkLost);
     this.connect = this.links.connect;
+    this.calls = new MemberCalls(node);
+    this.use = new UseWatch(this.calls, () => this.status());
     this.care = new LogCare(this.carePorts());
     this.schedule = scheduleOn(disk, "log", node.scrubPeriodsMs.log, halt);
     try {
@@ -122,7 +128,11 @@ export class LogHost {
 
   private async answer(from: NodeId, body: DaemonRequest): Promise<DaemonAnswer> {
     const { core, care } = this;
-    if (body.kind === "storage.ready") this.loop?.ready(from);
+    if (body.kind === "storage.ready") {
+      this.use.isUsed = true;
+      this.adjustLoop();
+      this.loop?.ready(from);
+    }
     const refusal = care.refusalOf(from, body);
     if (refusal !== null) return refusal;
     if (core === null) return refused("NOT_READY", this.whyStopped(), { retry: true });
@@ -164,22 +174,30 @@ export class LogHost {
     void this.core?.request(CLIENT, { kind: "space", low }).catch(() => {});
   }
 
-  /** From now on, the merge loop runs whenever this node is the primary. */
+  /** From now on, the merge loop runs whenever this node is the primary and needs it. */
   startLoop(): void {
-    const { node, events } = this.options;
     this.isLoopWanted = true;
-    if (this.isStopped || this.loop !== null || node.merge.self !== node.merge.primary) return;
+    this.adjustLoop();
+  }
+
+  /** Starts the primary's loop. With `mayRest`, an unused log does without it. */
+  adjustLoop({ mayRest = false } = {}): void {
+    const { node, events } = this.options;
+    if (!this.isLoopWanted || this.isStopped || node.merge.self !== node.merge.primary) return;
+    const hasOutsiders = node.witnessPolicy !== null || node.publish.targets.length > 0;
+    if (mayRest && !this.use.needsLoop(node.merge, hasOutsiders)) return void this.endLoop();
+    if (this.loop !== null) return;
     this.loopRoles = this.roles();
-    this.loop = startMergeChild(node.dir, events);
+    this.loop = startMergeChild(node.dir, events, this.loopEnded);
   }
 
   /** Members, keys or roles have changed. The loop reads the config at startup, so it is restarted. */
   cutLinks(changed: readonly NodeId[]): void {
     this.links.cut(changed);
-    const areRolesNew = this.loopRoles !== this.roles();
-    // A concurrent change starts no second loop: the restarted one reads those keys too.
-    if ((changed.length > 0 || areRolesNew) && this.loop !== null)
-      void this.endLoop().then(() => this.isLoopWanted && this.startLoop());
+    this.calls.cut(changed);
+    if (changed.length === 0 && this.loopRoles === this.roles()) return;
+    void this.endLoop();
+    this.adjustLoop();
   }
 
   /** The loop must end while the peer port still answers it. */
@@ -209,7 +227,7 @@ export class LogHost {
     this.isStopped = false;
     this.core ??= this.openCore();
     if (this.isSpaceLow) this.setSpaceLow(true);
-    if (this.isLoopWanted) this.startLoop();
+    this.adjustLoop();
   }
 
   /** Keeps away merge steps that were started by hand. */
@@ -240,6 +258,7 @@ export class LogHost {
     this.stop.abort();
     this.care.stop();
     await this.roundEnded;
+    this.calls.close();
     this.links.close();
     await this.suspend();
     const { node, damage } = this.options;
@@ -252,9 +271,8 @@ export class LogHost {
   }
 
   private endLoop(): Promise<void> {
-    const { loop, loopEnded } = this;
+    if (this.loop !== null) this.loopEnded = this.loop.close();
     this.loop = null;
-    if (loop !== null) this.loopEnded = Promise.all([loopEnded, loop.close()]).then(() => {});
     return this.loopEnded;
   }
 

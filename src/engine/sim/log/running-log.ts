@@ -26,6 +26,7 @@ import {
   type TermPorts,
   TermWatch,
 } from "../../operations/log/term-watch.ts";
+import { UseWatch } from "../../operations/log/use-watch.ts";
 import type { AdminPorts } from "../../operations/ports.ts";
 import { attempt } from "../../operations/tasks.ts";
 import { adminNodeOf } from "../operations/admin-transport.ts";
@@ -47,6 +48,7 @@ export class RunningLog {
   private readonly chores: () => Chores;
   private readonly probe: MemberProbe;
   private readonly zones: OtherZones;
+  private readonly use: UseWatch;
   private loop: { epoch: number; roster: Roster | undefined; schedule: MergeLoop } | null = null;
   private isLookPlanned = false;
 
@@ -64,6 +66,7 @@ export class RunningLog {
       probe: this.probe,
       status: () => this.cluster.statusOf(node.self),
     });
+    this.use = new UseWatch({ call: node.callLog }, () => this.cluster.statusOf(node.self));
     if (isRebuilding(node.world.diskOf(node.self))) this.care.closedBy("its rebuild is unfinished");
     this.care.start("on-demand");
   }
@@ -77,19 +80,22 @@ export class RunningLog {
 
   /** A storage node has told this node that it has new entries. */
   hint(storage: NodeId): void {
+    this.use.isUsed = true;
     if (this.loop !== null) this.node.timer(0, "hint", () => this.loop?.schedule.hint(storage));
   }
 
   /** Starts or stops the merge loop and the wait for other zones, as the chores and the role require. */
   adjust(): void {
-    const { node, cluster, care } = this;
+    const { node, cluster, care, config } = this;
     const isAll = this.chores() === "all";
     const mayMerge = isAll && !care.isClosed && !cluster.stoppedLogs.has(node.self);
     const isOutdated =
       this.loop?.epoch !== cluster.epochOf(node.self) ||
       this.loop.roster !== cluster.rosters.get(node.self);
-    if (!mayMerge || isOutdated) this.endLoop();
-    if (mayMerge && this.loop === null && this.config.primary === node.self) this.startLoop();
+    const isPrimary = mayMerge && config.primary === node.self;
+    const isNeeded = isPrimary && this.use.needsLoop(config, config.witnessPolicy !== undefined);
+    if (!isNeeded || isOutdated) this.endLoop();
+    if (isNeeded && this.loop === null) this.startLoop();
     if (isAll) this.zones.look(node.replica.map());
     cluster.elsewhere.set(node.self, isAll ? this.zones.answering : []);
     this.tellSigner(isAll ? this.zones.awaitedBySigner() : []);

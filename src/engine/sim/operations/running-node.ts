@@ -28,14 +28,14 @@ import { S3Admin } from "../../s3/admin/routes.ts";
 import type { S3Node } from "../../s3/chunks/node.ts";
 import type { VolumeNode } from "../../volume/node.ts";
 import { listVolumes } from "../../volume/operator.ts";
-import type { Answer, Request } from "../../wire/messages.ts";
+import { type Answer, type Request, refused } from "../../wire/messages.ts";
 import type { MergeCluster } from "../log/world.ts";
 import type { PaxosCluster } from "../paxos/world.ts";
 import type { S3Cluster } from "../s3/cluster.ts";
 import type { SimulatedNode } from "../s3/node.ts";
 import type { VolumeCluster } from "../volume/cluster.ts";
 import { meanDelayMs } from "../world/cpu-share.ts";
-import { DAEMON } from "../world/process.ts";
+import { DAEMON, LOG } from "../world/process.ts";
 import { Machine } from "./machine.ts";
 import { RunningDisks } from "./running-disks.ts";
 
@@ -182,6 +182,16 @@ export class RunningNode extends Machine implements NodeParts {
       const call = this.world.request(this.self, request, DAEMON, CLIENT, patienceMs);
       call.onAnswer = done;
     });
+
+  /** Asks a member's log. The request crosses no link, but is answered only if a probe would be. */
+  readonly callLog = (to: NodeId, request: Request): Future<Answer> => {
+    const answer = new Future<Answer>();
+    const silence = refused("UNAVAILABLE", `${to} did not answer`);
+    if (this.reachOf(to) !== "answers") return answer.resolve(silence);
+    this.world.request(to, request, LOG, this.self).onAnswer = (body) => answer.resolve(body);
+    this.timer(PROBE_MS, "call", () => answer.resolve(silence));
+    return answer;
+  };
 
   readonly inS3 = <T>(work: (table: S3Node) => Task<T>): Task<T> =>
     this.awaited<T>("S3", (done) =>

@@ -1,0 +1,60 @@
+/**
+ * Decides whether a primary needs its merge loop, which an unused log does not (docs/design/log.md).
+ * Until the first entry, it polls the storage nodes and the frontends in the loop's place.
+ */
+import type { NodeId } from "../../base/ids.ts";
+import type { Host } from "../../host/host.ts";
+import type { Future } from "../../host/task.ts";
+import type { LogStatus } from "../../log/api/status.ts";
+import type { MergeConfig } from "../../log/merge/config.ts";
+import { decodeSummary, PIECE } from "../../log/merge/copy/pieces.ts";
+import { scope } from "../../log/merge/copy/sender.ts";
+import type { Answer, Request } from "../../wire/messages.ts";
+
+export const USE_LOOK_MS = 1_000;
+
+export class UseWatch {
+  /** Whether any node is known to have had an entry. The driver sets it on a hint. */
+  isUsed = false;
+  private readonly members: Pick<Host, "call">;
+  /** Null while the log cannot be read. */
+  private readonly status: () => LogStatus | null;
+  /** By member and request: the newest poll, and whether the one before it showed work. */
+  private readonly polls = new Map<string, { answer: Future<Answer>; hasWork: boolean }>();
+
+  constructor(members: Pick<Host, "call">, status: () => LogStatus | null) {
+    this.members = members;
+    this.status = status;
+  }
+
+  /** Polls again, and decides by the earlier answers. Outsiders are witnesses and static copies. */
+  needsLoop(config: MergeConfig, hasOutsiders: boolean): boolean {
+    if (this.isUsed || hasOutsiders) return true;
+    const status = this.status();
+    this.isUsed = status !== null && status.orderSize > 0;
+    // The loop opens the gate and writes its files first, so that the status is that of any idle log.
+    if (status?.merge?.gate?.open !== true || status.needsWitnesses) return true;
+    if (status.merge.currentSize !== 0 || status.merge.signedSize !== 0) return true;
+    const list: Request = { kind: "storage.list", ...scope(config), fromSeq: 0, limit: 0 };
+    const summary = { what: PIECE.summary, level: 0, from: 0, to: 0 };
+    const read: Request = { kind: "copy.read", ...scope(config), ...summary };
+    const entries = config.storages.map((id) => this.poll(id, list));
+    const heads = config.frontends.map((id) => this.poll(id, read));
+    return entries.includes(true) || heads.includes(true);
+  }
+
+  private poll(member: NodeId, request: Request): boolean {
+    const key = `${member} ${request.kind}`;
+    const last = this.polls.get(key);
+    if (last?.answer.isDone === false) return last.hasWork;
+    const hasWork = last === undefined || showsWork(last.answer.result());
+    this.polls.set(key, { answer: this.members.call(member, request), hasWork });
+    return hasWork;
+  }
+}
+
+/** The loop could do nothing for a member that is silent or refuses. */
+function showsWork(answer: Answer): boolean {
+  if (answer.kind === "storage.listed") return answer.lastSeq > 0;
+  return answer.kind === "copy.piece" && decodeSummary(answer.bytes).published === null;
+}
