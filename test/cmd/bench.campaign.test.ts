@@ -14,12 +14,16 @@ import { eventually } from "../cluster/eventually.ts";
 import { processesOf } from "../node/up-bench.ts";
 
 const LIMIT_MS = 180_000;
-const round = (beforeCheck: MergeBench["beforeCheck"] = async () => {}) =>
+const round = (
+  receipts: MergeBench["receipts"],
+  beforeCheck: MergeBench["beforeCheck"] = async () => {},
+) =>
   runMergeRound({
     entries: 1_500,
     bytes: 200,
     k: 2,
     storagequorum: 1,
+    receipts,
     processes: "shared",
     warmUp: 500,
     singles: 2,
@@ -31,7 +35,7 @@ const round = (beforeCheck: MergeBench["beforeCheck"] = async () => {}) =>
 test(
   "a round reports its cost, and that every copy verifies",
   async () => {
-    const result = await round();
+    const result = await round("entry");
     expect(result.fsck).toEqual({
       "frontend c": "ok",
       "primary a": "ok",
@@ -103,7 +107,7 @@ async function damage(nodes: readonly BenchNode[]): Promise<void> {
 test(
   "no figures are reported for a log that does not verify",
   async () => {
-    const result = await round(damage);
+    const result = await round("batch", damage);
     expect(result).toEqual({
       verified: false,
       fsck: { ...result.fsck, "primary a": "ok", "secondary c": "ok" },

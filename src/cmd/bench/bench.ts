@@ -8,7 +8,7 @@
 import { availableParallelism } from "node:os";
 import { EngineError, errorTable } from "../../engine/base/errors.ts";
 import { sizeText } from "../../engine/base/text.ts";
-import { DEFAULT_LAYOUT, LAYOUTS, type Layout } from "../../engine/node/log/layout.ts";
+import { DEFAULT_LAYOUT, LAYOUTS } from "../../engine/node/log/layout.ts";
 import { type CommandSpec, type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import { unlessTold } from "../cli/until-told.ts";
@@ -71,6 +71,12 @@ const merge = command({
         "how many storage nodes must store an entry before its receipt; the compared program uses one",
     },
     {
+      name: "receipts",
+      form: ["batch", "entry"],
+      default: "batch",
+      means: "ask for one receipt for each signed batch, or for each entry",
+    },
+    {
       name: "processes",
       form: LAYOUTS,
       default: DEFAULT_LAYOUT,
@@ -100,7 +106,8 @@ const merge = command({
 
 type Options = Readonly<
   Record<"entries" | "bytes" | "rounds" | "k" | "storagequorum" | "warm-up", number>
-> & { readonly beside: string | undefined; readonly processes: Layout };
+> &
+  Pick<MergeSettings, "processes" | "receipts"> & { readonly beside: string | undefined };
 
 async function benchMerge(
   ctx: Pick<Context, "signal" | "note" | "answer" | "exitWith"> & { readonly options: Options },
@@ -116,7 +123,7 @@ async function benchMerge(
     processes: ctx.options.processes,
     warmUp,
     singles: SINGLES_COUNT,
-    receipts: "batch",
+    receipts: ctx.options.receipts,
     cores: availableParallelism(),
     rounds,
   };

@@ -20,7 +20,8 @@ export const WINDOW_COUNT = 131_072;
 const BUSY_MS = 50;
 /** A storage node that stays busy for longer fails the benchmark. */
 const REQUEST_MS = 60_000;
-const SINGLE_EVERY_MS = 100;
+/** The pause is no multiple of a checkpoint interval, so that the adds meet all its phases. */
+const SINGLE_EVERY_MS = 107;
 
 export const ENTRY_BYTES_MIN = NUMBER_BYTES;
 
@@ -30,6 +31,7 @@ export type Load = {
   readonly from: number;
   readonly to: number;
   readonly entryBytes: number;
+  readonly receipts: "batch" | "entry";
   readonly signal: AbortSignal;
   /** Number of the first entry that is not yet published by all frontends, as far as is known. */
   published(): number;
@@ -53,7 +55,7 @@ export async function submitAll(load: Load): Promise<void> {
       const from = next;
       next = Math.min(load.to, from + perAdd);
       await post(
-        `${node.log}/add-many?receipts=batch`,
+        `${node.log}/add-many?receipts=${load.receipts}`,
         numbered(bundle, load.entryBytes, from, next),
         next - from,
         load.signal,
@@ -69,7 +71,7 @@ export async function submitAll(load: Load): Promise<void> {
 
 /**
  * Times single entries, in milliseconds: from submission to receipt, and from submission to a proof
- * in a signed head. Ten of each per second.
+ * in a signed head. It sends about nine of each a second.
  */
 export async function timeSingles(
   load: Omit<Load, "to" | "published">,
@@ -112,17 +114,17 @@ async function post(
   const signal = AbortSignal.any([stop, AbortSignal.timeout(REQUEST_MS)]);
   for (;;) {
     const answer = await fetch(url, { method: "POST", body, signal });
-    const got = new Uint8Array(await answer.arrayBuffer());
     if (answer.status === 503) {
+      await answer.bytes();
       await Bun.sleep(BUSY_MS);
       continue;
     }
     if (!answer.ok)
       throw new EngineError(
         "UNAVAILABLE",
-        `${url} answered ${answer.status}: ${new TextDecoder().decode(got.subarray(0, 500))}`,
+        `${url} answered ${answer.status}: ${(await answer.text()).slice(0, 500)}`,
       );
-    const receipts = url.endsWith("receipts=batch") ? batchReceiptCount(got) : lineCount(got);
+    const receipts = await (url.endsWith("receipts=batch") ? batchReceiptCount : lineCount)(answer);
     if (receipts !== count)
       throw new EngineError(
         "UNAVAILABLE",
@@ -133,18 +135,20 @@ async function post(
 }
 
 /** The number of entries covered by the lines of a `receipts=batch` response. */
-function batchReceiptCount(bytes: Uint8Array): number {
+async function batchReceiptCount(answer: Response): Promise<number> {
   let count = 0;
-  for (const line of new TextDecoder().decode(bytes).trimEnd().split("\n")) {
+  for (const line of (await answer.text()).trimEnd().split("\n")) {
     const { indexes } = JSON.parse(line) as { readonly indexes?: readonly number[] };
     count += indexes?.length ?? 0;
   }
   return count;
 }
 
-function lineCount(bytes: Uint8Array): number {
+/** The lines are counted as they arrive, because the receipts of one add take megabytes. */
+async function lineCount(answer: Response): Promise<number> {
   let count = 0;
-  for (let at = bytes.indexOf(0x0a); at >= 0; at = bytes.indexOf(0x0a, at + 1)) count++;
+  for await (const bytes of answer.body ?? [])
+    for (let at = bytes.indexOf(0x0a); at >= 0; at = bytes.indexOf(0x0a, at + 1)) count++;
   return count;
 }
 

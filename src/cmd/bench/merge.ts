@@ -26,6 +26,7 @@ export type MergeSettings = {
   readonly bytes: number;
   readonly k: number;
   readonly storagequorum: number;
+  readonly receipts: Load["receipts"];
   readonly processes: Layout;
   /**
    * Entries published before the clock starts, so that links are open and code is compiled, as in a
@@ -102,7 +103,7 @@ export async function runMergeRound(bench: MergeBench): Promise<MergeRound> {
     bench.processes,
   );
   const { nodes } = cluster;
-  const load = { nodes, entryBytes: bench.bytes, signal: bench.signal };
+  const load = { nodes, entryBytes: bench.bytes, receipts: bench.receipts, signal: bench.signal };
   await race(bench, cluster, { ...load, from: 0, to: bench.warmUp }, () => {});
   using watch = new UsageWatch(cluster.pid);
   const end = bench.warmUp + bench.entries;
