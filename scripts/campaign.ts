@@ -46,7 +46,15 @@ const KV_RATIO = 2;
 const PAUSE_MS_MAX = 100;
 /** The CPU time of one turn of a main thread's event loop. */
 const TURN_MS_MAX = 50;
-const COMPARED_ENTRIES = 500_000;
+/** The load has no warm-up, since Tessera's fsck would read those entries while its clock runs. */
+const MERGE_LOAD = {
+  "--entries": 500_000,
+  "--warm-up": 0,
+  "--storagequorum": 2,
+  "--k": 2,
+  "--receipts": "entry",
+  "--rounds": 3,
+};
 const KILLS = 100;
 const FLIPS = 200;
 /** Another seed is another campaign: it draws other points. */
@@ -262,7 +270,7 @@ const campaigns: readonly Campaign[] = [
   {
     name: "merge-bench",
     means:
-      "three rounds of a million entries beside Tessera, which wants Go (or: merge-bench --entries N …)",
+      "three rounds of 500,000 entries beside Tessera, which wants Go (or: merge-bench --entries N …)",
     run: (options) => mergeBench(options),
   },
   {
@@ -503,7 +511,7 @@ function outcomeOf(run: Promise<readonly string[]>): Promise<Outcome> {
 /** The options given, and those that were not. */
 function withDefaults(
   options: readonly string[],
-  defaults: Readonly<Record<string, number>>,
+  defaults: Readonly<Record<string, number | string>>,
 ): string[] {
   return [
     ...options,
@@ -535,8 +543,8 @@ async function mergeBench(
       "bench",
       "merge",
       "--beside",
-      peer,
-      ...withDefaults(options, { "--entries": 1_000_000, "--rounds": 3 }),
+      `${peer} -singles 30`,
+      ...withDefaults(options, MERGE_LOAD),
     ];
     const status = await rowsOf([BINARY, ...words, "--json"], (row) => {
       says.push(benchLine(row));
@@ -551,11 +559,7 @@ async function mergeBench(
 }
 
 async function compare(etcd: string, rounds: string): Promise<string[]> {
-  const options = ["--entries", String(COMPARED_ENTRIES), "--rounds", rounds];
-  const rows = await runCompare(Number(rounds), {
-    etcd,
-    mergeRounds: (take) => mergeBench(options, take),
-  });
+  const rows = await runCompare(Number(rounds), { etcd, mergeRounds: mergeBench });
   if (
     rows.some(({ ours, theirs }) => [ours, theirs].some(({ length }) => length !== Number(rounds)))
   )

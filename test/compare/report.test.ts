@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
-import { chartOf, fullTable, withFigures } from "./report.ts";
+import { chartOf, fullTable, shortTable, withFigures } from "./report.ts";
 
 const PUTS = {
   work: "Puts & gets",
@@ -18,11 +18,17 @@ test("a row has the medians, and the ratios within each round", () => {
   );
 });
 
+test("a shorter time has a ratio above 1, and the README has both times", () => {
+  const wait = { ...PUTS, unit: " ms", ours: [50], theirs: [100] } as const;
+  expect(fullTable([wait])).toEndWith("| 50 ms | etcd 3 | 100 ms | 2.0 (2.0 to 2.0) |");
+  expect(shortTable([wait])).toEndWith("| 50 ms | 100 ms in etcd 3 |");
+});
+
 test("a bar reaches from 1 to the ratio, and its line across the rounds", () => {
   const chart = chartOf([PUTS]);
   expect(chart).toContain("Puts &amp; gets (etcd)");
-  expect(chart).toContain('d="M570 56H510"');
-  expect(chart).toContain('d="M450 56H630"');
+  expect(chart).toContain('d="M600 56H540"');
+  expect(chart).toContain('d="M480 56H660"');
 });
 
 test.each(["README.md", "docs/performance.md"])("a run replaces the figures of %s", (path) => {

@@ -3,10 +3,10 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { median } from "../../src/cmd/bench/figures.ts";
 
-/** The rates of each round. */
+/** The rates or times of each round. */
 export type Comparison = {
   readonly work: string;
-  readonly unit: "/s" | " MiB/s";
+  readonly unit: "/s" | " MiB/s" | " ms";
   readonly product: string;
   readonly ours: readonly number[];
   readonly theirs: readonly number[];
@@ -15,10 +15,12 @@ export type Comparison = {
 const BEGIN = "<!-- figures -->";
 const END = "<!-- end of figures -->";
 /** The README leaves these out, and keeps a fast and a slow load of each service at most. */
-const MINOR = /1 client|1 MiB|reads from|random writes|sequential reads|PUT of 4|GET of 64/;
+const MINOR =
+  /1 client|GET of 1 MiB|^S3, PUT of 1 MiB|reads from|random writes|sequential reads|PUT of 4|GET of 64/;
 
-const ratiosOf = ({ ours, theirs }: Comparison): number[] =>
-  ours.map((rate, round) => rate / theirs[round]!);
+/** A ratio above 1 means that Cairn is faster, also for times. */
+const ratiosOf = ({ unit, ours, theirs }: Comparison): number[] =>
+  ours.map((own, round) => (unit === " ms" ? theirs[round]! / own : own / theirs[round]!));
 const ratioOf = (row: Comparison): number => median(ratiosOf(row));
 const ratioText = (ratio: number): string =>
   ratio < 100 ? ratio.toPrecision(2) : ratio.toFixed(0);
@@ -32,7 +34,7 @@ const tableOf = ([head = [], ...rows]: string[][]): string =>
 
 export const fullTable = (rows: readonly Comparison[]): string =>
   tableOf([
-    ["Work", "Cairn", "Other product", "Its rate", "Ratio (range)"],
+    ["Work", "Cairn", "Other product", "Its result", "Ratio (range)"],
     ...rows.map((row) => {
       const range = [Math.min, Math.max].map((pick) => ratioText(pick(...ratiosOf(row))));
       const ratio = `${ratioText(ratioOf(row))} (${range.join(" to ")})`;
@@ -41,7 +43,7 @@ export const fullTable = (rows: readonly Comparison[]): string =>
     }),
   ]);
 
-const shortTable = (rows: readonly Comparison[]): string =>
+export const shortTable = (rows: readonly Comparison[]): string =>
   tableOf([
     ["Work", "Cairn", "Compared with another product"],
     ...rows
@@ -49,7 +51,9 @@ const shortTable = (rows: readonly Comparison[]): string =>
       .map((row) => [
         row.work,
         rateText(row.ours, row.unit),
-        `${ratioText(ratioOf(row))} × ${row.product}`,
+        row.unit === " ms"
+          ? `${rateText(row.theirs, row.unit)} in ${row.product}`
+          : `${ratioText(ratioOf(row))} × ${row.product}`,
       ]),
   ]);
 
@@ -57,7 +61,7 @@ const TICKS = [1 / 8, 1 / 4, 1 / 2, 1, 2, 4, 8, 16];
 const ROW_PX = 24;
 const TOP_PX = 44;
 const DOUBLING_PX = 60;
-const EQUAL_PX = 570;
+const EQUAL_PX = 600;
 
 /** A bar for each ratio on a logarithmic scale, and a line for the range of its rounds. */
 export function chartOf(rows: readonly Comparison[]): string {
@@ -86,7 +90,7 @@ export function chartOf(rows: readonly Comparison[]): string {
   return [
     `<svg xmlns="http://www.w3.org/2000/svg" ${size} font-family="sans-serif" font-size="13">`,
     `<rect ${size} fill="#fff"/>`,
-    text(EQUAL_PX, 16, "middle", "Cairn's rate divided by the other product's"),
+    text(EQUAL_PX, 16, "middle", "Cairn's speed divided by the other product's"),
     ...grid,
     ...bars,
     "</svg>\n",

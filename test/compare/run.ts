@@ -13,8 +13,12 @@ type Row = Record<string, unknown>;
 type Rounds = { readonly ours: Row[]; readonly theirs: Row[] };
 type Work = readonly [title: string, field: string, unit: Comparison["unit"]];
 
-const ETCD_SECONDS = "6";
-const LOG: Work[] = [["Log entries, from submitted to published", "entriesPerSecond", "/s"]];
+const ETCD_SECONDS = "2";
+const S3_LOAD_MS = 2_000;
+const LOG: Work[] = [
+  ["Log entries, from submitted to published", "entriesPerSecond", "/s"],
+  ["Log, from one add to its signed checkpoint", "submitToSignedMs", " ms"],
+];
 const ETCD: Work[] = [
   ["etcd API, puts from 1 client", "put1", "/s"],
   ["etcd API, puts from 64 clients", "put64", "/s"],
@@ -34,6 +38,9 @@ const S3: Work[] = [
   ["S3, GET of 64 MiB", "GET 64 MiB, warm, MiB/s", " MiB/s"],
   ["S3, PUT of 64 MiB", "PUT 64 MiB, warm, MiB/s", " MiB/s"],
 ];
+const alone = ([title, ...rest]: Work): Work => [`One node: ${title}`, ...rest];
+const ETCD_ALONE = ETCD.map(alone);
+const S3_ALONE = S3.filter(([title]) => !title.includes("64 MiB")).map(alone);
 
 async function collect(
   isOurs: (row: Row) => boolean,
@@ -48,16 +55,17 @@ async function collect(
 }
 
 function compared(works: readonly Work[], product: string, rounds: Rounds): Comparison[] {
-  const rateOf = (row: Row, field: string): number => {
-    const value = row[field] as number | { perSecond: number };
-    return typeof value === "number" ? value : value.perSecond;
+  const figureOf = (row: Row, field: string, unit: Comparison["unit"]): number => {
+    const value = row[field] as number | { perSecond: number; p50Ms: number };
+    if (typeof value === "number") return value;
+    return unit === " ms" ? value.p50Ms : value.perSecond;
   };
   return works.map(([work, field, unit]) => ({
     work,
     unit,
     product,
-    ours: rounds.ours.map((row) => rateOf(row, field)),
-    theirs: rounds.theirs.map((row) => rateOf(row, field)),
+    ours: rounds.ours.map((row) => figureOf(row, field, unit)),
+    theirs: rounds.theirs.map((row) => figureOf(row, field, unit)),
   }));
 }
 
@@ -71,30 +79,58 @@ export type Peers = {
   /** The program that loads etcd and Cairn. */
   readonly etcd: string;
   /** Runs the log's benchmark beside Tessera. */
-  mergeRounds(take: (row: object) => void): Promise<unknown>;
+  mergeRounds(options: readonly string[], take: (row: object) => void): Promise<unknown>;
 };
+
+async function compareLog(rounds: number, peers: Peers): Promise<Comparison[]> {
+  const found = await collect(
+    ({ who }) => who !== "peer",
+    (take) => peers.mergeRounds(["--rounds", String(rounds)], take),
+  );
+  return compared(LOG, `Tessera ${versionIn(found)}`, found);
+}
+
+async function compareEtcd(rounds: number, peers: Peers, nodes: number): Promise<Comparison[]> {
+  const works = nodes === 1 ? ETCD_ALONE : ETCD;
+  const loads = works.map(([, field]) => field);
+  const found = await collect(
+    ({ name }) => name === "cairn",
+    (take) => runBesideEtcd(peers.etcd, { rounds, seconds: ETCD_SECONDS, loads, nodes }, take),
+  );
+  return compared(works, `etcd ${versionIn(found)}`, found);
+}
+
+async function compareVolume(rounds: number, product: string): Promise<Comparison[]> {
+  const found = await collect(
+    ({ subject }) => subject !== "peer",
+    (take) => runVolumeSpeed(rounds, ["applied", "peer"], take),
+  );
+  return compared(VOLUME, product, found);
+}
+
+async function compareS3(
+  rounds: number,
+  product: string,
+  nodeCount: number,
+): Promise<Comparison[]> {
+  const [works, objectBytesMax] = nodeCount === 1 ? [S3_ALONE, 2 ** 20] : [S3, Infinity];
+  const plan = { scope: "rates", nodeCount, loadMs: S3_LOAD_MS, objectBytesMax } as const;
+  const found = await collect(
+    ({ subject }) => subject !== "minio",
+    (take) => runS3Speed(rounds, ["minio"], take, plan),
+  );
+  return compared(works, product, found);
+}
 
 export async function runCompare(rounds: number, peers: Peers): Promise<Comparison[]> {
   const minio = `MinIO ${await versionOf("minio", /\d{4}-\d\d-\d\d/)}`;
   const qemu = `qemu ${await versionOf("qemu-storage-daemon", /\d+\.\d+/)} quorum`;
-  const s3 = await collect(
-    ({ subject }) => subject !== "minio",
-    (take) => runS3Speed(rounds, ["minio"], take, "rates"),
-  );
-  const volume = await collect(
-    ({ subject }) => subject !== "peer",
-    (take) => runVolumeSpeed(rounds, ["applied", "peer"], take),
-  );
-  const loads = ETCD.map(([, field]) => field);
-  const etcd = await collect(
-    ({ name }) => name === "cairn",
-    (take) => runBesideEtcd(peers.etcd, { rounds, seconds: ETCD_SECONDS, loads }, take),
-  );
-  const log = await collect(({ who }) => who !== "peer", peers.mergeRounds);
   return [
-    ...compared(LOG, `Tessera ${versionIn(log)}`, log),
-    ...compared(ETCD, `etcd ${versionIn(etcd)}`, etcd),
-    ...compared(VOLUME, qemu, volume),
-    ...compared(S3, minio, s3),
+    ...(await compareLog(rounds, peers)),
+    ...(await compareEtcd(rounds, peers, 3)),
+    ...(await compareVolume(rounds, qemu)),
+    ...(await compareS3(rounds, minio, 3)),
+    ...(await compareEtcd(rounds, peers, 1)),
+    ...(await compareS3(rounds, minio, 1)),
   ];
 }

@@ -8,14 +8,13 @@ import { join } from "node:path";
 import { median, waitsOf } from "../../src/cmd/bench/figures.ts";
 import { type S3Access, S3Client } from "../../src/engine/client/s3.ts";
 import { freePorts } from "../../src/engine/node/directory/cluster-folder.ts";
-import { Cluster } from "../cluster/cluster.ts";
 import { eventually } from "../cluster/eventually.ts";
+import { DefaultCluster } from "../compare/default-cluster.ts";
 import { COMPILED, UpBench } from "../node/up-bench.ts";
 import { tool } from "../volume/volume-cluster.ts";
 import { randomBytes } from "./cluster.ts";
 
 const MIB = 2 ** 20;
-const LOAD_MS = 3_000;
 const VOLUME_SIZE = "512M";
 const KV_PAUSE_MS = 5;
 const TRIES_MAX = 50;
@@ -33,12 +32,19 @@ type Server = AsyncDisposable & {
   /** The admin port, and the URI of a volume. Null for MinIO. */
   readonly others: { readonly admin: string; readonly volume: string } | null;
 };
-/** With `rates`, the store's latency is not measured. */
-type Scope = "all" | "rates";
+type Plan = {
+  /** With `rates`, the store's latency is not measured, and large PUTs warm up only once. */
+  readonly scope: "all" | "rates";
+  readonly nodeCount: number;
+  readonly loadMs: number;
+  readonly objectBytesMax: number;
+};
 type Figures = Record<string, number>;
 
-async function startCairn(program: readonly string[]): Promise<Server> {
-  const cluster = await new Cluster().open([], program);
+const FULL_PLAN: Plan = { scope: "all", nodeCount: 3, loadMs: 3_000, objectBytesMax: Infinity };
+
+async function startCairn(program: readonly string[], nodeCount: number): Promise<Server> {
+  const cluster = await new DefaultCluster().open(["--nodes", String(nodeCount)], program);
   const { nodes, s3 } = cluster.ready;
   const created = await cluster.run("volume", "create", "speed", "--size", VOLUME_SIZE);
   if (created.status !== 0) throw new Error(created.stderr);
@@ -52,17 +58,20 @@ async function startCairn(program: readonly string[]): Promise<Server> {
 }
 
 /**
- * Three nodes with one drive each. In a container, MinIO's nodes need an address for each other that
+ * Each node has one drive. In a container, MinIO's nodes need an address for each other that
  * is not in 127.0.0.0/8. Run in a network namespace then, and name its address in MINIO_PEER_HOST.
  */
-async function startMinio(): Promise<Server> {
+async function startMinio(nodeCount: number): Promise<Server> {
   const bench = await UpBench.open();
   const key = { accessKey: "campaign", secretKey: "campaign-secret", region: "us-east-1" };
-  const [ports, peerHost] = [await freePorts(3), process.env["MINIO_PEER_HOST"]];
+  const isAlone = nodeCount === 1;
+  const ports = await freePorts(nodeCount);
+  const peerHost = isAlone ? undefined : process.env["MINIO_PEER_HOST"];
   const urls = ports.map((port) => `http://127.0.0.1:${port}`);
-  const drives = ports.map(
-    (port, at) => `http://${peerHost ?? "127.0.0.1"}:${port}${join(bench.folder, `drive${at}`)}`,
-  );
+  const drives = ports.map((port, at) => {
+    const path = join(bench.folder, `drive${at}`);
+    return isAlone ? path : `http://${peerHost ?? "127.0.0.1"}:${port}${path}`;
+  });
   const listenHost = peerHost === undefined ? "127.0.0.1" : "";
   const env = {
     PATH: process.env["PATH"],
@@ -71,7 +80,7 @@ async function startMinio(): Promise<Server> {
     MINIO_ROOT_PASSWORD: key.secretKey,
     MINIO_UPDATE: "off",
     MINIO_BROWSER: "off",
-    MINIO_CI_CD: "on", // allows drives on the root disk
+    ...(isAlone ? {} : { MINIO_CI_CD: "on" }), // allows a cluster's drives on the root disk
   };
   const children = ports.map((port) =>
     Bun.spawn(["minio", "server", "--quiet", "--address", `${listenHost}:${port}`, ...drives], {
@@ -112,10 +121,15 @@ const peakMibOf = (pid: number): number =>
   Number(/^VmHWM:\s*(\d+)/m.exec(readFileSync(`/proc/${pid}/status`, "utf8"))?.[1]) / 1_024;
 
 /** Returns how long each call took, and the calls a second. */
-async function repeat(clients: number, work: () => Promise<unknown>, pauseMs = 0) {
+async function repeatFor(
+  loadMs: number,
+  clients: number,
+  work: () => Promise<unknown>,
+  pauseMs = 0,
+) {
   const [startMs, waits] = [performance.now(), [] as number[]];
   const client = async (): Promise<void> => {
-    while (performance.now() - startMs < LOAD_MS) {
+    while (performance.now() - startMs < loadMs) {
       const sinceMs = performance.now();
       await work();
       waits.push(performance.now() - sinceMs);
@@ -138,13 +152,15 @@ async function bodyOf(url: string, init: RequestInit, tries = TRIES_MAX): Promis
 }
 
 /** Writes in sequence as fast as it can, and flushes every 32 MiB. Returns the MiB a second. */
-async function writeVolume(uri: string): Promise<number> {
-  const job = `--name=speed --ioengine=nbd --uri=${uri} --size=${VOLUME_SIZE} --rw=write --bs=128k --iodepth=8 --fsync=256 --time_based --runtime=${LOAD_MS}ms --output-format=json`;
+async function writeVolume(uri: string, loadMs: number): Promise<number> {
+  const job = `--name=speed --ioengine=nbd --uri=${uri} --size=${VOLUME_SIZE} --rw=write --bs=128k --iodepth=8 --fsync=256 --time_based --runtime=${loadMs}ms --output-format=json`;
   const text = await tool("fio", ...job.split(" "));
   return JSON.parse(text.slice(text.indexOf("{"))).jobs[0].write.bw_bytes / MIB;
 }
 
-async function measure({ accesses, folder, pids, others }: Server, scope: Scope): Promise<Figures> {
+async function measure({ accesses, folder, pids, others }: Server, plan: Plan): Promise<Figures> {
+  const { scope, loadMs, objectBytesMax } = plan;
+  const repeat = repeatFor.bind(null, loadMs);
   const gateways = accesses.map((access) => [access.url, new S3Client(access, 0)] as const);
   let turn = 0;
   const send = (
@@ -173,6 +189,7 @@ async function measure({ accesses, folder, pids, others }: Server, scope: Scope)
   const cpuMs = (): number => pids.reduce((sum, pid) => sum + cpuMsOf(pid), 0);
   const figures: Figures = {};
   for (const { name, bytes, clients } of LOADS) {
+    if (bytes > objectBytesMax) continue;
     const body = randomBytes(bytes);
     const [payloadHash, sum] = [Bun.SHA256.hash(body, "hex"), Bun.hash.xxHash3(body)];
     const [unit, scale] = bytes < MIB ? ["a second", 1] : ["MiB/s", bytes / MIB];
@@ -189,7 +206,7 @@ async function measure({ accesses, folder, pids, others }: Server, scope: Scope)
     if (others !== null && scope === "all") {
       const [p99Ms] = await Promise.all([kvP99Ms(), repeat(clients, put)]);
       figures[`KV p99 beside PUT ${name}, ms`] = p99Ms;
-    } else await repeat(clients, put);
+    } else if (scope === "all" || bytes < MIB) await repeat(clients, put);
     firstWarm = written;
     const [flushesBefore, cpuBefore] = [flushCountOf(folder), cpuMs()];
     const { perSecond, waits } = await repeat(clients, put);
@@ -205,7 +222,7 @@ async function measure({ accesses, folder, pids, others }: Server, scope: Scope)
     const [p99Ms, , mib] = await Promise.all([
       kvP99Ms(),
       repeat(clients, put),
-      writeVolume(others.volume),
+      writeVolume(others.volume, loadMs),
     ]);
     figures[`KV p99 beside PUT ${name} and volume writes, ms`] = p99Ms;
     figures[`Volume writes beside PUT ${name}, MiB/s`] = mib;
@@ -224,17 +241,18 @@ export async function runS3Speed(
   rounds: number,
   others: readonly string[],
   print: (row: object) => void,
-  scope: Scope = "all",
+  changes: Partial<Plan> = {},
 ): Promise<string[]> {
+  const plan = { ...FULL_PLAN, ...changes };
   const subjects = ["this build", ...others];
   const results = subjects.map((): Figures[] => []);
   for (let round = 1; round <= rounds; round++)
     for (const [at, subject] of subjects.entries()) {
       await using server =
         subject === "minio"
-          ? await startMinio()
-          : await startCairn(at === 0 ? COMPILED : [subject]);
-      const figures = await measure(server, scope);
+          ? await startMinio(plan.nodeCount)
+          : await startCairn(at === 0 ? COMPILED : [subject], plan.nodeCount);
+      const figures = await measure(server, plan);
       results[at]!.push(figures);
       print({ round, subject, ...figures });
     }

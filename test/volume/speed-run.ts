@@ -9,7 +9,7 @@ import { COMPILED } from "../node/up-bench.ts";
 import { MIB } from "./raw-nbd.ts";
 import { tool, VolumeCluster } from "./volume-cluster.ts";
 
-const SIZE_BYTES = 512 * MIB;
+const SIZE_BYTES = 256 * MIB;
 const TIMED = "--time_based --runtime=2";
 
 type Server = AsyncDisposable & { uri: string; folder: string; pids: number[] };
@@ -72,7 +72,7 @@ async function measure({ uri, folder, pids }: Server): Promise<Figures> {
     ).iops;
   await fio(`${sequential} --end_fsync=1`);
   const before = writtenBytes();
-  const overwrites = await fio(`${sequential} --loops=3 --fsync=256 --end_fsync=1`);
+  const overwrites = await fio(`${sequential} --loops=2 --fsync=256 --end_fsync=1`);
   figures["MiB/s of overwrites, flushed every 32 MiB"] = overwrites.mib;
   const amounts = writtenBytes().map((bytes, at) => (bytes - before[at]!) / overwrites.bytes);
   figures["MiB/s of 128 KiB reads"] = (await fio(`--rw=read --bs=128k --iodepth=8 ${TIMED}`)).mib;

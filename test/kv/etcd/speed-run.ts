@@ -1,9 +1,11 @@
 /** The campaigns `etcd-speed` and `kv-earlier`. The sides take turns, each on a fresh cluster, and `kvpeer` loads them all. */
 import { median } from "../../../src/cmd/bench/figures.ts";
 import { Cluster } from "../../cluster/cluster.ts";
+import { DefaultCluster } from "../../compare/default-cluster.ts";
 import { COMPILED, statusOf } from "../../node/up-bench.ts";
 
 type Rates = Record<string, { readonly perSecond: number; readonly p99Ms: number }>;
+type Plan = { rounds: number; seconds: string; loads?: string[]; nodes?: number };
 
 const ETCD_LOADS = ["put1", "put64", "read1", "read64", "watchOne", "watchEach"];
 const KV_LOADS = ["put1", "put64"];
@@ -37,16 +39,21 @@ async function compare(
 
 export function runBesideEtcd(
   peer: string,
-  { rounds, seconds, loads = ETCD_LOADS }: { rounds: number; seconds: string; loads?: string[] },
+  { rounds, seconds, loads = ETCD_LOADS, nodes = 3 }: Plan,
   print?: (row: object) => void,
 ): Promise<string[]> {
   const words = [peer, "-seconds", seconds, "-watchers", "1000", "-only", loads.join()];
   async function cairn(): Promise<Rates> {
-    await using live = await new Cluster().open();
+    await using live = await new DefaultCluster().open(["--nodes", String(nodes)]);
     const endpoints = live.ready.nodes.map(({ etcd }) => etcd).join();
     return await Bun.$`${words} -endpoints ${endpoints}`.json();
   }
-  return compare({ etcd: () => Bun.$`${words}`.json(), cairn }, loads, rounds, print);
+  return compare(
+    { etcd: () => Bun.$`${words} -nodes ${nodes}`.json(), cairn },
+    loads,
+    rounds,
+    print,
+  );
 }
 
 export function runBesideEarlier(peer: string, earlier: string, rounds: number, seconds: string) {

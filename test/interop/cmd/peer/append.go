@@ -35,11 +35,10 @@ func newKey() (key, error) {
 	return key{vkey: vkey, signer: signer, verifier: verifier}, err
 }
 
-// appendAll returns once a checkpoint of the whole log is signed and published. Between warm-up and entries it calls start.
-func appendAll(ctx context.Context, s settings, key key, start func()) error {
+func openLog(ctx context.Context, s settings, key key) (*tessera.Appender, func(context.Context) error, tessera.LogReader, error) {
 	driver, err := posix.New(ctx, posix.Config{Path: placeOf(s, -1)})
 	if err != nil {
-		return err
+		return nil, nil, nil, err
 	}
 	opts := tessera.NewAppendOptions().
 		WithCheckpointSigner(key.signer).
@@ -47,7 +46,12 @@ func appendAll(ctx context.Context, s settings, key key, start func()) error {
 		WithBatching(s.batch, s.age).
 		WithPushback(4 * s.inFlight).
 		WithGarbageCollectionInterval(0) // removing old partial tiles is work of another hour
-	appender, shutdown, reader, err := tessera.NewAppender(ctx, driver, opts)
+	return tessera.NewAppender(ctx, driver, opts)
+}
+
+// appendAll returns once a checkpoint of the whole log is signed and published. Between warm-up and entries it calls start.
+func appendAll(ctx context.Context, s settings, key key, start func()) error {
+	appender, shutdown, reader, err := openLog(ctx, s, key)
 	if err != nil {
 		return err
 	}
@@ -106,7 +110,7 @@ func awaitCheckpoint(ctx context.Context, size uint64, reader tessera.LogReader,
 		if err != nil {
 			return err
 		}
-		if signed.Size == size {
+		if signed.Size >= size {
 			return nil
 		}
 	}

@@ -1,7 +1,7 @@
 // Peer is what Cairn's merge bench is measured beside: Tessera's POSIX log on the same machine, its fsyncs on, with its
 // batching and checkpoint interval tuned, and two copies that follow it, each verified before it counts. It prints one JSON line.
 //
-//	peer [-entries 100000] [-warm-up 0] [-bytes 200] [-copies 2] [-batch 4096] [-age 20ms] [-checkpoint 100ms] [-dir DIR] [-keep]
+//	peer [-entries 100000] [-warm-up 0] [-bytes 200] [-copies 2] [-batch 4096] [-age 20ms] [-checkpoint 100ms] [-singles 0] [-dir DIR] [-keep]
 //
 // The clock runs from the first entry submitted after the warm-up, which every copy has by then, until the last copy holds a
 // verified log under the signed checkpoint.
@@ -27,6 +27,7 @@ import (
 type settings struct {
 	entries    uint64
 	warmUp     uint64
+	singles    uint64
 	bytes      int
 	copies     int
 	batch      uint
@@ -49,6 +50,7 @@ type result struct {
 	BatchEntries         uint    `json:"batchEntries"`
 	BatchAgeMs           int64   `json:"batchAgeMs"`
 	CheckpointIntervalMs int64   `json:"checkpointIntervalMs"`
+	SubmitToSignedMs     *waits  `json:"submitToSignedMs,omitempty"`
 	Peer                 string  `json:"peer"`
 	Verified             bool    `json:"verified"`
 }
@@ -58,6 +60,7 @@ func main() {
 	var s settings
 	flag.Uint64Var(&s.entries, "entries", uint64(asked("BENCH_ENTRIES", 100_000)), "entries to append; $BENCH_ENTRIES by default")
 	flag.Uint64Var(&s.warmUp, "warm-up", uint64(asked("BENCH_WARM_UP", 0)), "entries appended and copied before the clock starts; $BENCH_WARM_UP by default")
+	flag.Uint64Var(&s.singles, "singles", 0, "single adds to time after the clock has stopped")
 	flag.IntVar(&s.bytes, "bytes", asked("BENCH_BYTES", 200), "bytes of each entry, at least 8; $BENCH_BYTES by default")
 	flag.IntVar(&s.copies, "copies", asked("BENCH_COPIES", 2), "verified copies to make; $BENCH_COPIES by default")
 	flag.UintVar(&s.batch, "batch", 4096, "entries a batch at most")
@@ -121,21 +124,25 @@ func run(ctx context.Context, s settings, keep bool) (result, error) {
 	var signed time.Duration
 	var warm sync.WaitGroup
 	warm.Add(s.copies)
-	group, ctx := errgroup.WithContext(ctx)
+	group, loading := errgroup.WithContext(ctx)
 	group.Go(func() error {
-		err := appendAll(ctx, s, key, func() {
+		err := appendAll(loading, s, key, func() {
 			warm.Wait()
 			began, before = time.Now(), usage()
 		})
 		signed = time.Since(began)
 		return err
 	})
-	group.Go(func() error { return copyAll(ctx, s, key, warm.Done) })
+	group.Go(func() error { return copyAll(loading, s, key, warm.Done) })
 	if err := group.Wait(); err != nil {
 		return result{}, err
 	}
 	took := time.Since(began)
 	after := usage()
+	singles, err := timeSingles(ctx, s, key)
+	if err != nil {
+		return result{}, err
+	}
 	return result{
 		Entries: s.entries, Bytes: s.bytes,
 		Seconds: took.Seconds(), SignedSeconds: signed.Seconds(),
@@ -143,6 +150,7 @@ func run(ctx context.Context, s settings, keep bool) (result, error) {
 		CPUMicrosPerEntry: float64((after.cpu - before.cpu).Microseconds()) / float64(s.entries),
 		PeakMemoryBytes:   after.peakBytes,
 		Copies:            s.copies,
+		SubmitToSignedMs:  singles,
 		BatchEntries:      s.batch, BatchAgeMs: s.age.Milliseconds(), CheckpointIntervalMs: s.checkpoint.Milliseconds(),
 		Peer: "tessera v1.0.4 posix", Verified: true,
 	}, nil

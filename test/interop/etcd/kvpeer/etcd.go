@@ -18,8 +18,7 @@ import (
 var errNoEtcd = errors.New("there is no etcd: `go build -o etcd go.etcd.io/etcd/server/v3` in test/interop/etcd makes one, Debian's is `apt-get install etcd-server`; then -etcd PATH, $ETCD or $PATH")
 
 const (
-	nodeCount = 3
-	startMax  = 30 * time.Second
+	startMax = 30 * time.Second
 	// While there is no leader a write is tried again after so long, on each node that is left.
 	tryMax = 500 * time.Millisecond
 )
@@ -74,6 +73,7 @@ func startEtcd(ctx context.Context, s settings) (*etcd, error) {
 	}
 	version, _, _ := strings.Cut(strings.TrimPrefix(string(said), "etcd Version: "), "\n")
 	c := &etcd{settings: s, dir: dir, version: version}
+	nodeCount := s.nodes
 	ports, err := freePorts(3 * nodeCount)
 	if err != nil {
 		return nil, err
@@ -173,7 +173,7 @@ func (c *etcd) leader(ctx context.Context) (*etcdNode, error) {
 			}
 		}
 		for _, node := range c.nodes {
-			if node.id != 0 && named[node.id] == nodeCount {
+			if node.id != 0 && named[node.id] == len(c.nodes) {
 				return node, nil
 			}
 		}
@@ -201,7 +201,7 @@ func (c *etcd) client(i int, alone bool) (client, error) {
 	if conns > 0 && i >= conns && !c.settings.lean {
 		return &etcdClient{c.clients[i%conns]}, nil
 	}
-	node := c.nodes[i%nodeCount]
+	node := c.nodes[i%len(c.nodes)]
 	if !c.settings.spread {
 		var err error
 		if node, err = c.leader(context.Background()); err != nil {

@@ -3,9 +3,9 @@
 // on, and loads that by etcd's own client. Keys, values, clients and clocks are the same code. It prints one JSON line.
 //
 //	kvpeer [-seconds 3] [-bytes 256] [-via leader|spread] [-kills 0] [-conns 8] [-lean] [-keys 0] [-etcd PATH] [-dir DIR]
-//	       [-endpoints URL,URL,URL] [-watchers 0]
+//	       [-endpoints URL,URL,URL] [-watchers 0] [-nodes 3]
 //
-// With -endpoints it loads three running nodes of either store by etcd's own client.
+// With -endpoints it loads the running nodes of either store by etcd's own client.
 //
 // With -lean the clients of either store write the bytes of their protocol themselves, a connection each: on two cores net/http
 // and clientv3 take as much of them as the stores do.
@@ -42,6 +42,7 @@ type settings struct {
 	lean      bool
 	endpoints string
 	watchers  int
+	nodes     int
 }
 
 func (s settings) wants(name string) bool {
@@ -89,11 +90,12 @@ func main() {
 	flag.StringVar(&s.dir, "dir", "", "folder of etcd's data; a temporary one by default")
 	flag.BoolVar(&s.lean, "lean", false, "clients that write the bytes of their protocol to a socket themselves, for both stores, instead of net/http and clientv3")
 	flag.StringVar(&s.only, "only", "", "some of put1, put64, read1, read64, watchOne, watchEach, with commas; all by default")
-	flag.StringVar(&s.endpoints, "endpoints", "", "the etcd ports of three running nodes, with commas")
+	flag.StringVar(&s.endpoints, "endpoints", "", "the etcd ports of the running nodes, with commas")
 	flag.IntVar(&s.watchers, "watchers", 0, "watchers in two more measurements, through clientv3")
+	flag.IntVar(&s.nodes, "nodes", 3, "members of the etcd that it starts")
 	flag.Parse()
 	s.spread = *via == "spread"
-	if s.seconds <= 0 || s.bytes < 1 || flag.NArg() > 0 || (s.watchers > 0 && (s.lean || os.Getenv("BENCH_NODES") != "")) {
+	if s.seconds <= 0 || s.bytes < 1 || s.nodes < 1 || flag.NArg() > 0 || (s.watchers > 0 && (s.lean || os.Getenv("BENCH_NODES") != "")) {
 		fmt.Fprintln(os.Stderr, "usage: kvpeer [flags]")
 		os.Exit(2)
 	}
