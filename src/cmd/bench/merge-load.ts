@@ -20,8 +20,8 @@ export const WINDOW_COUNT = 131_072;
 const BUSY_MS = 50;
 /** A storage node that stays busy for longer fails the benchmark. */
 const REQUEST_MS = 60_000;
-/** The pause is no multiple of a checkpoint interval, so that the adds meet all its phases. */
-const SINGLE_EVERY_MS = 107;
+/** The pause lets the log go idle, and is no multiple of the merge's interval. */
+const SINGLE_EVERY_MS = 227;
 
 export const ENTRY_BYTES_MIN = NUMBER_BYTES;
 
@@ -71,7 +71,7 @@ export async function submitAll(load: Load): Promise<void> {
 
 /**
  * Times single entries, in milliseconds: from submission to receipt, and from submission to a proof
- * in a signed head. It sends about nine of each a second.
+ * in a signed head. It sends about four of each a second.
  */
 export async function timeSingles(
   load: Omit<Load, "to" | "published">,

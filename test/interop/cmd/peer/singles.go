@@ -9,8 +9,9 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// The pause between single adds is that of `cairn bench merge`.
-const singlePause = 107 * time.Millisecond
+// The pause between single adds is that of `cairn bench merge`. It must exceed two checkpoint intervals:
+// Tessera puts off a checkpoint that is due too early by a whole interval, which would then delay the next add too.
+const singlePause = 227 * time.Millisecond
 
 type waits struct {
 	P50Ms float64 `json:"p50Ms"`
