@@ -30,7 +30,7 @@ test("an upgraded cluster keeps its formats until the operator confirms, and say
   expect((await live.run("node", "finalize")).stdout).toBe("the cluster is already finalized\n");
   expect(await awaitsFinalize(live)).toBe(false);
   await live.stopUp();
-  expect([await formatOf(live, "cluster"), await formatOf(live, "table")]).toEqual([4, 5]);
+  expect([await formatOf(live, "cluster"), await formatOf(live, "table")]).toEqual([5, 5]);
 }, 120_000);
 
 test("a new cluster is finalized, also if it restarts before its first use", async () => {
@@ -40,5 +40,5 @@ test("a new cluster is finalized, also if it restarts before its first use", asy
   expect((await live.run("node", "finalize")).stdout).toBe("the cluster is already finalized\n");
   expect((await live.run("s3", "bucket", "create", "first")).status).toBe(0);
   await live.stopUp();
-  expect(await formatOf(live, "table")).toBe(5);
+  expect([await formatOf(live, "cluster"), await formatOf(live, "table")]).toEqual([5, 5]);
 }, 120_000);

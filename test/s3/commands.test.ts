@@ -196,6 +196,8 @@ test("only a finalized cluster without an older member gets the newest format by
   expect(formatAfter([], newest)).toBe(3);
   expect(formatAfter([PUT_FINALIZED], [3])).toBe(3);
   expect(formatAfter([PUT_FINALIZED], newest)).toBe(S3_FORMAT);
+  // 0.5.0 has finalized this one, and a member still runs it.
+  expect(formatAfter([{ ...PUT_FINALIZED, value: Uint8Array.of(4) }], [5, 4])).toBe(5);
   expect(formatAfter([PUT_FINALIZED], [4, ZONES_FORMAT])).toBe(4);
   expect(formatAfter([{ ...PUT_FINALIZED, value: Uint8Array.of(ZONES_FORMAT) }], newest)).toBe(4);
 });

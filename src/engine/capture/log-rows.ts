@@ -23,7 +23,7 @@ import {
   receiptCount,
 } from "../log/merge/storage/receipt.ts";
 import { registerRecord, termRecord } from "../paxos/services/register.ts";
-import { BEHIND_NAMES, logKeys, replicatedKeys } from "../store/keys.ts";
+import { BEHIND_NAMES, LOG_FORMAT_KEY, logKeys, replicatedKeys } from "../store/keys.ts";
 import type { StoreSnapshot } from "../store/types.ts";
 import { TOKEN_BYTES } from "./format.ts";
 import type { Mask } from "./mask.ts";
@@ -108,7 +108,7 @@ export function* rehashedRows(
   const { log } = config;
   const under = (keyOf: (n: number) => Uint8Array, from = 0, isKeysOnly = false) =>
     snap.range("log", keyOf(from), keyOf(NUMBER_END), { isKeysOnly });
-  for (const key of [logKeys.fence(log), logKeys.gate(log), logKeys.storage(log)]) {
+  for (const key of [LOG_FORMAT_KEY, logKeys.fence(log), logKeys.gate(log), logKeys.storage(log)]) {
     const value = snap.get("log", key);
     if (value !== undefined) yield { op: "put", key, value };
   }

@@ -73,6 +73,7 @@ import { latchAfterSyncFailure } from "./log/latch.ts";
 import { LogHost } from "./log/log-host.ts";
 import { answerLog, type LogPort } from "./log/log-routes.ts";
 import { TermDriver } from "./log/term-driver.ts";
+import { BEAT_MS } from "./os/beat.ts";
 import { endpointText } from "./os/endpoint.ts";
 import { lockFile } from "./os/lock.ts";
 import { bindable } from "./os/own-name.ts";
@@ -429,6 +430,7 @@ class NodeDaemon implements Daemon, AdminParts {
     chores.repeat(FOLLOW_FORMATS_MS, "formats not raised", () =>
       promised(attempt(finalizer.follow())),
     );
+    chores.repeat(BEAT_MS, "founding not ended", () => promised(attempt(finalizer.endFounding())));
     return etcd.open();
   }
 

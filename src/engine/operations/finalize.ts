@@ -49,6 +49,7 @@ export function* finalizeCluster(ports: CommandPorts): Task<AnswerTo<"POST /fina
 export class Finalizer {
   private readonly parts: Pick<NodeParts, "replica" | "ask" | "inS3">;
   private isKnownFinalized = false;
+  private isFoundingEnded = false;
 
   constructor(parts: Finalizer["parts"]) {
     this.parts = parts;
@@ -98,6 +99,18 @@ export class Finalizer {
     const { replica } = this.parts;
     if (replica.facts().isSettledLeader && replica.chosen(finalizedFormatOf) >= ZONES_FORMAT)
       yield* this.raiseFormats();
+  }
+
+  /** Two releases may found a cluster. The leader stops the earlier one once no member runs it. */
+  *endFounding(): Task {
+    const { replica } = this.parts;
+    if (this.isFoundingEnded || !replica.facts().isSettledLeader) return;
+    this.isFoundingEnded =
+      !replica.chosen(isFinalized) || replica.chosen(clusterFormatOf) >= RELEASE_FORMAT;
+    if (this.isFoundingEnded || this.invitedDoubt() !== null) return;
+    const readers = allMembers(replica.map()).map(({ id }) => id);
+    if ((yield* this.doubtAbout(readers, RELEASE_FORMAT)) === null)
+      yield* this.parts.ask({ kind: "cluster.finalize", readers });
   }
 
   /** Why these members are not all known to read every format of a release, or null. */

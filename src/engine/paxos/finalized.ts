@@ -11,7 +11,11 @@ import type { View } from "./services/view.ts";
  * The format of the `cluster` service. It stands for the formats of all services in this release, so
  * a release that adds one to any service raises it.
  */
-export const RELEASE_FORMAT = 4;
+export const RELEASE_FORMAT = 5;
+/** That of 0.6.0, which added format 2 of the `log` database. */
+export const BUNDLES_FORMAT = 5;
+/** That of 0.5.0, which added format 5 of the S3 rows. */
+export const GARBAGE_FORMAT = 4;
 /** That of 0.4.0, which added zones, format 3 of the keys and format 4 of the S3 rows. */
 export const ZONES_FORMAT = 3;
 
@@ -21,6 +25,12 @@ export const PUT_FINALIZED: Op = {
   key: replicatedKeys.finalized(),
   value: Uint8Array.of(RELEASE_FORMAT),
 };
+
+/** These rows also stop earlier releases, so every member must be known to run this one. */
+export const FINALIZE_OPS: readonly Op[] = [
+  PUT_FINALIZED,
+  { ...PUT_FINALIZED, key: replicatedKeys.serviceFormat("cluster") },
+];
 
 /** The format of the release under which the cluster was last finalized, or 0. */
 export const finalizedFormatOf = (view: Pick<View, "get">): number =>

@@ -57,6 +57,9 @@ export const logKeys = {
   index: (log: LogId, space: "i" | "j", rest: Uint8Array) => key(log, space, rest),
 } as const;
 
+/** The format belongs to the whole `log` database, so its key has zeros for a log's ID. */
+export const LOG_FORMAT_KEY: Uint8Array = key(new Uint8Array(8), "m");
+
 /** Hot path: fixed keys and prefixes are encoded once. Keys must not be modified. */
 function fixed(text: string): () => Uint8Array {
   const bytes = utf8(text);
@@ -179,6 +182,7 @@ export const replicatedKeys = {
 
 /** Tag → owner and meaning, for `store dump` and errors. */
 const logTags: Readonly<Record<string, readonly [owner: string, what: string]>> = {
+  m: ["log", "format"],
   o: ["log", "order"],
   t: ["log", "tile"],
   b: ["log", "bundle"],

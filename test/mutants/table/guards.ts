@@ -83,6 +83,36 @@ export const guardMutants: readonly Mutant[] = [
     edits: [["Math.max(format, clusterFormatOf(view))", "format"]],
   },
   {
+    name: "log-format.before-the-store",
+    test: ["operations/log-format", "the format waits"],
+    edits: [["log/merge/log-format", ">= «BUNDLES_FORMAT»", "4"]],
+  },
+  {
+    name: "log-format.any-damage-raises",
+    test: ["operations/log-format", "a failed read"],
+    edits: [["log/merge/log-format", ".length > «0»", "-1"]],
+  },
+  {
+    name: "log-format.repair-lowers",
+    test: ["operations/log-format", "a damaged row"],
+    edits: [["log/merge/repair/mend", "[PUT_BUNDLE_FORMAT]", "drop"]],
+  },
+  {
+    name: "log-format.rebuild-lowers",
+    test: ["operations/log-format", "a rebuild keeps"],
+    edits: [["run.read(isFormatDue)", "false"]],
+  },
+  {
+    name: "log-format.founding-unasked",
+    test: ["operations/log-format", "a founding ends"],
+    edits: [["(yield* this.doubtAbout(readers, RELEASE_FORMAT)) === null", "true"]],
+  },
+  {
+    name: "log-format.finalized-by-itself",
+    test: ["operations/log-format", "a founding ends"],
+    edits: [["!replica.chosen(isFinalized)", "false"]],
+  },
+  {
     name: "s3.revoked-key-cached",
     test: ["s3/rights", "new grants and a revocation"],
     edits: [["s3/api/keys", "if («row.isRevoked»)", "$& && this.opened.size === 0"]],

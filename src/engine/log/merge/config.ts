@@ -37,6 +37,8 @@ export type MergeConfig = {
   readonly cosign: "prefer" | "require";
   readonly cosignWaitMs: number;
   readonly storageKeepMs: number;
+  /** Only in simulated worlds, whose adds are short: it replaces `LARGE_COUNT`. */
+  readonly largeCount?: number;
   /** Whether a secondary promotes itself when the primary is down. */
   readonly failover?: "off" | "auto";
   /** Only for a run of dist, on a node with `[merge] witnessPolicy`. */
@@ -50,6 +52,12 @@ export type MergeConfig = {
   readonly cosignerSeed: Uint8Array;
   readonly receiptSeed: Uint8Array;
 };
+
+/** From this many entries on, the work on each costs more than their messages and commits. */
+export const LARGE_COUNT = 64;
+
+export const isLarge = ({ largeCount = LARGE_COUNT }: MergeConfig, count: number): boolean =>
+  count >= largeCount;
 
 export type Witness = {
   /** As in the policy. */

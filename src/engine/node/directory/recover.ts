@@ -12,7 +12,7 @@ import {
 } from "../../assembly/recovery.ts";
 import type { Op, Snapshot } from "../../base/effects.ts";
 import { configMap, putMap } from "../../paxos/cluster-map.ts";
-import { PUT_FINALIZED } from "../../paxos/finalized.ts";
+import { FINALIZE_OPS } from "../../paxos/finalized.ts";
 import type { Leap } from "../../paxos/leap.ts";
 import { opsOf } from "../../paxos/services/layer.ts";
 import { replicatedOf } from "../../store/versions.ts";
@@ -101,7 +101,7 @@ export function afterRestore(
   const map = configMap(votersOf(node));
   const leap = draft.leap(Date.now(), (version) => [
     putMap({ ...map, version }),
-    PUT_FINALIZED,
+    ...FINALIZE_OPS,
     ...changes,
   ]);
   return { ...leap, batch: opsOf(draft.layer) };

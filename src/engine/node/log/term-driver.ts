@@ -9,6 +9,7 @@ import { EngineError } from "../../base/errors.ts";
 import { promised, type Task, taskOf } from "../../host/task.ts";
 import type { Promoted, PromoteRequest, Promoter } from "../../log/api/promote.ts";
 import type { StepResult } from "../../log/merge/config.ts";
+import { PUT_BUNDLE_FORMAT } from "../../log/merge/log-format.ts";
 import { needsWitnesses } from "../../log/merge/publish/witness-policy.ts";
 import { rows } from "../../log/merge/records.ts";
 import { MemberProbe } from "../../operations/log/member-probe.ts";
@@ -140,6 +141,9 @@ export class TermDriver implements Promoter {
       whileStopped: (work) => taskOf(this.whileStopped(work)),
       cutLog: (batch) =>
         taskOf(removeOrderFiles(node).then(() => disk.write({ db: "log", batch }))),
+      *raiseFormat(): Task {
+        yield* taskOf(disk.write({ db: "log", batch: [PUT_BUNDLE_FORMAT] }));
+      },
       recordTerm: (term) => taskOf(config.takeTerm(term)),
       runPromoteStep: (backupquorum) => {
         this.lastStep = this.runStep(backupquorum);

@@ -22,7 +22,7 @@ import type { AskReplica } from "../../kv/api/routes.ts";
 import type { AppliedStore } from "../../kv/api/watch.ts";
 import { mustBeWhole, type ReplicaView, replicaView } from "../../operations/replica-view.ts";
 import { PAXOS_TIMING, type PaxosConfig } from "../../paxos/config.ts";
-import { PUT_FINALIZED } from "../../paxos/finalized.ts";
+import { FINALIZE_OPS, PUT_FINALIZED } from "../../paxos/finalized.ts";
 import { LAG_COUNT, REST_FACTOR } from "../../paxos/history.ts";
 import { type RowSpan, type Unapplied, unappliedIn } from "../../paxos/services/large-read.ts";
 import { layersOf } from "../../paxos/services/view.ts";
@@ -37,6 +37,7 @@ import { random } from "../os/random.ts";
 import { isBackup } from "../store/backup-mark.ts";
 import { BIRTH_BYTES, birthOf } from "../store/birth.ts";
 import type { Disk } from "../store/disk.ts";
+import { CONSOLE_VARIABLE } from "../up/console-ports.ts";
 import {
   CLIENT_READ,
   COMPARISON,
@@ -338,13 +339,14 @@ export const probeOf = ({ clusterId }: NodeConfig): Request => ({
 });
 
 function paxosConfig(node: NodeConfig, birth: Uint8Array): PaxosConfig {
+  const hasOneBinary = node.members.length === 1 || CONSOLE_VARIABLE in process.env; // set by `up`
   return {
     cluster: node.clusterId.slice(0, CLUSTER_BYTES),
     self: node.self.name,
     birth,
     isBackup: isBackup(node.dir),
     members: votersOf(node),
-    foundingOps: [PUT_FINALIZED],
+    foundingOps: hasOneBinary ? FINALIZE_OPS : [PUT_FINALIZED],
     timing: PAXOS_TIMING,
     keepCount: KEEP_COUNT,
     lagCount: LAG_COUNT,

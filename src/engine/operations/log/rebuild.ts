@@ -7,6 +7,7 @@ import { EngineError, unlessDamaged } from "../../base/errors.ts";
 import type { Task } from "../../host/task.ts";
 import type { Head } from "../../log/merge/config.ts";
 import { readSth } from "../../log/merge/files.ts";
+import { isFormatDue, PUT_BUNDLE_FORMAT } from "../../log/merge/log-format.ts";
 import { rows } from "../../log/merge/records.ts";
 import { chooseTarget, fetchCopy, survey, type Target } from "../../log/merge/repair/fetch-copy.ts";
 import type { RepairRun } from "../../log/merge/repair/run.ts";
@@ -71,6 +72,7 @@ export function* planRebuild(
 /** Nothing else may use `log/` meanwhile, nor after a failure, until a later call has succeeded. */
 export function* rebuildLog(files: LogFiles, run: RepairRun, target: Target | null): Task {
   yield* files.beginRebuild();
+  if (unlessDamaged(() => run.read(isFormatDue)) === true) yield* run.write([PUT_BUNDLE_FORMAT]);
   if (target !== null) yield* fetchCopy(run, target);
   else yield* salvageTree(run, files.setAsideRows(), newestSigned(run)?.size ?? 0);
   yield* salvagePending(run, files.setAsideRows(logKeys.storage(run.config.log)));

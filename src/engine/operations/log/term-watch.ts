@@ -11,6 +11,7 @@ import type { Task } from "../../host/task.ts";
 import type { Promoted, PromoteRequest } from "../../log/api/promote.ts";
 import type { StepResult } from "../../log/merge/config.ts";
 import { readLatch } from "../../log/merge/files.ts";
+import { isFormatDue } from "../../log/merge/log-format.ts";
 import { Failover } from "../../log/merge/promotion/failover.ts";
 import { objectionTo } from "../../log/merge/promotion/promote.ts";
 import { hasUnsignedEntries } from "../../log/merge/promotion/waiting.ts";
@@ -56,6 +57,8 @@ export type TermPorts = FollowPorts &
     members(): readonly AdminNode[];
     /** Runs the promote step, unless the node could not take the role afterwards. */
     runPromoteStep(backupquorum: number): Task<StepResult>;
+    /** Commits `PUT_BUNDLE_FORMAT`, beside the log's other writers. */
+    raiseFormat(): Task;
     /** Starts a task that nobody waits for. */
     background(name: string, task: Task): void;
     isStopping(): boolean;
@@ -77,7 +80,7 @@ export class TermWatch {
     this.ports = ports;
   }
 
-  /** Follows a new term. With a probe, it also considers a failover. Its errors go to `failed`. */
+  /** Follows a new term or format. With a probe, it also considers a failover. Its errors go to `failed`. */
   *look(probe: MemberProbe | null): Task {
     const { replica, care, read } = this.ports;
     if (replica.sync().synchronizing || care.isClosed) return;
@@ -91,6 +94,7 @@ export class TermWatch {
     if (isEmpty && care.copyDamage === null) care.found("it has none of the signed entries");
     if (probe !== null && config.failover === "auto" && config.secondaries.includes(config.self))
       this.considerFailover(probe, signedSize);
+    if (read(isFormatDue)) yield* care.alone(this.ports.raiseFormat());
   }
 
   /** A look has thrown this error. The next one is due after `TERM_RETRY_MS`. */

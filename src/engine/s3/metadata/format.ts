@@ -3,7 +3,7 @@
  * which it cannot read (paxos/formats.ts). So the format is raised by a command of its own, once every
  * member reads it, and until then the leader refuses every command that would write a newer row.
  */
-import { RELEASE_FORMAT, ZONES_FORMAT } from "../../paxos/finalized.ts";
+import { GARBAGE_FORMAT, ZONES_FORMAT } from "../../paxos/finalized.ts";
 import { replicatedKeys } from "../../store/keys.ts";
 import type { RecordCodec } from "../../wire/record.ts";
 import type { S3Command } from "./commands.ts";
@@ -44,7 +44,7 @@ export const isUpgraded = (rows: Rows): boolean => formatOf(rows) >= AUTOMATIC_F
 /** The newest format of the release under which the cluster was finalized, or 0. */
 export function allowedFormatOf(rows: Rows): number {
   const release = rows.get(replicatedKeys.finalized(), formatRow) ?? 0;
-  return release >= RELEASE_FORMAT ? S3_FORMAT : release >= ZONES_FORMAT ? 4 : 0;
+  return release >= GARBAGE_FORMAT ? S3_FORMAT : release >= ZONES_FORMAT ? 4 : 0;
 }
 
 /** The version that last changed a row of S3. */

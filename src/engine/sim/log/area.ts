@@ -106,6 +106,7 @@ export function shapeOf(words: Words, absent: Roles): MergeShape {
     cosign,
     isPromotable,
     ...(witnesses && { witnesses }),
+    ...(words.has("large") && { largeCount: Math.max(1, words.count("large", 1)) }),
   };
 }
 
@@ -189,7 +190,7 @@ const spec = (
   summary,
   example,
   forms: [
-    `[storage=${roles.storage}] [primary=${roles.primary}] [secondaries=${roles.secondaries}] [frontends=${roles.frontends}] [quorum=1] [storagequorum=2] [size=0] [seed=1] [cosign=prefer|require] [init=yes|no]${roles.isWitnessed === true ? " [witnesses=3] [needed=2]" : ""}`,
+    `[storage=${roles.storage}] [primary=${roles.primary}] [secondaries=${roles.secondaries}] [frontends=${roles.frontends}] [quorum=1] [storagequorum=2] [size=0] [seed=1] [cosign=prefer|require] [init=yes|no] [large=N]${roles.isWitnessed === true ? " [witnesses=3] [needed=2]" : ""}`,
   ],
   service: "log",
   makeWorld: makeWorld(roles),

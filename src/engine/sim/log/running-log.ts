@@ -190,6 +190,7 @@ export class RunningLog {
         give: () => cluster.keyHolders.add(self),
       },
       members: () => cluster.nodeIds.map(adminNodeOf),
+      raiseFormat: () => atOnce(() => cluster.raiseFormat(self)),
       runPromoteStep: (backupquorum) => this.runPromoteStep(backupquorum),
       background: (name, task) => node.start(name, this.haltingOnError(task)),
       isStopping: () => !node.isAlive,

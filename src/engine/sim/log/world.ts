@@ -19,6 +19,7 @@ import type {
   SpaceRequest,
   StepResult,
 } from "../../log/merge/config.ts";
+import { PUT_BUNDLE_FORMAT } from "../../log/merge/log-format.ts";
 import type { Following } from "../../log/merge/promotion/follow.ts";
 import { rows } from "../../log/merge/records.ts";
 import { type FollowPorts, followTerm, termToFollow } from "../../operations/log/follow.ts";
@@ -56,6 +57,8 @@ export type MergeShape = {
   /** The register is served by a node of its own instead of the primary, and so outlives it. */
   readonly isPromotable?: boolean;
   readonly witnesses?: WitnessShape;
+  /** With it, every log starts in format 2. */
+  readonly largeCount?: number;
   /** Only whole nodes fail over. */
   readonly failover?: "off" | "auto";
 };
@@ -219,8 +222,14 @@ export class MergeCluster {
   private serveOn(id: NodeId): void {
     this.world.setService(id, this.service, () => {
       this.boots.set(id, (this.boots.get(id) ?? 0) + 1);
+      if (this.shape.largeCount !== undefined) this.raiseFormat(id);
       return this.daemonOf(id);
     });
+  }
+
+  raiseFormat(id: NodeId): void {
+    const batch = [PUT_BUNDLE_FORMAT];
+    this.world.changeDisk(id, (disk) => applyFlush(disk, { change: "commit", db: "log", batch }));
   }
 
   takeRoster(id: NodeId, roster: Roster): void {

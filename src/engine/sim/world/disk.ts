@@ -205,10 +205,11 @@ export class DiskSnapshot implements Snapshot {
     db: Db,
     from: Uint8Array,
     to: Uint8Array,
-    options: { reverse?: boolean; limit?: number } = {},
+    options: { reverse?: boolean; limit?: number; isKeysOnly?: boolean } = {},
   ): Iterable<readonly [Uint8Array, Uint8Array]> {
     for (const [key, stored] of treeIterate(this.read().dbs[db], from, to, options)) {
-      yield [key.slice(), checkedValue(this.owner, db, key, stored)];
+      if (options.isKeysOnly === true) yield [key.slice(), new Uint8Array(0)];
+      else yield [key.slice(), checkedValue(this.owner, db, key, stored)];
       this.read();
     }
   }

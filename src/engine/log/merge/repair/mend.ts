@@ -19,6 +19,7 @@ import { LogReader } from "../../format/reader.ts";
 import { TILE_WIDTH } from "../../format/tile.ts";
 import type { Head, MergeConfig } from "../config.ts";
 import { readCurrentSize } from "../files.ts";
+import { PUT_BUNDLE_FORMAT } from "../log-format.ts";
 import { headRecord, putEdge, readEdge, rows, unverifiedCutOps } from "../records.ts";
 import {
   attempt,
@@ -130,6 +131,8 @@ function rowOps(snap: Snapshot, config: MergeConfig, key: Uint8Array, timeMs: nu
   const tag = tagOf(key);
   const drop: Op[] = [{ op: "del", key }];
   switch (tag) {
+    case "m":
+      return [PUT_BUNDLE_FORMAT];
     case "e":
       return edgeOps(snap, config);
     case "y":

@@ -10,7 +10,7 @@ import { EngineError } from "../../../base/errors.ts";
 import type { LogId } from "../../../base/ids.ts";
 import type { ScrubSchedule } from "../../../host/scrub-schedule.ts";
 import type { Task } from "../../../host/task.ts";
-import { keyBehind, keyOwner, logKeys } from "../../../store/keys.ts";
+import { keyBehind, keyOwner, LOG_FORMAT_KEY, logKeys } from "../../../store/keys.ts";
 import { bytes, nullable, u53 } from "../../../wire/codec.ts";
 import { record } from "../../../wire/record.ts";
 import type { Edge } from "../../format/merkle.ts";
@@ -115,6 +115,7 @@ function readPage(
 }
 
 function isKey(log: LogId, key: Uint8Array): boolean {
+  if (equalBytes(key, LOG_FORMAT_KEY)) return true;
   const restBytes = key.length - TAG_AT - 1;
   return (
     equalBytes(key.subarray(0, TAG_AT), log) &&

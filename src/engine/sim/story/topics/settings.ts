@@ -35,6 +35,7 @@ export const SETTINGS: Readonly<Record<string, string>> = {
     "`cosign=require` publishes only checkpoints that `backupquorum` secondaries have cosigned, while `prefer` waits just briefly for them.",
   failover:
     "`failover=auto` lets a secondary take over from a silent primary, once `auto on` is typed.",
+  large: "`large` starts the log in format 2, where an add of so many entries is one unit.",
   init: "`init=no` leaves the log's first checkpoint to `log init`.",
   witnesses: "`witnesses` is the number of outside witnesses, which are named w1, w2 and so on.",
   needed: "`needed` is how many witnesses must cosign a checkpoint before it is published.",

@@ -1,0 +1,19 @@
+/**
+ * The format of the `log` database (docs/design/releases.md). Only format 2 has a row that names it.
+ */
+import type { Op, Snapshot } from "../../base/effects.ts";
+import { unlessDamaged } from "../../base/errors.ts";
+import { BUNDLES_FORMAT } from "../../paxos/finalized.ts";
+import { endOf, LOG_FORMAT_KEY, replicatedKeys } from "../../store/keys.ts";
+
+export const PUT_BUNDLE_FORMAT: Op = { op: "put", key: LOG_FORMAT_KEY, value: Uint8Array.of(2) };
+
+/** A read also fails if the row is absent and its neighbour is damaged, so then the keys decide. */
+export const hasBundleFormat = (snap: Snapshot): boolean =>
+  unlessDamaged(() => snap.peek("log", LOG_FORMAT_KEY) !== undefined) ??
+  [...snap.range("log", LOG_FORMAT_KEY, endOf(LOG_FORMAT_KEY), { isKeysOnly: true })].length > 0;
+
+/** The store on this disk keeps earlier releases from the log, so the store goes first. */
+export const isFormatDue = (snap: Snapshot): boolean =>
+  !hasBundleFormat(snap) &&
+  (snap.get("replicated", replicatedKeys.serviceFormat("cluster"))?.[0] ?? 0) >= BUNDLES_FORMAT;

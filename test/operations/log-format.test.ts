@@ -1,0 +1,106 @@
+/** When a node's log takes format 2, and that it keeps it. */
+import { expect, test } from "bun:test";
+import type { Snapshot } from "../../src/engine/base/effects.ts";
+import { EngineError } from "../../src/engine/base/errors.ts";
+import { nodeId } from "../../src/engine/base/ids.ts";
+import { atOnce, spawn } from "../../src/engine/host/task.ts";
+import { hasBundleFormat, isFormatDue } from "../../src/engine/log/merge/log-format.ts";
+import { Finalizer } from "../../src/engine/operations/finalize.ts";
+import type { NodeParts } from "../../src/engine/operations/ports.ts";
+import { FINALIZE_OPS, PUT_FINALIZED } from "../../src/engine/paxos/finalized.ts";
+import { emptyLayer, lay } from "../../src/engine/paxos/services/layer.ts";
+import { overlaid } from "../../src/engine/paxos/services/view.ts";
+import type { NodeScene } from "../../src/engine/sim/node/area.ts";
+import { parseCalls } from "../../src/engine/sim/story/grammar.ts";
+import { Story } from "../../src/engine/sim/story/script.ts";
+import { applyFlush, DiskSnapshot, emptyDisk, flipBit } from "../../src/engine/sim/world/disk.ts";
+import { LOG_FORMAT_KEY } from "../../src/engine/store/keys.ts";
+import { refused } from "../../src/engine/wire/messages.ts";
+import { areas } from "../../src/repl/areas.ts";
+
+const NODES = "world node; volume delete v; auto on; log add text=one; run 1s";
+const BY_EARLIER = FINALIZE_OPS.map((op) => ({ ...op, value: Uint8Array.of(4) }));
+
+function session(line: string) {
+  const story = new Story(areas, {});
+  const type = (text: string): void =>
+    expect(story.answer(parseCalls(text)).join("\n")).not.toContain("error[");
+  type(line);
+  const scene = story.open!.memory as NodeScene;
+  const snapOf = (id: string): Snapshot => new DiskSnapshot(scene.world.diskOf(nodeId(id)), id);
+  const raised = (): string => [..."abc"].filter((id) => hasBundleFormat(snapOf(id))).join("");
+  return { type, scene, snapOf, raised };
+}
+
+test("every log takes format 2 after `node finalize`, and so does a replaced node's", () => {
+  const { type, raised } = session(NODES);
+  expect(raised()).toBe("");
+  type("node finalize; run 600ms");
+  expect(raised()).toBe("abc");
+  type("crash c; node replace c; run 3s");
+  expect(raised()).toBe("abc");
+});
+
+test("the format waits for a store that stops 0.5.0", () => {
+  const due = [BY_EARLIER, [PUT_FINALIZED], FINALIZE_OPS].map((batch) => {
+    const disk = applyFlush(emptyDisk, { change: "commit", db: "replicated", batch });
+    return isFormatDue(new DiskSnapshot(disk, "a"));
+  });
+  expect(due).toEqual([false, false, true]);
+});
+
+test("a damaged row of the format still counts, and is mended in place", () => {
+  const { type, scene, snapOf, raised } = session(`${NODES}; node finalize; run 1s; auto off`);
+  scene.world.changeDisk(nodeId("c"), (disk) => flipBit(disk, "log", LOG_FORMAT_KEY, 20));
+  expect(() => snapOf("c").get("log", LOG_FORMAT_KEY)).toThrow("checksum");
+  expect(raised()).toBe("abc");
+  type("log scrub c repair=yes");
+  expect(snapOf("c").get("log", LOG_FORMAT_KEY)).toEqual(Uint8Array.of(2));
+  expect(scene.operations.services.log.setAsideLogs.size).toBe(0);
+});
+
+test("a failed read of an absent row raises no format", () => {
+  const snap = new DiskSnapshot(emptyDisk, "a");
+  snap.peek = () => {
+    throw new EngineError("STORE_CORRUPT", "the next row is damaged");
+  };
+  expect(hasBundleFormat(snap)).toBe(false);
+});
+
+test("a rebuild keeps either format", () => {
+  const { type, raised } = session(`${NODES}; log scrub c rebuild=yes`);
+  expect(raised()).toBe("");
+  type("node finalize; run 1s; auto off; log scrub c rebuild=yes");
+  expect(raised()).toBe("abc");
+});
+
+test("a founding ends only under this release, and once every member tells that it runs it", () => {
+  const { type, scene } = session(NODES);
+  const proposals = (rows: typeof FINALIZE_OPS): string[] => {
+    const node = scene.operations.nodeAt(nodeId("a"))!;
+    const layer = emptyLayer();
+    lay(layer, 1, rows);
+    const view = overlaid({ get: () => null, range: () => [] }, layer);
+    const replica: NodeParts["replica"] = { ...node.replica, chosen: (read) => read(view) };
+    const asked: string[] = [];
+    const ask: NodeParts["ask"] = ({ kind }) => {
+      asked.push(kind);
+      return atOnce(() => refused("NOT_READY", "it is only noted"));
+    };
+    const ending = spawn(new Finalizer({ replica, ask, inS3: node.inS3 }).endFounding());
+    if (!ending.isDone) type("run 3s");
+    ending.result();
+    return asked;
+  };
+  expect([[], BY_EARLIER, FINALIZE_OPS].flatMap(proposals)).toEqual([]);
+  expect(proposals([PUT_FINALIZED])).toEqual(["cluster.finalize"]);
+  type("crash c");
+  expect(proposals([PUT_FINALIZED])).toEqual([]);
+});
+
+test("`large` starts a world of the merge in format 2", () => {
+  expect([
+    session("world promotion").raised(),
+    session("world promotion large=2").raised(),
+  ]).toEqual(["", "abc"]);
+});
