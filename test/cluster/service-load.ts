@@ -3,7 +3,9 @@
  * service has one connection. The load records every error and the longest wait, and afterwards
  * checks through any node that nothing acknowledged was lost.
  */
+
 import { connect, type Socket } from "node:net";
+import { bundleOf } from "../../src/engine/log/format/entry.ts";
 import { headOf, type Raw, signRaw } from "../s3/cluster.ts";
 import { BlockLoad } from "../volume/block-load.ts";
 import { BLOCK, MIB, RawNbd } from "../volume/raw-nbd.ts";
@@ -89,7 +91,7 @@ export class NodeClients implements Disposable {
     return this.ask({ method, host: this.listen.admin, path, headers, body });
   }
 
-  log(method: string, path: string, body = ""): Promise<Buffer> {
+  log(method: string, path: string, body: string | Uint8Array = ""): Promise<Buffer> {
     return this.ask({ method, host: this.listen.log, path: `/log${path}`, headers: {}, body });
   }
 
@@ -130,10 +132,13 @@ export class ServiceLoad {
   private readonly written: Record<HttpService, string[]> = { kv: [], s3: [], log: [] };
   /** Set it before `start`. Above 64 KiB, a chunk is a file. */
   objectBytes = OBJECT_BYTES;
+  /** Set it before `start`. Every fourth add then has so many entries. */
+  largeAddCount = 0;
   private services: readonly LoadedService[] = SERVICES;
   private running: Promise<unknown> | null = null;
   private isStopped = false;
   private nameCount = 0;
+  private addCount = 0;
 
   private constructor(cluster: Cluster) {
     this.cluster = cluster;
@@ -247,6 +252,11 @@ export class ServiceLoad {
       const [path, body] = [`/${LOAD_BUCKET}/${name}`, objectOf(name, this.objectBytes)];
       await timed(clients.s3("PUT", path, body));
       mustEqual(`object ${name}`, await timed(clients.s3("GET", path)), body);
+    } else if (this.largeAddCount > 0 && ++this.addCount % 4 === 0) {
+      const others = Array.from({ length: this.largeAddCount - 1 }, (_, at) => `${name}.${at}`);
+      const bundle = bundleOf([...others, name].map((each) => Buffer.from(each)));
+      await timed(clients.log("POST", "/add-many", bundle));
+      this.written.log.push(...others);
     } else await timed(clients.log("POST", "/add", name));
     this.written[service].push(name);
   }

@@ -33,6 +33,32 @@ test("an upgraded cluster keeps its formats until the operator confirms, and say
   expect([await formatOf(live, "cluster"), await formatOf(live, "table")]).toEqual([5, 5]);
 }, 120_000);
 
+/** 0.5.0 founded `log-v1-waiting` and signed 100 entries. An add of one and an add of 100 still wait. */
+test("a log of 0.5.0 takes format 2 when it is finalized, and signs the entries that waited", async () => {
+  const bench = await UpBench.open();
+  await unpackCluster("log-v1-waiting", bench.data);
+  await using live = await new Cluster().openIn(bench, ["--no-merge"]);
+  const logFormat = async (): Promise<string> =>
+    (await bench.run("store", "get", "log", "0000000000000000/format", "--node", live.path("a")))
+      .stdout;
+  await eventually(() => awaitsFinalize(live), Boolean);
+  expect(await logFormat()).toBe("");
+  expect((await live.run("node", "finalize", "--yes")).stdout).toBe("the upgrade is finalized\n");
+  await eventually(logFormat, (text) => Number(text) === 2);
+
+  const sizeAfterMerge = async (): Promise<number> => {
+    expect((await live.run("merge", "run", "--sequential", "--rounds", "1")).status).toBe(0);
+    return JSON.parse((await bench.run("log", "verify", live.path("a"), "--json")).stdout).size;
+  };
+  expect(await sizeAfterMerge()).toBe(201);
+  const file = `${bench.folder}/entries`;
+  const lines = (word: string) =>
+    Array.from({ length: 100 }, (_, at) => `${word} entry ${at + 1}\n`);
+  await Bun.write(file, ["signed", "waiting", "new"].flatMap(lines).join(""));
+  expect((await live.run("log", "add", "--lines", file)).status).toBe(0);
+  expect(await sizeAfterMerge()).toBe(301);
+}, 120_000);
+
 test("a new cluster is finalized, also if it restarts before its first use", async () => {
   await using live = await new Cluster().open(["--nodes", "1"]);
   await live.stopUp();

@@ -5,6 +5,7 @@
 
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
+import { LARGE_COUNT } from "../../src/engine/log/merge/config.ts";
 import { cairn } from "../cli/run-cairn.ts";
 import { Cluster } from "../cluster/cluster.ts";
 import { eventually } from "../cluster/eventually.ts";
@@ -99,6 +100,7 @@ export async function runUpgrade(earlier: string): Promise<string[]> {
   const lines = /## Upgrade\n.*?```sh\n(.*?)\n *```/s.exec(manual)![1]!.trim().split(/\n */);
   await using cluster = await openCluster([earlier]);
   const load = await ServiceLoad.prepare(cluster);
+  load.largeAddCount = LARGE_COUNT;
   await mustRun(cluster, "node", "backup", "a", "--to", join(cluster.bench.folder, "backup"));
   const follow = async (line: string, id: string, program: readonly string[]): Promise<unknown> => {
     if (line === "systemctl stop cairn") return cluster.signal(id, "SIGTERM");
@@ -132,6 +134,13 @@ export async function runUpgrade(earlier: string): Promise<string[]> {
     await awaitHealthy(cluster);
   }
   await underLoad("finalized", "a", () => follow("./cairn node finalize --yes", "a", COMPILED));
+  const hasFormat = async (id: string): Promise<boolean> =>
+    (await cairn(["store", "get", "log", "0000000000000000/format", "--node", cluster.path(id)]))
+      .status === 0;
+  for (const id of cluster.ids) await eventually(() => hasFormat(id), Boolean);
+  await underLoad("b restarted in the new formats", "a", async () => {
+    for (const line of lines) await follow(line, "b", COMPILED);
+  });
   await awaitHealthy(cluster);
   await mustHaveLostNothing(load);
   return [...report, "the cluster is healthy, and nothing that was acknowledged is lost"];
