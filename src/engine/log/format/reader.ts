@@ -155,6 +155,8 @@ export class LogReader {
     for (let room = bytesMax; at < to; ) {
       const end = Math.min(to, (Math.floor(at / BUNDLE_COUNT) + 1) * BUNDLE_COUNT);
       const { found, offsets } = this.records(at, end, room);
+      // A copy would store the first part of a split bundle as single rows, and soon rewrite it.
+      if (at - from >= BUNDLE_COUNT && found.length > room) break;
       let count = offsets.length - 1;
       while (count > (at === from ? 1 : 0) && (offsets[count] as number) > room) count--;
       const bytes = offsets[count] as number;

@@ -2,8 +2,7 @@
  * Decides where the merge loop's steps run (docs/design/log.md).
  *
  * - `separate`: every step is a process of its own, as in Catlfish.
- * - `shared`: fetch, backup and dist, which mostly wait for other nodes, run in the loop's process.
- *   The queue step does most of the work and holds the largest batches, so it keeps its own.
+ * - `shared`: every step runs in the loop's process, so their code is loaded and compiled once.
  *
  * In both layouts a poll that finds nothing new runs no step, and a step's process exits when it is idle.
  */
@@ -48,10 +47,7 @@ export async function openRunner(
     const host = closers.adopt(await openSteps(node), (each) => each.close());
     const interrupt = new AbortController();
     signal.addEventListener("abort", () => setTimeout(() => interrupt.abort(), FINISH_MS).unref());
-    run = (step) =>
-      step.name.step === "queue"
-        ? inOwnProcess(step)
-        : host.run(step.name, { wait: true, signal: interrupt.signal });
+    run = (step) => host.run(step.name, { wait: true, signal: interrupt.signal });
   }
   signal.addEventListener("abort", () => void closeAll());
   closers.defer(closeAll);

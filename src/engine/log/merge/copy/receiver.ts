@@ -1,6 +1,6 @@
 /**
  * The receiving side of a log copy: how a secondary or frontend handles the primary's order,
- * entries and heads (docs/design/log.md). Each entry is hashed before it is stored. A size is
+ * entries and heads (docs/design/log.md). A size is
  * verified only after this node has reread it from its own disk and computed the primary's root. It
  * never signs for the log and never trusts a claimed size. Requests are handled in order,
  * consecutive ones of the same kind share a commit, and one commit is in flight at a time.
@@ -23,6 +23,7 @@ import { dropTail, readTail, tailFrom } from "../../format/bundle-rows.ts";
 import { BUNDLE_COUNT, bundleCount, bundleOffsets, joinBundles } from "../../format/entry.ts";
 import { EMPTY_ROOT, leafHashesAt } from "../../format/merkle.ts";
 import { LogReader } from "../../format/reader.ts";
+import { isLarge } from "../config.ts";
 import { type CopySizes, type Fence, putEdge, readEdge, rows } from "../records.ts";
 import { mendOps } from "./mend.ts";
 import { piece } from "./pieces.ts";
@@ -375,6 +376,11 @@ function onEntries(
   const skipped = start - first.start;
   const fresh = bundle.subarray(offsets[skipped] as number);
   const freshOffsets = skipped === 0 ? offsets : bundleOffsets(fresh);
+  const tail = tailFrom(start - (start % BUNDLE_COUNT));
+  const storing = { group, start, bundle: fresh, offsets: freshOffsets, tail };
+  // The verifier hashes new entries from disk, but not those that replace verified ones.
+  if (start === sizes.storedSize && isLarge(config, end - start))
+    return store(state, storing, snap);
   const want = new LogReader(snap, config.log).orderHashes(start, end);
   const got = leafHashesAt(fresh, freshOffsets);
   const wrong = firstDifference(want, got);
@@ -387,8 +393,7 @@ function onEntries(
         got.slice(wrong * 32, wrong * 32 + 32),
       ),
     );
-  const tail = tailFrom(start - (start % BUNDLE_COUNT));
-  return store(state, { group, start, bundle: fresh, offsets: freshOffsets, tail }, snap);
+  return store(state, storing, snap);
 }
 
 const storedAnswers = (group: readonly Chunk[]): ReceiverEffect[] =>

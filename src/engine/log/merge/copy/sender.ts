@@ -15,6 +15,7 @@ import {
   LIST_COUNT_MAX,
   type Request,
 } from "../../../wire/messages.ts";
+import { BUNDLE_COUNT } from "../../format/entry.ts";
 import { LogReader } from "../../format/reader.ts";
 import type { MergeConfig } from "../config.ts";
 
@@ -216,7 +217,10 @@ function pump(sender: Sender, ctx: SendContext, snap: Snapshot): SendEffect[] {
       sender.entriesSent = to;
     } else if (sender.orderSent < sender.size) {
       enter(sender, "ordering");
-      const to = Math.min(sender.size, sender.orderSent + LIST_COUNT_MAX);
+      const to = Math.min(
+        sender.size,
+        sender.orderSent - (sender.orderSent % BUNDLE_COUNT) + LIST_COUNT_MAX,
+      );
       effects.push(
         send(
           sender,

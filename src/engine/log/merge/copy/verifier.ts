@@ -219,7 +219,7 @@ export function prove(state: ReceiverState, proving: Proving, snap: Snapshot): R
   return [commit(state, [...tiles.ops, ...index, putEdge(log, tiles.edge)])];
 }
 
-/** The entry was valid on arrival. Drops the unverified part, which the next run copies again. */
+/** Drops the unverified part, which the next run copies again. */
 const copyAgain = (
   state: ReceiverState,
   proving: Proving,

@@ -10,8 +10,10 @@ import { REGISTER } from "../../../base/ids.ts";
 import type { Answer, AnswerOf, Request } from "../../../wire/messages.ts";
 import { signCheckpoint } from "../../format/checkpoint.ts";
 import { EMPTY_ROOT, edgeRoot, foldEdge } from "../../format/merkle.ts";
+import { rootsOf } from "../../format/proof.ts";
 import { LogReader } from "../../format/reader.ts";
 import type { Head } from "../config.ts";
+import { isLarge } from "../config.ts";
 import { compare, type Failure, scope } from "../copy/sender.ts";
 import { readLatch } from "../files.ts";
 import { readEdge, rows, type Stage } from "../records.ts";
@@ -265,7 +267,10 @@ function choosing(state: DistState, snap: Snapshot, timeMs: number): DistEffect[
 
 // ------------------------------------------------------------------ 3. re-read, re-hash
 
-/** The new head extends the old one by construction: its entries are folded onto the edge that gives the old root. */
+/**
+ * The new head must extend the old one, so its entries are folded onto the edge that gives the old
+ * root. A consistency proof is enough for many entries that a secondary got from this disk and hashed.
+ */
 function rehash(
   state: DistState,
   head: Head,
@@ -281,6 +286,17 @@ function rehash(
   let edge = reader.edgeAt(head.size);
   if (!equalBytes(edgeRoot(edge), head.root))
     return latch(state, mismatch(head.size, edgeRoot(edge), head.root, "the head's"), timeMs);
+  if (stage.counted.length > 0 && isLarge(state.config, stage.size - head.size)) {
+    const [oldRoot, newRoot] = rootsOf({
+      oldSize: head.size,
+      oldRoot: head.root,
+      newSize: stage.size,
+      newRoot: stage.root,
+      path: reader.consistency(head.size, stage.size),
+    });
+    if (equalBytes(oldRoot, head.root) && equalBytes(newRoot, stage.root))
+      return [marked, ...stageIt(state, stage)];
+  }
   while (edge.size < stage.size) {
     const { hashes, to } = reader.entryHashes(
       edge.size,

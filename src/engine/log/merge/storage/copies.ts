@@ -160,6 +160,8 @@ function oldLotAt(state: StorageState, seq: number, snap: Snapshot): Lot | null 
 /** Asks as many more storage nodes as each lot needs; gives up on those for which there are not enough. */
 function askOthers(state: StorageState, lots: readonly Lot[]): StorageEffect[] {
   const effects: StorageEffect[] = [];
+  if (lots.length === 0) return effects;
+  const peers = others(state);
   const byPeer = new Map<NodeId, Lot[]>();
   for (const lot of lots) {
     const ask = (peer: NodeId): void => {
@@ -167,15 +169,15 @@ function askOthers(state: StorageState, lots: readonly Lot[]): StorageEffect[] {
       byPeer.set(peer, [...(byPeer.get(peer) ?? []), lot]);
     };
     const wanted = wantedElsewhere(state.config, lot);
-    const far = others(state).find((peer) => wanted.includes(peer));
+    const far = peers.find((peer) => wanted.includes(peer));
     if (far !== undefined && !wanted.some((peer) => lot.asked.includes(peer))) ask(far);
-    for (const peer of others(state)) {
+    for (const peer of peers) {
       if (askedFor(lot) + 1 >= state.config.storagequorum) break;
       if (!lot.asked.includes(peer) && !lot.holders.includes(peer)) ask(peer);
     }
     if (askedFor(lot) + 1 < state.config.storagequorum) effects.push(...giveUp(state, lot));
   }
-  for (const peer of others(state)) {
+  for (const peer of peers) {
     const wanted = (byPeer.get(peer) ?? []).filter((lot) => state.lots.has(lot.firstSeq));
     for (const part of packed(wanted)) effects.push(...sendPut(state, peer, part));
   }

@@ -58,6 +58,9 @@ export function receiptBody(
   return `${config.origin}/receipt\nstorage ${config.self}\ntime ${timeMs}\npromise ${promiseMs}\nsize ${size}\nroot ${toBase64(root)}\n`;
 }
 
+/** A batch that was just signed is printed next, which needs its tree again. */
+const signedLevels = new WeakMap<ReceiptRow, Uint8Array[]>();
+
 /** Signs for one batch of entries. */
 export function signReceipts(
   config: MergeConfig,
@@ -81,7 +84,9 @@ export function signReceipts(
     type: 1,
     seed: config.receiptSeed,
   });
-  return { ...batch, promiseMs, note: utf8(note) };
+  const row = { ...batch, promiseMs, note: utf8(note) };
+  signedLevels.set(row, levels);
+  return row;
 }
 
 /** Whether this node's receipt key, as it is now, made the signature. */
@@ -209,7 +214,7 @@ export function receiptPrinter(
     middle: utf8(`,"timeMs":${row.timeMs},"promiseMs":${row.promiseMs},"batch":{"index":`),
     size: utf8(`,"size":${receiptCount(row)},"path":[`),
     tail: utf8(`]},"note":${JSON.stringify(fromUtf8(row.note))}}\n`),
-    levels: pathLevels(row.hashes),
+    levels: signedLevels.get(row) ?? pathLevels(row.hashes),
   };
 }
 
