@@ -49,6 +49,8 @@ export const logKeys = {
   covered: (log: LogId, size: number) => key(log, "v", u64be(size)),
   /** Storage role: entries by arrival, packed by accepted batch under their first sequence number. */
   pending: (log: LogId, seq: number) => key(log, "q", u64be(seq)),
+  /** Storage role: a bundle that is kept for another storage node, by arrival. */
+  spare: (log: LogId, number: number) => key(log, "w", u64be(number)),
   /** Storage role: a receipt batch, by its first sequence number. */
   receipt: (log: LogId, batch: number) => key(log, "r", u64be(batch)),
   /** Storage role: the name of its disk, and counters (next sequence number, settled up to). */
@@ -198,6 +200,7 @@ const logTags: Readonly<Record<string, readonly [owner: string, what: string]>> 
   c: ["merge", "queue cursor"],
   v: ["merge", "covered sequence numbers"],
   q: ["merge", "pending entries"],
+  w: ["merge", "spare entries"],
   r: ["merge", "receipts"],
   n: ["merge", "storage counters"],
   i: ["log", "hash index"],

@@ -3,18 +3,37 @@
  * with the log; tests compare it with a plain row-per-hash index. An index with a damaged row is
  * emptied and rebuilt by the inserter (`hash-renewal.ts`).
  */
+
+import { concatBytes, viewOf } from "../../base/bytes.ts";
 import type { Op, Snapshot } from "../../base/effects.ts";
 import { EngineError, unlessDamaged } from "../../base/errors.ts";
-import type { LogId } from "../../base/ids.ts";
+import { HASH_BYTES, type LogId } from "../../base/ids.ts";
+import { invariant } from "../../base/invariant.ts";
+import { logKeys } from "../../store/keys.ts";
+import { decodeEdge } from "./append.ts";
+import { FilterCache } from "./hash-filter.ts";
+import { type IndexAt, tailKey } from "./hash-manifest.ts";
 import type { FullHashAt, IndexSpace } from "./hash-record.ts";
 import { emptyOps, putRenewed, renewedCount } from "./hash-renewal.ts";
-import { runsIndex } from "./hash-runs.ts";
+import { mergeOps, RUN_RECORDS_MIN, runsIndex } from "./hash-runs.ts";
+import {
+  grownTail,
+  type HashesOf,
+  putIndexTail,
+  readIndexTail,
+  TAIL_COUNT_MAX,
+  TAIL_INSERTS_MAX,
+  TailTable,
+} from "./hash-tail.ts";
+import { LogReader } from "./reader.ts";
 
 /** Hashes reinserted per commit, so that other requests are answered in between. */
 const RENEWED_COUNT_MAX = 8_192;
 
 /** One filter cache per process. Its keys identify the content, so stores can share it. */
-const engineIndex = runsIndex();
+const filters = new FilterCache();
+const engineIndex = runsIndex(filters);
+const tailTables = new Map<IndexSpace, TailTable>();
 
 /** A row of the index itself is unreadable. The index's writer then rebuilds it. */
 export class DamagedIndex extends EngineError {
@@ -37,6 +56,21 @@ export function find(
   space: IndexSpace,
   hashes: Uint8Array,
   fullHashAt: FullHashAt,
+  hashesOf: HashesOf = treeHashes(snap, log),
+): Float64Array {
+  const found = findRecorded(snap, { log, space }, hashes, fullHashAt);
+  const tail = inIndex(() => readIndexTail(snap, { log, space }));
+  if (tail === null) return found;
+  const table = tailTables.getOrInsertComputed(space, () => new TailTable());
+  table.search(tail, hashesOf, { hashes, view: viewOf(hashes), fullHashAt, found });
+  return found;
+}
+
+function findRecorded(
+  snap: Snapshot,
+  { log, space }: IndexAt,
+  hashes: Uint8Array,
+  fullHashAt: FullHashAt,
 ): Float64Array {
   const renewed = renewedCount(snap, { log, space });
   if (renewed !== null)
@@ -56,7 +90,7 @@ export function find(
 
 /**
  * Operations that index these hashes from `firstIndex` on. At most one call per batch, log and
- * space.
+ * space. With `mayDefer` they begin a tail, if there is none.
  */
 export function insertOps(
   snap: Snapshot,
@@ -64,15 +98,47 @@ export function insertOps(
   space: IndexSpace,
   hashes: Uint8Array,
   firstIndex: number,
+  mayDefer = false,
+  hashesOf: HashesOf = treeHashes(snap, log),
 ): Op[] {
+  const at = { log, space };
+  const before = inIndex(() => readIndexTail(snap, at));
+  if (before === null && !mayDefer)
+    return inIndex(() => engineIndex.insertOps(snap, log, space, hashes, firstIndex));
+  const tail = grownTail(before, hashes, firstIndex, hashesOf);
+  // Merges keep their pace meanwhile, so that no commit has the work of a whole tail.
+  const sliceCount =
+    Math.floor(tail.to / RUN_RECORDS_MIN) - Math.floor(firstIndex / RUN_RECORDS_MIN);
+  const newCount = Math.max(1, sliceCount) * RUN_RECORDS_MIN;
+  if (tail.to - tail.from < TAIL_COUNT_MAX && tail.insertCount < TAIL_INSERTS_MAX) {
+    const merged = sliceCount === 0 ? [] : inIndex(() => mergeOps(snap, at, filters, newCount));
+    return [...merged, putIndexTail(at, tail)];
+  }
+  const all = concatBytes(hashesOf(tail.from, firstIndex), hashes);
+  invariant(all.length === (tail.to - tail.from) * HASH_BYTES, "a tail has all of its hashes");
+  const ops = inIndex(() => engineIndex.insertOps(snap, log, space, all, tail.from, newCount));
+  return [...ops, { op: "del", key: tailKey(at) }];
+}
+
+/** Runs work that reads only rows of the index. */
+function inIndex<T>(work: () => T): T {
   try {
-    return engineIndex.insertOps(snap, log, space, hashes, firstIndex);
+    return work();
   } catch (cause) {
     throw cause instanceof EngineError && cause.code === "STORE_CORRUPT"
       ? new DamagedIndex(cause)
       : cause;
   }
 }
+
+/** The hashes of space `i` are the leaves of the tree. */
+const treeHashes =
+  (snap: Snapshot, log: LogId): HashesOf =>
+  (from, to) => {
+    const edge = snap.get("log", logKeys.edge(log));
+    const size = edge === undefined ? 0 : decodeEdge(edge).size;
+    return new LogReader(snap, log).indexHashes(from, Math.min(to, size));
+  };
 
 /** Operations that start rebuilding an index. Lookups fail until `renewalOps` has finished. */
 export function renewOps(snap: Snapshot, log: LogId, space: IndexSpace): Op[] {
@@ -87,7 +153,7 @@ export function renewalOps(
   log: LogId,
   space: IndexSpace,
   size: number,
-  hashesOf: (from: number, to: number) => Uint8Array,
+  hashesOf: HashesOf,
 ): Op[] | null {
   const at = { log, space };
   const from = renewedCount(snap, at);

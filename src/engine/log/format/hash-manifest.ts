@@ -73,6 +73,8 @@ export const manifestKey = (at: IndexAt): Uint8Array => rest(at, 0);
 export const youngKey = (at: IndexAt): Uint8Array => rest(at, 1);
 /** Set while the index is being rebuilt: the number of hashes reinserted so far. */
 export const renewalKey = (at: IndexAt): Uint8Array => rest(at, 4);
+/** Names the newest hashes, if they have no records yet. */
+export const tailKey = (at: IndexAt): Uint8Array => rest(at, 5);
 /** Sorts after every row of an index. */
 export const indexEnd = (at: IndexAt): Uint8Array => rest(at, 0xff);
 /** A block is keyed by its first record. `from` may be any prefix of a record. */

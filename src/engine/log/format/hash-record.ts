@@ -30,13 +30,14 @@ export interface HashIndex {
     hashes: Uint8Array,
     fullHashAt: FullHashAt,
   ): Float64Array;
-  /** Operations that index the hashes from `firstIndex` on. One call per batch. */
+  /** Operations that index the hashes from `firstIndex` on. One call per batch. `newCount` of them have not paid for merges yet. */
   insertOps(
     snap: Snapshot,
     log: LogId,
     space: IndexSpace,
     hashes: Uint8Array,
     firstIndex: number,
+    newCount?: number,
   ): Op[];
 }
 

@@ -14,6 +14,7 @@ import {
   putManifest,
   readManifest,
   renewalKey,
+  tailKey,
   youngKey,
 } from "./hash-manifest.ts";
 
@@ -49,6 +50,7 @@ export function emptyOps(snap: Snapshot, at: IndexAt): Op[] {
   ];
   return [
     { op: "del", key: youngKey(at) },
+    { op: "del", key: tailKey(at) },
     putManifest(at, { nextId: before.nextId, runs: [], merges: [], leaving }),
     putRenewed(at, 0),
   ];

@@ -78,7 +78,7 @@ export function runsIndex(cache: FilterCache = new FilterCache()): HashIndex {
       return search.found;
     },
 
-    insertOps(snap, log, space, hashes, firstIndex) {
+    insertOps(snap, log, space, hashes, firstIndex, newCount) {
       const at = { log, space };
       const young = snap.get("log", youngKey(at));
       const records = sortRecords(concatBytes(young ?? NO_BYTES, recordsOf(hashes, firstIndex)));
@@ -91,11 +91,19 @@ export function runsIndex(cache: FilterCache = new FilterCache()): HashIndex {
         at,
         cache,
         added.manifest,
-        (MERGE_PACE * records.length) / RECORD_BYTES,
+        MERGE_PACE * (newCount ?? records.length / RECORD_BYTES),
       );
       return [...ops, ...added.ops, ...merged.ops, putManifest(at, merged.manifest)];
     },
   };
+}
+
+/** Advances the merges as if so many hashes were inserted. */
+export function mergeOps(snap: Snapshot, at: IndexAt, cache: FilterCache, count: number): Op[] {
+  const before = readManifest(snap, at);
+  if (before.merges.length + before.leaving.length === 0) return [];
+  const { ops, manifest } = runMerges(snap, at, cache, before, MERGE_PACE * count);
+  return [...ops, putManifest(at, manifest)];
 }
 
 // ------------------------------------------------------------------ finding

@@ -5,6 +5,7 @@ import type { Op, Snapshot } from "../../base/effects.ts";
 import { unlessDamaged } from "../../base/errors.ts";
 import { BUNDLES_FORMAT } from "../../paxos/finalized.ts";
 import { endOf, LOG_FORMAT_KEY, replicatedKeys } from "../../store/keys.ts";
+import { isLarge, type MergeConfig } from "./config.ts";
 
 export const PUT_BUNDLE_FORMAT: Op = { op: "put", key: LOG_FORMAT_KEY, value: Uint8Array.of(2) };
 
@@ -17,3 +18,7 @@ export const hasBundleFormat = (snap: Snapshot): boolean =>
 export const isFormatDue = (snap: Snapshot): boolean =>
   !hasBundleFormat(snap) &&
   (snap.get("replicated", replicatedKeys.serviceFormat("cluster"))?.[0] ?? 0) >= BUNDLES_FORMAT;
+
+/** Whether so many entries are handled as one unit, which needs format 2. */
+export const isUnit = (snap: Snapshot, config: MergeConfig, count: number): boolean =>
+  isLarge(config, count) && hasBundleFormat(snap);

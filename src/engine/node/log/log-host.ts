@@ -100,7 +100,7 @@ export class LogHost {
 
   /** Answers a request of a member, or of this node's own log port. */
   async request(from: NodeId, body: DaemonRequest): Promise<DaemonAnswer> {
-    const mayWait = from === CLIENT || body.kind === "storage.put";
+    const mayWait = from === CLIENT || body.kind === "storage.put" || body.kind === "storage.spare";
     if (mayWait && this.core === null && this.roleTaken !== null) await this.roleTaken;
     try {
       return await this.answer(from, body);

@@ -16,6 +16,7 @@ import { insertOps, renewalOps, renewOps } from "../../format/hash-index.ts";
 import { edgeRoot } from "../../format/merkle.ts";
 import { LogReader } from "../../format/reader.ts";
 import type { Head } from "../config.ts";
+import { isUnit } from "../log-format.ts";
 import { type Pair, putEdge, readEdge, rows } from "../records.ts";
 import { mendOps } from "./mend.ts";
 import {
@@ -214,8 +215,10 @@ export function prove(state: ReceiverState, proving: Proving, snap: Snapshot): R
     );
   }
   const tiles = tileOps(snap, log, edge, got);
+  const mayDefer = isUnit(snap, state.config, end - edge.size);
   const index =
-    unlessDamaged(() => insertOps(snap, log, "i", got, edge.size)) ?? renewOps(snap, log, "i");
+    unlessDamaged(() => insertOps(snap, log, "i", got, edge.size, mayDefer)) ??
+    renewOps(snap, log, "i");
   return [commit(state, [...tiles.ops, ...index, putEdge(log, tiles.edge)])];
 }
 

@@ -23,6 +23,7 @@ import {
 } from "../cursor.ts";
 import { currentSizeFile, readSth } from "../files.ts";
 import { emptyTable, type HashTable, pickHashes, tableAdd, tableHashes } from "../hash-table.ts";
+import { isUnit } from "../log-format.ts";
 import { putEdge, readEdge } from "../records.ts";
 import { readQueueLines } from "./file.ts";
 import { ORDER_LINE_BYTES, orderFile, orderLines } from "./order-file.ts";
@@ -83,7 +84,7 @@ function appendOps(
       ...orderOps(snap, log, start, hashes),
       ...entryOps(snap, log, start, bundle),
       ...tiles.ops,
-      ...insertOps(snap, log, "i", hashes, start),
+      ...insertOps(snap, log, "i", hashes, start, isUnit(snap, config, size - start)),
       putEdge(log, tiles.edge),
     ],
     files: [

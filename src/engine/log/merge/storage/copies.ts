@@ -21,9 +21,10 @@ import {
 } from "../../../base/progress.ts";
 import { logKeys } from "../../../store/keys.ts";
 import { finish } from "../../../store/steps.ts";
-import { type Answer, BUNDLE_BYTES_MAX, refused } from "../../../wire/messages.ts";
+import { type Answer, BUNDLE_BYTES_MAX, type Request, refused } from "../../../wire/messages.ts";
 import { bundleCount, joinBundles } from "../../format/entry.ts";
 import type { MergeConfig } from "../config.ts";
+import { isUnit } from "../log-format.ts";
 import { printReceipts, storedBatchAt } from "./print.ts";
 import { type ReceiptBatch, type ReceiptPrinter, receiptsAt } from "./receipt.ts";
 import {
@@ -72,7 +73,7 @@ export function copyGroup(state: StorageState, group: Group, snap: Snapshot): St
   // them here.
   for (const lot of group.lots)
     if (!isKept(state.config, lot) && !state.lots.has(lot.firstSeq)) doubt(state, lot);
-  return [...answerAdds(state, ready, group.lots, snap), ...askOthers(state, wanting)];
+  return [...answerAdds(state, ready, group.lots, snap), ...askOthers(state, wanting, snap)];
 }
 
 const isKept = (config: MergeConfig, lot: Lot): boolean =>
@@ -158,7 +159,7 @@ function oldLotAt(state: StorageState, seq: number, snap: Snapshot): Lot | null 
 }
 
 /** Asks as many more storage nodes as each lot needs; gives up on those for which there are not enough. */
-function askOthers(state: StorageState, lots: readonly Lot[]): StorageEffect[] {
+function askOthers(state: StorageState, lots: readonly Lot[], snap: Snapshot): StorageEffect[] {
   const effects: StorageEffect[] = [];
   if (lots.length === 0) return effects;
   const peers = others(state);
@@ -179,7 +180,7 @@ function askOthers(state: StorageState, lots: readonly Lot[]): StorageEffect[] {
   }
   for (const peer of peers) {
     const wanted = (byPeer.get(peer) ?? []).filter((lot) => state.lots.has(lot.firstSeq));
-    for (const part of packed(wanted)) effects.push(...sendPut(state, peer, part));
+    for (const part of packed(wanted)) effects.push(...sendPut(state, peer, part, snap));
   }
   return effects;
 }
@@ -230,24 +231,33 @@ function packed(lots: readonly Lot[]): Lot[][] {
   return parts;
 }
 
-function sendPut(state: StorageState, to: NodeId, lots: readonly Lot[]): StorageEffect[] {
+function sendPut(
+  state: StorageState,
+  to: NodeId,
+  lots: readonly Lot[],
+  snap: Snapshot,
+): StorageEffect[] {
   const requestId = ++state.lastRequestId;
-  const { log, epoch } = state.config;
+  const count = lots.reduce((sum, lot) => sum + lot.count, 0);
   const waitMs = Math.max(timeoutAfter(PUT_WAIT_MS, state.writeTookMs), transferMs(state.lotBytes));
   state.puts.set(requestId, {
     sentMs: state.upMs,
     waitMs,
     to,
     lots: lots.map((lot) => lot.firstSeq),
-    count: lots.reduce((sum, lot) => sum + lot.count, 0),
+    count,
   });
+  const { log, epoch, boot, backupquorum } = state.config;
+  const bundle = joinBundles(lots.map((lot) => lot.bundle));
+  const endSeq = lots.reduce((seq, lot) => Math.max(seq, lot.firstSeq + lot.count), 0);
+  // A spare goes once it is signed, so a secondary must have the entries by then.
+  const isSpare = boot !== null && backupquorum > 0 && isUnit(snap, state.config, count);
+  if (isSpare) state.sparedTo.set(to, state.storedSeq);
+  const body: Request = isSpare
+    ? { kind: "storage.spare", log, epoch, boot, endSeq, bundle }
+    : { kind: "storage.put", log, epoch, bundle };
   return [
-    {
-      kind: "send",
-      to,
-      requestId,
-      body: { kind: "storage.put", log, epoch, bundle: joinBundles(lots.map((lot) => lot.bundle)) },
-    },
+    { kind: "send", to, requestId, body },
     { kind: "arm", timer: putTimer(requestId), afterMs: waitMs },
   ];
 }
@@ -311,7 +321,7 @@ function advance(state: StorageState, lots: readonly Lot[], snap: Snapshot): Sto
     }
   }
   const wanting = lots.filter((lot) => state.lots.has(lot.firstSeq));
-  return [...answerAdds(state, ready, kept, snap), ...askOthers(state, wanting)];
+  return [...answerAdds(state, ready, kept, snap), ...askOthers(state, wanting, snap)];
 }
 
 export function onPutTimer(state: StorageState, timer: string, snap: Snapshot): StorageEffect[] {

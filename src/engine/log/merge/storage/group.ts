@@ -13,6 +13,7 @@ import { BUNDLE_BYTES_MAX } from "../../../wire/messages.ts";
 import { joinBundles, LENGTH_BYTES } from "../../format/entry.ts";
 import { insertOps, renewalOps } from "../../format/hash-index.ts";
 import { emptyTable, pickHashes, tableAdd, tableHashes } from "../hash-table.ts";
+import { isUnit } from "../log-format.ts";
 import { findKept, takeBackLost } from "./reads.ts";
 import {
   putReceipts,
@@ -21,6 +22,7 @@ import {
   receiptsAt,
   signReceipts,
 } from "./receipt.ts";
+import { spareOps } from "./spares.ts";
 import {
   type Entries,
   encodeCounters,
@@ -82,10 +84,13 @@ export function pump(state: StorageState, snap: Snapshot, timeMs: number): Stora
       key: logKeys.pending(state.config.log, state.forgottenSeq),
       end: logKeys.pending(state.config.log, forgottenSeq),
     });
+  ops.push(...taken.flatMap((each) => spareOps(state.config.log, each)));
   const requests = bySource(taken);
   const table = emptyTable(requests.reduce((sum, each) => sum + each.hashes.length / 32, 0));
   state.forming = {
     requests,
+    puts: taken.flatMap(putOf),
+    spares: taken.flatMap((each) => ("spare" in each ? [each.spare] : [])),
     settles: taken.flatMap((each) => (each.kind === "settle" ? [each.id] : [])),
     ops,
     timeMs,
@@ -151,6 +156,7 @@ function renew(state: StorageState, batch: Op[]): StorageEffect[] {
     endSeq,
     adds: [],
     puts: [],
+    spares: [],
     settles: [],
     lots: [],
     settledSeq,
@@ -190,15 +196,15 @@ function take(state: StorageState): Waiting[] {
       bytes < GROUP_BYTES_MAX &&
       count < GROUP_COUNT_MAX &&
       (each.kind !== "add" || (state.lotBytes < LOT_BYTES_MAX && openCount < OPEN_COUNT_MAX));
-    if (each.kind !== "settle" && !fits) {
+    if ("bundle" in each && !fits) {
       left.push(each);
       continue;
     }
     taken.push(each);
-    if (each.kind === "settle") continue;
+    if (!("bundle" in each)) continue;
     bytes += each.bundle.length;
     state.waitingBytes -= heldBytes(each);
-    count += each.hashes.length / 32;
+    if ("hashes" in each) count += each.hashes.length / 32;
     if (each.kind === "add") openCount += each.hashes.length / 32;
   }
   state.waiting.splice(0, state.waiting.length, ...left);
@@ -241,23 +247,25 @@ function number(state: StorageState, forming: Forming, snap: Snapshot): number {
 function index(state: StorageState, forming: Forming, snap: Snapshot): number {
   const { hashes, fresh, seqs, ops } = forming;
   const freshHashes = fresh.length === seqs.length ? hashes : pickHashes(hashes, fresh);
+  const { log } = state.config;
+  const mayDefer = isUnit(snap, state.config, fresh.length);
+  const hashesOf = (from: number, to: number): Uint8Array => receiptHashes(snap, log, from, to);
   if (fresh.length > 0)
-    ops.push(...insertOps(snap, state.config.log, "j", freshHashes, state.storedSeq));
+    ops.push(...insertOps(snap, log, "j", freshHashes, state.storedSeq, mayDefer, hashesOf));
   forming.isIndexed = true;
   return fresh.length;
 }
 
 function groupOf(state: StorageState, forming: Forming): Group {
-  const { requests, slots, seqs, settles, lots, settledSeq, forgottenSeq } = forming;
+  const { requests, slots, seqs, puts, spares, settles, lots, settledSeq, forgottenSeq } = forming;
   return {
     ticket: ++state.lastTicket,
     endSeq: state.storedSeq + forming.fresh.length,
     adds: requests.flatMap((each, i) =>
       each.kind === "add" ? [openAdd(each, slots[i] as Int32Array, seqs)] : [],
     ),
-    puts: requests.flatMap((each) =>
-      each.kind === "put" ? [{ id: each.id, count: each.hashes.length / 32 }] : [],
-    ),
+    puts,
+    spares,
     settles,
     lots,
     settledSeq,
@@ -265,7 +273,12 @@ function groupOf(state: StorageState, forming: Forming): Group {
   };
 }
 
-/** The storage node that has a request's entries on disk already. Null for a client's. */
+function putOf(request: Waiting): Group["puts"] {
+  if (request.kind === "spare") return [{ id: request.id, count: request.count }];
+  return request.kind === "put" ? [{ id: request.id, count: request.hashes.length / 32 }] : [];
+}
+
+/** The storage node that has a request's entries on disk already. That of an adopted spare may be lost. */
 const holderOf = (request: Entries): NodeId | null =>
   request.kind === "put" ? request.from : null;
 
@@ -276,7 +289,7 @@ const holderOf = (request: Entries): NodeId | null =>
 function bySource(taken: readonly Waiting[]): Entries[] {
   const nameOf = (request: Entries): string => holderOf(request) ?? "";
   return taken
-    .filter((each) => each.kind !== "settle")
+    .filter((each) => "hashes" in each)
     .sort((a, b) => Number(nameOf(a) > nameOf(b)) - Number(nameOf(a) < nameOf(b)));
 }
 

@@ -177,12 +177,13 @@ export function findSeqs(
   isGood: (batch: ReceiptBatch, seq: number) => boolean,
 ): Float64Array {
   let last: ReceiptBatch | null = null;
-  return find(snap, log, "j", hashes, (seq) => {
+  const hashAt = (seq: number): Uint8Array | null => {
     if (last === null || seq < last.firstSeq || seq >= last.firstSeq + receiptCount(last.row))
       last = receiptsAt(snap, log, seq);
     const at = last === null ? 0 : (seq - last.firstSeq) * 32;
     return last !== null && isGood(last, seq) ? last.row.hashes.subarray(at, at + 32) : null;
-  });
+  };
+  return find(snap, log, "j", hashes, hashAt, (from, to) => receiptHashes(snap, log, from, to));
 }
 
 function keySeq(key: Uint8Array): number {

@@ -32,35 +32,60 @@ export const storageTransitions: Record<StoragePhase, readonly StoragePhase[]> =
   failed: [],
 };
 
-/** A request that needs a write. Entries were hashed when it came. */
-export type Waiting =
+/** Entries that get sequence numbers here. They were hashed when they came. */
+export type Entries = {
+  readonly bundle: Uint8Array;
+  readonly hashes: Uint8Array;
+  readonly offsets: Uint32Array;
+} & (
   | {
       readonly kind: "add";
       readonly id: number;
       readonly receipts: ReceiptForm;
       readonly canPrint: boolean;
-      readonly bundle: Uint8Array;
-      readonly hashes: Uint8Array;
-      readonly offsets: Uint32Array;
     }
+  | { readonly kind: "put"; readonly id: number; readonly from: NodeId }
+  | { readonly kind: "adopt"; readonly spare: Spare }
+);
+
+/** A request that needs a write. */
+export type Waiting =
+  | Entries
   | {
-      readonly kind: "put";
+      readonly kind: "spare";
       readonly id: number;
-      readonly from: NodeId;
+      readonly count: number;
+      readonly spare: Spare;
       readonly bundle: Uint8Array;
-      readonly hashes: Uint8Array;
-      readonly offsets: Uint32Array;
     }
+  | { readonly kind: "drop"; readonly spare: Spare }
   | { readonly kind: "settle"; readonly id: number; readonly seq: number };
 
-export type Entries = Exclude<Waiting, { kind: "settle" }>;
+/** A bundle that is kept for another storage node. */
+export type Spare = {
+  readonly number: number;
+  readonly sender: string;
+  /** Its entries lie below this sequence number of the sender. */
+  readonly endSeq: number;
+  /** It is adopted at the earlier of these times. The sender's progress moves the first. */
+  dueMs: number;
+  lastDueMs: number;
+  isReleased?: boolean;
+  phase: "writing" | "kept" | "leaving" | "gone";
+};
 
 /** The memory that a waiting request holds. Even an empty entry has a hash. */
-export const heldBytes = ({ bundle, hashes, offsets }: Entries): number =>
-  bundle.length + hashes.length + 4 * offsets.length;
+export const heldBytes = (each: Waiting): number =>
+  ("bundle" in each ? each.bundle.length : 0) +
+  ("hashes" in each ? each.hashes.length + 4 * each.offsets.length : 0);
+
+export function wait(state: StorageState, request: Waiting): void {
+  state.waiting.push(request);
+  state.waitingBytes += heldBytes(request);
+}
 
 /** The next write, while it is being formed. A slot is the position of a hash in `hashes`. */
-export type Forming = Pick<Group, "settles" | "settledSeq" | "forgottenSeq"> & {
+export type Forming = Pick<Group, "puts" | "spares" | "settles" | "settledSeq" | "forgottenSeq"> & {
   readonly requests: readonly Entries[];
   readonly ops: Op[];
   readonly timeMs: number;
@@ -99,6 +124,8 @@ export type Group = {
   readonly adds: readonly OpenAdd[];
   readonly puts: readonly { readonly id: number; readonly count: number }[];
   readonly settles: readonly number[];
+  /** Those that it writes or deletes. */
+  readonly spares: readonly Spare[];
   readonly lots: readonly Lot[];
   readonly settledSeq: number;
   readonly forgottenSeq: number;
@@ -196,6 +223,11 @@ export type StorageState = {
    * revokes their receipts.
    */
   readonly lost: Map<number, ReceiptBatch>;
+  /** In arrival order. */
+  spares: Spare[];
+  lastSpare: number;
+  /** The nodes that keep spares of this one, each with the highest `endSeq` among them. */
+  readonly sparedTo: Map<NodeId, number>;
   readonly draining: number[];
   lastRequestId: number;
   lastTicket: number;

@@ -24,19 +24,29 @@ import { DamagedIndex, renewOps } from "../../format/hash-index.ts";
 import { renewedCount } from "../../format/hash-renewal.ts";
 import { leafHashes, leafHashesAt } from "../../format/merkle.ts";
 import type { AddRequest, MergeConfig } from "../config.ts";
+import { hasBundleFormat } from "../log-format.ts";
 import { rows } from "../records.ts";
 import { copyGroup, onPeerLost, onPutAnswer, onPutTimer } from "./copies.ts";
 import { FORM_TIMER, form, pump } from "./group.ts";
 import { readEntries, readList } from "./reads.ts";
 import { findSeqs, receiptsAt } from "./receipt.ts";
 import {
+  afterSpareWrite,
+  findSpares,
+  keepSpare,
+  onRelease,
+  onSpareTimer,
+  SPARE_TIMER,
+  sendReleases,
+} from "./spares.ts";
+import {
   answer,
   enter,
-  heldBytes,
   readCounters,
   type StorageEffect,
   type StorageRequest,
   type StorageState,
+  wait,
 } from "./state.ts";
 
 /** One `add`: the body that HTTP takes, and as many entries as one answer of receipts may hold (about 64 MiB of text). */
@@ -85,16 +95,21 @@ export const initialStorage = (config: MergeConfig): StorageState => ({
   upMs: 0,
   settled: [],
   lost: new Map(),
+  spares: [],
+  lastSpare: 0,
+  sparedTo: new Map(),
   draining: [],
   lastRequestId: 0,
   lastTicket: 0,
 });
 
+/** These come from other storage nodes. */
+const PEER_KINDS: readonly string[] = ["storage.put", "storage.spare", "storage.release"];
 const OWN_KINDS: readonly string[] = [
   "add",
   "space",
   "drain",
-  "storage.put",
+  ...PEER_KINDS,
   "storage.list",
   "storage.get",
   "storage.settle",
@@ -179,7 +194,7 @@ function onStart(state: StorageState, snap: Snapshot, timeMs: number): StorageEf
   state.isRenewing = renewedCount(snap, { log: state.config.log, space: "j" }) !== null;
   state.oldestMs = oldestMs(state, snap);
   if (settledSeq > forgottenSeq) state.settled.push({ seq: settledSeq, timeMs });
-  return armKeep(state);
+  return [...armKeep(state), ...findSpares(state, snap)];
 }
 
 const armKeep = (state: StorageState): StorageEffect[] =>
@@ -208,7 +223,12 @@ function onRequest(state: StorageState, ask: Ask, snap: Snapshot): StorageEffect
   if (body.kind === "drain") return onDrain(state, id);
   const no = refusal(state, ask.from, body, snap);
   if (no !== null) return [markOf("storage.refused", no.text), answer(id, no)];
-  if (body.kind === "storage.put") return onPut(state, id, ask.from, body);
+  if (body.kind === "storage.put" || body.kind === "storage.spare")
+    return onPut(state, id, ask.from, body, snap);
+  if (body.kind === "storage.release") {
+    onRelease(state, ask.from, body);
+    return [answer(id, { kind: "storage.noted" })];
+  }
   if (body.kind === "storage.settle") return onSettle(state, id, body);
   if (body.kind === "storage.list") return [answer(id, readList(state, body, snap))];
   if (body.kind === "storage.get" && state.isRenewing)
@@ -234,7 +254,7 @@ function refusal(
     );
   if (state.phase === "closed")
     return refused("NOT_READY", `${config.self}: storage role is closed`, { retry: true });
-  if (body.kind === "storage.put")
+  if (PEER_KINDS.includes(body.kind))
     return config.storages.includes(from)
       ? null
       : refused("NOT_ALLOWED", `${from} is not a storage node`);
@@ -278,11 +298,6 @@ function onAdd(
   if (late !== null && (state.isRenewing || !isPromised(state, hashes, snap))) return refuse(late);
   wait(state, { kind: "add", id, receipts, canPrint, bundle, offsets, hashes });
   return [];
-}
-
-function wait(state: StorageState, entries: Parameters<typeof heldBytes>[0]): void {
-  state.waiting.push(entries);
-  state.waitingBytes += heldBytes(entries);
 }
 
 const busy = ({ config }: StorageState, why: string): AnswerOf<"refused"> =>
@@ -343,8 +358,10 @@ function onPut(
   state: StorageState,
   id: number,
   from: NodeId,
-  { bundle }: RequestOf<"storage.put">,
+  body: RequestOf<"storage.put" | "storage.spare">,
+  snap: Snapshot,
 ): StorageEffect[] {
+  const { bundle } = body;
   state.failing.delete(from); // the peer is up again
   const { self } = state.config;
   if (state.phase === "full")
@@ -365,6 +382,8 @@ function onPut(
     return [
       answer(id, refused("LOG_ENCODING", `a put of ${bundle.length} bytes is not a valid bundle`)),
     ];
+  if (body.kind === "storage.spare" && hasBundleFormat(snap))
+    return keepSpare(state, { id, from, count: offsets.length - 1 }, body);
   wait(state, { kind: "put", id, from, bundle, offsets, hashes: leafHashesAt(bundle, offsets) });
   return [];
 }
@@ -396,6 +415,7 @@ function onSettle(
 
 function onTimer(state: StorageState, timer: string, snap: Snapshot): StorageEffect[] {
   if (timer === KEEP_TIMER) return armKeep(state);
+  if (timer === SPARE_TIMER) return onSpareTimer(state, snap);
   if (timer === SPACE_TIMER) return state.spaceLow ? [] : setFull(state, false);
   return onPutTimer(state, timer, snap);
 }
@@ -449,13 +469,14 @@ function onStored(
   if (group === null || group.ticket !== ticket) return [];
   const before = state.storedSeq;
   state.writing = null;
+  afterSpareWrite(state, group.spares, true);
   state.storedSeq = group.endSeq;
   state.forgottenSeq = group.forgottenSeq;
   const effects: StorageEffect[] = group.puts.map(({ id, count }) =>
     answer(id, { kind: "storage.kept", count }),
   );
   if (group.settledSeq > state.settledSeq)
-    effects.push(...settle(state, group.settledSeq, snap, timeMs));
+    effects.push(...settle(state, group.settledSeq, snap, timeMs), ...sendReleases(state));
   for (const id of group.settles)
     effects.push(answer(id, { kind: "storage.settled", settledSeq: state.settledSeq }));
   if (state.oldestMs === null) state.oldestMs = oldestMs(state, snap);
@@ -506,6 +527,7 @@ function onFull(state: StorageState, ticket: number, timeMs: number): StorageEff
   const group = state.writing;
   if (group === null || group.ticket !== ticket) return [];
   state.writing = null;
+  afterSpareWrite(state, group.spares, false);
   // Its deletions are due again at the next attempt: nothing else would free the space.
   if (group.forgottenSeq > state.forgottenSeq)
     state.settled.unshift({
@@ -528,13 +550,14 @@ function onFull(state: StorageState, ticket: number, timeMs: number): StorageEff
 /** Lower-case hex of each hash whose entry is on this disk: for checkers, which look at small disks. */
 export function heldEntries(snap: Snapshot, log: LogId): Set<string> {
   const held = new Set<string>();
-  for (const [, bundle] of snap.range(
-    "log",
-    logKeys.pending(log, 0),
-    logKeys.pending(log, Number.MAX_SAFE_INTEGER),
-  )) {
-    const hashes = leafHashes(bundle);
-    for (let at = 0; at < hashes.length; at += 32) held.add(toHex(hashes.subarray(at, at + 32)));
-  }
+  for (const keyOf of [logKeys.pending, logKeys.spare])
+    for (const [, bundle] of snap.range(
+      "log",
+      keyOf(log, 0),
+      keyOf(log, Number.MAX_SAFE_INTEGER),
+    )) {
+      const hashes = leafHashes(bundle);
+      for (let at = 0; at < hashes.length; at += 32) held.add(toHex(hashes.subarray(at, at + 32)));
+    }
   return held;
 }

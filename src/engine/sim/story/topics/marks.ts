@@ -208,6 +208,8 @@ export const MARKS: Readonly<Record<string, string>> = {
   "storage.index-anew": "A storage node rebuilds its damaged hash index from its receipts.",
   "storage.late-kept": "A storage node ignores the answer to a copy that it no longer waits for.",
   "storage.open": "A storage node has room again, and takes new entries.",
+  "storage.adopted":
+    "A spare was not released in time, so the storage node lists its entries itself.",
   "storage.put-lost": "A storage node has lost its link to a peer to which it was copying entries.",
   "storage.put-refused": "Another storage node has refused to keep a copy of new entries.",
   "storage.put-silent": "Another storage node has not confirmed its copy of new entries in time.",

@@ -15,6 +15,9 @@ export const MESSAGES: Readonly<Record<string, string>> = {
   "witness.answered": "A witness returns its cosignature or its refusal.",
 
   "storage.put": "A storage node copies new entries to another one before it gives their receipts.",
+  "storage.spare":
+    "A storage node leaves the bundle of a large add with another one, which only stores it.",
+  "storage.release": "A storage node tells another one which of its spares are signed and can go.",
   "storage.kept": "A storage node confirms that the copied entries are on its disk.",
   "storage.list": "The fetch step asks a storage node for the hashes of its new entries.",
   "storage.listed": "A storage node lists the hashes of its entries in their order of arrival.",

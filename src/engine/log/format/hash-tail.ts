@@ -1,0 +1,107 @@
+/**
+ * The newest part of a hash index, which has no records (docs/design/log.md). One row names its range.
+ * A process that looks hashes up reads them from the tiles or receipts, and keeps a table of them.
+ * Hot path: a look-up reads only the hashes that came since the last one.
+ */
+import { crc32 } from "node:zlib";
+import { viewOf } from "../../base/bytes.ts";
+import type { Op, Snapshot } from "../../base/effects.ts";
+import { HASH_BYTES } from "../../base/ids.ts";
+import { u32, u53 } from "../../wire/codec.ts";
+import { record } from "../../wire/record.ts";
+import { type IndexAt, tailKey } from "./hash-manifest.ts";
+import { confirm, type Search } from "./hash-record.ts";
+
+/** A tail of this many hashes becomes one run, which saves three levels of merges. */
+export const TAIL_COUNT_MAX = 65_536;
+/** So does a tail of this many inserts, since each may have left a row that a start must read. */
+export const TAIL_INSERTS_MAX = 256;
+/** A shorter tail is read for every look-up. */
+const KEPT_COUNT_MIN = 64;
+const SLOT_MASK = 2 * TAIL_COUNT_MAX - 1;
+
+/** The hashes `[from, to)`. There are fewer if the end of the log has been cut off. */
+export type HashesOf = (from: number, to: number) => Uint8Array;
+
+/** `sum` is the CRC-32 of the hashes. It tells whether a table has the beginning of this tail. */
+const tailRecord = record("index tail", { from: u53, to: u53, insertCount: u32, sum: u32 });
+export type IndexTail = ReturnType<typeof tailRecord.decode>;
+
+export function readIndexTail(snap: Snapshot, at: IndexAt): IndexTail | null {
+  const raw = snap.get("log", tailKey(at));
+  return raw === undefined ? null : tailRecord.decode(raw);
+}
+
+export const putIndexTail = (at: IndexAt, tail: IndexTail): Op => ({
+  op: "put",
+  key: tailKey(at),
+  value: tailRecord.encode(tail),
+});
+
+/** The tail with these hashes from `firstIndex` on. They replace an end that was cut off. */
+export function grownTail(
+  tail: IndexTail | null,
+  hashes: Uint8Array,
+  firstIndex: number,
+  hashesOf: HashesOf,
+): IndexTail {
+  const from = Math.min(tail?.from ?? firstIndex, firstIndex);
+  const sumBefore = tail?.to === firstIndex ? tail.sum : crc32(hashesOf(from, firstIndex));
+  return {
+    from,
+    to: firstIndex + hashes.length / HASH_BYTES,
+    insertCount: (tail?.insertCount ?? 0) + 1,
+    sum: crc32(hashes, sumBefore),
+  };
+}
+
+/** Open addressing on a hash's first word. Its second is the step, as in `merge/hash-table.ts`. */
+export class TailTable {
+  private readonly leads = new Int32Array(TAIL_COUNT_MAX);
+  /** The number of a hash within the tail plus one, or 0. */
+  private readonly slots = new Uint16Array(SLOT_MASK + 1);
+  private count = 0;
+  private sum = 0;
+
+  /** Looks up the hashes that are not found yet. */
+  search(tail: IndexTail, hashesOf: HashesOf, search: Search): void {
+    this.follow(tail, hashesOf);
+    const { leads, slots } = this;
+    const { view, found } = search;
+    for (let i = 0; i < found.length; i++) {
+      const lead = view.getInt32(i * HASH_BYTES);
+      const step = (view.getInt32(i * HASH_BYTES + 4) & SLOT_MASK) | 1;
+      for (let slot = lead & SLOT_MASK; slots[slot] !== 0; slot = (slot + step) & SLOT_MASK) {
+        const number = (slots[slot] as number) - 1;
+        if (leads[number] === lead && (found[i] as number) < 0)
+          confirm(search, i, tail.from + number);
+      }
+    }
+  }
+
+  private follow({ from, to, sum }: IndexTail, hashesOf: HashesOf): void {
+    const known = from + this.count;
+    const isKept = this.count >= KEPT_COUNT_MIN && known <= to;
+    if (isKept && known === to && this.sum === sum) return;
+    let hashes = isKept ? hashesOf(known, to) : null;
+    if (hashes === null || crc32(hashes, this.sum) !== sum) {
+      hashes = hashesOf(from, to);
+      this.slots.fill(0);
+      this.count = 0;
+    }
+    this.add(viewOf(hashes));
+    this.sum = sum;
+  }
+
+  private add(view: DataView): void {
+    const { leads, slots } = this;
+    for (let at = 0; at < view.byteLength; at += HASH_BYTES) {
+      const lead = view.getInt32(at);
+      const step = (view.getInt32(at + 4) & SLOT_MASK) | 1;
+      let slot = lead & SLOT_MASK;
+      while (slots[slot] !== 0) slot = (slot + step) & SLOT_MASK;
+      leads[this.count] = lead;
+      slots[slot] = ++this.count;
+    }
+  }
+}

@@ -1,0 +1,143 @@
+/**
+ * Spares: the copies that other storage nodes keep of a large add (docs/design/log.md). A spare is one
+ * row, which is not hashed, indexed or listed. Its sender releases it once its entries are signed.
+ * Otherwise this node adopts it: one commit replaces it with entries of its own.
+ */
+import { readU64be } from "../../../base/bytes.ts";
+import { markOf } from "../../../base/effect-list.ts";
+import type { Op, Snapshot } from "../../../base/effects.ts";
+import { unlessDamaged } from "../../../base/errors.ts";
+import type { LogId, NodeId } from "../../../base/ids.ts";
+import { logKeys } from "../../../store/keys.ts";
+import type { RequestOf } from "../../../wire/messages.ts";
+import { bundleOffsets } from "../../format/entry.ts";
+import { leafHashesAt } from "../../format/merkle.ts";
+import { type Spare, type StorageEffect, type StorageState, type Waiting, wait } from "./state.ts";
+
+export const SPARE_TIMER = "spares";
+const LOOK_MS = 500;
+/** A sender that releases nothing for this long may be lost. Adopting in vain costs only time. */
+export const RELEASE_WAIT_MS = 3_000;
+/** No spare waits for more than this share of the promise. */
+const PROMISE_SHARE = 1 / 4;
+/** Spares are read for adoption until so many bytes wait for a write. */
+const ADOPTED_BYTES_MAX = 8 * 1_024 * 1_024;
+
+export function spareNumbers(snap: Snapshot, log: LogId): number[] {
+  const [from, to] = [logKeys.spare(log, 0), logKeys.spare(log, Number.MAX_SAFE_INTEGER)];
+  const rows = snap.range("log", from, to, { isKeysOnly: true });
+  return Array.from(rows, ([key]) => readU64be(key, key.length - 8) ?? 0);
+}
+
+/** No one can release the spares of an earlier run, so they are due at once. */
+export function findSpares(state: StorageState, snap: Snapshot): StorageEffect[] {
+  for (const number of spareNumbers(snap, state.config.log)) {
+    state.spares.push({ number, sender: "", endSeq: 0, dueMs: 0, lastDueMs: 0, phase: "kept" });
+    state.lastSpare = number;
+  }
+  return lookAfter(state, 0);
+}
+
+const lookAfter = (state: StorageState, afterMs: number): StorageEffect[] =>
+  state.spares.length === 0 ? [] : [{ kind: "arm", timer: SPARE_TIMER, afterMs }];
+
+/** A disk that was put back to an older copy uses its numbers again, but only in another run. */
+const senderOf = (from: NodeId, { boot }: { readonly boot: string }): string => `${from}/${boot}`;
+
+/** The spare is known before it is written, because its release may overtake the write. */
+export function keepSpare(
+  state: StorageState,
+  request: { readonly id: number; readonly from: NodeId; readonly count: number },
+  body: RequestOf<"storage.spare">,
+): StorageEffect[] {
+  const spare: Spare = {
+    number: ++state.lastSpare,
+    sender: senderOf(request.from, body),
+    endSeq: body.endSeq,
+    dueMs: state.upMs + RELEASE_WAIT_MS,
+    lastDueMs: state.upMs + state.config.promiseMs * PROMISE_SHARE,
+    phase: "writing",
+  };
+  wait(state, { kind: "spare", ...request, spare, bundle: body.bundle });
+  return state.spares.push(spare) === 1 ? lookAfter(state, LOOK_MS) : [];
+}
+
+export function onRelease(
+  state: StorageState,
+  from: NodeId,
+  body: RequestOf<"storage.release">,
+): void {
+  for (const spare of state.spares) {
+    if (spare.sender !== senderOf(from, body)) continue;
+    spare.isReleased ||= spare.endSeq <= body.settledSeq;
+    spare.dueMs = state.upMs + RELEASE_WAIT_MS;
+  }
+}
+
+/** Tells the nodes that keep spares of this one what is signed. A lost release causes an adoption. */
+export function sendReleases(state: StorageState): StorageEffect[] {
+  const { settledSeq, config } = state;
+  const { log, epoch, boot } = config;
+  const body = { kind: "storage.release", log, epoch, boot: boot ?? "", settledSeq } as const;
+  return [...state.sparedTo].map(([to, endSeq]) => {
+    if (endSeq <= settledSeq) state.sparedTo.delete(to);
+    return { kind: "send", to, requestId: ++state.lastRequestId, body };
+  });
+}
+
+/** Drops the released spares, and adopts one that is due. */
+export function onSpareTimer(state: StorageState, snap: Snapshot): StorageEffect[] {
+  const kept = state.spares.filter(({ phase }) => phase === "kept");
+  for (const spare of kept) if (spare.isReleased === true) drop(state, spare);
+  const spare = kept.find(
+    ({ phase, dueMs, lastDueMs }) => phase === "kept" && Math.min(dueMs, lastDueMs) <= state.upMs,
+  );
+  if (spare === undefined || state.waitingBytes >= ADOPTED_BYTES_MAX)
+    return lookAfter(state, LOOK_MS);
+  return [adopt(state, spare, snap), ...lookAfter(state, 0)];
+}
+
+function drop(state: StorageState, spare: Spare): void {
+  spare.phase = "leaving";
+  state.waiting.push({ kind: "drop", spare });
+}
+
+/** A damaged spare is dropped. Its sender has the entries too. */
+function adopt(state: StorageState, spare: Spare, snap: Snapshot): StorageEffect {
+  const bundle = unlessDamaged(() =>
+    snap.get("log", logKeys.spare(state.config.log, spare.number)),
+  );
+  if (bundle === undefined) {
+    drop(state, spare);
+    return markOf("storage.unreadable", `spare ${spare.number} does not read, and is dropped`);
+  }
+  spare.phase = "leaving";
+  const offsets = bundleOffsets(bundle);
+  wait(state, { kind: "adopt", spare, bundle, offsets, hashes: leafHashesAt(bundle, offsets) });
+  return markOf("storage.adopted", `${offsets.length - 1} entries of spare ${spare.number}`);
+}
+
+export function spareOps(log: LogId, request: Waiting): Op[] {
+  if (!("spare" in request)) return [];
+  const key = logKeys.spare(log, request.spare.number);
+  return [
+    request.kind === "spare" ? { op: "put", key, value: request.bundle } : { op: "del", key },
+  ];
+}
+
+/** A write with these spares has ended. One that found no space has changed no row. */
+export function afterSpareWrite(
+  state: StorageState,
+  spares: readonly Spare[],
+  isStored: boolean,
+): void {
+  if (spares.length === 0) return;
+  for (const spare of spares) {
+    const hasRow = spare.phase === (isStored ? "writing" : "leaving");
+    spare.phase = hasRow ? "kept" : "gone";
+    if (isStored) continue;
+    spare.dueMs = state.upMs + RELEASE_WAIT_MS;
+    spare.lastDueMs = spare.dueMs;
+  }
+  state.spares = state.spares.filter(({ phase }) => phase !== "gone");
+}
