@@ -83,6 +83,12 @@ export function joinBytes(parts: readonly Uint8Array[]): Uint8Array {
   return joined;
 }
 
+/** An array with arbitrary contents. Its user must pass on only the bytes that it has written. */
+export const unfilledBytes = (length: number): Uint8Array<ArrayBuffer> =>
+  length < LET_GO_BYTES_MIN
+    ? new Uint8Array(length)
+    : new Uint8Array(Buffer.allocUnsafeSlow(length).buffer);
+
 /** Smaller arrays are left to the garbage collector. */
 export const LET_GO_BYTES_MIN = 64 * 1_024;
 

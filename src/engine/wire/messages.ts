@@ -89,9 +89,11 @@ export const requests = messages({
   "register.promote": [18, { ...scope, verifiedSize: u53, backupquorum: u32 }],
   /** An HTTP request of C2SP tlog-witness. Only the simulator encodes it, and every member refuses it. */
   "witness.add": [19, { url: text(4_096), oldSize: u53, size: u53, body: bytes(NOTE_BYTES_MAX) }],
-  /** The entries lie below `endSeq` in this run of the sender. Both need format 2 of the log. */
+  /** The entries lie below `endSeq` in this run of the sender. These three need format 2 of the log. */
   "storage.spare": [250, { ...scope, boot: born, endSeq: u53, bundle }],
   "storage.release": [251, { ...scope, boot: born, settledSeq: u53 }],
+  /** Its answer is `storage.entries`, with as many of the entries as could be read. */
+  "storage.read": [252, { ...scope, fromSeq: u53, limit: u32 }],
   ...paxosRequests,
   ...syncRequests,
   ...volumeRequests,

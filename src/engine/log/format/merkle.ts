@@ -47,7 +47,7 @@ const outputWords = new Int32Array(output.buffer);
 const sharedWork = new Int32Array((1 + SHARED_LEAVES_MAX) * HASH_WORDS);
 const sharedBytes = new Uint8Array(sharedWork.buffer);
 
-function sha256(input: Uint8Array): Hash {
+export function sha256(input: Uint8Array): Hash {
   const hash = new Uint8Array(HASH_BYTES);
   Bun.SHA256.hash(input, hash);
   return hash;

@@ -71,7 +71,19 @@ export function putDigits(to: Uint8Array, end: number, value: number): number {
   return at;
 }
 
-export function digitCount(value: number): number {
+/** Both return the offset after what they wrote. */
+export function put(to: Uint8Array, at: number, bytes: Uint8Array): number {
+  to.set(bytes, at);
+  return at + bytes.length;
+}
+
+export function putNumber(to: Uint8Array, at: number, value: number): number {
+  const end = at + digitCount(value);
+  putDigits(to, end, value);
+  return end;
+}
+
+function digitCount(value: number): number {
   let count = 1;
   for (let limit = 10; value >= limit; limit *= 10) count++;
   return count;

@@ -159,7 +159,10 @@ function moveCursors(
       seq: 0,
     };
     for (const slice of slices) {
-      const stop = isWhole ? slice.seqs.length : firstOpen(batch, slice, at, held);
+      const stop =
+        isWhole && slice.candidates !== null
+          ? slice.seqs.length
+          : firstOpen(batch, slice, at, held);
       const toEnd = stop === slice.seqs.length;
       ({ born, generation } = source);
       offset = toEnd
@@ -167,10 +170,9 @@ function moveCursors(
         : readQueueLines(snap, state.config, source.storage, {
             offset: slice.offset,
             limit: slice.end,
-            countMax: stop,
+            countMax: slice.isBundle ? 0 : stop,
           }).end;
-      if (slice.seqs.length > 0)
-        seq = toEnd ? (slice.seqs[stop - 1] as number) + 1 : (slice.seqs[stop] as number);
+      seq = toEnd ? slice.endSeq : (slice.seqs[stop] as number);
       source.blocked = !toEnd;
       if (source.blocked) break;
     }
@@ -264,9 +266,10 @@ function hold(holding: Holding, seq: number, hashes: Uint8Array, i: number): voi
 }
 
 /**
- * How many lines the cursor may pass. Entries that this node listed but lacks are added to `held`.
+ * How many entries the cursor may pass. Entries that this node listed but lacks are added to `held`.
  */
 function firstOpen(batch: Batch, slice: Slice, source: number, held: Holding): number {
+  if (slice.candidates === null) return 0;
   for (let i = 0; i < slice.seqs.length; i++) {
     const candidate = slice.candidates[i] as number;
     if (candidate === -1 || batch.chunk[candidate] !== -1) continue;

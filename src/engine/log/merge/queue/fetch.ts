@@ -20,9 +20,11 @@ import {
 } from "../../../wire/messages.ts";
 import type { MergeConfig, StepResult } from "../config.ts";
 import { coveredBelow, cursorIn, readCursor } from "../cursor.ts";
+import { isUnit } from "../log-format.ts";
 import {
   badQueueFile,
   QUEUE_BYTES_MAX,
+  QUEUE_COUNT_MAX,
   type QueueItems,
   queueFile,
   queueHeader,
@@ -137,11 +139,11 @@ export function stepFetch(
     case "start":
       return [...resume(state, snap, event.timeMs), ...advance(state)];
     case "message":
-      return onAnswer(state, event.from, event.requestId, event.body);
+      return onAnswer(state, event.from, event.requestId, event.body, snap);
     case "timer":
-      return onSilence(state, `no answer in ${ASK_WAIT_MS} ms`);
+      return onSilence(state, `no answer in ${ASK_WAIT_MS} ms`, snap);
     case "lost":
-      return event.peer === state.storage ? onSilence(state, "link lost") : [];
+      return event.peer === state.storage ? onSilence(state, "link lost", snap) : [];
     case "stored":
       return onStored(state, event.ticket);
     case "full":
@@ -207,7 +209,8 @@ function resume(state: FetchState, snap: Snapshot, timeMs: number): FetchEffect[
   goOn(state, size, timeMs);
   if (!scan(state, snap, size))
     return putAside(state, header, `bad line at byte ${state.endOffset}`);
-  if (passed !== null && passed.offset === state.endOffset && passedAt >= QUEUE_BYTES_MAX)
+  const isLong = passedAt >= QUEUE_BYTES_MAX || state.nextSeq - header.firstSeq >= QUEUE_COUNT_MAX;
+  if (passed !== null && passed.offset === state.endOffset && isLong)
     return begin(
       state,
       { born, generation: generation + 1, firstSeq: passed.seq },
@@ -273,7 +276,7 @@ function scan(state: FetchState, snap: Snapshot, size: number): boolean {
       countMax: SCAN_COUNT,
     });
     state.endOffset = lines.end;
-    if (lines.count > 0) state.nextSeq = (lines.seqs[lines.count - 1] as number) + 1;
+    if (lines.count > 0) state.nextSeq = lines.endSeq;
     if (lines.badAt !== null) return false;
     if (lines.count === 0) return true;
   }
@@ -387,12 +390,19 @@ function onStored(state: FetchState, ticket: number): FetchEffect[] {
   return advance(state);
 }
 
-function onAnswer(state: FetchState, from: NodeId, requestId: number, body: Answer): FetchEffect[] {
+function onAnswer(
+  state: FetchState,
+  from: NodeId,
+  requestId: number,
+  body: Answer,
+  snap: Snapshot,
+): FetchEffect[] {
   if (from !== state.storage || requestId !== state.asked)
     return [{ kind: "mark", name: "fetch.late", text: `${from}: answer ${requestId} is over` }];
   state.asked = null;
   const disarm: FetchEffect = { kind: "disarm", timer: ASK_TIMER };
-  if (body.kind === "storage.listed") return [disarm, ...onListed(state, body), ...advance(state)];
+  if (body.kind === "storage.listed")
+    return [disarm, ...onListed(state, body, snap), ...advance(state)];
   const told =
     body.kind === "refused"
       ? { code: body.code, detail: body.text }
@@ -401,7 +411,11 @@ function onAnswer(state: FetchState, from: NodeId, requestId: number, body: Answ
   return [disarm, { kind: "mark", name: "fetch.refused", text: told.detail }, ...advance(state)];
 }
 
-function onListed(state: FetchState, listed: AnswerOf<"storage.listed">): FetchEffect[] {
+function onListed(
+  state: FetchState,
+  listed: AnswerOf<"storage.listed">,
+  snap: Snapshot,
+): FetchEffect[] {
   const { bytes, hashes, born, nextSeq, lastSeq } = listed;
   const isOther = state.born !== null && born !== state.born;
   if (isOther || lastSeq < state.nextSeq) return listAgain(state, listed);
@@ -417,7 +431,8 @@ function onListed(state: FetchState, listed: AnswerOf<"storage.listed">): FetchE
       `${state.storage} listed ${bytes.length} entries up to ${nextSeq} of ${lastSeq}, asked from ${state.nextSeq}`,
     );
   if (state.born === null) putHeader(state, born);
-  if (bytes.length > 0) state.ahead.push({ firstSeq, hashes, bytes });
+  const isBundled = isUnit(snap, state.config, bytes.length);
+  if (bytes.length > 0) state.ahead.push({ firstSeq, hashes, bytes, isBundled });
   state.fetchedCount += bytes.length;
   state.nextSeq = nextSeq;
   state.goalSeq ??= lastSeq;
@@ -461,7 +476,7 @@ function listAgain(
   ];
 }
 
-function onSilence(state: FetchState, why: string): FetchEffect[] {
+function onSilence(state: FetchState, why: string, snap: Snapshot): FetchEffect[] {
   if (state.asked === null) return [];
   state.asked = null;
   const detail = `${state.storage}: ${why}; its entries wait for the next run`;
@@ -470,8 +485,35 @@ function onSilence(state: FetchState, why: string): FetchEffect[] {
   return [
     { kind: "disarm", timer: ASK_TIMER },
     { kind: "mark", name: "fetch.silent", text: detail },
+    ...withdrawBundles(state, snap),
     ...advance(state),
   ];
+}
+
+/**
+ * Only its own node can supply a bundle, so every run of the queue handler would wait for a silent
+ * one. The unread lines are therefore listed again when it answers.
+ */
+function withdrawBundles(state: FetchState, snap: Snapshot): FetchEffect[] {
+  const { config, storage } = state;
+  const start = readQueueStart(snap, config, storage);
+  // A run that has changed the file leaves this to the next.
+  if (start.kind !== "ok" || state.lastTicket > 0) return [];
+  const { header, end } = start.value;
+  const passed = cursorIn(readCursor(snap, config.log, storage), header);
+  for (let offset = passed?.offset ?? end; ; ) {
+    const range = { offset, limit: state.endOffset, countMax: SCAN_COUNT };
+    const lines = readQueueLines(snap, config, storage, range);
+    if (lines.count === 0) return [];
+    if (lines.bundledCount > 0) break;
+    offset = lines.end;
+  }
+  const firstSeq = passed?.seq ?? header.firstSeq;
+  return begin(
+    state,
+    { ...header, generation: header.generation + 1, firstSeq },
+    "fetch.new-queue",
+  );
 }
 
 function end(state: FetchState, error: FetchState["failure"]): FetchEffect {

@@ -1,6 +1,6 @@
 /**
- * The `queue.<storage>` file (docs/design/log.md): a header line, then one line per entry that the
- * storage node listed, each ending in its own CRC-32. The fetcher appends, and the queue handler
+ * The `queue.<storage>` file (docs/design/log.md): a header line, then one line per entry or bundle
+ * that the storage node listed, each ending in its own CRC-32. The fetcher appends, and the queue handler
  * reads from its cursor; they share nothing else. A line that is not exactly what the writer
  * produces is bad. Bytes after the last LF are a torn tail, never a line. Hot path: lines are built
  * and parsed in place, without a JSON parser or an object per line.
@@ -8,13 +8,16 @@
 import { crc32 } from "node:zlib";
 import { utf8 } from "../../../base/bytes.ts";
 import type { Snapshot } from "../../../base/effects.ts";
+import { BUNDLE_BYTES_MAX } from "../../../wire/messages.ts";
+import { ENTRY_BYTES_MAX, LENGTH_BYTES } from "../../format/entry.ts";
+import { sha256 } from "../../format/merkle.ts";
 import type { MergeConfig } from "../config.ts";
 import { type FileRead, filePath, isCount, parseLine } from "../files.ts";
 import {
-  digitCount,
   digitsEnd,
-  putDigits,
+  put,
   putHex,
+  putNumber,
   readDigits,
   readHex,
   readHexU32,
@@ -22,15 +25,20 @@ import {
 
 /** Above this the file is replaced by the next generation, once the queue handler's cursor has passed its end. */
 export const QUEUE_BYTES_MAX = 16 * 1_024 * 1_024;
+/** So is a file whose bundles have as many entries, since a repair may pull all of them again. */
+export const QUEUE_COUNT_MAX = 131_072;
+/** The entries of one line. */
+const BUNDLED_COUNT_MAX = 4_096;
 /** Upper bound on a header's length: an origin has at most a few hundred bytes. */
 const HEADER_BYTES_MAX = 4_096;
-/** Upper bound on a line's length: 32 bytes of name, 64 of hash, three numbers. */
+/** Upper bound on a line's length: 32 bytes of name, 64 of hash, four numbers. */
 const LINE_BYTES_MAX = 256;
 const LF = 0x0a;
 
 const SEQ_AT = 7;
 const openText = utf8(`{"seq":`);
 const bytesText = utf8(`","bytes":`);
+const countText = utf8(`,"count":`);
 const crcText = utf8(`,"crc":"`);
 const endText = utf8(`"}\n`);
 const CRC_DIGITS = 8;
@@ -54,10 +62,17 @@ export type QueueItems = {
   readonly firstSeq: number;
   readonly hashes: Uint8Array;
   readonly bytes: readonly number[];
+  /** Whether a line may name several entries. */
+  readonly isBundled?: boolean;
 };
 
+/** Lines of one entry each, or one line that names a bundle. */
 export type QueueLines = {
   readonly count: number;
+  /** The entries of that bundle, or 0. */
+  readonly bundledCount: number;
+  /** The sequence number after the last entry, if there is one. */
+  readonly endSeq: number;
   readonly seqs: Float64Array;
   readonly hashes: Uint8Array;
   readonly bytes: Uint32Array;
@@ -110,43 +125,52 @@ export function readQueueStart(
 /** The bytes between sequence number and hash, the same in every line of one file. */
 const nameText = (storage: string): Uint8Array => utf8(`,"storage":"${storage}","hash":"`);
 
-/** Whole lines of the listed entries. */
+/** A line names one entry by its leaf hash, and a bundle by the SHA-256 of its leaf hashes. */
+export const lineHash = (hashes: Uint8Array): Uint8Array =>
+  hashes.length === 32 ? hashes : sha256(hashes);
+
+type Line = { readonly seq: number; count: number; bytes: number };
+
+/** Whole lines of the listed entries. A bundle fits one message. */
 export function queueLines(storage: string, items: QueueItems): Uint8Array {
+  const countMax = items.isBundled === true ? BUNDLED_COUNT_MAX : 1;
+  const lines: Line[] = [];
+  for (let i = 0; i < items.bytes.length; ) {
+    const line = { seq: items.firstSeq + i, count: 0, bytes: 0 };
+    for (; i < items.bytes.length && line.count < countMax; i++, line.count++) {
+      const bytes = line.bytes + (items.bytes[i] as number);
+      if (bytes + LENGTH_BYTES * countMax > BUNDLE_BYTES_MAX) break;
+      line.bytes = bytes;
+    }
+    lines.push(line);
+  }
   const name = nameText(storage);
-  const lines = new Uint8Array(
-    items.bytes.length * (SEQ_AT + 16 + name.length + 64 + bytesText.length + 5 + CRC_TAIL_BYTES),
-  );
+  const text = new Uint8Array(lines.length * LINE_BYTES_MAX);
   let at = 0;
-  for (let i = 0; i < items.bytes.length; i++)
+  for (const line of lines) {
+    const from = (line.seq - items.firstSeq) * 32;
     at = putLine(
-      lines,
+      text,
       at,
       name,
-      items.firstSeq + i,
-      items.hashes,
-      i * 32,
-      items.bytes[i] as number,
+      line,
+      lineHash(items.hashes.subarray(from, from + line.count * 32)),
     );
-  return lines.subarray(0, at);
+  }
+  return text.subarray(0, at);
 }
 
 function putLine(
   to: Uint8Array,
   start: number,
   name: Uint8Array,
-  seq: number,
-  hashes: Uint8Array,
-  hashAt: number,
-  bytes: number,
+  { seq, count, bytes }: Line,
+  hash: Uint8Array,
 ): number {
-  to.set(openText, start);
-  let at = start + SEQ_AT + digitCount(seq);
-  putDigits(to, at, seq);
-  to.set(name, at);
-  at = putHex(to, at + name.length, hashes, hashAt, 32);
-  to.set(bytesText, at);
-  at += bytesText.length + digitCount(bytes);
-  putDigits(to, at, bytes);
+  let at = putNumber(to, put(to, start, openText), seq);
+  at = putHex(to, put(to, at, name), hash, 0, 32);
+  at = putNumber(to, put(to, at, bytesText), bytes);
+  if (count > 1) at = putNumber(to, put(to, at, countText), count);
   const crc = crc32(to.subarray(start, at));
   to.set(crcText, at);
   at += crcText.length;
@@ -187,23 +211,26 @@ function parseLines(
     hashes: new Uint8Array(room * 32),
   };
   let count = 0;
+  let bundledCount = 0;
   let at = 0;
   let badAt: number | null = null;
-  while (count < countMax && at < raw.length) {
+  while (count < countMax && bundledCount === 0 && at < raw.length) {
     const end = raw.indexOf(LF, at) + 1;
     if (end === 0) {
       if (raw.length - at > LINE_BYTES_MAX) badAt = offset + at;
       break;
     }
-    if (!parseOne(raw, at, end, name, slots, count)) {
-      badAt = offset + at;
-      break;
-    }
+    const entryCount = parseOne(raw, at, end, name, slots, count);
+    if (entryCount === 0) badAt = offset + at;
+    if (entryCount === 0 || (entryCount > 1 && count > 0)) break;
+    if (entryCount > 1) bundledCount = entryCount;
     count++;
     at = end;
   }
   return {
     count,
+    bundledCount,
+    endSeq: (slots.seqs[count - 1] ?? 0) + Math.max(1, bundledCount),
     seqs: slots.seqs.subarray(0, count),
     bytes: slots.bytes.subarray(0, count),
     hashes: slots.hashes.subarray(0, count * 32),
@@ -218,7 +245,7 @@ type Slots = {
   readonly hashes: Uint8Array;
 };
 
-/** One line `[at, end)` into a slot; false where a byte is not as written. */
+/** Reads the line `[at, end)` into a slot. Returns the number of its entries, or 0 if a byte is not as written. */
 function parseOne(
   raw: Uint8Array,
   at: number,
@@ -226,7 +253,7 @@ function parseOne(
   name: Uint8Array,
   slots: Slots,
   slot: number,
-): boolean {
+): number {
   const crcAt = end - CRC_TAIL_BYTES;
   if (
     end - at > LINE_BYTES_MAX ||
@@ -235,24 +262,29 @@ function parseOne(
     !hasAt(raw, crcAt, crcText) ||
     !hasAt(raw, end - endText.length, endText)
   )
-    return false;
+    return 0;
   const seqEnd = digitsEnd(raw, at + SEQ_AT);
   const hashAt = seqEnd + name.length;
   const bytesAt = hashAt + 64 + bytesText.length;
-  if (
-    bytesAt > crcAt ||
-    !hasAt(raw, seqEnd, name) ||
-    !hasAt(raw, hashAt + 64, bytesText) ||
-    digitsEnd(raw, bytesAt) !== crcAt
-  )
-    return false;
+  if (bytesAt > crcAt || !hasAt(raw, seqEnd, name) || !hasAt(raw, hashAt + 64, bytesText)) return 0;
+  const bytesEnd = digitsEnd(raw, bytesAt);
+  const count = bytesEnd === crcAt ? 1 : readCount(raw, bytesEnd, crcAt);
   const seq = readDigits(raw, at + SEQ_AT, seqEnd);
-  const size = readDigits(raw, bytesAt, crcAt);
-  if (seq < 0 || size < 0 || size > 65_535 || !readHex(raw, hashAt, slots.hashes, slot * 32, 32))
-    return false;
+  const size = readDigits(raw, bytesAt, bytesEnd);
+  const sizeMax = count === 1 ? ENTRY_BYTES_MAX : BUNDLE_BYTES_MAX;
+  if (seq < 0 || size < 0 || size > sizeMax || !readHex(raw, hashAt, slots.hashes, slot * 32, 32))
+    return 0;
   slots.seqs[slot] = seq;
   slots.bytes[slot] = size;
-  return readHexU32(raw, crcAt + crcText.length) === crc32(raw.subarray(at, crcAt));
+  return readHexU32(raw, crcAt + crcText.length) === crc32(raw.subarray(at, crcAt)) ? count : 0;
+}
+
+/** The field `count` in `[at, end)`, or 0. */
+function readCount(raw: Uint8Array, at: number, end: number): number {
+  const from = at + countText.length;
+  const count =
+    hasAt(raw, at, countText) && digitsEnd(raw, from) === end ? readDigits(raw, from, end) : 0;
+  return count > 1 && count <= BUNDLED_COUNT_MAX ? count : 0;
 }
 
 function hasAt(raw: Uint8Array, at: number, text: Uint8Array): boolean {

@@ -6,17 +6,17 @@
  */
 import { markOf } from "../../../base/effect-list.ts";
 import { EngineError } from "../../../base/errors.ts";
-import type { NodeId } from "../../../base/ids.ts";
 import {
   type Answer,
   type AnswerOf,
   BUNDLE_BYTES_MAX,
   GET_COUNT_MAX,
+  type Request,
 } from "../../../wire/messages.ts";
 import { bundleOffsets, LENGTH_BYTES } from "../../format/entry.ts";
 import { leafHashesAt } from "../../format/merkle.ts";
 import { equalAt, pickHashes, tableHashes } from "../hash-table.ts";
-import type { Batch, QueueEffect, QueueSource, QueueState } from "./state.ts";
+import type { Batch, Get, QueueEffect, QueueSource, QueueState } from "./state.ts";
 
 /** The usual timeout for a peer's reply. After it, the storage node is left out of this run. */
 export const PULL_WAIT_MS = 10_000;
@@ -33,6 +33,8 @@ const pullTimer = (source: QueueSource): string => `pull.${source.storage}`;
 export function startPull(state: QueueState, batch: Batch): QueueEffect[] {
   let source = -1;
   for (let candidate = 0; candidate < batch.table.count; candidate++) {
+    if (batch.chunk[candidate] !== -1) continue;
+    batch.openCount++;
     const isListed = source >= 0 && ((batch.listers[candidate] as number) & (1 << source)) !== 0;
     if (isListed && candidate % RUN_COUNT !== 0)
       (state.sources[source] as QueueSource).wanted.push(candidate);
@@ -67,26 +69,29 @@ function sendGets(state: QueueState, batch: Batch, at: number): QueueEffect[] {
   const effects: QueueEffect[] = [];
   while (source.gone === null && source.wanted.length > 0 && source.askedCount < IN_FLIGHT_MAX) {
     const candidates = source.wanted.splice(0, chunkCount(batch, source.wanted));
-    const requestId = ++state.lastRequestId;
     const { log, epoch } = state.config;
-    state.gets.set(requestId, { source: at, candidates });
-    source.askedCount++;
-    effects.push({
-      kind: "send",
-      to: source.storage,
-      requestId,
-      body: {
-        kind: "storage.get",
-        log,
-        epoch,
-        hashes: pickHashes(tableHashes(batch.table), candidates),
-      },
-    });
+    const hashes = pickHashes(tableHashes(batch.table), candidates);
+    effects.push(
+      ask(state, { source: at, candidates }, { kind: "storage.get", log, epoch, hashes }),
+    );
   }
-  if (effects.length > 0)
-    effects.push({ kind: "arm", timer: pullTimer(source), afterMs: PULL_WAIT_MS });
-  return effects;
+  return effects.length === 0 ? [] : [...effects, watchSource(source)];
 }
+
+export function ask(state: QueueState, get: Get, body: Request): QueueEffect {
+  const source = state.sources[get.source] as QueueSource;
+  state.gets.set(++state.lastRequestId, get);
+  source.askedCount++;
+  return { kind: "send", to: source.storage, requestId: state.lastRequestId, body };
+}
+
+export const watchSource = (source: QueueSource): QueueEffect =>
+  source.askedCount > 0
+    ? { kind: "arm", timer: pullTimer(source), afterMs: PULL_WAIT_MS }
+    : { kind: "disarm", timer: pullTimer(source) };
+
+export const whyUnexpected = (body: Answer): string =>
+  body.kind === "refused" ? `${body.code}: ${body.text}` : `answered ${body.kind}`;
 
 /** How many of the wanted entries fit in one reply. */
 function chunkCount(batch: Batch, wanted: readonly number[]): number {
@@ -98,38 +103,19 @@ function chunkCount(batch: Batch, wanted: readonly number[]): number {
   return count;
 }
 
-export function onEntries(
-  state: QueueState,
-  from: NodeId,
-  requestId: number,
-  body: Answer,
-): QueueEffect[] {
-  const get = state.gets.get(requestId);
-  const batch = state.pulling;
-  const source = get === undefined ? undefined : state.sources[get.source];
-  if (get === undefined || batch === null || source === undefined || source.storage !== from)
-    return [markOf("queue.late-answer", `${from}: answer ${requestId} is over`)];
-  state.gets.delete(requestId);
-  source.askedCount--;
+export function onEntries(state: QueueState, batch: Batch, get: Get, body: Answer): QueueEffect[] {
+  const source = state.sources[get.source] as QueueSource;
   if (body.kind !== "storage.entries") {
-    get.candidates.forEach((candidate) => {
-      source.wanted.push(candidate);
-    });
-    return leaveOut(
-      state,
-      get.source,
-      body.kind === "refused" ? `${body.code}: ${body.text}` : `answered ${body.kind}`,
-    );
+    source.wanted.push(...get.candidates);
+    return leaveOut(state, get.source, whyUnexpected(body));
   }
   const effects = takeEntries(state, batch, get, body);
-  const timer: QueueEffect =
-    source.askedCount > 0
-      ? { kind: "arm", timer: pullTimer(source), afterMs: PULL_WAIT_MS }
-      : { kind: "disarm", timer: pullTimer(source) };
-  return [timer, ...effects, ...state.sources.flatMap((_, at) => sendGets(state, batch, at))];
+  return [
+    watchSource(source),
+    ...effects,
+    ...state.sources.flatMap((_, at) => sendGets(state, batch, at)),
+  ];
 }
-
-type Get = { readonly source: number; readonly candidates: readonly number[] };
 
 function takeEntries(
   state: QueueState,
@@ -204,7 +190,7 @@ function passOn(
 }
 
 /** Hashes and offsets of the entries that came; null where the answer contradicts itself. */
-function openBundle(
+export function openBundle(
   { bundle, served, absent }: AnswerOf<"storage.entries">,
   asked: number,
 ): { hashes: Uint8Array; offsets: Uint32Array } | null {
@@ -230,14 +216,15 @@ export function leaveOut(state: QueueState, at: number, why: string): QueueEffec
   const source = state.sources[at] as QueueSource;
   if (source.gone !== null) return [];
   source.gone = why;
+  const batch = state.pulling;
   const orphans = source.wanted.splice(0);
   for (const [requestId, get] of state.gets) {
     if (get.source !== at) continue;
     orphans.push(...get.candidates);
     state.gets.delete(requestId);
+    if (batch !== null && get.bundle !== undefined) batch.openCount--;
   }
   source.askedCount = 0;
-  const batch = state.pulling;
   if (batch !== null) for (const candidate of orphans) assign(state, batch, candidate);
   state.notes.push(`${source.storage}: ${why}; what only it listed waits for the next run`);
   const effects: QueueEffect[] = [

@@ -14,6 +14,7 @@ import { LogReader } from "../../format/reader.ts";
 import type { MergeConfig, StepResult } from "../config.ts";
 import { readLatch, readSth } from "../files.ts";
 import { readEdge, unverifiedCutOps } from "../records.ts";
+import { onBundle, pullBundles, takeBundles } from "./bundles.ts";
 import { commitBatch } from "./commit.ts";
 import { leaveOut, onEntries, PULL_WAIT_MS, sourceOfTimer, startPull } from "./pull.ts";
 import { openSources, readBatch } from "./read.ts";
@@ -154,7 +155,18 @@ function onMessage(
 ): QueueEffect[] {
   if (body.kind === "refused" && body.code === "MERGE_FENCED" && state.gets.has(requestId))
     return [end(state, { code: "MERGE_FENCED", detail: body.text })];
-  return [...onEntries(state, from, requestId, body), ...advance(state, snap, timeMs)];
+  const get = state.gets.get(requestId);
+  const batch = state.pulling;
+  const source = state.sources[get?.source ?? -1];
+  if (get === undefined || batch === null || source?.storage !== from)
+    return [markOf("queue.late-answer", `${from}: answer ${requestId} is over`)];
+  state.gets.delete(requestId);
+  source.askedCount--;
+  const effects =
+    get.bundle === undefined
+      ? onEntries(state, batch, get, body)
+      : onBundle(state, batch, get.bundle, body);
+  return [...effects, ...advance(state, snap, timeMs)];
 }
 
 function onLost(state: QueueState, peer: string, snap: Snapshot, timeMs: number): QueueEffect[] {
@@ -194,13 +206,16 @@ function advance(state: QueueState, snap: Snapshot, timeMs: number): QueueEffect
   for (;;) {
     if (state.pulling === null) {
       state.pulling = readBatch(state, snap, effects);
-      if (state.pulling !== null) effects.push(...startPull(state, state.pulling));
+      if (state.pulling !== null)
+        effects.push(...startPull(state, state.pulling), ...pullBundles(state, state.pulling));
     }
     if (state.writing !== null) return [...effects, ...writes];
     if (state.pulling === null) return [...effects, end(state, null)];
     enter(state, "pulling");
-    if (state.pulling.openCount > 0) return effects;
     const batch = state.pulling;
+    if (batch.openCount === 0 && batch.bundles.length > 0)
+      effects.push(...takeBundles(state, batch, snap));
+    if (batch.openCount > 0) return effects;
     state.pulling = null;
     enter(state, "committing");
     writes.push(...commitBatch(state, batch, snap, timeMs));

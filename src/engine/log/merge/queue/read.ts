@@ -22,7 +22,7 @@ import {
   readQueueLines,
   readQueueStart,
 } from "./file.ts";
-import type { Batch, QueueEffect, QueueSource, QueueState } from "./state.ts";
+import type { Batch, QueueEffect, QueueSource, QueueState, Slice } from "./state.ts";
 
 /**
  * Compared with 4,096, this size saves a quarter of the CPU per entry here, and each later stage
@@ -98,6 +98,8 @@ const emptyBatch = (countHint: number): Batch => ({
   chunks: [],
   slices: [],
   held: [],
+  bundles: [],
+  bundledCount: 0,
   bytesTotal: 0,
   lineCount: 0,
   openCount: 0,
@@ -117,7 +119,7 @@ export function readBatch(state: QueueState, snap: Snapshot, effects: QueueEffec
     for (let source = 0; source < state.sources.length; source++) {
       const room = Math.min(
         SLICE_COUNT,
-        BATCH_COUNT_MAX - batch.table.count,
+        BATCH_COUNT_MAX - batch.table.count - batch.bundledCount,
         BATCH_LINES_MAX - batch.lineCount,
       );
       if (room <= 0 || batch.bytesTotal >= BATCH_BYTES_MAX) return batch;
@@ -147,9 +149,9 @@ function readSlice(
     snap,
     countMax,
     BATCH_BYTES_MAX - batch.bytesTotal,
-    batch.table.count === 0,
+    batch.table.count + batch.bundledCount === 0,
   );
-  if (lines === null) return false; // for the next batch
+  if (lines === null || !mayFollow(batch, at, lines)) return false; // for the next batch
   const now = readQueueStart(snap, state.config, source.storage);
   if (now.kind !== "ok" || now.value.header.generation !== source.generation) {
     source.limit = source.offset; // replaced while we read: the next run begins with the new generation
@@ -168,23 +170,38 @@ function readSlice(
     return false;
   }
   const repeats = state.repeatCount;
-  const candidates = takeLines(state, batch, at, lines, snap, reader);
+  const isBundle = lines.bundledCount > 0;
+  const firstSeq = lines.seqs[0] as number;
+  const slice: Slice = {
+    source: at,
+    offset: source.offset,
+    end: lines.end,
+    endSeq: lines.endSeq,
+    isBundle,
+    seqs: isBundle ? Float64Array.of(Math.max(firstSeq, source.seq)) : lines.seqs,
+    candidates: isBundle ? null : takeLines(state, batch, at, lines, snap, reader),
+  };
   if (state.repeatCount > repeats)
     effects.push(
       markOf("queue.repeat", `queue.${source.storage}: ${state.repeatCount - repeats} repeats`),
     );
-  batch.slices.push({
-    source: at,
-    offset: source.offset,
-    end: lines.end,
-    seqs: lines.seqs,
-    candidates,
-  });
+  if (isBundle) {
+    batch.bundles.push({ slice, firstSeq, count: lines.bundledCount, hash: lines.hashes });
+    batch.bundledCount += lines.bundledCount;
+    batch.bytesTotal += lines.bytes[0] as number;
+  }
+  batch.slices.push(slice);
   batch.lineCount += lines.count;
   source.offset = lines.end;
-  if (lines.count > 0) source.seq = (lines.seqs[lines.count - 1] as number) + 1;
-  return lines.count > 0;
+  source.seq = lines.endSeq;
+  return true;
 }
+
+/** A bundle's entries join the batch last, so a later single line of its node would overtake them. */
+const mayFollow = (batch: Batch, source: number, { bundledCount }: QueueLines): boolean =>
+  bundledCount > 0
+    ? batch.table.count + batch.bundledCount + bundledCount <= BATCH_COUNT_MAX
+    : !batch.bundles.some(({ slice }) => slice.source === source);
 
 /**
  * The lines whose entries fit in the remaining bytes, at least one for an empty batch. Null if
@@ -212,11 +229,11 @@ function fitting(
 }
 
 /** Candidate of each line, or -1 for a repeat of the order. */
-function takeLines(
+export function takeLines(
   state: QueueState,
   batch: Batch,
   source: number,
-  lines: QueueLines,
+  lines: Pick<QueueLines, "count" | "hashes" | "bytes">,
   snap: Snapshot,
   reader: LogReader,
 ): Int32Array {
@@ -285,7 +302,6 @@ function addCandidate(
   batch.from.push(0);
   batch.to.push(0);
   batch.bytesTotal += bytes;
-  batch.openCount++;
   return candidate;
 }
 

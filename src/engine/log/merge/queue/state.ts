@@ -54,9 +54,35 @@ export type Slice = {
   readonly source: number;
   readonly offset: number;
   readonly end: number;
-  readonly seqs: Float64Array;
-  /** Candidate of each line, or -1 where it repeats what is already in the order. */
-  readonly candidates: Int32Array;
+  readonly endSeq: number;
+  /** A line that names a bundle is a slice of its own. */
+  readonly isBundle: boolean;
+  /** Of each entry. Until a bundle has come, only of the first that the cursor has not passed. */
+  seqs: Float64Array;
+  /** Of each entry, or -1 where it repeats what is already in the order. Null until a bundle has come. */
+  candidates: Int32Array | null;
+};
+
+/** A line that names several entries. */
+export type Bundle = {
+  readonly slice: Slice;
+  readonly firstSeq: number;
+  readonly count: number;
+  readonly hash: Uint8Array;
+  /** Its storage node's answer. A list has no entries. */
+  found?: {
+    readonly firstSeq: number;
+    readonly hashes: Uint8Array;
+    readonly bytes: Uint32Array;
+    readonly entries?: { readonly bundle: Uint8Array; readonly offsets: Uint32Array };
+  };
+};
+
+/** A request in flight, for candidates or for a bundle. */
+export type Get = {
+  readonly source: number;
+  readonly candidates: readonly number[];
+  readonly bundle?: Bundle;
 };
 
 /** Held entries that are asked for again, from an earlier run. */
@@ -84,9 +110,12 @@ export type Batch = {
   readonly chunks: Uint8Array[];
   readonly slices: Slice[];
   readonly held: HeldLine[];
+  /** Those whose entries are no candidates yet, and the number of these entries. */
+  readonly bundles: Bundle[];
+  bundledCount: number;
   bytesTotal: number;
   lineCount: number;
-  /** Candidates neither here nor given up. */
+  /** Candidates and bundles that are neither here nor given up. */
   openCount: number;
 };
 
@@ -104,7 +133,7 @@ export type QueueState = {
     readonly size: number;
   } | null;
   /** By request id. */
-  readonly gets: Map<number, { readonly source: number; readonly candidates: readonly number[] }>;
+  readonly gets: Map<number, Get>;
   /**
    * Hex hashes that an operator gave up. They stop being held once their storage node confirms
    * again that it lacks them.

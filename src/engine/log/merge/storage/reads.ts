@@ -4,8 +4,10 @@
  * node can supply it. Hot path: entries are requested in listed order, so the index is queried once
  * per consecutive run.
  */
+
+import { unfilledBytes } from "../../../base/bytes.ts";
 import type { Op, Snapshot } from "../../../base/effects.ts";
-import { EngineError } from "../../../base/errors.ts";
+import { EngineError, unlessDamaged } from "../../../base/errors.ts";
 import type { LogId } from "../../../base/ids.ts";
 import { logKeys } from "../../../store/keys.ts";
 import {
@@ -14,7 +16,7 @@ import {
   LIST_COUNT_MAX,
   type RequestOf,
 } from "../../../wire/messages.ts";
-import { bundleOffsets, joinBundles } from "../../format/entry.ts";
+import { bundleOffsets, joinBundles, sliceBundle } from "../../format/entry.ts";
 import { equalAt } from "../hash-table.ts";
 import {
   entryLength,
@@ -103,6 +105,36 @@ export function readEntries(
     bundle: joinBundles(runs.map((run) => run.bundle.subarray(run.from, run.to))),
     served,
     absent,
+  };
+}
+
+/** The entries from `fromSeq` on, up to 1 MiB or the first row that is missing or damaged. */
+export function readRange(
+  { config: { log }, storedSeq }: StorageState,
+  { fromSeq, limit }: RequestOf<"storage.read">,
+  snap: Snapshot,
+): AnswerOf<"storage.entries"> {
+  const toSeq = Math.min(storedSeq, fromSeq + Math.min(limit, LIST_COUNT_MAX));
+  const bundle = unfilledBytes(BUNDLE_BYTES_MAX);
+  let [seq, used] = [fromSeq, 0];
+  unlessDamaged(() => {
+    for (let first = receiptsAt(snap, log, seq)?.firstSeq ?? seq; seq < toSeq; first = seq) {
+      const row = snap.peek("log", logKeys.pending(log, first));
+      if (row === undefined) return;
+      const offsets = bundleOffsets(row);
+      const to = Math.min(offsets.length - 1, toSeq - first);
+      const run = sliceBundle(row, offsets, { from: seq - first, to });
+      if (first + to <= seq || used + run.length > bundle.length) return;
+      bundle.set(run, used);
+      used += run.length;
+      seq = first + to;
+    }
+  });
+  return {
+    kind: "storage.entries",
+    bundle: bundle.subarray(0, used),
+    served: seq - fromSeq,
+    absent: [],
   };
 }
 

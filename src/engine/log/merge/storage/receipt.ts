@@ -16,7 +16,7 @@ import { find } from "../../format/hash-index.ts";
 import { EMPTY_EDGE, foldEdge, nodeHash } from "../../format/merkle.ts";
 import { parseNote, signaturesOf, signNote } from "../../format/note.ts";
 import type { MergeConfig } from "../config.ts";
-import { digitCount, putDigits, putHex } from "../text-bytes.ts";
+import { put, putHex, putNumber } from "../text-bytes.ts";
 
 /**
  * Entries per signature, which gives a path of 8 hashes. More would lengthen each receipt, and
@@ -319,17 +319,6 @@ function putPath(
     to[at++] = QUOTE;
   }
   return at;
-}
-
-function put(to: Uint8Array, at: number, bytes: Uint8Array): number {
-  to.set(bytes, at);
-  return at + bytes.length;
-}
-
-function putNumber(to: Uint8Array, at: number, value: number): number {
-  const end = at + digitCount(value);
-  putDigits(to, end, value);
-  return end;
 }
 
 /** Levels of the batch's tree from the leaves to the root. */

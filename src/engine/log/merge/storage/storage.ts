@@ -28,7 +28,7 @@ import { hasBundleFormat } from "../log-format.ts";
 import { rows } from "../records.ts";
 import { copyGroup, onPeerLost, onPutAnswer, onPutTimer } from "./copies.ts";
 import { FORM_TIMER, form, pump } from "./group.ts";
-import { readEntries, readList } from "./reads.ts";
+import { readEntries, readList, readRange } from "./reads.ts";
 import { findSeqs, receiptsAt } from "./receipt.ts";
 import {
   afterSpareWrite,
@@ -112,6 +112,7 @@ const OWN_KINDS: readonly string[] = [
   ...PEER_KINDS,
   "storage.list",
   "storage.get",
+  "storage.read",
   "storage.settle",
 ];
 
@@ -231,6 +232,7 @@ function onRequest(state: StorageState, ask: Ask, snap: Snapshot): StorageEffect
   }
   if (body.kind === "storage.settle") return onSettle(state, id, body);
   if (body.kind === "storage.list") return [answer(id, readList(state, body, snap))];
+  if (body.kind === "storage.read") return [answer(id, readRange(state, body, snap))];
   if (body.kind === "storage.get" && state.isRenewing)
     return [answer(id, busy(state, "the hash index is being rebuilt"))];
   if (body.kind === "storage.get") return [answer(id, readEntries(state, body, snap))];

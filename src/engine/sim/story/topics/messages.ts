@@ -21,6 +21,7 @@ export const MESSAGES: Readonly<Record<string, string>> = {
   "storage.kept": "A storage node confirms that the copied entries are on its disk.",
   "storage.list": "The fetch step asks a storage node for the hashes of its new entries.",
   "storage.listed": "A storage node lists the hashes of its entries in their order of arrival.",
+  "storage.read": "The queue step asks a storage node for a bundle, by its sequence numbers.",
   "storage.get": "A node asks a storage node for the entries with these hashes.",
   "storage.entries": "A storage node returns entries, and names those that it lacks.",
   "storage.settle": "The primary tells a storage node that its entries below a number are signed.",
