@@ -74,7 +74,7 @@ export const concatBytes = (...parts: readonly Uint8Array[]): Uint8Array => join
 export function joinBytes(parts: readonly Uint8Array[]): Uint8Array {
   let total = 0;
   for (const part of parts) total += part.length;
-  const joined = new Uint8Array(total);
+  const joined = unfilledBytes(total);
   let at = 0;
   for (const part of parts) {
     putBytes(joined, at, part);

@@ -5,7 +5,7 @@
  * connections.
  */
 
-import { toHex } from "../../base/bytes.ts";
+import { letGo, toHex } from "../../base/bytes.ts";
 import { EngineError, type ErrorCode } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { FRAME_BYTES_MAX } from "../../wire/frame.ts";
@@ -354,7 +354,9 @@ export class Connections {
       if (!(error instanceof EngineError)) throw error;
       answer = refused(error.code, error.message, { retry: error.row.retryable });
     }
-    connection.channel.send(answers.encodePieces(answer, requestId));
+    const isCopied = connection.channel.send(answers.encodePieces(answer, requestId));
+    if (isCopied && answer.kind === "storage.entries") letGo(answer.bundle);
+    if (body.kind === "copy.entries" && answer.kind === "copy.stored") letGo(body.bundle);
     connection.inFlightCount -= count;
     connection.heldBytes -= bytes;
     this.regulate(connection);

@@ -114,6 +114,7 @@ export class MemberLinks {
     const isCopied = links.send(to === REGISTER ? this.self : to, this.lastWireId, body);
     // Nothing else references it: the sender packs it again if needed.
     if (isCopied && body.kind === "sync.chunk") letGo(body.batch);
+    if (isCopied && body.kind === "copy.entries") letGo(body.bundle);
   }
 
   private answered(wireId: number, body: Answer): void {

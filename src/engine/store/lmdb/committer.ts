@@ -7,6 +7,7 @@
  */
 import { truncateSync } from "node:fs";
 import { dirname } from "node:path";
+import { letGo } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { commitMetFullDisk, fileBytesOf } from "./file.ts";
 import type { OpenLock } from "./lock.ts";
@@ -110,6 +111,8 @@ export class Committer {
           for (const copy of encoded.copies) await this.turn?.().then(copy);
       const failure =
         this.broken ?? (await this.lock.committing(() => this.write(group), this.pause));
+      for (const { parts } of failure === null ? group : [])
+        for (const { encoded } of parts) if (encoded.buffer !== undefined) letGo(encoded.buffer);
       for (const pending of group) failure === null ? pending.resolve() : pending.reject(failure);
     }
     this.running = null;

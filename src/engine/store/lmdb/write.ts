@@ -4,7 +4,7 @@
  * rows stay in the chunk that delivered them, which nothing modifies. Hot path: one allocation per
  * batch, none per copied row.
  */
-import { compareBytes } from "../../base/bytes.ts";
+import { compareBytes, unfilledBytes } from "../../base/bytes.ts";
 import type { Batch, CopiedRows, Op } from "../../base/effects.ts";
 import { CopiedRowCursor, checkBatch } from "../batch.ts";
 import { STORED_HEADER_BYTES, writeStored } from "../value.ts";
@@ -20,6 +20,8 @@ export type EncodedOps = {
   longest(): number;
   /** The first key of copied rows, which are in key order. Null for other operations. */
   readonly copiedFrom: Uint8Array | null;
+  /** The private buffer, which nothing reads after the commit. */
+  readonly buffer?: Uint8Array;
   /** Each copies some more of a long batch's values. All must have run before `apply`. */
   readonly copies: (() => void)[];
   /** Inside a transaction, or inside a list of operations that becomes one. A range must be inside a transaction. */
@@ -73,7 +75,7 @@ function encodeOps(batch: Batch, wroteAt: number, isLent: boolean): EncodedOps {
         : op.op === "delRange"
           ? op.end.length
           : 0);
-  const buffer = new Uint8Array(bytes);
+  const buffer = unfilledBytes(bytes);
   let at = 0;
   const copy = (part: Uint8Array): number => {
     buffer.set(part, at);
@@ -123,7 +125,17 @@ function encodeOps(batch: Batch, wroteAt: number, isLent: boolean): EncodedOps {
       (length, { op, keyEnd, end }) => (op === "put" ? Math.max(length, end - keyEnd) : length),
       0,
     );
-  return { count: ops.length, bytes, hasRange, hasPut, longest, copiedFrom: null, copies, apply };
+  return {
+    count: ops.length,
+    bytes,
+    hasRange,
+    hasPut,
+    longest,
+    copiedFrom: null,
+    buffer,
+    copies,
+    apply,
+  };
 }
 
 /** Copied rows, left in place. */

@@ -4,7 +4,7 @@
  * cursor never silently passes an entry that is not in the order: one that was listed but that no
  * node has is recorded by hash, and one that could not be requested stops the cursor.
  */
-import { toHex } from "../../../base/bytes.ts";
+import { letGo, toHex, unfilledBytes } from "../../../base/bytes.ts";
 import { markOf } from "../../../base/effect-list.ts";
 import type { FileChange, Op, Snapshot } from "../../../base/effects.ts";
 import { invariant } from "../../../base/invariant.ts";
@@ -105,7 +105,7 @@ function joinEntries(batch: Batch, got: readonly number[]): Uint8Array {
   let total = 0;
   for (const candidate of got)
     total += (batch.to[candidate] as number) - (batch.from[candidate] as number);
-  const bundle = new Uint8Array(total);
+  const bundle = unfilledBytes(total);
   let at = 0;
   for (let i = 0; i < got.length; ) {
     const first = got[i++] as number;
@@ -123,6 +123,7 @@ function joinEntries(batch: Batch, got: readonly number[]): Uint8Array {
     bundle.set(run, at);
     at += run.length;
   }
+  for (const chunk of batch.chunks) letGo(chunk);
   return bundle;
 }
 
