@@ -17,7 +17,7 @@ const STAMP_LIMIT = 2 ** 48;
 /** The records that a slice has read from one source, starting near the merge position. */
 type Source = {
   readonly view: DataView;
-  readonly words: Uint32Array;
+  readonly words: Int32Array;
   /** The first 6 bytes of each record, which almost always decide a comparison. */
   readonly highs: Float64Array;
   /** Number of the next record. */

@@ -62,9 +62,10 @@ export function recordsOf(hashes: Uint8Array, firstIndex: number): Uint8Array {
   );
   const records = new Uint8Array(count * RECORD_BYTES);
   const view = viewOf(records);
+  const from = viewOf(hashes);
   for (let i = 0; i < count; i++) {
-    for (let byte = 0; byte < PREFIX_BYTES; byte++)
-      records[i * RECORD_BYTES + byte] = hashes[i * HASH_BYTES + byte] as number;
+    for (let at = 0; at < PREFIX_BYTES; at += 4)
+      view.setInt32(i * RECORD_BYTES + at, from.getInt32(i * HASH_BYTES + at));
     const upper = Math.floor((firstIndex + i) / 0x1_0000_0000);
     view.setUint16(i * RECORD_BYTES + 10, upper);
     view.setUint32(i * RECORD_BYTES + 12, firstIndex + i - upper * 0x1_0000_0000);
@@ -82,10 +83,12 @@ const digitStarts = new Uint32Array(1 << DIGIT_BITS);
  * significant digit first.
  */
 export function sortedByHash(view: DataView, count: number, stride: number): Uint32Array {
-  const keys = new Uint32Array(count);
-  for (let i = 0; i < count; i++) keys[i] = view.getUint32(i * stride);
+  const keys = new Int32Array(count);
   let items = new Uint32Array(count);
-  for (let i = 0; i < count; i++) items[i] = i;
+  for (let i = 0; i < count; i++) {
+    keys[i] = view.getInt32(i * stride);
+    items[i] = i;
+  }
   let sorted = new Uint32Array(count);
   for (let shift = 0; shift < 32; shift += DIGIT_BITS) {
     sortByDigit(keys, items, sorted, shift);
@@ -94,7 +97,7 @@ export function sortedByHash(view: DataView, count: number, stride: number): Uin
   return items;
 }
 
-function sortByDigit(keys: Uint32Array, from: Uint32Array, to: Uint32Array, shift: number): void {
+function sortByDigit(keys: Int32Array, from: Uint32Array, to: Uint32Array, shift: number): void {
   digitStarts.fill(0);
   for (let i = 0; i < keys.length; i++) {
     const digit = ((keys[i] as number) >>> shift) & DIGIT_MASK;
@@ -119,24 +122,24 @@ export function sortRecords(records: Uint8Array): Uint8Array {
   const count = records.length / RECORD_BYTES;
   const order = sortedByHash(viewOf(records), count, RECORD_BYTES);
   const from = wordsOf(records);
-  const sorted = new Uint32Array(count * RECORD_WORDS);
+  const sorted = new Int32Array(count * RECORD_WORDS);
   for (let i = 0; i < count; i++) copyRecord(from, order[i] as number, sorted, i);
   return withoutRepeats(settle(new Uint8Array(sorted.buffer)));
 }
 
 /**
  * Records or hashes as 32-bit words, for copying and comparing. A view if they are word-aligned,
- * otherwise a copy.
+ * otherwise a copy. They are signed, since the runtime holds a larger integer as a float.
  */
-export function wordsOf(records: Uint8Array): Uint32Array {
+export function wordsOf(records: Uint8Array): Int32Array {
   const aligned = records.byteOffset % 4 === 0 ? records : records.slice();
-  return new Uint32Array(aligned.buffer, aligned.byteOffset, aligned.length / 4);
+  return new Int32Array(aligned.buffer, aligned.byteOffset, aligned.length / 4);
 }
 
 export function copyRecord(
-  from: Uint32Array,
+  from: Int32Array,
   fromRecord: number,
-  to: Uint32Array,
+  to: Int32Array,
   toRecord: number,
 ): void {
   for (let word = 0; word < RECORD_WORDS; word++)

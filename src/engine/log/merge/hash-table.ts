@@ -4,7 +4,7 @@
  * per entry (hot path of the storage role and the queue handler). Each hash has its own probe step,
  * because a few million tries would let a client craft neighbouring hashes and force linear scans.
  */
-import { viewOf } from "../../base/bytes.ts";
+import { wordsOf } from "../format/hash-record.ts";
 
 export type HashTable = {
   count: number;
@@ -82,17 +82,13 @@ function grow(table: HashTable): void {
 
 /** A copy of the chosen hashes, in order. */
 export function pickHashes(hashes: Uint8Array, chosen: readonly number[]): Uint8Array {
+  const first = chosen[0] ?? 0;
+  if (chosen.every((number, i) => number === first + i))
+    return hashes.slice(first * 32, (first + chosen.length) * 32);
   const words = wordsOf(hashes);
   const picked = new Int32Array(chosen.length * 8);
   for (let i = 0; i < chosen.length; i++)
     for (let word = 0; word < 8; word++)
       picked[i * 8 + word] = words[(chosen[i] as number) * 8 + word] as number;
   return new Uint8Array(picked.buffer);
-}
-
-/** Hashes as machine words, copied only where they do not lie on a word boundary. */
-function wordsOf(hashes: Uint8Array): Int32Array {
-  const aligned = hashes.byteOffset % 4 === 0 ? hashes : hashes.slice();
-  const view = viewOf(aligned);
-  return new Int32Array(view.buffer, view.byteOffset, aligned.length / 4);
 }

@@ -14,20 +14,13 @@ for (let i = 0; i < 256; i++) {
   hexOf[i] = (text.charCodeAt(0) << 8) | text.charCodeAt(1);
 }
 
-/** Writes `length` bytes of `from` as hex, and returns the offset after them. */
-export function putHex(
-  to: Uint8Array,
-  at: number,
-  from: Uint8Array,
-  fromAt: number,
-  length: number,
-): number {
-  for (let i = 0; i < length; i++) {
-    const pair = hexOf[from[fromAt + i] as number] as number;
-    to[at + 2 * i] = pair >> 8;
-    to[at + 2 * i + 1] = pair & 0xff;
+/** Writes the hash at `fromAt` as hex, and returns the offset after it. */
+export function putHashHex(to: DataView, at: number, from: Uint8Array, fromAt: number): number {
+  for (let i = 0; i < 32; i += 2) {
+    const high = hexOf[from[fromAt + i] as number] as number;
+    to.setInt32(at + 2 * i, (high << 16) | (hexOf[from[fromAt + i + 1] as number] as number));
   }
-  return at + 2 * length;
+  return at + 64;
 }
 
 /** Reads `2·length` hex digits; false where one is not a lower-case digit. */

@@ -357,6 +357,7 @@ export class Connections {
     const isCopied = connection.channel.send(answers.encodePieces(answer, requestId));
     if (isCopied && answer.kind === "storage.entries") letGo(answer.bundle);
     if (body.kind === "copy.entries" && answer.kind === "copy.stored") letGo(body.bundle);
+    if (body.kind === "storage.spare" && answer.kind === "storage.kept") letGo(body.bundle);
     connection.inFlightCount -= count;
     connection.heldBytes -= bytes;
     this.regulate(connection);

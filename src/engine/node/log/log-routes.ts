@@ -153,6 +153,8 @@ async function addInTurns(
   return { ...answer, lines: await inTurns(printing) };
 }
 
+const POLL_MS_MIN = 5;
+
 type Wait = { readonly until: "kept" | "sequenced" | "signed"; readonly timeoutMs: number };
 
 async function add(
@@ -260,7 +262,7 @@ async function waited(
 }
 
 /**
- * Polls this node's own copy once per interval; entries sequenced elsewhere arrive with the next
+ * Polls this node's own copy, in the end once per interval; entries sequenced elsewhere arrive with the next
  * step. Returns null on timeout.
  */
 async function soughtLines(
@@ -279,7 +281,9 @@ async function soughtLines(
     seenSize = size; // until it grows, there is nothing new to find
     const leftMs = deadline - performance.now();
     if (leftMs <= 0) break;
-    await Bun.sleep(Math.min(merge.intervalMs, leftMs));
+    await Bun.sleep(
+      Math.min(merge.intervalMs, leftMs, POLL_MS_MIN + (wait.timeoutMs - leftMs) / 4),
+    );
   }
   return null;
 }

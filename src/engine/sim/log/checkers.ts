@@ -189,15 +189,16 @@ export class MergeCheckers {
   }
 
   private holds(id: NodeId, disk: DiskImage, text: string): boolean {
-    for (const [key, stored] of treeIterate(
-      disk.dbs.log,
-      logKeys.pending(this.log, 0),
-      logKeys.pending(this.log, Number.MAX_SAFE_INTEGER),
-    )) {
-      const hashes = this.held.get(stored) ?? hexesOf(leafHashes(openStored(id, key, stored)));
-      this.held.set(stored, hashes);
-      if (hashes.has(text)) return true;
-    }
+    for (const keyOf of [logKeys.pending, logKeys.spare])
+      for (const [key, stored] of treeIterate(
+        disk.dbs.log,
+        keyOf(this.log, 0),
+        keyOf(this.log, Number.MAX_SAFE_INTEGER),
+      )) {
+        const hashes = this.held.get(stored) ?? hexesOf(leafHashes(openStored(id, key, stored)));
+        this.held.set(stored, hashes);
+        if (hashes.has(text)) return true;
+      }
     return false;
   }
 

@@ -6,7 +6,7 @@
  * and parsed in place, without a JSON parser or an object per line.
  */
 import { crc32 } from "node:zlib";
-import { utf8 } from "../../../base/bytes.ts";
+import { utf8, viewOf } from "../../../base/bytes.ts";
 import type { Snapshot } from "../../../base/effects.ts";
 import { BUNDLE_BYTES_MAX } from "../../../wire/messages.ts";
 import { ENTRY_BYTES_MAX, LENGTH_BYTES } from "../../format/entry.ts";
@@ -16,7 +16,7 @@ import { type FileRead, filePath, isCount, parseLine } from "../files.ts";
 import {
   digitsEnd,
   put,
-  putHex,
+  putHashHex,
   putNumber,
   readDigits,
   readHex,
@@ -168,7 +168,7 @@ function putLine(
   hash: Uint8Array,
 ): number {
   let at = putNumber(to, put(to, start, openText), seq);
-  at = putHex(to, put(to, at, name), hash, 0, 32);
+  at = putHashHex(viewOf(to), put(to, at, name), hash, 0);
   at = putNumber(to, put(to, at, bytesText), bytes);
   if (count > 1) at = putNumber(to, put(to, at, countText), count);
   const crc = crc32(to.subarray(start, at));

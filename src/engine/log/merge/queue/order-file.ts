@@ -4,12 +4,12 @@
  * order. It can be rebuilt from LMDB at any size. Hot path: one output buffer per batch, no object
  * per line.
  */
-import { equalBytes, utf8 } from "../../../base/bytes.ts";
+import { equalBytes, unfilledBytes, utf8, viewOf } from "../../../base/bytes.ts";
 import type { Snapshot } from "../../../base/effects.ts";
 import type { Hash } from "../../../base/ids.ts";
 import type { MergeConfig } from "../config.ts";
 import { filePath } from "../files.ts";
-import { putDigits, putHex, readHex } from "../text-bytes.ts";
+import { putDigits, putHashHex, readHex } from "../text-bytes.ts";
 
 export const ORDER_LINE_BYTES = 96;
 const INDEX_AT = 9; // after `{"index":`
@@ -23,12 +23,13 @@ export const orderFile = (config: MergeConfig): string => filePath(config, "logo
 /** Lines of the entries from index `start` on, one for each of the hashes. */
 export function orderLines(start: number, hashes: Uint8Array): Uint8Array {
   const count = hashes.length / 32;
-  const lines = new Uint8Array(count * ORDER_LINE_BYTES);
+  const lines = unfilledBytes(count * ORDER_LINE_BYTES);
+  const view = viewOf(lines);
   for (let i = 0; i < count; i++) {
     const at = i * ORDER_LINE_BYTES;
     lines.set(template, at);
     putDigits(lines, at + INDEX_AT + INDEX_WIDTH, start + i);
-    putHex(lines, at + HASH_AT, hashes, i * 32, 32);
+    putHashHex(view, at + HASH_AT, hashes, i * 32);
   }
   return lines;
 }

@@ -51,6 +51,7 @@ export function* salvagePending(run: RepairRun, rows: IntactRows): Task {
   let [oldSettledSeq, settledSeq, nextSeq] = [0, 0, 0];
   yield* copyRows(run, rows, (key, value) => {
     if (equalBytes(key, logKeys.storage(log))) oldSettledSeq = decodeCounters(value).settledSeq;
+    if (tagOf(key) === "w") return [{ op: "put", key, value }];
     if (tagOf(key) !== "q") return [];
     const [seq, count] = [nextSeq, bundleCount(value)];
     nextSeq += count;

@@ -34,7 +34,7 @@ const positionRow = record("log scrub position", { key: nullable(bytes(1_025)), 
 /** By tag, the least and most bytes that follow it in a key of `store/keys.ts`. */
 const KEY_REST_BYTES: readonly (readonly [tags: string, least: number, most: number])[] = [
   ["eyfpgskn", 0, 0],
-  ["oahvqr", 8, 8],
+  ["oahvqrw", 8, 8],
   ["b", 8, 9],
   ["t", 9, 9],
   ["cij", 1, 32],

@@ -2,7 +2,7 @@
  * Prints the receipts of one add, in steps. The storage role takes them all at once for a short
  * answer, and the log's port takes them in turns for a long one.
  */
-import { concatBytes, unfilledBytes } from "../../../base/bytes.ts";
+import { concatBytes, unfilledBytes, viewOf } from "../../../base/bytes.ts";
 import type { Snapshot } from "../../../base/effects.ts";
 import { EngineError } from "../../../base/errors.ts";
 import type { MergeConfig, ReceiptForm } from "../config.ts";
@@ -99,12 +99,13 @@ function* entryLines(
     yield READ_COST + (known === undefined ? receiptCount(row) : 0);
   }
   const lines = unfilledBytes(bytesMax);
+  const view = viewOf(lines);
   let at = 0;
   for (const { firstSeq, from, to } of runs) {
     const printer = printers.get(firstSeq) as ReceiptPrinter;
     for (let i = from, before = -1; i < to; i++) {
-      const index = (seqs[i] as number) - firstSeq;
-      at = putReceiptLine(lines, at, printer, index, before);
+      const index = ((seqs[i] as number) - firstSeq) | 0;
+      at = putReceiptLine(lines, view, at, printer, index, before);
       before = index;
     }
     yield to - from;

@@ -16,7 +16,7 @@ import { find } from "../../format/hash-index.ts";
 import { EMPTY_EDGE, foldEdge, nodeHash } from "../../format/merkle.ts";
 import { parseNote, signaturesOf, signNote } from "../../format/note.ts";
 import type { MergeConfig } from "../config.ts";
-import { put, putHex, putNumber } from "../text-bytes.ts";
+import { put, putHashHex, putNumber } from "../text-bytes.ts";
 
 /**
  * Entries per signature, which gives a path of 8 hashes. More would lengthen each receipt, and
@@ -243,13 +243,14 @@ export const lineBytesMax = (printer: ReceiptPrinter): number =>
  */
 export function putReceiptLine(
   to: Uint8Array,
+  view: DataView,
   start: number,
   printer: ReceiptPrinter,
   i: number,
   before: number,
 ): number {
   let at = put(to, start, printer.head);
-  at = putHex(to, at, printer.row.hashes, i * 32, 32);
+  at = putHashHex(view, at, printer.row.hashes, i * 32);
   at = putNumber(to, put(to, at, bytesText), entryLength(printer.row, i));
   at = putNumber(to, put(to, at, printer.middle), i);
   at = put(to, at, printer.size);
@@ -258,9 +259,9 @@ export function putReceiptLine(
   const sameFrom =
     before < 0 ? pathLevelCount : Math.min(pathLevelCount, 32 - Math.clz32(i ^ before));
   const sameCount = stepCount(levels, i, sameFrom);
-  at = putPath(to, at, levels, i, sameFrom);
+  at = putPath(view, at, levels, i, sameFrom);
   if (sameCount === 0) return put(to, at, tail);
-  if (stepCount(levels, i, 0) > sameCount) to[at++] = COMMA;
+  if (to[at - 1] === QUOTE) to[at++] = COMMA;
   const same = sameCount * PATH_STEP_BYTES - 1 + tail.length;
   to.copyWithin(at, start - same, start);
   return at + same;
@@ -302,7 +303,7 @@ export function batchReceiptLine(
 
 /** The path's steps below level `toLevel`. */
 function putPath(
-  to: Uint8Array,
+  to: DataView,
   start: number,
   levels: readonly Uint8Array[],
   leaf: number,
@@ -313,10 +314,10 @@ function putPath(
     const nodes = levels[level] as Uint8Array;
     const sibling = ((leaf >> level) ^ 1) * 32;
     if (sibling >= nodes.length) continue;
-    if (at > start) to[at++] = COMMA;
-    to[at++] = QUOTE;
-    at = putHex(to, at, nodes, sibling, 32);
-    to[at++] = QUOTE;
+    if (at > start) to.setUint8(at++, COMMA);
+    to.setUint8(at++, QUOTE);
+    at = putHashHex(to, at, nodes, sibling);
+    to.setUint8(at++, QUOTE);
   }
   return at;
 }

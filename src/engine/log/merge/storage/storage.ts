@@ -386,7 +386,16 @@ function onPut(
     ];
   if (body.kind === "storage.spare" && hasBundleFormat(snap))
     return keepSpare(state, { id, from, count: offsets.length - 1 }, body);
-  wait(state, { kind: "put", id, from, bundle, offsets, hashes: leafHashesAt(bundle, offsets) });
+  // The link frees a spare's bytes once it is answered, and a lot may live longer.
+  const own = body.kind === "storage.spare" ? bundle.slice() : bundle;
+  wait(state, {
+    kind: "put",
+    id,
+    from,
+    bundle: own,
+    offsets,
+    hashes: leafHashesAt(bundle, offsets),
+  });
   return [];
 }
 
