@@ -75,7 +75,7 @@ test(
       peakMemoryBytes,
     } = result;
     expect(Object.keys(cpuMicrosPerEntryByPart)).toEqual(
-      ["loop", "node.a", "node.b", "node.c", "queue", "up"].sort(),
+      ["loop", "node.a", "node.b", "node.c", "up"].sort(),
     );
     expect(entriesPerSecond).toBeCloseTo(1_500 / seconds, 1);
     expect(signedSeconds).toBeLessThanOrEqual(seconds);

@@ -61,7 +61,9 @@ function linesOf(bundle: Uint8Array): string {
   );
   return Array.from({ length: offsets.length - 1 }, (_, at) => {
     const line = new Uint8Array(lineBytesMax(printer));
-    return fromUtf8(line.subarray(0, putReceiptLine(line, 0, printer, at, -1)));
+    return fromUtf8(
+      line.subarray(0, putReceiptLine(line, new DataView(line.buffer), 0, printer, at, -1)),
+    );
   }).join("");
 }
 

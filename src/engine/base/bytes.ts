@@ -74,7 +74,7 @@ export const concatBytes = (...parts: readonly Uint8Array[]): Uint8Array => join
 export function joinBytes(parts: readonly Uint8Array[]): Uint8Array {
   let total = 0;
   for (const part of parts) total += part.length;
-  const joined = unfilledBytes(total);
+  const joined = new Uint8Array(total);
   let at = 0;
   for (const part of parts) {
     putBytes(joined, at, part);
@@ -82,12 +82,6 @@ export function joinBytes(parts: readonly Uint8Array[]): Uint8Array {
   }
   return joined;
 }
-
-/** An array with arbitrary contents. Its user must pass on only the bytes that it has written. */
-export const unfilledBytes = (length: number): Uint8Array<ArrayBuffer> =>
-  length < LET_GO_BYTES_MIN
-    ? new Uint8Array(length)
-    : new Uint8Array(Buffer.allocUnsafeSlow(length).buffer);
 
 /** Smaller arrays are left to the garbage collector. */
 export const LET_GO_BYTES_MIN = 64 * 1_024;

@@ -35,7 +35,7 @@ function linesOf(count: number): Uint8Array[] {
   );
   return numbers.map((at) => {
     const line = new Uint8Array(lineBytesMax(printer));
-    return line.slice(0, putReceiptLine(line, 0, printer, at, -1));
+    return line.slice(0, putReceiptLine(line, new DataView(line.buffer), 0, printer, at, -1));
   });
 }
 

@@ -5,7 +5,7 @@
  * caches only the last few tiles. A range that is not stored is LOG_RANGE. Code that serves entries
  * must check them against the order; the reader does not.
  */
-import { concatBytes, piece, unfilledBytes } from "../../base/bytes.ts";
+import { concatBytes, piece } from "../../base/bytes.ts";
 import type { Snapshot } from "../../base/effects.ts";
 import { EngineError, unlessDamaged } from "../../base/errors.ts";
 import { HASH_BYTES, type Hash, type LogId } from "../../base/ids.ts";
@@ -313,7 +313,7 @@ function grown(
   hint: number,
   least: number,
 ): Uint8Array<ArrayBuffer> {
-  const next = unfilledBytes(Math.max(hint, least));
+  const next = new Uint8Array(Math.max(hint, least));
   next.set(bundle.subarray(0, used));
   return next;
 }

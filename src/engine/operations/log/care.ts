@@ -403,7 +403,7 @@ const isStructure = ({ kind }: Finding): boolean => kind === "structure";
  * counting, or they might never be signed.
  */
 const isInCopy = (finding: Finding): boolean =>
-  finding.kind !== "row" || tagOf(finding.key) !== "q";
+  finding.kind !== "row" || !["q", "w"].includes(tagOf(finding.key));
 
 /** A damaged tile or bundle is found twice: as a row, and as a piece of the tree. */
 function shown(findings: readonly Finding[]): string[] {

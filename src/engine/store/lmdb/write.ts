@@ -4,7 +4,7 @@
  * rows stay in the chunk that delivered them, which nothing modifies. Hot path: one allocation per
  * batch, none per copied row.
  */
-import { compareBytes, unfilledBytes } from "../../base/bytes.ts";
+import { compareBytes } from "../../base/bytes.ts";
 import type { Batch, CopiedRows, Op } from "../../base/effects.ts";
 import { CopiedRowCursor, checkBatch } from "../batch.ts";
 import { STORED_HEADER_BYTES, writeStored } from "../value.ts";
@@ -75,7 +75,7 @@ function encodeOps(batch: Batch, wroteAt: number, isLent: boolean): EncodedOps {
         : op.op === "delRange"
           ? op.end.length
           : 0);
-  const buffer = unfilledBytes(bytes);
+  const buffer = new Uint8Array(bytes);
   let at = 0;
   const copy = (part: Uint8Array): number => {
     buffer.set(part, at);

@@ -4,7 +4,7 @@
  * cursor never silently passes an entry that is not in the order: one that was listed but that no
  * node has is recorded by hash, and one that could not be requested stops the cursor.
  */
-import { letGo, toHex, unfilledBytes } from "../../../base/bytes.ts";
+import { letGo, toHex } from "../../../base/bytes.ts";
 import { markOf } from "../../../base/effect-list.ts";
 import type { FileChange, Op, Snapshot } from "../../../base/effects.ts";
 import { invariant } from "../../../base/invariant.ts";
@@ -105,7 +105,7 @@ function joinEntries(batch: Batch, got: readonly number[]): Uint8Array {
   let total = 0;
   for (const candidate of got)
     total += (batch.to[candidate] as number) - (batch.from[candidate] as number);
-  const bundle = unfilledBytes(total);
+  const bundle = new Uint8Array(total);
   let at = 0;
   for (let i = 0; i < got.length; ) {
     const first = got[i++] as number;

@@ -431,7 +431,8 @@ function onListed(
       `${state.storage} listed ${bytes.length} entries up to ${nextSeq} of ${lastSeq}, asked from ${state.nextSeq}`,
     );
   if (state.born === null) putHeader(state, born);
-  const isBundled = isUnit(snap, state.config, bytes.length);
+  // A new primary lists signed entries again. Their hashes are enough to skip them.
+  const isBundled = firstSeq >= listed.oldestPendingSeq && isUnit(snap, state.config, bytes.length);
   if (bytes.length > 0) state.ahead.push({ firstSeq, hashes, bytes, isBundled });
   state.fetchedCount += bytes.length;
   state.nextSeq = nextSeq;

@@ -25,7 +25,7 @@ import {
 
 /** Above this the file is replaced by the next generation, once the queue handler's cursor has passed its end. */
 export const QUEUE_BYTES_MAX = 16 * 1_024 * 1_024;
-/** So is a file whose bundles have as many entries, since a repair may pull all of them again. */
+/** So is a file whose bundles have as many entries, since a repair may ask for all of them again. */
 export const QUEUE_COUNT_MAX = 131_072;
 /** The entries of one line. */
 const BUNDLED_COUNT_MAX = 4_096;

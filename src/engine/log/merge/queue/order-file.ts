@@ -4,7 +4,7 @@
  * order. It can be rebuilt from LMDB at any size. Hot path: one output buffer per batch, no object
  * per line.
  */
-import { equalBytes, unfilledBytes, utf8, viewOf } from "../../../base/bytes.ts";
+import { equalBytes, utf8, viewOf } from "../../../base/bytes.ts";
 import type { Snapshot } from "../../../base/effects.ts";
 import type { Hash } from "../../../base/ids.ts";
 import type { MergeConfig } from "../config.ts";
@@ -23,7 +23,7 @@ export const orderFile = (config: MergeConfig): string => filePath(config, "logo
 /** Lines of the entries from index `start` on, one for each of the hashes. */
 export function orderLines(start: number, hashes: Uint8Array): Uint8Array {
   const count = hashes.length / 32;
-  const lines = unfilledBytes(count * ORDER_LINE_BYTES);
+  const lines = new Uint8Array(count * ORDER_LINE_BYTES);
   const view = viewOf(lines);
   for (let i = 0; i < count; i++) {
     const at = i * ORDER_LINE_BYTES;

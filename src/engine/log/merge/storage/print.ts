@@ -2,7 +2,7 @@
  * Prints the receipts of one add, in steps. The storage role takes them all at once for a short
  * answer, and the log's port takes them in turns for a long one.
  */
-import { concatBytes, unfilledBytes, viewOf } from "../../../base/bytes.ts";
+import { concatBytes, viewOf } from "../../../base/bytes.ts";
 import type { Snapshot } from "../../../base/effects.ts";
 import { EngineError } from "../../../base/errors.ts";
 import type { MergeConfig, ReceiptForm } from "../config.ts";
@@ -98,7 +98,7 @@ function* entryLines(
     bytesMax += (to - from) * lineBytesMax(printer);
     yield READ_COST + (known === undefined ? receiptCount(row) : 0);
   }
-  const lines = unfilledBytes(bytesMax);
+  const lines = new Uint8Array(bytesMax);
   const view = viewOf(lines);
   let at = 0;
   for (const { firstSeq, from, to } of runs) {

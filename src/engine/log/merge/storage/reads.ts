@@ -1,11 +1,10 @@
 /**
- * The storage role's reads: `storage.list` in arrival order and `storage.get` by hash. Only durable
- * entries are listed. An entry whose row is damaged is reported as unavailable, so that another
- * node can supply it. Hot path: entries are requested in listed order, so the index is queried once
- * per consecutive run.
+ * The storage role's reads: `storage.list` and `storage.read` in arrival order, and `storage.get` by
+ * hash. Only durable entries are listed. An entry whose row is damaged is reported as unavailable,
+ * so that another node can supply it. Hot path: entries are requested in listed order, so the index
+ * is queried once per consecutive run.
  */
 
-import { unfilledBytes } from "../../../base/bytes.ts";
 import type { Op, Snapshot } from "../../../base/effects.ts";
 import { EngineError, unlessDamaged } from "../../../base/errors.ts";
 import type { LogId } from "../../../base/ids.ts";
@@ -37,7 +36,7 @@ import type { StorageState } from "./state.ts";
  */
 export function readList(
   state: StorageState,
-  ask: RequestOf<"storage.list">,
+  ask: Pick<RequestOf<"storage.list">, "fromSeq" | "limit">,
   snap: Snapshot,
 ): AnswerOf<"storage.listed"> {
   const from = Math.max(ask.fromSeq, state.forgottenSeq);
@@ -108,17 +107,28 @@ export function readEntries(
   };
 }
 
-/** The entries from `fromSeq` on, up to 1 MiB or the first row that is missing or damaged. */
+/** By this age, entries may have reached the primary from a node that adopted their spare. */
+export const LISTED_AFTER_MS = 8_000;
+
+/**
+ * The entries from `fromSeq` on, up to 1 MiB or the first row that is missing or damaged. Old ones
+ * are only listed, so that a thin link need not carry what the primary has already.
+ */
 export function readRange(
-  { config: { log }, storedSeq }: StorageState,
+  state: StorageState,
   { fromSeq, limit }: RequestOf<"storage.read">,
   snap: Snapshot,
-): AnswerOf<"storage.entries"> {
-  const toSeq = Math.min(storedSeq, fromSeq + Math.min(limit, LIST_COUNT_MAX));
-  const bundle = unfilledBytes(BUNDLE_BYTES_MAX);
+  timeMs: number,
+): AnswerOf<"storage.entries" | "storage.listed"> {
+  const { log } = state.config;
+  const batch = receiptsAt(snap, log, fromSeq);
+  if (batch === null || timeMs - batch.row.timeMs >= LISTED_AFTER_MS)
+    return readList(state, { fromSeq, limit }, snap);
+  const toSeq = Math.min(state.storedSeq, fromSeq + Math.min(limit, LIST_COUNT_MAX));
+  const bundle = new Uint8Array(BUNDLE_BYTES_MAX);
   let [seq, used] = [fromSeq, 0];
   unlessDamaged(() => {
-    for (let first = receiptsAt(snap, log, seq)?.firstSeq ?? seq; seq < toSeq; first = seq) {
+    for (let first = batch.firstSeq; seq < toSeq; first = seq) {
       const row = snap.peek("log", logKeys.pending(log, first));
       if (row === undefined) return;
       const offsets = bundleOffsets(row);

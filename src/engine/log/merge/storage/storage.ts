@@ -232,7 +232,7 @@ function onRequest(state: StorageState, ask: Ask, snap: Snapshot): StorageEffect
   }
   if (body.kind === "storage.settle") return onSettle(state, id, body);
   if (body.kind === "storage.list") return [answer(id, readList(state, body, snap))];
-  if (body.kind === "storage.read") return [answer(id, readRange(state, body, snap))];
+  if (body.kind === "storage.read") return [answer(id, readRange(state, body, snap, ask.timeMs))];
   if (body.kind === "storage.get" && state.isRenewing)
     return [answer(id, busy(state, "the hash index is being rebuilt"))];
   if (body.kind === "storage.get") return [answer(id, readEntries(state, body, snap))];
