@@ -3,6 +3,7 @@ import type { Mutant } from "./mutant.ts";
 import { attachMutants } from "./table/attach.ts";
 import { auditMutants } from "./table/audit.ts";
 import { backupMutants } from "./table/backup.ts";
+import { bundleMutants } from "./table/bundles.ts";
 import { captureMutants } from "./table/capture.ts";
 import { consoleMutants } from "./table/console.ts";
 import { diskMutants } from "./table/disks.ts";
@@ -38,6 +39,7 @@ import { zoneMutants } from "./table/zones.ts";
 
 export const mutants: readonly Mutant[] = [
   ...mergeMutants,
+  ...bundleMutants,
   ...witnessMutants,
   ...paxosMutants,
   ...foundingMutants,

@@ -272,7 +272,7 @@ const run = command({
       name: "processes",
       form: LAYOUTS,
       means:
-        "a process for every step, or one for the queue step and one for the rest (default: the setting merge.processes)",
+        "a process for every step, or one for all of them (default: the setting merge.processes)",
     },
     {
       name: "sequential",

@@ -4,6 +4,7 @@ import { EMPTY_ROOT } from "../../../src/engine/log/format/merkle.ts";
 import { LogReader } from "../../../src/engine/log/format/reader.ts";
 import type { MergeConfig, StepResult } from "../../../src/engine/log/merge/config.ts";
 import { sthFile } from "../../../src/engine/log/merge/files.ts";
+import { PUT_BUNDLE_FORMAT } from "../../../src/engine/log/merge/log-format.ts";
 import {
   type FetchState,
   initialFetch,
@@ -56,6 +57,27 @@ export class QueueCluster {
     const bench = new CoreBench(stepStorage, initialStorage(config), disk).start() as StorageBench;
     this.benches.set(id, bench);
     return bench;
+  }
+
+  /** Gives every disk format 2. */
+  raiseFormat(): this {
+    for (const disk of [this.primary, ...this.storages.map((id) => this.storage(id).disk)])
+      disk.image = applyFlush(disk.image, {
+        change: "commit",
+        db: "log",
+        batch: [PUT_BUNDLE_FORMAT],
+      });
+    return this;
+  }
+
+  /** Delivers what a storage node sent to the others, and their answers. */
+  exchange(from: NodeId): void {
+    for (const { to, body, requestId } of this.storage(from).takeSent()) {
+      if (to === P) continue;
+      const id = this.storage(to).request(from, body);
+      this.storage(to).storeAll();
+      this.storage(from).message(to, requestId, this.storage(to).answers.get(id) as Answer);
+    }
   }
 
   storage(id: NodeId): StorageBench {

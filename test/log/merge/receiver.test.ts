@@ -99,6 +99,29 @@ test("a long bundle is joined in several steps, and later requests wait for it",
   expect(Buffer.compare(bundle, bundleOf(entries))).toBe(0);
 });
 
+test("many wrong entries are stored unhashed, fail their verification, and are copied again", () => {
+  const bench = receiver();
+  order(bench, 0, 300);
+  bench.request(P, { kind: "copy.entries", ...scope, start: 0, bundle: bundle(...range(1, 301)) });
+  const id = verify(bench, 300);
+  bench.storeAll();
+  expect(said(bench, id)).toBe("LOG_ENTRY_MISMATCH");
+  expect(copyTo(bench, 300)).toBe("backup.verified");
+});
+
+test("many wrong entries never replace verified ones", () => {
+  const bench = receiver();
+  copyTo(bench, 100);
+  const id = bench.request(P, {
+    kind: "copy.entries",
+    ...scope,
+    start: 0,
+    bundle: bundle(...range(1, 101)),
+  });
+  bench.storeAll();
+  expect(said(bench, id)).toBe("LOG_ENTRY_MISMATCH");
+});
+
 describe("a full disk", () => {
   test("refuses each chunk of the commit, and the receiver takes the next", () => {
     const bench = receiver();

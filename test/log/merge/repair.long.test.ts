@@ -16,6 +16,7 @@ import {
 } from "../../../src/engine/log/merge/repair/fetch-copy.ts";
 import type { Finding } from "../../../src/engine/log/merge/repair/findings.ts";
 import { mendLog } from "../../../src/engine/log/merge/repair/mend.ts";
+import { salvagePending } from "../../../src/engine/log/merge/repair/salvage.ts";
 import { scrubLog, tagOf } from "../../../src/engine/log/merge/repair/scrub.ts";
 import { type RepairWork, runRepair } from "../../../src/engine/sim/log/repair.ts";
 import { MergeCluster } from "../../../src/engine/sim/log/world.ts";
@@ -27,6 +28,7 @@ import {
 } from "../../../src/engine/sim/world/disk.ts";
 import { logKeys } from "../../../src/engine/store/keys.ts";
 import { treeIterate } from "../../../src/engine/store/tree.ts";
+import { payloadOf } from "../../../src/engine/store/value.ts";
 import type { Answer } from "../../../src/engine/wire/messages.ts";
 import { onlyComputes } from "../../only-computes.ts";
 import { bundle, hashesOf, names, P, range } from "./fixture.ts";
@@ -40,10 +42,10 @@ class Cluster extends MergeCluster {
   /** Changes what a peer answers. */
   tamper = (_peer: NodeId, answer: Answer): Answer => answer;
 
-  constructor(size: number) {
+  constructor(size: number, format = {}) {
     const roles = { storages: names("p,s"), secondaries: [S], frontends: names("f,p,s") };
     const knobs = { backupquorum: 1, storagequorum: 2, cosign: "prefer" } as const;
-    super({ seed: 1, recording: false, shape: { primary: P, ...roles, ...knobs } });
+    super({ seed: 1, recording: false, shape: { primary: P, ...roles, ...knobs, ...format } });
     this.startNodes();
     this.init();
     while (this.size < size) this.add(Math.min(size - this.size, 40_000));
@@ -284,5 +286,41 @@ describe("fetching a whole copy", () => {
       cluster.repair(P, (run) => fetchCopy(run, { ...target, signed: { size: 9, root } })),
     ).toThrow(expect.objectContaining({ code: "LOG_ROOT_MISMATCH" }));
     expect(readEdge(cluster.snap(P), config.log).size).toBe(0);
+  });
+});
+
+describe("format 2", () => {
+  const withSpare = () => {
+    const cluster = new Cluster(600, { largeCount: 64 });
+    cluster.add(300);
+    expect(cluster.scrub(P)).toEqual([]);
+    return cluster;
+  };
+
+  test.each([
+    ["a spare", P, "w"],
+    ["the tail of the primary's index", P, "i"],
+    ["the tail of a copy's index", S, "i"],
+    ["the tail of a storage node's index", S, "j"],
+    ["a tile below a tail", P, "o"],
+    ["a receipt row below a tail", S, "r"],
+  ])("%s is mended, and repeats are still found", (_, id, tag) => {
+    const cluster = withSpare();
+    cluster.flip(id, cluster.rowsOf(id, tag).at(-1)[0]);
+    expect(cluster.mend(id)).toEqual([]);
+    cluster.round();
+    cluster.world.request(P, { kind: "add", bundle: bundle(...range(0, 900)) });
+    cluster.add(100);
+    cluster.mustBeWhole();
+  });
+
+  test("a rebuilt log keeps its spares", () => {
+    const cluster = withSpare();
+    const spares = () => cluster.rowsOf(P, "w").map(([key, stored]) => [key, payloadOf(stored)]);
+    const before = spares();
+    expect(before).not.toBeEmpty();
+    cluster.world.node(P).disk = emptyDisk;
+    cluster.repair(P, (run) => salvagePending(run, before));
+    expect(spares()).toEqual(before);
   });
 });

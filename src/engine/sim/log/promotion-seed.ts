@@ -11,7 +11,7 @@ import { roundOf, stepKey } from "../../operations/log/merge-loop.ts";
 import { endOneFault, replayOne, runSeed, type SeedPart } from "../seeds/seed-run.ts";
 import type { SeedOptions, SeedReport } from "../story/area.ts";
 import { DAEMON } from "../world/process.ts";
-import { MergeRun } from "./run.ts";
+import { formatOf, MergeRun } from "./run.ts";
 import { type MergeCluster, type MergeShape, namesOf } from "./world.ts";
 
 const SEED_EVENTS = 3_000;
@@ -26,7 +26,7 @@ export function runPromotionSeed(seed: number, how: SeedOptions = {}): SeedRepor
   const [slow, lossy] = [nextChance(dice, 0.3), nextChance(dice, 0.3)];
   const run = new MergeRun({
     seed,
-    shape: drawShape(dice),
+    shape: { ...drawShape(dice), ...formatOf(seed) },
     recording: false,
     flushMs: [0, slow ? 30 : 4],
     keep: "random",

@@ -13,12 +13,16 @@ import { DiskSnapshot } from "../world/disk.ts";
 import { runFor } from "../world/steer.ts";
 import { MergeAdds } from "./adds.ts";
 import { MergeCheckers } from "./checkers.ts";
-import { MergeCluster, type MergeWorldOptions, resultOf } from "./world.ts";
+import { MergeCluster, type MergeShape, type MergeWorldOptions, resultOf } from "./world.ts";
 
 /** A healed cluster must sign and publish everything it promised within this many rounds. */
 const HEALED_ROUNDS_MAX = 12;
 /** No message is delayed for longer. */
 const LATE_MS = 6_000;
+
+/** Two seeds in three run on format 2, where an add of a few entries counts as large. */
+export const formatOf = (seed: number): Pick<MergeShape, "largeCount"> =>
+  seed % 3 === 0 ? {} : { largeCount: 2 * (seed % 3) };
 
 export class MergeRun {
   readonly cluster: MergeCluster;

@@ -12,7 +12,7 @@ import { nextBelow, nextChance, nextOf, type Prng, prng } from "../../base/prng.
 import { stepKey } from "../../operations/log/merge-loop.ts";
 import { endOneFault, replayOne, runSeed, type SeedPart } from "../seeds/seed-run.ts";
 import type { SeedOptions, SeedReport } from "../story/area.ts";
-import { MergeRun } from "./run.ts";
+import { formatOf, MergeRun } from "./run.ts";
 import type { MergeCluster, MergeShape } from "./world.ts";
 
 /** Default length of the safety phase: enough events for a dozen rounds with faults. */
@@ -37,6 +37,8 @@ const REPLAYED = [
   "copy.order",
   "copy.entries",
   "storage.put",
+  "storage.spare",
+  "storage.release",
   "register.swap",
 ];
 const SWAPS = { kind: "register.swap", from: "*", to: "*" };
@@ -106,7 +108,7 @@ class MergePart implements SeedPart {
     this.seed = seed;
     this.eventsMax = eventsMax;
     this.dice = prng(seed ^ 0x5eed);
-    const shape = drawShape(this.dice);
+    const shape = { ...drawShape(this.dice), ...formatOf(seed) };
     const slow = nextChance(this.dice, 0.4);
     const lossy = nextChance(this.dice, 0.5);
     const link = {

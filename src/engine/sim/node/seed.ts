@@ -9,7 +9,7 @@ import { nextBelow, nextChance, nextOf, type Prng, prng } from "../../base/prng.
 import { LogAutomation } from "../log/automation.ts";
 import { failoverPart } from "../log/failover-seed.ts";
 import { promotionPart } from "../log/promotion-seed.ts";
-import { MergeRun } from "../log/run.ts";
+import { formatOf, MergeRun } from "../log/run.ts";
 import { diskPart } from "../operations/disk-part.ts";
 import { memberPart } from "../operations/member-part.ts";
 import { Members } from "../operations/members.ts";
@@ -75,7 +75,7 @@ function allParts(seed: number, dice: Prng, paxos: PaxosCluster): SeedPart {
   for (const id of nodeIds) world.filesOf(id, "chunks").syncMs = [0, nextOf(dice, [1, 8, 40])];
   const table = s3Part(s3, dice);
   const replicas = { paxos, checkers: store.checkers };
-  const shape = { ...logRoles(nodeIds), failover: "auto" } as const;
+  const shape = { ...logRoles(nodeIds), ...formatOf(seed), failover: "auto" } as const;
   const log = new MergeRun({ seed, shape, recording: false, replicas });
   const operations = new Operations({ paxos, s3: s3.cluster, volumes, log: log.cluster });
   // The volume recovers first, because it ends with a power cut that the others must survive too.
