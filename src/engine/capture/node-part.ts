@@ -7,9 +7,11 @@ import { join } from "node:path";
 import { withoutSeeds } from "../assembly/image.ts";
 import type { Db, Snapshot } from "../base/effects.ts";
 import { EngineError, unlessDamaged } from "../base/errors.ts";
+import { leafHashes } from "../log/format/merkle.ts";
 import { LogReader } from "../log/format/reader.ts";
 import { filePath } from "../log/merge/files.ts";
 import { readEdge, rows } from "../log/merge/records.ts";
+import { spareNumbers } from "../log/merge/storage/spares.ts";
 import { readCounters } from "../log/merge/storage/state.ts";
 import type { NodeSettings } from "../node/config/config.ts";
 import { hasLogKey } from "../node/config/log-key.ts";
@@ -20,6 +22,7 @@ import { isBackup } from "../node/store/backup-mark.ts";
 import { fileRead } from "../node/store/file-changes.ts";
 import { isOldCopy } from "../paxos/records.ts";
 import { CHUNKS_FOLDER, DAMAGED_FOLDER, isChunkId, SEALED_FOLDER } from "../s3/chunks/chunks.ts";
+import { logKeys } from "../store/keys.ts";
 import { openMemoryStore, treeSnapshot } from "../store/memory.ts";
 import { treeOver } from "../store/ranked.ts";
 import type { StoreSnapshot } from "../store/types.ts";
@@ -169,6 +172,11 @@ function* logRecords({ node, mask }: NodeReading, snap: Snapshot): Generator<Cap
   for (const group of grouped(ops, (op) => valueIn(op).length)) {
     const masked = group.map((op) => ({ key: op.key, version: 0, value: valueIn(op) }));
     yield { kind: "rows", db: "log", rows: masked };
+  }
+  for (const key of spareNumbers(snap, config.log).map((n) => logKeys.spare(config.log, n))) {
+    const bundle = unlessDamaged(() => snap.get("log", key));
+    const value = bundle && mask.tokens(leafHashes(bundle));
+    if (value !== undefined) yield { kind: "rows", db: "log", rows: [{ key, version: 0, value }] };
   }
   const treeSize = readEdge(snap, config.log).size;
   const copy = rows.copy(snap, config.log);

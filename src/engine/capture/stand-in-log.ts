@@ -15,6 +15,7 @@ import type { MergeConfig } from "../log/merge/config.ts";
 import { filePath } from "../log/merge/files.ts";
 import { ORDER_LINE_BYTES, orderFile, orderLines } from "../log/merge/queue/order-file.ts";
 import { putEdge } from "../log/merge/records.ts";
+import { tagOf } from "../log/merge/repair/scrub.ts";
 import { receiptHashes, receiptRows } from "../log/merge/storage/receipt.ts";
 import { readCounters } from "../log/merge/storage/state.ts";
 import { logKeys } from "../store/keys.ts";
@@ -106,6 +107,8 @@ export class StandInLog {
       this.apply(group);
       afterStep();
     }
+    for (const { key, value: tokens } of rows)
+      if (tagOf(key) === "w") this.apply([{ op: "put", key, value: standInBundle(tokens) }]);
     const { forgottenSeq, nextSeq } = readCounters(hidden, this.config);
     for (const { firstSeq, row } of receiptRows(hidden, log, 0, nextSeq)) {
       const key = logKeys.pending(log, firstSeq);

@@ -113,6 +113,11 @@ export const guardMutants: readonly Mutant[] = [
     edits: [["!replica.chosen(isFinalized)", "false"]],
   },
   {
+    name: "log-format.spare-not-captured",
+    test: ["log/merge/formats", "without its sender"],
+    edits: [["capture/stand-in-log", 'tagOf(key) === "w"', "false"]],
+  },
+  {
     name: "s3.revoked-key-cached",
     test: ["s3/rights", "new grants and a revocation"],
     edits: [["s3/api/keys", "if («row.isRevoked»)", "$& && this.opened.size === 0"]],
