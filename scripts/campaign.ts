@@ -414,9 +414,9 @@ async function mergeKillIn(processes: Layout, [count, seed]: readonly string[]):
       done += 1;
     }
     point = null;
-    const { entries, acknowledged, heads } = await run.finish();
+    const { entries, acknowledged, largeAdds, heads } = await run.finish();
     const each = [...tally].sort().map(([key, times]) => `${times} ${key}`);
-    const held = `${acknowledged} acknowledged entries, all in a log of ${entries} that verifies on every node; ${heads} heads seen, all of one log`;
+    const held = `${acknowledged} acknowledged entries, with ${largeAdds} large adds, all in a log of ${entries} that verifies on every node; ${heads} heads seen, all of one log`;
     return {
       isOk: true,
       says: [

@@ -8,10 +8,13 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { withDatabase } from "../../src/cmd/store/open.ts";
 import { nextBelow, type Prng, prng } from "../../src/engine/base/prng.ts";
+import { bundleOf } from "../../src/engine/log/format/entry.ts";
+import { LARGE_COUNT } from "../../src/engine/log/merge/config.ts";
 import { daemonEnvironment } from "../../src/engine/node/os/self.ts";
 import { recovered } from "../../src/engine/node/store/journal-files.ts";
 import { digestSnapshot } from "../../src/engine/store/diff.ts";
 import { eventually } from "../cluster/eventually.ts";
+import { awaitBundleFormat } from "../cluster/log-format.ts";
 import { type ReadyNode, statusOf, UpBench } from "../node/up-bench.ts";
 import { liveBytesOf } from "./live-bytes.ts";
 
@@ -154,6 +157,7 @@ class FlipCluster implements AsyncDisposable {
     );
     await Promise.all(values.map((value, n) => this.put(first, `key-${1_000 + n}`, value)));
     if (this.merges) {
+      await awaitBundleFormat(this.bench, this.nodes);
       await this.addEntries(Array.from({ length: ENTRIES }, (_, n) => `entry ${n}`));
       for (const path of LOG_PATHS) {
         const asked = (): Promise<Reply> => ask(`${first.log}/${path}`);
@@ -172,6 +176,7 @@ class FlipCluster implements AsyncDisposable {
     try {
       const victim = await this.choose(flip.role, dice);
       const stopped = flip.role === "leader" ? this.nodes : [victim];
+      const owed = flip.part === "log" ? await this.addEverywhere(flip) : [];
       await Promise.all(stopped.map((node) => this.stop(node)));
       for (const each of this.running.values()) each.said = "";
       const { path, at, kind } = placeIn(victim.dir, flip.part, dice);
@@ -184,6 +189,7 @@ class FlipCluster implements AsyncDisposable {
       for (const node of stopped) this.start(node);
       const outcome = await this.recover(victim, check.status === 7 ? check.stderr : null);
       await this.mustGoOn(victim, flip);
+      await this.mustProve(victim, owed);
       must(outcome !== "harmless" || !this.saysDamage(victim), "store check missed the damage");
       return { ...facts, outcome };
     } catch (error) {
@@ -319,6 +325,29 @@ class FlipCluster implements AsyncDisposable {
     const words = `log add --lines ${file} --wait signed --timeout 120s --cluster ${this.bench.data}`;
     const { status, stderr } = await this.bench.run(...words.split(" "));
     must(status === 0, `the log is not signed: ${stderr}`);
+  }
+
+  /** Gives each node a large and a single add, so that a stop finds spares and waiting entries. */
+  private async addEverywhere({ number }: Flip): Promise<string[]> {
+    const add = async ({ id, log }: ReadyNode, count: number): Promise<string[]> => {
+      const entries = Array.from({ length: count }, (_, n) => `${number} ${id} ${n} of ${count}`);
+      const body = bundleOf(entries.map((entry) => Buffer.from(entry)));
+      const asked = (): Promise<Reply> => ask(`${log}/add-many`, { method: "POST", body });
+      await eventually(asked, ({ status }) => status === 202, WITHIN_MS);
+      return entries;
+    };
+    const adds = this.nodes.flatMap((node) => [add(node, LARGE_COUNT), add(node, 1)]);
+    return (await Promise.all(adds)).flat();
+  }
+
+  private async mustProve({ log }: ReadyNode, entries: readonly string[]): Promise<void> {
+    for (const entry of entries)
+      await eventually(
+        () => ask(`${log}/proof?hash=${Bun.SHA256.hash(`\0${entry}`, "hex")}`),
+        ({ status }) => status === 200,
+        WITHIN_MS,
+        ({ status, body }) => `"${entry}" has a receipt and no proof: ${status} ${body}`,
+      );
   }
 
   private async awaitHealth(nodes = this.nodes): Promise<void> {

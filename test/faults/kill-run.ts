@@ -9,7 +9,9 @@ import { nextBelow, type Prng, prng } from "../../src/engine/base/prng.ts";
 import { openCheckpoint } from "../../src/engine/log/format/checkpoint.ts";
 import { bundleOf } from "../../src/engine/log/format/entry.ts";
 import { parseVkey } from "../../src/engine/log/format/note.ts";
+import { LARGE_COUNT } from "../../src/engine/log/merge/config.ts";
 import { DEFAULT_LAYOUT } from "../../src/engine/node/log/layout.ts";
+import { awaitBundleFormat } from "../cluster/log-format.ts";
 import { naiveNode } from "../log/format/naive.ts";
 import { type Call, CrashingCluster, NODES, type NodeName } from "./crashing-cluster.ts";
 
@@ -33,6 +35,8 @@ const SETTLE_MS = 120_000;
 const CLIENT_EVERY_MS = 120;
 const WATCH_EVERY_MS = 100;
 const ENTRIES_A_POST_MAX = 12;
+/** One add in so many is large. */
+const LARGE_ONE_IN = 8;
 
 export type KillPoint = {
   readonly victim:
@@ -101,6 +105,7 @@ export class KillRun implements AsyncDisposable {
   private readonly workers: Promise<void>[] = [];
   private stopping = false;
   private next = 0;
+  private largeAdds = 0;
 
   private constructor(cluster: CrashingCluster, seed: number) {
     this.cluster = cluster;
@@ -115,6 +120,7 @@ export class KillRun implements AsyncDisposable {
     const run = new KillRun(await CrashingCluster.open(binary, "--processes", processes), seed);
     run.cluster.runsMerge = ownLoops;
     await run.cluster.startAll();
+    await awaitBundleFormat(run.cluster.bench, run.cluster.ready.nodes);
     for (const name of NODES) run.workers.push(run.client(name), run.watcher(name));
     return run;
   }
@@ -167,6 +173,7 @@ export class KillRun implements AsyncDisposable {
   async finish(): Promise<{
     readonly entries: number;
     readonly acknowledged: number;
+    readonly largeAdds: number;
     readonly heads: number;
   }> {
     this.stopping = true;
@@ -197,6 +204,7 @@ export class KillRun implements AsyncDisposable {
     return {
       entries: this.leaves.length,
       acknowledged: this.acknowledged.size,
+      largeAdds: this.largeAdds,
       heads: this.heads.size,
     };
   }
@@ -234,7 +242,8 @@ export class KillRun implements AsyncDisposable {
   private async client(name: NodeName): Promise<void> {
     const { log } = this.cluster.node(name);
     while (!this.stopping) {
-      const count = 1 + nextBelow(this.dice, ENTRIES_A_POST_MAX);
+      const isLarge = nextBelow(this.dice, LARGE_ONE_IN) === 0;
+      const count = (isLarge ? LARGE_COUNT : 1) + nextBelow(this.dice, ENTRIES_A_POST_MAX);
       const entries = Array.from({ length: count }, () =>
         utf8(`entry ${this.next++} ${"x".repeat(nextBelow(this.dice, 200))}`),
       );
@@ -243,6 +252,7 @@ export class KillRun implements AsyncDisposable {
         const receipts = answer.body.trimEnd().split("\n");
         if (receipts.length !== count)
           this.wrong.push(`${name} gave ${receipts.length} receipts for ${count} entries`);
+        if (isLarge) this.largeAdds++;
         for (const line of receipts)
           this.acknowledged.add((JSON.parse(line) as { leafHash: string }).leafHash);
       }

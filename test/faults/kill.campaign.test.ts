@@ -25,8 +25,9 @@ test("six kills of a cluster under load: what was acknowledged is in the log, wh
   const rows = [];
   for (const point of POINTS) rows.push(await run.kill(point));
   expect(rows.map(({ died }) => died)).toEqual(["call", "call", "call", "call", "call", "time"]);
-  const { entries, acknowledged, heads } = await run.finish();
+  const { entries, acknowledged, largeAdds, heads } = await run.finish();
   expect(entries).toBeGreaterThanOrEqual(acknowledged);
   expect(acknowledged).toBeGreaterThan(20);
+  expect(largeAdds).toBeGreaterThan(0);
   expect(heads).toBeGreaterThan(5);
 }, 300_000);

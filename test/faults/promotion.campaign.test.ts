@@ -42,9 +42,10 @@ test("promotions by hand and by failover keep every receipt and one root for eac
   expect(await run.roles()).toEqual(before);
   const { epoch } = await run.failOver();
   expect(epoch).toBeGreaterThan(before.epoch);
-  const { entries, acknowledged } = await run.log.finish();
+  const { entries, acknowledged, largeAdds } = await run.log.finish();
   expect(entries).toBeGreaterThanOrEqual(acknowledged);
   expect(acknowledged).toBeGreaterThan(20);
+  expect(largeAdds).toBeGreaterThan(0);
   expect(await readFile(join(cluster.node("a").dir, "config.toml"), "utf8")).toMatch(
     /^epoch = \d+$/m,
   );

@@ -1,18 +1,23 @@
-/** A client that adds an entry to the log, waits until it is published, and reads it back. */
+/** A client that adds entries to the log, waits until they are published, and reads them back. */
 import { strictEqual } from "node:assert";
+import { bundleOf } from "../../../src/engine/log/format/entry.ts";
 import { parseProof } from "../../../src/engine/log/format/proof-file.ts";
 import { TILE_WIDTH, tilePath } from "../../../src/engine/log/format/tile.ts";
+import { LARGE_COUNT } from "../../../src/engine/log/merge/config.ts";
 import { type LabNode, lab, variable } from "../lab.ts";
 import { ask, type LoadClient, REQUEST_MS, Unserved } from "./client.ts";
 
 const POLL_MS = 500;
+/** One round in so many makes a large add. */
+const LARGE_ONE_IN = 4;
 
-/** Every entry that has a receipt, with its index once that has been published. */
-export type Promised = Map<string, number | null>;
+/** The last entry of every add that has receipts, with its index once that has been published. */
+export type Promised = Map<string, { readonly others: readonly string[]; index: number | null }>;
 
 export function logClient(via: LabNode, promised: Promised): LoadClient {
   const url = `https://${lab.address(via, "log")}/log`;
   const headers = { authorization: `Bearer ${variable("LAB_LOG_TOKEN")}` };
+  let addCount = 0;
 
   async function get(path: string): Promise<Buffer> {
     const body = await ask(`${url}/${path}`);
@@ -45,22 +50,36 @@ export function logClient(via: LabNode, promised: Promised): LoadClient {
     throw new Unserved(`entry ${entry} has a receipt, and is not published after ${REQUEST_MS} ms`);
   }
 
+  /** Returns the entries that were added with it. */
+  async function add(entry: string): Promise<string[]> {
+    if (addCount++ % LARGE_ONE_IN !== 0) {
+      await ask(`${url}/add`, { method: "POST", headers, body: entry });
+      return [];
+    }
+    const others = Array.from({ length: LARGE_COUNT - 1 }, () => crypto.randomUUID());
+    const body = bundleOf([...others, entry].map((each) => Buffer.from(each)));
+    await ask(`${url}/add-many`, { method: "POST", headers, body });
+    return others;
+  }
+
   return {
     async round() {
       const entry = crypto.randomUUID();
-      await ask(`${url}/add`, { method: "POST", headers, body: entry });
-      promised.set(entry, null);
+      const others = await add(entry);
+      promised.set(entry, { others, index: null });
       const index = await awaitIndex(entry);
-      promised.set(entry, index);
+      promised.set(entry, { others, index });
       strictEqual((await entriesFrom(index))[0], entry, `entry ${index} is not ${entry}`);
     },
     async readAll() {
-      for (const [entry, index] of promised)
-        promised.set(entry, index ?? (await awaitIndex(entry)));
+      for (const [entry, added] of promised) added.index ??= await awaitIndex(entry);
       const entries = await entriesFrom(0);
-      for (const [entry, index] of promised)
+      const found = new Set(entries);
+      for (const [entry, { others, index }] of promised) {
         strictEqual(entries[index!], entry, `entry ${index} is not ${entry}`);
-      strictEqual(new Set(entries).size, entries.length, "an entry is in the log twice");
+        for (const other of others) if (!found.has(other)) await awaitIndex(other);
+      }
+      strictEqual(found.size, entries.length, "an entry is in the log twice");
     },
   };
 }
