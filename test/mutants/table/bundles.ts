@@ -4,12 +4,12 @@ import type { Mutant } from "../mutant.ts";
 export const bundleMutants: readonly Mutant[] = [
   {
     name: "bundles.spare-released-early",
-    test: ["log/merge/spares", "of only some entries"],
+    test: ["log/merge/spares", "drops nothing"],
     edits: [["spare.isReleased ||= «spare.endSeq <= body.settledSeq»", "true"]],
   },
   {
     name: "bundles.spare-released-by-another-run",
-    test: ["log/merge/spares", "from another run"],
+    test: ["log/merge/spares", "drops nothing"],
     edits: [["if («spare.sender !== senderOf(from, body)») continue;", "false"]],
   },
   {
@@ -34,12 +34,12 @@ export const bundleMutants: readonly Mutant[] = [
   },
   {
     name: "bundles.spare-without-secondaries",
-    test: ["log/merge/spares", "with backupquorum 0"],
+    test: ["log/merge/spares", "no spare is sent"],
     edits: [["boot !== null && «backupquorum > 0» &&", "true"]],
   },
   {
     name: "bundles.spare-sent-in-format-1",
-    test: ["log/merge/spares", "in format 1"],
+    test: ["log/merge/spares", "no spare is sent"],
     edits: [["isLarge(config, count) && «hasBundleFormat(snap)»", "true"]],
   },
   {
