@@ -43,6 +43,10 @@ function indexesOf(snap, numbers) {
 test.each(range(1, 9))(
   "two logs in one process each find exactly their own entries, with seed %d",
   (seed) => {
+    // The process keeps its table from earlier tests, until it meets a shorter tail.
+    const short = new MapSnapshot();
+    append(short, [seed]);
+    expect(indexesOf(short, [seed])).toEqual([0]);
     const dice = prng(seed);
     const logs = [0, 1].map(() => ({ snap: new MapSnapshot(), numbers: [] }));
     for (let step = 0, next = 0; step < 60; step++) {

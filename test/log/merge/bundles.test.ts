@@ -3,6 +3,7 @@ import { expect, test } from "bun:test";
 import { CLIENT } from "../../../src/engine/base/ids.ts";
 import { bundleOf } from "../../../src/engine/log/format/entry.ts";
 import { readCursor } from "../../../src/engine/log/merge/cursor.ts";
+import { PART_MS_MAX } from "../../../src/engine/log/merge/queue/bundles.ts";
 import { LISTED_AFTER_MS } from "../../../src/engine/log/merge/storage/reads.ts";
 import { applyFlush, flipBit } from "../../../src/engine/sim/world/disk.ts";
 import { logKeys } from "../../../src/engine/store/keys.ts";
@@ -108,6 +109,23 @@ test("the cursor waits at a silent node's bundle, and no later run does", () => 
   cluster.silent.clear();
   cluster.round();
   expect(cluster.order()).toEqual(ordered(...range(0, 100)));
+});
+
+test("a slow node gives one bundle in each run, and the others' entries do not wait for the rest", () => {
+  const cluster = fetched();
+  const entries = range(0, 64).map((at) => new Uint8Array(32_767).fill(at));
+  cluster.round(); // so that the next runs begin with their pulls
+  cluster.storage(A).request(CLIENT, { kind: "add", bundle: bundleOf(entries) });
+  cluster.storage(A).storeAll();
+  cluster.add(B, 1);
+  cluster.fetchAll();
+  const results = range(0, 3).map(() => {
+    const queue = cluster.queue();
+    queue.timeMs += PART_MS_MAX + 1;
+    return cluster.finish(queue);
+  });
+  expect(results.map(({ counts }) => counts.sequenced)).toEqual([32, 31, 2]);
+  expect(results.map(({ notes }) => notes.length)).toEqual([1, 1, 0]);
 });
 
 test("the entries of another disk do not pass for a bundle", () => {

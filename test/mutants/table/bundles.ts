@@ -122,4 +122,14 @@ export const bundleMutants: readonly Mutant[] = [
     test: ["scenarios", "merge/large-inconsistent.txt"],
     edits: [["«equalBytes(oldRoot, head.root) && equalBytes(newRoot, stage.root)»", "true"]],
   },
+  {
+    name: "bundles.all-asked-at-once",
+    test: ["log/merge/bundles", "a slow node gives"],
+    edits: [["owedBytes >= «OWED_BYTES_MAX»", "Infinity"]],
+  },
+  {
+    name: "bundles.slow-node-paces-all",
+    test: ["log/merge/bundles", "a slow node gives"],
+    edits: [["batch.readMs > «PART_MS_MAX»", "Infinity"]],
+  },
 ];

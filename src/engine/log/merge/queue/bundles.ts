@@ -14,8 +14,32 @@ import { ask, leaveOut, openBundle, startPull, watchSource, whyUnexpected } from
 import { takeLines } from "./read.ts";
 import type { Batch, Bundle, QueueEffect, QueueSource, QueueState } from "./state.ts";
 
-export const pullBundles = (state: QueueState, batch: Batch): QueueEffect[] =>
-  batch.bundles.flatMap((bundle) => askFor(state, batch, bundle, "storage.read"));
+/** No further bundle is asked of a node that owes so many bytes. They would block a thin link for later runs. */
+const OWED_BYTES_MAX = 512 * 1_024;
+/** A node that takes longer for its part of a batch is asked for no more in this run, since all others wait for it. */
+export const PART_MS_MAX = 2_000;
+
+/** Asks each node for its next bundles. */
+export function pullBundles(state: QueueState, batch: Batch): QueueEffect[] {
+  const owed = new Float64Array(state.sources.length);
+  return batch.bundles.flatMap((bundle) => {
+    const at = bundle.slice.source;
+    const owedBytes = owed[at] as number;
+    if (bundle.found === undefined) owed[at] = owedBytes + bundle.bytes;
+    if (bundle.isAsked || owedBytes >= OWED_BYTES_MAX) return [];
+    if (state.upMs - batch.readMs > PART_MS_MAX) return postpone(state, at);
+    bundle.isAsked = true;
+    return askFor(state, batch, bundle, "storage.read");
+  });
+}
+
+function postpone({ sources, notes }: QueueState, at: number): QueueEffect[] {
+  const source = sources[at] as QueueSource;
+  if (source.limit > 0)
+    notes.push(`${source.storage} is slow; its other bundles wait for the next run`);
+  source.limit = 0;
+  return [];
+}
 
 function askFor(
   state: QueueState,
@@ -53,7 +77,7 @@ export function onBundle(
     const { hashes, offsets } = came;
     const bytes = offsets.subarray(1).map((end, i) => end - (offsets[i] as number) - LENGTH_BYTES);
     bundle.found = { firstSeq, hashes, bytes, entries: { bundle: body.bundle, offsets } };
-    return [watchSource(source)];
+    return [watchSource(source), ...pullBundles(state, batch)];
   }
   if (body.kind !== "storage.listed") return leaveOut(state, slice.source, whyUnexpected(body));
   if (body.born !== source.born || body.nextSeq < firstSeq + count)
@@ -61,7 +85,7 @@ export function onBundle(
   // The list begins later if the node has dropped entries that were signed long ago.
   const { hashes, bytes, nextSeq } = body;
   bundle.found = { firstSeq: nextSeq - bytes.length, hashes, bytes: Uint32Array.from(bytes) };
-  return [watchSource(source)];
+  return [watchSource(source), ...pullBundles(state, batch)];
 }
 
 /** Adds the bundles' entries to the batch, in the order of their lines, and pulls those that it lacks. */

@@ -33,6 +33,7 @@ export const initialQueue = (
   writing: null,
   gets: new Map(),
   heldAsked: false,
+  upMs: 0,
   lastRequestId: 0,
   lastTicket: 0,
   size: 0,
@@ -49,6 +50,7 @@ export function stepQueue(
 ): QueueEffect[] {
   if (state.phase === "done" || state.phase === "latched")
     return [markOf("queue.late", `${event.kind} after the end`)];
+  state.upMs = event.upMs;
   try {
     return take(state, event, snap);
   } catch (cause) {

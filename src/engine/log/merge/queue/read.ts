@@ -87,7 +87,7 @@ function gapBefore(cursor: Cursor | null, { storage, born, firstSeq }: QueueHead
     : null;
 }
 
-const emptyBatch = (countHint: number): Batch => ({
+const emptyBatch = (countHint: number, readMs: number): Batch => ({
   table: emptyTable(countHint),
   bytes: [],
   listers: [],
@@ -100,6 +100,7 @@ const emptyBatch = (countHint: number): Batch => ({
   held: [],
   bundles: [],
   bundledCount: 0,
+  readMs,
   bytesTotal: 0,
   lineCount: 0,
   openCount: 0,
@@ -111,7 +112,7 @@ export function readBatch(state: QueueState, snap: Snapshot, effects: QueueEffec
     (total, source) => total + lineCountMax(source.limit - source.offset),
     0,
   );
-  const batch = emptyBatch(Math.min(BATCH_COUNT_MAX, unread));
+  const batch = emptyBatch(Math.min(BATCH_COUNT_MAX, unread), state.upMs);
   const reader = new LogReader(snap, state.config.log);
   if (!state.heldAsked) askHeld(state, batch, snap, reader);
   for (let progress = true; progress; ) {
@@ -186,9 +187,10 @@ function readSlice(
       markOf("queue.repeat", `queue.${source.storage}: ${state.repeatCount - repeats} repeats`),
     );
   if (isBundle) {
-    batch.bundles.push({ slice, firstSeq, count: lines.bundledCount, hash: lines.hashes });
-    batch.bundledCount += lines.bundledCount;
-    batch.bytesTotal += lines.bytes[0] as number;
+    const [count, bytes] = [lines.bundledCount, lines.bytes[0] as number];
+    batch.bundles.push({ slice, firstSeq, count, bytes, hash: lines.hashes, isAsked: false });
+    batch.bundledCount += count;
+    batch.bytesTotal += bytes;
   }
   batch.slices.push(slice);
   batch.lineCount += lines.count;

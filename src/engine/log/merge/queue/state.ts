@@ -69,6 +69,8 @@ export type Bundle = {
   readonly firstSeq: number;
   readonly count: number;
   readonly hash: Uint8Array;
+  readonly bytes: number;
+  isAsked: boolean;
   /** Its storage node's answer. A list has no entries. */
   found?: {
     readonly firstSeq: number;
@@ -113,6 +115,7 @@ export type Batch = {
   /** Those whose entries are no candidates yet, and the number of these entries. */
   readonly bundles: Bundle[];
   bundledCount: number;
+  readonly readMs: number;
   bytesTotal: number;
   lineCount: number;
   /** Candidates and bundles that are neither here nor given up. */
@@ -141,6 +144,8 @@ export type QueueState = {
   readonly givenUp: ReadonlySet<string>;
   /** Entries held by earlier runs are requested once per run. */
   heldAsked: boolean;
+  /** The time of the event at hand. */
+  upMs: number;
   lastRequestId: number;
   lastTicket: number;
   size: number;
