@@ -695,21 +695,7 @@ describe("settling and admission", () => {
     ).toBe("USAGE"); // four million empty entries
   });
 
-  test("draining finishes what was begun and then is closed", () => {
-    const bench = lone();
-    const id = add(bench, 1);
-    const drain = bench.request(CLIENT, { kind: "drain" });
-    expect(codeOf(bench, add(bench, 2))).toBe("NOT_READY");
-    expect(bench.answers.has(drain)).toBe(false);
-    bench.storeAll();
-    expect([codeOf(bench, id), codeOf(bench, drain), bench.state.phase]).toEqual([
-      "added",
-      "storage.noted",
-      "closed",
-    ]);
-  });
-
-  test("a large add is formed in steps and written at once, before later adds and a drain", () => {
+  test("a large add is formed in steps and written at once, before later adds", () => {
     const bench = lone();
     const large = add(bench, ...range(0, 10_000));
     const later = add(bench, 9_999, 10_000);
@@ -723,10 +709,9 @@ describe("settling and admission", () => {
     expect([bench.writeCount, bench.state.storedSeq]).toEqual([2, 10_001]);
 
     const known = add(bench, ...range(0, 2_000));
-    const drain = bench.request(CLIENT, { kind: "drain" });
-    expect([bench.writes.length, bench.answers.has(drain)]).toEqual([0, false]);
+    expect(bench.writes).toBeEmpty();
     bench.storeAll();
-    expect([codeOf(bench, known), codeOf(bench, drain)]).toEqual(["added", "storage.noted"]);
+    expect(codeOf(bench, known)).toBe("added");
   });
 
   test("a counter row that does not decode stops the role", () => {

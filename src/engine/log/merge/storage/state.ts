@@ -14,21 +14,14 @@ import { record } from "../../../wire/record.ts";
 import type { AddAnswer, AddRequest, MergeConfig, ReceiptForm, SpaceRequest } from "../config.ts";
 import type { ReceiptBatch, ReceiptRow } from "./receipt.ts";
 
-/**
- * A request from the node itself to take no more entries and finish pending ones. It is answered
- * once the role has closed.
- */
-export type DrainRequest = { readonly kind: "drain" };
-export type StorageRequest = Request | AddRequest | SpaceRequest | DrainRequest;
+export type StorageRequest = Request | AddRequest | SpaceRequest;
 export type StorageReply = Answer | AddAnswer;
 export type StorageEffect = Effect<Request, StorageReply>;
 
-export type StoragePhase = "open" | "full" | "draining" | "closed" | "failed";
+export type StoragePhase = "open" | "full" | "failed";
 export const storageTransitions: Record<StoragePhase, readonly StoragePhase[]> = {
-  open: ["full", "draining", "failed"],
-  full: ["open", "draining", "failed"],
-  draining: ["closed", "failed"],
-  closed: ["failed"],
+  open: ["full", "failed"],
+  full: ["open", "failed"],
   failed: [],
 };
 
@@ -228,7 +221,6 @@ export type StorageState = {
   lastSpare: number;
   /** The nodes that keep spares of this one, each with the highest `endSeq` among them. */
   readonly sparedTo: Map<NodeId, number>;
-  readonly draining: number[];
   lastRequestId: number;
   lastTicket: number;
 };

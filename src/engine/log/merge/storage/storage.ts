@@ -98,7 +98,6 @@ export const initialStorage = (config: MergeConfig): StorageState => ({
   spares: [],
   lastSpare: 0,
   sparedTo: new Map(),
-  draining: [],
   lastRequestId: 0,
   lastTicket: 0,
 });
@@ -108,7 +107,6 @@ const PEER_KINDS: readonly string[] = ["storage.put", "storage.spare", "storage.
 const OWN_KINDS: readonly string[] = [
   "add",
   "space",
-  "drain",
   ...PEER_KINDS,
   "storage.list",
   "storage.get",
@@ -130,7 +128,7 @@ export function stepStorage(
   if (event.kind === "stored") state.writeTookMs = event.upMs - state.writingSinceMs;
   if (event.kind === "stored" || state.writing === null) state.writingSinceMs = event.upMs;
   try {
-    return [...take(state, event, snap), ...pump(state, snap, event.timeMs), ...drained(state)];
+    return [...take(state, event, snap), ...pump(state, snap, event.timeMs)];
   } catch (cause) {
     if (!(cause instanceof EngineError)) throw cause;
     const detail = `storage role of ${state.config.self}: ${cause.message}`;
@@ -221,7 +219,6 @@ function onRequest(state: StorageState, ask: Ask, snap: Snapshot): StorageEffect
   if (body.kind === "add") return onAdd(state, id, body, ask.timeMs, snap);
   if (body.kind === "space")
     return [...onSpace(state, body.low), answer(id, { kind: "storage.noted" })];
-  if (body.kind === "drain") return onDrain(state, id);
   const no = refusal(state, ask.from, body, snap);
   if (no !== null) return [markOf("storage.refused", no.text), answer(id, no)];
   if (body.kind === "storage.put" || body.kind === "storage.spare")
@@ -239,7 +236,7 @@ function onRequest(state: StorageState, ask: Ask, snap: Snapshot): StorageEffect
   return [answer(id, refused("USAGE", `the storage role does not answer ${body.kind}`))];
 }
 
-/** Wrong log, closed, or MERGE_FENCED to anyone but the primary of the promised epoch; puts come from other storage nodes. */
+/** Wrong log, or MERGE_FENCED to anyone but the primary of the promised epoch; puts come from other storage nodes. */
 function refusal(
   state: StorageState,
   from: NodeId,
@@ -254,8 +251,6 @@ function refusal(
       "LOG_UNKNOWN",
       `${config.self} keeps log ${toHex(config.log)}, asked for ${toHex(body.log)}`,
     );
-  if (state.phase === "closed")
-    return refused("NOT_READY", `${config.self}: storage role is closed`, { retry: true });
   if (PEER_KINDS.includes(body.kind))
     return config.storages.includes(from)
       ? null
@@ -308,8 +303,6 @@ const busy = ({ config }: StorageState, why: string): AnswerOf<"refused"> =>
 /** Why no add is accepted now, or null. Entries already promised are still merged. */
 function admission(state: StorageState, bundle: Uint8Array): AnswerOf<"refused"> | null {
   const { self } = state.config;
-  if (state.phase === "draining" || state.phase === "closed")
-    return refused("NOT_READY", `${self} is stopping`, { retry: true });
   if (state.phase === "full")
     return refused("STORE_FULL", `${self}: the disk is too full to accept more entries`, {
       retry: true,
@@ -368,8 +361,6 @@ function onPut(
   const { self } = state.config;
   if (state.phase === "full")
     return [answer(id, refused("STORE_FULL", `${self}: disk full`, { retry: true }))];
-  if (state.phase === "draining")
-    return [answer(id, refused("NOT_READY", `${self} is stopping`, { retry: true }))];
   if (state.waitingBytes + bundle.length > 2 * WAITING_BYTES_MAX)
     return [
       answer(
@@ -439,7 +430,7 @@ function onSpace(state: StorageState, low: boolean): StorageEffect[] {
 
 function setFull(state: StorageState, full: boolean): StorageEffect[] {
   const next = full ? "full" : "open";
-  if ((state.phase !== "open" && state.phase !== "full") || next === state.phase) return [];
+  if (next === state.phase) return [];
   enter(state, next);
   return [
     markOf(
@@ -447,27 +438,6 @@ function setFull(state: StorageState, full: boolean): StorageEffect[] {
       `${state.config.self}: ${full ? "disk too full, no more entries" : "space again"}`,
     ),
   ];
-}
-
-function onDrain(state: StorageState, id: number): StorageEffect[] {
-  if (state.phase !== "closed") enter(state, "draining");
-  state.draining.push(id);
-  return [];
-}
-
-/** Closes a draining role once nothing is pending, so that the store can be closed. */
-function drained(state: StorageState): StorageEffect[] {
-  if (
-    state.phase === "draining" &&
-    state.forming === null &&
-    state.writing === null &&
-    state.waiting.length === 0 &&
-    state.lots.size === 0
-  )
-    enter(state, "closed");
-  return state.phase === "closed"
-    ? state.draining.splice(0).map((id) => answer(id, { kind: "storage.noted" }))
-    : [];
 }
 
 function onStored(
