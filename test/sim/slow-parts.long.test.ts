@@ -4,6 +4,7 @@ import { utf8 } from "../../src/engine/base/bytes.ts";
 import { nodeId } from "../../src/engine/base/ids.ts";
 import { prng } from "../../src/engine/base/prng.ts";
 import { Unanswered } from "../../src/engine/host/unanswered.ts";
+import { bundleOf } from "../../src/engine/log/format/entry.ts";
 import { latchFile } from "../../src/engine/log/merge/files.ts";
 import { mayRead } from "../../src/engine/paxos/clients.ts";
 import { put, read } from "../../src/engine/sim/paxos/clients.ts";
@@ -210,6 +211,22 @@ test("an owner that cannot reach the leader gives the volume up", () => {
   expect(cluster.roleChanges().owner).toBe(before + 1);
   const write = cluster.probes[3].write(owner === b ? c : b);
   expect(outcomesOf(world, [write], 1_000)).toEqual(["acknowledged"]);
+});
+
+test("a storage node on a thin link to the primary goes on giving receipts after a large add", () => {
+  const { cluster, world, primary } = withRolesApart();
+  const thin = primary === b ? c : b;
+  for (const id of all) cluster.log.raiseFormat(id);
+  world.network.changeLink(thin, primary, { mbitPerSecond: 1 });
+  world.network.changeLink(primary, thin, { mbitPerSecond: 1 });
+  const bundle = bundleOf(Array.from({ length: 250 }, (_, n) => new Uint8Array(32_000).fill(n)));
+  const large = world.request(thin, { kind: "add", bundle }, cluster.log.service);
+  const probe = new ReceiptProbe(cluster.log);
+  for (let round = 0; round < 5; round++) {
+    runFor(world, 10_000);
+    expect(outcomesOf(world, [probe.write(thin)], 10_000)).toEqual(["acknowledged"]);
+  }
+  expect(large.body.kind).toBe("added");
 });
 
 test("a primary whose signing step is stuck loses its role", () => {

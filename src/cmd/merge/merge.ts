@@ -14,6 +14,7 @@ import { promised, taskOf } from "../../engine/host/task.ts";
 import type { MergeConfig, StepResult } from "../../engine/log/merge/config.ts";
 import type { NodeConfig } from "../../engine/node/config/config.ts";
 import { LAYOUTS } from "../../engine/node/log/layout.ts";
+import { widenThreadPool } from "../../engine/node/os/thread-pool.ts";
 import { becomeOwnerOf } from "../../engine/store/os/owner.ts";
 import { type CommandSpec, type Context, command, type OptionSpec } from "../cli/spec.ts";
 import { mergePromote } from "./promote.ts";
@@ -300,6 +301,7 @@ const run = command({
     "cairn merge run --processes separate",
   ],
   async run(ctx) {
+    widenThreadPool(); // on a slow disk, every step may be waiting for a flush
     const node = await openPrimary(ctx);
     const { runParallel, runSequential } = await import("../../engine/node/log/loop.ts");
     const { sequential, rounds, processes } = ctx.options;

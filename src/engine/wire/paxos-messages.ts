@@ -71,14 +71,23 @@ const conditions = { ifMatch: nullable(u53), ifNoneMatch: flag };
  */
 const freshness = { local: flag, minVersion: u53 };
 
-export type LinkPurpose = "leases" | "calls" | "general";
+export type LinkPurpose = "leases" | "calls" | "storage" | "general";
+
+/** What the merge asks of a storage node, and the answers. */
+const STORAGE_KINDS = new Set(
+  ["list", "listed", "get", "read", "entries", "settle", "settled"].map(
+    (name) => `storage.${name}`,
+  ),
+);
 
 /**
  * Leases have a connection of their own, so that they never wait behind values. So have forwarded
- * writes, which would hold up a follower's reads and fetches.
+ * writes, which would hold up a follower's reads and fetches. So has a storage node, which stops
+ * taking entries if the word that they are signed waits behind its copy of the log.
  */
 export function linkPurposeOf(kind: string): LinkPurpose {
   if (kind === "paxos.lease" || kind === "paxos.lease-ack") return "leases";
+  if (STORAGE_KINDS.has(kind)) return "storage";
   return kind === "paxos.call" || kind === "paxos.result" ? "calls" : "general";
 }
 

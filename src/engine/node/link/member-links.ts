@@ -75,6 +75,7 @@ export class MemberLinks {
       general: openPeers(options),
       leases: openPeers(options),
       calls: openPeers(options),
+      storage: openPeers(options),
     };
     this.transports = Object.values(this.byPurpose);
   }
