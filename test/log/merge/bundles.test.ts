@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { CLIENT } from "../../../src/engine/base/ids.ts";
 import { bundleOf } from "../../../src/engine/log/format/entry.ts";
 import { readCursor } from "../../../src/engine/log/merge/cursor.ts";
-import { PART_MS_MAX } from "../../../src/engine/log/merge/queue/bundles.ts";
+import { PART_MS_MAX } from "../../../src/engine/log/merge/queue/pull.ts";
 import { LISTED_AFTER_MS } from "../../../src/engine/log/merge/storage/reads.ts";
 import { applyFlush, flipBit } from "../../../src/engine/sim/world/disk.ts";
 import { logKeys } from "../../../src/engine/store/keys.ts";
@@ -54,9 +54,9 @@ test("bundles and single lines keep their node's order, and repeats are dropped"
   expect(cluster.order()).toEqual(ordered(...range(0, 450)));
 });
 
-test("a bundle of long entries fits one message", () => {
+test("long entries are cut into several bundles", () => {
   const cluster = fetched();
-  const entries = range(0, 64).map((at) => new Uint8Array(32_767).fill(at));
+  const entries = range(0, 64).map((at) => new Uint8Array(8_400).fill(at));
   cluster.storage(A).request(CLIENT, { kind: "add", bundle: bundleOf(entries) });
   cluster.storage(A).storeAll();
   expect(cluster.round().counts.sequenced).toBe(64);
@@ -113,7 +113,7 @@ test("the cursor waits at a silent node's bundle, and no later run does", () => 
 
 test("a slow node gives one bundle in each run, and the others' entries do not wait for the rest", () => {
   const cluster = fetched();
-  const entries = range(0, 64).map((at) => new Uint8Array(32_767).fill(at));
+  const entries = range(0, 64).map((at) => new Uint8Array(8_400).fill(at));
   cluster.round(); // so that the next runs begin with their pulls
   cluster.storage(A).request(CLIENT, { kind: "add", bundle: bundleOf(entries) });
   cluster.storage(A).storeAll();
@@ -126,6 +126,23 @@ test("a slow node gives one bundle in each run, and the others' entries do not w
   });
   expect(results.map(({ counts }) => counts.sequenced)).toEqual([32, 31, 2]);
   expect(results.map(({ notes }) => notes.length)).toEqual([1, 1, 0]);
+});
+
+test("a slow node's old entries come one message in each run too", () => {
+  const cluster = fetched();
+  const entries = range(0, 64).map((at) => new Uint8Array(8_400).fill(at));
+  cluster.storage(A).request(CLIENT, { kind: "add", bundle: bundleOf(entries) });
+  cluster.storage(A).storeAll();
+  cluster.storage(A).timeMs += LISTED_AFTER_MS;
+  cluster.fetchAll();
+  const queue = cluster.queue();
+  while (
+    queue.sent[0]?.body.kind !== "storage.get" &&
+    (cluster.deliver(queue) || queue.storeNext())
+  );
+  queue.timeMs += PART_MS_MAX + 1;
+  expect(cluster.finish(queue).counts.size).toBe(31);
+  expect(cluster.round().counts.size).toBe(64);
 });
 
 test("the entries of another disk do not pass for a bundle", () => {

@@ -76,9 +76,9 @@ test.each([
   expect(b.state.storedSeq).toBe(100);
 });
 
-test("a sender's progress delays the adoption for at most a quarter of the promise", () => {
+test("a sender's progress delays the adoption for at most a tenth of the promise", () => {
   const { b } = added();
-  for (const second of range(0, 15)) {
+  for (const second of range(0, 6)) {
     expect(b.state.storedSeq).toBe(0);
     release(b, second);
     pass(b, 1_000);

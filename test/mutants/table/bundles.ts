@@ -14,7 +14,7 @@ export const bundleMutants: readonly Mutant[] = [
   },
   {
     name: "bundles.spare-waits-for-ever",
-    test: ["log/merge/spares", "a quarter of the promise"],
+    test: ["log/merge/spares", "a tenth of the promise"],
     edits: [["«Math.min(dueMs, lastDueMs)» <= state.upMs", "dueMs"]],
   },
   {
@@ -125,11 +125,16 @@ export const bundleMutants: readonly Mutant[] = [
   {
     name: "bundles.all-asked-at-once",
     test: ["log/merge/bundles", "a slow node gives"],
-    edits: [["owedBytes >= «OWED_BYTES_MAX»", "Infinity"]],
+    edits: [["askedCount <= «Math.min(servedCount, 2 * IN_FLIGHT_MAX)»", "Infinity"]],
   },
   {
     name: "bundles.slow-node-paces-all",
     test: ["log/merge/bundles", "a slow node gives"],
-    edits: [["batch.readMs > «PART_MS_MAX»", "Infinity"]],
+    edits: [["readMs > «PART_MS_MAX»", "Infinity"]],
+  },
+  {
+    name: "bundles.slow-gets-pace-all",
+    test: ["log/merge/bundles", "old entries come"],
+    edits: [["source.servedCount > 0 && «isOverdue(state, batch)»", "false"]],
   },
 ];

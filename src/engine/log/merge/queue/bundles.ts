@@ -10,24 +10,25 @@ import type { Answer, Request } from "../../../wire/messages.ts";
 import { LENGTH_BYTES } from "../../format/entry.ts";
 import { LogReader } from "../../format/reader.ts";
 import { lineHash } from "./file.ts";
-import { ask, leaveOut, openBundle, startPull, watchSource, whyUnexpected } from "./pull.ts";
+import {
+  ask,
+  hasRoom,
+  isOverdue,
+  leaveOut,
+  openBundle,
+  startPull,
+  watchSource,
+  whyUnexpected,
+} from "./pull.ts";
 import { takeLines } from "./read.ts";
 import type { Batch, Bundle, QueueEffect, QueueSource, QueueState } from "./state.ts";
 
-/** No further bundle is asked of a node that owes so many bytes. They would block a thin link for later runs. */
-const OWED_BYTES_MAX = 512 * 1_024;
-/** A node that takes longer for its part of a batch is asked for no more in this run, since all others wait for it. */
-export const PART_MS_MAX = 2_000;
-
 /** Asks each node for its next bundles. */
 export function pullBundles(state: QueueState, batch: Batch): QueueEffect[] {
-  const owed = new Float64Array(state.sources.length);
   return batch.bundles.flatMap((bundle) => {
     const at = bundle.slice.source;
-    const owedBytes = owed[at] as number;
-    if (bundle.found === undefined) owed[at] = owedBytes + bundle.bytes;
-    if (bundle.isAsked || owedBytes >= OWED_BYTES_MAX) return [];
-    if (state.upMs - batch.readMs > PART_MS_MAX) return postpone(state, at);
+    if (bundle.isAsked || !hasRoom(state.sources[at] as QueueSource)) return [];
+    if (isOverdue(state, batch)) return postpone(state, at);
     bundle.isAsked = true;
     return askFor(state, batch, bundle, "storage.read");
   });
@@ -77,7 +78,7 @@ export function onBundle(
     const { hashes, offsets } = came;
     const bytes = offsets.subarray(1).map((end, i) => end - (offsets[i] as number) - LENGTH_BYTES);
     bundle.found = { firstSeq, hashes, bytes, entries: { bundle: body.bundle, offsets } };
-    return [watchSource(source), ...pullBundles(state, batch)];
+    return [watchSource(source)];
   }
   if (body.kind !== "storage.listed") return leaveOut(state, slice.source, whyUnexpected(body));
   if (body.born !== source.born || body.nextSeq < firstSeq + count)
@@ -85,7 +86,7 @@ export function onBundle(
   // The list begins later if the node has dropped entries that were signed long ago.
   const { hashes, bytes, nextSeq } = body;
   bundle.found = { firstSeq: nextSeq - bytes.length, hashes, bytes: Uint32Array.from(bytes) };
-  return [watchSource(source), ...pullBundles(state, batch)];
+  return [watchSource(source)];
 }
 
 /** Adds the bundles' entries to the batch, in the order of their lines, and pulls those that it lacks. */
@@ -104,6 +105,7 @@ export function takeBundles(state: QueueState, batch: Batch, snap: Snapshot): Qu
     if (found.entries !== undefined)
       place(batch, candidates, found.entries.bundle, found.entries.offsets.subarray(from));
   }
+  batch.readMs = state.upMs;
   return startPull(state, batch);
 }
 

@@ -9,7 +9,7 @@ import { crc32 } from "node:zlib";
 import { utf8, viewOf } from "../../../base/bytes.ts";
 import type { Snapshot } from "../../../base/effects.ts";
 import { BUNDLE_BYTES_MAX } from "../../../wire/messages.ts";
-import { ENTRY_BYTES_MAX, LENGTH_BYTES } from "../../format/entry.ts";
+import { ENTRY_BYTES_MAX } from "../../format/entry.ts";
 import { sha256 } from "../../format/merkle.ts";
 import type { MergeConfig } from "../config.ts";
 import { type FileRead, filePath, isCount, parseLine } from "../files.ts";
@@ -27,7 +27,8 @@ import {
 export const QUEUE_BYTES_MAX = 16 * 1_024 * 1_024;
 /** So is a file whose bundles have as many entries, since a repair may ask for all of them again. */
 export const QUEUE_COUNT_MAX = 131_072;
-/** The entries of one line. */
+/** The entries of one line. A link of 1 Mbit/s carries them in two seconds. */
+export const BUNDLED_BYTES_MAX = 256 * 1_024;
 const BUNDLED_COUNT_MAX = 4_096;
 /** Upper bound on a header's length: an origin has at most a few hundred bytes. */
 const HEADER_BYTES_MAX = 4_096;
@@ -131,7 +132,7 @@ export const lineHash = (hashes: Uint8Array): Uint8Array =>
 
 type Line = { readonly seq: number; count: number; bytes: number };
 
-/** Whole lines of the listed entries. A bundle fits one message. */
+/** Whole lines of the listed entries. */
 export function queueLines(storage: string, items: QueueItems): Uint8Array {
   const countMax = items.isBundled === true ? BUNDLED_COUNT_MAX : 1;
   const lines: Line[] = [];
@@ -139,7 +140,7 @@ export function queueLines(storage: string, items: QueueItems): Uint8Array {
     const line = { seq: items.firstSeq + i, count: 0, bytes: 0 };
     for (; i < items.bytes.length && line.count < countMax; i++, line.count++) {
       const bytes = line.bytes + (items.bytes[i] as number);
-      if (bytes + LENGTH_BYTES * countMax > BUNDLE_BYTES_MAX) break;
+      if (bytes > BUNDLED_BYTES_MAX) break;
       line.bytes = bytes;
     }
     lines.push(line);

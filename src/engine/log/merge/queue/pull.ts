@@ -16,6 +16,7 @@ import {
 import { bundleOffsets, LENGTH_BYTES } from "../../format/entry.ts";
 import { leafHashesAt } from "../../format/merkle.ts";
 import { equalAt, pickHashes, tableHashes } from "../hash-table.ts";
+import { BUNDLED_BYTES_MAX } from "./file.ts";
 import type { Batch, Get, QueueEffect, QueueSource, QueueState } from "./state.ts";
 
 /** The usual timeout for a peer's reply. After it, the storage node is left out of this run. */
@@ -26,6 +27,16 @@ const IN_FLIGHT_MAX = 4;
  * node listed together lie together on its disk, so a run is read in one go.
  */
 const RUN_COUNT = 512;
+
+/** A node that takes longer for its bundles is asked for no more in this run, since all others wait for it. */
+export const PART_MS_MAX = 2_000;
+
+export const isOverdue = ({ upMs }: QueueState, { readMs }: Batch): boolean =>
+  upMs - readMs > PART_MS_MAX;
+
+/** The window for bundles begins with one message, since more would block a thin link for later runs. */
+export const hasRoom = ({ askedCount, servedCount }: QueueSource): boolean =>
+  askedCount <= Math.min(servedCount, 2 * IN_FLIGHT_MAX);
 
 const pullTimer = (source: QueueSource): string => `pull.${source.storage}`;
 
@@ -40,7 +51,7 @@ export function startPull(state: QueueState, batch: Batch): QueueEffect[] {
       (state.sources[source] as QueueSource).wanted.push(candidate);
     else source = assign(state, batch, candidate);
   }
-  return state.sources.flatMap((_, source) => sendGets(state, batch, source));
+  return pullWanted(state, batch);
 }
 
 /**
@@ -64,10 +75,16 @@ function assign(state: QueueState, batch: Batch, candidate: number): number {
   return best;
 }
 
+export const pullWanted = (state: QueueState, batch: Batch): QueueEffect[] =>
+  state.sources.flatMap((_, at) => sendGets(state, batch, at));
+
 function sendGets(state: QueueState, batch: Batch, at: number): QueueEffect[] {
   const source = state.sources[at] as QueueSource;
   const effects: QueueEffect[] = [];
   while (source.gone === null && source.wanted.length > 0 && source.askedCount < IN_FLIGHT_MAX) {
+    if (batch.bundledCount > 0 && !hasRoom(source)) break;
+    if (batch.bundledCount > 0 && source.servedCount > 0 && isOverdue(state, batch))
+      return source.askedCount > 0 ? [] : leaveOut(state, at, "it is slow");
     const candidates = source.wanted.splice(0, chunkCount(batch, source.wanted));
     const { log, epoch } = state.config;
     const hashes = pickHashes(tableHashes(batch.table), candidates);
@@ -95,10 +112,11 @@ export const whyUnexpected = (body: Answer): string =>
 
 /** How many of the wanted entries fit in one reply. */
 function chunkCount(batch: Batch, wanted: readonly number[]): number {
+  const bytesMax = batch.bundledCount > 0 ? BUNDLED_BYTES_MAX : BUNDLE_BYTES_MAX;
   let count = 0;
   for (let bytes = 0; count < wanted.length && count < GET_COUNT_MAX; count++) {
     bytes += (batch.bytes[wanted[count] as number] as number) + LENGTH_BYTES;
-    if (bytes > BUNDLE_BYTES_MAX && count > 0) break;
+    if (bytes > bytesMax && count > 0) break;
   }
   return count;
 }
@@ -110,11 +128,7 @@ export function onEntries(state: QueueState, batch: Batch, get: Get, body: Answe
     return leaveOut(state, get.source, whyUnexpected(body));
   }
   const effects = takeEntries(state, batch, get, body);
-  return [
-    watchSource(source),
-    ...effects,
-    ...state.sources.flatMap((_, at) => sendGets(state, batch, at)),
-  ];
+  return [watchSource(source), ...effects];
 }
 
 function takeEntries(
@@ -231,9 +245,7 @@ export function leaveOut(state: QueueState, at: number, why: string): QueueEffec
     { kind: "disarm", timer: pullTimer(source) },
     markOf("queue.left-out", `${source.storage}: ${why}`),
   ];
-  return batch === null
-    ? effects
-    : [...effects, ...state.sources.flatMap((_, each) => sendGets(state, batch, each))];
+  return batch === null ? effects : [...effects, ...pullWanted(state, batch)];
 }
 
 export const sourceOfTimer = (state: QueueState, timer: string): number =>

@@ -7,7 +7,7 @@
 import { toHex } from "../../../base/bytes.ts";
 import { markOf } from "../../../base/effect-list.ts";
 import type { Event, Snapshot } from "../../../base/effects.ts";
-import { unreachable } from "../../../base/invariant.ts";
+import { invariant, unreachable } from "../../../base/invariant.ts";
 import type { Answer } from "../../../wire/messages.ts";
 import { DamagedIndex, renewalOps, renewOps } from "../../format/hash-index.ts";
 import { LogReader } from "../../format/reader.ts";
@@ -16,7 +16,7 @@ import { readLatch, readSth } from "../files.ts";
 import { readEdge, unverifiedCutOps } from "../records.ts";
 import { onBundle, pullBundles, takeBundles } from "./bundles.ts";
 import { commitBatch } from "./commit.ts";
-import { leaveOut, onEntries, PULL_WAIT_MS, sourceOfTimer, startPull } from "./pull.ts";
+import { leaveOut, onEntries, PULL_WAIT_MS, pullWanted, sourceOfTimer, startPull } from "./pull.ts";
 import { openSources, readBatch } from "./read.ts";
 import { recoverFiles } from "./recover.ts";
 import { enter, type QueueEffect, type QueueFailure, type QueueState } from "./state.ts";
@@ -164,10 +164,13 @@ function onMessage(
     return [markOf("queue.late-answer", `${from}: answer ${requestId} is over`)];
   state.gets.delete(requestId);
   source.askedCount--;
+  if (body.kind === "storage.entries") source.servedCount++;
   const effects =
     get.bundle === undefined
       ? onEntries(state, batch, get, body)
       : onBundle(state, batch, get.bundle, body);
+  // Both kinds of request share a node's window.
+  effects.push(...pullWanted(state, batch), ...pullBundles(state, batch));
   return [...effects, ...advance(state, snap, timeMs)];
 }
 
@@ -217,6 +220,7 @@ function advance(state: QueueState, snap: Snapshot, timeMs: number): QueueEffect
     const batch = state.pulling;
     if (batch.openCount === 0 && batch.bundles.length > 0)
       effects.push(...takeBundles(state, batch, snap));
+    invariant(batch.openCount === 0 || state.gets.size > 0, "a batch waits only for answers");
     if (batch.openCount > 0) return effects;
     state.pulling = null;
     enter(state, "committing");

@@ -51,6 +51,7 @@ export function openSources(snap: Snapshot, config: MergeConfig, notes: string[]
       cursor,
       nextIndex: -1,
       askedCount: 0,
+      servedCount: 0,
       wanted: [],
       gone: null,
       blocked: false,
@@ -187,10 +188,10 @@ function readSlice(
       markOf("queue.repeat", `queue.${source.storage}: ${state.repeatCount - repeats} repeats`),
     );
   if (isBundle) {
-    const [count, bytes] = [lines.bundledCount, lines.bytes[0] as number];
-    batch.bundles.push({ slice, firstSeq, count, bytes, hash: lines.hashes, isAsked: false });
+    const count = lines.bundledCount;
+    batch.bundles.push({ slice, firstSeq, count, hash: lines.hashes, isAsked: false });
     batch.bundledCount += count;
-    batch.bytesTotal += bytes;
+    batch.bytesTotal += lines.bytes[0] as number;
   }
   batch.slices.push(slice);
   batch.lineCount += lines.count;

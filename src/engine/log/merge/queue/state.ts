@@ -40,6 +40,8 @@ export type QueueSource = {
   /** Requests in flight, and candidates not asked for yet. */
   askedCount: number;
   readonly wanted: number[];
+  /** Its answers with entries in this run. */
+  servedCount: number;
   /** Why the node is no longer asked in this run. */
   gone: string | null;
   /**
@@ -69,7 +71,6 @@ export type Bundle = {
   readonly firstSeq: number;
   readonly count: number;
   readonly hash: Uint8Array;
-  readonly bytes: number;
   isAsked: boolean;
   /** Its storage node's answer. A list has no entries. */
   found?: {
@@ -115,7 +116,8 @@ export type Batch = {
   /** Those whose entries are no candidates yet, and the number of these entries. */
   readonly bundles: Bundle[];
   bundledCount: number;
-  readonly readMs: number;
+  /** When its bundles were first asked for, and later its missing entries. */
+  readMs: number;
   bytesTotal: number;
   lineCount: number;
   /** Candidates and bundles that are neither here nor given up. */

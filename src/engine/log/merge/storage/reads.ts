@@ -111,7 +111,7 @@ export function readEntries(
 export const LISTED_AFTER_MS = 8_000;
 
 /**
- * The entries from `fromSeq` on, up to 1 MiB or the first row that is missing or damaged. Old ones
+ * The entries from `fromSeq` on, up to 512 KiB or the first row that is missing or damaged. Old ones
  * are only listed, so that a thin link need not carry what the primary has already.
  */
 export function readRange(
@@ -125,7 +125,7 @@ export function readRange(
   if (batch === null || timeMs - batch.row.timeMs >= LISTED_AFTER_MS)
     return readList(state, { fromSeq, limit }, snap);
   const toSeq = Math.min(state.storedSeq, fromSeq + Math.min(limit, LIST_COUNT_MAX));
-  const bundle = new Uint8Array(BUNDLE_BYTES_MAX);
+  const bundle = new Uint8Array(BUNDLE_BYTES_MAX / 2);
   let [seq, used] = [fromSeq, 0];
   unlessDamaged(() => {
     for (let first = batch.firstSeq; seq < toSeq; first = seq) {

@@ -19,7 +19,7 @@ const LOOK_MS = 500;
 /** A sender that releases nothing for this long may be lost. Adopting in vain costs only time. */
 export const RELEASE_WAIT_MS = 3_000;
 /** No spare waits for more than this share of the promise. */
-const PROMISE_SHARE = 1 / 4;
+const PROMISE_SHARE = 1 / 10;
 /** Spares are read for adoption until so many bytes wait for a write. */
 const ADOPTED_BYTES_MAX = 8 * 1_024 * 1_024;
 
