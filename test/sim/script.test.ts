@@ -347,8 +347,16 @@ describe("help and completion come from the tables", () => {
     expect(story.completions(["crash", "a", "keep=t"])).toEqual(["keep=torn"]);
     expect(story.completions(["run", "until="])).toEqual(["until=heard("]);
     expect(story.completions(["break", "me"])).toEqual(["message"]);
-    expect(story.completions(["break", "message", "storage.r"])).toEqual(["storage.ready"]);
-    expect(story.completions(["drop", "storage.r"])).toEqual(["storage.ready"]);
+    expect(story.completions(["break", "message", "storage.r"])).toEqual([
+      "storage.read",
+      "storage.ready",
+      "storage.release",
+    ]);
+    expect(story.completions(["drop", "storage.r"])).toEqual([
+      "storage.read",
+      "storage.ready",
+      "storage.release",
+    ]);
     expect(story.completions(["help", "sta"])).toEqual([
       "stale",
       "stamp",
