@@ -6,7 +6,7 @@ import type { AnswerTo } from "../admin/table.ts";
 import { EngineError } from "../base/errors.ts";
 import { bytesFrom } from "../client/line-stream.ts";
 import { unfinishedProblems } from "../health/unfinished.ts";
-import { streamNode } from "../node/http/ask-node.ts";
+import { askNode, streamNode } from "../node/http/ask-node.ts";
 import { secretIdOf } from "../s3/api/keys.ts";
 import type { Span } from "../s3/chunks/reader.ts";
 import { saveChunks } from "./chunks.ts";
@@ -191,7 +191,11 @@ async function secretsOf(source: Source): Promise<[NodeSecrets, ...NodeSecrets[]
   const [first, ...others] = answers.sort(
     (a, b) => Number(b.logSeed !== null) - Number(a.logSeed !== null),
   );
-  if (first === undefined) throw new EngineError("UNAVAILABLE", "no node gives the cluster's keys");
+  // This outlasts a passing failure, and names a lasting one.
+  if (first === undefined)
+    return [
+      await source.onAny((node) => askNode(node, "POST /backup/secrets", source.timeoutMs, {})),
+    ];
   return [first, ...others];
 }
 
