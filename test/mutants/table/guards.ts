@@ -168,7 +168,10 @@ export const guardMutants: readonly Mutant[] = [
   {
     name: "volume.source-before-flush",
     test: ["scenarios", "volume/rolled-back-source.txt"],
-    edits: [["compareStamps(report.prefix, map.flushed) >= 0", "true"]],
+    edits: [
+      ["compareStamps(report.prefix, map.flushed) >= 0", "true"],
+      ["isForced || hasFlushed", "true"],
+    ],
   },
   {
     name: "volume.no-clock-margin",

@@ -5,10 +5,10 @@ const POWER_CUT = "a power cut at any step";
 const KILL = "after a kill at any step";
 const FAILED_SYNC = "after any failed sync";
 
-const bug = (name: string, title: string, [file, ...edit]: EditInFile): Mutant => ({
+const bug = (name: string, title: string, ...edits: EditInFile[]): Mutant => ({
   name: `volume.${name}`,
   test: ["volume/power-cut", title],
-  edits: [[`volume/mirror/${file}`, ...edit]],
+  edits: edits.map(([file, ...edit]) => [`volume/mirror/${file}`, ...edit]),
 });
 
 export const volumeSyncMutants: readonly Mutant[] = [
@@ -43,7 +43,12 @@ export const volumeSyncMutants: readonly Mutant[] = [
     ";",
   ]),
   bug("no-state-sync", POWER_CUT, ["state-file", "yield* files.sync(file);", ";"]),
-  bug("no-sync-before-checkpoint", POWER_CUT, ["checkpoint", "yield* journal.settle()", "true"]),
+  bug(
+    "no-sync-before-checkpoint",
+    POWER_CUT,
+    ["checkpoint", "yield* journal.settle()", "true"],
+    ["checkpoint", "journal.synced >= cut", "true"],
+  ),
   bug("no-extent-sync", POWER_CUT, ["checkpoint", "bytes) }); «extents.unsynced.add(file);»", ";"]),
   bug("no-table-sync", POWER_CUT, [
     "checkpoint",

@@ -62,7 +62,10 @@ export const volumeMutants: readonly Mutant[] = [
   {
     name: "volume.extent-before-sync",
     area: "volume",
-    edits: [["yield* journal.settle()", "true"]],
+    edits: [
+      ["yield* journal.settle()", "true"],
+      ["journal.synced >= cut", "true"],
+    ],
   },
   {
     name: "volume.fence-per-volume",

@@ -2,8 +2,10 @@
  * The main thread's part in storing one body: it gives the chunk its ID and its targets, and commits
  * the command that names it. A `ChunkWriter` moves the data in between, in any thread.
  */
+
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
+import { invariant } from "../../base/invariant.ts";
 import type { Task } from "../../host/task.ts";
 import type { S3Command } from "../metadata/commands.ts";
 import { formatNeededBy } from "../metadata/format.ts";
@@ -36,6 +38,7 @@ export class PendingWrite {
   *open(): Task<NewChunk> {
     const { placement, sessions } = this.parts;
     const id = yield* sessions.open();
+    invariant(this.id === null, "a write opens one chunk");
     this.id = id;
     const targets = placement.targets(id);
     this.targets = targets;

@@ -4,7 +4,9 @@
  * is done with. The leader refuses to commit an ID below the floor or of an earlier boot, so a
  * chunk without a row and below the floor is garbage for ever, however late a command arrives.
  */
+
 import { EngineError } from "../../base/errors.ts";
+import { invariant } from "../../base/invariant.ts";
 import { type Future, spawn, type Task } from "../../host/task.ts";
 import {
   bootOf,
@@ -74,6 +76,7 @@ export class Sessions {
       return;
     }
     const [floor = boot.next] = boot.open;
+    invariant(boot.floor <= floor && floor <= boot.next, "no open chunk ID is below the floor");
     if (floor === boot.floor) return;
     const { error } = yield* commit(ports, { kind: "floor", boot: boot.number, floor });
     if (error === "") boot.floor = Math.max(boot.floor, floor);

@@ -3,6 +3,7 @@
  * journal to the extent files, while writes go on. No extent byte is overwritten before a durable
  * journal record holds its new content, so a crash at any point is repaired by replay.
  */
+import { invariant } from "../../base/invariant.ts";
 import { Future, lastOf, type Task, until } from "../../host/task.ts";
 import { BLOCK_BYTES, DATA, ZERO } from "../../wire/volume-messages.ts";
 import type { Range } from "../runs.ts";
@@ -35,6 +36,7 @@ export class Checkpointer {
     const position = { ...this.store.position };
     const trail = this.store.trail.encode();
     if (!(yield* journal.settle())) return false;
+    invariant(journal.synced >= cut, "a checkpoint moves only durable records");
     const buffer = new Uint8Array(PAGE_BLOCKS * BLOCK_BYTES);
     let isWhole = true;
     let moved = 0;

@@ -4,9 +4,11 @@
  * extents; small ones put it into the journal, and `checkpoint.ts` moves it later.
  * The fence is here: for each block, the newer stamp wins. Hot path.
  */
+
 import { crc32 } from "node:zlib";
 import { equalBytes } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
+import { invariant } from "../../base/invariant.ts";
 import { type Future, lastOf, type Scope, type Task } from "../../host/task.ts";
 import {
   BLOCK_BYTES,
@@ -183,6 +185,7 @@ export class BlockStore {
   /** Journals a change of the position. Throws STORE_FULL. */
   setPosition(change: Partial<Position>): void {
     const next = { ...this.position, ...change };
+    invariant(next.epoch >= this.position.epoch, "the epoch of a mirror never falls");
     const body = positionRecord.encode(next);
     this.trail.follow(next);
     if (equalBytes(body, positionRecord.encode(this.position))) return;

@@ -3,7 +3,9 @@
  * first calls on every member to bring its clients' lost writes, and serves nobody until they have
  * answered or their time is over. Hot path.
  */
+
 import type { NodeId } from "../../base/ids.ts";
+import { invariant } from "../../base/invariant.ts";
 import type { Task } from "../../host/task.ts";
 import type { Message, VolumeMessage } from "../../wire/volume-messages.ts";
 import type { Client, Disk } from "../disk.ts";
@@ -228,6 +230,7 @@ export class Gateways {
   private resumed(known: Known): void {
     if (known.isResuming) this.resumingCount--;
     known.isResuming = false;
+    invariant(this.resumingCount >= 0, "each resuming gateway was counted");
   }
 
   private handle(known: Known, message: GatewaySays): void {

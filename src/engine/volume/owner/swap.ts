@@ -3,6 +3,7 @@
  * answer: the owner must know which map holds before it goes on.
  */
 
+import { invariant } from "../../base/invariant.ts";
 import { backedOffMs } from "../../base/progress.ts";
 import { type Host, sleep, within } from "../../host/host.ts";
 import { Future, type Task } from "../../host/task.ts";
@@ -49,6 +50,7 @@ function* watchLeader(owner: OwnerState, map: VolumeMap): Task {
 /** Commits a change. Returns false if another owner changed the map first, or the volume was deleted. */
 export function* swapMap(owner: OwnerState, change: Partial<VolumeMap>): Task<boolean> {
   const { host } = owner;
+  invariant(owner.proposed === null, "an owner proposes one change of its map at a time");
   const map = { ...owner.map, ...change, version: owner.map.version + 1 };
   owner.proposed = map;
   owner.leaderHeardMs = host.monotonicMs();

@@ -4,6 +4,7 @@
  * every flushed write. One commit then makes all mirrors that differ from it stale.
  */
 
+import { invariant } from "../../base/invariant.ts";
 import { sleep } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
 import type { VolumeMap } from "../../wire/volume-messages.ts";
@@ -173,6 +174,8 @@ function* activate(
 ): Task<readonly Witness[] | null> {
   const { map, isForced, epoch } = owner;
   const { prefix: start, top } = source.report;
+  const hasFlushed = compareStamps(start, map.flushed) >= 0;
+  invariant(isForced || hasFlushed, "the source of a takeover has every flushed write");
   // Blocks after the source's prefix are part of the volume from now on, so the others need them.
   const isEqual = ({ report }: Witness): boolean =>
     compareStamps(report.prefix, start) === 0 &&

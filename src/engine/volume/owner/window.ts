@@ -4,6 +4,7 @@
  * as much as is still free, so one greedy client settles at half and a newcomer always finds room.
  * Hot path.
  */
+import { invariant } from "../../base/invariant.ts";
 import { BLOCK_BYTES, type Run, SUM_BYTES, ZERO } from "../../wire/volume-messages.ts";
 import type { BufferPool } from "../buffer-pool.ts";
 import { type Client, WRITE_BLOCKS_MAX } from "../disk.ts";
@@ -87,8 +88,8 @@ export class Window {
     return this.freeBytes() >= this.limits.windowBytes / 4;
   }
 
-  /** The run's `seq` must be `newest + 1`. */
   add(run: Run, share: Share, nowMs: number): Txn {
+    invariant(run.seq === this.newest + 1, "transactions enter the window in order");
     const bytes = costOf(run.count, run.body);
     this.bytes += bytes;
     this.node.bytes += bytes;
@@ -111,8 +112,8 @@ export class Window {
     return txn;
   }
 
-  /** `seq` must be in the window. */
   at(seq: number): Txn {
+    invariant(this.released < seq && seq <= this.newest, "the transaction is in the window");
     return this.txns[this.head + seq - this.released - 1] as Txn;
   }
 
@@ -142,6 +143,7 @@ export class Window {
   }
 
   release(upTo: number): void {
+    invariant(upTo <= this.newest, "a window releases only transactions that it has");
     const isAll = upTo === this.newest;
     if (isAll) this.byBlock.clear();
     for (; this.released < upTo; this.released++) {
@@ -158,6 +160,7 @@ export class Window {
       for (let block = run.first; block < run.first + run.count; block++)
         if (this.byBlock.get(block) === txn) this.byBlock.delete(block);
     }
+    invariant(!isAll || (this.bytes === 0 && this.zeroBytes === 0), "an empty window has no bytes");
     if (this.head < this.txns.length / 2) return;
     this.txns = this.txns.slice(this.head);
     this.head = 0;

@@ -7,6 +7,7 @@
 import { freeBuffer, joinBytes } from "../../../base/bytes.ts";
 import { EngineError } from "../../../base/errors.ts";
 import type { NodeId } from "../../../base/ids.ts";
+import { invariant } from "../../../base/invariant.ts";
 import { timeoutAfter } from "../../../base/progress.ts";
 import { within } from "../../../host/host.ts";
 import { Future, type Task, until } from "../../../host/task.ts";
@@ -123,7 +124,9 @@ export class ChunkWriter {
     for (const { pace, laggedMs } of this.live())
       if (laggedMs <= BRIEF_LAG_MS + LAG_SHARE * this.neededMs()) pace.keptUp();
       else pace.wasLate(this.startedMs, this.ports.monotonicMs());
-    return { id: this.id, size: this.size, holders: this.live().map(({ node }) => node) };
+    const holders = this.live().map(({ node }) => node);
+    invariant(holders.length >= this.ackCount, "a finished chunk has enough durable copies");
+    return { id: this.id, size: this.size, holders };
   }
 
   abandon(): void {
