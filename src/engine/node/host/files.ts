@@ -9,7 +9,6 @@ import {
   constants,
   existsSync,
   fdatasync,
-  fdatasyncSync,
   mkdirSync,
   open,
   openSync,
@@ -44,12 +43,13 @@ import { descriptorShare } from "../os/descriptors.ts";
 import { Activity, FLUSH, TRANSFER } from "../store/activity.ts";
 import { Allocator } from "./allocator.ts";
 import { readWithoutWaiting } from "./cached-read.ts";
+import { FileSystemSync } from "./file-system-sync.ts";
 import { FolderNames } from "./folder-names.ts";
 import { Measured } from "./measured.ts";
 import { NameCheck } from "./name-check.ts";
 import { type OpenFile, OpenFiles, writeAll } from "./open-files.ts";
-import { canSyncFileSystem, isFileSystemSyncCheap, syncFileSystem } from "./syncfs.ts";
 import { emptyTrash, newTrashName } from "./trash.ts";
+import { WriteStalls } from "./write-stalls.ts";
 
 export const OPEN_FILES_MAX = 1_024;
 /** Of reads and writes, and of syncs. Each takes a thread of the pool, and a descriptor. */
@@ -60,12 +60,6 @@ const SYNCFS_FILES_MIN = 64;
 const SYNCS_AT_ONCE = 2;
 /** A longer read goes to the thread pool even if it is cached. */
 const CACHED_BYTES_MAX = 2 * 1_024 * 1_024;
-const QUICK_BYTES_MAX = 256 * 1_024;
-/** After a short write that takes longer, none is made on the event loop for this multiple of its time. */
-const STALL_MS = 20;
-const STALL_MEMORY = 20;
-/** Nor is one made while no sync has ended for this long: the kernel will soon make writers wait too. */
-const SYNC_STALL_MS = 250;
 const NEW_FOLDER = { recursive: true, mode: 0o700 } as const;
 const CREATE = constants.O_RDWR | constants.O_CREAT;
 
@@ -89,21 +83,12 @@ export class DiskFiles implements Files {
   private readonly syncs: Semaphore;
   private readonly names: FolderNames;
   private readonly nameCheck: NameCheck;
-  /** Files that were closed with unsynced writes. A new descriptor might not report their failure. */
-  private readonly evicted = new Map<string, OpenFile>();
-  /** Open since before the first write, so that syncfs reports every failed one. */
-  private rootFd: number | null = null;
+  private readonly syncfs: FileSystemSync;
   /** The folder may be a disk of its own. */
   private readonly free = new Measured(() =>
     spaceOf(existsSync(this.root) ? this.root : this.nodeDir),
   );
-  private readonly isAtOnceCheap = new Measured(
-    () => this.rootFd !== null && isFileSystemSyncCheap(this.root),
-  );
-  private lastSyncfs = Promise.resolve(true);
-  private stalledUntilMs = 0;
-  /** The syncs in progress, and since when none has ended. */
-  private readonly syncing = { count: 0, sinceMs: 0 };
+  private readonly stalls = new WriteStalls();
   private isClosed = false;
 
   constructor(
@@ -119,6 +104,7 @@ export class DiskFiles implements Files {
     this.root = join(nodeDir, folder);
     this.halt = halt;
     this.open = new OpenFiles(openMax, (file, opened) => this.evicting(file, opened));
+    this.syncfs = new FileSystemSync(this.root, this.open, activity);
     this.nameCheck = new NameCheck(this.root, this.open);
     this.transfers = new Semaphore(atOnce);
     this.syncs = new Semaphore(atOnce);
@@ -203,9 +189,8 @@ export class DiskFiles implements Files {
 
   writeQuickly(file: string, at: number, ...pieces: Uint8Array[]): Future<boolean> {
     const startMs = performance.now();
-    const isShort = pieces.reduce((sum, { length }) => sum + length, 0) <= QUICK_BYTES_MAX;
-    const isSyncLate = this.syncing.count > 0 && startMs - this.syncing.sinceMs > SYNC_STALL_MS;
-    const isAtOnce = isShort && startMs >= this.stalledUntilMs && !isSyncLate && !this.isClosed;
+    const bytes = pieces.reduce((sum, { length }) => sum + length, 0);
+    const isAtOnce = this.stalls.mayBlock(bytes, startMs) && !this.isClosed;
     const written = isAtOnce ? new Future<boolean>() : this.write(file, at, ...pieces);
     try {
       let to = at;
@@ -217,11 +202,7 @@ export class DiskFiles implements Files {
     } catch (error) {
       written.reject(error);
     }
-    written.onDone(() => {
-      const endMs = performance.now();
-      if (isShort && endMs - startMs > STALL_MS)
-        this.stalledUntilMs = endMs + STALL_MEMORY * (endMs - startMs);
-    });
+    written.onDone(() => this.stalls.writeEnded(bytes, startMs));
     return written;
   }
 
@@ -293,21 +274,21 @@ export class DiskFiles implements Files {
     };
     const syncing = async (): Promise<void> => {
       const isAtOnce = files.length >= SYNCFS_FILES_MIN && this.canSyncAtOnce();
-      if (isAtOnce && (await this.flushFileSystem())) return;
+      if (isAtOnce && (await this.syncfs.flush())) return;
       await Promise.all(Array.from({ length: SYNCS_AT_ONCE }, syncNext));
     };
     return this.futureOf(syncing(), (cause) => this.failSync("", cause));
   }
 
   syncAtOnce(): Future<boolean> {
-    return this.futureOf(this.flushFileSystem(), (cause) => {
+    return this.futureOf(this.syncfs.flush(), (cause) => {
       this.failSync("", cause);
       return false;
     });
   }
 
   canSyncAtOnce(): boolean {
-    return this.isAtOnceCheap.get();
+    return this.syncfs.isCheap.get();
   }
 
   syncData(file: string): Future<boolean> {
@@ -358,7 +339,7 @@ export class DiskFiles implements Files {
       } finally {
         close(fd, () => this.free.forget());
       }
-      this.evicted.delete(file);
+      this.syncfs.evicted.delete(file);
       this.names.changed(folderOf(file));
     });
   }
@@ -368,7 +349,7 @@ export class DiskFiles implements Files {
     const removing = async (): Promise<void> => {
       await unlink(join(this.root, file));
       this.open.drop(file); // a read may have opened it again meanwhile
-      this.evicted.delete(file);
+      this.syncfs.evicted.delete(file);
       this.names.changed(folderOf(file));
       this.free.forget();
     };
@@ -416,8 +397,7 @@ export class DiskFiles implements Files {
     this.isClosed = true;
     this.allocator.close();
     for (const file of this.open.names()) this.open.drop(file);
-    if (this.rootFd !== null) closeSync(this.rootFd);
-    this.rootFd = null;
+    this.syncfs.close();
   }
 
   /** `recover` turns a failure into a result, or throws. */
@@ -498,21 +478,19 @@ export class DiskFiles implements Files {
     const found = this.open.get(file); // another write may have opened it meanwhile
     if (found !== undefined) closeSync(fd);
     const opened = found ?? this.open.add(file, fd);
-    this.rootFd ??= openSync(this.root, "r");
+    this.syncfs.openRoot();
     return opened;
   }
 
   private renamed(from: string, to: string): void {
     this.open.rename(from, to);
-    const evicted = this.evicted.get(from);
-    if (evicted !== undefined && this.evicted.delete(from)) this.evicted.set(to, evicted);
+    this.syncfs.renamed(from, to);
     this.names.changed(folderOf(to));
   }
 
   private evicting(file: string, opened: OpenFile): void {
     try {
-      if (canSyncFileSystem(this.root)) this.evicted.set(file, opened);
-      else fdatasyncSync(opened.fd);
+      this.syncfs.evicting(file, opened);
     } catch (cause) {
       this.failSync(file, cause);
     }
@@ -522,36 +500,16 @@ export class DiskFiles implements Files {
   private async flush(file: string): Promise<void> {
     await this.using(this.syncs, file, false, async (opened) => {
       const { writes } = opened;
-      if (this.syncing.count++ === 0) this.syncing.sinceMs = performance.now();
-      await datasync(opened.fd).finally(() => {
-        this.syncing.count--;
-        this.syncing.sinceMs = performance.now();
-      });
+      await this.stalls.timeSync(() => datasync(opened.fd));
       opened.syncedWrites = Math.max(opened.syncedWrites, writes);
     }).catch((cause: unknown) => isMissing(cause) || Promise.reject(cause));
-    if (this.evicted.has(file)) await this.flushFileSystem();
+    if (this.syncfs.evicted.has(file)) await this.syncfs.flush();
   }
 
   /** Writes to a file that has lost its name succeed, and are gone after the next start. */
   private async flushNamed(file: string): Promise<void> {
     await this.flush(file);
     this.nameCheck.check(file);
-  }
-
-  /** One at a time: of two calls on one descriptor, only one would report a failed write. */
-  private flushFileSystem(): Promise<boolean> {
-    this.lastSyncfs = this.lastSyncfs.then(() => this.activity.during(FLUSH, this.callSyncfs()));
-    return this.lastSyncfs;
-  }
-
-  private async callSyncfs(): Promise<boolean> {
-    const covered = [...this.evicted];
-    const markSynced = this.open.coverAll();
-    if (this.rootFd === null || !(await syncFileSystem(this.root, this.rootFd))) return false;
-    for (const [file, opened] of covered)
-      if (this.evicted.get(file) === opened) this.evicted.delete(file);
-    markSynced();
-    return true;
   }
 
   private failSync(name: string, cause: unknown): void {

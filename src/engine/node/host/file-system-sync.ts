@@ -1,0 +1,62 @@
+/**
+ * Syncs all files of a `DiskFiles` with one syncfs call. That call also covers the files whose
+ * descriptors were evicted before their writes were synced.
+ */
+import { closeSync, fdatasyncSync, openSync } from "node:fs";
+import { type Activity, FLUSH } from "../store/activity.ts";
+import { Measured } from "./measured.ts";
+import type { OpenFile, OpenFiles } from "./open-files.ts";
+import { canSyncFileSystem, isFileSystemSyncCheap, syncFileSystem } from "./syncfs.ts";
+
+export class FileSystemSync {
+  private readonly root: string;
+  private readonly open: OpenFiles;
+  private readonly activity: Activity;
+  /** Files that were closed with unsynced writes. A new descriptor might not report their failure. */
+  readonly evicted = new Map<string, OpenFile>();
+  /** Open since before the first write, so that syncfs reports every failed one. */
+  private rootFd: number | null = null;
+  readonly isCheap = new Measured(() => this.rootFd !== null && isFileSystemSyncCheap(this.root));
+  private lastSyncfs = Promise.resolve(true);
+
+  constructor(root: string, open: OpenFiles, activity: Activity) {
+    this.root = root;
+    this.open = open;
+    this.activity = activity;
+  }
+
+  openRoot(): void {
+    this.rootFd ??= openSync(this.root, "r");
+  }
+
+  close(): void {
+    if (this.rootFd !== null) closeSync(this.rootFd);
+    this.rootFd = null;
+  }
+
+  evicting(file: string, opened: OpenFile): void {
+    if (canSyncFileSystem(this.root)) this.evicted.set(file, opened);
+    else fdatasyncSync(opened.fd);
+  }
+
+  renamed(from: string, to: string): void {
+    const evicted = this.evicted.get(from);
+    if (evicted !== undefined && this.evicted.delete(from)) this.evicted.set(to, evicted);
+  }
+
+  /** One at a time: of two calls on one descriptor, only one would report a failed write. */
+  flush(): Promise<boolean> {
+    this.lastSyncfs = this.lastSyncfs.then(() => this.activity.during(FLUSH, this.callSyncfs()));
+    return this.lastSyncfs;
+  }
+
+  private async callSyncfs(): Promise<boolean> {
+    const covered = [...this.evicted];
+    const markSynced = this.open.coverAll();
+    if (this.rootFd === null || !(await syncFileSystem(this.root, this.rootFd))) return false;
+    for (const [file, opened] of covered)
+      if (this.evicted.get(file) === opened) this.evicted.delete(file);
+    markSynced();
+    return true;
+  }
+}
