@@ -17,30 +17,29 @@ import { promised, taskOf } from "../host/task.ts";
 import type { Health, Missing } from "../http/health.ts";
 import type { HttpHandler } from "../http/types.ts";
 import { handOverDuties, stepAside } from "../operations/drain.ts";
-import { Finalizer, FOLLOW_FORMATS_MS } from "../operations/finalize.ts";
+import { Finalizer } from "../operations/finalize.ts";
 import { Callers } from "../operations/join/callers.ts";
 import type { WaitReport } from "../operations/join/wait-report.ts";
-import { USE_LOOK_MS } from "../operations/log/use-watch.ts";
 import { entriesRefusal } from "../operations/members/settings.ts";
 import { missingOf, step } from "../operations/missing.ts";
 import type { NodeParts } from "../operations/ports.ts";
 import type { NodeView } from "../operations/report.ts";
-import { END_RESERVATION_MS, Reservations } from "../operations/reservations.ts";
-import { attempt } from "../operations/tasks.ts";
+import { Reservations } from "../operations/reservations.ts";
 import { Zones } from "../operations/zones.ts";
 import type { LargeReads } from "../paxos/services/large-read.ts";
-import type { Answer } from "../wire/messages.ts";
 import type { NodeConfig } from "./config/config.ts";
 import { LiveConfig } from "./config/live-config.ts";
 import { removeRunning } from "./config/running.ts";
 import { urlOf } from "./config/security-config.ts";
 import { type AdminParts, adminHandler } from "./daemon/admin-port.ts";
 import { announce } from "./daemon/announce.ts";
-import { Chores } from "./daemon/chores.ts";
+import { startFormatChores, startUpkeepChores } from "./daemon/cluster-chores.ts";
 import { DiskWatch } from "./daemon/disk-watch.ts";
+import { Lifecycle } from "./daemon/lifecycle.ts";
 import { MemberWatch } from "./daemon/member-watch.ts";
 import { nodePartsOf } from "./daemon/node-parts.ts";
 import { resolveOwnNames } from "./daemon/own-names.ts";
+import { listenOnPeerPort } from "./daemon/peer-port.ts";
 import { withRelay } from "./daemon/relay-route.ts";
 import { Sampler } from "./daemon/sampler.ts";
 import { Scrubs } from "./daemon/scrubs.ts";
@@ -67,16 +66,12 @@ import { EtcdHost, etcdUrlOf } from "./kv/host.ts";
 import { Lanes } from "./lane/lanes.ts";
 import type { Duty } from "./lane/protocol.ts";
 import { LaneReads } from "./lane/reads.ts";
-import { type Listener, listenLinks } from "./link/listener.ts";
-import { identityOf } from "./link/member-links.ts";
-import { latchAfterSyncFailure } from "./log/latch.ts";
+import type { Listener } from "./link/listener.ts";
 import { LogHost } from "./log/log-host.ts";
 import { answerLog, type LogPort } from "./log/log-routes.ts";
 import { TermDriver } from "./log/term-driver.ts";
-import { BEAT_MS } from "./os/beat.ts";
 import { endpointText } from "./os/endpoint.ts";
 import { lockFile } from "./os/lock.ts";
-import { bindable } from "./os/own-name.ts";
 import { random } from "./os/random.ts";
 import { openReplica, type Replica } from "./replica/replica.ts";
 import { mustBeOnlyOne } from "./replica/twin.ts";
@@ -86,7 +81,6 @@ import { Activity } from "./store/activity.ts";
 import { birthOf } from "./store/birth.ts";
 import { type Disk, openDisk } from "./store/disk.ts";
 import { Flusher } from "./store/flusher.ts";
-import { markForRecheck } from "./store/recheck.ts";
 import { REAL_CLOCK } from "./task-ports.ts";
 import { consoleOfUp } from "./up/console-ports.ts";
 import { Volumes } from "./volume/volumes.ts";
@@ -118,12 +112,7 @@ class NodeDaemon implements Daemon, AdminParts {
   readonly config: LiveConfig;
   private readonly node: NodeConfig;
   readonly options: DaemonOptions;
-  private readonly settle: { resolve(): void; reject(error: unknown): void };
-  /** Everything that was opened, to be closed in reverse order. */
-  private readonly closers: (() => Promise<unknown> | unknown)[] = [];
-  private closing: Promise<void> | null = null;
-  /** The node has started and nothing has failed, so a stop hands its duties over. */
-  private isPlanned = false;
+  private readonly lifecycle: Lifecycle;
   private missing: Missing[] = [
     step("store", "open", 0, "the store is being opened"),
     step("cluster", "listen", 50, "the peer port is not open yet"),
@@ -164,10 +153,6 @@ class NodeDaemon implements Daemon, AdminParts {
   private diskWatch: DiskWatch | null = null;
 
   constructor(node: NodeConfig, options: DaemonOptions) {
-    const { promise, resolve, reject } = Promise.withResolvers<void>();
-    this.ended = promise;
-    this.ended.catch(() => {}); // not unhandled: no one may be awaiting it yet
-    this.settle = { resolve, reject };
     this.config = new LiveConfig(node);
     this.node = this.config.node;
     this.options = options;
@@ -186,6 +171,10 @@ class NodeDaemon implements Daemon, AdminParts {
       cutLinks: (members) => this.cutLinks(members),
     });
     this.stalls = new StallWatch(this.events);
+    this.lifecycle = new Lifecycle(this.node, this.stalls, () => {
+      this.missing = [step("store", "stop", 0, "the node is stopping")];
+    });
+    this.ended = this.lifecycle.ended;
     this.dataDisks = new DataDisks(node, this.events, this.stalls);
     this.clients = new ClientPorts(this.node, this.events, (name) => this.mark(name));
     this.s3 = new S3Host(this.node, {
@@ -199,12 +188,12 @@ class NodeDaemon implements Daemon, AdminParts {
       log: () => this.logPort,
       mark: (name, text) => this.mark(name, text),
       note: options.note,
-      halt: (error) => this.stopWith(error),
+      halt: (error) => this.lifecycle.stopWith(error),
     });
   }
 
   get isClosing(): boolean {
-    return this.closing !== null;
+    return this.lifecycle.isClosing;
   }
 
   get ready(): ReadyLine {
@@ -232,29 +221,32 @@ class NodeDaemon implements Daemon, AdminParts {
   async open(): Promise<void> {
     const { node, options } = this;
     const lock = await lockFile(join(node.dir, "lock.node"), { busy: "NODE_RUNNING" });
-    this.closers.push(() => lock.release());
-    this.closers.push(reportToSupervisor(() => this.health()));
+    this.lifecycle.defer(() => lock.release());
+    this.lifecycle.defer(reportToSupervisor(() => this.health()));
     await removeRunning(node.dir); // left by a run that was killed
-    this.closers.push(await this.clients.open());
-    this.closers.push(await watchTokens(this.config, this.events));
+    this.lifecycle.defer(await this.clients.open());
+    this.lifecycle.defer(await watchTokens(this.config, this.events));
     await mustBeOnlyOne(node);
     await resolveOwnNames(node, this.events);
     this.members.checkPeerList();
     warnOfWeakFlush(process.platform, this.events);
+
     const answerAdmin = adminHandler(this);
     const relaying = withRelay(node, this.clients.entrance("admin").slots, answerAdmin);
     const admin = this.serve(await this.clients.listen("admin", withFingerprint(node, relaying)));
+
     // Using a disk that another directory has marked would hide that sign from the first start.
     const hasMarkedDisk = (await markedDiskOf(node)) !== null;
-    if (!hasMarkedDisk) this.closers.push(await this.dataDisks.follow(node.data));
+    if (!hasMarkedDisk) this.lifecycle.defer(await this.dataDisks.follow(node.data));
     const chunkLanes = this.openLanes("chunks");
     const volumeLanes = this.openLanes("volumes");
     const readLanes = this.openLanes("reads");
-    this.closers.push(() => this.s3.close());
+    this.lifecycle.defer(() => this.s3.close());
     await this.s3.listen(chunkLanes);
     const consoleAt = node.listen.console ?? options.console ?? consoleOfUp();
     if (consoleAt !== null)
       this.s3.listenConsole(consoleAt, this.clients.consoleEntrance(), answerAdmin);
+
     await mkdir(join(node.dir, node.merge.folder), { recursive: true });
     const guard = new StoreGuard({
       node,
@@ -262,11 +254,11 @@ class NodeDaemon implements Daemon, AdminParts {
       events: this.events,
       suspicion: options.suspicion ?? { isRaised: false },
       signal: options.signal ?? AbortSignal.abort(),
-      halt: (error) => this.halt(error),
+      halt: (error) => this.lifecycle.halt(error),
     });
     await guard.prepare();
     const flusher = new Flusher(new Activity(this.stalls.countsFor("store")));
-    this.closers.push(() => flusher.close());
+    this.lifecycle.defer(() => flusher.close());
     const disk = await openDisk(node.dir, {
       flusher,
       onStoreDamage: guard.onDamage,
@@ -275,11 +267,11 @@ class NodeDaemon implements Daemon, AdminParts {
       paranoidBytesMax: options.paranoidBytesMax,
     });
     this.disk = disk;
-    this.closers.push(() => disk.close());
+    this.lifecycle.defer(() => disk.close());
     guard.readJournal(disk);
     await guard.recheck(disk);
     await this.startPrepared(disk);
-    if (hasMarkedDisk) this.closers.push(await this.dataDisks.follow(node.data));
+    if (hasMarkedDisk) this.lifecycle.defer(await this.dataDisks.follow(node.data));
     const version = await recoverLoneBackup(node, disk);
     if (version !== null) this.events.warn("restored from a backup; the log may fork", { version });
     this.missing = this.missing.filter(({ task }) => task !== "store");
@@ -287,43 +279,46 @@ class NodeDaemon implements Daemon, AdminParts {
 
     const replica = this.openReplica(disk);
     guard.watch(disk, replica);
-    this.closers.push(() => guard.close());
+    this.lifecycle.defer(() => guard.close());
     this.laneReads = new LaneReads({ lanes: readLanes, disk, replica, onDamage: guard.onDamage });
     this.s3.open(disk, replica);
     const others = { log: core.schedule, s3: this.s3.openTable().scrubber.schedule };
     const parts = nodePartsOf({ node, run: this.boot, events: this.events, replica, s3: this.s3 });
     this.nodeParts = parts;
+
     const listener = await this.listenPeers(core, replica);
     // After the volumes, which need a leader to stop, and while the peer port still answers votes.
-    this.closers.push(() => this.isPlanned && promised(stepAside(parts)));
+    this.lifecycle.defer(() => this.lifecycle.isPlanned && promised(stepAside(parts)));
     await this.openEtcd(disk, replica, parts);
     const volumes = this.openVolumes(disk, volumeLanes);
     this.followCluster(replica, core, volumes, parts);
     const log = await this.listenLog(disk, core);
     this.ports = { peer: listener.port, admin: admin.port, log: log.port };
-    this.closers.push(() => this.s3.close()); // its requests end while the replica still runs
+    this.lifecycle.defer(() => this.s3.close()); // its requests end while the replica still runs
+
     this.watchDisk(disk, core);
     const fail = (error: unknown): void => {
       const { code, detail } = describeFailure(error);
-      this.halt(new EngineError(code, detail));
+      this.lifecycle.halt(new EngineError(code, detail));
     };
     const mark = (name: string, text: string): void => this.mark(name, text);
     this.scrubs = new Scrubs({ ...parts, node, disk, volumes, others, mark, fail });
-    this.closers.push(() => this.scrubs?.close());
-    this.closers.push(this.members.follow(disk, replica));
+    this.lifecycle.defer(() => this.scrubs?.close());
+    this.lifecycle.defer(this.members.follow(disk, replica));
     core.scrubber.start(core.schedule);
     this.watchTerms(disk, core, replica);
+
     const running = { pid: process.pid, boot: this.boot, ports: this.ports };
     await announce(node.dir, running, {
-      begin: () => options.merge && this.closing === null && this.startMerge(core),
+      begin: () => options.merge && !this.isClosing && this.startMerge(core),
       isClosing: () => this.isClosing,
       note: options.note,
-      onClose: (closer) => this.closers.push(closer),
+      onClose: (closer) => this.lifecycle.defer(closer),
       fail,
     });
-    if (this.closing !== null) return this.endEarly(this.closing);
+    if (this.isClosing) return this.lifecycle.endEarly();
     this.missing = [];
-    this.isPlanned = true;
+    this.lifecycle.isPlanned = true;
     const sampler = new Sampler({
       node,
       disk,
@@ -333,9 +328,9 @@ class NodeDaemon implements Daemon, AdminParts {
       stalls: this.stalls,
     });
     this.sampler = sampler;
-    this.closers.push(() => sampler.close());
+    this.lifecycle.defer(() => sampler.close());
     if (options.listed !== undefined && options.merge)
-      this.closers.push(signFirstHead({ node, disk, replica, events: this.events }));
+      this.lifecycle.defer(signFirstHead({ node, disk, replica, events: this.events }));
   }
 
   private async startPrepared(disk: Disk): Promise<void> {
@@ -353,36 +348,8 @@ class NodeDaemon implements Daemon, AdminParts {
     this.missing = missing;
   }
 
-  /**
-   * A core halted during startup. Closes whatever was opened since, and fails the start with the
-   * core's error.
-   */
-  private async endEarly(closing: Promise<void>): Promise<void> {
-    await closing;
-    await this.closeAll();
-    return this.ended;
-  }
-
   close(): Promise<void> {
-    this.closing ??= this.stalls
-      .unlessStalled(this.closeAll())
-      .then(this.settle.resolve, this.settle.reject);
-    return this.closing;
-  }
-
-  private async closeAll(): Promise<void> {
-    this.missing = [step("store", "stop", 0, "the node is stopping")];
-    const failures: unknown[] = [];
-    // one failure (say, a disk that became read-only) must not leave the rest open, or the process
-    // would live on without answering
-    for (let closer = this.closers.pop(); closer !== undefined; closer = this.closers.pop()) {
-      try {
-        await closer();
-      } catch (error) {
-        failures.push(error);
-      }
-    }
-    if (failures.length > 0) throw failures[0];
+    return this.lifecycle.close();
   }
 
   private openLanes(duty: Duty): Lanes {
@@ -392,20 +359,20 @@ class NodeDaemon implements Daemon, AdminParts {
         throw new EngineError("NOT_READY", "the node's store is not open");
       },
       mark: (name, text) => this.mark(name, text),
-      halt: (error) => this.stopWith(error),
+      halt: (error) => this.lifecycle.stopWith(error),
       dataDisks: this.dataDisks,
     });
     this.lanes.push(lanes);
-    this.closers.push(() => lanes.close());
+    this.lifecycle.defer(() => lanes.close());
     return lanes;
   }
 
   private openLog(disk: Disk): LogHost {
     const { node, boot, damage, events, marks } = this;
-    const halt = (error: EngineError): void => this.halt(error);
+    const halt = (error: EngineError): void => this.lifecycle.halt(error);
     const log = new LogHost({ node, boot, disk, damage, events, marks, halt });
     this.log = log;
-    this.closers.push(() => log.close());
+    this.lifecycle.defer(() => log.close());
     return log;
   }
 
@@ -423,15 +390,9 @@ class NodeDaemon implements Daemon, AdminParts {
       mayUseNewest: (members) => promised(finalizer.mayUseNewest(members)),
     });
     this.etcd = etcd;
-    this.closers.push(() => etcd.close());
+    this.lifecycle.defer(() => etcd.close());
     this.finalizer = finalizer;
-    const chores = new Chores(this.events);
-    this.closers.push(() => chores.close());
-    // A node that is down can delay this for long, which is no cause for a warning.
-    chores.repeat(FOLLOW_FORMATS_MS, "formats not raised", () =>
-      promised(attempt(finalizer.follow())),
-    );
-    chores.repeat(BEAT_MS, "founding not ended", () => promised(attempt(finalizer.endFounding())));
+    this.lifecycle.defer(startFormatChores(finalizer, this.events));
     return etcd.open();
   }
 
@@ -439,7 +400,7 @@ class NodeDaemon implements Daemon, AdminParts {
   private openVolumes(disk: Disk, lanes: Lanes): Volumes {
     const volumes = new Volumes(this.node, disk, lanes);
     this.volumes = volumes;
-    this.closers.push(() => volumes.close());
+    this.lifecycle.defer(() => volumes.close());
     volumes.listen(this.clients.entrance("nbd"));
     return volumes;
   }
@@ -451,15 +412,10 @@ class NodeDaemon implements Daemon, AdminParts {
     const zones = new Zones(parts, finalizer);
     this.zones = zones;
     const zone = node.zone ?? (this.options.leavesZone === true ? "" : null);
-    this.closers.push(startZoneChores({ node, zone, zones, replica, log, volumes, events }));
+    this.lifecycle.defer(startZoneChores({ node, zone, zones, replica, log, volumes, events }));
     const reservations = new Reservations({ ...parts, isReady });
     this.reservations = reservations;
-    const chores = new Chores(events);
-    chores.repeat(END_RESERVATION_MS, "reservation not ended", () =>
-      promised(reservations.endOwn()),
-    );
-    chores.repeat(USE_LOOK_MS, "log not polled", async () => log.adjustLoop({ mayRest: true }));
-    this.closers.push(() => chores.close());
+    this.lifecycle.defer(startUpkeepChores(reservations, log, events));
   }
 
   private openReplica(disk: Disk): Replica {
@@ -470,25 +426,11 @@ class NodeDaemon implements Daemon, AdminParts {
     };
     const replica = openReplica(this.node, disk, hooks);
     this.replica = replica;
-    this.closers.push(() => replica.close());
+    this.lifecycle.defer(() => replica.close());
     void replica.ended.then(
-      (end) => end.kind === "halt" && this.halt(new EngineError(end.code, end.detail)),
+      (end) => end.kind === "halt" && this.lifecycle.halt(new EngineError(end.code, end.detail)),
     );
     return replica;
-  }
-
-  /** A halted core or disk ends the node: it stops answering, and the process reports why. */
-  private halt(error: EngineError): void {
-    if (error.code === "STORE_SYNC_FAILED") void latchAfterSyncFailure(this.node, error.message); // the process exits afterwards
-    this.stopWith(error);
-  }
-
-  /** The same for the files of volumes and chunks, whose failure says nothing about the log's. */
-  private stopWith(error: EngineError): void {
-    this.isPlanned = false;
-    this.settle.reject(error);
-    if (error.code === "STORE_SYNC_FAILED") markForRecheck(this.node.dir, error.message);
-    void this.close();
   }
 
   private async listenLog(disk: Disk, core: LogHost): Promise<HttpServer> {
@@ -508,29 +450,16 @@ class NodeDaemon implements Daemon, AdminParts {
   }
 
   private serve(server: HttpServer): HttpServer {
-    this.closers.push(() => server.close(GRACE_MS));
+    this.lifecycle.defer(() => server.close(GRACE_MS));
     return server;
   }
 
   private async listenPeers(core: LogHost, replica: Replica): Promise<Listener> {
-    const { node } = this;
     const callers = new Callers(REAL_CLOCK);
     this.callers = callers;
-    const listener = await listenLinks({
-      ...bindable(node.listen.peer),
-      identity: identityOf(node),
-      allow: () => this.config.allowed(),
-      onRequest: (from, body) => {
-        if (from !== node.self.name) callers.heard(from);
-        if (replica.handles(body)) return replica.request(from, body);
-        if (this.s3.handles(body)) return this.s3.request(body);
-        return core.request(from, body).then(wireAnswer);
-      },
-      moverOf: (body) => this.volumes?.moverOf(body) ?? this.s3.moverOf(body),
-      onRefused: (reason) => this.mark(`link.refused.${reason.code}`, reason.message),
-    });
+    const listener = await listenOnPeerPort(this, core, replica, callers);
     this.listener = listener;
-    this.closers.push(() => listener.close());
+    this.lifecycle.defer(() => listener.close());
     this.missing = this.missing.filter(({ task }) => task !== "cluster");
     return listener;
   }
@@ -547,7 +476,7 @@ class NodeDaemon implements Daemon, AdminParts {
       onSpace: (low) => core.setSpaceLow(low),
     });
     this.diskWatch = watch;
-    this.closers.push(() => watch.close());
+    this.lifecycle.defer(() => watch.close());
   }
 
   private cutLinks(changed: readonly NodeId[]): void {
@@ -564,16 +493,16 @@ class NodeDaemon implements Daemon, AdminParts {
       log,
       events: this.events,
       replica,
-      halt: (error) => this.halt(error),
+      halt: (error) => this.lifecycle.halt(error),
     });
     this.terms = terms;
-    this.closers.push(() => terms.close());
+    this.lifecycle.defer(() => terms.close());
   }
 
   /** Hands over the volumes, the log and the leadership, and keeps serving. */
   async drain(): Promise<void> {
     const { nodeParts, volumes, terms } = this;
-    if (!this.isPlanned || this.isClosing || nodeParts === null)
+    if (!this.lifecycle.isPlanned || this.isClosing || nodeParts === null)
       throw new EngineError("NOT_READY", "the node is starting or stopping");
     const services = [volumes, this.options.merge ? terms : null].flatMap((each) => each ?? []);
     await promised(
@@ -586,11 +515,11 @@ class NodeDaemon implements Daemon, AdminParts {
 
   private startMerge(log: LogHost): void {
     log.startLoop();
-    this.closers.push(() => this.isPlanned && this.terms?.handOver());
-    this.closers.push(() => log.stopLoop());
+    this.lifecycle.defer(() => this.lifecycle.isPlanned && this.terms?.handOver());
+    this.lifecycle.defer(() => log.stopLoop());
   }
 
-  private mark(name: string, text?: string): void {
+  mark(name: string, text?: string): void {
     this.marks.mark(name, text);
     this.sampler?.marked(name);
   }
@@ -622,17 +551,10 @@ class NodeDaemon implements Daemon, AdminParts {
         admin: urlOf(node, admin),
       })),
       health: this.health(),
-      log: this.closing === null ? (this.log?.status() ?? null) : null,
+      log: this.isClosing ? null : (this.log?.status() ?? null),
       replica,
       isSpaceLow: this.diskWatch?.isSpaceLow === true,
       space: this.diskWatch?.space ?? null,
     };
   }
-}
-
-/** Peers can only be sent answers that exist on the wire. */
-function wireAnswer(answer: DaemonAnswer): Answer {
-  if (answer.kind === "added")
-    throw new EngineError("NOT_ALLOWED", "entries are added over HTTP, not by a peer");
-  return answer;
 }

@@ -1,0 +1,33 @@
+/**
+ * Starts the periodic jobs for formats, founding, reservations and the log. Each start returns its stop.
+ */
+import { promised } from "../../host/task.ts";
+import { type Finalizer, FOLLOW_FORMATS_MS } from "../../operations/finalize.ts";
+import { USE_LOOK_MS } from "../../operations/log/use-watch.ts";
+import { END_RESERVATION_MS, type Reservations } from "../../operations/reservations.ts";
+import { attempt } from "../../operations/tasks.ts";
+import type { EventLog } from "../events/event-log.ts";
+import type { LogHost } from "../log/log-host.ts";
+import { BEAT_MS } from "../os/beat.ts";
+import { Chores } from "./chores.ts";
+
+export function startFormatChores(finalizer: Finalizer, events: EventLog): () => void {
+  const chores = new Chores(events);
+  // A node that is down can delay this for long, which is no cause for a warning.
+  chores.repeat(FOLLOW_FORMATS_MS, "formats not raised", () =>
+    promised(attempt(finalizer.follow())),
+  );
+  chores.repeat(BEAT_MS, "founding not ended", () => promised(attempt(finalizer.endFounding())));
+  return () => chores.close();
+}
+
+export function startUpkeepChores(
+  reservations: Reservations,
+  log: LogHost,
+  events: EventLog,
+): () => void {
+  const chores = new Chores(events);
+  chores.repeat(END_RESERVATION_MS, "reservation not ended", () => promised(reservations.endOwn()));
+  chores.repeat(USE_LOOK_MS, "log not polled", async () => log.adjustLoop({ mayRest: true }));
+  return () => chores.close();
+}
