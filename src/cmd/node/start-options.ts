@@ -5,16 +5,16 @@ import { resolve } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
 import { nodeId } from "../../engine/base/ids.ts";
 import type { Table, Values } from "../../engine/node/config/checked-edit.ts";
+import { type ChosenPorts, PORTS, parseListenHost } from "../../engine/node/join/listen.ts";
+import type { StartSettings } from "../../engine/node/join/settings.ts";
+import { parseEndpoint } from "../../engine/node/os/endpoint.ts";
+import { namedFolder } from "../../engine/node/os/make-folder.ts";
 import {
   type EmptyVariable,
   judgeEmptyVariables,
   PROTECTIONS,
   type Protection,
-} from "../../engine/node/join/empty-variables.ts";
-import { type ChosenPorts, PORTS, parseListenHost } from "../../engine/node/join/listen.ts";
-import type { StartSettings } from "../../engine/node/join/settings.ts";
-import { parseEndpoint } from "../../engine/node/os/endpoint.ts";
-import { namedFolder } from "../../engine/node/os/make-folder.ts";
+} from "../../engine/operations/join/empty-variables.ts";
 import type { Presets } from "../../engine/s3/admin/presets.ts";
 import { type Context, variableOf } from "../cli/spec.ts";
 
@@ -186,7 +186,7 @@ function portsOf(options: Options): ChosenPorts {
 
 /** Throws BAD_OPTION, BAD_CONFIG. */
 export async function startSettingsOf(options: Options): Promise<StartSettings> {
-  const { merged, parsePeers, readValues, storedValues } = await import(
+  const { merged, parsePeers, readValues, storedValues, isFileGone } = await import(
     "../../engine/node/join/settings.ts"
   );
   const { listen, "secret-file": secretFile } = options;
@@ -199,7 +199,7 @@ export async function startSettingsOf(options: Options): Promise<StartSettings> 
   const file = options.config ? await readValues(options.config) : {};
   const empty = emptyVariablesOf(options);
   const judgement = judgeEmptyVariables(empty, {
-    dir,
+    isGone: (path) => isFileGone(resolve(dir, path)),
     file,
     stored: empty.length === 0 ? {} : await storedValues(dir),
     secret: secretFile ? resolve(secretFile) : valueIn("secret-file"),

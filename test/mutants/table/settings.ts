@@ -8,7 +8,7 @@ const tested = (name: string, file: string, title: string, edit: Edit): Mutant =
 });
 
 const PRESETS = "s3/admin/presets";
-const EMPTY = "node/join/empty-variables";
+const EMPTY = "operations/join/empty-variables";
 const CLOSED = "a restart neither opens what an operator has closed";
 const SECRET = "a new secret replaces the old one";
 
@@ -68,7 +68,7 @@ export const settingsMutants: readonly Mutant[] = [
     "false",
   ]),
   tested("unreadable-counts-as-gone", "node/empty-variables", "nor an unreadable one", [
-    EMPTY,
+    "node/join/settings",
     '(error as NodeJS.ErrnoException).code === "ENOENT"',
     "true",
   ]),

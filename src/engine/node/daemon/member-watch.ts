@@ -2,11 +2,13 @@
  * Keeps a running node's members current. Changes come from the cluster's decisions, from `--peers` and
  * from the operator. Each is written into the config, and ends the links to the members that it concerns.
  */
+
 import type { MemberKeys } from "../../admin/operate.ts";
 import type { NodeId } from "../../base/ids.ts";
+import { peerListCheck } from "../../operations/join/peer-list.ts";
 import type { EditConfig, LiveConfig } from "../config/live-config.ts";
 import type { EventLog, Note } from "../events/event-log.ts";
-import { MemberMoves, peerListCheck } from "../join/peer-list.ts";
+import { MemberMoves } from "../join/member-moves.ts";
 import type { Peer } from "../join/settings.ts";
 import { type DecidedMembers, watchDecidedMembers } from "../replica/decided-members.ts";
 import type { Replica } from "../replica/replica.ts";

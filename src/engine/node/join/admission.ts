@@ -11,11 +11,11 @@ import {
   type Admitter,
   type Applicant,
   admit,
+  assignJoinerRoles,
   getsLogKey,
   votersFor,
 } from "../../operations/join/admission.ts";
-import { ADDED_ROLES, CHANGEABLE_ROLES } from "../../operations/members/roles.ts";
-import { answerAmend, answerLayout } from "../../operations/members/settings.ts";
+import { ADDED_ROLES } from "../../operations/members/roles.ts";
 import type { Report } from "../../paxos/founding.ts";
 import { parsePublicKey } from "../../wire/identity.ts";
 import { withValues } from "../config/checked-edit.ts";
@@ -100,7 +100,7 @@ async function makeRoom(parts: Parts, entry: Entry, hasRoles: boolean): Promise<
   const { name, peer, log, admin, key, cosignerKey, receiptKey } = entry;
   const id = nodeId(name);
   await parts.config.checkAdded({ id, peer, log, admin, key, cosignerKey, receiptKey });
-  if (!hasRoles) await setRoles(parts, entry);
+  if (!hasRoles) await promised(assignJoinerRoles(settingsPartsOf(parts), name, entry.votes));
 }
 
 function birthIn({ birth }: Entry): Uint8Array {
@@ -113,14 +113,6 @@ function askBack({ config }: Parts, address: string): Promise<Report> {
   const admin = parseEndpoint(address);
   if (admin === null) throw new EngineError("USAGE", `${JSON.stringify(address)} is not HOST:PORT`);
   return askHello(config.node, { admin });
-}
-
-/** A voter gets the roles of a founder, since a load balancer sends log entries to any node. */
-async function setRoles(parts: Parts, { name: id, votes }: Entry): Promise<void> {
-  const layout = await promised(answerLayout(settingsPartsOf(parts), null));
-  if (layout.obstacle !== null && votes) return;
-  const roles = votes ? [...CHANGEABLE_ROLES] : ["frontend" as const];
-  await promised(answerAmend(settingsPartsOf(parts), { id, votes, roles }));
 }
 
 async function welcomeOf(parts: Parts, entry: Entry): Promise<Welcome> {

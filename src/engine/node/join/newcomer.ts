@@ -3,6 +3,7 @@
  * identity, and waits on its admin port until it has founded the cluster or has been admitted. It
  * then writes `config.toml`, which makes the directory an ordinary one.
  */
+
 import { createHash } from "node:crypto";
 import { existsSync } from "node:fs";
 import { mkdir } from "node:fs/promises";
@@ -13,6 +14,7 @@ import { futureOf, promised, type Task } from "../../host/task.ts";
 import { admitCaller } from "../../http/access.ts";
 import { ALIVE, type Health, healthAnswer, publicHealth } from "../../http/health.ts";
 import { errorAnswer, type HttpAnswer, type HttpRequest, splitTarget } from "../../http/types.ts";
+import { founderAt, foundersIn, foundingSeed } from "../../operations/join/founders.ts";
 import { Newcomer } from "../../operations/join/newcomer.ts";
 import { step } from "../../operations/missing.ts";
 import type { Round, Unheard } from "../../paxos/founding.ts";
@@ -66,19 +68,14 @@ type Disk = NewDisk & { readonly share: string };
 
 /** The first founder by name is the log's primary. All have its key, so any can take over. */
 function foundingConfig(disks: readonly Disk[], origin: unknown): Welcome {
-  const seedFor = (purpose: string): Uint8Array =>
-    createHash("sha256")
-      .update(`${purpose} ${disks.map(({ share }) => share)}`)
-      .digest();
-  const id = seedFor("cluster");
-  const logSeed = seedFor("log key");
+  const shares = disks.map(({ share }) => share);
+  const id = foundingSeed("cluster", shares);
+  const logSeed = foundingSeed("log key", shares);
   const members = disks.map(
     ({ name, peer, log, admin, key, cosignerKey, receiptKey, birth }, at) => {
-      const roles = [at === 0 ? "primary" : "secondary", "storage", "frontend"] as const;
+      const { number, roles } = founderAt(at);
       const keys = { key, cosignerKey, receiptKey };
-      return memberLines({ name, roles, peer, log, admin, ...keys, number: at + 1, birth }).join(
-        "\n",
-      );
+      return memberLines({ name, roles, peer, log, admin, ...keys, number, birth }).join("\n");
     },
   );
   const config = withValues(`${members.join("\n\n")}\n`, {
@@ -181,7 +178,7 @@ class WaitingRoom {
         listen: (callers) => watchCalls(bindable(this.node.listen.peer), callers),
         foundingConfig: (round) => {
           events.info("cluster founded", { members });
-          return foundingConfig(this.disksIn(round), origin);
+          return foundingConfig(foundersIn(round, disk.name, this.hello()), origin);
         },
       },
       disk.birth,
@@ -240,12 +237,6 @@ class WaitingRoom {
 
   private hello(): Hello & Disk {
     return { ...this.disk, ...this.newcomer.founder.report() };
-  }
-
-  private disksIn(round: Round<Hello | Unheard>): Disk[] {
-    return [...new Map(round).set(this.disk.name, this.hello()).values()].filter(
-      (each) => each.kind === "empty",
-    );
   }
 }
 

@@ -2,10 +2,11 @@
  * The settings with which a node is started, from options and variables (docs/deployment.md). They
  * are written into `config.toml` at each start, so that commands and child processes see them too.
  */
-import { existsSync } from "node:fs";
+import { existsSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { EngineError } from "../../base/errors.ts";
 import { NODE_ID_PATTERN, type NodeId, nodeId } from "../../base/ids.ts";
+import type { Verdict } from "../../operations/join/empty-variables.ts";
 import { MEMBERS_COUNT_MAX } from "../../wire/paxos-messages.ts";
 import { type Table, type Values, withValues } from "../config/checked-edit.ts";
 import {
@@ -24,7 +25,6 @@ import { type Endpoint, endpointText, parseEndpoint } from "../os/endpoint.ts";
 import { lockFile } from "../os/lock.ts";
 import { CONFIG_LIMIT, readText } from "../os/read-whole.ts";
 import { rewriteFile } from "../os/replace-file.ts";
-import type { Verdict } from "./empty-variables.ts";
 import {
   anyAddress,
   type ChosenPorts,
@@ -209,4 +209,14 @@ async function warnOfEmptyVariables(
   );
   if (host !== usual.peer.host && ![host, usual.peer.host].every(isAnyAddress))
     warnKept("CAIRN_LISTEN", `the listening address ${host}`, "listen");
+}
+
+/** A file that cannot be examined may still exist. */
+export function isFileGone(path: string): boolean {
+  try {
+    statSync(path);
+    return false;
+  } catch (error) {
+    return (error as NodeJS.ErrnoException).code === "ENOENT";
+  }
 }

@@ -2,10 +2,12 @@
  * `node run --single` (docs/deployment.md): a cluster of one, which needs no list of peers and no
  * secret. It knows itself by an address that stays the same under any host name.
  */
+
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { EngineError } from "../../base/errors.ts";
 import { nodeId } from "../../base/ids.ts";
+import { mustBeSingleNode, singleListenHost } from "../../operations/join/single.ts";
 import type { Table, Values } from "../config/checked-edit.ts";
 import { CONFIG_FILE } from "../config/config.ts";
 import { HOST_PORTS } from "../directory/cluster-folder.ts";
@@ -31,15 +33,10 @@ export async function singleSettings(
   const isNew = !existsSync(join(dir, CONFIG_FILE));
   const stored = await storedValues(dir);
   const members = [stored["member"] ?? []].flat().map((member) => member["name"]);
-  if (members.length > 1)
-    throw new EngineError(
-      "BAD_OPTION",
-      `--single does not fit ${dir}, whose cluster has the members ${members.join(", ")}: start it with --peers`,
-    );
+  mustBeSingleNode(dir, members);
   // A restored directory has the ports of its restore, and gets those of a single node once.
   const isFirst = isNew || !existsSync(join(dir, SINGLE_FILE));
-  const listenHost =
-    settings.listenHost || (isFirst || settings.listenHost === "" ? anyAddress() : null);
+  const listenHost = singleListenHost(settings.listenHost, isFirst, anyAddress);
   const values = merged(isFirst ? await usualPorts(listenHost) : {}, settings.values);
   const given = { ...settings, listenHost };
   const { listen = {} } = merged(

@@ -5,7 +5,7 @@ import { existsSync, readdirSync } from "node:fs";
 import { access } from "node:fs/promises";
 import { join } from "node:path";
 import { EngineError } from "../../base/errors.ts";
-import { strangenessOf } from "../../paxos/founding.ts";
+import { confirmCluster, movedMembers } from "../../operations/join/peer-list.ts";
 import { CONFIG_FILE, type NodeConfig } from "../config/config.ts";
 import { CLUSTER_FILE, OLD_CONFIG_FILE, RESTORE_FOLDER } from "../directory/cluster-folder.ts";
 import type { EventLog } from "../events/event-log.ts";
@@ -15,7 +15,6 @@ import { makeWritableFolder } from "../os/make-folder.ts";
 import { pause } from "../os/pause.ts";
 import { askRound, type Joiner } from "./exchange.ts";
 import { joinCluster, type Listed } from "./newcomer.ts";
-import { movedMembers } from "./peer-list.ts";
 import { applySettings, type Peer, type StartSettings, withSettings } from "./settings.ts";
 import { markSingle } from "./single.ts";
 
@@ -114,12 +113,7 @@ async function checkPeers(
   timeoutMs?: number,
 ): Promise<boolean> {
   const round = await askRound(node, peers, timeoutMs);
-  const strangeness = strangenessOf(node.clusterId.toHex(), round);
-  if (strangeness?.kind === "fail")
-    throw new EngineError("BAD_CONFIG", `${node.dir}: ${strangeness.reason}`);
-  if (strangeness !== null)
-    events.error("node is in the wrong cluster", { reason: strangeness.reason });
-  return strangeness === null && [...round.values()].every(({ kind }) => kind === "member");
+  return confirmCluster(node, round, events);
 }
 
 /** Rejects if most of the listed nodes turn out to be another cluster. */

@@ -2,6 +2,7 @@
  * How a member has an empty disk admitted, in the place of a lost one or as a new member
  * (docs/design/founding.md).
  */
+
 import { equalBytes } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
@@ -21,6 +22,8 @@ import {
 import type { Report } from "../../paxos/founding.ts";
 import { replicatedKeys } from "../../store/keys.ts";
 import type { Answer, Request, RequestOf } from "../../wire/messages.ts";
+import { CHANGEABLE_ROLES } from "../members/roles.ts";
+import { answerAmend, answerLayout, type SettingsParts } from "../members/settings.ts";
 
 export type Applicant = Omit<RequestOf<"cluster.invite">, "kind" | "rank">;
 type Address = Pick<Applicant["address"], "peer" | "admin">;
@@ -161,4 +164,12 @@ export function getsLogKey(
 ): boolean {
   const mayTakeOver = failover === "auto" && votes && settingsOf(admitter.map(), name).votes;
   return (admitter.isPrimary(name) || mayTakeOver) && admitter.hasLogKey();
+}
+
+/** A voter gets the roles of a founder, since a load balancer sends log entries to any node. */
+export function* assignJoinerRoles(parts: SettingsParts, id: string, votes: boolean): Task {
+  const layout = yield* answerLayout(parts, null);
+  if (layout.obstacle !== null && votes) return;
+  const roles = votes ? [...CHANGEABLE_ROLES] : ["frontend" as const];
+  yield* answerAmend(parts, { id, votes, roles });
 }

@@ -2,6 +2,7 @@
  * The simulated driver of `operations/join`: the process that runs a node's first start, and answers
  * the first starts of the others.
  */
+
 import { utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
@@ -10,6 +11,7 @@ import { sleep, within } from "../../host/host.ts";
 import { allOf, Scope, type Task, until } from "../../host/task.ts";
 import { type Admitter, admit, votersFor } from "../../operations/join/admission.ts";
 import type { Callers } from "../../operations/join/callers.ts";
+import { founderAt, foundersIn } from "../../operations/join/founders.ts";
 import { findMarkedDisk } from "../../operations/join/marked-disk.ts";
 import { Newcomer } from "../../operations/join/newcomer.ts";
 import type { FirstStartPorts } from "../../operations/join/ports.ts";
@@ -70,7 +72,7 @@ function keysOf(birth: Uint8Array) {
 export function configOf(disks: readonly { name: string; birth: string }[]): Config {
   const voters = disks.map(({ name, birth }, at) => ({
     id: name as NodeId,
-    number: at + 1,
+    number: founderAt(at).number,
     birth,
   }));
   const cluster = digest(JSON.stringify(voters)).slice(0, 8).toHex();
@@ -234,8 +236,7 @@ export class JoinProcess extends SimHost<JoinRequest> {
   }
 
   private found(round: Round, own: Report): Config {
-    const reports = new Map(round).set(this.machine.name, own).values();
-    const config = configOf([...reports].filter((each) => each.kind === "empty"));
+    const config = configOf(foundersIn(round, this.machine.name, own));
     this.mark("founding.founds", `founds cluster ${config.cluster}`);
     return config;
   }

@@ -1,13 +1,13 @@
 /**
- * Compares `--peers` with the members of a running node (docs/design/founding.md). It warns when the list
- * lacks members, and gives a member the list's address once that member has proved its key there.
+ * Gives a member its address from `--peers` once it has proved its key there (docs/design/founding.md).
  */
+import { movedMembers } from "../../operations/join/peer-list.ts";
 import type { Member, NodeConfig } from "../config/config.ts";
 import type { EditConfig } from "../config/live-config.ts";
 import { withKeys } from "../config/member-text.ts";
 import { describeFailure } from "../driver.ts";
 import type { EventLog } from "../events/event-log.ts";
-import { type Endpoint, endpointText } from "../os/endpoint.ts";
+import { endpointText } from "../os/endpoint.ts";
 import { pause } from "../os/pause.ts";
 import { probeMember } from "../replica/twin.ts";
 import type { Peer } from "./settings.ts";
@@ -16,41 +16,6 @@ const PROOF_MS = 2_000;
 const PAUSE_MS_MIN = 200;
 /** A list that is out of date stays so for as long as the node runs. */
 const PAUSE_MS_MAX = 5_000;
-
-/**
- * Returns a function to call whenever the members may have changed. It warns once of each change. A node
- * that has lost its disk finds its cluster through the list, and founds another if every listed node is
- * empty too.
- */
-export function peerListCheck(
-  node: Pick<NodeConfig, "members">,
-  listed: readonly string[] | undefined,
-  events: EventLog,
-): () => void {
-  let reported = "";
-  return () => {
-    if (listed === undefined) return;
-    const missing = node.members.flatMap(({ name }) => (listed.includes(name) ? [] : name)).join();
-    if (missing !== "" && missing !== reported)
-      events.warn(
-        "--peers lacks members: add them, or a start on empty disks may found a second cluster",
-        { missing },
-      );
-    reported = missing;
-  };
-}
-
-/** The members that the list has elsewhere, as they would be there. Their other ports move along. */
-export function movedMembers(members: readonly Member[], listed: readonly Peer[]): Member[] {
-  return members.flatMap((member) => {
-    const from = member.peer;
-    const to = listed.find(({ name }) => name === member.name)?.peer ?? from;
-    if (endpointText(to) === endpointText(from)) return [];
-    const along = (at: Endpoint): Endpoint =>
-      at.host === from.host ? { host: to.host, port: at.port - from.port + to.port } : at;
-    return { ...member, peer: to, admin: along(member.admin), log: along(member.log) };
-  });
-}
 
 export type MoveParts = {
   readonly node: NodeConfig;

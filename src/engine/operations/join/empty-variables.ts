@@ -2,9 +2,10 @@
  * Decides what an empty variable does to a token or a TLS setting (docs/reference/settings.md). A lost
  * `.env` file empties variables too, so the setting stays unless something else says that it must go.
  */
-import { statSync } from "node:fs";
-import { resolve } from "node:path";
-import type { Table, Values } from "../config/checked-edit.ts";
+
+type Table = Readonly<Record<string, unknown>>;
+/** Parsed TOML, by section and key. */
+type Values = Readonly<Record<string, Table>>;
 
 /** Each option has its section and its setting. The secret may be the join token instead. */
 export const PROTECTIONS = {
@@ -29,7 +30,8 @@ export type Verdict = EmptyVariable & {
 };
 
 type Start = {
-  readonly dir: string;
+  /** Whether a file is known not to exist. A relative path starts at the node's directory. */
+  isGone(path: string): boolean;
   readonly stored: Values;
   /** The file of `--config`. */
   readonly file: Values;
@@ -87,16 +89,6 @@ function verdictOn(
   if (key === undefined || file[key] !== undefined) return [];
   if (key in file || tokenIn(file, setting) !== undefined)
     return [{ ...empty, section, key, fate: "overridden" }];
-  const isRollback = key === pathKey && isGone(resolve(start.dir, String(stored[key])));
+  const isRollback = key === pathKey && start.isGone(String(stored[key]));
   return [{ ...empty, section, key, fate: isRollback ? "rolled-back" : "kept" }];
-}
-
-/** A file that cannot be examined may still exist. */
-function isGone(path: string): boolean {
-  try {
-    statSync(path);
-    return false;
-  } catch (error) {
-    return (error as NodeJS.ErrnoException).code === "ENOENT";
-  }
 }

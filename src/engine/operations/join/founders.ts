@@ -1,0 +1,25 @@
+/**
+ * Derives a new cluster from its founders, so that each of them computes the same config
+ * (docs/design/founding.md).
+ */
+import { createHash } from "node:crypto";
+import type { Report, Round } from "../../paxos/founding.ts";
+import type { Role } from "../members/roles.ts";
+
+/** The reports of the empty nodes in a round, with this node's own report in its place. */
+export const foundersIn = <R extends Report>(round: Round<R>, self: string, own: R) =>
+  [...new Map(round).set(self, own).values()].filter(
+    (each): each is Extract<R, { kind: "empty" }> => each.kind === "empty",
+  );
+
+/** The voter number and roles of a founder, by its index in name order. The first is the log's primary. */
+export const founderAt = (index: number): { number: number; roles: Role[] } => ({
+  number: index + 1,
+  roles: [index === 0 ? "primary" : "secondary", "storage", "frontend"],
+});
+
+/** Derives the cluster's ID or the seed of the log's key from every founder's random share. */
+export const foundingSeed = (
+  purpose: "cluster" | "log key",
+  shares: readonly string[],
+): Uint8Array => createHash("sha256").update(`${purpose} ${shares}`).digest();

@@ -1,0 +1,62 @@
+/**
+ * Compares `--peers` with the members of a running node (docs/design/founding.md).
+ */
+
+import { EngineError } from "../../base/errors.ts";
+import { type Round, strangenessOf } from "../../paxos/founding.ts";
+import type { Events } from "../ports.ts";
+
+type Endpoint = { readonly host: string; readonly port: number };
+type Addressed = { readonly name: string } & Readonly<Record<"peer" | "admin" | "log", Endpoint>>;
+
+/**
+ * Returns a function to call whenever the members may have changed. It warns once of each change. A node
+ * that has lost its disk finds its cluster through the list, and founds another if every listed node is
+ * empty too.
+ */
+export function peerListCheck(
+  node: { readonly members: readonly { readonly name: string }[] },
+  listed: readonly string[] | undefined,
+  events: Events,
+): () => void {
+  let reported = "";
+  return () => {
+    if (listed === undefined) return;
+    const missing = node.members.flatMap(({ name }) => (listed.includes(name) ? [] : name)).join();
+    if (missing !== "" && missing !== reported)
+      events.warn(
+        "--peers lacks members: add them, or a start on empty disks may found a second cluster",
+        { missing },
+      );
+    reported = missing;
+  };
+}
+
+/** The members that the list has elsewhere, as they would be there. Their other ports move along. */
+export function movedMembers<M extends Addressed>(
+  members: readonly M[],
+  listed: readonly Addressed[],
+): M[] {
+  return members.flatMap((member) => {
+    const from = member.peer;
+    const to = listed.find(({ name }) => name === member.name)?.peer ?? from;
+    if (to.host === from.host && to.port === from.port) return [];
+    const along = (at: Endpoint): Endpoint =>
+      at.host === from.host ? { host: to.host, port: at.port - from.port + to.port } : at;
+    return { ...member, peer: to, admin: along(member.admin), log: along(member.log) };
+  });
+}
+
+/** Whether all listed nodes are members of this cluster. Throws BAD_CONFIG if most form another. */
+export function confirmCluster(
+  node: { readonly dir: string; readonly clusterId: Uint8Array },
+  round: Round,
+  events: Events,
+): boolean {
+  const strangeness = strangenessOf(node.clusterId.toHex(), round);
+  if (strangeness?.kind === "fail")
+    throw new EngineError("BAD_CONFIG", `${node.dir}: ${strangeness.reason}`);
+  if (strangeness !== null)
+    events.error("node is in the wrong cluster", { reason: strangeness.reason });
+  return strangeness === null && [...round.values()].every(({ kind }) => kind === "member");
+}
