@@ -8,10 +8,10 @@ import { EngineError } from "../../base/errors.ts";
 const KEY_BYTES = 32;
 
 export type PromoteRequest = {
-  /** The epoch that is to end. */
+  /** The epoch that the promotion ends. */
   readonly epoch: number;
   readonly backupquorum: number;
-  /** The seed of the log's key, unless the node has it. */
+  /** The seed of the log's signing key, or null if the node already has it. */
   readonly key: Uint8Array | null;
 };
 
@@ -23,7 +23,7 @@ export type Promoted = {
   readonly size: number;
 };
 
-/** The key of a request, which gives it in hex or not at all. */
+/** Decodes the optional hex key seed of a promote request. */
 export function seedOf(hex: string | undefined): Uint8Array | null {
   const key = hex === undefined ? null : fromHex(hex);
   if (hex !== undefined && key?.length !== KEY_BYTES)

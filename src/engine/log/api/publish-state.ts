@@ -9,7 +9,7 @@ const FILE_BYTES_MAX = 256 * 1_024;
 
 export type PublishState = {
   readonly target: string;
-  /** The size of its checkpoint, or null if that is not known yet. */
+  /** The size of the target's checkpoint, or null if it is not known yet. */
   readonly size: number | null;
   /** Why the last attempt failed. */
   readonly error: { readonly code: string; readonly message: string } | null;
@@ -25,7 +25,7 @@ export function readPublishStates(snap: Snapshot, folder: string): PublishState[
   }
 }
 
-/** Leaves out whatever has another form. */
+/** Parses the targets' states, and skips malformed ones. */
 function publishStatesOf(value: unknown): PublishState[] {
   return (Array.isArray(value) ? value : []).flatMap((each) => {
     const { target, size, error } = each ?? {};

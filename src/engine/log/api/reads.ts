@@ -32,13 +32,10 @@ import { rows } from "../merge/records.ts";
 
 const TEXT = "text/plain; charset=utf-8";
 const IMMUTABLE = { "cache-control": "public, max-age=31536000, immutable" } as const;
-/**
- * Long enough for a burst of readers to share one response, and short compared with the time to
- * sign a new head.
- */
+/** This cache lifetime lets a burst of readers share a response, and is short beside the time to sign a head. */
 const FRESH = { "cache-control": "max-age=2" } as const;
 const TILE_HEADERS = { "content-type": "application/octet-stream", ...IMMUTABLE } as const;
-/** What one step reads of a bundle, which may have 16 MiB. */
+/** The most bytes of a bundle that one step reads. A bundle may have 16 MiB. */
 const PART_BYTES_MAX = 2 * 1_024 * 1_024;
 const DECIMAL = /^(?:0|[1-9][0-9]{0,15})$/;
 
@@ -49,7 +46,7 @@ type Snapshots = () => Snapshot & Disposable;
 /** The steps that read and check a bundle, and then give the answer. No snapshot is open between them. */
 type Proving = Generator<number, HttpAnswer>;
 
-/** `path` is relative to the log's URL: `checkpoint`, `tile/0/000`, or empty for the log itself. */
+/** Serves a read. `path` is relative to the log's URL: `checkpoint`, `tile/0/000`, or empty for the log itself. */
 export function answerLogRead(
   request: Pick<HttpRequest, "method" | "target">,
   path: string,

@@ -13,10 +13,10 @@ const TICKET_COUNT_MAX = 64;
 export type ScrubMode = "check" | "repair" | "rebuild";
 
 export type ScrubResult = {
-  /** The entries and rows that were checked. */
+  /** The size of the log that the scrub checked. */
   readonly size: number;
   readonly rowCount: number;
-  /** What the scrub found before any repair. The list has only the first few. */
+  /** The number of damaged items found before any repair. Only the first few are listed. */
   readonly damageCount: number;
   readonly damage: readonly string[];
   readonly isRepaired: boolean;
@@ -39,7 +39,7 @@ export class ScrubRoute {
     this.boot = boot;
   }
 
-  /** Returns the ticket. */
+  /** Starts a scrub and returns its ticket. */
   start(scrubs: Scrubs, mode: ScrubMode): string {
     if (this.results.size >= TICKET_COUNT_MAX) {
       const [ended] = [...this.results].find(([, result]) => result !== null) ?? [];

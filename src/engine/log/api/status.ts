@@ -34,7 +34,7 @@ export type LogStatus = {
   readonly cosignedSize: number | null;
   /** Whether checkpoints wait for outside witnesses, as far as this node's store knows. */
   readonly needsWitnesses: boolean;
-  /** On the primary only. */
+  /** The status of the merge, which only the primary has. */
   readonly merge: MergeStatus | undefined;
 };
 
@@ -50,8 +50,8 @@ export type MergeStatus = {
   readonly size: number;
   readonly formula: string;
   /**
-   * The same formula over the secondaries' positions alone. Displayed, never used. Null unless k is
-   * less than their number.
+   * The size that the formula gives for the secondaries' positions alone. It is only displayed, and is
+   * null unless there are more than k secondaries.
    */
   readonly otherReading: number | null;
   readonly standings: readonly Standing[];
@@ -77,7 +77,7 @@ export type MergeStatus = {
 };
 
 /**
- * No secondary and no other disk could reveal that this directory was restored from an old copy
+ * The warning for a log where no secondary or other disk could detect a restore from an old copy
  * (docs/design/log.md).
  */
 const UNGUARDED =

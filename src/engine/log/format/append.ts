@@ -124,7 +124,7 @@ export function entryOps(
   return ops;
 }
 
-/** The stored entries of a bundle below `to`, and then `added`. */
+/** Returns a bundle's stored entries below `to`, followed by `added`. */
 function afterStored(
   snap: Snapshot,
   log: LogId,
@@ -202,7 +202,7 @@ function cutEntries(snap: Snapshot, log: LogId, from: number, to: number): Op[] 
   const ops: Op[] =
     n < end ? [dropBundles(log, n, end), dropTail(log, from, to)] : [dropTail(log, from, to)];
   const inside = from % BUNDLE_COUNT;
-  // a copy gets rid of a damaged bundle by cutting it, and requests what is missing again
+  // A copy discards a damaged bundle by truncating it, and requests the missing entries again.
   const cut = inside === 0 ? undefined : unlessDamaged(() => readBundle(snap, log, n));
   if (cut !== undefined)
     ops.push(
@@ -222,7 +222,7 @@ export function encodeEdge(edge: Edge): Uint8Array {
   return concatBytes(u64be(edge.size), edgeRoot(edge), edge.nodes);
 }
 
-/** Throws STORE_CORRUPT if size, root and nodes are inconsistent. */
+/** Decodes the `edge` row. Throws STORE_CORRUPT if size, root and nodes are inconsistent. */
 export function decodeEdge(raw: Uint8Array): Edge {
   const size = raw.length >= 8 + HASH_BYTES ? readU64be(raw) : null;
   if (size === null)

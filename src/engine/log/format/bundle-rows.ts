@@ -38,8 +38,8 @@ export function readBundle(snap: Snapshot, log: LogId, n: number): Uint8Array | 
 }
 
 /**
- * A copy of entries `[from, to)` of a bundle that has several rows. Those beyond `bytesMax` may be
- * left out. The copy's pages beyond its end are never touched, and cost nothing.
+ * Copies entries `[from, to)` of a bundle that spans several rows. Entries beyond `bytesMax` may be
+ * left out. The unused memory pages of the buffer are never touched, and cost nothing.
  */
 export function cutRows(
   snap: Snapshot,
@@ -106,14 +106,15 @@ export const dropTail = (log: LogId, from: number, to: number): Op => ({
   end: logKeys.tail(log, to),
 });
 
-/** Single entries that are being joined: those below `next` fill the first `used` bytes. */
+/** A buffer that joins single-row entries into a bundle. The entries below `next` fill its first `used` bytes. */
 export type Tail = { bytes: Uint8Array; used: number; next: number };
 
 export const tailFrom = (next: number): Tail => ({ bytes: NO_BYTES, used: 0, next });
 
 /**
- * Adds the single entries below `to`, up to the first missing one. False if it stops early, because it
- * has added more than `bytesMax`. It leaves room for `spareBytes`, so that 16 MiB are copied only once.
+ * Appends the single-row entries below `to` to `tail`, up to the first missing one. Returns false if it
+ * stops early, after more than `bytesMax`. It reserves `spareBytes`, so that 16 MiB are copied only
+ * once.
  */
 export function readTail(
   snap: Snapshot,
@@ -147,7 +148,7 @@ export function readTail(
   return true;
 }
 
-/** Single entries `[from, to)` of a bundle whose first entry has index `start`. */
+/** Stores entries `[from, to)` as one row each. The bundle's first entry has index `start`. */
 export function putTail(
   log: LogId,
   bundle: Uint8Array,

@@ -23,7 +23,7 @@ export function checkpointBody({ origin, size, root }: Checkpoint): string {
   return `${origin}\n${size}\n${toBase64(root)}\n`;
 }
 
-/** Extension lines are opaque, and are not returned. Throws LOG_ENCODING. */
+/** Parses a checkpoint's body, and ignores extension lines. Throws LOG_ENCODING. */
 export function parseCheckpoint(body: string): Checkpoint {
   const lines = body.split("\n");
   const [origin = "", sizeText = "", rootText = ""] = lines;

@@ -119,8 +119,8 @@ export function cosignedAt(note: string, cosigner: Vkey): number | null {
 }
 
 /**
- * As `cosignedAt`, for a witness. The time 0 says that the signer makes no statement about the newest
- * head, so C2SP tlog-witness forbids it.
+ * Returns when a witness cosigned the note, or null. C2SP tlog-witness forbids the time 0, which means
+ * that the signer makes no statement about the newest head.
  */
 export const witnessedAt = (note: string, witness: Vkey): number | null =>
   cosignedAt(note, witness) || null;

@@ -7,7 +7,7 @@
 import { joinBytes } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 
-/** The largest value of a two-byte length. */
+/** The largest entry, limited by its two-byte length prefix. */
 export const ENTRY_BYTES_MAX = 65_535;
 /** Entries of a full bundle: as many as a tile has hashes. */
 export const BUNDLE_COUNT = 256;
@@ -16,7 +16,7 @@ export const LENGTH_BYTES = 2;
 /** Cap on the initial offsets array, since an empty first entry says nothing about the others. */
 const GUESS_COUNT_MAX = 16_384;
 
-/** Throws LOG_ENTRY_TOO_LARGE. */
+/** Encodes entries as a bundle. Throws LOG_ENTRY_TOO_LARGE. */
 export function bundleOf(entries: readonly Uint8Array[]): Uint8Array {
   let total = 0;
   for (const entry of entries) {

@@ -22,9 +22,9 @@ const ROW_BYTES = ROW_BLOCKS * BLOCK_BYTES;
 /** Blocks that one look-up beyond the cache reads. Their checksums take 10 MB per billion records. */
 const PIECE_BLOCKS = 12;
 const PIECE_BYTES = PIECE_BLOCKS * BLOCK_BYTES;
-/** Enough for the filters of thirty million records. */
+/** The cache's size limit, which fits the filters of thirty million records. */
 const FILTER_CACHE_BYTES_MAX = 64 * 1_024 * 1_024;
-/** Far more than the runs of a log. Those that another process has merged away leave by this limit. */
+/** The most cached filters, far more than a log has runs. This evicts runs that another process has merged away. */
 const FILTER_COUNT_MAX = 256;
 
 /** The number of 64-byte blocks for this many records. */
@@ -111,7 +111,7 @@ export class FilterWriter {
   }
 }
 
-/** Never 0, which stands for a piece that has not been read. */
+/** Returns a piece's checksum. It is never 0, which marks a piece that has not been read. */
 const sumOf = (piece: Uint8Array): number => Bun.hash.xxHash32(piece) || 1;
 
 /**
@@ -132,7 +132,7 @@ class Filter {
     return this.rows.reduce((sum, row) => sum + (row?.length ?? 0), 0);
   }
 
-  /** Returns the bytes that its rows may take from now on. */
+  /** Limits the memory of the cached rows, and returns the bytes that they may take from now on. */
   keepWithin(bytesMax: number): number {
     const bytes = this.blockCount * BLOCK_BYTES;
     this.keptRows = bytes <= bytesMax ? Infinity : Math.floor(bytesMax / ROW_BYTES);
@@ -154,7 +154,7 @@ class Filter {
     return hasBits(this.rows[n], (block - n * ROW_BLOCKS) * BLOCK_BYTES, probe);
   }
 
-  /** The piece that has this block. Its row is read whole the first time, and in case of doubt. */
+  /** Returns the piece that holds this block. Its whole row is read the first time, and if its checksum differs. */
   private piece(snap: Snapshot, key: Uint8Array, block: number): Uint8Array {
     this.sums ??= new Uint32Array(Math.ceil(this.blockCount / PIECE_BLOCKS));
     const number = Math.floor(block / PIECE_BLOCKS);
@@ -192,7 +192,7 @@ export class FilterCache {
     this.filters.delete(name);
   }
 
-  /** Bytes of all rows kept. */
+  /** The total bytes of all cached rows. */
   get bytes(): number {
     let total = 0;
     for (const filter of this.filters.values()) total += filter.bytes;

@@ -106,7 +106,7 @@ export function insertOps(
   if (before === null && !mayDefer)
     return inIndex(() => engineIndex.insertOps(snap, log, space, hashes, firstIndex));
   const tail = grownTail(before, hashes, firstIndex, hashesOf);
-  // Merges keep their pace meanwhile, so that no commit has the work of a whole tail.
+  // Merges advance while the tail grows, so that no single commit does the merge work for a whole tail.
   const sliceCount =
     Math.floor(tail.to / RUN_RECORDS_MIN) - Math.floor(firstIndex / RUN_RECORDS_MIN);
   const newCount = Math.max(1, sliceCount) * RUN_RECORDS_MIN;

@@ -11,11 +11,11 @@ import { logKeys } from "../../store/keys.ts";
 import { fixed, type Infer, list, Reader, struct, u8, u32, u53, Writer } from "../../wire/codec.ts";
 import { type IndexSpace, RECORD_BYTES } from "./hash-record.ts";
 
-/** More than four times what the largest log can need. */
+/** The most runs in a manifest: over four times what the largest log can need. */
 const RUN_COUNT_MAX = 1_024;
 
 const runFields = {
-  /** Never used twice in one index. */
+  /** The run's ID, which an index never reuses. */
   id: u53,
   /** A run of level n has from 1,024 · 4^(n − 1) records up to four times as many. */
   level: u8,
@@ -69,13 +69,13 @@ const rest = (at: IndexAt, tag: number, ...parts: readonly Uint8Array[]): Uint8A
   logKeys.index(at.log, at.space, concatBytes(Uint8Array.of(tag), ...parts));
 
 export const manifestKey = (at: IndexAt): Uint8Array => rest(at, 0);
-/** Holds records that are still too few for their own run. */
+/** The key of the row that buffers records until there are enough for a run. */
 export const youngKey = (at: IndexAt): Uint8Array => rest(at, 1);
-/** Set while the index is being rebuilt: the number of hashes reinserted so far. */
+/** The key of the row that counts the hashes reinserted so far. It exists only during a rebuild. */
 export const renewalKey = (at: IndexAt): Uint8Array => rest(at, 4);
-/** Names the newest hashes, if they have no records yet. */
+/** The key of the row that holds the range of the newest hashes, which have no records yet. */
 export const tailKey = (at: IndexAt): Uint8Array => rest(at, 5);
-/** Sorts after every row of an index. */
+/** A key that sorts after every row of an index. */
 export const indexEnd = (at: IndexAt): Uint8Array => rest(at, 0xff);
 /** A block is keyed by its first record. `from` may be any prefix of a record. */
 export const blockKey = (at: IndexAt, id: number, from: Uint8Array): Uint8Array =>

@@ -10,7 +10,7 @@ import { FilterWriter, type Probe, setProbe } from "./hash-filter.ts";
 import { blockKey, filterKey, type IndexAt, type Merge, type Run } from "./hash-manifest.ts";
 import { compareRecords, copyRecord, prefixHigh, RECORD_BYTES, wordsOf } from "./hash-record.ts";
 
-/** 4,000 bytes: one store page, leaving room for the store's own overhead. */
+/** The records per block. Their 4,000 bytes and the store's overhead fit one page. */
 const BLOCK_RECORDS = 250;
 const STAMP_LIMIT = 2 ** 48;
 

@@ -9,7 +9,7 @@ import { EngineError } from "../../base/errors.ts";
 import { HASH_BYTES, type Hash, type LogId } from "../../base/ids.ts";
 import { invariant } from "../../base/invariant.ts";
 
-/** `i`: leaf hash → index in the log; `j`: leaf hash → sequence number of a storage node. */
+/** Selects an index: `i` maps a leaf hash to its log index, and `j` to a storage node's sequence number. */
 export type IndexSpace = "i" | "j";
 /** The hash at an index. Returns null or throws LOG_RANGE if there is none any more. */
 export type FullHashAt = (index: number) => Hash | null;
@@ -30,7 +30,10 @@ export interface HashIndex {
     hashes: Uint8Array,
     fullHashAt: FullHashAt,
   ): Float64Array;
-  /** Operations that index the hashes from `firstIndex` on. One call per batch. `newCount` of them have not paid for merges yet. */
+  /**
+   * Operations that index the hashes from `firstIndex` on. One call per batch. Merges have yet to
+   * advance for `newCount` of the hashes.
+   */
   insertOps(
     snap: Snapshot,
     log: LogId,
@@ -232,7 +235,7 @@ export function confirm({ hashes, fullHashAt, found }: Search, i: number, index:
   return true;
 }
 
-/** The index may refer to an end of the log that has since been truncated. */
+/** Returns the hash at an index, or null if that part of the log has since been truncated. */
 function fullHash(fullHashAt: FullHashAt, index: number): Hash | null {
   try {
     return fullHashAt(index);

@@ -98,7 +98,7 @@ export function runsIndex(cache: FilterCache = new FilterCache()): HashIndex {
   };
 }
 
-/** Advances the merges as if so many hashes were inserted. */
+/** Advances the merges as if `count` hashes had been inserted. */
 export function mergeOps(snap: Snapshot, at: IndexAt, cache: FilterCache, count: number): Op[] {
   const before = readManifest(snap, at);
   if (before.merges.length + before.leaving.length === 0) return [];
@@ -246,7 +246,7 @@ function runMerges(
   return { ops, manifest };
 }
 
-/** One merge per level at a time, of the level's four oldest runs. */
+/** Starts merging the four oldest runs of each level that has no merge in progress. */
 function startMerges(manifest: Manifest): Manifest {
   const merges = [...manifest.merges];
   let { nextId } = manifest;
@@ -271,7 +271,7 @@ function startMerges(manifest: Manifest): Manifest {
   return { ...manifest, nextId, merges };
 }
 
-/** The output replaces its sources, which are then removed gradually. */
+/** Completes a merge: the output replaces its sources, which are then removed gradually. */
 function finish(at: IndexAt, cache: FilterCache, manifest: Manifest, merge: Merge): Manifest {
   const over = (run: Run): boolean => merge.sources.includes(run.id);
   const sources = manifest.runs.filter(over);

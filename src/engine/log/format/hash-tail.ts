@@ -14,16 +14,16 @@ import { confirm, type Search } from "./hash-record.ts";
 
 /** A tail of this many hashes becomes one run, which saves three levels of merges. */
 export const TAIL_COUNT_MAX = 65_536;
-/** So does a tail of this many inserts, since each may have left a row that a start must read. */
+/** A tail also becomes a run after this many inserts, since each may have left a row that a restart must read. */
 export const TAIL_INSERTS_MAX = 256;
-/** A shorter tail is read for every look-up. */
+/** A tail with fewer hashes is not cached, and is read for every look-up. */
 const KEPT_COUNT_MIN = 64;
 const SLOT_MASK = 2 * TAIL_COUNT_MAX - 1;
 
-/** The hashes `[from, to)`. There are fewer if the end of the log has been cut off. */
+/** Returns the hashes `[from, to)`, or fewer if the log has been truncated. */
 export type HashesOf = (from: number, to: number) => Uint8Array;
 
-/** `sum` is the CRC-32 of the hashes. It tells whether a table has the beginning of this tail. */
+/** `sum` is the CRC-32 of the tail's hashes. It shows whether a cached table holds a prefix of this tail. */
 const tailRecord = record("index tail", { from: u53, to: u53, insertCount: u32, sum: u32 });
 export type IndexTail = ReturnType<typeof tailRecord.decode>;
 
@@ -38,7 +38,7 @@ export const putIndexTail = (at: IndexAt, tail: IndexTail): Op => ({
   value: tailRecord.encode(tail),
 });
 
-/** The tail with these hashes from `firstIndex` on. They replace an end that was cut off. */
+/** Returns the tail extended by these hashes from `firstIndex` on. They replace any truncated end. */
 export function grownTail(
   tail: IndexTail | null,
   hashes: Uint8Array,
@@ -55,10 +55,10 @@ export function grownTail(
   };
 }
 
-/** Open addressing on a hash's first word. Its second is the step, as in `merge/hash-table.ts`. */
+/** An open-addressing table of the tail. A hash's first word picks the slot, and its second the probe step. */
 export class TailTable {
   private readonly leads = new Int32Array(TAIL_COUNT_MAX);
-  /** The number of a hash within the tail plus one, or 0. */
+  /** Each slot holds a hash's position in the tail plus one, or 0 if it is empty. */
   private readonly slots = new Uint16Array(SLOT_MASK + 1);
   private count = 0;
   private sum = 0;

@@ -20,7 +20,7 @@ const CURVES: readonly unknown[] = ["prime256v1", "secp384r1", "secp521r1"];
 export const isKeyType = (type: number): type is KeyType =>
   type === ED25519 || type === ECDSA || isCosignerType(type);
 
-/** These sign a checkpoint together with a time. The others sign a note's text. */
+/** Whether keys of this type sign a checkpoint together with a time. Other types sign a note's text. */
 export const isCosignerType = (type: number): boolean =>
   type === ED25519_COSIGNATURE || type === ML_DSA_COSIGNATURE;
 

@@ -7,10 +7,10 @@ import { cosignedAt } from "./cosignature.ts";
 import { isCosignerType } from "./key-types.ts";
 import { noteText, parseNote, unsignedError, type Vkey, verifyNote } from "./note.ts";
 
-/** `origin` is the one that checkpoints must have. The default is the key's name. */
+/** A log's verifier key. Its checkpoints must have `origin`, which defaults to the key's name. */
 export type LogKey = Vkey & { readonly origin?: string };
 
-/** Throws LOG_SIGNATURE, or LOG_ENCODING if the note is not a checkpoint. */
+/** Verifies and parses a checkpoint. Throws LOG_SIGNATURE, or LOG_ENCODING if the note is not a checkpoint. */
 export function verifyCheckpoint(note: Uint8Array, key: LogKey): Checkpoint {
   const checkpoint = parseCheckpoint(signedBody(noteText(note), key));
   mustHaveOrigin(checkpoint, key.origin ?? key.name);

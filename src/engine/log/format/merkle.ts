@@ -75,11 +75,11 @@ function copyHash(from: Uint8Array, fromAt: number, to: Uint8Array, toAt: number
 export const leafHashes = (bundle: Uint8Array): Uint8Array =>
   leafHashesAt(bundle, bundleOffsets(bundle));
 
-/** An entry that is this much longer takes twice as long to hash. */
+/** Hashing this many more bytes costs as much as hashing one short entry. */
 const ENTRY_COST_BYTES = 256;
 const STEP_COST = 1_024;
 
-/** The same in steps. Each yields its cost, as a number of short entries. */
+/** Computes a bundle's leaf hashes in steps. Each step yields its cost, as a number of short entries. */
 export function* leafHashesInSteps(bundle: Uint8Array): Generator<number, Uint8Array> {
   const offsets = bundleOffsets(bundle);
   const count = offsets.length - 1;
@@ -95,7 +95,7 @@ export function* leafHashesInSteps(bundle: Uint8Array): Generator<number, Uint8A
   return hashes;
 }
 
-/** The same, given the `bundleOffsets` of this bundle. */
+/** Computes a bundle's leaf hashes, given its `bundleOffsets`. */
 export function leafHashesAt(bundle: Uint8Array, offsets: Uint32Array): Uint8Array {
   const count = offsets.length - 1;
   const hashes = new Int32Array(count * HASH_WORDS);

@@ -89,7 +89,7 @@ export type VkeyParts = {
   readonly publicKey: Uint8Array;
 };
 
-/** Throws LOG_ENCODING. */
+/** Splits a verifier key's text into its fields. Throws LOG_ENCODING. */
 export function splitVkey(text: string): VkeyParts {
   const [, name = "", keyId = "", keyText = ""] =
     /^([^+]+)\+([0-9a-f]{8})\+([A-Za-z0-9+/=]+)$/.exec(text) ?? [];

@@ -6,7 +6,7 @@
 import { fromBase64 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 
-/** OpenSSL's form: the certificate, followed by its local trust settings. */
+/** OpenSSL's label for a certificate that is followed by its local trust settings. */
 const TRUSTED = "TRUSTED CERTIFICATE";
 /** RFC 7468 §5.1 names the two historical labels. */
 const CERTIFICATE_LABELS: readonly string[] = [
@@ -17,14 +17,14 @@ const CERTIFICATE_LABELS: readonly string[] = [
 ];
 const BOUNDARY = /^-----(BEGIN|END) (.{0,80}?)-----$/;
 const AROUND_BOUNDARY = /(-----(?:BEGIN|END) .{0,80}?-----)/;
-/** What is left of a boundary after quoting, commenting out or a word processor's dashes. */
+/** Matches a PEM boundary that was quoted, commented out, or given a word processor's dashes. */
 const LIKE_BOUNDARY = /\p{Pd}\s?(BEGIN|END)\s.{0,20}CERTIFICATE/iu;
 const DER_SEQUENCE = 0x30;
 
 type Block = { readonly label: string; readonly line: number; readonly base64: string[] };
 
 /**
- * Yields the certificates in order. `onSkip` is told of every other block, and of anything that
+ * Yields the certificates in order. `onSkip` is called for every other block, and of anything that
  * resembles a certificate but is not read as one. `allows` judges the DER of the trust settings that
  * follow a certificate. Throws LOG_ENCODING with the line number.
  */

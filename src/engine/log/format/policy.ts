@@ -91,7 +91,7 @@ export function decodePolicy(bytes: Uint8Array): string {
 export const policyText = (bytes: Uint8Array): string =>
   withLf(byteOrderMarkOf(bytes) === undefined ? decodePolicy(bytes) : decodeText(bytes));
 
-/** Throws LOG_ENCODING with the line. */
+/** Parses a trust policy. Throws LOG_ENCODING with the line number. */
 export function parsePolicy(text: string): Policy {
   const draft: ParsedSoFar = {
     logs: [],
@@ -266,8 +266,8 @@ const namesLogs = ({ logs, skipped }: Policy): boolean =>
   logs.length > 0 || skipped.some(({ kind }) => kind === "log");
 
 /**
- * The policy's key for the checkpoint's origin, or null. Of several, the one that claims to have
- * signed. Nothing is verified yet.
+ * Returns the policy's key for the checkpoint's origin, or null. If several match, it picks the key
+ * that a signature line names. Nothing is verified yet.
  */
 export function policyKey(note: string, { logs }: Policy): Vkey | null {
   const parsed = parseNote(note);

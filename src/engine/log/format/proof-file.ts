@@ -20,7 +20,7 @@ export type LogProof = {
   readonly extra: Uint8Array | null;
 };
 
-/** Room for the largest checkpoint, the longest path, and extra data of 64 KiB. */
+/** The size limit of a proof, which fits the largest checkpoint, the longest path and 64 KiB of extra data. */
 const PROOF_TEXT_MAX = NOTE_BYTES_MAX + 96 * 1_024;
 const HEADER = "c2sp.org/tlog-proof@v1";
 

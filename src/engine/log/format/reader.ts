@@ -83,8 +83,8 @@ export class LogReader {
   }
 
   /**
-   * The same for rebuilding an index: hashes the entries if the order is damaged. Lookups are still
-   * confirmed against the order alone.
+   * Returns leaf hashes `[from, to)` for an index rebuild, and hashes the entries if the order is
+   * damaged. Lookups are still confirmed against the order alone.
    */
   indexHashes(from: number, to: number): Uint8Array {
     return (
@@ -127,7 +127,7 @@ export class LogReader {
     return { bundle: used === bundle.length ? bundle : bundle.subarray(0, used), to: end };
   }
 
-  /** The leaf hashes of the same entries, computed in place without assembling a bundle. */
+  /** Returns the leaf hashes of what `entries` would return, without assembling a bundle. */
   entryHashes(from: number, to: number, bytesMax: number): { hashes: Uint8Array; to: number } {
     const hashes = new Uint8Array(Math.max(0, to - from) * HASH_BYTES);
     let used = 0;
@@ -155,7 +155,8 @@ export class LogReader {
     for (let room = bytesMax; at < to; ) {
       const end = Math.min(to, (Math.floor(at / BUNDLE_COUNT) + 1) * BUNDLE_COUNT);
       const { found, offsets } = this.records(at, end, room);
-      // A copy would store the first part of a split bundle as single rows, and soon rewrite it.
+      // Avoid splitting a bundle: the receiver would store its first part as single rows, and soon
+      // rewrite them.
       if (at - from >= BUNDLE_COUNT && found.length > room) break;
       let count = offsets.length - 1;
       while (count > (at === from ? 1 : 0) && (offsets[count] as number) > room) count--;
@@ -184,7 +185,7 @@ export class LogReader {
         "LOG_RANGE",
         `bundle ${n}: ${width} entries asked for, ${offsets.length - 1} are there`,
       );
-    // One that fills a row was joined from its parts, and is not borrowed.
+    // A bundle that fills a row was joined from its parts, so it is already a copy.
     return found.length >= VALUE_BYTES_MAX ? found : found.slice();
   }
 

@@ -35,9 +35,9 @@ export type VerifyOptions = {
   readonly vkey: LogKey;
   /** An older head of the same log to verify up to, instead of the source's `checkpoint`. */
   readonly checkpoint?: Uint8Array;
-  /** Notes seen before: the log must extend each of them. */
+  /** Checkpoints seen earlier. The log must extend each of them. */
   readonly old?: readonly Uint8Array[];
-  /** Each of these must have cosigned the checkpoint. */
+  /** The keys that must all have cosigned the checkpoint. */
   readonly cosigners?: readonly Vkey[];
   readonly policy?: Policy;
   /** Called after each bundle with the number of entries verified and the total. */
@@ -55,7 +55,7 @@ export type VerifyReport = {
 
 /** Bundles read ahead of the one being hashed: enough to hide a round trip of 100 ms at 80 thousand entries a second. */
 const AHEAD_COUNT_MAX = 32;
-/** Fewer are read ahead if bundles are large, so that memory stays below this plus one bundle. */
+/** The read-ahead's byte limit. Memory stays below this plus one bundle. */
 const AHEAD_BYTES_MAX = 32 * 1_024 * 1_024;
 export const BUNDLE_BYTES_MAX = BUNDLE_COUNT * (LENGTH_BYTES + ENTRY_BYTES_MAX);
 
@@ -147,7 +147,10 @@ export function verifyOlder(
   return verifyCheckpoint(note, { ...(listed ?? vkey), origin: vkey.origin ?? vkey.name });
 }
 
-/** Checks what two heads alone can show. The fold checks the rest. */
+/**
+ * Checks that two checkpoints agree, as far as is possible without the tree. `foldEdge` gives the roots
+ * for the rest.
+ */
 function compareHeads(old: Checkpoint, head: Checkpoint): void {
   if (old.size > head.size)
     throw new EngineError(

@@ -7,7 +7,7 @@ import { HASH_BYTES } from "../../base/ids.ts";
 import { cosignatureIn } from "./cosignature.ts";
 import type { Vkey } from "./note.ts";
 
-/** Room for a dozen ML-DSA-44 cosignatures. */
+/** The size limit of a witness's response, which fits a dozen ML-DSA-44 cosignatures. */
 export const WITNESS_ANSWER_BYTES_MAX = 64 * 1_024;
 const QUOTED_COUNT_MAX = 160;
 
@@ -22,7 +22,7 @@ export type WitnessAnswer = {
   /** The two sizes of the request. */
   readonly oldSize: number;
   readonly size: number;
-  /** HTTP's, or 0 without an answer. `body` is then the reason, and for a redirect its target. */
+  /** The HTTP status, or 0 without a response. `body` then holds the reason. For a redirect it holds the target. */
   readonly status: number;
   readonly body: Uint8Array;
 };
@@ -37,7 +37,7 @@ export type WitnessVerdict =
 export const sizeIn = (text: string): number | null =>
   /^\d{1,15}\n?$/.test(text) ? Number(text) : null;
 
-/** `checkpoint` is the signed text of the checkpoint in the request. */
+/** Interprets a witness's response. `checkpoint` is the signed text of the checkpoint in the request. */
 export function verdictOf(answer: WitnessAnswer, checkpoint: string, vkey: Vkey): WitnessVerdict {
   const { oldSize, status } = answer;
   const text = new TextDecoder().decode(answer.body);

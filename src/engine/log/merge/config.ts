@@ -72,7 +72,7 @@ export type Witness = {
   readonly vkey: Vkey;
   /** The witness's submission prefix, without a final slash. */
   readonly url: string;
-  /** Where the core sends its requests. No member can have this name. */
+  /** The peer name under which the core addresses this witness. No member can have this name. */
   readonly peer: NodeId;
 };
 

@@ -36,7 +36,7 @@ import {
 export type BackupState = {
   readonly config: MergeConfig;
   readonly secondary: NodeId;
-  /** A `currentsize` that was ahead of the rows at the start, until it is compared with newer ones. */
+  /** A `currentsize` that was ahead of the rows at the start. It is kept for comparison with a newer snapshot. */
   ahead: CurrentSize | null;
   /** Root of `sender.size`, from our own tiles. */
   root: Uint8Array | null;

@@ -55,7 +55,7 @@ export const WAITING_COUNT_MAX = 256;
 /** Byte limit for consecutive chunks that share one commit, which four 1 MiB chunks fit. */
 const GROUP_BYTES_MAX = 8 * 1_024 * 1_024;
 
-/** Byte limit for one step's read of the single entries that a full bundle replaces. */
+/** The most bytes that one step reads when it joins single-row entries into a full bundle. */
 const READ_BYTES_MAX = 2 * 1_024 * 1_024;
 
 export const RECEIVER_KINDS = [
@@ -166,10 +166,7 @@ function onFull(state: ReceiverState, ticket: number, snap: Snapshot): ReceiverE
   ];
 }
 
-/**
- * Refuses every request of the current group. One left unanswered would be awaited until its link
- * times out.
- */
+/** Refuses every request of the current group. Without a reply, the sender would wait until its link times out. */
 function refuseTaken(state: ReceiverState, no: AnswerOf<"refused">): ReceiverEffect[] {
   if (state.proving !== null) enter(state, "following");
   state.proving = null;
@@ -191,8 +188,8 @@ export function pump(state: ReceiverState, snap: Snapshot): ReceiverEffect[] {
       else if (next !== undefined) effects.push(...take(state, next, snap));
       if (state.storing !== null) break;
     } catch (cause) {
-      // Bad bytes from a peer, or a local row that fails its checksum. Nothing was written, and the
-      // peer is told.
+      // A peer sent bad bytes, or a local row fails its checksum. Nothing was written, and the peer
+      // gets the error.
       if (!(cause instanceof EngineError)) throw cause;
       const isCopying =
         state.proving !== null ||
@@ -428,8 +425,8 @@ function store(state: ReceiverState, storing: Storing, snap: Snapshot): Receiver
 }
 
 /**
- * The operations to store entries. If a bundle fills, this is the error if its earlier entries are
- * damaged or missing, and null while some have yet to be read.
+ * Returns the operations that store the entries. When a bundle fills, it returns an error if the
+ * bundle's earlier entries are damaged or missing, and null while some have yet to be read.
  */
 function entriesBehind(
   snap: Snapshot,
@@ -455,10 +452,7 @@ function entriesBehind(
   }
 }
 
-/**
- * Tells the sender to resend from the start of that bundle. Its order is here, so the bytes can be
- * checked again.
- */
+/** Asks the sender to resend a damaged bundle from its start. The stored leaf hashes check the new bytes. */
 function unreadable(group: readonly Chunk[], size: number, cause: EngineError): ReceiverEffect[] {
   const no = refused(
     "LOG_ORDER_GAP",

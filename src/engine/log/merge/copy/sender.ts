@@ -51,11 +51,11 @@ export type Sender = {
   orderAcked: number;
   entriesSent: number;
   entriesAcked: number;
-  /** Where the peer wants entries from. Below its stored size if some of them are unreadable. */
+  /** The index from which the peer needs entries. It is below the peer's stored size if some are unreadable. */
   entriesWanted: number;
   /** The unanswered requests by ID, each with the index at which its chunk ends. */
   inFlight: Map<number, InFlight>;
-  /** How often the peer was asked without progress in between. */
+  /** The number of position requests since the peer last made progress. */
   askedCount: number;
   /** The peer's last reported position. */
   at: AnswerOf<"copy.at"> | null;
