@@ -11,6 +11,7 @@ import { escapeText } from "../engine/base/text.ts";
 import {
   ANSWER_MARK,
   type Call,
+  GrammarError,
   goesOn,
   parseCalls,
   withoutComment,
@@ -168,7 +169,8 @@ class LineLoop implements Disposable {
       else this.show(isEnter ? (this.session.enter?.() ?? []) : []);
     } catch (error) {
       if (!(error instanceof EngineError)) throw error;
-      this.show([errorLine(error.code, error.message.replace(/^line 1: /, ""))]);
+      const message = error instanceof GrammarError ? error.atPrompt : error.message;
+      this.show([errorLine(error.code, message)]);
     }
   }
 

@@ -6,9 +6,9 @@ import type { IncomingHttpHeaders } from "node:http";
 import { EngineError } from "../../engine/base/errors.ts";
 import { sizeText } from "../../engine/base/text.ts";
 import { PART_COUNT_MAX, type UploadTarget, uploadInParts } from "../../engine/client/multipart.ts";
+import { isRefusedAs } from "../../engine/client/retry.ts";
 import type { S3Ask, S3Client } from "../../engine/client/s3.ts";
 import { BODY_BYTES_MAX } from "../../engine/s3/api/call.ts";
-import { REWRITE_TOO_LARGE } from "../../engine/s3/api/errors.ts";
 import { isStoredHeader, tagsIn } from "../../engine/s3/api/objects/attributes.ts";
 import { encode, encodePath } from "../../engine/s3/api/request.ts";
 import { type Context, command } from "../cli/spec.ts";
@@ -105,7 +105,7 @@ async function copy(
   const etag = await client.xml(ask, "CopyObjectResult").then(
     (result) => result.required("ETag"),
     (error) => {
-      if (!(error instanceof EngineError && error.message.endsWith(REWRITE_TOO_LARGE))) throw error;
+      if (!isRefusedAs(error, "rewrite-too-large")) throw error;
       return copyInParts(client, plan, Math.max(PART_BYTES_MIN, Math.ceil(size / PART_COUNT_MAX)));
     },
   );

@@ -2,10 +2,12 @@
  * Asks a gateway, a log or a witness again while its refusal may pass, as during an election, under a
  * rate limit or behind a cache. What is still refused at the end proves nothing.
  */
+
 import { setTimeout as sleep } from "node:timers/promises";
 import { lenientText } from "../base/bytes.ts";
 import { EngineError, type ErrorCode } from "../base/errors.ts";
 import type { LogSource } from "../log/format/verify.ts";
+import type { S3RefusalReason } from "../s3/api/errors.ts";
 
 const FIRST_WAIT_MS = 100;
 const USUAL_WAIT_MS_MAX = 2_000;
@@ -37,6 +39,7 @@ type Refusal = {
   readonly status: number;
   readonly retryAfterMs?: number;
   readonly s3Code?: string | null;
+  readonly reason?: S3RefusalReason | null;
 };
 
 /** An HTTP answer that is a failure. */
@@ -52,6 +55,9 @@ export class Refused extends EngineError {
 /** Whether S3 itself says that the bucket, its audit or the object does not exist. */
 export const isMissing = (error: unknown): error is Refused =>
   error instanceof Refused && error.answer.status === 404 && Boolean(error.answer.s3Code);
+
+export const isRefusedAs = (error: unknown, reason: S3RefusalReason): boolean =>
+  error instanceof Refused && error.answer.reason === reason;
 
 /** Some proxies show a page with status 200 while they refuse. */
 export const webPage = (): Refused =>

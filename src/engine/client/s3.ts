@@ -25,17 +25,13 @@ import {
 } from "../s3/api/auth/sigv4.ts";
 import { parseXml, type XmlElement } from "../s3/api/body/xml.ts";
 import type { Signer } from "../s3/api/data/plans.ts";
-import { LOCKED, refusalOf } from "../s3/api/errors.ts";
+import { reasonOfRefusal, refusalOf } from "../s3/api/errors.ts";
 import { encodePath } from "../s3/api/request.ts";
 import { Refused, retryAfterMsOf } from "./retry.ts";
 
 /** A page of 1,000 long keys. */
 const DOCUMENT_BYTES_MAX = 16 * 1_024 * 1_024;
 const TIMER_MS_MAX = 2 ** 31 - 1;
-const CODES_BY_TEXT = [
-  ["QuotaExceeded:", "S3_QUOTA"],
-  [`AccessDenied: ${LOCKED}`, "S3_LOCKED"],
-] as const;
 const CODES: Readonly<Record<number, ErrorCode>> = {
   400: "USAGE",
   403: "S3_DENIED",
@@ -211,13 +207,16 @@ function refusal({ path }: S3Ask, response: IncomingMessage, error: XmlElement |
   const { statusCode = 0, headers } = response;
   const s3Code = error?.text("Code") ?? null;
   const status = statusCode === 200 ? refusalOf(s3Code ?? "").status : statusCode;
-  const detail = error === null ? `HTTP ${status}` : `${s3Code}: ${error.text("Message")}`;
+  const message = error?.text("Message");
+  const detail = error === null ? `HTTP ${status}` : `${s3Code}: ${message}`;
   const named = path === "" ? "" : `${JSON.stringify(path)}: `;
-  const code = CODES_BY_TEXT.find(([start]) => detail.startsWith(start))?.[1] ?? CODES[status];
+  const reason = reasonOfRefusal(s3Code, message ?? "");
+  const code =
+    s3Code === "QuotaExceeded" ? "S3_QUOTA" : reason === "locked" ? "S3_LOCKED" : CODES[status];
   const retryAfterMs = retryAfterMsOf((name) => headers[name]);
   return new Refused(
     { code: code ?? "FAILED", message: named + detail },
-    { status, retryAfterMs, s3Code },
+    { status, retryAfterMs, s3Code, reason },
   );
 }
 

@@ -1,10 +1,12 @@
 /** What a gateway answers from the leader's rows and a map of chunks, for the requests of an audit. */
+
 import { fromUtf8, joinBytes, utf8 } from "../../../src/engine/base/bytes.ts";
 import { Refused } from "../../../src/engine/client/retry.ts";
 import type { S3Ask } from "../../../src/engine/client/s3.ts";
 import { listBucket, listBucketVersions } from "../../../src/engine/s3/api/buckets/list.ts";
 import { ListBudget } from "../../../src/engine/s3/api/buckets/list-budget.ts";
 import type { Call } from "../../../src/engine/s3/api/call.ts";
+import { reasonOfRefusal } from "../../../src/engine/s3/api/errors.ts";
 import type { S3Response } from "../../../src/engine/s3/api/request.ts";
 import { partsText } from "../../../src/engine/s3/audit/record.ts";
 import { auditOf } from "../../../src/engine/s3/audit/trail.ts";
@@ -24,7 +26,8 @@ export type Held = { readonly rows: Rows; readonly chunks: Chunks; readonly page
 
 export function refusal(status: number, s3Code: string | null, text = "", retryAfterMs = 0) {
   const code = status === 404 ? "NOT_FOUND" : status === 503 ? "UNAVAILABLE" : "FAILED";
-  return new Refused({ code, message: `${s3Code}: ${text}` }, { status, s3Code, retryAfterMs });
+  const answer = { status, s3Code, retryAfterMs, reason: reasonOfRefusal(s3Code, text) };
+  return new Refused({ code, message: `${s3Code}: ${text}` }, answer);
 }
 
 /** The bytes of each part, or of the whole version. */

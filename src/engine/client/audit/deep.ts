@@ -8,7 +8,7 @@ import type { Auditor } from "../../s3/audit/auditor.ts";
 import { versionName } from "../../s3/audit/findings.ts";
 import { digestOf, PieceHasher, parseParts } from "../../s3/audit/record.ts";
 import type { Recorded } from "../../s3/audit/versions.ts";
-import { isMissing, webPage, withRetries } from "../retry.ts";
+import { isMissing, isRefusedAs, webPage, withRetries } from "../retry.ts";
 import type { S3Ask } from "../s3.ts";
 import { bytesFrom, type Gateway, uncached } from "./records.ts";
 
@@ -73,7 +73,7 @@ async function download(
       if (!(error instanceof EngineError)) throw error;
       if (at > from) return at === size ? at : null;
       if (isMissing(error)) return { how: "it cannot be found" };
-      if (!error.message.includes("InternalError: CHUNK_UNREADABLE")) throw error;
+      if (!isRefusedAs(error, "unreadable")) throw error;
       return { how: "the cluster finds no intact copy of its data" };
     }
   };

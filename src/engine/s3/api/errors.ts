@@ -97,7 +97,7 @@ export class S3Error extends Error {
 }
 
 /** The message by which `cairn s3` tells a lock from a missing right. */
-export const LOCKED = "The version is protected by Object Lock";
+const LOCKED = "The version is protected by Object Lock";
 
 /** The leader's codes that say more than S3's. */
 const REFUSALS: ReadonlyMap<string, readonly [S3Code, string]> = new Map(
@@ -142,6 +142,15 @@ export function asS3Error(error: unknown): S3Error | null {
 /** `cairn s3 cp` goes on with a multipart copy when it gets this message. */
 export const REWRITE_TOO_LARGE =
   "This copy must rewrite its data, and one request rewrites at most 5 GiB. Use a multipart copy.";
+
+export type S3RefusalReason = "locked" | "rewrite-too-large" | "unreadable";
+
+/** Recognises the errors that S3 has no code for. Released nodes send these messages, so they are a format. */
+export function reasonOfRefusal(code: string | null, message: string): S3RefusalReason | null {
+  if (code === "AccessDenied" && message.startsWith(LOCKED)) return "locked";
+  if (code === "InternalError" && message.startsWith("CHUNK_UNREADABLE")) return "unreadable";
+  return message === REWRITE_TOO_LARGE ? "rewrite-too-large" : null;
+}
 
 /** An `S3Error` as plain data. */
 export type S3Refusal = readonly [code: S3Code, message: string, extras: Extras];

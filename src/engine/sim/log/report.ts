@@ -3,6 +3,7 @@
  * each node's progress. Read-only. Hashes are shortened, because scenarios are about events, not
  * bytes.
  */
+
 import type { NodeId } from "../../base/ids.ts";
 import type { StepResult } from "../../log/merge/config.ts";
 import { readCurrentSize, readLatch, readPosition } from "../../log/merge/files.ts";
@@ -10,6 +11,7 @@ import { choose, formula } from "../../log/merge/publish/choose.ts";
 import { readEdge, rows } from "../../log/merge/records.ts";
 import { readCounters } from "../../log/merge/storage/state.ts";
 import { reportError } from "../story/verbs.ts";
+import type { LineKind } from "../world/causes.ts";
 import { DAEMON, labelOf } from "../world/process.ts";
 import { isNeverHidden, withMark } from "../world/trace.ts";
 import type { StoryCluster } from "./story.ts";
@@ -17,7 +19,7 @@ import type { MergeProcess } from "./world.ts";
 
 const MARKED = /^(.*?)\s+\[([\w.-]+)\]$/;
 /** Trace lines that no step reports itself, because the event ended it. */
-const ENDINGS = /: crash (before|after) |^\S+: its folder is /;
+const ENDINGS: readonly LineKind[] = ["crash-point", "disk-replaced"];
 
 /** A position's age is shown once it is this old. */
 const OLD_MS = 10_000;
@@ -34,13 +36,9 @@ export function told(story: StoryCluster, act: () => readonly string[]): string[
   const { trace } = story.world;
   const before = trace.position;
   const lines = act();
-  const said = trace.since(before);
-  return merged(
-    story.tracing
-      ? said
-      : said.filter((line) => MARKED.test(line) || ENDINGS.test(line) || isNeverHidden(line)),
-    lines,
-  ).map(shortened);
+  const isShown = (line: string, kind: LineKind): boolean =>
+    story.tracing || MARKED.test(line) || ENDINGS.includes(kind) || isNeverHidden(kind);
+  return merged(trace.since(before, isShown), lines).map(shortened);
 }
 
 /**

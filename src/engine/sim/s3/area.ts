@@ -75,7 +75,9 @@ const lineOf = (asked: Asked): string => `${asked.text}: ${outcomeOf(asked) ?? "
 function told(scene: S3Scene, act: () => readonly string[]): string[] {
   const { trace } = scene.world;
   const before = trace.position;
-  using marks = trace.follow((line) => / \[table\.[a-z-]+\]$/.test(line) || isNeverHidden(line));
+  using marks = trace.follow(
+    (line, kind) => / \[table\.[a-z-]+\]$/.test(line) || isNeverHidden(kind),
+  );
   const lines = act();
   return [...(scene.tracing ? trace.since(before) : foldMarks(marks.lines)), ...lines];
 }
@@ -401,10 +403,10 @@ export const s3Verbs: readonly Verb<S3Scene>[] = [
       words.done();
       const everywhere = (send: (id: NodeId) => Asked): string[] =>
         outcomes(scene, ids.map(send), false);
+      const counts = new Map<NodeId | undefined, number>();
+      const expire = (id: NodeId): Asked => scene.expire(id, (count) => counts.set(id, count));
       return told(scene, () => [
-        ...everywhere((id) => scene.expire(id)).filter(
-          (line) => !line.endsWith(" 0 uploads expired"),
-        ),
+        ...everywhere(expire).filter((_, at) => counts.get(ids[at]) !== 0),
         ...everywhere((id) => scene.collect(id, false, graceMs)),
       ]);
     },

@@ -60,10 +60,11 @@ export class S3Scene {
   }
 
   /** Runs the expiry pass on a node and raises its commit floor. */
-  expire(id: NodeId): Asked {
+  expire(id: NodeId, onExpired?: (uploadCount: number) => void): Asked {
     return this.clients.operate(id, "expire", function* (table) {
       const report = { versions: 0, uploads: 0 };
       yield* table.prepareCollect(report);
+      onExpired?.(report.uploads);
       return `${report.uploads} uploads expired`;
     });
   }

@@ -99,7 +99,7 @@ function rowOf(event: TracedEvent, isWanted: (name: string) => boolean): Row | n
   }
   const [, node = "", text = "", mark] = NOTE.exec(event.text) ?? [];
   const isRestart = text === "starts" && event.cause !== NO_CAUSE && isWanted(text);
-  const isShown = mark === undefined ? isNeverHidden(event.text) || isRestart : isWanted(mark);
+  const isShown = mark === undefined ? isNeverHidden(event.kind) || isRestart : isWanted(mark);
   const process = event.text.slice(node.length + 1, event.text.indexOf(":"));
   const label = plainText(process === "" ? text : `${process}: ${text}`);
   return isShown ? { event, kind: "note", from: node, to: node, label } : null;

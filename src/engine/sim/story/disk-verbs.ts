@@ -122,7 +122,10 @@ function replaceFolder(world: AnyWorld, node: NodeId, saved: string | null): voi
   const wasUp = world.runningOn(node).length > 0;
   if (wasUp) world.crashNode(node);
   world.restoreFolder(node, saved);
-  world.trace.say(`${node}: its folder is ${saved === null ? "empty" : `that of ${saved}`}`);
+  world.trace.say(
+    `${node}: its folder is ${saved === null ? "empty" : `that of ${saved}`}`,
+    "disk-replaced",
+  );
   if (wasUp) world.startNode(node);
   runNow(world);
 }

@@ -70,7 +70,7 @@ export class StanzaReader {
     const line = raw.replace(/^\uFEFF|\r$/g, "");
     if (line.trim() === "") return this.end();
     if (this.lines.length + this.begun.length + (this.answer?.length ?? 0) >= STANZA_LINES_MAX)
-      throw parseError(
+      throw new GrammarError(
         this.lineNumber,
         `an empty line is missing: a stanza has at most ${STANZA_LINES_MAX} lines`,
       );
@@ -78,7 +78,7 @@ export class StanzaReader {
     else if (line.trim() === ANSWER_MARK) {
       this.endLine();
       if (this.lines.length === 0)
-        throw parseError(this.lineNumber, `${ANSWER_MARK} with no verb before it`);
+        throw new GrammarError(this.lineNumber, `${ANSWER_MARK} with no verb before it`);
       this.answer = [];
     } else {
       if (this.lines.length + this.begun.length === 0) this.firstLine = this.lineNumber;
@@ -173,9 +173,9 @@ export function parseCalls(line: string, lineNumber = 1): Call[] {
     }
   }
   for (const call of calls) {
-    if (call[0] === undefined) throw parseError(lineNumber, "a verb is missing beside `;`");
+    if (call[0] === undefined) throw new GrammarError(lineNumber, "a verb is missing beside `;`");
     if (call[0].key !== null)
-      throw parseError(lineNumber, `${call[0].key}=${call[0].value}: a verb comes first`);
+      throw new GrammarError(lineNumber, `${call[0].key}=${call[0].value}: a verb comes first`);
   }
   return calls;
 }
@@ -210,7 +210,7 @@ function readWord(line: string, start: number, lineNumber: number): { word: Word
       at = quoted.end;
       isQuoted = true;
     } else if (isQuote && (line[at] === '"' || value === ""))
-      throw parseError(lineNumber, `a quote that begins at column ${at + 1} does not end`);
+      throw new GrammarError(lineNumber, `a quote that begins at column ${at + 1} does not end`);
     else if (isEscape(line, at)) {
       value += line[at + 1];
       at += 2;
@@ -236,5 +236,12 @@ function readQuoted(line: string, start: number): { text: string; end: number } 
   return null;
 }
 
-const parseError = (lineNumber: number, what: string): EngineError =>
-  new EngineError("PARSE", `line ${lineNumber}: ${what}`);
+export class GrammarError extends EngineError {
+  /** The message for the REPL, which omits the number of a first line. */
+  readonly atPrompt: string;
+
+  constructor(lineNumber: number, what: string) {
+    super("PARSE", `line ${lineNumber}: ${what}`);
+    this.atPrompt = lineNumber === 1 ? what : this.message;
+  }
+}

@@ -15,7 +15,7 @@ import { DB_NAMES, diffDisks } from "../world/disk.ts";
 import { type Frame, type FrameMatch, matches, matchText } from "../world/network.ts";
 import type { BoundaryKind, CrashPoint } from "../world/process.ts";
 import { type RunEnd, runFor, runNow, runUntil } from "../world/steer.ts";
-import { ANSWER_PREFIX, foldMarks, isNeverHidden } from "../world/trace.ts";
+import { foldMarks, isNeverHidden, type LineFilter } from "../world/trace.ts";
 import { type OpenScene, type Scene, traced, type Verb } from "./area.ts";
 import type { Breaks } from "./breaks.ts";
 import { PERIODIC_TIMER } from "./cause-of.ts";
@@ -282,10 +282,10 @@ function run({ world, open, breaks }: StoryScene, words: Words): readonly string
   const isWanted = isShown(show);
   /** By event number. */
   const shown = new Map<number, string>();
-  using _ = world.trace.follow((line) => {
-    if (!isWanted(line)) return false;
+  using _ = world.trace.follow((line, kind) => {
+    if (!isWanted(line, kind)) return false;
     shown.set(causes.last, line);
-    if (!isChosen && line.startsWith(ANSWER_PREFIX))
+    if (!isChosen && kind === "answer")
       for (const { number, text } of messagesBefore(causes, causes.last, firstEvent))
         shown.set(number, text);
     return false;
@@ -321,12 +321,12 @@ const COMMIT = /^\S+: \w+ committed, /;
  * marks (without the routine ones for late messages), names of marks, kinds of messages, and
  * `commits`. Crashes and halts are always shown, except with `none`.
  */
-function isShown(show: string): (line: string) => boolean {
+function isShown(show: string): LineFilter {
   if (show === "all" || show === "none") return () => false;
-  if (show === "marks") return (line) => MARK.test(line) || isNeverHidden(line);
+  if (show === "marks") return (line, kind) => MARK.test(line) || isNeverHidden(kind);
   const wanted = new Set(show.split(","));
-  return (line) => {
-    if (isNeverHidden(line)) return true;
+  return (line, kind) => {
+    if (isNeverHidden(kind)) return true;
     const [, area = "", name = ""] = MARK.exec(line) ?? [];
     if ((wanted.has(area) && !ORDINARY.test(name)) || wanted.has(`${area}.${name}`)) return true;
     return (

@@ -182,8 +182,8 @@ export class PaxosStory extends PaxosCluster {
     const { trace } = this.world;
     const before = trace.position;
     using actions = trace.follow(
-      (line) =>
-        (MARKED.test(line) && !ORDINARY.test(line)) || ENDINGS.test(line) || isNeverHidden(line),
+      (line, kind) =>
+        (MARKED.test(line) && !ORDINARY.test(line)) || ENDINGS.test(line) || isNeverHidden(kind),
     );
     const lines = act();
     return [...(this.tracing ? trace.since(before) : foldMarks(actions.lines)), ...lines];

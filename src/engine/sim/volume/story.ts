@@ -15,7 +15,7 @@ import type { FilesCopy } from "../host/files.ts";
 import { reportError } from "../story/verbs.ts";
 import { DAEMON } from "../world/process.ts";
 import { runFor } from "../world/steer.ts";
-import { isNeverHidden, withMark } from "../world/trace.ts";
+import { isNeverHidden, type LineFilter, withMark } from "../world/trace.ts";
 import { AttachedClient } from "./attached.ts";
 import { checkOwners } from "./checkers.ts";
 import { ClientHistory } from "./client-history.ts";
@@ -158,7 +158,7 @@ export class VolumeStory {
 
   /** The volume events and crashes during `act`, and then the lines that it returns. */
   shown(act: () => readonly string[]): string[] {
-    const isShown = (line: string): boolean => VOLUME_MARK.test(line) || isNeverHidden(line);
+    const isShown: LineFilter = (line, kind) => VOLUME_MARK.test(line) || isNeverHidden(kind);
     using seen = this.cluster.world.trace.follow(isShown);
     const result = act();
     return [...seen.lines, ...result];

@@ -10,11 +10,15 @@ const EVENTS_MAX = 50_000;
 /** Longer texts are cut, so that the count bounds the memory. */
 const TEXT_LENGTH_MAX = 300;
 
+/** What a trace line reports, for filters. An `end` is a crash, a kill or a halt. */
+export type LineKind = "answer" | "end" | "crash-point" | "disk-replaced" | "other";
+
 export type TracedEvent = {
   /** From 1, in the order they happened. */
   readonly number: number;
   readonly atMs: number;
   readonly text: string;
+  readonly kind: LineKind;
   /** Invariant: below `number`. */
   readonly cause: number;
 };
@@ -27,6 +31,7 @@ export class Causes {
   private readonly clock: { readonly nowMs: number };
   private forgottenCount = 0;
   private readonly texts: string[] = [];
+  private readonly kinds: LineKind[] = [];
   private readonly times: number[] = [];
   private readonly causes: number[] = [];
 
@@ -44,12 +49,14 @@ export class Causes {
   }
 
   /** Returns the new event's number. */
-  add(text: string, cause = this.current): number {
+  add(text: string, cause = this.current, kind: LineKind = "other"): number {
     this.texts.push(text.length > TEXT_LENGTH_MAX ? `${text.slice(0, TEXT_LENGTH_MAX)}…` : text);
+    this.kinds.push(kind);
     this.times.push(this.clock.nowMs);
     this.causes.push(cause);
     if (this.texts.length > EVENTS_MAX) {
-      for (const column of [this.texts, this.times, this.causes]) column.splice(0, EVENTS_MAX / 2);
+      for (const column of [this.texts, this.kinds, this.times, this.causes])
+        column.splice(0, EVENTS_MAX / 2);
       this.forgottenCount += EVENTS_MAX / 2;
     }
     return this.last;
@@ -63,7 +70,7 @@ export class Causes {
 
   /** Takes back the newest event, which nothing may refer to. */
   removeLast(): void {
-    for (const column of [this.texts, this.times, this.causes]) column.pop();
+    for (const column of [this.texts, this.kinds, this.times, this.causes]) column.pop();
   }
 
   /** Null if it is forgotten or has not happened. */
@@ -71,7 +78,14 @@ export class Causes {
     const index = number - this.first;
     const text = this.texts[index];
     if (text === undefined) return null;
-    return { number, text, atMs: this.times[index] ?? 0, cause: this.causes[index] ?? NO_CAUSE };
+    const cause = this.causes[index] ?? NO_CAUSE;
+    return {
+      number,
+      text,
+      kind: this.kinds[index] ?? "other",
+      atMs: this.times[index] ?? 0,
+      cause,
+    };
   }
 
   *newestFirst(): Generator<TracedEvent> {

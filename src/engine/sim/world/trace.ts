@@ -3,7 +3,7 @@
  * running hash of all events. Two runs of one seed must end with the same hash.
  */
 import type { ErrorCode } from "../../base/errors.ts";
-import { Causes } from "./causes.ts";
+import { Causes, type LineKind } from "./causes.ts";
 
 /** The status of a verb that did not succeed. The real command would exit with this code. */
 export type Failure = { readonly code: ErrorCode; readonly message: string };
@@ -11,16 +11,11 @@ export type Failure = { readonly code: ErrorCode; readonly message: string };
 /** Older lines are dropped beyond this: a REPL session may run for hours. */
 const TRACE_LINES_MAX = 100_000;
 const MARK_COLUMN = 34;
-/** Begins the line that has the answer to a started request. */
-export const ANSWER_PREFIX = "client: ";
 
-/**
- * Lines that are shown regardless of filters: crashes, halts, answers to started requests, and the
- * notice that lines were dropped.
- */
-export const isNeverHidden = (line: string): boolean =>
-  line.startsWith(ANSWER_PREFIX) ||
-  /^[^→]*: (crashed$|killed$|halts, )|^… \d+ older lines are forgotten$/.test(line);
+export type LineFilter = (line: string, kind: LineKind) => boolean;
+
+/** Crashes, halts and the answers to started requests are shown regardless of filters. */
+export const isNeverHidden = (kind: LineKind): boolean => kind === "answer" || kind === "end";
 
 /** A trace line that ends with a mark: `a: ignores it                     [hold.late-ask]`. */
 export const withMark = (text: string, mark: string): string =>
@@ -63,7 +58,8 @@ export class Trace {
   /** The first failure during the present verb: its own, or that of a request which was started earlier. */
   failure: Failure | null = null;
   private lines: string[] = [];
-  private readonly followers = new Set<(line: string) => void>();
+  private readonly kinds: LineKind[] = [];
+  private readonly followers = new Set<(line: string, kind: LineKind) => void>();
   private droppedCount = 0;
   private high = 0x243f6a88;
   private low = 0x85a308d3;
@@ -74,19 +70,21 @@ export class Trace {
   }
 
   /** Says a line, and makes it the cause of what follows in this step. */
-  lead(line: string): void {
+  lead(line: string, kind?: LineKind): void {
     if (!this.recording) return;
-    this.say(line);
+    this.say(line, kind);
     this.causes.current = this.causes.last;
   }
 
-  say(line: string): void {
+  say(line: string, kind: LineKind = "other"): void {
     if (!this.recording) return;
     this.lines.push(line);
-    this.causes.add(line);
-    for (const follow of this.followers) follow(line);
-    if (this.lines.length > TRACE_LINES_MAX)
-      this.droppedCount += this.lines.splice(0, TRACE_LINES_MAX / 2).length;
+    this.kinds.push(kind);
+    this.causes.add(line, this.causes.current, kind);
+    for (const follow of this.followers) follow(line, kind);
+    if (this.lines.length <= TRACE_LINES_MAX) return;
+    this.kinds.splice(0, TRACE_LINES_MAX / 2);
+    this.droppedCount += this.lines.splice(0, TRACE_LINES_MAX / 2).length;
   }
 
   /** Says the answers that started requests have got. */
@@ -94,7 +92,7 @@ export class Trace {
     if (this.started.length === 0) return;
     this.started = this.started.filter((answer) => {
       const text = answer();
-      if (text !== null) this.say(`${ANSWER_PREFIX}${text}`);
+      if (text !== null) this.say(`client: ${text}`, "answer");
       return text === null;
     });
   }
@@ -115,20 +113,21 @@ export class Trace {
   }
 
   /** The lines from a position on, preceded by a notice if some were dropped. */
-  since(position: number): string[] {
+  since(position: number, isWanted: LineFilter = () => true): string[] {
     const goneCount = this.droppedCount - Math.max(0, position);
-    return goneCount > 0
-      ? [`… ${goneCount} older lines are forgotten`, ...this.lines]
-      : this.lines.slice(-goneCount);
+    const from = Math.max(0, -goneCount);
+    const kinds = this.kinds.slice(from);
+    const lines = this.lines.slice(from).filter((line, at) => isWanted(line, kinds[at] ?? "other"));
+    return goneCount > 0 ? [`… ${goneCount} older lines are forgotten`, ...lines] : lines;
   }
 
   /**
    * Collects the wanted lines from now until disposal, however many other lines come between them.
    */
-  follow(isWanted: (line: string) => boolean): Disposable & { readonly lines: readonly string[] } {
+  follow(isWanted: LineFilter): Disposable & { readonly lines: readonly string[] } {
     const lines: string[] = [];
-    const follower = (line: string): void => {
-      if (isWanted(line)) lines.push(line);
+    const follower = (line: string, kind: LineKind): void => {
+      if (isWanted(line, kind)) lines.push(line);
     };
     this.followers.add(follower);
     return { lines, [Symbol.dispose]: () => this.followers.delete(follower) };

@@ -230,7 +230,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
     for (const number of [...this.node(id).running.values()])
       this.endHard(this.alive(number), keep);
     this.node(id).crashCount++;
-    this.trace.say(`${id}: crashed`);
+    this.trace.say(`${id}: crashed`, "end");
     this.trace.sayAnswers();
     if (this.node(id).paused) this.resumeNode(id);
   }
@@ -238,7 +238,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
   /** Ends one process without warning. */
   kill(process: Process<In, Ans, Send, Reply>, keep: Keep = this.options.keep): void {
     this.endHard(process, keep);
-    this.trace.say(`${labelOf(process)}: killed`);
+    this.trace.say(`${labelOf(process)}: killed`, "end");
     this.trace.sayAnswers();
   }
 
@@ -526,7 +526,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
     this.onBoundary?.(here);
     const point = this.crashPoints.reach(here);
     if (point === null) return process.end !== null;
-    this.trace.lead(`${labelOf(process)}: crash ${when} ${kind} ${what}`);
+    this.trace.lead(`${labelOf(process)}: crash ${when} ${kind} ${what}`, "crash-point");
     // Right after a flush the next one has not started, so there is nothing to keep a part of.
     const keep =
       when === "after" && process.writes[0]?.flushes.some((flush) => flush.change === kind)
@@ -546,7 +546,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
   }
 
   halt(process: Process<In, Ans, Send, Reply>, code: ErrorCode, detail: string): void {
-    this.trace.say(`${labelOf(process)}: halts, error[${code}]: ${detail}`);
+    this.trace.say(`${labelOf(process)}: halts, error[${code}]: ${detail}`, "end");
     this.end(process, { kind: "halted", code, detail });
   }
 
@@ -564,7 +564,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
         ? error.message
         : `${process.core.name} threw: ${error instanceof Error ? error.stack : String(error)}`;
     this.violations.push({ invariant: detail, at: this.eventCount });
-    this.trace.say(`${labelOf(process)}: halts, ${detail}`);
+    this.trace.say(`${labelOf(process)}: halts, ${detail}`, "end");
     this.end(process, { kind: "halted", code: "BROKEN_INVARIANT", detail });
   }
 
