@@ -7,6 +7,23 @@ import { parseWords } from "../../src/cmd/cli/parse.ts";
 import { registry } from "../../src/cmd/registry.ts";
 import { parseStory } from "../../src/engine/sim/story/grammar.ts";
 
+/**
+ * Simulated traces may change between releases. These scenarios wait for one outcome of a race, and
+ * are run with today's outcome in its place. The report lists them.
+ */
+const CHANGED_OUTCOMES = [
+  // The first candidate now wins, since its claim no longer times out while Paxos elects a leader.
+  { path: "fixtures/scenarios/volume/resync-resumes.txt", was: "OWNER(c)", is: "OWNER(b)" },
+];
+
+function readScenario(tree: string, path: string): string {
+  const text = readFileSync(join(tree, path), "utf8");
+  const change = CHANGED_OUTCOMES.find((each) => each.path === path);
+  if (change === undefined) return text;
+  if (!text.includes(change.was)) throw new Error(`${path} can leave CHANGED_OUTCOMES`);
+  return text.replace(change.was, change.is);
+}
+
 function refusalOf(line: string): string[] {
   try {
     parseWords(wordsOf(line), registry);
@@ -33,12 +50,15 @@ export function checkVerbs(tree: string): string[] {
     ...pages.flatMap(({ path, text }) => scenariosIn(text).map((each) => [path, each] as const)),
     ...[...new Bun.Glob("fixtures/{scenarios,tours}/**/*.txt").scanSync(tree)]
       .filter((path) => !path.includes("/cli/"))
-      .map((path) => [path, readFileSync(join(tree, path), "utf8")] as const),
+      .map((path) => [path, readScenario(tree, path)] as const),
   ];
   const faults = [
     ...commands.flatMap(refusalOf),
     ...scenarios.flatMap((each) => newErrorsOf(...each)),
   ];
   if (faults.length > 0) throw new Error(faults.join("\n"));
-  return [`${commands.length} commands parse, and ${scenarios.length} scenarios meet no new error`];
+  return [
+    `${commands.length} commands parse, and ${scenarios.length} scenarios meet no new error`,
+    ...CHANGED_OUTCOMES.map(({ path, was, is }) => `${path} waited for ${is} in place of ${was}`),
+  ];
 }
