@@ -34,7 +34,7 @@ export function utf8TextOf(bytes: Uint8Array): string | null {
   }
 }
 
-/** Text of anyone's bytes. What is not valid UTF-8 becomes U+FFFD. */
+/** Decodes untrusted bytes as UTF-8. Invalid sequences become U+FFFD. */
 export const lenientText = (bytes: Uint8Array): string => lenientDecoder.decode(bytes);
 
 /** Unsigned byte order, shorter first on a common prefix: the order of every store. */
@@ -101,7 +101,7 @@ export const FREED_BYTES_MIN = 64 * 1_024;
  * are empty.
  */
 export function freeBuffer(bytes: Uint8Array): void {
-  // Checked before touching `.buffer` (see `viewOf`).
+  // The length is checked first, because reading `.buffer` of a short array is slow (see `viewOf`).
   if (bytes.byteOffset + bytes.length < FREED_BYTES_MIN) return;
   const { buffer } = bytes;
   if (buffer instanceof ArrayBuffer) buffer.transfer(0);
@@ -215,7 +215,7 @@ export function withoutFirst(pieces: readonly Uint8Array[], bytes: number): Uint
   });
 }
 
-/** The least key above this one. */
+/** Returns the smallest key that sorts after `key`, by appending a zero byte. */
 export function justBehind(key: Uint8Array): Uint8Array {
   const next = new Uint8Array(key.length + 1);
   next.set(key);

@@ -45,7 +45,7 @@ export function verifyEd25519(
   }
 }
 
-/** The same on another thread, so that many signatures use every core. */
+/** Like `verifyEd25519`, but on the thread pool, so that many signatures use every core. */
 export const verifyEd25519InPool = (
   publicKey: Uint8Array,
   message: Uint8Array,

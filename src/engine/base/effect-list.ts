@@ -1,12 +1,12 @@
 /**
- * Functions that append an effect to the current step's `out` list, in execution order (driver duty
- * 1). They serve cores that pass a turn object through their step; other cores return effects as
- * values. `send` and `write` need a counter, so each core defines its own.
+ * Functions that append an effect to the current step's `out` list, in execution order (driver duty 1).
+ * They serve cores that pass a context object through their step; other cores return effects as values.
+ * `send` and `write` need a counter, so each core defines its own.
  */
 import type { Effect } from "./effects.ts";
 import type { ErrorCode } from "./errors.ts";
 
-/** The part of a turn that collects effects. A turn that can also send satisfies this type. */
+/** The part of a step's context that collects effects. A context that can also send satisfies this type. */
 type Listing<Reply> = {
   readonly out: { readonly push: (effect: Effect<never, Reply>) => unknown };
 };

@@ -155,7 +155,7 @@ export type Happening<Request, Answer> =
 export type Event<Request, Answer> = Happening<Request, Answer> & Clocks;
 
 export type Effect<Send, Reply> =
-  /** To a peer. `requestId` comes back with the answer; the core owns the counter. */
+  /** Sends a request to a peer. `requestId` comes back with the answer; the core owns the counter. */
   | { readonly kind: "send"; readonly to: NodeId; readonly requestId: number; readonly body: Send }
   /**
    * `copied`: rows to put before the batch. `local`: changes to the `local` database, in the same

@@ -2,7 +2,10 @@
  * Overlaps the work on a stream of items, with a bound on how many are under way.
  */
 
-/** Keeps the order. At most `width` results are held or being made. Whenever it ends, no work is left running. */
+/**
+ * Maps items concurrently and yields the results in input order. At most `width` results are buffered
+ * or in flight. No work is left running when it ends.
+ */
 export async function* inOrder<Item, Result>(
   items: Iterable<Item> | AsyncIterable<Item>,
   width: number,
@@ -21,7 +24,7 @@ export async function* inOrder<Item, Result>(
   }
 }
 
-/** For work whose order does not matter. After a failure it waits for the work in flight and starts no more. */
+/** Runs `work` on `width` items at a time. After a failure it awaits the work in flight and starts no more. */
 export async function inLanes<Item>(
   items: Iterable<Item> | AsyncIterable<Item>,
   width: number,

@@ -1,6 +1,6 @@
 /**
- * Reads JSON that may be invalid, and finds what `JSON.parse` does not tell about a file that a
- * person wrote.
+ * Parses JSON that may be invalid, and finds error lines and duplicate keys, which `JSON.parse` does
+ * not report.
  */
 
 /** Parses a JSON object, or returns null if the text is anything else. */
@@ -14,8 +14,9 @@ export function jsonObjectIn(text: string): Readonly<Record<string, unknown>> | 
 }
 
 /**
- * The line of the first error in invalid JSON, which the runtime's parser does not report. Its parser
- * of streams tells a wrong beginning from an unfinished one, and takes a tab as it would a line break.
+ * The line of the first error in invalid JSON, which the runtime's parser does not report. Its
+ * streaming parser distinguishes an invalid prefix from an incomplete one, and treats a tab like a line
+ * break.
  */
 export function jsonErrorLine(json: string): number {
   const lines = json.trimEnd().split(/\r\n?|\n/);

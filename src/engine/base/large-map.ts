@@ -5,7 +5,7 @@
 
 const PART_COUNT_MAX = 16_384;
 
-/** No key is in two parts. A part stays when it is empty, so an iteration survives any change. */
+/** A sharded map. Each key is in one shard. Empty shards are kept, so an iteration survives any change. */
 export type LargeMap<Key, Value> = Map<Key, Value>[];
 
 export function largeGet<Key, Value>(parts: LargeMap<Key, Value>, key: Key): Value | undefined {

@@ -8,19 +8,19 @@
 const GROWTH_MAX = 16;
 /** A response may take this many times as long as the slowest recent one. */
 const RESPONSE_FACTOR = 3;
-/** A slow response counts half after this time. */
+/** The recorded peak response time decays by half in this time. */
 const HALF_LIFE_MS = 30_000;
-/** The thinnest link has 20 Mbit/s, and a connection may get only a quarter of it. */
+/** The lowest throughput assumed for a connection: a quarter of a 20 Mbit/s link. */
 const SLOWEST_BYTES_PER_MS = 625;
 /** A send window holds what the peer acknowledges in this time, which is well below a volume's lease. */
 const WINDOW_MS = 400;
 const WINDOW_BYTES_MIN = 512 * 1_024;
 
-/** Doubles a timeout for each attempt that it has cut short. */
+/** Exponential backoff: doubles the timeout for each attempt that timed out, up to a limit. */
 export const backedOffMs = (floorMs: number, failureCount: number): number =>
   floorMs * Math.min(2 ** failureCount, GROWTH_MAX);
 
-/** Returns how long so many bytes may take to cross a link that works. */
+/** Returns the time allowed for `bytes` to cross the slowest supported link. */
 export const transferMs = (bytes: number): number => Math.floor(bytes / SLOWEST_BYTES_PER_MS);
 
 /** The slowest recent response of a peer or a disk, and when it came. */

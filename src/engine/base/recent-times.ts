@@ -5,7 +5,7 @@
 
 const PERIOD_MS = 5_000;
 const WINDOW_MS = 60_000;
-/** The calls that one hiccup has held up can end in two periods. */
+/** The number of sampling periods that one latency spike can affect. */
 const HICCUP_PERIODS = 2;
 
 type Period = { readonly beganMs: number; totalMs: number; count: number };
@@ -44,7 +44,7 @@ export class TimesByName {
     return this.times.getOrInsertComputed(name, () => new RecentTimes());
   }
 
-  /** Leaves out the names that have no figure. */
+  /** Returns the typical duration for each disk or peer that has enough samples. */
   usualMs(nowMs: number): Record<string, number> {
     return Object.fromEntries(
       [...this.times.keys()].sort().flatMap((name) => {

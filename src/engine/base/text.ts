@@ -1,6 +1,7 @@
 /**
- * Text from outside. Decodes it as editors save it: UTF-8 with or without a byte order mark, or
- * UTF-16 or UTF-32 with one. Escapes it for terminals and shells. Also prints sizes and counts for people.
+ * Handles external text. Decodes it as editors save it: UTF-8 with or without a byte order mark, or
+ * UTF-16 or UTF-32 with one. Escapes it for terminals and shells. Also prints sizes and counts for
+ * people.
  */
 export type ByteOrderMark = {
   readonly encoding: "UTF-8" | "UTF-16LE" | "UTF-16BE" | "UTF-32LE" | "UTF-32BE";
@@ -39,7 +40,7 @@ function decodeUtf32(bytes: Uint8Array, isLittleEndian: boolean): string {
   return text;
 }
 
-/** Every line ends in LF, and the last one is not blank. */
+/** Normalises line endings to LF, and drops trailing blank lines. */
 export function withLf(text: string): string {
   let end = text.length;
   while (end > 0 && " \t\r\n".includes(text.charAt(end - 1))) end--;
@@ -50,7 +51,7 @@ export function withLf(text: string): string {
 const UNSAFE = /[\p{Cc}\p{Bidi_Control}\p{Zl}\p{Zp}]/gu;
 const UNSAFE_IN_TEXT = new RegExp(`(?![\\t\\n]|\\r\\n)${UNSAFE.source}`, "gu");
 
-/** The JSON form, so that escaping a line of JSON does not change its value. */
+/** Escapes a character as JSON does, so that escaping a line of JSON does not change its value. */
 const escaped = (char: string): string => `\\u${char.charCodeAt(0).toString(16).padStart(4, "0")}`;
 
 /** Makes text safe for a terminal. Tabs and line endings are kept. */

@@ -3,7 +3,7 @@
  * without a zone counts as a zone of its own, so a cluster without zones is placed by node alone.
  */
 
-/** Any value of a Kubernetes label fits. */
+/** The valid zone names, which include every value of a Kubernetes label. */
 export const ZONE_PATTERN = /^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$/;
 export const ZONE_FORM =
   'up to 63 letters, digits, ".", "_" and "-", starting with a letter or digit';
@@ -12,7 +12,7 @@ export type Place = {
   readonly id: string;
   /** The member's zone, or empty if it has none. */
   readonly zone: string;
-  /** The `[node] zone` that the member last told. Only a change of it replaces `zone`. */
+  /** The `[node] zone` setting that the member last reported. `zone` is replaced only when this changes. */
   readonly configured: string;
   /** The member's capacity, or 0 until the members' capacities have been found to differ. */
   readonly capacityBytes: number;
@@ -28,7 +28,7 @@ export function placeOf(places: Places, id: string): Place {
 
 export const hasZones = (places: Places): boolean => places.some(({ zone }) => zone !== "");
 
-/** For comparisons only: that of a member without a zone is a name that no zone can have. */
+/** Returns a member's zone, for comparisons only. A member without a zone gets a unique placeholder. */
 export const zoneOf = (places: Places, id: string): string => placeOf(places, id).zone || ` ${id}`;
 
 /** How many of `nodes` share the zone of `id`. */
@@ -49,8 +49,8 @@ export function weightOf(places: Places, id: string): number {
 }
 
 /**
- * Reorders `ranked` so that each next node is the first of those whose zone has the fewest copies so
- * far. The nodes in `held` have one already.
+ * Reorders `ranked` to spread copies over zones: each pick is the best-ranked node in a zone with the
+ * fewest copies so far. The nodes in `held` already have a copy.
  */
 export function spread<Node extends string>(
   places: Places,

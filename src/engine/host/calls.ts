@@ -37,7 +37,7 @@ export class OpenCalls<Reply> {
     return this.lastId;
   }
 
-  /** A late or repeated reply is dropped. */
+  /** Completes a call with its reply. A late or duplicate reply is dropped. */
   end(id: number, reply: Reply): void {
     const open = this.open.get(id);
     this.open.delete(id);
@@ -51,7 +51,7 @@ export class OpenCalls<Reply> {
         this.end(id, this.failure(id, reason));
   }
 
-  /** Fails the calls whose time is over. */
+  /** Fails the calls whose deadline has passed. */
   expire(nowMs: number): void {
     for (const [id, { to, untilMs }] of [...this.open])
       if (untilMs <= nowMs) this.end(id, this.failure(id, `${to} did not answer`));

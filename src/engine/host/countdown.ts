@@ -1,13 +1,14 @@
 /**
  * A timeout that counts only the time in which this thread runs. It goes in short steps, and a step
- * that comes late still counts as one. So a node that was starved of CPU time blames nobody else.
+ * that comes late still counts as one. So a node that was starved of CPU time does not time out its
+ * peers.
  */
 import type { Host } from "./host.ts";
 
 const STEP_MS = 250;
 
 export class Countdown implements Disposable {
-  /** While it is set, no time is counted. */
+  /** Pauses the countdown while true. */
   isHeld = false;
   private leftMs: number;
   private cancel: () => void;

@@ -16,7 +16,7 @@ export const RESERVE_INODES = 64;
 /** A disk with fewer free inodes than this count or share is reported, and is chosen last. */
 const LOW_INODES = { count: 100, share: 0.01 };
 
-/** How many more files the disk takes for new data. */
+/** The number of files that new data may still create on the disk, given the inode reserve. */
 export const filesLeftIn = ({ freeInodes = 0, totalInodes = 0 }: Inodes): number =>
   totalInodes > 0 ? freeInodes - RESERVE_INODES : Number.POSITIVE_INFINITY;
 
@@ -24,7 +24,7 @@ export const isLowOnInodes = ({ freeInodes = 0, totalInodes = 0 }: Inodes): bool
   totalInodes > 0 && freeInodes < Math.max(LOW_INODES.count, totalInodes * LOW_INODES.share);
 
 export type DataConfig = {
-  /** Absolute paths. */
+  /** The absolute paths of the data directories. */
   readonly dirs: readonly string[];
   /** Whether the node's own directory keeps chunks and mirrors too. */
   readonly useOwnDir: boolean;
@@ -34,32 +34,32 @@ export type DataConfig = {
 export const DATA_FOLDERS = ["chunks", "volumes"] as const;
 export type DataFolder = (typeof DATA_FOLDERS)[number];
 
-/** A disk that comes back is another object. */
+/** A data disk in use. A disk that fails and returns is represented by a new object. */
 export type DataDisk = {
-  /** The service's folder on it. */
+  /** The service's folder on this disk. */
   readonly files: Files;
-  /** The same in every lane, and below `DISK_SLOTS`. */
+  /** The disk's index, which is the same in every worker thread and below `DISK_SLOTS`. */
   readonly slot: number;
-  /** Stays the same across starts. */
+  /** The disk's name, which is stable across restarts. */
   readonly name: string;
-  /** Two disks with the same number share their space. */
+  /** The device number. Disks on the same device share their free space. */
   readonly device: number;
   /**
-   * Whether it can fail without the node. Once such a disk has left `Disks.all`, its open futures are
-   * never done, and its files must not be used.
+   * Whether the node survives this disk's failure. Once such a disk has left `Disks.all`, its pending
+   * futures never complete, and its files must not be used.
    */
   readonly isApart: boolean;
   /** Whether this disk's data is to move to the other disks. */
   readonly isEmptying: boolean;
   readonly takesNew: boolean;
-  /** Takes it out of use, or stops the node if it is not apart. */
+  /** Takes the disk out of use, or stops the node if `isApart` is false. */
   fail(error: EngineError): void;
 };
 
 export class Disks {
   /** The disks in use. A change replaces the array. */
   all: readonly DataDisk[];
-  /** May be called from within a call on a disk's files. */
+  /** Called when the set of disks changes, possibly from within a file operation. */
   onChange: () => void = () => {};
 
   constructor(all: readonly DataDisk[] = []) {

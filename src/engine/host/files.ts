@@ -22,18 +22,18 @@ import type { Future } from "./task.ts";
 export type Files = {
   /** The names in a folder, sorted. Empty if it does not exist. */
   list(folder: string): readonly string[];
-  /** The same for a folder that may be large, in any order. */
+  /** Like `list`, but asynchronous and unsorted, for a folder that may be large. */
   listLater(folder: string): Future<readonly string[]>;
   /** The file's size, or 0 if it does not exist. */
   size(file: string): number;
-  /** Equal for two paths to one file, also those of two disks. Null without a file. */
+  /** Identifies the file behind a path, also across disks. Returns null if the file does not exist. */
   identity(file: string): string | object | null;
-  /** Up to this offset, from `at` on, the file has only a hole. Infinity if no data follows. */
+  /** Returns the offset of the first data from `at` on, skipping holes, or Infinity if no data follows. */
   nextData(file: string, at: number): number;
-  /** Gives the bytes read: fewer at the end of the file, 0 without a file, -1 on a media error. */
+  /** Returns the byte count: fewer at the end of the file, 0 without a file, -1 on a media error. */
   read(file: string, at: number, into: Uint8Array): Future<number>;
   readNow(file: string, at: number, into: Uint8Array, offset: number, length: number): number;
-  /** Like `readNow`, but null if that might wait for the disk. A `read` of the range ends that. */
+  /** Like `readNow`, but returns null if the range may not be in the page cache. A `read` caches it. */
   readCached(
     file: string,
     at: number,
@@ -41,10 +41,10 @@ export type Files = {
     offset: number,
     length: number,
   ): number | null;
-  /** Creates the file and its folders if needed. Gives false if the disk is full. */
+  /** Writes at an offset, creating the file and its folders if needed. Returns false if the disk is full. */
   write(file: string, at: number, ...pieces: Uint8Array[]): Future<boolean>;
   /**
-   * The same, but a short write is made at once while the disk keeps up. That saves a third of the
+   * Like `write`, but a short write is synchronous while the disk keeps up. That saves a third of the
    * time of a small request, and blocks the event loop once when the disk begins to stall.
    */
   writeQuickly(file: string, at: number, ...pieces: Uint8Array[]): Future<boolean>;
@@ -52,39 +52,39 @@ export type Files = {
   /** Reserves space for the file's first bytes. Gives false if the disk is full. */
   allocate(file: string, bytes: number): Future<boolean>;
   allocateNow(file: string, bytes: number): boolean;
-  /** Gives a range its space. Its content is undefined afterwards. Gives false if the disk is full. */
+  /** Allocates disk space for a range, whose content becomes undefined. Returns false if the disk is full. */
   provision(file: string, at: number, bytes: number): Future<boolean>;
-  /** Frees a range. Its content is undefined afterwards. Gives false if the file system never can. */
+  /** Punches a hole, whose content is undefined. Returns false if the file system does not support that. */
   punch(file: string, at: number, bytes: number): Future<boolean>;
   /** Makes a file's content, and the names in its folder, durable. */
   sync(file: string): Future<void>;
-  /** The same for one or more files, at far less cost if they are many. Skips missing ones. */
+  /** Like `sync` for several files, and much cheaper if they are many. Skips missing files. */
   syncAll(files: readonly string[]): Future<void>;
   /**
    * Makes the content and the names of all files durable, at the cost of about two syncs. Gives
    * false, having synced nothing, if the system cannot do that.
    */
   syncAtOnce(): Future<boolean>;
-  /** Whether `syncAtOnce` should work now, and not wait for much that others have written. */
+  /** Whether `syncAtOnce` is available, and would not have to flush much unrelated data. */
   canSyncAtOnce(): boolean;
-  /** Only the content. Gives false if the disk had no room for it, which loses it. */
+  /** Syncs only the file's content. Returns false if the disk is full, in which case the data is lost. */
   syncData(file: string): Future<boolean>;
-  /** Only the names, and those of the folders above. Costs nothing if none has changed. */
+  /** Syncs the directory entries of a folder and its parents. Does nothing if none has changed. */
   syncNames(folder: string): Future<void>;
   /** Replaces `to`, and creates its folders if needed. Gives false if the disk is full. */
   rename(from: string, to: string): Future<boolean>;
-  /** Within one folder. */
+  /** Renames a file synchronously, within one folder. */
   renameNow(from: string, to: string): void;
   remove(file: string): void;
-  /** Like `remove`. The name must not be used again until it is done. */
+  /** Like `remove`, but asynchronous. The name must not be reused until the removal is done. */
   removeLater(file: string): Future<void>;
-  /** Removes all that the folder holds. The caller must know that to be its own. */
+  /** Removes a folder recursively. The caller must own everything in it. */
   removeFolder(folder: string): void;
-  /** Says that the file is not needed soon. Its descriptor is given back once it is synced. */
+  /** Hints that the file is not needed soon, so that its descriptor can be closed once it is synced. */
   release(file: string): void;
-  /** The same for each file in the folder. */
+  /** Calls `release` for each file in the folder. */
   releaseFolder(folder: string): void;
-  /** May be a few milliseconds old. It is the same object until the disk is asked again. */
+  /** Returns the disk's space, cached for a few milliseconds. The object changes only with a new measurement. */
   space(): Space;
 };
 

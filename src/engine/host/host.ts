@@ -14,22 +14,21 @@ export type Host = {
   /** The service's folder in the node's directory. */
   readonly files: Files;
   members(): readonly NodeId[];
-  /** Monotonic. */
   monotonicMs(): number;
   /** The wall clock. Never compared for safety. */
   timeMs(): number;
-  /** A random integer from 1 to 2^48. A machine that is put back to a snapshot draws other ones. */
+  /** A random integer from 1 to 2^48. The sequence does not repeat after a VM snapshot is restored. */
   random(): number;
   /**
    * With 0 ms, the work runs after the input that is waiting now. `name` is for traces.
    * Returns a function that cancels the timer.
    */
   timer(ms: number, name: string, work: () => void): () => void;
-  /** Asks this node's replica. A failure or an unknown outcome is a `refused` answer. */
+  /** Sends a request to this node's replica. A failure or an unknown outcome is a `refused` answer. */
   ask(request: Request, timeoutMs?: number): Future<Answer>;
   /**
-   * Asks a member, on links that Paxos does not share. A lost link, or no progress for `CALL_MS`,
-   * is a `refused` answer.
+   * Sends a request to a member, on links that Paxos does not share. A lost link, or no progress for
+   * `CALL_MS`, is a `refused` answer.
    */
   call(to: NodeId, request: Request): Future<Answer>;
   mark(name: string, text?: string): void;

@@ -1,6 +1,6 @@
 /**
- * A row of the `local` database in which background work keeps its position across restarts. A note
- * only saves work: without it, the work begins again.
+ * A saved cursor: a row of the `local` database in which background work keeps its position across
+ * restarts. It is only an optimisation: without it, the work starts over.
  */
 import { equalBytes } from "../base/bytes.ts";
 import type { Batch } from "../base/effects.ts";
@@ -9,12 +9,12 @@ import { localKeys } from "../store/keys.ts";
 import type { RecordCodec } from "../wire/record.ts";
 import type { Future, Task } from "./task.ts";
 
-/** A restart repeats at most this much of the work. */
+/** The interval between saves, and so the most work that a restart repeats. */
 const SAVE_MS = 10_000;
 
 export type NoteRows = {
   get(key: Uint8Array): Uint8Array | undefined;
-  /** Done when the batch is durable. Gives false if the disk is full. */
+  /** Commits a batch, and completes when it is durable. Returns false if the disk is full. */
   commit(batch: Batch): Future<boolean>;
 };
 
@@ -45,7 +45,7 @@ export class Note<T> {
     return this.known;
   }
 
-  /** Changes it in memory. The next save has the change. */
+  /** Updates the cursor in memory. The next save persists the change. */
   set(change: Partial<T>): void {
     this.known = { ...this.value, ...change };
   }

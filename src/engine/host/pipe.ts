@@ -34,7 +34,10 @@ export class Pipe<Far extends Functions> {
     this.post = post;
   }
 
-  /** An `EngineError` of one of these goes to its caller. Any other error is a bug, and is thrown here. */
+  /**
+   * Registers the functions that the other end may call. An `EngineError` is sent to the caller. Any
+   * other error is a bug, and is thrown in this thread.
+   */
   serve<Near extends Functions>(near: Near): void {
     this.near = near;
   }
@@ -50,7 +53,7 @@ export class Pipe<Far extends Functions> {
     return result;
   }
 
-  /** The same without an answer. The function must not fail. */
+  /** Calls a function at the other end without waiting for a reply. The function must not fail. */
   tell<Name extends keyof Far & string>(name: Name, ...args: Parameters<Far[Name]>): void {
     if (this.end === null) this.post(["call", 0, name, args]);
   }

@@ -1,5 +1,5 @@
 /**
- * When a node next reads all its copies of one kind, and where an interrupted scrub goes on. The dates
+ * Schedules the scrubs of one kind of data, and records where an interrupted scrub resumes. The dates
  * are the wall clock's, since they must outlast the process. A wrong clock only causes extra scrubs.
  */
 import { bytes, nullable, u53 } from "../wire/codec.ts";
@@ -8,7 +8,7 @@ import { Note, type NotePorts } from "./note.ts";
 import type { Task } from "./task.ts";
 
 export const SCRUB_PERIOD_MS = 7 * 86_400_000;
-/** Data that no scrub is known to have read is first read this long after the node has seen it. */
+/** The delay before the first scrub of data that has never been scrubbed. */
 const FIRST_MS = 3_600_000;
 const POSITION_BYTES_MAX = 2_048;
 
@@ -48,12 +48,12 @@ export class ScrubSchedule {
     return this.note.value.beganMs !== null;
   }
 
-  /** Where an unfinished scrub stands. It is empty at the beginning. */
+  /** The cursor of an unfinished scrub, which is empty when the scrub starts. */
   get position(): Uint8Array | null {
     return this.note.value.position;
   }
 
-  /** Whether a scrub should run, as it should for data that is new to the schedule. */
+  /** Whether a scrub should run. This is also true for data that the schedule has not seen yet. */
   get isDue(): boolean {
     const { beganMs, endedMs, position } = this.note.value;
     if (position !== null || beganMs === null) return true;
@@ -61,7 +61,7 @@ export class ScrubSchedule {
     return Math.abs(this.nowMs() - beganMs) >= restMs;
   }
 
-  /** Where a scrub is to go on. Null if none is due, and new data waits for its first one. */
+  /** Returns the cursor to scrub from. Returns null if no scrub is due, or new data awaits its first scrub. */
   *due(): Task<Uint8Array | null> {
     if (!this.isDue) return null;
     if (this.hasData) return this.position ?? (yield* this.begin());
@@ -84,7 +84,7 @@ export class ScrubSchedule {
     yield* this.note.save({ beganMs, endedMs: this.nowMs(), position: null });
   }
 
-  /** Ends a scrub that has left something out. */
+  /** Ends an incomplete scrub without recording it as finished. */
   *giveUp(): Task {
     yield* this.note.save({ position: null });
   }

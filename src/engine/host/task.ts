@@ -68,7 +68,7 @@ const UNSCOPED = new Scope();
 
 export const allOf = <T>(tasks: readonly Task<T>[]): Task<T[]> => UNSCOPED.all(tasks);
 
-/** Waiters of settled futures. They run one after the other, never one within another. */
+/** The callbacks of settled futures. They run in sequence and never nest. */
 const settled: (() => void)[] = [];
 let isDraining = false;
 
@@ -175,7 +175,7 @@ export function futureOf<T>(promise: Promise<T>): Future<T> {
   return future;
 }
 
-/** Waits for a promise, for a port that must return a task. */
+/** Wraps a promise as a task. */
 export const taskOf = <T>(promise: Promise<T>): Task<T> => futureOf(promise)[Symbol.iterator]();
 
 /** A task that never waits. The work runs when the task does. */
@@ -183,14 +183,14 @@ export function* atOnce<T>(work: () => T): Task<T> {
   return yield* new Future<T>().resolve(work());
 }
 
-/** Done as soon as one of the futures is. */
+/** Returns a future that completes as soon as any of `futures` does. */
 export function firstOf(futures: readonly Pick<Future<unknown>, "onDone">[]): Future<void> {
   const first = new Future<void>();
   for (const future of futures) future.onDone(() => first.resolve());
   return first;
 }
 
-/** Done once all of the futures are. */
+/** Returns a future that completes once all of `futures` have. */
 export function lastOf(futures: readonly Pick<Future<unknown>, "onDone">[]): Future<void> {
   const last = new Future<void>();
   let left = futures.length;

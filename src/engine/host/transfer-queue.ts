@@ -25,7 +25,7 @@ export class TransferQueue {
     return ++this.lastTicket;
   }
 
-  /** Waits for room, and starts work that moves so many bytes. The work runs even if its caller is stopped. */
+  /** Waits until the window admits `bytes`, and starts `work`. The work runs even if its caller is stopped. */
   *start<T>(bytes: number, work: Task<T>, ticket = this.takeTicket()): Task<Future<T>> {
     const started = new Future<Future<T>>();
     const begin = (): void => {
@@ -47,7 +47,7 @@ export class TransferQueue {
   }
 
   private admit(): void {
-    // Work that ends at once must not start the next from within.
+    // Prevents re-entry when a transfer completes synchronously.
     if (this.isAdmitting) return;
     this.isAdmitting = true;
     const limitBytes = Math.min(windowBytes(this.window, this.host.monotonicMs()), this.bytesMax);

@@ -1,6 +1,6 @@
 /**
- * The unanswered requests on one link, for the real and the simulated host. A request's time begins
- * again whenever the oldest one is answered, so a long queue that moves never times out. Answers to
+ * The unanswered requests on one link, for the real and the simulated host. A request's timeout
+ * restarts whenever the oldest one is answered, so a long queue that moves never times out. Answers to
  * later requests do not count: a peer whose disk hangs still answers pings.
  */
 
@@ -32,13 +32,13 @@ export class Unanswered {
     this.order.push(sent);
   }
 
-  /** Returns whether the request was waiting. */
+  /** Records a reply. Returns whether the request was still pending. */
   answer(id: number, nowMs: number): boolean {
     if (id === this.oldest) this.progressMs = nowMs;
     return this.forget(id);
   }
 
-  /** Returns whether the request was waiting. */
+  /** Drops a request without counting it as progress. Returns whether it was still pending. */
   forget(id: number): boolean {
     const { waiting, order } = this;
     if (!waiting.delete(id)) return false;

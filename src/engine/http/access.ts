@@ -26,7 +26,7 @@ type Asking = Pick<HttpRequest, "header">;
 
 const LOOPBACK_HOSTS = ["localhost", "127.0.0.1", "[::1]"];
 
-/** Who asks. Throws NOT_ALLOWED unless that caller is in the audience of the route. */
+/** Authenticates the caller. Throws NOT_ALLOWED unless the caller is in the route's audience. */
 export function admitCaller(
   request: Asking,
   who: Audience | undefined,
@@ -73,7 +73,7 @@ export function mustBeLocal(request: Asking, hosts: readonly string[]): void {
     throw refusal(`the Host header is ${JSON.stringify(host)}, which is not this machine`);
 }
 
-/** Cached, since nearly every request has the same Host header as the previous one. */
+/** The parsed Host header is cached, since nearly every request has the same Host header as the previous one. */
 let lastHost = { header: "", name: "" };
 function hostIn(header: string): string {
   if (header !== lastHost.header)

@@ -29,7 +29,7 @@ export type HttpFields = {
   readonly isLast: boolean;
 };
 
-/** What a port may choose. None of it decides where a request ends. */
+/** The parsing rules that may differ between ports. None of them affects request framing. */
 export type HeadRules = {
   readonly requestLine: RegExp;
   readonly headersMax: number;
@@ -131,7 +131,7 @@ function trimmed(line: string, from: number): string {
 
 const isBlank = (line: string, at: number): boolean => line[at] === " " || line[at] === "\t";
 
-/** NaN if the length of the body is invalid or ambiguous. */
+/** Returns the body's length: null if it is chunked, and NaN if it is invalid or ambiguous. */
 function bodyBytesOf(headers: ReadonlyMap<string, string>, isOld: boolean): number | null {
   const length = headers.get("content-length");
   const coding = headers.get("transfer-encoding");

@@ -16,34 +16,34 @@ export type Missing = {
 export type Damage = {
   readonly part: "store" | "journal" | "log";
   readonly detail: string;
-  /** The command that repairs it. */
+  /** The command that repairs the damage. */
   readonly repair: string;
-  /** The node is repairing it by itself, so the command is not needed yet. */
+  /** Whether the node is repairing the damage itself, so that the command is not needed yet. */
   readonly isRepairing: boolean;
-  /** RFC 3339. */
+  /** When the damage was found, in RFC 3339 format. */
   readonly foundAt: string;
 };
 
 export type Health = {
   readonly ready: boolean;
   readonly missing: readonly Missing[];
-  /** Left out if there is none. */
+  /** The damage found on this node's disk. The field is omitted if there is none. */
   readonly damage?: readonly Damage[];
 };
 
 const RETRY_AFTER_S_MAX = 30;
 
-/** 200 only when ready; else 503 with what is missing, and when to ask again. */
+/** Responds with 200 if the node is ready, and otherwise with 503, the missing steps and a retry delay. */
 export function healthAnswer(health: Health): HttpAnswer {
   if (health.ready) return jsonAnswer(200, health);
   const seconds = retryAfterSeconds(health);
   return jsonAnswer(503, health, { "cache-control": "no-store", "retry-after": String(seconds) });
 }
 
-/** `GET /livez`. Nothing that a node waits for is helped by a restart. */
+/** The response to `GET /livez`. It is always healthy, since a restart does not help a waiting node. */
 export const ALIVE: Health = { ready: true, missing: [] };
 
-/** The details name nodes, files and errors. A probe needs none of them. */
+/** Strips the details for unauthenticated probes, since they name nodes, files and errors. */
 export const publicHealth = ({ ready, missing }: Health): Health => ({
   ready,
   missing: missing.map((each) => ({ ...each, detail: "" })),

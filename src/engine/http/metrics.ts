@@ -1,5 +1,5 @@
 /**
- * Metrics, and their form in Prometheus's text format.
+ * Defines metrics, and renders and parses Prometheus's text format.
  */
 import { type HttpAnswer, textAnswer } from "./types.ts";
 
@@ -58,7 +58,7 @@ export const gauge = (name: string, help: string, value: number | boolean): Metr
 export const metricsAnswer = (metrics: readonly Metric[]): HttpAnswer =>
   textAnswer(200, "text/plain; version=0.0.4; charset=utf-8", metricsText(metrics));
 
-/** Prometheus text format. */
+/** Renders metrics in Prometheus's text format. */
 export function metricsText(metrics: readonly Metric[]): string {
   const lines = metrics.flatMap(({ name, type, help, samples }) => [
     `# HELP ${name} ${help}`,
@@ -80,7 +80,7 @@ function labelText(labels: Readonly<Record<string, string>>): string {
 
 /**
  * The sum of a metric's samples in Prometheus text, or null if none is a number. With `label`, only
- * samples count that have a label whose value begins so.
+ * samples with a label value of that prefix count.
  */
 export function metricSum(
   text: string,

@@ -19,7 +19,7 @@ export type HttpRequest = {
   body(bytesMax: number, tooLarge: ErrorCode): Promise<Uint8Array>;
   /** The common name of the client's verified certificate, if it has one. */
   certificateName?(): string | null;
-  /** After the body is read: the answer may take any time, for as long as the client keeps its side open. */
+  /** Disables the response timeout for as long as the client stays connected. Call it after reading the body. */
   keepWaiting?(): void;
   /** Aborted when the client disconnects or times out. */
   readonly signal: AbortSignal;
@@ -51,7 +51,7 @@ const JOINED_BYTES_MAX = 1_024 * 1_024;
 const bytesIn = (parts: readonly Uint8Array[]): number =>
   parts.reduce((sum, { length }) => sum + length, 0);
 
-/** A long body is sent in its parts, since a copy of it would make the collector stop the thread. */
+/** Builds a response body. A long one stays in parts, since copying it would cause a garbage collection pause. */
 export function bodyOf(parts: readonly Uint8Array[]): Pick<HttpAnswer, "body" | "more"> {
   const [body] = parts;
   if (body === undefined || (parts.length > 1 && bytesIn(parts) <= JOINED_BYTES_MAX))
@@ -104,7 +104,7 @@ export const failureAnswer = (error: unknown): HttpAnswer =>
     ? errorAnswer(error.code, error.message)
     : errorAnswer("FAILED", "internal error; see the node's log");
 
-/** Shared, since no caller modifies a query. */
+/** One empty query is shared by all requests, since no caller modifies it. */
 const NO_QUERY = new URLSearchParams();
 
 /** Path and query of a raw target, split at the first question mark and not decoded. */

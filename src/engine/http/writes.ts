@@ -1,6 +1,6 @@
 /**
- * Refuses a write that asks for something that the node does not implement. Done without its
- * condition, range or encoding, it would store what the client did not mean.
+ * Rejects a write that has an unsupported condition, range or encoding. Ignoring such an option would
+ * store data that the client did not intend.
  */
 import { EngineError } from "../base/errors.ts";
 import { type HttpRequest, splitTarget } from "./types.ts";
@@ -11,11 +11,11 @@ const CONDITIONS = ["if-match", "if-none-match"];
 export type WriteRoute = {
   /** The query parameters that the route implements. */
   readonly query?: readonly string[];
-  /** Whether it evaluates If-Match and If-None-Match. */
+  /** Whether the route evaluates If-Match and If-None-Match. */
   readonly isConditional?: boolean;
 };
 
-/** Throws USAGE. */
+/** Throws USAGE if the request has a parameter, condition, range or encoding that the route does not support. */
 export function mustUnderstand(
   request: Pick<HttpRequest, "target" | "header">,
   { query: parameters = [], isConditional }: WriteRoute,

@@ -17,7 +17,7 @@ export class Chain<Item extends Chained<Item>> {
     return this.first === null;
   }
 
-  /** Takes it from wherever it is, and makes it the last. */
+  /** Appends an item, after removing it from any list that it is in. */
   push(item: Item): void {
     item.chain?.delete(item);
     item.chain = this;
@@ -41,7 +41,7 @@ export class Chain<Item extends Chained<Item>> {
     return true;
   }
 
-  /** Only the item that was yielded last may leave meanwhile. */
+  /** During iteration, only the item that was yielded last may be removed. */
   *[Symbol.iterator](): Generator<Item, undefined> {
     for (let item = this.first; item !== null; ) {
       const { after } = item;

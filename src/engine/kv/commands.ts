@@ -33,10 +33,10 @@ import {
 import { ETCD_LIMITS_MAX, NESTED_OPS_MAX } from "./settings.ts";
 
 const TXN_OPS_MAX = ETCD_LIMITS_MAX.txnOpsMax;
-/** Leases that one command renews. */
+/** The maximum number of leases that one command renews. */
 export const RENEWALS_MAX = 1_000;
 
-/** Keys that one command imports. */
+/** The maximum number of keys that one command imports. */
 export const IMPORT_COUNT_MAX = 500;
 
 const FAULTS = [
@@ -61,7 +61,7 @@ const FAULTS = [
 ] as const;
 export type Fault = (typeof FAULTS)[number];
 
-/** A request fails, and changes nothing. */
+/** The error with which a KV request fails without changing anything. */
 export class KvFault extends Error {
   readonly fault: Fault;
   constructor(fault: Fault) {
@@ -75,7 +75,7 @@ const choice = <Name extends string>(names: readonly [Name, ...Name[]]): Field<N
   read: (from, what) => names[u8.read(from, what)] ?? names[0],
 });
 
-/** Each list is in the order of etcd's numbers. */
+/** Each of these lists is in the order of etcd's protobuf enum. */
 export const SORT_ORDERS = ["none", "ascend", "descend"] as const;
 export const SORT_TARGETS = ["key", "version", "createRevision", "modRevision", "value"] as const;
 export const RELATIONS = ["=", ">", "<", "!="] as const;
@@ -165,9 +165,9 @@ export const commands = messages({
     15,
     { key, value, ifMatch: nullable(u53), ifNoneMatch: flag, id: i64, ttlSeconds: u53 },
   ],
-  /** Takes the removal of this revision a step further. */
+  /** Runs the next step of the bulk delete that began at this revision. */
   finish: [16, { revision: u53 }],
-  /** Gives a token a second secret. Null ends the former one. */
+  /** Gives a token a second secret. A null hash revokes the old secret. */
   "rotate-token": [17, { name: tokenName, hash: tokenFields.hash }],
   /** Raises the revision of an empty store above `revision`, which is that of the source. */
   "begin-import": [18, { revision: u53 }],

@@ -18,10 +18,10 @@ import { newestHead, type Source } from "./stored.ts";
 export const KV_ROWS = rowsUnder(utf8("kv/"));
 const KEYS = replicatedKeys.kv(NO_BYTES);
 const LEASED = utf8("kv/leased/");
-/** The service's first row in key order. */
+/** The first row of the `kv` service in key order. */
 const OLDEST_HISTORY = replicatedKeys.serviceFirst("kv");
 const HISTORY = [OLDEST_HISTORY, utf8("kv/hist/"), rowKeys.events, rowKeys.gones, rowKeys.olds];
-/** A revision, or the ID of a lease, comes between some prefixes and the key. */
+/** The size of the revision or lease ID that some rows have between their prefix and the key. */
 const NUMBER_BYTES = 8;
 
 /** Yields the rows of each step of the scan, in key order. */

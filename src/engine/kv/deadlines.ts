@@ -1,5 +1,5 @@
 /**
- * When each lease ends, in the leader's memory (docs/design/revisions.md). Leases are filed by the
+ * Keeps lease deadlines in the leader's memory (docs/design/revisions.md). Leases are bucketed by the
  * second of their deadline, so finding those that are due visits no others. It is plain data.
  */
 import { type LargeMap, largeDelete, largeGet, largeSet } from "../base/large-map.ts";
@@ -7,7 +7,7 @@ import { type LargeMap, largeDelete, largeGet, largeSet } from "../base/large-ma
 export type Deadlines = {
   readonly byId: LargeMap<bigint, number>;
   readonly bySecond: Map<number, Set<bigint>>;
-  /** No lease is filed under an earlier second. */
+  /** A lower bound on the earliest second that has a bucket of leases. */
   firstSecond: number;
 };
 
@@ -44,7 +44,7 @@ function unfile({ byId, bySecond }: Deadlines, id: bigint): void {
   if (filed?.delete(id) === true && filed.size === 0) bySecond.delete(second);
 }
 
-/** The leases whose time is up. They stay until they are forgotten or get a new deadline. */
+/** Yields the expired leases. They stay in the index until they are removed or get a new deadline. */
 export function* dueAt(deadlines: Deadlines, nowMs: number): Generator<bigint> {
   const { byId, bySecond } = deadlines;
   const last = secondOf(nowMs);

@@ -1,6 +1,6 @@
 /**
  * The writes of one proposal, and of one revision in it (docs/design/revisions.md). A revision is
- * drafted apart, so a request that fails leaves nothing behind.
+ * staged separately, so a request that fails leaves nothing behind.
  */
 
 import { toHex } from "../base/bytes.ts";
@@ -39,22 +39,22 @@ const TOUCHED_BYTES_MAX = 3.5 * 1_024 * 1_024;
 const PROPOSAL_ROWS = 2_000;
 /** A larger request must be the first of its proposal. */
 const SHARING_BYTES_MAX = 1_024 * 1_024;
-/** What the leader reads or deletes for one request in format 3. It leaves the rest for later. */
+/** The rows that the leader reads or deletes inline for one request in format 3. The rest is deferred. */
 export const SHARE_ROWS = 1_000;
 export const SHARE_BYTES = 1_024 * 1_024;
-/** Operations that deleting a key takes, at most. */
+/** The maximum number of batch operations needed to delete one key. */
 export const KEY_OPS = 4;
-/** A change has its key in up to this many rows, and this much besides. */
+/** For size estimates: the most rows that repeat a changed key, and the fixed overhead of a change. */
 const KEY_COPY_COUNT = 7;
 const CHANGE_BYTES = 200;
 /** Roughly what the rows of one change take in the history, without its key and old value. */
 const HISTORY_BYTES = 160;
 
-/** What deleting a key adds to a batch, at most. */
+/** An upper bound on the bytes that deleting a key adds to a batch. */
 export const deleteBytesOf = ({ key, value }: KeyState): number =>
   KEY_COPY_COUNT * key.length + CHANGE_BYTES + (value?.length ?? 0);
 
-/** The command waits for the next proposal: this one already writes its key, or has no room. */
+/** Thrown to defer a command to the next proposal, because this one is full or already writes its key. */
 export const WAITS = Symbol("waits");
 
 /** A view that includes the writes which are added to it. */
@@ -70,7 +70,7 @@ class Overlay {
     this.version = version;
   }
 
-  /** Valid until the next write. */
+  /** A view that includes the staged writes. It is valid until the next write. */
   get view(): View {
     if (this.laidCount < this.ops.length)
       lay(this.layer, this.version, this.ops.slice(this.laidCount));
@@ -89,17 +89,17 @@ class Overlay {
 
 export class Draft extends Overlay implements Source {
   state: State;
-  /** The state before this proposal. It is also the newest for a key that `written` lacks. */
+  /** The state before this proposal. It is still current for every key that is not in `written`. */
   readonly before: View;
   readonly proposed: number;
   readonly term: LeaderTerm;
-  /** The keys that it changes, in hex. A key and a version name one value. */
+  /** The keys that this proposal changes, in hex. A key has only one value in each version. */
   readonly written = new Set<string>();
   /** No service has written anything in this proposal. */
   isEmpty = true;
-  /** What its commands have read and written. */
+  /** Counts the rows and bytes that this proposal's commands have read and written. */
   readonly meter = new Meter(PROPOSAL_ROWS, TOUCHED_BYTES_MAX);
-  /** A command waits for the removal in progress, so this proposal takes it a step further. */
+  /** Whether a command is waiting for the bulk delete in progress, which this proposal then advances. */
   isRemovalAwaited = false;
   /** Leases that may have ended, or lost their last key. */
   readonly vacated = new Set<bigint>();
@@ -115,12 +115,12 @@ export class Draft extends Overlay implements Source {
     this.term = term;
   }
 
-  /** The operations for which the disks still have room. */
+  /** The number of further operations for which the disks have space. */
   get opsLeft(): number {
     return this.term.opsMax - this.ops.length;
   }
 
-  /** A key that this proposal has not changed. */
+  /** Reads the state of a key that this proposal has not changed. */
   headBefore(key: Uint8Array): KeyState | null {
     return newestHead({ view: this.before, state: this.state }, key);
   }
@@ -175,9 +175,9 @@ export class Draft extends Overlay implements Source {
 }
 
 export class Revision {
-  /** Once it is spent, the request fails. */
+  /** The request's hard budget of rows and bytes. Exceeding it fails the request. */
   readonly meter = new Meter(TOUCHED_COUNT_MAX, TOUCHED_BYTES_MAX);
-  /** Once it is spent, what the request reads and deletes is left for later. */
+  /** The request's soft budget. Reads and deletes beyond it are deferred. */
   readonly share = new Meter(SHARE_ROWS, SHARE_BYTES);
   readonly ops: Op[] = [];
   readonly changes = new Map<string, Change>();
@@ -209,7 +209,7 @@ export class Revision {
     };
   }
 
-  /** The keys that it can still delete in its own version. */
+  /** The number of keys that this revision can still delete within the current proposal. */
   get deletableCount(): number {
     return Math.floor((this.draft.term.opsMax - this.ops.length - 2) / KEY_OPS);
   }

@@ -1,6 +1,6 @@
 /**
- * A page of `GET /kv/`, as JSON lines (docs/http-api.md). The main thread makes a short one, and a
- * lane any other.
+ * Builds a page of `GET /kv/` as JSON lines (docs/http-api.md). Short pages are built on the main
+ * thread, and the others on a worker thread.
  */
 import { scan } from "../../paxos/services/kv.ts";
 import { type Gathered, type LargeRead, rowsUnder } from "../../paxos/services/large-read.ts";
@@ -13,7 +13,7 @@ import { plainView } from "../stored.ts";
 import { linesOf } from "./page-lines.ts";
 
 const SHORT_ROWS = 128;
-/** A page of short rows is one part, which the main thread need not join. */
+/** Enlarges the parts, so that a page of short rows fits in one and the main thread need not join them. */
 const PART_TIMES = 2;
 
 export type ListAsk = Pick<RequestOf<"kv.scan">, "prefix" | "after" | "limit">;
@@ -26,7 +26,7 @@ export function shortList(
   version: number,
   meter: Meter,
 ): Gathered<ListPage> | null {
-  // The page before this one was full, so this one mostly is too.
+  // The previous page was full, so this page probably is too.
   if (ask.after !== null && ask.limit > SHORT_ROWS) return null;
   const limit = Math.min(ask.limit, SHORT_ROWS);
   const { rows, more } = scan({ ...ask, limit }, plainView(view), version, meter.bytes);

@@ -9,7 +9,7 @@ const KEY = utf8('{"key":"');
 const VERSION = utf8('","version":');
 const VALUE = utf8(',"value":"');
 const END = utf8('"}\n');
-/** What a line has besides its key and value, at most. */
+/** The maximum size of a line without its key and value. */
 const FRAME_BYTES = 64;
 const QUOTE = 0x22;
 const BACKSLASH = 0x5c;
@@ -31,7 +31,7 @@ export function linesOf(rows: readonly Row[]): Uint8Array {
       parts.push(to.slice(0, at));
       at = 0;
     }
-    // Once a row needs strings, the rest mostly do too.
+    // After one row has needed the slow path through strings, the remaining rows probably do too.
     const end = others === "" && bytesMax <= to.length ? putLine(to, at, row) : -1;
     if (end < 0) others += kvLine(row);
     else at = end;

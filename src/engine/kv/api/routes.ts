@@ -33,9 +33,9 @@ const NO_KEY = new Uint8Array(0);
 const TAG = '(?:W/)?"[^"]*"';
 const TAGS = new RegExp(`^\\s*${TAG}(?:\\s*,\\s*${TAG})*\\s*$`);
 
-/** Asks the node's replica. */
+/** Sends a request to the node's replica. */
 export type AskReplica = (body: Request, timeoutMs?: number) => Promise<Answer>;
-/** Who asks, and what a list, a token or an expiring key needs. */
+/** The caller of a KV route, and the dependencies for lists, tokens and expiring keys. */
 export type KvAccess = {
   readonly caller: Caller;
   revisions(): {
@@ -269,7 +269,7 @@ const seenAt = (version: number, readVersion = version): Record<string, string> 
   "x-cairn-read-version": String(readVersion),
 });
 
-/** The same for a response with a body, plus an ETag for later conditional requests. */
+/** Like `seenAt` for a response with a body, plus an ETag for later conditional requests. */
 function tagged(type: string, version: number, readVersion: number): Record<string, string> {
   const headers = seenAt(version, readVersion);
   headers["etag"] = `"${version}"`;

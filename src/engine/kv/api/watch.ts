@@ -138,7 +138,7 @@ function historyRow(snap: Snapshot, n: number): Uint8Array {
 const begins = (key: Uint8Array, head: Uint8Array): boolean =>
   key.length >= head.length && head.every((byte, at) => key[at] === byte);
 
-/** A page as its watchers read it. */
+/** An encoded page of changes, ready to be sent to watchers. */
 export type Told = Watch & Reach & { readonly pieces: readonly Uint8Array[] };
 /** An encoded change; bytes if it is large. */
 type Line = Keyed & { readonly text: string | Uint8Array };
@@ -164,7 +164,7 @@ function sharedOf(store: AppliedStore): Shared {
   }));
 }
 
-/** `first` is the oldest version kept. Throws like `changesAfter`. */
+/** Reads a watch's next page. `first` is the oldest retained version. Throws like `changesAfter`. */
 export function pageBehind(store: AppliedStore, watch: Watch, first = 0): Told {
   const shared = sharedOf(store);
   const found = shared.pages.find(

@@ -1,6 +1,6 @@
 /**
- * Who a client of the store is (docs/security.md): the administrator, or the holder of an
- * application's token or certificate.
+ * Authenticates a KV client (docs/security.md) as the administrator, or the holder of an application's
+ * token or certificate.
  */
 import { utf8 } from "../../base/bytes.ts";
 import { type AdminAccess, isToken } from "../../http/access.ts";
@@ -54,7 +54,7 @@ function callerNow(
   return access.token === null ? ADMINISTRATOR : null;
 }
 
-/** The same, but it also knows a token that was created a moment ago on another node. */
+/** Like `callerNow`, but also recognises a token that was just created on another node. */
 export async function callerOf(
   credentials: Credentials,
   access: AdminAccess,
