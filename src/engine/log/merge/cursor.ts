@@ -25,7 +25,7 @@ export type Cursor = {
   readonly generation: number;
   /** The byte offset in that generation. Earlier lines are sequenced, duplicates, or held. */
   readonly offset: number;
-  /** The sequence number after the last line done. */
+  /** The sequence number after the last processed line. */
   readonly seq: number;
   readonly held: Held;
 };

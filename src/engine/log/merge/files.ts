@@ -10,7 +10,7 @@ import type { FileChange, Snapshot } from "../../base/effects.ts";
 import type { Hash } from "../../base/ids.ts";
 import type { MergeConfig } from "./config.ts";
 
-/** The longest of these files is `sth` with its note: at most 64 KiB of note, escaped. Longer files are not ours. */
+/** The size limit of a hand-over file. The largest is `sth`, with an escaped note of up to 64 KiB. */
 const FILE_BYTES_MAX = 256 * 1_024;
 
 /** Why there is no value. `why` is a readable line. */
@@ -105,7 +105,7 @@ export function latchFile(config: MergeConfig, { code, detail, timeMs }: Latch):
   return replaceFile(config, "latch", { format: 1, code, detail, timeMs });
 }
 
-/** The members in other zones of which one must verify a size before it is signed. The daemon writes it. */
+/** The file, written by the daemon, that lists members in other zones. One must verify a size before it is signed. */
 export const ELSEWHERE_FILE = "elsewhere";
 
 export const elsewhereLine = (members: readonly string[]): string =>

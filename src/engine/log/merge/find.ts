@@ -27,7 +27,7 @@ export function findEntries(
   };
 }
 
-/** How many of the hashes, from the first on, this node has published, and the index of the first. */
+/** Counts the leading hashes that this node has published, and also returns the first hash's index. */
 export function publishedCount(
   snap: Snapshot,
   config: MergeConfig,

@@ -8,7 +8,7 @@ import { wordsOf } from "../format/hash-record.ts";
 
 export type HashTable = {
   count: number;
-  /** Room for `slots.length / 2` hashes; the first `count` are taken. */
+  /** The hashes, with a capacity of `slots.length / 2`. The first `count` are in use. */
   hashes: Uint8Array;
   /** Each slot has a hash's number plus one, or 0. Invariant: 2^n slots, at most half used. */
   slots: Int32Array;
@@ -22,7 +22,7 @@ export const emptyTable = (countHint = 0): HashTable => {
   return { count: 0, hashes: new Uint8Array(slots * 16), slots: new Int32Array(slots) };
 };
 
-/** The hashes taken so far, in the order they came: a view. */
+/** Returns a view of the table's hashes, in insertion order. */
 export const tableHashes = (table: HashTable): Uint8Array =>
   table.hashes.subarray(0, table.count * 32);
 

@@ -9,7 +9,7 @@ import { isLarge, type MergeConfig } from "./config.ts";
 
 export const PUT_BUNDLE_FORMAT: Op = { op: "put", key: LOG_FORMAT_KEY, value: Uint8Array.of(2) };
 
-/** Whether the log has format 2. A damaged neighbour can fail the read; then the keys decide. */
+/** Whether the log has format 2. If damage to a nearby row fails the read, the keys decide. */
 export const hasBundleFormat = (snap: Snapshot): boolean =>
   unlessDamaged(() => snap.peek("log", LOG_FORMAT_KEY) !== undefined) ??
   [...snap.range("log", LOG_FORMAT_KEY, endOf(LOG_FORMAT_KEY), { isKeysOnly: true })].length > 0;
@@ -19,6 +19,6 @@ export const isFormatDue = (snap: Snapshot): boolean =>
   !hasBundleFormat(snap) &&
   (snap.get("replicated", replicatedKeys.serviceFormat("cluster"))?.[0] ?? 0) >= BUNDLES_FORMAT;
 
-/** Whether so many entries are handled as one unit, which needs format 2. */
+/** Whether `count` entries are enough to be handled as one bundle, which needs format 2. */
 export const isUnit = (snap: Snapshot, config: MergeConfig, count: number): boolean =>
   isLarge(config, count) && hasBundleFormat(snap);

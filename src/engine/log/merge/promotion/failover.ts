@@ -10,7 +10,7 @@ import type { MergeConfig } from "../config.ts";
 export const DOWN_MS = 3_000;
 /** The stagger between secondaries, in name order, so that one of them goes first. */
 export const TURN_MS = 1_500;
-/** A deposed primary's cool-down, or two partitioned nodes would keep deposing each other. */
+/** A deposed primary's cool-down. Without it, two partitioned nodes would keep deposing each other. */
 export const DEPOSED_MS = 60_000;
 
 /** How long a reachable primary may leave entries unsigned, before the allowance for slow disks. */
@@ -39,7 +39,7 @@ export class Failover {
     readonly epoch: number;
     readonly size: number;
   } | null = null;
-  /** Since when entries have waited, and in which epoch they began to. */
+  /** The time and the epoch at which entries began to wait for a signature. */
   private waiting: {
     readonly monotonicMs: number;
     readonly epoch: number;

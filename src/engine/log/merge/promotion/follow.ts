@@ -27,7 +27,7 @@ export type Following = {
   readonly droppedCount: number;
 };
 
-/** Hand-over files that describe an order. The signed head and the latch stay true without it. */
+/** Matches the hand-over files that depend on the entry order. The signed head and the latch do not. */
 export const ORDER_FILE = /^(?:currentsize|logorder|position\..+|queue\..+)$/;
 
 /** The epoch and the primary that this node's log follows. */

@@ -208,7 +208,7 @@ function onRegister(state: PromoteState, said: Said, snap: Snapshot): PromoteEff
   });
 }
 
-/** Asks the next source for its size. One of another epoch refuses: its tail may be obsolete. */
+/** Requests the next source's size. A source of another epoch refuses, since its tail may be obsolete. */
 function askSource(state: PromoteState): PromoteEffect[] {
   const { config, head } = state;
   const [source] = state.sources;

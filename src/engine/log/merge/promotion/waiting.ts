@@ -1,5 +1,5 @@
 /**
- * Tells a secondary whether the primary has work to do, from the entries that it stores itself.
+ * Lets a secondary infer from its own stored entries whether the primary has entries to sign.
  */
 import type { Snapshot } from "../../../base/effects.ts";
 import type { MergeConfig } from "../config.ts";

@@ -45,7 +45,7 @@ export type Choice = {
 
 const desc = (sizes: readonly number[]): number[] => [...sizes].sort((a, b) => b - a);
 
-/** `desc([currentsize, …positions])[k]`; k above the number of positions has no answer. */
+/** Computes `desc([currentsize, …positions])[k]`. There is no result if k exceeds the number of positions. */
 export function quorumSize(
   currentSize: number,
   positions: readonly number[],

@@ -1,13 +1,13 @@
 /**
  * Finds the secondaries that answer but verify nothing, as with a full disk. The signer stops waiting
- * for such a one, even if it is the only one in another zone (docs/design/log.md).
+ * for such a secondary, even if it is the only one in another zone (docs/design/log.md).
  */
 
 /** How long a position may stay behind without moving: less than the log's stall timeout. */
 export const LAGGING_MS = 10_000;
 
 export class Laggards {
-  /** The position of each secondary that is behind, and since when it has stood there. */
+  /** The position of each lagging secondary, and the time since which it has not moved. */
   private standing = new Map<string, { readonly size: number; readonly sinceMs: number }>();
 
   among(

@@ -39,14 +39,11 @@ import {
 
 /** How long a slow frontend may delay the next head. A later run sends it the rest. */
 const PUBLISH_WAIT_MS = 1_000;
-/**
- * A reply and a commit take a few milliseconds, so a frontend that has not reported its position by
- * then is slow.
- */
+/** The timeout for a frontend to report its position. A reply and a commit usually take a few milliseconds. */
 const SILENT_WAIT_MS = 150;
 /**
- * With nothing to sign, a lagging frontend gets more time, and a silent one gets enough for a new
- * link on a busy machine.
+ * The longer timeouts for a run with nothing to sign: for a lagging frontend, and for a silent one to
+ * reconnect on a busy machine.
  */
 const CATCH_UP_MS = 10_000;
 const SILENT_CATCH_UP_MS = 1_000;
@@ -110,7 +107,8 @@ function recordSth(state: DistState, head: Head, snap: Snapshot): DistEffect[] {
         [sthFile(config, { epoch, size, root, counted, timeMs, note: fromUtf8(note) })],
       ),
     );
-  // The stage goes after the file, so that a crash does not lose which secondaries were counted.
+  // The stage is deleted after the file is written, so that a crash keeps the list of counted
+  // secondaries.
   if (stage !== null) effects.push(write(state, [rows.delStage(config.log)], []));
   return effects;
 }
@@ -272,7 +270,7 @@ function context(state: DistState, snap: Snapshot): SendContext {
       proof: new Uint8Array(0),
     }),
     inspect: (sender, at) => inspect(state, sender, at, snap),
-    // Witnesses may add to a checkpoint that a frontend serves already.
+    // Witnesses may add cosignatures to a checkpoint that a frontend already serves.
     enough: (sender, at) =>
       at.publishedSize === sender.size &&
       sender.size > 0 &&
@@ -348,7 +346,7 @@ const everyoneIsDone = (state: DistState): boolean =>
 
 /** Ends the run if all peers are done. If only silent ones remain, they get a short timeout. */
 function end(state: DistState): DistEffect[] {
-  // A peer lost before publishing concerns an earlier run.
+  // A link that is lost before publishing begins belongs to an earlier run.
   if (state.phase !== "releasing" || !isPublishing(state)) return [];
   if (state.witnessing?.outcome === null) return [];
   if (everyoneIsDone(state)) return finish(state, refusal(state));
@@ -377,7 +375,7 @@ export function onPublishEnd(state: DistState): DistEffect[] {
   return finish(state, refusal(state));
 }
 
-/** The run's failure, or null. A frontend that rejects the head counts, an unreachable one not. */
+/** Returns the run's failure, or null. A frontend that rejects the head fails the run; an unreachable one does not. */
 function refusal(state: DistState): Failure | null {
   let worst = state.failure;
   for (const { failure, peer } of state.senders) {

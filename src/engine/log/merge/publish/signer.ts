@@ -68,7 +68,7 @@ function askRegister(state: DistState, body: Request): DistEffect {
   return { kind: "send", to: REGISTER, requestId: state.registerAsked, body };
 }
 
-/** Handles a reply, or a lost peer, at the gate. The last one opens or shuts it. */
+/** Handles a reply or a lost peer during the rollback check (the gate). The last reply decides the check. */
 export function onGate(
   state: DistState,
   requestId: number,
@@ -267,9 +267,9 @@ function choosing(state: DistState, snap: Snapshot, timeMs: number): DistEffect[
 // ------------------------------------------------------------------ 3. re-read, re-hash
 
 /**
- * Checks that the new head extends the old one, by folding its entries onto the edge that gives the
- * old root. A consistency proof is enough for many entries that a secondary got from this disk and
- * hashed.
+ * Checks that the new head extends the old one, by folding its entries onto the edge that gives the old
+ * root. For a large range that a secondary has copied from this disk and hashed, a consistency proof is
+ * enough.
  */
 function rehash(
   state: DistState,
@@ -443,7 +443,7 @@ function onSwapped(state: DistState, snap: Snapshot, timeMs: number): DistEffect
 }
 
 function conflict(state: DistState, body: Answer, timeMs: number): DistEffect[] {
-  // A promotion casts no doubt on this signer. Nobody has seen its last signature.
+  // A promotion fences this signer but need not halt it: nobody has seen its last signature.
   if (body.kind === "register.conflict" || body.kind === "register.is")
     if (body.epoch > state.config.epoch) return finish(state, fencedBy(state, body));
   const held = "head" in body ? (body as AnswerOf<"register.conflict">).head : null;

@@ -43,7 +43,7 @@ export type DistState = {
   phase: DistPhase;
   /** The register's head as last read in this run. */
   head: Head | null;
-  /** Whether the register answered in the gate. */
+  /** Whether the register replied during the rollback check. */
   registerAnswered: boolean;
   /** The ID of the pending request to the register. Replies to older ones are ignored. */
   registerAsked: number;
@@ -56,9 +56,7 @@ export type DistState = {
   floor: number;
   /** The durable record of the size and root to sign. */
   stage: Stage | null;
-  /**
-   * The stage is from an earlier run. This run finishes it and leaves any newer size to the next.
-   */
+  /** Whether an earlier run staged the head. This run then finishes that head, and signs no newer size. */
   resumed: boolean;
   /** The signed head that this run proposes to the register. */
   candidate: Head | null;
@@ -71,17 +69,17 @@ export type DistState = {
   witnessing: Witnessing | null;
   /** The file `witnesses` as this run found it, if it got as far as reading it. */
   witnessFile: WitnessFile | null;
-  /** The run's result, while that file is being written. */
+  /** The run's result, held while the `witnesses` file is being written. */
   ending: StepResult | null;
   /** The transfer to each frontend. */
   senders: Sender[];
   /** Unanswered settle requests to storage nodes, by request ID. */
   settleAsked: Map<number, NodeId>;
-  /** How many storage nodes have not confirmed the settle. A later run tells them again. */
+  /** How many storage nodes have not acknowledged the settle request. A later run resends it. */
   settleOwed: number;
   /** Whether the register accepted this run's candidate. */
   signedNow: boolean;
-  /** Only silent peers remain, and the timer `silent` is armed. */
+  /** Whether only silent peers remain, and the timer `silent` is armed. */
   hurried: boolean;
   lastRequestId: number;
   lastTicket: number;

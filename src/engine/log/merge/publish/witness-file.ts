@@ -1,5 +1,5 @@
 /**
- * The hand-over file `witnesses`: what each witness last said, and the newest checkpoint with the
+ * The hand-over file `witnesses`: each witness's last response, and the newest checkpoint with the
  * cosignatures so far. It saves the next run of dist some requests, and feeds the node's status.
  * Nothing in it is trusted: a witness corrects a wrong size, and signatures are verified again.
  */

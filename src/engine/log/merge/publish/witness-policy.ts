@@ -22,7 +22,7 @@ const NAME_COUNT_MAX = 255;
 export const isWitnessUrl = (url: string): boolean =>
   URL_FORM.test(url) && url.isWellFormed() && URL.canParse(url);
 
-/** Throws BAD_CONFIG unless this log can get the policy's quorum from the witnesses that have a URL. */
+/** Builds the signer's policy. Throws BAD_CONFIG unless the witnesses that have a URL can form this log's quorum. */
 export function witnessPolicyOf(
   policy: Policy,
   config: Pick<MergeConfig, "origin" | "logPublicKey" | "secondaries">,

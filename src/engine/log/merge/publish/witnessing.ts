@@ -24,13 +24,10 @@ export const WITNESS_WAIT_MS = 5_000;
 const REST_MS = 2_000;
 /** An idle log's checkpoint is cosigned again at this age, which shows that it is still the newest. */
 const REFRESH_MS = 600_000;
-/**
- * Limits on a cosignature's clock skew. An older one is of little use to an audit, and one further
- * ahead of none.
- */
+/** Limits on a cosignature's clock skew. An audit gains little from an older time, and nothing from a later one. */
 const BEHIND_MS_MAX = 3_600_000;
 const AHEAD_MS_MAX = 300_000;
-/** Requests per witness and run: for an earlier run's answer, a 409, and the cosignature. */
+/** The most requests per witness and run: one each for an earlier run's response, a 409, and the cosignature. */
 const REQUEST_COUNT_MAX = 3;
 
 type Asked = {
@@ -46,7 +43,7 @@ type Asked = {
 export type Witnessing = {
   readonly policy: WitnessPolicy;
   readonly head: Head;
-  /** When the run began to ask. */
+  /** When the run began to request cosignatures. */
   timeMs: number;
   readonly asked: readonly Asked[];
   /** The head with the secondaries' cosignatures, once those are no longer awaited. */
@@ -60,7 +57,7 @@ export type Witnessing = {
 type Run = { readonly config: MergeConfig; lastRequestId: number };
 type WitnessEffect = Effect<Request, never>;
 
-/** Takes over the cosignatures that this head has already, from this primary or an earlier one. */
+/** Starts collecting cosignatures, and reuses those that this primary or an earlier one already got for the head. */
 export function beginWitnessing(
   config: MergeConfig,
   policy: WitnessPolicy,
@@ -114,7 +111,7 @@ export function askWitnesses(
     if (record.error !== null) return !canSpare || ageMs >= REST_MS;
     return line === null || ageMs >= REFRESH_MS;
   });
-  // Nothing is signed while this run waits, and a receipt's promise must hold.
+  // The wait is capped, since nothing is signed meanwhile and receipts promise a maximum merge delay.
   const afterMs = Math.min(WITNESS_WAIT_MS, run.config.promiseMs / 4);
   return [
     ...due.map((each) => ask(run, own, each, snap)),
@@ -188,13 +185,13 @@ export function onWitnessesEnd(own: Witnessing, timeMs: number): WitnessEffect[]
 
 export const NO_ANSWER = "no answer in time";
 
-/** The note to publish, or why there is none in this run; null while that is open. */
+/** Returns the note to publish, the reason why this run publishes none, or null while undecided. */
 export function decide(own: Witnessing): string | Failure | null {
   const { policy, asked, base, isTimeUp, outcome } = own;
   if (base === null || outcome !== null) return null;
   const short = lacking(own, ({ line }) => line !== null);
   if (short !== null && !isTimeUp && asked.some(({ requestId }) => requestId !== null)) return null;
-  // Stale timestamps, from a long stop or a wrong clock, wait for the requests still in flight.
+  // If timestamps are stale, after a long stop or with a wrong clock, wait for the requests in flight.
   const isTimely = ({ line }: Asked): boolean =>
     line !== null && isTimelyLead(leadMsOf(line, own.timeMs));
   const isDue = ({ requestId, record }: Asked): boolean =>

@@ -197,7 +197,7 @@ function moveCursors(
   return ops;
 }
 
-/** Held entries while a cursor moves. */
+/** The list of held entries that is being built while a cursor advances. */
 type Holding = { readonly seqs: number[]; readonly hashes: Uint8Array[] };
 
 /**
@@ -242,8 +242,8 @@ function isGivenUp(
 }
 
 /**
- * Like `stillHeld`, but empty if the cursor moves to another disk: the held numbers belong to the
- * lost one. Any other node that has such an entry has listed it too.
+ * Returns the entries that stay held, or none if the cursor moves to another disk, since their numbers
+ * belong to the lost disk. Any other node that has such an entry has listed it too.
  */
 function heldOfDisk(
   state: QueueState,
@@ -295,7 +295,7 @@ function coveredBy(state: QueueState): Covered[] {
   );
 }
 
-/** Deletes the coverage rows for sizes below the signed one. */
+/** Deletes the watermark rows for sizes below the signed size. */
 function signedBefore(state: QueueState, snap: Snapshot): Op[] {
   const sth = readSth(snap, state.config);
   return sth.kind === "ok" ? dropCovered(snap, state.config.log, sth.value.size) : [];

@@ -69,12 +69,12 @@ export type QueueEnd = {
 export type FetchState = {
   readonly config: MergeConfig;
   readonly storage: NodeId;
-  /** What the previous run of this process knew, or null. This run updates it. */
+  /** The end of the file as this process's previous run left it, or null. This run updates it. */
   known: QueueEnd | null;
   phase: FetchPhase;
   /** The ID of the storage node's disk that the file describes, or null while it is unknown. */
   born: string | null;
-  /** The node restarted its numbering in this run. A second restart is rejected. */
+  /** Whether the node restarted its numbering in this run. A second restart is rejected. */
   isRelisted: boolean;
   /** The queue file's generation, which rises each time the file is replaced. */
   generation: number;
@@ -91,7 +91,7 @@ export type FetchState = {
   asked: number | null;
   /** Lists received and not yet being written. */
   readonly ahead: QueueItems[];
-  /** A new file, or the move of a bad one, to be done before the next lines. */
+  /** File changes to apply before the next append: creating a file, or moving a corrupt one aside. */
   readonly changes: FileChange[];
   /** The ticket of the write in flight, or null. */
   writing: number | null;
@@ -269,7 +269,7 @@ export function queueEnd({
     : null;
 }
 
-/** Walks good lines to the end; false at a bad one. */
+/** Scans the lines up to the end of the file. Returns false at a corrupt line. */
 function scan(state: FetchState, snap: Snapshot, size: number): boolean {
   for (;;) {
     const lines = readQueueLines(snap, state.config, state.storage, {
@@ -500,7 +500,7 @@ function onSilence(state: FetchState, why: string, snap: Snapshot): FetchEffect[
 function withdrawBundles(state: FetchState, snap: Snapshot): FetchEffect[] {
   const { config, storage } = state;
   const start = readQueueStart(snap, config, storage);
-  // A run that has changed the file leaves this to the next.
+  // A run that has already changed the file leaves the withdrawal to the next run.
   if (start.kind !== "ok" || state.lastTicket > 0) return [];
   const { header, end } = start.value;
   const passed = cursorIn(readCursor(snap, config.log, storage), header);

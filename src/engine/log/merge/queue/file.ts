@@ -27,7 +27,7 @@ import {
 export const QUEUE_BYTES_MAX = 16 * 1_024 * 1_024;
 /** The entry count at which a file is rotated too, since a repair may list all of them again. */
 export const QUEUE_COUNT_MAX = 131_072;
-/** Limits on the entries of one line. A link of 1 Mbit/s carries them in two seconds. */
+/** Limits on the bundle that one line names. A link of 1 Mbit/s carries such a bundle in two seconds. */
 export const BUNDLED_BYTES_MAX = 256 * 1_024;
 const BUNDLED_COUNT_MAX = 4_096;
 /** Upper bound on a header's length: an origin has at most a few hundred bytes. */
@@ -43,7 +43,7 @@ const countText = utf8(`,"count":`);
 const crcText = utf8(`,"crc":"`);
 const endText = utf8(`"}\n`);
 const CRC_DIGITS = 8;
-/** `,"crc":"1a2b3c4d"}` and LF. */
+/** The length of a line's ending: `,"crc":"1a2b3c4d"}` and LF. */
 const CRC_TAIL_BYTES = crcText.length + CRC_DIGITS + endText.length;
 /** Lower bound on a line's length: it holds a hash. */
 const LINE_BYTES_MIN = 64 + CRC_TAIL_BYTES;
@@ -55,7 +55,7 @@ export type QueueHeader = {
   readonly generation: number;
   readonly firstSeq: number;
 };
-/** `end` is the offset of the first entry line. */
+/** A parsed header. `end` is the offset of the first entry line. */
 export type QueueStart = { readonly header: QueueHeader; readonly end: number };
 
 /** Entries `[firstSeq …]` of one storage node: hashes 32 bytes each, one after the other. */
@@ -132,7 +132,7 @@ export const lineHash = (hashes: Uint8Array): Uint8Array =>
 
 type Line = { readonly seq: number; count: number; bytes: number };
 
-/** Whole lines of the listed entries. */
+/** Encodes the listed entries as complete lines. */
 export function queueLines(storage: string, items: QueueItems): Uint8Array {
   const countMax = items.isBundled === true ? BUNDLED_COUNT_MAX : 1;
   const lines: Line[] = [];

@@ -34,7 +34,7 @@ export function orderLines(start: number, hashes: Uint8Array): Uint8Array {
   return lines;
 }
 
-/** Number of whole lines by size alone; `torn` bytes behind them belong to no line. */
+/** Counts the complete lines from the file's size alone. `torn` is the number of leftover bytes. */
 export function orderFileSize(
   snap: Snapshot,
   config: MergeConfig,

@@ -37,7 +37,7 @@ export const PART_MS_MAX = 2_000;
 export const isOverdue = ({ monotonicMs }: QueueState, { readMs }: Batch): boolean =>
   monotonicMs - readMs > PART_MS_MAX;
 
-/** Whether a node's window has room. It starts at one, or a slow link would block later runs. */
+/** Whether a node may get another request. Its window starts at one, so that a slow link blocks no later run. */
 export const hasRoom = ({ askedCount, servedCount }: QueueSource): boolean =>
   askedCount <= Math.min(servedCount, 2 * IN_FLIGHT_MAX);
 
@@ -206,7 +206,7 @@ function passOn(
       ];
 }
 
-/** Hashes and offsets of the entries that came; null where the answer contradicts itself. */
+/** Returns the hashes and offsets of the received entries, or null if the reply is inconsistent. */
 export function openBundle(
   { bundle, served, absent }: AnswerOf<"storage.entries">,
   asked: number,

@@ -175,7 +175,7 @@ function onMessage(
     get.bundle === undefined
       ? onEntries(state, batch, get, body)
       : onBundle(state, batch, get.bundle, body);
-  // Both kinds of request share a node's window.
+  // Requests for entries and for bundles share a node's window.
   effects.push(...pullWanted(state, batch), ...pullBundles(state, batch));
   return [...effects, ...advance(state, snap, timeMs)];
 }

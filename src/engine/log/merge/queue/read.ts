@@ -34,10 +34,10 @@ export const BATCH_BYTES_MAX = 8 * 1_024 * 1_024;
 const BATCH_LINES_MAX = 65_536;
 /** Lines taken from one storage node before the next one's turn. */
 const SLICE_COUNT = 2_048;
-/** Sources are bits in a 32-bit integer. */
+/** The most queue files, since each is one bit of a 32-bit integer. */
 const SOURCE_COUNT_MAX = 31;
 
-/** The queue files as they are now, each from its cursor. */
+/** Opens each queue file at its cursor. */
 export function openSources(snap: Snapshot, config: MergeConfig, notes: string[]): QueueSource[] {
   invariant(
     config.storages.length <= SOURCE_COUNT_MAX,
@@ -337,9 +337,7 @@ function findOrdered(
   return find(snap, state.config.log, "i", hashes, (index) => reader.orderHashes(index, index + 1));
 }
 
-/**
- * Entries held by earlier runs come first: a node may have them again, or have listed them since.
- */
+/** Puts the entries that earlier runs held first in the batch. A node may have regained or listed them since. */
 function askHeld(state: QueueState, batch: Batch, snap: Snapshot, reader: LogReader): void {
   state.heldAsked = true;
   for (let source = 0; source < state.sources.length; source++) {

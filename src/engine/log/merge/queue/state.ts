@@ -13,7 +13,7 @@ import type { Cursor } from "../cursor.ts";
 import type { HashTable } from "../hash-table.ts";
 
 export type QueuePhase = "reading" | "pulling" | "committing" | "handing" | "done" | "latched";
-/** While a batch is being written the next one is pulled: the phase is that of the older one. */
+/** The allowed phase changes. While one batch is written and the next is pulled, the phase is the older batch's. */
 export const queueTransitions: Record<QueuePhase, readonly QueuePhase[]> = {
   reading: ["pulling", "done", "latched"],
   pulling: ["committing", "done", "latched"],
@@ -58,7 +58,7 @@ export type Slice = {
   readonly offset: number;
   readonly end: number;
   readonly endSeq: number;
-  /** A line that names a bundle is a slice of its own. */
+  /** Whether the slice is a single line that names a bundle. */
   readonly isBundle: boolean;
   /** Each entry's sequence number. A pending bundle has only the first that is past the cursor. */
   seqs: Float64Array;
@@ -89,7 +89,7 @@ export type Get = {
   readonly bundle?: Bundle;
 };
 
-/** Held entries that are asked for again, from an earlier run. */
+/** An entry that an earlier run held, and that is requested again. */
 export type HeldLine = {
   readonly source: number;
   readonly seq: number;
@@ -104,10 +104,7 @@ export type Batch = {
   /** Bit i of `listers`: source i listed it. Bit i of `absent`: source i does not have it. */
   readonly listers: number[];
   readonly absent: number[];
-  /**
-   * Where its bytes are: the chunk number (-1 until it arrives) and the offsets of its record
-   * there.
-   */
+  /** Each candidate's location: its chunk number (-1 until it arrives) and the offsets of its record there. */
   readonly chunk: number[];
   readonly from: number[];
   readonly to: number[];

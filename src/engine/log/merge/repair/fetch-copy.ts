@@ -35,7 +35,7 @@ export type Target = SizeAndRoot & {
   readonly holder: NodeId;
   /** The newest signed checkpoint that is known. The tree must extend it. */
   readonly signed: SizeAndRoot;
-  /** That checkpoint as a frontend serves it, or null if none does yet. */
+  /** The newest signed checkpoint as a frontend serves it, or null if none does yet. */
   readonly published: Head | null;
 };
 
@@ -44,7 +44,7 @@ export function* survey(run: RepairRun): Task<Survey> {
   const sources = new Sources(run);
   const holders = otherCopies(config);
   const peers = [...new Set([...holders, ...config.storages])].filter((id) => id !== config.self);
-  // A promoted primary also takes entries that are not signed, so those must be of its own epoch.
+  // A promoted primary also fetches unsigned entries, so its sources must be in its epoch.
   const isPromoted = config.self === config.primary && config.epoch > 1;
   function* summaryOf(peer: NodeId): Task<Summary | null> {
     return isPromoted && (yield* sources.isOfOlderEpoch(peer))

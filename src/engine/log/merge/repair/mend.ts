@@ -45,8 +45,8 @@ export type Exclusively = <T>(work: Task<T>) => Task<T>;
 const MEND_ORDER = "eyrnhp";
 
 /**
- * Returns the findings that must wait, for another member or for entries to be signed. Throws
- * STORE_CORRUPT or LOG_RANGE if too little is intact to mend a row.
+ * Repairs the findings, and returns those that must wait for another member or for entries to be
+ * signed. Throws STORE_CORRUPT or LOG_RANGE if too little is intact to repair a row.
  */
 export function* mendLog(
   run: RepairRun,
@@ -153,7 +153,7 @@ function rowOps(snap: Snapshot, config: MergeConfig, key: Uint8Array, timeMs: nu
       return countersOps(snap, config);
     case "c":
     case "v":
-      // The queue handler reads its files again, skips the duplicates, and writes both rows anew.
+      // The queue handler reads its files again, skips the duplicates, and writes both rows again.
       return [
         ...drop,
         ...config.storages.map((name): Op => ({ op: "del", key: logKeys.cursor(log, name) })),

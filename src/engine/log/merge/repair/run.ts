@@ -19,11 +19,11 @@ const REST_SHARE = 50;
 const REST_MS_MAX = 1_000;
 
 export type KeyedSnapshot = Snapshot & {
-  /** The keys of the `log` database from this one on, whatever their values hold. */
+  /** Iterates over the keys of the `log` database from `from` on, even if their values are damaged. */
   logKeys(from: Uint8Array): Iterable<Uint8Array>;
 };
 
-/** The node's log, which is a database and not among the host's files. */
+/** Access to the log under repair. It is a database, and not one of the host's files. */
 export type RepairedLog = {
   /** The current configuration. A promotion may change it during a run. */
   config(): MergeConfig;

@@ -23,7 +23,7 @@ import type { KeyedSnapshot, RepairRun } from "./run.ts";
 import { isSigned } from "./sources.ts";
 import { walkTree } from "./tree.ts";
 
-/** Limits on the rows read in one turn. */
+/** Limits on the rows read in one step. */
 const PAGE_COUNT_MAX = 256;
 const PAGE_BYTES_MAX = 1_024 * 1_024;
 const TAG_AT = 8;
@@ -53,7 +53,7 @@ export const tagOf = (key: Uint8Array): string => String.fromCharCode(key[TAG_AT
 export const isTreeRow = (finding: Finding): boolean =>
   finding.kind === "row" && "otba".includes(tagOf(finding.key));
 
-/** Scrubs from the saved position. That never passes a finding, so a restart finds it again. */
+/** Scrubs from the saved position. The position never passes damage, so a restart finds the damage again. */
 export function* scrubLog(run: RepairRun, schedule: ScrubSchedule | null = null): Task<Scrubbed> {
   const { config } = run;
   const findings: Finding[] = [];

@@ -49,7 +49,7 @@ export class Sources {
     return this.silent.size === 0;
   }
 
-  /** The first copy's tile that passes the test, or null. */
+  /** Fetches a tile from each copy in turn, until one passes `isRight`. Returns null if none does. */
   *tile(
     { level, n, width }: { readonly level: number; readonly n: number; readonly width: number },
     isRight: (hashes: Uint8Array) => boolean,
@@ -65,8 +65,8 @@ export class Sources {
   }
 
   /**
-   * The entries with these hashes, from index `from` on, as a bundle; null if any is nowhere. The
-   * primary's newest entries are in no other copy yet, so storage nodes are asked last.
+   * The entries with these hashes, from index `from` on, as a bundle; null if no node has one of them.
+   * The primary's newest entries are in no other copy yet, so storage nodes are asked last.
    */
   *entries(from: number, hashes: Uint8Array): Task<Uint8Array | null> {
     const { config } = this.run;

@@ -53,7 +53,7 @@ export function receiptOps(
   const firstSeq = readU64be(key, key.length - 8) ?? NUMBER_END;
   const bundle = snap.get("log", logKeys.pending(log, firstSeq));
   if (bundle === undefined) {
-    // A damaged key may only seem old. Then the first row that is still listed is missing.
+    // Damage to a key can make its row seem old. The first row that is still listed is then missing.
     const { forgottenSeq, nextSeq } = readCounters(snap, config);
     const isListIntact = forgottenSeq === nextSeq || receiptsAt(snap, log, forgottenSeq) !== null;
     if (firstSeq < forgottenSeq && isListIntact) return [{ op: "del", key }];
@@ -65,7 +65,7 @@ export function receiptOps(
   return [unsignedReceipts(config, firstSeq, bundle, timeMs)];
 }
 
-/** The receipt row that lists a pending row's entries, and promises nothing. */
+/** Builds an unsigned receipt row that lists a pending row's entries. */
 export function unsignedReceipts(
   { log, promiseMs }: MergeConfig,
   firstSeq: number,

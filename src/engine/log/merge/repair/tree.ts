@@ -46,7 +46,7 @@ export type WalkOptions = {
 type Tile = { readonly level: number; readonly n: number; readonly width: number };
 type Test = (hashes: Uint8Array) => boolean;
 
-/** Returns what is wrong and was not replaced. The subtree of such a tile is not visited. */
+/** Checks the tree, and returns the damaged pieces that were not replaced. It skips such a tile's subtree. */
 export function* walkTree(
   run: RepairRun,
   edge: Edge,
