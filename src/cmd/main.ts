@@ -13,7 +13,7 @@ const { env } = process;
 const words = process.argv.slice(2);
 
 giveBackPipes();
-// never use a proxy for local nodes; set both spellings, since the runtime reads only one
+// Never use a proxy for local nodes. Both spellings are set, since the runtime reads only one.
 env["no_proxy"] = env["NO_PROXY"] = [env["no_proxy"] ?? env["NO_PROXY"], "localhost,127.0.0.1,::1"]
   .filter(Boolean)
   .join(",");
@@ -21,6 +21,6 @@ endOnStrayErrors(words);
 await runWords(words, await loadCommands(words), ({ name }) => {
   if (name === "node run" || name === "server") restartWithSettings();
 });
-// the command is done: anything that still keeps the process alive, such as a connection to a dead
-// machine, gets a moment
+// The command is done. Exit soon even if something keeps the process alive, such as a connection to a
+// dead machine.
 setTimeout(() => process.exit(), LAST_MOMENT_MS).unref();

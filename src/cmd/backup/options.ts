@@ -62,14 +62,14 @@ export async function targetIn<Name extends string>(
   return openTarget(target, BACKUP_FILES, { timeoutMs, note, signal, retrying: {} });
 }
 
-/** Root must have read all else that it needs by now. */
+/** Drops root's rights for those of the repository's owner. Read all files that need root before this. */
 export async function becomeOwnerOfRepository(target: Target): Promise<void> {
   const { becomeOwnerOfTarget } = await import("../../engine/client/target/owner.ts");
   const { KEY_FILE } = await import("../../engine/backup/repository/keys.ts");
   becomeOwnerOfTarget(target, KEY_FILE);
 }
 
-/** A restore writes only its lock there, and may need root's rights for its destination. */
+/** Opens the repository without dropping root, which the destination may need. A restore writes only its lock there. */
 export async function openToRestore(target: Target): Promise<Repository> {
   const { makeFolderAsOwner } = await import("../../engine/client/target/owner.ts");
   const { KEY_FILE } = await import("../../engine/backup/repository/keys.ts");
@@ -107,7 +107,7 @@ export async function passphrase(isNew: boolean, variable = PASSPHRASE_VARIABLE)
   return first;
 }
 
-/** Work that a signal stops has cleaned up by now. The signal decides the exit status. */
+/** Runs `work`, which cleans up after itself if a signal stops it. The signal then decides the exit status. */
 export async function untilStopped(
   ctx: Pick<Context, "signal" | "note">,
   work: () => Promise<void>,

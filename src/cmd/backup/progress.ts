@@ -7,7 +7,7 @@ import { sizeText } from "../../engine/base/text.ts";
 import { longWork } from "../cli/long-work.ts";
 import type { Context } from "../cli/spec.ts";
 
-/** The runtime would let the buffers of some hundred megabytes pile up before it collects them. */
+/** Garbage is collected after this many bytes. The runtime would let hundreds of megabytes pile up first. */
 const COLLECT_BYTES = 24 * 1_024 * 1_024;
 
 export function progressOf({ note, signal }: Pick<Context, "note" | "signal">): Progress {

@@ -54,7 +54,7 @@ export const backupPrune = command({
     const policy = policyIn(ctx);
     const { options, timeoutMs, note } = ctx;
     const dryRun = options["dry-run"];
-    // A prune may end at any step, so it leaves a signal to end the process.
+    // A prune is safe to interrupt at any step, so a signal simply ends the process.
     const target = await targetIn({ options, timeoutMs, note }, "from");
     await using repository = await openRepository(target, dryRun ? "read" : "prune");
     const blobs = await repository.openBlobs();

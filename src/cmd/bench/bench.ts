@@ -29,8 +29,8 @@ const COMPARED = [
 type Compared = (typeof COMPARED)[number];
 
 /**
- * A few seconds of load, in which a dozen processes compile their code. The other program gets the
- * same warm-up.
+ * Entries for a warm-up of a few seconds, in which a dozen processes compile their code. The other
+ * program gets the same warm-up.
  */
 const WARM_UP_COUNT = 100_000;
 const SINGLES_COUNT = 30;

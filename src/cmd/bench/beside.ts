@@ -12,11 +12,11 @@ export type Beside<T> = {
   readonly signal: AbortSignal;
   /** Describes the expected last line, for the error message. */
   readonly wants: string;
-  /** Null if the line's object is not as expected. */
+  /** Validates the JSON of the last line. Returns null if it is not as expected. */
   read(value: unknown): T | null;
 };
 
-/** Throws BAD_OPTION if the command fails or prints something unexpected. */
+/** Runs the comparison program. Throws BAD_OPTION if it fails or prints something unexpected. */
 export async function runBeside<T>({ command, env, signal, wants, read }: Beside<T>): Promise<T> {
   signal.throwIfAborted();
   const { child, ended } = new UserCommand(["/bin/sh", "-c", command], {

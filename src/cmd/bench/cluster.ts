@@ -35,7 +35,7 @@ const ASK_MS = 10_000;
 export class BenchCluster implements AsyncDisposable {
   readonly pid: number;
   readonly vkey: string;
-  /** The first is the primary. */
+  /** The first node is the log's primary. */
   readonly nodes: readonly BenchNode[];
   private readonly folder: string;
   private readonly child: Bun.Subprocess<"pipe", "pipe", "inherit">;
@@ -85,7 +85,7 @@ export class BenchCluster implements AsyncDisposable {
     );
   }
 
-  /** From the primary's files and its frontends' checkpoints. */
+  /** Reads the log's progress from the primary's files and the frontends' checkpoints. */
   async reached(): Promise<Reached> {
     const [primary, ...secondaries] = this.nodes as readonly [BenchNode, ...BenchNode[]];
     const sizeIn = (file: string): number =>

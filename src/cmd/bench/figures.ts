@@ -5,7 +5,7 @@
 
 export const hundredths = (value: number): number => Math.round(value * 100) / 100;
 
-/** 0 for no values. For an even count, the mean of the middle two. */
+/** The median is 0 for no values, and the mean of the middle two for an even count. */
 export function median(values: readonly number[]): number {
   const sorted = values.toSorted((a, b) => a - b);
   return ((sorted[(sorted.length - 1) >> 1] ?? 0) + (sorted[sorted.length >> 1] ?? 0)) / 2;

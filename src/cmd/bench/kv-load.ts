@@ -126,7 +126,7 @@ export async function leaderOf(
   );
 }
 
-/** Null unless the node is ready. */
+/** Requests the node's status. Returns null unless the node is ready. */
 async function statusOf(
   node: BenchNode,
 ): Promise<{ readonly id: string; readonly pid: number; readonly leader: string | null } | null> {

@@ -128,7 +128,7 @@ type Summary = Readonly<Record<Measured, Spread>> & {
   readonly peer: string;
   readonly killed: Killed | null;
 };
-/** Ours ÷ theirs, of medians. */
+/** The summaries of both sides, and the ratios of Cairn's medians to the other program's. */
 type Totals = {
   readonly cairn: Summary;
   readonly peer?: Summary;

@@ -9,9 +9,9 @@ import { EngineError } from "../../engine/base/errors.ts";
 import { LENGTH_BYTES } from "../../engine/log/format/entry.ts";
 import type { BenchNode } from "./cluster.ts";
 
-/** Size of the entry's number, with which it starts. */
+/** Each entry starts with its sequence number, which has this size. */
 const NUMBER_BYTES = 8;
-/** Bytes and entries of one `add-many`. */
+/** The limits of one `add-many` request, in bytes and entries. */
 const ADD_BYTES_MAX = 1_024 * 1_024;
 const ADD_COUNT_MAX = 2_048;
 const CONNECTIONS_PER_NODE = 2;
@@ -20,14 +20,14 @@ export const WINDOW_COUNT = 131_072;
 const BUSY_MS = 50;
 /** A storage node that stays busy for longer fails the benchmark. */
 const REQUEST_MS = 60_000;
-/** The pause lets the log go idle, and is no multiple of the merge's interval. */
+/** The interval between single entries. It lets the log go idle, and is no multiple of the merge's interval. */
 const SINGLE_EVERY_MS = 227;
 
 export const ENTRY_BYTES_MIN = NUMBER_BYTES;
 
 export type Load = {
   readonly nodes: readonly BenchNode[];
-  /** Entries `[from, to)` of the bench: each number is an entry of its own. */
+  /** The entries to submit have the sequence numbers `[from, to)`. */
   readonly from: number;
   readonly to: number;
   readonly entryBytes: number;
@@ -164,7 +164,7 @@ function emptyBundle(count: number, entryBytes: number): Uint8Array<ArrayBuffer>
   return bundle;
 }
 
-/** Entries `[from, to)` in a buffer made for as many or more. */
+/** Writes the entries `[from, to)` into `bundle`, which must be large enough. */
 function numbered(
   bundle: Uint8Array<ArrayBuffer>,
   entryBytes: number,

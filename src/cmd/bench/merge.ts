@@ -55,7 +55,7 @@ type Tenth = {
   readonly peakMemoryBytes: number;
 };
 
-/** Keys that both sides of a comparison share come first. */
+/** The results of one round. The keys that both sides of a comparison share come first. */
 export type MergeNumbers = {
   readonly entries: number;
   readonly bytes: number;
@@ -65,9 +65,9 @@ export type MergeNumbers = {
    * Measured from the first submission until every frontend serves a head that covers all entries.
    */
   readonly entriesPerSecond: number;
-  /** For all the cluster's processes together, excluding the client. */
+  /** The CPU time of all the cluster's processes together, excluding the client. */
   readonly cpuMicrosPerEntry: number;
-  /** Of the largest process. */
+  /** The peak memory of the largest process. */
   readonly peakMemoryBytes: number;
   readonly copies: number;
   readonly verified: true;

@@ -39,7 +39,7 @@ class Side {
     }));
   }
 
-  /** `path` is below the bucket. Returns the body. */
+  /** Sends a request whose `path` is relative to the bucket, and returns the response body. */
   async send(ask: S3Ask): Promise<Uint8Array> {
     this.signal.throwIfAborted();
     const gateway = this.gateways[this.turn++ % this.gateways.length];

@@ -33,7 +33,7 @@ export type SyncRound = {
 };
 
 const FILL_CLIENTS = 64;
-/** Small writes during the copy: enough for back-to-back commits, far from saturating the disk. */
+/** Concurrent writers during the copy: enough for back-to-back commits, far from saturating the disk. */
 const WRITERS = 4;
 const WRITER_BYTES = 256;
 const REQUEST_MS = 30_000;

@@ -41,7 +41,7 @@ export class UsageWatch implements Disposable {
     clearInterval(this.timer);
   }
 
-  /** Sums by part, as of now. Memory is that of the part's largest process. */
+  /** The usage so far, summed by process role. Memory is that of the role's largest process. */
   byPart(): ReadonlyMap<string, Usage> {
     this.poll();
     const parts = new Map<string, Usage>();
@@ -56,7 +56,7 @@ export class UsageWatch implements Disposable {
     return parts;
   }
 
-  /** The process with the highest peak memory since the last call, and its part. */
+  /** The process with the highest peak memory since the last call, and its role. */
   peakSinceLast(): { readonly part: string; readonly bytes: number } {
     this.poll();
     let peak = { part: "", bytes: 0 };
@@ -66,7 +66,7 @@ export class UsageWatch implements Disposable {
       try {
         writeFileSync(`/proc/${pid}/clear_refs`, RESET_PEAK);
       } catch {
-        // it has exited, or peaks cannot be reset here and so cover the whole run
+        // The process has exited, or peaks cannot be reset here and so cover the whole run.
       }
     }
     return peak;
@@ -128,7 +128,7 @@ function readProcess(pid: number): Seen | null {
   };
 }
 
-/** `node.a`, `up`, a merge step such as `queue`, or `loop` with the steps that share its process. */
+/** A process's role: `node.a`, `up`, a merge step such as `queue`, or `loop` with the steps that it runs. */
 function partOf(words: readonly string[]): string {
   const at = words.findIndex((word) => word === "node" || word === "merge" || word === "up");
   const behind = (flag: string): string => basename(words[words.indexOf(flag) + 1] ?? "");
@@ -144,5 +144,5 @@ function numberBehind(text: string, label: string): number {
   return at < 0 ? 0 : Number.parseInt(text.slice(at + label.length), 10);
 }
 
-/** Null if the process has ended. */
+/** Reads a file below /proc/PID. Returns null if the process has exited. */
 const readText = (pid: number, file: string): string | null => textAt(`/proc/${pid}/${file}`);

@@ -121,7 +121,7 @@ async function mirrorDeath(
   };
 }
 
-/** From the kill until a write through another node is flushed. */
+/** Kills the owner, and measures the time until a write through another node is flushed. */
 async function ownerDeath(owner: BenchNode, other: BenchNode): Promise<number> {
   process.kill(owner.pid, "SIGKILL");
   const startMs = performance.now();

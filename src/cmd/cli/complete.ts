@@ -38,7 +38,7 @@ export function complete(words: readonly string[], specs: readonly CommandSpec[]
   return matching(candidatesFor({ before, current, spec, declared, shown }), current);
 }
 
-/** Puts the names that the help has in the place of other spellings. */
+/** Replaces the aliases of commands with the names that the help shows. */
 function asInHelp(words: readonly string[], shown: readonly CommandSpec[]): readonly string[] {
   if (words.length === 0 || nextWords(words, shown).length > 0) return words;
   const named = namedBy(words, shown);
@@ -52,7 +52,7 @@ const matching = (found: Completion, current: string): Completion => ({
   candidates: found.candidates.filter(({ value }) => value.startsWith(current)),
 });
 
-/** As `complete`, with the values that `suggest` knows for a free-form slot. */
+/** Like `complete`, but also offers the values that `suggest` returns for a free-form argument. */
 async function completeValues(
   words: readonly string[],
   specs: readonly CommandSpec[],

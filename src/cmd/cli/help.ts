@@ -151,7 +151,7 @@ const optionList = (options: readonly OptionSpec[]): string =>
     { indent: "  " },
   );
 
-/** `--data DIR`, `-o, --out FILE`, `--wait sequenced|signed`, `--old CHECKPOINT …`. */
+/** Formats an option for the help: `--data DIR`, `-o, --out FILE`, `--wait sequenced|signed`, `--old CHECKPOINT …`. */
 export function optionUsage({ name, short, form, value, many }: OptionSpec): string {
   const names = short === undefined ? `--${name}` : `-${short}, --${name}`;
   if (form === "flag") return names;
@@ -166,6 +166,6 @@ export function optionUsage({ name, short, form, value, many }: OptionSpec): str
 export const optionMeaning = (option: OptionSpec): string =>
   option.default === undefined ? option.means : `${option.means} (default ${option.default})`;
 
-/** `log proof [entry]`. */
+/** Formats a command with its arguments, such as `log proof [entry]`. */
 export const commandUsage = (spec: CommandSpec): string =>
   [spec.name, ...spec.args.map(argUsage)].join(" ");

@@ -80,7 +80,7 @@ export class LiveBlock {
 export type Polled = {
   /** What a terminal shows. */
   readonly lines: readonly string[];
-  /** Without a terminal, printed as a separate result whenever `state` changes. */
+  /** Without a terminal, this row is printed as a separate result whenever `state` changes. */
   readonly row: object;
   readonly text: string;
   readonly state: string;
@@ -89,7 +89,7 @@ export type Polled = {
 /** Timeout of one poll. A hung node is shown as such, and the others keep updating. */
 export const LOOK_MS = 1_000;
 
-/** `--watch`: polls until the signal aborts. `look` gets the terminal width. */
+/** `--watch`: polls until the signal aborts. `poll` gets the terminal width. */
 export async function watchAnswer(
   { answer, json, signal }: Pick<Context, "answer" | "json" | "signal">,
   everyMs: number,

@@ -11,7 +11,7 @@ export const longWork = (
 ): ((text: () => string) => void) =>
   occasionally({ monotonicMs: () => performance.now(), terminal: { note } }, silentMs);
 
-/** For a check that makes many requests, and must outlast a refusal of any. */
+/** The retry policy of a check that makes many requests, any of which may be rejected temporarily. */
 export const retryPolicyOf = ({
   timeoutMs,
   note,

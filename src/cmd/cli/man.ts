@@ -75,7 +75,7 @@ const ESCAPES: Readonly<Record<string, string>> = {
   "`": "\\(ga",
 };
 
-/** Text as ASCII roff. A line that starts with a dot would be a request. */
+/** Escapes text as ASCII roff, where a line that starts with a dot would be a formatting request. */
 const escaped = (text: string): string =>
   text
     .replace(/[\\\-'"`]|[^\n -~]/gu, (char) => ESCAPES[char] ?? unicodeEscape(char))

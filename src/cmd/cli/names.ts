@@ -1,6 +1,5 @@
 /**
- * The names of commands: which command some words mean, in any of its spellings, and what to suggest
- * for words that mean none.
+ * Resolves arguments to a command by its name or an alias, and suggests commands for unknown names.
  */
 import { EngineError } from "../../engine/base/errors.ts";
 import { nearest } from "../../engine/base/nearest.ts";
@@ -8,7 +7,7 @@ import type { CommandSpec } from "./spec.ts";
 
 const GUESSES_MAX = 3;
 
-/** Words that other tools use, and the words here that may be meant. */
+/** Maps the verbs of other tools to the verbs of Cairn that the user may have meant. */
 const SYNONYMS: ReadonlyMap<string, readonly string[]> = new Map(
   Object.entries({
     add: ["create"],
@@ -42,7 +41,7 @@ const spellingsOf = (spec: CommandSpec): string[][] =>
 /** The commands for developers and for rare repairs. */
 const DEBUG = /^((paxos|sync|store|sim|bench) |(volume (diff|txns)|capture)$)/;
 
-/** The command with the name that help shows. */
+/** Returns the command under the name that the help lists. */
 export const asListed = (spec: CommandSpec): CommandSpec =>
   DEBUG.test(spec.name) ? underDebug(spec) : spec;
 
@@ -58,7 +57,7 @@ const underDebug = (spec: CommandSpec): CommandSpec => ({
 
 export type Named = { readonly spec: CommandSpec; readonly wordCount: number };
 
-/** The command with the longest spelling that the words start with. */
+/** Finds the command whose name or alias is the longest prefix of `words`. */
 export function namedBy(words: readonly string[], specs: readonly CommandSpec[]): Named | null {
   const found = specs.flatMap((spec) =>
     spellingsOf(spec)
@@ -68,7 +67,7 @@ export function namedBy(words: readonly string[], specs: readonly CommandSpec[])
   return found.sort((a, b) => b.wordCount - a.wordCount)[0] ?? null;
 }
 
-/** The commands that have a longer spelling which starts with these words. */
+/** The commands whose name or alias starts with `words` and continues after them. */
 export const groupOf = (words: readonly string[], specs: readonly CommandSpec[]): CommandSpec[] =>
   specs.filter(
     (spec) =>
@@ -76,7 +75,7 @@ export const groupOf = (words: readonly string[], specs: readonly CommandSpec[])
       spellingsOf(spec).some((each) => each.length > words.length && startsWithWords(each, words)),
   );
 
-/** The words that can follow a group's, as the help has them. */
+/** The subcommands of a group, as the help names them. */
 function verbsOf(group: readonly string[], specs: readonly CommandSpec[]): string[] {
   const verbs = groupOf(group, specs).flatMap(({ name }) => {
     const words = name.split(" ");
@@ -87,7 +86,7 @@ function verbsOf(group: readonly string[], specs: readonly CommandSpec[]): strin
   return [...new Set(verbs)];
 }
 
-/** Names what is missing or wrong in words that are no command. */
+/** Builds the error for an unknown or incomplete command. */
 export function unknownCommand(
   typed: readonly string[],
   specs: readonly CommandSpec[],
@@ -108,7 +107,7 @@ export function unknownCommand(
   return new EngineError("USAGE", `unknown command ${JSON.stringify(wanted)}${advice}`);
 }
 
-/** A synonym in the same group comes first, then the same word in another, then a typing mistake. */
+/** Suggests commands: first a synonym in the same group, then the same verb in another, then a typo's correction. */
 function guessesFor(
   group: readonly string[],
   [word = "", next = ""]: readonly string[],

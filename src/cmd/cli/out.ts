@@ -16,7 +16,7 @@ export class PipeClosed extends Error {
   override readonly name = "PipeClosed";
 }
 
-/** With --json, these facts stand beside `error` in the one object that a failed command prints. */
+/** An error with extra fields, which --json prints beside `error` in the same object. */
 export class ErrorWithFacts extends EngineError {
   readonly facts: object;
 

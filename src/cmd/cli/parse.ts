@@ -138,7 +138,7 @@ function readOptions(
   };
 }
 
-/** An empty variable gives the option no value. */
+/** Reads an option from its environment variable. An empty variable counts as unset. */
 function fromVariable(option: OptionSpec): (string | number | boolean)[] | undefined {
   const name = variableOf(option);
   const value = option.hasVariable === true ? process.env[name] : undefined;
@@ -151,7 +151,7 @@ function fromVariable(option: OptionSpec): (string | number | boolean)[] | undef
     : undefined;
 }
 
-/** One value, or the list, or the default. */
+/** The final value of an option: the given value, the list of values, or the default. */
 function settle(
   option: OptionSpec,
   given: (string | number | boolean)[] | undefined,
@@ -294,7 +294,7 @@ function bindArgs(spec: CommandSpec, positionals: readonly string[]): ArgValues 
   return bound;
 }
 
-/** `<file>`, `[file]`, `[...files]`: cac's own notation. */
+/** Formats an argument in cac's notation: `<file>`, `[file]` or `[...files]`. */
 export function argUsage({ name, optional, many }: ArgSpec): string {
   const inner = many === true ? `...${name}` : name;
   return optional === true ? `[${inner}]` : `<${inner}>`;

@@ -111,7 +111,7 @@ async function runCommand(
   return status === 0 ? (stop.status() ?? 0) : status;
 }
 
-/** The first signal aborts what watches it; a second one, or one that nothing watches, ends the process. */
+/** The first signal aborts a command that uses `signal`. A second one, or the first for any other command, exits. */
 function watchSignals(): { signal(): AbortSignal; status(): number | null; end(): void } {
   let status: number | null = null;
   let controller: AbortController | null = null;

@@ -7,11 +7,11 @@
 export type OptionForm = "string" | "count" | "duration" | "size" | "flag" | readonly string[];
 
 export type OptionSpec = {
-  /** Without dashes: `no-merge`. */
+  /** The option's name without leading dashes, such as `no-merge`. */
   readonly name: string;
-  /** Its name in an earlier release, which still works. The help leaves it out. */
+  /** An alias from an earlier release, which still works. The help leaves it out. */
   readonly spelling?: string;
-  /** One letter, where there is one: `o` for `-o`. */
+  /** The one-letter form, such as `o` for `-o`. */
   readonly short?: string;
   /**
    * The value's type, or a list of the allowed words. Durations are parsed to milliseconds, sizes
@@ -20,11 +20,11 @@ export type OptionSpec = {
   readonly form: OptionForm;
   /** The value's name in help: `DIR`. */
   readonly value?: string;
-  /** As it would be typed. */
+  /** The default value, as a user would type it. */
   readonly default?: string;
-  /** Its variable, such as CAIRN_SECRET_FILE for `secret-file`, counts if the option is not given. */
+  /** The option falls back to an environment variable, such as CAIRN_SECRET_FILE for `secret-file`. */
   readonly hasVariable?: true;
-  /** May be given several times. */
+  /** The option may be given several times. */
   readonly many?: true;
   /** A duration that is not a timeout, for which 0 makes sense. */
   readonly mayBeZero?: true;
@@ -105,19 +105,16 @@ export type AnyContext = Omit<Context, "options" | "args"> & {
 };
 
 type Common = {
-  /** Words as typed: `merge fetch`. */
+  /** The command's name as it is typed, such as `merge fetch`. */
   readonly name: string;
   /** Other names that work, such as those of earlier releases. The help leaves them out. */
   readonly spellings?: readonly string[];
   readonly summary: string;
   /** Extra text for the command's own help, below the summary. */
   readonly details?: string;
-  /**
-   * Keeps running if stdout is closed, because it is a server or its exit status carries the
-   * outcome.
-   */
+  /** The command keeps running if stdout is closed, because it is a server or its exit status is the result. */
   readonly finishesUnread?: boolean;
-  /** Error codes that it may end with, besides USAGE and FAILED. */
+  /** Error codes that the command may end with, besides USAGE and FAILED. */
   readonly errors: readonly string[];
   /** Complete command lines; the first is shown in the README. */
   readonly examples: readonly string[];
@@ -138,7 +135,7 @@ export function command<const O extends readonly OptionSpec[], const A extends r
   return { ...spec, run: (ctx) => spec.run(ctx as Context<O, A>) };
 }
 
-/** Every command has these. */
+/** The options that every command accepts. */
 export const commonOptions: readonly OptionSpec[] = [
   { name: "json", form: "flag", means: "print results and errors as JSON, one object per line" },
   {

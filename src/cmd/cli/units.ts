@@ -1,8 +1,8 @@
 /**
  * Parses and prints durations (`500ms`, `10s`, `5m`) and sizes (`64M`, `1G`, in powers of 1,024). A
- * bare number is seconds or bytes. A parser returns null for invalid input, and reads back exactly
- * what its printer writes. Never rounds: a fraction of a millisecond or byte, or a value above 2^53
- * - 1, is rejected.
+ * bare number is seconds or bytes. A parser returns null for invalid input, and reads back exactly what
+ * its printer writes. Never rounds: a fraction of a millisecond or byte, or a value above 2^53-1, is
+ * rejected.
  */
 const NUMBER = /^(0|[1-9][0-9]*)(\.[0-9]+)?([a-zA-Z]*)$/;
 const DURATION_UNITS: Readonly<Record<string, number>> = {
@@ -20,18 +20,18 @@ const SIZE_UNITS: Readonly<Record<string, number>> = {
   T: 1_024 ** 4,
 };
 
-/** Digits only, no sign, no leading zero, at most 2^53 - 1. */
+/** Parses a decimal count without a sign or a leading zero, of at most 2^53 - 1. */
 export function parseCount(text: string): number | null {
   if (!/^(0|[1-9][0-9]*)$/.test(text)) return null;
   const value = Number(text);
   return Number.isSafeInteger(value) ? value : null;
 }
 
-/** Milliseconds. */
+/** Parses a duration into milliseconds. */
 export const parseDuration = (text: string): number | null =>
   parseWithUnit(text, DURATION_UNITS, "s");
 
-/** Bytes. */
+/** Parses a size into bytes. */
 export const parseSize = (text: string): number | null => parseWithUnit(text, SIZE_UNITS, "B");
 
 export const formatDuration = (valueMs: number): string => formatWithUnit(valueMs, DURATION_UNITS);
@@ -48,7 +48,7 @@ function parseWithUnit(
   const factor = new Map(Object.entries(units)).get(unit === "" ? bare : unit);
   if (factor === undefined) return null;
   const digits = fraction.slice(1);
-  // In integers: 1.1G is exact or refused, never the nearest float.
+  // Integer arithmetic makes 1.1G exact or rejected, never the nearest float.
   const scaled = BigInt(whole + digits) * BigInt(factor);
   const divisor = 10n ** BigInt(digits.length);
   const value = scaled / divisor;

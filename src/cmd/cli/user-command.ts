@@ -11,7 +11,7 @@ import { fromLibc } from "../../engine/store/os/libc.ts";
 
 /** A command that does not exit on SIGTERM is killed after this time. */
 const STOP_MS = 5_000;
-/** What a command leaves behind has this long to end by itself, such as a `tee` of its output. */
+/** Processes that outlive the command, such as a `tee` of its output, get this long to exit by themselves. */
 const LINGER_MS = 1_000;
 const LOOK_EVERY_MS = 25;
 const REAP_EVERY_MS = 1_000;
@@ -19,9 +19,9 @@ const PR_SET_CHILD_SUBREAPER = 36;
 const WNOHANG = 1;
 const SIG_IGN = 1n;
 
-/** These would end this process alone, so they count as SIGTERM. */
+/** These signals would end this process but not the command, so they are handled like SIGTERM. */
 const STOPPING = ["SIGHUP", "SIGQUIT", "SIGUSR1", "SIGUSR2", "SIGALRM", "SIGXCPU"] as const;
-/** These would too, but are no request to stop. Linux delivers a real fault even if it is ignored. */
+/** These fatal signals are no request to stop, so they are ignored. Linux still delivers a real fault. */
 const IGNORED = [
   ...(["SIGILL", "SIGTRAP", "SIGABRT", "SIGBUS", "SIGFPE", "SIGSEGV", "SIGSYS"] as const),
   ...(["SIGSTKFLT", "SIGVTALRM", "SIGPROF", "SIGIO"] as const),
@@ -75,7 +75,7 @@ export class UserCommand {
     if (options.signal.aborted) this.stop();
   }
 
-  /** Sends SIGTERM to all its processes, and SIGKILL after `withinMs`. A later call can only hasten that. */
+  /** Sends SIGTERM to the command's processes, and SIGKILL after `withinMs`. A later call can only hasten that. */
   stop(withinMs = STOP_MS): void {
     if (this.killAtMs === null) this.send("SIGTERM", "SIGCONT");
     this.killAtMs = Math.min(this.killAtMs ?? Infinity, performance.now() + withinMs);
@@ -122,7 +122,7 @@ export class UserCommand {
     return this.child.exited;
   }
 
-  /** After a second signal, or an error of ours. A process may fork while it is killed. */
+  /** Kills the command after a second signal or an internal error. It loops, since a process may fork meanwhile. */
   private killAtExit(): void {
     for (const untilMs = performance.now() + LINGER_MS; performance.now() < untilMs; ) {
       this.send("SIGKILL");
@@ -155,7 +155,7 @@ const withDescendants = (pid: number): number[] => [
   ...childrenOf(pid).flatMap(withDescendants),
 ];
 
-/** Each thread has its own list. */
+/** Lists a process's children. /proc has a separate list for each of its threads. */
 function childrenOf(pid: number): number[] {
   return unlessGone(() => readdirSync(`/proc/${pid}/task`))
     .flatMap((thread) =>

@@ -1,6 +1,6 @@
 /**
- * The demo's last act. An operator swaps an object on every disk and makes its checksums right, so
- * that the cluster serves the new bytes without a doubt. The audit catches it.
+ * The demo's last act. An operator swaps an object on every disk and fixes its checksums, so that the
+ * cluster serves the forged bytes without an error. The audit catches it.
  */
 import { readdir, readFile, writeFile } from "node:fs/promises";
 import { basename, join } from "node:path";
@@ -23,12 +23,12 @@ import type { Stage } from "./s3.ts";
 const WAIT_MS = 30_000;
 const AGAIN_MS = 50;
 const [BUCKET, KEY] = ["books", "ledger.csv"];
-/** One block, and enough to be a file. */
+/** The object fits in one block, but is large enough to be stored as a chunk file. */
 const ledgerOf = (amount: number): Uint8Array => utf8(`rent,${amount}\n`.repeat(10_000));
 
 export type AuditShown = { readonly logIndex: number; readonly finding: string };
 
-/** Replaces the node's chunk of one block that has these bytes. Returns whether it has one. */
+/** Replaces the node's single-block chunk that holds `bytes` with `forged`. Returns whether it found one. */
 export async function swapChunk(
   dir: string,
   bytes: Uint8Array,

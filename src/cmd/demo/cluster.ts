@@ -24,7 +24,7 @@ type Child = Bun.Subprocess<"pipe", "ignore", "inherit" | "ignore">;
 export type DemoCluster = {
   readonly dir: string;
   readonly nodes: readonly ReadyLine[];
-  /** As client commands address it. */
+  /** The cluster as client commands address it. */
   readonly client: ClientCluster;
   /** The keys and settings that an outside verifier is given once. */
   readonly keys: Pick<
@@ -38,7 +38,7 @@ export type DemoCluster = {
   revive(id: NodeId): Promise<string>;
 };
 
-/** Registers everything that it opens with `closers`. Null if the signal aborted first. */
+/** Starts the cluster and registers its cleanup with `closers`. Returns null if the signal aborted first. */
 export async function startDemoCluster(
   closers: AsyncDisposableStack,
   note: (text: string) => void,

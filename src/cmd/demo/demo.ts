@@ -137,7 +137,7 @@ type Report = {
   readonly elapsedMs: number;
 };
 
-/** Null where the signal came before the cluster was up. */
+/** Runs all parts of the demo. Returns null if the signal aborted before the cluster was up. */
 async function runDemo(input: DemoEntries, signal: AbortSignal): Promise<Report | null> {
   const startedMs = performance.now();
   const block = new LiveBlock(process.stderr);
@@ -329,7 +329,7 @@ class Show {
     this.say(`\n${title}`);
   }
 
-  /** A pipe gets a picture at the end of each act, where a terminal sees it live. */
+  /** Prints the merge's state after each act if the output is a pipe. A terminal shows it live. */
   picture(view: MergeView): void {
     if (!this.block.isTerminal)
       for (const line of drawMerge(view, { columns: PIPE_COLUMNS })) this.say(`   ${line}`);

@@ -26,7 +26,7 @@ const BUNDLES = [
 ];
 /** A machine trusts some 150; a bundle of thousands would make the demo long, not better. */
 const COUNT_MAX = 400;
-/** Fewer would leave nothing to do while a node is dead. */
+/** With fewer certificates, none would be left to add while a node is down. */
 const COUNT_MIN = 4;
 
 export type DemoEntries = { readonly source: string; readonly entries: readonly Uint8Array[] };
@@ -51,7 +51,7 @@ export async function demoEntries(file: string | undefined): Promise<DemoEntries
     return { source: file, entries };
   }
   for (const source of BUNDLES) {
-    // Missing or unreadable.
+    // A missing or unreadable bundle is skipped.
     const entries = await readText(source, PEM_LIMIT).then(uniqueEntries, () => []);
     if (entries.length >= COUNT_MIN) return { source, entries };
   }

@@ -60,6 +60,6 @@ function signal(pid: number | undefined, name: NodeJS.Signals): void {
   try {
     if (pid !== undefined && pid > 0) process.kill(pid, name);
   } catch {
-    // it was idle and has exited
+    // The step's process was idle and has exited.
   }
 }

@@ -16,7 +16,7 @@ import type { Fields } from "../../engine/node/http/http-answer.ts";
 import { random } from "../../engine/node/os/random.ts";
 import type { Stage } from "./s3.ts";
 
-/** So that the copy takes a moment. */
+/** Values are large enough for the store sync to take a visible moment. */
 const VALUE_BYTES = 16 * 1_024;
 /**
  * Fewer concurrent writes than fit in one proposal, since the number of versions is what matters.

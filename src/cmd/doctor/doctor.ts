@@ -21,21 +21,21 @@ import { command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 
 const FOUND_PROBLEMS = 8;
-/** These judge what a node reports at `/doctor`. */
+/** The checks that need a node's report from `/doctor`. */
 const MACHINE_CHECKS = ["clocks", "descriptors", "key-files", "ports"];
 
 type Report = {
   readonly ok: boolean;
-  /** Those that answered. */
+  /** The nodes that answered. */
   readonly nodes: readonly string[];
   readonly checks: readonly string[];
   readonly quorums: readonly { readonly name: string; readonly margin: number }[];
   /** These secondaries would take over the log by themselves. */
   readonly successors: readonly string[];
   readonly findings: readonly Finding[];
-  /** It is no finding, because an operator may wait on purpose. */
+  /** An upgrade is not finalized yet. That is not a finding, because an operator may wait on purpose. */
   readonly awaitsFinalize: boolean;
-  /** These are no findings either, because the cluster works. */
+  /** Slow components are not findings, because the cluster still works. */
   readonly slow: readonly SlowPart[];
 };
 
@@ -70,7 +70,8 @@ async function examine(
     const cluster = await wholeCluster(given).catch(() => resolveCluster(given));
     surveyed = await surveyOf(cluster, timeoutMs);
   } catch (error) {
-    // The cluster was named by a node's directory, whose config is not read without its key.
+    // The cluster was given as a node's directory, whose config cannot be loaded without its identity
+    // key.
     if (!(error instanceof EngineError) || error.code !== "IDENTITY_MODE") throw error;
     const check = "key-files";
     const findings = [{ check, node: null, problem: error.message, fix: error.row.hint }];

@@ -46,7 +46,7 @@ const ifVersionOption = {
 type Asked = Pick<Context, "cluster" | "timeoutMs">;
 type Ask = Parameters<typeof askKv>[1];
 
-/** A node of 0.1.0 would ignore it and keep the key for ever. None is left once there are revisions. */
+/** Builds the query for a TTL, which a node of 0.1.0 would ignore. No such node is left once revisions exist. */
 async function ttlQuery({ cluster, timeoutMs }: Asked, seconds: number): Promise<string> {
   if (seconds < TTL_SECONDS_MIN)
     throw new EngineError("USAGE", `--ttl is ${seconds}s: expected at least ${TTL_SECONDS_MIN}s`);
@@ -158,7 +158,7 @@ async function write(ctx: Asked & Pick<Context, "answer" | "note">, wanted: Writ
   await ctx.answer({ key, version: written }, String(written));
 }
 
-/** The released form of `kv put` with a condition. */
+/** `kv cas` is the earlier name of a conditional `kv put`. */
 const cas = command({
   name: "kv cas",
   hidden: true,
@@ -255,7 +255,7 @@ async function inputOf(
       );
     parts.push(part);
   }
-  // a script that lost its input would empty the key
+  // Otherwise a script that lost its input would empty the key.
   if (bytes === 0)
     throw new EngineError("USAGE", "stdin is closed or empty; to write an empty value, pass ''");
   return new Uint8Array(concatBytes(...parts));

@@ -19,11 +19,11 @@ import { prefixBounds } from "./many.ts";
 const TTL_MS_MIN = 2_000;
 const TTL_MS_MAX = 86_400_000;
 const POLL_MS = 100;
-/** Shares of the lease's time, counted from when its last renewal was sent. */
+/** Points in time as fractions of the lease's TTL, counted from when its last renewal was sent. */
 const RENEW_SHARE = 0.05;
 const TERM_SHARE = 0.7;
 const KILL_SHARE = 0.9;
-/** At first, each node gets this share to answer. */
+/** The initial timeout for each node, as a fraction of the TTL. */
 const ANSWER_SHARE = 0.15;
 /** A suspended holder would renew nothing, and its command would later go on without the lock. */
 const SUSPENDING = ["SIGTSTP", "SIGTTIN", "SIGTTOU"] as const;
@@ -32,7 +32,7 @@ const pause = (ms: number, signal: AbortSignal): Promise<void> =>
   sleep(Math.max(0, ms), undefined, { signal }).catch(() => {});
 
 class Contender {
-  /** The revision that created its key. */
+  /** The fencing token: the revision that created this contender's key. */
   fence = 0;
   private readonly cluster: ClientCluster;
   private readonly prefix: Uint8Array;
@@ -49,7 +49,7 @@ class Contender {
     this.asking = { timeoutMs, mayRepeat: true };
   }
 
-  /** The time until this share of the lease has passed. */
+  /** The time left until this fraction of the lease's TTL has passed. */
   leftMs(share: number): number {
     return this.renewedMs + share * this.ttlMs - performance.now();
   }
@@ -65,7 +65,7 @@ class Contender {
     const lease = String(granted["ID"]);
     const key = concatBytes(this.prefix, utf8(BigInt(lease).toString(16))).toBase64();
     [this.lease, this.key] = [lease, key];
-    // The lease's time counts from a request that was certainly sent after this.
+    // Renew at once, so that the TTL is counted from a request whose earliest send time is known.
     await this.renew(performance.now() + asking.timeoutMs, false);
     const success = [{ request_put: { key, lease } }, { request_range: { key } }];
     const answer = await askEtcd(cluster, "kv/txn", { success }, asking);
@@ -95,7 +95,7 @@ class Contender {
     }
   }
 
-  /** If this fails, the lease expires. */
+  /** Gives up the lock or the place in its queue. If that fails, the lease expires by itself. */
   async leave(): Promise<void> {
     if (this.lease === null) return;
     const timeoutMs = Math.min(this.asking.timeoutMs, ANSWER_SHARE * this.ttlMs + 1_000);
@@ -115,7 +115,7 @@ class Contender {
     return null;
   }
 
-  /** A node that is cut off gets only a share of the time. The share grows, since all may be slow. */
+  /** Renews the lease. Each node's timeout is short in case it is partitioned, and grows in case all are slow. */
   private renew(untilMs: number, hasKey: boolean): Promise<void> {
     const shareMs = Math.max(500, ANSWER_SHARE * this.ttlMs);
     const startMs = performance.now();
@@ -162,7 +162,8 @@ async function runHolding(
 ): Promise<number> {
   using undo = new DisposableStack();
   let running: UserCommand | undefined;
-  // A terminal suspends the command too. One that reads it from the background is suspended again.
+  // Resumes the command, which the terminal suspends too. A background read of the terminal suspends it
+  // again.
   const resume = (): void => void setTimeout(() => running?.send("SIGCONT"), POLL_MS).unref();
   for (const name of SUSPENDING) {
     process.on(name, resume);
@@ -224,7 +225,7 @@ export const lock = command({
           throw new EngineError("TIMEOUT", `the lock ${JSON.stringify(name)} is held by another`);
         await pause(POLL_MS, ended);
       }
-      // This process may have been paused since it last heard of its lease.
+      // This process may have been paused since it last renewed its lease.
       if (contender.leftMs(TERM_SHARE) <= 0) await Promise.race([keeping, sleep(POLL_MS)]);
       if (!ended.aborted) {
         const status = await runHolding(words, contender, signal, lost.signal);

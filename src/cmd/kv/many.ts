@@ -71,7 +71,7 @@ async function* pagesOf(
   }
 }
 
-/** In one revision if that is possible, and otherwise in several. */
+/** Deletes all keys with the prefix, in one revision if possible and otherwise in several. */
 export async function deletePrefix(
   ctx: Pick<Context, "cluster" | "timeoutMs" | "answer" | "confirm">,
   prefix: string,
@@ -93,7 +93,7 @@ export async function deletePrefix(
     } catch (error) {
       if (!isTooWide(error)) throw error;
     }
-    // Only the first page, since these deletes may compact its revision.
+    // Read only the first page, since these deletes may compact its revision.
     const { value } = await pagesOf(cluster, { ...rest, keys_only: true }, timeoutMs).next();
     const rows: Fields[] = value.rows;
     if (rows.length === 0) continue;
@@ -189,7 +189,7 @@ export const kvExport = command({
   },
 });
 
-/** In base64. Throws USAGE. */
+/** Returns the key or value of an imported row in base64. Throws USAGE. */
 function fieldOf(row: Fields, name: "key" | "value", where: string): string {
   const [text, base64] = [row[name], row[`${name}Base64`]];
   const bytes =
@@ -212,7 +212,7 @@ function fieldOf(row: Fields, name: "key" | "value", where: string): string {
   return bytes.toBase64();
 }
 
-/** A later line for a key replaces an earlier one. */
+/** Parses the lines of an import. A later line for a key replaces an earlier one. */
 function rowsIn(input: Uint8Array, name: string): Map<string, string> {
   const rows = new Map<string, string>();
   for (let [from, number] = [0, 1]; from < input.length; number++) {

@@ -14,7 +14,10 @@ import { command } from "../cli/spec.ts";
 
 /** Pause before reconnecting. */
 const AGAIN_MS = 200;
-/** Another node may know a token that is being changed, and any server may have taken over an address. */
+/**
+ * Errors after which the next address is tried: another node may know a token that is being rotated,
+ * and a foreign server may have taken over an address.
+ */
 const OF_ONE_ADDRESS: readonly string[] = [
   "NOT_ALLOWED",
   "TLS_UNTRUSTED",
@@ -111,14 +114,14 @@ export async function* changes(
 }
 
 /**
- * What has been reported: everything up to one version, plus `count` changes of a later one. All
- * nodes send changes in the same order.
+ * The watch's position. It has delivered everything up to one version, plus `count` changes of a later
+ * one. All nodes send changes in the same order.
  */
 class Told {
   upTo: number;
   private version: number;
   private count = 0;
-  /** Changes of that version seen on this connection. */
+  /** The changes of the partly delivered version that this connection has received. */
   private seen = 0;
 
   constructor(from: number) {

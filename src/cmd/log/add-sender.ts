@@ -19,7 +19,7 @@ import type { ReceiptCheck } from "./receipts.ts";
 /** A receipt is about a kilobyte, its proof two or three. */
 const ANSWER_BYTES_MAX = 64 * 1_024 * 1_024;
 const RETRY_MS = 100;
-/** The share of one node's time that it may spend waiting before it returns 202. */
+/** The fraction of a node's timeout that it may spend waiting before it returns 202. */
 const WAIT_SHARE = 0.8;
 const WAIT_MS_MAX = 30_000;
 const ATTEMPT_MS_MIN = 250;
@@ -38,10 +38,10 @@ export type Line = {
   readonly hash: string;
   readonly proof: string | null;
 };
-/** `lines` is empty if nothing is known to be stored. */
+/** The result of sending a batch. `lines` is empty if nothing is known to be stored. */
 export type Sent = { readonly lines: readonly Line[]; readonly failure: EngineError | null };
 
-/** One batch on its way. The maps are by address. */
+/** One batch in flight. The maps are keyed by node address. */
 type Sending = {
   readonly batch: Batch;
   readonly startMs: number;
@@ -59,9 +59,9 @@ export class Sender {
   private addresses: readonly string[];
   private readonly checker: LineChecker;
 
-  /** A batch that is kept may take this long in all, until it is sequenced or signed. */
+  /** The total timeout for a stored batch to be sequenced or signed. */
   private readonly mergeMs: number;
-  /** A node has this long before the next one is asked too. */
+  /** The hedging delay: after this time the batch is also sent to the next node. */
   private readonly turnMs: number;
 
   constructor(access: LogAccess, until: Until, mergeMs: number, checkReceipt: ReceiptCheck) {
@@ -74,8 +74,8 @@ export class Sender {
   }
 
   /**
-   * Asks the nodes in turn. One that has had its share of the time may be slow and not dead, so its
-   * request stays open. Operational errors are returned in `failure`, never thrown.
+   * Sends the batch to one node after another. A node that is overdue may only be slow, so its request
+   * stays open. Operational errors are returned in `failure`, never thrown.
    */
   async send(batch: Batch): Promise<Sent> {
     const sending: Sending = {
@@ -121,12 +121,12 @@ export class Sender {
     } catch (error) {
       if (sending.ended.signal.aborted) return;
       if (!(error instanceof EngineError)) throw error;
-      // It is not a storage node, or does not know this token.
+      // This node is not a storage node, or does not know the token.
       if (error.code === "NOT_FOUND" || error.code === "NOT_ALLOWED")
         this.addresses = this.addresses.filter((each) => each !== address);
       else if (!errorTable[error.code].retryable)
         sending.result ??= { lines: sending.kept, failure: error };
-      // While storage nodes are left, their failures are the cause.
+      // NOT_FOUND is reported only if no storage node is left, since their failures explain more.
       if (error.code !== "NOT_FOUND" || this.addresses.length === 0)
         sending.failures.set(address, error);
     }
@@ -256,7 +256,7 @@ function parseLine(address: string, text: string): Readonly<Record<string, unkno
     if (typeof value === "object" && value !== null)
       return value as Readonly<Record<string, unknown>>;
   } catch {
-    // reported below, with the line
+    // The error is reported below, with the line.
   }
   throw new EngineError(
     "FRAME_CORRUPT",

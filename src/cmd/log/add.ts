@@ -19,7 +19,10 @@ import { countedEntries, type EntryForm, readEntries } from "./entries.ts";
 import { logOption } from "./options.ts";
 import { openReceiptCheck } from "./receipts.ts";
 
-/** One signature covers 256 entries, one commit many batches: large enough for both, small against the node's 8 MiB. */
+/**
+ * A batch is large enough to amortise signatures (one for 256 entries) and commits, and well below the
+ * node's limit of 8 MiB.
+ */
 const BATCH_COUNT_MAX = 4_096;
 const BATCH_BYTES_MAX = 1_024 * 1_024;
 /** Batches in flight at once, so that one is hashed and written while another is signed. */
@@ -116,7 +119,7 @@ export const logAdd = command({
         if (proofDir !== undefined)
           await Promise.all(lines.map((line) => writeProof(proofDir, line)));
       } finally {
-        // print the receipts even if writing the proofs failed
+        // Print the receipts even if writing the proofs failed.
         await ctx.answer(
           lines.map(({ value }) => value),
           lines.map(({ text }) => text).join("\n"),
@@ -161,7 +164,7 @@ function formOf({
   return lines ? "lines" : pem ? "pem" : bundle ? "bundle" : "whole";
 }
 
-/** Yields null when the input is idle and nothing is left to send. */
+/** Groups entries into batches. Yields null when the input is idle and nothing is left to send. */
 async function* batches(entries: AsyncIterable<Uint8Array | null>): AsyncGenerator<Batch | null> {
   let open: Uint8Array[] = [];
   let bytes = 0;

@@ -43,7 +43,7 @@ const QUIET_MS = 100;
 const COLLECT_MS = 1_000;
 
 /**
- * Yields null when lines arrive slowly, so that the caller sends what it has. `note` is told of
+ * Yields null when lines arrive slowly, so that the caller sends what it has. `note` is called for
  * anything that is skipped, converted, empty or odd.
  */
 export async function* readEntries(
@@ -62,7 +62,7 @@ export async function* readEntries(
   }
 }
 
-/** Reports the first few places of each kind as they are found, and counts the rest. */
+/** Prints the first few warnings of each kind as they occur, and counts the rest. */
 class Remarks {
   private readonly input: Input;
   private readonly counts = new Map<string, number>();
@@ -84,7 +84,7 @@ class Remarks {
   }
 }
 
-/** `1 entry`, `2 entries`. */
+/** Formats a count, such as `1 entry` or `2 entries`. */
 export const countedEntries = (count: number): string =>
   `${count} ${count === 1 ? "entry" : "entries"}`;
 

@@ -44,7 +44,7 @@ export async function openReceiptCheck(
   };
 }
 
-/** Null if none of its signatures claims to be by the known key. */
+/** Verifies a receipt's signed note. Returns null if no signature claims to be by the known key. */
 function openNote(
   { origin, receiptKeys }: Pick<MergeConfig, "origin" | "receiptKeys">,
   storage: string,

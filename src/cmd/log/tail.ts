@@ -112,10 +112,7 @@ async function tail(ctx: TailContext, signal?: AbortSignal): Promise<void> {
   }
 }
 
-/**
- * Null if no frontend answers right now. A brief outage is not fatal; the next poll continues from
- * here.
- */
+/** Returns null if no frontend answers. A brief outage is not fatal: the next poll continues from here. */
 async function unlessAway<T>(work: Promise<T>): Promise<T | null> {
   try {
     return await work;
@@ -184,7 +181,7 @@ export function readable(entry: Uint8Array): Readable {
     try {
       return { kind: "json", text, value: JSON.parse(text) };
     } catch {
-      // text that only starts like JSON
+      // The text only starts like JSON.
     }
   }
   return { kind: "text", text };

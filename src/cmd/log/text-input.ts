@@ -12,7 +12,7 @@ const LF = 0x0a;
 const CR = 0x0d;
 /** The first byte of the UTF-8 byte order mark. */
 const MARK_START = 0xef;
-/** Enough for the longest byte order mark, and to recognise UTF-16 without one. */
+/** This many bytes hold the longest byte order mark, and suffice to recognise UTF-16 without one. */
 const START_BYTES = 4;
 const SAMPLE_BYTES = 256;
 
@@ -62,7 +62,7 @@ function encodingOf({ name, note }: Input, start: Uint8Array): ByteOrderMark {
   return mark ?? { encoding: "UTF-8", bytes: [] };
 }
 
-/** Called without a part at the end of the input. */
+/** Converts one part of the input to UTF-8. It is called without a part at the end. */
 type Convert = (part?: Uint8Array) => Uint8Array;
 
 function converter(name: string, encoding: string): Convert {

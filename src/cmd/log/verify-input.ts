@@ -17,7 +17,7 @@ import { readLogFile } from "./entries.ts";
 const PROOF_LIMIT: SizeLimit = { of: "a proof", bytesMax: 512 * 1_024 };
 const CHECKPOINT_LIMIT: SizeLimit = { of: "a checkpoint", bytesMax: NOTE_BYTES_MAX };
 
-/** `note` is told of the keys that cannot be used. */
+/** Reads a witness policy. `note` is called for each key that cannot be used. */
 export async function readPolicy(
   file: string | undefined,
   note: (text: string) => void,

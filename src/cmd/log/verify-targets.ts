@@ -33,14 +33,11 @@ type Asked = Pick<Context, "cluster" | "timeoutMs" | "note"> & {
   readonly options: { readonly log: string };
 };
 
-/**
- * `cosigners` are reported if present, but not required. `close` releases what the source reads
- * from.
- */
+/** One copy of a log to verify. `cosigners` are reported if present, but not required. `close` releases its source. */
 export type Target = {
   readonly name: string;
   readonly source: LogSource;
-  /** The key that its directory or cluster names, if any. */
+  /** The log's key according to the target's directory or cluster, if any. */
   readonly vkey: Vkey | null;
   readonly cosigners: readonly Vkey[];
   close(): Promise<void>;

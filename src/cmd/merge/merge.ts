@@ -54,7 +54,8 @@ type DirContext = Pick<StepContext, "cluster"> & {
 async function openNode(ctx: DirContext): Promise<NodeConfig> {
   const { loadNode } = await import("../../engine/node/config/config.ts");
   const dir = ctx.options.dir ?? (await primaryDir(ctx.cluster));
-  // LMDB is unpacked into the temporary directory, which may be root's alone.
+  // Load LMDB before dropping root: it is unpacked into a temporary directory that only root may be
+  // able to write.
   await import("../../engine/node/store/disk.ts");
   becomeOwnerOf(dir, process.execPath);
   const node = await loadNode(dir);

@@ -65,7 +65,7 @@ type Row = {
   readonly tail: string;
 };
 
-/** Lines without LF, none wider than `columns` as long as names and numbers leave room. */
+/** Draws the merge's state as lines without LF. They fit in `columns` unless names and numbers are too long. */
 export function drawMerge(
   view: MergeView,
   { columns, paint = plain }: { columns: number; paint?: Paint },

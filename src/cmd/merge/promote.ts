@@ -100,7 +100,7 @@ function isPrivate({ admin }: ClientNode): boolean {
   return protocol === "https:" || isLoopback(hostname.replace(/^\[|\]$/g, ""));
 }
 
-/** The node may run as another user than this command. */
+/** Writes the log's key into the node's directory, which may belong to another user. */
 async function putKey(dir: string, seed: Uint8Array): Promise<void> {
   const { loadNode } = await import("../../engine/node/config/config.ts");
   const { giveLogKey } = await import("../../engine/node/config/log-key.ts");

@@ -12,7 +12,7 @@ export type Sizes = {
 
 export type Reading = {
   readonly k: number;
-  /** `desc([currentsize, …positions])[k]`: null where k is above the number of secondaries. */
+  /** The signable size, `desc([currentsize, …positions])[k]`. It is null if k exceeds the number of secondaries. */
   readonly size: number | null;
   readonly formula: string;
   /** Secondaries that verified this size. */
@@ -81,7 +81,7 @@ export function nextSize({ currentSize, positions }: Sizes, signable: number): n
   return above.length === 0 ? null : Math.min(...above);
 }
 
-/** `To sign 90, s2 must verify 20 more.` */
+/** Formats what the next head waits for, such as `To sign 90, s2 must verify 20 more.` */
 export function waitText({ size, missingCount, behind }: Wait): string {
   const nearest = behind.slice(0, missingCount);
   const names = nearest

@@ -66,7 +66,7 @@ export const mergeStatus = command({
     }
     const paint = process.env["NO_COLOR"] ? plain : colours;
     await watchAnswer(ctx, WATCH_EVERY_MS, async (columns) => {
-      // Even if no node answers: they may come back.
+      // Keep watching even if no node answers, since they may come back.
       const view = viewOf(await askStatuses(cluster, Math.min(ctx.timeoutMs, LOOK_MS)));
       const row = statusRow(view);
       return {
@@ -110,7 +110,7 @@ function shutText({ standings, k }: PrimaryView, { primary, nodes }: MergeView):
   return `gate not opened yet${whom}`;
 }
 
-/** One line for a pipe. */
+/** Summarises the state in one line, for output to a pipe. */
 function changeLine({ merge, nodes }: MergeView): string {
   const served = nodes
     .map(
