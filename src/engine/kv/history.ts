@@ -21,13 +21,13 @@ import {
 const SWEEP_ROWS = 4_000;
 const SWEEP_BYTES = 512 * 1_024;
 
-/** So long, a client's node has to begin reading a deferred result, and a watch to report a removal. */
+/** How long history is pinned, so that a node can start reading a deferred result or reporting a bulk delete. */
 const HOLD_MS = 10_000;
 
-/** No sweep erases the events from `revision` on before `untilMs`. `counts` are those of its removal. */
+/** Pins the events from a revision on until `untilMs`. `counts` are the key counts of that revision's bulk delete. */
 type Hold = { readonly untilMs: number; readonly counts?: readonly number[] | undefined };
 
-/** The holds by revision, those that end first at the front. Only the leader's memory has them. */
+/** Returns the history pins by revision, in order of expiry. They exist only in the leader's memory. */
 function holdsOf({ term: { memory, monotonicMs } }: Draft): Map<number, Hold> {
   if (!memory.has("kv.holds")) memory.set("kv.holds", new Map());
   const holds = memory.get("kv.holds") as Map<number, Hold>;
@@ -80,7 +80,7 @@ export function compact(draft: Draft, revision: number): KvResult {
   return { kind: "done", revision: state.revision, more: false };
 }
 
-/** The newest event is always kept. */
+/** Whether any history is compacted or over the size limit, and so due for erasing. The newest event always stays. */
 export const isSweepDue = (state: State, keepBytes: number): boolean =>
   state.swept < state.compacted || (state.historyBytes > keepBytes && state.swept < state.revision);
 
@@ -92,11 +92,11 @@ export function sweep(draft: Draft, keepBytes: number): KvResult {
   let [bytes, more] = [0, false];
   let next = state.removal?.revision ?? state.revision;
   const events = draft.view.range(rowKeys.event(state.swept), rowKeys.event(next));
-  // A result is read at the revision before its own.
+  // A deferred result is read at the revision before that of its request.
   let heldFrom = Number.POSITIVE_INFINITY;
   for (const revision of holdsOf(draft).keys()) heldFrom = Math.min(heldFrom, revision - 1);
   if (state.removal !== null) heldFrom = Math.min(heldFrom, next - 1);
-  // Watches delay no sweep of excess history, and none on a nearly full disk.
+  // Watches cannot delay a sweep if the history exceeds its limit or the disk is nearly full.
   let dueBelow = state.compacted;
   if (!draft.term.isTight)
     for (const revision of keptOf(draft).keys()) dueBelow = Math.min(dueBelow, revision);

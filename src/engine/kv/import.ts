@@ -9,14 +9,14 @@ import { type Draft, WAITS } from "./draft.ts";
 import { grant, LEASE_COUNT_MAX, renew, TTL_SECONDS_MAX, TTL_SECONDS_MIN } from "./leases.ts";
 import { headRow, isApart, leaseRow, NO_BYTES, rowKeys, valueKey } from "./schema.ts";
 
-/** Leaves room for the leaps of later recoveries. */
+/** The highest revision that can be imported. It leaves headroom for the revision jumps of later recoveries. */
 const REVISION_MAX = 2 ** 50;
 const ENTRY_OPS = 3;
 /** Byte limit for an import step. With the rows that repeat each key, it fits in one version. */
 const IMPORT_BYTES_MAX = 3.5 * 1_024 * 1_024;
 const KEY_COPY_COUNT = 4;
 
-/** Takes the next revision above `revision`, as the oldest readable one. */
+/** Jumps to the next revision above `revision`, and makes that the oldest readable one. */
 function leap(draft: Draft, revision: number): KvResult {
   draft.writeEvents();
   const next = Math.max(draft.state.revision, revision) + 1;
@@ -75,7 +75,7 @@ export function importKeys(
   for (const { id, ttlSeconds } of leases)
     if (draft.view.get(rowKeys.lease(id)) === null)
       grant(draft, id, Math.min(Math.max(ttlSeconds, TTL_SECONDS_MIN), TTL_SECONDS_MAX), "");
-    // An earlier import may have left it, with little of its time.
+    // An earlier import may have created this lease, which may be about to expire.
     else renew(draft, [id], "");
   const isLive = (id: bigint): boolean => {
     const row = draft.view.get(rowKeys.lease(id));

@@ -23,7 +23,7 @@ import { covers, endOfSpan, isEndless, type Span } from "./spans.ts";
 import type { KeyState, Source } from "./stored.ts";
 import { tokenOf, type Use } from "./tokens.ts";
 
-/** Longer than an election, during which no lease can be renewed. */
+/** The shortest lease TTL. It outlasts an election, during which no lease can be renewed. */
 export const TTL_SECONDS_MIN = 2;
 export const TTL_SECONDS_MAX = 9_000_000_000;
 export const LEASE_COUNT_MAX = 1_000_000;
@@ -36,7 +36,7 @@ const LISTED_BYTES_MAX = 4 * 1_024 * 1_024;
 const LEASES_END = endOf(rowKeys.leases);
 
 type Clock = {
-  /** A lease that is missing here has not been seen by this leader. It may list revoked ones. */
+  /** The deadlines of all leases that this leader has seen, which may include revoked ones. */
   readonly deadlines: Deadlines;
   /** Leases that may be gone, half revoked, or without the key that they were made for. */
   readonly doubtful: Set<bigint>;
@@ -139,7 +139,7 @@ export function renew(draft: Draft, ids: readonly bigint[], caller: string): KvR
   draft.meter.spend(ids.length, 0);
   const ttlsSeconds = ids.map((id) => {
     const lease = liveLease(draft, id, caller, "write");
-    // A longer lease with this ID may be proposed already, beyond what the draft sees.
+    // A lease with this ID and a longer TTL may already be in a proposal that this draft cannot see.
     if (lease !== null) restart(draft, id, lease, deadlineOf(clockOf(draft).deadlines, id));
     return lease?.ttlSeconds ?? 0;
   });
@@ -147,7 +147,7 @@ export function renew(draft: Draft, ids: readonly bigint[], caller: string): KvR
 }
 
 export function timeToLive(draft: Draft, id: bigint, wantsKeys: boolean, caller: string): KvResult {
-  // As in etcd, every caller may learn the time.
+  // As in etcd, any caller may read a lease's remaining TTL.
   const lease = liveLease(draft, id, wantsKeys ? caller : "", "read");
   if (lease === null) return said(draft, null);
   const deadlineMs = deadlineOf(clockOf(draft).deadlines, id) ?? restart(draft, id, lease);
@@ -171,8 +171,8 @@ export function revoke(draft: Draft, id: bigint, caller: string): KvResult {
 }
 
 /**
- * Deletes its keys, and says whether the lease is gone. Many keys take a removal, or before format 3
- * several revisions.
+ * Deletes a lease's keys, and returns whether the lease is gone. Many keys need a bulk delete, or
+ * before format 3 several revisions.
  */
 function end(draft: Draft, id: bigint, lease: Lease): boolean {
   if (draft.state.removal?.lease === id) {
@@ -245,7 +245,8 @@ export function expire(draft: Draft): KvResult {
         try {
           if (!end(draft, id, lease)) more = true;
         } catch (thrown) {
-          // Waiting puts it at the head of the queue, so a busy key cannot keep its lease alive.
+          // A deferred `expire` goes to the head of the queue, so a busy key cannot keep its lease
+          // alive.
           const isIdle = draft.ops.length === opCount && !draft.isRemovalAwaited;
           if (thrown !== WAITS || isIdle) throw thrown;
           more = true;

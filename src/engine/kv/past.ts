@@ -10,7 +10,7 @@ import { type Change, isApart, rowKeys } from "./schema.ts";
 import { covers, type Span } from "./spans.ts";
 import { goesOn, headOf, rowAt, rowsOf, type Slice, type Source } from "./stored.ts";
 
-/** A recent revision is found by reading forward, so that search has this many rows to itself. */
+/** The forward search's head start in rows, since it is the faster one for a recent revision. */
 const HEAD_START_ROWS = 256;
 
 export const missing = (at: number): Error =>
@@ -35,7 +35,7 @@ class FirstChanges {
     return this.found.size === 0;
   }
 
-  /** Notes the changes of a row. `onChange` gets each that is of the span and to be undone. */
+  /** Records the changes of a history row. `onChange` gets each change in the key range that must be undone. */
   add({ first, events }: Slice, onChange?: (change: Change) => void): number {
     const { span, at, applied, found } = this;
     let count = 1;

@@ -11,13 +11,13 @@ import { type Change, NO_BYTES, valueKey } from "./schema.ts";
 import { namesOf, type Span } from "./spans.ts";
 import { headOf, isRemoved, type KeyState, rowsOf, type Source, withValue } from "./stored.ts";
 
-/** Limits of an answer that has to be sorted. Values count only if it is sorted by them. */
+/** The limits for a range that must be sorted in memory. Values count only if it is sorted by value. */
 const SORTED_COUNT_MAX = 1_000_000;
 const SORTED_BYTES_MAX = 256 * 1_024 * 1_024;
 const PART_COUNT = 1_000;
 const PART_BYTES = 1_024 * 1_024;
 
-/** The work that may still be done without a pause. */
+/** A budget of rows and bytes that may be processed before yielding. */
 export class Meter {
   rows: number;
   bytes: number;
@@ -65,7 +65,7 @@ export const withValues = (source: Source, found: FoundRange): RangeResult => ({
   count: found.count,
 });
 
-/** Charges for the values that have rows of their own, before they are read. */
+/** Charges the budget for separately stored values before they are read, and returns whether it suffices. */
 export function canAfford(heads: readonly KeyState[], meter: Meter): boolean {
   let bytes = 0;
   for (const { value, valueBytes } of heads) bytes += value === null ? valueBytes : 0;
@@ -77,13 +77,13 @@ export function canAfford(heads: readonly KeyState[], meter: Meter): boolean {
 export type Finding = {
   /** The number of keys in the range. With it, the scan ends once the limit is reached. */
   readonly knownCount?: number | undefined;
-  /** The changes of the revision after the one that is read count too, within these spans. */
+  /** The key ranges in which the changes of the next revision are visible too. */
   readonly applied?: readonly Span[] | undefined;
-  /** A caller that takes the heads from it at each pause gets only the rest in the result. */
+  /** Collects the matches. If the caller drains it at each pause, the result has only the remainder. */
   readonly found?: Matches;
 };
 
-/** Throws a KvFault. */
+/** Finds the keys of a range, and pauses whenever `meter` is spent. Throws a KvFault. */
 export function* findRange(
   ask: Range,
   source: Source,
@@ -100,7 +100,7 @@ export function* findRange(
     if (needsValue) meter.spend(0, head.valueBytes);
     found.add(needsValue ? { ...head, value: withValue(source, head).value } : head);
   };
-  // Before the revision of a removal, the rows that it has not yet erased are still keys.
+  // A read below a bulk delete's revision must still see the keys whose rows are not erased yet.
   const hidesRemoved = state.removal !== null && (at === revision || at >= state.removal.revision);
   const isSingle = ask.end.length === 0;
   let current: KeyState | null = null;
@@ -157,7 +157,7 @@ export function* findRange(
   return found.result(revision);
 }
 
-/** `work` yields the number of rows that it has read. */
+/** Runs `work` under a budget. `work` yields the number of rows that it has read. */
 function* metered<T>(work: Generator<number, T>, meter: Meter): Reading<T> {
   for (let step = work.next(); ; step = work.next()) {
     if (step.done === true) return step.value;
@@ -183,7 +183,7 @@ const withoutValue = (head: KeyState, lease = head.lease): KeyState => ({
 export class Matches {
   count = 0;
   private readonly ask: Range;
-  /** The answer lists the keys as they come. */
+  /** Whether the response lists the keys in scan order, so that no sort is needed. */
   private readonly isInOrder: boolean;
   /** The limit picks the first keys. As in etcd, it also does if a sort has a target but no order. */
   private readonly isFirstKeys: boolean;

@@ -1,7 +1,7 @@
 /**
- * Deletes of more keys than one version takes (docs/design/revisions.md). The keys are gone from the
- * revision that begins the removal, because every read passes over them. Each later step erases some
- * of their rows, and adds a part to that revision's event.
+ * A removal is a bulk delete of more keys than fit in one version (docs/design/revisions.md). The keys
+ * are gone from the revision that begins the removal, because every read passes over them. Each later
+ * step erases some of their rows, and adds a part to that revision's event.
  */
 import { compareBytes } from "../base/bytes.ts";
 import { invariant } from "../base/invariant.ts";
@@ -14,11 +14,11 @@ import { NO_BYTES, partRow, type Removal, rowKeys } from "./schema.ts";
 import { covers, type Span } from "./spans.ts";
 import { headOf, type KeyState, rowsOf, type Source } from "./stored.ts";
 
-/** One step ends at either of these. */
+/** The key and byte limits for one step of a bulk delete. */
 const STEP_KEYS = 500;
 const STEP_BYTES = 512 * 1_024;
 
-/** Says how many keys each span had, once the removal is finished. */
+/** Reports how many keys were deleted from each range, once the bulk delete has finished. */
 export function finish(draft: Draft, revision: number): KvResult {
   const { state } = draft;
   if (state.removal?.revision === revision) {
@@ -51,7 +51,7 @@ export function mayStillRemove(source: Source, span: Span): boolean {
   return key !== undefined && covers(span, key);
 }
 
-/** The keys that are left of the lease, or of the first span. */
+/** Yields the keys still to be erased, from the lease or from the first key range. */
 function* headsLeft(source: Source, { lease, spans: [span], from }: Removal): Generator<KeyState> {
   const { view } = source;
   if (span !== undefined) {

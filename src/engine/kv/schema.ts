@@ -36,7 +36,7 @@ export const TOUCHED_COUNT_MAX = 10_000;
 export const GRANT_COUNT_MAX = 64;
 export const NO_BYTES: Uint8Array = new Uint8Array(0);
 
-/** A view of a new array would cost more than the copy. */
+/** A reused scratch buffer, since creating a view of a new array costs more than a copy. */
 const i64Bytes = new Uint8Array(8);
 const i64View = viewOf(i64Bytes);
 
@@ -72,7 +72,7 @@ export const rowKeys = {
   state: utf8("kv/state"),
   meta: metas,
   metas: metas(),
-  /** The events up to this revision. */
+  /** The key of the history row whose last event has this revision. */
   event: (revision: number) => events(u64be(revision)),
   /** The first part of a removal's revision is its `event` row, and the others follow it. */
   part: (revision: number, part: number) =>
@@ -99,24 +99,24 @@ export const revisionIn = (eventKey: Uint8Array): number =>
 export const leaseIdIn = (rowKey: Uint8Array): bigint =>
   viewOf(rowKey).getBigInt64(rowKeys.leases.length);
 
-/** One more byte than a key has is enough to compare any bound with every key. */
+/** The longest range bound. One byte more than the longest key suffices for every comparison. */
 export const BOUND_BYTES_MAX = KV_KEY_BYTES_MAX + 1;
 export const spanFields = { key: bytes(BOUND_BYTES_MAX), end: bytes(BOUND_BYTES_MAX) };
 
 const removalFields = {
   revision: u53,
-  /** The rows that its event has so far. */
+  /** The number of history rows written so far for this bulk delete's event. */
   partCount: u53,
-  /** Unless it is 0, the keys of this lease are removed, and there are no spans. */
+  /** The lease whose keys are being deleted, or 0 if key ranges are being deleted instead. */
   lease: i64,
-  /** The first is being removed. */
+  /** The key ranges still to be erased. The first is in progress. */
   spans: list(struct(spanFields), NESTED_OPS_MAX),
-  /** The keys of the first span, or of the lease, are deleted below this one. */
+  /** The cursor: the keys of the first range, or of the lease, have been erased below this key. */
   from: bytes(BOUND_BYTES_MAX),
-  /** The keys that it has deleted from each span, with those of `spans[0]` last. */
+  /** The number of keys deleted from each range so far. The last entry is for `spans[0]`. */
   counts: list(u53, NESTED_OPS_MAX),
 };
-/** Keys that were deleted at one revision, and whose rows several versions erase (removal.ts). */
+/** A bulk delete: its keys vanish at one revision, but their rows are erased over several versions (removal.ts). */
 export type Removal = Infer<typeof removalFields>;
 
 const stateFields = {
@@ -159,7 +159,7 @@ export const metaFields = { createRevision: u53, modRevision: u53, version: u53,
 export type Meta = Infer<typeof metaFields>;
 export const metaRow = record("kv meta", metaFields);
 
-/** What `kv/key/` holds in format 3, in place of the value. */
+/** A key's head: the metadata that format 3 stores under `kv/key/` in place of the value. */
 export const headRow = record("kv head", { ...metaFields, valueBytes: u32 });
 
 /** Whether the value of this revision was written in format 3, and so has a row of its own. */
@@ -187,7 +187,7 @@ const groupFields = { bytes: u53, events: list(event, GROUP_CHANGES_MAX) };
 /** Format 3 puts consecutive events of one version in one row, under the last of their revisions. */
 export const groupRow = record("kv revisions", groupFields, GROUP_FORMAT);
 
-/** Some changes of a removal's revision. */
+/** A history row with one part of a bulk delete's changes. */
 export const partRow = record("kv part", { bytes: u53, changes: event, isLast: flag }, PART_FORMAT);
 
 /** The events of one history row. If `isLast` is false, its one event continues in the next. */
@@ -204,9 +204,9 @@ export const tokenName = text(64);
 const leaseFields = {
   ttlSeconds: u53,
   owner: tokenName,
-  /** Some of its keys are deleted, and the rest will follow. It counts as gone. */
+  /** Whether the lease is partly revoked, with keys still to be deleted. It then counts as gone. */
   isEnding: flag,
-  /** Format 3: a put of `/kv/` made it for its key, and it ends once it has no key. */
+  /** Format 3: whether a put on `/kv/` created the lease for one key. Such a lease ends once it has no key. */
   isOfKey: added(1, flag),
 };
 export type Lease = Infer<typeof leaseFields>;
@@ -232,8 +232,9 @@ export const tokenRow = record("kv token", storedTokenFields);
  */
 export const REVISIONS_PER_VERSION = 4;
 /**
- * A store that is ahead of that, after an import or a wrong clock, takes the first multiple that
- * passes it. Releases up to 0.4.0 always took the last, so a store that they recovered keeps to it.
+ * The revisions per version that a recovery tries, until it passes the current revision, which an
+ * import or a wrong clock may have raised. Releases up to 0.4.0 always took the last, so a store that
+ * they recovered keeps to it.
  */
 const MULTIPLES: readonly number[] = [REVISIONS_PER_VERSION, 8, 16, 100];
 const LOST_REVISIONS_MAX = 1_000_000_000_000;

@@ -43,7 +43,7 @@ import { createToken, revokeToken, rotateToken } from "./tokens.ts";
 import { transact } from "./txn.ts";
 
 const WRITES = [rowKeys.state];
-/** A batch of this size still has room for a step of a removal. */
+/** The largest batch to which a step of a bulk delete may still be added. */
 const STEP_BESIDE_BYTES_MAX = 1_536 * 1_024;
 /** A keep-alive for more than about 60 leases waits in the queue, where its work is metered. */
 const URGENT_BYTES_MAX = 512;
@@ -108,7 +108,7 @@ function refusalOf({ readers, format }: Upgrade, view: View): Answer | null {
 function upgrade(body: Upgrade, view: View, version: number): Effected {
   const refusal = refusalOf(body, view);
   if (refusal !== null) return { ops: [], outcome: refusal };
-  // Above the version of every key, and above the revisions of a history that a recovery left.
+  // The first revision must exceed every key's version, and any history that a recovery left.
   const keys = replicatedKeys.kv(NO_BYTES);
   const [firstKey] = view.range(keys, endOf(keys));
   const isRecovered = view.get(replicatedKeys.passedOver()) !== null;
@@ -133,7 +133,7 @@ function upgrade(body: Upgrade, view: View, version: number): Effected {
   };
 }
 
-/** Raises a store that has revisions. The command is alone in its version. */
+/** Upgrades the format of a store that already has revisions. The command gets a version of its own. */
 function raise(draft: Draft, body: Upgrade): Answer {
   const { state } = draft;
   if (body.format === null || state.headsAfter !== null) return done(unchanged(draft));
@@ -196,7 +196,7 @@ function answer(draft: Draft, command: Command): Answer {
   return outcome;
 }
 
-/** Conditions and answers are those of format 1. */
+/** Evaluates a plain put or delete, with the same conditions and replies as in format 1. */
 function plain(
   draft: Draft,
   command: Command,

@@ -6,9 +6,9 @@ import { ETCD_VALUE_BYTES_MAX } from "../wire/paxos-messages.ts";
 
 export type EtcdLimits = {
   readonly requestBytesMax: number;
-  /** Comparisons, or operations in one branch, of a transaction. */
+  /** The maximum number of comparisons in a transaction, and of operations in each branch. */
   readonly txnOpsMax: number;
-  /** The time between two progress notices of a quiet watch. */
+  /** The interval between progress notifications of an idle watch. */
   readonly progressMs: number;
 };
 
@@ -17,13 +17,13 @@ export const ETCD_LIMITS: EtcdLimits = {
   txnOpsMax: 128,
   progressMs: 5_000,
 };
-/** The most that each may be set to. A request's changes are stored as one value. */
+/** The highest allowed value of each limit. A request's changes must fit in one stored value. */
 export const ETCD_LIMITS_MAX: EtcdLimits = {
   requestBytesMax: ETCD_VALUE_BYTES_MAX,
   txnOpsMax: 1_024,
   progressMs: 3_600_000,
 };
 
-/** Comparisons and operations of a transaction, with those that are nested in it. */
+/** The limit on all comparisons and operations of a transaction, including nested ones. */
 export const nestedOpsMax = (txnOpsMax: number): number => Math.max(1_024, 3 * txnOpsMax);
 export const NESTED_OPS_MAX = nestedOpsMax(ETCD_LIMITS_MAX.txnOpsMax);

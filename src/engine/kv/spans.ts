@@ -13,7 +13,7 @@ export const covers = (span: Span, key: Uint8Array): boolean =>
     ? equalBytes(span.key, key)
     : compareBytes(span.key, key) <= 0 && (isEndless(span) || compareBytes(key, span.end) < 0);
 
-/** The first key above a span that is not endless. */
+/** Returns the exclusive end key of a bounded range. */
 export const endOfSpan = ({ key, end }: Span): Uint8Array =>
   end.length === 0 ? justBehind(key) : end;
 
@@ -34,7 +34,7 @@ export function namesOf(span: Span): Names {
   return { from, to: isEndless(span) ? "g" : toHex(span.end) };
 }
 
-/** A span that has the same keys. */
+/** Converts a range in hex back to a range of bytes. */
 export const spanNamed = ({ from, to }: Names): Span => ({
   key: Uint8Array.fromHex(from),
   end: to === "g" ? Uint8Array.of(0) : Uint8Array.fromHex(to),

@@ -24,7 +24,7 @@ import {
 } from "./schema.ts";
 import { covers, endOfSpan, isEndless, type Span } from "./spans.ts";
 
-/** One state of the store. */
+/** A consistent view of the KV store, from which keys and events are read. */
 export type Source = {
   readonly view: View;
   readonly state: State;
@@ -60,7 +60,7 @@ function metaOf(view: View, key: Uint8Array, row: Found): Meta {
   return { createRevision: row.version, modRevision: row.version, version: 1, lease: 0n };
 }
 
-/** `row` is the key's row under `kv/key/`. */
+/** Decodes a key's metadata from its row under `kv/key/`. */
 export function headOf({ view, state }: Source, key: Uint8Array, row: Found): KeyState {
   const head = isHead(state, row) ? headRow.decode(row.value) : null;
   const { createRevision, modRevision, version, lease } = head ?? metaOf(view, key, row);
@@ -164,7 +164,10 @@ export function rowAt(source: Source, revision: number, part = 0): Slice | null 
   return first > revision || isLast !== undefined ? null : { first, events, isCut: false };
 }
 
-/** The events of that row from a revision on. The first revision of a store, and that of a recovery, changed nothing. */
+/**
+ * Returns the events of one history row, from `revision` on. The first revision of a store, and that of
+ * a recovery, changed nothing.
+ */
 export function sliceAt(source: Source, revision: number, part = 0): Slice {
   const row = rowAt(source, revision, part);
   if (row !== null)
@@ -174,7 +177,7 @@ export function sliceAt(source: Source, revision: number, part = 0): Slice {
   throw new EngineError("STORE_CORRUPT", `the event of revision ${revision} is missing`);
 }
 
-/** Whether a part that is cut has a next one yet. The last part of a removal in progress has none. */
+/** Whether the next part of a split event exists yet. It does not for the last part of a running bulk delete. */
 export const goesOn = (
   { state: { removal } }: Source,
   { isCut }: Pick<Slice, "isCut">,

@@ -13,13 +13,13 @@ import { keySpan, namesOf, type Span } from "./spans.ts";
 const TOKEN_COUNT_MAX = 1_000;
 const TOKENS = rowKeys.token("");
 
-/** Who asks. The administrator has an empty name, and null for grants. */
+/** An authenticated KV client. The administrator has an empty name, and null for grants. */
 export type Caller = {
   readonly name: string;
   readonly grants: Token["grants"] | null;
   /**
-   * The hash of its secret, or for a certificate the version that created its token. A later token of
-   * the same name has neither.
+   * The hash of the caller's secret, or for a certificate the version that created its token. A later
+   * token of the same name has neither.
    */
   readonly proof: Uint8Array | number;
 };
@@ -67,7 +67,7 @@ export function revokeToken(draft: Draft, name: string): void {
 
 export type Use = "read" | "write";
 
-/** One grant must cover the whole span. */
+/** Whether the caller may read or write a key range. A single grant must cover all of it. */
 export function mayUse({ grants }: Caller, span: Span, use: Use): boolean {
   if (grants === null) return true;
   const { from, to } = namesOf(span);

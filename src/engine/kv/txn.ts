@@ -143,7 +143,7 @@ function remove(
   return { kind: "delete", revision: revision.reached, count: heads.length, prevs };
 }
 
-/** Earlier releases know no deferred results, and a nearly full disk keeps no history to read them from. */
+/** Whether a result may be deferred. Older releases cannot read one, and a nearly full disk keeps no history. */
 const mayDefer = ({ state, term }: Draft): boolean => state.headsAfter !== null && !term.isTight;
 
 const meterForReads = (draft: Draft, revision: Revision): Meter =>
@@ -156,7 +156,7 @@ function defer(draft: Draft, revision: Revision): OperationResult {
   return { kind: "deferred", revision: revision.reached, base, place: null };
 }
 
-/** Throws WAITS instead if the request may have met many rows that a removal has yet to erase. */
+/** Returns the fault for reading too many rows. Throws `WAITS` instead if a running bulk delete may be the cause. */
 function tooWide(draft: Draft): KvFault {
   draft.awaitRemoval();
   return new KvFault("too-wide");
@@ -166,7 +166,7 @@ function mustFit(meter: Meter): void {
   if (meter.isSpent) throw new KvFault("too-wide");
 }
 
-/** The leader's step cannot pause, so this is null if the meter does not suffice. */
+/** Finds a range without pausing, as the leader's step must. Returns null if it exceeds the budget. */
 function findAtOnce(ask: Range, source: Source, meter: Meter): FoundRange | null {
   const step = findRange(ask, source, meter).next();
   return step.done === true ? step.value : null;

@@ -1,6 +1,6 @@
 /**
- * Finds the spans that have a key, without visiting the others. Each span is filed under what all its
- * keys begin with, which for a prefix is nearly the whole prefix.
+ * Finds the key ranges that contain a key, without scanning the others. Each range is indexed by its
+ * stem: the common prefix of all its keys.
  */
 import { type LargeMap, largeDelete, largeGet, largeSet, largeValues } from "../base/large-map.ts";
 import { Chain, type Chained } from "./chain.ts";
@@ -14,7 +14,7 @@ function stemOf({ from, to }: Names): string {
 
 export class SpanIndex<Item extends Names & Chained<Item>> {
   private readonly byStem: LargeMap<string, Chain<Item>> = [];
-  /** How many stems have each length. */
+  /** The number of indexed prefixes of each length. */
   private readonly lengths = new Map<number, number>();
 
   get isEmpty(): boolean {

@@ -1,6 +1,6 @@
 /**
- * Reads the events that a watch has to be told of, a page at a time (docs/design/revisions.md). The
- * watches of a node share what it has decoded.
+ * Reads the events to send to a watch, a page at a time (docs/design/revisions.md). All watches of a
+ * node share the decoded events.
  */
 import { toHex } from "../base/bytes.ts";
 import type { Entry } from "./commands.ts";
@@ -12,15 +12,15 @@ import { entryAt, entryOf, goesOn, hasValue, rowAt, type Source, sliceAt } from 
 /** A page ends after the revision that reaches either limit. */
 const PAGE_BYTES = 256 * 1_024;
 const PAGE_CHANGES = 1_000;
-/** A page ends within a revision rather than exceed either of these. The first is etcd's for a fragment. */
+/** The hard limits at which a page is split within a revision. The byte limit is etcd's fragment size. */
 const CUT_BYTES = 1_536 * 1_024;
 const CUT_EVENTS = 2_000;
 const EVENT_BYTES = 100;
-/** Comparing a key with a watch costs about this much of reading a row. */
+/** The cost of matching a key against a watch, as a fraction of one row read. */
 const COMPARE_COST = 1 / 64;
 const KEPT_CHANGES_MAX = 4_096;
 
-/** A compacted event or its value is no longer stored. */
+/** Thrown when a compacted event or its value is no longer stored. */
 export const ERASED = Symbol("erased");
 
 export type WatchEvent = {
@@ -37,7 +37,7 @@ type Wanted = {
   readonly since: number | null;
 };
 
-/** A place in the history: a change of a part of a revision's event. */
+/** A cursor in the history: a revision, a part of its event, and a change within that part. */
 export type Position = { next: number; part: number; index: number };
 
 /** A revision's event, or a part of it. `names` are its keys in hex, which lie in `[low, high]`. */
@@ -52,10 +52,10 @@ type Seen = {
 export class Pages {
   private readonly seen = new Map<number | string, Seen>();
   private seenCount = 0;
-  /** The values that were read in this turn. */
+  /** Caches the values read in this event-loop iteration. */
   private readonly values = new Map<Change, { entry: Entry; prev: Entry | null }>();
 
-  /** With `isAwaited`, some watches are behind, and may need the same events in the next turn. */
+  /** Clears the caches after an iteration. With `isAwaited`, lagging watches may need the same events again. */
   endTurn(isAwaited: boolean): void {
     this.values.clear();
     if (isAwaited && this.seenCount <= KEPT_CHANGES_MAX) return;
@@ -86,8 +86,8 @@ export class Pages {
   }
 
   /**
-   * The next events up to revision `last`, past which it moves `at`. They are of whole revisions, or
-   * else all of one revision, in which `at` then was or is. Throws ERASED.
+   * Reads the next events up to revision `last`, and advances `at`. A page holds either whole revisions
+   * or a fragment of a single revision. Throws `ERASED`.
    */
   read(source: Source, at: Position & Names & Wanted, last: number, meter: Meter): WatchEvent[] {
     const events: WatchEvent[] = [];

@@ -20,16 +20,16 @@ import { SpanIndex } from "./watch-index.ts";
 import { ERASED, isWithin, Pages, type Position, type WatchEvent } from "./watch-pages.ts";
 
 export const WATCH_COUNT_MAX = 200_000;
-/** Watches of closed streams that one call removes. */
+/** The most watches of closed streams that one call cleans up. */
 const REMOVED_COUNT_MAX = 2_000;
 const OVERTAKEN_MAX = 1_000;
 /** Sending a notice costs about as much as reading this many rows. */
 const SEND_COST = 8;
-/** The same for moving a watch out of the index, or back. */
+/** The cost, in row reads, of moving a watch into or out of the index. */
 const TAKE_COST = 1 / 8;
-/** While the parts of unsent revisions take more than this, only the oldest of those watches goes on. */
+/** The memory limit for partly encoded revisions. Above it, only the oldest watch that has one may continue. */
 const GATHERED_BYTES_MAX = 64 * 1_024 * 1_024;
-/** The ID in a notice that is about no single watch. */
+/** The watch ID in a notification that concerns no particular watch. */
 export const NO_WATCH = -1n;
 
 export type WatchRequest = Span & {
@@ -44,12 +44,12 @@ export type WatchRequest = Span & {
   readonly wantsFragments: boolean;
 };
 
-/** With only `id` and `revision`, it says that nothing more happened up to that revision. */
+/** A notification to a watcher. With only `id` and `revision`, it is a progress notification. */
 export type Notice = {
   readonly id: bigint;
   readonly revision: number;
   readonly events?: readonly WatchEvent[];
-  /** In place of `events`: those of one long revision, as the listener encoded them. */
+  /** The already encoded events of one large revision, which replace `events`. */
   readonly parts?: readonly Uint8Array[];
   /** Each part may be a response of its own. */
   readonly mayFragment?: boolean;
@@ -62,13 +62,13 @@ export type Notice = {
 export type Listener = {
   send(notice: Notice): void;
   encode(events: readonly WatchEvent[]): Uint8Array;
-  /** Nothing more is sent until `resume` is called. */
+  /** Signals backpressure: if true, nothing more is sent until `resume` is called. */
   isFull(): boolean;
 };
 
 /**
- * `next` is the first revision that it has not been told of. In the index, that may be any later one.
- * It is one flat object, because a full collection takes longer with every object of every watch.
+ * A watch. `next` is the first revision not yet sent, though an indexed watch may be further ahead. It
+ * is one flat object, because each extra object per watch lengthens a full garbage collection.
  */
 type Watch = Position &
   Names &
@@ -88,14 +88,14 @@ type Watch = Position &
 export type WatchStream = {
   readonly listener: Listener;
   readonly watches: LargeMap<bigint, Watch>;
-  /** The watches that are not in the index, in the order of their turns. */
+  /** The lagging watches, which are not in the index, in round-robin order. */
   readonly late: Chain<Watch>;
   /** Watches that wait for the end of a removal. They are neither late nor in the index. */
   readonly held: Chain<Watch>;
   /** Watches that a compaction ended. As in etcd, a client that cancels one still gets an answer. */
   readonly overtaken: Set<bigint>;
   nextId: bigint;
-  /** No progress notice may name a lower revision: it was asked for, or an event had it. */
+  /** The lowest revision that a progress notification may report, given earlier requests and events. */
   floor: number;
 };
 
@@ -104,7 +104,7 @@ export class Watches {
   /** The streams that have had a watch, until they are closed and have none. */
   private readonly streams = new Set<WatchStream>();
   private readonly index = new SpanIndex<Watch>();
-  /** The streams that have late watches, and whose client reads. */
+  /** The streams that have lagging watches and are not under backpressure. */
   private readonly behind = new Set<WatchStream>();
   /** Closed streams whose watches are not all removed yet. */
   private readonly closed = new Set<WatchStream>();
@@ -204,7 +204,7 @@ export class Watches {
     stream.listener.send({ id, revision, isCanceled: true });
   }
 
-  /** The answer follows every event up to `revision`. As in etcd, a watch of the future prevents it. */
+  /** Requests a progress notification after all events up to `revision`. As in etcd, a future watch suppresses it. */
   askProgress(stream: WatchStream, revision: number): void {
     if (largeSize(stream.watches) === 0) return;
     for (const part of stream.watches)
@@ -213,7 +213,7 @@ export class Watches {
     this.awaitingProgress.add(stream);
   }
 
-  /** Has `advance` tell the quiet watches that asked for it how far they are. */
+  /** Schedules progress notifications for the idle watches that requested them. `advance` sends them. */
   tellProgress(): void {
     this.untold ??= this.all();
   }
@@ -229,7 +229,7 @@ export class Watches {
     return this.holding.size > 0 ? Math.min(oldestRead, this.heldAt) : oldestRead;
   }
 
-  /** Sends what is new. Returns whether the meter ran out before that was done. */
+  /** Sends new events to the watches. Returns true if the budget ran out first. */
   advance(source: Source, meter: Meter): boolean {
     const { state } = source;
     const newest = state.revision;
@@ -257,7 +257,7 @@ export class Watches {
     return hasMore;
   }
 
-  /** Lets the held watches go on. False if the meter ran out first. */
+  /** Resumes the watches that waited for a bulk delete. Returns false if the budget ran out first. */
   private release(meter: Meter): boolean {
     for (const stream of this.holding) {
       for (const watch of stream.held) {
@@ -270,7 +270,7 @@ export class Watches {
     return true;
   }
 
-  /** Takes the watches that new changes concern out of the index. False if it stops within a revision. */
+  /** Moves the watches that match new changes out of the index. Returns false if it stops within a revision. */
   private findBehind(source: Source, newest: number, meter: Meter): boolean {
     const takeOut = (watch: Watch): boolean => {
       watch.next = Math.max(watch.next, this.revision + 1);
@@ -284,7 +284,7 @@ export class Watches {
     while (this.revision < newest && !this.index.isEmpty) {
       if (meter.isSpent) return this.searchedParts === 0;
       const next = this.revision + 1;
-      // A key that a removal no longer has is in a part of its event, so those are searched afterwards.
+      // Keys that the bulk delete has already erased are in its event's parts, which are searched next.
       if (source.state.removal?.revision === next) this.uncompared ??= this.all();
       while (this.uncompared !== null && this.uncompared !== "none") {
         const watch = this.uncompared.next().value;
@@ -317,12 +317,12 @@ export class Watches {
     this.behind.add(watch.stream);
   }
 
-  /** Gives a late watch its turn. */
+  /** Sends the next page of events to a lagging watch. */
   private serve(watch: Watch, source: Source, meter: Meter): void {
     const { stream } = watch;
     const { compacted, removal } = source.state;
     meter.spend(TAKE_COST, 0);
-    // A watch that began in time goes on for as long as its events are stored.
+    // A watch that began before a compaction continues for as long as its events are stored.
     if (watch.next >= compacted) watch.since ??= compacted;
     if (watch.next <= this.revision) {
       if (watch.since === null) this.overtake(watch, compacted);

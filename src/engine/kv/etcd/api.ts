@@ -1,6 +1,6 @@
 /**
- * etcd's v3 API on the store (docs/store.md), whatever carries it: gRPC or JSON. It checks the
- * caller's rights and translates. What a request means is decided in kv/.
+ * Serves etcd's v3 API (docs/store.md) for both gRPC and JSON. This file checks the caller's rights and
+ * translates requests. Their semantics are implemented in kv/.
  */
 import { utf8, viewOf } from "../../base/bytes.ts";
 import { invariant } from "../../base/invariant.ts";
@@ -36,7 +36,7 @@ import {
 import { encodeEvents, responseOf, watchResponses } from "./responses.ts";
 import { type Presence, resultIn } from "./store.ts";
 
-/** A lane turns a longer result of a write into its response. */
+/** A write's result above this size is encoded on a worker thread. */
 const SHORT_RESULT_BYTES = 128 * 1_024;
 const [SERVING, NOT_SERVING] = [1, 2];
 
@@ -51,7 +51,7 @@ export type StreamName = "watch" | "keepAlive" | "observe";
 export const isStream = (name: MethodName): name is StreamName =>
   name === "watch" || name === "keepAlive" || name === "observe";
 
-/** Positive, since some clients hold it in a signed number. */
+/** Hashes bytes to a 63-bit ID, since some clients store IDs as signed integers. */
 const idOf = (bytes: Uint8Array): Int64 => int64(viewOf(hashOf(bytes)).getBigUint64(0) >> 1n);
 const denied = (): KvFault => new KvFault("denied");
 
@@ -68,7 +68,7 @@ export class EtcdApi {
     this.ids = { cluster_id: idOf(ports.clusterId), member_id: this.memberId(ports.self) };
   }
 
-  /** A long response is `Encoded` in `form`. */
+  /** Serves a unary call. A long response is returned already serialised, as an `Encoded`. */
   async call(
     name: Exclude<MethodName, "watch" | "observe">,
     request: Message,
@@ -169,7 +169,7 @@ export class EtcdApi {
     };
   }
 
-  /** A client that asks for a leader is then refused at once. Through an election it waits. */
+  /** Whether to reject clients that require a leader. During an ordinary election they wait instead. */
   lacksLeader(): boolean {
     return this.ports.isCutOff() && this.ports.facts().leader === null;
   }

@@ -52,7 +52,7 @@ function leaderIn(request: Message): Message {
 }
 
 function whileLeader(own: Message, operation: Message, delegate: Delegate): Promise<Message> {
-  // A key that does not exist would match the revision 0.
+  // Revision 0 is replaced by -1, because 0 would match a key that does not exist.
   const created = numberOf(own["rev"]) || -1;
   const compare = [
     { key: own["key"], target: CREATE_REVISION, result: 0, create_revision: created },

@@ -6,7 +6,7 @@ import { EngineError, type ErrorCode } from "../../base/errors.ts";
 import { BrokenInvariant } from "../../base/invariant.ts";
 import { type Fault, KvFault } from "../commands.ts";
 
-/** The gRPC status, the HTTP status of the JSON form, and the code on the admin port. */
+/** For each kind of error: the gRPC status, the JSON API's HTTP status, and the admin port's code. */
 const STATUSES = {
   unknown: [2, 500, "KV_CONDITION"],
   invalid: [3, 400, "USAGE"],
@@ -72,7 +72,7 @@ const FAULTS: Readonly<Record<Fault, readonly [Status, string]>> = {
   "too-many-tokens": ["exhausted", "the cluster has too many tokens"],
 };
 
-/** What a client is told of anything that a request throws. A broken invariant ends the process. */
+/** Converts any thrown error into the error sent to the client. A broken invariant ends the process. */
 export function toEtcdError(error: unknown): EtcdError {
   if (error instanceof EtcdError) return error;
   if (error instanceof KvFault) return new EtcdError(...FAULTS[error.fault]);

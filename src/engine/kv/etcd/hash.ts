@@ -20,7 +20,7 @@ const rangeAt = (revision: number): Range => ({ ...wholeRange(EVERY_KEY), revisi
 
 type Hashed = { readonly hash: number; readonly revision: number; readonly compacted: number };
 
-/** The revision 0 is the newest. The result has the newest in any case. */
+/** Hashes all keys at a revision, where 0 means the newest. The result always reports the newest revision. */
 export const hashRead: LargeRead<{ readonly revision: number }, Hashed | Fault> = {
   name: "hash.keys",
   spansOf: ({ revision }) =>

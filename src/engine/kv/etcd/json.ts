@@ -22,14 +22,14 @@ import { etcdMetrics } from "./metrics.ts";
 import { Encoded } from "./pieces.ts";
 import { BY_JSON_PATH, METHODS, type Message } from "./proto.ts";
 
-/** Cairn's commands read an answer whole, and ask for a shorter page if this is refused. */
+/** The size limit of a range for Cairn's own commands, which buffer it and retry with a smaller page. */
 const OWN_RANGE_BYTES_MAX = 64 * 1_024 * 1_024;
-/** Parsing a longer one is enough for one turn. */
+/** Parsing a body above this size gets an event-loop iteration of its own. */
 const LONG_BODY_BYTES = 256 * 1_024;
 const UNSENT_BYTES_MAX = 64 * 1_024;
 /** A longer line of a watch is sent in several chunks. */
 const CHUNK_BYTES_MAX = 16 * 1_024 * 1_024;
-/** A silent stream reports to the server this often, which would otherwise take it for stuck. */
+/** The heartbeat interval of an idle stream, without which the HTTP server would time it out. */
 const ALIVE_MS = 10_000;
 const HEADERS = { ...NO_STORE, "content-type": "application/json" };
 const NOTHING = new Uint8Array(0);
@@ -60,7 +60,8 @@ export async function answerJson(
       return metricsAnswer(etcdMetrics(api.ports, api.calls));
     }
     if (!["/health", "/readyz"].includes(path)) return await callJson(request, path, api, pause);
-    // Liveness probes from before `/livez` ask so, and would restart a node that lacks a leader.
+    // Liveness probes older than `/livez` use this URL, and must not restart a node that lacks a
+    // leader.
     const isLiveness = path === "/health" && /[?&]serializable=true/.test(request.target);
     const isReady = isLiveness || api.ports.isReady();
     return jsonAnswer(isReady ? 200 : 503, { health: String(isReady), reason: "" });
@@ -70,7 +71,7 @@ export async function answerJson(
   }
 }
 
-/** Throws what the request does. `isStrict` refuses unknown fields, which etcd ignores. */
+/** Runs a JSON call, and throws its error. `isStrict` rejects unknown fields, which etcd ignores. */
 export async function callJson(
   request: HttpRequest,
   path: string,
@@ -134,7 +135,7 @@ async function* piecesOf(
   }
 }
 
-/** The requests of a stream follow each other in its body. What is malformed is left to the parser. */
+/** Splits a stream's body into its concatenated JSON objects. Malformed ones are left to the parser. */
 function objectsIn(body: string): string[] {
   const texts: string[] = [];
   let [from, depth, isQuoted] = [0, 0, false];
@@ -152,7 +153,7 @@ function objectsIn(body: string): string[] {
   return rest === "" && texts.length > 0 ? texts : [...texts, rest];
 }
 
-/** Few clients of this form say that they need a leader, so their watch always ends without one. */
+/** Yields a stream as JSON lines. A watch always ends if the leader is lost, since few JSON clients request that. */
 async function* streamLines(
   api: EtcdApi,
   name: "watch" | "observe",
@@ -193,7 +194,7 @@ async function* streamLines(
       const [lines, wasFull] = [unsent.splice(0), isFull()];
       bytes = 0;
       if (wasFull) stream.resume();
-      // Some clients take each chunk for one object.
+      // Some clients assume that each HTTP chunk holds exactly one object.
       yield* lines.length === 0 ? [NOTHING] : lines;
     }
   } finally {

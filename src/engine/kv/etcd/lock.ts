@@ -16,7 +16,7 @@ const MOD_REVISION = 2;
 const NO_PUT = 0;
 const NEWEST = { sort_order: 2, sort_target: 2, limit: 1 };
 
-/** The first place in a queue. `created` is the revision that created its key. */
+/** The head of a lock's wait queue. `created` is the revision that created its key. */
 export type QueueFront = {
   readonly header: unknown;
   readonly key: Uint8Array;

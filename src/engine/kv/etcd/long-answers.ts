@@ -44,23 +44,23 @@ import { asField, COMMA, type Form, fieldBytes, framed, varintBytes } from "./pi
 import { int64, METHODS, type Method } from "./proto.ts";
 import { FIELDS, innerHeader, type KeyValue, keyValueOf, responseOf } from "./responses.ts";
 
-/** What a lane scans in one step. */
+/** The number of rows that a worker thread scans in one step. */
 const STEP_ROWS = 1_024;
 const STEP_BYTES = 4 * 1_024 * 1_024;
 /** The values of this many parts of an answer are read together. */
 const PARTS_PER_GROUP = 4;
-/** An answer keeps the items that it has measured up to this much memory. It finds any others again. */
+/** The memory limit for caching items between the sizing pass and the encoding pass. The rest are read again. */
 const KEPT_BYTES_MAX = 16 * 1_024 * 1_024;
 const ITEM_BYTES = 160;
 /** The numbers of `TxnResponse.responses`, and of the fields of its items. */
 const RESPONSES_FIELD = 3;
 const OPERATION_FIELDS = { range: 1, put: 2, delete: 3, txn: 4 } as const;
 
-/** The items of a list that is measured. */
+/** A list whose encoded length is known, and which is encoded on demand. */
 type Listing = { readonly length: number; encode(): Steps<void> };
 type Pieces = (Uint8Array | Listing)[];
 
-/** What the lists of one answer share. */
+/** The state shared by all lists of one response. */
 type Answering = { readonly source: Source; readonly form: Form; keepableBytes: number };
 
 type Lister<Item, Result> = {
@@ -72,7 +72,7 @@ type Lister<Item, Result> = {
   encode(items: readonly Item[]): Steps<void>;
 };
 
-/** `runs` has the list, unless that is empty. */
+/** The outcome of the sizing pass. `runs` holds the list, unless the list is empty. */
 type Measured<Result> = { readonly runs: Pieces[]; readonly result: Result };
 
 function* measure<Item, Result>(
@@ -139,7 +139,7 @@ function* keyValuesOf(source: Source, heads: readonly KeyState[]): Steps<KeyValu
   return kvs;
 }
 
-/** What the next page of a list needs to know of this one. */
+/** The summary of one page of a range, which is used to continue with the next page. */
 export type Page = Omit<FoundRange, "heads"> & {
   readonly last: Uint8Array;
   readonly listedCount: number;
@@ -185,7 +185,7 @@ function keysOf(
   };
 }
 
-/** For short items, of which `all` yields one or null for each row that it reads. */
+/** Builds a list of short items. `all` yields an item or null for each row that it reads. */
 function rowsAs<Item>(
   all: () => Iterable<Item | null>,
   sizeOf: (item: Item) => number,
@@ -236,7 +236,7 @@ function answer<Ask extends Asked, Result>(
         if (error instanceof KvFault) return error.fault;
         throw error;
       }
-      // A part is given away, and these may be shared.
+      // The pieces are copied, because a yielded buffer changes owner and these may be shared.
       for (const piece of pieces)
         if (piece instanceof Uint8Array) yield Uint8Array.from(piece);
         else yield* piece.encode();

@@ -1,6 +1,6 @@
 /**
- * etcd's Cluster and Maintenance services, as far as they have a meaning here. Each answers for the
- * node that is asked.
+ * The parts of etcd's Cluster and Maintenance services that apply to Cairn. Each reports on the local
+ * node.
  */
 import { KvFault } from "../commands.ts";
 import type { Caller } from "../tokens.ts";
@@ -12,8 +12,9 @@ import { numberOf } from "./requests.ts";
 import type { Presence } from "./store.ts";
 
 /**
- * Clients choose features by it. kubeadm refuses one below 3.5.24, and the Go client 3.7 can be set to
- * refuse one below 3.6. The only feature that kube-apiserver infers from it is progress on request.
+ * The etcd version reported to clients, which choose features by it. kubeadm refuses one below 3.5.24,
+ * and the Go client 3.7 can be set to refuse one below 3.6. The only feature that kube-apiserver infers
+ * from it is progress on request.
  */
 export const VERSIONS = { etcdserver: "3.6.0", etcdcluster: "3.6.0" };
 const GET = 0;

@@ -26,7 +26,7 @@ function labelsOf(name: MethodName): Record<string, string> {
   return { grpc_method, grpc_service, grpc_type: STREAM_TYPES[name] ?? "unary" };
 }
 
-/** The gRPC calls of each method. */
+/** Counts the gRPC calls of each method, by status. */
 export class CallCounts {
   private readonly counts = new Map<MethodName, { started: number; byCode: number[] }>();
 

@@ -6,7 +6,7 @@ import { utf8 } from "../../base/bytes.ts";
 import { KvFault } from "../commands.ts";
 
 export type Form = "protobuf" | "json";
-/** For JSON, the length may be that of the protobuf. */
+/** A piece of a response, with its encoded length. For JSON, the length may be that of the protobuf encoding. */
 export type Piece = { readonly length: number };
 
 const RESPONSE_BYTES_MAX = 2 ** 31 - 1;
@@ -47,7 +47,7 @@ export function varintBytes(value: number | bigint): number {
 /** The length of a field of bytes, or of a message, whose number is below 16. */
 export const fieldBytes = (length: number): number => 1 + varintBytes(length) + length;
 
-/** The pieces of a message, as the field with this number of another. */
+/** Wraps an encoded message as field `number` of an enclosing protobuf message. */
 export function asField<P extends Piece>(number: number, pieces: readonly P[]): (P | Uint8Array)[] {
   const head = [(number << 3) | 2];
   let rest = lengthOf(pieces);

@@ -1,6 +1,6 @@
 /**
- * What the etcd API (api.ts) needs of its node and of the carriers of its streams, and what it offers
- * to the services that have files of their own.
+ * The interfaces between the etcd API (api.ts) and its node, its transports, and the services built on
+ * it.
  */
 
 import type { AdminAccess } from "../../http/access.ts";
@@ -28,7 +28,7 @@ export type ApiPorts = {
   facts(): NodeFacts;
   /** The members, with the URLs of their etcd ports, as far as they are known. */
   members(): Promise<readonly { name: string; peer: string; url: string; votes: boolean }[]>;
-  /** The store's file, the part of it that is not free pages, and how much more its disk can take. */
+  /** Returns the size of the store's file, the bytes in use within it, and the disk space left for it. */
   storeBytes(): { fileBytes: number; liveBytes: number; roomBytes: number };
   isFull(): boolean;
   /** Rewrites the store's file without its free pages. */
@@ -47,17 +47,17 @@ export type ApiPorts = {
 /** Where the responses of a stream go. */
 export type Outlet = {
   readonly form: Form;
-  /** A long response is `Encoded` in that form. */
+  /** Sends a response. A long one is passed already serialised, as an `Encoded`. */
   send(response: object): void;
   isFull(): boolean;
-  /** Ends the stream. The carrier then calls `close`. */
+  /** Ends the stream. The transport then calls `close`. */
   fail(error: EtcdError): void;
 };
 
 export type ApiStream = {
-  /** Up to RENEWALS_MAX requests. The next ones must wait until these are done. */
+  /** Handles up to `RENEWALS_MAX` requests. The caller must await them before passing more. */
   receive(requests: readonly Message[]): Promise<void>;
-  /** The outlet is no longer full. */
+  /** Called when backpressure has ended and the stream may send again. */
   resume(): void;
   close(): void;
 };

@@ -170,9 +170,9 @@ export class Method {
     });
   }
 
-  /** Some items of a response's list. */
+  /** Encodes a run of items for a repeated field of the response. */
   encodeItems(list: string, items: readonly unknown[], form: Form): Uint8Array {
-    // Messages that follow each other are one message to protobuf, with their lists joined.
+    // Protobuf parses concatenated messages as one message, and joins their repeated fields.
     if (form === "protobuf")
       return this.response.encode({ [list]: items }, writer.reset()).finish();
     const json = this.toJson({ [list]: items }) as Message;
@@ -196,7 +196,7 @@ export class Method {
     return [utf8(`{"${list}":[`), ...items, utf8("],"), others.subarray(1)];
   }
 
-  /** The response as it is sent. */
+  /** Serialises a response for the wire, unless it is serialised already. */
   encoded(response: object, form: Form): Encoded {
     if (response instanceof Encoded) return response;
     return new Encoded(framed([this.encodeIn(response, form)], form));

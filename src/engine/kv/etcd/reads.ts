@@ -1,6 +1,6 @@
 /**
- * The reads of the etcd API. The main thread makes a short answer itself, and leaves any other to a
- * lane (long-answers.ts).
+ * Serves the reads of the etcd API. Short responses are built on the main thread, and the others on a
+ * worker thread (long-answers.ts).
  */
 import { justBehind, toHex } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
@@ -37,7 +37,7 @@ import type { Presence, RevisionStore } from "./store.ts";
 
 const REST_COUNTS_MAX = 256;
 
-/** Who reads, and in which form a long answer is wanted. */
+/** The client of a read, and the encoding that it needs for a long response. */
 export type Reader = { readonly client: Presence; readonly form: Form };
 
 const pageName = ({ revision, key, end }: Pick<Range, "revision" | "key" | "end">): string =>
@@ -78,7 +78,7 @@ export class EtcdReads {
     this.headerOf = headerOf;
   }
 
-  /** Throws a KvFault. It stops once the client has left. */
+  /** Serves a range request, and stops if the client disconnects. Throws a KvFault. */
   async range(range: Range, reader: Reader): Promise<object> {
     const { store } = this;
     const knownCount = range.revision === 0 ? undefined : this.restCounts.get(pageName(range));
@@ -115,7 +115,7 @@ export class EtcdReads {
     return { header: this.headerOf(), leases: ids.map(leaseItem) };
   }
 
-  /** `times` are the other fields of the answer. */
+  /** Lists the keys of a lease. `times` holds the other fields of the response. */
   async leaseKeys(id: bigint, times: object, caller: Caller, reader: Reader): Promise<object> {
     const { store } = this;
     const keys = await store.short((meter) =>
@@ -145,7 +145,7 @@ export class EtcdReads {
         reader,
       );
     } catch (error) {
-      // The request has taken effect, and no error may say otherwise.
+      // The write has been applied, so no error may suggest that it was rejected.
       if (error instanceof KvFault && error.fault === "too-large") throw error;
       if (error instanceof KvFault || error instanceof EngineError)
         throw new KvFault("result-lost");
@@ -168,7 +168,7 @@ export class EtcdReads {
     { client, form }: Reader,
     onEnd: (result: Result) => void = () => {},
   ): Promise<Encoded> {
-    // As text, since the library's large numbers are no plain data.
+    // The header is passed as strings, since the library's 64-bit integers are not plain data.
     const texts = Object.entries(this.headerOf()).map(([name, value]) => [name, String(value)]);
     return this.store.stream(
       read,
@@ -181,7 +181,7 @@ export class EtcdReads {
     );
   }
 
-  /** Each page of a list says how many keys are left. Counting them each time would be quadratic. */
+  /** Caches the count of remaining keys that each page reports. Recounting for every page would be quadratic. */
   private noteRest(ask: Range, { more, last, revision, count, listedCount }: Page): void {
     const isInKeyOrder = ask.target === "key" && ask.order !== "descend" && ask.filter === null;
     if (!more || !isInKeyOrder) return;

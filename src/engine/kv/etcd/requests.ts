@@ -23,7 +23,7 @@ import type { WatchRequest } from "../watches.ts";
 import { etcdError, tooLarge } from "./errors.ts";
 import type { Message } from "./proto.ts";
 
-/** Levels of nested transactions. */
+/** The maximum nesting depth of transactions. */
 const DEPTH_MAX = 16;
 
 type Long = { readonly low: number; readonly high: number };
@@ -34,7 +34,7 @@ export function bigOf(field: unknown): bigint {
   return low === 0 && high === 0 ? 0n : (BigInt(high) << 32n) | BigInt(low >>> 0);
 }
 
-/** No revision or count comes near the safe integers' end. */
+/** Converts a 64-bit field to a number, clamped to the safe range, which no revision or count approaches. */
 export const numberOf = (field: unknown): number =>
   Math.min(Number(bigOf(field)), Number.MAX_SAFE_INTEGER);
 const countOf = (field: unknown): number => Math.max(0, numberOf(field));
@@ -152,7 +152,7 @@ export function txnOf(message: Message, txnOpsMax: number): Operation {
   return txn;
 }
 
-/** The length of its longest value. */
+/** Returns the length of the longest value that an operation puts. */
 export function longestValueIn(operation: Operation): number {
   if (operation.kind !== "txn") return operation.kind === "put" ? operation.value.length : 0;
   const { compares, success, failure } = operation;
@@ -175,7 +175,7 @@ function writesOf(operation: Operation): Writes {
   return { puts: all.flatMap(({ puts }) => puts), deletes: all.flatMap(({ deletes }) => deletes) };
 }
 
-/** Whether one of these puts a key that another puts or deletes. */
+/** Whether one of these write sets puts a key that another puts or deletes. */
 function haveConflict(all: readonly Writes[]): boolean {
   const putters = new Map<string, Writes>();
   for (const writes of all)

@@ -48,7 +48,7 @@ export function responseOf(result: OperationResult, header: object): object {
   }
 }
 
-/** As in etcd, an operation in a transaction has only its revision, and a nested one nothing. */
+/** Builds the header of an operation in a transaction. As in etcd, it has only a revision, or is empty if nested. */
 export const innerHeader = ({ kind, revision }: OperationResult): object =>
   kind === "txn" ? {} : { revision };
 
@@ -61,7 +61,7 @@ const eventOf = ({ isDelete, entry, prev }: WatchEvent): Message => ({
 export const encodeEvents = (events: readonly WatchEvent[], form: Form): Uint8Array =>
   METHODS.watch.encodeItems("events", events.map(eventOf), form);
 
-/** More than one only for a watch that asked for fragments. */
+/** Encodes a watch notification. It becomes several responses only if the watch allows fragments. */
 export function watchResponses(notice: Notice, header: object, form: Form): object[] {
   const { parts, mayFragment } = notice;
   const rest = { header, watch_id: int64(notice.id) };

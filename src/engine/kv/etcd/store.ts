@@ -32,24 +32,24 @@ import { type Caller, proves, type StoredToken, tokenOf } from "../tokens.ts";
 import { Watches } from "../watches.ts";
 import { Encoded } from "./pieces.ts";
 
-/** What all reads together may do in one turn: a few milliseconds. */
+/** The budget of all reads together in one event-loop iteration, which amounts to a few milliseconds. */
 const TURN_ROWS = 2_048;
 const TURN_BYTES = 4 * 1_024 * 1_024;
-/** The same for all watches, which allocate more for each row. */
+/** The budget of all watches in one event-loop iteration. Watches allocate more for each row than reads. */
 const WATCH_ROWS = 1_000;
 const WATCH_BYTES = 1_024 * 1_024;
-/** A read that needs more than this leaves the main thread. */
+/** A read of more rows than this moves to a worker thread. */
 const SHORT_ROWS = 512;
 const SHORT_BYTES = 1_024 * 1_024;
-/** Large reads that have not yet produced the beginning of their answer. */
+/** The limit on concurrent large reads that have not yet produced their first bytes. */
 const LARGE_READS_MAX = 4;
 /** The read-ahead of a large answer. The rest is read as its client takes it. */
 const AHEAD_BYTES = 1_024 * 1_024;
-/** Answers that are being sent in that way. Each holds a snapshot. */
+/** The limit on responses that are being streamed. Each holds a snapshot open. */
 const STREAMS_MAX = 32;
-/** A longer transaction is not decoded and evaluated in the same turn. */
+/** A transaction above this size is decoded and evaluated in separate event-loop iterations. */
 const LONG_COMMAND_BYTES = 256 * 1_024;
-/** How often a repeatable command is sent. */
+/** The maximum number of attempts for an idempotent command. */
 const SEND_TRIES = 3;
 
 /** A waiting client. `signal` aborts when it stops waiting, which short requests never check. */
@@ -63,15 +63,15 @@ export type StorePorts = {
   /** Every member's name, and the format to start with. Throws NOT_READY unless all read format 2. */
   firstUpgrade(): Promise<Omit<RequestOf<"kv.upgrade">, "kind">>;
   leader(): string | null;
-  /** Resolves after the events that have already arrived. */
+  /** Yields to the event loop, so that pending events run first. */
   turn(): Promise<void>;
   /** A random lease ID, never 0. */
   randomId(): bigint;
-  /** The watches cannot continue on this node. */
+  /** Called when this node can no longer serve its watches. */
   watchesFailed(error: EngineError): void;
 };
 
-/** Throws a KvFault, or the error of Paxos. */
+/** Decodes a command's result. Throws a KvFault, or the error from Paxos. */
 export function resultIn(answer: Answer): KvResult {
   const result = results.decode(mustBe(answer, "kv.done").body);
   if (result.kind === "failed") throw new KvFault(result.fault);
@@ -110,7 +110,7 @@ export class RevisionStore {
   private meter = new Meter(TURN_ROWS, TURN_BYTES);
   private refill: Promise<void> | null = null;
   private upgrading: Promise<void> | null = null;
-  /** What `isCurrent` has looked up in the newest version. */
+  /** Caches the tokens that `isCurrent` has looked up in the newest version. */
   private readonly tokens = new Map<string, StoredToken | null>();
   /** The resend function of each idempotent command that has no answer yet. */
   private readonly unanswered = new Set<() => void>();
@@ -168,7 +168,7 @@ export class RevisionStore {
     await this.upgrading;
   }
 
-  /** For a command that a leader of an earlier release would not know. Throws a KvFault too. */
+  /** Requires the newest format, before a command that an older leader would not know. May throw a KvFault. */
   async mustHaveNewestFormat(): Promise<void> {
     await this.open();
     if (this.state()?.headsAfter == null) await this.catchUp();
@@ -190,12 +190,12 @@ export class RevisionStore {
     mustBe(answer, "table.version");
   }
 
-  /** Throws a KvFault, or the error of Paxos. */
+  /** Runs a command on the leader. Throws a KvFault, or the error from Paxos. */
   async command(command: KvCommand, caller = ""): Promise<KvResult> {
     return resultIn(await this.send(command, caller));
   }
 
-  /** The same, with the answer as it came. */
+  /** Like `command`, but returns the reply undecoded. */
   send(command: KvCommand, caller: string): Promise<Answer> {
     const request = requestOf(command, caller);
     const ask = (): Promise<Answer> =>
@@ -205,8 +205,8 @@ export class RevisionStore {
   }
 
   /**
-   * Asks each new leader too, and takes the first answer. A keep-alive that waited for a stalled
-   * leader until its deadline would cost the lease.
+   * Resends the request to each new leader, and returns the first reply. A keep-alive that waited for a
+   * stalled leader until its deadline would cost the lease.
    */
   private insist(request: Request): Promise<Answer> {
     const { promise, resolve, reject } = Promise.withResolvers<Answer>();
@@ -239,19 +239,19 @@ export class RevisionStore {
     return short ?? this.gathered(listRead, ask, client);
   }
 
-  /** The URL of a member's etcd port; empty if it has none, and null if it has not said yet. */
+  /** The URL of a member's etcd port; empty if it has none, and null if it has not announced one yet. */
   urlOf(node: string): string | null {
     const row = this.ports.chosen((view) => view.get(rowKeys.port(node)));
     return row === null ? null : fromUtf8(row.value);
   }
 
-  /** Every node's part: it has the leader keep the compacted events that its watches are reading. */
+  /** Runs on every node, and asks the leader to retain the compacted events that local watches are reading. */
   async keepWatched(): Promise<void> {
     const revision = this.watches.takeOldestRead();
     if (revision < (this.state()?.compacted ?? 0)) await this.command({ kind: "keep", revision });
   }
 
-  /** The leader's part. Returns whether there is more to do at once. */
+  /** Runs the leader's periodic maintenance. Returns whether more work is due immediately. */
   async maintain(keepBytes: number, keepsLeases: boolean): Promise<boolean> {
     const state = this.state();
     if (state === null) return false;
@@ -289,7 +289,7 @@ export class RevisionStore {
     const leader = this.ports.leader();
     if (leader === null || leader === this.leader) return;
     this.leader = leader;
-    // Not within the core's step, which calls `wake`.
+    // The resends are deferred, because `wake` is called from within the core's step.
     for (const send of this.unanswered) void this.ports.turn().then(send);
   }
 
@@ -301,7 +301,7 @@ export class RevisionStore {
     });
   }
 
-  /** Tries a read on this thread. It gives null if its meter does not suffice. */
+  /** Tries a read on the main thread. Returns null if the read exceeds its budget. */
   async short<Result>(read: (meter: Meter) => Result | null): Promise<Result | null> {
     while (this.meter.isSpent) await this.nextTurn();
     const meter = new Meter(SHORT_ROWS, SHORT_BYTES);
@@ -310,7 +310,7 @@ export class RevisionStore {
     return found;
   }
 
-  /** Reads the newest state in a lane, and stops once `client` has left. */
+  /** Reads the newest state on a worker thread and buffers the result. Stops if `client` disconnects. */
   async gathered<Ask, Result>(
     read: LargeRead<Ask, Result>,
     ask: Ask,
@@ -325,7 +325,7 @@ export class RevisionStore {
     }
   }
 
-  /** The same for an answer of any size. `onEnd` gets the read's result, and may throw. */
+  /** Streams a read of any size from a worker thread. `onEnd` gets the read's result, and may throw. */
   async stream<Ask, Result>(
     read: LargeRead<Ask, Result>,
     ask: Ask,
@@ -336,7 +336,7 @@ export class RevisionStore {
     let hasSlot = false;
     async function* partsOf(): AsyncGenerator<Uint8Array> {
       const end = (): void => void rest.return(undefined);
-      // The client may leave before anybody takes the rest.
+      // The client may disconnect before the rest of the response is consumed.
       client.signal.addEventListener("abort", end);
       try {
         await using steps = ports.large(read, ask);

@@ -49,7 +49,7 @@ function checkName(name: string): void {
   );
 }
 
-/** A certificate may have any name. */
+/** Validates a token's name and returns its stored form. A certificate's common name may be any text. */
 function storedName(commonName: string): string {
   if (/^\P{Cc}+$/u.test(commonName) && commonName.isWellFormed())
     return certificateToken(commonName);
@@ -89,7 +89,7 @@ export async function listTokens(
   return { ...jsonAnswer(200, { tokens: [] }), ...bodyOf(parts) };
 }
 
-/** Throws a KvFault too. */
+/** Revokes a token by name. May throw a KvFault. */
 export async function revokeToken(store: RevisionStore, asked: string): Promise<object> {
   const name = storedName(asked);
   await store.catchUp();
@@ -98,7 +98,7 @@ export async function revokeToken(store: RevisionStore, asked: string): Promise<
   return { name };
 }
 
-/** `secret` is 32 random bytes, or null for a certificate. Throws a KvFault too. */
+/** Creates a token. `secret` is 32 random bytes, or null for a certificate. May throw a KvFault. */
 export async function createToken(
   store: RevisionStore,
   asked: string,
@@ -117,7 +117,7 @@ export async function createToken(
   return { ...rowOf(name, token), token: text };
 }
 
-/** `secret` is 32 random bytes, or null to end the former secret. Throws a KvFault too. */
+/** Rotates a token. `secret` is 32 random bytes, or null to revoke the old secret. May throw a KvFault. */
 export async function rotateToken(
   store: RevisionStore,
   asked: string,

@@ -1,23 +1,23 @@
 /**
- * Makes an edit of a TOML file safe for every spelling of it. The edit is given twice: as a change
- * of lines, which keeps the author's layout but knows only the usual spelling, and as a change of
- * the parsed values, which says what is meant. The result is always parsed back and compared.
+ * Edits a TOML file safely, whatever syntax it uses. The edit is given twice: as a change of lines,
+ * which keeps the author's layout but knows only the usual spelling, and as a change of the parsed
+ * values, which says what is meant. The result is always parsed back and compared.
  */
 import { EngineError } from "../../base/errors.ts";
 import { headerIn, keyIn, parseToml } from "./toml-section.ts";
 
 export type Table = Record<string, unknown>;
-/** By section and key. An undefined value removes the key. */
+/** Config values by section and key. An undefined value removes the key. */
 export type Values = Readonly<Record<string, Table>>;
 
 const FILE = "config.toml";
-/** The four kinds of string, which may contain a `#`, and comments. */
+/** Matches comments, and TOML's four kinds of string, which may contain a `#`. */
 const STRING_OR_COMMENT =
   /"""(?:\\[\s\S]|[^\\])*?"{3,5}|'''[\s\S]*?'{3,5}|"(?:\\.|[^"\\\n])*"|'[^'\n]*'|#[^\r\n]*/g;
 
 /**
- * `edited` if it means what `change` makes of the old values. Otherwise the new values in the usual
- * spelling, below all of the old comments. Throws BAD_CONFIG.
+ * Returns `edited` if it parses to the old values with `change` applied. Otherwise rewrites the file in
+ * standard syntax, below all of the old comments. Throws BAD_CONFIG.
  */
 export function checkedEdit(text: string, edited: string, change: (root: Table) => void): string {
   const wanted = parseToml(FILE, text) as Table;

@@ -24,7 +24,7 @@ export const keepSecret = (dir: string, secret?: Uint8Array): Uint8Array =>
 export const writeSecret = (path: string, secret: Uint8Array): Promise<void> =>
   replaceFile(path, fileText(secret), 0o600);
 
-/** A secret that is not among `older` may exist nowhere else, so it is kept. Returns its new path. */
+/** Replaces the cluster secret. An old one that is not in `older` may be unique, so returns the path of its backup. */
 export async function replaceSecret(
   dir: string,
   secret: Uint8Array,

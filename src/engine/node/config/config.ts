@@ -45,13 +45,13 @@ export const CONFIG_FILE = "config.toml";
 export const IDENTITY_FILE = "identity";
 export const LOG_KEY_FILE = "log.key";
 
-/** Far more nodes than one primary is meant to serve. Each costs a link and two processes. */
+/** The member limit, far above what one primary should serve. Each member costs a link and two processes. */
 const MEMBERS_MAX = 64;
 const HISTORY_BYTES = 256 * 1_024 * 1_024;
 const HOUR_MS = 3_600_000;
-/** Of the store and the log, which are small beside volumes and objects. */
+/** The scrub period for the store and the log, which are small compared with volumes and objects. */
 const ROWS_SCRUB_PERIOD_MS = 600_000;
-/** It has 32 bits on the wire. No cluster replaces this many members. */
+/** The highest voter number. It fits the 32 bits on the wire, and no cluster replaces this many members. */
 const MEMBER_NUMBER_MAX = 1_000_000;
 
 /** Optional keys of `[listen]`: the ports for NBD, S3 and etcd clients. */
@@ -67,7 +67,7 @@ export type Member = {
   readonly peer: Endpoint;
   readonly log: Endpoint;
   readonly admin: Endpoint;
-  /** Ed25519 public keys, 32 bytes: of its links, its cosignatures and its receipts. */
+  /** The member's 32-byte Ed25519 public keys for links, cosignatures and receipts. */
   readonly key: Uint8Array;
   readonly cosignerKey: Uint8Array;
   readonly receiptKey: Uint8Array;
@@ -83,10 +83,10 @@ export type NodeConfig = Tokens & {
   readonly dir: string;
   /** The paths of the files that have tokens. */
   readonly tokenFiles: readonly string[];
-  /** 32 bytes. */
+  /** The cluster's 32-byte ID. */
   readonly clusterId: Uint8Array;
   readonly self: Member;
-  /** Sorted by name, this node among them. */
+  /** All members, including this node, sorted by name. */
   readonly members: readonly Member[];
   readonly listen: {
     readonly peer: Endpoint;
@@ -105,13 +105,13 @@ export type NodeConfig = Tokens & {
   readonly mergeProcesses: Layout;
   /** The path of `[merge] witnessPolicy`. */
   readonly witnessPolicy: string | null;
-  /** `[node] zone`. The zone that counts is in the cluster map. */
+  /** The `[node] zone` setting. The effective zone is in the cluster map. */
   readonly zone: string | null;
   /** How many threads may move the data of volumes and objects. */
   readonly lanes: number;
   readonly s3: S3Config;
   readonly volumes: VolumeConfig;
-  /** As of the start. */
+  /** The `[data]` section as it was when the node started. */
   readonly data: DataConfig;
   readonly publish: PublishConfig;
   /**
@@ -174,7 +174,7 @@ export async function loadNode(dir: string, text?: string): Promise<NodeConfig> 
   return { ...settings, seed, merge: { ...merge, ...secrets } };
 }
 
-/** `name` is what errors call the text. */
+/** Parses and validates the text of a config. `name` identifies the text in error messages. */
 export const readSettings = (
   dir: string,
   text: string,
@@ -303,7 +303,7 @@ export const votersOf = ({ members }: Pick<NodeConfig, "members">): Voter[] =>
 export const defaultOrigin = (clusterId: Uint8Array): string =>
   `cairn/${toHex(clusterId.subarray(0, 4))}`;
 
-/** First 8 bytes of SHA-256(origin). */
+/** Derives a log's ID: the first 8 bytes of SHA-256(origin). */
 export const logIdOf = (origin: string): LogId => sha256(utf8(origin)).slice(0, 8);
 
 /** C2SP: an origin has no plus sign and no white space, since vkeys and notes use both. */
@@ -465,7 +465,8 @@ function readKnobs(
       "storagequorum",
       `is ${merge.storagequorum}, and there are ${storages.length} storage nodes (${storages.join(", ")})`,
     );
-  // Admission stops when the oldest pending entry has used half its promise: one round must fit well below that.
+  // Admission stops when the oldest pending entry has used half its promised merge delay: one round
+  // must fit well below that.
   const roundMs = merge.intervalMs + merge.cosignWaitMs;
   if (roundMs * 4 > merge.promiseMs)
     section.refuse(

@@ -29,7 +29,7 @@ export function readData(section: TomlSection, dir: string): DataConfig {
   return { dirs, useOwnDir };
 }
 
-/** The config for another machine or directory, which must not take this node's disks. */
+/** Strips `[data]` from a config, so that a copy for another machine or directory does not use this node's disks. */
 export function withoutData(text: string): string {
   let section: string | null = null;
   const lines = text.split("\n").filter((line) => {

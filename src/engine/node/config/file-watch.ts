@@ -15,8 +15,8 @@ async function stateOf(paths: readonly string[]): Promise<string> {
 }
 
 /**
- * Calls `changed` once the files have changed and then rested for one poll, since a certificate and
- * its key are written one after the other. Returns what ends the watch.
+ * Calls `changed` once the files have changed and then rested for one poll, since a certificate and its
+ * key are written one after the other. Returns a function that stops watching.
  */
 export async function watchFiles(
   paths: () => readonly string[],

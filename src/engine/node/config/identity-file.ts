@@ -66,12 +66,12 @@ export function readSeedFile(path: string): Uint8Array {
   }
 }
 
-/** Frees the name for another seed. A file that has it may be the only copy of a key, so it is kept. */
+/** Renames an existing seed file out of the way. It may be the only copy of a key, so it is not deleted. */
 export function setSeedAside(path: string): void {
   if (existsSync(path)) renameSync(path, `${path}.replaced-${toHex(random(4))}`);
 }
 
-/** A new random seed in a new file of mode 0600, whole and durable once it has its name. Throws NODE_EXISTS where there is a file. */
+/** Creates a seed file of mode 0600, atomically and durably. Throws NODE_EXISTS if the file exists. */
 export function createSeedFile(path: string, seed: Uint8Array = random(SEED_BYTES)): Uint8Array {
   const draft = `${path}.${process.pid}`;
   const file = createFile(draft);

@@ -9,12 +9,12 @@ import { forbiddenModeOf } from "./identity-file.ts";
 
 export type ExposedFile = { readonly path: string; readonly mode: string };
 
-/** TLS keys and configs are commonly shared with a group on purpose. */
+/** The permission bits for other users. Group access is allowed, since TLS keys and configs are often shared. */
 const OTHERS = 0o007;
 
-/** `node` is null if its config is not known, and then only its keys are checked. */
+/** Lists the secret files that other users can access. If `node` is null, only the key files are checked. */
 export function exposedFiles(dir: string, node: NodeConfig | null): ExposedFile[] {
-  // A node does not start with such a key.
+  // A node refuses to start if one of these key files is exposed.
   const files = KEY_FILES.flatMap((name) => {
     const path = join(dir, name);
     const stat = statOf(path);
@@ -33,7 +33,7 @@ export function exposedFiles(dir: string, node: NodeConfig | null): ExposedFile[
   });
 }
 
-/** Null if the file is missing, or hidden from this user. */
+/** Returns a file's status, or null if the file is missing or hidden from this user. */
 function statOf(path: string): Stats | null {
   try {
     return statSync(path);

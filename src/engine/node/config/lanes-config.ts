@@ -4,8 +4,8 @@
 import { availableParallelism } from "node:os";
 
 export const LANES_MAX = 32;
-/** Each lane has a link to every member, and a node of an earlier release takes 16 from one peer. */
+/** Caps the default worker count: each worker links to every member, and older releases accept 16 links per peer. */
 const DEFAULT_LANES_MAX = 8;
-/** One core is left to the main thread. The count follows the process's affinity and CPU quota. */
+/** The default number of worker threads: the cores allowed by affinity and quota, less one for the main thread. */
 export const defaultLanes = (): number =>
   Math.max(1, Math.min(DEFAULT_LANES_MAX, availableParallelism() - 1));

@@ -32,7 +32,7 @@ import { type Roles, withReachableQuorums, withTerm } from "./term-text.ts";
 export type EditConfig = (text: string) => string;
 
 export class LiveConfig {
-  /** Its `self`, `members` and `merge` always reflect the current config. */
+  /** The node's config, whose `self`, `members` and `merge` are always current. */
   readonly node: NodeConfig;
   private readonly now: { members: readonly Member[]; merge: NodeConfig["merge"] };
   private allowedKeys: ReadonlyMap<string, NodeId>;
@@ -73,7 +73,7 @@ export class LiveConfig {
     });
   }
 
-  /** Who may open a link, by key in hex. */
+  /** Returns the members that may connect, by public key in hex. */
   allowed(): ReadonlyMap<string, NodeId> {
     return this.allowedKeys;
   }
@@ -152,7 +152,7 @@ export class LiveConfig {
     });
   }
 
-  /** Each edit builds on the previous one. */
+  /** Serialises config edits, so that each builds on the previous one. */
   private inTurn<T>(work: () => Promise<T>): Promise<T> {
     const taken = this.taking.then(work);
     this.taking = taken.catch(() => {});

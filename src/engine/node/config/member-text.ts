@@ -91,7 +91,7 @@ export function withKeys(
   });
 }
 
-/** Throws UNKNOWN_NODE. */
+/** Sets a member's roles in the config's text. Throws UNKNOWN_NODE. */
 export function withRoles(text: string, name: string, roles: readonly Role[]): string {
   const section = sectionOf(text, name) ?? { from: 0, lines: [] };
   const lines = section.lines.map((line) =>

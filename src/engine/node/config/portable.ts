@@ -8,7 +8,7 @@ import { CONFIG_FILE, type NodeSettings, readSettings } from "./config.ts";
 import { withoutData } from "./data-config.ts";
 import { OLD_NAMES, TOKEN_NAMES } from "./security-config.ts";
 
-/** The text of `config.toml`, with the tokens in the place of their files. */
+/** Returns the text of `config.toml`, with the token files inlined. */
 export async function portableConfig({ dir }: Pick<NodeSettings, "dir">): Promise<string> {
   const text = withoutData(await readText(join(dir, CONFIG_FILE), CONFIG_LIMIT));
   const node = readSettings(dir, text);

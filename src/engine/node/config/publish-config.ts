@@ -5,13 +5,13 @@
 import { resolve } from "node:path";
 import { type Form, listForm, type TomlSection, textForm } from "./toml-section.ts";
 
-/** `name` is the target as it was written. */
+/** A directory or bucket to which the log is published. `name` is its text in the config. */
 export type PublishTarget = { readonly name: string } & (
   | { readonly kind: "dir"; readonly path: string }
   | { readonly kind: "s3"; readonly bucket: string; readonly prefix: string }
 );
 
-/** What is null comes from the environment. */
+/** The S3 settings for publishing. Null fields are taken from the environment. */
 export type S3Access = {
   readonly endpoint: string | null;
   readonly region: string | null;
@@ -24,12 +24,12 @@ export type PublishConfig = { readonly targets: readonly PublishTarget[]; readon
 export const TARGET_FORMS = "dir:PATH or s3:BUCKET/PREFIX";
 const S3_TARGET = /^s3:(?:\/\/)?([\w.-]{3,255})((?:\/[^/\\\p{Cc}]+)*)\/?$/u;
 
-/** A relative path starts at `base`. A prefix is empty or ends in a slash. */
+/** Parses a publish target. A relative path starts at `base`. The resulting prefix is empty or ends in a slash. */
 export function parseTarget(name: string, base: string): PublishTarget | null {
   if (/^dir:[^\0]+$/.test(name))
     return { name, kind: "dir", path: resolve(base, name.slice("dir:".length)) };
   const [, bucket, path = ""] = S3_TARGET.exec(name) ?? [];
-  // A URL drops these segments, so the files would land somewhere else.
+  // URL normalisation removes `.` and `..` segments, so the files would land somewhere else.
   if (bucket === undefined || /\/\.\.?(\/|$)/.test(path)) return null;
   return { name, kind: "s3", bucket, prefix: path === "" ? "" : `${path.slice(1)}/` };
 }

@@ -17,7 +17,7 @@ type Loss = {
 };
 type Opening = { readonly setting: string; readonly effect: string; readonly marker: string };
 
-/** The loss of the read token or of the join token opens nothing. */
+/** The settings whose removal opens access. Removing the read token or the join token does not. */
 const LOSSES: readonly Loss[] = [
   {
     section: "listen",
@@ -54,7 +54,7 @@ const LOSSES: readonly Loss[] = [
 const markerOf = ({ section, key }: Loss): string => `rolled-back.${section}.${key}`;
 export const ROLLBACK_MARKERS = LOSSES.map(markerOf);
 
-/** A marker goes once the settings give its protection again, or remove it explicitly. */
+/** Updates the rollback markers. One is deleted once its setting is given again or removed explicitly. */
 export async function markRollbacks(
   node: NodeConfig,
   values: Values,
