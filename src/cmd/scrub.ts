@@ -6,7 +6,7 @@ import { parseWords } from "./cli/parse.ts";
 import { type AnyContext, type CommandSpec, command } from "./cli/spec.ts";
 import { clientOf } from "./volume/arguments.ts";
 
-/** Lost data matters most, then a difference, then a part that could not be checked. */
+/** Exit statuses by priority: lost data, then a difference, then a part that could not be checked. */
 const BY_WEIGHT = [errorTable.STORE_CORRUPT.exit, errorTable.DIFFERENCES.exit];
 
 /** The registry is passed in, because this command is part of it. */

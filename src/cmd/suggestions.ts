@@ -12,7 +12,7 @@ const NODE_SLOTS = ["node", "storage", "secondary", "peer"];
 /** Every argument of these commands is a node's name or directory. */
 const NODE_COMMANDS = /^debug (store (diff|check|digest)|sync offline)$/;
 
-/** Null if nothing is known about the slot. `cluster` is the value of --cluster or CAIRN_CLUSTER. */
+/** Suggests values for an argument, or returns null. `cluster` is the value of --cluster or CAIRN_CLUSTER. */
 export async function suggest(slot: Slot, cluster: string | undefined): Promise<Completion | null> {
   const { command, name, isOption } = slot;
   if (command === "explain" && name === "code") {

@@ -245,7 +245,7 @@ async function copyAll(
   }
 }
 
-/** Verifies the copy as `store check` does. False if interrupted. */
+/** Verifies the copy as `store check` does. Returns false if interrupted. */
 async function isWhole(
   { note, signal }: Pick<Context, "note" | "signal">,
   to: string,

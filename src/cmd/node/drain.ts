@@ -1,6 +1,6 @@
 /**
- * `cairn node drain`: waits until the cluster can do without a node, reserves it, and has it hand over
- * its duties (docs/operations.md). It never stops the node.
+ * `cairn node drain`: waits until the cluster can do without a node, reserves it for a restart, and has
+ * it hand over its duties (docs/operations.md). It never stops the node.
  */
 
 import { namedNode } from "../../engine/client/cluster.ts";

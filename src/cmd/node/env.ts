@@ -18,14 +18,14 @@ import { withRetries } from "../../engine/client/retry.ts";
 import { askNode } from "../../engine/node/http/ask-node.ts";
 import { command } from "../cli/spec.ts";
 
-/** A node that runs answers within milliseconds. */
+/** The timeout of a status request. A running node answers within milliseconds. */
 const ASK_MS = 2_000;
 
 type Text = string | null | undefined;
 type Ports = Readonly<Partial<Record<"admin" | "log" | "nbd" | "s3", Text>>>;
 type Keys = Readonly<Partial<Record<"vkey" | "accessKey" | "secretKey", Text>>>;
 
-/** What is unknown is empty, so that no value of another cluster stays in effect. */
+/** The environment for clients. Unknown values are empty, so that none from another cluster stays in effect. */
 export const clientVariables = (
   cluster: string,
   node: Ports,
@@ -46,7 +46,7 @@ export const clientVariables = (
 
 const isReady = ({ value }: NodeAnswer): boolean => value?.ready === true;
 
-/** Nodes that answer are waited for, since none is ready during an election. */
+/** Polls the nodes that answer until one is ready, since none is during an election. */
 async function statusesOnceReady(cluster: ClientCluster, waitMs: number): Promise<NodeAnswer[]> {
   const last = await withRetries({ waitMs }, async () => {
     const answers = await askStatuses(cluster, Math.min(waitMs, ASK_MS));

@@ -20,7 +20,7 @@ export function machineName(option: string, text: string): string {
   return host;
 }
 
-/** The value of `--hosts`. Throws BAD_OPTION. */
+/** Parses the value of `--hosts`. Throws BAD_OPTION. */
 export function machineNames(text: string, countMax: number): string[] {
   const hosts = text.split(",").map((host) => machineName("--hosts", host));
   if (new Set(hosts).size < hosts.length || hosts.length > countMax)

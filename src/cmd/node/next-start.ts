@@ -7,7 +7,7 @@ import { singleSettings } from "../../engine/node/join/single.ts";
 import { CONFIG_LIMIT, readTextNow } from "../../engine/node/os/read-whole.ts";
 import { presetsOf, startSettingsOf } from "./start-options.ts";
 
-/** A pipe gives its text only once, and a process that has given up root may have lost its access. */
+/** Whether a file can be read again. A pipe cannot, and a process that has dropped root may have lost access. */
 function canReadAgain(path: string | undefined): boolean {
   try {
     return !path || readTextNow(path, CONFIG_LIMIT) !== null;

@@ -81,8 +81,8 @@ export const nodeRecover = command({
 });
 
 /**
- * Commands to paste. They name the cluster, since no `cairn up` is running. An unknown directory is
- * created next to the survivor's.
+ * The commands that rebuild a member. They name the cluster, since no `cairn up` is running. An unknown
+ * directory is created next to the survivor's.
  */
 function stepsFor(id: string, { name, nodes }: ClientCluster, survivor: string): string[] {
   const known = nodes.find((node) => node.id === id)?.dir ?? null;
@@ -100,7 +100,7 @@ function stepsFor(id: string, { name, nodes }: ClientCluster, survivor: string):
  */
 async function clusterOf(dir: string, given: string | undefined): Promise<ClientCluster> {
   for (const each of [given, dirname(dir)]) {
-    // The node's own directory is enough.
+    // If the cluster cannot be resolved, the node's own directory is enough.
     const found = await resolveCluster(each).catch(() => null);
     if (found?.nodes.some((node) => node.dir === dir) === true) return found;
   }

@@ -10,7 +10,7 @@ import type { ClientCluster } from "../../engine/client/cluster.ts";
 
 export type RemoteSibling = { readonly dir: string } & AsyncDisposable;
 
-/** Null if the cluster has local directories. */
+/** Fetches a member's config into a temporary directory. Returns null if the cluster has local directories. */
 export async function remoteSibling(
   cluster: ClientCluster,
   timeoutMs: number,

@@ -120,7 +120,7 @@ export const nodeReplace = command({
     const version = await operate(ctx, cluster, (ports) =>
       commitReplacement(ports, planned, disk, roles),
     );
-    // Afterwards they compare the keys with their stores. New addresses come from there alone.
+    // The nodes then check these keys against their stores. New addresses come only from the store.
     const told = { id, ...keys, isDecided: true };
     const deaf = host === undefined ? await tellKeys(others, told, ctx.timeoutMs) : [];
     await done(deaf.flatMap((each) => each.dir ?? []));

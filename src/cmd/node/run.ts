@@ -75,7 +75,7 @@ export const nodeRun = command({
   run: runNode,
 });
 
-/** `server` is what `cairn server` asks for beyond the options, and `translate` reads that again. */
+/** Runs a node. `server` has the extra settings of `cairn server`, and `translate` reads them again. */
 export async function runNode(
   ctx: RunContext,
   server?: Translation,

@@ -90,13 +90,13 @@ type TextName = Extract<(typeof startOptions)[number], { form: "string" }>["name
 /** The keys of one section that one option changes. An undefined value removes its key. */
 type Change = readonly [section: string, table: Table];
 
-/** Empty if the setting is to be removed, and undefined if it stays as it is. */
+/** An option's value: empty if the setting is to be removed, and undefined if it stays unchanged. */
 function givenIn(options: Options, name: TextName): string | undefined {
   if (name in PROTECTIONS) return options[name];
   return options[name] ?? (process.env[variableOf({ name })] === "" ? "" : undefined);
 }
 
-/** `CAIRN_SECRET` holds the token itself, in the place of the file that `CAIRN_SECRET_FILE` names. */
+/** The variable that holds a token itself, such as `CAIRN_SECRET` in place of `CAIRN_SECRET_FILE`. */
 const valueVariableOf = (name: Protection): string => variableOf({ name }).replace(/_FILE$/, "");
 const valueIn = (name: Protection): string | undefined =>
   process.env[valueVariableOf(name)]?.trim() || undefined;
@@ -111,7 +111,7 @@ const emptyVariablesOf = (options: Options): EmptyVariable[] =>
 
 const setsAny = (table: Table): boolean => Object.values(table).some((each) => each !== undefined);
 
-/** A token is given as a file, or else in a variable: a command line is no place for one. */
+/** The settings for a token, which comes from a file or a variable, never from the command line. */
 function tokenValues(setting: string, file: string | undefined, value?: string): Table {
   if (file === undefined && value === undefined) return {};
   if (value && !file) return { [setting]: value, [`${setting}File`]: undefined };
@@ -150,7 +150,7 @@ function tokenChangesOf(options: Options, { verdicts, isSecretForJoining }: Judg
 function changesOf(typed: Options, judgement: Judgement): Change[] {
   const options = { ...typed };
   for (const { option, fate } of judgement.verdicts) if (fate !== "kept") options[option] = "";
-  /** The further keys need the first, and are removed with it. */
+  /** The later `keys` depend on the first, and are removed with it. */
   const value = (name: TextName, read: (text: string) => unknown, ...keys: string[]): Table => {
     const given = givenIn(options, name);
     if (given === undefined) return {};
@@ -184,7 +184,7 @@ function portsOf(options: Options): ChosenPorts {
   return ports;
 }
 
-/** Throws BAD_OPTION, BAD_CONFIG. */
+/** Builds a node's start settings from options and variables. Throws BAD_OPTION or BAD_CONFIG. */
 export async function startSettingsOf(options: Options): Promise<StartSettings> {
   const { merged, parsePeers, readValues, storedValues, isFileGone } = await import(
     "../../engine/node/join/settings.ts"
@@ -224,7 +224,7 @@ export async function startSettingsOf(options: Options): Promise<StartSettings> 
     isSingle: options.single,
     listenHost: listen === undefined ? null : parseListenHost(listen),
     ports: portsOf(isClosed ? { ...options, "console-port": undefined } : options),
-    // An empty value leaves the setting to the file, if that has it.
+    // An empty option does not override a setting in the config file.
     values: merged(...those(false), file, ...those(true), closing),
     emptyVariables: judgement.verdicts,
     isListenVariableEmpty: listen === undefined && process.env["CAIRN_LISTEN"] === "",
@@ -237,7 +237,7 @@ export function wantsConsole({ console, single }: Options, { values }: StartSett
   return console || (single && !isNamed);
 }
 
-/** Undefined if the settings ask for no key and no bucket. Throws BAD_OPTION. */
+/** The S3 key and buckets to create at startup, or undefined if there are none. Throws BAD_OPTION. */
 export async function presetsOf(options: Options): Promise<Presets | undefined> {
   const { KEY_FILE_LIMIT, readText } = await import("../../engine/node/os/read-whole.ts");
   const { credentialsIn } = await import("../../engine/s3/admin/keys.ts");
@@ -248,7 +248,7 @@ export async function presetsOf(options: Options): Promise<Presets | undefined> 
   try {
     const accessKey = await read(options["s3-access-key-file"], options["s3-access-key"]);
     const secretKey = await read(options["s3-secret-key-file"], process.env["CAIRN_S3_SECRET_KEY"]);
-    // `cairn s3 key create` reads the variable too, so it may be set for that alone.
+    // The secret's variable alone requests no key, since it may be set only for `cairn s3 key create`.
     const isAsked = accessKey !== undefined || Boolean(options["s3-secret-key-file"]);
     const key = isAsked ? credentialsIn({ accessKey: accessKey ?? "", secretKey }) : null;
     return key === null && buckets.length === 0 ? undefined : { key, buckets };

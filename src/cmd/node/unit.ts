@@ -51,7 +51,7 @@ export const nodeUnit = command({
       );
     const given = ctx.options["env-file"];
     const envFile = given === undefined ? null : namedFolder("--env-file", given);
-    // Only root may be able to read it, and it may be written later.
+    // The environment file may be readable only by root, or may not exist yet.
     const text = envFile && (await readText(envFile, CONFIG_LIMIT).catch(() => null));
     const variables = parseEnv(text ?? "");
     if (namedFolder("CAIRN_DIR", variables["CAIRN_DIR"] || dir) !== dir)
@@ -60,7 +60,7 @@ export const nodeUnit = command({
     else if (!existsSync(join(dir, "config.toml")) && envFile === null)
       ctx.note(`${dir} has no config.toml yet; the service needs one, or settings in --env-file`);
     const { loadSettings } = await import("../../engine/node/config/config.ts");
-    // The start reports a config that cannot be read.
+    // An unreadable config is ignored here. The node reports it when it starts.
     const configured = (await loadSettings(dir).catch(() => null))?.data.dirs ?? [];
     const disks = variables["CAIRN_DATA_DIRS"]?.split(",").filter(isAbsolute) ?? configured;
     const unit = unitText(dir, user, disks, envFile);
@@ -68,14 +68,14 @@ export const nodeUnit = command({
   },
 });
 
-/** As `systemd-escape --path`. */
+/** Turns a path into a unit name, as `systemd-escape --path` does. */
 export const unitNameOf = (dir: string): string =>
   dir
     .slice(1)
     .replace(/^\.|[^\w:./]+/g, (text) => utf8(text).toHex().replace(/../g, "\\x$&"))
     .replaceAll("/", "-");
 
-/** The mount units that the path may lie on. systemd passes over those that do not exist. */
+/** The mount units that the path may lie on. systemd ignores those that do not exist. */
 const mountsOf = (path: string): string[] =>
   dirname(path) === path ? [] : [...mountsOf(dirname(path)), `${unitNameOf(path)}.mount`];
 
@@ -85,7 +85,7 @@ function unitText(dir: string, user: string, disks: readonly string[], env: stri
   // `WantsMountsFor` would say the same, but only from systemd 256 on.
   const mounts = [...new Set(disks.flatMap((disk) => mountsOf(resolve(disk))))].join(" ");
   const wanted = mounts === "" ? "" : `Wants=${mounts}\nAfter=${mounts}\n`;
-  // This setting takes no quotes.
+  // `EnvironmentFile` does not accept quotes.
   const environment = env === null ? "" : `EnvironmentFile=${escaped(env)}\n`;
   return `[Unit]
 Description=Cairn storage node
@@ -122,7 +122,7 @@ WantedBy=multi-user.target
 `;
 }
 
-/** One word of a unit file, as in systemd.syntax(7). */
+/** Quotes one word of a unit file, as systemd.syntax(7) describes. */
 export const quoted = (word: string): string =>
   /^[\w./-]+$/.test(word) ? word : `"${escaped(word).replaceAll('"', '\\"')}"`;
 

@@ -191,7 +191,7 @@ export const up = command({
 
 type S3Access = { readonly accessKey: string; readonly secretKey: string; readonly region: string };
 
-/** A cluster that was made before S3 existed gets its secret here. */
+/** Returns the S3 root key. A cluster from a release without S3 gets its secret here. */
 async function rootKeyOf({ nodes }: Cluster): Promise<S3Access | null> {
   const { shareSecret } = await import("../../engine/node/config/cluster-secret.ts");
   const { REGION, rootCredentials } = await import("../../engine/s3/api/auth/keys.ts");
@@ -230,7 +230,7 @@ function readyLine(
   return { event: "ready", nodes: rows, s3: access, log: { origin, vkey } };
 }
 
-/** For a terminal, where the secret key is better not shown. */
+/** The cluster's summary for a terminal, which leaves out the secret key. */
 function summaryOf(dir: string, { nodes, log }: ClusterReady): string {
   const rows = nodes.map(({ id, admin, log, s3, nbd, etcd }) => [
     id,
@@ -281,7 +281,7 @@ async function mustBeNoNode(dir: string): Promise<void> {
     "../../engine/node/directory/cluster-folder.ts"
   );
   const { IDENTITY_FILE } = await import("../../engine/node/config/config.ts");
-  // For example, its store.
+  // The path may be a subdirectory of a node, such as its store.
   if (existsSync(join(dirname(dir), IDENTITY_FILE))) return mustBeNoNode(dirname(dir));
   if (!existsSync(join(dir, IDENTITY_FILE)) || existsSync(join(dir, CLUSTER_FILE))) return;
   const around = await readCluster(dirname(dir));
@@ -319,7 +319,7 @@ async function openCluster(dir: string, options: ClusterOptions): Promise<Cluste
   return createCluster(dir, await draftOf(options));
 }
 
-/** A new cluster as requested. Throws BAD_OPTION or MERGE_QUORUM_IMPOSSIBLE. */
+/** Plans a new cluster from the options. Throws BAD_OPTION or MERGE_QUORUM_IMPOSSIBLE. */
 async function draftOf({
   nodes: nodeCount = NODES,
   backupquorum,
@@ -389,7 +389,7 @@ async function runCommand(
   { dir, ready, ownPids }: Running,
   signal: AbortSignal,
 ): Promise<number> {
-  // point the command at this cluster, not another that is running or named in the environment
+  // Point the command at this cluster, and not at another that is running or named in the environment.
   const env = {
     ...clientVariables(
       dir,

@@ -44,7 +44,7 @@ function givenKey(): Credentials | null {
   throw new EngineError("USAGE", "CAIRN_S3_KEY must be ACCESSKEY:SECRETKEY");
 }
 
-/** Signs with the root key, or with CAIRN_S3_KEY (`ACCESSKEY:SECRETKEY`) if that is set. */
+/** Opens an S3 client. It signs with the root key, or with CAIRN_S3_KEY (`ACCESSKEY:SECRETKEY`) if that is set. */
 export async function clientOf({ cluster, timeoutMs, options }: Asked): Promise<S3Client> {
   if (options.endpoint === undefined) {
     const access = await findGateway(await wholeCluster(cluster), options.node, timeoutMs);
@@ -56,7 +56,7 @@ export async function clientOf({ cluster, timeoutMs, options }: Asked): Promise<
   return new S3Client({ url, region: REGION, ...key }, timeoutMs);
 }
 
-/** For URLs that other programs use, which cannot pass a relay. */
+/** Opens a client for presigned URLs. Other programs use those, so they cannot go through a relay. */
 export async function presignerOf(ctx: Asked & Pick<Context, "note">): Promise<S3Client> {
   const { cluster, timeoutMs, options } = ctx;
   if (options.endpoint !== undefined) return clientOf(ctx);
@@ -90,7 +90,7 @@ export function shown(text: string): string {
   return escapeLine(JSON.stringify(text));
 }
 
-/** A message that stays one line, also in a file. */
+/** Escapes a message so that it stays on one line, even in a file. */
 export function escapeLine(text: string): string {
   return text.replace(
     /[\p{Cc}\p{Bidi_Control}]/gu,

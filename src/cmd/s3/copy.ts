@@ -18,7 +18,7 @@ import { folderOf, forEachName, namesIn, pathIn, recursiveOption, refuseVersion 
 
 const ENCRYPTION = "x-amz-server-side-encryption";
 const PART_BYTES_MIN = 256 * 1_024 * 1_024;
-/** A node is silent while it rewrites data. It gets the time that this takes at 5 MB/s. */
+/** A node sends nothing while it rewrites data, so the timeout allows for a rewrite at 5 MB/s. */
 const REWRITE_BYTES_PER_MS = 5_000;
 
 type Copy = {
@@ -29,11 +29,11 @@ type Copy = {
 
 type Plan = Copy &
   UploadTarget & {
-    /** Of the source. */
+    /** The source object's response to HEAD. */
     readonly head: IncomingHttpHeaders;
   };
 
-/** The request that copies `bytes` of the source, as long as that is the one that was examined. */
+/** Builds a request that copies `bytes` of the source, on condition that the source has not changed. */
 function copyAsk(
   { source, path, versionId, head }: Plan,
   bytes: number,
@@ -48,7 +48,7 @@ function copyAsk(
   return { method: "PUT", path, headers, workMs: Math.ceil(bytes / REWRITE_BYTES_PER_MS) };
 }
 
-/** Unlike CopyObject, an upload inherits nothing from the source. Returns the copy's ETag. */
+/** Copies by multipart upload, which unlike CopyObject inherits no metadata. Returns the copy's ETag. */
 export async function copyInParts(
   client: S3Client,
   plan: Plan,
@@ -97,7 +97,7 @@ async function copy(
     query: versionQuery(versionId),
   });
   const size = Number(head["content-length"]);
-  // Without it, S3 stores the copy of an encrypted object in the clear.
+  // Without this header, S3 stores the copy of an encrypted object in the clear.
   const headers = head[ENCRYPTION] === undefined ? {} : { [ENCRYPTION]: String(head[ENCRYPTION]) };
   const conditions = ctx.options["if-absent"] ? { "if-none-match": "*" } : {};
   const plan = { ...named, head, headers, conditions, signal: ctx.signal };

@@ -156,7 +156,7 @@ export const s3Gc = command({
   },
 });
 
-/** Several nodes find the same objects. */
+/** Lists each lost object once, although several nodes report it. */
 function lostLines(reports: readonly JobReport<"scrub">[]): string[] {
   const lines = reports
     .flatMap(({ lost = [] }) => lost)

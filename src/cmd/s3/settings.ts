@@ -28,7 +28,7 @@ function parsedJson(text: string, from: string): unknown {
   }
 }
 
-/** The XML for a file of rules. */
+/** Converts a file of rules to S3's XML, unless it is XML already. */
 export function rulesXml(root: string, text: string, from: string): string {
   if (text.trimStart().startsWith("<")) return text.trim();
   const rules = parsedJson(text, from);
@@ -40,7 +40,7 @@ export function rulesXml(root: string, text: string, from: string): string {
   return xmlOf(root, rules);
 }
 
-/** Another server may have settings that Cairn lacks. They are named, and not left out. */
+/** Parses a setting's XML. Elements of another server that Cairn lacks are reported, not silently dropped. */
 function documentIn(body: Uint8Array, root: string, bucket: string): XmlElement {
   try {
     return parseXml(body, root);
@@ -70,7 +70,7 @@ function putOf(bucket: string, setting: string, body: string): S3Ask {
 type Setting = {
   readonly name: "policy" | "lifecycle" | "cors";
   readonly title: string;
-  /** Of its XML. Null if the server takes JSON. */
+  /** The root element of the setting's XML, or null if the server takes JSON. */
   readonly root: string | null;
   readonly details: string;
 };

@@ -51,7 +51,7 @@ function progressOf({ note }: Pick<Context, "note">, total: number | null): (don
     });
 }
 
-/** Yields at least one part. Throws instead of yielding the last one if `signal` is aborted. */
+/** Splits a file into one or more parts. If `signal` is aborted, it throws instead of yielding the last. */
 async function* partsOf(
   file: string,
   partBytes: number,
@@ -177,7 +177,7 @@ export const s3Put = command({
   },
 });
 
-/** Writes to a draft beside a regular file and renames it. A device or pipe is written in place. */
+/** Writes to a temporary file beside a regular file and renames it. A device or pipe is written in place. */
 async function download(file: string, pieces: AsyncIterable<Uint8Array>): Promise<void> {
   const found = await stat(file).catch(() => null);
   const target = found === null ? file : await realpath(file);
@@ -195,7 +195,7 @@ async function download(file: string, pieces: AsyncIterable<Uint8Array>): Promis
   }
 }
 
-/** `file` null: stdout. */
+/** Downloads an object to `file`, or to stdout if that is null. */
 async function getFile(
   ctx: Output,
   client: S3Client,

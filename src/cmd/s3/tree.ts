@@ -10,9 +10,9 @@ import { fileError } from "../../engine/node/os/write-file.ts";
 import type { Context } from "../cli/spec.ts";
 import { shown, splitPath } from "./address.ts";
 
-/** Each upload holds up to two parts in memory. */
+/** The number of concurrent transfers. Each upload holds up to two parts in memory. */
 const PARALLEL_COUNT = 4;
-/** After these, the remaining objects would fail too. */
+/** After these errors, the remaining objects would fail too. */
 const FATAL_CODES = ["UNAVAILABLE", "S3_QUOTA", "CHUNK_FULL", "STORE_FULL", "TLS_UNTRUSTED"];
 
 export const recursiveOption = (means: string) =>
@@ -20,7 +20,7 @@ export const recursiveOption = (means: string) =>
 
 export type Folder = { readonly bucket: string; readonly prefix: string };
 
-/** `docs/2026` means the keys that begin with `2026/`, and so not `2026-old`. */
+/** Parses `BUCKET/PREFIX`. `docs/2026` means the keys that begin with `2026/`, and so not `2026-old`. */
 export function folderOf(text: string): Folder {
   const { bucket, key } = splitPath(text);
   return { bucket, prefix: key === "" || key.endsWith("/") ? key : `${key}/` };
@@ -34,7 +34,7 @@ export function refuseVersion(versionId: string | undefined): void {
     throw new EngineError("USAGE", "--version-id cannot be used with --recursive");
 }
 
-/** The current objects, without the prefix, a page at a time. */
+/** Yields pages of the keys of current objects, with the prefix removed. */
 export async function* pagesIn(
   client: S3Client,
   { bucket, prefix }: Folder,
@@ -49,7 +49,7 @@ export async function* pagesIn(
   }
 }
 
-/** Throws NOT_FOUND if there is none. */
+/** Yields the keys below a prefix. Throws NOT_FOUND if there are none. */
 export async function* namesIn(client: S3Client, folder: Folder): AsyncGenerator<string> {
   let isEmpty = true;
   for await (const page of pagesIn(client, folder)) {
@@ -102,7 +102,7 @@ export async function placeIn(dir: string, name: string): Promise<string> {
   return path;
 }
 
-/** Reports each failure as it happens, and throws FAILED at the end if there was any. */
+/** Runs `work` for each name. It reports each failure at once, and throws FAILED at the end if any failed. */
 export async function forEachName(
   { note, signal }: Pick<Context, "note" | "signal">,
   names: AsyncGenerator<string>,

@@ -10,14 +10,14 @@ import { selfCommand, selfEnvironment } from "../../engine/node/os/self.ts";
 import type { GridCell, GridScope } from "../../engine/sim/log/grid.ts";
 import { command } from "../cli/spec.ts";
 
-/** About five seconds of work, so little is lost when a grid is stopped. */
+/** A job has about five seconds of work, so little is lost when a grid is stopped. */
 const CELLS_A_JOB = 48;
 const SCOPES: readonly GridScope[] = ["node", "cluster"];
 
 type Range = {
   readonly scope: GridScope;
   readonly from: number;
-  /** Included. */
+  /** The end of the range, inclusive. */
   readonly to: number;
   readonly every: number;
 };

@@ -16,8 +16,8 @@ import type { SeedBounds } from "../../engine/sim/story/area.ts";
 /** Up to this many seeds run in the current process. */
 const SEEDS_ALONE_MAX = 50;
 /**
- * Four minutes of work. A job's first ten seeds take three times as long as later ones, until the
- * runtime has compiled the code.
+ * A job has at most four minutes of work. A job's first ten seeds take three times as long as later
+ * ones, until the runtime has compiled the code.
  */
 const SEEDS_A_JOB_MAX = 500;
 /** A job collects its garbage less often than a node, and may take more memory for it. */
@@ -25,7 +25,7 @@ const HEAP_HINT_BYTES = 1_024 * 1_024 * 1_024;
 
 type Job = { readonly area: string; readonly bounds: SeedBounds; readonly signal: AbortSignal };
 
-/** Set in a job's environment. */
+/** The environment variable that marks a child process as a job. */
 const JOB = "CAIRN_SEEDS_JOB";
 const isJob = process.env[JOB] !== undefined;
 

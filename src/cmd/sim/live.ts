@@ -49,7 +49,7 @@ async function runLive(ctx: AnyContext, registry: readonly CommandSpec[]): Promi
   const answers = await askStatuses(cluster, ctx.timeoutMs || CONNECT_MS, ctx.note);
   mustHaveAnswered(answers);
   const nodes = cluster.nodes.map(({ id }) => id);
-  // At this prompt everything is for debugging, so that word is left out.
+  // Everything at this prompt is for debugging, so commands need no `debug` prefix.
   const specs = registry.map((spec) => ({ ...spec, name: spec.name.replace(/^debug /, "") }));
   const listed = specs.filter(
     ({ name, hidden }) => hidden !== true && !Object.hasOwn(REFUSED, name),

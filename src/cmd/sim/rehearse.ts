@@ -121,7 +121,7 @@ async function planText(given: string): Promise<string> {
   return decodeText(bytes);
 }
 
-/** Null if it is interrupted. The capture's file is gone when this returns. */
+/** Captures the running cluster through a temporary file. Returns null if interrupted. */
 async function liveImage(name: string | undefined, taking: Taking): Promise<ClusterImage | null> {
   const { wholeCluster } = await import("../../engine/client/discover.ts");
   const { readCapture } = await import("../../engine/capture/read.ts");

@@ -271,10 +271,10 @@ async function playActions(
   ctx.exitWith(8);
 }
 
-/** Comments and empty lines, then the verb that makes the world. */
+/** Matches the start of a scenario: comments and empty lines, then the `world` verb. */
 const STORY = /^(?:[ \t]*(?:#.*)?\r?\n)*[ \t]*world\b/;
 
-/** Whether the story matched its file, or the file was rewritten. */
+/** Runs a scenario. Returns true if the output matched its file, or the file was rewritten. */
 async function runStory(
   ctx: Answering,
   { areas, file, rewrite }: { areas: readonly Area[]; file: string; rewrite: boolean },

@@ -67,7 +67,7 @@ function zoneLines({ zones = [], nodes }: OverviewAnswer): string[] {
     zone.nodes.join(),
     ...ZONE_SERVICES.map((service) => (zone[service].survives ? "survives" : "fails")),
   ]);
-  // Without Paxos nothing goes on, so the other reasons would add little.
+  // Without Paxos no service works, so the other reasons would add little.
   const reasons = zones.flatMap((zone) =>
     (zone.paxos.survives ? ZONE_SERVICES : (["paxos"] as const)).flatMap((service) =>
       zone[service].survives

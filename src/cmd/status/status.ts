@@ -37,7 +37,7 @@ export const status = command({
   },
 });
 
-/** Throws if no node answers: a node's own error, or UNAVAILABLE. */
+/** Fetches the cluster's overview. If no node answers, throws a node's own error or UNAVAILABLE. */
 async function overviewOf(cluster: ClientCluster, timeoutMs: number): Promise<OverviewAnswer> {
   const { nodes } = cluster;
   const gathered = await gatherFrom(cluster, timeoutMs);
@@ -61,7 +61,7 @@ async function overviewOf(cluster: ClientCluster, timeoutMs: number): Promise<Ov
   return own;
 }
 
-/** A watch goes on while no node answers. */
+/** One poll of `--watch`, which continues even while no node answers. */
 async function poll(cluster: ClientCluster, timeoutMs: number): Promise<Polled> {
   try {
     const overview = await overviewOf(cluster, timeoutMs);

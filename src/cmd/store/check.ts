@@ -27,12 +27,10 @@ import {
 
 /** At most this many damaged rows are listed. All are counted. */
 const DAMAGED_NAMED = 20;
-/** Set in the child process that reads one directory. */
+/** The environment variable that marks the child process which checks one directory. */
 const JOB = "CAIRN_CHECK_JOB";
 
-/**
- * One output line of that process: the database that it is reading, a result, a note, or an error.
- */
+/** One output line of the child: the database that it is reading, a result, a note, or an error. */
 type Told = {
   readonly reads?: string;
   readonly note?: string;
@@ -107,7 +105,7 @@ async function checkFolder(dir: string, tell: (told: Told) => Promise<void>): Pr
     const inodes = new Map(
       databases.map(({ db, file }) => [file, db === "accepts" ? null : statSync(file).ino]),
     );
-    // The open snapshot keeps a running node off these pages, unless it has replaced the file.
+    // The open snapshot stops a running node from reusing these pages, unless it has replaced the file.
     const audit = (file: string): void => {
       try {
         auditDataFile(file, [], "leaves");

@@ -76,7 +76,7 @@ async function nodeNamed(given: string, cluster: string | undefined): Promise<Cl
   return { ...namedNode(await resolveCluster(dir), (await loadNode(dir)).self.name), dir };
 }
 
-/** Null if the node is running. */
+/** Compacts a stopped node's store. Returns null if the node is running. */
 async function compactStopped(dir: string): Promise<readonly Compacted[] | null> {
   const { lockFile } = await import("../../engine/node/os/lock.ts");
   const { openDisk } = await import("../../engine/node/store/disk.ts");

@@ -125,7 +125,7 @@ export const storeDiff = command({
   },
 });
 
-/** While clients are writing, one store is always ahead. */
+/** Explains that the sides are at different versions, as they always are while clients write. */
 function behindText(a: Side, b: Side): string {
   if (a.last === null || b.last === null || a.last === b.last) return "";
   const how =
@@ -188,8 +188,8 @@ async function withSide(
 
 type Note = AnyContext["note"];
 /**
- * Errors which mean that the node does not reach that version, has trimmed the versions between, or
- * has no room for them. Its earlier snapshot is still valid.
+ * Errors which mean that the node does not reach that version, has trimmed the versions between, or has
+ * no memory for them. Its earlier snapshot is still valid.
  */
 const NOT_BROUGHT: readonly string[] = [
   "NOT_READY",
@@ -371,7 +371,7 @@ function differenceRow(db: string, { kind, key, a, b }: Difference, hasValues: b
 
 type Shown = { readonly a: Side; readonly b: Side; readonly hasValues: boolean };
 
-/** Uses the names that the user gave, since the second node may be called a. */
+/** Formats a difference. It uses the user's names for the sides, since the second node may be called a. */
 function differenceText(
   db: string,
   { kind, key, ...rows }: Difference,

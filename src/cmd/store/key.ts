@@ -21,7 +21,7 @@ export function describeKey(db: string, key: Uint8Array): string {
   return (db === "log" ? describeLogKey(key) : describeText(key)) ?? hexText(key);
 }
 
-/** Throws USAGE, listing the accepted forms. */
+/** Parses a key as `describeKey` prints it. Throws USAGE, listing the accepted forms. */
 export function parseKey(db: string, text: string): Uint8Array {
   const key = parseHex(text) ?? (db === "log" ? parseLogKey(text) : parseText(text));
   if (key === null || key.length === 0)

@@ -27,7 +27,7 @@ import type { Side, SideOptions, SideRow } from "./side.ts";
  * version.
  */
 const ANSWER_MS = 1_000;
-/** An interrupt ends the whole command. */
+/** This signal never aborts, because an interrupt ends the whole command. */
 const NEVER = new AbortController().signal;
 const DIGEST_CHARS = 2 * DIGEST_BYTES;
 
@@ -68,8 +68,8 @@ export type LiveOptions = SideOptions & {
 };
 
 /**
- * The side's version is known from the first line; its tree arrives once every row has been read.
- * `of` names the tree whose snapshot is brought forward to `at`.
+ * Opens a running node as one side of a diff. Its version is known from the first line; its tree
+ * arrives once every row has been read. `of` names the tree whose snapshot is brought forward to `at`.
  */
 export async function liveSide(node: ClientNode, options: LiveOptions, of?: string): Promise<Side> {
   const { bounds, hasValues, seed, at, timeoutMs } = options;
@@ -164,7 +164,7 @@ const brokenOff = (node: ClientNode): EngineError =>
 const noSuch = (node: ClientNode, what: string): EngineError =>
   new EngineError("FRAME_CORRUPT", `${node.id} at ${node.admin}: ${what}`);
 
-/** The first line tells which versions the snapshot holds. */
+/** Reads the snapshot's newest version from the first line of the response. */
 async function lastOf(
   node: ClientNode,
   lines: AsyncGenerator<Pick<LineOf<"GET /store/tree">, "last">>,

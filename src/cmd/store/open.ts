@@ -31,9 +31,9 @@ export type OpenDatabase = {
   readonly db: Database;
   readonly file: string;
   readonly snapshot: StoreSnapshot;
-  /** The current count, from the file's metadata. */
+  /** The current number of keys, from the file's metadata. */
   keyCount(): number;
-  /** The current size of its rows. */
+  /** The current size of the database's rows. */
   liveBytes(): number;
   /** True if nothing was written since the snapshot, so that the count applies to it. */
   isUnchanged(): boolean;
@@ -165,7 +165,7 @@ export function readOr<T>(file: string, read: () => T): T {
 /** LMDB's messages for a permission error, which do not mean that the store is damaged. */
 const REFUSED = /permission denied|operation not permitted|read-only file system/i;
 
-/** What LMDB says of a damaged page, and the system of an unreadable block. */
+/** Matches LMDB's errors for a damaged page, and the system's error for an unreadable block. */
 const DAMAGED = /^(MDB_(CORRUPTED|PAGE_NOTFOUND|INVALID|INCOMPATIBLE)|EIO)\b/;
 
 function readFailure(file: string, cause: unknown): unknown {
@@ -179,7 +179,7 @@ function readFailure(file: string, cause: unknown): unknown {
   return new EngineError(code, `${file}: ${cause.message}`, { cause });
 }
 
-/** One database of one folder. */
+/** Runs `work` on one database of a node's directory. */
 export const withDatabase = <T>(
   dir: string,
   db: Database,

@@ -20,12 +20,12 @@ import { type OpenDatabase, readOr } from "./open.ts";
 export type SideRow = {
   readonly key: Uint8Array;
   readonly wroteAt: number;
-  /** Covers the value, seeded by key and version. */
+  /** The value's checksum, seeded by key and version. */
   readonly checksum: Uint8Array;
   readonly valueBytes: number;
   /** The value in its stored form, if it is available locally. */
   readonly stored: Uint8Array | null;
-  /** Null where it was not asked for. */
+  /** The value, or null if values were not requested. */
   readonly value: Uint8Array | null;
 };
 
@@ -60,7 +60,7 @@ export type FolderRows = {
 export type SideOptions = {
   readonly bounds: Bounds;
   readonly hasValues: boolean;
-  /** Shared by both trees, and random so that no one can craft colliding keys. */
+  /** The hash seed of both trees. It is random so that no one can craft colliding keys. */
   readonly seed: number;
 };
 

@@ -61,7 +61,7 @@ const status = command({
   },
 });
 
-/** Such a node still reports ready, since nothing is missing until another member fails. */
+/** Warns about a node that does not vote. It still reports ready, since all works until another member fails. */
 export function tellVoteless(
   { note }: Pick<Context, "note">,
   id: string,
@@ -90,7 +90,7 @@ const trim = command({
     let done = await askCluster(cluster, "POST /paxos/trim", leftMs());
     const from = done.first;
     let versions = done.version === 0 ? [] : [done.version];
-    // one proposal trims a limited number of versions, and those in flight finish by themselves
+    // One proposal trims a limited number of versions, and those in flight finish by themselves.
     while (GOES_ON.includes(done.by) && leftMs() > 1) {
       if (done.version === 0) await Bun.sleep(AGAIN_MS);
       done = await askCluster(cluster, "POST /paxos/trim", leftMs());

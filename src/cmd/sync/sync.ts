@@ -102,7 +102,7 @@ const explain = command({
   },
 });
 
-/** Only the leader decides trimming. */
+/** Explains trimming from the status of the leader, which alone decides it. */
 async function explainTrim(
   ctx: Pick<Context, "answer">,
   answers: readonly NodeAnswer[],

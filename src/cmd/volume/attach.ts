@@ -35,7 +35,7 @@ import { type Context, command } from "../cli/spec.ts";
 import { nameArg } from "./arguments.ts";
 import { printUnits } from "./mount-units.ts";
 
-/** The cluster is asked for its nodes this often while one is unknown, and otherwise rarely. */
+/** The node list is refreshed this often while a node is unknown, and otherwise rarely. */
 const ASK_SOON_MS = 1_000;
 const ASK_AGAIN_MS = 10_000;
 const TRIM_MS = 10_000;
@@ -63,7 +63,7 @@ const options = [
 ] as const;
 type Asked = Context<typeof options, readonly [typeof nameArg]>;
 
-/** Returns the nodes as they are known at each moment. */
+/** Returns a list of the cluster's nodes that is kept up to date. */
 async function watchNodes(ctx: Asked, until: AbortSignal): Promise<Roster> {
   if (ctx.options.nodes !== undefined) return givenRoster(ctx.options.nodes, ctx.note);
   const addresses = new NodeAddresses(ctx.cluster);
@@ -86,7 +86,7 @@ function unlessEngineError(error: unknown): void {
   if (!(error instanceof EngineError)) throw error;
 }
 
-/** Each reason why a node cannot be used is told once, until a node serves again. */
+/** Each reason why a node cannot be used is reported once, until a node serves again. */
 function failoverOf(
   ctx: Asked,
   roster: Roster,
@@ -122,7 +122,7 @@ function failoverOf(
   });
 }
 
-/** Null if a signal comes first. */
+/** Waits until the volume is open. Returns null if a signal arrives first. */
 async function opened(ctx: Asked, failover: Failover): Promise<Granted | null> {
   const { promise, resolve } = Promise.withResolvers<Granted | Refusal | null>();
   const cancel = failover.join(resolve);
@@ -134,7 +134,7 @@ async function opened(ctx: Asked, failover: Failover): Promise<Granted | null> {
   throw new EngineError(code, `${ctx.args.name}: ${outcome.refused}`);
 }
 
-/** `text` is told if the wait is long. A second signal ends the process. */
+/** Waits for `isMet`, and prints `text` if that takes long. A second signal ends the process. */
 async function waitUntil(
   ctx: Asked,
   isMet: () => boolean | Promise<boolean>,
@@ -147,7 +147,7 @@ async function waitUntil(
   }
 }
 
-/** Its error is left unhandled, which ends the process without the waits of an orderly stop. */
+/** Watches the device. An error is left unhandled, so that the process exits without an orderly stop's waits. */
 async function watchDevice(ctx: Asked, failover: Failover): Promise<never> {
   const { name } = ctx.args;
   const watchdog = new Watchdog({ isShuttingDown, unmount: () => unmount(name) });
@@ -243,7 +243,7 @@ export const volumeAttach = command({
     if (units !== undefined && socket !== undefined)
       throw new EngineError("USAGE", "volume attach: give --socket or --units, not both");
     if (units !== undefined) return printUnits(ctx, name, resolve(units), ctx.options.nodes);
-    // A mount or a virtual machine outlives the terminal from which this was started.
+    // Ignore SIGHUP: a mount or a virtual machine outlives the terminal that started this command.
     process.on("SIGHUP", () => {});
     if (socket === undefined) await prepareDevices();
     const [failures, bufferPool, over] = [

@@ -11,7 +11,7 @@ import { parseSize } from "../cli/units.ts";
 const DEFAULT_VOLUME = { name: "vol0", sizeBytes: 1_024 ** 3, ifUnused: true };
 const CREATE_MS = 20_000;
 
-/** Throws BAD_OPTION. */
+/** Parses the values of `--volume`. Throws BAD_OPTION. */
 export function parseVolumes(texts: readonly string[]): VolumeDraft[] {
   return texts.map((text) => {
     const [, name, size = ""] = /^([^=]*)=(.*)$/s.exec(text) ?? [];
@@ -26,7 +26,7 @@ export function parseVolumes(texts: readonly string[]): VolumeDraft[] {
   });
 }
 
-/** A volume that exists is left as it is. A cluster that cannot create one still runs. */
+/** Creates the volumes that do not exist yet. The cluster still runs if that fails. */
 export async function createFirstVolumes(
   dir: string,
   drafts: readonly VolumeDraft[],

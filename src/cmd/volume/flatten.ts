@@ -1,5 +1,5 @@
 /**
- * `cairn volume flatten`: frees a clone from the snapshot that it was made of (docs/volumes.md).
+ * `cairn volume flatten`: makes a clone independent of its parent snapshot (docs/volumes.md).
  */
 import { command } from "../cli/spec.ts";
 import { clientOf, nameArg } from "./arguments.ts";

@@ -55,7 +55,7 @@ const add = command({
     const { name, node } = ctx.args;
     const client = await clientOf(ctx);
     let status = await change(client, name, "add", { node });
-    // Without the mirrors that are stale or being filled, or with them.
+    // The remaining mirrors are counted twice: only the clean ones, and all of them.
     const counts = [cleanCount(status, node), status.mirrors.length - 1];
     const isDefault = counts.map(defaultQuorum).includes(status.writeQuorum);
     if (!isFilled(status, node)) {

@@ -1,6 +1,6 @@
 /**
- * `cairn volume attach --units`: prints a systemd service that attaches a volume, and a unit that mounts
- * it. They stand in a shell script that installs them, and nothing is installed here.
+ * `cairn volume attach --units`: prints a systemd service that attaches a volume, and a unit that
+ * mounts it. Both are wrapped in a shell script that installs them, and nothing is installed here.
  */
 import { dirname, resolve } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
@@ -16,7 +16,7 @@ const TLS_VARIABLES = ["CAIRN_CA", "CAIRN_CERT", "CAIRN_KEY"];
 
 type Asked = Pick<Context, "cluster" | "answer">;
 
-/** Addresses stand in for admin ports, so that the unit holds no token. */
+/** The options that name the cluster in a unit. They avoid the admin ports, so that it holds no token. */
 async function clusterWords(ctx: Asked, nodes: string | undefined): Promise<string[]> {
   if (nodes !== undefined) return ["--nodes", nodesOption(await givenRoster(nodes))];
   const cluster = await resolveCluster(ctx.cluster);

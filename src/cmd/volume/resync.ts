@@ -11,7 +11,7 @@ import { type Mirror, untilResynced } from "../../engine/operations/mirrors.ts";
 import { command } from "../cli/spec.ts";
 import { progress } from "./view.ts";
 
-/** `how.timeoutMs` limits the time without progress. Throws TIMEOUT. */
+/** Waits for a resync to end. Throws TIMEOUT after `how.timeoutMs` without progress. */
 export function awaitResync(
   { ports }: VolumeClient,
   name: string,

@@ -1,5 +1,5 @@
 /**
- * `cairn volume set` and `cairn volume detach`: when a volume answers a write, and who may write.
+ * `cairn volume set` and `cairn volume detach`: when a volume acknowledges a write, and who may write.
  */
 
 import { isIP } from "node:net";

@@ -13,7 +13,7 @@ import { sizeOrDash } from "./view.ts";
 
 const snapshotArg = { name: "snapshot", means: "VOLUME:SNAPSHOT" } as const;
 
-/** Throws USAGE, NOT_FOUND. */
+/** Parses `VOLUME:SNAPSHOT`. Throws USAGE or NOT_FOUND. */
 function parsed(text: string): { readonly name: string; readonly snapshot: string } {
   const [, volume, name = ""] = /^([^:]+):(.+)$/s.exec(text) ?? [];
   if (volume === undefined)
@@ -23,7 +23,7 @@ function parsed(text: string): { readonly name: string; readonly snapshot: strin
   return { name: volume, snapshot: name };
 }
 
-/** Throws NOT_FOUND. */
+/** Looks up the snapshot `VOLUME:SNAPSHOT`. Throws NOT_FOUND. */
 async function find(client: VolumeClient, text: string): Promise<SnapshotStatus> {
   const { name: volume, snapshot: name } = parsed(text);
   const { snapshots } = await client.ask("GET /volumes/:name/snapshots", { name: volume });

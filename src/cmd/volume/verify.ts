@@ -23,7 +23,7 @@ export type Comparison = {
   blocks: number;
   differ: number;
   repaired: number;
-  /** The first 1,000, in bytes. */
+  /** The first 1,000 byte ranges that differ. */
   ranges: { offset: number; bytes: number }[];
   /** Blocks of which no compared mirror has a good copy. */
   lost: number;

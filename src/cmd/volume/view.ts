@@ -9,7 +9,7 @@ import { LiveBlock } from "../cli/live-block.ts";
 import { longWork } from "../cli/long-work.ts";
 import { formatTable } from "../cli/table.ts";
 
-/** A dash if the size is not known. */
+/** Formats a size, or a dash if it is unknown. */
 export const sizeOrDash = (bytes: number | null): string =>
   bytes === null ? "-" : sizeText(bytes);
 
@@ -64,7 +64,7 @@ export function statusText(status: VolumeAnswer): string {
   ].join("\n");
 }
 
-/** One line that is redrawn on a terminal. Elsewhere, a line on stderr every few seconds. */
+/** Shows progress as one redrawn line on a terminal, and otherwise as a line on stderr every few seconds. */
 export function progress(note: (text: string) => void): Progress {
   const block = new LiveBlock(process.stderr);
   const now = longWork(note);

@@ -38,18 +38,18 @@ import {
 /** A request that has passed the table's checks. */
 export type Call<R extends Route = Route> = {
   readonly request: HttpRequest;
-  /** The segments of the path that the route has under these names. Otherwise empty. */
+  /** The path parameters. Each is empty if the route does not have it. */
   readonly name: string;
   readonly snapshot: string;
   readonly query: { get(name: QueryOf<R>): string | null };
   readonly body: BodyOf<R>;
-  /** Whose grants apply to keys. */
+  /** The authenticated caller, whose grants limit access to keys. */
   readonly caller: Caller;
   /** How long the caller waits. An undecided request is answered with what is known before then. */
   readonly timeoutMs: number | undefined;
 };
 
-/** A plain object is answered with status 200. */
+/** What a route's handler returns. A plain object is sent with status 200. */
 export type Result<R extends Route> = Routes[R] extends { answer: infer S }
   ? Sent<S> | JsonAnswer<Sent<S>>
   : HttpAnswer;
@@ -57,7 +57,7 @@ export type Result<R extends Route> = Routes[R] extends { answer: infer S }
 export type Handlers<Some extends Route> = {
   readonly [R in Some]: (call: Call<R>) => Result<R> | Promise<Result<R>>;
 };
-/** The routes whose path begins so. */
+/** The routes whose path begins with `Path`. */
 export type Below<Path extends string> = Extract<Route, `${string} ${Path}${string}`>;
 
 export type AdminView = AdminAccess & {
@@ -66,7 +66,7 @@ export type AdminView = AdminAccess & {
   health(): Health;
   readiness(): Promise<Health>;
   status(): Sent<typeof nodeStatus>;
-  /** Has the applications' tokens. Throws NOT_READY. */
+  /** The store that holds the application tokens. Throws NOT_READY. */
   revisions(): RevisionStore;
   readonly handlers: Handlers<Route>;
 };
@@ -126,7 +126,7 @@ export function answerAdmin(
   const isApplication =
     secret !== null && isApplicationToken(secret) && !isToken(secret, view.token, view.old?.token);
   const who = isApplication ? "application" : admitCaller(request, spec.who, view);
-  // Not a refusal of the request, so the client goes on to its other nodes.
+  // The error is UNAVAILABLE, so that the client tries its other nodes.
   if ((request.header(CLUSTER_HEADER) ?? view.cluster) !== view.cluster)
     throw new EngineError("UNAVAILABLE", "the node at this address belongs to another cluster");
   if (who === "admin" || who === "reader") return dispatch(ADMINISTRATOR);
@@ -174,9 +174,9 @@ async function withBody(
 class UnknownField extends EngineError {}
 
 /**
- * A field of the wrong type is refused, and so is one that the route does not have: a misspelt
- * `isDryRun` must not run the real thing. A field that is null counts as absent unless null has a
- * meaning there. Throws USAGE.
+ * Validates a request body. A field of the wrong type is refused, and so is one that the route does not
+ * have: a misspelt `isDryRun` must not run the real thing. A field that is null counts as absent unless
+ * null has a meaning there. Throws USAGE.
  */
 export function checkedBody(
   { body: shape = {} }: RouteSpec,
@@ -217,7 +217,7 @@ function timeoutOf(request: HttpRequest): number | undefined {
   return Number(text);
 }
 
-/** For the log token: where to add entries, and nothing else. */
+/** The reduced status for a caller with the log token: only where to add entries. */
 const submitterStatus = (status: Sent<typeof nodeStatus>): Sent<typeof whereabouts> => ({
   id: status.id,
   addresses: { log: status.addresses.log },

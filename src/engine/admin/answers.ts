@@ -1,5 +1,5 @@
 /**
- * The shapes of the admin port's larger answers (docs/http-api.md), as far as commands and the
+ * The schemas of the admin port's larger responses (docs/http-api.md), as far as commands and the
  * health model read them.
  */
 import type { Damage, Missing } from "../http/health.ts";
@@ -81,7 +81,7 @@ const paxos = {
   members: since(2, texts),
   nonVoters: since(3, texts),
   leaving: since(3, texts),
-  /** By member. Those without a zone are left out. */
+  /** The zone of each member that has one. */
   zones: optional(byName(text)),
 };
 
@@ -136,10 +136,10 @@ export const dataDisk = {
 
 export const reservation = { id: text, run: text };
 
-/** A disk goes by `store`, `chunks`, `volumes` or its path. What has no recent figure is left out. */
+/** Recent latencies. A disk's key is `store`, `chunks`, `volumes` or its path. Those without samples are absent. */
 const timings = {
   flushMs: byName(number),
-  /** The time for which a flush has been open while none has ended. */
+  /** How long each disk has had a flush in flight without completing any. */
   openFlushMs: byName(number),
   roundTripMs: byName(number),
   timerDelayMs: orNull(number),
@@ -164,7 +164,7 @@ export const nodeStatus = {
   }),
   addresses: { log: text, nbd: since(2, orNull(text)), etcd: since(3, orNull(text)) },
   members: list({ id: text, roles, admin: since(2, text) }),
-  // These three are null while the part is not open.
+  // Each of these three fields is null while its service is not open.
   log: orNull(log),
   paxos: orNull(paxos),
   sync: orNull(sync),
@@ -182,31 +182,31 @@ export const nodeStatus = {
   secret: since(3, { id: orNull(text), isAgreed: flag, isWrong: flag, unreadableKeys: count }),
   backup: since(3, orNull({ time: text })),
   disks: optional(list(dataDisk)),
-  /** Null while the node cannot tell. Releases up to 0.3.0 leave it out. */
+  /** Whether the upgrade is finalized, or null if unknown. Releases up to 0.3.0 omit it. */
   isFinalized: optional(orNull(flag)),
-  /** They leave these out too. `run` names the process, and `reserved` is the member that is drained. */
+  /** `run` identifies the process, and `reserved` is the drained member. Releases up to 0.3.0 omit both. */
   run: optional(text),
   reserved: optional(orNull(reservation)),
-  /** Whether it would take over the signing of the log by itself. */
+  /** Whether the node would take over the signing of the log by itself. */
   canTakeOver: optional(flag),
-  /** Whether it knows of unfinished restores and imports. Releases up to 0.4.0 leave it out. */
+  /** Whether the node knows of unfinished restores and imports. Releases up to 0.4.0 omit it. */
   knowsUnfinished: optional(flag),
-  /** They leave this out too. */
+  /** The time since each scrub. Releases up to 0.4.0 omit it. */
   scrubAgesMs: optional(byName(orNull(number))),
-  /** What its ports tell anyone. A node without one does not relay. */
+  /** The identifier that the node's ports show to any caller. A node without one does not relay. */
   fingerprint: optional(text),
-  /** Whether it runs the merge loop when it is the primary. Releases up to 0.5.0 leave it out. */
+  /** Whether the node runs the merge loop when it is the primary. Releases up to 0.5.0 omit it. */
   runsMerge: optional(flag),
-  /** They leave this out too. */
+  /** Releases up to 0.5.0 omit the timings. */
   timings: optional(timings),
 };
 export type NodeStatus = Read<typeof nodeStatus>;
 
-/** The release of a node, as `since` counts it. The text of its version does not tell. */
+/** Infers a node's release number, as `since` uses it, from its fields. Its version string is not reliable. */
 export const releaseOf = ({ damage, secret }: NodeStatus): number =>
   secret !== undefined ? 3 : damage !== undefined ? 2 : 1;
 
-/** Names the process of a node. An earlier release tells only its process ID. */
+/** Identifies one run of a node's process. Earlier releases report only the process ID. */
 export const runOf = ({ run, pid }: NodeStatus): string => run ?? String(pid);
 
 /** The part of `/status` that says where nodes are. The log token gets no more, and no members. */
@@ -257,14 +257,14 @@ export const overview = {
 };
 export type OverviewAnswer = Read<typeof overview>;
 
-/** Only `text` can name paths and values. */
+/** Why a node could not start. Only `text` may contain paths and values. */
 const refusal = { code: text, text };
 export type Refusal = Read<typeof refusal>;
 
 type Origin = "kept" | "from-member" | "none";
 const startReport = {
   from: word<"peers" | "single" | "directory">(),
-  /** It is null if the node could start again, and absent if that is not known. */
+  /** Why a restart would fail. It is null if the node could start again, and absent if that is unknown. */
   refusal: optional(orNull(refusal)),
   /** The next start has other ports or witnesses, or its options change the disks, zone or quorums. */
   changesSettings: flag,
@@ -293,9 +293,9 @@ export const machine = {
     hasKey: flag,
     hasPolicy: flag,
     needsPolicy: flag,
-    /** Whether enough witnesses of its policy answer it. It is absent without a policy. */
+    /** Whether the node reaches enough witnesses for its policy. It is absent without a policy. */
     reachesWitnesses: optional(flag),
-    /** These are equal on two nodes whose policies have the same quorum of keys, or the same URLs. */
+    /** These hashes are equal on two nodes whose policies have the same quorum of keys, or the same URLs. */
     policyHashes: optional({ quorum: text, urls: text }),
     refusal: orNull(refusal),
   }),
@@ -305,14 +305,14 @@ export const mapMember = { id: text, number: count, rank: count, birth: text };
 export const clusterMap = { version: count, members: list(mapMember) };
 
 export const layout = {
-  /** Of the cluster map. */
+  /** The version of the cluster map. */
   version: count,
   members: list({ id: text, roles, votes: flag, isLeaving: flag, refusesEntries: flag }),
   backupquorum: count,
   storagequorum: count,
   /** Why no setting can be changed now, or null. */
   obstacle: orNull(text),
-  /** The log entries that this node has taken, and how many of them are signed. Null if unreadable. */
+  /** The log entries that this node has accepted, and how many of them are signed. Null if unreadable. */
   entries: orNull({ stored: count, signed: count }),
 };
 export type Layout = Read<typeof layout>;
@@ -353,7 +353,7 @@ export const volume = {
   }),
   clients: list({ id: text, bytes: number, unreadBytes: number, slowed: flag }),
   counters: { transactions: number, resent: number, repaired: number, resyncBytes: number },
-  // Each volume's owner makes its status, so one list may hold those of several releases.
+  // Each volume's status comes from its owner, so one list may mix the formats of several releases.
   exclusive: optional(orNull({ holder: text, detached: texts, heir: optional(text) })),
   snapshotCount: optional(count),
   isUnfinished: optional(flag),
@@ -406,7 +406,7 @@ export const s3Status = {
   uploads: optional(count),
   underReplicated: optional(count),
   isGcHeld: optional(flag),
-  /** By zone, the chunks that only it has. Null while they are not counted. */
+  /** For each zone, the number of chunks that exist only there. Null until they are counted. */
   confined: optional(orNull(byName(count))),
   auditBacklog: optional(count),
   auditWaitsSinceMs: optional(orNull(number)),

@@ -65,7 +65,7 @@ const digestRead: LargeRead<null, void> = {
 
 export const READS = [rowsRead, digestRead];
 
-/** The last piece tells of an error, if there is one. */
+/** Passes on the pieces of a stream. An error becomes its last piece. */
 async function* piecesOf(
   steps: AsyncIterable<Uint8Array | undefined>,
   pieceOf: (error: EngineError) => Uint8Array,
@@ -79,12 +79,12 @@ async function* piecesOf(
 }
 
 /**
- * Every row but the history of versions and of keys, once the store has the `wanted` version. A frame
- * is a length and then a batch of rows. The last one is JSON instead: the version, or an error.
+ * Streams every row but the history of versions and of keys, once the store has the `wanted` version. A
+ * frame is a length and then a batch of rows. The last one is JSON instead: the version, or an error.
  */
 export const rowFrames = (reads: LargeReads, wanted: number): AsyncGenerator<Uint8Array> =>
   piecesOf(reads(rowsRead, wanted), (error) => frame(errorLine(error)));
 
-/** The stored versions, the progress of the scan, and then the digest. */
+/** Streams the stored version range, the progress of the scan, and then the digest. */
 export const digestLines = (reads: LargeReads): AsyncGenerator<Uint8Array> =>
   piecesOf(reads(digestRead, null), errorLine);

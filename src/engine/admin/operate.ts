@@ -35,7 +35,7 @@ export type Operator = {
    * `mayLower`: the log's quorums may fall.
    */
   checkRemoved(id: string, mayLower: boolean): Promise<boolean>;
-  /** In the newest cluster map that this node knows. */
+  /** The non-voting members in the newest cluster map that this node knows. */
   nonVoters(): readonly Member[];
 };
 /** A member's public keys, as `config.toml` has them. */

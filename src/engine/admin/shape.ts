@@ -1,10 +1,10 @@
 /**
- * Describes the JSON of a request or an answer once, for the compiler and for a check at run time.
- * A shape is a `Form`, or an object of shapes. It names only the fields that someone reads, and an
- * answer keeps its other fields.
+ * Describes the JSON of a request or an answer once, for the compiler and for a check at run time. A
+ * shape is a `Form`, or an object of shapes. It names only the fields that someone reads, and an answer
+ * keeps its other fields.
  */
 
-/** What a check has met so far. Releases are counted by their minor version: 0.2.0 is 2. */
+/** The state of one validation. Releases are numbered by their minor version: 0.2.0 is 2. */
 type Findings = {
   fault: string | null;
   /** The newest release of which a field is present. */
@@ -31,7 +31,7 @@ type MayLack<S> = S extends { readonly read: infer T }
     : false
   : false;
 
-/** A value that has passed the check. A field that may be absent is optional. */
+/** The type of a value that has passed validation. A field that may be absent is optional. */
 export type Read<S> =
   S extends Form<infer T, unknown>
     ? T
@@ -39,7 +39,7 @@ export type Read<S> =
         readonly [K in keyof S as MayLack<S[K]> extends true ? K : never]?: Read<S[K]>;
       };
 
-/** What this release answers. It must name every field, so that renaming one fails to compile. */
+/** The type that this release sends. It requires every field, so that renaming one fails to compile. */
 export type Sent<S> =
   S extends Form<unknown, infer T>
     ? T
@@ -63,7 +63,7 @@ function check(shape: Shape, value: unknown, path: string, found: Findings): voi
       check(field, value[name], path === "" ? name : `${path}.${name}`, found);
 }
 
-/** Why the value does not have the shape, or null. */
+/** Validates a value. Returns why it does not match the schema, or null. */
 export function faultIn(shape: Shape, value: unknown): string | null {
   const found: Findings = { fault: null, release: 0, absent: [] };
   check(shape, value, "", found);
@@ -75,7 +75,7 @@ export function faultIn(shape: Shape, value: unknown): string | null {
 const form = <T>(what: string, fits: (value: unknown) => boolean): Form<T> =>
   new Form((value, path, found) => fits(value) || refuse(value, path, what, found));
 
-/** One of the words of `T`. A later release may know more, so any string passes. */
+/** A string enum `T`. A later release may have more values, so any string passes. */
 export const word = <T extends string>(): Form<T> =>
   form("a string", (value) => typeof value === "string");
 export const text = word<string>();
@@ -89,7 +89,7 @@ export const count = form<number>(
 export const oneOf = <const T extends string>(...words: T[]): Form<T> =>
   form(`one of ${words.join(", ")}`, (value) => words.some((each) => each === value));
 
-/** An object whose shape depends on another field. Its reader checks it. */
+/** An object whose schema depends on another field. The code that reads it validates it. */
 export const anyOf = <S>(): Form<object, Sent<S>> => new Form(form("an object", isObject).check);
 
 export const list = <S extends Shape>(item: S): Form<readonly Read<S>[], readonly Sent<S>[]> =>

@@ -95,8 +95,8 @@ export async function answerTouched(
 }
 
 /**
- * Brings an earlier snapshot of this store forward to a later version. Throws like `opsInSteps`,
- * and USAGE if the gap is empty or too large.
+ * Overlays the versions up to `upTo` on an earlier snapshot. Throws like `opsInSteps`, and USAGE if the
+ * gap is empty or too large.
  */
 export async function laidUpTo(
   store: PinnedStore,

@@ -47,14 +47,14 @@ const TOLD_STEPS = 64;
  */
 const KEEPALIVE_MS = 5_000;
 const IDLE_BEATS_MAX = 24;
-/** Yielded to let other work run without sending anything. */
+/** An empty piece, which is yielded to let other work run without sending anything. */
 const NOTHING = new Uint8Array(0);
 
 const scanLine: (line: LineOf<"GET /store/tree">) => Uint8Array = jsonLine;
 
 type Held = {
   readonly pinned: Pinned;
-  /** Responses that are reading the snapshot. The last one closes it. */
+  /** The number of responses that are reading the snapshot. The last one closes it. */
   userCount: number;
   /**
    * Another tree overlays versions on this snapshot. The node limits snapshots, so allowing one
@@ -269,7 +269,7 @@ async function* withError(pieces: AsyncGenerator<Uint8Array>): AsyncGenerator<Ui
 
 // ------------------------------------------------------------------ nodes as text
 
-/** `3-7,12` */
+/** Formats a set of tree nodes as ranges, such as `3-7,12`. */
 export function nodesText({ nodes }: NodeSet): string {
   const parts: string[] = [];
   for (let at = 0; at < nodes.length; at++) {

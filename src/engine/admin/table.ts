@@ -41,21 +41,21 @@ import {
 } from "./shape.ts";
 
 export type RouteSpec = {
-  /** Who may call it besides the administrator. No route for readers returns a value or a secret. */
+  /** Who may call the route besides the administrator. No route for readers returns a value or a secret. */
   readonly who?: Audience;
   readonly hasHead?: true;
-  /** A write refuses any other query parameter. */
+  /** The allowed query parameters. A write rejects any other. */
   readonly query?: readonly string[];
   /** Whether a write evaluates If-Match and If-None-Match. */
   readonly isConditional?: true;
-  /** The fields of a POST, which refuses any other. Without this, the handler reads the body. */
+  /** The allowed fields of a POST body. If this is absent, the handler reads the body itself. */
   readonly body?: { readonly [field: string]: Shape };
   readonly bodyLimit?: { readonly bytesMax: number; readonly tooLarge: ErrorCode };
-  /** Without this, the answer is not one JSON object. */
+  /** The schema of the response. It is absent if the response is not one JSON object. */
   readonly answer?: Shape;
-  /** Of a stream of JSON objects, one on each line. */
+  /** The schema of each line, if the response is a stream of JSON lines. */
   readonly line?: Shape;
-  /** The most that a client accepts, if that is not the usual. */
+  /** The largest response that a client accepts, if it differs from the default. */
   readonly answerBytesMax?: number;
 };
 
@@ -73,7 +73,7 @@ const someText = optional(text);
 const someFlag = optional(flag);
 const someInteger = optional(integer);
 const someCount = optional(count);
-/** A scan of the store tells its versions first, and then how many rows it has read. */
+/** A scan of the store reports its versions first, and then how many rows it has read. */
 const scan = { first: someCount, last: someCount, read: someCount };
 const memberKeys = { key: someText, cosignerKey: someText, receiptKey: someText };
 const token = { name: text, grants: texts, certificate: flag, isRotating: someFlag };
@@ -106,7 +106,7 @@ export const ROUTES = {
     body: { name: text, finish: someFlag },
     answer: { name: text, token: orNull(text) },
   },
-  // `command` is one of kv/import.ts, in base64.
+  // `command` is an encoded command of kv/import.ts, in base64.
   "POST /store/import": {
     body: { command: text },
     bodyLimit: bodyUpTo(5 * MIB),
@@ -302,7 +302,7 @@ export const ROUTES = {
     body: { grants: texts },
     answer: { accessKey: text, secretKey: text },
   },
-  /** The first release would pass over these fields in `POST /s3/keys`. */
+  /** This is a separate route, because the first release would ignore these fields in `POST /s3/keys`. */
   "POST /s3/add-key": {
     ...S3_POST,
     body: { grants: texts, name: someText, accessKey: someText, secretKey: someText },
@@ -396,13 +396,13 @@ export const TIMEOUT_HEADER = "x-cairn-timeout-ms";
 export const CALL_TIMEOUT_MS_MAX = 999_999_999;
 /** Request header: the ID of the cluster that the client means, in hex. */
 export const CLUSTER_HEADER = "x-cairn-cluster";
-/** Begins the path of a request that the admin port passes on: `/via/NODE/PORT/…`. */
+/** The path prefix of a request that the admin port relays: `/via/NODE/PORT/…`. */
 export const RELAY_PATH = "/via/";
-/** Request header: stands for Authorization at the relay, if the far port needs that for itself. */
+/** Request header: authorizes at the relay, if the target port needs the Authorization header for itself. */
 export const RELAY_HEADER = "x-cairn-authorization";
 /** Request header: the Host that was signed, which the relay puts back for the S3 port. */
 export const HOST_HEADER = "x-cairn-host";
-/** Request header: the name of the node that the client means. Another one relays the request to it. */
+/** Request header: the name of the target node. Any other node relays the request to it. */
 export const MEMBER_HEADER = "x-cairn-member";
-/** Header of a refusal: this release does not know the `route`, or a `field` of the body. */
+/** Error response header: this release does not know the `route`, or a `field` of the body. */
 export const UNKNOWN_HEADER = "x-cairn-unknown";

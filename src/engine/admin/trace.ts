@@ -9,16 +9,16 @@ import { errorLine, jsonLine } from "../kv/api/line.ts";
 export const TRACE_WHATS = ["message", "state", "commit", "timer", "mark"] as const;
 
 export type TraceFilter = {
-  /** Only these types of line; all if empty. */
+  /** The types of line to include, or all types if empty. */
   readonly what: readonly string[];
-  /** Only messages whose kind has this prefix. */
+  /** Include only messages whose kind has this prefix. */
   readonly kind: string | null;
   readonly peer: string | null;
   /** Include events that concern only Paxos. */
   readonly isAll: boolean;
 };
 
-/** The first line confirms that tracing has started. */
+/** Streams trace events. The first line confirms that tracing has started. */
 export type Tracer = { follow(filter: TraceFilter, signal: AbortSignal): AsyncGenerator<object> };
 
 export async function answerTrace(request: HttpRequest, tracer: Tracer): Promise<HttpAnswer> {

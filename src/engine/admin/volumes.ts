@@ -41,7 +41,7 @@ import { type BodyOf, ROUTES } from "./table.ts";
 
 const HOST = /^[\w.:%-]{1,128}$/;
 const DEFAULT_MS = 10_000;
-/** Below the time after which the HTTP server gives up on an answer. */
+/** The longest timeout of a volume request, which must be below the HTTP server's own. */
 const TIMEOUT_MS_MAX = 30_000;
 
 type Named = Pick<Call, "name" | "snapshot" | "timeoutMs">;
@@ -60,7 +60,7 @@ export type VolumeCall = Named & {
 
 const WITH_DATA: VolumeRoute = "PUT /volumes/:name/data";
 
-/** The time within which a call is answered. */
+/** The timeout of a volume request. */
 export const volumeCallMs = ({ timeoutMs }: Named): number =>
   Math.min(timeoutMs ?? DEFAULT_MS, TIMEOUT_MS_MAX);
 
@@ -91,13 +91,13 @@ type LaneHandlers = {
   readonly [R in VolumeRoute]: (call: Omit<Call<R>, "request" | "caller">) => Task<Result<R>>;
 };
 
-/** The owner makes a status, and does not know of a restore. */
+/** Adds any unfinished restore to a status, since the owner that built it does not know of restores. */
 function* addRestore(node: VolumeNode, status: VolumeStatus): Task<VolumeStatus> {
   const map = node.maps().find(({ name }) => name === status.name);
   return map && (yield* isUnfinished(node, map)) ? { ...status, isUnfinished: true } : status;
 }
 
-/** `GET /volumes`. */
+/** Handles `GET /volumes`. */
 export function* answerVolumes(node: VolumeNode): Task<{ volumes: VolumeStatus[] }> {
   const statuses = (yield* listVolumes(node)).map((status) => spawn(addRestore(node, status)));
   yield* lastOf(statuses);

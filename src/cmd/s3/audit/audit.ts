@@ -15,7 +15,7 @@ import { bucketPath, clientOf, endpointOption, nodeOption, S3_ERRORS } from "../
 import { factsOf, textOf } from "./report.ts";
 import { LIVE_LOG_ERRORS, liveLogOptions, logOf, trustOf } from "./trust-options.ts";
 
-/** Whether the reader has taken the report. */
+/** Prints the report, and returns whether the reader of stdout received it. */
 async function printed(ctx: Pick<Context, "answerBytes">, report: string): Promise<boolean> {
   try {
     await ctx.answerBytes(utf8(`${report}\n`));

@@ -27,7 +27,7 @@ import {
 import { versionOption, versionQuery } from "../transfer.ts";
 import { trustOf, trustOptions } from "./trust-options.ts";
 
-/** An object of 10,000 parts has about 800 kB. */
+/** The proof of an object with 10,000 parts takes about 800 kB. */
 const PROOF_LIMIT = { of: "a proof", bytesMax: 4 * 1_024 * 1_024 };
 /** The gateway holds a request this long while the log catches up. */
 const HELD_MS = 5_000;
@@ -43,7 +43,7 @@ export async function fetchProof(
   return lenientText(await withRetries({ waitMs: timeoutMs }, () => client.bytes(ask)));
 }
 
-/** Throws unless the proof is about what was asked for. */
+/** Throws unless the proof is for the requested object. */
 function mustBeAbout(
   { id, record }: ObjectProof,
   wanted: Partial<Record<"id" | "bucket" | "key" | "version", string | undefined>>,

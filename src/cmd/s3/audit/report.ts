@@ -11,12 +11,12 @@ import { escapeLine, shown } from "../address.ts";
 import { historyLine } from "./history.ts";
 import { uncheckedLines } from "./unchecked.ts";
 
-/** `file` is that of --state. */
+/** The audit's options that affect its report. `file` is the value of --state. */
 type Asked = Pick<AuditPlan, "saved" | "isDeep" | "acceptCode"> & {
   readonly file: string | undefined;
 };
 
-/** Those about the whole bucket come first. */
+/** Orders findings by key. Findings about the whole bucket come first. */
 const byKey = ({ key: a = "" }: Finding, { key: b = "" }: Finding): number =>
   a < b ? -1 : a > b ? 1 : 0;
 
@@ -100,7 +100,7 @@ function evidenceLines({ log, saved }: AuditReport, asked: Asked): string[] {
   ];
 }
 
-/** A first audit only counts them, since they may be as many as the bucket's whole history. */
+/** Lists the changes. A first audit only counts them, since they may span the bucket's whole history. */
 function changeLines({ changes }: AuditReport, { saved }: Asked): string[] {
   const added = changes.filter(isAdded).length;
   const removed = changes.filter(

@@ -1,6 +1,6 @@
 /**
- * The options with which `s3 verify`, `s3 audit` and `s3 history` are told what to trust, and where
- * the log is.
+ * The options of `s3 verify`, `s3 audit` and `s3 history` that name the trusted keys and the log's
+ * location.
  */
 
 import { EngineError } from "../../../engine/base/errors.ts";
