@@ -1,16 +1,16 @@
 /**
- * How long a leader keeps history for a member that is away or far behind (docs/design/paxos.md). A
- * replay costs what the member missed, and a sync costs the whole store. So the versions stay while
- * they are small beside the store, and beside the room on every disk that is known.
+ * How long a leader keeps history for a member that is down or far behind (docs/design/paxos.md). A
+ * replay costs what the member missed, and a sync costs the whole store. So versions are kept while
+ * they are small compared with the store, and with the free space that any member has reported.
  */
 import type { Member } from "./cluster-map.ts";
 import { isFirstTerm } from "./queries.ts";
 import type { Leading, PaxosState } from "./state.ts";
 
-/** A smaller store is copied in a moment. */
+/** No extra history is kept for a store below this size, which syncs in a moment. */
 const STORE_BYTES_MIN = 16 * 1_024 * 1_024;
 const STORE_SHARE = 1 / 4;
-/** A version takes about twice its bytes, with the history rows of its services. */
+/** The share of free space for kept versions. With its history rows, a version takes about twice its size. */
 const ROOM_SHARE = 1 / 8;
 
 function budgetBytes({ storeBytes, roomBytes, rooms }: PaxosState): number {
@@ -23,14 +23,14 @@ export function keptFor(state: PaxosState, leading: Leading, { number }: Member)
   const budget = budgetBytes(state);
   if (budget <= 0) return null;
   const reached = leading.reached.get(number);
-  // A member that this leader never heard may need anything, until a first trim has given it up.
+  // A member that has never replied to this leader may need any version, until the first trim.
   if (reached === undefined && (isFirstTerm(leading) || leading.trimVersion > 0)) return null;
   const from = reached === undefined ? state.first : reached + 1;
   if (from < state.first) return null;
   return missedBytes(state, leading, number, from) <= budget ? from : null;
 }
 
-/** The versions of earlier leaders are taken to be as large as this leader's own. */
+/** Estimates the bytes that a member missed. It assumes that earlier leaders' versions are as large as this one's. */
 function missedBytes({ last }: PaxosState, leading: Leading, member: number, from: number): number {
   const { proposedBytes, ownVersion, nearAtBytes } = leading;
   const nearAt = nearAtBytes.get(member);

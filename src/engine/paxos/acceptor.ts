@@ -22,7 +22,7 @@ import type { Entry, PaxosEffect, PaxosState, Turn } from "./state.ts";
 /** Limit on accepted but unapplied bytes: after a restart they must all fit in one LAST frame. */
 const ACCEPTED_BYTES_MAX = 12 * 1_024 * 1_024;
 /**
- * Room reserved for future leaders' first versions, which hold one row each. A leader cannot serve
+ * Capacity reserved for future leaders' first versions, which hold one row each. A leader cannot serve
  * reads until its own first version is chosen.
  */
 const OWN_COUNT = 32;

@@ -8,7 +8,7 @@ export type Ballot = { readonly round: number; readonly member: number };
 
 export const NO_BALLOT: Ballot = { round: 0, member: 0 };
 
-/** Negative if `a` is older. */
+/** Compares two ballots. The result is negative if `a` is older. */
 export const compareBallots = (a: Ballot, b: Ballot): number =>
   a.round - b.round || a.member - b.member;
 

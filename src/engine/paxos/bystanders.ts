@@ -9,11 +9,11 @@ import { majorityOf } from "./cluster-map.ts";
 import { isSettled, newestMap, othersOf } from "./queries.ts";
 import type { Leading, PaxosState, Turn } from "./state.ts";
 
-/** Interval at which bystanders are told what is chosen. */
+/** The interval at which bystanders are notified of chosen versions. */
 export const BYSTANDER_MS = 25;
 /**
- * The wait while the leader commits its store. Followers count the same versions and usually commit
- * at the same time, so asking another would not be faster.
+ * How long a version waits before it goes to bystanders, while the leader commits its store. Followers
+ * usually commit at the same time, so another follower would not be faster.
  */
 const APPLYING_MS = 150;
 /**

@@ -51,11 +51,11 @@ const CALLS_REMEMBERED = 32_768;
 const CALLS_FORGOTTEN = 4_096;
 /** Process lifetimes tracked per follower: a request sent before a restart can arrive after it. */
 const RUNS_REMEMBERED = 4;
-/** A request waits at most this long behind a queue that moves. A full one takes 27 s at 20 Mbit/s. */
+/** The longest wait of a request in a queue that is making progress. A full queue takes 27 s at 20 Mbit/s. */
 const QUEUED_MS_MAX = 30_000;
 /** On slow disks, a write may wait for this many flushes: its own, and those of the versions before it. */
 const WRITE_FLUSHES = 10;
-/** This many requests for the version may wait until the leader can read. Each node sends one at a time. */
+/** The most version requests that may wait until the leader can serve reads. Each node sends one at a time. */
 const EARLY_ASKS_MAX = 32;
 const SWEEP_MS = 250;
 export const SWEEP_TIMER = "sweep";
@@ -176,7 +176,7 @@ function isNew({ calls }: PaxosState, peer: NodeId, run: number, number: number)
   }
   const { numbers } = known;
   if (number <= known.forgottenUpTo || numbers.has(number)) return false;
-  // Many go at once, because finding the first of a set passes over all that were deleted before it.
+  // Evict in bulk, because finding a Set's first element scans all the deleted slots before it.
   if (numbers.add(number).size >= CALLS_REMEMBERED + CALLS_FORGOTTEN)
     for (const oldest of numbers.values().take(CALLS_FORGOTTEN)) {
       numbers.delete(oldest);
@@ -205,7 +205,7 @@ export function setQueue(state: PaxosState, queue: Command[]): void {
 // ------------------------------------------------------------------ answers
 
 /**
- * `version` is the version that the outcome was computed on. A follower that forwarded the call
+ * Replies to a call with an outcome that was computed on `version`. A follower that forwarded the call
  * answers its client once it has reached that version.
  */
 export function respond(turn: Turn, call: Call, body: Answer, version: number) {
@@ -329,7 +329,7 @@ export function pumpReads(turn: Turn): void {
   const { state, monotonicMs } = turn;
   if (state.leading !== null && state.leading.earlyAsks.length > 0)
     for (const { id, from } of state.leading.earlyAsks.splice(0)) onVersionReq(turn, id, from);
-  // Read once for both lists, or the first could starve the second.
+  // Check the flag once for both lists of reads, or the first list could starve the second.
   const mayNow = !state.isReadingLater;
   if (mayNow && state.reads.length > 0 && state.leading !== null && mayRead(state, monotonicMs))
     state.reads = readAll(turn, state.reads);
@@ -392,7 +392,7 @@ export function onVersionReq(turn: Turn, id: number, from: NodeId) {
   const { state, monotonicMs } = turn;
   if (state.leading === null)
     return refuse(turn, id, notLeading(turn), "a member asks for a version here");
-  // A refusal would make the follower wait for the next lease, with its writes too.
+  // A refusal would stall the follower's reads and writes until the next lease.
   if (!mayRead(state, monotonicMs) && state.leading.earlyAsks.length < EARLY_ASKS_MAX)
     return void state.leading.earlyAsks.push({ id, from });
   if (!mayRead(state, monotonicMs))
@@ -485,7 +485,7 @@ export function onCallRefused(turn: Turn, from: NodeId, requestId: number, why: 
   else return;
   if (state.leader !== from) return;
   state.leader = null; // until its next lease
-  // The release travels on another link, and may come later.
+  // The resigned leader's lease release travels on another link, and may arrive later.
   if (why === "resigned" && !isInSuccession(state, turn.monotonicMs)) expectSuccessor(turn, null);
 }
 

@@ -33,7 +33,7 @@ export type Member = {
 /** A member's settings. They may be set before a node is invited, and take effect when it joins. */
 export type MemberSettings = {
   readonly id: string;
-  /** Read only when the node joins. */
+  /** Whether the node joins as a voter. It is read only when the node joins. */
   readonly votes: boolean;
   /** The member's log roles, with `secondary` for the primary too. Null defers to the configs. */
   readonly roles: readonly string[] | null;
@@ -45,7 +45,7 @@ export type MemberSettings = {
 
 /** Format 2 added the map's non-voters and settings. A map without them is encoded as before. */
 export const SETTINGS_FORMAT = 2;
-/** Room for every member, and for nodes that are only invited. */
+/** The most settings entries: enough for every member, and for nodes that are only invited. */
 export const SETTINGS_COUNT_MAX = 64;
 
 /**

@@ -85,7 +85,7 @@ export function onLast(turn: Turn, from: NodeId, body: AnswerOf<"paxos.last">) {
   choose(turn, collecting);
 }
 
-/** Called again whenever a promise or a fetched version comes in. */
+/** Selects the values to propose again, once a majority has promised. Runs after each promise or fetched version. */
 export function choose(turn: Turn, collecting: Collecting) {
   const { state } = turn;
   if (!collecting.ownStored) return;

@@ -6,7 +6,7 @@ import type { NodeId } from "../base/ids.ts";
 import type { Member } from "./cluster-map.ts";
 
 export type PaxosTiming = {
-  /** The leader counts from sending, minus the margin; a follower counts from receipt. */
+  /** The lease duration. The leader counts it from sending, minus the margin, and a follower from receipt. */
   readonly leaseMs: number;
   readonly renewMs: number;
   /** Timeout after which an undecided election is retried. */
@@ -39,7 +39,7 @@ export type PaxosConfig = {
   readonly isBackup?: boolean;
   /** The cluster map of version 0. */
   readonly members: readonly Member[];
-  /** Rows that the first version of a new cluster has beside that map. */
+  /** The rows that a new cluster's first version writes in addition to the cluster map. */
   readonly foundingOps?: readonly Op[];
   readonly timing: PaxosTiming;
   /** A trim keeps at least this many versions (`paxos_min`). */

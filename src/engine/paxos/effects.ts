@@ -101,7 +101,7 @@ export function moveAhead({ out }: Turn, from: number): void {
   if (write >= 0 && write < from) out.splice(write, 0, ...out.splice(from));
 }
 
-/** One commit of chosen versions to the store. It waits for no vote, and no vote for it. */
+/** Commits chosen versions to the store. This write and the vote writes do not wait for each other. */
 export function writeApply({ state, out, monotonicMs }: Turn, upTo: number, batch: Batch): void {
   const ticket = ticketOf(state, { kind: "apply", upTo }, monotonicMs);
   out.push({ kind: "write", ticket, db: "replicated", batch });

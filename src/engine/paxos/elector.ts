@@ -54,10 +54,11 @@ export function onElectTimer(turn: Turn) {
   const { state, monotonicMs } = turn;
   if (state.electing !== null && state.electing.acks.size >= majorityOf(state.map))
     return win(turn);
-  // Nobody can answer what still waits for this member's own disk.
+  // No peer can reply while this member's request still waits for the local disk.
   if (state.phase !== "following" && pendingVoteMs(state) !== null) return awaitWinner(turn);
   const { acked, epoch } = state;
-  // Shun once per ack: a member that needs a sync never stands, so it stays in that epoch.
+  // Shun a candidate only once per ack: a member that needs a sync never stands, so its epoch does not
+  // advance.
   if (
     state.phase === "looking" &&
     acked?.epoch === epoch &&
@@ -80,7 +81,7 @@ export function onElectTimer(turn: Turn) {
   stand(turn, nextOdd(state.epoch));
 }
 
-/** An added node asks to join once it has the store, which finding its invitation there proves. */
+/** Requests to join once the node finds its invitation in its store, which proves that it has copied the store. */
 export function join(turn: Turn, leader: NodeId): void {
   const { state, snap } = turn;
   const { self: id, birth } = state.config;
@@ -93,12 +94,12 @@ export function join(turn: Turn, leader: NodeId): void {
   send(turn, leader, { kind: "cluster.change", what: "join", id, rank: invitation.rank, birth });
 }
 
-/** The resigned leader has named this member. */
+/** Stands for election at once, because the resigned leader has named this member as its successor. */
 export const standNow = (turn: Turn): void => stand(turn, nextOdd(turn.state.epoch));
 
 /**
- * Stands for election in an epoch: writes the epoch to disk, then tells all members. That write only shows
- * that the disk works, since a victory waits for a write of its own. So a slow disk is spared it.
+ * Stands for election in an epoch: writes the epoch to disk, then notifies all members. A slow disk
+ * skips that write, which only shows that the disk works: a victory waits for a write of its own.
  */
 function stand(turn: Turn, epoch: number): void {
   const { state } = turn;
@@ -155,11 +156,11 @@ export function onElect(turn: Turn, id: number, from: NodeId, body: RequestOf<"p
   if (!yields(turn, from, body)) {
     refuse(turn, id, "rank", `${from} does not rank before this member`);
     if (state.mustSync !== null) return;
-    // The other members may have used their ack of that epoch, so it takes the next.
+    // The other members may have used their ack for that epoch, so stand in the next one.
     if (isOvertaken(turn, body.epoch)) stand(turn, nextOdd(body.epoch));
     else if (state.phase === "looking" && state.acked?.epoch !== body.epoch)
       stand(turn, body.epoch);
-    // The first request may have come while that member's lease still ran.
+    // Request the ack again: the first request may have arrived while that member's lease was valid.
     else if (state.electing?.epoch === body.epoch && isDiskSlow(turn)) askForAck(turn, from);
     return;
   }
@@ -233,7 +234,7 @@ export function onAck(turn: Turn, from: NodeId, body: AnswerOf<"paxos.ack">) {
     arm(turn, ELECT_TIMER, Math.ceil(state.config.timing.electMs / LAST_CALL));
 }
 
-/** An even epoch has one winner; its COLLECT decides whether it leads. */
+/** Declares victory. An even epoch has one winner, which leads only if its COLLECT succeeds. */
 function win(turn: Turn): void {
   const { state } = turn;
   const { electing } = state;
@@ -280,7 +281,8 @@ export function onVictory(turn: Turn, id: number, from: NodeId, body: RequestOf<
  */
 export function onElectRefused(turn: Turn, from: NodeId, body: AnswerOf<"paxos.refused">): void {
   const { state } = turn;
-  // Our messages do reach it. Without a third voter, each would keep refusing the other.
+  // The shunned candidate does get our messages. Without a third voter, each would keep refusing the
+  // other.
   if (body.why === "rank" && state.shunned?.candidate === from) state.shunned = null;
   see(state, body.promised);
   if (state.electing !== null && body.epoch > state.epoch) {

@@ -1,7 +1,7 @@
 /**
- * Whether a cluster has given up its earlier releases (docs/design/paxos.md). Until it has, no
- * service raises its rows to a format that the previous release cannot read, unless a request needs
- * that format.
+ * Whether a cluster has finalized its upgrade, which rules out a rollback (docs/design/paxos.md). Until
+ * it has, no service raises its rows to a format that the previous release cannot read, unless a
+ * request needs that format.
  */
 import type { Op } from "../base/effects.ts";
 import { replicatedKeys } from "../store/keys.ts";
@@ -19,14 +19,14 @@ export const GARBAGE_FORMAT = 4;
 /** The release format of 0.4.0, which added zones, KV format 3 and format 4 of the S3 rows. */
 export const ZONES_FORMAT = 3;
 
-/** The first version of a new cluster has this row too. Earlier releases pass over it. */
+/** Marks the cluster as finalized. A new cluster's first version has this row too. Earlier releases ignore it. */
 export const PUT_FINALIZED: Op = {
   op: "put",
   key: replicatedKeys.finalized(),
   value: Uint8Array.of(RELEASE_FORMAT),
 };
 
-/** These rows also stop earlier releases, so every member must be known to run this one. */
+/** The writes of a finalize. They lock out earlier releases, so every member must be known to run this release. */
 export const FINALIZE_OPS: readonly Op[] = [
   PUT_FINALIZED,
   { ...PUT_FINALIZED, key: replicatedKeys.serviceFormat("cluster") },

@@ -1,6 +1,7 @@
 /**
- * What a disk decides at its first start, before it may vote (docs/design/founding.md). It asks the
- * other nodes in rounds, one after the other, and these functions say what follows from one round.
+ * Cluster bootstrap: what a disk decides at its first start, before it may vote
+ * (docs/design/founding.md). It polls the other nodes in successive rounds, and these functions decide
+ * the next step from one round.
  */
 import { equalBytes } from "../base/bytes.ts";
 import { majorityAmong } from "../base/majority.ts";
@@ -17,7 +18,7 @@ export type Unheard = {
   readonly detail: string;
 };
 
-/** What a node says of itself. A disk is named by its birth. */
+/** A node's report of its bootstrap state. `birth` is its disk ID. */
 export type Report =
   | {
       readonly kind: "empty";
@@ -25,7 +26,7 @@ export type Report =
       readonly birth: string;
       /** The settings on which founders must agree. */
       readonly terms: string;
-      /** The disks with which it would found the cluster. */
+      /** The disks with which the node proposes to found the cluster. */
       readonly proposal: string | null;
     }
   | { readonly kind: "member"; readonly name: string; readonly cluster: string }
@@ -34,7 +35,7 @@ export type Report =
 export type Waiting = {
   readonly kind: "wait";
   readonly reason: string;
-  /** Only an operator can end it. */
+  /** Whether only an operator can end the wait. */
   readonly isMistake: boolean;
 };
 export type Failing = { readonly kind: "fail"; readonly reason: string };
@@ -56,9 +57,9 @@ const waiting = (reason: string, isMistake = false): Waiting => ({
   isMistake,
 });
 
-/** What shows that a cluster exists although none of its members answers. */
+/** Evidence that a cluster exists although none of its members replies. */
 export type Signs = {
-  /** Who calls the peer port without being a founder. Null until the node has listened long enough. */
+  /** The nodes other than founders that connect to the peer port. Null until this node has listened long enough. */
   readonly callers: readonly string[] | null;
   /** A data disk that an earlier directory of this node has marked, or may have. */
   readonly markedDisk: string | null;
@@ -68,7 +69,7 @@ export const LISTENING: Waiting = waiting(
   "every founder is there, and the cluster is being founded",
 );
 
-/** Why a disk may not found although every founder is there, or null. `advice` says how it can join instead. */
+/** Returns why a disk may not found a cluster although all founders reply, or null. `advice` explains how to join. */
 export function objectionTo({ callers, markedDisk }: Signs, advice: string): Waiting | null {
   if (markedDisk !== null)
     return waiting(
@@ -83,7 +84,7 @@ export function objectionTo({ callers, markedDisk }: Signs, advice: string): Wai
   );
 }
 
-/** An empty disk that was started from settings. */
+/** The bootstrap state of a node that was started from settings, on an empty disk. */
 export class Founder {
   private readonly name: string;
   private readonly birth: string;
@@ -102,8 +103,8 @@ export class Founder {
   }
 
   /**
-   * The round must have begun after the previous call, and have every listed node, this one too.
-   * After `found` there is no further call, so the proposal stays.
+   * Decides the next step. The round must have begun after the previous call, and include every listed
+   * node, this one too. After `found` there is no further call, so the proposal stays.
    */
   next(asked: Round): FoundingStep {
     const own = asked.get(this.name);
@@ -183,16 +184,16 @@ export function strangenessOf(cluster: string, round: Round): Waiting | Failing 
 /** Whether a member has promised a ballot or knows a version. */
 export type Past = { readonly kind: "used" | "unused" } | Unheard;
 
-/** What a prepared directory answers until its replica is open. `birth` is null once it is reborn. */
+/** A prepared directory's reply until its replica is open. `birth` is null once the disk has a new ID. */
 export const firstStartAnswer = (birth: Uint8Array | null): Answer =>
   birth === null
     ? refused("NOT_READY", "it waits to be admitted", { retry: true })
     : refused("NOT_READY", FIRST_START, { retry: true, mine: birth });
 
 /**
- * From a member's answer to a probe. A disk with another birth than its `prepared` one has seen that
- * the cluster exists, so it is no founder even while it is empty. A restored member has versions from
- * the start, so its past begins with another promise than the `restored` one.
+ * Infers from a probe reply whether a member has been used. A disk whose ID differs from `prepared` has
+ * seen that the cluster exists, so it is no founder even while it is empty. A restored member has
+ * versions from the start, so it counts as used once its promise differs from `restored`.
  */
 export function pastIn(answer: Answer, prepared: Uint8Array | undefined, restored?: Ballot): Past {
   const isPrepared = (birth: Uint8Array): boolean =>
@@ -214,9 +215,9 @@ export function pastIn(answer: Answer, prepared: Uint8Array | undefined, restore
 const REPLACE_ADVICE = "prepare a new directory with `cairn node replace NODE --dir DIR`";
 
 /**
- * For a directory that a command prepared, and that may be one of several copies. Only the first majority
- * of the `voters` keeps its prepared births, so a second founding needs all of those disks to be lost.
- * `round` has the other members.
+ * Decides the first start of a directory that a command prepared, and that may be one of several
+ * copies. Only the first majority of the `voters` keeps its prepared disk IDs, so a second founding
+ * needs all of those disks to be lost. `round` has the other members.
  */
 export function preparedStep(
   name: string,

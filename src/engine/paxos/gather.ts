@@ -1,6 +1,6 @@
 /**
- * How long the leader gathers writes for its next proposal (docs/design/paxos.md). That follows the time
- * for which recent versions were in flight.
+ * How long the leader batches writes for its next proposal (docs/design/paxos.md). The delay adapts to
+ * the latency of recent versions.
  */
 import { arm } from "../base/effect-list.ts";
 import type { Leading, Turn } from "./state.ts";
@@ -16,7 +16,7 @@ const GATHER_MS = 2;
  * and more versions would only add to that queue. The wait grows by twice the difference, up to this.
  */
 const GATHER_MORE_MS_MAX = 30;
-/** With each version, the shortest time moves this far towards the newest, to follow a new route. */
+/** Each version moves the minimum latency this share towards its own, so that the minimum follows a route change. */
 const SHORTEST_DRIFT = 0.002;
 /** A queue of this many bytes is proposed without waiting. */
 const GATHER_BYTES = 64 * 1_024;

@@ -25,9 +25,9 @@ import {
 import { roundMs } from "./timeouts.ts";
 
 export const HANDOVER_TIMER = "handover";
-/** After this long the request is answered, whatever is unfinished. A leader then leads on. */
+/** The handover's timeout. The request is then answered regardless, and a member that still leads continues. */
 const HANDOVER_MS = 2_000;
-/** A member that lacks more versions would keep clients waiting while it fetches them. */
+/** The most versions that a successor may lack, since clients wait while it fetches them. */
 const BEHIND_COUNT_MAX = 256;
 
 /**
@@ -78,7 +78,7 @@ export function endHandover(turn: Turn): void {
 const hasOpenRequests = ({ queue, forwards, reads, due, asked }: PaxosState): boolean =>
   queue.length + forwards.size + reads.length + due.length > 0 || asked !== null;
 
-/** The best first. A bystander has yet to fetch the newest versions. */
+/** Lists the possible successors, best first. Bystanders rank lower, since they lack the newest versions. */
 function successorsOf(state: PaxosState, leading: Leading, monotonicMs: number): Member[] {
   const lag = ({ id }: Member): number => Number(leading.bystanders.has(id));
   return othersOf(state)
@@ -101,7 +101,7 @@ function resign(turn: Turn, handover: Handover, { ballot }: Leading, successors:
   );
 }
 
-/** The successor is told last, so that the others are free when it asks for their votes. */
+/** Releases the followers' leases. The successor's comes last, so that the others are free to vote for it. */
 function offer(turn: Turn, offered: NonNullable<Handover["offer"]>): void {
   const { state } = turn;
   const [successor] = offered.successors;
@@ -122,7 +122,7 @@ function offer(turn: Turn, offered: NonNullable<Handover["offer"]>): void {
   offered.requestId = send(turn, successor.id, release);
 }
 
-/** The successor refused this request, or its link was lost (null). The next one is asked. */
+/** Tries the next successor after one has refused. `requestId` is null if its link was lost. */
 export function onOfferFailed(turn: Turn, from: NodeId, requestId: number | null): void {
   const { handover, leader } = turn.state;
   const offered = handover?.offer ?? null;

@@ -40,21 +40,18 @@ const LAG_BYTES_MAX = 8 * 1_024 * 1_024;
  * rewritten.
  */
 const APPLY_SHARE = 0.66;
-/**
- * With a large `lagCount`, apply when only this many versions of room remain, for those that arrive
- * during the commit.
- */
+/** With a large `lagCount`, apply this many versions before the limit, since more arrive during the commit. */
 const APPLY_ROOM_COUNT = 128;
 const APPLY_BYTES = 2 * 1_024 * 1_024;
 /**
- * No later version rewrites an appended row, so waiting saves nothing, and every client waits while
- * the rows of a commit are encoded. The first such row of each version does not count: a client that
- * is alone meets a large commit only once in thousands of writes.
+ * This many appended rows trigger an apply. They are never rewritten, so waiting saves nothing, and
+ * every client waits while a commit is encoded. Each version's first appended row does not count: a
+ * lone client meets a large commit only once in thousands of writes.
  */
 export const APPLY_APPENDED_COUNT = 512;
 /**
  * A backlog with more appended and deleted rows than this goes in several commits of about this many
- * operations, since the rows of a commit are encoded in one turn.
+ * operations, since the rows of a commit are encoded in one step.
  */
 export const COMMIT_OPS_MAX = 1_024;
 const APPLY_MS = 20;
@@ -79,7 +76,7 @@ export const REST_FACTOR = 10;
 const UNLAID_COUNT_MAX = 32;
 export const APPLY_TIMER = "apply";
 
-/** Whether one more version may become visible before older ones are applied. */
+/** Whether the apply backlog can take one more version. */
 export const hasLagRoom = ({ config, unapplied, unappliedBytes }: PaxosState): boolean =>
   unapplied.length < config.lagCount && unappliedBytes < LAG_BYTES_MAX;
 
@@ -88,7 +85,7 @@ export const hasLagRoom = ({ config, unapplied, unappliedBytes }: PaxosState): b
  * version of its own.
  */
 const FULL_SHARE = 3 / 4;
-/** Deletes are short, but each costs reads and commits as much as any row, so they keep pace with the store. */
+/** The most deletes in the apply backlog. A delete is short, but costs reads and commits as much as any row. */
 const LAG_DELETES_MAX = 2 * COMMIT_OPS_MAX;
 export const hasLagRoomForClients = (state: PaxosState): boolean =>
   hasLagRoom(state) &&
@@ -172,7 +169,7 @@ export function apply(turn: Turn): void {
   else writeApply(turn, state.last, wholeBacklog(state));
 }
 
-/** The commit of the oldest versions up to `partsUpTo`. The layer `leaving` has them all until the last. */
+/** Builds the next partial commit of the versions up to `partsUpTo`. They all stay in `leaving` until the last part. */
 function nextPart({ unapplied, applied, partsUpTo }: PaxosState): [upTo: number, batch: Op[]] {
   const stored = emptyLayer();
   let upTo = applied;
@@ -215,7 +212,7 @@ export function onApplyTimer(turn: Turn): void {
   else state.applying = "due";
 }
 
-/** The commit was requested at `sinceMs`. */
+/** Handles a finished store commit, which was requested at `sinceMs`. */
 export function onApplied({ state, monotonicMs }: Turn, upTo: number, sinceMs: number): void {
   state.restsUntilMs = monotonicMs + (state.config.restFactor ?? 0) * (monotonicMs - sinceMs);
   state.applying = "idle";

@@ -12,7 +12,7 @@ const INFLIGHT_BYTES_MAX = 8 * 1_024 * 1_024;
 export type Inflights = {
   /** The BEGINs by request ID, oldest first. */
   readonly begins: Map<number, { readonly version: number; readonly bytes: number }>;
-  /** When the follower last answered one, or the oldest was sent. */
+  /** When the follower last answered a large BEGIN, or when the oldest was sent. */
   progressMs: number;
   /** The follower fell so far behind that it gets no new versions. It fetches the chosen ones. */
   isBehind: boolean;
@@ -33,11 +33,11 @@ export const isFull = (inflights: Inflights): boolean =>
 export const hasVersion = ({ begins }: Inflights, version: number): boolean =>
   begins.values().some((each) => each.version === version);
 
-/** Returns Infinity if nothing is in flight. */
+/** Returns the lowest version in flight, or Infinity if there is none. */
 export const lowestVersion = ({ begins }: Inflights): number =>
   Math.min(...begins.values().map(({ version }) => version));
 
-/** Forgets the BEGINs once no working link could be that slow. They or their answers were lost. */
+/** Drops the in-flight BEGINs once they have taken longer than any working link would. They count as lost. */
 export function expire(inflights: Inflights, answerMs: number, monotonicMs: number): void {
   if (monotonicMs - inflights.progressMs > answerMs + transferMs(bytesOf(inflights)))
     inflights.begins.clear();

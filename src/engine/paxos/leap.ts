@@ -11,7 +11,7 @@
 /** The lowest version taken from the clock. Years of writes and jumps stay below it. */
 export const CLOCK_VERSIONS_FROM = 1_000_000_000_000;
 const CLOCK_FROM_MS = 1_577_836_800_000; // 2020-01-01
-/** Each version needs an fsync, and batching keeps a busy cluster at a fraction of this rate. */
+/** The rate at which clock-based versions rise. With an fsync per version, a busy cluster uses a fraction of it. */
 const VERSIONS_PER_MS = 20;
 /** The jump where the clock is of no use: an upper bound on how far the lost disks were ahead. */
 const LOST_VERSIONS_MAX = 10_000_000_000;

@@ -57,7 +57,7 @@ export function fetchFrom(turn: Turn, peer: NodeId): void {
   moveAhead(turn, from);
 }
 
-/** A non-voter's clients do not wait for the leader's next COMMIT. */
+/** Fetches the versions that a non-voter's clients await, without waiting for the leader's next COMMIT. */
 export function fetchAwaited(turn: Turn): void {
   const { state } = turn;
   if (state.awaited === 0 || state.fetching !== null) return;
@@ -135,7 +135,7 @@ function learnFetched(turn: Turn, version: number, batch: Uint8Array): boolean {
   return false;
 }
 
-/** The peer trimmed what this node lacks. */
+/** Handles a refused fetch: the peer has trimmed the versions that this node lacks. */
 export function onRecentRefused(
   turn: Turn,
   from: NodeId,

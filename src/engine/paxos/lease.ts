@@ -47,7 +47,7 @@ const STALL_FACTOR = 16;
 
 /** A disk that takes this long for one write counts as hung. */
 const HUNG_MS = 10_000;
-/** A disk that alone holds up clients gets less time, so that the next leader can still answer them. */
+/** The shorter timeout for a leader whose disk alone delays clients, so that the next leader can still answer them. */
 const OUTPACED_MS = 2_500;
 
 /** Gives every member, this one included, a new lease. */
@@ -56,7 +56,7 @@ export function renew(turn: Turn) {
   const { leading } = state;
   if (leading === null) return;
   const { leaseMs, renewMs } = state.config.timing;
-  // While this process stood still, it asked nobody, and the acks may be waiting to be read.
+  // Discount the time that this process was stalled: it sent no leases, and acks may be waiting unread.
   leading.lastHeldMs += Math.max(0, monotonicMs - leading.renewedMs - 2 * renewMs);
   leading.renewedMs = monotonicMs;
   if (isMajorityPresent(state, monotonicMs)) leading.lastHeldMs = monotonicMs;
@@ -133,7 +133,10 @@ function sendLease(turn: Turn, leading: Leading, to: NodeId): number {
   return send(turn, to, { kind: "paxos.lease", ...scopeOf(state), ballot, leaseMs, ...told });
 }
 
-/** A lease overtakes large BEGINs. If it named their versions, the follower would fetch them too. */
+/**
+ * Returns the chosen version that a LEASE announces to a follower. A lease overtakes large BEGINs, and
+ * if it named their versions, the follower would fetch them too.
+ */
 function chosenFor(
   { state, snap }: Turn,
   leading: Leading,
@@ -146,7 +149,7 @@ function chosenFor(
   return hash === null ? { reached: state.last, hash: state.lastHash } : { reached, hash };
 }
 
-/** Whether a LEASE is of the newest leader that this member knows. If not, it has been dealt with. */
+/** Whether a LEASE comes from the newest known leader. If not, this function has already handled the request. */
 export function admitsLease(turn: Turn, id: number, from: NodeId, body: RequestOf<"paxos.lease">) {
   const { state, monotonicMs } = turn;
   const { ballot } = body;
@@ -198,7 +201,7 @@ function follow(
   if (state.phase === "looking")
     mark(turn, "paxos.follows", `follows ${from} under ballot ${ballotText(ballot)}`);
   const silenceMs = allowedSilenceMs(turn, ballot, leaseMs);
-  // Even if we have no vote: the leader may already know that this disk has one.
+  // Grant the lease even without a vote: the leader may already know that this disk is a voter.
   state.lease = { ballot, leader: from, untilMs: monotonicMs + leaseMs };
   state.leader = from;
   state.leaderBallot = ballot;
@@ -268,7 +271,7 @@ export function onLeaseAck(
   );
 }
 
-/** A leader whose connection breaks is not slow, so the election follows as soon as its lease ends. */
+/** Handles a lost link to the leader. It is not merely slow, so the election starts as soon as its lease ends. */
 export function onLeaderLost(turn: Turn): void {
   const { state, monotonicMs } = turn;
   const { leaseMs, electMs } = state.config.timing;

@@ -89,7 +89,7 @@ import {
 import { enter, type PaxosEffect, type PaxosState, type Turn } from "./state.ts";
 import { trimInFlight } from "./trim.ts";
 
-/** A longer flush was a stall, which must not slow the elections of the next minutes. */
+/** The cap on a measured fsync time. A longer one was a stall, which must not slow the next minutes' elections. */
 const FLUSH_MS_MAX = 1_500;
 const SPACE_TIMER = "space";
 const SPACE_MS = 500;
@@ -166,7 +166,7 @@ function goOn(turn: Turn): void {
   apply(turn);
 }
 
-/** This member may have acked in an unfinished election epoch, so that epoch is not reused. */
+/** Starts the replica. It skips an unfinished election epoch, in which it may already have acked. */
 function onStart(turn: Turn) {
   const { state, snap, timeMs, monotonicMs } = turn;
   state.run = timeMs;
@@ -254,8 +254,8 @@ function onRequest(turn: Turn, { id, from, body, timeoutMs }: RequestEvent) {
 }
 
 /**
- * Answered in every phase, with what is on disk: a forced sync clears another store on the strength
- * of this one having its versions.
+ * Builds a probe reply, in any phase. It reports only what is on disk, because a forced sync clears
+ * another store if this one has its versions.
  */
 function probeReply({ state, snap }: Turn): AnswerOf<"paxos.probe-reply"> {
   const { promised, phase, leader, leading } = state;
@@ -471,10 +471,7 @@ export type ReplicaFacts = {
   readonly leader: NodeId | null;
   /** The election epoch, counting failed elections too: a follower's may be above its leader's. */
   readonly epoch: number;
-  /**
-   * The round of the ballot under which it leads or follows. The leader and its followers agree on
-   * it.
-   */
+  /** The round of the ballot under which this node leads or follows. The leader and its followers agree on it. */
   readonly round: number;
   readonly first: number;
   readonly last: number;
@@ -483,7 +480,7 @@ export type ReplicaFacts = {
   readonly isSettledLeader: boolean;
   /** A trim is proposed: a hold granted now would not stop it. */
   readonly isTrimming: boolean;
-  /** If only a sync can help, the peer that showed it. */
+  /** The peer that showed that this node needs a store sync, or null. */
   readonly mustSync: NodeId | null;
   /** This disk is an old copy and needs `cairn node replace`. */
   readonly isRegressed: boolean;
@@ -512,7 +509,7 @@ export function factsOf(state: PaxosState, monotonicMs: number): ReplicaFacts {
   };
 }
 
-/** The lowest version that live holds keep; null where there is none. */
+/** Records the lowest version that live holds protect from trimming, or null if there is no hold. */
 export function setHeld(state: PaxosState, lowest: number | null): void {
   state.held = lowest;
 }

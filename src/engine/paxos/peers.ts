@@ -23,7 +23,7 @@ import type { PaxosState, Turn } from "./state.ts";
 /** The newest version that this disk holds, accepted or chosen. */
 export const topOf = ({ last, accepted }: PaxosState): number => Math.max(last, ...accepted.keys());
 
-/** Tells all peers that this member is back. `isAnew`: the process has just started. */
+/** Announces to all peers that this member is back. `isAnew` means that the process has just started. */
 export function announce(turn: Turn, isAnew: boolean): void {
   for (const { id } of othersOf(turn.state)) announceTo(turn, id, isAnew);
 }
@@ -69,7 +69,8 @@ export function onReturn(
     ...scopeOf(state),
     known: { round, member: by },
     version,
-    // A former leader may hold more than one reply can carry. An old copy lacks the newest.
+    // A former leader may hold more entries than fit a reply. Send the newest, which an old disk copy
+    // lacks.
     entries: own
       .slice(-ACCEPTED_COUNT_MAX)
       .map((entry) => ({ version: entry.version, ballot: entry.ballot, batch: entry.batch })),

@@ -191,7 +191,7 @@ function sendBegins(turn: Turn, leading: Leading, entry: Entry): void {
   moveAhead(turn, from);
 }
 
-/** Sends nothing if the version is on its way to that follower, or too much else is. */
+/** Sends BEGIN to a follower, unless that version is already in flight to it or its window is full. */
 function sendBegin(
   turn: Turn,
   leading: Leading,
@@ -291,8 +291,8 @@ function passBy(turn: Turn, leading: Leading): void {
 }
 
 /**
- * Tells bystanders and non-voters what is chosen. If a version is still not chosen by now, all followers are
- * asked, and stay active.
+ * Notifies bystanders and non-voters of chosen versions. A version that is still not chosen goes to all
+ * followers, which then stay active.
  */
 export function onBystanderTimer(turn: Turn): void {
   const { state, monotonicMs } = turn;
@@ -550,8 +550,8 @@ function isChosen({ state }: Turn, leading: Leading, entry: Entry): boolean {
 }
 
 /**
- * Tells followers what is chosen, unless a BEGIN or LEASE already has: at once if a follower's
- * client is waiting, otherwise after a short timer.
+ * Sends COMMIT to followers, unless a BEGIN or LEASE has carried it: at once if a follower's client is
+ * waiting, otherwise after a short timer.
  */
 export function tell(turn: Turn): void {
   const { state } = turn;

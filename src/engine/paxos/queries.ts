@@ -1,5 +1,5 @@
 /**
- * Questions that the parts of Paxos ask about a replica's state. None of them changes it.
+ * Read-only queries on a replica's state, shared by the parts of Paxos.
  */
 
 import { CLOCK_MARGIN } from "../base/effects.ts";
@@ -17,7 +17,7 @@ export const selfOf = (state: PaxosState): Member | null => memberOf(state.map, 
 export const othersOf = ({ map, config }: PaxosState): readonly Member[] =>
   map.members.filter(({ id }) => id !== config.self);
 
-/** Whether this node's disk counts, and nothing is in doubt about it. */
+/** Whether this node may vote: the map names its disk, and its stored votes can be trusted. */
 export function canVote(state: PaxosState): boolean {
   const self = selfOf(state);
   return (

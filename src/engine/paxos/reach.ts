@@ -1,6 +1,6 @@
 /**
- * Tells a node that waits for others to be started from one that is cut off from them
- * (docs/design/founding.md). The first must let an ordered start go on, and the second must stop a
+ * Distinguishes a node that waits for its peers to start from a partitioned node
+ * (docs/design/founding.md). The first must let an ordered start continue, and the second must stop a
  * rolling update.
  */
 import type { Round, Unheard } from "./founding.ts";
@@ -16,7 +16,7 @@ export type Contacts = {
   readonly callers: readonly string[] | null;
 };
 
-/** The nodes that run, since they call, but that this node cannot call. */
+/** Returns the nodes that connect to this node, and so are running, but that it cannot reach. */
 const unreachedCallers = ({ reach, callers }: Contacts): string[] =>
   (callers ?? []).filter((name) => reach.get(name) !== "answers");
 
@@ -28,7 +28,8 @@ export function oneWayReason(
   const { self, reach, callers } = contacts;
   const results = [...reach].flatMap(([name, result]) => (name === self ? [] : result));
   const reachesAny = results.includes("answers");
-  // A caller that refuses has stopped since, unless a firewall rejects all calls of this node.
+  // A caller that now refuses connections has stopped, unless a firewall rejects all of this node's
+  // calls.
   const hasStopped = (name: string): boolean => reachesAny && reach.get(name) === "absent";
   const unreached = unreachedCallers(contacts).filter((name) => !hasStopped(name));
   if (unreached.length > 0)

@@ -25,7 +25,7 @@ import type { Entry, PaxosState } from "./state.ts";
  * near its end.
  */
 const CHECKED_COUNT = 1_000;
-/** Byte limit for that check, which runs in one step. */
+/** The byte limit of the hash chain check at start, which runs in one step. */
 const CHECKED_BYTES = 8 * 1_024 * 1_024;
 
 const voteFields = { epoch: u53, round: u53, member: u32 };
@@ -49,7 +49,7 @@ export const putAccepted = ({ version, ballot, batch }: StoredAccepted): Op => (
 });
 
 /**
- * Throws FRAME_CORRUPT if the batch does not decode. A caller that just encoded it passes the
+ * Builds an entry from a batch, or throws FRAME_CORRUPT. A caller that just encoded it passes the
  * contents. The bytes are kept, so the caller must not modify them.
  */
 export function entryOf(

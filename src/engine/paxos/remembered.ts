@@ -17,7 +17,7 @@ export type Remembered = Infer<typeof fields>;
 /** The rows by member number, and the numbers whose row on disk is out of date. */
 export type Memory = { readonly rows: Map<number, Remembered>; readonly unwritten: Set<number> };
 
-/** Rows already in memory are kept: they are newer than the disk and may be unwritten. */
+/** Loads the peers' rows from disk. Rows already in memory are kept, since they may be newer. */
 export function loadMemory({ rows }: Memory, numbers: readonly number[], snap: Snapshot): void {
   for (const number of numbers) {
     const raw = rows.has(number) ? undefined : snap.get("accepts", acceptsKeys.peer(number));

@@ -1,7 +1,7 @@
 /**
  * The member that a drain has reserved for a stop (docs/design/paxos.md). Its row is never deleted. It
  * counts only while the member has the same disk and boot number, and a leader of any release can
- * change those. Earlier releases pass over the row.
+ * change those. Earlier releases ignore the row.
  */
 import { equalBytes, readU64be } from "../base/bytes.ts";
 import type { Op } from "../base/effects.ts";
@@ -12,7 +12,7 @@ import { record } from "../wire/record.ts";
 import { anyMemberOf, type ClusterMap, type Member } from "./cluster-map.ts";
 import type { View } from "./services/view.ts";
 
-/** `run` names the process that was drained. */
+/** A member that is reserved for a stop. `run` identifies the process that was drained. */
 export type Reservation = { readonly id: string; readonly run: string };
 
 const row = record("reservation", { id: text(32), run: nodeRun, birth: fixed(8), boot: u53 });

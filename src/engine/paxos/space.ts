@@ -1,8 +1,8 @@
 /**
- * How Paxos behaves on a nearly full disk (docs/design/paxos.md). Versions are applied in order, so
- * a chosen put that does not fit blocks the deletes after it for good. The leader therefore refuses
- * a put unless a majority has room for it. And since even a delete needs spare pages until its
- * commit ends, proposals, trims and commits are kept small.
+ * How Paxos behaves on a nearly full disk (docs/design/paxos.md). Versions are applied in order, so a
+ * chosen put that does not fit blocks the deletes after it for good. The leader therefore refuses a put
+ * unless a majority has space for it. And since even a delete needs spare pages until its commit ends,
+ * proposals, trims and commits are kept small.
  */
 import type { Op } from "../base/effects.ts";
 import { decodeBatch } from "../store/batch.ts";
@@ -15,27 +15,28 @@ import { emptyLayer, lay, opsOf } from "./services/layer.ts";
 import { bytesOf } from "./services/services.ts";
 import type { Leading, PaxosState } from "./state.ts";
 
-/** A value is stored under its key, in its version, and for a while in the journal. */
+/** The copies of a value on disk: under its key, in its version, and for a while in the journal. */
 const COPY_COUNT = 3;
 /** The free space below which work is done in small steps. */
 const TIGHT_BYTES = 32 * 1_024 * 1_024;
-/** Commands in a proposal, and versions in a trim, when room is tight. */
+/** The most commands per proposal, and versions per trim, when disk space is low. */
 export const TIGHT_COUNT = 32;
-/** One commit when room is tight. It must fit in the space that the store keeps reserved. */
+/** The limits of one commit when disk space is low. It must fit in the store's reserve. */
 const PART_OPS_MAX = 128;
 const PART_BYTES_MAX = 256 * 1_024;
-/** What is left of such a commit for the services, beside the bookkeeping rows. */
+/** The operations that services may use in a low-space commit. The rest are for bookkeeping rows. */
 export const TIGHT_OPS = 96;
-/** The store reserves two pages for an operation, and four versions may be in flight. */
+/** The free space needed per operation: the store reserves two pages, and four versions may be in flight. */
 const OP_ROOM_BYTES = 32 * 1_024;
 /**
- * A follower with less room than this reports it in LEASE_ACK, as ROOM_TOLD_FROM plus the bytes, in
- * place of its first version. No release reads that version, so older leaders ignore the report.
+ * A follower with less free space than this reports it in LEASE_ACK, as `ROOM_TOLD_FROM` plus the
+ * bytes, in place of its first version. No release reads that version, so older leaders ignore the
+ * report.
  */
 const TOLD_BYTES = 1_024 ** 3;
 const ROOM_TOLD_FROM = 2 ** 52;
 
-/** The room that is left once everything accepted here is in the store. */
+/** Returns the free space that remains once all accepted versions are in the store. */
 function roomOf({ roomBytes, unappliedBytes, accepted }: PaxosState): number {
   let bytes = unappliedBytes;
   for (const { batch } of accepted.values()) bytes += batch.length;
@@ -51,12 +52,12 @@ export function hearRoom({ rooms }: PaxosState, member: number, told: number): v
   else rooms.delete(member);
 }
 
-/** Counts a proposal against the followers' room, until they report again. */
+/** Deducts a proposal from each follower's free space, until the follower reports again. */
 export function useRoom({ rooms }: PaxosState, bytes: number): void {
   for (const [member, room] of rooms) rooms.set(member, room - COPY_COUNT * bytes);
 }
 
-/** The room that a majority of the members has, counting only those that answer. */
+/** Returns the free space that a majority has, counting only responsive members. */
 function majorityRoom(state: PaxosState, leading: Leading, monotonicMs: number): number {
   if (state.rooms.size === 0 && state.roomBytes >= TOLD_BYTES) return Number.POSITIVE_INFINITY;
   const rooms = othersOf(state)
@@ -79,12 +80,12 @@ type Admitted = {
   /** The commands for the next proposal, and those that wait for a later one. */
   readonly now: readonly Command[];
   readonly later: readonly Command[];
-  /** Puts for which there is no room. */
+  /** The puts for which there is no disk space. */
   readonly full: readonly Command[];
 };
 const NONE: readonly Command[] = [];
 
-/** Divides the leader's queue by the room that a majority has. */
+/** Splits the leader's queue into commands to propose, defer or reject, by a majority's free space. */
 export function admit(state: PaxosState, leading: Leading, monotonicMs: number): Admitted {
   const { queue } = state;
   let room = majorityRoom(state, leading, monotonicMs);
@@ -109,12 +110,12 @@ export const NO_ROOM: Answer = refused(
   { retry: true },
 );
 
-/** Whether room is tight here, and the backlog is enough for one small commit. */
+/** Whether local disk space is low, and the backlog fills one small commit. */
 export const isPartDue = ({ roomBytes, unapplied, unappliedBytes }: PaxosState): boolean =>
   roomBytes < TIGHT_BYTES && (unapplied.length >= TIGHT_COUNT || unappliedBytes >= PART_BYTES_MAX);
 
 /**
- * If room is tight, divides the backlog: the oldest versions become the layer `leaving`, and are
+ * If disk space is low, splits the backlog: the oldest versions become the layer `leaving`, and are
  * returned as one small commit. Null if the whole backlog goes in one commit.
  */
 export function takePart(state: PaxosState): { upTo: number; batch: Op[] } | null {

@@ -1,6 +1,6 @@
 /**
- * A member's standing in the cluster: whether it may ack and promise, which peers count according
- * to their disk IDs, and how it falls back to looking for a leader (docs/design/paxos.md).
+ * A member's eligibility: whether it may ack and promise, which peers count according to their disk
+ * IDs, and how it falls back to looking for a leader (docs/design/paxos.md).
  */
 import { equalBytes } from "../base/bytes.ts";
 import { arm, mark } from "../base/effect-list.ts";

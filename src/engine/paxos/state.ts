@@ -35,7 +35,7 @@ export type Entry = {
   readonly ops: Batch;
   /** The version's row changes as an overlay, built on first lookup. */
   layer: Layer | null;
-  /** Whether it is on this disk. */
+  /** Whether the entry is durable on this node's disk. */
   stored: boolean;
 };
 
@@ -80,7 +80,7 @@ export type Leading = {
   readonly inflights: Map<NodeId, Inflights>;
   /** When each outstanding LEASE was sent, by request ID. */
   readonly leases: Map<number, number>;
-  /** Newest version each member said it has applied. An ACCEPT says nothing of the versions below. */
+  /** The newest version that each member has reported as applied. An ACCEPT implies nothing about earlier versions. */
   readonly reached: Map<number, number>;
   /**
    * The newest chosen version when each member last answered or caught up: the most that it can
@@ -128,7 +128,7 @@ export type Leading = {
   readonly histories: Map<string, number>;
   /** What the services keep for as long as this leader leads. */
   readonly memory: Map<string, unknown>;
-  /** Nothing is proposed until the timer for batching fires. */
+  /** Whether proposals are paused until the batching timer fires. */
   isResting: boolean;
   /** Followers' version requests that came while this leader could not read. */
   readonly earlyAsks: { readonly id: number; readonly from: NodeId }[];
@@ -138,7 +138,7 @@ export type Leading = {
 export type Handover = {
   /** The requests to answer at the end. */
   readonly askers: number[];
-  /** Set once it has resigned. The first of `successors` was asked with `requestId`. */
+  /** The leadership offer, set once this node has resigned. `requestId` went to the first of `successors`. */
   offer: { readonly ballot: Ballot; readonly successors: Member[]; requestId: number } | null;
 };
 
@@ -157,7 +157,7 @@ export const paxosTransitions: Record<Phase, readonly Phase[]> = {
 
 export type Purpose =
   | { readonly kind: "vote"; readonly ballot: Ballot }
-  /** `asked`: the request that its ACCEPT answers; null where this member leads. */
+  /** `asked` is the ID of the request that the ACCEPT answers, or null if this member leads. */
   | {
       readonly kind: "accept";
       readonly version: number;
@@ -169,9 +169,9 @@ export type Purpose =
 export type PaxosState = {
   readonly config: PaxosConfig;
   phase: Phase;
-  /** Odd: electing. Even: settled. On disk before it is sent. Invariant: never falls, over crashes too. */
+  /** The election epoch: odd while electing, even once settled. It is durable before it is sent, and never falls. */
   epoch: number;
-  /** On disk before any answer under it leaves. Invariant: never falls. */
+  /** The promised ballot. It is durable before any reply under it is sent, and never falls. */
   promised: Ballot;
   /**
    * The ballot known to be in the promise row on disk. Invariant: no accepted row on disk has a
@@ -189,7 +189,7 @@ export type PaxosState = {
   erasedCount: number;
   /** Rows that were appended since the last commit began, without the first of each version. */
   appendedCount: number;
-  /** Rows that large versions have deleted since then. */
+  /** Rows that large versions have deleted since the last commit began. */
   deletedCount: number;
   /** The versions up to this one reach the store in several commits. */
   partsUpTo: number;
@@ -220,7 +220,7 @@ export type PaxosState = {
    */
   applyWaits: number;
   comesUntilMs: number;
-  /** Until then, each new version delays the next commit for as long as any may. */
+  /** Until this time, each new version delays the next commit by the maximum. */
   restsUntilMs: number;
   /** A client is watching the store, so applying must not be delayed long. */
   isFollowed: boolean;
@@ -228,7 +228,7 @@ export type PaxosState = {
   isFull: boolean;
   /** Bytes that the store may still take, as the driver last reported. */
   roomBytes: number;
-  /** The same by member number, for followers that reported little room (`space.ts`). */
+  /** The free bytes of each follower that has reported low space, by member number (`space.ts`). */
   readonly rooms: Map<number, number>;
   /** Bytes that the store holds, as a leader last measured them. */
   storeBytes: number;
@@ -255,11 +255,11 @@ export type PaxosState = {
   succession: { readonly number: number | null; readonly untilMs: number } | null;
   /** Elections won in a row whose COLLECT did not finish. */
   failedCollects: number;
-  /** This member ranks itself last until then. */
+  /** The time until which this member ranks itself last in elections. */
   demotedUntilMs: number;
   /** Acks received since there last was a leader, none of which led to a majority. */
   vainAcks: number;
-  /** The elections since there last was a leader whose timeouts were too short, and the newest of them. */
+  /** How many elections have timed out too early since the last leader, and the newest one's epoch. */
   lateRounds: { readonly count: number; readonly epoch: number };
   /** How long this member's votes take to reach its disk. */
   readonly flushTime: ResponseTime;
@@ -298,7 +298,7 @@ export type PaxosState = {
    * previous process.
    */
   readonly askedBefore: Map<NodeId, number>;
-  /** This disk is an old copy: it votes no more. On disk. */
+  /** Whether this disk is an old copy, which never votes again. The flag is stored on disk. */
   isRegressed: boolean;
   /**
    * A peer reported that this disk is an old copy. Only the row `paxos/regressed` records that, and
@@ -440,7 +440,7 @@ export function initialPaxos(config: PaxosConfig): PaxosState {
   };
 }
 
-/** `number` is null if only the resignation is known. */
+/** Records that a successor should lead soon. `number` is null if only the resignation is known. */
 export function expectSuccessor({ state, monotonicMs }: Turn, number: number | null): void {
   state.succession = { number, untilMs: monotonicMs + state.config.timing.leaseMs };
 }

@@ -1,16 +1,16 @@
 /**
- * The timeouts of elections (docs/design/progress.md). They are short on fast parts. They grow with
- * the time that this member's votes take to reach its disk, and with each round that was given up
- * while its answers were on their way. A member that is merely alone does not back off.
+ * The timeouts of elections (docs/design/progress.md). They are short on fast disks and links. They
+ * grow with this member's fsync latency, and with each round that timed out while its replies were in
+ * flight. A member that is merely alone does not back off.
  */
 import { backedOffMs, slowestMs, timeoutAfter } from "../base/progress.ts";
 import type { PaxosState, Turn } from "./state.ts";
 
-/** Returns when the oldest vote that is on its way to disk was written, or null. */
+/** Returns when the oldest vote write in flight was issued, or null. */
 export const pendingVoteMs = ({ writing }: PaxosState): number | null =>
   writing.values().find(({ purpose }) => purpose.kind === "vote")?.sinceMs ?? null;
 
-/** Returns how long a step of an election may take. `floorMs` is its time on fast parts. */
+/** Returns the timeout of an election step. `floorMs` is the timeout on fast disks and links. */
 export function roundMs({ state, monotonicMs }: Turn, floorMs: number): number {
   const flushMs = Math.max(
     slowestMs(state.flushTime, monotonicMs),
@@ -19,19 +19,19 @@ export function roundMs({ state, monotonicMs }: Turn, floorMs: number): number {
   return Math.max(backedOffMs(floorMs, state.lateRounds.count), timeoutAfter(floorMs, flushMs));
 }
 
-/** Whether slow parts have made the rounds of an election longer. */
+/** Whether slow disks or links have lengthened the election rounds. */
 export function areRoundsLong(turn: Turn): boolean {
   const { electMs } = turn.state.config.timing;
   return roundMs(turn, electMs) > electMs;
 }
 
-/** Whether the votes that this member has lately written make the rounds long. */
+/** Whether this member's recent vote writes were slow enough to lengthen the election rounds. */
 export function isDiskSlow({ state, monotonicMs }: Turn): boolean {
   const { electMs } = state.config.timing;
   return timeoutAfter(electMs, slowestMs(state.flushTime, monotonicMs)) > electMs;
 }
 
-/** A message of the election in `epoch` came after this member had given that election up. */
+/** Lengthens the timeouts, because a message of the election in `epoch` arrived after it had timed out. */
 export function backOff(state: PaxosState, epoch: number): void {
   const { lateRounds, phase } = state;
   if (phase === "leading" || phase === "following" || epoch <= lateRounds.epoch) return;

@@ -143,13 +143,13 @@ export function dueTrim(turn: Turn, isAsked = false): Op[] | null {
   return ops;
 }
 
-/** Versions `[first, limit)`. */
+/** Returns the operations that erase versions `[first, limit)`. */
 export const trimVersions = (first: number, limit: number): Op[] => [
   { op: "delRange", key: replicatedKeys.version(first), end: replicatedKeys.version(limit) },
   putNumber(replicatedKeys.first(), limit),
 ];
 
-/** Rows of a history that are about versions below `limit`. */
+/** Returns the operations that erase a service's history below version `limit`. */
 function trimHistory({ name }: Service, view: View, limit: number): Op[] {
   const raw = view.get(replicatedKeys.serviceFirst(name));
   const first = raw === null ? 1 : (readU64be(raw.value) ?? 1);

@@ -1,6 +1,6 @@
 /**
- * Commands that pass the leader's queue and the versions in flight (docs/design/revisions.md). On slow
- * disks, a keep-alive would otherwise spend much of its lease's time behind other clients' writes.
+ * Commands that bypass the leader's queue and the versions in flight (docs/design/revisions.md). On
+ * slow disks, a keep-alive would otherwise spend much of its lease's time behind other clients' writes.
  */
 import type { Command } from "./services/command.ts";
 import { serviceOf } from "./services/services.ts";
@@ -10,14 +10,14 @@ import type { Turn } from "./state.ts";
 /** With this many answers held back, further commands stay in the queue, which is evaluated in parts. */
 const HELD_COUNT_MAX = 256;
 
-/** Whether the command has been evaluated. Its answer then leaves under the conditions of a read. */
+/** Tries to evaluate a command ahead of the queue, and returns whether it did. The reply waits as a read's does. */
 export function passesQueue(turn: Turn, command: Command): boolean {
   const { state, services, monotonicMs } = turn;
   const { leading } = state;
   if (leading === null || state.reads.length >= HELD_COUNT_MAX) return false;
   const service = serviceOf(services, command.body);
   if (service?.isUrgent?.(command.body) !== true) return false;
-  // What a new leader has found may have been chosen, and answered, before.
+  // The versions that a new leader found may already have been chosen and acknowledged to clients.
   const onVersion = Math.max(state.last, leading.ownVersion);
   const [chosen, proposed] = [viewAt(turn, onVersion), viewAt(turn, leading.newest)];
   const term = { monotonicMs, isTight: false, opsMax: 0, memory: leading.memory };

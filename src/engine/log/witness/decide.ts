@@ -19,7 +19,7 @@ import {
 import { rootsOf } from "../format/proof.ts";
 
 const PROOF_LINES_MAX = 63;
-/** The lines before the checkpoint take less than 3 KiB. */
+/** The size limit of a request. The lines before its checkpoint take less than 3 KiB. */
 export const OFFER_BYTES_MAX = NOTE_BYTES_MAX + 4_096;
 
 export type Tree = Pick<Checkpoint, "size" | "root">;
@@ -45,7 +45,7 @@ const INCONSISTENT: Refusal = { status: 422, text: "bad consistency proof\n" };
 
 export const originOf = (key: LogKey): string => key.origin ?? key.name;
 
-/** The checks that need no state. */
+/** Parses an `add-checkpoint` request, and runs the checks that need no stored state. */
 export function readOffer(body: Uint8Array, logs: readonly LogKey[]): Offer | Refusal {
   try {
     return verified(body, logs);

@@ -46,7 +46,7 @@ export function writeState(files: Files, state: WitnessState): Task {
   return replace(files, STATE_FILE, utf8(`${json}\n${hashOf(json)}\n`));
 }
 
-/** Keeps the first conflict of each kind with one cosigned checkpoint, and returns its folder. */
+/** Saves the first evidence of each kind of conflict with a cosigned checkpoint, and returns its folder. */
 export function* keepCase(
   files: Files,
   kind: Conflict,
@@ -73,7 +73,7 @@ export function* keepCase(
   return folder;
 }
 
-/** Throws STORE_FULL, and then the file is unchanged. */
+/** Replaces a file atomically. Throws STORE_FULL, which leaves the file unchanged. */
 function* replace(files: Files, file: string, bytes: Uint8Array): Task {
   const draft = `${file}.tmp`;
   files.remove(draft); // an old draft may be longer, or hold pages whose sync failed

@@ -39,8 +39,8 @@ export type WitnessPorts = {
 export type WitnessReply = { readonly status: number; readonly text: string };
 
 /**
- * The first start stores the state before the key, so a key without its state is always a loss.
- * Throws WITNESS_STATE_LOST, or BAD_OPTION if the witness has another name.
+ * Opens or creates a witness. The first start stores the state before the key, so a key alone means
+ * that the state was lost. Throws WITNESS_STATE_LOST, or BAD_OPTION if the witness has another name.
  */
 export function* openWitness(ports: WitnessPorts, name: string | undefined): Task<Witness> {
   const { files, dir } = ports;
@@ -109,7 +109,7 @@ export class Witness {
     const line = cosign({ name, seed, note: offer.note, timeSeconds });
     const logs = { ...this.logs, [log]: offer.note + line };
     try {
-      // A stranger who repeats the last checkpoint causes at most one write in a second.
+      // A client that replays the last checkpoint causes at most one write per second.
       if (logs[log] !== known || !this.isSynced) yield* writeState(ports.files, { vkey, logs });
     } catch (error) {
       if (error instanceof EngineError) this.warn(STATE_FILE, `cannot cosign: ${error.message}`);

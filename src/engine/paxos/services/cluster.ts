@@ -152,7 +152,7 @@ const putAddress = (id: string, address: Address | null): Op => ({
   value: memberAddressRow.encode({ address }),
 });
 
-/** The first leader put the config's map into its first version. */
+/** Reads the cluster map from the store. The first leader wrote the config's map in its first version. */
 function mapOf(view: View): ClusterMap {
   const found = view.get(replicatedKeys.clusterMap());
   invariant(found !== null, "a cluster that decided anything has a map");
@@ -196,7 +196,7 @@ function place(
   for (const { id, zone, configured, capacityBytes } of changes) {
     if (anyMemberOf(map, id) === null) return { ops: [], outcome: notMember(id, map) };
     const was = placeOf(places, id);
-    // A setting that is told again must not undo what the operator has set since.
+    // A repeated report of the same configured value must not undo a later change by the operator.
     if (configured === was.configured) continue;
     const next = {
       id,
@@ -225,8 +225,8 @@ function invite(body: Invite, map: ClusterMap, view: View, version: number): Eff
 }
 
 /**
- * If two disks try to replace the same one, the second is refused. A repeat of the same request is
- * allowed, since its reply may have been lost.
+ * Replaces a member's disk. Of two replacements for one disk, the second is refused. A repeat of the
+ * same request is allowed, since its reply may have been lost.
  */
 function renew(body: Renew, map: ClusterMap, view: View, version: number): Effected {
   const { id, was, birth } = body;
@@ -269,7 +269,7 @@ function amend(
     return { ops: [], outcome: refused("NODE_CHANGED", text) };
   }
   const others = (map.settings ?? []).filter(({ id }) => id !== settings.id);
-  // At the limit, the oldest settings of a node that never joined make room.
+  // At the limit, evict the oldest settings of a node that never joined.
   const unused = others.find(({ id }) => anyMemberOf(map, id) === null);
   const kept = others.filter((each) => others.length < SETTINGS_COUNT_MAX || each !== unused);
   const next = { ...map, version, settings: [...kept, settings] };
@@ -290,7 +290,7 @@ function areAll(readers: readonly string[], map: ClusterMap, view: View): boolea
 
 const MEMBERS_CHANGED = refused("NOT_READY", "the members have just changed");
 
-/** The new format stops a node of an earlier release, whatever the other services have written. */
+/** Finalizes an upgrade. The new format locks out earlier releases, whatever the other services have written. */
 function finalize(readers: readonly string[], map: ClusterMap, view: View): Effected {
   if (!areAll(readers, map, view)) return { ops: [], outcome: MEMBERS_CHANGED };
   return { ops: [PUT_FINALIZED, raiseFormat(view, RELEASE_FORMAT)], outcome: said(map) };
@@ -359,14 +359,14 @@ function hasKey({ id, birth }: Disk, key: Uint8Array, view: View): boolean {
 }
 
 /**
- * An invitation may be repeated, since its reply may have been lost, but not changed: members that
- * have read it would not read it again. Earlier releases read the invited disk from this text.
+ * Returns how a repeated invitation differs from the stored one, or null. It must not differ, since
+ * members read an invitation only once. Earlier releases parse the invited disk ID from this text.
  */
 function differenceOf(body: Invite | Renew, invited: Uint8Array, view: View): string | null {
   const { id, birth } = body;
   const address = addressOf(id, view);
-  // Invited by `node replace`, which must be able to give it yet another disk, because the primary
-  // cannot be removed.
+  // `node replace` made this invitation, and may change its disk again, because the primary cannot be
+  // removed.
   if (body.kind !== "cluster.invite" && address === null) return null;
   if (!equalBytes(invited, birth)) return `with disk ${invited.toHex()}, not ${birth.toHex()}`;
   if (body.kind === "cluster.invite" && addressText(address) !== addressText(body.address))
@@ -396,7 +396,7 @@ const addressText = (address: Address | null): string =>
 function change(body: Change, map: ClusterMap, view: View, version: number): Effected {
   const { what, id, rank, birth } = body;
   const key = replicatedKeys.invitation(id);
-  // Unlike a removal, this may come late: it spares a member, and the invitation of another disk.
+  // A late cancel is safe: unlike a removal, it affects neither a member nor another disk's invitation.
   if (what === "cancel") {
     const row = view.get(key);
     const isMeant = row !== null && equalBytes(invitationRow.decode(row.value).birth, birth);

@@ -9,7 +9,7 @@ export type Call = {
   readonly id: number;
   readonly isForwarded: boolean;
   readonly deadlineMs: number;
-  /** A write may wait beyond its deadline until then, behind large versions or on slow disks. */
+  /** The extended deadline of a write that waits behind large versions or on slow disks. */
   readonly queuedUntilMs?: number | undefined;
 };
 export type Command = Call & { readonly from: NodeId; readonly body: Request };

@@ -1,7 +1,7 @@
 /**
- * Reads of the store that are too large for the main thread (docs/design/lanes.md). Each is a
- * generator over one state that never changes: a snapshot of the store, under a copy of the rows that
- * were chosen and not yet applied. What it is asked, and what it returns, are plain data.
+ * Reads of the store that are too large for the main thread (docs/design/lanes.md). Each is a generator
+ * over one state that never changes: a snapshot of the store, under a copy of the rows that were chosen
+ * and not yet applied. Its request and its result are plain data.
  */
 import { compareBytes, toHex } from "../../base/bytes.ts";
 import { invariant } from "../../base/invariant.ts";
@@ -32,7 +32,7 @@ export type FrozenState = {
 export type LargeRead<Ask, Result> = {
   /** The name by which a worker thread finds this read, in `node/lane/reader.ts`. */
   readonly name: string;
-  /** The rows of the view that it may read. Null for a dump, which reads only the snapshot. */
+  /** Returns the key ranges that a request may read. Null for a dump, which reads only the snapshot. */
   readonly spansOf: ((ask: Ask) => readonly RowSpan[]) | null;
   run(state: FrozenState, ask: Ask): Steps<Result>;
 };
@@ -69,16 +69,16 @@ const COUNT_MAX = 2 ** 32 - 1;
 const laidRow = struct({ key: bytes(COUNT_MAX), value: nullable(bytes(COUNT_MAX)), wroteAt: u53 });
 export const laidRows = record("unapplied rows", { rows: list(laidRow, COUNT_MAX) });
 
-/** What the versions that are not applied change within some spans. */
+/** The changes of unapplied versions within some key ranges. */
 export type Unapplied = {
   readonly version: number;
   readonly spans: readonly RowSpan[];
-  /** As `laidRows`. A message to a lane costs far more for each array than for its bytes. */
+  /** The rows, encoded as `laidRows`. In a message to a lane, each array costs far more than its bytes. */
   readonly rows: Uint8Array;
   readonly erased: readonly RowSpan[];
 };
 
-/** `layers` are newest first. */
+/** Extracts the unapplied changes within `spans`. `layers` are newest first. */
 export function unappliedIn(
   layers: readonly Layer[],
   spans: readonly RowSpan[],
@@ -121,7 +121,7 @@ export function frozenState(stored: StoreSnapshot, unapplied: Unapplied): Frozen
       value === null ? { op: "del", key } : { op: "put", key, value, wroteAt },
     );
   const whole = rows.length === 0 ? below : overlaid(below, layer);
-  // Any other row could be older than the version.
+  // A row outside the declared spans could be stale.
   const mustBeNamed = (from: Uint8Array, to: Uint8Array): void =>
     invariant(
       spans.some((span) => isIn(from, span) && compareBytes(to, span.end) <= 0),

@@ -24,7 +24,7 @@ type KeyRange = { readonly from: Uint8Array; readonly end: Uint8Array };
 export type Layer = {
   readonly rows: Map<string, LaidRow>;
   readonly ranges: KeyRange[];
-  /** The keys of `rows`, from the first range read on: sorted, and those added since. */
+  /** The keys of `rows`, indexed at the first range read: the sorted keys, and those added since. */
   order: { sorted: string[]; readonly added: string[] } | null;
 };
 
@@ -33,7 +33,7 @@ export const emptyLayer = (): Layer => ({ rows: new Map(), ranges: [], order: nu
 /** More new keys than this are sorted in together, and not inserted one by one. */
 const INSERT_COUNT_MAX = 256;
 
-/** With a comparator the sort merges runs that are in order. Without one it goes through every character. */
+/** An explicit comparator lets the sort merge presorted runs. The default sort visits every character. */
 const byName = (a: string, b: string): number => (a < b ? -1 : 1);
 
 function set(layer: Layer, name: string, row: LaidRow): void {

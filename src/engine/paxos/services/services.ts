@@ -26,7 +26,7 @@ export type Effected = { readonly ops: readonly Op[]; readonly outcome: Answer }
 export type CommandPosition = {
   readonly index: number;
   readonly timeMs: number;
-  /** No command before it has written anything, so the version may never exist. */
+  /** Whether no earlier command of the proposal has written anything. The version may then never exist. */
   readonly isFirst?: boolean;
 };
 
@@ -35,7 +35,7 @@ export type LeaderTerm = {
   readonly monotonicMs: number;
   /** The disks of a majority are nearly full. */
   readonly isTight: boolean;
-  /** A version with more operations might never fit on those disks, and would block all later ones. */
+  /** The most operations per version. A larger version might never fit a majority's disks, and block all later ones. */
   readonly opsMax: number;
   /** Plain data by service name, which lasts as long as this leader leads. */
   readonly memory: Map<string, unknown>;
@@ -43,21 +43,21 @@ export type LeaderTerm = {
 
 /** Evaluates a service's commands of one proposal. Each sees the writes of those before it. */
 export type Proposal = {
-  /** Evaluates a command. Null defers it to the next proposal. `isFirst`: nothing is written. */
+  /** Evaluates a command, or returns null to defer it. `isFirst` means that the proposal has no write yet. */
   evaluate(command: Command, isFirst: boolean): Effected | null;
   /** Whether the proposal has used its time, so other work must run before the next command. */
   isSpent(): boolean;
-  /** The rows that it writes once, after its last command. `bytes` is the size of the batch so far. */
+  /** Returns the rows that are written once, after the last command. `bytes` is the size of the batch so far. */
   close(bytes: number): readonly Op[];
 };
 
 export type Service = {
   readonly name: string;
-  /** Format of its rows: a node of an older build must not apply what it cannot read. */
+  /** The format of the service's rows. An older build must not apply rows that it cannot read. */
   readonly format: number;
   /** The format that a version writes, where that may be lower than `format`. */
   formatAt?(version: number): number;
-  /** How many leading positions of a version its commands may take. The rest are deferred. */
+  /** How many leading positions of a version the service's commands may take. Later commands are deferred. */
   placesAt?(version: number): number;
   readonly handles: (body: Request) => boolean;
   /** The rows that a command may write; none where it only reads. */
@@ -71,7 +71,7 @@ export type Service = {
    * They never wait for a row, and `keysOf` only has to tell writes from reads.
    */
   readonly seesBatch?: boolean;
-  /** Unless it returns null, this replaces `evaluate` and the waiting for rows. */
+  /** Starts evaluating a proposal. A non-null result replaces `evaluate`, and its commands never wait for a row. */
   begin?(view: View, version: number, term: LeaderTerm): Proposal | null;
   /** Whether a command never writes, and is to be answered without waiting for a disk. */
   isUrgent?(body: Request): boolean;
@@ -218,7 +218,7 @@ function opsOf(touched: Touched[], service: Service): Op[] {
   return ops;
 }
 
-/** Adds the keys; true where one of them was there before. */
+/** Adds the keys to `rows`, and returns whether any was already there. */
 function claim(rows: Set<string>, keys: readonly Uint8Array[]): boolean {
   const names = keys.map(toHex);
   const wasClaimed = names.some((name) => rows.has(name));

@@ -9,7 +9,7 @@ import { emptyLayer, type Layer, laidAt, lay, layOver, namesIn } from "./layer.t
 
 export type Found = {
   readonly value: Uint8Array;
-  /** The version that wrote it. */
+  /** The version that wrote the row. */
   readonly version: number;
 };
 type FoundRow = Found & { readonly key: Uint8Array };
@@ -78,7 +78,7 @@ export function foundIn(snap: Snapshot, layers: readonly Layer[], key: Uint8Arra
   return row === undefined ? null : { value: row.value, version: row.wroteAt };
 }
 
-/** Everything above the applied state, newest first. */
+/** Returns the overlays of the unapplied versions, newest first. */
 export function layersOf({ state }: Source, version: number): Layer[] {
   const layers = [state.leaving, waitingLayer(state)].filter(
     ({ rows, ranges }) => rows.size + ranges.length > 0,
@@ -162,7 +162,7 @@ function laidIn(layers: readonly Layer[], from: Uint8Array, to: Uint8Array): str
   return found.length > 1 ? [...new Set(found.flat())].sort() : (found[0] ?? []);
 }
 
-/** The rows below, with those that are named in `laid` taken from `get`: in order, each once. */
+/** Merges the underlying rows with the overlay's keys, whose rows come from `get`. Each key appears once, in order. */
 const merged = (
   below: Iterable<FoundRow>,
   laid: readonly string[],

@@ -24,10 +24,10 @@ import {
 } from "../metadata/schema.ts";
 import type { S3Admin } from "./routes.ts";
 
-/** MinIO has the same minimum. */
+/** The shortest secret key, as in MinIO. */
 const SECRET_BYTES_MIN = 8;
 const SECRET_BYTES_MAX = 128;
-/** Who made a change that no access key made. */
+/** The author names of changes that no access key made. */
 const AUTHORS = [OWNER_ID, "lifecycle", "anonymous"];
 
 type Described = {
@@ -115,7 +115,7 @@ export function* createKey(
     "S3_CONFLICT",
     `the access key ${accessKey} exists already, or was revoked`,
   );
-  // The root key has no row, and one would take its place.
+  // The root key has no row, and a row with its ID would override it.
   if (accessKey === keyring.root.accessKey) throw taken;
   const sealed = keyring.seal(credentials, view.random);
   const done = yield* table.commit({ kind: "create-key", accessKey, sealed, grants, name });

@@ -1,6 +1,7 @@
 /**
- * Finds the keys and open buckets that settings once gave and no longer name (docs/reference/settings.md).
- * They stay in force, since clients may still use them, so each start and `doctor` report them.
+ * Finds the keys and open buckets that settings once gave and no longer name
+ * (docs/reference/settings.md). They stay effective, since clients may still use them, so each start
+ * and `doctor` report them.
  */
 import { shellWord } from "../../base/text.ts";
 import type { Task } from "../../host/task.ts";
@@ -14,17 +15,17 @@ import { OPENINGS, PRESET_KEY_NAME, type Presets, settingFor } from "./presets.t
 /** The Compose file of 0.5.0 made this key with a published secret. */
 const SAMPLE_KEY = "developer";
 const GENERATED_KEY = /^CK[0-9A-F]{18}$/;
-/** Further ones are reported once these are gone. */
+/** The most leftovers in a report. Others are reported once these are fixed. */
 const LEFTOVERS_MAX = 100;
 
-/** `id` is the same on every node. */
+/** A key or bucket rule that the settings no longer name. `id` is the same on every node. */
 export type Leftover = { readonly id: string; readonly problem: string; readonly fix: string };
 export type AccessReport = {
   readonly leftovers: readonly Leftover[];
   readonly named: readonly string[];
 };
 
-/** Reads this node's own rows, and so needs no quorum. */
+/** Finds the leftovers in this node's own rows, which needs no quorum. */
 export function* findLeftovers(ports: S3Ports, presets: Presets | undefined): Task<AccessReport> {
   const { key = null, buckets = [] } = presets ?? {};
   const named = new Set(
@@ -47,7 +48,10 @@ export function* findLeftovers(ports: S3Ports, presets: Presets | undefined): Ta
   return { leftovers, named: [...named] };
 }
 
-/** 0.5.0 did not name its keys. One of them has a chosen ID and all rights, and is older than its successor. */
+/**
+ * Reports a key that came from settings. 0.5.0 did not name such keys, so they are recognised by a
+ * chosen ID, full rights, and being older than their successor.
+ */
 function keyFromSettings(accessKey: string, value: Uint8Array, successorMs: number): Leftover[] {
   const { name, grants, createdMs, isRevoked } = keyRow.decode(value);
   const looksPreset =
@@ -64,7 +68,7 @@ function keyFromSettings(accessKey: string, value: Uint8Array, successorMs: numb
   ];
 }
 
-/** Rules that an operator has changed since are the operator's own. */
+/** Reports a bucket's public and CORS rules that came from settings, unless an operator has changed them since. */
 function openingsOf(rows: Rows, name: string, value: Uint8Array): Leftover[] {
   const bucket = bucketIn(rows, name);
   if (bucket === null) return [];

@@ -20,7 +20,7 @@ import { type Bucket, keyRow, presetRow, rowKeys, settingRow } from "../metadata
 import { createKey, listKeys } from "./keys.ts";
 import type { S3Admin } from "./routes.ts";
 
-/** These open a bucket, so the cluster remembers them: a restart must not open what an operator has closed. */
+/** The traits that open a bucket. The cluster records them, so that a restart never reopens a closed bucket. */
 export const OPENINGS = ["public", "cors"] as const;
 const TRAITS = [...OPENINGS, "versioned", "audited"] as const;
 const BUCKETS_MAX = 1_000;
@@ -42,7 +42,7 @@ export type Presets = {
 };
 type Tell = (level: "info" | "warn", message: string, fields: Record<string, string>) => void;
 
-/** Takes `NAME[:TRAIT…],…`. Throws BAD_OPTION. */
+/** Parses a bucket list, `NAME[:TRAIT…],…`. Throws BAD_OPTION. */
 export function parseBuckets(text: string): PresetBucket[] {
   const refuse = (why: string): never => {
     throw new EngineError("BAD_OPTION", `--s3-buckets: ${why}`);
@@ -65,7 +65,7 @@ export function parseBuckets(text: string): PresetBucket[] {
   });
 }
 
-/** Throws an EngineError if something is left to do. It may then be run again. */
+/** Creates the configured key and buckets. Throws an EngineError if work remains, and may then be run again. */
 export function* applyPresets(admin: S3Admin, { key, buckets, server }: Presets, tell: Tell): Task {
   yield* catchUp(admin.table.ports);
   if (key !== null && server !== undefined) {
@@ -83,7 +83,7 @@ function* commit(admin: S3Admin, command: S3Command): Task {
   if (error !== "") throw new EngineError("S3_CONFLICT", `${command.kind} was refused: ${error}`);
 }
 
-/** The key keeps the grants that an operator has given it since. */
+/** Creates or updates the configured key. It keeps any grants that an operator has set since. */
 function* applyKey(admin: S3Admin, key: Credentials & { name?: string }, tell: Tell): Task {
   const { table, keyring, view } = admin;
   const { accessKey, secretKey } = key;
@@ -110,7 +110,10 @@ function* applyKey(admin: S3Admin, key: Credentials & { name?: string }, tell: T
   tell("warn", "access key has the new secret of the settings", { accessKey });
 }
 
-/** The first start lasts until it has made its key, so an interrupted one loses no bucket. */
+/**
+ * Creates a bucket per folder at the first start. That start lasts until its key exists, so a crash
+ * loses no bucket.
+ */
 function* applyFolders(admin: S3Admin, folders: readonly string[], tell: Tell): Task {
   const isFirstStart = (yield* listKeys(admin)).keys.every(({ isRoot }) => isRoot);
   for (const name of folders)
@@ -119,7 +122,7 @@ function* applyFolders(admin: S3Admin, folders: readonly string[], tell: Tell): 
       tell("warn", "only a first start makes a bucket of a folder", { folder: name });
 }
 
-/** A former root user gets a secret that nobody knows. If it were revoked, it could never return. */
+/** Sets the root user. A former one gets an unknown secret, since a revoked key could never be used again. */
 function* applyRootUser(admin: S3Admin, root: Credentials, tell: Tell): Task {
   yield* applyKey(admin, { ...root, name: PRESET_KEY_NAME }, tell);
   for (const { accessKey, name, isRevoked, isRoot } of (yield* listKeys(admin)).keys) {
@@ -135,7 +138,7 @@ function* applyRootUser(admin: S3Admin, root: Credentials, tell: Tell): Task {
   }
 }
 
-/** The name is left to a later start if it would end the way back to an earlier release, or wait for a member. */
+/** Marks a key as coming from settings. A later start does it if it would prevent a rollback or wait for a member. */
 function* nameKey(admin: S3Admin, accessKey: string): Task {
   const { ports, upgrader } = admin.table;
   yield* catchUp(ports);
@@ -146,7 +149,7 @@ function* nameKey(admin: S3Admin, accessKey: string): Task {
   yield* commit(admin, { kind: "update-key", accessKey, grants: null, name: PRESET_KEY_NAME });
 }
 
-/** Anyone may read the objects, and nobody may list them. */
+/** Returns a policy that lets anyone read the objects, but not list them. */
 const publicPolicy = (bucket: string): string =>
   JSON.stringify({
     Version: "2012-10-17",
@@ -192,7 +195,7 @@ function* applyBucket(admin: S3Admin, { name, traits }: PresetBucket, tell: Tell
   const bucket = ports.read((rows) => bucketIn(rows, name));
   if (bucket === null) throw new EngineError("S3_CONFLICT", `${name} has just been deleted`);
   const inBucket = { ...named, bucketId: bucket.id };
-  // Suspended versioning is an operator's choice.
+  // Leave suspended versioning alone, since an operator chose it.
   if (traits.includes("versioned") && bucket.versioning === "")
     yield* commit(admin, {
       kind: "set-bucket",

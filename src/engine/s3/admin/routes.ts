@@ -73,7 +73,7 @@ type S3Status = { [Name in keyof Counts]: Counts[Name] | undefined } & {
   readonly down: readonly string[];
 } & Record<"transfers" | "heldChunks" | "suspects", number>;
 
-/** A node that is not ready counts nothing. */
+/** The empty row counts of a node that is not ready. */
 const UNCOUNTED: Record<keyof Counts, undefined> = {
   version: undefined,
   buckets: undefined,
@@ -94,14 +94,14 @@ export class S3Admin {
     this.view = view;
   }
 
-  /** Throws NOT_READY. */
+  /** The node's S3 service. Throws NOT_READY if it is not available yet. */
   get table(): S3Node {
     const table = this.view.table();
     if (table === null) throw new EngineError("NOT_READY", "the node's store is not open");
     return table;
   }
 
-  /** Throws NOT_READY. */
+  /** The cluster's keyring. Throws NOT_READY if the node does not have it. */
   get keyring(): Keyring {
     const keyring = this.view.secret.keyring();
     if (keyring === null)
@@ -168,7 +168,7 @@ export class S3Admin {
     return this.jobStatus();
   }
 
-  /** Throws the error that the job ended with. */
+  /** Returns the last job's status, or throws the error with which it failed. */
   jobStatus(): JobStatus {
     if (this.job === null) throw new EngineError("NOT_FOUND", "no job has run since the start");
     const { name, report, done } = this.job;

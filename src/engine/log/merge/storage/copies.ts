@@ -38,14 +38,14 @@ import {
 } from "./state.ts";
 
 /**
- * The timeout of a put. A storage node commits in milliseconds. A slower one is replaced, which
- * leaves time to try two more before the client's timeout. The time grows if this node's own disk
- * is slow too, and with the bytes that are on their way.
+ * The timeout of a put. A storage node commits in milliseconds. A slower one is replaced, which leaves
+ * time to try two more before the client's timeout. The time grows if this node's own disk is slow too,
+ * and with the bytes in flight.
  */
 export const PUT_WAIT_MS = 2_000;
 /** Nodes that acknowledge a put within this time count as equally fast. */
 const QUICK_PUT_MS = 150;
-/** Limits on the receipts printed in one step: in all, and those that need a read from disk. */
+/** Limits on the receipts printed in one step: the total, and those that need a disk read. */
 const PRINTED_COUNT_MAX = 4_096;
 const READ_COUNT_MAX = 32;
 
@@ -55,8 +55,8 @@ const PUT_COUNT_MAX = 8_192;
 const putTimer = (requestId: number): string => `put.${requestId}`;
 
 /**
- * Replicates a group that is durable here. Asks other nodes to store the lots that its adds need,
- * and answers the adds that need none.
+ * Replicates a locally durable group commit: sends other nodes the lots (receipt batches) that its adds
+ * need, and answers the adds that need none.
  */
 export function copyGroup(state: StorageState, group: Group, snap: Snapshot): StorageEffect[] {
   const wanting: Lot[] = [];
@@ -70,8 +70,8 @@ export function copyGroup(state: StorageState, group: Group, snap: Snapshot): St
     if (add.missingCount === 0) ready.push(add);
     else state.adds.set(add.id, add);
   }
-  // A node that put entries here copies them itself. For us they are in doubt until a client adds
-  // them here.
+  // The sending node replicates its entries itself. Here they count as under-replicated until a client
+  // adds them.
   for (const lot of group.lots)
     if (!isKept(state.config, lot) && !state.lots.has(lot.firstSeq)) doubt(state, lot);
   return [...answerAdds(state, ready, group.lots, snap), ...askOthers(state, wanting, snap)];
@@ -80,7 +80,7 @@ export function copyGroup(state: StorageState, group: Group, snap: Snapshot): St
 const isKept = (config: MergeConfig, lot: Lot): boolean =>
   lot.holders.length + 1 >= config.storagequorum && wantedElsewhere(config, lot).length === 0;
 
-/** The storage nodes in other zones that have not failed the lot. Empty once one of them has it. */
+/** Returns the storage nodes in other zones that may still store the lot, or none once one of them has it. */
 function wantedElsewhere(
   { elsewhere = [], storages, storagequorum }: MergeConfig,
   lot: Lot,
@@ -97,7 +97,10 @@ function open(state: StorageState, lot: Lot, wanting: Lot[]): void {
   wanting.push(lot);
 }
 
-/** The lots that an add has to wait for. One that is in doubt since a restart or a failed copy is copied again. */
+/**
+ * Returns the lots that an add must wait for. A lot that may be under-replicated, after a restart or a
+ * failed copy, is copied again.
+ */
 function lotsOf(
   state: StorageState,
   group: Group,
@@ -130,7 +133,7 @@ function lotAt(lots: readonly Lot[], seq: number): Lot | null {
   return lot !== undefined && seq >= lot.firstSeq && seq < lot.firstSeq + lot.count ? lot : null;
 }
 
-/** An older lot that is being copied, or is in doubt and may have to be. */
+/** Returns the older lot that holds `seq`, if it is being replicated or may be under-replicated. */
 function oldLotAt(state: StorageState, seq: number, snap: Snapshot): Lot | null {
   const inDoubt = seq >= state.doubt.from && seq < state.doubt.to;
   const [oldest] = state.lots.keys(); // lots are opened in ascending order, except those in doubt
@@ -153,7 +156,7 @@ function oldLotAt(state: StorageState, seq: number, snap: Snapshot): Lot | null 
   };
 }
 
-/** Asks as many more storage nodes as each lot needs; gives up on those for which there are not enough. */
+/** Sends each lot to as many more storage nodes as its quorum needs, and fails it if too few are left. */
 function askOthers(state: StorageState, lots: readonly Lot[], snap: Snapshot): StorageEffect[] {
   const effects: StorageEffect[] = [];
   if (lots.length === 0) return effects;
@@ -208,7 +211,7 @@ function others({
   ];
 }
 
-/** Runs of lots whose bundles fit one message. */
+/** Groups consecutive lots so that each group's bundles fit one message. */
 function packed(lots: readonly Lot[]): Lot[][] {
   const parts: Lot[][] = [];
   let bytes = Number.POSITIVE_INFINITY;
@@ -368,10 +371,7 @@ function onSilent(
   return advance(state, [...again], snap);
 }
 
-/**
- * Refuses the adds that wait for a lot which cannot reach its quorum. Its entries stay, in doubt
- * until they are settled.
- */
+/** Refuses the adds of a lot that cannot reach its quorum. Its entries stay, as under-replicated, until signed. */
 function giveUp(state: StorageState, lot: Lot): StorageEffect[] {
   close(state, lot);
   doubt(state, lot);
@@ -391,8 +391,8 @@ function giveUp(state: StorageState, lot: Lot): StorageEffect[] {
 }
 
 /**
- * Extends the single range of entries in doubt. Including too many costs only an extra copy if they
- * are added again.
+ * Extends the range of possibly under-replicated entries. Too wide a range costs only an extra copy if
+ * an entry is added again.
  */
 function doubt(state: StorageState, { firstSeq, count }: Lot): void {
   const { from, to } = state.doubt;

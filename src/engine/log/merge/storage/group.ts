@@ -1,9 +1,9 @@
 /**
- * Group commit for the storage role, which has one write in flight. Everything that arrived during
- * the previous write is deduplicated, numbered, split into lots with one signature each, and
- * committed together. A large write is formed in several steps, and other work runs between them.
- * Hot path: no object per entry; hashes are contiguous, and entries are copied once, from request
- * to lot.
+ * Group commit for the storage role, which has one write in flight. Everything that arrived during the
+ * previous write is deduplicated, numbered, split into lots (batches with one receipt signature each),
+ * and committed together. A large write is formed in several steps, and other work runs between them.
+ * Hot path: no object per entry; hashes are contiguous, and entries are copied once, from request to
+ * lot.
  */
 import { markOf } from "../../../base/effect-list.ts";
 import type { Op, Snapshot } from "../../../base/effects.ts";
@@ -46,8 +46,8 @@ const GROUP_COUNT_MAX = 16_384;
 const LOT_BYTES_MAX = 32 * 1_024 * 1_024;
 
 /**
- * The same limit in entries: a receipt takes about 500 bytes, and all that wait for one node are
- * written at once.
+ * Adds also wait while this many entries await replication. A receipt takes about 500 bytes, and all
+ * receipts that wait for one node are written at once.
  */
 const OPEN_COUNT_MAX = 65_536;
 
@@ -55,7 +55,7 @@ const OPEN_COUNT_MAX = 65_536;
 const STEP_COST = 4_096;
 /** The cost of finding a known entry, which also reads its rows. */
 const KNOWN_COST = 32;
-/** Lookups cost less in large batches, but a batch of known entries must fit a step. */
+/** The hashes per index lookup. Larger batches are cheaper, but a batch of known entries must fit one step. */
 const LOOKUP_COUNT = 256;
 const KNOWN_LOOKUP_COUNT = 64;
 export const FORM_TIMER = "form";
@@ -110,8 +110,8 @@ export function pump(state: StorageState, snap: Snapshot, timeMs: number): Stora
 }
 
 /**
- * Takes the next step with the write that is being formed, and starts it once it is whole. The
- * role's rows do not change meanwhile, because no other write is in flight.
+ * Prepares the next write by one more step, and starts it once it is complete. The role's rows do not
+ * change meanwhile, because no other write is in flight.
  */
 export function form(state: StorageState, snap: Snapshot): StorageEffect[] {
   const { forming } = state;
@@ -278,7 +278,7 @@ function putOf(request: Waiting): Group["puts"] {
   return request.kind === "put" ? [{ id: request.id, count: request.hashes.length / 32 }] : [];
 }
 
-/** The peer that has a request's entries on disk. An adopted spare has none: it may be lost. */
+/** Returns the peer that also has a request's entries on disk. An adopted spare has none: its sender may be lost. */
 const holderOf = (request: Entries): NodeId | null =>
   request.kind === "put" ? request.from : null;
 

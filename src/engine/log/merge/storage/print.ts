@@ -1,6 +1,6 @@
 /**
- * Prints the receipts of one add, in steps. The storage role takes them all at once for a short
- * answer, and the log's port takes them in turns for a long one.
+ * Prints the receipts of one add, in steps. For a short response the storage role runs all steps at
+ * once. For a long one the log's HTTP server runs them between other work.
  */
 import { concatBytes, viewOf } from "../../../base/bytes.ts";
 import type { Snapshot } from "../../../base/effects.ts";
@@ -18,8 +18,8 @@ import {
 } from "./receipt.ts";
 
 /**
- * A line lists all hashes of its batch, not only those added. New entries are adjacent, so their
- * lines take about 5 MiB at most.
+ * The size limit of a response of batch receipts. A line lists all hashes of its batch, not only those
+ * added. New entries are adjacent, so their lines take about 5 MiB at most.
  */
 const BATCH_LINES_BYTES_MAX = 8 * 1_024 * 1_024;
 const TOO_MANY_BATCHES =

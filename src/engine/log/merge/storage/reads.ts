@@ -30,10 +30,7 @@ import {
 } from "./receipt.ts";
 import type { StorageState } from "./state.ts";
 
-/**
- * The items are the entries `[nextSeq − n, nextSeq)`. `lastSeq` and `oldestPendingSeq` are
- * exclusive ends too.
- */
+/** Serves `storage.list` with entries `[nextSeq − n, nextSeq)`. `lastSeq` and `oldestPendingSeq` are exclusive too. */
 export function readList(
   state: StorageState,
   ask: Pick<RequestOf<"storage.list">, "fromSeq" | "limit">,
@@ -107,7 +104,7 @@ export function readEntries(
   };
 }
 
-/** The age from which entries are only listed: the primary may have them from an adopted spare. */
+/** Entries this old are listed without their bytes, since the primary may have them from an adopted spare. */
 export const LISTED_AFTER_MS = 8_000;
 
 /**
@@ -199,7 +196,7 @@ class LotWalk {
     return seq;
   }
 
-  /** Sets `lot` to the one with this sequence number. False if there is no readable one. */
+  /** Sets `lot` to the lot that holds `seq`. Returns false if it is missing or unreadable. */
   private open(seq: number): boolean {
     if (seq < this.state.forgottenSeq || seq >= this.state.storedSeq) return false;
     if (seq >= this.lot.firstSeq && seq < this.lot.firstSeq + this.lot.offsets.length - 1)

@@ -32,7 +32,7 @@ const rowFields = {
   note: bytes(8_192),
 };
 const receiptRecord = record("receipt batch", rowFields);
-/** `lengths`: bytes of each entry, uint16 big-endian. Invariant: as many lengths as hashes. */
+/** A stored receipt batch. `lengths` has one big-endian uint16 per hash: the entry's size in bytes. */
 export type ReceiptRow = Infer<typeof rowFields>;
 
 /**

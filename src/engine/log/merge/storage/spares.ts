@@ -16,7 +16,7 @@ import { type Spare, type StorageEffect, type StorageState, type Waiting, wait }
 
 export const SPARE_TIMER = "spares";
 const LOOK_MS = 500;
-/** How long a sender may release nothing before it counts as lost. A mistake costs only time. */
+/** A sender that releases no spare for this long counts as lost. A false alarm costs only time. */
 export const RELEASE_WAIT_MS = 3_000;
 /** The longest that a spare waits for its release, as a share of `promiseMs`. */
 const PROMISE_SHARE = 1 / 10;
@@ -74,7 +74,7 @@ export function onRelease(
   }
 }
 
-/** Tells the nodes that keep spares of this one what is signed. A lost release causes an adoption. */
+/** Notifies the holders of this node's spares of what is signed. If the message is lost, they adopt the spares. */
 export function sendReleases(state: StorageState): StorageEffect[] {
   const { settledSeq, config } = state;
   const { log, epoch, boot } = config;

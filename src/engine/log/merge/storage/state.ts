@@ -25,7 +25,7 @@ export const storageTransitions: Record<StoragePhase, readonly StoragePhase[]> =
   failed: [],
 };
 
-/** Entries that get sequence numbers here. They were hashed when they came. */
+/** A request's entries, which were hashed on arrival and get their sequence numbers on this node. */
 export type Entries = {
   readonly bundle: Uint8Array;
   readonly hashes: Uint8Array;
@@ -102,7 +102,7 @@ export type Forming = Pick<Group, "puts" | "spares" | "settles" | "settledSeq" |
 /** New entries from one source. `parts` are runs of neighbouring entries of one request. */
 export type LotDraft = {
   readonly firstSeq: number;
-  /** The storage node that sent them, or null for clients. */
+  /** The storage node that sent the entries, or null if clients did. */
   readonly holder: NodeId | null;
   readonly lengths: number[];
   bytes: number;
@@ -112,7 +112,7 @@ export type LotDraft = {
 /** One group commit: its new entries, in lots, and the requests to answer once it is durable. */
 export type Group = {
   readonly ticket: number;
-  /** The sequence number after its last entry. */
+  /** The sequence number after the group's last entry. */
   readonly endSeq: number;
   readonly adds: readonly OpenAdd[];
   readonly puts: readonly { readonly id: number; readonly count: number }[];
@@ -131,11 +131,11 @@ export type Lot = {
   readonly count: number;
   readonly bundle: Uint8Array;
   readonly receipts: ReceiptRow;
-  /** Other storage nodes that have it on disk. */
+  /** The other storage nodes that have the lot on disk. */
   readonly holders: NodeId[];
-  /** Other storage nodes that were asked, in order. Invariant: none is asked twice. */
+  /** The other storage nodes that were sent the lot, in order. Invariant: none appears twice. */
   readonly asked: NodeId[];
-  /** The nodes that did not store it and why. */
+  /** The nodes that failed to store the lot, each with the reason. */
   readonly silent: { readonly node: NodeId; readonly why: string }[];
   /** The IDs of the adds that wait for this lot. */
   readonly waiters: number[];
@@ -149,9 +149,9 @@ export type OpenAdd = {
   readonly hashes: Uint8Array;
   /** Sequence number of each entry, in the order submitted. */
   readonly seqs: Float64Array;
-  /** First sequence numbers of the lots it waits for. */
+  /** The first sequence number of each lot that this add waits for. */
   readonly lots: number[];
-  /** How many of those lots still lack their quorum. */
+  /** How many of `lots` still lack their quorum. */
   missingCount: number;
 };
 
@@ -181,7 +181,7 @@ export type StorageState = {
   /** When the write in progress began, and how long the last one took. */
   writingSinceMs: number;
   writeTookMs: number;
-  /** The hash index is being rebuilt. Nothing is looked up, and requests that need a write wait. */
+  /** Whether the hash index is being rebuilt. Meanwhile nothing is looked up, and writes wait. */
   isRenewing: boolean;
   /** The lots being replicated, by first sequence number. `lotBytes` is their total size. */
   readonly lots: Map<number, Lot>;
@@ -239,7 +239,7 @@ export const answer = (id: number, body: StorageReply): StorageEffect => ({
   body,
 });
 
-/** `confirmedSeq`: entries below it are on enough nodes; after a restart, what lies above is in doubt. */
+/** The stored counters. After a restart, entries from `confirmedSeq` on count as under-replicated. */
 const countersRecord = record("storage counters", {
   born: text(64),
   nextSeq: u53,

@@ -472,7 +472,7 @@ function onStored(
   return group.endSeq > before ? [...effects, ready(state)] : effects;
 }
 
-/** A hint that wakes the loop: losing it costs one interval. */
+/** Notifies the primary of new entries, to wake its merge loop. A lost hint delays the merge by one interval. */
 function ready(state: StorageState): StorageEffect {
   const { log, epoch, primary } = state.config;
   return {
@@ -516,7 +516,7 @@ function onFull(state: StorageState, ticket: number, timeMs: number): StorageEff
   if (group === null || group.ticket !== ticket) return [];
   state.writing = null;
   afterSpareWrite(state, group.spares, false);
-  // Its deletions are due again at the next attempt: nothing else would free the space.
+  // Retry the failed write's deletions at the next attempt: nothing else would free the space.
   if (group.forgottenSeq > state.forgottenSeq)
     state.settled.unshift({
       seq: group.forgottenSeq,
@@ -535,7 +535,7 @@ function onFull(state: StorageState, ticket: number, timeMs: number): StorageEff
   ];
 }
 
-/** Lower-case hex of each hash whose entry is on this disk: for checkers, which look at small disks. */
+/** Returns the lower-case hex hash of each entry on this disk. Only checkers use it, on small disks. */
 export function heldEntries(snap: Snapshot, log: LogId): Set<string> {
   const held = new Set<string>();
   for (const keyOf of [logKeys.pending, logKeys.spare])

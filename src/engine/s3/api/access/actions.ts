@@ -4,7 +4,7 @@
  */
 import type { Right } from "../auth/keys.ts";
 
-/** Each also has a form for a request that names a version, such as `GetObjectVersion`. */
+/** The actions that also have a variant for a specific version, such as `GetObjectVersion`. */
 const ON_VERSIONS = {
   GetObject: "r",
   GetObjectAttributes: "r",
@@ -67,10 +67,7 @@ const ON_BUCKETS = {
   GetReplicationConfiguration: "a",
 } as const;
 
-/**
- * MinIO's, and Cairn's own for proofs. No wildcard includes them, so they change no policy that was
- * written without them.
- */
+/** MinIO's extra actions, and Cairn's action for proofs. No wildcard matches them, so they affect no older policy. */
 const BY_NAME_ONLY = { HeadBucket: null, ListAllMyBuckets: null, GetObjectProof: "r" } as const;
 
 export type Action = keyof typeof ON_OBJECTS | keyof typeof ON_BUCKETS | keyof typeof BY_NAME_ONLY;
@@ -91,7 +88,7 @@ export function denyingActions(action: Action, namesVersion: boolean): readonly 
   return namesVersion ? [action, onVersion(action)] : [action];
 }
 
-/** No request is checked against these. Only a policy that is stored already can name them. */
+/** Actions that are never checked. Only a policy that is already stored can name them. */
 export const IDLE_ACTIONS: readonly string[] = ["RestoreObject", "CreateBucket"];
 
 export const OBJECT_ACTIONS: readonly string[] = [

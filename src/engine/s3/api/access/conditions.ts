@@ -21,7 +21,7 @@ const FIRST_KEYS = {
   "s3:x-amz-server-side-encryption-customer-algorithm": "text",
 } as const;
 
-/** These need format 5. */
+/** The condition keys that need format 5. */
 const LATEST_KEYS = {
   "s3:if-match": "text",
   "s3:if-none-match": "text",
@@ -31,7 +31,7 @@ const LATEST_KEYS = {
   "s3:tlsversion": "number",
 } as const;
 
-/** The name of a tag follows a key that ends in a slash. */
+/** All condition keys. A key that ends in a slash is followed by a tag name. */
 const KEYS = {
   ...FIRST_KEYS,
   ...LATEST_KEYS,
@@ -62,7 +62,7 @@ export type Condition = {
   readonly key: ConditionKey;
   /** The tag that the condition key names, or empty. */
   readonly tag: string;
-  /** There are no values if the request lacks the key. A date is a number of milliseconds. */
+  /** Tests the request's values for the key, which are empty if it lacks the key. A date is in milliseconds. */
   holds(values: readonly string[]): boolean;
   /** Whether the condition admits only a narrow range of addresses. */
   readonly isNarrow: boolean;
@@ -89,7 +89,7 @@ function dateOf(text: string): number {
   if (/^\d{5,12}$/.test(text)) return Number(text) * 1_000;
   const [, day] =
     /^(\d{4}-\d\d-\d\d)(T\d\d:\d\d(:\d\d(\.\d+)?)?(Z|[+-]\d\d:\d\d))?$/.exec(text) ?? [];
-  // The parser takes 30 February for a day in March.
+  // `Date.parse` accepts 30 February as a day in March.
   if (
     day === undefined ||
     Number.isNaN(Date.parse(text)) ||
@@ -142,7 +142,7 @@ const isNarrowRange = (text: string): boolean =>
   (addressRange(text)?.prefixLength ?? 0) >=
   PRIVATE_PREFIX_LENGTH_MIN[text.includes(":") ? "v6" : "v4"];
 
-/** Throws MalformedPolicy. */
+/** Parses one condition of a policy. Throws MalformedPolicy. */
 export function parseCondition(
   operator: string,
   name: string,
@@ -169,7 +169,7 @@ export function parseCondition(
   }
   const positive = base.replace(/^(String)Not|^(Numeric|Date)Not(?=Equals)|^Not(?=Ip)/, "$1$2");
   const isNegated = positive !== base;
-  // A source may be written with a slash before its bucket, and is compared without.
+  // A copy source is compared without its optional leading slash.
   const plain = key === "s3:x-amz-copy-source" ? texts.map((it) => it.replace(/^\//, "")) : texts;
   const matchers = plain.map((text) => matcherOf(KEYS[key], positive, text, compile));
   if (matchers.includes(null)) throw unsupported(`operator for ${name},`, operator);
