@@ -95,7 +95,7 @@ export type Daemon = {
   close(): Promise<void>;
 };
 
-/** Throws NODE_RUNNING or the error of any component, and then leaves nothing open. */
+/** Starts a node. Throws NODE_RUNNING or the error of any component, and then leaves nothing open. */
 export async function startDaemon(node: NodeConfig, options: DaemonOptions): Promise<Daemon> {
   const daemon = new NodeDaemon(node, options);
   try {
@@ -235,7 +235,8 @@ class NodeDaemon implements Daemon, AdminParts {
     const relaying = withRelay(node, this.clients.entrance("admin").slots, answerAdmin);
     const admin = this.serve(await this.clients.listen("admin", withFingerprint(node, relaying)));
 
-    // Using a disk that another directory has marked would hide that sign from the first start.
+    // A data disk marked by an earlier directory stays untouched until the first start has seen that
+    // marker.
     const hasMarkedDisk = (await markedDiskOf(node)) !== null;
     if (!hasMarkedDisk) this.lifecycle.defer(await this.dataDisks.follow(node.data));
     const chunkLanes = this.openLanes("chunks");
@@ -287,7 +288,7 @@ class NodeDaemon implements Daemon, AdminParts {
     this.nodeParts = parts;
 
     const listener = await this.listenPeers(core, replica);
-    // After the volumes, which need a leader to stop, and while the peer port still answers votes.
+    // At shutdown, resign after the volumes stop (they need a leader) and before the peer port closes.
     this.lifecycle.defer(() => this.lifecycle.isPlanned && promised(stepAside(parts)));
     await this.openEtcd(disk, replica, parts);
     const volumes = this.openVolumes(disk, volumeLanes);
@@ -396,7 +397,7 @@ class NodeDaemon implements Daemon, AdminParts {
     return etcd.open();
   }
 
-  /** After the peer port, so that they can still hear acks while they stop. */
+  /** Opens the volumes. They open after the peer port, so that they still receive acks while they stop. */
   private openVolumes(disk: Disk, lanes: Lanes): Volumes {
     const volumes = new Volumes(this.node, disk, lanes);
     this.volumes = volumes;
@@ -464,10 +465,7 @@ class NodeDaemon implements Daemon, AdminParts {
     return listener;
   }
 
-  /**
-   * Tells the storage role when the disk becomes too full to accept entries, and when it has room
-   * again.
-   */
+  /** Notifies the log's storage role when the disk becomes too full for entries, and when space is free again. */
   private watchDisk(disk: Disk, core: LogHost): void {
     const watch = new DiskWatch({
       dir: this.node.dir,

@@ -14,7 +14,7 @@ export type DamageReport = Omit<Damage, "foundAt">;
 
 export class DamageRegistry {
   private readonly note: Note;
-  /** One for each part, so the list is bounded however many rows are damaged. */
+  /** The current report for each component, so the list is bounded however many rows are damaged. */
   private readonly current = new Map<DamagePart, Damage>();
   private readonly foundCounts = new Map<DamagePart, number>();
 

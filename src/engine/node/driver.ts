@@ -27,15 +27,15 @@ const EXPIRY_CHECKS = 9;
 /** The longest wait that one system timer can hold. */
 const TIMER_MS_MAX = 2 ** 31 - 1;
 
-/** Shorter steps do not count towards `turnMs`, so they cost no further turn. */
+/** Steps shorter than this do not count towards `turnMs`, so they never force a yield to the event loop. */
 const LONG_STEP_MS = 0.25;
 
-/** For a node's cores. The pieces of a large request arrive together, and each takes milliseconds. */
+/** A core's time budget per event-loop iteration. A large request's pieces arrive together, and each is slow. */
 export const CORE_TURN_MS = 4;
 
 const AT_ONCE = Promise.resolve();
 
-/** Where sends go. Best effort: it never throws and never blocks. */
+/** Delivers a core's messages to peers, best effort: it never throws and never blocks. */
 export type Transport<Send> = {
   send(to: NodeId, requestId: number, body: Send): void;
   close(): void;
@@ -67,7 +67,7 @@ export type DriverOptions<Request, Answer, Send, Reply> = {
   readonly unanswered?: (body: Request, cause: EngineError) => EngineError;
   /** Longest wait for an answer, on top of the caller's timeout. Default: 90 s. */
   readonly requestMs?: number;
-  /** Once long steps have taken this time in one turn, further events wait for a later one. */
+  /** The time budget for long steps in one event-loop iteration. Further events wait for the next. */
   readonly turnMs?: number;
 };
 
@@ -123,7 +123,7 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
   private readonly unanswered: (body: Request, cause: EngineError) => EngineError;
   private readonly requestMs: number;
   private readonly turnMs: number | null;
-  /** What long steps have taken in this turn. */
+  /** The time spent on long steps in this event-loop iteration. */
   private busyMs = 0;
   private readonly end: (ending: Ending<Reply>) => void;
   /** Queued events. Timer events carry a token, since the timer may be disarmed before delivery. */
@@ -139,7 +139,7 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
   private wasAlone = false;
   private ending: Ending<Reply> | null = null;
   private readonly waiters = new Map<number, Waiter<Request, Reply>>();
-  /** Runs while any request is waiting. */
+  /** The timer that expires overdue requests. It runs while any request is waiting. */
   private expiryTimer: NodeJS.Timeout | undefined;
   private lastRequestId = 0;
   private readonly timers = new Map<string, Armed>();
@@ -148,7 +148,7 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
   private lastOrder = 0;
   /** Resolves when all writes requested so far have finished, except those to `accepts`. */
   private writes: Promise<void> = Promise.resolve();
-  /** The same for writes to `accepts`. */
+  /** Resolves when all writes to `accepts` requested so far have finished. */
   private accepts: Promise<void> = Promise.resolve();
   private inFlightCount = 0;
   private inFlightAccepts = 0;
@@ -237,7 +237,7 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
     this.expiryTimer = undefined;
   }
 
-  /** A lone client does not wait for the end of the turn. */
+  /** Batches a request with the others of this event-loop iteration. A lone client is served without that delay. */
   private join(event: Waiting<Request, Answer>): void {
     if (this.joinCount++ === 0 && this.wasAlone && this.waiters.size === 1) this.push(event);
     else this.queue.push({ event });
@@ -317,7 +317,7 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
   private fired(event: Waiting<Request, Answer>, token: number): boolean {
     if (event.kind !== "timer" || this.timers.get(event.timer)?.token !== token) return false;
     this.timers.delete(event.timer);
-    // Many timer names are used only once.
+    // The entry is deleted to bound memory, since many timer names are used only once.
     if (this.timerOrders.get(event.timer) === token) this.timerOrders.delete(event.timer);
     return true;
   }
@@ -470,7 +470,8 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
     this.queue.push({ event });
     if (segment.after.length === 0) this.goOn();
     else if (!segment.accepts) this.gather();
-    // A vote is on its link by then; another turn would cost as much as the step.
+    // A microtask suffices for a vote to be sent. Another loop iteration would cost as much as the
+    // step.
     else void AT_ONCE.then(this.goOn);
   }
 

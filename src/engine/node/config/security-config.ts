@@ -12,15 +12,15 @@ import { type Endpoint, endpointText, isWildcard } from "../os/endpoint.ts";
 import { choiceForm, flagForm, listForm, type TomlSection, textForm } from "./toml-section.ts";
 
 export type Tokens = {
-  /** Allows everything. Required if the admin port is not on loopback. */
+  /** The token with full access. It is required if the admin port is not on loopback. */
   readonly adminToken: string | null;
-  /** Allows status and metrics. */
+  /** The token that allows reading status and metrics. */
   readonly readToken: string | null;
-  /** Allows adding log entries. Without it, anyone may. */
+  /** The token that allows adding log entries. If it is not set, anyone may add them. */
   readonly logToken: string | null;
   /** Admits an empty node to the cluster, as the admin token does. */
   readonly joinToken: string | null;
-  /** While a token is being changed, its former value allows the same. */
+  /** The previous admin token, which stays valid during a rotation. */
   readonly oldAdminToken: string | null;
   readonly oldReadToken: string | null;
   readonly oldLogToken: string | null;
@@ -33,15 +33,15 @@ export const CLIENT_PORTS = ["admin", "log", "s3", "nbd", "etcd"] as const;
 export type TlsFiles = {
   readonly cert: string;
   readonly key: string;
-  /** What this node trusts when it calls the others. */
+  /** The CA certificates that this node trusts when it connects to other nodes. */
   readonly ca: string | null;
-  /** What it shows to them: `cert` and `key`, unless the config names others. */
+  /** The client certificate that this node presents to other nodes. It defaults to `cert` and `key`. */
   readonly clientCert: string;
   readonly clientKey: string;
-  /** Signs the certificates that clients must have on `clientCaPorts`, which is empty without it. */
+  /** The CA for the client certificates that `clientCaPorts` require. Without a CA, that list is empty. */
   readonly clientCa: string | null;
   readonly clientCaPorts: readonly ClientPort[];
-  /** Every such certificate has full access to the etcd port, without a token. */
+  /** Whether any verified client certificate has full access to the etcd port, without a token. */
   readonly clientCertAuth: boolean;
 };
 
@@ -61,7 +61,7 @@ export const TOKEN_NAMES = ["adminToken", "readToken", "logToken", "joinToken"] 
 export const ALL_TOKEN_NAMES = [...TOKEN_NAMES, ...Object.values(OLD_NAMES)];
 const TOKEN_FILE_BYTES_MAX = 1_024;
 
-/** The token, and on a second line its former value while it is being changed. A string says what is wrong. */
+/** Reads a token file: the token, and during a rotation the old one on a second line. A string is an error. */
 export function tokensInFile(path: string): [token: string, old: string | null] | string {
   let text: string;
   try {
@@ -116,7 +116,7 @@ export function readTokens(listen: TomlSection, dir: string): Tokens & { tokenFi
   return { ...tokens, tokenFiles };
 }
 
-/** Who may use a port that listens at this address. It follows the tokens, which may be read again. */
+/** Returns the access rules for a port at this address. They reflect later reloads of the tokens. */
 export const accessOf = (tokens: Tokens, at: Endpoint | null): AdminAccess => ({
   get token() {
     return tokens.adminToken;
@@ -137,14 +137,14 @@ export const accessOf = (tokens: Tokens, at: Endpoint | null): AdminAccess => ({
   hosts: at === null ? [] : [at.host.includes(":") ? `[${at.host}]` : at.host],
 });
 
-/** The tokens that are being changed. */
+/** Lists the tokens that are being rotated. */
 export const tokenChanges = (tokens: Partial<Tokens>) =>
   TOKEN_NAMES.flatMap((name) => {
     const [token, old] = [tokens[name], tokens[OLD_NAMES[name]]];
     return token == null || old == null ? [] : { setting: OLD_NAMES[name], token, old };
   });
 
-/** Null if the section is missing or empty. */
+/** Reads the `[tls]` section. Returns null if it is missing or empty. */
 export function readTls(section: TomlSection, dir: string): TlsFiles | null {
   const pathOf = (name: string): string | null => {
     const path = section.maybe(name, pathForm);
@@ -182,7 +182,7 @@ type Serving = {
   readonly listen: { readonly peer: Endpoint };
 };
 
-/** The URL that clients are told for one of a node's own ports. Its certificate names the member's host. */
+/** Returns the advertised URL of one of this node's ports. With TLS, the certificate names the member's host. */
 export function ownUrlOf(node: Serving, { host, port }: Endpoint): string {
   const isNamed = isWildcard(host) || (node.tls !== null && host === node.listen.peer.host);
   return urlOf(node, { host: isNamed ? node.self.peer.host : host, port });

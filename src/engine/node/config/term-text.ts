@@ -11,7 +11,7 @@ import { withRoles } from "./member-text.ts";
 
 export type Roles = Pick<Term, "epoch" | "primary" | "backupquorum">;
 
-/** `node` is what the text says now. Throws UNKNOWN_NODE while it lacks the new primary. */
+/** Writes a term into the config text that `node` was loaded from. Throws UNKNOWN_NODE if it lacks the primary. */
 export function withTerm(text: string, node: NodeConfig, term: Roles): string {
   if (!node.members.some(({ name }) => name === term.primary))
     throw new EngineError("UNKNOWN_NODE", `${term.primary} is not a member in config.toml yet`);

@@ -14,11 +14,11 @@ const LINES_TRIED_MAX = 2_000;
  */
 export type Setting = { readonly key: string; readonly value: string; readonly origin: string };
 
-/** The required form of a value. `parse` returns null if the value does not match. */
+/** The schema of a value. `parse` returns null if the value does not match. */
 export type Form<T> = {
   readonly what: string;
   parse(value: unknown): T | null;
-  /** Errors do not quote the value, since they reach people who cannot read the file. */
+  /** Whether errors must omit the value, since they reach people who cannot read the file. */
   readonly isSecret?: boolean;
 };
 
@@ -66,7 +66,7 @@ export const keyIn = (line: string): string | null =>
 /** A whole file. `settings` lists keys in the order in which they are read. */
 export class TomlFile {
   readonly settings: Setting[] = [];
-  /** Name for messages: the path. */
+  /** The file's path, for error messages. */
   readonly file: string;
   readonly root: TomlSection;
   private readonly lines: readonly string[];
@@ -174,7 +174,7 @@ export class TomlSection {
     });
   }
 
-  /** Rejects a value for a reason other than its form. */
+  /** Rejects a value that matches its schema but is invalid for another reason. */
   refuse(key: string, detail: string): never {
     return this.file.refuse(this.file.keyLine(this.header, key), `${this.label(key)} ${detail}`);
   }
@@ -190,7 +190,7 @@ export class TomlSection {
   }
 }
 
-/** Throws BAD_CONFIG. */
+/** Parses TOML text. Throws BAD_CONFIG if it is invalid. */
 export function parseToml(file: string, text: string): object {
   try {
     return Bun.TOML.parse(text);
@@ -212,7 +212,7 @@ export function badLine(text: string): number {
       Bun.TOML.parse(lines.slice(0, count).join("\n"));
       return count + 1;
     } catch {
-      // try one line fewer
+      // This prefix does not parse, so try one line fewer.
     }
   }
   return 1;

@@ -9,7 +9,7 @@ export type VolumeConfig = Pick<
   "resyncBytesPerSecond" | "spreadBytesPerSecond" | "replaceMs" | "onOutage"
 >;
 
-/** One copy of a resync. */
+/** The lowest resync rate, which is the size of one resync transfer. */
 const RATE_MIN = 1_024 * 1_024;
 
 const YEAR_MS = 365 * 86_400_000;

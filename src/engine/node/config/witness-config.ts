@@ -18,7 +18,7 @@ import { POLICY_LIMIT, tooLarge } from "../os/read-whole.ts";
 import { replaceFile } from "../os/replace-file.ts";
 import type { NodeConfig } from "./config.ts";
 
-/** For a copy whose original has no place in the node's directory. */
+/** The name given to a copy of a witness policy whose original is outside the node's directory. */
 export const POLICY_FILE = "witness.policy";
 
 type PolicyOwner = Pick<NodeConfig, "dir" | "witnessPolicy">;
@@ -30,7 +30,7 @@ function policyBytes(dir: string, path: string): Uint8Array {
   return readFileSync(file.fd);
 }
 
-/** Null without the setting. Never throws. */
+/** Reads the witness policy, or returns null if none is configured. Never throws. */
 export function readWitnessPolicy({
   dir,
   witnessPolicy: path,
@@ -54,7 +54,7 @@ export function mustBeAbleToAsk(node: Holder, needsWitnesses: boolean): void {
   if (typeof problem === "string") throw new EngineError("BAD_CONFIG", problem);
 }
 
-/** The file's bytes. Null if there is none, or it cannot be read. */
+/** Returns the bytes of the witness policy file, or null if it is missing or unreadable. */
 export function witnessPolicyBytes({ dir, witnessPolicy: path }: PolicyOwner): Uint8Array | null {
   try {
     return path === null ? null : policyBytes(dir, path);

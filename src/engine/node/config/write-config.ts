@@ -34,7 +34,7 @@ export type Settings = Readonly<
   Record<string, Readonly<Record<string, number | string | boolean>>>
 >;
 
-/** Mode 0600, because the file may later hold a token. */
+/** Writes `config.toml` with mode 0600, because the file may later hold a token. */
 export const writeConfig = (dir: string, draft: ConfigDraft): Promise<void> =>
   replaceFile(join(dir, CONFIG_FILE), configText(draft), 0o600);
 

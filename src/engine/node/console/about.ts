@@ -1,5 +1,5 @@
 /**
- * What the console's port and its script both know.
+ * Types and constants shared by the console's server and its browser script.
  */
 
 /** The answer of `GET /about`, which needs no key. */
@@ -12,7 +12,7 @@ export type About = {
 
 /** Requests are signed for this host, since a proxy may change the real one. */
 export const SIGNED_HOST = "console";
-/** These have the Content-Type and the Content-Encoding that S3 answered with. */
+/** The headers in which the console relays S3's original Content-Type and Content-Encoding. */
 export const TYPE_HEADER = "x-cairn-content-type";
 export const ENCODING_HEADER = "x-cairn-content-encoding";
 /** Images that cannot hold a script. */

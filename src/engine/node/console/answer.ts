@@ -32,7 +32,7 @@ export type ConsoleParts = {
   readonly answerAdmin: HttpHandler;
 };
 
-/** Null if the request has no lane and needs one. */
+/** Serves a console request. Returns null if it needs a worker thread and has not been given one. */
 export async function answerConsole(
   request: S3Request,
   parts: ConsoleParts,
@@ -49,7 +49,7 @@ export async function answerConsole(
 }
 
 async function relayAdmin(request: S3Request, parts: ConsoleParts): Promise<HttpAnswer> {
-  // Without a token the admin port trusts local callers, and a proxy is one.
+  // Without a token the admin port trusts all local callers, which would include a reverse proxy.
   if (!parts.about().hasAdminToken)
     throw new EngineError("NOT_ALLOWED", "the console manages keys only with listen.adminToken");
   const answer = await parts.answerAdmin({

@@ -27,7 +27,7 @@ export async function relayS3(
   const headers = new Map(request.headers).set("host", SIGNED_HOST);
   // Without an origin, the bucket's CORS rules do not apply.
   headers.delete("origin");
-  // Any other scheme is meant for a proxy.
+  // An Authorization header with a non-AWS scheme is meant for a proxy, and is dropped.
   if (headers.get("authorization")?.startsWith("AWS") === false) headers.delete("authorization");
   const isLink = query.has("X-Amz-Signature") && (method === "GET" || method === "HEAD");
   // Another site could send an unsigned request from an address that a policy trusts.
@@ -56,7 +56,8 @@ function harmless({ status, headers }: ResponseHead, name: string): ResponseHead
     headers: {
       ...Object.fromEntries(kept),
       [TYPE_HEADER]: type,
-      // A browser would unpack the object, and save other bytes than those of its proof.
+      // Given Content-Encoding, a browser would decompress the object and save bytes that do not match
+      // its proof.
       ...(encoding && { [ENCODING_HEADER]: encoding }),
       "content-type": PLAIN_IMAGE.test(type) ? type : "application/octet-stream",
       // A browser would report a refused download without its reason.

@@ -108,7 +108,7 @@ export type AdminParts = {
   readonly marks: Marks;
   readonly damage: DamageRegistry;
   readonly ready: ReadyLine;
-  /** While a prepared directory waits for the other nodes. */
+  /** The reason why a first start is waiting for other nodes, or null if it is not waiting. */
   readonly firstStart: WaitReport | null;
   readonly isClosing: boolean;
   health(): Health;

@@ -13,7 +13,7 @@ export type AnnounceHooks = {
   /** Registers something to do when the node stops. */
   onClose(closer: () => Promise<void>): void;
   note(text: string): void;
-  /** A later attempt failed for another reason than a full disk. */
+  /** Called if a retried write fails for a reason other than a full disk. */
   fail(error: unknown): void;
 };
 

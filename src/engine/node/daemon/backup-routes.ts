@@ -25,12 +25,12 @@ import type { Replica } from "../replica/replica.ts";
 import type { S3Host } from "../s3/host.ts";
 import type { Volumes } from "../volume/volumes.ts";
 
-/** A hold ends this long after it was last renewed. */
+/** A backup's hold on garbage collection expires this long after its last renewal. */
 export const HOLD_MS = 60_000;
 /** Limits of one request for object data. */
 export const SPAN_COUNT_MAX = 256;
 export const SPAN_BYTES_MAX = 1_024 * 1_024;
-/** A decided version reaches the store within two seconds. */
+/** The timeout for a decided version to reach the store, which normally takes at most two seconds. */
 const APPLIED_MS = 10_000;
 const LAST_FILE = "last-backup";
 
@@ -46,14 +46,14 @@ type Parts = {
 
 export class BackupRoutes {
   private readonly parts: Parts;
-  /** When the last backup that finished began, in milliseconds since 1970. */
+  /** The start time of the last completed backup, in milliseconds since 1970. */
   private lastMs: number | null;
   private noting: Promise<unknown> = Promise.resolve();
 
   constructor(parts: Parts) {
     this.parts = parts;
     this.lastMs = readLast(parts.config.node.dir);
-    // Not sooner: after a restart, a backup that is running must first renew its hold.
+    // The first sweep waits a full period, so that a running backup can renew its hold after a restart.
     const timer = setInterval(
       () => (parts.isClosing ? clearInterval(timer) : void this.sweep(null)),
       HOLD_MS,
@@ -71,7 +71,7 @@ export class BackupRoutes {
     "POST /backup/done": ({ body }) => this.done(body.ageMs),
   };
 
-  /** Its key of `/status`. */
+  /** Reports the last backup's time for `/status`. */
   status(): { readonly time: string } | null {
     return this.lastMs === null ? null : { time: new Date(this.lastMs).toISOString() };
   }
@@ -132,7 +132,7 @@ export class BackupRoutes {
     };
   }
 
-  /** The age is given as a duration, so that the client's clock does not matter. */
+  /** Records a completed backup. The client sends an age instead of a time, so that its clock does not matter. */
   private async done(ageMs: number): Promise<object> {
     const lastMs = Math.max(0, Date.now() - ageMs);
     const path = join(this.parts.config.node.dir, LAST_FILE);
@@ -153,7 +153,7 @@ function readLast(dir: string): number | null {
   }
 }
 
-/** Each span is `CHUNK:SIZE:FROM:TO`. */
+/** Parses byte ranges of chunks, each written as `CHUNK:SIZE:FROM:TO`. */
 function spansOf(texts: readonly string[]): Span[] {
   const spans = texts.map((text) => {
     const [, id, ...numbers] = /^([0-9a-f]{32}):(\d{1,15}):(\d{1,15}):(\d{1,15})$/.exec(text) ?? [];

@@ -16,7 +16,7 @@ export class Chores {
     this.events = events;
   }
 
-  /** A failure is logged as `warning` if it has happened twice in a row, and then not again. */
+  /** Runs `work` periodically. The second consecutive failure is logged as `warning`, and later ones are not. */
   repeat(everyMs: number, warning: string, work: () => Promise<unknown>): void {
     void this.run(everyMs, warning, work);
   }

@@ -1,5 +1,5 @@
 /**
- * Starts the periodic jobs for formats, founding, reservations and the log. Each start returns its stop.
+ * Starts the periodic jobs for formats, founding, reservations and the log, and returns stop functions.
  */
 import { promised } from "../../host/task.ts";
 import { type Finalizer, FOLLOW_FORMATS_MS } from "../../operations/finalize.ts";
@@ -13,7 +13,7 @@ import { Chores } from "./chores.ts";
 
 export function startFormatChores(finalizer: Finalizer, events: EventLog): () => void {
   const chores = new Chores(events);
-  // A node that is down can delay this for long, which is no cause for a warning.
+  // Failures are not logged, since a node that is down can delay a format upgrade for a long time.
   chores.repeat(FOLLOW_FORMATS_MS, "formats not raised", () =>
     promised(attempt(finalizer.follow())),
   );

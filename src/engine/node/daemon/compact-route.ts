@@ -12,7 +12,7 @@ import type { Replica } from "../replica/replica.ts";
 import type { Compacted } from "../store/compact.ts";
 import type { Disk } from "../store/disk.ts";
 
-/** Null parts are not open yet. */
+/** The daemon's components that a compaction needs. Each is null until it is open. */
 type Parts = {
   readonly disk: Disk | null;
   readonly replica: Replica | null;
@@ -20,7 +20,7 @@ type Parts = {
 };
 
 const WAIT_MS = 20_000;
-/** An outcome that no request took is kept this long, for a client that is between two requests. */
+/** How long an uncollected result is kept for a client that is between two polls. */
 const KEPT_MS = 2_000;
 
 export function compactRoute(parts: Parts): () => Promise<Result<"POST /store/compact">> {

@@ -16,7 +16,7 @@ import { reserveJournal } from "../store/room.ts";
 export const SPACE_EVERY_MS = 1_000;
 /** How often store snapshots held by dead processes are released. */
 const READERS_EVERY_MS = 60_000;
-/** How soon the log's kept transaction ends after a commit of the merge, if nothing is read. */
+/** How soon an idle node ends its cached read transaction on the log after the merge has committed. */
 const FOLLOW_EVERY_MS = BEAT_MS;
 
 export type DiskWatchOptions = {
@@ -28,9 +28,9 @@ export type DiskWatchOptions = {
 };
 
 export class DiskWatch {
-  /** As of the last check. */
+  /** The disk's space at the last check. */
   space: DiskSpace | null = null;
-  /** Null before the first check. */
+  /** Whether the disk is too full to accept entries, or null before the first check. */
   isSpaceLow: boolean | null = null;
   isCrowded = false;
   private isJournalReserved = false;

@@ -20,9 +20,9 @@ import type { S3Host } from "../s3/host.ts";
 import { isNearlyFull } from "../store/disk.ts";
 import { REAL_CLOCK } from "../task-ports.ts";
 
-/** A connection, a handshake and one answer, on a busy machine. */
+/** The timeout for probing a peer: a connection, a handshake and one reply, on a busy machine. */
 const PROBE_MS = 4_000;
-/** A stalled disk must not hold up the rest of the answer. */
+/** The timeout for checking files, so that a stalled disk does not hold up the response. */
 const FILES_MS = 2_000;
 
 export type Outlook = Pick<Sent<typeof machine>, "start" | "takeover">;
@@ -35,7 +35,7 @@ export function doctorRoute(
   s3: Pick<S3Host, "accessFromSettings" | "consoleAt">,
   outlook: () => Promise<Outlook> = async () => NOT_KNOWN,
 ): () => Promise<Result<"GET /doctor">> {
-  /** Shared by concurrent requests, so that they open no more links than one does. */
+  /** The probe in flight, which concurrent requests share so that they open no extra connections. */
   let probing: Promise<Peer[]> | null = null;
   let reading: Promise<Outlook> | null = null;
   return async () => {

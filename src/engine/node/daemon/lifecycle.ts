@@ -13,7 +13,7 @@ export class Lifecycle {
   /** Everything that was opened, to be closed in reverse order. */
   private readonly closers: (() => Promise<unknown> | unknown)[] = [];
   private closing: Promise<void> | null = null;
-  /** The node has started and nothing has failed, so a stop hands its duties over. */
+  /** Whether a stop is graceful and hands duties over. It is true after a successful start, until a failure. */
   isPlanned = false;
   private readonly node: NodeConfig;
   private readonly stalls: StallWatch;
@@ -72,7 +72,7 @@ export class Lifecycle {
     this.stopWith(error);
   }
 
-  /** The same for the files of volumes and chunks, whose failure says nothing about the log's. */
+  /** Like `halt`, but does not latch the log, which a failure of volume or chunk files does not affect. */
   stopWith(error: EngineError): void {
     this.isPlanned = false;
     this.settle.reject(error);

@@ -11,9 +11,9 @@ import { unheardKindOf } from "../join/exchange.ts";
 import { probeOf } from "../replica/replica.ts";
 import { askMember } from "../replica/twin.ts";
 
-/** Kubernetes waits a second for a probe by default. */
+/** How long a health probe waits for peers. It is below Kubernetes's default probe timeout of one second. */
 const WAIT_MS = 700;
-/** A look-up, a handshake and one answer take no longer, even for a distant member. */
+/** The timeout for a DNS lookup, a handshake and one reply, even from a distant member. */
 const CALL_MS = 4_000;
 
 export class MemberReach {
@@ -26,7 +26,7 @@ export class MemberReach {
     this.node = node;
   }
 
-  /** A call that takes longer than WAIT_MS goes on, and the member's last result counts meanwhile. */
+  /** Probes all members. A probe that exceeds `WAIT_MS` continues, and the member's last result is used meanwhile. */
   async find(): Promise<ReadonlyMap<string, Reach>> {
     const late = sleep(WAIT_MS, null, { ref: false });
     const resultOf = async (member: Member): Promise<[string, Reach]> => {

@@ -14,7 +14,7 @@ import type { Replica } from "../replica/replica.ts";
 import type { S3Host } from "../s3/host.ts";
 import type { Disk } from "../store/disk.ts";
 
-/** Null parts are not open yet. */
+/** The daemon's components that the membership routes need. A null one is not open yet. */
 export type MemberParts = {
   readonly config: LiveConfig;
   readonly s3: S3Host;

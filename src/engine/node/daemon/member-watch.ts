@@ -34,7 +34,7 @@ export class MemberWatch {
     this.checkPeerList = peerListCheck(parts.config.node, names, parts.events);
   }
 
-  /** Call it once the peer port is open. Returns what ends it. */
+  /** Starts following membership changes, once the peer port is open. Returns a function that stops it. */
   follow(disk: Disk, replica: Replica): () => Promise<void> {
     const { config, listed = [], events, note } = this.parts;
     const { node } = config;

@@ -17,7 +17,7 @@ import { fileError } from "../os/write-file.ts";
 
 export type Starting = {
   readonly settings: StartSettings;
-  /** It is null if this process cannot read the files of its options a second time. */
+  /** Rereads the start settings. It is null if the files named by the options cannot be read twice. */
   readonly readAgain: (() => Promise<StartSettings>) | null;
 };
 
@@ -30,21 +30,21 @@ export function refusalOf(error: unknown): Refusal {
 async function readStartFiles(node: NodeConfig): Promise<void> {
   if (node.tls !== null) await readCertificate(node.tls);
   readSecret(node.dir);
-  // The running node has these open, and would not notice a change of their owner or mode.
+  // The running node has these files open, and would not notice a change of their owner or mode.
   for (const path of WRITTEN_FILES.map((file) => resolve(node.dir, file)))
     await access(path, constants.R_OK | constants.W_OK).catch((cause: unknown) => {
       if (!isMissing(cause)) throw fileError(path, cause);
     });
 }
 
-/** Only a real start shows whether new ones of these work. */
+/** The settings whose changes only a real start can validate. */
 const contactsOf = ({ listen, tls, witnessPolicy }: NodeConfig): unknown => [
   listen,
   !tls,
   witnessPolicy,
 ];
 
-/** A capture takes these from config.toml, which the options of a start may overwrite. */
+/** The settings that a capture reads from config.toml, and that start options may overwrite. */
 const placementOf = ({ data, zone, merge }: NodeConfig): unknown => [
   data,
   zone,

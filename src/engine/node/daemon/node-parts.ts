@@ -1,5 +1,6 @@
 /**
- * A running daemon as the tasks in `operations` see it (docs/design/operations.md).
+ * Adapts a running daemon to the interface that the tasks in `operations` use
+ * (docs/design/operations.md).
  */
 import { futureOf } from "../../host/task.ts";
 import type { NodeParts } from "../../operations/ports.ts";

@@ -38,7 +38,7 @@ type Hop = {
   readonly signedHost?: string | undefined;
 };
 
-/** Each connection to a far port takes one of `slots`. */
+/** Adds the relay route to a handler. Each upstream connection takes one of `slots`. */
 export function withRelay(
   node: NodeConfig,
   slots: ConnectionSlots,
@@ -77,7 +77,7 @@ async function relay(
   return { status: 200, headers: {}, body: new Uint8Array(0), far };
 }
 
-/** Throws NOT_ALLOWED, NOT_FOUND or UNKNOWN_NODE. */
+/** Authorises a relay request and finds its next hop. Throws NOT_ALLOWED, NOT_FOUND or UNKNOWN_NODE. */
 function hopOf(node: NodeConfig, request: HttpRequest, path: string): Hop {
   const [, name, port, target = ""] = TARGET.exec(path) ?? [];
   // A signature for S3 takes the place of the token in the Authorization header.
@@ -94,7 +94,7 @@ function hopOf(node: NodeConfig, request: HttpRequest, path: string): Hop {
   const member = node.members.find((each) => each.name === name);
   if (member === undefined) throw new EngineError("UNKNOWN_NODE", `unknown node ${name}`);
   const isOwn = member.name === node.self.name;
-  // Otherwise one request could hold any number of connections.
+  // Chained relays are refused, since one request could then hold any number of connections.
   if (target.startsWith(RELAY_PATH) && port === "admin")
     throw new EngineError("NOT_FOUND", "a request is relayed to one member only");
   const hop = { member: member.name, target, isRelay: false };
@@ -122,7 +122,7 @@ async function open(node: NodeConfig, { member, at }: Hop, gone: AbortSignal): P
 
 async function tlsFor(node: NodeConfig, member: string, host: string): Promise<object> {
   const { cert, key, ...trust } = await clientTls();
-  // The node lends its certificate only to a caller that has had to show one.
+  // The node presents its client certificate only on behalf of a caller that had to present one too.
   const identity = node.tls?.clientCaPorts.includes("admin") ? { cert, key } : {};
   // A node's certificate need not name the address that its own ports listen on.
   const rejectUnauthorized = member !== node.self.name;

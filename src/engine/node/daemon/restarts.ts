@@ -7,7 +7,7 @@ import type { NodeConfig } from "../config/config.ts";
 import { type Daemon, startDaemon } from "../daemon.ts";
 import type { DaemonOptions } from "./start.ts";
 
-/** A disk that is damaged more often than this in the period is failing, and the process ends. */
+/** The limit on repair restarts within the period. Beyond it the disk is failing, and the process exits. */
 const RESTARTS_MAX = 3;
 const PERIOD_MS = 600_000;
 

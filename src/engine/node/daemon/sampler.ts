@@ -16,7 +16,7 @@ import type { S3Host } from "../s3/host.ts";
 import type { Disk } from "../store/disk.ts";
 import type { StallWatch } from "./stall-watch.ts";
 
-/** A small store is copied between two samples, so these marks cause an extra one. */
+/** The trace events that trigger an extra sample, since a small store can sync between two regular samples. */
 const SYNC_MARKS = new Set(["sync.cleared", "sync.kept", "sync.verified"]);
 
 export type SamplerOptions = {

@@ -16,7 +16,7 @@ import { scrub } from "../store/recheck.ts";
 import { scheduleOn } from "../store/service-rows.ts";
 import type { Volumes } from "../volume/volumes.ts";
 
-/** How often a schedule is looked at, unless its period is shorter. */
+/** The interval for checking whether a scrub is due, unless the scrub period is shorter. */
 const LOOK_MS = 60_000;
 
 export type ScrubParts = NodeParts & {

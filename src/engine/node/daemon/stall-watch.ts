@@ -1,7 +1,7 @@
 /**
- * Notices what holds a node up: a disk on which calls are open and none ends, and a main thread whose
- * timers are late. It counts its own checks and not the time, so a paused process blames no disk.
- * It also keeps the recent times of flushes and timers.
+ * Detects stalls: a disk with pending I/O and no completions, and a main thread whose timers are late.
+ * It counts checks instead of elapsed time, so that a paused process is not mistaken for a stalled
+ * disk. It also keeps the recent latencies of flushes and timers.
  */
 
 import type { Timings } from "../../admin/answers.ts";
@@ -15,7 +15,7 @@ import { Activity, type Counts, FLUSH, KINDS, type Kind, newCounts } from "../st
 
 const CHECK_MS = BEAT_MS;
 const STALLED_MS = 10_000;
-/** Enough to hand over the duties that need no disk. */
+/** The shutdown timeout with a stalled disk, which suffices to hand over the duties that need no disk. */
 const STOP_MS = 5_000;
 /** The gauge of the delay covers the last one or two of these periods. */
 const DELAY_PERIOD_MS = 30_000;
@@ -46,7 +46,7 @@ export class StallWatch {
     this.endChecks = repeatEvery(CHECK_MS, () => this.check());
   }
 
-  /** For the `Activity` of one thread in this folder. */
+  /** Registers and returns the I/O counters for one thread's `Activity` in this folder. */
   countsFor(folder: Folder): Counts {
     const counts = newCounts();
     const activity = new Activity(counts);
@@ -101,7 +101,7 @@ export class StallWatch {
     ];
   }
 
-  /** Waits for the node's stop, but for a stalled disk only briefly. The watch ends with it. */
+  /** Awaits the node's shutdown, with a short timeout if a disk is stalled. Stall detection then ends. */
   async unlessStalled(stop: Promise<void>): Promise<void> {
     const { promise: givenUp, resolve } = Promise.withResolvers<void>();
     let stalledMs = 0;

@@ -14,7 +14,7 @@ import type { Suspicion } from "./store-guard.ts";
 export type DaemonOptions = {
   /** Whether the primary runs the merge loop. */
   readonly merge: boolean;
-  /** As the leader, it lets no lease expire. */
+  /** Whether this node, as the leader, keeps all KV leases from expiring. */
   readonly keepsLeases?: boolean;
   /**
    * Mirror the replicated store in memory while it has at most this many bytes, and check every
@@ -23,22 +23,22 @@ export type DaemonOptions = {
   readonly paranoidBytesMax?: number | undefined;
   /** Where the console listens if `listen.console` is not set. */
   readonly console?: Endpoint | undefined;
-  /** Shown by `/status`. */
+  /** The release version that `/status` shows. */
   readonly version: string;
   /** Logs a plain sentence. */
   readonly note: Note;
-  /** Without it, events are written to `note`. */
+  /** The event log. By default, events are written to `note`. */
   readonly events?: EventLog;
   /** Ends a start that is waiting for other nodes. */
   readonly signal?: AbortSignal;
   readonly suspicion?: Suspicion;
-  /** `--peers`. With them, the primary does what `cairn log init` does. */
+  /** The nodes given by `--peers`. If they are set, the primary initialises the log by itself. */
   readonly listed?: readonly Peer[] | undefined;
   /** The key and the buckets that must exist before the node is ready. */
   readonly presets?: Presets | undefined;
   readonly starting?: Starting;
   readonly minio?: MinioMode | undefined;
-  /** The settings have taken `[node] zone` away, so the member leaves the zone that they gave it. */
+  /** Whether the start settings removed `[node] zone`, so that the member leaves that zone. */
   readonly leavesZone?: boolean;
   /** Called if a first start has to wait for the other nodes, which a parent may start only then. */
   readonly onWait?: (ready: ReadyLine) => void;

@@ -34,14 +34,14 @@ import {
  * one, the start reads the pages above the leaves and leaves the rest to the scrub.
  */
 const READ_WHOLE_BYTES_MAX = 64 * 1_024 * 1_024;
-/** Well within the time that `cairn up` waits for output. */
+/** The interval between progress reports, well below the time that `cairn up` waits for output. */
 const PROGRESS_EVERY_MS = 10_000;
 const ASK_EVERY_MS = 250;
 const PROBE_MS = 2_000;
 const TRIAL_MS = 600_000;
 const JOURNAL_EVERY_MS = 600_000;
 
-/** Outlives one daemon: the next one reads every row if this one met damage. */
+/** A flag that survives a daemon's restart: after damage was found, the next start verifies every row. */
 export type Suspicion = { isRaised: boolean };
 
 export type GuardParts = {
@@ -86,13 +86,13 @@ export class StoreGuard {
     else this.beginTrial();
   }
 
-  /** Opens the journal, so that its damage is reported with the way back. */
+  /** Opens the journal early, so that any damage is reported together with the recovery command. */
   readJournal(disk: Disk): void {
     using snap = disk.snapshot();
     this.withJournal(() => snap.get("accepts", acceptsKeys.vote()));
   }
 
-  /** After a failed write. It is slow for a large store, so it tells whoever waits how far it is. */
+  /** Rechecks the store after a failed write. This is slow for a large store, so it reports progress. */
   async recheck(disk: Disk): Promise<void> {
     const { node, events } = this.parts;
     const why = "after a failed write or a damaged row";
@@ -109,7 +109,7 @@ export class StoreGuard {
     }
   }
 
-  /** For every read that meets damage. A sync deals with damage in its own copy. */
+  /** Called for every read that finds corruption. A running sync handles corruption in its own copy. */
   readonly onDamage = (error: EngineError): void => {
     this.parts.suspicion.isRaised = true;
     if (this.replica?.sync().synchronizing === true) return;
@@ -191,7 +191,7 @@ export class StoreGuard {
     damage.clear("store");
   }
 
-  /** A running node has all votes in memory, so it can write them again. */
+  /** Verifies the journal. A running node has all its votes in memory, so it can rewrite damaged ones. */
   private async scrubJournal(disk: Disk): Promise<void> {
     const { signal } = this.stop;
     for (;;) {

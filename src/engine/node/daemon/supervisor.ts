@@ -21,7 +21,7 @@ const AF_UNIX = 1;
 /** SOCK_DGRAM | SOCK_NONBLOCK | SOCK_CLOEXEC on Linux. */
 const SOCKET_TYPE = 0x2 | 0x800 | 0x8_0000;
 
-/** Returns what ends the reports. */
+/** Starts reporting the node's health to systemd. Returns a function that stops the reports. */
 export function reportToSupervisor(health: () => Health): () => void {
   const send = openNotifier(process.env["NOTIFY_SOCKET"]);
   if (send === null) return () => {};
@@ -37,7 +37,7 @@ export function reportToSupervisor(health: () => Health): () => void {
   return repeatEvery(BEAT_MS, look);
 }
 
-/** The returned function is false if the message was not sent. */
+/** Opens systemd's notification socket. The returned function sends a message, and returns false on failure. */
 export function openNotifier(path: string | undefined): ((message: string) => boolean) | null {
   if (path === undefined || !/^[/@]/.test(path) || process.platform !== "linux") return null;
   const { i32, i64, u32, u64, ptr } = FFIType;

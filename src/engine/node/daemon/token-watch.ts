@@ -6,7 +6,7 @@ import { watchFiles } from "../config/file-watch.ts";
 import type { LiveConfig } from "../config/live-config.ts";
 import type { EventLog } from "../events/event-log.ts";
 
-/** Returns what ends the watch. */
+/** Reloads the tokens whenever their files change. Returns a function that stops watching. */
 export const watchTokens = (config: LiveConfig, events: EventLog): Promise<() => void> =>
   watchFiles(
     () => config.tokenSources(),

@@ -12,7 +12,7 @@ import type { NodeParts } from "../../operations/ports.ts";
 import { listUnfinished } from "../../operations/report.ts";
 import { checkedWorkId } from "../../volume/restoring.ts";
 
-/** A further import gets no mark of its own. The store is then reported as unfinished already. */
+/** The limit on markers of unfinished imports. More are unnecessary, as the store is already flagged. */
 const IMPORTS_MAX = 100;
 
 type TimedCall = Pick<Call, "timeoutMs">;

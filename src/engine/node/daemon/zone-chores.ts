@@ -20,7 +20,7 @@ const WEIGH_MS = 15_000;
 
 export type ZoneChoreParts = {
   readonly node: NodeConfig;
-  /** What the settings say. Empty stands for no zone, and null for whichever the member is in. */
+  /** The configured zone. An empty string means no zone, and null keeps the member's current zone. */
   readonly zone: string | null;
   readonly zones: Zones;
   readonly replica: Replica;
@@ -29,7 +29,7 @@ export type ZoneChoreParts = {
   readonly events: EventLog;
 };
 
-/** Returns a function that stops them. */
+/** Starts the periodic jobs for zones and capacities. Returns a function that stops them. */
 export function startZoneChores(parts: ZoneChoreParts): () => void {
   const { node, zone, zones, replica, log, volumes, events } = parts;
   const others = new ZoneFile(node, log);

@@ -27,7 +27,7 @@ type Node = Pick<NodeSettings, "dir" | "clusterId"> & {
   readonly self: { readonly name: string };
 };
 
-/** What `StallWatch` calls it. */
+/** Returns the name under which `StallWatch` tracks a disk. */
 const labelOf = ({ isOwn, folders, dir }: DiskLocation): string =>
   isOwn ? (folders[0] as string) : dir;
 
@@ -37,7 +37,7 @@ async function removeMark(dir: string): Promise<void> {
 
 export class DataDisks extends DiskSet {
   private readonly stalls: StallWatch;
-  /** By thread and disk. */
+  /** The I/O counters of each thread on each disk. */
   private readonly counts = new Map<string, Counts>();
 
   constructor(node: Node, events: EventLog, stalls: StallWatch) {
@@ -66,12 +66,12 @@ export class DataDisks extends DiskSet {
     this.stalls = stalls;
   }
 
-  /** Throws STORE_CORRUPT. */
+  /** Loads the known and the configured data disks. Throws STORE_CORRUPT. */
   async open(data: DataConfig): Promise<void> {
     await promised(this.load(await readKnown(this.ports.nodeDir), data));
   }
 
-  /** Opens the disks and follows them. Returns what ends that. */
+  /** Opens the disks and starts monitoring them. Returns a function that stops the monitoring. */
   async follow(data: DataConfig): Promise<() => Promise<void>> {
     await this.open(data);
     const config = [join(this.ports.nodeDir, CONFIG_FILE)];
@@ -87,7 +87,7 @@ export class DataDisks extends DiskSet {
     };
   }
 
-  /** For one lane. */
+  /** Describes the disks in use for one worker thread. */
   usesOf(folder: DataFolder, lane: number): DiskUse[] {
     return this.inUse(folder).map(({ place, seenId, ...use }) => ({
       ...use,

@@ -20,7 +20,7 @@ export const MARK_FILE = ".cairn-disk";
 export const DISKS_FILE = "disks.json";
 const FORMAT = 1;
 
-/** Null without the file. Throws STORE_CORRUPT, or what the system does. */
+/** Reads and validates a JSON file, or returns null if it is missing. Throws STORE_CORRUPT or a system error. */
 async function readJson<S extends Shape>(path: string, shape: S): Promise<Read<S> | null> {
   try {
     return parseJson(path, await readText(path, CONFIG_LIMIT), shape);
@@ -56,7 +56,7 @@ export const readMark = (dir: string): Promise<Mark | null> =>
 export const readMarkNow = (dir: string): Mark | null =>
   readJsonNow(join(dir, MARK_FILE), markShape);
 
-/** Fails with EEXIST if there is one that it does not replace, so two nodes cannot both take a disk. */
+/** Writes a disk's ownership marker. Without `replaces` it fails with EEXIST, so two nodes cannot claim one disk. */
 export async function createMark(dir: string, mark: Mark, replaces = false): Promise<void> {
   const path = join(dir, MARK_FILE);
   if (replaces) await rm(path);

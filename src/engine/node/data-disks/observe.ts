@@ -28,7 +28,7 @@ export const unlessFull = (error: unknown) =>
 const namesIn = async (path: string): Promise<string[]> =>
   (await readdir(path).catch(unlessMissing)) ?? [];
 
-/** Throws what the system does. */
+/** Inspects a data disk. System errors are thrown. */
 export async function look(
   nodeDir: string,
   place: DiskLocation,
@@ -82,14 +82,14 @@ async function contentOf(place: DiskLocation): Promise<DiskObservation["content"
   return (await holdsData(place)) ? "data" : null;
 }
 
-/** Whether it has a mirror, a chunk, or the draft of one. Other programs' files do not count. */
+/** Whether a disk holds a mirror, a chunk or an unsealed chunk. Other programs' files do not count. */
 export async function holdsData(place: DiskLocation): Promise<boolean> {
   const { base, folders } = place;
   const mirrors = folders.includes("volumes") ? await namesIn(join(base, "volumes")) : [];
   for (const name of mirrors.filter((each) => VOLUME_NAME.test(each)))
     if (await mayBeMirror(join(base, "volumes", name))) return true;
   if (!folders.includes("chunks")) return false;
-  // A chunk is a draft first, so one that is sealed meanwhile is not missed.
+  // Unsealed chunks are checked first, so that a chunk that is sealed meanwhile is not missed.
   if ((await draftsIn(place)).length > 0) return true;
   const sealed = join(base, "chunks", SEALED_FOLDER);
   for (const shard of (await namesIn(sealed)).filter(isShardName))
@@ -114,7 +114,7 @@ export async function draftsIn({ base, folders }: DiskLocation): Promise<string[
   return names.filter(isDraftName).map((name) => join(drafts, name));
 }
 
-/** Shows a disk that fails or stalls while nothing else writes to it. Throws what the system does. */
+/** Writes a probe file, to detect an idle disk that has failed or stalled. System errors are thrown. */
 export async function probe({ dir }: DiskLocation): Promise<void> {
   const { O_WRONLY, O_CREAT, O_NOFOLLOW } = constants;
   await using file = await open(join(dir, PROBE_FILE), O_WRONLY | O_CREAT | O_NOFOLLOW, 0o600);

@@ -34,7 +34,7 @@ import { JOURNAL_FILE, removeJournal } from "../store/journal.ts";
 import { contentsOf, pathWithin } from "./contents.ts";
 
 const MARK_FILE = "unfinished-backup";
-/** What the databases reserve ahead of what they write. */
+/** The extra disk space that the databases preallocate ahead of their writes. */
 const SPARE_BYTES = 64 * 1_024 * 1_024;
 /** What file systems and storage servers keep in the root of an empty volume. */
 export const SYSTEM_NAMES = [
@@ -129,7 +129,8 @@ export async function finishBackup(
   await copyWitnessPolicy(node, to);
   await markAsBackup(to);
   const stored = decodeText(await read(CONFIG_FILE));
-  // The copy has the chunks of all disks, and a trial of it must not take those of the node.
+  // `[data]` is dropped: the copy holds all chunks itself, and a test start must not claim the node's
+  // disks.
   const config = node.data.dirs.length > 0 ? withoutData(stored) : stored;
   await mustLoad(dir, to, config);
   await replaceFile(join(to, CONFIG_FILE), config, 0o600);
@@ -158,7 +159,7 @@ async function mustLoad(dir: string, to: string, config: string): Promise<void> 
 
 /** The cluster's data that a copy of one node lacks. */
 export type LeftOut = {
-  /** Those that have been used. */
+  /** The names of the volumes that have been used. */
   readonly volumes: readonly string[];
   readonly chunks: number;
   readonly chunkBytes: number;

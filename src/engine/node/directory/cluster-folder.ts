@@ -49,11 +49,11 @@ export const OLD_CONFIG_FILE = "old-config.toml";
 export const RESTORE_FOLDER = "unfinished-restore";
 /** A marker file that exists while a cluster is being created. */
 const MARK_FILE = "making";
-/** Every founding node votes, so all must fit in the cluster map. They are named from a. */
+/** The largest new cluster. Every founder votes, so all must fit in the cluster map. Names start at "a". */
 export const CLUSTER_NODES_MAX = MEMBERS_COUNT_MAX;
 /**
- * Above the ports that browsers block, and below the ephemeral range, where an outgoing connection
- * could take the port of a node that is down.
+ * The default port range is above the ports that browsers block, and below the ephemeral range, where
+ * an outgoing connection could take the port of a node that is down.
  */
 const USUAL_PORTS: PortRange = { first: 10_100, last: 32_000 };
 const PORT_TRIES = 100;
@@ -84,15 +84,15 @@ export type ClusterDraft = {
    * machine.
    */
   readonly hosts?: readonly string[];
-  /** In the place of `hosts`: nodes with names and ports of their own. */
+  /** An alternative to `hosts`: nodes with explicit names and ports. */
   readonly placed?: readonly PlacedNode[] | undefined;
-  /** Of a log that exists. Its key is then in the first node's directory. */
+  /** The origin of an existing log, whose key must be in the first node's directory. */
   readonly origin?: string;
   readonly settings?: Settings;
 };
 /** The ports of a node that has a machine to itself. */
 export const HOST_PORTS = [7_101, 7_102, 7_103];
-/** The service ports of such a node. NBD has no authentication, so it stays on loopback. */
+/** The service ports of a node on its own machine. NBD has no authentication, so it stays on loopback. */
 export const hostServicePorts = (host: string): Record<ServicePort, Endpoint> => ({
   nbd: { host: isLoopback(host) ? host : LOOPBACK_HOST, port: 7_104 },
   s3: { host, port: 7_105 },
@@ -176,7 +176,7 @@ export async function createCluster(dir: string, draft: ClusterDraft): Promise<C
     log,
   }));
   const cluster = { dir, id, origin, vkey: vkeyOf(origin, 1, logKey), nodes };
-  // Otherwise `up` would run them all here.
+  // A multi-machine cluster gets no cluster file, or `cairn up` would run all its nodes here.
   if (isLocal) await replaceFile(join(dir, CLUSTER_FILE), clusterText(cluster), 0o644);
   await rm(mark);
   return cluster;
@@ -247,7 +247,7 @@ export function keptSeed(path: string): Uint8Array {
   }
 }
 
-/** Inclusive at both ends. */
+/** A range of TCP ports, inclusive at both ends. */
 type PortRange = { readonly first: number; readonly last: number };
 
 function portRange(): PortRange {
@@ -289,7 +289,7 @@ export async function freePorts(
   );
 }
 
-/** Null where the port is taken. */
+/** Binds a port, or returns null if it is in use. */
 function listenOn(port: number): Promise<Server | null> {
   const server = createServer();
   return new Promise((resolve) => {
@@ -309,7 +309,7 @@ function clusterText({ dir, id, origin, vkey, nodes }: Cluster): string {
   return `${JSON.stringify({ format: 1, id: toHex(id), origin, vkey, nodes: rows }, null, 2)}\n`;
 }
 
-/** Null if the text is invalid. */
+/** Parses `cluster.json`, or returns null if it is invalid. */
 export function parseCluster(dir: string, text: string): Cluster | null {
   try {
     const { format, id, origin, vkey, nodes } = JSON.parse(text) as Record<string, unknown>;

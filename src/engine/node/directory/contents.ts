@@ -12,22 +12,22 @@ import { POLICY_FILE } from "../config/witness-config.ts";
 /** This empty file says that the directory has run as a single node. */
 export const SINGLE_FILE = "single";
 export const KEY_FILES = [IDENTITY_FILE, LOG_KEY_FILE, SECRET_FILE];
-/** A running node keeps writing these, so the newest tells when it stopped. */
+/** The files that a running node keeps writing. Their newest modification time shows when it stopped. */
 export const WRITTEN_FILES = ["store/data.mdb", "log/data.mdb", "accepts.0", "accepts.1"];
 
-/** The paths are relative to the directory, and need not exist. */
+/** A node's files, grouped by how a backup treats them. The paths are relative, and need not exist. */
 type Contents = {
-  /** A copy gets these byte for byte, and must be kept as safe as the node because of them. */
+  /** The secret files. They are copied verbatim, so a backup needs the same protection as the node. */
   readonly secrets: readonly string[];
-  /** A copy gets these byte for byte too. */
+  /** The other files that are copied verbatim. */
   readonly plain: readonly string[];
-  /** A copy gets these in steps of their own, since they change or must be adapted. */
+  /** The files that are copied by separate steps, since they change or must be adapted. */
   readonly rewritten: readonly string[];
-  /** A copy lacks these. Apart from the volumes, they are derived, or describe one run or one machine. */
+  /** The files that are not copied. Apart from the volumes, they are derived, or describe one run or one machine. */
   readonly leftOut: readonly string[];
 };
 
-/** Null if the path leads out of the directory. */
+/** Returns `path` relative to `dir`, or null if it is outside that directory. */
 export function pathWithin(dir: string, path: string): string | null {
   const within = relative(dir, path);
   return within.startsWith("../") ? null : within;

@@ -19,7 +19,7 @@ import { dataRangesIn, isMissing, spaceOf } from "../../store/os/file-system.ts"
 import type { NodeSettings } from "../config/config.ts";
 import { readKnownNow, readMarkNow } from "../data-disks/marks.ts";
 
-/** Of one node. Each takes about 400 bytes of memory. */
+/** The limit on files in one node's image. Each takes about 400 bytes of memory. */
 const FILES_MAX = 1_000_000;
 
 export const changedSince = (path: string): EngineError =>
@@ -102,7 +102,7 @@ function mirrorTimesIn(files: Listed): Map<string | null, number> {
   return times;
 }
 
-/** Of a mirror that is on two disks, the one that was written last stays. */
+/** Adds a disk's files to the list. If a mirror is on two disks, the most recently written copy wins. */
 function addDisk(files: Listed, disk: Listed): void {
   const known = mirrorTimesIn(files);
   const added = mirrorTimesIn(disk);
@@ -137,7 +137,7 @@ export function disksAtRest(node: NodeSettings): ImageDisk[] {
   if (dirs.length === 0) return [];
   const { bases } = furtherDisksOf(node);
   const known = readKnownNow(node.dir);
-  // A directory that the node has never used gets its mark at that start.
+  // An unused directory counts as present, since the next start will claim it.
   const isThere = (dir: string): boolean =>
     bases.includes(dir) || (!known.some((each) => each.dir === dir) && existsSync(dir));
   return [

@@ -64,7 +64,7 @@ export function setupAtRest(node: NodeSettings): NodeSetup {
   };
 }
 
-/** Each path is a node's directory, or a folder that holds some, as that of `cairn up` does. */
+/** Reads a cluster image. Each path is a node's directory, or a folder of node directories. */
 export function readImage(paths: readonly string[]): ClusterImage {
   using opened = new DisposableStack();
   const dirs = new Map(paths.flatMap(nodeDirsIn).map((dir) => [realpathSync(dir), dir]));
@@ -160,7 +160,7 @@ function nodeImageOf(dir: string, opened: DisposableStack): NodeImage {
 const changedMsOf = (path: string): number =>
   statSync(path, { throwIfNoEntry: false })?.mtimeMs ?? 0;
 
-/** Those of the wanted databases that exist. Unlike LMDB, this needs no write access. */
+/** Opens each wanted database that exists in a stopped node. Unlike LMDB, this needs no write access. */
 export function rowsAtRest(
   dir: string,
   wanted: readonly Db[],

@@ -15,10 +15,10 @@ import { isBackup, unmarkBackup } from "../store/backup-mark.ts";
 import { birthOf, isUsed, keptBirth, lifeOf, setLife } from "../store/birth.ts";
 import { openDisk } from "../store/disk.ts";
 
-/** Public keys and the disk's birth, under their names in config.toml. */
+/** Public keys and the disk's ID, under their names in config.toml. */
 export type NodeKeys = PublicKeys<string> & { readonly birth: string };
 
-/** Throws NODE_EXISTS. */
+/** Creates a node's identity and empty store. Throws NODE_EXISTS. */
 export async function initNode(dir: string): Promise<NodeKeys> {
   await mkdir(dir, { recursive: true, mode: 0o700 });
   const path = join(dir, IDENTITY_FILE);
@@ -27,9 +27,9 @@ export async function initNode(dir: string): Promise<NodeKeys> {
   return { ...publicKeyTexts(publicKeysOf(createSeedFile(path))), birth: toHex(birth) };
 }
 
-/** Creates the directory's store and returns its birth id. An existing store is left unchanged. */
+/** Creates the directory's store and returns its disk ID. An existing store is left unchanged. */
 export async function createStore(dir: string): Promise<Uint8Array> {
-  // The mark of a backup outlives a data file that was moved aside.
+  // A backup's marker file is stale if the data file was moved aside.
   if (isBackup(dir) && !existsSync(join(dir, "store", "data.mdb"))) unmarkBackup(dir);
   const disk = await openDisk(dir, { create: true });
   try {
@@ -39,7 +39,7 @@ export async function createStore(dir: string): Promise<Uint8Array> {
   }
 }
 
-/** For a node that starts from settings, and has no config yet. Returns the disk's own birth. Throws NODE_EXISTS. */
+/** Creates the store of a node that starts from settings, and returns its disk ID. Throws NODE_EXISTS. */
 export async function createStartedStore(dir: string): Promise<Uint8Array> {
   const disk = await openDisk(dir, { create: true });
   try {

@@ -73,7 +73,7 @@ const SILENCE_MS = 60_000;
 const TIMING = { ...SYNC_TIMING, probeMs: 20, backoffMs: 20, backoffMaxMs: 100 };
 const NONCE_BYTES = 8;
 const EPOCH = 2;
-/** Marks which mean that the copy cannot be finished here. */
+/** The trace events that mean that an offline sync cannot finish. */
 const FATAL: readonly string[] = [
   "sync.no-provider",
   "sync.force-refused",

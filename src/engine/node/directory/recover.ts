@@ -50,8 +50,8 @@ export async function openRecovery(node: NodeConfig, rewindsLog = false): Promis
 }
 
 /**
- * Recovers a backup of a cluster's only member, which has nobody to give up. Returns the version
- * from which it goes on, or null for any other directory. The caller holds the node's lock.
+ * Recovers a backup of a cluster's only member, so no other member has to be removed. Returns the
+ * version from which it goes on, or null for any other directory. The caller holds the node's lock.
  */
 export async function recoverLoneBackup(node: NodeConfig, disk: Disk): Promise<number | null> {
   if (!isBackup(node.dir)) return null;

@@ -50,7 +50,7 @@ export type ReplaceOptions = {
 };
 
 export type Replacement = {
-  /** As the node will start. */
+  /** The config with which the replacement node will start. */
   readonly node: NodeConfig;
   readonly birth: Uint8Array;
   readonly keys: Pick<NodeKeys, "key" | "cosignerKey" | "receiptKey">;
@@ -88,7 +88,7 @@ export async function checkReplaceable(
       "NODE_EXISTS",
       `${join(dir, "store")} exists: if this is an old copy of the disk, move all of ${dir} aside`,
     );
-  // It is kept, and if damaged would keep the node from starting.
+  // The log's database is kept, so it is checked: damage would keep the node from starting.
   const log = join(dir, "log", "data.mdb");
   if (existsSync(log)) auditDataFile(log, [], "names");
   if (!hasConfig(dir) && siblings.length === 0)

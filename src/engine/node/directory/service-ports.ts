@@ -42,7 +42,7 @@ export async function withServicePorts(dir: string, text: string): Promise<strin
   if (missing.length === 0) return text;
   if (self.peer.port === HOST_PORTS[0]) {
     const fixed = hostServicePorts(self.peer.host);
-    // The keys get no wider audience than they have on the admin port.
+    // The etcd port must not expose the KV store more widely than the admin port does.
     if (adminToken === null || isLoopback(listen.admin.host))
       fixed.etcd = { ...fixed.etcd, host: fixed.nbd.host };
     return missing.reduce((before, service) => withListen(before, service, fixed[service]), text);

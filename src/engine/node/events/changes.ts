@@ -8,7 +8,7 @@ import type { EventFields } from "../../operations/ports.ts";
 import type { CollectReport } from "../../s3/chunks/garbage/collector.ts";
 import type { EventLog } from "./event-log.ts";
 
-/** A condition that ends sooner is part of a normal election. */
+/** How long a condition must last to be logged. Shorter ones are part of a normal election. */
 const LASTS_MS = 1_000;
 /** Nodes that are started together find each other within this time. */
 const START_MS = 30_000;
@@ -17,7 +17,7 @@ const SYNC_PROGRESS_MS = 10_000;
 export type Sample = {
   readonly members: readonly string[];
   readonly down: readonly string[];
-  /** Null without a quorum. */
+  /** The leader's name, or null without a quorum. */
   readonly leader: string | null;
   /** The round of the leader's ballot. Each election raises it. */
   readonly round: number;
@@ -37,7 +37,7 @@ export class Changes {
   private readonly events: EventLog;
   /** The conditions that hold now. Each is logged once it has lasted. */
   private readonly conditions = new Map<string, { readonly sinceMs: number; isLogged: boolean }>();
-  /** Conditions that have been absent with a quorum, so that they are not left from the start. */
+  /** The conditions that were once absent while there was a quorum, and so are not left over from startup. */
   private readonly cleared = new Set<string>();
   private last: Sample | null = null;
   /** The leader and round that were logged last. */
@@ -49,7 +49,7 @@ export class Changes {
     this.events = events;
   }
 
-  /** `uptimeMs` is the time since the node started. */
+  /** Logs the differences from the previous sample. `uptimeMs` is the time since the node started. */
   take(sample: Sample, uptimeMs: number): void {
     const { events } = this;
     const { leader, round, members, down, cannotSign, voteless, collected } = sample;
@@ -137,7 +137,7 @@ export class Changes {
     }
   }
 
-  /** A pass that finds no garbage is routine. */
+  /** Logs a pass of garbage collection. A pass that finds nothing is routine. */
   private garbage({ deleted, waiting }: CollectReport): void {
     const fields = { chunks: deleted.chunks, bytes: deleted.bytes, waitingBytes: waiting.bytes };
     if (deleted.chunks + waiting.chunks > 0) this.events.info("garbage collected", fields);

@@ -6,7 +6,7 @@
 import type { EventFields } from "../../operations/ports.ts";
 import { formatEvent, isAtLeast, type Level, type LogFormat, type LoggedEvent } from "./event.ts";
 
-/** An event with the same message and subject is written this often in one window. */
+/** The rate limit: how many events with the same message and subject are written in one window. */
 export const REPEATS_MAX = 5;
 export const WINDOW_MS = 30_000;
 /** With more subjects than this in a window, the events of the others share one limit. */
@@ -21,7 +21,7 @@ export type EventLogOptions = {
   readonly write: (line: string) => void;
   readonly level?: Level;
   readonly format?: LogFormat;
-  /** Masked wherever they appear. This is a safety net: callers do not log secrets. */
+  /** The secrets to mask in all output. This is a safety net: callers do not log secrets. */
   readonly secrets?: readonly (string | null)[];
 };
 
@@ -42,7 +42,7 @@ export class EventLog {
     return this.options.level === "debug";
   }
 
-  /** Neither limited nor kept. */
+  /** Logs a debug event, which is neither rate-limited nor kept for `/events`. */
   debug(message: string, fields: EventFields = {}): void {
     if (this.isDebugging) this.write(this.eventOf("debug", message, fields));
   }
@@ -85,7 +85,7 @@ export class EventLog {
     for (const key of this.windows.keys()) this.endWindow(key);
   }
 
-  /** The last event that was held back stands for all of them. */
+  /** Ends a rate-limit window, and writes the last suppressed event on behalf of all of them. */
   private endWindow(key: string): void {
     const window = this.windows.get(key);
     if (window === undefined) return;

@@ -11,10 +11,10 @@ export type LogFormat = "text" | "json";
 export const isAtLeast = (level: Level, lowest: Level): boolean =>
   LEVELS.indexOf(level) >= LEVELS.indexOf(lowest);
 
-/** Undefined fields are left out. */
+/** The fields of an event. Undefined ones are omitted from the output. */
 
 export type LoggedEvent = {
-  /** ISO 8601, in UTC. */
+  /** The event's time in ISO 8601 format, in UTC. */
   readonly time: string;
   readonly level: Level;
   readonly message: string;

@@ -1,15 +1,15 @@
 /**
- * Receives the marks of a node's cores and links. Counts them for `/metrics`, logs all at level
- * `debug`, and turns those that matter to an operator into events.
+ * Receives the marks (trace events) of a node's cores and links. Counts them for `/metrics`, logs all
+ * at level `debug`, and turns those that matter to an operator into events.
  */
 import type { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import type { EventLog } from "./event-log.ts";
 
-/** A killed member also aborts a handshake, but not this many times in a row. */
+/** The consecutive failed handshakes after which a warning is logged. A killed member causes fewer. */
 const REFUSALS_TOLD = 3;
 
-/** The level and message of each mark that is an event. */
+/** The trace events that are logged for operators, each with its level and message. */
 const EVENTS = new Map<string, readonly ["info" | "warn" | "error", string]>([
   ["volume.activated", ["info", "volume activated"]],
   ["volume.deposed", ["warn", "volume taken over"]],
@@ -43,7 +43,7 @@ const EVENTS = new Map<string, readonly ["info" | "warn" | "error", string]>([
 ]);
 
 export class Marks {
-  /** How often each mark occurred. */
+  /** The number of occurrences of each trace event. */
   readonly counts = new Map<string, number>();
   private readonly events: EventLog;
   /** Consecutive failed handshakes with each member. */
@@ -61,7 +61,7 @@ export class Marks {
     // The text of a volume's mark starts with the volume's name.
     const [, volume, rest] = (name.startsWith("volume.") && /^(\S+): (.*)$/s.exec(text)) || [];
     this.events.log(...event, { volume, detail: rest ?? (text || undefined) });
-    // A mirror that a takeover leaves behind has no mark of its own.
+    // A mirror that becomes stale in a takeover has no trace event of its own.
     const stale = name === "volume.activated" ? /; stale: (.*)$/.exec(text)?.[1] : undefined;
     if (stale !== undefined)
       this.events.warn("mirror stale", { volume, detail: `${stale} missed the takeover` });

@@ -10,14 +10,14 @@ export class Allocator {
   private readonly waiting: ((code: string | null) => void)[] = [];
   private isClosed = false;
 
-  /** Gives what `fallocateError` returns. `fd` must stay open until then. */
+  /** Runs fallocate on the helper thread, and returns its error code or null. `fd` must stay open until then. */
   run(fd: number, mode: "allocate" | "punch", at: number, bytes: number): Promise<string | null> {
     this.worker ??= this.start();
     this.worker.postMessage([fd, mode, at, bytes]);
     return new Promise((resolve) => this.waiting.push(resolve));
   }
 
-  /** The calls that have begun still end. */
+  /** Closes the allocator. Calls in flight still complete. */
   close(): void {
     this.isClosed = true;
     if (this.waiting.length === 0) void this.worker?.terminate();

@@ -14,7 +14,7 @@ let preadv2: ReturnType<typeof load> | undefined;
 /** One `struct iovec`, in little-endian halves. */
 const vector = new Uint32Array(4);
 
-/** The bytes that the cache had, 0 at the end of the file, or -1. Always -1 where the call is lacking. */
+/** Reads from the page cache only. Returns the byte count, 0 at end of file, or -1 on a miss or without support. */
 export function readWithoutWaiting(
   fd: number,
   at: number,

@@ -14,7 +14,7 @@ export class FileSystemSync {
   private readonly activity: Activity;
   /** Files that were closed with unsynced writes. A new descriptor might not report their failure. */
   readonly evicted = new Map<string, OpenFile>();
-  /** Open since before the first write, so that syncfs reports every failed one. */
+  /** The root folder's descriptor. It is opened before the first write, so that syncfs reports every failure. */
   private rootFd: number | null = null;
   readonly isCheap = new Measured(() => this.rootFd !== null && isFileSystemSyncCheap(this.root));
   private lastSyncfs = Promise.resolve(true);
@@ -44,7 +44,7 @@ export class FileSystemSync {
     if (evicted !== undefined && this.evicted.delete(from)) this.evicted.set(to, evicted);
   }
 
-  /** One at a time: of two calls on one descriptor, only one would report a failed write. */
+  /** Runs syncfs. Calls are serialised: of two on one descriptor, only one would report a failed write. */
   flush(): Promise<boolean> {
     this.lastSyncfs = this.lastSyncfs.then(() => this.activity.during(FLUSH, this.callSyncfs()));
     return this.lastSyncfs;

@@ -52,11 +52,11 @@ import { emptyTrash, newTrashName } from "./trash.ts";
 import { WriteStalls } from "./write-stalls.ts";
 
 export const OPEN_FILES_MAX = 1_024;
-/** Of reads and writes, and of syncs. Each takes a thread of the pool, and a descriptor. */
+/** The concurrency limit for reads and writes, and separately for syncs. Each needs a thread and a descriptor. */
 const AT_ONCE_MAX = 16;
 /** From this many files on, one syncfs replaces their syncs. */
 const SYNCFS_FILES_MIN = 64;
-/** Of one `syncAll`. Leaves threads of the pool to the journals. */
+/** The concurrent fsyncs of one `syncAll`, kept low to leave pool threads for the journals. */
 const SYNCS_AT_ONCE = 2;
 /** A longer read goes to the thread pool even if it is cached. */
 const CACHED_BYTES_MAX = 2 * 1_024 * 1_024;
@@ -70,7 +70,7 @@ const textOf = (error: unknown): string => (error instanceof Error ? error.messa
 const systemError = (code: string): Error => Object.assign(new Error(code), { code });
 
 export class DiskFiles implements Files {
-  /** Called once for each kind of failure. */
+  /** Called once for each distinct error from punching holes. */
   onPunchFailed: (text: string) => void = () => {};
   private readonly punchErrors = new Set<string>();
   private readonly nodeDir: string;
@@ -84,7 +84,7 @@ export class DiskFiles implements Files {
   private readonly names: FolderNames;
   private readonly nameCheck: NameCheck;
   private readonly syncfs: FileSystemSync;
-  /** The folder may be a disk of its own. */
+  /** The cached free space, measured at the folder itself because it may be a separate mount. */
   private readonly free = new Measured(() =>
     spaceOf(existsSync(this.root) ? this.root : this.nodeDir),
   );
@@ -140,7 +140,8 @@ export class DiskFiles implements Files {
     const reading = this.using(this.transfers, file, false, async ({ fd }) => {
       let done = 0;
       if (into.length <= CACHED_BYTES_MAX) {
-        // A `readCached` that missed has started the disk, which is often done one turn later.
+        // A missed `readCached` has started the disk read, which often ends within one event-loop
+        // iteration.
         await nextTurn();
         done = Math.max(0, readWithoutWaiting(fd, at, into, 0, into.length));
       }
@@ -329,7 +330,7 @@ export class DiskFiles implements Files {
     this.renamed(from, to);
   }
 
-  /** Freeing the blocks of a large file takes long, and happens when its last descriptor is closed. */
+  /** Unlinks a file while it is open, so that the slow freeing of its blocks happens in an asynchronous close. */
   remove(file: string): void {
     this.orMissing(file, undefined, (path) => {
       const fd = openSync(path, "r");
@@ -392,7 +393,7 @@ export class DiskFiles implements Files {
       }
   }
 
-  /** No future is done afterwards. */
+  /** Closes all descriptors. Pending futures never complete afterwards. */
   close(): void {
     this.isClosed = true;
     this.allocator.close();
@@ -496,7 +497,7 @@ export class DiskFiles implements Files {
     }
   }
 
-  /** A file that was removed meanwhile needs no sync. */
+  /** Syncs a file's data. A file that was removed meanwhile needs no sync. */
   private async flush(file: string): Promise<void> {
     await this.using(this.syncs, file, false, async (opened) => {
       const { writes } = opened;
@@ -506,7 +507,7 @@ export class DiskFiles implements Files {
     if (this.syncfs.evicted.has(file)) await this.syncfs.flush();
   }
 
-  /** Writes to a file that has lost its name succeed, and are gone after the next start. */
+  /** Syncs a file and checks that it is still linked: writes to an unlinked file succeed, but are lost on restart. */
   private async flushNamed(file: string): Promise<void> {
     await this.flush(file);
     this.nameCheck.check(file);
@@ -541,7 +542,7 @@ export class DiskFiles implements Files {
     return this.space().freeBytes >= bytes;
   }
 
-  /** May throw. */
+  /** A hook that runs before a folder is created, and may throw to prevent that. */
   protected beforeNewFolder(): void {}
 
   private orMissing<T>(name: string, absent: T, work: (path: string) => T): T {

@@ -1,12 +1,12 @@
 /**
- * Which folders under one root have names that are not synced yet. Callers that wait for the same
- * change share one sync, and a new folder's own name is synced in the one above.
+ * Tracks the folders under one root that need a directory fsync. Callers that wait for the same change
+ * share one fsync, and creating a folder also dirties its parent.
  */
 import { join } from "node:path";
 import { folderOf } from "../../host/files.ts";
 import { isMissing } from "../../store/os/file-system.ts";
 
-/** The node's directory, which holds the name of the root. */
+/** The key for the root's parent, which is the node's directory. */
 const ABOVE = "..";
 
 const lineOf = (folder: string): string[] =>
@@ -18,7 +18,7 @@ export class FolderNames {
   private readonly syncFolder: (path: string) => Promise<void>;
   /** By folder: null if its names have changed, or else the sync that covers its last change. */
   private readonly folders = new Map<string, Promise<void> | null>();
-  /** The folders that this process has used. The last one may have left their names unsynced. */
+  /** The folders that this process has used. A previous process may have left any folder's entries unsynced. */
   private readonly seen = new Set<string>();
 
   constructor(nodeDir: string, root: string, syncFolder: (path: string) => Promise<void>) {
@@ -31,7 +31,7 @@ export class FolderNames {
     if (!this.seen.has(folder)) this.changed(folder);
   }
 
-  /** The name of a folder that is new to this process is a change in the one above. */
+  /** Marks a folder as dirty, and also its parent if this process has not seen the folder before. */
   changed(folder: string): void {
     for (const each of lineOf(folder)) {
       this.folders.set(each, null);
@@ -51,7 +51,7 @@ export class FolderNames {
     this.folders.set(folderOf(folder), null);
   }
 
-  /** The syncs after which the names in the folder, and the way to it, are durable. */
+  /** Returns the fsyncs that make a folder's entries, and the path to the folder, durable. */
   flush(folder: string): Promise<void>[] {
     this.used(folder);
     return lineOf(folder).flatMap((each) => {

@@ -16,9 +16,9 @@ import { MemberCalls } from "./member-calls.ts";
 
 export type HostOptions = {
   readonly config: LinkConfig & { readonly dir: string };
-  /** Is sent first on each link to a member. Its answer is dropped. */
+  /** A request that is sent first on each new link to a member. Its reply is dropped. */
   readonly firstRequest?: Request;
-  /** Asks this node's replica. */
+  /** Sends a request to this node's replica. */
   request(from: NodeId, body: Request, timeoutMs?: number): Promise<Answer>;
   mark(name: string, text?: string): void;
   halt(error: EngineError): void;
@@ -88,7 +88,7 @@ abstract class BareHost implements Omit<Host, "files"> {
     this.options.halt(error);
   }
 
-  /** These members have new keys or addresses. */
+  /** Drops the connections to members whose keys or addresses have changed. */
   cutLinks(members: readonly NodeId[]): void {
     this.calls.cut(members);
   }
@@ -99,7 +99,7 @@ abstract class BareHost implements Omit<Host, "files"> {
   }
 }
 
-/** Has one folder in the node's directory. */
+/** The host of a service that has one folder in the node's directory. */
 export class NodeHost extends BareHost implements Host {
   readonly files: DiskFiles;
 
@@ -115,7 +115,7 @@ export class NodeHost extends BareHost implements Host {
   }
 }
 
-/** Has a folder on each data disk. `laneCount` lanes share the open files. */
+/** The host of a worker thread, with a folder on each data disk. `laneCount` workers share the descriptor limit. */
 export class LaneHost extends BareHost {
   readonly disks: LaneDisks;
 

@@ -13,13 +13,13 @@ import { DiskFiles, OPEN_FILES_MAX } from "./files.ts";
 
 /** One disk, from the moment that it is taken into use until it leaves. */
 export type DiskUse = Omit<DataDisk, "files" | "fail"> & {
-  /** Never used again. */
+  /** A unique ID for this period of use, which is never reused. */
   readonly key: number;
   /** The directory that has the service's folder. */
   readonly base: string;
-  /** The path of its mark, if it has one. */
+  /** The path of the disk's ownership marker, if it has one. */
   readonly mark: string | null;
-  /** For this lane's calls on it, also in earlier uses. */
+  /** This worker's I/O counters for the disk, which carry over from earlier periods of use. */
   readonly counts: Counts;
 };
 
@@ -34,14 +34,14 @@ type Opened = { -readonly [Key in keyof DataDisk]: DataDisk[Key] } & {
   use: DiskUse;
 };
 
-/** These say that the disk is broken, and not that one file is. */
+/** The error codes that indicate a failed disk, as opposed to a problem with one file. */
 const BROKEN_CODES: readonly unknown[] = ["EIO", "EROFS", "ENODEV", "ENXIO", "ESTALE", "ENOTCONN"];
 const RETRY_MS = 100;
 
-/** The files on a disk that can fail without the node. */
+/** The files on a separate data disk, whose failure the node survives. */
 class ApartFiles extends DiskFiles {
   disk: Opened | null = null;
-  /** A write that blocked the lane would hold up the mirrors on the other disks. */
+  /** Whether this is the worker's only disk. If not, a blocking write would stall the mirrors on the others. */
   isAlone = true;
 
   override writeQuickly(file: string, at: number, ...pieces: Uint8Array[]): Future<boolean> {
@@ -57,7 +57,7 @@ class ApartFiles extends DiskFiles {
     }
   }
 
-  /** Below a mount point that has lost its disk there are no folders, so any file would need one. */
+  /** Checks that the disk is still mounted. A bare mount point has no folders, so every write to it ends up here. */
   protected override beforeNewFolder(): void {
     const mark = this.disk?.use.mark ?? null;
     if (mark === null || existsSync(mark)) return;
@@ -81,7 +81,7 @@ export class LaneDisks extends Disks {
   private opened: readonly Opened[] = [];
   /** The folder on the store's disk is never closed before the lane, so that all its calls end. */
   private own: DiskFiles | null = null;
-  /** The uses that have failed here, until the main thread has ended them. */
+  /** The keys of disks that failed in this worker, until the main thread has taken them out of use. */
   private readonly failedKeys = new Set<number>();
   private retry: Timer | undefined;
 
@@ -133,7 +133,8 @@ export class LaneDisks extends Disks {
   private openDisk(use: DiskUse, hooks: LaneDiskHooks): Opened | null {
     const { base, counts, isApart, key } = use;
     const activity = new Activity(counts);
-    // A write of its last use could otherwise land in a mirror that has been recovered since.
+    // Wait for I/O from the disk's previous use, which could otherwise land in a mirror recovered
+    // since.
     if (KINDS.some((kind) => activity.progressOf(kind) !== null)) {
       clearTimeout(this.retry);
       this.retry = setTimeout(() => this.follow(), RETRY_MS).unref();
