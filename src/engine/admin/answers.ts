@@ -283,9 +283,9 @@ export const machine = {
   hasTls: flag,
   hasLogToken: flag,
   allowsPlainNbd: flag,
-  /** The protections that went with an empty variable and a missing file. */
+  /** The security settings that were removed because their variable was empty and their file missing. */
   rolledBack: optional(list({ setting: text, effect: text, marker: text })),
-  /** The keys and open buckets of earlier settings, and the IDs of those that this node's settings name. */
+  /** Access keys and public buckets left over from earlier settings, and the IDs that the current settings name. */
   access: optional({ leftovers: list({ id: text, problem: text, fix: text }), named: texts }),
   start: optional(startReport),
   takeover: optional({

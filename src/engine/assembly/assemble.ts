@@ -129,10 +129,7 @@ function stepFind(
   ];
 }
 
-/**
- * By storage node, where a warm fetcher's last run left its queue file, so that it need not reread
- * it.
- */
+/** For each storage node, where the fetcher's last run ended in its queue file, so that it need not reread it. */
 export type WarmEnds = Map<NodeId, QueueEnd | null>;
 
 /**
@@ -147,7 +144,7 @@ function found(config: MergeConfig, hashes: Uint8Array, snap: Snapshot): Answer 
   }
 }
 
-/** A step whose config is of another epoch than the node's log must not touch that log. */
+/** Builds the core of a merge step. It must not touch a log whose epoch differs from that of its config. */
 export function assembleStep(
   config: MergeConfig,
   name: StepName,
@@ -213,14 +210,14 @@ function bindStep(config: MergeConfig, name: StepName, ends: WarmEnds): StepCore
  * A replica and its interface to store sync: `facts` out, and `hold`, `beginSync` and `endSync` in.
  */
 export type ReplicaCore = Core<Request, Answer, Request, Answer> & {
-  /** Read-only, for status and checkers. */
+  /** The Paxos state, which status reports and checkers may only read. */
   readonly state: PaxosState;
-  /** Whether a request is the replica's. */
+  /** Whether the replica handles this request. */
   handles(body: Request): boolean;
   /** Whether a client's request may write. */
   mayWrite(body: Request): boolean;
   facts(monotonicMs: number): ReplicaFacts;
-  /** The lowest version that a live hold keeps, or null. */
+  /** Sets the lowest version that a sync needs to be kept from trimming, or null for none. */
   hold(lowest: number | null): void;
   /** The sync flag is being set, or was found set: abstain from now on. */
   beginSync(clocks: Clocks, snap: Snapshot): readonly Effect<Request, Answer>[];
@@ -248,7 +245,7 @@ export function assembleReplica(
   };
 }
 
-/** The store sync core. It reads Paxos through the ports, and Paxos reads it through its state. */
+/** The store sync core. It reads Paxos through its dependencies, and Paxos reads it through its state. */
 export function assembleSync(state: SyncState, ports: SyncPorts): SyncCore {
   return {
     name: "sync",

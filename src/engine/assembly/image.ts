@@ -13,7 +13,7 @@ import type { S3Settings } from "../s3/chunks/ports.ts";
 import type { RankedRows } from "../store/ranked.ts";
 import type { VolumeLimits } from "../volume/host.ts";
 
-/** Stands for the disk of a node's own directory. */
+/** The disk key of the node's own directory. */
 export const OWN_DISK = "";
 
 /** Identifies a data disk by its absolute path, which a capture leaves out. */
@@ -21,7 +21,7 @@ export const diskKeyOf = (dir: string): string => Bun.hash.crc32(resolve("/", di
 
 export type ImageFile = {
   readonly size: number;
-  /** The key of the disk that has it, if the image knows that. */
+  /** The key of the disk that holds the file, if the image knows that. */
   readonly disk?: string | undefined;
   /** Fills `into` with the bytes from `at` on, which lie inside the file. A hole reads as zeros. */
   read(at: number, into: Uint8Array): void;
@@ -31,7 +31,7 @@ export type ImageFile = {
 
 /** What a node's `config.toml` says. Two nodes may differ, if one has missed a change. */
 export type ImageSettings = {
-  /** 32 bytes. */
+  /** The cluster's ID, 32 bytes long. */
   readonly clusterId: Uint8Array;
   /** Every member that the node knows, sorted by name. */
   readonly memberIds: readonly NodeId[];
@@ -45,7 +45,7 @@ export type ImageSettings = {
     "resyncBytesPerSecond" | "spreadBytesPerSecond" | "replaceMs"
   >;
   readonly syncMode: "full" | "delta";
-  /** The ports for clients that it does not open. A capture of format 1 does not say. */
+  /** The client ports that the node does not open. A capture of format 1 does not record them. */
   readonly closedPorts?: readonly ClientPort[];
 };
 
@@ -81,61 +81,61 @@ export type ImageDisk = {
   readonly key?: string | undefined;
 };
 
-/** What a node's machine decides, beyond its rows and files. An absent fact is not known. */
+/** Facts about a node's environment, beyond its rows and files. An absent fact is unknown. */
 export type NodeSetup = {
   startedFrom?: "peers" | "single" | "directory" | undefined;
-  /** The error of its next start, or null. */
+  /** The error with which the node's next start would fail, or null. */
   startRefusal?: ErrorCode | null | undefined;
-  /** What would keep it from becoming the log's primary, other than a missing key or policy, or null. */
+  /** What would keep the node from becoming the log's primary, other than a missing key or policy, or null. */
   takeoverRefusal?: ErrorCode | null | undefined;
   hasWitnessPolicy?: boolean | undefined;
-  /** Where its witness policy comes from when it starts on an empty directory. */
+  /** Where the node's witness policy comes from when it starts on an empty directory. */
   policySource?: "kept" | "from-member" | "none" | undefined;
 };
 
 export type NodeImage = {
   readonly id: NodeId;
   readonly settings: ImageSettings;
-  /** The image was taken while it ran. A world starts it at once. */
+  /** The node was running when the image was taken, so a world starts it at once. */
   readonly wasRunning: boolean;
-  /** Its store is marked as a backup. */
+  /** The node's store is marked as a backup. */
   readonly isBackup: boolean;
-  /** Its store lacks rows that were damaged. */
+  /** The node's store lacks rows that were damaged. */
   readonly lacksDamagedRows: boolean;
-  /** It holds the log's key, so it may become the primary. */
+  /** The node holds the log's key, so it may become the primary. */
   readonly hasLogKey: boolean;
-  /** When it stopped, or when the image was taken, in milliseconds since 1970. */
+  /** When the node stopped, or when the image was taken, in milliseconds since 1970. */
   readonly timeMs: number;
   readonly dbs: Readonly<Record<Db, RankedRows>>;
   /**
-   * By their paths in the node's directory, such as `merge/sth`. Those under `volumes/` and
-   * `chunks/` are of all its disks together.
+   * The files by their paths in the node's directory, such as `merge/sth`. `volumes/` and `chunks/`
+   * combine the files of all its disks.
    */
   readonly files: ReadonlyMap<string, ImageFile>;
-  /** Empty if it keeps everything on the disk of its directory. */
+  /** The node's data disks. The list is empty if all its data is on the disk of its directory. */
   readonly disks: readonly ImageDisk[];
-  /** By the disk's key. It is empty exactly if the files do not name their disks. */
+  /** The free space by disk key. The map is empty exactly if the files do not name their disks. */
   readonly freeBytes: ReadonlyMap<string, number>;
   readonly setup: Readonly<NodeSetup>;
-  /** The running members to which it could not open a link. */
+  /** The running members to which the node could not open a link. */
   readonly unreached: readonly string[];
-  /** The lines of its event log, oldest first, if the source has them. */
+  /** The lines of the node's event log, oldest first, if the source has them. */
   readonly events: readonly string[];
   /** Sentences for the user about what the image lacks, such as a disk that is not mounted. */
   readonly notes: readonly string[];
-  /** Those of the notes that make its world differ from the real node. */
+  /** The subset of `notes` that makes the simulated node differ from the real one. */
   readonly gaps: readonly string[];
 };
 
-/** A member that has no image here is down. Disposing closes the files that are read. */
+/** The images of a cluster's nodes. A member without one is down. Disposing closes the underlying files. */
 export type ClusterImage = Disposable & {
   readonly nodes: readonly NodeImage[];
-  /** The gists of what `status` and `doctor` found. Null for a capture of format 1, which lacks them. */
+  /** Summaries of what `status` and `doctor` found. Null for a capture of format 1, which lacks them. */
   readonly findings: readonly string[] | null;
-  /** Those of the findings that only `doctor` has. They do not affect a service. */
+  /** The subset of `findings` that only `doctor` reports. They do not affect a service. */
   readonly advice: readonly string[];
   /** Whether `status` named a slow disk, link or node. */
   readonly hasSlowPart?: boolean;
-  /** Whether its entries, chunks and blocks are stand-ins, as those of a capture are. */
+  /** Whether log entries, chunks and blocks are placeholders for the real data, as in a capture. */
   readonly isMasked: boolean;
 };

@@ -31,12 +31,12 @@ import { numbered, partFor, unnumbered } from "./parts.ts";
 export type MemberRequest = Request | SyncCall;
 type MemberEvent = Event<MemberRequest, Answer>;
 type MemberEffect = Effect<Request, Answer>;
-/** `state` is the Paxos state, as in a replica. */
+/** The combined core of Paxos and store sync. `state` is the Paxos state, as in a replica. */
 export type MemberCore = Core<MemberRequest, Answer, Request, Answer> & {
   readonly state: PaxosState;
   readonly sync: SyncState;
   readonly facts: ReplicaCore["facts"];
-  /** Whether a request is the member's. */
+  /** Whether the member's core handles this request. */
   handles(body: Request): boolean;
   /** Whether a client's request may write. */
   mayWrite(body: MemberRequest): boolean;
@@ -49,7 +49,7 @@ export type MemberOptions = {
   readonly views: Views;
   /** Whether the disk is too full to keep versions for others. */
   readonly isCrowded: () => boolean;
-  /** Bytes that the store may still take. Unlimited if left out. */
+  /** The free space for the store, in bytes. It is unlimited by default. */
   readonly roomBytes?: () => number;
   /** Whether a client waits for changes of the store. */
   readonly isWatched?: () => boolean;
@@ -158,7 +158,7 @@ class Member {
     // A peer that is catching up through Paxos keeps its draining transfer alive.
     if (event.kind === "request" && event.body.kind === "paxos.recent-req")
       this.tell({ kind: "sync.recent-asked", peer: event.from }, event, snap, out);
-    // Otherwise done with the next request.
+    // If more requests follow at once, the last of them passes on the changes.
     if (event.kind !== "request" || event.more !== true) this.carry(event, snap, out);
     return inOrder(out);
   }

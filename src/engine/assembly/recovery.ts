@@ -52,7 +52,7 @@ import { type LogGap, logGapOf, rewindOp } from "./rewind-log.ts";
 
 export type Survivor = {
   readonly id: NodeId;
-  /** What errors call it. */
+  /** The survivor's name in error messages. */
   readonly label: string;
   readonly birth: Uint8Array;
   /** The voters before the first version. */
@@ -89,8 +89,8 @@ export type PlannedRecovery = {
 };
 
 /**
- * Throws NOT_READY for a store that is partly synced, PAXOS_REGRESSED for an old copy, or
- * UNKNOWN_NODE. With `rewindsLog`, signed entries that this node lacks are given up.
+ * Plans a recovery. Throws NOT_READY for a store that is partly synced, PAXOS_REGRESSED for an old
+ * copy, or UNKNOWN_NODE. With `rewindsLog`, signed entries that this node lacks are given up.
  */
 export function planRecovery(
   node: Survivor,

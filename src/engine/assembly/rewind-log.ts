@@ -16,7 +16,7 @@ import type { Reads } from "../store/versions.ts";
 export type LogGap = {
   /** The size of the newest signed checkpoint. */
   readonly signedSize: number;
-  /** The size of the newest one that the survivor has with its entries, or null if it has none. */
+  /** The size of the newest checkpoint whose entries the survivor has, or null if there is none. */
   readonly heldSize: number | null;
 };
 
@@ -30,7 +30,7 @@ function heldHead(snap: Snapshot, { log }: MergeConfig): Head | null {
   return heads.sort((a, b) => b.size - a.size)[0] ?? null;
 }
 
-/** Null if the survivor has every signed entry, or its log is too damaged to tell. */
+/** Finds signed entries that the survivor lacks. Returns null if there are none, or its log is too damaged. */
 export function logGapOf(snap: Snapshot, store: Reads, config: MergeConfig): LogGap | null {
   const signedSize = registerIn(store, config)?.head?.size ?? 0;
   const gap = unlessDamaged(() =>
@@ -41,7 +41,7 @@ export function logGapOf(snap: Snapshot, store: Reads, config: MergeConfig): Log
   return gap ?? null;
 }
 
-/** The log's own signature comes first. Cosignatures are collected again. */
+/** Keeps only a note's first signature, the log's own. Cosignatures are collected again. */
 const withoutCosignatures = (note: string): Uint8Array =>
   utf8(note.slice(0, note.indexOf("\n", note.indexOf("\n\n") + 2) + 1));
 

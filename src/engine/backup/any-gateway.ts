@@ -1,5 +1,5 @@
 /**
- * The S3 ports of a cluster, for work that must outlast an election or the loss of a node.
+ * Fails over between a cluster's S3 gateways, for work that must survive an election or a lost node.
  */
 import { EngineError } from "../base/errors.ts";
 import type { ClientCluster } from "../client/cluster.ts";
@@ -18,7 +18,7 @@ export class AnyGateway {
     this.timeoutMs = timeoutMs;
   }
 
-  /** Repeats `work` for as long as the timeout after its first failure. An earlier attempt may have had its effect. */
+  /** Retries `work` until the timeout, counted from its first failure. A failed attempt may have taken effect. */
   async run<T>(work: (client: S3Client, isRepeat: boolean) => Promise<T>): Promise<T> {
     const { cluster, timeoutMs } = this;
     for (let untilMs: number | null = null; ; await Bun.sleep(AGAIN_MS))

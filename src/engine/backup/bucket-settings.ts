@@ -29,7 +29,7 @@ import type { AnyGateway } from "./any-gateway.ts";
 import type { Destination } from "./restore-volume.ts";
 import type { SavedBucket } from "./saved-bucket.ts";
 
-/** Each with its name in a request, and what renders it. `finishLike` sets the ACL and the policy itself. */
+/** The query parameter and the renderer of each setting. `finishLike` sets the ACL and the policy itself. */
 const SETTINGS: Record<
   Exclude<SettingName, "acl" | "policy">,
   readonly [query: string, render: (call: BucketRead) => S3Response]
@@ -50,7 +50,7 @@ const PRIVATE = element(
 export type BucketCopy = Destination & {
   readonly gateway: AnyGateway;
   readonly name: string;
-  /** Whether it gets the ACLs and all of the policy, and not only what that denies. */
+  /** Whether the new bucket gets the ACLs and the whole policy, or only the policy's Deny statements. */
   readonly keepsAccess: boolean;
 };
 
@@ -74,7 +74,10 @@ export async function enableLock(copy: BucketCopy): Promise<void> {
   await setLock(copy, null);
 }
 
-/** True if an earlier run of the restore `id` made the bucket. Throws S3_CONFLICT if anything else did. */
+/**
+ * Creates the bucket. Returns true if an earlier run of the restore `id` created it, and throws
+ * S3_CONFLICT if anything else did.
+ */
 export async function createLike(
   { bucket }: SavedBucket,
   copy: BucketCopy,
@@ -100,7 +103,7 @@ export async function createLike(
       );
   }
   await put(copy, "publicAccessBlock", { body: PRIVATE });
-  // Releases before 0.4.0 pass over the tags of a new bucket.
+  // Releases before 0.4.0 ignore the tags of a new bucket.
   await put(copy, "tagging", { body: element("Tagging", element("TagSet", tag)) });
   return isResumed;
 }
@@ -150,7 +153,7 @@ export async function finishLike({ bucket, read }: SavedBucket, copy: BucketCopy
     if (unknown !== undefined)
       copy.note(`the policy of ${name} names access keys that this cluster lacks: ${unknown}`);
   }
-  // Last, because until now it has kept the bucket private.
+  // The public access block is restored last, because it has kept the bucket private until now.
   await restore("publicAccessBlock");
 }
 

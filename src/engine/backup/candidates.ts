@@ -1,5 +1,5 @@
 /**
- * Describes each backup for the rules of a prune: its time, and of what it has a complete copy.
+ * Describes each backup for the retention rules: its time, and which data it holds a complete copy of.
  */
 import type { Blobs } from "./repository/blobs.ts";
 import { damageIn, type Repository } from "./repository/repository.ts";
@@ -14,7 +14,7 @@ const unlessDamaged = (error: unknown): null => {
   return null;
 };
 
-/** Oldest first. What cannot be read from a backup cannot be restored from it, so it is no copy. */
+/** Lists the backups, oldest first. Data that cannot be read from a backup does not count as a copy. */
 export async function candidatesIn(repository: Repository, blobs: Blobs): Promise<Candidate[]> {
   const candidates: Candidate[] = [];
   for (const number of repository.numbers) {

@@ -38,7 +38,7 @@ type ChunkPlaces = {
   readonly step: Step<number>;
 };
 
-/** `root` contains the nodes' directories. `step` counts the pieces that are durable, which are passed over. */
+/** Writes the chunks to the nodes' directories in `root`. It skips the pieces that `step` counts as durable. */
 export async function restoreChunks(
   blobs: Blobs,
   pieces: AsyncIterable<Piece>,
@@ -141,7 +141,7 @@ function blocksOf({ id, from }: Piece, data: Uint8Array): Uint8Array[] {
   });
 }
 
-/** A full disk first shows as a short write. */
+/** Continues after a short write, which is how a full disk first shows. */
 async function writeAll(
   file: FileHandle,
   blocks: readonly Uint8Array[],

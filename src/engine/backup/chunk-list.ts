@@ -1,6 +1,7 @@
 /**
- * The chunks that a backup's rows name, each with evidence of its content (docs/design/backup.md).
- * A chunk's ID proves nothing, because a cluster that is put back to an older copy gives it out again.
+ * The chunks that a backup's rows refer to, each with a content fingerprint, its `evidence`
+ * (docs/design/backup.md). A chunk's ID proves nothing, because a cluster that is rolled back reuses
+ * it.
  */
 import { readU64be, u64be, viewOf, writeU32be, writeU64be } from "../base/bytes.ts";
 import { invariant } from "../base/invariant.ts";
@@ -17,16 +18,16 @@ import {
 } from "../s3/metadata/schema.ts";
 import { Entries, KeyedEntries, Scratch } from "./repository/scratch.ts";
 
-/** An entry is an ID, a size and the evidence. Part of the format. */
+/** An entry is an ID, a size and a content fingerprint. This layout is part of the backup format. */
 const ID_BYTES = 16;
 const SIZE_AT = 16;
 const EVIDENCE_AT = 24;
 const ENTRY_BYTES = 32;
 const PAGE_ENTRIES = 4_096;
-/** The origin of an upload follows its key. */
+/** An upload's entry has a key of this size, followed by the hash of its origin. */
 const UPLOAD_KEY_BYTES = 12;
 
-/** No row says what the chunk holds, so it is read every time. */
+/** The fingerprint of a chunk whose content no row describes. Every backup reads such a chunk again. */
 export const NO_EVIDENCE = 0n;
 
 export type SizedChunk = { readonly id: ChunkId; readonly size: number };
@@ -49,7 +50,7 @@ export function* chunksIn(page: Uint8Array): Generator<ListedChunk> {
 const originOf = (timeMs: number, encryption: Encryption | null): string =>
   `${timeMs} ${encryption?.sealedKey.toHex() ?? ""}`;
 
-/** A hash of the upload's number, which spreads the keys, and then the number. */
+/** An upload's key: a hash of its number, which spreads the keys evenly, and then the number. */
 function uploadKey(upload: number): Uint8Array {
   const key = new Uint8Array(UPLOAD_KEY_BYTES);
   writeU32be(key, 0, Bun.hash.xxHash32(u64be(upload)));
@@ -59,7 +60,7 @@ function uploadKey(upload: number): Uint8Array {
 
 /** Holds any number of chunks in scratch space, in the order of their IDs. */
 export class ChunkList implements Iterable<ListedChunk> {
-  /** The sum of their sizes. */
+  /** The total size of the chunks. */
   bytes = 0;
   private readonly entries: Entries;
   /** The hashed origins of multipart objects and open uploads, by upload. */
@@ -72,7 +73,8 @@ export class ChunkList implements Iterable<ListedChunk> {
 
   /** Takes the store's rows in key order: a chunk comes before its objects, and those before their parts. */
   note(key: Uint8Array, value: Uint8Array): void {
-    // The stub of a very long key. The row itself is under a hash, and gives no evidence.
+    // An empty value is the stub of a very long key. The real row is under a hash, and gives no
+    // fingerprint.
     if (value.length === 0) return;
     if (hasPrefix(key, prefixes.chunk)) this.add(keyParts.chunk(key), chunkRow.decode(value).size);
     else if (hasPrefix(key, prefixes.current) || hasPrefix(key, prefixes.older)) {
@@ -112,7 +114,7 @@ export class ChunkList implements Iterable<ListedChunk> {
     this.bytes += size;
   }
 
-  /** The ETag is a hash of the chunk's data. Copies share a chunk, and the first that names it counts. */
+  /** Derives a chunk's fingerprint from the ETag, a hash of its data. If copies share a chunk, the first counts. */
   private vouch(
     { chunk, etag }: { readonly chunk: ChunkId | null; readonly etag: string },
     origin: bigint | undefined,

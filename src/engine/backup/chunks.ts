@@ -1,7 +1,7 @@
 /**
  * Saves the data of objects (docs/design/backup.md). A chunk is saved as the nodes store it, so
  * encrypted data stays encrypted. It is not read again if the previous backup has it with the same
- * evidence of its content.
+ * content fingerprint.
  */
 
 import { equalBytes, freeBuffer } from "../base/bytes.ts";
@@ -21,7 +21,7 @@ import { type BlobList, readList, writeList } from "./repository/lists.ts";
 import type { Manifest } from "./repository/manifest.ts";
 import { damageIn } from "./repository/repository.ts";
 
-/** About what it takes to pass over a piece that is saved already. Saving one takes twice that. */
+/** The approximate heap garbage from skipping a piece that is already saved. Saving one makes twice that. */
 const PIECE_GARBAGE_BYTES = 3 * 1_024;
 const READS_MAX = 4;
 
@@ -29,16 +29,16 @@ export type ChunkSaving = {
   readonly blobs: Blobs;
   readonly keys: Keys;
   readonly previous: Pick<Manifest, "objects" | "cluster"> | null;
-  /** If it is given, every piece is read and compared with what the repository has. */
+  /** Set for a full backup, which reads every piece and compares it with the repository. */
   readonly recheck: Recheck | null;
   readonly advance: Advance;
-  /** The data of these spans, end to end. */
+  /** Reads these spans from the cluster, concatenated. */
   read(spans: readonly Span[], length: number): Promise<Uint8Array>;
 };
 
 /** `known` is the blob that the repository has for the piece, if it has one. */
 type Planned = { readonly span: Span; known: BlobId | null; readonly isWanted: boolean };
-/** The wanted pieces fit in one request. */
+/** A batch of pieces, of which those to be read fit in one request. */
 type Group = { readonly pieces: Planned[]; length: number };
 
 export async function saveChunks(
@@ -91,7 +91,7 @@ async function* groupsOf(chunks: ChunkList, saving: ChunkSaving): AsyncGenerator
   yield group;
 }
 
-/** The function takes chunks in ascending order, and gives the blobs that the repository has for each. */
+/** Returns a lookup of the repository's blobs for a chunk. It must be called in ascending chunk order. */
 async function earlierBlobs({
   blobs,
   keys,
@@ -117,7 +117,7 @@ async function earlierBlobs({
   };
 }
 
-/** It ends where the lists are damaged, so the chunks after that are read again. */
+/** Yields an earlier backup's chunks. It stops where the lists are damaged, so later chunks are read again. */
 async function* savedChunks(
   blobs: Blobs,
   manifest: Pick<Manifest, "objects">,
@@ -132,7 +132,7 @@ async function* savedChunks(
   }
 }
 
-/** Reads the wanted pieces from the cluster. Afterwards `known` is set only where it is right. */
+/** Reads the wanted pieces from the cluster. Afterwards `known` is set only where it matches the data. */
 async function readGroup({ pieces, length }: Group, saving: ChunkSaving) {
   const wanted = pieces.filter(({ isWanted }) => isWanted);
   const spans = wanted.map(({ span }) => span);
@@ -148,7 +148,7 @@ async function readGroup({ pieces, length }: Group, saving: ChunkSaving) {
   return { pieces, data, parts };
 }
 
-/** A blob that is named after this content is right. Any other is read from the repository. */
+/** Compares pieces with their blobs. A blob whose ID is the content's hash matches, and any other is read. */
 async function compare(
   parts: ReadonlyMap<Planned, Uint8Array>,
   { blobs, keys }: ChunkSaving,

@@ -40,7 +40,7 @@ export type Created = {
   readonly number: number;
   readonly manifest: Manifest;
   readonly writtenBytes: number;
-  /** Null unless everything was read again. */
+  /** The damage that a full backup found, or null for an incremental one. */
   readonly checked: { readonly wrongPieces: number; readonly damagedFiles: number } | null;
 };
 
@@ -57,7 +57,7 @@ export async function createBackup(
   const isOlder = previous !== null && previous.objects.chunks === undefined;
   if (isOlder) options.note("an older release made the last backup, so this one is a full one");
   const recheck = options.isFull || isOlder ? new Recheck() : null;
-  // This marks damaged packs, so that their blobs are stored again.
+  // Verification marks damaged packs, so that their blobs are stored again.
   const faults = options.isFull ? (await verify(repository, options.progress)).faults : [];
   for (const fault of faults) options.note(`warning: ${fault}`);
   const blobs = await repository.openBlobs();
@@ -101,7 +101,7 @@ async function save(
   ];
   const before = await secretsOf(source);
   const [{ origin, logKey: key, config }] = before;
-  // Otherwise a prune would count the backups of one cluster against those of another.
+  // A repository holds only one cluster's backups, since a prune would mix up those of two.
   if (previous !== null && previous.log.key !== key)
     throw new EngineError(
       "BAD_OPTION",
@@ -120,7 +120,8 @@ async function save(
     note(`warning: no node that has log.key answers, so this backup lacks it; ${WITHOUT_LOG_KEY}`);
 
   const rows = await saveRows(source, blobs, progress("keys and metadata"), (object) => {
-    // The cluster has this command's lock among its objects, under whatever address it was written.
+    // If this command's lock is among the cluster's objects, the target is the cluster itself, at any
+    // address.
     if (!allowsSameCluster && repository.lock?.isOwn(object))
       throw new EngineError(
         "BAD_OPTION",
@@ -155,7 +156,7 @@ async function save(
     progress,
     note,
   });
-  // Last, so that it has every entry that a saved key or object can refer to.
+  // The log is saved last, so that it has every entry that a saved key or object can refer to.
   const log = await saveLog(
     source,
     { blobs, keys, isFull: recheck !== null },
@@ -185,13 +186,13 @@ function readSpans(source: Source, spans: readonly Span[], length: number): Prom
   );
 }
 
-/** Those that have the log's key come first, since the primary's settings have the most. */
+/** Fetches the nodes' secrets. Nodes with the log's key come first, as the primary has the most settings. */
 async function secretsOf(source: Source): Promise<[NodeSecrets, ...NodeSecrets[]]> {
   const answers = await source.askAll("POST /backup/secrets", {});
   const [first, ...others] = answers.sort(
     (a, b) => Number(b.logSeed !== null) - Number(a.logSeed !== null),
   );
-  // This outlasts a passing failure, and names a lasting one.
+  // Retrying on any node survives a transient failure, and reports a permanent one.
   if (first === undefined)
     return [
       await source.onAny((node) => askNode(node, "POST /backup/secrets", source.timeoutMs, {})),
@@ -199,7 +200,7 @@ async function secretsOf(source: Source): Promise<[NodeSecrets, ...NodeSecrets[]
   return [first, ...others];
 }
 
-/** Rows that name no secret are from before any rotation. Most nodes then have the right one. */
+/** Picks the cluster secret with this ID. Rows without an ID predate any rotation, so most nodes have theirs. */
 function secretIn(nodes: readonly NodeSecrets[], id: string | null): string | null {
   if (id !== null)
     return (

@@ -17,7 +17,7 @@ import type { OpenBackup } from "./repository/repository.ts";
 export const WITHOUT_LOG_KEY =
   "a restore of the whole cluster takes the key from a later backup, or needs --log-key FILE or --new-log-key";
 
-/** The keys in those of the nodes' directories that the command can read, in hex. */
+/** The log's signing keys, in hex, from the node directories that this command can read. */
 export const seedsBeside = ({ nodes }: ClientCluster): string[] =>
   nodes.flatMap(({ dir }) => {
     try {

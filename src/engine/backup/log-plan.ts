@@ -1,5 +1,5 @@
 /**
- * The log in `cairn backup restore`: opens the copy of --log-from, asks the witnesses, and says
+ * The log in `cairn backup restore`: opens the copy of --log-from, queries the witnesses, and reports
  * whether the log will fork (docs/reference/backup-rules.md).
  */
 import { resolve } from "node:path";
@@ -41,7 +41,7 @@ export type LogPlan = {
   readonly outlook: string;
 };
 
-/** Runs before anything is written. Throws if the copy or the checkpoint is not of the saved log. */
+/** Plans the log's restore before any write. Throws if the copy or the checkpoint belongs to another log. */
 export async function planLog(ctx: Restoring, manifest: Manifest): Promise<LogPlan> {
   const { "log-from": from, checkpoint: file } = ctx.options;
   const { log } = manifest;
@@ -64,7 +64,7 @@ export async function planLog(ctx: Restoring, manifest: Manifest): Promise<LogPl
 
   let isDoubted = false;
   for (const each of testimonies) {
-    // A witness only warns, since the policy's quorum may do without it.
+    // A witness that disagrees only causes a warning, since the policy's quorum may not need it.
     const compared = published?.mustAgreeWith(each.checkpoint, `the witness ${each.name} knows`);
     const doubt = (await compared?.catch((error: Error) => error)) ?? doubtFrom([each], size);
     isDoubted ||= doubt !== null;
@@ -101,7 +101,7 @@ const readNote = (path: string): Promise<Uint8Array> =>
     throw cause instanceof EngineError ? cause : fileError(path, cause);
   });
 
-/** A backup saves the file as it was, and a broken one must not stop a restore. */
+/** Parses the saved witness policy. It was saved unchecked, and a broken one must not stop a restore. */
 function savedPolicy({ note }: Restoring, { witnessPolicy }: Manifest): Policy | undefined {
   if (witnessPolicy === undefined) return undefined;
   try {

@@ -39,7 +39,7 @@ import type { Source } from "./source.ts";
 type SavedLog = Manifest["log"];
 type LogKeys = Pick<SavedLog, "origin" | "key" | "seed">;
 
-/** A bundle may have 16 MiB. */
+/** Few reads run at once, because a bundle may be as large as 16 MiB. */
 const READS_MAX = 3;
 const BATCH_BYTES = 1_024 * 1_024;
 const BATCH_BUNDLES = 64;
@@ -51,7 +51,7 @@ export const vkeyIn = ({ origin, key }: LogKeys): Vkey =>
 export const savedHead = (log: SavedLog): Checkpoint | null =>
   log.checkpoint === null ? null : verifyCheckpoint(utf8(log.checkpoint), vkeyIn(log));
 
-/** `isSigned`: the store has a checkpoint, so the frontends must have one too. */
+/** Saves the log. With `isSigned`, the store has a checkpoint, so the frontends must have one too. */
 export async function saveLog(
   { cluster, timeoutMs }: Source,
   { blobs, keys, isFull }: { readonly blobs: Blobs; readonly keys: Keys; readonly isFull: boolean },

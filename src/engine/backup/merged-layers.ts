@@ -13,10 +13,10 @@ const ZEROS = new Uint8Array(BLOCK_BYTES);
 /** The start of a window, and for each layer the first blob that is needed from there on. */
 export type VolumePosition = { readonly offset: number; readonly blobs: readonly number[] };
 export const START: VolumePosition = { offset: 0, blobs: [] };
-/** `position` is that of the extent's window. */
+/** An extent with the position of its window. */
 export type Placed = Extent & { readonly position: VolumePosition };
 
-/** The blocks that are not zeros, in order. Throws BACKUP_DAMAGED. */
+/** Yields a saved volume's non-zero blocks in order. Throws BACKUP_DAMAGED. */
 export async function* dataOf(
   blobs: Blobs,
   { layers }: Pick<SavedVolume, "layers">,
@@ -65,7 +65,7 @@ export async function* dataOf(
   }
 }
 
-/** The offsets of the windows in which two sets of layers give other bytes. */
+/** The offsets of the windows in which two sets of layers differ. */
 export async function* differingWindows(
   blobs: Blobs,
   one: SavedVolume["layers"],

@@ -11,7 +11,7 @@ import type { BlobId } from "./repository/keys.ts";
 import { readList } from "./repository/lists.ts";
 import type { Manifest } from "./repository/manifest.ts";
 
-/** Part of the format. A whole number of the chunk store's blocks. */
+/** The piece size is part of the backup format, and a multiple of the chunk store's block size. */
 const PIECE_BYTES = 1_024 * 1_024;
 
 export type Piece = Span & { readonly blob: BlobId };
@@ -21,7 +21,7 @@ export function* spansOf({ id, size }: SizedChunk): Generator<Span> {
     yield { id, size, from, to: Math.min(size, from + PIECE_BYTES) };
 }
 
-/** The function must be called with each chunk of the backup in turn. It throws BACKUP_DAMAGED. */
+/** Returns a lookup of a chunk's pieces, which must be called for every chunk in order. Throws BACKUP_DAMAGED. */
 export function pieceFinder(
   blobs: Blobs,
   { objects }: Pick<Manifest, "objects">,
@@ -39,7 +39,7 @@ export function pieceFinder(
   };
 }
 
-/** Each piece with its data. Throws BACKUP_DAMAGED. */
+/** Yields each piece with its data. Throws BACKUP_DAMAGED. */
 export async function* readPieces(
   blobs: Blobs,
   pieces: Iterable<Piece> | AsyncIterable<Piece>,

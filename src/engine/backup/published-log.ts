@@ -19,7 +19,7 @@ export type PublishedLog = {
   /** The text of the checkpoint that the copy had when it was opened. */
   readonly note: string;
   bundle(n: number): Promise<Uint8Array>;
-  /** Throws LOG_HEAD_FORK. A checkpoint that is larger than the copy cannot be compared, and passes. */
+  /** Throws LOG_HEAD_FORK if `other` conflicts with the copy. A larger checkpoint cannot be compared, and passes. */
   mustAgreeWith(other: Checkpoint | null, otherName: string): Promise<void>;
   /**
    * A publisher writes its checkpoint last. If it was cut off, a signed checkpoint from elsewhere may
@@ -38,7 +38,7 @@ export function mustHaveRoot(checkpoint: Checkpoint, root: Hash, otherName: stri
   );
 }
 
-/** Throws unless the copy has a checkpoint of this log, and the tiles of its right edge. */
+/** Opens a published copy. Throws unless it has a checkpoint of this log and the tiles of its right edge. */
 export async function openPublishedLog(source: LogSource, vkey: Vkey): Promise<PublishedLog> {
   const readHead = async (): Promise<Pick<PublishedLog, "head" | "note">> => {
     const bytes = await source.read("checkpoint");

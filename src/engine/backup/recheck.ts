@@ -6,17 +6,17 @@ import { counted } from "../base/text.ts";
 const NAMED_MAX = 10;
 
 export class Recheck {
-  /** The pieces for which the repository had other bytes than the cluster. */
+  /** The number of pieces that differ between the repository and the cluster. */
   wrongCount = 0;
   private readonly names = new Set<string>();
 
-  /** `name` says which data the piece is of. */
+  /** Records a piece that differs. `name` identifies the data that it belongs to. */
   foundWrong(name: string): void {
     this.wrongCount++;
     if (this.names.size < NAMED_MAX) this.names.add(name);
   }
 
-  /** Null if all agreed. */
+  /** A warning about the differences, or null if there were none. */
   warning(): string | null {
     if (this.wrongCount === 0) return null;
     const more = this.names.size === NAMED_MAX ? ", …" : "";

@@ -26,7 +26,7 @@ const SCAN_BYTES = 1_024 * 1_024;
 type BucketAudit = Audit & { readonly bucketId: number };
 export type RestartedAudit = { readonly bucket: string; readonly auditId: string };
 
-/** Returns the rows to write on every node. A new log cannot show what was lost, so it restarts all. */
+/** Returns the rows to write on every node. A new log cannot show what was lost, so all audits restart. */
 export async function restartAudits(
   manifest: Manifest,
   { disk, merge }: LogCopy,
@@ -54,7 +54,7 @@ const liveAudits = (rows: Rows): BucketAudit[] =>
     bucketId: keyParts.number(key),
   })).filter(({ phase }) => phase !== "deleted");
 
-/** The audits for which the log has the leaf of a record that the bucket lacks. */
+/** Finds the audits whose bucket lacks a record that the log has a leaf for. */
 async function auditsBehindLog(
   audits: readonly BucketAudit[],
   log: { readonly reader: LogReader; readonly size: number },

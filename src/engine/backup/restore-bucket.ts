@@ -57,7 +57,10 @@ const ATTRIBUTE_BYTES_MAX = HEAD_BYTES_MAX / 4;
 const PASSES = ["before", "null", "after"] as const;
 type Pass = (typeof PASSES)[number];
 
-/** Returns the number of versions. Throws S3_CONFLICT if the bucket exists, and DIFFERENCES if some cannot be restored. */
+/**
+ * Restores a bucket and returns the number of versions. Throws S3_CONFLICT if the bucket exists, and
+ * DIFFERENCES if some versions cannot be restored.
+ */
 export async function restoreBucket(
   backup: OpenBackup,
   name: string,
@@ -80,7 +83,7 @@ export async function restoreBucket(
   try {
     for (const pass of saved.bucket.versioning === "" ? (["null"] as const) : PASSES)
       await inLanes(keysOf(saved), UPLOADS_MAX, (key) => writer.writeKey(key, pass));
-    // Only now, so that a restore which fails while it copies can still be deleted.
+    // Object Lock is enabled only after the copy, so that a failed restore can still be deleted.
     if (saved.bucket.lock !== null) await enableLock(copy);
     if (saved.bucket.lock !== null || writer.hasLateTags) {
       await inLanes(keysOf(saved), UPLOADS_MAX, (key) => {
@@ -107,7 +110,7 @@ export async function restoreBucket(
   );
 }
 
-/** Each key once: those that have older versions, and then the others. */
+/** Yields each key once: those that have older versions, and then the others. */
 function* keysOf({ read, bucket }: SavedBucket): Generator<string> {
   const [older, current] = [rowKeys.olderFrom(bucket.id, ""), rowKeys.current(bucket.id, "")];
   for (let row = read((rows) => rows.first(older)); row !== null; ) {
@@ -138,7 +141,7 @@ async function versionsOf(client: S3Client, bucket: string, key: string) {
   }
 }
 
-/** Oldest first. */
+/** Yields the saved versions of a key, oldest first. */
 function* savedVersions({ read, bucket }: SavedBucket, key: string): Generator<ObjectVersion> {
   const stamps = read((rows) =>
     Array.from(rows.scan(rowKeys.olderOf(bucket.id, key)), ({ value }) => decodeHead(value).stamp),
@@ -263,7 +266,7 @@ class VersionWriter {
     );
   }
 
-  /** Throws S3_CONFLICT unless the key's versions are the oldest of the saved ones. */
+  /** Counts the key's restored versions. Throws S3_CONFLICT unless they are the oldest of the saved ones. */
   private async restoredCount(client: S3Client, key: string): Promise<number> {
     const { etags, markerCount } = await versionsOf(client, this.copy.name, key);
     const count = etags.length + markerCount;

@@ -61,7 +61,7 @@ import { carriedSettings } from "./settings.ts";
 const LOCK_FILE = "lock.restore";
 const JOURNAL_FILE = "journal";
 const CHUNK_ROWS_AT_ONCE = 4_096;
-/** Rows about the old members and their disks. The log's and the volumes' are made anew. */
+/** Rows about the old members and their disks are not restored. Those of the log and the volumes are rebuilt. */
 const LEFT_BEHIND = [
   ...["cluster/", "log/", "volume/"].map(utf8),
   prefixes.boot,
@@ -72,12 +72,12 @@ const LEFT_BEHIND = [
   prefixes.gcHold,
 ];
 
-/** The keys of an unfinished import are restored, so its mark is too. */
+/** The keys of an unfinished import are restored, so its marker is too. */
 const isCarried = (key: Uint8Array): boolean =>
   hasPrefix(key, UNFINISHED_ROWS.importMarks) ||
   !LEFT_BEHIND.some((prefix) => hasPrefix(key, prefix));
 
-/** After these the same command cannot succeed, or what it wrote cannot be trusted. */
+/** After these errors the same command cannot succeed, or what it wrote cannot be trusted. */
 const FINAL: readonly ErrorCode[] = [
   "BACKUP_DAMAGED",
   "STORE_SYNC_FAILED",
@@ -100,7 +100,7 @@ export type RestoreOptions = {
 };
 
 type Journal = RestoreJournal<{
-  /** The nodes' directories exist. `configs` are their settings, which a private run replaces for a while. */
+  /** Set once the nodes' directories exist. `configs` are their settings, which a private run replaces for a while. */
   created: Pick<Cluster, "vkey" | "nodes"> & { readonly configs: readonly string[] };
   /** The pages of rows and the pieces of chunks that every node has. */
   pages: number;
@@ -311,7 +311,7 @@ async function fillDisks(
     note(
       `the new version numbers cannot be taken from this machine's clock (${new Date().toISOString()}), so another restore of this backup would reuse them`,
     );
-  // This write cannot be repeated, so there is no going on from the middle of it.
+  // This write is not idempotent, so a restore that is interrupted here must start over.
   await journal.withdraw();
   for (const { disk } of opened) await disk.write({ db: "replicated", batch: [...ops, ...batch] });
   await journal.step("version").save(version);
@@ -349,7 +349,8 @@ async function fillVolumes(
   options: RestoreOptions,
 ): Promise<void> {
   const space = spaceOf(cluster.dir);
-  // Too much if the volumes hold zeros, so it only explains a failure: a full mirror just drops out.
+  // An overestimate if volumes hold zeros, so it is used only to explain a failure. A full mirror just
+  // drops out.
   const wantedBytes = manifest.volumes.reduce((sum, { layers, sizeBytes, mirrors }) => {
     const bytes = Math.min(
       sizeBytes,

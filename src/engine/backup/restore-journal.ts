@@ -1,6 +1,6 @@
 /**
- * How far a restore has come, in a file, so that the same command can go on from there
- * (docs/design/backup.md). An entry is written only once the work that it stands for is durable.
+ * Records a restore's progress in a file, so that the same command can resume it
+ * (docs/design/backup.md). An entry is written only once the work that it records is durable.
  */
 import { rm } from "node:fs/promises";
 import { dirname } from "node:path";
@@ -10,9 +10,9 @@ import { syncFolder } from "../store/os/file-system.ts";
 
 const JOURNAL_LIMIT = { of: "a restore's journal", bytesMax: 16 * 1_024 * 1_024 };
 
-/** What one part of a restore has done, and how it records more. */
+/** The saved progress of one phase of a restore, and the function that updates it. */
 export type Step<Position> = {
-  /** Undefined if the part has not begun. */
+  /** Where to resume, or undefined if the phase has not begun. */
   readonly position: Position | undefined;
   save(position: Position): Promise<void>;
 };
@@ -28,7 +28,7 @@ export class RestoreJournal<Entries extends object> {
     this.entries = entries;
   }
 
-  /** `what` says what is restored, and where to. The journal of anything else counts as empty, and so does a damaged one. */
+  /** Opens the journal of `what`, the source and destination. A damaged one, or another restore's, counts as empty. */
   static async open<Entries extends object>(
     path: string,
     what: object,
@@ -53,7 +53,7 @@ export class RestoreJournal<Entries extends object> {
     };
   }
 
-  /** Until the next entry is saved, an interrupted restore begins again. */
+  /** Deletes the journal. Until the next entry is saved, an interrupted restore starts over. */
   async withdraw(): Promise<void> {
     await rm(this.path, { force: true });
     await syncFolder(dirname(this.path));

@@ -38,11 +38,11 @@ export type Destination = {
 
 type Into = Destination & {
   readonly reuseName?: boolean;
-  /** The ID under which the cluster knows the restore. Without one, the volume has no mark. */
+  /** The restore's ID in the cluster. Without one, the volume is not marked as unfinished. */
   readonly restore?: string | undefined;
 };
 
-/** For a cluster that no client can reach, so that a volume of this name is the restore's own. */
+/** Restores into a cluster that no client can reach, so an existing volume of this name is the restore's own. */
 export async function restoreVolume(
   blobs: Blobs,
   saved: SavedVolume,
@@ -57,7 +57,7 @@ export async function restoreVolume(
     await client.ask("POST /volumes/:name/set", { name: saved.name, body: { exclusive: true } });
 }
 
-/** Leaves out the nodes of earlier releases, which know of no restore, unless it can only do without a mark. */
+/** Avoids nodes of earlier releases, which cannot mark a restore as unfinished, or else goes without the marker. */
 async function withMark(
   into: Into,
   saved: SavedVolume,
@@ -68,7 +68,7 @@ async function withMark(
   const isMixed = older.length > 0;
   if (isMixed)
     into.note(`warning: nodes of an earlier release serve ${saved.name} before it is complete`);
-  // A leader of release 0.2.0 cannot store a mark.
+  // A leader of release 0.2.0 cannot store the marker.
   if (isMixed && (older.length === statuses.length || older.some((each) => releaseOf(each) < 3)))
     return { ...into, isMixed };
   const nodes = answers
@@ -79,9 +79,10 @@ async function withMark(
 }
 
 /**
- * For a cluster in use. A restore that stops leaves the volume marked as unfinished, and its position in
- * a journal on this machine. Without a journal that fits, the next run writes every block again. It throws
- * VOLUME_EXISTS instead if a client may have written to the volume, or if that holds other data.
+ * Restores into a cluster in use. A restore that stops leaves the volume marked as unfinished, and its
+ * position in a journal on this machine. Without a journal that fits, the next run writes every block
+ * again. It throws VOLUME_EXISTS instead if a client may have written to the volume, or if that holds
+ * other data.
  */
 export async function restoreVolumeBeside(
   blobs: Blobs,
@@ -107,7 +108,7 @@ export async function restoreVolumeBeside(
   let position: VolumePosition = START;
   if (step.position !== undefined && step.position.state === stateOf(before)) {
     position = step.position;
-    // An earlier release began it without a mark.
+    // An earlier release began this restore without a marker.
     if (!before?.isUnfinished) into = { ...into, restore: undefined };
   } else if (before?.isUnfinished && into.isMixed)
     throw new EngineError(

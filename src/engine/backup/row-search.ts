@@ -14,7 +14,7 @@ import { readList } from "./repository/lists.ts";
 import type { Manifest } from "./repository/manifest.ts";
 import { Entries } from "./repository/scratch.ts";
 
-/** They are in ascending order, and none begins with a shorter one. */
+/** A list of key prefixes in ascending order, none of which begins with a shorter one. */
 export type Prefixes = { readonly count: number; at(index: number): Uint8Array };
 type Span = { readonly from: number; readonly to: number };
 /** `before` and `after` are the keys next to these pages, where they are known. */
@@ -28,7 +28,7 @@ export function prefixesOf(...keys: Uint8Array[]): Prefixes {
   return { count: keys.length, at: (index) => keys[index] as Uint8Array };
 }
 
-/** The first index from which on the condition holds, or `to`. */
+/** Binary search for the first index at which the condition holds. Returns `to` if there is none. */
 export function firstWhere({ from, to }: Span, holds: (index: number) => boolean): number {
   while (from < to) {
     const middle = (from + to) >>> 1;

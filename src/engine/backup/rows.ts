@@ -23,7 +23,7 @@ import type { Source } from "./source.ts";
 
 const PAGE_BYTES_MEAN = 4_096;
 const PAGE_BYTES_MAX = 256 * 1_024;
-/** About what it takes to decode a row, however small it is. */
+/** The approximate heap garbage from decoding one row, however small the row is. */
 const ROW_GARBAGE_BYTES = 1_024;
 /** What one commit of a restore writes. */
 const BATCH_BYTES = 2 * 1_024 * 1_024;
@@ -31,7 +31,7 @@ const BATCH_ROWS = 8_192;
 const KV = replicatedKeys.kv(new Uint8Array(0));
 const VOLUMES = replicatedKeys.volumeMap("");
 const REGISTERS = replicatedKeys.register(new Uint8Array(0));
-/** A longer key is that of a term. */
+/** A sample key of the log's register. A longer key belongs to a term. */
 const REGISTER = replicatedKeys.register(new Uint8Array(8));
 
 const TELLING = Object.values(UNFINISHED_ROWS);
@@ -49,11 +49,11 @@ export type SavedRows = {
   readonly unfinished: Unfinished;
   /** Whether the log has a checkpoint. */
   readonly hasLog: boolean;
-  /** The cluster secret that they are sealed with, if they name one. */
+  /** The ID of the cluster secret that the rows are sealed with, if they name one. */
   readonly secretId: string | null;
 };
 
-/** `onObject` sees the key of each current object. */
+/** Saves the store's rows. `onObject` is called with the key of each current object. */
 export const saveRows = (
   source: Source,
   blobs: Blobs,

@@ -28,7 +28,7 @@ import { Scratch } from "./repository/scratch.ts";
 import { isUnder, type Prefixes, prefixesOf, RowSearch } from "./row-search.ts";
 import { ScratchKeys, ScratchRows } from "./scratch-rows.ts";
 
-/** The keys of these rows go on with their bucket's ID. */
+/** In the keys of object versions, the bucket's ID follows these prefixes. */
 const VERSIONS = [prefixes.current, prefixes.older];
 const SETTINGS = [prefixes.setting, prefixes.usage, prefixes.audit];
 
@@ -36,11 +36,11 @@ export type SavedBucket = {
   readonly bucket: Bucket;
   readonly keyring: Keyring | null;
   read<T>(work: (rows: Rows) => T): T;
-  /** Throws BACKUP_DAMAGED. */
+  /** Finds the pieces of a chunk. Throws BACKUP_DAMAGED. */
   piecesOf(chunk: SizedChunk): Piece[];
 };
 
-/** Throws NOT_FOUND. */
+/** Loads a bucket's metadata from a backup. Throws NOT_FOUND. */
 export async function openSavedBucket(
   backup: OpenBackup,
   name: string,
@@ -119,7 +119,7 @@ async function copyRows(
   return { bucket, copied };
 }
 
-/** Null if the backup has no cluster secret, which one with buckets always has. */
+/** The backup's keyring, or null without a cluster secret. A backup with buckets always has one. */
 export function savedKeyring(rows: Rows, manifest: OpenBackup["manifest"]): Keyring | null {
   const secret = manifest.secret === null ? null : Uint8Array.fromHex(manifest.secret);
   const row = rows.get(rowKeys.secret(), secretRow);

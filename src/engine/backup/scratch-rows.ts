@@ -1,6 +1,6 @@
 /**
- * Rows and keys in scratch space. That has no file names, so nothing of them is left when the command
- * ends, even if it is killed.
+ * Rows and keys in scratch space. Its files are unlinked, so nothing is left when the command ends,
+ * even if it is killed.
  */
 import { compareBytes, readU32be, writeU32be } from "../base/bytes.ts";
 import type { View } from "../paxos/services/view.ts";
@@ -9,7 +9,7 @@ import { Entries, type Scratch } from "./repository/scratch.ts";
 import { firstWhere, type Prefixes } from "./row-search.ts";
 
 const BLOCK_BYTES = 1_024 * 1_024;
-/** A row's block, and where in it the key begins, the value begins and the row ends. */
+/** A row's location: its block, and the offsets of its key, its value and its end. */
 const PLACE_BYTES = 16;
 
 /** Collects keys of one length, in any order. */

@@ -8,21 +8,21 @@ import type { Settings } from "../node/config/write-config.ts";
 import { type Fields, fieldsOf } from "../node/http/http-answer.ts";
 import type { Manifest } from "./repository/manifest.ts";
 
-/** Who the nodes are, and where. A restored cluster has its own. */
+/** The settings for the nodes' identities and addresses. A restored cluster has its own. */
 const IDENTITY = /^(cluster\.|node\.name$|listen\.(peer|admin|log|nbd|s3|etcd)$)/;
-/** These would let a trial reach the old cluster's files, clients or witnesses. */
+/** These settings would let a test restore reach the old cluster's files, clients or witnesses. */
 const LEFT_OUT =
   /^(tls\.|data\.|publish\.|node\.|listen\.(?!(admin|read|log|join)Token$)|merge\.(publish|witnessPolicy)$)/;
 
 export type CarriedSettings = {
-  /** Those of `[merge]`. */
+  /** The settings of `[merge]`. */
   readonly knobs: Readonly<Record<string, number | string>>;
   readonly settings: Settings;
-  /** What the operator must know about the rest. */
+  /** Notes for the operator about the settings that were not restored. */
   readonly notes: readonly string[];
 };
 
-/** By `section.key`, without the identity and the members. */
+/** A config's settings by `section.key`, without the identity and the members. */
 function settingsIn(config: string): Map<string, unknown> {
   const { member: _, ...sections }: Fields = fieldsOf(Bun.TOML.parse(config));
   const all = Object.entries(sections).flatMap(([section, table]) =>

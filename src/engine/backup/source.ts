@@ -1,6 +1,6 @@
 /**
- * The cluster that is being backed up. While this is open, its nodes hold garbage collection. Reads go
- * to the nodes in turn, and pass over one that fails.
+ * The cluster that is being backed up. While it is open, its nodes suspend garbage collection. Reads go
+ * to the nodes round-robin, and skip one that fails.
  */
 
 import type { AnswerTo } from "../admin/table.ts";
@@ -16,16 +16,16 @@ import type { Asked } from "../operations/admin-calls.ts";
 import { MAYBE_DONE, told } from "../operations/ask-in-turn.ts";
 
 const RENEW_MS = HOLD_MS / 6;
-/** A node that runs answers within milliseconds. */
+/** The timeout of a short request. A running node answers within milliseconds. */
 const ASK_MS = 3_000;
 const AGAIN_MS = 200;
-/** Every request of a backup or a restore is safe to repeat. */
+/** The errors that are retried. Every request of a backup or a restore is idempotent. */
 export const PASSING: readonly ErrorCode[] = [...MAYBE_DONE, "VOLUME_SUSPENDED"];
 
 type ToAll = `POST /backup/${"hold" | "secrets" | "done"}`;
 
 type SourceOptions = {
-  /** As given with `--cluster`. */
+  /** The value of `--cluster`. */
   readonly cluster: string | undefined;
   readonly timeoutMs: number;
   readonly note: (text: string) => void;
@@ -34,11 +34,11 @@ type SourceOptions = {
 export class Source implements AsyncDisposable {
   readonly cluster: ClientCluster;
   readonly timeoutMs: number;
-  /** Names this backup to the nodes. */
+  /** Identifies this backup's hold on garbage collection. */
   readonly holdId = random(4).toHex();
-  /** In hex. */
+  /** The cluster's ID in hex. */
   clusterId = "";
-  /** Those that took the last hold, and have not failed since. */
+  /** The nodes that accepted the last hold, and have not failed since. */
   private usable: readonly ClientNode[] = [];
   private turn = 0;
   private timer: Timer | undefined;
@@ -57,7 +57,7 @@ export class Source implements AsyncDisposable {
     return source;
   }
 
-  /** Does the work on one node. If that fails for a passing reason, tries others until the timeout. */
+  /** Runs `work` on one node. After a transient failure it tries others until the timeout. */
   async onAny<T>(work: (node: ClientNode) => Promise<T>): Promise<T> {
     const failed: EngineError[] = [];
     for (let untilMs = Number.POSITIVE_INFINITY; ; ) {
@@ -77,7 +77,7 @@ export class Source implements AsyncDisposable {
     }
   }
 
-  /** The answers of the usable nodes that give one. */
+  /** Sends a request to all usable nodes, and returns the successful responses. */
   async askAll<R extends ToAll>(route: R, asked: Asked<R>): Promise<AnswerTo<R>[]> {
     return (await this.ask(this.usable, route, asked)).flatMap(({ value }) =>
       value ? [value] : [],
@@ -89,7 +89,7 @@ export class Source implements AsyncDisposable {
     await this.askAll("POST /backup/hold", { body: { id: this.holdId, ms: 0 } });
   }
 
-  /** Returns why the other nodes are not usable. */
+  /** Takes or renews the hold on each node. Returns the errors of the nodes that are not usable. */
   private async hold(): Promise<EngineError[]> {
     const [usable, failed]: [ClientNode[], EngineError[]] = [[], []];
     const body = { id: this.holdId };

@@ -30,7 +30,7 @@ const LAYERS_MAX = 32;
 const CHANGED_RANGES_MAX = 250_000;
 /** Changes are gathered into blobs of about this size. */
 const CHANGES_BLOB_BYTES = 128 * 1_024;
-/** A volume is started this often if its snapshot is lost. */
+/** The maximum attempts to save a volume whose snapshot keeps getting lost. */
 const ATTEMPTS_MAX = 3;
 const READS_MAX = 8;
 
@@ -43,9 +43,9 @@ type Snapshot = {
 type Layers = SavedVolume["layers"];
 
 export type VolumeOptions = {
-  /** As the previous backup of this cluster has them. */
+  /** The volumes in the previous backup of this cluster. */
   readonly previous: readonly SavedVolume[];
-  /** If it is given, each volume is read whole, and compared with what the earlier layers make of it. */
+  /** Set for a full backup, which reads each volume whole and compares it with its saved layers. */
   readonly recheck: Recheck | null;
   readonly progress: Progress;
   note(text: string): void;
@@ -81,7 +81,7 @@ export async function takeSnapshots(
 
 type Saving = { readonly source: Source; readonly blobs: Blobs; readonly options: VolumeOptions };
 
-/** Null if the volume was deleted. If only its snapshot is lost, it starts again from a new one. */
+/** Saves a volume, or returns null if it was deleted. If its snapshot is lost, it starts over with a new one. */
 async function saveVolume(
   { source, blobs, options }: Saving,
   map: VolumeMap,
@@ -123,7 +123,7 @@ async function saveVolume(
   return null;
 }
 
-/** A node that lacks a route says NOT_FOUND too, and that is no news of the volume. */
+/** An older node also returns NOT_FOUND for an unknown route, which says nothing about the volume. */
 const hasCode = (error: unknown, code: ErrorCode): boolean =>
   error instanceof EngineError && !(error instanceof OlderRelease) && error.code === code;
 
@@ -192,7 +192,10 @@ class VolumeSaver {
     return [...before.layers, await this.layerOf(changes, CHANGES_BLOB_BYTES)];
   }
 
-  /** Null if it is better to save all: the earlier layers are incomplete, many or of another history, or the changes outweigh the first. */
+  /**
+   * The ranges changed since the last backup. Returns null if a full save is better: the earlier layers
+   * are incomplete, too many or of another history, or the changes outweigh the first layer.
+   */
   private async changesSince({ mark, layers, sizeBytes }: SavedVolume): Promise<Range[] | null> {
     const [first, ...later] = layers;
     if (mark === null || !isEvidence(mark)) return null;
@@ -236,7 +239,7 @@ class VolumeSaver {
     }
   }
 
-  /** A blob ends where a window does, once it has `blobBytes`. */
+  /** Saves ranges as a layer. A blob ends at the first window boundary after it has `blobBytes`. */
   private async layerOf(
     ranges: Iterable<Range> | AsyncIterable<Range>,
     blobBytes: number,

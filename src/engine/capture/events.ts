@@ -5,7 +5,7 @@
 import { isErrorCode } from "../base/errors.ts";
 import { formatEvent, type LoggedEvent } from "../node/events/event.ts";
 
-/** Their `detail` or `reason` names only nodes, volumes, clients' hosts, blocks, chunks and paths. */
+/** The events whose `detail` or `reason` names only nodes, volumes, clients' hosts, blocks, chunks and paths. */
 const EXPLAINED = [
   ...["volume activated", "volume taken over", "volume handed over", "volume changed"],
   ...["mirror stale", "mirror moved", "mirror not moved", "mirror failed", "blocks lost"],
@@ -14,7 +14,7 @@ const EXPLAINED = [
   ...["log cannot sign", "this node has no vote", "sync finds no provider"],
 ];
 
-/** A message is cut after the first of these that it begins with. */
+/** The allowed message prefixes. A message is cut after the first one that matches. */
 export const MESSAGES: readonly string[] = [
   ...EXPLAINED,
   ...["node started", "node stopped"],
@@ -43,19 +43,19 @@ export const MESSAGES: readonly string[] = [
   ...["certificate loaded", "certificate not reloaded", "tokens loaded", "tokens not reloaded"],
 ];
 const SENTENCE = /^(the (store|log|journal) is (damaged|repaired)|data disk [a-z]+$)/;
-/** These hold the names of nodes, zones, volumes, the merge's steps or the release. */
+/** These fields hold the names of nodes, zones, volumes, the merge's steps or the release. */
 const NAMING_FIELDS = [
   ...["peer", "leader", "down", "member", "members", "provider", "primary", "node", "by"],
   ...["zone", "volume", "step", "version"],
 ];
-/** An explanation may pass on an error of the store, which quotes a key, or one of the log, which has a hash. */
+/** Matches text that may quote a user's key from a store error, or a hash from a log error. */
 const QUOTING = /\bkeys?\b|[0-9a-f]{40}/;
 const LEFT_OUT = "…";
 
 const codesIn = (text: string): string =>
   [...(text.match(/\b[A-Z_]{4,}\b/g) ?? []).filter(isErrorCode), LEFT_OUT].join(" ");
 
-/** One line of text. */
+/** Formats an event as one line of text, without user data. */
 export function maskedEvent({ time, level, message, fields }: LoggedEvent): string {
   const known = MESSAGES.find((each) => message.startsWith(each)) ?? SENTENCE.exec(message)?.[0];
   const isExplained = EXPLAINED.includes(message);
@@ -71,7 +71,7 @@ export function maskedEvent({ time, level, message, fields }: LoggedEvent): stri
   return formatEvent({ time, level, message: shown, fields: Object.fromEntries(masked) }, "text");
 }
 
-/** What these masked events, oldest first, say of the real disk. No simulated disk is full by itself. */
+/** Notes a full disk in these masked events, oldest first. A simulated disk never fills up by itself. */
 export function diskNotes(lines: readonly string[]): string[] {
   const last = lines.findLast((line) => /^\S+ \w+ disk (full|has room again)\b/.test(line));
   return last?.includes(" disk full") ? ["its real disk was full, but has room in this world"] : [];

@@ -18,11 +18,11 @@ import type { ErrorCode } from "../base/errors.ts";
 import type { CaptureRecord } from "./format.ts";
 
 const SHAPES = {
-  /** The chunks and mirrors after it lie on this disk. */
+  /** The chunks and mirrors that follow this fact are on this disk. */
   disk: { key: text, freeBytes: number },
   /** The keys of the disks in the record `faults`, in their order. */
   diskKeys: { keys: texts },
-  /** The last one counts. */
+  /** If a node has several `setup` facts, the last one counts. */
   setup: {
     startedFrom: optional(word<"peers" | "single" | "directory">()),
     startRefusal: optional(orNull(word<ErrorCode>())),

@@ -25,18 +25,18 @@ import { chunkId } from "../wire/s3-messages.ts";
 import { stampField } from "../wire/volume-layers.ts";
 import { BLOCK_BYTES } from "../wire/volume-messages.ts";
 
-/** The format's number follows it in one byte. */
+/** The magic bytes of a capture. The format's number follows in one byte. */
 export const SIGNATURE = utf8("cairn capture\n");
 export const FORMAT = 2;
 export const ITEMS_MAX = 2_048;
-/** Of the keyed hash that stands for a name or a log entry. */
+/** The size of a token: the keyed hash that replaces a name or a log entry. */
 export const TOKEN_BYTES = 8;
 const FRAME_BYTES_MAX = 32 * 1_024 * 1_024;
 const HEADER_BYTES = 5;
 
-/** After this problem, the rows of the node's store and journal do not count. */
+/** After this problem, the rows of the node's store and journal are ignored. */
 export const NO_STORE = "its store is left out";
-/** The beginning of a problem, which their number follows. */
+/** The text of a problem record, which is followed by the number of damaged rows. */
 export const DAMAGED_ROWS = "the damaged rows of its store are left out";
 
 export const NO_DISK = "a data disk is left out";
@@ -49,24 +49,24 @@ const db = text(16) as Field<string> as Field<"replicated" | "local" | "accepts"
 const diskState = text(16) as Field<string> as Field<ImageDisk["state"]>;
 
 const records = messages({
-  /** Begins a node, and takes back whatever came of it before. */
+  /** Begins a node's records, and discards any earlier ones for that node. */
   node: [1, { id: text(255), wasRunning: flag, events: list(line, ITEMS_MAX) }],
   rows: [
     2,
     { db, rows: list(struct({ key: bytes(KEY_BYTES_MAX), version: u53, value: blob }), ITEMS_MAX) },
   ],
   file: [3, { path: name, content: blob }],
-  /** A node without it has no disk in the world. Since format 2, `json` also has its data `disks`. */
+  /** A node without this record has no disk in the world. Since format 2, `json` also has its data `disks`. */
   settings: [4, { json: text(FRAME_BYTES_MAX), isBackup: flag, hasLogKey: flag, timeMs: u53 }],
   /** The tokens of the log's next entries. */
   order: [5, { tokens: blob }],
-  /** Ends the log. Without it, the log's rows and order do not count. */
+  /** Ends the log. Without this record, the log's rows and order are ignored. */
   log: [6, { treeSize: u53, storedSize: u53 }],
   chunks: [
     7,
     { chunks: list(struct({ id: chunkId, bytes: u53, isRow: flag, isDamaged: flag }), ITEMS_MAX) },
   ],
-  /** Runs of blocks, each over those before it. `isFirst` begins a mirror, perhaps once more. */
+  /** Runs of blocks, where later runs override earlier ones. `isFirst` begins a mirror, or restarts it. */
   pages: [8, { isFirst: flag, pages: list(struct({ number: u53, runs: blob }), ITEMS_MAX) }],
   /** Ends a mirror. `kept` are the blocks that hold the volume's tree, and no client's data. */
   mirror: [
@@ -87,7 +87,7 @@ const records = messages({
       isWithheld: flag,
     },
   ],
-  /** Since format 2, and of no node: what `status` and `doctor` found. */
+  /** Since format 2: what `status` and `doctor` found. This record belongs to no node. */
   findings: [13, { gists: list(line, ITEMS_MAX) }],
 });
 export type CaptureRecord = MessageOf<typeof records>;
@@ -158,7 +158,7 @@ export const parseSettings = (json: string): unknown =>
     typeof value?.hex === "string" ? Uint8Array.fromHex(value.hex) : value,
   );
 
-/** Groups items so that a record is small, and is sent before long. `bytesOf` is what was read for one. */
+/** Batches items so that each record is small and sent promptly. `bytesOf` gives the bytes read for an item. */
 export function* grouped<T>(
   items: Iterable<T>,
   bytesOf: (item: T) => number = () => 0,

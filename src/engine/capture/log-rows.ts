@@ -31,7 +31,7 @@ import type { Mask } from "./mask.ts";
 
 export type Hashes = {
   root(size: number): Hash;
-  /** 32 bytes for each. */
+  /** Maps a list of leaf hashes, 32 bytes each. */
   leaves(hashes: Uint8Array): Uint8Array;
 };
 
@@ -69,7 +69,7 @@ export const snapshotOver = (
   fileSize: () => null,
 });
 
-/** A signature would confirm a guess at its text. The one byte of the flag for witnesses stays. */
+/** Strips a note's signatures, which would confirm a guess at its text. The one-byte flag for witnesses stays. */
 function unsigned(note: string, bodyFor: (body: string) => string): string {
   const { body, signatures } = parseNote(note);
   const lines = signatures.map(({ signature, ...key }) =>
@@ -87,7 +87,7 @@ function rehashedHead(head: Head, hashes: Hashes): Head {
   return { ...head, root, note: withFlag(note, needsWitnesses(head)) };
 }
 
-/** The row of the register, or that of a term. */
+/** Rewrites the hashes in the row of the log's register or of a term. */
 export function rehashedRegister(key: Uint8Array, value: Uint8Array, hashes: Hashes): Uint8Array {
   if (key.length > REGISTER_KEY_BYTES) {
     const term = termRecord.decode(value);
@@ -152,7 +152,7 @@ export function* rehashedRows(
   }
 }
 
-/** `logorder`, the queue files and `witnesses` are left out, since they can be made again. */
+/** Rewrites the merge's files. `logorder`, the queue files and `witnesses` are left out: they can be rebuilt. */
 export function* rehashedFiles(
   snap: Snapshot,
   config: MergeConfig,

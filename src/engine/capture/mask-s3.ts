@@ -1,7 +1,7 @@
 /**
  * Masks the rows of the S3 service for a capture (docs/design/capture.md). Every field is copied by
- * name, so the compiler asks about each new one. Access keys, the cluster secret, the settings other
- * than lifecycle rules, and the rows of very long object keys are left out.
+ * name, so the compiler flags each new one. Access keys, the cluster secret, the settings other than
+ * lifecycle rules, and the rows of very long object keys are left out.
  */
 import { concatBytes, fromUtf8, lenientText, u64be, utf8 } from "../base/bytes.ts";
 import { publicKeyOf } from "../base/ed25519.ts";
@@ -34,7 +34,7 @@ type Kind = keyof typeof prefixes;
 const KINDS = new Map(
   Object.entries(prefixes).map(([kind, prefix]) => [fromUtf8(prefix), kind as Kind]),
 );
-/** After the bucket's ID. */
+/** The offset of the object's name in a row key, after the bucket's ID. */
 const NAME_AT = PREFIX_BYTES + 8;
 const STAMP_TAIL_BYTES = 9;
 const NO_HASH = "0".repeat(64);
@@ -86,7 +86,7 @@ export function maskedS3Row(mask: Mask, key: Uint8Array): MaskedRow | null {
         ? { key, value: maskedLifecycle(mask) }
         : null;
     case "inline":
-      // Only its length. The reader makes zeros of it.
+      // Only the length of inline data is kept. The reader fills it with zeros.
       return { key, value: (value) => u64be(inlineRow.decode(value).data.length) };
     case "part":
       return {
@@ -113,7 +113,7 @@ export function maskedS3Row(mask: Mask, key: Uint8Array): MaskedRow | null {
         })),
       };
     case "usage":
-      // A count in progress has reached a key, and masked keys have another order.
+      // An unfinished usage count is dropped: its cursor is a key, and masked keys sort differently.
       return { key, value: (value) => (usageRow.decode(value).countedTo === null ? value : null) };
     case "audit":
       return {
@@ -186,7 +186,7 @@ const maskedLifecycle = (mask: Mask): ((value: Uint8Array) => Uint8Array) =>
     return { json: JSON.stringify(rules) };
   });
 
-/** It still counts in the backlog, but its hashes prove nothing. */
+/** Masks an audit record. It still counts in the backlog, but its hashes prove nothing. */
 function maskedRecord(mask: Mask, value: Uint8Array): Uint8Array | null {
   const record = parseRecord(lenientText(value));
   if (record === null) return null;

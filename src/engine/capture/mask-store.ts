@@ -34,7 +34,7 @@ type Has = (key: Uint8Array) => boolean;
 export const VERSION_KEY = /^paxos\/\0.{7}$/s;
 export const ACCEPTED_KEY = /^paxos\/accepted\/.{8}$/s;
 const TRIMMED_KEY = /^(paxos|(cluster|kv|log|table|volume)\/hist)\/\0.{7}$/s;
-/** These hold only numbers, public keys, addresses, and the names of nodes, zones, volumes and snapshots. */
+/** These rows hold only numbers, public keys, addresses, and the names of nodes, zones, volumes and snapshots. */
 const PLAIN_KEYS = {
   replicated: new RegExp(
     `^(${[
@@ -47,17 +47,17 @@ const PLAIN_KEYS = {
     ].join("|")})$`,
     "s",
   ),
-  // The cursor of a sync names a key. Without it, the sync begins again.
+  // A sync's cursor is left out because it names a key, so the sync starts over.
   local: /^(node\/(birth|life)|sync\/(synchronizing|floor))$/,
   accepts: /^paxos\/(vote|applied|regressed|peer\/.{8})$/s,
 } as const;
 export type StoreDb = keyof typeof PLAIN_KEYS;
 const HISTORY_HEADER_BYTES = 9;
 
-/** One character for each byte. */
+/** Converts a key to a string with one character for each byte. */
 export const keyChars = (key: Uint8Array): string => String.fromCharCode(...key);
 
-/** Null for a row that is left out. */
+/** Masks a row, or returns null if it is left out. */
 export function maskedRow(
   mask: Mask,
   db: StoreDb,
@@ -73,7 +73,7 @@ function maskedValue(row: MaskedRow, value: Uint8Array): Uint8Array | null {
   try {
     return row.value?.(value) ?? null;
   } catch (error) {
-    // What cannot be decoded is as good as unknown.
+    // A row that cannot be decoded is left out, like one of an unknown kind.
     if (error instanceof EngineError) return null;
     throw error;
   }
@@ -185,7 +185,7 @@ function maskedHistory(mask: Mask, value: Uint8Array): Uint8Array {
   return concatBytes(value.slice(0, HISTORY_HEADER_BYTES), ...parts);
 }
 
-/** Masked keys have another order, so a removal in progress keeps only the first key of each span. */
+/** Masked keys sort differently, so a removal in progress keeps only the first key of each span. */
 function maskedState(mask: Mask, value: Uint8Array): Uint8Array | null {
   const state = stateOf({ get: () => ({ value, version: 0 }) });
   if (state === null) return null;

@@ -16,10 +16,10 @@ const ENTRY_BYTES = LENGTH_AT + 4;
 
 export type Pack = {
   readonly name: string;
-  /** Its entries are `[first, first + count)`. */
+  /** The pack's blobs are the index entries `[first, first + count)`. */
   readonly first: number;
   count: number;
-  /** Of its blobs. */
+  /** The total size of the pack's blobs. */
   size: number;
 };
 export type BlobLocation = { readonly pack: Pack; readonly from: number; readonly to: number };
@@ -44,7 +44,7 @@ export class BlobIndex {
     return pack;
   }
 
-  /** Appends a blob to the newest pack. Of two copies of a blob the later is found, unless it is doubtful. */
+  /** Appends a blob to the newest pack. Lookups prefer this copy to an earlier one, unless `isDoubtful` is set. */
   add(id: BlobId, length: number, isDoubtful = false): void {
     const pack = this.packs.at(-1);
     invariant(pack !== undefined, "a blob is added to a pack that has begun");

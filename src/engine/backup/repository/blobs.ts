@@ -29,12 +29,12 @@ import {
 /** A pack is closed when it reaches this size. */
 const PACK_BYTES = 8 * 1_024 * 1_024;
 const WRITES_MAX = 2;
-/** A pack of more blobs is written in one piece. */
+/** A pack with more blobs than this is joined into one buffer before it is written. */
 const PARTS_MAX = 64;
 /** Neighbouring blobs are read together, up to this size. */
 const READ_BYTES = 1_024 * 1_024;
 const READS_MAX = 4;
-/** Work is begun again at most this often because the target kept it waiting. */
+/** The maximum number of retries after the target has stalled. */
 const STALLS_MAX = 5;
 
 type Sealed = { readonly id: BlobId; readonly sealed: Uint8Array };
@@ -46,7 +46,7 @@ function collectAfter(blobCount: number): void {
 
 export class Blobs {
   readonly index = new BlobIndex();
-  /** The sizes of the packs, index files and marks of damage, by path. */
+  /** The sizes of the packs, index files and damage markers, by path. */
   readonly files = new Map<string, number>();
   /** Index files that cannot be read. */
   readonly damaged: string[] = [];
@@ -70,7 +70,7 @@ export class Blobs {
 
   static async open(target: Target, keys: Keys): Promise<Blobs> {
     const blobs = new Blobs(target, keys);
-    // In this order, so that a backup which is running lists no pack that seems to be missing.
+    // Index files are listed before packs, so that a concurrent backup cannot make a pack seem missing.
     for (const folder of [INDEX, PACKS, DAMAGED])
       for await (const { path, size } of target.list(folder)) blobs.files.set(path, size);
     await blobs.load();
@@ -91,12 +91,12 @@ export class Blobs {
     return entry >= 0 && !this.isMarked(this.index.placeAt(entry).pack);
   }
 
-  /** Stores a blob unless it is there. One call at a time. It is durable after `store`. */
+  /** Adds a blob unless it exists. Calls must not overlap. The blob is durable only after `store`. */
   async put(id: BlobId, data: Uint8Array): Promise<void> {
     if (!this.has(id)) await this.append({ id, sealed: this.keys.seal(id, data) });
   }
 
-  /** The same for a blob that is named after its content. */
+  /** Like `put`, but derives the blob's ID from its content. */
   async putContent(data: Uint8Array): Promise<BlobId> {
     const id = this.keys.idOf(data);
     await this.put(id, data);
@@ -117,7 +117,7 @@ export class Blobs {
     await this.settle(0);
   }
 
-  /** The same, and lists the packs that no index file does. */
+  /** Makes every blob durable, and writes an index file for the packs that have none. */
   async flush(): Promise<void> {
     await this.store();
     invariant(
@@ -132,7 +132,7 @@ export class Blobs {
     for await (const each of this.readSealed(entries, READS_MAX)) freeBuffer(this.unsealed(each));
   }
 
-  /** A prune on a full bucket has no lock, and may have been removing a pack when this backup began. */
+  /** Checks that all packs still exist. A prune on a full bucket has no lock, and may have been removing one. */
   async mustStillBeStored(): Promise<void> {
     const missing = new Set(this.index.packs.map(({ name }) => packPath(name)));
     for await (const { path } of this.target.list(PACKS)) missing.delete(path);
@@ -146,7 +146,7 @@ export class Blobs {
     await Promise.all(this.writes.splice(0));
   }
 
-  /** The blobs in the order asked for, with `width` reads ahead. Throws BACKUP_DAMAGED. */
+  /** Yields the blobs in the requested order, with a read-ahead of `width`. Throws BACKUP_DAMAGED. */
   async *read(
     ids: Iterable<BlobId> | AsyncIterable<BlobId>,
     width = READS_MAX,
@@ -158,8 +158,8 @@ export class Blobs {
   }
 
   /**
-   * For work that streams blobs to a server, which gives up while the target is being waited for. If
-   * the work fails during a read, it is begun again once the target has answered.
+   * Runs work that streams blobs to a server, which may time out while the target stalls. If the work
+   * fails during a read, it is retried once the target has answered.
    */
   async outlastingStalls(work: (isRepeat: boolean) => Promise<void>): Promise<void> {
     for (let stalls = 0; ; stalls++)
@@ -172,7 +172,7 @@ export class Blobs {
       }
   }
 
-  /** Throws BACKUP_DAMAGED. */
+  /** The blob's index entry. Throws BACKUP_DAMAGED if it has none. */
   entryOf(id: BlobId): number {
     const entry = this.index.find(id);
     if (entry >= 0) return entry;
@@ -296,7 +296,7 @@ export class Blobs {
     throw new EngineError("BACKUP_DAMAGED", `${this.target.name}: ${path} is damaged`);
   }
 
-  /** Each blob is valid until the next one. */
+  /** Yields blobs without decrypting them. Each buffer is valid only until the next is yielded. */
   private async *readSealed(
     entries: Iterable<number> | AsyncIterable<number>,
     width: number,

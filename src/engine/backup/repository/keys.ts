@@ -1,6 +1,6 @@
 /**
- * The key of a repository (docs/design/backup.md): the file that holds it under a passphrase, and what
- * it does. Everything else in the repository is compressed and then sealed with it.
+ * The key of a repository (docs/design/backup.md): the file that holds it under a passphrase, and its
+ * operations. Everything else in the repository is compressed and then sealed with it.
  */
 
 import { createHmac, scrypt } from "node:crypto";
@@ -12,7 +12,7 @@ import { KEY_BYTES, seal, unseal } from "../../s3/api/data/cipher.ts";
 
 export const KEY_FILE = "key";
 const FORMAT = 1;
-/** 32 MiB of memory, and about a quarter of a second. */
+/** With these parameters scrypt takes 32 MiB of memory and about a quarter of a second. */
 const COST: Cost = { N: 2 ** 15, r: 8, p: 3 };
 const COST_BYTES_MAX = 1_024 ** 3;
 const SALT_BYTES = 16;
@@ -39,7 +39,7 @@ export class Keys {
     return macOf(this.content, data);
   }
 
-  /** For data that never changes under its name, so that it need not be read to be recognised. */
+  /** Derives a blob ID from a name whose data never changes, so that the data need not be read. */
   idOfName(name: string): BlobId {
     return macOf(this.naming, utf8(name));
   }
@@ -51,7 +51,7 @@ export class Keys {
     return sealed;
   }
 
-  /** Null if a byte has changed, or the context is another. */
+  /** Decrypts and decompresses data. Returns null if it was changed, or sealed with another context. */
   open(context: string, sealed: Uint8Array): Uint8Array | null {
     const packed = unseal(this.sealing, context, sealed);
     if (packed === null) return null;
@@ -85,7 +85,7 @@ export async function newKeyFile(
   cost = COST,
   master: Uint8Array = random(KEY_BYTES),
 ): Promise<{ keys: Keys; file: Uint8Array }> {
-  // Bytes that are not UTF-8 all arrive as this character, so any others would do as well.
+  // All invalid UTF-8 is decoded to this one character, so different passphrases would be equal.
   if (passphrase.includes("\ufffd"))
     throw new EngineError("USAGE", "the passphrase is not valid UTF-8");
   const salt = random(SALT_BYTES);
@@ -94,7 +94,10 @@ export async function newKeyFile(
   return { keys: new Keys(master), file: utf8(text + sumLine(text)) };
 }
 
-/** The checksum tells damage from a wrong passphrase. Throws BACKUP_DAMAGED, STORE_FORMAT or BACKUP_PASSPHRASE. */
+/**
+ * Decrypts the master key. A checksum distinguishes damage from a wrong passphrase. Throws
+ * BACKUP_DAMAGED, STORE_FORMAT or BACKUP_PASSPHRASE.
+ */
 export async function masterIn(
   name: string,
   file: Uint8Array,

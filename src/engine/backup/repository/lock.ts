@@ -22,13 +22,13 @@ const RENEW_MS = 20_000;
 const STALE_MS = 120_000;
 /** A lock that is dated further ahead is from before the clock was corrected. No time zone explains it. */
 const AHEAD_MS_MAX = 86_400_000;
-/** So many renewals in a row may be too slow to count. */
+/** The limit on consecutive renewals that are too slow to count. */
 const SLOW_RENEWALS_MAX = 5;
 const NAME = /^locks\/(create|prune|read)\.([\w-]+)\.(\w+)\.(\d+)\.\w+(\.tmp)?$/;
 
 export type Purpose = "create" | "prune" | "read";
 
-/** Readers get along with each other, and with a backup that only adds files. */
+/** Whether two locks conflict. Readers are compatible with each other, and with a backup that only adds files. */
 const conflict = (a: string, b: string): boolean =>
   a === "prune" || b === "prune" || (a === "create" && b === "create");
 
@@ -38,7 +38,7 @@ export const isFull = (error: unknown): boolean =>
 const backupsIn = (target: Target): Promise<string[]> =>
   Array.fromAsync(target.list(BACKUPS), ({ path }) => path);
 
-/** Equal for the processes that see each other's IDs. Random where that cannot be told. */
+/** An ID that processes share if they can see each other's PIDs. It is random if that cannot be determined. */
 function pidSpace(): string {
   try {
     const space =
@@ -63,13 +63,13 @@ export class RepositoryLock implements AsyncDisposable {
   private readonly space = pidSpace();
   /** When the lock was taken, by the target's clock. */
   takenMs = 0;
-  /** Every file of this lock has this in its name. */
+  /** Every file of this lock has this ID in its name. */
   private readonly id = random(8).toHex();
   private path: string;
   /** While the lock has no file: the manifests that the target had at first. */
   private seenBackups: ReadonlySet<string> | null = null;
   private isRenewing = false;
-  /** By the wall clock, which also runs while the machine sleeps. */
+  /** The time of the last renewal, by the wall clock, which also runs while the machine sleeps. */
   private renewedMs = Date.now();
   private renewing: Promise<unknown> = Promise.resolve();
   private timer: Timer | undefined;
@@ -80,7 +80,7 @@ export class RepositoryLock implements AsyncDisposable {
     this.path = this.newPath();
   }
 
-  /** Null for a reader that may not write to the target. Throws BACKUP_LOCKED. */
+  /** Takes a lock, or returns null for a reader that may not write to the target. Throws BACKUP_LOCKED. */
   static async take(target: Target, purpose: Purpose): Promise<RepositoryLock | null> {
     const lock = new RepositoryLock(target, purpose);
     try {
@@ -136,7 +136,7 @@ export class RepositoryLock implements AsyncDisposable {
     return renewed;
   }
 
-  /** A lock that cannot be removed becomes stale. */
+  /** Releases the lock. If its file cannot be removed, the lock becomes stale. */
   async [Symbol.asyncDispose](): Promise<void> {
     clearInterval(this.timer);
     await this.renewing;
@@ -158,7 +158,7 @@ export class RepositoryLock implements AsyncDisposable {
     if (isWritten) this.seenBackups = null;
   }
 
-  /** A renewal that fails is repeated, at the latest by `confirm`. None piles up behind a slow one. */
+  /** Renews the lock unless a renewal is in flight. A failure is retried, at the latest by `confirm`. */
   private async keepAlive(): Promise<void> {
     if (this.isRenewing) return;
     this.isRenewing = true;
@@ -174,7 +174,7 @@ export class RepositoryLock implements AsyncDisposable {
     return `${LOCKS}${this.purpose}.${host}.${this.space}.${process.pid}.${this.id}${random(4).toHex()}`;
   }
 
-  /** Whether there were any, in which case their holders may have renewed them meanwhile. */
+  /** Removes stale locks and returns whether there were any. Their holders may have renewed them meanwhile. */
   private async removeStale(): Promise<boolean> {
     const { target } = this;
     const files: StoredFile[] = await Array.fromAsync(target.list(LOCKS));

@@ -14,7 +14,7 @@ export type SavedVolume = {
   readonly writeQuorum: number;
   readonly answer: string;
   readonly exclusive: boolean;
-  /** Of the snapshot that was saved. The next backup asks for the changes since. Null if it was never used. */
+  /** Identifies the saved snapshot, from which the next backup requests changes. Null for an unused volume. */
   readonly mark: string | null;
   /** The whole volume, and then the changes that each later backup found. */
   readonly layers: readonly { readonly bytes: number; readonly list: BlobList }[];
@@ -39,9 +39,9 @@ export type Manifest = {
   };
   readonly objects: {
     readonly buckets: number;
-    /** Current versions. */
+    /** The number of current object versions. */
     readonly count: number;
-    /** Of all chunks. */
+    /** The total size of all chunks. */
     readonly bytes: number;
     readonly list: BlobList;
     /** The pages of `chunk-list.ts`. Format 1 has none. */
@@ -50,9 +50,9 @@ export type Manifest = {
   readonly log: {
     readonly origin: string;
     readonly key: string;
-    /** It is left out if no node that has it could be reached, and no earlier backup has it. */
+    /** The log's signing key. It is absent if neither a reachable node nor an earlier backup had it. */
     readonly seed?: string | undefined;
-    /** Null before `log init`. */
+    /** The newest signed checkpoint, or null before `log init`. */
     readonly checkpoint: string | null;
     readonly size: number;
     readonly list: BlobList;

@@ -10,7 +10,7 @@ import { ID_BYTES, type Keys } from "./keys.ts";
 
 export const PACKS = "packs/";
 export const INDEX = "index/";
-/** Holds an empty file for each pack in which `verify` has found damage. */
+/** This folder holds an empty file for each pack in which `verify` has found damage. */
 export const DAMAGED = "damaged/";
 export const PACK_PATH = /^packs\/[0-9a-f]{2}\/([0-9a-f]{32})$/;
 export const INDEX_PATH = /^index\/[0-9a-f]{32}$/;
@@ -35,7 +35,7 @@ export function sealTable(keys: Keys, path: string, blobs: PackTable): Uint8Arra
   return end;
 }
 
-/** Null if the end of the pack is damaged. */
+/** Reads the table of blobs at the end of a pack. Returns null if it is damaged. */
 export async function readTable(
   source: Pick<Target, "read">,
   keys: Keys,

@@ -26,7 +26,7 @@ export async function changePassphrase(
     return null;
   });
   if (master === null) {
-    // That run may have been killed before its file was durable.
+    // The earlier run may have been killed before its file was durable.
     await target.sync();
     return false;
   }
@@ -37,7 +37,8 @@ export async function changePassphrase(
 async function replaceKeyFile(target: Target, old: Uint8Array, next: Uint8Array): Promise<void> {
   const { name } = target;
   await using lock = await RepositoryLock.take(target, "create");
-  // A paused command loses that lock, but not this one. It could otherwise rename another's draft.
+  // Unlike the repository's lock, this one survives a pause, so no command renames another's temporary
+  // file.
   await using _draft = await target.lock(LOCKS + KEY_FILE).catch((cause: unknown) => {
     if (!(cause instanceof EngineError) || cause.code !== "MERGE_STEP_BUSY") throw cause;
     throw new EngineError("BACKUP_LOCKED", `another command is changing the passphrase of ${name}`);
@@ -51,7 +52,7 @@ async function replaceKeyFile(target: Target, old: Uint8Array, next: Uint8Array)
       );
   };
   await mustHold(old);
-  // A refusal proves nothing, because a request whose answer was lost may have written the file.
+  // A conflict proves nothing, because a request whose response was lost may have written the file.
   await target.replace(KEY_FILE, next, old, async () => lock?.confirm());
   await mustHold(next);
 }

@@ -18,10 +18,10 @@ import { Scratch } from "./scratch.ts";
 
 /** A pack with less than this share in use is rewritten. */
 const USED_SHARE_MIN = 0.75;
-/** Packs are rewritten in rounds of this many, which bounds the room that it takes. */
+/** Packs are rewritten in rounds of this many, which bounds the extra space that a prune needs. */
 const ROUND_PACKS = 32;
 const REMOVALS_MAX = 8;
-/** What a killed command leaves in a directory. */
+/** Matches the temporary files that a killed command leaves in a directory. */
 const DRAFT_PATH = /\/[0-9a-f]{32}\.tmp$/;
 const PRUNED_PATH = /^pruned\/\d+\.[0-9a-f]{32}(?:\.tmp)?$/;
 
@@ -29,9 +29,9 @@ export type PrunePlan = {
   readonly repository: Repository;
   readonly blobs: Blobs;
   readonly doomed: readonly number[];
-  /** The entries of a pack that the backups which stay need. */
+  /** The entries of a pack that the retained backups need. */
   usedIn(pack: Pack): number[];
-  /** The paths of the packs and drafts of which nothing is needed. */
+  /** The paths of the packs and temporary files that are entirely unused. */
   readonly unused: readonly string[];
   /** The packs to rewrite. */
   readonly sparse: readonly Pack[];
@@ -49,8 +49,9 @@ const pathOf = ({ name }: Pack): string => packPath(name);
 const sumOf = (numbers: readonly number[]): number => numbers.reduce((sum, each) => sum + each, 0);
 
 /**
- * Changes nothing. Throws BACKUP_DAMAGED unless each backup that stays is at least as intact as every
- * one that goes, and every blob that the prune must copy, or of which it removes a copy, can be read.
+ * Plans a prune, and changes nothing. Throws BACKUP_DAMAGED unless each backup that stays is at least
+ * as intact as every one that goes, and every blob that the prune must copy, or of which it removes a
+ * copy, can be read.
  */
 export const planPrune = (
   repository: Repository,
@@ -85,7 +86,7 @@ async function checkedPlan(
     (pack) => blobs.isMarked(pack) || usedBytesOf(pack) < USED_SHARE_MIN * pack.size,
   );
 
-  // Damage to a blob that all the doomed backups need too is no reason to keep them.
+  // If all the backups to be removed need a damaged blob too, the damage is no reason to keep them.
   const [isDoubtful, flags] = [scratch.take(index.count), scratch.take(index.count)];
   for (const number of doomed) {
     const needed = await neededBy(number, flags.fill(0)).catch(
@@ -115,7 +116,7 @@ async function checkedPlan(
   return { repository, blobs, doomed, usedIn, unused, sparse, unneededBytes };
 }
 
-/** An error says which backups are gone by then. */
+/** Carries out a plan. If it fails, the error names the backups that were already removed. */
 export async function prune(plan: PrunePlan, note: (text: string) => void): Promise<Pruned> {
   const gone: number[] = [];
   try {
@@ -171,7 +172,7 @@ async function carryOut(
     gone.push(number);
   }
   await inLanes(unused, REMOVALS_MAX, remove);
-  // Only the mark at the upper end of each gap is needed.
+  // Only the marker at the upper end of each gap is needed.
   const gaps = kept.slice(1).flatMap((number) => (kept.includes(number - 1) ? [] : [number - 1]));
   const marks = new Set(await Array.fromAsync(target.list(PRUNED), ({ path }) => path));
   for (const number of gaps)

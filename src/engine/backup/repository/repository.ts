@@ -12,7 +12,7 @@ import { LOCKS, type Purpose, RepositoryLock } from "./lock.ts";
 import type { Manifest } from "./manifest.ts";
 import { BACKUPS } from "./manifest.ts";
 
-/** Holds an empty file for each backup that was pruned from between two others. */
+/** This folder holds an empty file for each backup that was pruned from between two others. */
 export const PRUNED = "pruned/";
 
 export const BACKUP_FILES: FileKind = {
@@ -26,7 +26,7 @@ export const BACKUP_FILES: FileKind = {
   headersOf: () => ({}),
 };
 
-/** `isNew`: it will protect the repository from now on. */
+/** Obtains a passphrase. With `isNew`, it is the one that will protect the repository from now on. */
 export type Passphrase = (isNew: boolean) => Promise<string>;
 
 export type OpenBackup = {
@@ -40,7 +40,7 @@ export class Repository implements AsyncDisposable {
   readonly target: Target;
   readonly keys: Keys;
   readonly lock: RepositoryLock | null;
-  /** Of its backups, oldest first. */
+  /** The numbers of the backups, oldest first. */
   readonly numbers: readonly number[];
   /** The size of each manifest, by its number. */
   readonly manifestBytes: ReadonlyMap<number, number>;
@@ -58,7 +58,7 @@ export class Repository implements AsyncDisposable {
     this.manifestBytes = sizes;
   }
 
-  /** To create a backup, an empty target becomes a repository. Without a purpose, no lock is taken. */
+  /** Opens a repository, or initialises an empty target for `create`. Without a purpose, no lock is taken. */
   static async open(
     target: Target,
     purpose: Purpose | null,
@@ -86,7 +86,7 @@ export class Repository implements AsyncDisposable {
   static async withKeys(target: Target, keys: Keys, purpose: Purpose | null): Promise<Repository> {
     const lock = purpose && (await RepositoryLock.take(target, purpose));
     try {
-      // A command that changes the repository relies on what it finds there.
+      // A command that changes the repository relies on the existing files, so they must be durable.
       if (purpose === "create" || purpose === "prune") await target.sync();
       const sizes = new Map<number, number>();
       for await (const { path, size } of target.list(BACKUPS))
@@ -103,12 +103,12 @@ export class Repository implements AsyncDisposable {
     return Blobs.open(this.target, this.keys);
   }
 
-  /** The mark that tells a pruned backup from a lost one. Only the key can make its name. */
+  /** The path of the marker that shows a backup was pruned and not lost. Its name can only be made with the key. */
   prunedPath(number: number): string {
     return `${PRUNED}${number}.${this.keys.idOfName(`pruned ${number}`)}`;
   }
 
-  /** Throws BACKUP_DAMAGED. */
+  /** Reads a backup's manifest. Throws BACKUP_DAMAGED. */
   async manifest(number: number): Promise<Manifest> {
     const path = BACKUPS + number;
     const file = await this.target.read(path);
@@ -118,7 +118,7 @@ export class Repository implements AsyncDisposable {
     throw new EngineError("BACKUP_DAMAGED", `${this.target.name}: ${path} is ${fault}`);
   }
 
-  /** `note` hears of each damaged manifest that is passed over. */
+  /** Finds the newest intact manifest. `note` is called for each damaged one that is skipped. */
   async newestIntact(note: (text: string) => void): Promise<Manifest | null> {
     for (const number of this.numbers.toReversed())
       try {
@@ -129,7 +129,7 @@ export class Repository implements AsyncDisposable {
     return null;
   }
 
-  /** The newest by default. Throws NOT_FOUND or BACKUP_DAMAGED. */
+  /** Opens a backup, by default the newest. Throws NOT_FOUND or BACKUP_DAMAGED. */
   async openBackup(wanted: number | undefined): Promise<OpenBackup> {
     const { numbers, target, keys } = this;
     const number = wanted ?? numbers.at(-1);
@@ -143,7 +143,7 @@ export class Repository implements AsyncDisposable {
     return { number, keys, manifest: await this.manifest(number), blobs: await this.openBlobs() };
   }
 
-  /** Makes a backup exist, once its blobs are durable. Returns its number and the bytes written. */
+  /** Writes the manifest, once the backup's blobs are durable. Returns its number and the bytes written. */
   async commit(manifest: Manifest): Promise<{ number: number; bytes: number }> {
     const { lock } = this;
     invariant(lock?.purpose === "create", "a backup is committed under the lock to create");
@@ -160,7 +160,7 @@ export class Repository implements AsyncDisposable {
   }
 }
 
-/** Never overwrites. Throws BACKUP_LOCKED. */
+/** Creates a file, and never overwrites one. Throws BACKUP_LOCKED. */
 async function writeNew(
   target: Target,
   path: string,
@@ -168,7 +168,7 @@ async function writeNew(
   check?: BeforeRepeat,
 ): Promise<void> {
   if (await target.replace(path, bytes, null, check)) return;
-  // A request whose answer was lost has written the file itself.
+  // The file may be from our own earlier request, whose response was lost.
   const found = await target.read(path);
   if (found === null || !equalBytes(found, bytes))
     throw new EngineError("BACKUP_LOCKED", `${target.name}: another backup has written ${path}`);
@@ -194,7 +194,7 @@ async function mustBeEmpty(target: Target, purpose: Purpose | null): Promise<voi
   if (purpose !== "create") throw new EngineError("NOT_FOUND", `${target.name} has no backups`);
 }
 
-/** For a `catch`: gives the error if it is damage to the repository, and throws any other. */
+/** Returns the error if it is BACKUP_DAMAGED, and rethrows any other. */
 export function damageIn(error: unknown): EngineError {
   if (error instanceof EngineError && error.code === "BACKUP_DAMAGED") return error;
   throw error;

@@ -17,32 +17,32 @@ const PERIODS = {
 export const STORE_KEYS = "store:keys";
 
 export type Policy = Readonly<Record<"last" | keyof typeof PERIODS, number>> & {
-  /** The volumes and buckets whose last copy may go, as `KIND:NAME`. */
+  /** The volumes and buckets whose last copy may be removed, as `KIND:NAME`. */
   readonly dropped: readonly string[];
-  /** The same for all that the cluster no longer had at the newest backup. */
+  /** Whether to allow removing the last copy of anything that was deleted before the newest backup. */
   readonly dropsDeleted: boolean;
 };
 
 export type Candidate = {
   readonly number: number;
-  /** Null if its manifest is damaged. */
+  /** The backup's time, or null if its manifest is damaged. */
   readonly timeMs: number | null;
-  /** Its complete copies, and what it left out on purpose or found unfinished, as `KIND:NAME`. */
+  /** What the backup holds completely, and what it skipped on purpose or found unfinished, as `KIND:NAME`. */
   readonly holds: readonly string[];
   readonly skipped: readonly string[];
 };
 
 export type Verdict = Candidate & {
-  /** The rules that keep it. */
+  /** The retention rules that keep the backup. */
   readonly rules: readonly string[];
-  /** It stays because its time cannot be right, so no rule can judge it. */
+  /** The backup is kept because its time is implausible, so no rule applies to it. */
   readonly isMisdated: boolean;
-  /** It stays only because no later backup has these. */
+  /** The data that no later backup has, if the backup is kept only for that. */
   readonly lastCopies: readonly string[];
   readonly isKept: boolean;
 };
 
-/** `backups` and the result are oldest first. The newest backup always stays. */
+/** Decides which backups to keep. Both lists are oldest first. The newest backup is always kept. */
 export function judge(backups: readonly Candidate[], policy: Policy, nowMs: number): Verdict[] {
   const dated = inOrderOfTime(backups, nowMs + AHEAD_MS_MAX);
   const counters = (["daily", "weekly", "monthly"] as const).map((rule) => ({

@@ -1,7 +1,7 @@
 /**
- * Room for the tables of a backup command that grow with the data (docs/design/backup.md). A small
- * table is in memory. A large one goes on in temporary files that are mapped and have no name, so the
- * system keeps as much of it in memory as it can spare, and frees it when the command ends.
+ * Scratch space for the tables of a backup command that grow with the data (docs/design/backup.md). A
+ * small table is in memory. A large one spills to unlinked, memory-mapped temporary files, so the
+ * system caches as much of it as it can spare, and frees it when the command ends.
  */
 import { closeSync, ftruncateSync, openSync, rmSync, unlinkSync, writeSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -10,27 +10,27 @@ import { comparePieces, readU32be } from "../../base/bytes.ts";
 import { invariant } from "../../base/invariant.ts";
 import { random } from "../../node/os/random.ts";
 
-/** What one table may take of the command's own memory. */
+/** The memory that one table may use before it spills to files. */
 const MEMORY_BYTES_MAX = 8 * 1_024 * 1_024;
 /** The least size of a file, since a process can have only some 65,000 mappings. */
 const FILE_BYTES_MIN = 16 * 1_024 * 1_024;
 const ZEROS_BYTES = 64 * 1_024;
 const SEGMENT_ENTRIES = 4_096;
-/** The runtime counts mapped files as its heap, and would let garbage grow in proportion to them. */
+/** Garbage is collected after this many views. The runtime counts mapped files as heap, and would wait too long. */
 const COLLECT_VIEWS = 131_072;
 
 export class Scratch {
-  /** How much of what was taken is in the command's own memory. */
+  /** The allocated bytes that are in memory and not in files. */
   memoryBytes = 0;
   private readonly memoryBytesMax: number;
-  /** The rest of the newest file. */
+  /** The unallocated rest of the newest file. */
   private spare: Uint8Array = new Uint8Array(0);
 
   constructor(memoryBytesMax = MEMORY_BYTES_MAX) {
     this.memoryBytesMax = memoryBytesMax;
   }
 
-  /** Zeros. Without room for temporary files, they are in memory whatever the limit. */
+  /** Allocates zeroed bytes. If there is no space for temporary files, it uses memory regardless of the limit. */
   take(bytes: number): Uint8Array {
     const fitsMemory = this.memoryBytes + bytes <= this.memoryBytesMax;
     if (!fitsMemory && this.spare.length < bytes)
@@ -45,7 +45,7 @@ export class Scratch {
   }
 }
 
-/** Null if the file cannot be made. */
+/** Maps a new temporary file of zeros. Returns null if the file cannot be created. */
 function mappedZeros(bytes: number): Uint8Array | null {
   const path = join(tmpdir(), `cairn-scratch-${random(8).toHex()}`);
   let fd: number | null = null;
@@ -80,7 +80,7 @@ export class Entries {
     this.scratch = scratch;
   }
 
-  /** The new entry, which is all zeros. */
+  /** Appends an entry of zeros, and returns it. */
   add(): Uint8Array {
     if (this.count % SEGMENT_ENTRIES === 0)
       this.segments.push(this.scratch.take(SEGMENT_ENTRIES * this.entryBytes));
@@ -94,13 +94,13 @@ export class Entries {
     return this.segmentOf(index).subarray(start, start + count * this.entryBytes);
   }
 
-  /** The order of an entry's first bytes and the key. Hot path: it makes no view of the entry. */
+  /** Compares an entry's first bytes with `key`. This is a hot path, so it allocates no view. */
   compare(index: number, key: Uint8Array): number {
     const start = (index % SEGMENT_ENTRIES) * this.entryBytes;
     return comparePieces(this.segmentOf(index), start, start + key.length, key, 0, key.length);
   }
 
-  /** The entry's first four bytes. It makes no view either. */
+  /** Reads an entry's first four bytes, without allocating a view. */
   leadOf(index: number): number {
     return readU32be(this.segmentOf(index), (index % SEGMENT_ENTRIES) * this.entryBytes);
   }
@@ -112,11 +112,11 @@ export class Entries {
   }
 }
 
-/** Finds entries by the key that they begin with. Its first four bytes must be evenly spread. */
+/** A hash table of entries that begin with their key. A key's first four bytes must be evenly distributed. */
 export class KeyedEntries {
   readonly entries: Entries;
   private readonly scratch: Scratch;
-  /** An open hash table of entry numbers plus one. At most half full. */
+  /** An open-addressing table of entry numbers plus one. It is at most half full. */
   private slots: Uint32Array = new Uint32Array(1_024);
 
   constructor(entryBytes: number, scratch: Scratch) {
@@ -124,7 +124,7 @@ export class KeyedEntries {
     this.scratch = scratch;
   }
 
-  /** The new entry. An earlier one with this key is no longer found, unless it is to be preferred. */
+  /** Adds and returns an entry. It shadows an earlier one with the same key, unless `prefersEarlier` is set. */
   add(key: Uint8Array, prefersEarlier = false): Uint8Array {
     if (2 * this.entries.count >= this.slots.length) this.grow();
     const slot = this.slotOf(key);
@@ -148,7 +148,7 @@ export class KeyedEntries {
     }
   }
 
-  /** It makes no garbage, which would pile up with the size of the table. */
+  /** Enlarges the table without allocating per entry, since that garbage would grow with the table. */
   private grow(): void {
     const old = this.slots;
     const { buffer, byteOffset } = this.scratch.take(2 * old.byteLength);

@@ -60,7 +60,7 @@ export async function verify(repository: Repository, progress: Progress): Promis
     }
     if (!isIntact)
       faults.add(`${target.name}: ${path} is ${file === null ? "missing" : "damaged"}`);
-    // The target may be read-only.
+    // Updating the damage marker may fail, since the target may be read-only.
     if (pack !== undefined && isIntact === blobs.isMarked(pack))
       await (isIntact
         ? target.remove(DAMAGED + pack.name)
