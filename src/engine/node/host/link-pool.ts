@@ -6,19 +6,19 @@ import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 
 const BACKOFF_FIRST_MS = 50;
-/** For links that carry data, whose requests fail while they wait. */
+/** The longest reconnect backoff for data links. It is short, because their requests fail during the backoff. */
 export const DATA_BACKOFF_MAX_MS = 100;
 
 type Closable = { close(): void };
 
 export type PoolOptions<Link> = {
-  /** A returning peer is found within this time. An absent one costs one attempt in each. */
+  /** The longest reconnect backoff, and so the longest delay before a returning peer is noticed. */
   readonly backoffMaxMs: number;
-  /** One call of `lost` ends the link, unless `close` did. May throw an `EngineError` instead. */
+  /** Opens a link, or throws an `EngineError`. `lost` is called once when it breaks, but not after `close`. */
   open(to: NodeId, lost: (reason: EngineError) => void): Link;
   /** Called once for each attempt that fails and each link that breaks. */
   lost(to: NodeId, reason: EngineError): void;
-  /** The wait after a loss is over. */
+  /** Called when the reconnect backoff for a peer has ended. */
   ready?(to: NodeId): void;
 };
 
@@ -56,7 +56,7 @@ export class LinkPool<Link extends Closable> {
     return (this.peers.get(to)?.wait ?? null) !== null;
   }
 
-  /** The peer is up: ends the wait, and starts the next one short. */
+  /** Records that a peer is up, which ends and resets its reconnect backoff. */
   heard(from: NodeId): void {
     const peer = this.peers.get(from);
     if (peer === undefined) return;

@@ -1,5 +1,5 @@
 /**
- * A figure of the system that is asked for at most every few milliseconds.
+ * Caches a system measurement for a few milliseconds.
  */
 const KEEP_MS = 20;
 

@@ -12,7 +12,7 @@ import { type Link, openLink } from "../link/link.ts";
 import { addressesOf, type LinkConfig } from "../link/member-links.ts";
 import { DATA_BACKOFF_MAX_MS, LinkPool } from "./link-pool.ts";
 
-/** More than the blocks that all transfers of an S3 gateway can have in flight. */
+/** The limit on queued bytes. It exceeds what all transfers of an S3 gateway can have in flight. */
 const QUEUE_BYTES_MAX = 256 * 1_024 * 1_024;
 
 export class MemberCalls {
@@ -54,7 +54,7 @@ export class MemberCalls {
       if (this.links.cut(member)) this.calls.abandon(member, `the link to ${member} was closed`);
   }
 
-  /** Open calls are never answered. */
+  /** Closes all links. Pending calls never complete. */
   close(): void {
     this.links.close();
   }

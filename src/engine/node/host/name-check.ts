@@ -21,7 +21,7 @@ export class NameCheck {
     this.open = open;
   }
 
-  /** `change` must bring the table of open files up to date before it ends. */
+  /** Suspends the check of these files during `change`, which must update the table of open files. */
   async whileChanging<T>(files: readonly string[], change: () => Promise<T>): Promise<T> {
     for (const file of files) this.count(file, 1);
     try {

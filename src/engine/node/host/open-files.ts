@@ -9,7 +9,7 @@ import { withoutFirst } from "../../base/bytes.ts";
 export type OpenFile = {
   readonly fd: number;
   users: number;
-  /** Counts the writes that have ended, and those of them that a sync has covered. */
+  /** The number of completed writes. `syncedWrites` counts those that a sync has covered. */
   writes: number;
   syncedWrites: number;
   isDropped: boolean;
@@ -17,7 +17,7 @@ export type OpenFile = {
 
 const isClean = (file: OpenFile): boolean => file.writes === file.syncedWrites;
 
-/** IOV_MAX. */
+/** The most buffers that one vectored write accepts (IOV_MAX). */
 const PIECES_MAX = 1_024;
 const writeAsync = promisify(writev);
 
@@ -31,7 +31,7 @@ export async function writeAll(opened: OpenFile, at: number, pieces: Uint8Array[
 }
 
 export class OpenFiles {
-  /** Oldest first. */
+  /** The open files by name, oldest first. */
   private readonly open = new Map<string, OpenFile>();
   private readonly countMax: number;
   /** Called before a descriptor with unsynced writes is closed to make room. */
@@ -57,7 +57,7 @@ export class OpenFiles {
     return file;
   }
 
-  /** An operation that counted itself in `users` has ended. */
+  /** Releases one reference to a file, and closes a dropped file with its last reference. */
   leave(file: OpenFile): void {
     if (--file.users === 0 && file.isDropped) close(file.fd, () => {});
   }

@@ -10,7 +10,7 @@ import { setTimeout } from "node:timers/promises";
 import { promisify } from "node:util";
 import { fromLibc } from "../../store/os/libc.ts";
 
-/** ext4, XFS, Btrfs and tmpfs. On others, such as FUSE, the call may do less than fsync. */
+/** The file systems whose syncfs is as strong as fsync: ext4, XFS, Btrfs and tmpfs, but not FUSE. */
 const TRUSTED_TYPES = [0xef53, 0x5846_5342, 0x9123_683e, 0x0102_1994];
 const POLL_MS = 2;
 const CHEAP_DIRTY_BYTES_MAX = 128 * 1_024 * 1_024;
@@ -24,7 +24,7 @@ const loadThreads = () =>
   });
 let threads: ReturnType<typeof loadThreads> | undefined;
 
-/** Before Linux 5.8, the call did not report failed writes. */
+/** Whether syncfs is reliable for this path. Before Linux 5.8, it did not report failed writes. */
 export function canSyncFileSystem(path: string): boolean {
   const [major = 0, minor = 0] = release().split(".").map(Number);
   return (
@@ -34,7 +34,7 @@ export function canSyncFileSystem(path: string): boolean {
   );
 }
 
-/** The call also waits for what other programs have written, so the machine must have little of that. */
+/** Whether the machine has few dirty pages, since syncfs also waits for the writes of other programs. */
 export function isFileSystemSyncCheap(path: string): boolean {
   try {
     const memory = readFileSync("/proc/meminfo", "latin1");

@@ -9,7 +9,7 @@ const TRASH_NAME = /^\.deleted-[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}$/;
 
 export const newTrashName = (): string => `${PREFIX}${crypto.randomUUID()}`;
 
-/** Passes over the names that are no trash. After a failure, the next start tries again. */
+/** Deletes the trash folders among `names` in the background. After a failure, the next start retries. */
 export function emptyTrash(root: string, names: readonly string[]): void {
   for (const name of names)
     if (TRASH_NAME.test(name))

@@ -4,15 +4,15 @@
  */
 
 const QUICK_BYTES_MAX = 256 * 1_024;
-/** After a short write that takes longer, none is made on the event loop for this multiple of its time. */
+/** A short write that takes longer is a stall. Writes then avoid the event loop for `STALL_MEMORY` times as long. */
 const STALL_MS = 20;
 const STALL_MEMORY = 20;
-/** Nor is one made while no sync has ended for this long: the kernel will soon make writers wait too. */
+/** Writes also avoid the event loop once syncs have hung for this long, as the kernel will soon block writers. */
 const SYNC_STALL_MS = 250;
 
 export class WriteStalls {
   private stalledUntilMs = 0;
-  /** The syncs in progress, and since when none has ended. */
+  /** The number of syncs in flight, and the time of their last progress. */
   private readonly syncing = { count: 0, sinceMs: 0 };
 
   mayBlock(bytes: number, nowMs: number): boolean {

@@ -35,7 +35,7 @@ import { Silence } from "../os/silence.ts";
 import { fetchNode, headersOf } from "./fetch-node.ts";
 import { boundedBody, parseObject, toldError } from "./http-answer.ts";
 
-/** Room for the status or the metrics of a few thousand volumes. */
+/** The size limit of a response, enough for the status or the metrics of a few thousand volumes. */
 const ANSWER_BYTES_MAX = 16 * 1_024 * 1_024;
 const ERROR_BYTES_MAX = 64 * 1_024;
 /** Error codes of a connection that was never made, so the request was not received. */
@@ -50,7 +50,7 @@ export type Reply = {
   readonly body: Uint8Array;
 };
 
-/** Throws the node's error, UNAVAILABLE, TIMEOUT, or for a write PAXOS_OUTCOME_UNKNOWN. */
+/** Calls an admin route. Throws the node's error, UNAVAILABLE, TIMEOUT, or for a write PAXOS_OUTCOME_UNKNOWN. */
 export async function askNode<R extends JsonRoute>(
   node: AdminNode,
   route: R,
@@ -61,7 +61,7 @@ export async function askNode<R extends JsonRoute>(
   return answerIn(node, route, reply, ROUTES[route].answer) as AnswerTo<R>;
 }
 
-/** The whole response, whatever its status. */
+/** Sends a request and returns the whole response, whatever its status. */
 export async function exchange<R extends Route>(
   node: AdminNode,
   route: R,
@@ -91,8 +91,8 @@ export async function exchange<R extends Route>(
 export type Following = { readonly signal: AbortSignal; readonly silenceMs: number };
 
 /**
- * The answer as it arrives. The request must be safe to repeat. Throws the node's error, UNAVAILABLE,
- * or TIMEOUT if the node is silent for too long.
+ * Streams a response as it arrives. The request must be safe to repeat. Throws the node's error,
+ * UNAVAILABLE, or TIMEOUT if the node is silent for too long.
  */
 export async function* streamNode<R extends Route>(
   node: AdminNode,
@@ -177,7 +177,7 @@ export function answerIn<S extends Shape>(
   return mustFit(where(node), route, shape, fields);
 }
 
-/** The answer in a reply, as a task gets it. Throws like `askNode`. */
+/** Parses a reply into the result that a task expects. Throws like `askNode`. */
 export function adminAnswerIn<R extends AdminRoute>(
   node: AdminNode,
   route: R,
@@ -213,7 +213,7 @@ export function brokenOff(node: AdminNode, mayHaveActed: boolean, cause: unknown
   return unanswered(node, mayHaveActed, { kind, detail: fetchReason(error), cause });
 }
 
-/** For `catch`: makes a value of an EngineError, and passes a bug on. */
+/** Returns a caught EngineError as a value, and rethrows any other error as a bug. */
 export function asFailure(error: unknown): EngineError {
   if (error instanceof EngineError) return error;
   throw error;

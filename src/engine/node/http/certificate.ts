@@ -18,17 +18,17 @@ type Chain = readonly [X509Certificate, ...X509Certificate[]];
 export type Pem = { readonly cert: string; readonly key: string };
 
 export type Certificate = {
-  /** The options of a TLS server. */
+  /** The certificate chain and key, as options for a TLS server. */
   readonly pem: Pem;
   readonly expires: Date;
   readonly leaf: X509Certificate;
-  /** False if `tls.ca` did not sign it. */
+  /** Whether the certificate is trusted. It is false if `tls.ca` did not sign it. */
   readonly isTrusted: boolean;
-  /** Its form for the ports that require client certificates. */
+  /** The variant of this certificate for the ports that require client certificates. */
   readonly mutual?: Certificate;
 };
 
-/** Throws BAD_CONFIG. Its message never quotes a file's contents. */
+/** Loads the TLS certificate and key. Throws BAD_CONFIG, whose message never quotes a file's contents. */
 export async function readCertificate(files: TlsFiles): Promise<Certificate> {
   const { pem, chain } = await readPair(files, "cert", "key");
   const client = await readPair(files, "clientCert", "clientKey");
@@ -53,7 +53,7 @@ export async function readCertificate(files: TlsFiles): Promise<Certificate> {
   return { ...certificate, mutual: { ...certificate, pem: asking } };
 }
 
-/** Why clients that connect to these hosts would refuse it. */
+/** Why clients that connect to these hosts would reject the certificate. */
 export function faultsOf({ leaf, isTrusted }: Certificate, hosts: readonly string[]): string[] {
   const names = (host: string): boolean =>
     (isIP(host) === 0 ? leaf.checkHost(host) : leaf.checkIP(host)) !== undefined;

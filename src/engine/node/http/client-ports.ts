@@ -26,7 +26,7 @@ export class ClientPorts {
   private readonly events: EventLog;
   private readonly descriptors: ClientDescriptors;
   private certificate: Certificate | null = null;
-  /** Reloads run in turn, so that the last one decides. */
+  /** Serialises certificate reloads, so that the last one wins. */
   private reloading = Promise.resolve();
 
   constructor(node: NodeSettings, events: EventLog, mark: (name: string) => void) {
@@ -35,7 +35,7 @@ export class ClientPorts {
     this.descriptors = new ClientDescriptors((port) => mark(`clients.refused.${port}`));
   }
 
-  /** Before any port listens. Returns what undoes it. Throws BAD_CONFIG. */
+  /** Sets up TLS before any port listens. Returns a cleanup function. Throws BAD_CONFIG. */
   async open(): Promise<() => void> {
     trustCluster(this.node);
     const reload = (): Promise<void> => {
@@ -89,7 +89,7 @@ export class ClientPorts {
     ];
   }
 
-  /** Its keys of `/status`. */
+  /** Returns the `security` and `descriptors` fields of `/status`. */
   status(): Sent<Pick<typeof nodeStatus, "security" | "descriptors">> {
     const { tls, adminToken, readToken, logToken, listen, nbdAllowPlain } = this.node;
     const { admin, log, nbd, s3, etcd } = listen;
@@ -113,7 +113,7 @@ export class ClientPorts {
     return { security, descriptors: this.descriptors.status() };
   }
 
-  /** At the start any certificate is taken. Later, only one without a fault that the old one lacks. */
+  /** Loads the certificate. Any is accepted at startup, but a reload is refused if it would add a new fault. */
   private async load(): Promise<void> {
     const { tls, self } = this.node;
     if (tls === null) return;
@@ -128,7 +128,7 @@ export class ClientPorts {
     }
     this.certificate = next;
     trustCluster(this.node, { isWatched: true });
-    // Read now, since the files may next hold a certificate that is refused.
+    // The client certificate is cached now, since the files may next hold one that is refused.
     await clientTls().catch(() => {});
     const fields = { cert: tls.cert, expires: next.expires.toISOString() };
     if (faults.length === 0) this.events.info("certificate loaded", fields);

@@ -16,7 +16,7 @@ import { Exchange, type ExchangeHost } from "./exchange.ts";
 /** What a connection needs of its server. */
 export type ConnectionHost = ExchangeHost & {
   readonly isClosing: boolean;
-  /** Never rejects. */
+  /** Runs the request's handler. The promise never rejects. */
   answer(request: HttpRequest): Promise<HttpAnswer | Relayed>;
   began(): void;
   ended(): void;
@@ -28,7 +28,7 @@ export type ConnectionHost = ExchangeHost & {
   mustHaveRoom(bytes: number, share: number): void;
 };
 
-/** Stands for what `far` answers. It has been sent the head of the request, and gets the rest. */
+/** A response that is relayed from the upstream socket `far`, which has already been sent the request's head. */
 export type Relayed = HttpAnswer & { readonly far: Duplex };
 
 export type ClientSocket = Pick<
@@ -45,9 +45,9 @@ const LINGER_MS = 200;
 const AHEAD_BYTES_MAX = 64 * 1_024;
 /** A response body up to this size is copied after the head and sent in the same write. */
 const JOINED_BYTES_MAX = 64 * 1_024;
-/** After this much of a body, others get a turn. The runtime would read on for as long as bytes arrive. */
+/** After this much of a body, reading yields to the event loop. The runtime would read for as long as bytes arrive. */
 const TURN_BYTES = 1_024 * 1_024;
-/** The far port of a relay has its own deadlines. This one ends the wait for a port that hangs. */
+/** The idle timeout of a relay. It only catches a hung upstream port, which has its own deadlines. */
 const RELAY_IDLE_MS = 3_600_000;
 const HEAD_END = Buffer.from("\r\n\r\n");
 const NOTHING = Buffer.alloc(0);
@@ -60,7 +60,7 @@ export class HttpConnection {
   private deadlineMs = 0;
   /** When the client last read something or was given a piece of a stream. */
   tookMs = 0;
-  /** Set on a port that serves HTTP/2 too, which alone gives rights to a certificate. */
+  /** The common name of the client's certificate. Only a port that also serves HTTP/2 sets it and grants it rights. */
   certificateName: string | null = null;
   private readonly socket: ClientSocket;
   private readonly host: ConnectionHost;
@@ -83,7 +83,7 @@ export class HttpConnection {
   private fields: HttpFields | null = null;
   private outbox: Uint8Array[] = [];
   private whenTaken: (() => void) | null = null;
-  /** Gets all input while a request is relayed. */
+  /** The upstream socket, which receives all input while a request is relayed. */
   private far: Duplex | null = null;
 
   constructor(socket: ClientSocket, host: ConnectionHost) {
@@ -165,7 +165,8 @@ export class HttpConnection {
     else if (this.phase === "open" && this.exchange === null && this.outbox.length === 0)
       this.hangUp();
     else {
-      // The kernel reports room only once much of its buffer is free, so a slow reader shows here.
+      // The kernel signals writability only once much of its buffer is free, so poll to see a slow
+      // reader's progress.
       if (this.outbox.length > 0) this.drain();
       if (nowMs >= this.deadlineMs) this.cut();
     }
@@ -294,7 +295,7 @@ export class HttpConnection {
     this.answered();
   }
 
-  /** The framing of the far port's answer shows the client whether it is whole. */
+  /** Pipes the upstream response to the client, which can detect truncation from its framing. */
   private async relay(exchange: Exchange, far: Duplex): Promise<void> {
     if (this.isHalfClosed) return this.hangUp();
     const early = this.inbox.subarray(this.headBytes);
@@ -310,7 +311,7 @@ export class HttpConnection {
         this.expect(RELAY_IDLE_MS);
       }
     } catch {
-      // The far port has broken off.
+      // The upstream connection has broken.
     }
     if (this.exchange !== exchange) return;
     this.leave();
@@ -447,7 +448,7 @@ export function headText(
   return `${text}\r\nx-content-type-options: nosniff\r\ndate: ${dateText()}\r\n\r\n`;
 }
 
-/** Lets the runtime copy the text. Copying character by character cost a tenth of a read. */
+/** Joins a response's head and body with a native copy. A loop over characters cost a tenth of a read. */
 export function headWith(head: string, body: Uint8Array): Uint8Array {
   const bytes = Buffer.allocUnsafe(head.length + body.length);
   bytes.write(head, "latin1");

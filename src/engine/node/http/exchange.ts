@@ -9,17 +9,11 @@ import type { HttpHead } from "../../http/head.ts";
 import type { HttpRequest } from "../../http/types.ts";
 
 export type ConnectionLimits = {
-  /**
-   * From connecting, or from the end of the last response, to the end of the next request's
-   * headers.
-   */
+  /** The timeout for a request's headers, counted from the connect or from the end of the last response. */
   readonly headersMs: number;
-  /** For a whole body, from the first read. */
+  /** The timeout for a whole request body, counted from the first read. */
   readonly bodyMs: number;
-  /**
-   * From the end of the request until the client reads some of the response, and from then on
-   * between two reads.
-   */
+  /** The timeout for the client to read some of the response, from the end of the request or from its last read. */
   readonly answerMs: number;
 };
 
@@ -86,7 +80,7 @@ export class Exchange implements HttpRequest {
     return this.head.fields.headers.get(name);
   }
 
-  /** Created on demand, since most handlers do not use it. */
+  /** The request's abort signal. It is created lazily, since most handlers do not use it. */
   get signal(): AbortSignal {
     this.gone ??= new AbortController();
     if (this.isOver) this.gone.abort();
@@ -152,7 +146,7 @@ export class Exchange implements HttpRequest {
     );
   }
 
-  /** Like a stream, it then ends when the client closes its side, or the server stops. */
+  /** Disables the response timeout. The request then ends when the client closes its side or the server stops. */
   keepWaiting(): void {
     if (this.isOver || this.connection.isHalfClosed) return;
     this.isStream = true;

@@ -17,7 +17,7 @@ import { EXPECTED_HEADER } from "./fingerprint.ts";
 /** The codes of X.509 verification errors, such as CERT_HAS_EXPIRED. */
 const UNTRUSTED = /CERT|^UNABLE_TO_|^INVALID_(?:CA|PURPOSE)$|^PATH_LENGTH_EXCEEDED$/;
 const NEEDS_CERTIFICATE = "a client certificate: set CAIRN_CERT and CAIRN_KEY";
-/** Certificates are renewed in place, so older contents of their files are read again. */
+/** How long certificate files are cached. They are renewed in place, so they must be reread. */
 const KEEP_MS = 1_000;
 
 export type ClusterAccess = Partial<Tokens> & {
@@ -51,7 +51,7 @@ const relays = new Map<string, string | null>();
 export const useRelay = (origin: string, token: string | null): void =>
   void relays.set(origin, token);
 
-/** What a request for this URL needs to pass a relay. Null if it passes none, or needs nothing. */
+/** Returns the headers that authorise a request to this URL at a relay, or null if none are needed. */
 export function relayHeaders(url: string): Record<string, string> | null {
   for (const [origin, token] of relays)
     if (token !== null && url.startsWith(origin + RELAY_PATH))
@@ -67,8 +67,8 @@ let expected = (): string | null => null;
 let ownName: Promise<string | null> | null = null;
 
 /**
- * A node's settings, for what the environment does not name. All files are read again after this. With
- * `isWatched` that is the only time, since the caller first judges each change of them.
+ * Uses a node's TLS settings and tokens where the environment gives none, and rereads their files. With
+ * `isWatched` they are not reread again, since the caller validates each change first.
  */
 export function trustCluster(access: ClusterAccess, { isWatched = false } = {}): void {
   cluster = access;
@@ -102,8 +102,8 @@ export function clientTls(): Promise<ClientTls> {
 }
 
 /**
- * The options for this URL. A single node calls itself at 127.0.0.1, for which no public authority signs,
- * so a port there may show a certificate for the name in the node's own.
+ * Returns the TLS options for a URL. A single node connects to itself at 127.0.0.1, which no public CA
+ * certifies, so there the host name from the node's own certificate is accepted.
  */
 export async function clientTlsFor(url: string): Promise<ClientTls & { servername?: string }> {
   const tls = await clientTls();
@@ -113,7 +113,7 @@ export async function clientTlsFor(url: string): Promise<ClientTls & { servernam
   return servername === null ? tls : { ...tls, servername };
 }
 
-/** Null if the certificate is for the address itself. */
+/** Returns the name to verify on loopback, or null if the certificate covers the address itself. */
 async function nameForLoopback(path: string): Promise<string | null> {
   const leaf = new X509Certificate(await readText(path, PEM_LIMIT));
   const name = /(?:^|, )DNS:([\w*.-]+)/.exec(leaf.subjectAltName ?? "")?.[1];
@@ -142,7 +142,7 @@ async function readIdentity(certPath: string, keyPath: string): Promise<Identity
   }
 }
 
-/** A user who may not read the node's key can still use the ports that ask for no certificate. */
+/** Loads the node's client certificate if readable. Without it, the ports that require none still work. */
 async function nodeIdentity(last: Promise<Identity> | null): Promise<Identity> {
   const { tls } = cluster;
   if (tls === null) return {};
@@ -153,8 +153,9 @@ async function nodeIdentity(last: Promise<Identity> | null): Promise<Identity> {
 }
 
 /**
- * Throws TLS_UNTRUSTED, in which case nothing was sent, or what `fetch` throws. While a token is being
- * changed, a node that refuses the new value is asked again with the old one.
+ * Sends an HTTP request to a node. Throws TLS_UNTRUSTED, in which case nothing was sent, or what
+ * `fetch` throws. While a token is being changed, a node that refuses the new value is asked again with
+ * the old one.
  */
 export async function fetchNode(url: string, init: BunFetchRequestInit = {}): Promise<Response> {
   const answer = await fetchOnce(url, init);
@@ -186,7 +187,7 @@ async function fetchOnce(url: string, given: BunFetchRequestInit): Promise<Respo
   try {
     return await fetch(url, { ...init, tls });
   } catch (cause) {
-    // The runtime reports a port that refuses the client like one that is broken.
+    // The runtime reports a rejected TLS client with the same errors as a broken connection.
     if (cause instanceof Error && "code" in cause) {
       if (cause.code === "EPROTO")
         cause.message = `the port does not speak TLS, or requires ${NEEDS_CERTIFICATE}`;

@@ -8,9 +8,9 @@ import type { HttpAnswer, HttpHandler, HttpRequest } from "../../http/types.ts";
 import type { NodeConfig } from "../config/config.ts";
 
 export const FINGERPRINT_PATH = "/.well-known/cairn";
-/** In the answer for that path. In a relayed request, it names the node that is meant. */
+/** The header with a node's fingerprint: the responder's in a response, and the target's in a relayed request. */
 export const FINGERPRINT_HEADER = "x-cairn-node";
-/** In a request, the cluster's part of the fingerprint. The nodes of another cluster refuse it. */
+/** The request header with the expected cluster's fingerprint. Nodes of another cluster refuse the request. */
 export const EXPECTED_HEADER = "x-cairn-expect";
 
 const digest = (data: string | Uint8Array): string => Bun.SHA256.hash(data, "hex").slice(0, 16);
@@ -27,7 +27,7 @@ export function memberFingerprint(known: string, name: string): string {
 export const fingerprintOf = ({ clusterId, self }: NodeConfig): string =>
   memberFingerprint(clusterFingerprint(clusterId), self.name);
 
-/** Null for any other request. */
+/** Answers a request for the node's fingerprint, and returns null for any other request. */
 export const fingerprintAnswer = (
   node: NodeConfig,
   { method, target }: Pick<HttpRequest, "method" | "target">,

@@ -12,7 +12,7 @@ export type Fields = Readonly<Record<string, unknown>>;
 export const fieldsOf = (value: unknown): Fields =>
   typeof value === "object" && value !== null ? (value as Fields) : {};
 
-/** Throws FRAME_CORRUPT if the response exceeds `bytesMax`. */
+/** Reads a response's body. Throws FRAME_CORRUPT if it exceeds `bytesMax`. */
 export async function boundedBody(
   answer: Response,
   from: string,
@@ -29,7 +29,7 @@ export async function boundedBody(
   return concatBytes(...parts);
 }
 
-/** Null if the body is not a JSON object, which means that it is not from one of our nodes. */
+/** Parses a body as a JSON object. Null means that it is not one, and so is not from a Cairn node. */
 export function parseObject(body: Uint8Array): Fields | null {
   return jsonObjectIn(new TextDecoder().decode(body));
 }

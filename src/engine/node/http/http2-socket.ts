@@ -7,24 +7,24 @@ import type { ClientSocket, ConnectionHost } from "./connection.ts";
 
 /** A client that has read nothing for this long may lose its connection when memory is short. */
 const STALLED_MS = 2_000;
-/** A paused client answers no ping, so the first comes late. TCP finds a dead machine sooner. */
+/** The idle time before an HTTP/2 ping. It is long, as a paused client cannot reply and TCP detects dead machines. */
 const PING_MS = 2 * 3_600_000;
-/** Up to this much waits for the end of the turn, so that many responses share one system call. */
+/** The output buffered until the end of the event-loop iteration, so that many responses share one system call. */
 const GATHERED_BYTES_MAX = 64 * 1_024;
 
 export type Http2Server = {
-  /** False if no more should come until `resume`. */
+  /** Consumes input. Returns false to pause further input until `resume`. */
   take(bytes: Buffer): boolean;
   /** Sends what it can of the responses. */
   flush(): void;
   ping(): void;
   check(nowMs: number): void;
-  /** The port is closing. */
+  /** Called when the port is closing. */
   stop(): void;
   over(): void;
 };
 
-/** No HTTP/1.1 method that is served begins like HTTP/2's preface (RFC 9113 section 3.4). */
+/** Detects HTTP/2's preface (RFC 9113 section 3.4). No supported HTTP/1.1 method begins with the same bytes. */
 export const isHttp2 = (first: Uint8Array): boolean => first[0] === 0x50 && first[1] === 0x52;
 
 export class Http2Socket {
@@ -41,7 +41,7 @@ export class Http2Socket {
   private gatheredBytes = 0;
   /** What the socket has not taken yet. */
   private writing: Uint8Array | null = null;
-  /** The `done` of a write that has to wait until all is sent. */
+  /** The callback of a write that is blocked until all pending output is sent. */
   private awaitsRoom: (() => void) | null = null;
   private unsentBytes = 0;
   private isPaused = false;
@@ -127,7 +127,7 @@ export class Http2Socket {
     this.resume();
   }
 
-  /** One write at a time. */
+  /** Queues output and calls `done` when more may follow. Only one write may be pending. */
   write(parts: readonly Uint8Array[], done: () => void): void {
     if (this.isOver) return void done();
     // The runtime asks for a response's trailers in an immediate, which `atTurnsEnd` might precede.
@@ -154,7 +154,7 @@ export class Http2Socket {
     this.over();
   }
 
-  /** May cut stalled connections, including this one. Throws LOG_BUSY if `mayRefuse`. */
+  /** Frees output memory by closing stalled connections, possibly this one. May throw LOG_BUSY if `mayRefuse`. */
   mustHaveRoom(bytes: number, mayRefuse: boolean): void {
     this.host.makeRoom(bytes);
     if (mayRefuse) this.host.mustHaveRoom(bytes, 1);

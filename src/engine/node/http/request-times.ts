@@ -12,7 +12,7 @@ const BOUNDS_SECONDS = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5,
 type Answered = { readonly status: number };
 
 class Times {
-  /** One more than the bounds. Not cumulative. */
+  /** The count of each histogram bucket, plus one for overflow. The counts are not cumulative. */
   readonly counts = new Float64Array(BOUNDS_SECONDS.length + 1);
   seconds = 0;
   failed = 0;
@@ -30,7 +30,7 @@ class Times {
 export class RequestTimes {
   private readonly times = { kv: new Times(), log: new Times(), s3: new Times() };
 
-  /** A request without an answer is not counted. */
+  /** Runs a handler and records its latency, unless it returns no response. */
   async timed<Answer extends Answered | null>(
     service: RequestService,
     answer: () => Answer | Promise<Answer>,

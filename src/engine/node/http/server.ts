@@ -54,7 +54,7 @@ const SMALL_BYTES = 64 * 1_024;
  */
 const DONE_SHARE = 4;
 
-/** Clients of a port with HTTP/2 may be silent for hours. After this long, TCP looks for their machine. */
+/** The TCP keepalive delay on a port with HTTP/2, whose clients may be idle for hours. */
 const KEEPALIVE_MS = 120_000;
 
 /** Deadlines are checked this many times within the shortest timeout. */
@@ -66,10 +66,10 @@ export type HttpServer = {
   close(graceMs: number): Promise<void>;
 };
 
-/** What a connection passes before it is served. */
+/** A port's policy for accepting connections: its connection limit, TLS and HTTP/2. */
 export type Entrance = {
   readonly slots: ConnectionSlots;
-  /** Null on a port without TLS. */
+  /** Returns the current TLS certificate, or null on a port without TLS. */
   certificate(): Certificate | null;
   /** Serves the clients that speak HTTP/2. Without it they are refused. */
   readonly http2?: (socket: Http2Socket) => unknown;
@@ -98,7 +98,7 @@ type Connection = HttpConnection | Http2Socket;
 /** An admitted connection and its client; null if it was refused. */
 type Admitted = {
   connection: Connection;
-  /** Its first bytes have yet to show its protocol. */
+  /** Whether the connection's protocol has yet to be detected from its first bytes. */
   isUndecided: boolean;
   readonly client: string;
   isCounted: boolean;

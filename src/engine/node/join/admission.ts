@@ -33,7 +33,7 @@ import { answerJoin, askHello, type Entry, type Welcome } from "./exchange.ts";
 
 type Parts = MemberParts & { readonly events: EventLog };
 
-/** These belong to the machine, and a newcomer has its own. */
+/** The `[listen]` keys that are specific to a machine, and so are not passed to a joining node. */
 const OWN_KEYS = ["peer", "admin", "log", ...SERVICE_PORTS, "etcdUrl", "console"];
 
 export function joinRoute(parts: Parts): (request: HttpRequest) => Promise<HttpAnswer> {

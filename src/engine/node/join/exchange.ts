@@ -44,7 +44,7 @@ const empty = {
   ...newcomer,
   terms: text,
   proposal: orNull(text),
-  /** Its part of the randomness in the cluster's ID and the log's key. */
+  /** This node's random contribution to the cluster's ID and the log's key. */
   share: text,
 };
 const member = { kind: oneOf("member"), name: text, cluster: text };
@@ -52,7 +52,7 @@ export type Hello = Read<typeof empty> | Read<typeof member>;
 
 const entry = { kind: oneOf("enter"), ...newcomer, votes: flag };
 export type Entry = Read<typeof entry>;
-/** `config` lacks the settings of the node's own machine. */
+/** The reply to an admitted node. `config` omits the settings that are specific to a machine. */
 const welcome = { config: text, logSeed: orNull(text), witnessPolicy: orNull(text) };
 export type Welcome = Read<typeof welcome>;
 
@@ -95,7 +95,7 @@ const unheard = (kind: Unheard["kind"], detail: string): { unheard: Unheard } =>
   unheard: { kind, detail },
 });
 
-/** What a failed `fetch` says of the node that it was for. */
+/** Classifies why a node was unreachable, from the error of a failed `fetch`. */
 export function unheardKindOf(cause: unknown): Unheard["kind"] {
   const { code } = cause as { code?: string };
   if (code === "ECONNREFUSED") return "absent";
@@ -165,7 +165,7 @@ export async function askRound(
   return new Map(await Promise.all(peers.map(ask)));
 }
 
-/** It may be sent again, whatever became of it. */
+/** Asks a member to admit this node. The request is idempotent, so it can always be retried. */
 export async function askEntry(
   node: Joiner,
   peer: Peer,

@@ -16,7 +16,7 @@ const RETRY_MS = 2_000;
 
 type Parts = { node: NodeConfig; disk: Disk; replica: Replica; events: EventLog };
 
-/** Null while this node's store may lack what is decided. */
+/** Whether the log has a signed checkpoint. Returns null while this node's store may be behind. */
 function hasHead({ node, disk, replica }: Parts): boolean | null {
   try {
     using snap = disk.snapshot();
@@ -29,7 +29,7 @@ function hasHead({ node, disk, replica }: Parts): boolean | null {
   }
 }
 
-/** Returns what ends it. */
+/** Has the first checkpoint signed in the background. Returns a function that cancels this. */
 export function signFirstHead(parts: Parts): () => Promise<void> {
   const { node, events } = parts;
   const stop = new AbortController();

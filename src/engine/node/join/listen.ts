@@ -20,7 +20,7 @@ export const portOf = ({ port }: Endpoint, name: Port): number => port + PORTS.i
 /** The values of `--s3-port` and the like, by the port's name. Each is `PORT` or `HOST:PORT`. */
 export type ChosenPorts = Readonly<Record<string, string>>;
 
-/** What they change in `listen`. A number alone keeps the port's host, or takes that of a similar port. */
+/** Converts port options to `[listen]` values. A bare number keeps the port's host, or takes a similar port's. */
 export function portValues(ports: ChosenPorts = {}, listen: Table = {}): Values {
   const changed: Table = {};
   for (const [name, text] of Object.entries(ports)) {
@@ -31,7 +31,7 @@ export function portValues(ports: ChosenPorts = {}, listen: Table = {}): Values 
   return Object.keys(changed).length === 0 ? {} : { listen: changed };
 }
 
-/** Takes the value of `--listen`, which may be empty. Throws BAD_OPTION. */
+/** Parses the value of `--listen`, which may be empty. Throws BAD_OPTION. */
 export function parseListenHost(text: string): string {
   const host = text.replace(/^\[(.*)\]$/, "$1");
   if (text === "" || isIP(host) !== 0 || /^[A-Za-z0-9.-]+$/.test(host)) return host;
@@ -43,7 +43,7 @@ export function parseListenHost(text: string): string {
 
 export const isAnyAddress = (host: string): boolean => /^[0.:]+$/.test(host);
 
-/** `::` takes IPv4 clients too. Loopback is reason enough for it, since `localhost` may mean `::1`. */
+/** Returns the wildcard address: dual-stack `::` if even loopback has IPv6, since `localhost` may mean `::1`. */
 export function anyAddress(): string {
   const hasIpv6 = Object.values(networkInterfaces())
     .flat()
@@ -63,14 +63,14 @@ export async function listenAddresses(
   const hosts = [peer.host, ...peers.map((each) => each.peer.host)];
   const loopback = (await loopbackAddressesOf(hosts))?.[0];
   const host = given || (loopback ?? anyAddress());
-  // NBD has no authentication.
+  // NBD has no authentication, so it stays on loopback.
   const hostOf = (port: string): string => (port === "nbd" ? (loopback ?? LOOPBACK_HOST) : host);
   return Object.fromEntries(
     PORTS.map((port) => [port, { host: hostOf(port), port: portOf(peer, port) }]),
   ) as Record<Port, Endpoint>;
 }
 
-/** The port after the node's others. Undefined if it has no S3 port. */
+/** Returns the console's default address, just after the node's other ports, or undefined without an S3 port. */
 export const consoleAddress = ({ listen }: Pick<NodeConfig, "listen">): Endpoint | undefined =>
   listen.s3 === null ? undefined : { host: listen.s3.host, port: listen.peer.port + PORTS.length };
 

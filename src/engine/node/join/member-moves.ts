@@ -14,7 +14,7 @@ import type { Peer } from "./settings.ts";
 
 const PROOF_MS = 2_000;
 const PAUSE_MS_MIN = 200;
-/** A list that is out of date stays so for as long as the node runs. */
+/** The longest backoff between probes, which continue indefinitely if `--peers` is out of date. */
 const PAUSE_MS_MAX = 5_000;
 
 export type MoveParts = {
@@ -24,7 +24,7 @@ export type MoveParts = {
   take(edit: EditConfig): Promise<unknown>;
 };
 
-/** So neither a mistyped name nor an old list can take a member away from where it runs. */
+/** Changes a member's address only after it authenticates there, so a typo or a stale list cannot cut it off. */
 export class MemberMoves {
   private readonly parts: MoveParts;
   private readonly closed = new AbortController();
@@ -34,7 +34,7 @@ export class MemberMoves {
     this.parts = parts;
   }
 
-  /** Call it whenever the members may have changed. */
+  /** Starts probing any new addresses. Call it whenever the members may have changed. */
   look(): void {
     this.following ??= this.follow().finally(() => {
       this.following = null;
@@ -65,7 +65,7 @@ export class MemberMoves {
     }
   }
 
-  /** All in one edit, since two members may have exchanged their addresses. */
+  /** Writes the new addresses in a single config edit, since two members may have swapped theirs. */
   private async move(members: readonly Member[]): Promise<void> {
     const { node, events, take } = this.parts;
     const withAddress = (text: string, { name, peer, admin, log }: Member): string => {

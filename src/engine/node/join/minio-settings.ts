@@ -33,7 +33,7 @@ const KNOWN =
   /^MINIO_((ROOT_USER|ROOT_PASSWORD|ACCESS_KEY|SECRET_KEY)(_FILE)?|(CONSOLE_)?ADDRESS|(API|CONSOLE)_PORT_NUMBER|SITE_REGION|REGION(_NAME)?|DOMAIN|BROWSER|DEFAULT_BUCKETS|API_CORS_ALLOW_ORIGIN|SCHEME)$/;
 const ON = /^(1|t|true|on|enabled)$/i;
 const OFF = /^(0|f|false|off|no|disabled)$/i;
-/** Each pattern matches `NAME=VALUE`, and has what that asks for. */
+/** MinIO's security settings: a pattern for `NAME=VALUE`, and a description of the feature that it requests. */
 const PROTECTIONS: readonly (readonly [RegExp, string])[] = [
   [/^MINIO_(KMS|SSE)_/, "encryption with a key that is kept elsewhere"],
   [/^MINIO_(IDENTITY|POLICY_(PLUGIN|OPA)|IAM_(OPA|JWKS))_/, "access control by another service"],
@@ -42,17 +42,17 @@ const PROTECTIONS: readonly (readonly [RegExp, string])[] = [
   [/^MINIO_(DISTRIBUTED_|STORAGE_CLASS_\w+=EC:[1-9]|VOLUMES=.*(\.\.\.|\S \S))/, "several drives"],
   [/^MINIO_CONFIG(_ENV_FILE)?=/, "the settings in a file of MinIO's"],
 ];
-/** These are the node's own entries whose names a bucket could have. */
+/** Matches the node's own folders, whose names could be mistaken for buckets. */
 const OWN_FOLDER = /^(store|log|small|chunks|volumes|merge)$/;
 const OWN_FILE = /^(secret|single|identity|replacing|recheck|last-backup)$/;
-/** Git cannot keep an empty folder without such a file. */
+/** Matches the placeholder files with which Git keeps an otherwise empty folder. */
 const PLACEHOLDER = /^\.(gitkeep|keep|gitignore)$/;
 
 function refuse(why: string): never {
   throw new EngineError("BAD_OPTION", why);
 }
 
-/** Throws BAD_OPTION. */
+/** Translates a MinIO command line and environment into Cairn's options. Throws BAD_OPTION. */
 export async function translate(
   drives: readonly string[],
   options: Options & { readonly quiet: boolean },
@@ -109,7 +109,7 @@ function mustAskNoProtection(name: string, value: string): void {
     refuse(`${name} asks for ${what}, which this node would not give`);
 }
 
-/** Null if this user may not look. */
+/** Lists a folder, or returns null if this user may not read it. */
 function entriesOf(folder: string): string[] | null {
   try {
     return readdirSync(folder);

@@ -114,7 +114,10 @@ async function draftSettings(listed: Listed): Promise<() => NodeSettings> {
   return () => readSettings(listed.dir, text, "the settings");
 }
 
-/** Returns false if `signal` ends the wait. Throws BAD_CONFIG, NODE_EXISTS, NODE_RUNNING, CANNOT_LISTEN. */
+/**
+ * Founds or joins a cluster. Returns false if `signal` ends the wait. Throws BAD_CONFIG, NODE_EXISTS,
+ * NODE_RUNNING, CANNOT_LISTEN.
+ */
 export async function joinCluster(
   listed: Listed,
   events: EventLog,
@@ -171,7 +174,8 @@ class WaitingRoom {
     this.newcomer = new Newcomer<Hello | Unheard, Welcome>(
       {
         ...firstStartPorts(this.node, events, signal),
-        // No member on another machine could call such a node, so it waits for none.
+        // A single node on loopback is unreachable from other machines, so it need not wait for their
+        // connections.
         ...(listed.isSingle && isLoopback(this.node.listen.peer.host) ? { listenMs: 0 } : {}),
         askRound: () => this.askRound(),
         askEntry: (member) => this.askEntry(member, signal),
@@ -226,7 +230,7 @@ class WaitingRoom {
     return yield* futureOf(askEntry(this.node, peer, entry, signal));
   }
 
-  /** A secret that was wrong may have been corrected in its file. */
+  /** Rereads the settings, since a wrong secret may have been corrected in its file. */
   private reload(): void {
     try {
       this.node = this.draft();
@@ -240,7 +244,7 @@ class WaitingRoom {
   }
 }
 
-/** The config comes last, so an interruption leaves the directory empty. */
+/** Writes the files of an admitted node. The config comes last, so after a crash the node still counts as new. */
 async function moveIn(listed: Listed, { config, logSeed, witnessPolicy }: Welcome): Promise<void> {
   const { dir } = listed;
   const text = withValues(config, await ownValues(listed));

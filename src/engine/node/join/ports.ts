@@ -58,8 +58,8 @@ export const firstStartPorts = (
 });
 
 /**
- * For a node without links: notes the address of whoever begins a handshake. Returns what closes the
- * port. Throws CANNOT_LISTEN.
+ * Listens on the peer port before the node has links, and records the address of each peer that begins
+ * a handshake. Returns a function that closes the port. Throws CANNOT_LISTEN.
  */
 export function watchCalls(peer: Endpoint, callers: Callers): () => void {
   const data = (socket: Bun.Socket, bytes: Uint8Array): void => {

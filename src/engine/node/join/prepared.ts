@@ -24,17 +24,17 @@ export type FirstStart = {
   readonly node: NodeConfig;
   readonly disk: Disk;
   readonly events: EventLog;
-  /** It is told of each member that calls. */
+  /** Records each member that connects. */
   readonly callers: Callers;
   readonly signal: AbortSignal;
-  /** Called after each round that leaves it waiting. */
+  /** Called after each round of probes that leaves the node waiting. */
   onWait(report: WaitReport): void;
 };
 
-/** Returns whether the disk has a new birth. Throws NOT_READY if `signal` ends the wait. */
+/** Runs the first start, and returns whether the disk got a new ID. Throws NOT_READY if `signal` aborts it. */
 export async function startPrepared(options: FirstStart): Promise<boolean> {
   const { node, disk, events, callers, signal, onWait } = options;
-  // `cairn up` runs its directories where it made them.
+  // A directory of `cairn up` needs no check, since it runs where it was created.
   if (lifeOf(disk) === "started" || (await clusterAround(node.dir)) !== null) return false;
   const { name, key, cosignerKey, receiptKey } = node.self;
   const start = new PreparedStart({

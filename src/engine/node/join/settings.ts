@@ -41,24 +41,24 @@ export type Peer = Pick<Member, "name" | "peer" | "admin" | "log">;
 export type StartSettings = {
   readonly dir: string;
   readonly name: NodeId | null;
-  /** Sorted by name. Null if the directory must have a node already. */
+  /** The nodes of `--peers`, sorted by name. If null, the directory must already hold a node. */
   readonly peers: readonly Peer[] | null;
-  /** For a node that joins a running cluster. */
+  /** Whether this node becomes a voter when it joins a running cluster. */
   readonly votes: boolean;
   /** The node is its whole cluster, and needs no `peers`. */
   readonly isSingle: boolean;
-  /** The address that the node listens on. Empty stands for the default, and null for the one that it has. */
+  /** The address to listen on. An empty string selects the default, and null keeps the stored address. */
   readonly listenHost: string | null;
   readonly ports?: ChosenPorts;
   readonly values: Values;
-  /** `values` already has the removals that follow from these. */
+  /** The outcome for each empty environment variable. `values` already includes the resulting removals. */
   readonly emptyVariables?: readonly Verdict[];
   readonly isListenVariableEmpty?: boolean;
 };
 
 const PORT_MAX = 65_535;
 
-/** Takes `NAME=HOST[:PORT],…`. Throws BAD_OPTION. */
+/** Parses `--peers`, written as `NAME=HOST[:PORT],…`. Throws BAD_OPTION. */
 export function parsePeers(text: string): Peer[] {
   const refuse = (why: string): never => {
     throw new EngineError("BAD_OPTION", `--peers ${JSON.stringify(text)}: ${why}`);
@@ -95,7 +95,7 @@ export const addressesOf = ({ peer, admin, log }: Peer) => ({
 export const peersText = (peers: readonly Peer[]): string =>
   peers.map(({ name, peer }) => `${name}=${endpointText(peer)}`).join();
 
-/** Later values win. */
+/** Merges config values by section and key. Later values win. */
 export function merged(...all: readonly Values[]): Values {
   const result: Record<string, Table> = {};
   for (const values of all)
@@ -130,7 +130,7 @@ export async function storedValues(dir: string): Promise<Values> {
   return existsSync(path) ? (parseToml(path, await readConfig(dir)) as Values) : {};
 }
 
-/** An existing config with the settings. `text` is null if it has them already. Throws what a start with them would. */
+/** Applies the settings to the stored config in memory. `text` is null if nothing changes. Throws as a start would. */
 export async function withSettings(
   settings: StartSettings,
 ): Promise<{ node: NodeConfig; text: string | null; removed: string[] }> {
@@ -141,7 +141,7 @@ export async function withSettings(
   const ports = portValues(settings.ports, { ...stored["listen"], ...given["listen"] });
   const { cluster: _, ...own } = merged(given, ports);
   let text = Object.keys(own).length === 0 ? before : withValues(before, own);
-  // A single node calls itself where it listens.
+  // A single node's member addresses follow its listening addresses.
   const self = settings.isSingle && "listen" in ports ? settings.peers?.[0] : undefined;
   if (self !== undefined && self.name === stored["node"]?.["name"])
     text = withKeys(text, self.name, addressesOf(self), dir);
@@ -156,7 +156,7 @@ export async function withSettings(
   return { node, text: text === before ? null : text, removed };
 }
 
-/** Throws like `withSettings`, or NODE_RUNNING, and then changes nothing. */
+/** Writes the settings into `config.toml`. Throws like `withSettings`, or NODE_RUNNING, and then changes nothing. */
 export async function applySettings(
   settings: StartSettings,
   events?: EventLog,
@@ -165,7 +165,7 @@ export async function applySettings(
   const { values, emptyVariables = [] } = settings;
   await using _lock =
     text === null ? null : await lockFile(join(node.dir, "lock.node"), { busy: "NODE_RUNNING" });
-  // The markers come first, so that a crash cannot leave an opening unreported.
+  // The markers are written first, so that a crash cannot leave a removed protection unreported.
   await markRollbacks(
     node,
     values,
@@ -211,7 +211,7 @@ async function warnOfEmptyVariables(
     warnKept("CAIRN_LISTEN", `the listening address ${host}`, "listen");
 }
 
-/** A file that cannot be examined may still exist. */
+/** Whether a file is known not to exist. A file that cannot be examined may still exist. */
 export function isFileGone(path: string): boolean {
   try {
     statSync(path);

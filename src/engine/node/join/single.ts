@@ -24,7 +24,10 @@ const TOKEN_FILE = "secret";
 const SECRET_BYTES = 32;
 export const FIRST_NAME = "a";
 
-/** The same settings with a list of one. Without `events` it writes nothing. Throws BAD_OPTION for a member of a larger cluster. */
+/**
+ * Completes the settings with this node as the only peer. Without `events` it writes nothing. Throws
+ * BAD_OPTION for a member of a larger cluster.
+ */
 export async function singleSettings(
   settings: StartSettings,
   events: EventLog | null,
@@ -57,12 +60,12 @@ export async function singleSettings(
   if (!has("adminToken") && events === null) tokens["adminToken"] = random(SECRET_BYTES).toHex();
   if (!has("adminToken") && events !== null)
     tokens["adminTokenFile"] = await keepSecret(dir, events);
-  // Nobody needs to know it, since the admin token adds entries too.
+  // The log token is random and never shown, since the admin token can add entries too.
   if (!has("logToken")) tokens["logToken"] = random(SECRET_BYTES).toHex();
   return { ...given, name, peers: [self], values: merged(values, { listen: tokens }) };
 }
 
-/** Call it once the config has the settings. */
+/** Marks the directory as a single node's. Call it after the settings are written to the config. */
 export async function markSingle(dir: string): Promise<void> {
   if (!existsSync(join(dir, SINGLE_FILE))) await replaceFile(join(dir, SINGLE_FILE), "", 0o644);
 }

@@ -18,13 +18,13 @@ import { joinCluster, type Listed } from "./newcomer.ts";
 import { applySettings, type Peer, type StartSettings, withSettings } from "./settings.ts";
 import { markSingle } from "./single.ts";
 
-/** A node that is down must not delay the start for longer. */
+/** The timeout of the peer check at startup, kept short so that a node that is down causes little delay. */
 const FIRST_CHECK_MS = 500;
 const CHECK_MS = 2_000;
-/** Nodes that start together have all done so by then. */
+/** The number of peer checks after startup, enough for nodes that start together to have come up. */
 const CHECK_COUNT = 300;
 
-/** Null if `signal` ends the wait for the other nodes. */
+/** Prepares a directory and returns its config, or null if `signal` aborts the wait for the other nodes. */
 export async function prepareNode(
   settings: StartSettings,
   events: EventLog,
@@ -58,20 +58,20 @@ export async function prepareNode(
   return node;
 }
 
-/** What to tell the operator of a first start on MinIO's drive. Null for any other start. */
+/** Returns a warning if this is a first start on a drive with MinIO's data, and otherwise null. */
 export const minioDataIn = (dir: string): string | null =>
   existsSync(join(dir, ".minio.sys")) && !existsSync(join(dir, CONFIG_FILE))
     ? `${dir} holds MinIO's data, which Cairn does not read: start on an empty volume, and copy the objects as in docs/s3-from-minio.md`
     : null;
 
-/** A file that this user may not see is not absent. */
+/** Whether a file is known not to exist. A permission error does not count. */
 const isAbsent = (path: string): Promise<boolean> =>
   access(path).then(
     () => false,
     ({ code }: NodeJS.ErrnoException) => code === "ENOENT",
   );
 
-/** An empty cluster would serve in the place of the restored one, and keep its restore from going on. */
+/** Refuses to start beside an unfinished restore, which a new, empty cluster would replace and block. */
 function mustAwaitNoRestore(dir: string): void {
   const work = [join(dir, RESTORE_FOLDER), join(dir, "..", RESTORE_FOLDER)].find(existsSync);
   if (work !== undefined)
@@ -92,7 +92,7 @@ function mustHoldNoNodes(dir: string): void {
     );
 }
 
-/** Before the settings are written into a directory that may be the wrong one. */
+/** Checks that the directory belongs to the listed cluster, before any settings are written into it. */
 async function mustBelong(listed: Listed, events: EventLog): Promise<void> {
   const { peers } = listed;
   const { node } = await withSettings(listed);

@@ -25,7 +25,7 @@ import { atTurnsEnd } from "../os/turn.ts";
 import { SendWindows } from "./send-windows.ts";
 
 const PREFIX_BYTES = 5;
-/** Calls on one connection, and on all. */
+/** The limits on concurrent gRPC calls, for one connection and for all connections. */
 const STREAMS_MAX = 4_096;
 const CALLS_MAX = 32_768;
 const UNSENT_BYTES_MAX = 64 * 1_024;
@@ -54,8 +54,8 @@ const OK = { "grpc-status": "0" };
 let callCount = 0;
 
 /**
- * A client takes turns among the nodes to which it has a connection, and does not repeat a write that
- * failed. So a node that cannot serve keeps no connection.
+ * Serves gRPC on a connection. Clients balance over their open connections and do not retry failed
+ * writes, so a node that cannot serve closes the connection.
  */
 export function serveGrpc(socket: Http2Socket, api: EtcdApi): void {
   if (socket.host.isClosing || !api.ports.canServe()) return void socket.cut();
@@ -111,7 +111,7 @@ export function serveGrpc(socket: Http2Socket, api: EtcdApi): void {
       return corrected !== null && (corrected.length === 0 || duplex.push(corrected));
     },
     // While one stream waits for its window, the runtime queues what the others write, and sends it
-    // only when the client next says something, or on this event.
+    // only when the client next sends a frame, or on this event.
     flush: () => void duplex.emit("drain"),
     ping: () => {
       if (session?.destroyed === false && !session.closed) session.ping(() => {});
@@ -149,7 +149,7 @@ class Call {
   /** The length of the message that is arriving, with its prefix, once that is known. */
   private wantedBytes = PREFIX_BYTES;
   private reservedBytes = 0;
-  /** Reserved for what the runtime holds while the stream is paused. */
+  /** The memory reserved for input that the runtime buffers while the stream is paused. */
   private pausedBytes = 0;
   private unsentBytes = 0;
   /** Responses that are counted as unsent, and not yet written to the stream. */
@@ -262,7 +262,7 @@ class Call {
     this.next();
   }
 
-  /** If the port has no memory left, the call fails. */
+  /** Reserves memory from the port's budget, and fails the call if none is left. */
   private reserve(bytes: number): boolean {
     try {
       this.socket.host.reserve(bytes);
@@ -287,7 +287,7 @@ class Call {
     if (this.inboxBytes < this.wantedBytes) {
       if (this.inboxBytes > 0) this.expectMore();
       if (this.pausedBytes > 0) this.resume();
-      // A watch goes on after its client has said everything.
+      // A watch continues after the client has half-closed its stream.
       const isEndless = this.name === "watch" || this.name === "observe";
       if (!this.isInputOver || (isEndless && this.inboxBytes === 0)) return;
       if (this.opened !== null && this.inboxBytes === 0) return void this.finish(OK);
@@ -324,7 +324,7 @@ class Call {
   private async work(messages: readonly Uint8Array[], bytes: number): Promise<void> {
     const { name, opened, socket } = this;
     this.isWorking = true;
-    // The request takes its memory until it is done, even if its client leaves.
+    // The request's memory stays reserved until the work is done, even if the client disconnects.
     this.reservedBytes -= bytes;
     try {
       const requests = messages.map((message) => METHODS[name].decode(message));
@@ -374,7 +374,7 @@ class Call {
     const bytes = parts.reduce((sum, { length }) => sum + length, 0);
     this.socket.mustHaveRoom(bytes, this.name === "range" && !this.stream.headersSent);
     if (this.isOver) return;
-    // One revision can be news to all the watches of a stream, and they share one write.
+    // One revision may trigger all watches of a stream, so their responses are batched into one write.
     if (this.outbox.length === 0 && trailers === null) queueMicrotask(() => this.flush());
     for (const part of parts) this.outbox.push(part);
     this.respond();
@@ -383,7 +383,7 @@ class Call {
     if (trailers !== null) this.finish(trailers);
   }
 
-  /** The runtime copies all of a write at once, so a long response takes several turns. */
+  /** Writes queued responses. The runtime copies each write at once, so a long one is spread over loop iterations. */
   private flush(): void {
     const { stream, socket, outbox } = this;
     if (this.isPacing || this.isClosed || stream.destroyed || stream.writableEnded) return;
@@ -443,7 +443,7 @@ class Call {
     this.flush();
   }
 
-  /** The stream would otherwise stay open for as long as its client likes. */
+  /** Closes a finished call's stream, which the client could otherwise keep open indefinitely. */
   private hangUp(): void {
     if (!this.isInputOver) setImmediate(() => this.stream.destroyed || this.stream.close());
   }
@@ -490,7 +490,8 @@ function messagesIn(
 
 function inflated(message: Uint8Array, bytesMax: number): Uint8Array {
   try {
-    // The result keeps a whole chunk alive, and most requests are short.
+    // The output buffer is sized to the message, since the result keeps all of it alive and most
+    // requests are short.
     const chunkSize = Math.max(256, 2 * message.length);
     return gunzipSync(message, {
       maxOutputLength: bytesMax,

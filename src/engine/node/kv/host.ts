@@ -32,10 +32,10 @@ import type { Replica } from "../replica/replica.ts";
 import type { Disk } from "../store/disk.ts";
 import { kvMetrics, metricsAsEtcd } from "./metrics.ts";
 
-/** A lease ends at most this much after its time. */
+/** The interval of the leader's maintenance, and so the longest delay in expiring a lease. */
 const MAINTAIN_MS = BEAT_MS;
 const CHECK_MS = 1_000;
-/** Once the store has revisions, every running member tells its URL within this time. */
+/** Once the store has revisions, every running member announces its URL within this time. */
 const ANNOUNCED_MS = 5 * MAINTAIN_MS;
 const SWEPT_MS = KEEP_MS + 3 * MAINTAIN_MS;
 const GRACE_MS = 2_000;
@@ -62,7 +62,7 @@ export type EtcdParts = {
   mayUseNewest(members: readonly NodeId[]): Promise<boolean>;
 };
 
-/** Null without `listen.etcd`. */
+/** Returns the URL of this node's etcd port, or null without `listen.etcd`. */
 export function etcdUrlOf(node: NodeConfig): string | null {
   const at = node.listen.etcd;
   if (at === null) return null;
@@ -116,14 +116,14 @@ export class EtcdHost {
     );
   }
 
-  /** The JSON form, for Cairn's own commands. */
+  /** Serves etcd's JSON API on the admin port, for Cairn's own commands. */
   async answerAdmin(request: HttpRequest): Promise<HttpAnswer> {
     const { callJson } = await import("../../kv/etcd/json.ts");
     const { path } = splitTarget(request.target);
     return callJson(request, path, await this.loaded(), this.parts.replica.store.pause, true);
   }
 
-  /** Does work for the admin port, and gives its errors that port's form. */
+  /** Runs work for the admin port, and converts etcd errors into that port's errors. */
   async forAdmin<T>(work: (host: EtcdHost) => Promise<T>): Promise<T> {
     try {
       return await work(this);
@@ -230,7 +230,7 @@ export class EtcdHost {
     return phase !== "syncing" && mustSync === null && !this.isOutOfService();
   }
 
-  /** A full node gives way only to a leader elsewhere. */
+  /** Whether clients should use other nodes. A node with a full disk steps back only if another node leads. */
   private isOutOfService(): boolean {
     const { node, replica } = this.parts;
     const { isFull, leader } = replica.facts();

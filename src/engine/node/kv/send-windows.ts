@@ -15,7 +15,7 @@ const FRAME = { headers: 1, reset: 3, settings: 4, update: 8 } as const;
 const INITIAL_WINDOW_SETTING = 4;
 const DEFAULT_WINDOW_BYTES = 65_535;
 const INT31_MAX = 2 ** 31 - 1;
-/** Each change visits every stream. A client makes about one in a round trip. */
+/** Limits bursts of window size changes, since each visits every stream. Clients make about one per round trip. */
 const CHANGES_AT_ONCE_MAX = 32;
 const NOTHING: Buffer = Buffer.alloc(0);
 
@@ -27,12 +27,12 @@ export class SendWindows {
   private readonly streamsMax: number;
   private initialBytes = DEFAULT_WINDOW_BYTES;
   private lastId = 0;
-  /** The rest of a frame that passes as it is. */
+  /** The remaining bytes of a frame that is passed through unchanged. */
   private passingBytes = PREFACE_BYTES;
-  /** The beginning of a frame that has to be read. */
+  /** The buffered start of a frame that must be parsed. */
   private held = NOTHING;
 
-  /** Further streams are left to the runtime. */
+  /** Streams beyond `streamsMax` are not tracked, and are left to the runtime. */
   constructor(streamsMax: number) {
     this.streamsMax = streamsMax;
   }
@@ -41,7 +41,7 @@ export class SendWindows {
     this.credits.delete(id);
   }
 
-  /** The bytes for the runtime in place of the client's. Null if the client floods it with settings. */
+  /** Rewrites the client's bytes for the runtime. Returns null if the client floods it with SETTINGS frames. */
   correct(arrived: Buffer): Buffer | null {
     const bytes = this.held.length === 0 ? arrived : Buffer.concat([this.held, arrived]);
     const parts: Buffer[] = [];
@@ -85,7 +85,7 @@ export class SendWindows {
     this.credits.set(id, { given: this.initialBytes, known: this.initialBytes });
   }
 
-  /** Returns the updates that follow the setting. */
+  /** Applies a new initial window size, and returns the WINDOW_UPDATE frames to insert after it. */
   private resize(initialBytes: number): Buffer {
     const updates: Buffer[] = [];
     for (const [id, credit] of this.credits) {
@@ -105,7 +105,7 @@ function initialWindowIn(settings: Buffer): number | null {
   return size;
 }
 
-/** Tells the runtime what it does not know yet. Credit that the client took back is withheld instead. */
+/** Builds a WINDOW_UPDATE for credit that the runtime has not seen. Credit that the client revoked is withheld. */
 function updateFor(id: number, credit: Credit): Buffer {
   const increment = Math.min(credit.given - credit.known, INT31_MAX);
   if (increment <= 0) return NOTHING;

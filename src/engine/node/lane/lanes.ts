@@ -1,6 +1,6 @@
 /**
- * A node's lanes for one duty, as its main thread sees them (docs/design/lanes.md). Each starts when it
- * is first asked for. A failure in any of them stops the node.
+ * Manages a node's lanes (worker threads) of one kind from the main thread (docs/design/lanes.md). Each
+ * starts on first use. A failure in any of them stops the node.
  */
 
 import type { Worker } from "node:worker_threads";
@@ -57,12 +57,12 @@ export class Lane {
     });
   }
 
-  /** Ends when the link does, or the lane. */
+  /** Hands a peer connection to the worker. Resolves when the connection or the worker ends. */
   takeLink(link: MovedChannel): Promise<void> {
     return promised(this.pipe.call("takeLink", link)).catch(() => {});
   }
 
-  /** Resolves when its thread has ended, so that nothing uses the node's files any more. */
+  /** Stops the worker. Resolves when its thread has ended, so that nothing uses the node's files any more. */
   close(): Promise<void> {
     this.isClosing = true;
     this.pipe.tell("close");
@@ -87,20 +87,20 @@ export class Lanes {
     });
   }
 
-  /** Throws NOT_READY if the node has begun to stop without it. */
+  /** Returns the first worker. Throws NOT_READY if the node began to stop before that worker started. */
   get first(): Lane {
     const lane = this.laneAt(0);
     if (lane === null) throw new EngineError("NOT_READY", "this node is stopping");
     return lane;
   }
 
-  /** Starts the lane if need be. Null if the node may have no such lane. */
+  /** Returns a worker, starting it if needed, or null if it is over the limit or may no longer start. */
   laneAt(number: number): Lane | null {
     const mayStart = !this.isClosing && number < this.node.lanes;
     return this.running.get(number) ?? (mayStart ? this.start(number) : null);
   }
 
-  /** The members have changed in the config. */
+  /** Notifies all workers that members have changed in the config. */
   relink(changed: readonly NodeId[]): void {
     for (const { pipe } of this.running.values())
       pipe.tell("setMembers", this.node.members, changed);

@@ -1,5 +1,5 @@
 /**
- * A port whose clients are served in lanes. The main thread accepts each connection, counts it
+ * A port whose clients are served on worker threads. The main thread accepts each connection, counts it
  * against the node's limits, and hands it on before it has read a byte.
  */
 import type { Pem } from "../http/certificate.ts";
@@ -7,7 +7,7 @@ import type { Entrance } from "../http/server.ts";
 import { type Endpoint, listenError } from "../os/endpoint.ts";
 import { releaseSocket } from "../os/move-socket.ts";
 
-/** `pem` is null on a port without TLS. */
+/** A client connection that is handed to a worker thread. `pem` is null on a port without TLS. */
 export type MovedClient = { readonly fd: number; readonly pem: Pem | null };
 
 export type LanePortOptions = {
@@ -24,7 +24,7 @@ export class LanePort {
   private readonly options: LanePortOptions;
   private readonly listener: Bun.TCPSocketListener<undefined>;
 
-  /** Throws CANNOT_LISTEN. */
+  /** Starts listening. Throws CANNOT_LISTEN. */
   constructor(options: LanePortOptions) {
     const { at } = options;
     this.options = options;
@@ -40,7 +40,7 @@ export class LanePort {
     this.port = this.listener.port;
   }
 
-  /** The connections stay open. */
+  /** Stops accepting connections. Existing ones stay open. */
   stop(): void {
     this.listener.stop();
   }

@@ -1,5 +1,6 @@
 /**
- * What every lane is started with, the calls that concern a lane as a whole, and those of large reads.
+ * The protocol between the main thread and a worker thread: startup data, control calls and large
+ * reads.
  */
 
 import type { ErrorCode } from "../../base/errors.ts";
@@ -16,7 +17,7 @@ export type LaneConfig = Pick<
   "dir" | "clusterId" | "self" | "members" | "seed" | "s3" | "volumes" | "nbdAllowPlain" | "lanes"
 >;
 
-/** A lane works for one of these, so a disk that blocks it holds up no other. */
+/** The kind of work that a worker thread does. Each has only one, so a blocked disk does not stall the others. */
 export type Duty = "volumes" | "chunks" | "reads";
 
 export type LaneStart = {
@@ -27,7 +28,7 @@ export type LaneStart = {
 };
 
 export type OfMain = {
-  /** Asks the node's replica. */
+  /** Sends a request to the node's replica. */
   ask(request: Request, timeoutMs?: number): Promise<Answer>;
   mark(name: string, text?: string): void;
   halt(code: ErrorCode, detail: string): void;
@@ -35,21 +36,21 @@ export type OfMain = {
 };
 
 export type OfLane = {
-  /** `changed` have new keys or addresses, or have left. */
+  /** Updates the member list. The members in `changed` have new keys or addresses, or have left. */
   setMembers(members: readonly Member[], changed: readonly NodeId[]): void;
   setDisks(disks: readonly DiskUse[]): void;
-  /** Ends when the link does. */
+  /** Takes over a peer connection. Resolves when the connection ends. */
   takeLink(link: MovedChannel): Promise<void>;
   /** Closes every socket and file, and ends the thread. */
   close(): Promise<void>;
 };
 
-/** What some steps of a read gave. `bug` is the stack of an error that is no `EngineError`. */
+/** The output of some steps of a large read. `bug` is the stack of an error that is no `EngineError`. */
 export type ReadStep =
   | { readonly parts: readonly Uint8Array[]; readonly end: { readonly result: unknown } | null }
   | { readonly bug: string };
 
-/** A lane works only during `begin` and `next`. It forgets a read that ends or fails. */
+/** A worker's calls for large reads. A read runs only during `begin` and `next`, and is dropped when it ends. */
 export type ReadsOfLane = {
   begin(
     id: number,

@@ -12,7 +12,7 @@ import { giveAway } from "./thread-channel.ts";
 
 type Reads = { readonly READS: readonly LargeRead<never, unknown>[] };
 
-/** By the first word of a read's name. A lane loads each when it is first needed. */
+/** The modules that implement large reads, by the first word of a read's name. Each is loaded on first use. */
 const MODULES: Readonly<Record<string, () => Promise<Reads>>> = {
   dump: () => import("../../admin/dumps.ts"),
   etcd: () => import("../../kv/etcd/long-answers.ts"),
@@ -22,7 +22,7 @@ const MODULES: Readonly<Record<string, () => Promise<Reads>>> = {
   tokens: () => import("../../kv/etcd/token-routes.ts"),
 };
 
-/** A call takes steps for so long. Each trip between the threads costs a twentieth of that. */
+/** The time slice of one call. A round trip between the threads costs a twentieth of it. */
 const TURN_MS = 6;
 
 export function serveReads(main: Pipe<ReadsOfMain>, turnMs = TURN_MS): void {

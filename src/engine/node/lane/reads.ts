@@ -1,6 +1,6 @@
 /**
  * The main thread's end of large reads (docs/design/lanes.md). It holds a snapshot of the store for
- * each, and asks the lane with the fewest for one step after another.
+ * each, and runs it step by step on the least busy worker thread.
  */
 import { EngineError } from "../../base/errors.ts";
 import { Semaphore } from "../../base/semaphore.ts";
@@ -19,7 +19,7 @@ import type { Disk } from "../store/disk.ts";
 import type { Lanes } from "./lanes.ts";
 import type { ReadStep, ReadsOfLane, ReadsOfMain } from "./protocol.ts";
 
-/** Calls that one lane has at once. Its other work waits for no more than these. */
+/** The limit on concurrent read calls to one worker, which bounds the delay for its other work. */
 const CALLS_MAX = 2;
 
 type Reader = { readonly pipe: Pipe<ReadsOfLane>; readonly steps: Semaphore; count: number };

@@ -1,11 +1,11 @@
 /**
- * Gives back the memory of a lane that has come to rest. The runtime collects a worker's garbage, but
+ * Releases the memory of an idle lane (worker thread). The runtime collects a worker's garbage, but
  * drops compiled code only on an idle main thread, and that code is about half of a lane's heap.
  */
 
-/** A lane rests if it has used less than this share of a core since the last look. */
+/** A worker counts as idle if it has used less than this share of a core since the last check. */
 const RESTING_SHARE = 0.02;
-/** The next work must be compiled again, so a short pause is no rest. */
+/** The interval between idle checks. It is long, because code must be recompiled after the heap is shrunk. */
 export const REST_LOOK_MS = 300_000;
 
 export type RestPorts = { cpuMs(): number; shrink(): void };
@@ -18,7 +18,7 @@ export const REAL_REST: RestPorts = {
   shrink: () => Bun.shrink(),
 };
 
-/** Returns the look that is due every `REST_LOOK_MS`. It shrinks the heap once after each time of work. */
+/** Returns the check to run every `REST_LOOK_MS`. It shrinks the heap once after each busy period. */
 export function restWatch(ports: RestPorts): () => void {
   let lookedMs = 0;
   let hasWorked = true;

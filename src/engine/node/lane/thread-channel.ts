@@ -7,14 +7,14 @@ import type { EngineError } from "../../base/errors.ts";
 import { type Functions, Pipe, type PipeMessage } from "../../host/pipe.ts";
 import { atTurnsEnd } from "../os/turn.ts";
 
-/** Longer bytes are moved to the other thread, which costs less than the runtime's copy of them. */
+/** Buffers from this size on are transferred to the other thread, which is cheaper than the runtime's copy. */
 const MOVED_BYTES_MIN = 16 * 1_024;
 
 type Batch = (readonly [topic: string, message: PipeMessage])[];
 
 const given = new WeakSet<Uint8Array>();
 
-/** Saves the copy of bytes that their owner no longer uses, if they fill their buffer. */
+/** Marks bytes that their owner no longer uses for a zero-copy transfer, if they fill their whole buffer. */
 export function giveAway(bytes: Uint8Array): void {
   if (bytes.length >= MOVED_BYTES_MIN && bytes.length === bytes.buffer.byteLength) given.add(bytes);
 }

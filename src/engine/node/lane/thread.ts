@@ -1,5 +1,5 @@
 /**
- * The entry point of a lane's thread (docs/design/lanes.md). It connects its duty's part to the
+ * The entry point of a lane's thread (docs/design/lanes.md). It connects the worker's service to the
  * main thread, and serves the peers' links that it is handed.
  */
 
@@ -72,7 +72,7 @@ function end(): never {
   process.exit();
 }
 
-/** The lane's state is in doubt, so it acknowledges nothing more. */
+/** Handles a fatal error. The worker's state is uncertain, so it acknowledges nothing more. */
 function fail(error: unknown): void {
   const detail = error instanceof Error ? (error.stack ?? error.message) : String(error);
   hosting.halt(error instanceof EngineError ? error : new EngineError("FAILED", detail));

@@ -23,8 +23,8 @@ import { releaseSocket } from "../os/move-socket.ts";
 import { writeVectored } from "../os/write-vectored.ts";
 
 /**
- * Every write wakes the peer, so pieces leave together. Up to this much is gathered here. More goes in a
- * vectored write, whose cost for each piece is then below that of the copy.
+ * A buffer for coalescing small pieces, since every write wakes the peer. Larger output uses a vectored
+ * write, which is then cheaper than the copy.
  */
 const GATHERED = new Uint8Array(64 * 1_024);
 /** How long a socket may take to send its goodbye before it is closed. */
@@ -44,7 +44,7 @@ export type MovedChannel = {
   readonly name: string;
   readonly session: Session;
   readonly firstPayload: Uint8Array;
-  /** What has been read after that frame. */
+  /** The bytes that were read after the first frame. */
   readonly rest: Uint8Array;
 };
 
@@ -62,7 +62,7 @@ export const channelHandlers = {
 } satisfies Bun.SocketHandler<Channel | null, "uint8array">;
 
 export type ChannelLimits = {
-  /** From the creation of the socket until both sides are authenticated. */
+  /** The handshake timeout, from the creation of the socket until both sides are authenticated. */
   readonly handshakeMs: number;
   /** A peer that reads none of the pending output for this long is considered gone. */
   readonly stallMs: number;
@@ -89,16 +89,16 @@ export type ChannelHooks = {
 };
 
 export class Channel {
-  /** Who is at the other end, for messages. */
+  /** The peer's name, for error messages. */
   readonly name: string;
-  /** Null until it is connected, and when it is closed. */
+  /** The socket, which is null before it connects and after it closes. */
   private socket: ChannelSocket | null = null;
   private limits: ChannelLimits;
   private readonly hooks: ChannelHooks;
   private readonly allows: (publicKey: Uint8Array) => boolean;
   private handshake: Handshake | null;
   private message: Uint8Array = new Uint8Array(0);
-  /** Kept only while the channel can be moved. */
+  /** The session keys, kept only while the channel can still be moved to another thread. */
   private session: Session | null = null;
   private sealer: Sealer | null = null;
   private opener: Opener | null = null;
@@ -124,7 +124,7 @@ export class Channel {
     limits: ChannelLimits;
     hooks: ChannelHooks;
     allows: (publicKey: Uint8Array) => boolean;
-    /** Null for one that `resume` continues. */
+    /** The first step of the handshake, or null for a channel that `resume` continues. */
     first: HandshakeStep | null;
   }) {
     this.name = options.name;
@@ -146,12 +146,12 @@ export class Channel {
     if (options.first !== null) this.put(options.first.send);
   }
 
-  /** Whether it is delivering its first frame, and has sent none. Otherwise a nonce would be used twice. */
+  /** Whether the channel can change threads: only during its first frame and before any send, or a nonce repeats. */
   get isMovable(): boolean {
     return this.session !== null && this.outbox.length === 0;
   }
 
-  /** Gives up the connection. No more hooks are called. Returns null if it was lost. */
+  /** Detaches the connection for another thread. No more hooks are called. Returns null if it was lost. */
   move(firstPayload: Uint8Array): MovedChannel | null {
     const { socket, session, name } = this;
     invariant(this.isMovable && session !== null, "a channel moves at its first frame");
@@ -221,7 +221,7 @@ export class Channel {
     return true;
   }
 
-  /** For a relayed client, which may leave its replies unread for as long as it likes. */
+  /** Disables the stall timeout for a relayed client, which may leave its replies unread indefinitely. */
   allowStall(): void {
     this.limits = { ...this.limits, stallMs: 2 ** 31 - 1 };
   }
@@ -304,7 +304,7 @@ export class Channel {
     );
   }
 
-  /** Returns whether it has finished with the chunk. */
+  /** Consumes received bytes. Returns false if it still refers to `chunk`. */
   take(chunk: Uint8Array): boolean {
     let rest = chunk;
     while (rest.length > 0 && this.handshake !== null && !this.isOver)
@@ -385,8 +385,8 @@ export class Channel {
   }
 
   /**
-   * The first frame of a turn is sent at once, since a put waits for it, unless the last turn had
-   * several. Later frames are sent together.
+   * The first frame of an event-loop iteration is sent at once, since a put waits for it, unless the
+   * last iteration had several. Later frames are sent together.
    */
   private planFlush(): void {
     if (this.isFlushPlanned) this.hadSeveral = true;
@@ -425,7 +425,7 @@ export class Channel {
     else if (!this.isReading) this.hooks.drained();
   }
 
-  /** A short outbox as one piece. Valid until the next call on any channel. */
+  /** Coalesces a short outbox into one buffer, which is valid until the next call on any channel. */
   private gather(): Uint8Array {
     const [first, second] = this.outbox as [Uint8Array, Uint8Array?];
     if (second === undefined) return first;
@@ -437,7 +437,7 @@ export class Channel {
     return GATHERED.subarray(0, bytes);
   }
 
-  /** Takes bytes that have left out of the outbox. */
+  /** Removes the bytes that have been sent from the outbox. */
   private forget(bytes: number): void {
     const { outbox } = this;
     let [count, left] = [0, bytes];

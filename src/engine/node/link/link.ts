@@ -31,7 +31,7 @@ import { connectTo } from "./connect.ts";
 export type LinkIdentity = {
   readonly node: NodeId;
   readonly seed: Uint8Array;
-  /** 32 bytes. */
+  /** The cluster's 32-byte ID. */
   readonly cluster: Uint8Array;
 };
 
@@ -127,7 +127,7 @@ export function openLink(options: LinkOptions): Link {
   return new OpenLink(options);
 }
 
-/** Errors are always reported asynchronously. */
+/** Connects a channel to its peer. Errors are always reported asynchronously. */
 async function dial(
   channel: Channel,
   { host, port }: Pick<LinkOptions, "host" | "port">,
@@ -228,7 +228,7 @@ class OpenLink implements Link {
 
   private wait(requestId: number): void {
     const [oldest] = this.patient;
-    // It has been resent or abandoned by now.
+    // The oldest request can be dropped, since it has been resent or abandoned by now.
     if (this.patient.size >= PATIENT_MAX && oldest !== undefined) this.patient.delete(oldest);
     this.patient.add(requestId);
   }

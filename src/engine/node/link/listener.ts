@@ -70,11 +70,11 @@ type ConnectionOptions = {
   /** An EngineError becomes a `refused` answer. Any other error is a bug and stops the node. */
   onRequest(from: NodeId, body: Request): Promise<Answer>;
   /**
-   * Asked at a connection's first request. If it returns a function, that gets the connection for
-   * another thread, and resolves when it has ended there.
+   * Called for a connection's first request. A returned function hands the connection to another
+   * thread, and resolves when it has ended there.
    */
   moverOf?(body: Request): ((link: MovedChannel) => Promise<void>) | null;
-  /** Asked next. If it returns hooks, the request is not answered and they get all further frames. */
+  /** Called after `moverOf`. If it returns hooks, the request is not answered and they get all further frames. */
   onStream?(from: NodeId, body: Request, channel: Channel): StreamHooks | null;
   /** Reports, for logging, why a connection was refused or ended without a goodbye. */
   onRefused?(reason: EngineError): void;
@@ -122,7 +122,7 @@ function listening(
 
 type Connection = {
   readonly channel: Channel;
-  /** Null until the handshake is done. */
+  /** The authenticated peer, or null until the handshake is done. */
   peer: { readonly node: NodeId; readonly keyHex: string } | null;
   stream: StreamHooks | null;
   inFlightCount: number;
@@ -159,7 +159,7 @@ export class Connections {
 
   accept(socket: Bun.Socket<Channel | null>): void {
     this.socketCount++;
-    // A stream that its user has closed calls no hook.
+    // Closed streams are collected here, since a local close calls no hook.
     for (const each of this.open) if (each.channel.isOver) this.forget(each);
     const name = `${socket.remoteAddress}:${socket.remotePort}`;
     if (this.halfOpen.size >= this.limits.halfOpenCountMax) this.evict();

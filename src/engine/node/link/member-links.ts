@@ -15,10 +15,10 @@ import { type OpenPeer, openPeers, type PeersOptions, type PeerTransport } from 
 
 type Hooks = Parameters<Connect<Answer, Request>>[0];
 
-/** What it takes to link to the members. */
+/** The part of a node's config that is needed to connect to the members. */
 export type LinkConfig = Pick<NodeConfig, "clusterId" | "self" | "members" | "seed">;
 
-/** Who may open a link, by key in hex. */
+/** Returns the members that may connect, by public key in hex. */
 export const allowedOf = (members: readonly Member[]): ReadonlyMap<string, NodeId> =>
   new Map(members.map(({ key, name }) => [toHex(key), name]));
 
@@ -113,7 +113,7 @@ export class MemberLinks {
     this.asked.set(++this.lastWireId, { run, to, requestId });
     const links = this.byPurpose[linkPurposeOf(body.kind)];
     const isCopied = links.send(to === REGISTER ? this.self : to, this.lastWireId, body);
-    // Nothing else references it: the sender packs it again if needed.
+    // Nothing else references the batch: the sender packs it again if needed.
     if (isCopied && body.kind === "sync.chunk") freeBuffer(body.batch);
     if (isCopied && body.kind === "copy.entries") freeBuffer(body.bundle);
   }

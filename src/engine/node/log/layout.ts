@@ -4,5 +4,5 @@
 export const LAYOUTS = ["separate", "shared"] as const;
 export type Layout = (typeof LAYOUTS)[number];
 
-/** The faster one in `bench merge` (docs/performance.md). */
+/** The default process layout, which is the faster one in `bench merge` (docs/performance.md). */
 export const DEFAULT_LAYOUT: Layout = "shared";

@@ -20,9 +20,9 @@ import type { NodeConfig } from "../config/config.ts";
 import { replaceFile } from "../os/replace-file.ts";
 import type { Disk } from "../store/disk.ts";
 
-/** A merge step has failed to read a row. */
+/** The marker file that a merge step writes when it fails to read a row. */
 const SUSPECT_FILE = "log.suspect";
-/** The last run with a large log ended in order, and knew of no damage in it. */
+/** The marker file for a clean shutdown of a large log with no known damage. */
 const STOPPED_FILE = "log.stopped";
 
 /** A larger file's leaves are left to the scrub, so that the node starts quickly. */
@@ -32,8 +32,8 @@ const dataFile = (dir: string): string => join(dir, "log", "data.mdb");
 const isSmall = (dir: string): boolean => fileBytesOf(dataFile(dir)) <= AUDITED_AT_START_BYTES_MAX;
 
 /**
- * Returns what is left to check. A damaged leaf may be why a run did not end in order. Throws
- * STORE_CORRUPT or STORE_TRUNCATED if LMDB's own pages are damaged.
+ * Opens the log's database, and returns the checks still due. A damaged leaf page may have caused an
+ * unclean shutdown. Throws STORE_CORRUPT or STORE_TRUNCATED if LMDB's own pages are damaged.
  */
 export function openLog(dir: string, disk: Disk): Doubt {
   const wasStopped = existsSync(join(dir, STOPPED_FILE));
@@ -75,7 +75,7 @@ function pinPages(disk: Disk): Disposable {
 
 export const isRebuilding = (dir: string): boolean => existsSync(join(dir, REBUILD_FILE));
 
-/** Changes when `log/` is replaced. */
+/** Returns the inode of the log's data file, which changes when `log/` is replaced. */
 export const logFileId = (dir: string): number | undefined =>
   statSync(dataFile(dir), { throwIfNoEntry: false })?.ino;
 
@@ -112,7 +112,7 @@ export async function endRebuild(dir: string): Promise<void> {
   syncFolderNow(dir);
 }
 
-/** Best effort: the background scrub finds the row too. */
+/** Reports an unreadable row through a marker file. This is best effort, as the background scrub finds it too. */
 export function markSuspect(dir: string, detail: string): void {
   try {
     writeFileSync(join(dir, SUSPECT_FILE), detail);
