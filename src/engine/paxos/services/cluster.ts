@@ -225,8 +225,8 @@ function invite(body: Invite, map: ClusterMap, view: View, version: number): Eff
 }
 
 /**
- * Replaces a member's disk. Of two replacements for one disk, the second is refused. A repeat of the
- * same request is allowed, since its reply may have been lost.
+ * Adds a member or replaces its disk. Of two replacements for one disk, the second is refused. A repeat
+ * of the same request is allowed, since its reply may have been lost.
  */
 function renew(body: Renew, map: ClusterMap, view: View, version: number): Effected {
   const { id, was, birth } = body;

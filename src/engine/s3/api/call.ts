@@ -22,7 +22,7 @@ import { refusalOf, S3Error } from "./errors.ts";
 import { decode, encodePath, isBucketName, type S3Request, type Target } from "./request.ts";
 
 export const XML_BYTES_MAX = 256 * 1_024;
-/** CompleteMultipartUpload with 10,000 checksums, or DeleteObjects with 1,000 long keys. */
+/** The body limit for a CompleteMultipartUpload with 10,000 checksums, or a DeleteObjects with 1,000 long keys. */
 export const LONG_XML_BYTES_MAX = 4 * 1_024 * 1_024;
 /** The largest body of a single PUT, a part or a copy. */
 export const BODY_BYTES_MAX = 5 * 1_024 ** 3;
@@ -70,7 +70,7 @@ export const ANONYMOUS: Caller = {
 export const bucketIn = (rows: Rows, name: string): Bucket | null =>
   isBucketName(name) ? rows.get(rowKeys.bucket(name), bucketRow) : null;
 
-/** What it takes to show a setting of a bucket. */
+/** The parts of a call that are needed to read a bucket's setting. */
 export type BucketRead = Pick<Call, "bucket" | "read" | "responseHeaders">;
 
 export class Call {
@@ -80,7 +80,7 @@ export class Call {
   readonly query: Target["query"];
   readonly bucketName: string;
   readonly key: string;
-  /** Added to the response, and to an error response too. */
+  /** Headers to add to the response, even if it is an error. */
   readonly responseHeaders: Record<string, string> = {};
   caller: Caller = ANONYMOUS;
   /** The key that the signature names. It proves nothing until it has become the `caller`. */
@@ -88,7 +88,7 @@ export class Call {
   found: Bucket | null = null;
   /** The majority's time when the request began. It is known only if a policy needs it. */
   agreedMs: number | null = null;
-  /** The request ID that the client is told. */
+  /** The request ID that the response reports. */
   id = "";
   /** The head of the response and its XML declaration have been sent ahead. */
   isAnswerBegun = false;
@@ -136,7 +136,7 @@ export class Call {
     return `${isSecure ? "https" : "http"}://${headers.get("host") ?? ""}${bucket}/${encodePath(key)}`;
   }
 
-  /** Everything that `work` reads is of one version. */
+  /** Runs `work` on one consistent version of the metadata. */
   read<T>(work: (rows: Rows) => T): T {
     return this.services.table.ports.read((rows) => {
       this.responseHeaders["x-cairn-read-version"] = String(rows.version);
@@ -150,7 +150,7 @@ export class Call {
     return this.checked(await promised(this.services.table.commit(command)));
   }
 
-  /** Call it before storing what an older format lacks, unless `formatNeededBy` sees that. */
+  /** Upgrades the metadata to `format`, or throws. Call it before storing a feature that `formatNeededBy` misses. */
   requireFormat(format: number, feature: string): Promise<void> {
     return promised(this.services.table.upgrader.require(format, feature));
   }
@@ -169,7 +169,7 @@ export class Call {
     return parseXml(await this.payload(bytesMax).bytes(), root);
   }
 
-  /** A client that has given up may have written the key again since, and this write would undo that. */
+  /** Throws if the client has disconnected. It may have rewritten the key since, and this write would undo that. */
   checkConnected(): void {
     if (this.request.isGone())
       throw new S3Error("RequestTimeout", "The client closed the connection.");

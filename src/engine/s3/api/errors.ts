@@ -96,10 +96,10 @@ export class S3Error extends Error {
   }
 }
 
-/** The message by which `cairn s3` tells a lock from a missing right. */
+/** The message by which `cairn s3` distinguishes an Object Lock from a missing permission. */
 const LOCKED = "The version is protected by Object Lock";
 
-/** The leader's codes that say more than S3's. */
+/** Maps the leader's more specific error codes to S3's codes and messages. */
 const REFUSALS: ReadonlyMap<string, readonly [S3Code, string]> = new Map(
   Object.entries({
     NoObjectLock: ["InvalidRequest", "Bucket is missing Object Lock Configuration"],

@@ -47,11 +47,11 @@ import { refuseUnsupported } from "./unsupported.ts";
 export type GatewayOptions = {
   /** Whether reads wait for the leader's newest version. A request may ask for the other mode. */
   readonly reads: "linearizable" | "local";
-  /** Host names below it name a bucket. */
+  /** The base domain for virtual-host requests: a subdomain names a bucket. */
   readonly domain: string | null;
   readonly signatureV2: boolean;
   readonly minio?: Services["minio"];
-  /** Begins every request ID: unique to this process. */
+  /** The prefix of every request ID, unique to this process. */
   readonly name: string;
   readonly random: Services["random"];
   health(): Health;
@@ -70,7 +70,7 @@ const EMPTY_CRC32 = "AAAAAA==";
 /** A request waits this long for a leader, as the store's own requests do. */
 const ELECTION_MS = 5_000;
 const ELECTION_POLL_MS = 20;
-/** A listing may hold a snapshot, and cannot wait for that once it is admitted. */
+/** The most concurrent listings. Each may need a snapshot, and cannot wait for one once it is admitted. */
 const LISTINGS_MAX = 64;
 const LISTINGS: readonly string[] = [
   "ListBucket",
@@ -85,7 +85,7 @@ export class Gateway {
   private readonly listings = new Semaphore(LISTINGS_MAX);
   private services: Services | null = null;
   private requestCount = 0;
-  /** The wait for a leader that began since the gate was last open. */
+  /** The shared wait for a leader, if one has begun since the gateway was last ready. */
   private election: Promise<void> | "none" | "never-open" = "never-open";
 
   constructor(options: GatewayOptions) {
@@ -149,7 +149,7 @@ export class Gateway {
     this.services ??= {
       table,
       log: new LogClient(table.ports, options.logRoles),
-      // A rotation of the secret replaces it.
+      // The keyring is looked up each time, because a rotation of the secret replaces it.
       get keyring(): Keyring {
         const keyring = options.keyring();
         if (keyring !== null) return keyring;
@@ -167,12 +167,12 @@ export class Gateway {
     return this.services;
   }
 
-  /** The node has called itself ready, so even its first request may wait through an election. */
+  /** Records that the node has reported itself ready, so that even its first request may wait through an election. */
   noteReady(): void {
     this.election = "none";
   }
 
-  /** Files for MinIO start their clients once it answers, so under `server` the first requests wait. */
+  /** Whether the first requests wait, under `cairn server`: setups for MinIO start clients once the port answers. */
   private get isStarting(): boolean {
     return this.options.minio !== undefined && this.election === "never-open";
   }
@@ -192,7 +192,10 @@ export class Gateway {
     return this.servicesOf(table);
   }
 
-  /** A node that has been ready holds its requests through an election. Any other shut gate refuses. */
+  /**
+   * Waits through an election if the node has been ready before. A node that is not ready for another
+   * reason refuses.
+   */
   private async afterElection(): Promise<Services> {
     const table = this.options.table();
     const lacksLeader = (): boolean => this.options.health().missing[0]?.step === "quorum";

@@ -9,7 +9,7 @@ import { bucketIn, type Call } from "./call.ts";
 import { S3Error } from "./errors.ts";
 import type { S3Response, Target } from "./request.ts";
 
-/** The health check that a request asks for, or null. One with credentials asks for an object. */
+/** Returns the health check that a request names, or null. A request with credentials is for an object. */
 export function healthCheckIn(
   { method, headers }: Call["request"],
   { path, query, bucket }: Target,
@@ -43,7 +43,7 @@ export function isStsCall({ method, headers }: Call["request"], target: Target):
   return target.query.has("Action") || (method === "POST" && isForm === true);
 }
 
-/** Clients of STS cannot parse an error of S3. */
+/** Builds an error in the format of STS, whose clients cannot parse an S3 error. */
 export function stsRefusal(id: string): S3Response {
   const text = "Cairn has no STS and no temporary keys. Make a key with `cairn s3 key create`.";
   const fields = [leaf("Type", "Sender"), leaf("Code", "NotImplemented"), leaf("Message", text)];

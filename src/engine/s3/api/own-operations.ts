@@ -1,5 +1,5 @@
 /**
- * Cairn's own S3 operations that tell a key where it stands: its grants, and how much a bucket holds.
+ * Cairn's own S3 operations that report an access key's grants and a bucket's usage.
  */
 import { promised } from "../../host/task.ts";
 import { readUsage, type UsagePage } from "../admin/usage.ts";
@@ -8,7 +8,7 @@ import type { Call } from "./call.ts";
 import { S3Error } from "./errors.ts";
 import type { S3Response } from "./request.ts";
 
-/** Unless it is complete, the bucket holds more. */
+/** A bucket's usage. Unless `isComplete`, the counts are lower bounds. */
 export type Totals = Omit<UsagePage, "next"> & { readonly isComplete: boolean };
 
 const jsonResponse = (value: object): S3Response => ({
@@ -21,7 +21,8 @@ export const getGrants = ({ caller }: Call): S3Response =>
   jsonResponse({ grants: caller.key?.grants });
 
 export async function getUsage(call: Call): Promise<S3Response> {
-  // A policy may allow listing with these, which is not enough for the totals.
+  // A policy may allow listing only with these parameters, which must not reveal the whole bucket's
+  // totals.
   if (["prefix", "delimiter", "max-keys"].some((name) => call.query.has(name)))
     throw new S3Error("InvalidArgument", "The totals are of the whole bucket.");
   new Permissions(call).require({ action: "ListBucketVersions" });

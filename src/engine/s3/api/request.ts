@@ -18,11 +18,11 @@ export type S3Request = {
   readonly address: string;
   /** Whether the connection uses TLS. */
   readonly isSecure: boolean;
-  /** Such as 1.3. Null without TLS. */
+  /** The TLS version, such as 1.3, or null without TLS. */
   readonly tlsVersion: number | null;
   /** Whether the client has closed the connection. */
   isGone(): boolean;
-  /** Sends some of the body early, and `head` with the first of it. Of the response, only the body follows. */
+  /** Sends part of the body early, preceded by `head` the first time. The final response then adds only its body. */
   sendAhead(head: ResponseHead, text: string): void;
   /**
    * The piece of the body that begins at `offset`, which is the reader's own count of what it has read.
@@ -43,7 +43,7 @@ export function laneOf({ lane }: S3Request): RequestLane {
 
 export type S3Response = ResponseHead & {
   readonly body?: string | Uint8Array;
-  /** Given in place of a large body. The gateway has the request's lane send this response. */
+  /** A plan that replaces a large body. The request's lane reads the data and sends the response. */
   readonly download?: ReadPlan;
 };
 

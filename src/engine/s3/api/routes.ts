@@ -58,10 +58,10 @@ import type { S3Response, Target } from "./request.ts";
 import { isRefusedParameter } from "./unsupported.ts";
 
 /**
- * The action that the caller must be allowed, or one of these:
- * `key`: any valid access key. `any`: any grant on the bucket, or leave to list it. `new-object`:
- * PutObject, and what the object's ACL and tags need. `each-key`: the operation checks each key.
- * `form`: the operation authenticates the form. `none`: public.
+ * The action that the caller must be allowed, or one of these: `key`: any valid access key. `any`: any
+ * grant on the bucket, or permission to list it. `new-object`: PutObject, and what the object's ACL and
+ * tags need. `each-key`: the operation checks each key. `form`: the operation authenticates the form.
+ * `none`: public.
  */
 export type Access = Action | "key" | "any" | "new-object" | "each-key" | "form" | "none";
 
@@ -71,7 +71,7 @@ export type Route = {
   readonly run: (call: Call) => S3Response | Promise<S3Response>;
   /** The `SELECTORS` that the route honours. */
   readonly parameters: readonly string[];
-  /** The conditional headers that it honours. */
+  /** The conditional headers that the route honours. */
   readonly conditions: readonly string[];
 };
 

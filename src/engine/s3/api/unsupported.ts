@@ -1,7 +1,7 @@
 /**
- * The parameters and headers that are refused. Whatever would change the result is either honoured
- * or gets 501: ignoring it would, for example, store an object unlocked or delete it unconditionally.
- * All other parameters and headers are passed over, as in S3.
+ * The parameters and headers that are refused. Whatever would change the result is either honoured or
+ * gets 501: ignoring it would, for example, store an object unlocked or delete it unconditionally. All
+ * other parameters and headers are ignored, as in S3.
  */
 import { notImplemented, S3Error } from "./errors.ts";
 import type { S3Request } from "./request.ts";
@@ -34,7 +34,8 @@ export function isRefusedParameter(
   // Browsers and caches add parameters of any name to downloads.
   if (method === "GET" || method === "HEAD")
     return (isObject ? OF_OBJECTS : SUBRESOURCES).has(name);
-  // A bare word is probably a newer sub-resource. Without it, the request would hit the whole target.
+  // A parameter without a value is probably a newer sub-resource. Ignoring it would affect the whole
+  // target.
   return SUBRESOURCES.has(name) || (value === "" && !/^(content|x-amz)-/i.test(name));
 }
 

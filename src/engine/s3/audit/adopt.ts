@@ -1,7 +1,7 @@
 /**
  * Records the versions that a bucket had before its audit began. The leader reads and hashes them in
- * the order of a listing, while clients go on writing. A version that is recorded already is passed
- * over, so a new leader can begin again at the top.
+ * the order of a listing, while clients go on writing. A version that is recorded already is skipped,
+ * so a new leader can restart from the beginning.
  */
 import { EngineError } from "../../base/errors.ts";
 import { sleep } from "../../host/host.ts";
@@ -30,10 +30,13 @@ const DIGEST_COUNT_MAX = 1_000;
 const READ_BYTES_MAX = 64 * 1_024 * 1_024;
 const RETRY_MS = 10_000;
 
-/** Reads a version, and gives the digest of each part, or the one of its bytes. */
+/** Reads a version, and returns the digest of each part, or a single digest if it has no parts. */
 export type HashVersion = (located: Located) => Task<readonly Digest[]>;
 
-/** `retryAtMs` has, by audit, when to try again the versions that could not be read. */
+/**
+ * Records the existing versions of newly audited buckets. `retryAtMs` has each audit's retry time after
+ * a failed read.
+ */
 export function* adoptAll(ports: S3Ports, hash: HashVersion, retryAtMs: Map<string, number>): Task {
   for (const [id, atMs] of retryAtMs) if (ports.monotonicMs() >= atMs) retryAtMs.delete(id);
   if (ports.leader() !== ports.self) return;
@@ -79,7 +82,7 @@ function* adopt(ports: S3Ports, hash: HashVersion, bucketId: number, audit: Audi
         unsent.bytes += head.size;
       } catch (error) {
         if (!(error instanceof EngineError)) throw error;
-        // The next pass tries this one again. The others need not wait for it.
+        // The next pass retries this version, so the others need not wait.
         isComplete = false;
         ports.mark(
           "table.work-postponed",

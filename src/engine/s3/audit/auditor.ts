@@ -9,9 +9,9 @@ import { type AuditRecord, VERSION_OPS } from "./record.ts";
 import { isWeakened, type LockRules, lockAfter, retentionAgainst } from "./retention.ts";
 import { differenceOf, type Recorded, recordedBy, Versions } from "./versions.ts";
 
-/** After `superseded` and `hidden`, the older versions stay. */
+/** The ways in which a record changes a key. After `superseded` and `hidden`, the older versions remain. */
 export type ChangeKind = "added" | "replaced" | "superseded" | "deleted" | "hidden";
-/** A record that changed what a key has. */
+/** A record that changed a key's versions. */
 export type KeyChange = Pick<AuditRecord, "seq" | "timeMs" | "by" | "detail"> & {
   readonly change: ChangeKind;
   readonly key: string;
@@ -28,7 +28,7 @@ export type AuditMemory = ChainMemory & {
   readonly versions: readonly Recorded[];
 };
 
-/** `isContinued`: the bucket still has the last record that the earlier audit saw. */
+/** An earlier audit's state. `isContinued` means that the bucket still has the last record that it saw. */
 type Earlier = AuditMemory & { readonly isContinued: boolean };
 
 export const noMemory = (bucket: string, id?: string, first?: number): AuditMemory => ({
@@ -47,7 +47,7 @@ export function reportRestart(findings: Findings, oldId: string, newId: string):
 export class Auditor extends Chain {
   /** Whether every version has a record under the present ID. */
   isReady: boolean;
-  /** Whether it knows every version, also if they are being recorded again. */
+  /** Whether the auditor knows every version, even while a restarted audit records them again. */
   knowsAll: boolean;
   readonly known = new Versions();
   private timeMs: number;
@@ -57,7 +57,7 @@ export class Auditor extends Chain {
   private unconfirmed = new Set<Recorded>();
   /** The version IDs that have changed since `watch`, by key. */
   private changed: Map<string, Set<string>> | null = null;
-  /** While this is set, the records are those from before that audit, and nothing is reported. */
+  /** The earlier audit, while the records that precede it are replayed. Nothing is reported meanwhile. */
   private earlier: Earlier | null = null;
 
   constructor(memory: AuditMemory, rules: LockRules, findings: Findings) {
@@ -90,7 +90,7 @@ export class Auditor extends Chain {
     return changes.filter(({ seq }) => seq < count);
   }
 
-  /** The versions that are not their key's newest, of those that have not changed since `watch`. */
+  /** Returns the noncurrent versions, among those that have not changed since `watch`. */
   covered(): Set<Recorded> {
     return this.known.covered((each) => !this.hasChanged(each));
   }
@@ -174,7 +174,7 @@ export class Auditor extends Chain {
     [this.isReady, this.knowsAll] = [true, true];
   }
 
-  /** Both are meant to be one version. It keeps its date, which the record of an adoption lacks. */
+  /** Checks that two records describe the same version. It keeps the date, which an adoption's record lacks. */
   private confirm(before: Recorded, now: Recorded, source: string): void {
     const how = differenceOf(before, now);
     if (how === null) now.dateS ??= before.dateS;
@@ -195,7 +195,7 @@ export class Auditor extends Chain {
     const { key, version } = now;
     const old = this.known.get(key, version);
     const name = versionName(now);
-    // Until all are adopted, a version can be deleted that no record has named.
+    // Until all versions are adopted, a delete may name a version that has no record.
     if (op === "adopt" ? this.isReady : op === "delete" && old === undefined && this.knowsAll)
       this.report("records", `record ${seq} is not possible: it would ${op} ${name}`, now);
     if (op !== "adopt") this.checkRemoval(old, record);
@@ -232,7 +232,7 @@ export class Auditor extends Chain {
   }
 }
 
-/** `old` is the version that had the record's version ID. */
+/** Classifies the change that a record makes. `old` is the version that had the record's version ID. */
 function changeBy(op: string, old: Recorded | undefined, hasKey: boolean): ChangeKind | null {
   if (op === "delete") return "deleted";
   if (old?.etag !== undefined) return op === "mark" ? "deleted" : "replaced";

@@ -12,7 +12,7 @@ const LISTED_COUNT_MAX = 100;
 
 export type Backlog = {
   readonly auditBacklog: number;
-  /** When the oldest of them was written. */
+  /** When the oldest record that is not in the log yet was written. */
   readonly auditWaitsSinceMs: number | null;
 };
 

@@ -7,13 +7,13 @@ import { type AuditRecord, hashOf, isAuditId, type Leaf, parseRecord } from "./r
 
 export type ChainMemory = {
   readonly bucket: string;
-  /** The chain's ID. It is empty until a chain read from the bucket's first record has met its start. */
+  /** The chain's ID. When reading from the bucket's first record, it is empty until the `start` record. */
   readonly id: string;
   readonly first: number;
   readonly count: number;
   /** The hash of the last record, or empty if that is missing. */
   readonly head: string;
-  /** The hashes of the records whose leaves it has not met yet, by number. */
+  /** The hashes of the records whose leaves have not been seen in the log yet, by record number. */
   readonly awaited: readonly (readonly [number, string])[];
 };
 
@@ -47,7 +47,7 @@ export class Chain {
   /** The chains that a restart has replaced, by ID. Their last records may never get a leaf. */
   private readonly closed = new Map<string, Span & { readonly awaited: Map<number, Awaited> }>();
   private readonly gaps: Span[] = [];
-  /** The IDs of which the log has more records than the bucket. */
+  /** The IDs of the chains for which the log has more records than the bucket. */
   private readonly overrun = new Set<string>();
 
   constructor(memory: ChainMemory, findings: Findings) {
@@ -63,7 +63,7 @@ export class Chain {
     return seq;
   }
 
-  /** The bucket's next record, of `claimedCount` in all. Returns null if it cannot be used. */
+  /** Checks and adds the bucket's next record, of `claimedCount` in all. Returns null if it is unusable. */
   addRecord(text: string, claimedCount = Number.POSITIVE_INFINITY): AuditRecord | null {
     const record = parseRecord(text);
     if (record === null || record.seq >= claimedCount) {
@@ -90,7 +90,7 @@ export class Chain {
     return record;
   }
 
-  /** The bucket lacks the records from the next one up to `to`. */
+  /** Reports the records from the next one up to `to` as missing. */
   missUpTo(to: number, why: string): void {
     this.report("records", `record ${this.count} is missing: ${why}`);
     this.passTo(to);
@@ -100,7 +100,10 @@ export class Chain {
     return id === this.id || this.closed.has(id);
   }
 
-  /** An entry of the log, as `openLeaf` gives it. The records must have been read after its checkpoint. */
+  /**
+   * Matches a log entry from `openLeaf` with its record. The records must have been read after the
+   * log's checkpoint.
+   */
   addLeaf(leaf: Leaf | null, index: number): void {
     if (leaf === null) return;
     const { id, seq, hash } = leaf;
@@ -119,7 +122,7 @@ export class Chain {
     this.findings.add("records", message, about);
   }
 
-  /** Each valid record comes here before it is checked. */
+  /** A hook that is called with each valid record before it is checked. */
   protected meet(_record: AuditRecord): void {}
 
   protected restart({ seq, prev }: AuditRecord): void {

@@ -21,7 +21,7 @@ function howItDiffers(listed: Shown, wanted: Shown): string | null {
   return `its date is ${dateText(listed.dateS)}, not ${dateText(wanted.dateS)}`;
 }
 
-/** Returns the versions that are gone, which it can tell only from a listing that `isWhole`. */
+/** Compares a version listing with the records. Returns the missing versions, but only if the listing `isWhole`. */
 export function compareVersions(
   auditor: Auditor,
   listing: Iterable<Listed>,

@@ -1,11 +1,11 @@
 /**
- * What an audit has found wrong. Each finding has a mark, which is the hash of its evidence. The state
- * file keeps the marks that the auditor has accepted, so a difference that changes is found again.
+ * What an audit has found wrong. Each finding has a fingerprint, the hash of its evidence. The state
+ * file keeps the accepted fingerprints (`marks`), so a difference that changes is reported again.
  */
 import { EngineError, type ErrorCode } from "../../base/errors.ts";
 import { hashOf } from "./record.ts";
 
-/** The first four are about one version. */
+/** The kinds of finding. The first four concern one object version. */
 export type FindingKind = "gone" | "different" | "new" | "lock" | "records" | "restart" | "log";
 
 export type Finding = {
@@ -18,7 +18,7 @@ export type Finding = {
 
 type About = { readonly key?: string | undefined; readonly version?: string | undefined };
 type More = About & {
-  /** What makes it this finding and no other, if the message says more or less than that. */
+  /** The text that identifies the finding, if its message is not suitable for that. */
   readonly evidence?: string;
   readonly code?: ErrorCode;
 };
@@ -59,7 +59,7 @@ export class Findings {
     return hashOf([...this.found.keys()].sort().join()).slice(0, MARK_LENGTH);
   }
 
-  /** What is accepted once these findings are. */
+  /** Returns the fingerprints of the earlier accepted findings and of the new ones. */
   marks(): string[] {
     return [...this.accepted, ...this.found.keys()];
   }

@@ -29,7 +29,7 @@ export class LogClient {
     this.roles = roles;
   }
 
-  /** Goes on with other nodes. One that answers may still be cut off from the merge. */
+  /** Switches to the next nodes. A node that replies may still be cut off from the merge. */
   moveOn(): void {
     this.turn++;
   }

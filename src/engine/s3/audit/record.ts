@@ -6,7 +6,7 @@ import { fromBase64, lenientText, utf8 } from "../../base/bytes.ts";
 import { signEd25519, verifyEd25519, verifyEd25519InPool } from "../../base/ed25519.ts";
 import type { Digest } from "../metadata/schema.ts";
 
-/** These change which versions the bucket has. `adopt` names one from before the audit began. */
+/** The operations that change a bucket's set of versions. `adopt` records a version from before the audit. */
 export const VERSION_OPS: readonly string[] = ["put", "adopt", "mark", "delete"];
 
 export type AuditRecord = {
@@ -15,7 +15,7 @@ export type AuditRecord = {
   /** The hash of the record before, or the audit's ID in a `start`. */
   readonly prev: string;
   readonly timeMs: number;
-  /** An access key, `anonymous`, `lifecycle` or `cairn`. */
+  /** The author: an access key, `anonymous`, `lifecycle` or `cairn`. */
   readonly by: string;
   readonly op: string;
   readonly key?: string | undefined;
@@ -23,14 +23,14 @@ export type AuditRecord = {
   /** Orders the versions of a key. */
   readonly stamp?: number | undefined;
   readonly size?: number | undefined;
-  /** Absent from a delete marker. */
+  /** The version's ETag. A delete marker has none. */
   readonly etag?: string | undefined;
-  /** Absent under a customer key. With `parts`, it is the hash of their list. */
+  /** The hash of the data, or with `parts` of their list. It is absent under a customer key. */
   readonly sha256?: string | undefined;
   readonly parts?: number | undefined;
-  /** The locks of a version, the new ID in an `end`, or for people a setting or its new value. */
+  /** A version's locks, the new ID in an `end`, or a human-readable setting or value. */
   readonly detail?: string | undefined;
-  /** Keeps the hash from confirming a guess at the rest. */
+  /** A salt, so that the record's public hash cannot confirm a guess at its other fields. */
   readonly salt: string;
 };
 
@@ -63,7 +63,7 @@ const OF_ALL: readonly (keyof AuditRecord)[] = [
   "salt",
 ];
 const OF_VERSIONS: readonly (keyof AuditRecord)[] = [...OF_ALL, "key", "version", "stamp"];
-/** The largest that a Date holds. */
+/** The largest time that a Date can hold. */
 const TIME_MS_MAX = 8.64e15;
 
 export const isAuditId = (text: unknown): text is string =>
@@ -71,7 +71,7 @@ export const isAuditId = (text: unknown): text is string =>
 
 export const hashOf = (text: string | Uint8Array): string => Bun.SHA256.hash(text, "hex");
 
-/** One line of JSON. */
+/** Encodes a record as one line of JSON. */
 export const recordText = (record: AuditRecord): string => JSON.stringify(record, FIELDS);
 
 /** Parses a record. Returns null unless the text is exactly what `recordText` gives. */
@@ -153,7 +153,7 @@ export class PieceHasher {
 export const digestOf = (pieces: readonly Digest[], isMultipart: boolean): string | undefined =>
   isMultipart && pieces.length > 0 ? hashOf(partsText(pieces)) : pieces[0]?.sha256;
 
-/** `id` is the public key of the bucket's audit, in hex. */
+/** The log entry for one audit record. `id` is the public key of the bucket's audit, in hex. */
 export type Leaf = { readonly id: string; readonly seq: number; readonly hash: string };
 
 const LEAF_START = "cairn/s3-audit@v1";

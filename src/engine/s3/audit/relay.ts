@@ -18,17 +18,17 @@ import type { LogClient } from "./log-client.ts";
 import { hashOf, signLeaf } from "./record.ts";
 import { auditOf } from "./trail.ts";
 
-/** Leaves that are added and not yet published. */
+/** The most leaves in flight: added to the log, but not yet published. */
 const WINDOW_COUNT = 8_192;
-/** Leaves that are signed in one turn of the event loop. */
+/** The most leaves that are signed in one event-loop iteration. */
 const BATCH_COUNT = 64;
 /** After this long without a published leaf, all are sent again. */
 const STALL_MS = 5_000;
 const SAVE_MS = 1_000;
-/** A round of the merge costs as much as dozens of PUTs, so after this many leaves the next ones gather. */
+/** After this many leaves, later ones are batched, since a round of the merge costs as much as dozens of PUTs. */
 const BUSY_COUNT = 8;
 const GATHER_MS_MAX = 1_000;
-/** Leaves gather for less time, down to this, if they would otherwise be too many for one request. */
+/** The shortest batching delay. The delay shrinks if a batch would otherwise exceed one request. */
 const GATHER_MS_MIN = 500;
 const GATHERED_COUNT = 0.9 * LEAF_COUNT_MAX;
 
@@ -118,7 +118,7 @@ export class Relay {
     log.moveOn();
   }
 
-  /** Returns how many leaves it added. Each request starts a round of the merge, so it takes all that fit. */
+  /** Adds as many leaves as fit in one request, since each request starts a merge round. Returns their number. */
   private *send(): Task<number> {
     const batch: Signed[] = [];
     const signed = new Map(this.sent);
@@ -139,7 +139,7 @@ export class Relay {
     return batch.length;
   }
 
-  /** `signed` is as `sent`, with the leaves that are about to be added. */
+  /** Signs the next batch of leaves. `signed` is like `sent`, but includes the leaves that are about to be added. */
   private nextBatch(rows: Rows, signed: ReadonlyMap<number, number>): Signed[] {
     const batch: Signed[] = [];
     const page = rows.page(prefixes.auditWork, this.from, AUDIT_ITEMS_MAX);

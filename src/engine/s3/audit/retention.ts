@@ -6,7 +6,7 @@ import type { AuditRecord } from "./record.ts";
 /** The clocks of honest machines differ by no more than this. */
 export const CLOCK_SKEW_MS = 300_000;
 
-/** Without a retention, `untilMs` is 0. */
+/** A version's Object Lock according to the records. Without a retention, `untilMs` is 0. */
 export type Lock = {
   readonly untilMs: number;
   readonly isCompliance: boolean;

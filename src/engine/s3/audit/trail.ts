@@ -27,7 +27,7 @@ const FORGOTTEN_COUNT_MAX = 4_096;
 const SALT_LENGTH = 32;
 
 type Noted = Omit<AuditRecord, "bucket" | "seq" | "prev" | "timeMs" | "by" | "salt">;
-/** `bucketId` is 0 for a command about no bucket. */
+/** The bucket and the author of a command. `bucketId` is 0 if it concerns no bucket. */
 export type Cause = { readonly bucketId: number; readonly by: string };
 
 export const auditOf = (rows: Rows, bucket: number): Audit | null =>
@@ -66,7 +66,7 @@ export class Trail {
     return this.state;
   }
 
-  /** A retention ends by the voters' time. A leader whose clock is behind must not record that as early. */
+  /** Dates the records no earlier than the agreed time, so that a slow clock shows no retention as ended early. */
   notBefore(agreedMs: number | null): void {
     this.timeMs = Math.max(this.timeMs, agreedMs ?? 0);
   }
@@ -100,7 +100,7 @@ export class Trail {
     putAudit(rows, spareId, { ...this.state, first: seq, phase: "deleted" });
   }
 
-  /** `ready`: every version has a record. `deleted`: the bucket is gone. */
+  /** Changes the audit's phase: to `ready` once every version has a record, or to `deleted` with the bucket. */
   enter(phase: "ready" | "deleted"): void {
     if (this.state === null) return;
     const from = this.state.phase;
@@ -109,7 +109,7 @@ export class Trail {
     this.note({ op: phase });
   }
 
-  /** Returns the record's number. */
+  /** Appends a record and returns its number, or null if the bucket is not audited. */
   note(noted: Noted): number | null {
     const { state, rows, timeMs, by } = this;
     if (state === null) return null;
@@ -129,12 +129,12 @@ export class Trail {
     return seq;
   }
 
-  /** A change to a version that leaves its bytes alone. */
+  /** Records a change to a version that does not affect its data. */
   noteOn(op: string, key: string, version: ObjectVersion, detail?: string): void {
     this.note({ op, key, version: versionIdOf(version), stamp: version.stamp, detail });
   }
 
-  /** `digests` are those of the object's parts, or the one of its bytes. */
+  /** Records a new or adopted version. `digests` has one digest per part, or one for the whole object. */
   noteVersion(
     op: "put" | "adopt",
     key: string,

@@ -11,11 +11,14 @@ export type Recorded = Pick<AuditRecord, "seq" | "size" | "etag" | "sha256" | "p
   readonly version: string;
   readonly stamp: number;
   lock: Lock | undefined;
-  /** The version's Last-Modified. If its record does not tell that, the first listing does. */
+  /** The version's Last-Modified, from its record or else from the first listing. */
   dateS: number | undefined;
 };
 
-/** A marker's record is dated later than the marker if its command has ended a retention before it. */
+/**
+ * Builds a version from its record. A delete marker's record is dated later than the marker if the same
+ * command ended a retention first.
+ */
 export function recordedBy(record: AuditRecord, previousMs: number): Recorded {
   const { key = "", version = "", stamp = 0, seq, size, etag, sha256, parts, op, timeMs } = record;
   const isDated = op === "put" || (op === "mark" && timeMs !== previousMs);
@@ -69,7 +72,7 @@ export class Versions {
     return all;
   }
 
-  /** The versions under a newer one of their key. Only versions that `counts` accepts cover others. */
+  /** Returns the versions whose key has a newer version that `counts` accepts. */
   covered(counts: (recorded: Recorded) => boolean): Set<Recorded> {
     const covered = new Set<Recorded>();
     for (const found of this.keys.values()) {

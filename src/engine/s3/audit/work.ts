@@ -11,7 +11,7 @@ import { Relay, type SeedOf } from "./relay.ts";
 const RELAY_MS = 100;
 const IDLE_MS = 1_000;
 
-/** The futures end only with an error that is a bug. */
+/** Starts the background tasks. Their futures end only if a bug throws. */
 export function startAuditWork(
   table: S3Node,
   log: LogClient,

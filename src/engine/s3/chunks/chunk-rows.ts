@@ -1,5 +1,5 @@
 /**
- * Reads the rows of chunks for background work: one, a sample, or all in batches.
+ * Reads chunk rows for background work: a single row, a sample, or all rows in batches.
  */
 import { nextOf, nextU32, prng } from "../../base/prng.ts";
 import { firstWhere } from "../../base/search.ts";
@@ -21,7 +21,7 @@ import {
 } from "../metadata/schema.ts";
 import { type S3Ports, scanPages } from "./ports.ts";
 
-/** A batch is copied before any of it is listed, and is repeated after a restart. */
+/** The size limit of a batch. It is copied whole before any copy is recorded, and a restart repeats it. */
 export const BATCH_BYTES_MAX = 256 * 1_024 * 1_024;
 /** With fewer chunks than this, the sample has them all. */
 const WHOLE_COUNT = 1_024;
@@ -84,7 +84,7 @@ export const floorsIn = (rows: Rows): ChunkId[] =>
 export const isSampleWhole = (rows: Rows): boolean =>
   rows.page(prefixes.chunk, prefixes.chunk, WHOLE_COUNT).length < WHOLE_COUNT;
 
-/** Each sample is drawn anew. It always has the newest chunks, which an old copy of a disk lacks. */
+/** Draws a new sample of chunks. It always includes the newest, which an old copy of a disk lacks. */
 export function* sampleChunks(ports: S3Ports): Task<Chunk[]> {
   const oldest = ports.read((rows) =>
     rows.page(prefixes.chunk, prefixes.chunk, WHOLE_COUNT).map(chunkIn),
@@ -111,8 +111,8 @@ export function* sampleChunks(ports: S3Ports): Task<Chunk[]> {
 }
 
 /**
- * Half of the IDs are spread over all counters, one in each of equal steps. For the other half every
- * boot is as likely, since a boot with many counters may have few chunks left.
+ * Draws random chunk IDs. Half are spread evenly over all counters. For the other half every boot is
+ * equally likely, since a boot with many counters may have few chunks left.
  */
 function drawIds(ranges: readonly BootRange[], seed: number): ChunkId[] {
   const rng = prng(seed);

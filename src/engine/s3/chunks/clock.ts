@@ -18,15 +18,15 @@ import { commit, type S3Ports } from "./ports.ts";
 import { FORMAT_CHUNK } from "./upgrade.ts";
 
 const ANSWER_MS = 2_000;
-/** The answers of one round serve this long. */
+/** How long one poll of the voters' clocks is cached. */
 const REUSE_MS = 1_000;
-/** Once a majority is this close together, the other voters are not waited for. */
+/** Once a majority's clocks agree within this, the poll waits for no other voter. */
 const CLOSE_MS = 250;
 /** The longest wait for the remaining voters, if the answers so far will do. */
 const LAGGARD_MS = 100;
 /** The most that the voters' clocks may differ for Object Lock: as much as a client's may. */
 const SPREAD_MS_MAX = 15 * 60_000;
-/** For dates, one round serves this long. The leader notices if a clock moves meanwhile. */
+/** How long a poll is cached for dating objects. The leader detects a clock that jumps meanwhile. */
 const DATES_REUSE_MS = 10_000;
 const DATING_ATTEMPTS_MAX = 3;
 /** The commands that write a date from which something expires. */
@@ -45,13 +45,13 @@ type Reading = { readonly wallMs: number; readonly steadyMs: number };
 type Round = {
   readonly readings: Reading[];
   readonly majority: number;
-  /** The voters whose release cannot tell its time. */
+  /** The number of voters whose release cannot report its time. */
   olderCount: number;
 };
-/** The time for dates, less this node's monotonic clock. Unless it `isAgreed`, it is the later of two. */
+/** The time for dates, as an offset from the monotonic clock. Without `isAgreed`, it is the later of two bounds. */
 type Present = { readonly offsetMs: number; readonly isAgreed: boolean };
 
-/** A majority is at or after `low`, and a majority at or before `high`. Null without a majority. */
+/** Returns times such that a majority is at or after `low`, and a majority at or before `high`; or null. */
 function boundsOf({ readings, majority }: Round, of: keyof Reading) {
   const times = readings.map((reading) => reading[of]).sort((a, b) => a - b);
   const [low, high] = [times[times.length - majority], times[majority - 1]];
@@ -64,8 +64,9 @@ function isClose(round: Round, of: keyof Reading, withinMs = CLOSE_MS): boolean 
 }
 
 /**
- * If too few voters answer to outvote a wrong clock, the time on which they agreed before picks
- * the right one. Without that, the later time is the one that expires nothing early.
+ * Derives the time for dates from a poll. If too few voters reply to outvote a wrong clock, the
+ * previously agreed time picks the right one. Failing that, the later time is used, which expires
+ * nothing early.
  */
 function presentOf(round: Round, before: Present | null): Present | null {
   const bounds = boundsOf(round, "wallMs");
@@ -103,7 +104,7 @@ export class AgreedClock {
     return { wallMs, steadyMs: Math.min(wallMs, Math.ceil(this.originMs + monotonicMs)) };
   }
 
-  /** A time that has passed, by which something may end. Throws NOT_READY. */
+  /** Returns a time that a majority's clocks have reached, for deciding expiry. Throws NOT_READY. */
   *passedMs(): Task<number> {
     return (yield* this.bounds("steadyMs")).low;
   }
@@ -201,7 +202,8 @@ export class AgreedClock {
     }
     yield* within(ports, LAGGARD_MS, enough);
     if (!isClose(round, "wallMs", SPREAD_MS_MAX)) yield* within(ports, ANSWER_MS, enough);
-    // The questions may wait behind blocks. They end by themselves if their links stop moving.
+    // The clock requests may queue behind data blocks. They time out by themselves if their links
+    // stall.
     if (boundsOf(round, "wallMs") === null && ports.isGateOpen()) yield* enough;
     const present = presentOf(round, this.present);
     if (present !== null) {

@@ -29,9 +29,9 @@ import { Mover } from "./transfer/mover.ts";
 import { BlockReader } from "./transfer/reader.ts";
 import { WINDOW_BLOCKS_MAX } from "./transfer/transfer-window.ts";
 
-/** A lane reads this chunk first on each of its links, and the peer hands such a link to a lane. */
+/** A sentinel chunk ID. A lane reads it first on each link, which makes the peer hand the link to a lane. */
 export const LANE_CHUNK = chunkIdOf(0, 1);
-/** Unsealed chunks at one time: one for each connection of 16 gateways. */
+/** The most unsealed chunks at a time: one for each connection of 16 gateways. */
 const STAGED_COUNT_MAX = 65_536;
 /** The most new chunks that are remembered for the collector. A sweep finds the garbage among others. */
 export const SEALED_COUNT_MAX = 65_536;
@@ -43,12 +43,12 @@ export type Depth = { readonly reads: boolean; readonly bytesPerMs?: number };
 /** A chunk, and its bytes on disk. */
 export type Stored = { readonly id: ChunkId; readonly bytes: number };
 
-/** The bytes that a thread's chunk store took and gave. The main thread reads those of the lanes. */
+/** The bytes that a thread's chunk store has written and read. The main thread reads the lanes' counters. */
 export type Traffic = Float64Array;
 export const WRITTEN = 0;
 export const READ = 1;
 
-/** `call` also reaches the lane itself. */
+/** The dependencies of a chunk lane. Its `call` can also reach the lane itself. */
 export type LanePorts = Omit<Host, "files"> & {
   readonly disks: Disks;
   readonly settings: S3Settings;
@@ -147,7 +147,7 @@ export class ChunkLane {
     };
   }
 
-  /** The IDs come as one text, which costs the main thread far less than a long array. */
+  /** Lists a shard's chunk IDs as one string, which costs the main thread far less than a long array. */
   private *list(shard: string, which: "all" | "misplaced"): Task<string> {
     return (yield* this.chunks.list(shard))[which].join("");
   }
@@ -189,7 +189,7 @@ export class ChunkLane {
     if (this.sealed.length < SEALED_COUNT_MAX) this.sealed.push({ id, bytes });
   }
 
-  /** Leaves one intact copy of a chunk, on a disk that stays. `size` is null if no row tells it. */
+  /** Leaves one intact copy of a chunk, on a disk that is not being emptied. `size` is null if it has no row. */
   private *settle(id: ChunkId, size: number | null, sources: readonly NodeId[]): Task {
     const { chunks, ports } = this;
     const holders = chunks.holdersOf(id);
@@ -237,7 +237,7 @@ export class ChunkLane {
     yield* chunks.removeDuplicates(chunk.id, staged.chunks);
   }
 
-  /** Fetches a chunk's blocks side by side, and writes all but the last, which it returns. */
+  /** Fetches a chunk's blocks concurrently, and writes all but the last, which it returns. */
   private *fill(draft: ChunkDraft, chunk: Sized, sources: readonly NodeId[]): Task<Uint8Array> {
     const { copyQueue } = this;
     const { blockBytes } = this.ports.settings;
@@ -257,7 +257,7 @@ export class ChunkLane {
       for (const copied of open) yield* copied;
       return yield* lastBlock;
     } finally {
-      // A write after the draft is discarded would make its file again.
+      // Wait for the writes in flight: a write after the draft is discarded would recreate its file.
       yield* lastOf(open);
     }
   }

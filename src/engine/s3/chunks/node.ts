@@ -161,7 +161,7 @@ export class S3Node {
     yield* this.sessions.raiseFloor();
   }
 
-  /** The operator's collection is a `pass` over all chunks, and the periodic one a `round`. */
+  /** Collects garbage: in a `pass` over all chunks for the operator, or in a periodic `round`. */
   *collect(report: CollectReport, options: CollectOptions, how: "pass" | "round" = "pass"): Task {
     yield* catchUp(this.ports);
     yield* this.collector[how](report, options);
@@ -316,7 +316,7 @@ export class S3Node {
     );
   }
 
-  /** The work that a failed copy, a reader or a write has left. */
+  /** Runs the repairs that failed copies, readers and under-replicated writes have queued. */
   private *repair(): Task {
     const report = emptyRepair();
     yield* this.repairer.review(report);

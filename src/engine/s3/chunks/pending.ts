@@ -54,7 +54,8 @@ export class PendingWrite {
         "UNAVAILABLE",
         `the data reached only one zone, although ${missed} answers in another`,
       );
-    // The clock comes first, so that no wait follows the caller's last check of its client.
+    // Refresh the clock first, so that nothing waits after `command` has checked that its client is
+    // connected.
     yield* clock.refresh();
     const body = command();
     yield* upgrader.require(formatNeededBy(body));

@@ -45,14 +45,14 @@ export const homesAmong = (nodes: readonly NodeId[], id: ChunkId, places = NO_PL
   spread(places, byScore(places, nodes, id)).slice(0, COPY_COUNT);
 
 export class Placement {
-  /** The times of the pings that other stores have answered. */
+  /** The round-trip times of pings to the other stores. */
   readonly roundTrips = new TimesByName();
   /** Stores that did not answer their last ping. One that is only slow is down, but not silent. */
   readonly silent = new Set<NodeId>();
   private readonly ports: S3Ports;
   /** Stores that failed or were slow, with the time of the first failure. */
   private readonly downSinceMs = new Map<NodeId, number>();
-  /** Stores that answered their last probe, but have little or no room. */
+  /** Stores that answered their last probe, but are low on space. */
   private readonly crowded = new Set<NodeId>();
 
   constructor(ports: S3Ports) {
@@ -71,7 +71,7 @@ export class Placement {
     return this.crowded.size > 0 && this.ports.members().some((node) => this.crowded.has(node));
   }
 
-  /** All that `order` depends on, as text to compare. */
+  /** A fingerprint of the inputs of `order`, for detecting a change. */
   get situation(): string {
     const states = this.staying().map((node) => [
       node,
@@ -96,7 +96,7 @@ export class Placement {
     return !this.isGone(node) && this.staying().includes(node);
   }
 
-  /** Where a chunk belongs while every member is up and has room. */
+  /** Returns the nodes where a chunk belongs while every member is up and has free space. */
   homes(id: ChunkId): NodeId[] {
     return homesAmong(this.staying(), id, this.ports.places());
   }
@@ -166,7 +166,7 @@ export class Placement {
   targets(id: ChunkId): NodeId[] {
     const order = this.order(id);
     const best = order.slice(0, this.copyCount);
-    // A second zone matters more than room to spare, or a leader without data.
+    // A copy in a second zone takes priority over avoiding nearly full stores and the dedicated leader.
     const [elsewhere] = this.upElsewhere(best, order);
     if (elsewhere !== undefined) best.splice(-1, 1, elsewhere);
     const up = best.filter((node) => !this.isDown(node));
@@ -180,7 +180,7 @@ export class Placement {
     return targets.find((node) => countInZone(places, targets, node) === 1) ?? null;
   }
 
-  /** A store that was no target, answers now, and would take the chunk out of the one zone of its holders. */
+  /** Returns a reachable store in a second zone that was not a target, if all holders are in one zone. */
   *missedZone(holders: readonly NodeId[], targets: readonly NodeId[]): Task<NodeId | null> {
     const untried = this.staying().filter((node) => !targets.includes(node));
     const answering: NodeId[] = [];

@@ -1,7 +1,7 @@
 /**
- * What the data path of S3 needs from its node: the common host, and the little that is S3's own.
- * `node/s3/ports.ts` provides the real ports, and `sim/s3/node.ts` the simulated ones. Nothing in
- * this folder does I/O in any other way.
+ * The dependencies of the S3 data path: the common host, and a few of its own. `node/s3/ports.ts`
+ * provides the real ones, and `sim/s3/node.ts` the simulated ones. Nothing in this folder does I/O in
+ * any other way.
  */
 
 import type { Batch } from "../../base/effects.ts";
@@ -56,7 +56,7 @@ export const SMALL_BYTES_MAX = 64 * 1_024;
 
 /** The database `small`, by chunk ID. */
 export type SmallRows = {
-  /** A chunk with no more data than this, and of one block, goes here. */
+  /** The largest chunk that is stored as a row. It must also fit one block. */
   readonly bytesMax: number;
   /** Returns undefined for a missing or damaged row. */
   get(key: Uint8Array): Uint8Array | undefined;
@@ -72,7 +72,7 @@ export type UsedDisk = Pick<DataDisk, "name" | "isApart" | "isEmptying"> & {
   readonly seenId?: string | null;
 };
 
-/** `files` is on the disk of the small chunks. `call` also reaches this node's own chunk store. */
+/** The data path's dependencies. `files` is on the small chunks' disk, and `call` also reaches the local store. */
 export type S3Ports = Host & {
   readonly settings: S3Settings;
   readonly small: SmallRows;
@@ -183,7 +183,7 @@ export type MoverParts = {
   readonly uploads: TransferQueue;
 };
 
-/** What only the main thread knows. */
+/** The chunk locations and store health, which only the main thread knows. */
 export type Router = {
   /** The nodes that hold a chunk, in the order in which to ask them. */
   sourcesOf(id: ChunkId): Task<readonly NodeId[]>;

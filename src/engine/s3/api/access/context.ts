@@ -1,5 +1,5 @@
 /**
- * What the keys of a policy's conditions stand for in one request.
+ * Resolves the condition keys of a bucket policy to their values for one request.
  */
 
 import { EngineError } from "../../../base/errors.ts";
@@ -17,27 +17,27 @@ const TAGGING_HEADER = "x-amz-tagging";
 
 export type Context = {
   readonly call: Call;
-  /** The request's own, or those that stand for what its body or the source of its copy holds. */
+  /** The request's headers, or equivalent headers derived from its body or its copy source. */
   readonly headers: Call["headers"];
   readonly action: string;
   /** The prefix of a listing. */
   readonly prefix: string | undefined;
   readonly versionId: string | undefined;
-  /** The condition of one item of a DeleteObjects. */
+  /** The ETag condition of one item of a DeleteObjects. */
   readonly etag: string | undefined;
   /** The tags of the version that the request is about. */
   existingTags(): Pairs;
 };
 
-/** Whether the key can differ between the objects of one request. */
+/** Whether a condition key's value can differ between the objects of one request. */
 export const isOfObject = (key: ConditionKey): boolean =>
   key === "s3:existingobjecttag/" || key === "s3:versionid" || key === "s3:if-match";
 
-/** Whether the key is about what a write stores. Each copied part names its source itself. */
+/** Whether a condition key describes what a write stores. The copy source does not: each part names its own. */
 export const isOfWrite = (key: ConditionKey): boolean =>
   /^s3:(x-amz-(?!copy-source)|object-lock-|requestobjecttag)/.test(key);
 
-/** These headers, as if they had brought the tags. */
+/** Returns a copy of the headers with these tags as `x-amz-tagging`. */
 export const withTags = (headers: Call["headers"], tags: Pairs): Map<string, string> =>
   new Map(headers).set(
     TAGGING_HEADER,
@@ -52,7 +52,7 @@ export function policyNeedsTime(call: Call, name: string): boolean {
   });
 }
 
-/** Fetches the agreed time. Without it, only a request that meets a condition on the time fails. */
+/** Fetches the cluster's agreed time. If that fails, only requests that are subject to a time condition fail. */
 export async function learnTime(call: Call): Promise<void> {
   try {
     call.agreedMs = await promised(call.services.table.clock.presentMs());
@@ -77,7 +77,7 @@ function timeOf({ agreedMs }: Call): number {
   );
 }
 
-/** None if the request lacks the key. */
+/** Returns the request's values for a condition's key, or an empty list if it lacks the key. */
 export function valuesOf(condition: Condition, context: Context): readonly string[] {
   const values = lookUp(condition, context);
   return Array.isArray(values) ? values : values === undefined ? [] : [String(values)];
@@ -106,7 +106,7 @@ function lookUp({ key, tag }: Condition, context: Context): Found {
       return etag && unquoted(etag);
     }
     case "s3:if-none-match":
-      // With an ETag in its place, a write can replace an object.
+      // Only `*` counts: with an ETag in `If-None-Match`, a write can still replace an object.
       return unquoted(ofWrite("if-none-match") ?? "") === "*" ? "*" : undefined;
     case "s3:objectcreationoperation": {
       const isStep = query.has(request.method === "PUT" ? "uploadId" : "uploads");
@@ -128,7 +128,7 @@ function lookUp({ key, tag }: Condition, context: Context): Found {
     case "s3:delimiter":
       return isListing ? query.get("delimiter") : undefined;
     case "s3:max-keys":
-      // The other listings ignore it.
+      // Upload and audit listings ignore `max-keys`.
       return isListing && action !== "ListBucketMultipartUploads" && !query.has("cairn-audit")
         ? query.get("max-keys") || undefined
         : undefined;
@@ -139,7 +139,7 @@ function lookUp({ key, tag }: Condition, context: Context): Found {
     case "s3:signatureage": {
       const { signature } = caller;
       if (signature === null || signature.place === "REST-HEADER") return undefined;
-      // Version 2 does not say when it was signed, and must not pass a limit on the age.
+      // Signature Version 2 has no signing time, so it must fail any limit on the signature's age.
       return Number.isNaN(signature.signedMs)
         ? Number.POSITIVE_INFINITY
         : Math.max(0, timeOf(call) - signature.signedMs);
@@ -147,7 +147,7 @@ function lookUp({ key, tag }: Condition, context: Context): Found {
     case "s3:existingobjecttag/":
       return context.existingTags().find(({ name }) => name === tag)?.value;
     default:
-      // A read ignores these headers, so there they must not satisfy a condition.
+      // A read ignores the headers of a write, so they must not satisfy a condition on a read.
       return action.startsWith("PutObject") || action === "PutBucketAcl"
         ? written(key, tag, context)
         : undefined;

@@ -49,7 +49,7 @@ function bitsOf(address: string): string | null {
 
 export type AddressRange = { readonly prefixLength: number; readonly includes: Matcher };
 
-/** `10.0.0.0/8`, `2001:db8::/32` or one address. Null if the text is none of these. */
+/** Parses `10.0.0.0/8`, `2001:db8::/32` or a single address. Returns null for anything else. */
 export function addressRange(text: string): AddressRange | null {
   const [, address = "", length] = /^([^/]+)(?:\/(\d{1,3}))?$/.exec(text) ?? [];
   const bits = bitsOf(address);

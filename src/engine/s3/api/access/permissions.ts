@@ -25,7 +25,7 @@ import {
   policyOf,
 } from "./settings.ts";
 
-/** No policy can take these from the root key, so a bad policy can always be replaced. */
+/** The actions that no policy can deny the root key, so that a bad policy can always be replaced. */
 const ROOT_KEEPS: readonly Action[] = ["GetBucketPolicy", "PutBucketPolicy", "DeleteBucketPolicy"];
 
 type Ask = {
@@ -36,7 +36,7 @@ type Ask = {
   readonly etag?: string | undefined;
   /** The right that a grant needs, if it is not the action's usual one. */
   readonly right?: Right | null;
-  /** What is written is in a body that is not read yet. The operation asks again once it is. */
+  /** Whether the written values are in a body that is still unread. The operation checks again after reading it. */
   readonly isBodyUnread?: boolean;
 };
 
@@ -50,7 +50,7 @@ export class Permissions {
   /** Caches, by action and prefix, the conditions that are the same for every object of the request. */
   private readonly settled = new Map<string, Map<Condition, boolean>>();
 
-  /** `other` names the source bucket of a copy, or has headers that stand for a form or a body. */
+  /** `other` overrides the bucket, for a copy's source, or the headers, with those derived from a form or a body. */
   constructor(
     call: Call,
     other: { name?: string; bucket?: Bucket; headers?: Call["headers"] } = {},
@@ -93,7 +93,10 @@ export class Permissions {
     );
   }
 
-  /** A Deny that names the caller would not bind it once it reads without a key. One for everyone does. */
+  /**
+   * Checks that the caller may make an object public. It could then read anonymously, which evades a
+   * Deny that names the caller, though not a Deny for everyone.
+   */
   requireMayPublish(ask: Omit<Ask, "action">): void {
     this.require({ action: "PutObjectAcl", ...ask, right: "r" });
     const own = this.policy.filter(({ principals }) => !principals.includes("*"));
@@ -101,7 +104,7 @@ export class Permissions {
       throw new S3Error("AccessDenied");
   }
 
-  /** Any grant on the bucket will do, or leave to list it. */
+  /** Whether HeadBucket is allowed. Any grant on the bucket is enough, as is permission to list it. */
   allowsHead(): boolean {
     const effects = [
       this.effectOf({ action: "HeadBucket" }),
@@ -126,7 +129,7 @@ export class Permissions {
     return true;
   }
 
-  /** Returns true if the request asks to bypass and may, and else null, which an older leader can read. */
+  /** Returns true if a governance bypass is requested and allowed. Otherwise null, which an older leader can decode. */
   bypassesGovernance(key: string): true | null {
     const isAsked = this.bucket.lock !== null && flagIn(this.headers, BYPASS_HEADER);
     return (isAsked && this.allows({ action: "BypassGovernanceRetention", key })) || null;
@@ -149,7 +152,7 @@ export class Permissions {
     );
   }
 
-  /** `aclAction`: the action that an ACL must allow, if it is another one. */
+  /** Whether the action is allowed. `aclAction` is the action that an ACL must allow, if that differs. */
   allows(ask: Ask, aclAction: Action = ask.action): boolean {
     const { action, key, versionId = null, right = RIGHT_OF[action] } = ask;
     const { caller, services } = this.call;

@@ -15,7 +15,7 @@ import { type Condition, malformed, parseCondition, unsupported } from "./condit
 import { type Matcher, searchedLength, wildcard } from "./patterns.ts";
 
 export const POLICY_BYTES_MAX = 20 * 1_024;
-/** Bounds the time of one match, which a DeleteObjects repeats for 1,000 keys. */
+/** The limit on the text after a wildcard. It bounds one match, which a DeleteObjects repeats for 1,000 keys. */
 const SEARCHED_LENGTH_MAX = 1_024;
 const NO_RESOURCE = "Action does not apply to any resource(s) in statement";
 const STATEMENT_ELEMENTS = "Sid Effect Principal Action Resource NotResource Condition";
@@ -28,9 +28,9 @@ export type Statement = {
   /** Matches the statement's resources against `BUCKET` or `BUCKET/KEY`. */
   readonly covers: Matcher;
   readonly conditions: readonly Condition[];
-  /** Each entry of `Action` as it was written, with those of its actions that a request can meet. */
+  /** Each entry of `Action` as written, with those of its actions that can apply to a request. */
   readonly entries: readonly { readonly text: string; readonly met: readonly string[] }[];
-  /** A node that reads only format 3 would fail on it, or pass over a Deny. */
+  /** Whether a node that reads only format 3 would fail on this statement, or ignore a Deny. */
   readonly needsFormat4: boolean;
 };
 export type Policy = readonly Statement[];
@@ -73,7 +73,7 @@ function actionsIn(text: string): string[] {
   return named;
 }
 
-/** In format 3, a Deny of these has an effect only beside one of reading the object. */
+/** Attribute reads, each with its object read. In format 3, denying the first works only if the second is denied. */
 const ATTRIBUTE_READS = [
   ["GetObjectAttributes", "GetObject"],
   ["GetObjectVersionAttributes", "GetObjectVersion"],
@@ -106,7 +106,7 @@ class Parser {
     if (![...actions].some(applies)) throw malformed(NO_RESOURCE);
     const principals = principalsOf(Principal);
     const conditions = this.conditions(Condition);
-    // One request lists many buckets, and does not wait for the time.
+    // ListBuckets covers many buckets, and does not fetch the agreed time.
     if (actions.has("ListAllMyBuckets") && conditions.some(({ needsTime }) => needsTime))
       throw malformed("s3:ListAllMyBuckets cannot have a condition on time.");
     return {
@@ -158,7 +158,7 @@ class Parser {
   }
 }
 
-/** Throws MalformedPolicy. */
+/** Parses a bucket policy. Throws MalformedPolicy. */
 export function parsePolicy(text: string, bucket: string): Policy {
   let document: unknown;
   try {
@@ -180,11 +180,11 @@ export function parsePolicy(text: string, bucket: string): Policy {
     : statements.map((each) => ({ ...each, needsFormat4: true }));
 }
 
-/** Throws MalformedPolicy if an action would have no effect. A stored policy is not held to this. */
+/** Throws MalformedPolicy if an action would have no effect. Stored policies are exempt. */
 export function checkEffects(policy: Policy): void {
   const isAllowed = (action: string): boolean =>
     policy.some(({ isAllow, actions }) => isAllow && actions.has(action));
-  // Reading attributes takes an Allow to read the object, and no other.
+  // Reading attributes needs only an Allow to read the object.
   const isIdleAllow = (action: string): boolean =>
     ATTRIBUTE_READS.some(([own]) => own === action) &&
     !ATTRIBUTE_READS.some(([, read]) => isAllowed(read));
@@ -199,7 +199,7 @@ export function checkEffects(policy: Policy): void {
     }
 }
 
-/** Whether it allows anything to everyone, from anywhere. */
+/** Whether the policy allows any action to everyone, from any address. */
 export const isPublicPolicy = (policy: Policy): boolean =>
   policy.some(
     ({ isAllow, principals, conditions }) =>

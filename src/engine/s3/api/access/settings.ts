@@ -12,7 +12,7 @@ const POLICIES_CACHED_MAX = 256;
 
 const ACLS = ["private", "public-read", "public-read-write", "authenticated-read"] as const;
 export type Acl = (typeof ACLS)[number];
-/** There is one account, so these mean `private`. */
+/** The canned ACLs that mean `private`, because there is only one account. */
 const OWNER_ACLS = ["bucket-owner-full-control", "bucket-owner-read"];
 
 /** The canned ACL that a request names, or null. */
@@ -35,7 +35,7 @@ export const bucketAclOf = (rows: Rows, bucket: Bucket): Acl =>
 export const objectAclOf = (bucket: Bucket, { acl }: ObjectVersion): Acl =>
   (acl as Acl | null) ?? defaultAclOf(bucket);
 
-/** The bucket's default is not stored, so that naming it also works while nodes are upgraded. */
+/** Returns the ACL to store. The bucket's default is null, so that requesting it also works during an upgrade. */
 export const storedAcl = (bucket: Bucket, acl: Acl | null): Acl | null =>
   acl === defaultAclOf(bucket) ? null : acl;
 

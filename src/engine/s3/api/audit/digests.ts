@@ -66,7 +66,7 @@ export async function digestsOfCopy(
   return hashVersion(call.services, source);
 }
 
-/** A part has its digest in its row, unless it was uploaded before the audit began. */
+/** Returns the parts' digests. Each is in the part's row, unless the part was uploaded before the audit began. */
 export async function digestsOfParts(
   services: Services,
   { encryption }: Upload,

@@ -51,7 +51,7 @@ function recordsResponse(audit: Audit, records: readonly Uint8Array[]): S3Respon
 const partsTextOf = (rows: Rows, bucket: number, seq: number): string =>
   partsText(rows.get(rowKeys.recordParts(bucket, seq), digestsRow)?.digests ?? []);
 
-/** A repeat changes nothing. */
+/** Starts auditing a bucket. It is idempotent. */
 export async function putAudit(call: Call): Promise<S3Response> {
   if (call.query.has("replaces"))
     throw new S3Error(
@@ -71,7 +71,7 @@ export async function putAudit(call: Call): Promise<S3Response> {
 
 export function getAudit(call: Call): S3Response {
   const { query, bucket } = call;
-  // Records name every key, so leave to list only a prefix or one level is not enough.
+  // Records name every key, so permission to list only a prefix or one level is not enough.
   if (query.has("delimiter")) throw new S3Error("InvalidArgument", "Records have no delimiter.");
   const permissions = new Permissions(call);
   permissions.require({ action: "ListBucketVersions" });

@@ -1,5 +1,5 @@
 /**
- * Begins an audit again under a new ID. That ends what its auditors know, so no access key may do it,
+ * Restarts an audit under a new ID. That invalidates its auditors' state, so no access key may do it,
  * and the request comes through the admin port.
  */
 import { EngineError } from "../../../base/errors.ts";

@@ -1,12 +1,12 @@
 /**
- * A record shows locks, ACLs and settings. A caller that a policy denies one of them does not get it.
+ * Withholds audit records that reveal a lock, an ACL or a setting which the policy denies the caller.
  */
 import { fromUtf8 } from "../../../base/bytes.ts";
 import { type AuditRecord, parseRecord } from "../../audit/record.ts";
 import type { Action } from "../access/actions.ts";
 import type { Permissions } from "../access/permissions.ts";
 
-/** The action that reads the same, and the details that show it. */
+/** Each read action, with the record operations and details that reveal the same information. */
 const SHOWN: readonly (readonly [Action, ops: readonly string[], detail: RegExp])[] = [
   ["GetObjectRetention", ["put", "adopt", "retain", "delete"], /until|retention/],
   ["GetObjectLegalHold", ["put", "adopt", "hold"], /legal hold/],

@@ -46,7 +46,7 @@ type ClaimV4 = {
 export const sigV2Refused = (): S3Error =>
   new S3Error("InvalidRequest", `Signature Version 2 is turned off. Please use ${ALGORITHM}.`);
 
-/** `ACCESSKEY/20260101/REGION/s3/aws4_request`, for a request signed at `time`. */
+/** Parses `ACCESSKEY/20260101/REGION/s3/aws4_request`, for a request signed at `time`. */
 export function parseCredential(
   credential: string,
   time: string,
@@ -76,7 +76,7 @@ export function claimOf(request: S3Request, { query }: Target, nowMs: number): C
     header === undefined ? queryClaim(request, query, nowMs) : headerClaim(request, header, nowMs);
   const { signedHeaders } = claim;
   if (!signedHeaders.includes("host")) throw unsigned("host");
-  // The payload hash has a line of its own in what is signed.
+  // The payload hash need not be a signed header: it has its own line in the canonical request.
   for (const name of request.headers.keys())
     if (
       name.startsWith("x-amz-") &&
@@ -125,7 +125,7 @@ function headerClaimV2({ headers }: S3Request, header: string, nowMs: number): C
   if (accessKey === undefined)
     throw new S3Error("InvalidArgument", "Authorization must be AWS ACCESSKEY:SIGNATURE.");
   const date = headers.get("x-amz-date") ?? headers.get("date") ?? "";
-  // Only a date in words: a bare number is the Expires of a presigned URL, which signs the same text.
+  // Reject a bare number as the date: it could be a presigned URL's Expires, which signs the same text.
   checkClock(date, /^[a-z]{3}/i.test(date) ? Date.parse(date) : parseAmzTime(date), nowMs);
   return { accessKey, signature, time: headers.has("x-amz-date") ? "" : date };
 }
@@ -210,7 +210,7 @@ function withPlainSpaces(headers: S3Request["headers"]): S3Request["headers"] {
   return plain;
 }
 
-/** Throws SignatureDoesNotMatch, with what the server signed but never its signature. */
+/** Verifies a SigV4 signature. SignatureDoesNotMatch shows the text that the server signed, never its signature. */
 export function verify(request: S3Request, target: Target, claim: ClaimV4, signer: Signer): void {
   const { method } = request;
   const { signedHeaders, payloadHash } = claim;
@@ -233,7 +233,10 @@ export function verify(request: S3Request, target: Target, claim: ClaimV4, signe
   });
 }
 
-/** The `x-amz-*` parameters of the query must be among the headers by now: they are signed as such. */
+/**
+ * Verifies a SigV2 signature. The query's `x-amz-*` parameters are signed as headers, and must already
+ * be among them.
+ */
 export function verifyV2(request: S3Request, target: Target, claim: ClaimV2, secret: string): void {
   const { bucket, key, query } = target;
   const base = bucket === "" ? "" : `/${encode(bucket)}`;

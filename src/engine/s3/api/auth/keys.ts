@@ -26,7 +26,7 @@ export type Grant = {
 export type Credentials = { readonly accessKey: string; readonly secretKey: string };
 export type AccessKey = Credentials & { readonly grants: readonly Grant[] };
 
-/** A comma or slash would end a signature's credential, and a policy would take * and ? for wildcards. */
+/** Whether an access key ID is valid. A comma or slash would break a credential, and * and ? are policy wildcards. */
 export const isAccessKey = (text: string): boolean =>
   /^[!-~]{1,128}$/.test(text) && !/[,/*?]/.test(text);
 
@@ -38,7 +38,7 @@ export const DATA_KEY_CONTEXT = "cairn s3 data key";
 const SECRET_ID_BYTES = 8;
 const CACHED_COUNT_MAX = 4_096;
 
-/** `BUCKET[/PREFIX*]:RIGHTS`, where the bucket may be `*`. Throws USAGE. */
+/** Parses a grant, `BUCKET[/PREFIX*]:RIGHTS`, where the bucket may be `*`. Throws USAGE. */
 export function parseGrant(text: string): Grant {
   const [, bucket = "", prefix = null, rights = ""] =
     /^([^/]+?)(?:\/(.{0,255})\*)?:([rwldakb]{1,7})$/su.exec(text) ?? [];
@@ -50,7 +50,7 @@ export function parseGrant(text: string): Grant {
   return { bucket, prefix: prefix === "" ? null : prefix, rights };
 }
 
-/** `right` null: any right. `key` null: the operation concerns the whole bucket. */
+/** Whether the grants give a right on a key. A null `right` means any right, and a null `key` the whole bucket. */
 export function allows(
   grants: readonly Grant[],
   right: Right | null,
@@ -111,7 +111,7 @@ export class Keyring {
     return this.older.map((secret) => rootCredentials(secret).accessKey);
   }
 
-  /** `age` 0 is the current secret. */
+  /** Derives the sealing key from a cluster secret. `age` 0 selects the current secret. */
   sealingKey(purpose: Purpose, age = 0): Uint8Array {
     return cached(this.sealingKeys, `${purpose} ${age}`, () =>
       derive(this.older[age - 1] ?? this.secret, SEALING[purpose], KEY_BYTES),

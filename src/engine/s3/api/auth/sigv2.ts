@@ -31,7 +31,7 @@ function signedQuery(query: Target["query"]): string {
   return pairs.length === 0 ? "" : `?${pairs.join("&")}`;
 }
 
-/** `time` is the Date header or the Expires parameter. `path` begins with the bucket. */
+/** Builds the SigV2 string to sign. `time` is the Date or Expires value, and `path` begins with the bucket. */
 export function stringToSignV2(
   { method, headers }: Pick<S3Request, "method" | "headers">,
   { time, path, query }: Pick<Target, "path" | "query"> & { readonly time: string },

@@ -53,7 +53,7 @@ export function canonicalRequest(request: Signed): string {
   return `${method}\n${path}\n${canonicalQuery(query)}\n${lines}\n${names}\n${payloadHash}`;
 }
 
-/** A value has one character for each byte, so `trim` would also cut the last byte of "à". */
+/** Normalises a header's white space. Each character is a byte, so `trim` would also cut the last byte of "à". */
 const canonicalValue = (value: string): string =>
   value.replace(/[ \t]+/g, " ").replace(/^ | $/g, "");
 
@@ -79,7 +79,7 @@ export function isSameSignature(given: string, wanted: string): boolean {
 export const amzTime = (ms: number): string =>
   new Date(ms).toISOString().replace(/[-:]|\.\d{3}/g, "");
 
-/** NaN if the text is not a time of the form `20260101T000000Z`. */
+/** Parses a time such as `20260101T000000Z`. Returns NaN for anything else. */
 export function parseAmzTime(text: string): number {
   const [, y, mo, d, h, mi, s] = /^(\d{4})(\d\d)(\d\d)T(\d\d)(\d\d)(\d\d)Z$/.exec(text) ?? [];
   return y === undefined ? Number.NaN : Date.parse(`${y}-${mo}-${d}T${h}:${mi}:${s}Z`);

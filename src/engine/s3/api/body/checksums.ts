@@ -34,11 +34,11 @@ export const ALGORITHM_NAMES = Object.keys(ALGORITHMS) as Algorithm[];
 
 export type Hasher = { update(data: Uint8Array): void; digest(): Uint8Array };
 
-/** An instance is too costly to make per request, so requests take turns and save their state. */
+/** A shared WebAssembly hasher. One per request would cost too much, so requests save and restore its state. */
 type Engine = { readonly wasm: IHasher; user: { state: Uint8Array | null } | null };
 const engines = new Map<Algorithm, Engine>();
 
-/** Must have finished before the first request. */
+/** Loads the WebAssembly hashers. It must finish before the first request. */
 export async function loadChecksums(): Promise<void> {
   if (engines.size > 0) return;
   const castagnoli = await createCRC32(Number(ALGORITHMS.CRC32C.polynomial));

@@ -17,7 +17,7 @@ const malformed = (detail: string): S3Error =>
   new S3Error("InvalidRequest", `The aws-chunked body is malformed: ${detail}.`);
 
 export class ChunkedBody {
-  /** Complete once `read` has returned null. */
+  /** The trailing headers, which are complete once `read` has returned null. */
   readonly trailers = new Map<string, string>();
   private readonly source: () => Promise<Uint8Array | null>;
   private readonly signer: Signer | null;

@@ -8,7 +8,7 @@ import type { FileChecks } from "../data/plans.ts";
 import { S3Error } from "../errors.ts";
 import { type BodyRequest, digestInto, type Source } from "./payload.ts";
 
-/** Everything before the file's data. It is read before the request is authenticated. */
+/** The size limit of everything before the file's data, which is read before authentication. */
 const FIELDS_BYTES_MAX = 20 * 1_024;
 const CRLF = utf8("\r\n");
 const BLANK_LINE = utf8("\r\n\r\n");

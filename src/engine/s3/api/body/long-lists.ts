@@ -13,10 +13,10 @@ import { malformed, parseXml } from "./xml.ts";
 
 /** The main thread parses a body of up to this size itself. */
 const SHORT_BYTES = 16 * 1_024;
-/** Parsing more JSON than this gets a turn of its own. */
+/** JSON above this length is parsed in its own event-loop iteration. */
 const LONG_JSON_LENGTH = 512 * 1_024;
 const SLICE_COUNT = 500;
-/** An item whose key is this much longer counts as one more. */
+/** Each this many characters of a key count as one more item in a slice. */
 const ITEM_LENGTH = 64;
 
 const LISTS = {
@@ -50,7 +50,7 @@ function parseList(root: ListRoot, body: Uint8Array): LongList {
   return { items, isQuiet: xml.text("Quiet") === "true" };
 }
 
-/** What a lane returns. Keys may be six times as long in JSON. */
+/** Parses a list in a lane, and packs it for the main thread. Keys may be six times as long in JSON. */
 export function packedList(root: ListRoot, body: Uint8Array): LongList | string {
   const list = parseList(root, body);
   return root === "Delete" ? list : JSON.stringify(list);
@@ -77,7 +77,7 @@ export function required(item: ListItem, itemName: string, name: string): string
 export const pause = ({ services }: Call): Promise<void> =>
   promised(sleep(services.table.ports, 1, "parts"));
 
-/** Joins the results of the slices, between which the node does other things. */
+/** Runs `work` on slices of the items and joins the results. Other work runs between slices. */
 export async function inSlices<T, Result>(
   call: Call,
   items: Iterable<T>,

@@ -23,7 +23,7 @@ export type Sink = (data: Uint8Array) => Promise<void> | void;
 export type Source = {
   /** The algorithm of the checksum that came with the data. */
   readonly algorithm: Algorithm | null;
-  /** How a lane gets the same data. Null if it is small, and `pipe` is called here instead. */
+  /** Returns how a lane can read this data, or null if it is small and this thread calls `pipe` instead. */
   plan(): SourcePlan | null;
   pipe(sink: Sink, algorithm: Algorithm): Promise<Digested>;
 };

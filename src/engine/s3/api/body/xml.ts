@@ -20,7 +20,7 @@ const ESCAPES = Array.from({ length: 0x3f }, (_, code) => {
   return SPECIAL.test(char) ? (ENTITIES[char] ?? `&#${code};`) : null;
 });
 
-/** A key may consist of such characters, and this loop costs a third of `replace` with a function. */
+/** Escapes text for XML. A key may consist of special characters, and this loop costs a third of `replace`. */
 export function escapeXml(text: string): string {
   if (!SPECIAL.test(text)) return text;
   const pieces: string[] = [];
@@ -36,7 +36,7 @@ export function escapeXml(text: string): string {
   return pieces.join("") + text.slice(from);
 }
 
-/** An element that holds text. Nothing for null or undefined. */
+/** Builds an element that holds text, or an empty string for null or undefined. */
 export const leaf = (name: string, value: string | number | boolean | null | undefined): string =>
   value === null || value === undefined ? "" : `<${name}>${escapeXml(String(value))}</${name}>`;
 

@@ -23,14 +23,14 @@ import { countOf, isBucketName, type S3Response } from "../request.ts";
 
 const BUCKETS_PAGE = 10_000;
 const SLICE_BUCKETS = 500;
-/** This much of a policy may cost as much as a bucket does. */
+/** This many characters of a policy count as one more bucket in the cost of a listing. */
 const POLICY_LENGTH_PER_BUCKET = 128;
 const NAME_LENGTH_MAX = 63;
 /** A header of CreateBucket. Beside `x-amz-acl: public-read`, it makes objects without an ACL public. */
 export const PUBLIC_OBJECTS_HEADER = "x-cairn-public-objects";
 
 /** The buckets on which the caller has any grant, unless their policies say otherwise. */
-/** A long list is read in slices, so it is not of one version. */
+/** A long list is read in slices, so it is not a consistent snapshot. */
 export async function listBuckets(call: Call): Promise<S3Response> {
   const { query, caller } = call;
   const countMax = Math.min(
@@ -55,7 +55,7 @@ export async function listBuckets(call: Call): Promise<S3Response> {
         const bucket = bucketRow.decode(value);
         const policy = policyTextOf(rows, bucket) ?? "";
         leftCount -= 1 + policy.length / POLICY_LENGTH_PER_BUCKET;
-        // Few policies have a say, and only those are parsed.
+        // Parse only the few policies that can affect the listing.
         const isShown = /ListAllMyBuckets|\\u/i.test(policy)
           ? new Permissions(call, { name, bucket }).allows({ action: "ListAllMyBuckets" })
           : allows(caller.key?.grants ?? [], null, name, null);

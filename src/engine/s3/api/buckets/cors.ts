@@ -22,12 +22,12 @@ type CorsRule = {
   readonly maxAgeS: number | null;
 };
 
-/** Any site may send any request, as to MinIO. */
+/** The CORS rules that let any site send any request, as MinIO does. */
 export const OPEN_CORS: readonly CorsRule[] = [
   { id: null, origins: ["*"], methods: METHODS, headers: ["*"], exposed: ["*"], maxAgeS: null },
 ];
 
-/** A browser ignores `*` in the answer to a request with credentials. */
+/** The exposed headers are also named, since a browser ignores `*` for a request with credentials. */
 const MINIO_EXPOSED = ["ETag", "Accept-Ranges", "Content-Range", "Content-Disposition", "*"];
 
 const defaultRules = ({ services: { minio } }: Call): readonly CorsRule[] =>

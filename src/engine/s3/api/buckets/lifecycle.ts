@@ -17,11 +17,11 @@ const PREDICATES = ["Prefix", "Tag", "ObjectSizeGreaterThan", "ObjectSizeLessTha
 const MINIMUM_HEADER = "x-amz-transition-default-minimum-object-size";
 const MINIMUMS = ["all_storage_classes_128K", "varies_by_storage_class"] as const;
 
-/** A rule with what is needed to return it as it was written, which Terraform also waits for. */
+/** A rule, with the details needed to return it exactly as written. Terraform waits until it reads that back. */
 type StoredRule = LifecycleRule & {
-  /** The header's value. The setting is a list of rules, so each rule carries it. */
+  /** The value of `MINIMUM_HEADER`. The setting is a list of rules, so each rule carries it. */
   readonly minimum?: string;
-  /** Whether the filter has these elements, even where they say nothing. */
+  /** Whether the filter has these elements, even if they are empty. */
   readonly hasPrefix?: boolean;
   readonly hasAnd?: boolean;
 };

@@ -1,12 +1,13 @@
 /**
- * Bounds the work on listings in one turn of the main thread. Passing a page to a lane costs a third
- * as much as making it, so only the pages beyond this budget go there. Costs are those of `Page`.
+ * Bounds the work on listings in one event-loop iteration of the main thread. Passing a page to a lane
+ * costs a third as much as making it, so only the pages beyond this budget go there. Costs are those of
+ * `Page`.
  */
 import type { Host } from "../../../host/host.ts";
 
 /** The budget of one page, which covers 1,000 entries with keys of 60 characters and few headers. */
 export const PAGE_COST_MAX = 2_000;
-/** No further page begins in a turn that has cost this much. */
+/** No further page begins in an event-loop iteration that has cost this much. */
 const TURN_COST_MAX = 1_000;
 
 export class ListBudget {
@@ -21,7 +22,7 @@ export class ListBudget {
     return this.spent >= TURN_COST_MAX;
   }
 
-  /** Short pages add up over several turns, so that they need no timer each. */
+  /** Charges a page's cost. Short pages accumulate over several iterations, so that they need no timer each. */
   spend(cost: number): void {
     this.spent += cost;
     if (!this.isSpent) return;

@@ -38,7 +38,7 @@ import { type ListBudget, PAGE_COST_MAX } from "./list-budget.ts";
 const PAGE_MAX = 1_000;
 const OWNER_XML = element("Owner", OWNER);
 
-/** All that a page depends on besides the rows. */
+/** The parameters of one listing page. */
 type PageAsk = {
   readonly kind: "objects" | "versions" | "uploads";
   readonly bucketName: string;
@@ -71,7 +71,7 @@ class Listing {
   readonly ask: PageAsk;
   readonly hasOwner: boolean;
   private readonly isEncoded: boolean;
-  /** Neighbours in a listing are often written in the same second. */
+  /** Caches the last formatted time, since adjacent entries were often written in the same second. */
   private lastTime = { second: -1, text: "" };
 
   constructor(ask: PageAsk) {
@@ -96,7 +96,7 @@ class Listing {
     return `<Key>${this.keyText(key)}</Key><LastModified>${this.time(head.modifiedMs)}</LastModified><ETag>&quot;${head.etag}&quot;</ETag><Size>${head.size}</Size><StorageClass>${storageClassOf(head)}</StorageClass>`;
   }
 
-  /** `isPrefixEncoded`: clients of the first ListObjects do not decode the echoed prefix. */
+  /** Writes a page's common elements. ListObjects v1 clears `isPrefixEncoded`: its clients do not decode the prefix. */
   frame({ prefixes, next }: WrittenPage<unknown>, isPrefixEncoded = true): string {
     const { prefix, delimiter } = this.ask.query;
     return (
@@ -233,7 +233,7 @@ function uploadsXml(listing: Listing, page: WrittenPage<ListedUpload>, rows: Row
 }
 
 type Kind<Entry> = {
-  /** The prefixes of the rows that it reads. */
+  /** The key prefixes of the rows that this kind of listing reads. */
   readonly starts: readonly ((bucket: number, prefix: string) => Uint8Array)[];
   list(rows: Rows, query: Query): Page<Entry>;
   stampOf(entry: Entry): number | null;
@@ -287,7 +287,7 @@ function documentOf(ask: PageAsk, page: Page<Keyed>, rows: Rows): string {
   );
 }
 
-/** The main thread's part. It gives the whole document, or else what a lane has to do. */
+/** Starts a page on the main thread. Returns the whole document, or the request with which a lane finishes it. */
 function beginPage(ask: PageAsk, rows: Rows, budget: ListBudget): string | PageAsk {
   if (budget.isSpent) return ask;
   const { query } = ask;
@@ -318,7 +318,7 @@ const pageRead: LargeRead<PageAsk, Uint8Array> = {
 
 export const READS = [pageRead];
 
-/** Both threads read the version that the request was admitted on. */
+/** Responds with a page. The main thread and the lane both read the version on which the request was authorised. */
 function respond(
   call: Call,
   kind: PageAsk["kind"],

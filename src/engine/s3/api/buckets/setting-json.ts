@@ -42,7 +42,7 @@ export function jsonOf(xml: XmlElement, name: string, schema: Schema): unknown {
   return Object.fromEntries(entries);
 }
 
-/** Keeps every member, so that the server refuses those that it does not know. `path` is for errors. */
+/** Converts JSON to XML. It keeps unknown members, so that the server refuses them. `path` is for errors. */
 export function xmlOf(name: string, value: unknown, path = ""): string {
   if (!/^[A-Za-z]\w*$/.test(name))
     throw new EngineError("USAGE", `unknown member ${escapeLine(name)}`);

@@ -21,7 +21,7 @@ const CIPHER = "aes-256-gcm";
 /** Bytes from a cryptographic generator. */
 export type Random = (length: number) => Uint8Array;
 
-/** `context` is authenticated and not stored. */
+/** Encrypts and authenticates data. `context` is authenticated but not stored. */
 export function seal(
   key: Uint8Array,
   context: string,
@@ -56,7 +56,7 @@ const INLINE_CONTEXT = "inline";
 export const sealInline = (key: Uint8Array, data: Uint8Array, random: Random): Uint8Array =>
   seal(key, INLINE_CONTEXT, data, random);
 
-/** Throws CHUNK_UNREADABLE. */
+/** Decrypts an inline object. Throws CHUNK_UNREADABLE. */
 export function openInline(key: Uint8Array, sealed: Uint8Array): Uint8Array {
   const data = unseal(key, INLINE_CONTEXT, sealed);
   if (data === null) throw new EngineError("CHUNK_UNREADABLE", "the object does not decrypt");
@@ -78,7 +78,7 @@ export class Encryptor {
     this.id = id;
   }
 
-  /** The segments that this data fills. */
+  /** Buffers data, and yields each encrypted segment that it completes. */
   *add(data: Uint8Array): Generator<Uint8Array> {
     for (let at = 0; at < data.length; ) {
       const piece = data.subarray(at, at + SEGMENT_DATA_BYTES - this.heldBytes);
@@ -89,7 +89,7 @@ export class Encryptor {
     }
   }
 
-  /** Seals what is held, which may be nothing. */
+  /** Encrypts the buffered remainder, which may be empty. */
   flush(): Uint8Array {
     const data = this.held.subarray(0, this.heldBytes);
     this.heldBytes = 0;
@@ -110,7 +110,7 @@ export function sealedSpanOf({ id, size, from, to }: Span): Span {
   };
 }
 
-/** Turns the blocks that are read for the sealed form of these spans into their data. */
+/** Decrypts the stored blocks of some spans into their plain data. */
 export class Decryptor {
   private readonly key: Uint8Array;
   private readonly spans: readonly Span[];
@@ -123,7 +123,7 @@ export class Decryptor {
     this.spans = spans;
   }
 
-  /** Throws CHUNK_UNREADABLE. */
+  /** Decrypts the next segments. Throws CHUNK_UNREADABLE. */
   open(segments: Uint8Array): Uint8Array {
     const { id, from, to } = this.spans[this.spanAt] as Span;
     const pieces: Uint8Array[] = [];

@@ -20,7 +20,7 @@ const SOURCE_SSE = "x-amz-copy-source-server-side-encryption";
 const AES256 = "AES256";
 
 type Headers = Call["headers"];
-/** What seals a data key. */
+/** A key that encrypts data keys: the customer's or the cluster's. */
 export type Sealer = { readonly isCustomer: boolean; readonly key: Uint8Array };
 export type DataKey = { readonly sealer: Sealer; readonly key: Uint8Array };
 type BucketDefault = { readonly isBucketKeyEnabled: boolean; readonly blocksCustomerKeys: boolean };
@@ -34,7 +34,7 @@ const clusterSealer = ({ services }: Call): Sealer => ({
 const defaultOf = (call: Call): BucketDefault | null =>
   call.services.table.ports.read((rows) => settingOf(rows, call.bucket.id, "encryption"));
 
-/** Over TLS, from a proxy that ended TLS, or from this machine. */
+/** Whether the request came over TLS, through a proxy that terminated TLS, or from this machine. */
 const isPrivate = ({ request, headers }: Call): boolean =>
   request.isSecure ||
   headers.get("x-forwarded-proto") === "https" ||
@@ -59,7 +59,7 @@ function checkAlgorithm(algorithm: string): void {
   if (algorithm !== AES256) throw invalid(`The encryption algorithm must be ${AES256}.`);
 }
 
-/** How a new object is to be encrypted, by the request or else by its bucket. Null: not at all. */
+/** Chooses a new object's encryption from the request, or else the bucket's default. Null means none. */
 export function sealerFor(call: Call, headers: Headers = call.headers): Sealer | null {
   const [algorithm, customer] = [headers.get(SSE), customerSealer(call, headers, SSE)];
   if (algorithm !== undefined && customer !== null)
@@ -119,13 +119,13 @@ export function checkGivenKey(call: Call, encryption: Encryption | null): void {
   if (customerSealer(call, call.headers, SSE) !== null) dataKeyOf(call, encryption, "part");
 }
 
-/** With a customer key, the ETag must not let anyone test a guess at the data. */
+/** Returns the ETag to store. Under a customer key it must not let anyone test a guess at the data. */
 export const etagUnder = (data: DataKey | null, md5: string): string =>
   data?.sealer.isCustomer === true
     ? createHmac("sha256", data.key).update(md5).digest("hex").slice(0, md5.length)
     : md5;
 
-/** Tells the client how the data is encrypted. */
+/** Sets the response headers that report the data's encryption. */
 export function announce(
   { responseHeaders }: Pick<Call, "responseHeaders">,
   sealer: (Pick<Sealer, "isCustomer"> & Partial<Sealer>) | null | undefined,

@@ -15,14 +15,14 @@ import { Encryptor, type Random, sealInline } from "./cipher.ts";
 import type { Digested, IntakePlan, Taken } from "./plans.ts";
 import type { Transfers } from "./transfers.ts";
 
-/** What moves object data in one thread. */
+/** The components that move object data in one thread. */
 export type DataPath = {
   readonly mover: Mover;
   readonly transfers: Transfers;
   readonly random: Random;
 };
 
-/** Counts again what an intake has stored, in the thread that commits it. */
+/** Asserts, in the committing thread, that the stored size matches the bytes that were read. */
 export function checkTaken(
   { size, chunk, inline }: Pick<Taken, "size" | "chunk" | "inline">,
   isSealed: boolean,
@@ -32,7 +32,7 @@ export function checkTaken(
   invariant(storedBytes === wantedBytes, "every byte that was read is stored");
 }
 
-/** Call `read`, then `finish`, and in any case `abandon`. */
+/** The upload of one body. Call `read`, then `finish`, and in any case `abandon`. */
 export class Intake {
   private readonly path: DataPath;
   private readonly plan: IntakePlan;
@@ -53,12 +53,12 @@ export class Intake {
     this.heldRoom = plan.inlineBytesMax;
   }
 
-  /** The writer holds the last block back until `finish`. */
+  /** The number of blocks sent. The writer holds the last block back until `finish`. */
   get sentBlocks(): number {
     return Math.max(0, Math.ceil(this.sentBytes / this.path.mover.ports.settings.blockBytes) - 1);
   }
 
-  /** Returns once the source has verified its data. */
+  /** Streams the source's data in, and returns once the source has verified it. */
   async read(source: Source): Promise<Digested> {
     const digested = await source.pipe((data) => this.take(data), this.plan.algorithm);
     if (this.encryptor !== null) await this.send(this.encryptor.flush());
@@ -75,7 +75,7 @@ export class Intake {
     return { ...digested, chunk, inline, digests: this.hasher?.finish() ?? [] };
   }
 
-  /** Does nothing after `finish`. */
+  /** Discards the unfinished chunk. It does nothing after `finish`. */
   abandon(): void {
     this.writer?.abandon();
     this.writer = null;

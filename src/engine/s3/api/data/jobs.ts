@@ -52,7 +52,7 @@ function sourceOf(path: DataPath, client: Client, plan: SourcePlan): Source {
     : fileOf(new Form(request, plan), plan.checks);
 }
 
-/** The source of a copy. It is given up once the client has left. */
+/** Wraps the data of a copy as a source, which fails once the client has disconnected. */
 function copyOf(next: NextPiece, bytesMax: number, isGone: () => boolean): Source {
   const read = (): Promise<Uint8Array | null> => {
     if (isGone()) throw new S3Error("RequestTimeout", "The client closed the connection.");
@@ -65,7 +65,7 @@ function copyOf(next: NextPiece, bytesMax: number, isGone: () => boolean): Sourc
   };
 }
 
-/** One digest for each of these sizes, or one for all if there are none. */
+/** Hashes a stream in pieces of these sizes, or as a whole if `sizes` is empty. */
 export async function hashAll(next: NextPiece, sizes: readonly number[]): Promise<Digest[]> {
   const hasher = new PieceHasher(sizes);
   for (let piece = await next(); piece !== null; piece = await next()) hasher.update(piece);

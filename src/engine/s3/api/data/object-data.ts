@@ -26,9 +26,9 @@ import { type NextPiece, openSpans } from "./outflow.ts";
 import { isSmall, planOf, type ReadPlan, type ResponseHead, type Taken } from "./plans.ts";
 import type { Release } from "./transfers.ts";
 
-/** Computed and stored when the client sends no checksum. S3's own choice costs twenty times as much. */
+/** The checksum for an object whose client sends none. S3's default costs twenty times as much. */
 const OBJECT_ALGORITHM: Algorithm = "CRC32";
-/** A part has S3's, because a completion may name that checksum although the upload declared none. */
+/** A part gets S3's default checksum, because a completion may name it although the upload declared none. */
 export const PART_ALGORITHM: Algorithm = "CRC64NVME";
 
 export type Summary = { readonly etag: string; readonly checksum: Checksum | null };
@@ -41,7 +41,7 @@ type Storing = {
   /** The algorithm of the checksum that the client asked for. */
   readonly algorithm: Algorithm | null;
   readonly dataKey: DataKey | null;
-  /** A part is never inline. */
+  /** Whether the data is a part of a multipart upload, which is never stored inline. */
   readonly isPart: boolean;
   command(data: Data, summary: Summary): S3Command;
 };
@@ -80,7 +80,7 @@ export async function storeData(
     }
     checkTaken(taken, dataKey !== null);
     const { chunk, inline, size } = taken;
-    // A checksum tells something about the data. Under a customer key, only the client may choose that.
+    // A checksum leaks information about the data. Under a customer key, it is stored only on request.
     const summary = {
       etag: etagUnder(dataKey, taken.etag),
       checksum: isCustomer && algorithm === null ? null : taken.checksum,
@@ -102,8 +102,8 @@ export async function storeData(
 }
 
 /**
- * Refuses data that cannot fit the bucket's quota before any of it is stored. The leader has the last
- * word. `freedBytes` gives the most that the write can free.
+ * Refuses data that cannot fit the bucket's quota before any of it is stored. The leader makes the
+ * final check. `freedBytes` gives the most that the write can free.
  */
 export function checkQuota(call: Call, size: number, freedBytes: (rows: Rows) => number): void {
   const isOver = call.read((rows) => {

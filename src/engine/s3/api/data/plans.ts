@@ -1,5 +1,5 @@
 /**
- * What the gateway tells a lane to do with object data, and what it gets back. All of it is plain data.
+ * The requests that the gateway sends a lane for object data, and their results. All are plain data.
  */
 
 import type { NodeId } from "../../../base/ids.ts";
@@ -12,14 +12,14 @@ import type { Algorithm } from "../body/checksums.ts";
 /** Up to this size, a body or a range is moved by the main thread, which costs less than a job. */
 const SMALL_BODY_BYTES = 64 * 1_024;
 
-/** A body of unknown length is not small. Only speed depends on the answer: any thread can read any body. */
+/** Whether a body is known to be small. This affects only speed: any thread can read any body. */
 export const isSmallBody = (bytes: number | null): boolean =>
   bytes !== null && bytes <= SMALL_BODY_BYTES;
 
-/** The spans are of the data as the client sees it. `key` is the data key, or null. */
+/** A read of object data. `spans` use plaintext offsets, and `key` is the data key or null. */
 export type ReadPlan = {
   readonly spans: readonly Span[];
-  /** The rest of a range over many parts, with their encoded list. The lane makes the spans of it. */
+  /** The rest of a range over many parts, with the encoded part list. The lane computes its spans. */
   readonly rest?: { readonly parts: Uint8Array; readonly from: number; readonly to: number };
   readonly key: Uint8Array | null;
   /** The nodes that have the first span. Without them, the lane asks the main thread. */
@@ -51,16 +51,16 @@ export const isSmall = ({ spans, rest }: ReadPlan): boolean =>
   spans.reduce((sum, { from, to }) => sum + to - from, 0) <= SMALL_BODY_BYTES &&
   spans.every(({ size }) => size <= SMALL_BODY_BYTES);
 
-/** What signs one request, and the chunks of its body. */
+/** The key, time and scope that sign one request and the chunks of its body. */
 export type Signer = {
   readonly key: Uint8Array;
-  /** `20260101T000000Z`. */
+  /** The signing time, such as `20260101T000000Z`. */
   readonly time: string;
-  /** `20260101/us-east-1/s3/aws4_request`. */
+  /** The credential scope, such as `20260101/us-east-1/s3/aws4_request`. */
   readonly scope: string;
 };
 
-/** `seed` is the signature of the request's headers. */
+/** The inputs for verifying chunk signatures. `seed` is the signature of the request's headers. */
 export type ChunkSigning = { readonly signer: Signer; readonly seed: string };
 
 export type PayloadOptions = {
@@ -108,7 +108,7 @@ export type Digested = {
   readonly checksum: Checksum;
 };
 
-/** At most one of `chunk` and `inline` is given. */
+/** A body that has been received and stored. At most one of `chunk` and `inline` is set. */
 export type Taken = Digested & {
   readonly chunk: Chunk | null;
   readonly inline: Uint8Array | null;
@@ -136,7 +136,7 @@ export type LongList = { readonly items: readonly ListItem[]; readonly isQuiet: 
 /** Jobs for any lane. */
 export type LaneJobs = {
   hash(plan: ReadPlan, sizes: readonly number[]): Promise<Digest[]>;
-  /** A string is the list's JSON, which costs less than the runtime's copy of many objects. */
+  /** Parses a long XML list. A string result is its JSON, which is cheaper to pass between threads than objects. */
   parseList(root: ListRoot, body: Uint8Array): Promise<LongList | string>;
   readWhole(spans: readonly Span[]): Promise<Uint8Array>;
 };

@@ -20,7 +20,7 @@ type Counter = Pick<Mover, "transferCount" | "sharers"> & {
 };
 
 export class Transfers {
-  /** A transfer that has begun cannot be refused. The limit on connections bounds those that wait. */
+  /** The read slots. A started transfer cannot be refused, so only the connection limit bounds their queue. */
   private readonly reads: Semaphore;
   private readonly writes: Semaphore;
   /** Limits the uploads of at most one block. They do not wait behind the blocks of longer ones. */
@@ -39,7 +39,7 @@ export class Transfers {
     return this.reads.release;
   }
 
-  /** Throws SlowDown. */
+  /** Takes a slot for an upload of at most one block. Throws SlowDown if too many are waiting. */
   async takeShortUpload(): Promise<Release> {
     if (this.shortUploads.waitingCount >= WAITING_UPLOADS_MAX)
       throw new S3Error("SlowDown", undefined, { headers: { "retry-after": "1" } });
@@ -47,7 +47,7 @@ export class Transfers {
     return this.shortUploads.release;
   }
 
-  /** Many slots can come free at once. Their waiters go on a few at a time, so that other work gets its turn. */
+  /** Takes a write slot. When many become free at once, waiters resume a few at a time, so that other work can run. */
   async takeWrite(): Promise<Release> {
     await this.writes.take();
     if (this.counter.transferCount > WRITES_MAX) {
@@ -57,7 +57,7 @@ export class Transfers {
     return this.writes.release;
   }
 
-  /** Counts a transfer until the function is called. The more there are, the less each reads ahead. */
+  /** Counts a transfer until the returned function is called. With more transfers, each reads ahead less. */
   begin(): Release {
     this.counter.transferCount++;
     return () => void this.counter.transferCount--;

@@ -20,11 +20,11 @@ const UNTIL_MS_MAX = Date.UTC(10_000, 0) - 1;
 export const isLockMode = (text: string): text is LockMode =>
   text === "GOVERNANCE" || text === "COMPLIANCE";
 
-/** `afterMs` is the present. */
+/** Parses a retain-until date, which must be later than `afterMs`, the current time. */
 export function untilMsOf(text: string, afterMs: number): number {
   const [, day] = ISO_TIME.exec(text) ?? [];
   const untilMs = Date.parse(text);
-  // The parser takes 30 February for a day in March.
+  // The date parser accepts 30 February as a day in March.
   if (day === undefined || !(untilMs <= UNTIL_MS_MAX) || !new Date(day).toJSON()?.startsWith(day))
     throw new S3Error(
       "InvalidArgument",
@@ -85,7 +85,7 @@ export function lockActionsOf(headers: Headers): Action[] {
   return actions;
 }
 
-/** As in S3, a reader sees only what it could also ask for. */
+/** Returns a version's lock headers. As in S3, each needs the permission to read that lock. */
 export function lockHeaders(
   { retention, isHeld }: Locks,
   allows: (action: Action) => boolean,

@@ -80,7 +80,7 @@ function versionNamedBy(call: Call) {
   };
 }
 
-/** A policy's conditions see the locks of a body as they see those of a write's headers. */
+/** Authorises a lock change. Policy conditions see the body's locks as if they were a write's headers. */
 function requireFor(call: Call, action: Action, locks: Locks): void {
   const headers = new Map(Object.entries(lockHeaders(locks, () => true)));
   const versionId = call.query.get("versionId");
@@ -94,7 +94,7 @@ export function getRetention(call: Call): S3Response {
   return xmlResponse("Retention", retentionXml(retention));
 }
 
-/** An empty document removes the retention. */
+/** Handles PutObjectRetention. An empty document removes the retention. */
 export async function putRetention(call: Call): Promise<S3Response> {
   const named = versionNamedBy(call);
   const bypasses = new Permissions(call).bypassesGovernance(call.key);

@@ -64,7 +64,7 @@ const withoutChunked = (encoding: string): string =>
     .join(",")
     .trim();
 
-/** `headers` are those of the request, or the fields of a form. */
+/** Parses an object's attributes from the request's headers, or from a form's fields. */
 export function attributesIn(call: Call, headers = call.headers): Attributes {
   const { bucket } = call;
   const storageClass = headers.get("x-amz-storage-class") ?? "STANDARD";
@@ -151,6 +151,6 @@ export function getBucketTagging(call: BucketRead): S3Response {
 export async function putBucketTagging(call: Call): Promise<S3Response> {
   const json = JSON.stringify(tagsIn(await call.xml("Tagging"), BUCKET_TAGS_MAX));
   await call.commit({ kind: "configure", ...call.inBucket, name: "tagging", json });
-  // As S3's reference says. MinIO's JavaScript client takes 204 for an error.
+  // S3's reference specifies 200, and MinIO's JavaScript client treats 204 as an error.
   return ok();
 }

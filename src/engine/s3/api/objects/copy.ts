@@ -114,8 +114,8 @@ const objectResult = (summary: Summary, done: Done): S3Response =>
   );
 
 /**
- * To keep the source's tags is to read and to write them. A caller who may not can still copy a source
- * that has none, and its copy then gets none that are set meanwhile.
+ * Whether the caller may copy the source's tags, which needs permission to read and write them. Without
+ * it, an untagged source can still be copied, and the copy gets no tags that are set meanwhile.
  */
 function mayKeepTags(call: Call, { version, mayReadTags }: Original): boolean {
   const target = new Permissions(call, { headers: withTags(call.headers, version.tags) });
@@ -226,7 +226,7 @@ function rangeIn({ headers }: Call, size: number): Range {
   return { from: Number(first), to: Number(last) + 1 };
 }
 
-/** A part shares a chunk if it is exactly that chunk, and neither side is encrypted. */
+/** Handles UploadPartCopy. The part shares a chunk if it is exactly that chunk, and neither side is encrypted. */
 function copyPart(call: Call): Promise<S3Response> {
   const target = openPart(call);
   const { algorithm, named } = target;

@@ -74,7 +74,7 @@ function checkedPart(wanted: ListItem, part: Part | undefined): Part {
 export async function manifestOf(call: Call, parts: readonly Part[]): Promise<PartList> {
   const slices = await inSlices(call, parts, (slice) => [joinBytes(slice.map(encodePart))]);
   const manifest = PartList.joined(slices, parts.length);
-  // The leader, which may be this node, reads every part's row in the turn of the commit.
+  // Yield first: the leader, which may be this node, reads every part's row in one step.
   if (slices.length > 1) await pause(call);
   return manifest;
 }

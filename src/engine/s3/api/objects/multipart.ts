@@ -249,7 +249,10 @@ async function completeListed(
 const namesChecksum = ({ headers }: Call, listed: readonly ListItem[]): boolean =>
   ALGORITHM_NAMES.some((name) => headers.has(headerOf(name)) || listed[0]?.[`Checksum${name}`]);
 
-/** The default checksum is shown only to a client that uses checksums: MinIO's Java client cannot parse it. */
+/**
+ * Builds the completion's response. Only a client that uses checksums gets the default one, which
+ * MinIO's Java client cannot parse.
+ */
 function completion(
   call: Call,
   { etag, checksum: stored }: Summary,

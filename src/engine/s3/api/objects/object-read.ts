@@ -67,7 +67,7 @@ function findObject(call: Call, bucket: Bucket, key: string, id: string | null):
   });
 }
 
-/** Call it in the turn of the event loop that found the version, so that both reads are of one state. */
+/** Adds a version's data locations. Call it without yielding after the lookup, so that both read one state. */
 const withData = (call: Call, found: Found): Opened => ({
   ...found,
   ...call.read((rows) => locate(rows, found.version, call.services.table.manifests)),
@@ -84,7 +84,7 @@ export function openTarget(call: Call): Found {
   return opened;
 }
 
-/** RFC 9110 section 13.2.2. `prefix` is empty, or names the conditions on the source of a copy. */
+/** Evaluates read preconditions (RFC 9110 section 13.2.2). `prefix` is empty, or selects a copy source's headers. */
 export function readConditions(
   headers: Call["headers"],
   prefix: string,
@@ -150,7 +150,7 @@ function objectHeaders(call: Call, { version, isCurrent }: Found): Record<string
   return headers;
 }
 
-/** GET and HEAD. */
+/** Handles GetObject and HeadObject. */
 export async function getObject(call: Call): Promise<S3Response> {
   const found = openTarget(call);
   const needsData = call.request.method !== "HEAD" || call.query.has("partNumber");

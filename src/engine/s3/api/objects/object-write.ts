@@ -31,9 +31,9 @@ import {
 } from "./attributes.ts";
 import { checkVersionId } from "./object-read.ts";
 
-/** The characters of all keys in one command, which the leader evaluates in one step. */
+/** The limit on the total length of a command's keys, since the leader evaluates a command in one step. */
 const COMMAND_KEYS_LENGTH_MAX = 8 * 1_024;
-/** A longer result is not copied to its lane in the turn that joined it. */
+/** A result above this length is copied to its lane in a later event-loop iteration. */
 const LONG_RESULT_LENGTH = 1_024 * 1_024;
 
 /** The body of a PutObject or UploadPart. */
@@ -54,7 +54,7 @@ export function checkRoomFor(call: Call, key: string, size: number): void {
   );
 }
 
-/** `headers` are those of the request, or the fields of a form. */
+/** Stores an object. `headers` are the request's, or the fields of a form. */
 export function storeObject(
   call: Call,
   key: string,
@@ -142,8 +142,8 @@ function deletionIn(permissions: Permissions, object: ListItem): Deletion | S3Er
 }
 
 /**
- * One result for each item. A command has neighbours that all bypass governance retention, or of which
- * none does. The leader may stop early, and is then sent the rest.
+ * Deletes the items, and returns a result for each. Adjacent items share a command if they agree on
+ * bypassing governance retention. The leader may stop early, and is then sent the rest.
  */
 async function deleteAll(
   call: Call,
@@ -179,7 +179,7 @@ async function deleteAll(
   return results;
 }
 
-/** Each key is authorised on its own. */
+/** Handles DeleteObjects, and authorises each key separately. */
 export async function deleteObjects(call: Call): Promise<S3Response> {
   const { items: objects, isQuiet } = await listIn(call, "Delete");
   const permissions = new Permissions(call);

@@ -112,7 +112,7 @@ function checkPolicy(fields: Fields, nowMs: number): Sizes {
       throw denied(`the condition on ${name} failed.`);
     covered.add(name);
   }
-  // A checksum can only make the upload fail.
+  // A checksum field needs no condition, since it can only make the upload fail.
   for (const name of fields.keys())
     if (!covered.has(name) && !EXEMPT.test(name) && !name.startsWith("x-amz-checksum-"))
       throw denied(`no condition covers ${name}.`);

@@ -10,7 +10,7 @@ import { S3Error } from "../errors.ts";
 const RETRY_MS = 5_000;
 const RACE = "ConditionalRequestConflict";
 
-/** If the rows keep changing, it throws SlowDown with this message. Clients retry that. */
+/** Retries `attempt` after each race. If the rows keep changing, it throws SlowDown, which clients retry. */
 export async function untilUnchanged<T>(
   call: Call,
   message: string,
@@ -29,7 +29,7 @@ export async function untilUnchanged<T>(
   throw new S3Error("SlowDown", message);
 }
 
-/** Makes a handler for a commit that the leader refuses with this code only after such a change. */
+/** Returns an error handler that treats this code from the leader as a race to retry. */
 export const asRace =
   (code: S3Error["code"]) =>
   (error: unknown): never => {

@@ -7,18 +7,18 @@ import { documentResponse, XML_DECLARATION } from "../body/xml.ts";
 import type { Call } from "../call.ts";
 import { announce } from "../data/encryption.ts";
 
-/** Half of the shortest timeout that the SDKs have. A quicker answer has its own status and headers. */
+/** The delay before keep-alive starts: half the SDKs' shortest timeout. A faster response has its real status. */
 const SILENT_MS = 15_000;
 const BLANK_MS = 5_000;
 
-/** The request's body must have been read. `sealer` is the encryption of what it stores. */
+/** Keeps the client waiting until disposed. The body must have been read. `sealer` is the stored data's encryption. */
 export function keepWaiting(call: Call, sealer: Parameters<typeof announce>[1]): Disposable {
   const { ports } = call.services.table;
   const beat = (): void => {
-    // That version is still the one that was read, and would pass for the one that wrote.
+    // Omit the version header: it still names the version that was read, not the version of the write.
     const { "x-cairn-version": _, ...known } = call.responseHeaders;
     const { status, headers } = documentResponse("");
-    // nginx would otherwise hold the blanks back.
+    // Turn off nginx's buffering, which would delay the keep-alive spaces.
     Object.assign(headers, known, { "x-amz-request-id": call.id, "x-accel-buffering": "no" });
     announce({ responseHeaders: headers }, sealer);
     call.request.sendAhead({ status, headers }, call.isAnswerBegun ? " " : XML_DECLARATION);

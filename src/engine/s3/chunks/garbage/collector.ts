@@ -89,7 +89,7 @@ const keptIn = ({ live, pending, waiting, held }: CollectReport): Tally =>
 type Candidate = { readonly id: ChunkId; readonly sinceMs: number | null };
 
 export class Collector {
-  /** Set when the last pass kept a copy only because this node had not fenced its own commands. */
+  /** Whether the last pass kept a copy only because this node had not fenced its own commands. */
   wantsFence = false;
   private readonly ports: S3Ports;
   private readonly repairer: Repairer;

@@ -1,7 +1,7 @@
 /**
- * How often lifecycle reads a large bucket. Rules that count days fall due at midnight UTC, so a scan
- * is repeated on each new day and after a change of the rules. Otherwise it rests in proportion to
- * the versions that it has read.
+ * Throttles the lifecycle scans of large buckets. Rules that count days fall due at midnight UTC, so a
+ * scan is repeated on each new day and after a change of the rules. Otherwise the scanner pauses in
+ * proportion to the versions that it has read.
  */
 import { daysAfter, type LifecycleRule } from "../../metadata/lifecycle.ts";
 import { digestOf } from "../ports.ts";
@@ -19,7 +19,7 @@ export class ExpiryRests {
     this.restMsEach = restMsEach;
   }
 
-  /** Forgets the rests that are over. A date before a rest's beginning shows that a clock was wrong. */
+  /** Drops the pauses that are over, and those that begin after `nowMs`, which shows that a clock was wrong. */
   passTo(nowMs: number): void {
     for (const [id, { fromMs, untilMs }] of this.rests)
       if (nowMs < fromMs || nowMs >= untilMs) this.rests.delete(id);

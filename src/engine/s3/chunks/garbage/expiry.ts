@@ -115,7 +115,7 @@ export function* expire(
   });
 }
 
-/** The agreed time, or 0 if too few nodes answer. Nothing is then old, and the other work goes on. */
+/** Returns the agreed time, or 0 if too few nodes reply. Nothing expires then, and the other work continues. */
 function* passedMs(ports: S3Ports, clock: AgreedClock): Task<number> {
   try {
     return yield* clock.passedMs();
@@ -126,7 +126,7 @@ function* passedMs(ports: S3Ports, clock: AgreedClock): Task<number> {
   }
 }
 
-/** A leader of an older release dates by its own clock, which may be behind. Nothing is older than its bucket. */
+/** Returns a lower bound for dates in a bucket: its creation. An older release's leader may have a slow clock. */
 const earliestIn = (bucket: Bucket | undefined, nowMs: number): number =>
   bucket === undefined || bucket.createdMs > nowMs ? 0 : bucket.createdMs;
 
@@ -148,7 +148,7 @@ function* sweepParts(ports: S3Ports, isClosed: (upload: number) => boolean): Tas
   }
 }
 
-/** Returns how many versions it has read and left, or zero if a deletion was refused. */
+/** Expires a bucket's versions. Returns how many it read and kept, or zero if a deletion was refused. */
 function* expireVersions(
   ports: S3Ports,
   clock: AgreedClock,

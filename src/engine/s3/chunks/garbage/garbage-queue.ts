@@ -42,7 +42,7 @@ export class GarbageQueue {
     return this.ports.read((rows) => collectedBelow(rows, this.ports.self) < erasedBelow(rows));
   }
 
-  /** Passes the queued chunks to `collect`. The position stops at the first one that it returns. */
+  /** Passes the queued chunks to `collect`. The cursor stops at the first chunk that `collect` returns. */
   *drain(collect: (chunks: readonly Queued[]) => Task<readonly Queued[]>): Task {
     const { ports } = this;
     const version = ports.read((rows) => rows.version);
@@ -78,7 +78,7 @@ export class GarbageQueue {
       .map((chunk) => ({ ...chunk, stamp, sinceMs: round.atMs }));
   }
 
-  /** Syncs the removals and commits the position. Each command also erases rows that all have passed. */
+  /** Syncs the removals and commits the position. Each command also erases rows that all nodes have read. */
   private *report(below: number): Task {
     const { ports } = this;
     const isNew = (): boolean => ports.read((rows) => below > collectedBelow(rows, ports.self));

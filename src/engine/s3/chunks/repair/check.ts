@@ -40,7 +40,7 @@ const checkRow = record("check of chunks", {
 });
 type CheckRow = ReturnType<typeof checkRow.decode>;
 
-/** `share` is from 0 to 1. `remainingMs` is null until the check has a pace. */
+/** A check's progress. `share` is from 0 to 1, and `remainingMs` is null until a rate is known. */
 export type Progress = { readonly share: number; readonly remainingMs: number | null };
 
 type Running = {
@@ -66,11 +66,11 @@ export class CopyCheck {
   private readonly note: Note<CheckRow>;
   private readonly landmarks: Landmarks;
   private running: Running | null = null;
-  /** The counts of disk changes with which the last check began, and the last complete one. */
+  /** The disk change counter at the start of the latest check, and of the latest complete check. */
   private readonly changes = { begun: 0, checked: 0 };
   private sampledMs = -SAMPLE_MS; // when the last sample was checked
   private goneSeen = ""; // the last result of `goneText`
-  /** Whether a copy was found missing that no running check would come to. */
+  /** Whether a missing copy was found that no running check will reach. */
   private hasSeenLoss = false;
   /**
    * A second check, from these commit floors on. A chunk that a lost disk had acknowledged may get
@@ -87,7 +87,7 @@ export class CopyCheck {
     };
   }
 
-  /** Whether this node is fetching missing copies, or has yet to learn what a change of disks cost. */
+  /** Whether this node is fetching missing copies, or has yet to check for losses after a disk change. */
   get isRefilling(): boolean {
     const { running } = this;
     const { ports } = this.parts;
@@ -169,7 +169,7 @@ export class CopyCheck {
     this.goneSeen = gone;
   }
 
-  /** Whether no running check of the disks will still come to this chunk. */
+  /** Whether this chunk is outside the remaining range of any running disk check. */
   private isPassed({ id }: Chunk): boolean {
     const { pass } = this.note.value;
     return pass?.looksAtDisks !== true || id < pass.from;

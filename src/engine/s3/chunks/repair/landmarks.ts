@@ -1,6 +1,7 @@
 /**
- * A few live chunks from each place where a node keeps copies: its rows of small chunks, and each
- * disk. They join the sample of a restart, whose other chunks may all lie in the other places.
+ * Canaries: a few live chunks from each location where a node keeps copies, which are its rows of small
+ * chunks and each disk. They join the sample that a restart checks, which could otherwise miss a
+ * location.
  */
 import { Note } from "../../../host/note.ts";
 import type { Task } from "../../../host/task.ts";
@@ -15,7 +16,7 @@ import type { ChunkStore } from "../storage/store.ts";
 
 const LANDMARK_COUNT = 16;
 const PLACE_COUNT_MAX = 1_024;
-/** After a search, the node rests this multiple of the time that it took. */
+/** After a search, the node pauses for this multiple of the search's duration. */
 const REST_FACTOR = 100;
 
 const landmarksRow = record("landmarks of chunks", {
@@ -40,7 +41,7 @@ export class Landmarks {
     return this.note.value.places.flatMap(({ ids }) => this.ownAmong(ids));
   }
 
-  /** Finds new landmarks for each place that has none, or has lost half of them to deletes. */
+  /** Picks new canaries for each location that has none, or has lost half of them to deletes. */
   *renew(): Task {
     const { ports } = this;
     const facts = `${ports.read(changedAt)} ${ports.diskChanges()}`;
@@ -63,8 +64,8 @@ export class Landmarks {
   }
 
   /**
-   * Picks landmarks on a disk, or for null among the small chunks. Those of a disk come from random
-   * folders, since an interrupted copy of the disk has the first ones.
+   * Picks canaries on a disk, or among the small chunks if `disk` is null. A disk's come from random
+   * folders, since an interrupted copy of the disk has the first folders.
    */
   private *find(disk: string | null): Task<ChunkId[]> {
     const { lane, small } = this.store;

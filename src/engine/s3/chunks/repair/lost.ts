@@ -15,7 +15,7 @@ import {
 import { type S3Ports, scanPages } from "../ports.ts";
 import { partsOf, spansOf } from "../transfer/reader.ts";
 
-/** Further objects are counted, not named. */
+/** The most lost objects that are named. The rest are only counted. */
 const NAMED_MAX = 1_000;
 
 export type LostObject = {

@@ -26,7 +26,7 @@ export class OwedCopies {
   /** The key at which the round goes on, or null between two rounds. */
   private from: Uint8Array | null = null;
   private isHurried = false; // this round runs at full speed
-  /** What the last round began with. The version is null if the round must be repeated. */
+  /** The placement state and metadata version at the last round's start. A null version forces another round. */
   private seen: { readonly situation: string; version: number | null } | null = null;
 
   constructor(parts: Parts) {

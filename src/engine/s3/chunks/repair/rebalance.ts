@@ -1,7 +1,8 @@
 /**
- * Chunks follow the members. A node takes over the existing chunks that the rendezvous order gives
- * it, at a limited rate, and `node remove` asks what still depends on a member. A chunk moves as a
- * repair copies it: the new copy is durable before it is listed in the place of an old one.
+ * Rebalances chunks when the membership changes. A node takes over the existing chunks that the
+ * rendezvous order gives it, at a limited rate, and `node remove` asks what still depends on a member.
+ * A chunk moves as a repair copies it: the new copy is durable before it is listed in the place of an
+ * old one.
  */
 import { EngineError } from "../../../base/errors.ts";
 import type { NodeId } from "../../../base/ids.ts";
@@ -29,10 +30,10 @@ import { emptyRepair, RETRY_MS, type Repairer } from "./repair.ts";
 
 /** Each move is a row to commit and a file to sync, so a smaller chunk counts as this much. */
 const MOVE_BYTES_MIN = 64 * 1_024;
-/** After a survey of the zones, a node rests this long, or this multiple of the time that it took. */
+/** The pause after a survey of the zones: a fixed time, or a multiple of the survey's duration. */
 const SURVEY_MS = 5_000;
 const SURVEY_REST_FACTOR = 100;
-/** The rest after a survey, and after a pass that left chunks elsewhere, grows to at most this. */
+/** The longest backoff after a survey, or after a pass that left chunks misplaced. */
 const REST_MS_MAX = 6 * 3_600_000;
 
 const balanceRow = record("rebalancing", {
@@ -119,7 +120,7 @@ export class Rebalancer {
     };
   }
 
-  /** All that the homes of chunks depend on, as text to compare. */
+  /** Returns a digest of the members, zones and capacities, which determine where chunks belong. */
   private layout(): string {
     return digestOf([this.parts.placement.staying(), this.parts.ports.places()]);
   }
@@ -129,13 +130,13 @@ export class Rebalancer {
     return ports.settings.rebalanceBytesPerSecond > 0 && placement.isSettled && store.isRoomy;
   }
 
-  /** Moves here the chunks that belong here. Throws UNAVAILABLE if none may move; the pass resumes later. */
+  /** Moves to this node the chunks that belong on it. Throws UNAVAILABLE if none may move; the pass resumes later. */
   private *takeShareOf(chunks: readonly [Chunk, ...Chunk[]]): Task {
     const { note } = this;
     const { ports, placement, repairer } = this.parts;
     const pass = { from: chunks[0].id, hasMissed: note.value.pass?.hasMissed === true };
     yield* note.advance({ pass });
-    // Repair adds the copies of chunks with too few, at full speed.
+    // Under-replicated chunks are left to the repairer, which runs at full speed.
     const belongsHere = ({ id, holders }: Chunk): boolean =>
       holders.length >= COPY_COUNT &&
       !holders.includes(ports.self) &&

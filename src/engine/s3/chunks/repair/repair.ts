@@ -25,7 +25,7 @@ const COPY_WIDTH = { busy: 8, idle: 32 };
 const READ_WIDTH = 8;
 /** `placed` commands that are sent together. The leader commits them in a version or two. */
 const LIST_WIDTH = 64;
-/** The most failed copies that are remembered. A check finds the others again once there is room. */
+/** The most failed copies that are tracked. A check finds the others again once the list has shrunk. */
 const UNRESTORED_MAX = 10_000;
 export const RETRY_MS = 30_000;
 
@@ -53,7 +53,7 @@ export const emptyRepair = (): RepairReport => ({
 
 /** A failed copy. `isLost` says that no holder has an intact one. */
 type Failure = { readonly isLost: boolean; readonly triedMs: number };
-/** Says that a new copy replaces a holder: `lacking`, which has lost its own, or else a misplaced one. */
+/** Marks a new copy as replacing a holder: `lacking`, which has lost its copy, or else a misplaced holder. */
 type Move = { readonly lacking?: NodeId };
 
 type Parts = {
@@ -145,7 +145,7 @@ export class Repairer {
     }
   }
 
-  /** The chunks of which this node lacks its copy, and did not know. */
+  /** Returns the chunks whose local copy is missing, and was not known to be. */
   *newlyMissing(chunks: readonly Chunk[]): Task<Chunk[]> {
     const isOwn = ({ id, holders }: Chunk): boolean =>
       holders.includes(this.ports.self) && !this.unrestored.has(id);
@@ -199,7 +199,7 @@ export class Repairer {
     return chunks.filter((chunk) => chunk !== null);
   }
 
-  /** A holder that has no room to restore its copy reports the chunk to a node that could take its place. */
+  /** Takes over a chunk from a holder that reported it for lack of space to restore its own copy. */
   private *standIn(id: ChunkId, report: RepairReport): Task {
     const { ports } = this;
     const [chunk] = this.chunksOf([id]);
@@ -240,7 +240,7 @@ export class Repairer {
     report.damaged += bad.length;
     for (const { id } of bad)
       ports.mark("table.bad-copy", `the copy of ${chunkName(id)} is damaged or missing`);
-    // After an overflow, known losses would pass for new ones.
+    // After `unrestored` has overflowed, known losses would look like new ones.
     if (depth.reads && this.passCount === 0 && !this.hasOverflowed)
       for (const chunk of yield* this.newlyMissing(bad)) this.onMissing(chunk);
     return bad;
@@ -319,7 +319,7 @@ export class Repairer {
   }
 
   private forget(id: ChunkId): void {
-    // A mark that stays costs one more check after the next start.
+    // If the marker file is not removed, it only costs one more check after the next start.
     if (this.unrestored.delete(id)) this.store.lane.call("unmarkDamaged", id);
   }
 
@@ -342,7 +342,7 @@ export class Repairer {
     const gone = holders.filter((node) => node === move?.lacking || placement.isGone(node));
     const leaving = holders.filter((node) => !placement.staying().includes(node));
     const spare = move === null ? leaving : placement.displaced(id, holders);
-    // A copy that can still be read is given up last.
+    // Replace a holder that is gone before one whose copy is still readable.
     const replaces = gone.length > 0 ? gone : spare;
     yield* this.sessions.commit(
       guard,

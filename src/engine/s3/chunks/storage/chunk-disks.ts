@@ -1,7 +1,7 @@
 /**
  * The chunk files on all disks of a node (docs/design/disks.md). Nothing records which disk has a
- * chunk. A rendezvous hash, weighted by the disks' sizes, gives the order in which a new chunk
- * looks for room and a reader looks for the chunk. Hot path.
+ * chunk. A rendezvous hash, weighted by the disks' sizes, gives the order in which a new chunk looks
+ * for space and a reader looks for the chunk. Hot path.
  */
 import { EngineError } from "../../../base/errors.ts";
 import { type DataDisk, type Disks, isLowOnInodes } from "../../../host/disks.ts";
@@ -143,7 +143,7 @@ export class ChunkDisks {
     }
   }
 
-  /** A disk that is being emptied comes first, so a reader cannot miss a chunk that moves meanwhile. */
+  /** Orders the disks for a chunk. A disk being emptied comes first, so a reader cannot miss a chunk that moves. */
   private orderOf(id: ChunkId): readonly ChunkDisk[] {
     if (this.all.length === 1) return this.all;
     const costOf = ({ name, files, isEmptying }: DataDisk): number => {

@@ -51,7 +51,7 @@ export class DiskChunks {
   readonly groups: SealGroups;
   readonly room: Room;
   readonly spare: SpareBlocks;
-  /** Tells this lane's drafts from those of the others. */
+  /** The file name suffix that distinguishes this lane's drafts. */
   private readonly suffix: string;
   private draftCount = 0;
   /** The work that `abandon` ends. */
@@ -76,7 +76,7 @@ export class DiskChunks {
     for (const work of [...this.open]) work.reject(diskLost());
   }
 
-  /** Throws UNAVAILABLE if the disk is lost first, since its futures are then never done. */
+  /** Awaits `work`, or throws UNAVAILABLE if the disk is lost first, since its I/O then never completes. */
   *unlessLost<T>(work: Task<T> | Future<T>): Task<T> {
     if (this.isLost) throw diskLost();
     if (this.ports.isApart !== true) return yield* work;
@@ -171,7 +171,7 @@ export class DiskChunks {
     }
   }
 
-  /** A power cut before `syncRemovals` may bring the files back. */
+  /** Deletes chunk files. A power cut before `syncRemovals` may bring them back. */
   remove(ids: readonly ChunkId[]): void {
     for (const id of ids) this.ports.files.remove(chunkPath(id));
     this.noteRemoved(ids);
@@ -207,7 +207,7 @@ export class ChunkDraft implements Seal {
     this.path = path;
   }
 
-  /** Blocks may be written side by side. Rejects with CHUNK_FULL if the disk has no room. */
+  /** Writes a block, possibly concurrently with others. Rejects with CHUNK_FULL if the disk is full. */
   write(index: number, block: Uint8Array): Future<void> {
     if (index === 0) this.chunks.groups.expect(this);
     const written = spawn(this.guarded(this.append(index, block)));

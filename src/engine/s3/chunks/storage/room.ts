@@ -11,7 +11,7 @@ import type { Space } from "../../../store/os/file-system.ts";
 const RESERVE_SHARE = 0.05;
 const RESERVE_BYTES = { min: 64 * 1_024 ** 2, max: 1_024 ** 3 };
 
-/** With less room than this, a node or a disk is chosen last for new chunks. */
+/** With less free space than this, a node or a disk is chosen last for new chunks. */
 export const ROOMY_BYTES = 256 * 1_024 * 1_024;
 
 export const reserveOf = ({ totalBytes }: Space): number =>

@@ -19,7 +19,7 @@ import type { ChunkStore } from "./store.ts";
 /** Chunks that move at the same time, while the repair and the collector wait. */
 const WIDTH = { files: 4, rows: 32 };
 
-/** `disks` are those that were last found settled. */
+/** The stored digest of the disks on which the last pass found no misplaced chunk. */
 const settledRow = record("settled disks", { disks: text(16) });
 
 export class Settler {
@@ -105,7 +105,7 @@ export class Settler {
     if (bytes > 0 && store.small.has(id)) yield* store.copy({ id, size: bytes }, sources);
   }
 
-  /** A chunk without a row moves too: its command may be on its way, or a backup may hold it. */
+  /** Returns a chunk's size and sources. A chunk without a row moves too: a command or a backup may still need it. */
   private copiesOf(id: ChunkId): { readonly size: number | null; readonly sources: NodeId[] } {
     const { ports } = this;
     const row = ports.read((rows) => chunkAt(rows, id));

@@ -11,7 +11,7 @@ import { diskFull, Room } from "./room.ts";
 export const PAGE_COUNT = 256;
 
 export class SmallChunks {
-  /** The file of the database never shrinks, so its free pages count. */
+  /** The space for small chunks. The database file never shrinks, so its free pages count. */
   readonly room: Room;
   private readonly rows: SmallRows;
 
