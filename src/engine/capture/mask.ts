@@ -7,10 +7,10 @@ import { utf8 } from "../base/bytes.ts";
 import { TOKEN_BYTES } from "./format.ts";
 
 export const KEY_BYTES = 32;
-/** Every value of the store becomes so many hex digits. */
+/** Every value of the store becomes this many hex digits. */
 export const VALUE_BYTES = 8;
 
-/** What a row becomes. Without a value, the row is left out, and a put of it becomes a delete. */
+/** A row after masking. Without a value, the row is left out, and a put of it becomes a delete. */
 export type MaskedRow = {
   readonly key: Uint8Array;
   readonly value?: (value: Uint8Array) => Uint8Array | null;
@@ -20,7 +20,7 @@ export const asItIs = (value: Uint8Array): Uint8Array => value;
 
 export class Mask {
   private readonly key: Uint8Array;
-  /** The key, and then a hash. */
+  /** A reused buffer that holds the key, followed by a leaf hash. */
   private readonly input = new Uint8Array(KEY_BYTES + 32);
   private readonly output = new Uint8Array(32);
 
@@ -29,14 +29,14 @@ export class Mask {
     this.input.set(key);
   }
 
-  /** 32 bytes. */
+  /** The 32-byte HMAC of the parts. */
   hash(...parts: readonly Uint8Array[]): Uint8Array {
     const hmac = createHmac("sha256", this.key);
     for (const part of parts) hmac.update(part);
     return new Uint8Array(hmac.digest());
   }
 
-  /** 16 hex digits. An empty name stays empty. */
+  /** Masks a name as 16 hex digits. An empty name stays empty. */
   text(name: string | Uint8Array): string {
     if (name.length === 0) return "";
     const raw = typeof name === "string" ? utf8(name) : name;
@@ -47,7 +47,7 @@ export class Mask {
     return utf8(this.text(name));
   }
 
-  /** Equal values of different keys differ. */
+  /** Masks a value together with its key, so that equal values of different keys differ. */
   value(key: Uint8Array, value: Uint8Array): Uint8Array {
     return utf8(this.hash(this.hash(key), value).toHex().slice(0, VALUE_BYTES));
   }

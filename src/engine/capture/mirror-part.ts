@@ -90,7 +90,7 @@ const files = {
     new Future<number>().resolve(readNow(file, at, into)),
 };
 
-/** By volume. Of a mirror that is on two disks, the one whose state was written last counts. */
+/** Each volume's mirror folder. If a mirror is on two disks, the one with the newer state is used. */
 export function mirrorFolders(disks: readonly string[]): Map<string, string> {
   const found = disks.flatMap((disk) =>
     namesIn(join(disk, "volumes")).flatMap((name) => {
@@ -103,7 +103,7 @@ export function mirrorFolders(disks: readonly string[]): Map<string, string> {
   return new Map(found.map(({ name, folder }) => [name, folder]));
 }
 
-/** Throws STORE_CORRUPT, or NOT_READY if the mirror never holds still for long enough. */
+/** Reads a mirror into records. Throws STORE_CORRUPT, or NOT_READY if it keeps changing during the read. */
 export async function* mirrorRecords(name: string, folder: string): AsyncGenerator<CaptureRecord> {
   for (let tries = 1; tries <= TRIES; tries++) {
     const state = readState(files, folder);
@@ -147,7 +147,7 @@ class MirrorReading {
         if (hasBit(stored, at)) yield this.storedPage(extent, extent * PAGES_PER_EXTENT + at);
   }
 
-  /** The newest segment is read first, so that what it vouches for is in the others by then. */
+  /** Reads the journal, newest segment first, so that the records which it declares durable are found in the others. */
   async journal(): Promise<{ readonly record: Replayed; readonly isWhole: boolean }[]> {
     const { folder, state } = this;
     const parts = [];
@@ -157,7 +157,7 @@ class MirrorReading {
     return parts.reverse().flat();
   }
 
-  /** It ends at a torn tail. */
+  /** Replays the journal's records, and stops at a torn tail. */
   *replay(found: readonly { record: Replayed; isWhole: boolean }[]): Generator<PageRuns> {
     const { segmentBytes, replayFrom } = this.state;
     const synced = found.reduce((most, { record }) => Math.max(most, record.synced), replayFrom);
@@ -175,7 +175,7 @@ class MirrorReading {
     }
   }
 
-  /** A block that fails its checksum may hold anything, so it becomes unknown. */
+  /** Reads the blocks of the volume's tree. One that fails its checksum may hold anything, so it becomes unknown. */
   treeBlocks(): { kept: RecordOf<"mirror">["kept"]; lost: PageRuns[] } {
     const kept = [];
     const lost = [];
@@ -189,7 +189,7 @@ class MirrorReading {
     return { kept, lost };
   }
 
-  /** As after a checkpoint. The trail has hashes of content, and only its damage is kept. */
+  /** The mirror's state as after a checkpoint. The trail has content hashes, so only its damage is kept. */
   finalState(): MirrorState {
     const { volume, sizeBytes, segmentBytes, spare, trail } = this.state;
     return {

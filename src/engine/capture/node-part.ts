@@ -89,7 +89,7 @@ export const withRowsAtRest =
     await work(new Map(snapshots));
   };
 
-/** What cannot be read becomes a record too, and the rest goes on. */
+/** Sends one part of a node's capture. Anything unreadable becomes a problem record, and the rest continues. */
 export async function sendPart(reading: NodeReading, part: CapturePart): Promise<void> {
   const { node, send } = reading;
   const attempt = (what: string, work: () => Promise<void>): Promise<void> =>
@@ -97,7 +97,7 @@ export async function sendPart(reading: NodeReading, part: CapturePart): Promise
   if (part === "store") {
     // All nodes begin together, so these times differ only as their clocks do.
     const timeMs = Date.now();
-    // These must not be ahead of the register, or of any log.
+    // The hand-over files are read first, since they must not be ahead of the register or of any log.
     await attempt("its hand-over files are left out", async () => send(mergeFiles(reading)));
     await attempt(NO_STORE, () => sendStore(reading));
     return send([settingsOf(reading, timeMs), factRecord("setup", setupAtRest(node))]);
@@ -142,7 +142,7 @@ async function sendStore(reading: NodeReading): Promise<void> {
 }
 
 function settingsOf({ node, mask }: NodeReading, timeMs: number): CaptureRecord {
-  // The part `data` tells of a list of disks that is damaged.
+  // A damaged list of disks is reported with the part `data`.
   const disks = numberedDisks(unlessDamaged(() => disksAtRest(node)) ?? []);
   const settings = { ...imageSettingsOf(node), clusterId: mask.hash(node.clusterId), disks };
   const facts = { isBackup: isBackup(node.dir), hasLogKey: hasLogKey(node), timeMs };
@@ -176,7 +176,8 @@ function* storeRecords(mask: Mask, db: StoreDb, store: StoreSnapshot): Generator
 }
 
 async function sendLog(reading: NodeReading): Promise<void> {
-  // No copy that was read before may be ahead of this file, and it may not be ahead of the log.
+  // `currentsize` is read here: no copy that was read earlier may be ahead of it, nor it ahead of the
+  // log.
   const current = filePath(reading.node.merge, "currentsize");
   await reading.send(mergeFiles(reading).filter(({ path }) => path === current));
   await reading.withRows(["log"], (found) =>
@@ -208,7 +209,7 @@ function* logRecords({ node, mask }: NodeReading, snap: Snapshot): Generator<Cap
   yield { kind: "log", treeSize, storedSize: Math.max(treeSize, copy.storedSize) };
 }
 
-/** No chunk is read. One counts as damaged if the node has marked it so. */
+/** Lists the chunks without reading them. A chunk counts as damaged if the node has marked it so. */
 async function sendChunks(
   { withRows, send }: NodeReading,
   disks: readonly UsedDisk[],

@@ -6,7 +6,7 @@ import type { RankedRows } from "../store/ranked.ts";
 import { encodeStored, STORED_HEADER_BYTES } from "../store/value.ts";
 import type { CapturedRow } from "./format.ts";
 
-/** Its value may be made only when it is read. */
+/** A row whose value may be computed lazily. */
 export type LateRow = Omit<CapturedRow, "value"> & { readonly value: Uint8Array | LateValue };
 export type LateValue = { readonly length: number; make(): Uint8Array };
 
@@ -39,7 +39,7 @@ export function packedRows(rows: Iterable<LateRow>): RankedRows {
   }
   const end = (at: number): number => ends[at] as number;
   const part = (at: number): Uint8Array => packed.subarray(end(at), end(at + 1));
-  // In place, since a view of each key would leave much garbage.
+  // Compares keys in place, since a view of each key would leave much garbage.
   const byKey = (one: number, other: number): number => {
     let left = end(2 * one);
     let right = end(2 * other);

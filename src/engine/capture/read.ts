@@ -49,7 +49,7 @@ import { type LateRow, type LateValue, made, packedRows } from "./packed-rows.ts
 import { fileOf, standInChunk, standInFiles } from "./stand-in-files.ts";
 import { type Built, StandInLog, standInLeaves } from "./stand-in-log.ts";
 
-/** Of the unpacked file. Opening it takes about five times as much memory. */
+/** The size limit of the decompressed file. Opening it takes about five times as much memory. */
 const CONTENT_BYTES_MAX = 512 * 1_024 * 1_024;
 const HASH_BYTES = 32;
 const GZIP_START = Uint8Array.of(0x1f, 0x8b);
@@ -78,7 +78,7 @@ function* rowsOf(node: Captured, db: Db): Generator<CapturedRow, undefined> {
   }
 }
 
-/** Throws CAPTURE_DAMAGED, STORE_FORMAT, INPUT_TOO_LARGE, NOT_FOUND or NOT_ALLOWED. */
+/** Loads a capture file. Throws CAPTURE_DAMAGED, STORE_FORMAT, INPUT_TOO_LARGE, NOT_FOUND or NOT_ALLOWED. */
 export function readCapture(path: string): ClusterImage {
   try {
     const { nodes, findings } = contentOf(framesOf(path));
@@ -188,7 +188,7 @@ function imagesOf(captured: readonly Captured[]): NodeImage[] {
       return { node, settings, log, facts: { isBackup, hasLogKey, timeMs, disks } };
     }),
   );
-  // A root that is not a node's own is that of the longest log.
+  // A root beyond a node's own log is taken from the longest log.
   const [longest] = nodes.map(({ log }) => log).sort((a, b) => b.treeSize - a.treeSize);
   const hashesOf = (log: StandInLog | undefined): Hashes => ({
     root: (size) => log?.rootAt(size) ?? longest?.rootAt(size) ?? NO_ROOT,
@@ -235,7 +235,7 @@ function imagesOf(captured: readonly Captured[]): NodeImage[] {
       ]),
       events: node.events.map(escapeLine),
       notes: notesOf(problems),
-      // The real node goes on without a missing disk and its damaged rows too.
+      // A missing disk and damaged rows are not gaps, because the real node runs without them too.
       gaps: notesOf(
         problems.filter(({ what }) => what !== NO_DISK && !what.startsWith(DAMAGED_ROWS)),
       ),
@@ -248,9 +248,9 @@ function imagesOf(captured: readonly Captured[]): NodeImage[] {
 /** The stores of all nodes. A version that was the same on two of them stays so. */
 class StandInStores {
   private readonly hashes: Hashes;
-  /** By the keyed hash of the real batch. */
+  /** The rebuilt batches, by the keyed hash of the real batch. */
   private readonly batches = new Map<string, Uint8Array>();
-  /** What the others remember of these may be newer than their own snapshots. */
+  /** The disk IDs of running nodes. What other nodes recorded about them may be newer than their own snapshots. */
   private readonly runningBirths: readonly string[];
 
   constructor(nodes: readonly Captured[], hashes: Hashes) {
@@ -289,7 +289,7 @@ class StandInStores {
     return { length, make: () => inlineRow.encode({ data: new Uint8Array(length) }) };
   }
 
-  /** The batch before it must have been chained, if any node has that. */
+  /** Links a masked batch to its predecessor, which must have been linked before if any node has it. */
   private chained(masked: Uint8Array): Uint8Array {
     return this.batches.getOrInsertComputed(masked.slice(0, HASH_BYTES).toHex(), () => {
       const { batch, prev } = decodeBatch(masked.subarray(HASH_BYTES));

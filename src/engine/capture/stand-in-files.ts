@@ -57,7 +57,7 @@ export function piecedFile(
 export const fileOf = (content: Uint8Array, size = content.length): ImageFile =>
   piecedFile(size, size, () => content);
 
-/** One of its blocks. That of a damaged chunk fails its checksum. */
+/** Generates one block of a stand-in chunk. The block of a damaged chunk fails its checksum. */
 export function standInChunk(chunk: Chunk, index: number, blockBytes: number): Uint8Array {
   const stride = blockBytes + CHECKSUM_BYTES;
   const length = Math.min(stride, chunk.bytes - index * stride);
@@ -144,7 +144,7 @@ class StandInMirror {
     }
   }
 
-  /** Without checksums. */
+  /** Builds a page of block metadata, without checksums. */
   private pageAt(number: number): Page {
     if (this.last?.number === number) return this.last.page;
     const page = blankPage();
@@ -156,7 +156,7 @@ class StandInMirror {
     return page;
   }
 
-  /** Valid until the next call. */
+  /** Generates a block's content. The buffer is valid until the next call. */
   private blockAt(block: number): Uint8Array {
     const { words } = this.pageAt(Math.floor(block / PAGE_BLOCKS));
     if (kindAt(words, block % PAGE_BLOCKS) !== DATA) return NOTHING;

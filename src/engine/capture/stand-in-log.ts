@@ -47,12 +47,12 @@ function standInBundle(tokens: Uint8Array): Uint8Array {
   return bundle;
 }
 
-/** `hidden` has a token in the place of each hash. */
+/** Builds a bundle of stand-in entries from `hidden`, which has a token in place of each hash. */
 const bundleFor = (hidden: Uint8Array): Uint8Array =>
   standInBundle(resized(hidden, 32, TOKEN_BYTES));
 export const standInLeaves = (hidden: Uint8Array): Uint8Array => leafHashes(bundleFor(hidden));
 
-/** A row of receipts is copied several times. */
+/** Estimates an operation's heap garbage. A row of receipts is copied several times. */
 const garbageOf = (op: Op): number => (op.op === "put" ? 8 * op.value.length : 0);
 
 const snapshotOf = (tree: Tree, fileRead?: Snapshot["fileRead"]): Snapshot =>
@@ -93,7 +93,7 @@ export class StandInLog {
     }
   }
 
-  /** Null beyond its tree. */
+  /** The root hash at this size, or null if the tree is smaller. */
   rootAt(size: number): Hash | null {
     return size > this.treeSize ? null : this.reader().rootAt(size);
   }

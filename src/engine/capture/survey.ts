@@ -23,7 +23,7 @@ export function adviceRecord(survey: Survey): CaptureRecord {
   return factRecord("advice", { gists, hasSlowPart: survey.health.overview.slow.length > 0 });
 }
 
-/** A node lists its own folders first. They keep their names. */
+/** Replaces the paths of disks with numbers. A node's own folders come first, and keep their names. */
 export const numberedDisks = (disks: readonly ImageDisk[]): ImageDisk[] =>
   disks.map(({ state, isSeparate, key }, at) => ({
     dir: DATA_FOLDERS[at] ?? `disk-${at + 1 - DATA_FOLDERS.length}`,
@@ -32,7 +32,7 @@ export const numberedDisks = (disks: readonly ImageDisk[]): ImageDisk[] =>
     key,
   }));
 
-/** Null for a node that gave no report. */
+/** Builds the record of a node's faults, or returns null if the node gave no report. */
 export function faultsRecord(
   { status, facts }: Surveyed,
   survey: Survey,
@@ -52,7 +52,10 @@ export function faultsRecord(
   };
 }
 
-/** What a running node says of its machine. `failover` is the setting in its config file, which its world gets. */
+/**
+ * The records of a running node's report on its machine. `failover` is the setting in its config file,
+ * which its world gets.
+ */
 export function machineRecords(
   node: Surveyed,
   survey: Survey,

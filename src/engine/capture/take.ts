@@ -58,19 +58,19 @@ type Taken = {
 };
 type Write = (node: number, record: CaptureRecord) => Promise<void>;
 
-/** A node's probes of its links end sooner. An interrupted capture waits for at most this long. */
+/** The survey's timeout, which exceeds that of a node's link probes. An interrupted capture waits at most this long. */
 const SURVEY_MS = 10_000;
 const TRIES_MAX = 3;
 const TORN =
   "a volume changed its owner during each try, so it may be suspended in the world of this capture";
 
 const isSilence = ({ code }: EngineError): boolean => code === "UNAVAILABLE" || code === "TIMEOUT";
-/** The node runs, but cannot be asked, as when its certificate has expired. */
+/** The node runs, but TLS fails, as when its certificate has expired. */
 const isUntrusted = (error: EngineError | null): boolean => error?.code === "TLS_UNTRUSTED";
 
 /**
- * Replaces the file once the capture is whole. Null if it was interrupted. Throws STORE_FULL, a node's
- * refusal, or UNAVAILABLE if no node can be read.
+ * Takes a capture, and replaces the file once it is complete. Returns null if it was interrupted.
+ * Throws STORE_FULL, a node's refusal, or UNAVAILABLE if no node can be read.
  */
 export async function takeCapture(
   cluster: ClientCluster,
@@ -86,7 +86,7 @@ export async function takeCapture(
   await using file = await open(draft, "ax", 0o600).catch(failed);
   let bytes = 0;
   let written = Promise.resolve();
-  // Members of gzip may follow each other, so each frame is one.
+  // Gzip members can be concatenated, so each frame is compressed on its own.
   const append = (content: Uint8Array): Promise<void> => {
     const packed = gzipSync(content);
     bytes += packed.length;
@@ -122,7 +122,7 @@ async function takeNodes(cluster: ClientCluster, taking: Taking, write: Write): 
   using _ = { [Symbol.dispose]: () => ended.abort() };
   const signal = AbortSignal.any([taking.signal, ended.signal]);
   const key = randomBytes(KEY_BYTES).toHex();
-  // An abort from before now would send no event.
+  // A signal that is already aborted would fire no event.
   signal.throwIfAborted();
   const asked = askEach(cluster.nodes, (node) => askNode(node, "GET /events", timeoutMs), note);
   const surveyed = surveyOf(cluster, Math.min(timeoutMs, SURVEY_MS));
@@ -173,16 +173,16 @@ const OLDER =
 
 type Asking = Pick<Taking, "timeoutMs" | "signal"> & { readonly key: string };
 
-/** One node. If it stops answering or is not trusted, its capture begins again from its directory. */
+/** Captures one node. If it stops answering or is not trusted, its capture begins again from its directory. */
 class Source {
   readonly result: CapturedNode;
-  /** Null until its store is taken. */
+  /** The node's merge settings, or null until its store is captured. */
   merge: ImageSettings["merge"] | null = null;
   private readonly node: ClientNode;
   private readonly events: readonly string[];
   private readonly asking: Asking;
   private readonly write: (record: CaptureRecord) => Promise<void>;
-  /** Why its admin port is not used, although it runs. */
+  /** The TLS error that rules out the admin port of a running node. */
   private distrust: EngineError | null = null;
 
   /** `events` is null if the node does not answer. */
@@ -272,7 +272,7 @@ class Source {
     throw new EngineError("UNAVAILABLE", "it does not answer, and its directory is not known here");
   }
 
-  /** Only the user sees the detail. */
+  /** Reports a problem. The detail is shown to the user, but not stored in the capture. */
   private tell(what: string, code: string, detail: string): Promise<void> {
     this.result.problems.push(`${what} (${detail || code})`);
     return this.write({ kind: "problem", what, code, detail: "" });

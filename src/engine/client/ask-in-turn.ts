@@ -1,5 +1,5 @@
 /**
- * `operations/ask-in-turn.ts` for callers that use `await`.
+ * Promise wrappers for `operations/ask-in-turn.ts`, which tries one node after another.
  */
 import type { AnswerTo, JsonRoute } from "../admin/table.ts";
 import { futureOf, promised } from "../host/task.ts";

@@ -22,7 +22,7 @@ import { wayTo } from "./reach.ts";
 
 /** A node as a client sees it. Unknown fields are null. */
 export type ClientNode = AdminNode & {
-  /** `http://host:port/log` */
+  /** The URL of the node's log, such as `http://host:port/log`. */
   readonly log: string | null;
   readonly dir: string | null;
 };
@@ -31,7 +31,7 @@ export type ClientCluster = {
   readonly name: string;
   readonly vkey: string | null;
   readonly nodes: readonly ClientNode[];
-  /** Sent when entries are added to the log. */
+  /** The token for adding entries to the log. */
   readonly logToken?: string | null;
   /** The nodes were given by address, so there may be others (`discover.ts`). */
   readonly isPartial?: boolean;
@@ -45,7 +45,7 @@ export type NodeAnswer<T = NodeStatus> = { readonly node: ClientNode } & (
   | { readonly value: null; readonly error: EngineError }
 );
 
-/** Throws NOT_FOUND if no cluster is given and none is running. */
+/** Finds the cluster for `--cluster`. Throws NOT_FOUND if none is given and none is running. */
 export async function resolveCluster(given: string | undefined): Promise<ClientCluster> {
   if (given === "")
     throw new EngineError(
@@ -93,7 +93,7 @@ export async function primaryDir(given: string | undefined): Promise<string> {
   );
 }
 
-/** Throws UNKNOWN_NODE. */
+/** Finds a node by its name. Throws UNKNOWN_NODE. */
 export function namedNode({ nodes }: ClientCluster, name: string): ClientNode {
   const found =
     nodes.find(({ id }) => id === name) ?? nodes.find(({ admin }) => admin.endsWith(`//${name}`));
@@ -105,12 +105,12 @@ export function namedNode({ nodes }: ClientCluster, name: string): ClientNode {
   return found;
 }
 
-/** A node that runs answers within milliseconds. */
+/** A node is reported as late after this time. A running node answers within milliseconds. */
 const LATE_MS = 2_000;
 
 /**
- * Asks every node and returns the answers in node order; a silent node yields an error. `note` is
- * told which nodes are late.
+ * Asks every node and returns the answers in node order; a silent node yields an error. `note` reports
+ * the nodes that are late.
  */
 export async function askEach<T>(
   nodes: readonly ClientNode[],
@@ -139,7 +139,7 @@ export async function askStatuses(
   return withNames(answers);
 }
 
-/** Every token may ask this. */
+/** Requests the nodes' names and addresses, which any token may do. */
 export const askWhereabouts = (
   { nodes }: ClientCluster,
   timeoutMs: number,
@@ -294,7 +294,7 @@ async function fromNodeFolder(dir: string): Promise<InFiles> {
   };
 }
 
-/** `cluster.json`, or a file that holds the ready line of `up`. */
+/** Reads a cluster from `cluster.json`, or from a file that holds the ready line of `up`. */
 async function fromFile(path: string): Promise<InFiles> {
   const text = await readText(path, CLUSTER_FILE_LIMIT);
   const ready = parseReady(text);

@@ -7,12 +7,12 @@ import { isUrl } from "./addresses.ts";
 import { askWhereabouts, type ClientCluster, type ClientNode, resolveCluster } from "./cluster.ts";
 import { wayTo } from "./reach.ts";
 
-/** A node that runs answers within milliseconds. */
+/** The timeout of discovery. A running node answers within milliseconds. */
 const ASK_MS = 2_000;
-/** If every node gives one of these, it is the cause of whatever would fail next. */
+/** If every node returns one of these errors, it is reported, since it would cause any later failure. */
 const REFUSALS: readonly string[] = ["NOT_ALLOWED", "TLS_UNTRUSTED"];
 
-/** A member's address in the nodes' network. `known` is the fingerprint of the node that told it. */
+/** A member's address in the nodes' network. `known` is the fingerprint of the node that reported it. */
 type Told = {
   readonly id: string;
   readonly admin?: string | undefined;
@@ -20,7 +20,10 @@ type Told = {
   readonly known: string | undefined;
 };
 
-/** The given nodes come first, at the given addresses. One that does not answer stays as it is. */
+/**
+ * Resolves a cluster and discovers its other members. The given nodes come first, at the given
+ * addresses, even if they do not answer.
+ */
 export async function wholeCluster(name: string | undefined): Promise<ClientCluster> {
   const cluster = await resolveCluster(name);
   return cluster.isPartial === true ? completed(cluster) : cluster;

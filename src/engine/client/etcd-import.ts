@@ -30,7 +30,7 @@ const LEASE_CALLS_MAX = 64;
 export type Imported = {
   readonly imported: number;
   readonly leases: number;
-  /** Keys whose lease had ended at the source before they were copied. */
+  /** The number of keys whose lease had ended at the source before they were copied. */
   readonly expired: number;
   readonly sourceRevision: number;
   readonly revision: number;

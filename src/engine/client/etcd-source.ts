@@ -12,9 +12,9 @@ const ANSWER_BYTES_MAX = 1_024 * 1_024 * 1_024;
 const [INVALID, OUT_OF_RANGE, DENIED, UNAUTHENTICATED] = ["3", "11", "7", "16"];
 
 export type SourceOptions = {
-  /** Its user and password, if it has them, are those of an etcd user. */
+  /** The server's URL, optionally with the name and password of an etcd user. */
   readonly url: URL;
-  /** In PEM. */
+  /** The certificates and the key, in PEM. */
   readonly tls: { readonly ca?: string; readonly cert?: string; readonly key?: string };
   readonly timeoutMs: number;
 };
@@ -37,14 +37,14 @@ export class EtcdSource implements Disposable {
     this.session.destroy();
   }
 
-  /** Throws UNAVAILABLE, TIMEOUT, TLS_UNTRUSTED, NOT_ALLOWED or SYNC_TRIMMED. */
+  /** Makes one gRPC call. Throws UNAVAILABLE, TIMEOUT, TLS_UNTRUSTED, NOT_ALLOWED or SYNC_TRIMMED. */
   async call(name: "range" | "timeToLive" | "leases", request: object): Promise<Message> {
     if (this.options.url.username === "") return this.send(name, request, null);
     const token = this.token ?? this.logIn();
     try {
       return await this.send(name, request, await token);
     } catch (error) {
-      // A token lasts five minutes by default.
+      // The token may have expired, which by default takes five minutes.
       if (!(error instanceof EngineError) || error.code !== "NOT_ALLOWED") throw error;
       return this.send(name, request, await (this.token === token ? this.logIn() : this.token));
     }

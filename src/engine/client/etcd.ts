@@ -26,7 +26,7 @@ export async function postEtcd(
   return answerIn(node, "ANY /v3/*", reply, {});
 }
 
-/** `mayRepeat`: doing it twice does no harm, so it is also sent again if its outcome is unknown. */
+/** Sends an etcd request to any node. With `mayRepeat` it is idempotent, and is retried after an unknown outcome. */
 export const askEtcd = (
   cluster: ClientCluster,
   path: string,
@@ -45,11 +45,11 @@ export const revisionOf = (answer: Fields): number =>
 export const listIn = (answer: Fields, name: string): Fields[] =>
   Array.isArray(answer[name]) ? answer[name].map(fieldsOf) : [];
 
-/** The request changed nothing, and smaller ones may succeed. */
+/** Whether a request was too large. It then changed nothing, and smaller ones may succeed. */
 export const isTooWide = (error: unknown): boolean =>
   error instanceof EngineError && error.code === "INPUT_TOO_LARGE";
 
-/** Does `work` for all items at once or, if that is too wide, for each half in turn. */
+/** Does `work` for all items at once or, if that is too large, for each half in turn. */
 export async function inParts<T>(
   items: readonly T[],
   work: (part: readonly T[]) => Promise<void>,

@@ -1,5 +1,5 @@
 /**
- * Finds a node that serves S3 through the admin ports, which also tell the cluster's root key.
+ * Finds a node that serves S3 through the admin ports, which also return the cluster's root key.
  */
 import { optional, orNull, text } from "../admin/shape.ts";
 import { EngineError } from "../base/errors.ts";
@@ -9,11 +9,11 @@ import { usableUrl, wayTo } from "./reach.ts";
 import { withRetries } from "./retry.ts";
 import type { S3Access } from "./s3.ts";
 
-/** A gateway refuses signatures from 15 minutes on, and presigned URLs may be shorter-lived. */
+/** The tolerated clock skew. A gateway rejects signatures at 15 minutes, and presigned URLs may expire sooner. */
 const SKEW_MS_MAX = 60_000;
 const S3_PORT_IN_STATUS = { security: optional({ listen: { s3: orNull(text) } }) };
 
-/** Its `url` may lead through a relay. */
+/** An S3 gateway and its key. `url` may lead through a relay. */
 type Gateway = S3Access & {
   /** The address in the nodes' network. */
   readonly innerUrl: string;
@@ -25,7 +25,7 @@ type Search =
   | { readonly gateway: Gateway }
   | { readonly gateway: null; readonly error: EngineError; readonly mayServeSoon: boolean };
 
-/** An earlier release does not tell its time. */
+/** Whether a node's clock is far from ours. Earlier releases do not report their time. */
 export const isSkewed = ({ timeMs }: { readonly timeMs?: number | undefined }): boolean =>
   timeMs !== undefined && Math.abs(timeMs - Date.now()) > SKEW_MS_MAX;
 

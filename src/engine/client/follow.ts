@@ -16,8 +16,9 @@ const REFRESH_MS = 2_000;
 export type FollowedCluster = ClientCluster & Disposable & { refresh(): Promise<void> };
 
 /**
- * Until the result is disposed of, nodes of other clusters refuse this process, and so count as down.
- * Its `nodes` are those that its directory names now. Throws BAD_OPTION if the addresses are ambiguous.
+ * Pins this process to a cluster. Until the result is disposed of, nodes of other clusters refuse this
+ * process, and so count as down. Its `nodes` are those that its directory names now. Throws BAD_OPTION
+ * if the addresses are ambiguous.
  */
 export async function followCluster(given: string | undefined): Promise<FollowedCluster> {
   let cluster = await resolveCluster(given);
@@ -50,7 +51,7 @@ export async function followCluster(given: string | undefined): Promise<Followed
 const inFiles = ({ nodes: [first] }: ClientCluster): string | null =>
   first?.clusterId === undefined ? null : clusterFingerprint(first.clusterId);
 
-/** The cluster's part of the fingerprint, or null while no node tells it. */
+/** The cluster's part of the fingerprint, or null while no node reports it. */
 export async function pinOf(cluster: ClientCluster): Promise<string | null> {
   const { nodes } = cluster;
   const refuses = (admin: string): Promise<boolean> =>
@@ -63,7 +64,7 @@ export async function pinOf(cluster: ClientCluster): Promise<string | null> {
   return inFiles(cluster) ?? clusterAt(addresses, "--cluster or CAIRN_CLUSTER", refuses);
 }
 
-/** The cluster at most of the addresses, or null if none tells one. `source` says where they were given. */
+/** The cluster that most addresses lead to, or null if none reports one. `source` is where they were given. */
 export async function clusterAt(
   given: readonly string[],
   source: string,

@@ -1,5 +1,5 @@
 /**
- * Tells the cluster that an import has begun, and that it has ended (docs/design/backup.md).
+ * Records the start and the end of an import in the cluster (docs/design/backup.md).
  */
 import { EngineError } from "../base/errors.ts";
 import { asFailure, askNode } from "../node/http/ask-node.ts";

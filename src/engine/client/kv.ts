@@ -80,7 +80,7 @@ export function keyOfCell(cell: string): Uint8Array<ArrayBuffer> {
   );
 }
 
-/** For the help of commands that print such rows. */
+/** Explains the escaping, in the help of commands that print keys and values. */
 export const CELLS_TOLD =
   "Keys and values are escaped as in JSON (\\n, \\t, \\\\, \\u001b). Bytes that are not text are printed as base64:….";
 
@@ -104,7 +104,7 @@ function mustBeText(what: string, text: string): void {
   );
 }
 
-/** An answer of 200, 204 or 404. Throws the node's error, UNAVAILABLE or TIMEOUT. */
+/** Sends a KV request, and returns a 200, 204 or 404. Throws the node's error, UNAVAILABLE or TIMEOUT. */
 export const askKv = (cluster: ClientCluster, ask: KvAsk, timeoutMs: number): Promise<KvReply> =>
   askInTurn(cluster, {
     timeoutMs,

@@ -14,9 +14,9 @@ import { parseObject, toldError } from "../node/http/http-answer.ts";
 import type { Asked } from "../operations/admin-calls.ts";
 import type { ClientNode } from "./cluster.ts";
 
-/** A value of 1 MiB as escaped text, and its key. */
+/** The longest line holds a value of 1 MiB as escaped text, and its key. */
 const LINE_BYTES_MAX = 8 * 1_024 * 1_024;
-/** Three of the node's keepalive intervals. */
+/** The idle timeout is three of the node's keepalive intervals. */
 const SILENCE_MS = 15_000;
 const LF = 0x0a;
 
@@ -29,8 +29,8 @@ type LinesOf = {
 };
 
 /**
- * Throws UNAVAILABLE, TIMEOUT if the stream stalls, or the node's own error from its status or last
- * line.
+ * Yields the JSON lines of a response. Throws UNAVAILABLE, TIMEOUT if the stream stalls, or the node's
+ * own error from its status or last line.
  */
 export async function* streamLines<R extends Route>(
   node: ClientNode,

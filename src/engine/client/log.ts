@@ -265,7 +265,7 @@ export async function askLog(
   }
 }
 
-/** For other servers, only the HTTP status is known. */
+/** Builds an error from the HTTP status alone, for servers other than Cairn. */
 function statusError(url: string, status: number): EngineError {
   if (status === 404 || status === 410)
     return new EngineError("NOT_FOUND", `${url}: HTTP ${status}`);

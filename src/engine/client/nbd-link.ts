@@ -17,18 +17,18 @@ import { dataOffset } from "../volume/runs.ts";
 import { BLOCK_BYTES, DATA, ZERO } from "../wire/volume-messages.ts";
 
 const NBD_PORT = 10_809;
-/** A machine that is down answers nothing, and TCP would try again ever more rarely. */
+/** The connect timeout. A machine that is down sends nothing, and TCP's own backoff grows too long. */
 const CONNECT_MS = 3_000;
-/** A load balancer may lead to a node that hangs, and the next time to another. */
+/** The timeout for the node's fingerprint. If a load balancer picked a hung node, a retry may reach another. */
 const FINGERPRINT_MS = 5_000;
-/** A node waits up to 15 s for the volume's owner. */
+/** The handshake's timeout must exceed the 15 s that a node may wait for the volume's owner. */
 const HANDSHAKE_MS = 30_000;
 const KEEPALIVE_MS = 15_000;
 const IO_ERRORS: readonly IoError[] = ["EPERM", "ENOSPC", "ESHUTDOWN"];
 
 type Socket = Bun.Socket<unknown>;
 
-/** Takes `nbd[s]://HOST[:PORT][/EXPORT]`. Throws BAD_OPTION. */
+/** Parses `nbd[s]://HOST[:PORT][/EXPORT]`. Throws BAD_OPTION. */
 export function parseNbdUri(uri: string): URL {
   const url = URL.parse(uri);
   if (url !== null && /^nbds?:$/.test(url.protocol) && url.hostname !== "") return url;
@@ -58,7 +58,7 @@ function askedFor(operation: Sendable, done: Asked["done"]): Asked {
 
 export class NbdLink implements Link {
   readonly node: string;
-  /** Null until the socket has connected. */
+  /** The NBD session, or null until the socket has connected. */
   session: ClientSession | null = null;
   socket: Socket | null = null;
   private readonly hooks: LinkHooks;
@@ -66,7 +66,7 @@ export class NbdLink implements Link {
   private transport: ClientSocket | null = null;
   private deadline: Timer | undefined;
   private isClosed = false;
-  /** From STARTTLS until the export is open. */
+  /** True from STARTTLS until the export is open. */
   private isProving = false;
   /** After STARTTLS, the plain socket still reports the encrypted bytes. */
   private readonly handlers = {
@@ -127,7 +127,7 @@ export class NbdLink implements Link {
     this.session?.send(data === null ? asked : { ...asked, data });
   }
 
-  /** A reset also discards what the node has not read yet. */
+  /** Closes the connection. Unless `isOrderly`, it sends a reset, which discards what the node has not read. */
   close(isOrderly: boolean): void {
     if (this.isClosed) return;
     this.isClosed = true;

@@ -18,7 +18,7 @@ export class NbdClient implements Disposable {
     this.link = new NbdLink(uri, { name }, { opened: this.opened.resolve, ended });
   }
 
-  /** Takes `nbd://HOST[:PORT][/EXPORT]`. Throws BAD_OPTION, UNAVAILABLE. */
+  /** Connects to `nbd://HOST[:PORT][/EXPORT]`. Throws BAD_OPTION or UNAVAILABLE. */
   static async connect(uri: string): Promise<NbdClient> {
     const client = new NbdClient(uri);
     await client.opened.promise;

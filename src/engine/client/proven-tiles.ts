@@ -36,7 +36,7 @@ export type ProvenEntry = {
 export class ProvenTiles {
   readonly head: Checkpoint;
   private readonly source: LogSource;
-  /** By path. Partial tiles are kept; full ones are evicted. */
+  /** The tile caches, by path. Partial tiles are kept, and full ones are evicted. */
   private readonly partial = new Map<string, Uint8Array>();
   private readonly full = new Map<string, Uint8Array>();
 

@@ -1,7 +1,8 @@
 /**
- * Finds the way to a node's ports from this machine (docs/reference/access.md). The addresses that nodes
- * tell are those of their own network. Here they may lead nowhere, or to something else, so one is used
- * only if the port shows the node's fingerprint. Otherwise the admin port that was given relays.
+ * Finds the way to a node's ports from this machine (docs/reference/access.md). The addresses that
+ * nodes advertise are those of their own network. Here they may lead nowhere, or to something else, so
+ * one is used only if the port shows the node's fingerprint. Otherwise the admin port that was given
+ * relays.
  */
 import { connect } from "node:net";
 import { RELAY_PATH } from "../admin/table.ts";
@@ -12,18 +13,18 @@ import { isWildcard } from "../node/os/endpoint.ts";
 import type { AdminNode } from "../operations/admin-calls.ts";
 import { GREETING, HANDSHAKE, OPTION, OPTION_MAGIC, OPTION_REPLY } from "../volume/nbd/protocol.ts";
 
-/** An address that takes longer is not waited for, since the relay works too. */
+/** The timeout for probing a direct address. It is short, since the relay works too. */
 const DIRECT_MS = 500;
-/** For an address that has no substitute. */
+/** The probe's timeout for a client that cannot fall back to the relay. */
 const USABLE_MS = 2_000;
 /** The greeting with its flags, and the head of an option's reply, which ends in a length. */
 const NBD_HEAD_BYTES = GREETING.length + 2 + 20;
 
-/** A member. Earlier releases have no fingerprint and no relay, so their addresses are taken as told. */
+/** The member to reach. Earlier releases have no fingerprint or relay, so their addresses are used unchecked. */
 type Callee = { readonly id: string; readonly fingerprint?: string | undefined };
 type Teller = Pick<AdminNode, "admin" | "token">;
 
-/** The start of the URLs of that port. `inner` is its origin in the nodes' network. */
+/** The base URL of a node's port, direct or through the relay. `inner` is its origin in the nodes' network. */
 export async function wayTo(
   teller: Teller,
   { id, fingerprint }: Callee,
@@ -60,7 +61,7 @@ export async function usableUrl(
   return null;
 }
 
-/** Sends no credentials. Null if the port does not tell one in time. */
+/** Requests a port's fingerprint, without credentials. Returns null if none arrives in time. */
 export async function fingerprintAt(address: string, withinMs: number): Promise<string | null> {
   const [url, signal] = [URL.parse(address), AbortSignal.timeout(withinMs)];
   if (url === null) return null;

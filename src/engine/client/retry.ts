@@ -1,6 +1,6 @@
 /**
- * Asks a gateway, a log or a witness again while its refusal may pass, as during an election, under a
- * rate limit or behind a cache. What is still refused at the end proves nothing.
+ * Retries requests to a gateway, a log or a witness after transient errors, as during an election,
+ * under a rate limit or behind a cache. A request that still fails at the end proves nothing.
  */
 
 import { setTimeout as sleep } from "node:timers/promises";
@@ -13,7 +13,7 @@ const FIRST_WAIT_MS = 100;
 const USUAL_WAIT_MS_MAX = 2_000;
 const ASKED_WAIT_MS_MAX = 120_000;
 const PASSING_STATUSES: readonly number[] = [408, 429, 500, 502, 503, 504];
-/** A long run outlasts this many refusals of one request, however long each is told to wait. */
+/** A long run survives this many rejections of one request, however long the server's `Retry-After` is. */
 export const LONG_RUN_TRIES = 3;
 
 export type Clock = { nowMs(): number; pause(forMs: number): Promise<unknown> };
@@ -22,7 +22,7 @@ export const REAL_CLOCK: Clock = { nowMs: () => performance.now(), pause: sleep 
 export type RetryPolicy = {
   readonly waitMs: number;
   readonly triesMin?: number;
-  /** It may drop most of what it is told. */
+  /** Receives progress messages, and may drop most of them. */
   readonly progress?: (text: () => string) => void;
   readonly clock?: Clock;
 };
@@ -59,7 +59,7 @@ export const isMissing = (error: unknown): error is Refused =>
 export const isRefusedAs = (error: unknown, reason: S3RefusalReason): boolean =>
   error instanceof Refused && error.answer.reason === reason;
 
-/** Some proxies show a page with status 200 while they refuse. */
+/** The error for a proxy that rejects a request with a web page and status 200. */
 export const webPage = (): Refused =>
   new Refused({ code: "UNAVAILABLE", message: "the answer is a web page" }, { status: 503 });
 
@@ -70,7 +70,7 @@ export function unlessWebPage<Body extends Uint8Array | null>(body: Body): Body 
 }
 
 function mayPass(error: EngineError): boolean {
-  // A log without a first checkpoint waits for its operator.
+  // Retrying is useless: a log without a first checkpoint waits for its operator.
   if (error.code === "LOG_UNINITIALISED") return false;
   if (error instanceof Refused) return PASSING_STATUSES.includes(error.answer.status);
   return error.row.retryable;
@@ -96,7 +96,7 @@ export async function withRetries<T>(retryPolicy: RetryPolicy, ask: () => Promis
   }
 }
 
-/** It also waits for a tile, since a server may lag behind the one that gave the checkpoint. */
+/** Adds retries to a log source, also for a missing tile: a server may lag behind the one with the checkpoint. */
 export function retryingSource(
   log: LogSource,
   retryPolicy: RetryPolicy,

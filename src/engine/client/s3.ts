@@ -29,7 +29,7 @@ import { reasonOfRefusal, refusalOf } from "../s3/api/errors.ts";
 import { encodePath } from "../s3/api/request.ts";
 import { Refused, retryAfterMsOf } from "./retry.ts";
 
-/** A page of 1,000 long keys. */
+/** The size limit of an XML response, which allows for a page of 1,000 long keys. */
 const DOCUMENT_BYTES_MAX = 16 * 1_024 * 1_024;
 const TIMER_MS_MAX = 2 ** 31 - 1;
 const CODES: Readonly<Record<number, ErrorCode>> = {
@@ -67,7 +67,7 @@ export type S3Ask = {
 export class S3Client {
   private readonly access: S3Access;
   private readonly host: string;
-  /** A relay removes it, so it is not signed. */
+  /** The relay's path prefix. The relay strips it, so it is not signed. */
   private readonly relayPath: string;
   /** How long the server may stay silent. */
   private readonly idleMs: number;
@@ -147,7 +147,7 @@ export class S3Client {
     throw refusal(ask, response, await this.document(response, "Error").catch(() => null));
   }
 
-  /** Throws UNAVAILABLE if the body is cut short. */
+  /** Streams a response's body. Throws UNAVAILABLE if it is cut short. */
   async *pieces(response: IncomingMessage): AsyncGenerator<Uint8Array> {
     try {
       yield* response;
@@ -156,12 +156,12 @@ export class S3Client {
     }
   }
 
-  /** For requests whose response has no body of interest. */
+  /** Sends a request, discards the response's body, and returns its headers. */
   async headersOf(ask: S3Ask): Promise<IncomingMessage["headers"]> {
     return (await this.send(ask)).resume().headers;
   }
 
-  /** A long copy or completion has the status 200 also if it then fails. */
+  /** Sends a request and parses the XML. A long copy or completion may report an error with status 200. */
   async xml(ask: S3Ask, root: string): Promise<XmlElement> {
     const response = await this.send(ask);
     const found = await this.document(response, root, "Error");
@@ -169,7 +169,7 @@ export class S3Client {
     return found;
   }
 
-  /** For a response of limited size. */
+  /** Sends a request and returns the whole body, whose size is limited. */
   async bytes(ask: S3Ask): Promise<Uint8Array> {
     return this.whole(await this.send(ask));
   }

@@ -48,8 +48,8 @@ export async function* batchesFrom(
 }
 
 /**
- * Gives `take` the keys with this prefix, if the store has no revisions. The etcd API would give it
- * revisions for good. Returns false, before any key, if that API is needed.
+ * Gives `take` the keys with this prefix, if the store has no revisions. The etcd API would enable
+ * revisions permanently. Returns false, before any key, if that API is needed.
  */
 export async function readPlainKeys(
   cluster: ClientCluster,

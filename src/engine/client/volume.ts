@@ -30,7 +30,7 @@ export class VolumeClient {
     return this.ask("GET /volumes/:name", { name });
   }
 
-  /** Throws NOT_FOUND for a name that no volume can have. A node of an older release is passed over. */
+  /** Sends a request, skipping nodes of older releases. Throws NOT_FOUND for an invalid volume name. */
   async ask<R extends JsonRoute>(route: R, asked: Asked<R>): Promise<AnswerTo<R>> {
     const { name } = asked as { readonly name?: string };
     if (name !== undefined && !VOLUME_NAME.test(name))

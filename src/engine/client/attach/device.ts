@@ -19,7 +19,7 @@ export const mountablePath = (name: string): string => `/run/cairn-volumes/${nam
 const missing = (what: string): EngineError =>
   new EngineError("VOLUME_DEVICE", `cannot set up a device: ${what}`);
 
-/** Null if the tool succeeds, or else what it said. */
+/** Runs a tool. Returns null if it succeeds, and otherwise its error text. */
 async function run(tool: string, ...words: string[]): Promise<string | null> {
   const path = Bun.which(tool, { PATH: TOOL_PATH });
   if (path === null) return `${tool} is not installed`;
@@ -30,7 +30,7 @@ async function run(tool: string, ...words: string[]): Promise<string | null> {
     : said.trim().replaceAll("\n", "; ") || `${tool} exited with ${status}`;
 }
 
-/** Throws VOLUME_DEVICE with what this machine lacks. */
+/** Prepares this machine for NBD devices. Throws VOLUME_DEVICE, naming what it lacks. */
 export async function prepareDevices(): Promise<void> {
   if (process.platform !== "linux") throw missing("only Linux has an nbd driver");
   if (process.getuid?.() !== 0) throw missing("that takes root");
@@ -54,12 +54,12 @@ export const unmount = (name: string): Promise<unknown> =>
 
 const pidPath = (device: string): string => `/sys/block/${basename(device)}/pid`;
 const isConnected = (device: string): boolean => existsSync(pidPath(device));
-/** It has what the kernel showed in `pidPath`, which tells this connection from a later one. */
+/** This file records the PID from `pidPath`, which distinguishes this connection from a later one. */
 const notePath = (name: string): string => `/run/cairn-volumes/${name}.pid`;
-/** It names the run of the service that has connected the device. */
+/** This file records the systemd invocation that connected the device. */
 const invocationPath = (name: string): string => `/run/cairn-volumes/${name}.invocation`;
 
-/** The requests on the device of a killed process wait for ever, until it is disconnected. */
+/** Disconnects the device of a killed process, whose requests would otherwise wait forever. */
 export async function endDeadDevice(name: string): Promise<void> {
   const device = await readlink(mountablePath(name)).catch(() => null);
   if (device === null) return;
@@ -80,7 +80,7 @@ export async function endDeadDevice(name: string): Promise<void> {
   await rm(mountablePath(name));
 }
 
-/** The same disconnect for `ExecStopPost`, since systemd restarts nothing while an unmount hangs. */
+/** `endDeadDevice` as a command for `ExecStopPost`, since systemd restarts nothing while an unmount hangs. */
 export const endDeadDeviceCommand = (name: string): string =>
   [
     `grep -qsx $INVOCATION_ID ${invocationPath(name)}`,
@@ -90,7 +90,7 @@ export const endDeadDeviceCommand = (name: string): string =>
     "nbd-client -d $device",
   ].join(" && ");
 
-/** Whether it is mounted, or held by something such as LVM. */
+/** Whether the device is mounted, or held by something such as LVM. */
 export async function isBusy(device: string): Promise<boolean> {
   try {
     await (await open(device, constants.O_RDONLY | constants.O_EXCL)).close();
@@ -109,7 +109,10 @@ export class Device {
     this.links = links;
   }
 
-  /** It sets no timeout, so the kernel waits through an outage. Another process may take a free device first. */
+  /**
+   * Connects a free device, with no timeout, so that the kernel waits through an outage. Another
+   * process may take a free device first.
+   */
   static async connect(name: string, socket: string): Promise<Device> {
     const devices = (await readdir("/sys/block")).filter((each) => /^nbd\d+$/.test(each));
     for (const each of devices.sort((a, b) => a.length - b.length || a.localeCompare(b))) {
@@ -130,7 +133,7 @@ export class Device {
     throw missing("every nbd device is in use; load the module with a larger nbds_max");
   }
 
-  /** It first writes out what the kernel has cached. */
+  /** Flushes the kernel's cache of the device, and then disconnects it. */
   async disconnect(): Promise<void> {
     await run("blockdev", "--flushbufs", this.path);
     for (const link of this.links)

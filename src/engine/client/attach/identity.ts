@@ -1,6 +1,7 @@
 /**
  * The ID of an attachment. It is derived and never stored: a file would be copied with a machine's
- * image, or be gone after a reboot. Clones share a machine ID, and containers the hardware, so all count.
+ * image, or be gone after a reboot. Clones share a machine ID, and containers the hardware, so the ID
+ * depends on all of these.
  */
 import { createHash, randomBytes } from "node:crypto";
 import { existsSync } from "node:fs";
@@ -23,10 +24,10 @@ function thisMachine(): Machine {
   };
 }
 
-/** Empty if the file is missing, or only root may read it. */
+/** Reads a small file. The result is empty if it is missing, or only root may read it. */
 const factAt = (...path: string[]): string => textAt(join(...path))?.trim() ?? "";
 
-/** Bridges and tunnels come and go, so only a card counts. A container usually has none. */
+/** The first network card's MAC address, since bridges and tunnels come and go. A container usually has none. */
 function firstMac(root: string): string | undefined {
   const names = factAt(root, "proc/net/dev").match(/\S+(?=:)/g) ?? [];
   const card = names
@@ -36,7 +37,7 @@ function firstMac(root: string): string | undefined {
   return card && factAt(card, "address");
 }
 
-/** `socket` is an absolute path, which only one process of a machine can serve. */
+/** Derives this attachment's identity. `socket` is an absolute path, which only one local process can serve. */
 export function thisAttachment(
   socket: string,
   { root, name, ip }: Machine = thisMachine(),

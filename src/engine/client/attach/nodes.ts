@@ -25,7 +25,7 @@ async function isThisMachine(hostname: string): Promise<boolean> {
   );
 }
 
-/** Null if the node offers no NBD to this machine. Another machine's loopback port may be anything here. */
+/** A node's NBD address, or null if this machine has none to use. Another machine's loopback address is ignored. */
 async function nbdOf(
   node: ClientNode,
   status: NodeStatus,
@@ -34,7 +34,7 @@ async function nbdOf(
   const url = URL.parse(status.addresses.nbd ?? "");
   if (url === null) return null;
   const isProbed = isPartial && status.fingerprint !== undefined;
-  // The node may have been asked through another one, whose host is not its own.
+  // The request may have been relayed by another node, whose host differs from this node's.
   const own = isProbed ? status.members.find(({ id }) => id === status.id)?.admin : undefined;
   const { hostname } = URL.parse(own ?? "") ?? new URL(node.admin);
   if (isWildcard(url.hostname)) url.hostname = hostname;
@@ -56,10 +56,11 @@ async function reportOf(node: ClientNode, status: NodeStatus, isPartial: boolean
   return { id, fingerprint, nbd, members, version: paxos?.applied ?? 0, isLeader };
 }
 
-/** Takes `URL,…`. An address may name its cluster after a `#`. Throws BAD_OPTION. */
+/** Parses `URL,…`. An address may name its cluster after a `#`. Throws BAD_OPTION. */
 export async function givenRoster(list: string, note?: (text: string) => void): Promise<Roster> {
   const urls = list.split(",").map(parseNbdUri);
-  // Units of 0.5.0 may hold one, and a refusal would leave their volume unmounted after an upgrade.
+  // A wildcard only warns: units of 0.5.0 may have one, and their volume must still mount after an
+  // upgrade.
   for (const { host } of urls.filter(({ hostname }) => isWildcard(hostname)))
     note?.(`${host} leads only to this machine: name each node's own address in --nodes`);
   const [named, other] = new Set(urls.flatMap(({ hash }) => hash.slice(1) || []));
@@ -96,7 +97,7 @@ export class NodeAddresses {
     return roster.members.length > 0 ? roster.silent() : (given?.nodes ?? []).map(({ id }) => id);
   }
 
-  /** Throws if the cluster is named wrongly or refuses this client, and not if its nodes are down. */
+  /** Updates the addresses. Throws if the cluster is misnamed or rejects this client, but not if it is down. */
   async refresh(): Promise<void> {
     const { roster } = this;
     const given = await this.resolve();

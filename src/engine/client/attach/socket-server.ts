@@ -16,7 +16,7 @@ import { DATA_BLOCKS_MAX } from "../../wire/volume-messages.ts";
 const CLIENTS_MAX = 64;
 const WATCH_MS = 50;
 const OWNER_ONLY = 0o177;
-/** NBD demands that the requests before DISC are finished. Much later, they could replace another writer's. */
+/** NBD requires finishing the requests before DISC. After this time they could overwrite another writer's data. */
 const DISC_GRACE_MS = 2_000;
 
 const host: SessionOptions["host"] = {
@@ -41,7 +41,7 @@ async function clear(path: string): Promise<void> {
   await unlink(path);
 }
 
-/** A socket that is full is not read, which hides its close. An empty write shows it all the same. */
+/** Detects the close of a socket that is paused for backpressure, by means of an empty write. */
 function readIfClosed(socket: Bun.Socket<ClientSocket>): void {
   try {
     writeSync((socket as typeof socket & { fd: number }).fd, new Uint8Array(0));
@@ -53,7 +53,7 @@ function readIfClosed(socket: Bun.Socket<ClientSocket>): void {
 export class SocketServer {
   private readonly name: string;
   private readonly failover: Failover;
-  /** Each has a timer that watches for its close. */
+  /** Each client has a timer that watches for its close. */
   private readonly clients = new Map<ClientSocket, Timer>();
   private listener: Bun.UnixSocketListener<ClientSocket> | null = null;
 

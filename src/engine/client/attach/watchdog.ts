@@ -5,7 +5,7 @@
 import { EngineError } from "../../base/errors.ts";
 
 export const WATCH_MS = 1_000;
-/** A slow volume may be silent for a minute. */
+/** A request counts as stalled after this time. A slow volume may take a minute to answer. */
 const STALLED_MS = 90_000;
 /** By default systemd kills a service that has not stopped after 90 s. */
 const BUSY_MS = 120_000;
@@ -36,7 +36,7 @@ export class Watchdog {
     this.machine = machine;
   }
 
-  /** It is called every `WATCH_MS`, and throws if the process must end. */
+  /** Throws if the process must exit. Call it every `WATCH_MS`. */
   async check({ failure, oldestId, awaitsUnmount }: Watched): Promise<void> {
     if (failure !== null) throw lost(failure);
     const isWaiting = oldestId !== undefined && oldestId === this.oldestId;

@@ -13,10 +13,10 @@ import type { S3Ask } from "../s3.ts";
 import { bytesFrom, type Gateway, uncached } from "./records.ts";
 
 const READS_AT_ONCE = 8;
-/** After this many objects in a row that it was refused, the audit takes the gateway to be down. */
+/** After this many consecutive objects are refused, the audit considers the gateway down. */
 const REFUSED_COUNT_MAX = 16;
 
-/** The versions that were read, and those under a customer key or replaced meanwhile. */
+/** The number of versions that were hashed, and of those skipped for a customer key or a concurrent write. */
 export type DeepCounts = { readonly hashed: number; readonly skipped: number };
 
 type Deep = {
@@ -33,13 +33,13 @@ const NOT_ASKED = new EngineError("UNAVAILABLE", "the remaining objects were not
 type Wrong = { readonly how: string; readonly evidence?: string };
 type Doubts = Map<Recorded, Wrong | EngineError>;
 
-/** A stored page has an ETag. */
+/** Recognises a proxy's error page: HTML without the ETag that a stored page would have. */
 const isProxyPage = ({ headers }: IncomingMessage): boolean =>
   headers["etag"] === undefined && headers["content-type"]?.startsWith("text/html") === true;
 
 /**
- * Returns how many bytes it read, which may end beyond `size`. A gateway that meets lost data can only
- * hang up. Asked for the rest, it says why.
+ * Downloads into `hasher`, and returns the bytes read, which may exceed `size`. A gateway that finds
+ * lost data can only close the connection, and names the cause when the rest is requested.
  */
 async function download(
   gateway: Gateway,
@@ -49,7 +49,7 @@ async function download(
 ): Promise<number | Wrong> {
   const { client } = gateway;
   let at = 0;
-  /** Null if the download broke after some progress. */
+  /** Resumes the download. Returns null if it broke again after some progress. */
   const readOn = async (): Promise<number | Wrong | null> => {
     const from = at;
     try {
@@ -83,7 +83,7 @@ async function download(
   }
 }
 
-/** Null if the bytes are right. Without `isById`, it reads the key's newest version. */
+/** Compares a version with its record, and returns null if they match. Without `isById`, it reads the newest. */
 async function check(gateway: Gateway, recorded: Recorded, isById: boolean): Promise<Wrong | null> {
   const { key, version, seq, size = 0, parts, sha256 } = recorded;
   const list = { "cairn-audit": "", parts: String(seq) };
@@ -100,7 +100,7 @@ async function check(gateway: Gateway, recorded: Recorded, isById: boolean): Pro
   return { how: "its bytes differ", evidence: read > size ? "longer" : `${digest}` };
 }
 
-/** Reads the versions, and then the records that could excuse them. */
+/** Checks the versions, and then reads the new records, which may explain a mismatch. */
 async function doubtsAbout(
   gateway: Gateway,
   { readRecords }: Deep,
@@ -114,7 +114,7 @@ async function doubtsAbout(
     for (const [at, recorded] of queue) {
       gateway.progress?.(() => `${gateway.bucket}: hashed ${at} of ${versions.length} versions`);
       const checkOnce = (): Promise<Wrong | null> => check(gateway, recorded, isById(recorded));
-      // One bad download proves nothing.
+      // A mismatch is checked again, since one bad download proves nothing.
       const doubt = await checkOnce()
         .then((wrong) => wrong && checkOnce())
         .catch((error: unknown) => {
@@ -132,7 +132,7 @@ async function doubtsAbout(
   return doubts;
 }
 
-/** The newest version is read as other clients read it, and by its ID if one wrote meanwhile. */
+/** Hashes every version. The newest is read by key, as clients do, or by its ID if it was overwritten meanwhile. */
 export async function hashAll(gateway: Gateway, deep: Deep): Promise<DeepCounts> {
   const { auditor, gone } = deep;
   auditor.watch();

@@ -25,7 +25,7 @@ import {
 } from "./witnesses.ts";
 
 const POLL_MS = 100;
-/** A long wait polls less often, up to this. */
+/** The maximum polling interval, which a long wait backs off to. */
 const POLL_MS_MAX = 2_000;
 
 export type TrustedLog = RetryPolicy &
@@ -37,7 +37,7 @@ export type TrustedLog = RetryPolicy &
 export type OpenedLog = {
   readonly head: Evidence;
   readonly witnesses: readonly WitnessReport[];
-  /** The caller passes these to `compareRoots`, once it has the tiles. */
+  /** What the witnesses reported. The caller passes it to `compareRoots` once it has the tiles. */
   readonly testimonies: readonly Testimony[];
 };
 
@@ -74,7 +74,7 @@ async function newestHead(trusted: TrustedLog, sizeMin: number): Promise<Evidenc
   }
 }
 
-/** Also waits for as many entries as the witnesses have cosigned. */
+/** Opens the log, and waits for `sizeMin` entries and for as many as the witnesses have cosigned. */
 export async function openLog(trusted: TrustedLog, sizeMin: number): Promise<OpenedLog> {
   let head = await newestHead(trusted, sizeMin);
   const testimonies = await askWitnesses(trusted, head);
@@ -108,7 +108,7 @@ export class Follower {
   onRecord: ((record: AuditRecord) => Promise<void>) | null = null;
   private readonly gateway: Gateway;
   private readonly chain: Chain;
-  /** The records that the cluster last said are in the log. */
+  /** The number of records that the cluster last claimed to be in the log. */
   private claimedCount = 0;
 
   constructor(gateway: Gateway, chain: Chain) {
@@ -116,7 +116,7 @@ export class Follower {
     this.chain = chain;
   }
 
-  /** Reads up to the record that is the newest when it begins. */
+  /** Reads the records up to the one that was the newest at the time of the call. */
   async readRecords(): Promise<void> {
     const { chain, gateway } = this;
     let page = await recordsFrom(gateway, chain.count);
@@ -157,8 +157,8 @@ export class Follower {
   }
 
   /**
-   * Whatever was relied on must be in the log. Returns `scanned`, or a later checkpoint that was needed.
-   * Nobody can tell a record that is withheld from a log that lags, so neither is a finding.
+   * Waits until the log has every record that the audit relied on. Returns `scanned`, or a later
+   * checkpoint. A withheld record looks the same as a lagging log, so neither is a finding.
    */
   async awaitLeaves(trusted: TrustedLog, scanned: Evidence): Promise<Evidence> {
     const { chain, claimedCount } = this;

@@ -11,14 +11,14 @@ import { compareRoots, type WitnessReport } from "./witnesses.ts";
 
 export type HistoryPlan = Gateway & {
   readonly wantedId: string | undefined;
-  /** Null if only the chain can be checked. */
+  /** Opens the log, or returns null if only the records' hash chain can be checked. */
   openLog(): Promise<TrustedLog | null>;
   onWitnesses?(reports: readonly WitnessReport[]): void;
-  /** It gets a record before the log has confirmed it, so that a history that fails can be read too. */
+  /** Called for each record before the log confirms it, so that a history that fails can be read too. */
   onRecord(record: AuditRecord): Promise<void>;
 };
 
-/** Throws the first finding, once it has shown every record that it can. */
+/** Shows every record that it can read, and then throws the first finding, if any. */
 export async function readHistory(plan: HistoryPlan): Promise<AuditState> {
   const { bucket, wantedId } = plan;
   const findings = new Findings();

@@ -16,7 +16,7 @@ import { bytesFrom, type Gateway } from "./records.ts";
 
 /** A listing repeats a key if its marker was deleted meanwhile, but not this often. */
 const LISTED_PER_RECORD_MAX = 4;
-/** This many objects that no record has put there are still all named. */
+/** The report names up to this many objects that no record accounts for. */
 const PLANTED_COUNT_MAX = 100_000;
 
 type Query = Readonly<Record<string, string>>;
@@ -56,7 +56,7 @@ const USUAL_ENTRY = new RegExp(
 
 const secondsOf = (date: string): number => Math.floor(Date.parse(date) / 1_000) || 0;
 
-/** The run of entries, and the document without it. */
+/** Splits a listing into the text of its entries and the surrounding XML. */
 function split(text: string, root: string): { entries: string; frame: XmlElement } {
   const to = text.lastIndexOf(`</${root}>`);
   const found = text.search(FIRST_ENTRY);
@@ -97,11 +97,11 @@ const listedInXml = (page: XmlElement): Listed[] =>
     };
   });
 
-/** The gateway makes the next page while this one is read. Throws FRAME_CORRUPT. */
+/** Yields the pages of a listing, and prefetches the next one. Throws FRAME_CORRUPT. */
 async function* pagesOf(gateway: Gateway, kind: Kind): AsyncGenerator<Listed[]> {
   const ask = (markers: Query): Promise<Uint8Array> => {
     const body = bytesFrom(gateway, { ...kind.query, "encoding-type": "url", ...markers });
-    // Nobody awaits it if the page before ends the listing.
+    // The prefetched page is never awaited if the listing ends early.
     body.catch(() => undefined);
     return body;
   };

@@ -54,7 +54,7 @@ function pageIn(body: Uint8Array): RecordPage {
   );
 }
 
-/** Each request has a URL of its own, since a cache's answer may be older than the records before it. */
+/** Builds a GET with a unique URL, since a cached response may be older than the records read before it. */
 export const uncached = (path: string, query: Query): S3Ask => ({
   method: "GET",
   path,
@@ -69,7 +69,7 @@ export const bytesFrom = (gateway: Gateway, query: Query): Promise<Uint8Array> =
 export const recordsFrom = async (gateway: Gateway, from: number): Promise<RecordPage> =>
   pageIn(await bytesFrom(gateway, { "cairn-audit": "", from: String(from) }));
 
-/** Throws S3_AUDIT if the bucket `mustBeAudited` and is not. */
+/** Fetches a bucket's audit state. Throws S3_AUDIT if `mustBeAudited` is set and the bucket is not audited. */
 export async function stateOf(gateway: Gateway, mustBeAudited: boolean): Promise<AuditState> {
   const body = await bytesFrom(gateway, { "cairn-audit": "" }).catch((error: unknown) => {
     throw mustBeAudited && isMissing(error)
@@ -79,14 +79,14 @@ export async function stateOf(gateway: Gateway, mustBeAudited: boolean): Promise
   return pageIn(body).state;
 }
 
-/** It is a finding if the records do not lead to the audit that the gateway has named. */
+/** Checks that the records belong to the audit that the gateway named, and adds a finding if not. */
 export function checkStart(chain: Chain, { id, first }: AuditState): boolean {
   if (chain.id === id && chain.first === first && chain.count > first) return true;
   chain.findings.add("records", `record ${first} is not the start of the newest audit, ${id}`);
   return false;
 }
 
-/** Null if the bucket still has the last record that an earlier audit saw, or the one after it. */
+/** Why an earlier audit cannot be continued. Null if the bucket still has its last record, or the next one. */
 export async function whyNotContinued(
   gateway: Gateway,
   { count, head }: ChainMemory,

@@ -42,25 +42,25 @@ export type Verdict = "passed" | "unfinished" | "tampered";
 
 export type AuditReport = DeepCounts & {
   readonly verdict: Verdict;
-  /** Those of a report that has passed were accepted just now. */
+  /** If the audit has passed, these are the findings that this run accepted. */
   readonly findings: readonly Finding[];
-  /** Null if there are no findings, or the audit did not finish. */
+  /** The code that accepts these findings. Null if there are none, or the audit did not finish. */
   readonly acceptCode: string | null;
   /** The findings that were accepted before, and still hold. */
   readonly acceptedCount: number;
   /** What kept the audit from finishing. */
   readonly obstacles: readonly EngineError[];
-  /** It may be stored only if the audit has passed. */
+  /** The state for the next audit. It may be stored only if this audit has passed. */
   readonly saved: SavedAudit;
   readonly log: OpenedLog | null;
-  /** Since the saved audit, or since the first record. */
+  /** The changed keys since the saved audit, or since the first record. */
   readonly changes: readonly KeyChange[];
 };
 
 /** The log as an audit may scan it, and the first entry that it has not scanned before. */
 type Scannable = { readonly tiles: ProvenTiles; readonly from: number };
 
-/** Throws if it cannot even begin. */
+/** Runs one audit. Throws only if the audit cannot begin. */
 export const auditBucket = (plan: AuditPlan): Promise<AuditReport> => new Run(plan).all();
 
 /** The first reason why the audit has not passed. */
@@ -121,7 +121,7 @@ class Run {
     return this.reportOf(auditor);
   }
 
-  /** Null if the log cannot be used. `isBroken`: the bucket's own history is not the saved one. */
+  /** Opens the log, or returns null if it is unusable. `isBroken` means the bucket's history is not the saved one. */
   private async openLog(isBroken: boolean): Promise<Scannable | null> {
     const { plan, findings } = this;
     if (plan.saved === null) {
@@ -162,7 +162,7 @@ class Run {
     });
   }
 
-  /** Its witnesses were checked when it was new, and the policy may have changed since. */
+  /** Opens the saved checkpoint. Its cosignatures were checked when it was new, and the policy may have changed. */
   private savedCheckpoint(note: string): Checkpoint | EngineError {
     try {
       return verifyCheckpoint(utf8(note), this.plan.trust.keyFor(note));
@@ -199,7 +199,7 @@ class Run {
     this.counts = (await this.attempt(() => hashAll(plan, deep))) ?? this.counts;
   }
 
-  /** Null if the step met an obstacle. */
+  /** Runs a step of the audit. If it cannot finish, records the error and returns null. */
   private async attempt<T>(step: () => Promise<T>): Promise<T | null> {
     try {
       return await step();

@@ -13,12 +13,12 @@ import type { Recorded } from "../../s3/audit/versions.ts";
 const HEADER = "cairn/s3-audit-state@v1";
 const STATE_LIMIT = { of: "a state file", bytesMax: 1_024 * 1_024 * 1_024 };
 
-/** The first release with audits kept no locks, no changes and no time. `timeMs` is then 0. */
+/** The state that an audit saves. The first release with audits kept no locks, changes or time: `timeMs` is 0. */
 export type SavedAudit = AuditMemory & {
   readonly checkpoint: string;
-  /** The marks of the findings that the auditor has accepted. */
+  /** The identifiers of the findings that the auditor has accepted. */
   readonly accepted: readonly string[];
-  /** False in a file of 0.4.0 or earlier. */
+  /** Whether the versions have dates, which files of 0.4.0 and earlier lack. */
   readonly hasDates: boolean;
 };
 
@@ -66,7 +66,7 @@ const fromRow = (
   dateS: dateS ?? undefined,
 });
 
-/** Null if there is no such file. */
+/** Reads the state file, or returns null if it does not exist. */
 export async function readState(file: string): Promise<SavedAudit | null> {
   let text: string;
   try {
@@ -86,7 +86,7 @@ export async function readState(file: string): Promise<SavedAudit | null> {
   return { timeMs: 0, changes: [], accepted: [], ...stored, versions, hasDates };
 }
 
-/** The dates stand beside the rows, so that an earlier release can still read the file. */
+/** Writes the state file. The dates are stored apart from the rows, so that an earlier release can read it. */
 export function writeState(file: string, { hasDates, ...saved }: SavedAudit): Promise<void> {
   const dates = hasDates ? saved.versions.map(({ dateS }) => dateS ?? null) : undefined;
   const json = JSON.stringify({ ...saved, versions: saved.versions.map(toRow), dates });

@@ -19,12 +19,12 @@ export type Evidence = Checkpoint & {
   readonly cosigned: readonly string[];
   /** When a whole quorum last knew no newer checkpoint. Null if there is no such time. */
   readonly cosignedMs: number | null;
-  /** Why it may not show the log as it is now. Null if it does, or if no witnesses are required. */
+  /** Why the checkpoint may be stale. Null if it is fresh, or if no witnesses are required. */
   readonly doubt: EngineError | null;
 };
 
 export type Trust = {
-  /** Those of the policy that have a URL. */
+  /** The policy's witnesses that have a URL. */
   readonly witnesses: readonly {
     readonly name: string;
     readonly url: string;

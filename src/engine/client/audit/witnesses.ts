@@ -21,15 +21,15 @@ const ANSWER_MS_MAX = 10_000;
 
 export type WitnessReport = {
   readonly name: string;
-  /** How many entries it says that it has cosigned. Null if it did not say. */
+  /** The size that the witness claims to have cosigned, or null if it gave none. */
   readonly size: number | null;
-  /** Whether it says that it has cosigned another history of the checkpoint's size. */
+  /** Whether the witness claims to have cosigned a different history of the checkpoint's size. */
   readonly objects: boolean;
-  /** Why what it has cosigned cannot be compared with the log. */
+  /** Why the witness's checkpoint cannot be compared with the log. */
   readonly problem: string | null;
 };
 
-/** `checkpoint` is one that it has cosigned, with a verified signature of the log. */
+/** A witness's reply. `checkpoint` is one that it has cosigned, with a verified signature of the log. */
 export type Testimony = WitnessReport & {
   readonly vkey: Vkey | null;
   readonly checkpoint: Checkpoint | null;
@@ -111,7 +111,7 @@ export function reportOn(
   return { name, size, objects, problem: isCovered ? null : problem };
 }
 
-/** Throws LOG_HEAD_FORK. A witness that is ahead of the log is left to `doubtFrom`. */
+/** Throws LOG_HEAD_FORK if a witness has another root. One that is ahead of the log is left to `doubtFrom`. */
 export async function compareRoots(
   testimonies: readonly Testimony[],
   tiles: ProvenTiles,
@@ -127,7 +127,7 @@ export async function compareRoots(
   }
 }
 
-/** Null unless a witness knows more than this checkpoint. */
+/** Returns an error if a witness knows more than this checkpoint, and otherwise null. */
 export function doubtFrom(reports: readonly WitnessReport[], size: number): EngineError | null {
   for (const { name, size: told, objects } of reports) {
     if (!objects && (told ?? 0) <= size) continue;

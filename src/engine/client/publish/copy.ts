@@ -56,7 +56,7 @@ export type CopyOptions = {
 
 export type Copied = {
   readonly checkpoint: Checkpoint;
-  /** Null if the target had no checkpoint. */
+  /** The size of the target's previous checkpoint, or null if it had none. */
   readonly previousSize: number | null;
   /** Tiles and bundles written. */
   readonly files: number;
@@ -70,7 +70,7 @@ const ATTEMPTS_MAX = 5;
 type Piece = { readonly level: TileLevel; readonly n: number };
 
 /**
- * Throws LOG_PUBLISH_CONFLICT if the target holds anything that is not of this log, and
+ * Copies the log. Throws LOG_PUBLISH_CONFLICT if the target holds anything that is not of this log, and
  * LOG_HEAD_ROLLBACK if it is ahead of the source. Its checkpoint is then unchanged.
  */
 export async function copyLog(target: Target, options: CopyOptions): Promise<Copied> {
@@ -87,7 +87,7 @@ export async function copyLog(target: Target, options: CopyOptions): Promise<Cop
 
 async function copyOnce(target: Target, options: CopyOptions): Promise<Copied | null> {
   const { source, vkey, isNewOnly } = options;
-  // Read first, so that what another publisher wrote is not newer than the source's head.
+  // The target is read first, so that what another publisher wrote is not newer than the source's head.
   const stored = await target.read("checkpoint");
   const old = stored === null ? null : publishedHead(target, stored, vkey);
   const { checkpoint, note } = await readHead(source, vkey);
@@ -113,7 +113,7 @@ async function copyOnce(target: Target, options: CopyOptions): Promise<Copied | 
   return { checkpoint, previousSize: old?.size ?? null, files };
 }
 
-/** A folder that has anything but partial tiles and their drafts stays. */
+/** Removes a folder of partial tiles, unless it holds anything but those and their temporary files. */
 async function removePartials(target: Target, folder: string): Promise<void> {
   const paths = await Array.fromAsync(target.list(`${folder}/`), ({ path }) => path);
   const isTile = (path: string): boolean =>
@@ -122,8 +122,8 @@ async function removePartials(target: Target, folder: string): Promise<void> {
 }
 
 /**
- * Witnesses cosign a checkpoint late, or again. A frontend that lacks some cosignature changes nothing,
- * unless it has renewed another: a witness may have left the policy.
+ * Whether `note` should replace `old`, since witnesses may cosign late or again. A note that lacks one
+ * of the old cosignatures does so only if it renews another: a witness may have left the policy.
  */
 function supersedes(note: Uint8Array, old: Uint8Array): boolean {
   const timesIn = (bytes: Uint8Array): Map<string, number> =>
@@ -189,7 +189,7 @@ const completedPartials = (from: number, to: number): string[] =>
     .filter((level) => fullCount(level, to) > fullCount(level, from))
     .map((level) => `${tilePath(level, fullCount(level, from))}.p`);
 
-/** Whether the file was written. A file that exists is never changed. */
+/** Creates a file, and returns whether it did. An existing file is never changed. */
 async function create(target: Target, path: string, bytes: Uint8Array): Promise<boolean> {
   let stored = await target.read(path);
   if (stored === null) {

@@ -21,7 +21,7 @@ import { copyLog, PUBLISHED_FILES } from "./copy.ts";
 /** A target gets at most one checkpoint in this time. */
 const POLL_MS = 1_000;
 const RETRY_MS_MAX = 15_000;
-/** For one file, which may have 16 MiB. */
+/** The timeout for one file, which may be as large as 16 MiB. */
 const REQUEST_MS = 30_000;
 
 type Note = (text: string) => void;
@@ -48,7 +48,7 @@ class Publisher {
   private readonly signal: AbortSignal;
   private readonly file: string;
   private readonly states = new Map<string, PublishState>();
-  /** By target, the checkpoint that it was last offered, with its cosignatures. */
+  /** The checkpoint that each target was last offered, with its cosignatures. */
   private readonly copied = new Map<string, string>();
   private log: LogAccess | null = null;
   private saved: Promise<void> = Promise.resolve();
@@ -90,7 +90,7 @@ class Publisher {
     if (failure !== undefined) throw failure;
   }
 
-  /** Null if another process has it. */
+  /** Takes the publisher's lock, or returns null if another process holds it. */
   private lock(): Promise<Lock | null> {
     const path = join(this.node.dir, this.node.merge.folder, "lock.publish");
     return lockFile(path, { busy: "MERGE_STEP_BUSY" }).catch((cause: unknown) => {
@@ -115,7 +115,7 @@ class Publisher {
     }
   }
 
-  /** Returns the failure, if there was one. */
+  /** Publishes to one target once. Returns the error, or null. */
   private async attempt(where: PublishTarget): Promise<EngineError | null> {
     const { node, note, signal } = this;
     const state = this.states.get(where.name) as PublishState; // set for every target
@@ -174,7 +174,7 @@ class Publisher {
     await this.save();
   }
 
-  /** The file is only for display, so publishing goes on if it cannot be written. */
+  /** Writes the status file. It is only for display, so publishing continues if that fails. */
   private save(): Promise<void> {
     this.saved = this.saved
       .then(() => replaceFile(this.file, `${JSON.stringify([...this.states.values()])}\n`, 0o644))

@@ -12,7 +12,7 @@ import type { FileSystem } from "./file-system.ts";
 import type { FileKind, Range, StoredFile, Target, TargetOptions } from "./target.ts";
 
 const REAL_FILES: FileSystem = { lstat, mkdir, open, readdir, rename, rm };
-/** What some network and FUSE file systems answer when a folder is synced. */
+/** The errors that some network and FUSE file systems return when a folder is synced. */
 const CANNOT_SYNC: readonly unknown[] = ["EINVAL", "ENOTSUP", "EOPNOTSUPP", "ENOSYS"];
 
 const unlessMissing = (error: unknown): null => {
@@ -108,10 +108,10 @@ export class DirTarget implements Target {
     return this.at(path, (folder) => this.files.rm(folder, { recursive: true, force: true }));
   }
 
-  /** A file is synced before it gets its name, so only names can be at risk. */
+  /** Syncs the folders. A file is synced before it is renamed, so only directory entries can be at risk. */
   async sync(): Promise<void> {
     await this.syncBelow("");
-    // The killed process may have made these too. It has not made one that this user cannot sync.
+    // A killed process may have created the parent folders too, but none that this user cannot sync.
     for (let folder = this.root; folder !== dirname(folder); folder = dirname(folder))
       await this.syncFolder(dirname(folder)).catch(() => {});
   }

@@ -13,7 +13,7 @@ const FROM_ENVIRONMENT: S3Access = {
   secretKey: null,
 };
 
-/** Throws BAD_OPTION if a bucket lacks its endpoint or key. */
+/** Opens a directory or a bucket. Throws BAD_OPTION if a bucket lacks its endpoint or key. */
 export const openTarget = (
   where: PublishTarget,
   kind: FileKind,

@@ -8,7 +8,7 @@ import { asOwnerOf, becomeOwnerOf } from "../../store/os/owner.ts";
 import { DirTarget } from "./dir-target.ts";
 import type { Target } from "./target.ts";
 
-/** Null for a bucket, and for a target that root has begun, which its file `mainFile` shows. */
+/** The directory whose ownership root must preserve. Null for a bucket, or if root created `mainFile`. */
 function dirToKeep(target: Target, mainFile: string): string | null {
   if (!(target instanceof DirTarget) || process.geteuid?.() !== 0) return null;
   try {
@@ -24,7 +24,7 @@ export function becomeOwnerOfTarget(target: Target, mainFile: string): void {
   if (dir !== null) becomeOwnerOf(dir);
 }
 
-/** For a command that stays root. The owner of the folder can remove what root leaves in it. */
+/** Creates a folder as the target's owner, who can then remove what a command that stays root leaves in it. */
 export function makeFolderAsOwner(target: Target, mainFile: string, folder: string): void {
   const dir = dirToKeep(target, mainFile);
   if (dir === null || !existsSync(join(dir, mainFile))) return;

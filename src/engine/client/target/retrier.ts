@@ -1,6 +1,6 @@
 /**
- * Sends a request to a target again while it fails for a reason that may pass. The waits grow, have
- * jitter, and follow `Retry-After`. A target that has never answered gets only a few seconds.
+ * Retries a request to a target after transient errors. The backoff grows, has jitter, and follows
+ * `Retry-After`. A target that has never answered gets only a few seconds.
  */
 import { EngineError } from "../../base/errors.ts";
 import { counted } from "../../base/text.ts";
@@ -16,13 +16,13 @@ const STRETCH_MAX = 8;
 const NOTE_EVERY_MS = 30_000;
 const REAL_CLOCK = { nowMs: () => performance.now(), pause };
 
-/** An answer that is a failure, and the wait that the server has asked for. */
+/** A retryable failure, and the delay that the server requested. */
 export type Setback = { readonly error: EngineError; readonly waitMs: number };
 
 export type Repeatable<Answer> = {
   /** Throws UNAVAILABLE or TIMEOUT if there is no answer. The timeout is multiplied by `stretch`. */
   send(stretch: number): Promise<Answer>;
-  /** Null if the answer is final. */
+  /** The retryable failure in a response, or null if the response is final. */
   setbackIn(answer: Answer): Setback | null;
   readonly beforeRepeat: BeforeRepeat | undefined;
 };
@@ -32,9 +32,9 @@ export class Retrier {
   private readonly clock: NonNullable<Retrying["clock"]>;
   private readonly signal: AbortSignal;
   private hasAnswered = false;
-  /** Until a request succeeds again, each gets one try, so that cleaning up does not wait once more. */
+  /** Set after retries ran out. Until a request succeeds, each gets one attempt, so that cleanup is not delayed. */
   private hasGivenUp = false;
-  /** The stretch that the last request needed, since a slow target is slow for the next one too. */
+  /** The timeout factor that the last request needed, since a slow target is slow for the next one too. */
   private stretch = 1;
   private notedMs = Number.NEGATIVE_INFINITY;
 
@@ -44,7 +44,7 @@ export class Retrier {
     this.signal = signal;
   }
 
-  /** Throws the last failure when the time is up, or the signal's reason. */
+  /** Sends a request with retries. Throws the last failure when the time is up, or the signal's reason. */
   async run<Answer>({ send, setbackIn, beforeRepeat }: Repeatable<Answer>): Promise<Answer> {
     const { clock, signal } = this;
     const startMs = clock.nowMs();

@@ -19,7 +19,7 @@ import type { Credentials } from "../../s3/api/auth/keys.ts";
 import { S3Client } from "../s3.ts";
 import { type Reply, refusalOf } from "./s3-reply.ts";
 
-/** As long as the difference between clocks that S3 tolerates. */
+/** A presigned URL is valid for as long as the clock skew that S3 tolerates. */
 const SIGNATURE_S = 15 * 60;
 
 /** In the host name of an endpoint, this stands for the bucket, which is then not in the path. */
@@ -29,7 +29,7 @@ type Query = Readonly<Record<string, string>>;
 
 export type S3Request = {
   readonly method: "GET" | "PUT" | "DELETE";
-  /** Below the prefix. */
+  /** The object's path, relative to the prefix. */
   readonly path: string;
   /** The request goes to the bucket instead, and `path` is only for errors. */
   readonly isForBucket?: boolean;
@@ -70,7 +70,7 @@ export class S3Prefix {
     this.token = sessionToken === null ? {} : { "X-Amz-Security-Token": sessionToken };
   }
 
-  /** Errors never quote the URL, which is as good as the key for this object. */
+  /** Sends one request. Errors never quote its presigned URL, which grants access to the object. */
   async send(request: S3Request, { timeoutMs, transferMs, signal }: Deadline): Promise<Reply> {
     const { method, path, body } = request;
     const signed = [...this.bucket, ...(request.isForBucket ? [] : [this.prefix + path])].join("/");

@@ -1,5 +1,5 @@
 /**
- * What the answer of an S3 service means: whether a failure may pass, and the error to report.
+ * Interprets the response of an S3 service: whether a failure is transient, and the error to report.
  */
 import { EngineError } from "../../base/errors.ts";
 import { escapeLine } from "../../base/text.ts";
@@ -7,7 +7,7 @@ import { parseXml } from "../../s3/api/body/xml.ts";
 
 const ERROR_BYTES_MAX = 16 * 1_024;
 const TEXT_LENGTH_MAX = 300;
-/** These come with a status below 500, although the same request may succeed later. */
+/** These error codes come with a status below 500, although the same request may succeed later. */
 const PASSING_CODES: readonly string[] = [
   "RequestTimeout",
   "SlowDown",
@@ -52,7 +52,7 @@ function fieldOf(reply: Reply, name: string): string {
   return printable(text);
 }
 
-/** The query of a signed URL is as good as the key, so a server that repeats it is not quoted. */
+/** Makes a server's text safe to print. The query of a signed URL grants access, so it is never quoted. */
 const printable = (text: string): string =>
   escapeLine(
     text
@@ -65,7 +65,7 @@ const printable = (text: string): string =>
 export const saidIn = (reply: Reply): string =>
   [s3CodeOf(reply), fieldOf(reply, "Message")].filter((part) => part !== "").join(": ");
 
-/** `request` names the target and what it was asked. `region` is the one that it was signed for. */
+/** Builds the error for a failed request. `request` describes it, and `region` is the one it was signed for. */
 export function refusalOf(request: string, reply: Reply, region: string): EngineError {
   const { status, headers } = reply;
   const detail = `${request}: HTTP ${status} ${saidIn(reply)}`.trim();

@@ -60,7 +60,7 @@ export class S3Target implements Target {
       const reply = await this.send({ ...request, query: { ...query, ...next } });
       if (reply.status !== 200) throw this.remote.refusal(request, reply);
       const { files, token } = this.pageOf(reply);
-      // A web console stands for a folder with an empty object.
+      // Skip the empty objects with which web consoles represent folders.
       yield* files.filter(({ path }) => path !== "" && !path.endsWith("/"));
       if (token === null) return;
       next = { "continuation-token": token };
@@ -117,7 +117,7 @@ export class S3Target implements Target {
     return true;
   }
 
-  /** Old versions of data are never deleted: they are what survives an intruder. */
+  /** Deletes an object but never its old versions, since those are what survives an intruder. */
   async remove(path: string, beforeRepeat?: BeforeRepeat): Promise<"freed" | "retained"> {
     const request = { method: "DELETE", path, beforeRepeat } as const;
     const versionId = this.emptyVersions?.get(path);

@@ -6,10 +6,10 @@ import type { ErrorCode } from "../../base/errors.ts";
 import type { SizeLimit } from "../../node/os/read-whole.ts";
 
 export type StoredFile = {
-  /** Relative to the target, with slashes. */
+  /** The path relative to the target, with slashes. */
   readonly path: string;
   readonly size: number;
-  /** By the target's own clock. */
+  /** The modification time, by the target's own clock. */
   readonly modifiedMs: number;
 };
 
@@ -19,10 +19,10 @@ export type Range = { readonly from: number; readonly to: number };
 /** What differs between the files of backups and those of a published log. */
 export type FileKind = {
   readonly limit: SizeLimit;
-  /** The errors of a directory that has no room, and of one whose disk fails a write. */
+  /** The error codes for a full directory, and for one whose disk fails a write. */
   readonly fullCode: ErrorCode;
   readonly brokenCode: ErrorCode;
-  /** The error of a bucket that has no room. Null if the HTTP status decides. */
+  /** The error code for a full bucket, or null if the HTTP status decides. */
   readonly bucketFullCode: ErrorCode | null;
   /** Whether other users of the machine may read the files in a directory. */
   readonly isPublic: boolean;
@@ -35,9 +35,9 @@ export type FileKind = {
 export type TargetOptions = {
   readonly timeoutMs: number;
   readonly signal?: AbortSignal | undefined;
-  /** Without this, each request to a bucket is sent once. */
+  /** Enables retries. By default each request to a bucket is sent once. */
   readonly retrying?: Retrying;
-  /** Tells the user of a retry, or of a directory that cannot be synced. */
+  /** Notifies the user of a retry, or of a directory that cannot be synced. */
   readonly note?: (text: string) => void;
 };
 
@@ -53,7 +53,7 @@ export type Target = {
   readonly name: string;
   /** All files below a folder, which is empty or ends in a slash. */
   list(folder: string): AsyncIterable<StoredFile>;
-  /** Null if there is no such file. A file that is too short gives fewer bytes. */
+  /** Reads a file, or returns null if it does not exist. A file that is too short gives fewer bytes. */
   read(path: string, range?: Range): Promise<Uint8Array | null>;
   /** Returns when the file is durable. */
   write(path: string, parts: readonly Uint8Array[]): Promise<void>;
@@ -69,7 +69,7 @@ export type Target = {
   ): Promise<boolean>;
   /**
    * Returns when the removal is durable, and says whether a bucket keeps the bytes as an old version.
-   * Succeeds also if the file is not there. It is still tried after the signal, so that locks go.
+   * Succeeds also if the file is not there. It also runs after an abort, to release locks.
    */
   remove(path: string, check?: BeforeRepeat): Promise<"freed" | "retained">;
   /** Removes a folder, whose path has no slash at its end. A power cut may undo this. */
