@@ -42,9 +42,9 @@ const HOLD_MS = 5_000;
 
 export type LogHostOptions = {
   readonly node: NodeConfig;
-  /** The name of this run of the daemon. */
+  /** The random ID of this run of the daemon. */
   readonly boot: string;
-  /** Opened without its log. */
+  /** The node's disk, with the log's database not yet open. */
   readonly disk: Disk;
   readonly damage: DamageRegistry;
   readonly events: EventLog;
@@ -106,7 +106,7 @@ export class LogHost {
       return await this.answer(from, body);
     } catch (error) {
       if (!mayWait || this.roleTaken === null) throw error;
-      // The core was stopped under it. An entry that is added twice is kept once.
+      // The core was stopped during the request, so retry. Duplicate entries are stored only once.
       await this.roleTaken;
       return this.answer(from, body);
     }
@@ -153,7 +153,7 @@ export class LogHost {
     }
   };
 
-  /** Null while the rows that it needs cannot be read. */
+  /** Returns the log's status, or null while the rows that it needs cannot be read. */
   status(): LogStatus | null {
     const { disk, node, boot } = this.options;
     if (this.scrubber.isClosed) return null;
@@ -170,7 +170,7 @@ export class LogHost {
   /** Tells the storage role whether the disk is too full to accept entries. */
   setSpaceLow(low: boolean): void {
     this.isSpaceLow = low;
-    // Fails only if the core is stopping.
+    // This request fails only if the core is stopping.
     void this.core?.request(CLIENT, { kind: "space", low }).catch(() => {});
   }
 
@@ -180,7 +180,7 @@ export class LogHost {
     this.adjustLoop();
   }
 
-  /** Starts the primary's loop. With `mayRest`, an unused log does without it. */
+  /** Starts the merge loop on the primary. With `mayRest`, the loop does not run while the log is unused. */
   adjustLoop({ mayRest = false } = {}): void {
     const { node, events } = this.options;
     if (!this.isLoopWanted || this.isStopped || node.merge.self !== node.merge.primary) return;
@@ -200,7 +200,7 @@ export class LogHost {
     this.adjustLoop();
   }
 
-  /** The loop must end while the peer port still answers it. */
+  /** Stops the merge loop. Call it before closing the peer port, which the loop still needs. */
   stopLoop(): Promise<void> {
     this.isLoopWanted = false;
     return this.endLoop();
@@ -230,7 +230,7 @@ export class LogHost {
     this.adjustLoop();
   }
 
-  /** Keeps away merge steps that were started by hand. */
+  /** Takes the locks of the merge steps, to exclude steps that were started by hand. */
   private async lockSteps(): Promise<AsyncDisposable> {
     const { dir, merge } = this.options.node;
     const locks: Lock[] = [];
@@ -306,7 +306,7 @@ export class LogHost {
     const elsewhere = (): readonly NodeId[] => this.elsewhere;
     const config: MergeConfig = {
       ...node.merge,
-      // It names a new disk of the storage role, and one run of the daemon may begin several.
+      // A fresh ID, since it names a new disk of the storage role, and one daemon may create several.
       boot: toHex(random(16)),
       get storages() {
         return node.merge.storages; // the current ones: a removed node stores nothing for others
@@ -329,7 +329,7 @@ export class LogHost {
       mark: (name, text) => {
         marks.mark(name);
         this.scrubber.marked(name);
-        // The primary sends them at once, and a repair would only interrupt that.
+        // The primary resends the entries at once, and a repair would only interrupt that.
         if (name === "copy.entries-again")
           events.warn("missing or damaged log entries are copied again", { detail: text ?? "" });
       },

@@ -43,13 +43,13 @@ const WAIT_MS_MAX = 30_000;
 /** Maximum entries in a request that waits for proofs. Each adds about 3 KB to the response. */
 const PROVED_COUNT_MAX = 4_096;
 /**
- * Yield to other work after this many. A proof takes a quarter of a millisecond, and finding an
- * entry up to 30 µs.
+ * The batch sizes between yields to the event loop. A proof takes a quarter of a millisecond, and
+ * finding an entry up to 30 µs.
  */
 const PROOFS_AT_ONCE = 16;
 const FOUND_AT_ONCE = 64;
 const LINES_AT_ONCE = 256;
-/** Hashing an entry, or printing its receipt, takes about a microsecond. */
+/** The entries processed between yields. Hashing one, or formatting its receipt, takes about a microsecond. */
 const ENTRIES_AT_ONCE = 2_048;
 const BYTES_AT_ONCE = 1_024 * 1_024;
 const RETRY_AFTER_S = 1;
@@ -95,7 +95,7 @@ async function publicRead(port: LogPort, request: HttpRequest, path: string): Pr
     if (!(error instanceof EngineError)) throw error;
     answer = failureAnswer(error);
   }
-  // Hashes do not compress.
+  // Only entry bundles are compressed, since hash tiles would not shrink.
   if (answer.status === 200 && path.startsWith("tile/entries/"))
     answer = await gzipped(request, answer);
   return { ...answer, headers: { ...answer.headers, "access-control-allow-origin": "*" } };
@@ -115,7 +115,7 @@ async function read(port: LogPort, request: HttpRequest, path: string): Promise<
 
 const guarded = <T>(port: LogPort, work: () => T): T => port.guard?.(work) ?? work();
 
-/** Each step tells how many entries' worth of work it did. */
+/** Runs `steps` and yields to the event loop between batches. Each step reports its cost in entries. */
 async function inTurns<T>(steps: Iterator<number, T>): Promise<T> {
   for (let count = 0; ; ) {
     const step = steps.next();
@@ -129,7 +129,7 @@ async function inTurns<T>(steps: Iterator<number, T>): Promise<T> {
 
 const turn = (): Promise<void> => new Promise(atTurnsEnd);
 
-/** A large add is hashed here, and receipts that take long are printed here. */
+/** Adds a bundle. A large one is hashed, and its receipts are formatted, in slices that yield to the event loop. */
 async function addInTurns(
   port: LogPort,
   bundle: Uint8Array,
@@ -238,8 +238,8 @@ function readWait(query: URLSearchParams): Wait {
 }
 
 /**
- * Stored entries never produce an error. If this node's copy is corrupt, readers are told, but the
- * submitter still gets the receipts.
+ * Waits as `?wait=` requests. Stored entries never produce an error. If this node's copy is corrupt,
+ * readers are told, but the submitter still gets the receipts.
  */
 async function waited(
   port: LogPort,

@@ -5,9 +5,9 @@
  */
 import type { StepResult } from "../../log/merge/config.ts";
 
-/** A peer that is starting or restarting is back within this time. */
+/** How long a step must keep failing before it is reported. A restarting peer is back sooner. */
 const LASTS_MS = 3_000;
-/** Longer than any run, except one that catches up on hours of backlog. */
+/** A run that lasts this long is reported. Only catching up on hours of backlog should take longer. */
 export const LONG_RUN_MS = 30_000;
 
 type Trouble = { readonly sinceMs: number; text: string | null };

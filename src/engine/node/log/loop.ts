@@ -60,13 +60,13 @@ export async function runParallel(options: LoopOptions): Promise<void> {
   await stopped.promise;
 }
 
-/** One round, step after step. */
+/** Runs one round of the merge, with its steps in sequence. */
 export async function runSequential(options: LoopOptions): Promise<void> {
   for (const name of roundOf(options.config).flat())
     if (!options.signal.aborted) await runAndReport(loopStep(name), options);
 }
 
-/** Null if the step's process ended without a result. */
+/** Runs a step and reports its outcome. Returns null if its process ended without a result. */
 async function runAndReport(
   step: LoopStep,
   { run, signal, onResult, onTrouble }: LoopOptions,

@@ -1,8 +1,9 @@
 /**
- * Lets idle fetch and backup steps rest. The loop polls storage nodes and secondaries even when
- * the log is idle, because a hint can be lost and a copy can shrink. Running the step for each poll
- * would take its lock and keep its process alive, so the loop first probes the peer itself, and skips the run if the
- * peer is exactly as the last run left it. A probe writes nothing and takes no lock.
+ * Skips fetch and backup steps that have nothing to do. The loop polls storage nodes and secondaries
+ * even when the log is idle, because a hint can be lost and a copy can shrink. Running the step for
+ * each poll would take its lock and keep its process alive, so the loop first probes the peer itself,
+ * and skips the run if the peer is exactly as the last run left it. A probe writes nothing and takes no
+ * lock.
  */
 import { toHex } from "../../base/bytes.ts";
 import { promised } from "../../host/task.ts";

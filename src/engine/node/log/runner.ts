@@ -25,7 +25,7 @@ const wordsOf = ({ name }: LoopStep, { dir, merge }: NodeConfig): string[] => [
   merge.logName,
 ];
 
-/** Runs in progress end soon after `signal` aborts. */
+/** Opens the step runner for a process layout. Runs in progress end soon after `signal` aborts. */
 export async function openRunner(
   node: NodeConfig,
   layout: Layout,

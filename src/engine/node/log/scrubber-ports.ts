@@ -1,6 +1,6 @@
 /**
- * The real ports of a log's scrubber (`operations/log/scrubber.ts`): the files of `log/`, and the links of a
- * repair.
+ * The real dependencies of a log's scrubber (`operations/log/scrubber.ts`): the files of `log/`, and
+ * the links of a repair.
  */
 import type { EngineError } from "../../base/errors.ts";
 import { futureOf, type Task, taskOf } from "../../host/task.ts";
@@ -32,7 +32,7 @@ export const logFilesOf = (node: NodeConfig, disk: Disk): LogFiles => ({
 export type RunOptions = {
   readonly node: NodeConfig;
   readonly disk: Disk;
-  /** Ends the run. */
+  /** Aborts the repair run. */
   readonly signal: AbortSignal;
   isHurried(): boolean;
   halt(error: EngineError): void;

@@ -30,7 +30,7 @@ type Started = {
   readonly said: Promise<string>;
 };
 
-/** Started by a run, and again by the first run after it has died, hung or exited for lack of work. */
+/** A reusable process for one merge step. It starts on demand, and again after it has died, hung or idled out. */
 export class WarmProcess {
   private readonly words: readonly string[];
   private readonly idleMs: number;
@@ -39,14 +39,14 @@ export class WarmProcess {
   private idle: NodeJS.Timeout | undefined;
   private stopped: Promise<unknown> = Promise.resolve();
 
-  /** `words` follow `cairn merge`. */
+  /** `words` are the command-line arguments after `cairn merge`. */
   constructor(words: readonly string[], { idleMs = IDLE_MS, hungMs = HUNG_MS } = {}) {
     this.words = words;
     this.idleMs = idleMs;
     this.hungMs = hungMs;
   }
 
-  /** One run at a time. */
+  /** Runs the step once. Calls must not overlap. */
   async run(): Promise<Outcome> {
     clearTimeout(this.idle);
     const started = this.started ?? start([...this.words, "--warm"]);
@@ -118,7 +118,7 @@ async function nextOutcome({ child, output, said }: Started, hungMs: number): Pr
   }
 }
 
-/** Null for any other line: the process reports its own trouble on stderr. */
+/** Parses a result line, or returns null for any other line. The process reports its errors on stderr. */
 function parseResult(line: string): StepResult | null {
   const value = jsonObjectIn(line);
   return value !== null && "step" in value && "counts" in value ? (value as StepResult) : null;

@@ -22,12 +22,9 @@ import { latchAfterSyncFailure } from "./latch.ts";
 import { isRebuilding, logFileId, markSuspect } from "./log-files.ts";
 import { WitnessLinks } from "./witness-links.ts";
 
-/**
- * A step handles what is pending when it starts. At 10,000 entries per second, this allows six
- * million.
- */
+/** The timeout of one run, which handles all pending entries: six million at 10,000 per second. */
 export const STEP_TOTAL_MS = 600_000;
-/** Electing a new leader takes about a second. */
+/** The delay between attempts, chosen because electing a new leader takes about a second. */
 const TRY_AGAIN_MS = 500;
 /**
  * An attempt waits two seconds for the register. With less time left, another attempt would only
@@ -102,7 +99,7 @@ class Steps implements StepHost {
   private readonly links: MemberLinks;
   private readonly witnesses = new WitnessLinks();
   private readonly ends: WarmEnds = new Map();
-  /** Of the `log/` that is open. */
+  /** The inode of the log's data file that this process has open. */
   private fileId: number | undefined;
   /** Why a peer was last lost, for the message of a step that timed out. */
   private lastLoss = "";
@@ -156,7 +153,7 @@ class Steps implements StepHost {
     }
   }
 
-  /** A warm step that was started by hand outlives a rebuild of `log/`. */
+  /** Reopens `log/` if it was rebuilt, since a step that was started by hand can outlive a rebuild. */
   private async followRebuild(): Promise<void> {
     const { dir } = this.node;
     if (isRebuilding(dir)) throw new EngineError("NOT_READY", `the log of ${dir} is being rebuilt`);
@@ -206,7 +203,7 @@ class Steps implements StepHost {
     );
   }
 
-  /** A core knows that its peer was lost; only the links know that a key was refused. */
+  /** Adds an authentication failure to a result. The core sees only a lost peer, but the links know the reason. */
   private withRefusal(result: StepResult): StepResult {
     const { target, error } = result;
     const reason =
@@ -237,7 +234,7 @@ class Steps implements StepHost {
   }
 }
 
-/** `fetch.a`, `queue`, `backup.b`, `dist`. A log is initialised under the lock of `dist`: both sign. */
+/** Names a step's lock, such as `fetch.a` or `queue`. Initialising a log uses that of `dist`, since both sign. */
 function lockName(name: StepName): string {
   switch (name.step) {
     case "fetch":

@@ -37,7 +37,7 @@ import { removeOrderFiles } from "./log-files.ts";
 import type { LogHost } from "./log-host.ts";
 import { WitnessLinks } from "./witness-links.ts";
 
-/** A look that had to wait, as for a repair of the log, is repeated after this time. */
+/** The retry delay for a term check that was postponed, for example by a repair of the log. */
 const QUIET_LOOK_MS = 1_000;
 
 export type TermDriverOptions = Pick<TermPorts, "events" | "halt"> & {
@@ -59,7 +59,7 @@ function checkKey({ config: { node }, events }: TermDriverOptions): void {
   }
 }
 
-/** `doctor` waits two seconds for the whole answer. */
+/** The timeout for probing witnesses, below the two seconds that `doctor` waits for the whole response. */
 const WITNESS_PROBE_MS = 1_500;
 
 export class TermDriver {
@@ -67,10 +67,10 @@ export class TermDriver {
   private readonly options: TermDriverOptions;
   private readonly stop = new AbortController();
   private readonly watch: TermWatch;
-  /** Null without `failover = "auto"`. */
+  /** Probes the members for automatic failover. It is null without `failover = "auto"`. */
   private readonly probe: MemberProbe | null;
   private readonly ended: Promise<void>;
-  /** The version of the store before the last look. */
+  /** The version of the store before the last term check. */
   private lookedAt = 0;
   private lastStep: Promise<StepResult> | null = null;
 
@@ -134,7 +134,7 @@ export class TermDriver {
     }
   }
 
-  /** A new term is in the store, so without a failover to consider, a look waits for a commit. */
+  /** Waits for the next term check. Terms live in the store, so without failover only a commit can change them. */
   private async untilNews(): Promise<void> {
     const { signal } = this.stop;
     if (this.probe !== null) return pause(TERM_LOOK_MS, signal);
@@ -200,7 +200,8 @@ export class TermDriver {
   private async runStep(backupquorum: number): Promise<StepResult> {
     const { config, disk, log } = this.options;
     const { merge } = config.node;
-    // Once the register has changed, nobody signs until this node has taken its role.
+    // The config is tried first: once the register changes, signing stops until this node takes its
+    // role.
     const next = await config.tryTerm({
       epoch: merge.epoch + 1,
       primary: merge.self,
@@ -223,7 +224,7 @@ export class TermDriver {
       : new EngineError("NOT_READY", "this node is stopping");
   }
 
-  /** This node's replica may be behind. Then dist publishes nothing, and says why. */
+  /** Whether the log requires witnesses. If this replica is stale, `dist` publishes nothing and reports why. */
   private needsWitnesses(): boolean {
     const { log } = this.options.config.node.merge;
     return needsWitnesses(this.read((snap) => rows.register(snap, log))?.head ?? null);

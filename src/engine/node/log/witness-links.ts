@@ -21,11 +21,11 @@ type Exchange = { readonly url: string; readonly answer: Promise<Answered> };
 
 const ANSWER_LIMIT = { of: "a witness's answer", bytesMax: WITNESS_ANSWER_BYTES_MAX };
 
-/** An open status page must not burden a witness. */
+/** The minimum interval between probes of a witness, so that an open status page does not overload it. */
 const PROBE_EVERY_MS = 60_000;
 
 export class WitnessLinks {
-  /** By peer name: the exchange whose answer no run has got yet. */
+  /** For each witness, the request whose reply has not yet been delivered to a run. */
   private readonly exchanges = new Map<string, Exchange>();
   private readonly inFlight = new Set<AbortController>();
   /** By URL: when a probe was last answered. */
@@ -67,7 +67,7 @@ export class WitnessLinks {
     for (const request of this.inFlight) request.abort();
   }
 
-  /** Never rejects. A witness gets neither the cluster's tokens nor its client certificate. */
+  /** Posts to a witness, without the cluster's tokens or client certificate. The promise never rejects. */
   async post({
     url,
     oldSize,
@@ -78,7 +78,7 @@ export class WitnessLinks {
     return { kind: "witness.answered", oldSize, size, ...reply };
   }
 
-  /** Never rejects. */
+  /** Sends a GET request to a witness. The promise never rejects. */
   get(url: string): Promise<Reply> {
     return this.send(url, { method: "GET" });
   }

@@ -28,7 +28,7 @@ import type { Endpoint } from "../os/endpoint.ts";
 import { lockFile } from "../os/lock.ts";
 import { random } from "../os/random.ts";
 
-/** Every connection can hold the largest body at once, and one address gets an eighth of them. */
+/** The HTTP limits. All connections can hold the largest body at once, and one address gets an eighth of them. */
 const LIMITS: HttpLimits = {
   ...HTTP_LIMITS,
   bodyMs: 10_000,

@@ -33,19 +33,19 @@ export class ZoneFile {
     });
   }
 
-  /** Updates the storage role. */
+  /** Passes the members to await in other zones to the storage role. */
   look(map: ClusterMap): void {
     this.zones.look(map);
     this.log.elsewhere = this.zones.answering;
   }
 
-  /** Updates the signer. Throws if the file cannot be written. */
+  /** Passes the members to await to the signer, through the file. Throws if it cannot be written. */
   async record(): Promise<void> {
     const { dir, merge } = this.node;
     const path = join(dir, merge.folder, ELSEWHERE_FILE);
     const awaited = this.zones.awaitedBySigner();
     const line = elsewhereLine(awaited);
-    // Removing it takes no space, so a full disk cannot keep the signer waiting for a lost zone.
+    // Removing the file takes no space, so a full disk cannot keep the signer waiting for a lost zone.
     if (awaited.length === 0 && this.hasFile) await rm(path, { force: true });
     this.hasFile = awaited.length > 0;
     if (this.hasFile && line !== (await readFile(path, "utf8").catch(() => null)))

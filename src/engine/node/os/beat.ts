@@ -18,8 +18,8 @@ function beat(): void {
 }
 
 /**
- * Returns what ends the repetition. If the period is a multiple of the beat, the first run may come
- * early. It does not keep the process alive.
+ * Runs `work` periodically, and returns a function that stops it. If the period is a multiple of
+ * `BEAT_MS`, the first run may come early. The timer does not keep the process alive.
  */
 export function repeatEvery(periodMs: number, work: () => void): () => void {
   if (periodMs % BEAT_MS !== 0) {
@@ -36,7 +36,7 @@ export function repeatEvery(periodMs: number, work: () => void): () => void {
   };
 }
 
-/** Waits until such a repetition is next due, or the signal aborts. It never rejects. */
+/** Waits for the next tick of this period, or until the signal aborts. The promise never rejects. */
 export function nextRound(periodMs: number, signal: AbortSignal): Promise<void> {
   if (signal.aborted) return Promise.resolve();
   return new Promise((resolve) => {

@@ -7,14 +7,14 @@
 const CLIENT_PORTS = ["admin", "log", "s3", "nbd", "etcd"] as const;
 export type ClientPort = (typeof CLIENT_PORTS)[number];
 
-/** An S3 client may also hold a chunk file open, and an NBD client a link to the volume's owner. */
+/** The descriptors per client. An S3 client may also hold a chunk file, and an NBD client a link to the owner. */
 const COST: Readonly<Record<ClientPort, number>> = { admin: 1, log: 1, s3: 2, nbd: 2, etcd: 1 };
-/** Assumed where the system reports no number. */
+/** The descriptor limit that is assumed if the system reports none. */
 const LIMIT_UNKNOWN = 65_536;
 
 let knownLimit: number | undefined;
 
-/** The soft limit. The runtime raises it to the hard limit at startup. */
+/** Returns the soft limit on open files. The runtime raises it to the hard limit at startup. */
 function descriptorLimit(): number {
   if (knownLimit === undefined) {
     const report = process.report.getReport() as {
@@ -26,13 +26,13 @@ function descriptorLimit(): number {
   return knownLimit;
 }
 
-/** `wanted`, or an eighth of the limit if that is less. */
+/** Caps `wanted` at an eighth of the process's descriptor limit. */
 export const descriptorShare = (wanted: number): number =>
   Math.min(wanted, Math.ceil(descriptorLimit() / 8));
 
-/** What a server asks before it keeps a connection. */
+/** A connection limit, from which a server takes one slot for each connection. */
 export type ConnectionSlots = {
-  /** False if the connection must be refused. */
+  /** Takes a slot. Returns false if none is free, and the connection must be refused. */
   take(): boolean;
   giveBack(): void;
 };
@@ -40,8 +40,8 @@ export type ConnectionSlots = {
 export const UNLIMITED: ConnectionSlots = { take: () => true, giveBack() {} };
 
 /**
- * The clients' half. An eighth of it is set aside for each port, so a flood on one port leaves the
- * others usable.
+ * The half of the descriptor limit that clients may use. An eighth of it is set aside for each port, so
+ * a flood on one port leaves the others usable.
  */
 export class ClientDescriptors {
   private readonly limit: number;
@@ -73,7 +73,7 @@ export class ClientDescriptors {
     };
   }
 
-  /** For `/status`. All three count descriptors. */
+  /** Reports the descriptor limit, the clients' share and their current use, for `/status`. */
   status(): { limit: number; clientsMax: number; clients: number } {
     const clients = CLIENT_PORTS.reduce((sum, port) => sum + this.used[port], 0);
     return { limit: this.limit, clientsMax: this.clientsMax, clients };

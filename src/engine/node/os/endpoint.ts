@@ -46,7 +46,7 @@ export const fetchReason = (cause: unknown): string =>
     "",
   );
 
-/** A listener may have such a host, but it is no address: whoever dials it reaches their own machine. */
+/** Whether a host is a wildcard address, which can be bound but does not identify a machine. */
 export const isWildcard = (host: string): boolean => ["0.0.0.0", "::", "[::]"].includes(host);
 
 export const isLoopback = (host: string): boolean =>

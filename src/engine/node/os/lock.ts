@@ -30,11 +30,11 @@ export type LockOptions = {
   readonly busy: ErrorCode | (() => EngineError);
 };
 
-/** A loop's step ends within this time. Someone who needs to wait longer can retry. */
+/** The default timeout for taking a lock. A merge step ends within this time. */
 const WAIT_MS = 10 * 60_000;
-/** Short enough to add no noticeable delay, long enough to cost nothing. */
+/** The polling interval while waiting for a lock: too short to notice, and long enough to cost nothing. */
 const RETRY_MS = 25;
-/** A process id and its line end. */
+/** The size limit of a lock file, which holds a process ID and a newline. */
 const OWNER_BYTES_MAX = 32;
 
 export async function lockFile(path: string, options: LockOptions): Promise<Lock> {
@@ -64,7 +64,7 @@ export async function isLocked(path: string): Promise<boolean> {
   return file !== null && !flock(file.fd, "shared");
 }
 
-/** For a caller that cannot wait. Throws what the system does if the file cannot be read. */
+/** The synchronous form of `isLocked`. Throws the system's error if the file cannot be read. */
 export function isLockedNow(path: string): boolean {
   if (!existsSync(path)) return false;
   const fd = openSync(path, "r");

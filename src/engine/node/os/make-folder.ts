@@ -21,7 +21,7 @@ export function namedFolder(option: string, dir: string): string {
   return resolve(dir);
 }
 
-/** Throws BAD_OPTION. */
+/** Creates the directory that an option names. Throws BAD_OPTION. */
 export async function makeFolder(option: string, dir: string): Promise<void> {
   try {
     await mkdir(dir, { recursive: true, mode: 0o700 });
@@ -34,7 +34,7 @@ export async function makeFolder(option: string, dir: string): Promise<void> {
   }
 }
 
-/** A mounted volume often belongs to root. Throws BAD_OPTION. */
+/** Like `makeFolder`, but also checks write access, since a mounted volume often belongs to root. */
 export async function makeWritableFolder(option: string, dir: string): Promise<void> {
   await makeFolder(option, dir);
   await access(dir, constants.W_OK | constants.X_OK).catch((cause: NodeJS.ErrnoException) => {

@@ -8,7 +8,7 @@ import { closeSync } from "node:fs";
 import { EngineError } from "../../base/errors.ts";
 import { fromLibc } from "../../store/os/libc.ts";
 
-/** ioctl(2), because fcntl(2) would need a variadic argument. A child must not inherit a client. */
+/** The ioctl that sets close-on-exec, so that no child inherits a client. fcntl(2) would need a variadic call. */
 const FIOCLEX = process.platform === "darwin" ? 0x2000_6601 : 0x5451;
 
 const load = () =>
@@ -20,7 +20,7 @@ let libc: ReturnType<typeof load> | undefined;
 
 export type MovableSocket = Pick<Bun.Socket<unknown>, "close">;
 
-/** Closes `socket`, but not its connection. Returns null if no descriptor was left, which ends that too. */
+/** Duplicates a socket's descriptor and closes the socket. Null means that this failed, and the connection is lost. */
 export function releaseSocket(socket: MovableSocket): number | null {
   libc ??= load();
   if (libc === null)
@@ -32,7 +32,7 @@ export function releaseSocket(socket: MovableSocket): number | null {
   return fd < 0 ? null : fd;
 }
 
-/** Resolves with false if the socket could not be made. No handler is called then. */
+/** Wraps a descriptor in a socket. On failure it resolves to false, and calls no handler. */
 export async function adoptSocket<Data, Binary extends Bun.BinaryType>(
   fd: number,
   handlers: Bun.SocketHandler<Data | null, Binary>,

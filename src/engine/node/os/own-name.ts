@@ -8,7 +8,7 @@ import { isIP } from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
 import { type Endpoint, isLoopback } from "./endpoint.ts";
 
-/** A resolver that hangs must not delay the start for longer. */
+/** The DNS timeout, which bounds how long a hung resolver can delay the start. */
 const LOOKUP_MS = 2_000;
 /** Names that resolve to loopback here, and the wildcard address that is bound in their place. */
 const widened = new Map<string, string>();
@@ -16,7 +16,7 @@ const widened = new Map<string, string>();
 export type LoopbackName = {
   readonly host: string;
   readonly address: string;
-  /** Null if the node listens on that address only, since every member is on this machine. */
+  /** The wildcard address to bind instead, or null if every member is on this machine. */
   readonly wildcard: string | null;
 };
 
@@ -53,7 +53,7 @@ export async function loopbackAddressesOf(hosts: readonly string[]): Promise<str
     : null;
 }
 
-/** What a server binds to be reachable at this endpoint. */
+/** Returns the address that a server must bind to be reachable at this endpoint. */
 export const bindable = ({ host, port }: Endpoint): Endpoint => ({
   host: widened.get(host) ?? host,
   port,
@@ -72,7 +72,7 @@ export async function aliasesOf(own: string, hosts: readonly string[]): Promise<
   ]);
 }
 
-/** Connecting a UDP socket sends nothing, but makes the kernel choose a source. Empty without a route. */
+/** Finds the local address that routes to `address`, if any, by connecting a UDP socket, which sends nothing. */
 async function sourceTowards(address: string): Promise<string[]> {
   try {
     const hostname = isIP(address) === 6 ? "::" : "0.0.0.0";

@@ -9,7 +9,7 @@ export function processMark(pid: number): string | null {
   try {
     const bootId = readFileSync("/proc/sys/kernel/random/boot_id", "utf8").trim();
     const stat = readFileSync(`/proc/${pid}/stat`, "utf8");
-    // The command name before it may contain spaces.
+    // The fields are counted from the end of the command name, which may contain spaces.
     const fields = stat.slice(stat.lastIndexOf(")") + 2).split(" ");
     return `${bootId}:${fields[19]}`; // starttime is field 22, and this list begins with field 3
   } catch {

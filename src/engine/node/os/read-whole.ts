@@ -38,15 +38,15 @@ export async function readStream(
   return new Uint8Array(Buffer.concat(held));
 }
 
-/** The size on disk is not consulted, because pipes and devices have none. */
+/** Reads a file up to a limit. Its size on disk is not consulted, because pipes and devices have none. */
 export const readBytes = (path: string, limit: SizeLimit): Promise<Uint8Array> =>
   readStream(createReadStream(path), path, limit);
 
-/** Accepts the encodings of `decodeText`. */
+/** Reads a text file up to a limit, in any encoding that `decodeText` accepts. */
 export const readText = async (path: string, limit: SizeLimit): Promise<string> =>
   decodeText(await readBytes(path, limit));
 
-/** For a caller that cannot wait. Null if there is no such regular file. */
+/** The synchronous form of `readText`. Returns null if there is no such regular file. */
 export function readTextNow(path: string, limit: SizeLimit): string | null {
   const found = existsSync(path) ? statSync(path) : null;
   if (found?.isFile() !== true) return null;

@@ -57,7 +57,7 @@ async function replaced(
   await syncFolder(dirname(path));
 }
 
-/** If this user may not set that owner or group, the file stays the user's own and private. */
+/** Copies the old file's owner and mode. If that is not permitted, the file stays private to this user. */
 async function takeAfter(file: FileHandle, { uid, gid, mode }: Stats): Promise<void> {
   try {
     await file.chown(uid, gid);

@@ -70,7 +70,7 @@ function ownProcess(): { words: Buffer; descriptors: number[] } | null {
   }
 }
 
-/** The descriptors of the runtime's event loop have no type of file. */
+/** Whether a descriptor may have been inherited. Those of the runtime's event loop have no file type. */
 function mayBeInherited(fd: number): boolean {
   try {
     return (fstatSync(fd).mode & constants.S_IFMT) !== 0;
@@ -79,7 +79,7 @@ function mayBeInherited(fd: number): boolean {
   }
 }
 
-/** An `argv` of C. */
+/** Builds a C `argv` array of pointers into the NUL-separated `words`. */
 function addressesIn(words: Buffer): BigUint64Array {
   const addresses: bigint[] = [];
   for (let at = 0; at < words.length; at = words.indexOf(0, at) + 1 || words.length)

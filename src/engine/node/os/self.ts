@@ -16,7 +16,7 @@ export function selfCommand(...args: readonly string[]): string[] {
   return [process.execPath, join(import.meta.dir, "../../../cmd/main.ts"), ...args];
 }
 
-/** `entry` is a file below `node/`, without its ending. The build must list it as an entry point. */
+/** Starts a worker thread. `entry` is a path below `node/` without its extension, and a build entry point. */
 export function startThread(entry: string, name: string, workerData?: unknown): Worker {
   const path = isCompiled()
     ? `/$bunfs/root/engine/node/${entry}.js`
@@ -35,7 +35,7 @@ export function plainEnvironment(): Environment {
   return rest;
 }
 
-/** For a helper that is no node, and starts none. */
+/** The environment for a helper process that neither is a node nor starts one. */
 export const selfEnvironment = (heapHintBytes = HEAP_HINT_BYTES): Environment => ({
   ...plainEnvironment(),
   BUN_JSC_forceRAMSize: String(heapHintBytes),
@@ -45,7 +45,7 @@ export const selfEnvironment = (heapHintBytes = HEAP_HINT_BYTES): Environment =>
 const NODE_VARIABLE =
   /^CAIRN_(SINGLE|NAME|PEERS|LISTEN|CONSOLE|ZONE|DATA_DIRS|CONFIG|NO_VOTE|TLS_\w+|S3_BUCKETS|S3_\w+_KEY(_FILE)?|(SECRET|(ADMIN|READ|LOG)_TOKEN)(_FILE)?)$/;
 
-/** For the nodes of a local cluster, whose directories have their settings. */
+/** The environment for the nodes of a local cluster, which take their settings from their directories. */
 export const daemonEnvironment = (): Environment =>
   Object.fromEntries(
     Object.entries({ ...RUNTIME_SETTINGS, ...plainEnvironment() }).filter(
@@ -54,8 +54,8 @@ export const daemonEnvironment = (): Environment =>
   );
 
 /**
- * For the merge's processes. The runtime has the system kill each of them when its parent dies, also one
- * that is stopped or in the middle of a long run.
+ * The environment for the merge's processes. The runtime has the system kill each of them when its
+ * parent dies, also one that is stopped or in the middle of a long run.
  */
 export const mergeEnvironment = (): Environment => ({
   ...RUNTIME_SETTINGS,

@@ -5,7 +5,7 @@
 import { FFIType } from "bun:ffi";
 import { fromLibc } from "../../store/os/libc.ts";
 
-/** The runtime's highest limit. The lanes of one duty use at most half (`host/files.ts`). */
+/** The largest pool that the runtime allows. The workers of one kind use at most half (`host/files.ts`). */
 const THREADS_MAX = 1_024;
 
 /**

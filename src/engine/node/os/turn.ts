@@ -9,7 +9,7 @@ export function atTurnsEnd(work: () => void): void {
   if (due.push(work) === 1) setImmediate(endTurn);
 }
 
-/** Sockets and timers have had their turn by then, which the end of this one does not ensure. */
+/** Defers work by a full event-loop iteration, so that sockets and timers are sure to run first. */
 export const afterNextTurn = (work: () => void): void => atTurnsEnd(() => atTurnsEnd(work));
 
 function endTurn(): void {

@@ -7,7 +7,7 @@ import { resolve } from "node:path";
 import { EngineError, errorCodeOf } from "../../base/errors.ts";
 import { replaceFile } from "./replace-file.ts";
 
-/** Throws STORE_FULL, STORE_SYNC_FAILED, or what `fileError` makes of a failed call. */
+/** Writes an output file. Throws STORE_FULL, STORE_SYNC_FAILED, or the result of `fileError`. */
 export async function writeNamedFile(path: string, text: string): Promise<void> {
   try {
     const found = await stat(path).catch(() => null);
@@ -34,7 +34,7 @@ const FILE_CODES: Readonly<Record<string, string>> = {
   EEXIST: "USAGE",
 };
 
-/** A failed call on a file that the user named. */
+/** Converts a system error on a user-named file into an EngineError. */
 export function fileError(file: string, cause: unknown): EngineError {
   const code =
     cause instanceof Error && "code" in cause

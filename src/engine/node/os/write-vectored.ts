@@ -6,11 +6,11 @@
 import { FFIType, ptr } from "bun:ffi";
 import { fromLibc } from "../../store/os/libc.ts";
 
-/** IOV_MAX. */
+/** The most buffers that one vectored write accepts (IOV_MAX). */
 const PIECES_MAX = 1_024;
 /** Each `iovec` is an address and a length. */
 const vectors = new BigUint64Array(2 * PIECES_MAX);
-/** A `msghdr`, and its words that are not zero. */
+/** A `struct msghdr`, followed by the indexes of the fields that are set. */
 const message = new BigUint64Array(7);
 const VECTORS_AT = 2;
 const COUNT_AT = 3;

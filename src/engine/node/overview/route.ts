@@ -17,7 +17,7 @@ import { REAL_CLOCK } from "../task-ports.ts";
 
 /** The least time between the end of one round and the start of the next. */
 const PAUSE_MS = 200;
-/** For its findings, each node opens a link to every other, and waits up to 4 s for it. */
+/** The pause between rounds of findings is longer, since each node then probes every other for up to 4 s. */
 const FINDINGS_PAUSE_MS = 2_000;
 const DOCTOR_MS = 6_000;
 

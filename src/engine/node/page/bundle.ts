@@ -5,11 +5,11 @@
 import { join } from "node:path";
 import { invariant } from "../../base/invariant.ts";
 
-/** Its folder in `src/engine`. */
+/** The name of a web page, which is also its folder in `src/engine`. */
 export type PageName = "page" | "console";
 export type PageBundle = { readonly script: string; readonly styles: string };
 
-/** The console imports pure functions from files whose other functions need the runtime's modules. */
+/** Stubs out built-in modules, since the console imports pure functions from files that also use them. */
 const WITHOUT_BUILT_INS: Bun.BunPlugin = {
   name: "without-built-ins",
   setup(build) {
@@ -24,7 +24,7 @@ export async function pageBundle(name: PageName): Promise<PageBundle> {
     target: "browser",
     minify: true,
     plugins: [WITHOUT_BUILT_INS],
-    // Stated here, since a tsconfig.json below node_modules is ignored.
+    // The JSX options are set here, since a tsconfig.json below node_modules is ignored.
     jsx: { runtime: "automatic", importSource: "preact", development: false },
   });
   const [script, styles] = [".js", ".css"].map((end) =>

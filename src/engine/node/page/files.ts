@@ -15,7 +15,7 @@ import type { PageBundle, PageName } from "./bundle.ts";
 
 const PAGES = {
   page: { scripts: "'self'", command: "cairn status", home: "/ui/" },
-  // Its hash functions are WebAssembly, since browsers offer their own only over HTTPS.
+  // The console's hash functions are WebAssembly, since browsers offer their own only over HTTPS.
   console: { scripts: "'self' 'wasm-unsafe-eval'", command: "cairn s3", home: "/" },
 } as const;
 
@@ -58,7 +58,7 @@ const ICON = `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 32 32">
 `;
 
 const bundles: Partial<Record<PageName, Promise<PageBundle>>> = {};
-/** Loaded on first use, so that a node whose page is never opened does not hold it. */
+/** Loads a page's bundle on first use, so that an unopened page takes no memory. */
 function bundled(name: PageName): Promise<PageBundle> {
   bundles[name] ??= import("./bundle.ts").then(({ pageBundle }) => pageBundle(name));
   return bundles[name];
@@ -83,7 +83,7 @@ export const isPage = ({ target }: HttpRequest): boolean => /^\/ui(?:$|[/?])/.te
 
 export async function answerPage({ method, target }: HttpRequest): Promise<HttpAnswer> {
   const { path } = splitTarget(target);
-  // Relative, so that it also works behind a proxy that adds a prefix.
+  // The redirect is relative, so that it also works behind a proxy that adds a prefix.
   if (path === "/ui" && (method === "GET" || method === "HEAD"))
     return textAnswer(301, "text/plain", "", { location: "ui/" });
   return answerFile("page", method, path.slice("/ui/".length));

@@ -41,7 +41,7 @@ import type { Disk } from "../store/disk.ts";
 const FAREWELL_LOOKS = 5;
 
 export type DecidedHooks = {
-  /** False during a sync, when the store is incomplete and cannot be trusted. */
+  /** Whether the store is complete. During a sync it is not, and cannot be trusted. */
   isWhole(): boolean;
   take(edit: EditConfig): Promise<unknown>;
   readonly note: Note;
@@ -49,9 +49,9 @@ export type DecidedHooks = {
 
 export type DecidedMembers = {
   /**
-   * Notes that new keys were given for this member. An operator's keys hold until the cluster
-   * decides again. Keys from a decision are compared with the store again, since a later decision
-   * may have replaced them.
+   * Records that new keys were given for this member. An operator's keys hold until the cluster decides
+   * again. Keys from a decision are compared with the store again, since a later decision may have
+   * replaced them.
    */
   told(id: string, isDecided: boolean): void;
   close(): void;
@@ -83,7 +83,8 @@ export function watchDecidedMembers(
     const attempt = (work: Promise<void>): Promise<void> =>
       work.catch((error: unknown) => void failures.push(error));
     for (const each of taken) await attempt(take(each));
-    // A quorum is lowered only to fit the roles as they were decided, never a part of them.
+    // Roles are applied only if all else succeeded, so that no quorum is lowered to fit a partial
+    // change.
     if (map !== null && failures.length === 0) await attempt(takeRoles(map));
     const isComplete = failures.length === 0;
     for (const id of removed) await attempt(dropMember(id, isComplete));
@@ -118,7 +119,7 @@ export function watchDecidedMembers(
     if (looks < FAREWELL_LOOKS) return;
     // The remover may not have known this directory, or was interrupted.
     await putClusterNode(node.dir, id, null);
-    // Last, because this ends the retries.
+    // The config is edited last, because that ends the retries.
     await hooks.take((text) =>
       mayLower ? withReachableQuorums(withoutMember(text, id)) : withoutMember(text, id),
     );
@@ -199,7 +200,7 @@ function takenOf(
     snap.get("replicated", replicatedKeys.invitation(id)) !== undefined;
   if (row === undefined || !isWanted) return null;
   const keys = memberKeysRow.decode(row);
-  // Another disk has replaced it, or is about to.
+  // Ignore the keys of a disk that has been replaced, or is about to be.
   if (voter !== null && !equalBytes(keys.birth, voter.birth)) return null;
   const known = members.find(({ name }) => name === id);
   if (known !== undefined && sameKeys(keys, known)) return null;
@@ -208,7 +209,7 @@ function takenOf(
   // starts afresh
   const isReplaced =
     address === null || (known?.voter === null && endpointText(known.peer) === address.peer);
-  // One that moved to another machine has its roles in the map, which does not say who is primary.
+  // A member that moved to another machine has its roles in the map, which does not say who is primary.
   const roles = (settingsOf(map, id).roles && known?.roles) ?? ADDED_ROLES;
   const edit: EditConfig = (text) =>
     isReplaced

@@ -9,13 +9,13 @@ import { hasGrown } from "../../sync/provider.ts";
 import { SYNC_TIMING, type Views } from "../../sync/state.ts";
 
 export type HoldLimits = {
-  /** The store may grow by at least this much meanwhile. */
+  /** The growth of the store that is always tolerated while the snapshot is held. */
   growthBytes(): number;
   /** Whether the limit on the snapshot's age counts from its last step. */
   readonly isRenewed: boolean;
 };
 
-/** `stepped` throws TIMEOUT beyond the limits. */
+/** Pins a snapshot. Its `stepped` method throws TIMEOUT once a limit is exceeded. */
 export function holdSnapshot(views: Views, limits: HoldLimits, monotonicMs: () => number): Pinned {
   const view = views.open();
   const [openedMs, fileBytes] = [monotonicMs(), views.fileBytes()];
@@ -37,7 +37,7 @@ export function holdSnapshot(views: Views, limits: HoldLimits, monotonicMs: () =
 
 export const COMPARISON: HoldLimits = { growthBytes: () => 0, isRenewed: false };
 
-/** A client's long read outlasts heavy writes, which cannot reuse the pages of its snapshot. */
+/** The limits for a client's long read, which tolerate the growth that heavy writes cause meanwhile. */
 export const CLIENT_READ: HoldLimits = { growthBytes: () => 1_024 ** 3, isRenewed: false };
 
 /** A dump goes on while it makes progress, until the store has taken half of the free space. */

@@ -1,7 +1,7 @@
 /**
- * Remembers the small rows that the replica looked up since its last commit, and the missing ones.
- * Every S3 request asks for the same bucket, key and settings, and proving that a row is missing
- * walks the tree. Only the replica writes the store, and its snapshots last for one step.
+ * Caches the small rows that the replica looked up since its last commit, and the missing ones. Every
+ * S3 request asks for the same bucket, key and settings, and proving that a row is missing walks the
+ * tree. Only the replica writes the store, and its snapshots last for one step.
  */
 import { comparePieces, toHex } from "../../base/bytes.ts";
 import type { Db, Row, Snapshot } from "../../base/effects.ts";
@@ -16,7 +16,7 @@ type LookUp = (snap: Snapshot, key: Uint8Array) => Row | undefined;
 const copyOf = (row: Row | undefined): Row | undefined =>
   row && { value: row.value.slice(), wroteAt: row.wroteAt };
 
-/** Only rows of `replicated` whose keys have this prefix are remembered. */
+/** Adds a row cache to a disk, for the keys of `replicated` that have this prefix. */
 export function withRecentRows(disk: StepDisk, prefix: Uint8Array): StepDisk {
   const rows = new Map<string, Row | undefined>();
   let commitCount = 0;
@@ -46,7 +46,7 @@ export function withRecentRows(disk: StepDisk, prefix: Uint8Array): StepDisk {
   };
 }
 
-/** A class, because one is made for every step. */
+/** A snapshot that reads through the row cache. It is a class, because one is allocated for every step. */
 class RecentSnapshot implements Snapshot, Disposable {
   private readonly snap: Snapshot & Disposable;
   private readonly lookUp: LookUp;

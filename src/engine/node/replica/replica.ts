@@ -60,19 +60,19 @@ const NONCE_BYTES = 8;
 const WOKEN_MAX = 16;
 /** Maximum snapshots open for comparisons. Each pins the pages that later commits free. */
 const PINNED_MAX = 4;
-/** Longer than an election. */
+/** A store that receives no decided versions for this long counts as stuck. This outlasts an election. */
 const STUCK_MS = 4_000;
 /** A stopping node waits this long for chosen versions to reach its store. */
 const LAST_COMMIT_MS = 2_000;
 
 export type Replica = ReplicaView &
   Pick<Driver<Request, Answer>, "request" | "ended" | "close"> & {
-    /** For this node's own clients. */
+    /** Sends a request on behalf of this node's own clients. */
     readonly ask: AskReplica;
     readonly birth: Uint8Array;
     /** Whether a peer's request is the replica's. */
     handles(body: Request): boolean;
-    /** What the newest chosen state has beyond the store, within these spans. Throws like `chosen`. */
+    /** Returns the chosen changes in these ranges that are not yet applied to the store. Throws like `chosen`. */
     unapplied(spans: readonly RowSpan[]): Unapplied;
     /** Like `store.pin`, for a caller that limits its own snapshots. */
     hold(): Pinned;
@@ -94,7 +94,7 @@ export type Replica = ReplicaView &
 export type ReplicaHooks = {
   readonly mark: (name: string, text?: string) => void;
   readonly linkLost: (peer: NodeId, reason: EngineError) => void;
-  /** The node's cached value. The core asks at every step, too often to query the disk. */
+  /** Whether the disk is low on space. The value is cached, since the core reads it at every step. */
   readonly isCrowded: () => boolean;
 };
 
@@ -178,7 +178,7 @@ export function openReplica(node: NodeConfig, disk: Disk, hooks: ReplicaHooks): 
     trees: new StoreTrees(applied),
     trace,
     close: async () => {
-      // a bystander has no other durable copy of what it learned
+      // A non-voter has no other durable copy of the versions that it has learned.
       if (isRunning)
         await applied.moved(core.state.last - 1, LAST_COMMIT_MS, new AbortController().signal);
       trace.close();

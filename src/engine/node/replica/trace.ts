@@ -15,12 +15,12 @@ import type { Answer, Request } from "../../wire/messages.ts";
 type Line = Readonly<Record<string, unknown>> & { readonly what: string };
 
 const FOLLOWERS_MAX = 16;
-/** Maximum lines queued for one follower. */
+/** Maximum lines queued for one subscriber. */
 const QUEUE_MAX = 4_096;
 const KEEPALIVE_MS = 5_000;
 /** Maximum requests whose sender is remembered for the answer. */
 const ASKED_MAX = 4_096;
-/** How many bytes of a field are shown. Enough for transfer ids and birth ids. */
+/** How many bytes of a field are shown. Enough for transfer IDs and disk IDs. */
 const SHOWN_BYTES = 8;
 /** Fields that are the same in all of a node's messages, or of no interest. */
 const HIDDEN = ["kind", "cluster", "birth"];
@@ -66,7 +66,7 @@ export class ReplicaTrace implements Tracer {
       yield { what: "alive" };
       while (!signal.aborted && !this.isClosed) {
         if (own.lines.length === 0) await pause(own, signal);
-        // Sent more often than any connection timeout.
+        // This heartbeat is sent more often than any connection timeout.
         if (own.lines.length === 0) yield { what: "alive" };
         yield* own.lines.splice(0);
         if (own.missed > 0) yield { what: "missed", count: own.missed };
@@ -140,7 +140,7 @@ async function pause(own: Follower, signal: AbortSignal): Promise<void> {
   own.wake = () => {};
 }
 
-/** Unless everything is requested, only what sync receives, sends and does. */
+/** Applies a subscriber's filter. By default, only the lines of store sync pass. */
 function wanted({ what, kind, part, peer, isSync }: Line, filter: TraceFilter): boolean {
   if (filter.what.length > 0 && !filter.what.includes(what)) return false;
   if (filter.peer !== null && peer !== filter.peer) return false;

@@ -12,10 +12,10 @@ import { identityOf } from "../link/member-links.ts";
 import { endpointText } from "../os/endpoint.ts";
 import { probeOf } from "./replica.ts";
 
-/** A running twin answers within this time. An absent one must not delay the start for longer. */
+/** The timeout of the probe for a duplicate process. It is short, since it can delay every start. */
 const TWIN_MS = 1_000;
 
-/** Throws NODE_RUNNING. */
+/** Throws NODE_RUNNING if another process already runs as this node. */
 export async function mustBeOnlyOne(node: NodeConfig): Promise<void> {
   const { self, dir } = node;
   if (self.peer.port === 0 || (await probeMember(node, self, TWIN_MS)) !== null) return;
@@ -53,7 +53,7 @@ export async function askMember(
   }
 }
 
-/** Null if the member answers, otherwise why it did not. */
+/** Probes a member. Returns null if it replies, and otherwise the reason why it did not. */
 export async function probeMember(
   node: NodeConfig,
   member: Member,

@@ -13,7 +13,7 @@ import { openAsOwner } from "../../store/os/owner.ts";
 import type { NodeSettings } from "../config/config.ts";
 import { readKnown, readMark } from "../data-disks/marks.ts";
 
-/** Returns the disks that are not there, whose chunks the copy lacks. Throws STORE_FULL. */
+/** Copies the chunk files, and returns the missing disks, whose chunks the copy lacks. Throws STORE_FULL. */
 export async function copyChunkFiles(
   { dir, data }: Pick<NodeSettings, "dir" | "data">,
   to: string,
@@ -27,7 +27,7 @@ export async function copyChunkFiles(
     const isWanted = known.dir !== "volumes" && known.leaving !== "given-up";
     if (mark?.id !== known.id && isWanted) absent.push(resolve(dir, known.dir));
   }
-  // Chunks move from the disks that are being emptied to the others, so those come first.
+  // Disks that are being emptied are copied first, since their chunks move to the other disks.
   const stays = (base: string): number =>
     Number(base === dir ? data.useOwnDir : data.dirs.includes(base));
   let count = 0;

@@ -40,7 +40,7 @@ export type ClientRequest = {
   /** Called when the client has left. */
   onGone: () => void;
   isGone(): boolean;
-  /** Sends some of the body early, and `head` with the first of it. Of the response, only the body follows. */
+  /** Sends part of the body early, with `head` the first time. The final response then supplies only its body. */
   sendAhead(head: ResponseHead, text: string): void;
   /** The piece of the body that begins at `offset`, or null if the body ends exactly there. */
   read(offset: number): Promise<Uint8Array | null>;
@@ -53,16 +53,16 @@ export type ClientResponse = {
   readonly headers: Readonly<Record<string, string>>;
   readonly body?: string | Uint8Array | undefined;
   /**
-   * Follows `body`. `next` is called once all earlier bytes are sent, and may reuse them. If it throws,
-   * the connection is reset. `close` is always called.
+   * Streams the bytes after `body`. `next` is called once all earlier bytes are sent, and may reuse
+   * them. If it throws, the connection is reset. `close` is always called.
    */
   readonly rest?: { next(): Promise<Uint8Array | null>; close(): void };
 };
 
 export type S3Handler = {
-  /** Null declines a request without TLS. Only a small one may be declined later than at once. */
+  /** Handles a request. Null passes a non-TLS request to another thread, asynchronously only if it is small. */
   answer(request: ClientRequest): Promise<ClientResponse | null> | null;
-  /** A download ended in a reset, or a bug. */
+  /** Called when a download ends in a reset, or a request hits a bug. */
   failed(error: unknown): void;
 };
 
@@ -72,7 +72,7 @@ export type ConnectionOptions = {
   tlsVersion(): number | null;
   readonly handler: S3Handler;
   readonly limits: S3Limits;
-  /** Gives up the socket. Whoever takes it over begins with these bytes. */
+  /** Hands the socket to another thread, which must process `unread` first. */
   leave(unread: Uint8Array): void;
 };
 
@@ -170,7 +170,8 @@ export class S3Connection {
     if (nowMs < this.deadlineMs) return;
     if (exchange?.isAwaited === true) exchange.fail("late");
     else if (this.whenTaken !== null) {
-      // The kernel reports room only once much of its buffer is free, so a slow reader shows here.
+      // The kernel signals writability only once much of its buffer is free, so poll to see a slow
+      // reader's progress.
       this.drain();
       if (nowMs < this.deadlineMs) return;
       const { handler, limits } = this.options;
@@ -182,14 +183,14 @@ export class S3Connection {
     else this.cut();
   }
 
-  /** For the exchange: the gateway has taken a piece of the body, or waits for one. */
+  /** Called by the current request when the gateway has consumed a piece of the body, or waits for one. */
   reading(isWaiting: boolean, sendsContinue: boolean): void {
     if (sendsContinue) this.write(CONTINUE);
     this.expect(isWaiting ? this.options.limits.progressMs : NEVER);
     this.regulate();
   }
 
-  /** For the exchange. An HTTP/1.0 client learns of the body's end when the connection closes. */
+  /** Sends the start of a response early. An HTTP/1.0 client learns of the body's end when the connection closes. */
   sendAhead(exchange: Exchange, { status, headers }: ResponseHead, text: string): void {
     const framing = exchange.takesChunks ? { "transfer-encoding": "chunked" } : {};
     if (!exchange.isAnswerBegun)
@@ -314,7 +315,7 @@ export class S3Connection {
     this.over();
   }
 
-  /** Closed at once, a client that is still sending might see a reset instead of the response. */
+  /** Delays the close, since a client that is still sending might otherwise see a reset instead of the response. */
   private linger(): void {
     this.phase = "lingers";
     this.inbox = NOTHING;
@@ -323,7 +324,7 @@ export class S3Connection {
     this.expect(this.options.limits.lingerMs);
   }
 
-  /** Returns a promise unless the socket has taken all of it. */
+  /** Writes bytes. Returns null if the socket accepted them all, and otherwise a promise to await. */
   private send(bytes: Uint8Array): Promise<void> | null {
     this.write(bytes);
     this.expect(this.unsent.length === 0 ? NEVER : this.options.limits.stallMs);
@@ -368,7 +369,7 @@ class Exchange implements ClientRequest {
   private readonly head: HttpHead;
   private readonly connection: S3Connection;
   private readonly body: BodyReader;
-  /** Null once nobody wants them. */
+  /** The buffered pieces of the body, or null once they are no longer needed. */
   private pieces: Uint8Array[] | null = [];
   /** The bytes that `read` has given out. Invariant: `pieces` begin at this offset. */
   private givenBytes = 0;
@@ -402,7 +403,7 @@ class Exchange implements ClientRequest {
     return this.wake !== null;
   }
 
-  /** Also if the client will not send the rest of the body, or its end cannot be found. */
+  /** Whether the connection closes after this request, as it must if the body is withheld or has no findable end. */
   get isLast(): boolean {
     const isWithheld = this.isContinueOwed && !this.isWhole;
     return this.head.fields.isLast || isWithheld || this.failure !== null;

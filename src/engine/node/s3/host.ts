@@ -54,7 +54,7 @@ import { ClusterSecret } from "./secret.ts";
 const CONNECTIONS_MAX = 4_096;
 const UPGRADE_RETRY_MS = 5_000;
 const SETTLE_MS = 1_000;
-/** Requests in progress get this long when the node stops, and when a new leader withdraws. */
+/** The grace period for requests in progress when the node stops, and when a new leader withdraws. */
 const STOP_GRACE_MS = 2_000;
 const WITHDRAW_GRACE_MS = 30_000;
 
@@ -66,7 +66,7 @@ export type S3Hooks = {
   readonly presets: PresetStart;
   readonly minio: GatewayOptions["minio"];
   health(): Health;
-  /** Null until the log is open. */
+  /** Returns access to the log, or null until the log is open. */
   log(): LogPort | null;
   mark(name: string, text?: string): void;
   note(text: string): void;
@@ -210,7 +210,7 @@ export class S3Host {
     ];
   }
 
-  /** Undefined while the rows cannot be read, which the node's health reports. */
+  /** Reports the access that start settings granted. It is undefined if the rows are unreadable, as health reports. */
   async accessFromSettings(): Promise<AccessReport | undefined> {
     if (this.isClosed) return undefined;
     try {
@@ -242,13 +242,13 @@ export class S3Host {
     return areSmall ? readWhole(mover, spans) : this.openLanes().readWhole(spans);
   }
 
-  /** A request of another member. */
+  /** Handles a request from another member. */
   async request(body: Request): Promise<Answer> {
     if (this.table === null) return refused("NOT_READY", "the chunk store is not open");
     if (isForLog(body)) return answerForLog(this.hooks.log(), body);
     if (body.kind !== "chunk.secret") {
       const answer = await promised(this.table.answer(body));
-      // The block is on disk, and its frame was decrypted into a buffer of its own.
+      // The block can be freed: it is on disk, and its frame was decrypted into a buffer of its own.
       if (body.kind === "chunk.write" && answer.kind === "chunk.ack") freeBuffer(body.block);
       return answer;
     }
@@ -271,12 +271,12 @@ export class S3Host {
     return this.table?.placement.roundTrips.usualMs(this.table.ports.monotonicMs()) ?? {};
   }
 
-  /** The members that do not answer a ping now. A store without room answers too. */
+  /** The members that do not answer a ping now. A full store answers too. */
   async unreached(): Promise<NodeId[]> {
     const { ports, node } = this;
     if (ports === null || this.table === null) return [];
     const members = node.members.map(({ name }) => name);
-    // The timer of the ports would never fire once they are closed.
+    // The real clock is used, since the host's timers never fire once it is closed.
     const host = { ...REAL_CLOCK, self: ports.self, call: ports.call.bind(ports) };
     return promised(unreachedOf(host, members));
   }
@@ -286,7 +286,7 @@ export class S3Host {
     return promised(this.openTable().upgrader.doubtAbout(members, null));
   }
 
-  /** Throws NOT_READY while the node is starting or stopping. */
+  /** Returns the running S3 service. Throws NOT_READY while the node is starting or stopping. */
   openTable(): S3Node {
     if (this.table === null) throw new EngineError("NOT_READY", "the chunk store is not open");
     return this.table;

@@ -35,7 +35,7 @@ export function resultOf<T>(outcome: Outcome<T>): T {
   return outcome.value;
 }
 
-/** As JSON, which costs a third of what the runtime's copy of an object does. */
+/** A request's head as a tuple. It is sent as JSON, at a third of the cost of cloning an object. */
 export type PackedRequestHead = readonly [
   method: string,
   target: string,
@@ -49,18 +49,18 @@ export type S3OfMain = {
   /** `body` is a copy of a small body that has arrived. The answer is `respond`, or a `download` that succeeds. */
   request(request: number, head: string, body: Uint8Array | null): Promise<void>;
   gone(request: number): void;
-  /** A download that had begun is over. */
+  /** Reports that a download has ended. */
   ended(request: number): void;
-  /** A download ended in a reset, or a request met a bug. */
+  /** Reports that a download ended in a reset, or that a request hit a bug. */
   failed(text: string, isBug: boolean): void;
 };
 
 export type S3OfLane = Omit<LaneJobs, "parseList"> & {
   parseList(root: ListRoot, body: Uint8Array): Promise<Outcome<LongList | string>>;
-  /** Starts the chunk store. It comes before every job. */
+  /** Starts the chunk store. It must be called before any job. */
   openChunks(traffic: Traffic): void;
   closeChunks(): void;
-  /** Ends when the connection does, or gives the client back. */
+  /** Serves a client. Resolves to null when it disconnects, or to the client if it returns to the main thread. */
   serve(client: S3Client): Promise<S3Client | null>;
   /** Ends the connections that the lane has now. Requests in progress get `graceMs` to finish. */
   closeClients(graceMs: number): Promise<void>;

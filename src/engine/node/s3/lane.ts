@@ -49,7 +49,7 @@ class NodeLanePorts extends LaneHost implements LanePorts {
   readonly laneCount: number;
   readonly smallBytesMax = SMALL_BYTES_MAX;
   readonly traffic: Traffic;
-  /** Asks this lane's own chunk store. */
+  /** Sends a request to this worker's own chunk store. */
   own: ((request: Request) => Future<Answer>) | null = null;
 
   constructor(options: Options, number: number, traffic: Traffic) {
@@ -106,12 +106,12 @@ export class S3Lane {
     });
   }
 
-  /** A request of another member's lane. */
+  /** Handles a request from another member's worker thread. */
   async request(body: Request): Promise<Answer> {
     if (this.chunks === null || this.chunks.ports.isOver)
       return refused("NOT_READY", "the chunk store is not open");
     const answer = await promised(this.chunks.lane.answer(body));
-    // The block is on disk, and its frame was decrypted into a buffer of its own.
+    // The block can be freed: it is on disk, and its frame was decrypted into a buffer of its own.
     if (body.kind === "chunk.write" && answer.kind === "chunk.ack") freeBuffer(body.block);
     return answer;
   }

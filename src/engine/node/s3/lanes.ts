@@ -18,11 +18,11 @@ import type { ClientRequest, S3Handler } from "./connection.ts";
 import { type PackedRequestHead, resultOf, type S3OfLane, type S3OfMain } from "./lane-protocol.ts";
 import { type S3Client, S3Servers } from "./server.ts";
 
-/** A lane that waits for a stalled disk closes no client. */
+/** The extra wait for workers at shutdown. It is bounded, since one on a stalled disk never closes its clients. */
 const LATE_MS = 1_000;
 
 export type GatewayHooks = {
-  /** Null if the request has no lane and needs one. */
+  /** Handles an S3 request. Returns null if it needs a worker thread and has not been given one. */
   answer(request: S3Request, isConsole: boolean): Promise<S3Response | null>;
   failed(error: unknown): void;
 };
@@ -33,9 +33,9 @@ export class S3Lanes implements LaneJobs {
   private readonly lanes: Lanes;
   private readonly hooks: GatewayHooks;
   private readonly joined: [JoinedLane, ...JoinedLane[]];
-  /** Null until the chunk store is open. */
+  /** Both ends of the workers' chunk stores, or null until the chunk store is open. */
   private chunks: { readonly ends: LaneEnd[]; readonly main: ChunksOfMain } | null = null;
-  /** The first lane removes the drafts of the last process, and must not take another lane's for one. */
+  /** Whether more workers may start. The first must finish deleting stale drafts, or it could delete theirs. */
   private mayStartMore = false;
   private readonly servers = new S3Servers((isConsole) => this.newHandler(isConsole));
 
@@ -78,13 +78,13 @@ export class S3Lanes implements LaneJobs {
   readonly parseList: LaneJobs["parseList"] = (root, body) =>
     this.give("jobs", ({ pipe }) => promised(pipe.call("parseList", root, body)).then(resultOf));
 
-  /** No block is acknowledged afterwards. */
+  /** Closes the chunk stores. No block is acknowledged afterwards. */
   closeChunks(): void {
     this.mayStartMore = false;
     for (const { pipe } of this.joined) pipe.tell("closeChunks");
   }
 
-  /** Requests in progress get `graceMs` to finish. */
+  /** Closes all client connections. Requests in progress get `graceMs` to finish. */
   async closeClients(graceMs: number): Promise<void> {
     const closing = [
       this.servers.close(graceMs),

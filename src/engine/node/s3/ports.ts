@@ -27,7 +27,7 @@ type Options = Pick<HostOptions, "mark" | "halt"> &
     readonly disk: Disk;
     readonly dataDisks: DataDisks;
     readonly replica: Replica;
-    /** Asks this node's own chunk store. */
+    /** Sends a request to this node's own chunk store. */
     answer(request: Request): Future<Answer>;
   };
 
@@ -54,7 +54,7 @@ export class NodeS3Ports extends NodeHost implements S3Ports {
     this.answer = options.answer;
   }
 
-  /** Voters and non-voters. The config also lists nodes that are only invited. */
+  /** Lists voters and non-voters from the cluster map, since the config also has nodes that are only invited. */
   override members(): readonly NodeId[] {
     return allMembers(this.replica.map()).map(({ id }) => id);
   }

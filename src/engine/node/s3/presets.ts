@@ -15,9 +15,9 @@ import { pause } from "../os/pause.ts";
 
 const STEP = "presets";
 const LOOK_MS = 100;
-/** No client waits for the warnings, so a node without such settings looks less often. */
+/** The slower polling interval of a node without presets, which only has warnings to produce. */
 const REPORT_LOOK_MS = 1_000;
-/** A new cluster has all its nodes by then. In a rolling upgrade, the others wait for this one. */
+/** How long presets may delay readiness: enough to form a cluster, but finite so a rolling upgrade proceeds. */
 const TIMEOUT_MS = 60_000;
 const RETRY_MS = 5_000;
 
@@ -25,7 +25,7 @@ export class PresetStart {
   private readonly presets: Presets | undefined;
   private readonly events: EventLog;
   private readonly closed = new AbortController();
-  /** Null once the node no longer waits. */
+  /** The reason why the presets are not applied yet, or null once the node no longer waits for them. */
   private obstacle: string | null;
 
   constructor(presets: Presets | undefined, events: EventLog) {
@@ -54,7 +54,7 @@ export class PresetStart {
       if (health().missing.every((each) => each.step === STEP))
         try {
           untilMs ??= performance.now() + TIMEOUT_MS;
-          // Settings that cannot be applied must not hide what earlier ones have left.
+          // Report access left by earlier settings, even if the current ones cannot be applied.
           if (this.obstacle === null) await report();
           if (presets !== undefined)
             await promised(

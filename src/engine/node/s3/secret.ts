@@ -41,9 +41,9 @@ export class ClusterSecret implements SecretView {
   private readonly random: Random;
   private readonly note: (text: string) => void;
   private table: S3Node | null = null;
-  /** Of the newest secret that this node has, right or wrong. */
+  /** The keys derived from this node's newest secret, whether or not that is the cluster's. */
   private held: Keyring | null = null;
-  /** What its file is known to hold. */
+  /** The ID of the secret that this node's file is known to hold. */
   private storedId: string | null = null;
   private row: SecretRow | null = null;
   private seenVersion = -1;
@@ -74,7 +74,7 @@ export class ClusterSecret implements SecretView {
     return this.row !== null && this.row.id !== this.held?.id;
   }
 
-  /** Its key of `/status`. */
+  /** Returns the `secret` field of `/status`. */
   status(): Sent<typeof nodeStatus.secret> {
     const isWrong = this.isWrong() && this.held !== null;
     const unreadableKeys = this.counted?.by === this.held ? this.counted.unreadable : 0;
@@ -87,7 +87,7 @@ export class ClusterSecret implements SecretView {
     return { kind: "chunk.secret-is", secret: create ? keepSecret(dir) : readSecret(dir) };
   }
 
-  /** Runs until `close`. */
+  /** Keeps this node's secret current until `close`. */
   async follow(table: S3Node): Promise<void> {
     this.table = table;
     for (let round = 0; this.table !== null; round++) {
@@ -201,7 +201,7 @@ export class ClusterSecret implements SecretView {
     );
   }
 
-  /** The access keys that the keyring cannot open. */
+  /** Counts the access keys that the keyring cannot decrypt. */
   private async count({ ports }: S3Node, keyring: Keyring): Promise<number> {
     let unreadable = 0;
     await promised(

@@ -10,9 +10,9 @@ import { S3_LIMITS, S3Connection, type S3Handler, type S3Limits } from "./connec
 const CHECKS_PER_DEADLINE = 4;
 
 export type S3Client = MovedClient & {
-  /** It came to the console's port. */
+  /** Whether the client connected to the console's port. */
   readonly isConsole: boolean;
-  /** It begins with the request that another thread has declined. */
+  /** The bytes already received, starting with the request that another thread declined. */
   readonly unread?: Uint8Array;
   /** The port has closed meanwhile, so the connection ends after that request. */
   readonly isLast?: boolean;
@@ -82,7 +82,7 @@ export class S3Server {
     return leaving;
   }
 
-  /** Requests in progress get `graceMs` to finish. */
+  /** Closes all connections. Requests in progress get `graceMs` to finish. */
   async close(graceMs: number): Promise<void> {
     const { connections } = this;
     const { promise: late, resolve } = Promise.withResolvers<void>();
@@ -106,11 +106,11 @@ export class S3Server {
   }
 }
 
-/** The port closes while its node is not ready. Each time that it is open has a server of its own. */
+/** Keeps a new `S3Server` for each period in which the port is open. It closes while the node is not ready. */
 export class S3Servers {
   current: S3Server;
   private readonly newHandler: NewHandler;
-  /** Their requests are finishing. */
+  /** The closed servers whose requests are still finishing. */
   private readonly draining = new Set<S3Server>();
 
   constructor(newHandler: NewHandler) {

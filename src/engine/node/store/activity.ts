@@ -3,14 +3,14 @@
  * so the main thread sees a call that does not return even while it blocks its own thread.
  */
 
-/** Each kind is counted apart, since the page cache may take writes while no sync finishes. */
+/** The kinds of disk I/O. They are counted separately, since the page cache may accept writes while syncs hang. */
 export const BLOCKING = 0;
 export const FLUSH = 1;
 export const TRANSFER = 2;
 export const KINDS = [BLOCKING, FLUSH, TRANSFER] as const;
 export type Kind = (typeof KINDS)[number];
 
-/** For each kind, the calls that have begun and those that have ended. The time of all flushes follows. */
+/** The counts of started and completed calls for each kind of I/O, followed by the total flush time. */
 export type Counts = Int32Array;
 const FLUSH_US = 2 * KINDS.length;
 

@@ -14,7 +14,7 @@ import { restoredPromises } from "./restored.ts";
 
 export const BIRTH_BYTES = 8;
 
-/** Returns the store's birth id, creating one if there is none. */
+/** Returns the store's disk ID, creating one if there is none. */
 export async function keptBirth(disk: Disk): Promise<Uint8Array> {
   const known = storedBirth(disk);
   if (known !== null) return known;
@@ -23,7 +23,7 @@ export async function keptBirth(disk: Disk): Promise<Uint8Array> {
   return birth;
 }
 
-/** Throws STORE_CORRUPT if there is none, since every store is created with one. */
+/** Returns the disk ID. Throws STORE_CORRUPT if it is missing, since every store is created with one. */
 export function birthOf(disk: Disk, dir: string): Uint8Array {
   const birth = storedBirth(disk);
   if (birth === null) throw new EngineError("STORE_CORRUPT", `${dir}: its store has no node/birth`);
@@ -32,7 +32,7 @@ export function birthOf(disk: Disk, dir: string): Uint8Array {
 
 const LIVES: readonly Life[] = ["prepared", "reborn", "started"];
 
-/** Earlier releases do not write the row, but their disks have a vote or a version. */
+/** Whether the disk has a vote or a version. This detects use by older releases, which wrote no lifecycle row. */
 export const isUsed = (disk: Disk): boolean => {
   using snap = disk.snapshot();
   const traces = [

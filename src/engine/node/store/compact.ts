@@ -15,16 +15,16 @@ import { mustBeAll } from "../../store/steps.ts";
 import type { StoreSnapshot } from "../../store/types.ts";
 
 const COPY_FOLDER = "compacting";
-/** One commit. Reading it blocks the event loop, and its size sets what the new file reserves. */
+/** The size of one commit of the copy. Reading it blocks the event loop, and it sets the file's preallocation. */
 const CHUNK_LIMITS = { bytes: 1_024 * 1_024, keys: 2_048 };
-/** What the new file reserves beyond its rows: 8 MiB with 4 KiB pages. */
+/** The pages that the new file preallocates beyond its rows: 8 MiB with 4 KiB pages. */
 const SPARE_PAGES = 2_048;
 const FIRST_KEY = new Uint8Array(0);
 
 export type Compacted = {
   readonly file: string;
   readonly rows: number;
-  /** The file's length. */
+  /** The file's length before the compaction. */
   readonly bytesBefore: number;
   readonly bytesAfter: number;
 };

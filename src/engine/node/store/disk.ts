@@ -45,11 +45,11 @@ import {
 
 export type DiskWrite = {
   readonly db: Db;
-  /** Except for `small`, its bytes must not change until the write has ended. */
+  /** The operations to commit. Except for `small`, their bytes must not change until the write has ended. */
   readonly batch: Batch;
   /** Rows to put before the batch. */
   readonly copied?: CopiedRows;
-  /** Written in the same commit as a batch of `replicated`. */
+  /** Changes to the `local` database, which share the commit of a batch for `replicated`. */
   readonly local?: Batch;
   readonly files?: readonly FileChange[];
   /** The version stored with each value. */
@@ -62,23 +62,23 @@ export type Disk = {
    * snapshot.
    */
   snapshot(): Snapshot & Disposable;
-  /** The same, and it lists the keys of the log without reading their values. */
+  /** Like `snapshot`, but can also list the log's keys without reading their values. */
   keyedSnapshot(): KeyedSnapshot & Disposable;
   /** Resolves when batch and file changes are durable. Throws STORE_FULL or STORE_SYNC_FAILED. */
   write(write: DiskWrite): Promise<void>;
   /** Long-lived snapshots of `replicated`. Each pins the pages that later commits free. */
   views(): Views;
-  /** For the journal's own upkeep. Votes go through `write`. */
+  /** Returns the journal for scrubbing and rewriting. Votes go through `write`. */
   journal(): Pick<JournalStore, "faultOnDisk" | "rewrite">;
   /** Up to `count` keys of `small` in `[from, to)`, without reading their values. */
   smallKeys(from: Uint8Array, to: Uint8Array, count: number): Uint8Array[];
-  /** By environment; one that was never used is left out. */
+  /** Returns the statistics of each LMDB environment that has been used. */
   environmentStat(): Readonly<Partial<Record<EnvironmentName, EnvironmentStat>>>;
   /** Bytes that this user may still write to the file system. */
   freeBytes(): number;
   /** Whether too little space is left to accept anything new: below 5 % or below 1 GiB. */
   isNearlyFull(): boolean;
-  /** The disk is over 90% full, so old versions are no longer kept for other nodes. */
+  /** Whether the disk is over 90% full, in which case old versions are no longer kept for other nodes. */
   isCrowded(): boolean;
   /** Bytes that `replicated` may still grow by, while leaving room for deletes. Cached. */
   storeRoomBytes(): number;
@@ -87,7 +87,7 @@ export type Disk = {
    * until it is done. The caller holds the node's lock. Throws STORE_FULL, STORE_CORRUPT, LOG_BUSY.
    */
   compact(): Promise<readonly Compacted[]>;
-  /** Not null while a compaction waits for snapshots to end. Writes wait for longer. */
+  /** Pending while a compaction waits for snapshots to end, and otherwise null. Writes are blocked for longer. */
   readonly switching: Promise<void> | null;
   /** Removes what an interrupted compaction left. The caller holds the node's lock. */
   dropCopies(): void;
@@ -107,10 +107,10 @@ export type DiskOptions = {
   readonly create?: boolean;
   /** Leaves `log/` closed until `openLog`. */
   readonly withoutLog?: boolean;
-  /** For a process that works on the log alone. It would keep a compacted store's old file alive. */
+  /** Leaves the store closed in a process that only uses the log, so that it does not pin a compacted file. */
   readonly isLogOnly?: boolean;
   readonly calls?: FileCalls;
-  /** A running node has one. Without it, the journal is written on this thread. */
+  /** The thread that flushes the journal in a running node. Without it, the journal is written on this thread. */
   readonly flusher?: Flusher;
   /**
    * Mirror `replicated` in memory while it has at most this many bytes, and check every read
@@ -127,16 +127,16 @@ const DATABASES: Readonly<Record<EnvironmentName, readonly LmdbName[]>> = {
   small: ["small"],
 };
 
-/** Reserved for work already accepted: merging and trimming write before they free space. */
+/** The share of the disk reserved for accepted work, since merging and trimming write before they free space. */
 const NEARLY_FULL_SHARE = 0.05;
 const NEARLY_FULL_BYTES = 1_024 ** 3;
 const CROWDED_SHARE = 0.1;
-/** How long the store's room is cached if no commit changes it. */
+/** How long the store's free space is cached if no commit changes it. */
 const ROOM_MS = 250;
-/** The same if there was so much that no writer can use it up meanwhile. */
+/** The longer cache time for when so much space is free that no writer can use it up meanwhile. */
 const AMPLE_ROOM_MS = 5_000;
 const AMPLE_ROOM_BYTES = 16 * 1_024 ** 3;
-/** Not `log`, which other processes write, and from which little is deleted. */
+/** The environments that are compacted. `log` is not: other processes write it, and little is deleted from it. */
 const COMPACTED: readonly EnvironmentName[] = ["store", "small"];
 /** How many reads a copied chunk counts as. */
 const COPIED_READS = 256;
@@ -178,7 +178,7 @@ class RealDisk implements Disk {
   private readonly writing = new Set<Promise<void>>();
   private readonly pages = new MappedPages();
   private readonly compacting = new Map<EnvironmentName, Promise<unknown>>();
-  /** A second caller waits for the same one. */
+  /** The compaction in progress, which concurrent callers share. */
   private compaction: Promise<readonly Compacted[]> | null = null;
   private room: { readonly atMs: number; readonly bytes: number } | null = null;
   private dead: EngineError | null = null;
@@ -237,7 +237,8 @@ class RealDisk implements Disk {
   }
 
   snapshot(): KeyedSnapshot & Disposable {
-    // A request that works in turns may go on after its node has cut the connection.
+    // A request that yields between slices may still be running after the node has closed its
+    // connection.
     if (this.closed) throw new EngineError("NOT_READY", "the node is stopping");
     return new DiskSnapshot(this.dir, this.openEnvironment, this.openAccepts, this.pages);
   }
@@ -312,7 +313,7 @@ class RealDisk implements Disk {
     return done;
   }
 
-  /** Hot path. The journal itself waits for these when it is closed. */
+  /** Writes a vote to the journal, which itself awaits pending writes when it closes. Hot path. */
   private vote({ batch, copied, local, files }: DiskWrite): Promise<void> {
     invariant(!local?.length && !files?.length, "nothing lies beside a batch of accepts");
     return this.orDie(() => this.journal().commit(batch, 0, copied), true);
@@ -458,7 +459,7 @@ class RealDisk implements Disk {
     }
   }
 
-  /** In one turn of the event loop, so that no read falls in between. False while it is being read. */
+  /** Switches to the compacted file synchronously, so that no read intervenes. Returns false while it has readers. */
   private switchToCopy(name: EnvironmentName): boolean {
     this.mustBeUsable();
     if (this.environment(name).stat().openSnapshotCount > 0) return false;
