@@ -8,7 +8,7 @@ import { answer, arm, disarm, mark } from "../base/effect-list.ts";
 import { syncRows } from "./records.ts";
 import { enterRequester, scopeOf, send, type Turn, timingOf, write } from "./state.ts";
 
-/** Reasons that are not the provider's fault: it is as good as any other, or will be shortly. */
+/** The abort reasons that are not the provider's fault, and do not count against it. */
 const BLAMELESS: readonly string[] = ["disk-full", "unconfirmed", "busy"];
 
 /** Ends the transfer. Durable state stays, including the flag and cursor, and the node retries. */

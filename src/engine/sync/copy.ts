@@ -53,7 +53,7 @@ export function onChunk(turn: Turn, id: number, from: NodeId, body: RequestOf<"s
 }
 
 function countIn({ batch, lo, hi }: RequestOf<"sync.chunk">): number | null {
-  // `take` reports an error when the chunk's turn comes.
+  // An invalid chunk is reported later, when `take` reaches it.
   return unlessFailed(() => countRows(batch, lo, hi));
 }
 

@@ -48,8 +48,8 @@ function replayNext(turn: Turn): void {
   if (cursor === null || provider === null || transfer === null) return;
   if (verify !== null && verify.version === cursor.position) startScan(turn);
   else if (verify !== null || requester.newest !== cursor.position) askRecent(turn);
-  // The floor has risen since the grant, above what this provider has. Another one continues from
-  // here.
+  // The floor has risen above this provider's version since the grant. Another provider continues the
+  // copy.
   else if (cursor.position < requester.floor) abandon(turn, "behind", wrongMs(turn));
   else
     send(

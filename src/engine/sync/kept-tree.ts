@@ -41,7 +41,7 @@ export type KeptTree = {
   /** The lowest level that is kept; 0: all are. */
   readonly lowest: number;
   readonly openRowsMax: number;
-  /** Opened nodes of that level, each with its full subtree. */
+  /** The opened nodes of level `lowest`, each with its full subtree. */
   opened: Map<DigestNode, DigestNode>;
   /** The nodes that a request is waiting for, and how far the first has been read. */
   wanted: FoundNode[];
@@ -91,7 +91,7 @@ export function prepare(tree: KeptTree, level: number, ends: readonly Uint8Array
     count++;
   }
   tree.wanted = [...needed.values()].filter(({ node }) => !tree.opened.has(node));
-  // Other opened nodes stay until room is needed: the next requests are about their descendants.
+  // Other opened nodes are evicted only when needed, since the next requests are for their descendants.
   if (tree.wanted.length > 0)
     tree.opened = new Map([...tree.opened].filter(([node]) => needed.has(node)));
   return count;

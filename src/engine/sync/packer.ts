@@ -11,7 +11,7 @@ import { type OnRow, RowBlock } from "../store/row-block.ts";
 import type { StoreSnapshot } from "../store/types.ts";
 
 export type ChunkLimits = { readonly chunkBytes: number; readonly chunkKeys: number };
-/** `hi` is the first key after the chunk, or null if there is none. */
+/** A packed chunk. `hi` is the first key after it, or null if there is none. */
 export type Packed = {
   readonly batch: Uint8Array;
   readonly hi: Uint8Array | null;

@@ -1,6 +1,6 @@
 /**
- * The requester's probe of the other members (docs/design/store-sync.md). Their answers decide
- * whether it needs a copy, and whom it asks for one.
+ * The requester's probe of the other members (docs/design/store-sync.md). Their answers decide whether
+ * it needs a copy, and which member provides it.
  */
 import { readU64be } from "../base/bytes.ts";
 import { arm, disarm, mark } from "../base/effect-list.ts";

@@ -501,9 +501,8 @@ export function abort(turn: Turn, transfer: Transfer, reason: string): void {
 }
 
 /**
- * Closes a transfer that the requester ended. Its copy resumes later or elsewhere, from versions
- * that a busy cluster would trim at once, so the hold is left to expire, or is released when the
- * next transfer has its own.
+ * Closes a transfer that the requester ended. The hold stays until it expires or the next transfer has
+ * its own, because the copy will resume from versions that a busy cluster would trim at once.
  */
 export function giveUp(turn: Turn, transfer: Transfer, reason: string): void {
   const isBegun = transfer.acked > 0 || transfer.oldest !== null;

@@ -64,7 +64,8 @@ export function onRangeAsk(turn: Turn, id: number, from: NodeId, body: RangeAsk)
     );
   else if (isViewOld(turn, transfer)) {
     mark(turn, "sync.snapshot-old", `snapshot ${transfer.version} is too old`);
-    // If the snapshot expired before both sides had digested their stores, so would the next.
+    // If a snapshot expires before both sides have digested their stores, the next one would expire
+    // too.
     if (!transfer.isWalked) abort(turn, transfer, "no-delta");
     else takeView(turn, transfer);
   } else {

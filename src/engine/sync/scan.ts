@@ -15,8 +15,8 @@ import type { Scan, SyncConfig, Turn } from "./state.ts";
 export const seedOf = ({ cluster }: SyncConfig): number => readU32be(cluster, 0);
 
 /**
- * `lowest` is the lowest level to keep, for a delta copy. By default only the top is kept, which
- * works for a store of any size.
+ * Starts a scan. `lowest` is the lowest tree level that a delta copy keeps. The default keeps only the
+ * top, which works for a store of any size.
  */
 export const newScan = (
   config: SyncConfig,

@@ -167,7 +167,7 @@ export interface Views {
 
 export type SyncPorts = {
   facts(monotonicMs: number): PaxosFacts;
-  /** Commit p99 of the last second in microseconds, as the leader tells it; null where it is not known. */
+  /** The last second's commit p99 in microseconds, as the leader reports it, or null if unknown. */
   commitP99Us(monotonicMs: number): number | null;
   /** Whether the disk with this ID is the one that its member votes with. */
   votes(peer: NodeId, birth: Uint8Array): boolean;
@@ -238,10 +238,7 @@ export type Requester = {
   failures: Map<NodeId, number>;
   /** The last retry delay. Durable progress resets it to 0. */
   backoffMs: number;
-  /**
-   * Since when only members that are behind the partial copy have answered. Null if others have, or
-   * none.
-   */
+  /** Since when every member that replied has been behind the partial copy. Null otherwise, or if none replied. */
   aheadSinceMs: number | null;
   /** An operator wants this store replaced. */
   isForced: boolean;
@@ -316,7 +313,7 @@ export type Transfer = {
   /** When resuming an earlier copy, the version after which replay starts. */
   oldest: number | null;
   phase: ProviderPhase;
-  /** Epoch that the hold was last asked in. */
+  /** The epoch in which the hold was last requested. */
   epoch: number;
   /** Send times of the requests to the leader, by request ID. */
   holdAsked: Map<number, number>;

@@ -130,7 +130,7 @@ export function explain(state: SyncState, own: History, monotonicMs: number): re
   ];
 }
 
-/** The rate is limited only if commits slow down. At the floor, a transfer continues regardless. */
+/** Describes the rate limit, which applies only if commits slow down. At the floor, a transfer continues regardless. */
 function rateLines({ rate, transfers }: SyncState): string[] {
   if (rate.bytesPerS === null || transfers.size === 0) return [];
   const isFloor = rate.bytesPerS <= rate.floorBytesPerS;

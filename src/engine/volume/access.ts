@@ -13,9 +13,9 @@ const BOUND_HOST_BYTES_MAX = 100;
 const SIGN = ">";
 const isSigned = (entry: string): boolean => entry.startsWith(SIGN);
 
-/** A connection: its ID, which ends with any tag, and the address that its gateway sees. */
+/** A client connection: its ID, which may end with a tag, and its address as the gateway sees it. */
 export type Caller = { readonly id: string; readonly host: string };
-/** `formerRun` is the run that this one has replaced, or empty. */
+/** Ties an attachment to a host. `formerRun` is the attachment's previous run, or empty. */
 type Binding = Attachment & { readonly formerRun: string; readonly host: string };
 
 /** The successor that waits for an exclusive volume, or empty if there is none. */
@@ -25,7 +25,7 @@ export const heirOf = ({ detached }: Access): string =>
 export const detachedOf = ({ detached }: Access): string[] =>
   detached.filter((entry) => !isSigned(entry));
 
-/** A binding ends when its host neither holds the volume nor is detached. */
+/** Returns the live bindings. A binding ends when its host neither holds the volume nor is detached. */
 function bindingsOf({ holder, detached }: Access): Binding[] {
   const [, ...entries] = detached.filter(isSigned);
   return entries.flatMap((entry) => {
@@ -37,7 +37,7 @@ function bindingsOf({ holder, detached }: Access): Binding[] {
 export const holdingAttachment = (access: Access): Binding | undefined =>
   bindingsOf(access).find(({ host }) => host === access.holder);
 
-/** The heir comes first, even an empty one. In a full list, the oldest bindings make room. */
+/** Sets the successor, which is stored first even if it is empty. A full list evicts the oldest bindings. */
 export function withHeir(access: Access, heir: string, bindings = bindingsOf(access)): Access {
   const hosts = detachedOf(access);
   const entries = bindings
@@ -47,22 +47,22 @@ export function withHeir(access: Access, heir: string, bindings = bindingsOf(acc
   return { ...access, detached: [...hosts, ...signed.map((entry) => SIGN + entry)] };
 }
 
-/** Drops the bindings that have ended or have no room. */
+/** Drops the bindings that have ended or no longer fit. */
 export const tidied = (access: Access): Access => withHeir(access, heirOf(access));
 
-/** The host that a connection counts as. An attachment that only shares the holder's address is another. */
+/** Returns the host that a connection counts as. Another attachment at the holder's address is a different host. */
 export function hostIn(access: Access | undefined, { id, host }: Caller): string {
   const attachment = attachmentOf(id);
   if (access === undefined || attachment === null) return host;
   const stranger = `attach-${attachment.id}`;
-  // An owner of 0.5.0 may have recorded that name.
+  // An owner of 0.5.0 may have recorded the caller under the name `stranger`.
   if (access.holder === stranger || access.detached.includes(stranger)) return stranger;
   const own = bindingsOf(access).find((each) => each.id === attachment.id);
   if (own === undefined) return holdingAttachment(access)?.host === host ? stranger : host;
   return own.formerRun === attachment.run && own.host === access.holder ? stranger : own.host;
 }
 
-/** Whether it gets a writable export. */
+/** Whether the caller gets a writable export. */
 export function admits(access: Access | undefined, caller: Caller): boolean {
   const host = hostIn(access, caller);
   if (access === undefined || access.holder === host) return true;
@@ -70,7 +70,7 @@ export function admits(access: Access | undefined, caller: Caller): boolean {
   return access.holder === "" || heirOf(access) === caller.host;
 }
 
-/** A machine may have several names. This gives the caller the one by which the map bars or admits it. */
+/** Renames the caller to the alias of its machine under which the map bars or admits it. */
 export function asKnownTo(access: Access, caller: Caller, aliases: readonly string[]): Caller {
   const all = [caller, ...aliases.map((host) => ({ id: caller.id, host }))];
   const holds = (each: Caller): boolean => hostIn(access, each) === access.holder;
@@ -79,7 +79,7 @@ export function asKnownTo(access: Access, caller: Caller, aliases: readonly stri
   return barred ?? all.find(holds) ?? all.find(({ host }) => host === heirOf(access)) ?? caller;
 }
 
-/** What the map must say before it writes. That is `access` itself if all is said, or it may not write. */
+/** Returns the access to commit before the caller writes: `access` itself if nothing changes or it may not write. */
 export function takenBy(access: Access, caller: Caller): Access {
   const host = hostIn(access, caller);
   if (access.holder === "" && admits(access, caller)) {

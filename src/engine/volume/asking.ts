@@ -16,7 +16,7 @@ import type { Presences } from "./placement.ts";
 export const RETRY_MS = 50;
 export const QUICK_MS = 1_000;
 
-/** Throws what the owner throws, or VOLUME_SUSPENDED. */
+/** Sends a command to a volume's owner. Throws the owner's error, or VOLUME_SUSPENDED. */
 export function* commandOwner(
   node: VolumeNode,
   name: string,
@@ -42,13 +42,13 @@ export function* commandOwner(
   }
 }
 
-/** Throws NOT_FOUND. */
+/** Looks up a volume's map by name. Throws NOT_FOUND. */
 export function* findMap(node: VolumeNode, name: string): Task<VolumeMap> {
   yield* until((done) => node.refresh(done));
   const maps = node.maps();
   const found = maps.find((map) => map.name === name);
   if (found !== undefined) return found;
-  // Only a quorum can say that it does not exist.
+  // Only a quorum read can prove that the volume does not exist.
   const listed = yield* askPaxos(
     node,
     { kind: "volume.list", local: false, stored: [] },
@@ -106,7 +106,10 @@ export function* askPaxos<Kind extends Answer["kind"]>(
   throw refusalError(answer);
 }
 
-/** Throws UNAVAILABLE unless these nodes are known to run this release. One that is down may have shown that before. */
+/**
+ * Throws UNAVAILABLE unless these nodes are known to run this release. For a node that is down, an
+ * earlier report counts.
+ */
 export function checkUpgraded(
   { releases }: Pick<VolumeNode, "releases">,
   presences: Presences,

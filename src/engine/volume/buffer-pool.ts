@@ -1,12 +1,12 @@
 /**
- * The buffers of clients' writes, which are used again: new ones would cost a page fault for every
- * block. A buffer counts its holders: the gateway until a flush, the window until every mirror has
- * it, and this node's own mirror until it is written. A holder that never lets go only leaves the
- * buffer to the garbage collector. Hot path.
+ * A pool of buffers for clients' writes, since a new buffer costs a page fault per block. Buffers are
+ * reference-counted: the gateway holds one until a flush, the window until every mirror has it, and the
+ * local mirror until it is written. A leaked reference only leaves the buffer to the garbage collector.
+ * Hot path.
  */
 import type { VolumeMessage } from "../wire/volume-messages.ts";
 
-/** A little more than a gateway keeps between two flushes. */
+/** The pool's size limit: a little more than a gateway retains between two flushes. */
 const FREE_BYTES_MAX = 24 * 1_024 * 1_024;
 const SPOILED = 0xdb;
 
@@ -24,7 +24,7 @@ export class BufferPool {
     this.spoils = spoils;
   }
 
-  /** The caller holds it. It may contain an earlier write. */
+  /** Returns a buffer with one reference. It may contain an earlier write. */
   take(length: number): Uint8Array {
     const used = this.free.get(length)?.pop();
     const body = used ?? new Uint8Array(length);
@@ -35,7 +35,7 @@ export class BufferPool {
     return body;
   }
 
-  /** This and `release` ignore bytes that did not come from `take`. */
+  /** Adds a reference. Like `release`, it ignores a buffer that did not come from `take`. */
   hold(body: Uint8Array): void {
     const holders = this.holders.get(body);
     if (holders !== undefined) holders.count++;
@@ -61,7 +61,7 @@ export class BufferPool {
     if (message.kind === "volume.write") for (const { body } of message.runs) this.release(body);
   }
 
-  /** Gives up the free buffers of each length that nobody has asked for since the last call. */
+  /** Evicts the free buffers of each length that has not been requested since the last call. */
   trim(): void {
     for (const [length, free] of this.free) {
       if (this.wanted.has(length)) continue;

@@ -34,7 +34,7 @@ export class Calls extends OpenCalls<Reply> {
     );
   }
 
-  /** A call under an attachment is in the group of its volume. */
+  /** Sends a request. One that belongs to an attachment is grouped by its volume. */
   ask(to: NodeId, body: Call, timeoutMs: number, done: (reply: Reply) => void): void {
     const volume = "link" in body && body.link !== 0 ? body.volume : null;
     const call = this.add(to, done, this.host.monotonicMs() + timeoutMs, volume);

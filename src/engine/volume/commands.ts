@@ -28,18 +28,18 @@ export type OwnerCommand =
   | ({ readonly kind: "compare"; readonly mirrors: readonly string[] | null } & Comparison);
 
 export type CompareResult = Compared & {
-  /** The comparison is complete once `next` has reached this. */
+  /** The end position. The comparison is complete once `next` reaches it. */
   readonly end: number;
   readonly mirrors: readonly string[];
   readonly skipped: readonly string[];
 };
 
 const TXNS_SHOWN_MAX = 4_096;
-/** A status does not wait longer for the count of a stale mirror's blocks, and shows the last one. */
+/** How long a status waits for the count of a stale mirror's blocks, before it shows the previous count. */
 const COUNT_MS = 500;
 const SETTLE_MS = 1_000;
 
-/** Throws BAD_OPTION, VOLUME_CONFLICT, NOT_FOUND, UNAVAILABLE, VOLUME_SUSPENDED. */
+/** Runs a command at the owner. Throws BAD_OPTION, VOLUME_CONFLICT, NOT_FOUND, UNAVAILABLE, VOLUME_SUSPENDED. */
 export function* runCommand(owner: Owner, command: OwnerCommand): Task<object> {
   const { state } = owner;
   switch (command.kind) {

@@ -21,7 +21,7 @@ export const LONG_WRITE_BLOCKS_MAX = 128;
 export type Write = Range & {
   /** `DATA`, `ZERO` or `HOLE`. */
   readonly kind: number;
-  /** Laid out as a run's body, without the checksums. It belongs to the volume from now on. */
+  /** The data, in the layout of a run's body but without checksums. The volume takes ownership of it. */
   readonly body: Uint8Array;
   /** Bytes at the start of the first block and at the end of the last that keep their content. */
   readonly keepHead: number;
@@ -34,9 +34,9 @@ export type Client = {
   readonly id: string;
   /** Reply bytes that the client has not read yet. */
   unreadBytes(): number;
-  /** The write that had to wait was admitted, or has failed. */
+  /** Called when the write that had to wait is admitted or fails. */
   resume(): void;
-  /** The volume serves this connection no longer. */
+  /** Called when the volume stops serving this connection. */
   close(): void;
 };
 
@@ -54,10 +54,10 @@ export type Disk = {
   /** Returns false if the write has to wait. The client then sends no other until `resume`. */
   write(write: Write): boolean;
   flush(done: Done): void;
-  /** How far the flush that is being answered has reached. */
+  /** The stamp up to which the flush that is being answered has made writes durable. */
   readonly flushedUpTo?: Stamp;
-  /** May cover less than the range. Null on an error. */
+  /** Reports the block status, perhaps of less than the range, or null on an error. */
   extents(range: Range, done: (extents: readonly Extent[] | null) => void): void;
-  /** The client has gone. Its admitted writes are still carried out. */
+  /** Closes the disk after its client has gone. Admitted writes still complete. */
   close(isClosedByClient?: boolean): void;
 };

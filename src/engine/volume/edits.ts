@@ -29,17 +29,17 @@ export type Settings = {
 export type Edit =
   | ({ readonly kind: "set" } & Settings)
   | { readonly kind: "resize"; readonly sizeBytes: number }
-  /** Names the host, so that a repeated command cannot cut off the next one. */
+  /** A detach names its host, so that a repeated command cannot cut off the next holder. */
   | { readonly kind: "detach"; readonly host: string }
-  /** The write quorum stays: an empty mirror cannot help to meet a higher one. */
+  /** Adding a mirror keeps the write quorum, since an empty mirror cannot help to meet a higher one. */
   | { readonly kind: "add"; readonly node: string }
-  /** `keepsQuorum`: it is the second half of a move. */
+  /** `keepsQuorum` is set if the removal is the second half of a move. */
   | { readonly kind: "remove"; readonly node: string; readonly keepsQuorum: boolean };
 
 /** Why a mirror that an operator added is stale, until it has been filled. */
 export const ADDED_REASON = "it was just added";
 
-/** An edit that was made before changes nothing. Throws BAD_OPTION, VOLUME_CONFLICT. */
+/** Returns the map after an edit, which is idempotent. Throws BAD_OPTION, VOLUME_CONFLICT. */
 export function edited(map: VolumeMap, edit: Edit): VolumeMap {
   if (edit.kind === "set")
     return handedTo(withSettings(withQuorum(map, edit.writeQuorum), edit), edit.heir);
@@ -135,7 +135,7 @@ function withAccess(map: VolumeMap, exclusive: Access): VolumeMap {
   return { ...map, exclusive };
 }
 
-/** `nodes` have the volume's mirrors now. Throws NOT_FOUND, BAD_OPTION. */
+/** Validates a mirror's move. `nodes` hold the volume's current mirrors. Throws NOT_FOUND, BAD_OPTION. */
 export function checkMove(
   { name, from, to }: Readonly<Record<"name" | "from" | "to", string>>,
   nodes: readonly string[],

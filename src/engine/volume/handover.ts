@@ -27,7 +27,7 @@ export type HandoverNode = {
 const POLL_MS = 2;
 const ACTIVE_POLL_MS = 20;
 
-/** Hands over those of the volumes that have an heir, and waits a lease for their new epochs. */
+/** Hands over the volumes that have a successor, and waits up to a lease for their new epochs. */
 export function* handOver(
   node: HandoverNode,
   owners: readonly Owner[],
@@ -84,7 +84,7 @@ function* passTo(node: HandoverNode, owner: Owner, heir: NodeId, drainMs: number
     const reply = yield* node.calls.reply(heir, call, host.limits.leaseMs);
     if (reply.kind !== "volume.done") return;
   }
-  // This node's mirror, and its vote in Paxos, may be needed until then.
+  // This node's mirror, and its vote in Paxos, may be needed until the new epoch is active.
   const isActive = (): boolean => (node.mapOf(map.id)?.history.at(-1)?.epoch ?? epoch + 1) > epoch;
   while (!isActive() && host.monotonicMs() < untilMs) {
     yield* sleep(host, ACTIVE_POLL_MS, "handover");

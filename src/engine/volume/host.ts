@@ -16,15 +16,18 @@ export type VolumeHost = Omit<Host, "files"> & {
   readonly lane: LanePlace;
   /** Whether marks for single transactions are wanted. They cost time in the hot path. */
   readonly isTracing: boolean;
-  /** Best effort, also to this node itself. Never calls back from within, and holds the bodies that it keeps. */
+  /**
+   * Sends a message, best effort, even to this node. It never calls back synchronously, and holds the
+   * bodies it keeps.
+   */
   send(to: NodeId, message: VolumeMessage): void;
-  /** Gives a copy of a message to `takePassed` of another lane, which starts if need be. Null: of all that run. */
+  /** Copies a message to `takePassed` of another lane, which starts if needed. Null means all running lanes. */
   pass(lane: number | null, from: NodeId, message: VolumeMessage): void;
-  /** Whether earlier messages to this node have not left yet. */
+  /** Whether earlier messages to that peer are still queued. */
   isBacklogged(to: NodeId): boolean;
-  /** How much has arrived of the messages from this node that are not whole yet. */
+  /** The bytes received so far of a peer's incomplete messages. */
   partialBytes(from: NodeId): number;
-  /** The bytes of this message, which came from `send`, are no longer needed. */
+  /** Frees the buffers of a message that came from `send`. */
   release(message: VolumeMessage): void;
   /** A number that changes when this node's store has applied a change to a volume map. */
   mapCounter(): number;
@@ -60,11 +63,11 @@ export const VOLUME_LIMITS = {
   recordMs: 500,
   resendMs: 200,
   resendMaxMs: 5_000,
-  /** An owner gives a request up after this long. */
+  /** The owner's timeout for a request. */
   requestMs: 30_000,
-  /** Whether its client then gets EIO, or the request is sent again once the volume serves. */
+  /** Whether a request that times out fails with EIO, or is resent once the volume serves again. */
   onOutage: "wait" as "wait" | "error",
-  /** A mirror whose node is away for this long is replaced on a spare node. 0: never. */
+  /** A mirror whose node is down for this long is replaced on a spare node. 0: never. */
   replaceMs: 600_000,
   /** Bytes of a client's writes that its node keeps until they are flushed: for a volume, and for all. */
   keptBytes: 64 * MIB,
@@ -78,7 +81,7 @@ export const VOLUME_LIMITS = {
   nodeWindowBytes: 192 * MIB,
   /** Bytes that are sent to one mirror and not acked yet. */
   inFlightBytes: 8 * MIB,
-  /** Data that the resyncs of all volumes which this node owns may copy. 0: no limit. */
+  /** The total rate limit for the resyncs of all volumes that this node owns. 0 means no limit. */
   resyncBytesPerSecond: 0,
   /** The rate limit for mirrors that move to another zone. With 0, none moves. */
   spreadBytesPerSecond: 32 * MIB,

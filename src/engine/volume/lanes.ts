@@ -12,7 +12,7 @@ export const laneOfName = (name: string, count: number): number =>
 
 /** A call's ID is its lane times this, plus a number below it. A reply names no volume. */
 export const CALLS_PER_LANE = 2 ** 48;
-/** The volumes whose name is known only from an attach. */
+/** The most volumes whose name is cached from an attach alone. */
 const ATTACHED_MAX = 1_024;
 
 export const TALLY = {
@@ -24,7 +24,7 @@ export const TALLY = {
   dirtyTables: 4,
   cachedPages: 5,
   sparePages: 6,
-  /** These two are followed by those of the other disks, by their slots. */
+  /** Each of these two tallies has one cell per disk slot. */
   owedBlocks: 16,
   writers: 16 + DISK_SLOTS,
 } as const;
@@ -48,7 +48,7 @@ export const mayGoByFirstLane = (message: VolumeMessage): boolean =>
 export class LanePlace {
   readonly number: number;
   readonly count: number;
-  /** Each lane writes only its own cells. */
+  /** The shared counters of all lanes. Each lane writes only its own cells. */
   private readonly tallies: Float64Array;
   private readonly attached = new Map<number, string>();
 
@@ -62,7 +62,7 @@ export class LanePlace {
     return laneOfName(name, this.count) === this.number;
   }
 
-  /** Shows this lane's amount to the others, and returns that of the whole node. Hot path. */
+  /** Publishes this lane's amount, and returns the node's total. Hot path. */
   total(tally: number, own: number): number {
     if (this.count === 1) return own;
     const { tallies } = this;
@@ -72,7 +72,10 @@ export class LanePlace {
     return sum;
   }
 
-  /** Apart from `mayGoByFirstLane`, a message about no known volume stays in this lane, which refuses it. Hot path. */
+  /**
+   * Returns a message's lane. One for an unknown volume stays here and is refused, unless
+   * `mayGoByFirstLane`. Hot path.
+   */
   destinationOf(message: VolumeMessage, nameOf: (volume: number) => string | undefined): number {
     if (this.count === 1) return 0;
     if (message.kind === "volume.attach") {

@@ -1,7 +1,7 @@
 /**
- * Raises the format of the S3 rows once every member reads it. A node tells that format, the format
- * of its release and its capacity, as the bytes of a reserved chunk. An older release answers that it has no
- * such chunk, where a message of a new kind would make it close the link.
+ * Raises the format of the S3 rows once every member reads it. A node reports its S3 format, the format
+ * of its release and its capacity, as the bytes of a reserved chunk. An older release answers that it
+ * has no such chunk, where a message of a new kind would make it close the link.
  */
 
 import { concatBytes, readU64be, u64be } from "../../base/bytes.ts";
@@ -27,7 +27,7 @@ const ANSWER_MS = 2_000;
 /** Requests reuse a failed attempt for this long. */
 const RETRY_MS = 1_000;
 
-/** `faults` name the members that are not known to read a format. All that answer read `common`. */
+/** A poll of formats. `faults` lists the members not known to read the format. All that replied read `common`. */
 type Poll = { readonly faults: string[]; common: number };
 
 export class Upgrader {
@@ -45,7 +45,7 @@ export class Upgrader {
     return concatBytes(Uint8Array.of(S3_FORMAT, RELEASE_FORMAT), u64be(capacityBytes));
   }
 
-  /** The size of the node's chunk store. Null if it does not answer, or does not tell. */
+  /** Returns the capacity of a node's chunk store, or null if the node does not report it. */
   *capacityOf(node: NodeId): Task<number | null> {
     const call = this.ports.call(node, { kind: "chunk.read", id: FORMAT_CHUNK, index: 0 });
     const answer = (yield* within(this.ports, ANSWER_MS, call)) ? call.result() : null;

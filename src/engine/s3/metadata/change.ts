@@ -1,7 +1,8 @@
 /**
- * One command under evaluation at the leader: its rows, its stamp, and the bookkeeping of chunks.
- * A chunk is live exactly while it has a row. The commit floor decides whether it may still get one.
- * A copy adds a reference to a chunk or manifest that has its row, and the last reference takes it away.
+ * One command under evaluation at the leader: its rows, its stamp, and the bookkeeping of chunks. A
+ * chunk is live exactly while it has a row. The commit floor decides whether it may still get one. A
+ * copy adds a reference to a chunk or manifest that has its row, and dropping the last reference
+ * deletes the row.
  */
 import type { NodeId } from "../../base/ids.ts";
 import { allMembers, decodeMap, leavingOf } from "../../paxos/cluster-map.ts";
@@ -29,7 +30,7 @@ import { Meter } from "./usage.ts";
 export type Result = { readonly versionId: string; readonly isMarker: boolean };
 export const NO_RESULT: Result = { versionId: "", isMarker: false };
 
-/** The chunks that one command frees, and the rows of parts that it removes. The rest wait. */
+/** The most chunks that one command frees, and the most part rows that it removes. Later commands do the rest. */
 export const FREED_COUNT_MAX = 500;
 
 const mapRow = { decode: decodeMap, encode: () => NO_VALUE };
@@ -76,7 +77,7 @@ export class Change {
       this.rows.put(rowKeys.owed(chunk.id), NO_VALUE);
   }
 
-  /** A further reference to the data of a version or part that exists. */
+  /** Adds a reference to the data of an existing version or part. */
   share({
     chunk,
     manifest,
@@ -143,7 +144,7 @@ export class Change {
     return map === null ? [] : allMembers(map).map(({ id }) => id);
   }
 
-  /** Returns false, and frees nothing more in this command, if the parts are too many. */
+  /** Frees the parts' chunks now. If they are too many, it returns false, and this command frees nothing more. */
   private dropAtOnce(parts: PartList): boolean {
     if (parts.length > Math.max(0, this.dropBudget)) {
       this.dropBudget = 0;
@@ -158,7 +159,7 @@ export class Change {
     return map === null ? 0 : allMembers(map).length - leavingOf(map).length;
   }
 
-  /** Returns false, and changes nothing, if there is no share to take away. */
+  /** Changes a count of extra references. Returns false, and changes nothing, if it would fall below zero. */
   private addShares(key: Uint8Array, step: 1 | -1): boolean {
     const count = (this.rows.get(key, sharesRow)?.count ?? 0) + step;
     if (count > 0) this.rows.put(key, sharesRow.encode({ count }));

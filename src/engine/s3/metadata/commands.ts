@@ -54,7 +54,7 @@ const sealed = bytes(256);
 const settingName = text(32);
 const etag = text(64);
 const versionId = nullable(text(16));
-/** The ID tells a bucket from an earlier one with the same name. */
+/** The fields of a command on a bucket. The ID distinguishes it from an earlier bucket of the same name. */
 const inBucket = { by: accessKey, bucket: bucketName, bucketId: u53 };
 const ofUpload = { ...inBucket, key: objectKey, upload: u53 };
 const chunk = nullable(struct({ id: chunkId, size: u53, holders }));
@@ -93,7 +93,7 @@ export const commands = messages({
   floor: [2, { boot: u53, floor: u53 }],
   /** Ends the boot of a node that is gone, so that its uncommitted chunks become garbage. */
   fence: [3, { boot: u53 }],
-  /** `guard` is a fresh chunk ID of the sender: its commit floor fences this command too. */
+  /** Lists a node as a chunk's holder. `guard` is a fresh chunk ID, so the sender's commit floor fences this too. */
   placed: [4, { guard: chunkId, chunk: chunkId, node: nodeName, replaces: holders }],
   /** Removes some of what a closed upload has left: rows of parts, and a manifest that is dropped. */
   "drop-manifest": [5, { upload: u53 }],
@@ -147,7 +147,7 @@ export const commands = messages({
     { ...ofUpload, parts: partList, etag, checksum, ...conditions, ...digested, ...dated },
   ],
   abort: [20, ofUpload],
-  /** `readers` are the nodes that have said that they read this format. */
+  /** Raises the format. `readers` are the nodes that have reported that they read it. */
   upgrade: [21, { format: u8, readers: list(nodeName, 256) }],
   /** With `ifStamp`, only the version that the sender examined is changed. */
   "set-acl": [
@@ -178,7 +178,10 @@ export const commands = messages({
       ),
     },
   ],
-  /** `replaces` is the ID of the bucket's audit, or null if it has none. With `isKeyLost`, nobody can sign for that ID. */
+  /**
+   * Starts an audit. `replaces` is the current audit's ID, or null. `isKeyLost` means that nobody can
+   * sign for that ID.
+   */
   "audit-start": [
     28,
     {
@@ -188,7 +191,7 @@ export const commands = messages({
       isKeyLost: added(1, flag),
     },
   ],
-  /** `isLast`: every version from before the audit with this ID has been offered. */
+  /** Records versions from before the audit. `isLast` means that all of them have now been sent. */
   "audit-adopt": [
     29,
     { ...inBucket, id: auditKeyFields.id, items: list(adopted, AUDIT_ITEMS_MAX), isLast: flag },
@@ -202,11 +205,11 @@ export const commands = messages({
     { ...inBucket, key: objectKey, versionId, retention: nullable(retention), ...release },
   ],
   hold: [33, { ...inBucket, key: objectKey, versionId, isHeld: flag }],
-  /** What is null stays as it is. An empty name removes the name. */
+  /** Updates an access key. A null field stays unchanged, and an empty name removes the name. */
   "update-key": [40, { accessKey, grants: nullable(grants), name: nullable(keyName) }],
-  /** The node has durably deleted its garbage of the queue's rows below this stamp. */
+  /** Reports that a node has durably deleted its queued garbage below this stamp. */
   collected: [41, { node: nodeName, below: u53 }],
-  /** No openings remove the row. */
+  /** Records the traits with which the settings opened a bucket. An empty list removes the row. */
   preset: [42, { name: bucketName, openings }],
 });
 

@@ -12,11 +12,11 @@ import { Refusal } from "./refusal.ts";
 const AGREEING_MS_MAX = 60_000;
 /** The leader's refusal of a date. Nothing has changed, and the sender looks at the clocks again. */
 export const CLOCK_MOVED = "ClockMoved";
-/** No command has this tag, so a leader of an older release refuses the whole. */
+/** The tag of a dated command. No plain command has it, so an older release's leader rejects the message. */
 const DATED_TAG = 255;
 const DATING_BYTES = 17;
 
-/** `leaderMs` is what the sender expects the leader's clock to show. */
+/** The times sent with a command: the voters' agreed time, and the expected reading of the leader's clock. */
 export type Dating = { readonly agreedMs: number; readonly leaderMs: number };
 const datingField = struct({ agreedMs: u53, leaderMs: u53 });
 
@@ -40,7 +40,7 @@ export function decodeDated(body: Uint8Array): { command: S3Command; dating: Dat
   };
 }
 
-/** A difference that the sender did not expect may be its own fault: it was paused, or its command is late. */
+/** Chooses a command's date. An unexpected skew is refused: the sender may have been paused, or its command delayed. */
 export function dateOf(dating: Dating | null, ownMs: number): number {
   if (dating === null || agree(ownMs, dating.agreedMs)) return ownMs;
   if (!agree(ownMs, dating.leaderMs)) throw new Refusal(CLOCK_MOVED);

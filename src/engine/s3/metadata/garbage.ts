@@ -1,7 +1,7 @@
 /**
  * The queue of garbage (docs/design/s3.md). A command that frees or moves chunks leaves a row that
  * names them. Each member reads the rows in order and reports how far it has come, and the rows that
- * all have passed are erased. A row is only a hint: the collector decides by the chunk's own row.
+ * all members have read are erased. A row is only a hint: the collector decides by the chunk's own row.
  */
 import type { NodeId } from "../../base/ids.ts";
 import type { CommandOf } from "./commands.ts";
@@ -19,7 +19,7 @@ export const collectedBelow = (rows: Rows, node: NodeId): number =>
 
 export const erasedBelow = (rows: Rows): number => rows.get(rowKeys.erased(), stampRow)?.stamp ?? 0;
 
-/** The stamps of the first rows, as far as they may be erased. */
+/** Returns the stamps of the oldest rows that may be erased. */
 export function erasable(rows: Rows, members: readonly NodeId[], countMax: number): number[] {
   const marks = members.map((node) => collectedBelow(rows, node));
   const [slowest, fastest] = [Math.min(...marks), Math.max(...marks)];

@@ -33,13 +33,13 @@ export type Page<Entry> = {
   readonly prefixes: readonly string[];
   /** Where the next page begins; null on the last page. `entry` is null after a common prefix. */
   readonly next: { readonly marker: string; readonly entry: Entry | null } | null;
-  /** The work of reading it and writing it out. A tiny entry costs 1. */
+  /** The cost of reading and encoding the page. A tiny entry costs 1. */
   readonly cost: number;
 };
 
 const KEY_LENGTH_PER_COST = 100;
 const ROW_BYTES_PER_COST = 1_000;
-/** A common prefix is followed by a seek. */
+/** The cost of the seek that follows a common prefix. */
 const SEEK_COST = 6;
 
 export type ListedObject = { readonly key: string; readonly row: Row };
@@ -49,7 +49,7 @@ export type ListedVersion = ListedObject & {
 };
 export type ListedUpload = ListedObject & { readonly id: number; readonly upload: Upload };
 
-/** `source(skipped)` gives the entries from the marker on, or those after a common prefix. */
+/** Builds one page. `source(skipped)` yields the entries from the marker on, or those after a common prefix. */
 function pageOf<Entry extends ListedObject>(
   { prefix, delimiter, marker, countMax, costMax = Number.POSITIVE_INFINITY }: Query,
   source: (skipped: string | null) => Iterable<Entry>,

@@ -1,6 +1,6 @@
 /**
- * Object Lock: what a retention or a legal hold forbids. The leader's own clock decides nothing here.
- * A command that needs the time brings one that the voters agree on (`data/clock.ts`).
+ * Object Lock: what a retention or a legal hold forbids. The leader's own clock decides nothing here. A
+ * command that needs the time brings one that the voters agree on (`chunks/clock.ts`).
  */
 import { DAY_MS } from "./lifecycle.ts";
 import { Refusal } from "./refusal.ts";
@@ -8,10 +8,10 @@ import type { Bucket, Locks, Retention, RetentionRule } from "./schema.ts";
 
 export const NO_LOCKS: Locks = { retention: null, isHeld: null };
 
-/** What a command brings against a retention. Without a time, none has ended. */
+/** The grounds on which a command may override a retention. Without a time, no retention counts as expired. */
 export type Release = { readonly agreedMs: number | null; readonly bypasses: boolean | null };
 
-/** These are the leader's refusals. A client sees them as AccessDenied. */
+/** The leader's error codes for a locked version. A client sees them as AccessDenied. */
 export type LockCode = "LegalHold" | "GovernanceRetention" | "ComplianceRetention";
 
 function retainedBy(retention: Retention | null, { agreedMs, bypasses }: Release): LockCode | null {
@@ -24,7 +24,7 @@ function retainedBy(retention: Retention | null, { agreedMs, bypasses }: Release
 export const lockOn = ({ retention, isHeld }: Locks, release: Release): LockCode | null =>
   isHeld === true ? "LegalHold" : retainedBy(retention, release);
 
-/** While a retention is in force, it can only be extended. */
+/** Checks a change of retention. An active retention can only be extended. */
 export function checkNewRetention(
   old: Retention | null,
   wanted: Retention | null,

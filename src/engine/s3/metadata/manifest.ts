@@ -15,7 +15,7 @@ const ETAG_AT = 12;
 const CHUNK_ID_BYTES = 16;
 const partField = struct(partFields);
 
-/** Where the flag of the chunk is, in the part that begins at `at`. */
+/** Returns the offset of the chunk flag in the encoded part that begins at `at`. */
 function chunkFlagAt(raw: Uint8Array, at: number): number {
   const flagAt = afterText(raw, at + ETAG_AT);
   return raw[flagAt] === 0 ? flagAt + 1 : afterText(raw, afterText(raw, flagAt + 1));
@@ -34,7 +34,7 @@ export function encodePart(part: Part): Uint8Array {
   return to.done();
 }
 
-/** A part's row begins with its format, and goes on as the part's entry in a manifest. */
+/** Extracts a part's manifest entry from its row, where it follows the format byte. */
 export const encodedPartIn = (row: Uint8Array): Uint8Array => row.slice(1, endOfPart(row, 1));
 
 /** Reads a part's size from its row, far quicker than decoding the row. */
@@ -51,7 +51,7 @@ export class PartList implements Iterable<Part> {
   private readonly offsets: Uint32Array;
   private readonly starts: Float64Array;
 
-  /** `raw` may go on after the list. Throws FRAME_CORRUPT. */
+  /** Indexes an encoded list, and ignores any trailing bytes. Throws FRAME_CORRUPT. */
   constructor(raw: Uint8Array) {
     const length = new Reader(raw).u32("parts");
     if (length > PART_COUNT_MAX)

@@ -194,7 +194,7 @@ export function putObject(change: Change, bucket: Bucket, command: CommandOf<"pu
   const original = source && sourceOf(change.rows, source);
   checkConditions(change.rows, command);
   const shared = source?.isShared === true ? original : null;
-  // Before the old version goes, which may be the source.
+  // Add the reference before removing the old version, which may be the copy's source.
   if (shared === null) change.addChunk(chunk);
   else change.share(shared);
   const data = shared === null ? command.inline : inlineOf(change.rows, shared);

@@ -118,7 +118,7 @@ export class Rows {
     if (key.length > SPLIT_BYTES) this.doubtful.set(tailsOf(key).toHex(), stubOf(key));
   }
 
-  /** What was written, each row once. */
+  /** Returns the writes as operations, one per row. */
   ops(): Op[] {
     for (const stub of this.doubtful.values())
       if (this.first(tailsOf(stub)) === null) this.write({ op: "del", key: stub });

@@ -118,7 +118,7 @@ const headFields = {
   etag: text(64),
   isReduced: flag,
 };
-/** What the client said about an object. `isReduced`: storage class REDUCED_REDUNDANCY. */
+/** The attributes that a client sets on an object. `isReduced` means the storage class REDUCED_REDUNDANCY. */
 export const attributeFields = { isReduced: flag, headers: pairs, tags: pairs };
 /** The canned ACL that the client named; null if it named none. */
 export const aclName = text(32);
@@ -238,7 +238,7 @@ export const usageRow = record("usage", {
 });
 export type Usage = ReturnType<typeof usageRow.decode>;
 
-/** What the gateway that begins an audit chooses. `id` is the public key of the sealed seed. */
+/** The keys that a gateway generates for a new audit. `id` is the public key of the sealed seed. */
 export const auditKeyFields = { id: hex(32), sealedSeed: bytes(64), saltKey: hex(32) };
 export const auditRow = record("audit", {
   bucket: bucketName,
@@ -285,7 +285,7 @@ export const secretRow = record("cluster secret", secretFields);
 export type SecretRow = Infer<typeof secretFields>;
 
 export const FIRST_SETTING_NAMES = ["cors", "lifecycle", "tagging"] as const;
-/** The further names need format 3. */
+/** All bucket settings. Those beyond `FIRST_SETTING_NAMES` need format 3. */
 export const SETTING_NAMES = [
   ...FIRST_SETTING_NAMES,
   "policy",
@@ -298,7 +298,7 @@ export type SettingName = (typeof SETTING_NAMES)[number];
 export const settingJson = text(1_024 * 1_024);
 export const settingRow = record("bucket setting", { json: settingJson });
 
-/** The words with which the nodes' settings have opened a bucket. */
+/** The traits, `public` or `cors`, with which the nodes' settings have opened a bucket. */
 export const openings = list(text(32), 8);
 export const presetRow = record("bucket preset", { openings });
 
@@ -374,7 +374,7 @@ export const rowKeys = {
   chunkShares: (id: ChunkId) => concatBytes(prefixes.chunkShares, Uint8Array.fromHex(id)),
   manifestShares: (upload: number) => concatBytes(prefixes.manifestShares, u64be(upload)),
   usage: (bucket: number) => concatBytes(prefixes.usage, u64be(bucket)),
-  /** A chunk with fewer copies than wanted. */
+  /** The key that marks a chunk as under-replicated. */
   owed: (id: ChunkId) => concatBytes(prefixes.owed, Uint8Array.fromHex(id)),
   garbage: (stamp: number) => concatBytes(prefixes.garbage, u64be(stamp)),
   /** The stamp below which a node has collected the queued garbage. */

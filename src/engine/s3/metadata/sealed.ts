@@ -48,7 +48,7 @@ function dataKeyIn<Row extends { readonly encryption: Encryption | null }>(
   };
 }
 
-/** The former root key becomes an ordinary key, unless it is revoked. */
+/** Sets the cluster secret. The former root key becomes an ordinary key, unless it is revoked. */
 export function setSecret({ rows, timeMs }: Change, command: CommandOf<"set-secret">): void {
   const { replaces, oldRoot } = command;
   if ((rows.get(rowKeys.secret(), secretRow)?.id ?? null) !== replaces)
@@ -59,7 +59,7 @@ export function setSecret({ rows, timeMs }: Change, command: CommandOf<"set-secr
   rows.put(rowKeys.accessKey(oldRoot.accessKey), row);
 }
 
-/** A row that was replaced, deleted or revoked meanwhile is left alone. */
+/** Stores resealed keys. It skips a row that was replaced, deleted or revoked meanwhile. */
 export function resealRows({ rows }: Change, { items }: CommandOf<"reseal">): void {
   for (const { key, was, now } of items) {
     const value = rows.get(key, RAW);

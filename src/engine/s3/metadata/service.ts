@@ -89,7 +89,8 @@ export const s3Service: Service = {
       change.queueGarbage();
       const ops = change.rows.ops();
       if (ops.length > 0 || isFirst !== true) return { ops, outcome };
-      // The answer must not name a version that nothing makes, and that a later read would wait for.
+      // The reply must not name a version that may never be written, since a later read would wait for
+      // it.
       const last = stampOf(version - 1, indexCountAt(version - 1) - 1) ?? stamp;
       return { ops, outcome: { ...outcome, stamp: last } };
     } catch (error) {
@@ -310,7 +311,7 @@ function configure(
   else rows.put(key, settingRow.encode({ json: setting.json }));
 }
 
-/** Lists a node as a holder. One of `replaces` makes room for it if the chunk has enough. */
+/** Lists a node as a chunk's holder. If the chunk has enough holders, one of `replaces` is removed. */
 function place(change: Change, { guard, chunk: id, node, replaces }: CommandOf<"placed">): void {
   if (!isAboveFloor(change.rows, guard)) throw new Refusal("SessionOver");
   const chunk = change.rows.get(rowKeys.chunk(id), chunkRow);

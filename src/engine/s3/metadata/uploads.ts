@@ -45,7 +45,7 @@ function removePartRows({ rows }: Change, upload: number): void {
   for (const { key } of rows.page(prefix, prefix, FREED_COUNT_MAX)) rows.delete(key);
 }
 
-/** The sender has seen that the upload is closed, and an upload never opens again. */
+/** Removes some leftovers of an upload. The sender has seen that it is closed, and an upload never reopens. */
 export function sweepUpload(change: Change, upload: number): void {
   if (change.rows.has(rowKeys.dropped(upload))) change.shortenDropped(upload);
   else removePartRows(change, upload);
@@ -82,7 +82,7 @@ export function putPart(change: Change, command: CommandOf<"part">): void {
   rows.put(keyOf(command), uploadRow.encode({ ...upload, activeMs: timeMs }));
 }
 
-/** The gateway has validated the list. The leader checks that no part was replaced since. */
+/** Completes an upload. The gateway has validated the list, so this checks only that no part was replaced since. */
 export function completeUpload(
   change: Change,
   bucket: Bucket,

@@ -10,7 +10,7 @@ import { decodeHead, keyParts, rowKeys, type Usage, usageRow } from "./schema.ts
 
 /** Rows that one step of a count reads, besides the parts of its last upload. */
 const COUNT_ROWS_MAX = 1_024;
-/** A row that is this much longer counts as one more. */
+/** Each this many bytes of a row count as one more row. */
 const ROW_BYTES = 512;
 const NONE = { count: 0, bytes: 0 };
 export const UNCOUNTED: Usage = {
@@ -49,7 +49,10 @@ export class Meter {
     this.usage = this.before;
   }
 
-  /** Versions or parts of this total size have come, or gone if `count` is negative. The row of a part is that of its upload. */
+  /**
+   * Accounts for added versions or parts, or removed ones if `count` is negative. For a part, `row` is
+   * its upload's.
+   */
   note(kind: Kind, row: Uint8Array, count: number, size: number): void {
     const { usage } = this;
     if (usage !== null && (usage.countedTo === null || compareBytes(row, usage.countedTo) < 0))
@@ -100,7 +103,7 @@ export function countedOn(rows: Rows, bucket: number, prefix: string, before: Us
   return { ...usage, countedTo };
 }
 
-/** The three prefixes are in key order. */
+/** Yields the rows to count. Their three prefixes are in key order. */
 function* countedRows(
   rows: Rows,
   bucket: number,

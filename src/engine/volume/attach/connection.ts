@@ -14,9 +14,9 @@ export type GatewayClient = Client & {
 export type WriteOperation = {
   readonly kind: "write";
   readonly write: Write;
-  /** The first write of its connection. */
+  /** Whether this is the connection's first write. */
   readonly isFirst: boolean;
-  /** The transaction that the owner answered it with, or null before the answer. */
+  /** The stamp of the transaction with which the owner acknowledged the write, or null until then. */
   stamp: Stamp | null;
 };
 export type Operation =
@@ -56,16 +56,16 @@ export class Connection implements Disk {
   readonly host: string;
   /** The client, or null until the handshake has ended. */
   client: GatewayClient | null = null;
-  /** `superseded`: its client may have gone on elsewhere, so its next write closes it. */
+  /** The connection's state. If `superseded`, its client may have moved elsewhere, so its next write closes it. */
   state: "joining" | "open" | "superseded" | "ended" = "joining";
-  /** What every request fails with once it has ended. */
+  /** The error for every request after the connection has ended. */
   error: IoError = "EIO";
   isReadOnly = false;
   hasWritten = false;
   hasFlushed = false;
-  /** How far the flush that is being answered has reached. */
+  /** The stamp up to which the flush that is being answered has made writes durable. */
   flushedUpTo = NO_STAMP;
-  /** The bytes of its writes that are not answered yet. */
+  /** The bytes of this connection's unacknowledged writes. */
   unansweredBytes = 0;
   /** Whether the client must send no write until `resume`. */
   isWaiting = false;

@@ -23,9 +23,9 @@ import { hasLost, isSameVolume } from "./lineage.ts";
 import { isReplay, type Request, Requests } from "./requests.ts";
 import { type Sample, Samples } from "./samples.ts";
 
-/** A node may be silent for a lease, and on a slow volume for up to this. */
+/** The cap on the timeout for a silent node. The timeout starts at one lease, and grows on a slow volume. */
 const CALL_TIMEOUT_MS_MAX = 60_000;
-/** A full volume gets the kept writes again this much later. */
+/** The delay before the retained writes are resent to a full volume. */
 const FULL_MS = 1_000;
 const REPLACED = "the volume was restored, rolled back or created again";
 
@@ -42,28 +42,28 @@ const isOrphan = ({ connection }: Request): boolean => connection?.state === "en
 
 export class Failover implements ConnectionHooks, FinderHooks {
   readonly requests: Requests;
-  /** Why its clients get EIO. It starts afresh once they have all left. */
+  /** Why clients get EIO, or null. It is cleared once they have all disconnected. */
   failure: string | null = null;
   private readonly ports: FailoverPorts;
   private readonly finder: Finder;
   private readonly connections = new Set<Connection>();
   private readonly joining = new Set<Joining>();
   private readonly samples = new Samples();
-  /** Requests that have got EIO from one connection. The next one decides. */
+  /** The requests that got EIO on one connection. Their result on the next connection is final. */
   private readonly doubted = new WeakSet<Request>();
   /** Samples of the unflushed writes that clients have left behind. Null once they are flushed. */
   private orphans: Samples | null = null;
   /** Whether the last client has left. */
   private isDeserted = false;
   private link: Link | null = null;
-  /** The connection that asks what a further client may be offered. */
+  /** The extra link that queries the size and access to offer a new client. */
   private probe: Link | null = null;
-  /** Whether the link has proved the volume and has taken the kept writes. */
+  /** Whether the link has verified the volume and replayed the retained writes. */
   private isResumed = false;
   /** What the newest client was offered, while there are clients. */
   private offer: Offer | null = null;
   private identity: string | undefined;
-  /** How far its flushes have reached in the volume's own stamps. */
+  /** The volume's stamp up to which this gateway's writes are flushed. */
   private flushed: Stamp | null = null;
   private unansweredCount = 0;
   /** The newest request that a flush on this link has covered. */
@@ -90,14 +90,14 @@ export class Failover implements ConnectionHooks, FinderHooks {
     return connections.size + joining.size + requests.open.size + requests.heldBytes === 0;
   }
 
-  /** Waits for as long as no node serves the volume. Returns a function that gives up. */
+  /** Adds a client, which waits until a node serves the volume. Returns a function that cancels the wait. */
   join(done: Joining): () => void {
     this.joining.add(done);
     this.tick(0);
     return () => void this.joining.delete(done);
   }
 
-  /** `elapsedMs` leaves out time in which this process stood still. */
+  /** Checks the timeouts. `elapsedMs` excludes time in which this process was stalled. */
   tick(elapsedMs: number): void {
     const { requests } = this;
     const { limits } = this.ports;
@@ -110,14 +110,14 @@ export class Failover implements ConnectionHooks, FinderHooks {
     if (this.isResumed && this.joining.size > 0) this.measure();
     if (this.isIdle) this.reset();
     if (this.isIdle || this.failure !== null) return;
-    // In the end the same node will do, since the connection alone may be dead.
+    // After the longest timeout, retry the same node too, since only the connection may be dead.
     const wantsOther = this.link !== null && this.silentMs < CALL_TIMEOUT_MS_MAX;
     if (this.link !== null && this.silentMs < this.timeoutMs) this.finder.stop();
     else this.finder.search(this.clockMs, wantsOther);
     if (this.clockMs - this.requests.keptSinceMs >= limits.syncMs) this.flush();
   }
 
-  /** Nodes tell no extents without structured replies, and all data is always a true answer. */
+  /** Submits a request. Block status reports only data, which is always valid: extents need structured replies. */
   submit(connection: Connection | null, operation: Operation): void {
     if (this.failure !== null) fail(operation, "EIO");
     else if (operation.kind === "extents")
@@ -144,9 +144,9 @@ export class Failover implements ConnectionHooks, FinderHooks {
   }
 
   /**
-   * Ends a connection. Its unanswered writes must not land after those of another writer. NBD
-   * cannot take a request back, so the link ends with them. A host releases a volume only on a
-   * connection that has flushed.
+   * Ends a connection. Its unanswered writes must not land after those of another writer. NBD cannot
+   * cancel a request, so the link ends with them. A host releases a volume only on a connection that
+   * has flushed.
    */
   leave(connection: Connection): void {
     const { requests } = this;
@@ -170,7 +170,7 @@ export class Failover implements ConnectionHooks, FinderHooks {
       this.submit(null, { kind: "flush", done() {} });
   }
 
-  /** Another node serves the volume, while the present one is silent or gone. */
+  /** Switches to another node that serves the volume, while the current node is silent or gone. */
   found(link: Link): void {
     this.drop("another node serves the volume");
     this.link = link;
@@ -192,7 +192,7 @@ export class Failover implements ConnectionHooks, FinderHooks {
     if (link === this.link) this.drop(why);
   }
 
-  /** While the volume is open, only its deletion is final. */
+  /** Handles a refusal. Once the volume is open, only its deletion is fatal. */
   refused(refusal: Refusal): void {
     if (this.offer === null) this.refuse(refusal);
     else if (this.link === null && !refusal.isTemporary) this.giveUp(refusal.refused);
@@ -202,7 +202,10 @@ export class Failover implements ConnectionHooks, FinderHooks {
     for (const done of [...this.joining]) if (this.joining.delete(done)) done(refusal);
   }
 
-  /** A link keeps the size and the access with which it opened, so better ones need a new link. */
+  /**
+   * Probes the volume's current size and access. A link keeps those that it opened with, so a gain
+   * needs a new link.
+   */
   private measure(): void {
     if (this.probe !== null || this.isParting()) return;
     const joining = [...this.joining];
@@ -211,16 +214,16 @@ export class Failover implements ConnectionHooks, FinderHooks {
       const hasWriter = this.connections.values().some(({ hasWritten }) => hasWritten);
       const isFreed = this.link?.isReadOnly === true && offer?.isReadOnly === false;
       if ((offer?.sizeBytes ?? 0) > (this.link?.sizeBytes ?? 0)) this.drop("the volume has grown");
-      // A writer that was detached has a stale cache, and a further client must not let it back in.
+      // A detached writer has a stale cache, so a new client must not restore its write access.
       else if (isFreed && !hasWriter) this.drop("this host may write now");
       else this.admit(joining);
     });
   }
 
-  /** New clients wait meanwhile, so that none reads a write that may yet be given up. */
+  /** Whether the last client's exit is unfinished. New clients wait, so that none reads a write that may be dropped. */
   private isParting(): boolean {
     const { open, heldBytes } = this.requests;
-    // Writes that stay after their flush has failed pass to the next client, which may make room.
+    // Writes whose flush has failed pass to the next client, which may free space.
     return this.isDeserted && (open.size > 0 || heldBytes === 0);
   }
 
@@ -238,7 +241,7 @@ export class Failover implements ConnectionHooks, FinderHooks {
     }
   }
 
-  /** Stamps show that a volume was put back or recovered, and samples that another host has written. */
+  /** Verifies the volume on a new link. Stamps detect a rollback or recovery, and samples another host's writes. */
   private check({ lineage }: Link, then: () => void): void {
     const { flushed } = this;
     const judge = (operation: Sendable, isLost: (newest?: Stamp) => boolean, what: string): void =>
@@ -254,7 +257,7 @@ export class Failover implements ConnectionHooks, FinderHooks {
     }
     // Another writer may have followed a client that has left, unless this attachment holds the volume.
     const orphans = lineage?.isHolder === true ? null : this.orphans;
-    // The kept writes of a client that stays may lie below the orphans, so then all are sent again.
+    // A remaining client's writes may precede the orphaned ones, and then all must be resent.
     if (orphans !== null && this.requests.writes().filter(isReplay).every(isOrphan))
       this.forgetAnswered();
     const compare = ({ block, matches }: Sample, what: string): void => {
@@ -267,7 +270,7 @@ export class Failover implements ConnectionHooks, FinderHooks {
     if (this.unansweredCount === 0) then();
   }
 
-  /** All writes go first, in their first order. No read or flush may pass one that could still fail. */
+  /** Resends all writes first, in their original order. No read or flush may overtake a write that could still fail. */
   private replay(link: Link): void {
     const { requests } = this;
     requests.reopenAll();
@@ -297,7 +300,7 @@ export class Failover implements ConnectionHooks, FinderHooks {
     this.admit([...this.joining]);
   }
 
-  /** An answer from a link that was dropped reaches nobody. */
+  /** Sends a request on the current link. The reply is ignored if the link has been dropped. */
   private ask(operation: Sendable, done: Answered): void {
     const { link } = this;
     this.unansweredCount++;
@@ -320,7 +323,7 @@ export class Failover implements ConnectionHooks, FinderHooks {
     });
   }
 
-  /** A node starts the requests of a connection in order, so a flush covers every write before it. */
+  /** Completes a request. A node starts a connection's requests in order, so a flush covers all earlier writes. */
   private succeed(request: Request): void {
     const { requests } = this;
     const { id, operation } = request;
@@ -339,7 +342,7 @@ export class Failover implements ConnectionHooks, FinderHooks {
     this.relieve();
   }
 
-  /** A node that has lost answered writes fails everything with EIO, although they are still here. */
+  /** Handles a failed request. A node that lost acknowledged writes returns EIO, though this gateway still has them. */
   private onError(request: Request, error: IoError): void {
     if (error === "ESHUTDOWN") this.disconnect();
     else if (error === "EIO" && !this.doubted.has(request)) {
@@ -371,12 +374,15 @@ export class Failover implements ConnectionHooks, FinderHooks {
     this.submit(null, { kind: "flush", done });
   }
 
-  /** A volume that is merely slow must not be left again and again. */
+  /** Sets the silence timeout, so that a volume that is merely slow causes no repeated failovers. */
   private bePatient(forMs: number): void {
     this.timeoutMs = Math.min(Math.max(forMs, this.ports.limits.leaseMs), CALL_TIMEOUT_MS_MAX);
   }
 
-  /** The protocol demands a soft disconnect. The node has cut the connection, so the volume stays held. */
+  /**
+   * Sends the soft disconnect that NBD requires after ESHUTDOWN. The node ended the session, so the
+   * volume stays held.
+   */
   private disconnect(): void {
     this.drop("it is stopping", true);
   }
@@ -410,7 +416,7 @@ export class Failover implements ConnectionHooks, FinderHooks {
     link?.close(isOrderly);
   }
 
-  /** The clients stay connected, since one that reconnects would go on as if nothing was lost. */
+  /** Fails all requests. Clients stay connected, since after a reconnect they would not notice the loss. */
   private giveUp(why: string): void {
     const { requests } = this;
     this.failure = why;

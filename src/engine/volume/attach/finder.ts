@@ -1,6 +1,6 @@
 /**
- * Finds a node that serves a volume, for `Failover`. It asks all nodes side by side, since one that hangs
- * never says so, and takes the first whose handshake ends.
+ * Finds a node that serves a volume, for `Failover`. It dials the nodes concurrently, since a hung node
+ * reports no error, and takes the first that completes its handshake.
  */
 import type { IoError } from "../disk.ts";
 import type { Refusal } from "../nbd/handshake.ts";
@@ -13,29 +13,29 @@ const RETRY_MS = 250;
 
 export type Sendable = Exclude<Operation, { kind: "extents" }>;
 
-/** A node with a lineage tells how far a flush has reached. */
+/** A request's callback. A node that reports a lineage also gives the stamp that a flush has reached. */
 export type Answered = (error: IoError | null, flushed?: Stamp) => void;
 
-/** One connection to a node. It never calls back from within. */
+/** One connection to a node. It never calls back synchronously. */
 export type Link = {
   readonly node: string;
-  /** These three are known once it has opened. */
+  /** The size, access and lineage are known once the link has opened. */
   readonly sizeBytes: number;
   readonly isReadOnly: boolean;
   /** The volume's identity and history, or null from a node of 0.4.0. */
   readonly lineage: Lineage | null;
-  /** The operation's own `done` is not called. */
+  /** Sends an operation, and calls `done` in place of the operation's own callback. */
   send(operation: Sendable, done: Answered): void;
-  /** Nothing is called after this. */
+  /** Closes the link. No callback runs afterwards. */
   close(isOrderly: boolean): void;
 };
 
 export type Offer = Pick<Link, "sizeBytes" | "isReadOnly">;
 
-/** `isMisconfigured`: it will not pass by itself, but is no reason to fail a volume that is open. */
+/** Why a link ended. `isMisconfigured` marks a lasting error that still must not fail an open volume. */
 export type LinkEnd = Refusal & { readonly isMisconfigured?: boolean };
 export type LinkHooks = {
-  /** The link asks this before it names the volume, and ends if it gets a reason. */
+  /** Returns a reason to reject the server, or null. The link calls it before it names the volume. */
   objection?(fingerprint: string | null): string | null;
   opened(): void;
   ended(why: LinkEnd): void;
@@ -43,15 +43,15 @@ export type LinkHooks = {
 
 export type Dialer = {
   readonly roster: Roster;
-  /** The owner closes this client's connections of earlier generations. */
+  /** Opens a link to a node. The owner then closes this client's connections of earlier generations. */
   dial(node: string, generation: number, hooks: LinkHooks): Link;
 };
 
 export type FinderHooks = {
   found(link: Link): void;
-  /** A link that it has found has ended. */
+  /** Called when a link that the finder supplied has ended. */
   lost(link: Link, why: string): void;
-  /** No node serves the volume, and one says that waiting will not help. */
+  /** Called when no node serves the volume, and one has refused it permanently. */
   refused(refusal: Refusal): void;
 };
 
@@ -76,8 +76,8 @@ export class Finder {
   }
 
   /**
-   * Call it at each tick while a node is wanted. It dials one more each time, so the first have a head
-   * start. `wantsOther` rules out the last node but not its address, which may lead to another by now.
+   * Dials one more node at each tick while one is needed, so the first have a head start. `wantsOther`
+   * excludes the last node but not its address, which may lead to another node by now.
    */
   search(nowMs: number, wantsOther: boolean): void {
     this.nowMs = nowMs;
@@ -161,7 +161,8 @@ export class Finder {
   private judge(): void {
     const ends = this.dialer.roster.addresses().map((node) => this.attempts.get(node)?.end ?? null);
     if (ends.includes(null)) return;
-    // Once a node has served, a server that speaks wrongly may be a stranger at a reused address.
+    // Once a node has served the volume, a protocol error may come from an unrelated server at a reused
+    // address.
     const mistake = ends.find((end) => end?.isMisconfigured && this.last.generation === 0);
     const final = ends.find((end) => !end?.isTemporary) ?? mistake;
     if (final) this.hooks.refused(final);

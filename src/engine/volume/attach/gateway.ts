@@ -1,7 +1,7 @@
 /**
- * The clients of one volume on one node, their gateway (docs/design/volume-clients.md). It passes
- * their requests to the owner, keeps each write until it is flushed, and sends what is missing to
- * the next owner, so a client sees only a pause. Hot path.
+ * The gateway for one volume's clients on one node (docs/design/volume-clients.md). It passes their
+ * requests to the owner, keeps each write until it is flushed, and sends what is missing to the next
+ * owner, so a client sees only a pause. Hot path.
  */
 import type { NodeId } from "../../base/ids.ts";
 import { newSendWindow, recordAck, windowBytes } from "../../base/progress.ts";
@@ -23,20 +23,23 @@ export class Gateway implements ConnectionHooks, UplinkHooks {
   private readonly node: GatewayNode;
   private readonly volume: number;
   private readonly name: string;
-  /** Closed connections of a host that may hold the volume, until an owner has noted their end. */
+  /** Closed connections of a host that may hold the volume, until an owner has recorded their end. */
   private readonly leavers = new Map<number, Connection>();
   /** The open requests that this stream has not carried yet, and the bytes of those that it has. */
   private unsent: Request[] = [];
   private sentBytes = 0;
   private readonly sendWindow = newSendWindow();
-  /** The owner serves nobody until this stream has carried everything that was open. */
+  /** Whether the stream is still resending the open requests. The owner serves nobody until it is done. */
   private isResuming = false;
-  /** The owner answers nothing meanwhile, so requests go in rounds of one send window. */
+  /**
+   * The current round of resent requests. The owner sends no replies while resuming, so each round is
+   * one send window.
+   */
   private round = { bytes: 0, isFull: false };
   private isSending = false;
   private isFlushing = false;
   private lastNumber = 0;
-  /** The age of requests is counted on this clock, which leaves out time in which this node stood still. */
+  /** The clock for the age of requests. It excludes time in which this node was stalled. */
   private clockMs = 0;
 
   constructor(node: GatewayNode, { id, name }: VolumeMap) {
@@ -52,7 +55,7 @@ export class Gateway implements ConnectionHooks, UplinkHooks {
     return this.connections.size + this.leavers.size === 0 && this.requests.heldBytes === 0;
   }
 
-  /** The connection may be used once it is no longer `joining`. */
+  /** Adds a client connection, which is usable once it is no longer `joining`. */
   join(id: string, host: string): Connection {
     const connection = new Connection(this, ++this.lastNumber, id, host);
     this.connections.set(connection.number, connection);
@@ -99,7 +102,7 @@ export class Gateway implements ConnectionHooks, UplinkHooks {
     for (const connection of [...this.connections.values()]) this.failConnection(connection, error);
   }
 
-  /** The volume was deleted. */
+  /** Drops the retained writes, because the volume was deleted. */
   abandon(): void {
     this.forgetAnswered();
     this.leavers.clear();
@@ -139,7 +142,7 @@ export class Gateway implements ConnectionHooks, UplinkHooks {
     })).filter(({ bytes }) => bytes > 0);
   }
 
-  /** Runs before the new stream is set, so nothing that it does reaches the owner. */
+  /** Applies a new owner's verdict. It runs before the new stream is set, so nothing that it does reaches the owner. */
   review({ history, replaysFrom, isSuperseded }: Verdict, isOldOwner = false): void {
     this.history = history;
     const isWhole = this.requests.reopenLost(history);
@@ -195,7 +198,7 @@ export class Gateway implements ConnectionHooks, UplinkHooks {
     }
   }
 
-  /** A request that the owner has started times out there, earlier. A replay never does. */
+  /** Times out old requests, except replays. A request that the owner has started times out there first. */
   private expire(nowMs: number): void {
     const { requestMs } = this.node.host.limits;
     const untilMs = this.uplink.aloneMs >= requestMs ? nowMs : nowMs - 2 * requestMs;
@@ -212,7 +215,10 @@ export class Gateway implements ConnectionHooks, UplinkHooks {
     this.sendMore();
   }
 
-  /** An owner of 0.5.0 compares only hosts, so it is told the one that an attachment counts as. */
+  /**
+   * Announces a connection to the owner. 0.5.0 compares only hosts, so it gets the host that an
+   * attachment counts as.
+   */
   private announce(connection: Connection): void {
     const { number: client, id, state } = connection;
     const { stream, owner } = this.uplink;
@@ -251,7 +257,7 @@ export class Gateway implements ConnectionHooks, UplinkHooks {
     });
   }
 
-  /** Requests share the link with this node's acks, so only a bounded amount is on its way. */
+  /** Sends queued requests. They share the link with this node's acks, so the bytes in flight are bounded. */
   private sendMore(): void {
     const { uplink } = this;
     const { host } = this.node;
@@ -331,7 +337,7 @@ export class Gateway implements ConnectionHooks, UplinkHooks {
     this.requests.end(request, stamp);
   }
 
-  /** Makes room if it is needed, and lets the clients write that have room again. */
+  /** Flushes if too many writes are retained, and resumes the clients that may write again. */
   private relieve(): void {
     if (this.requests.keptBytes >= this.node.host.limits.syncBytes || this.isCrowded())
       this.flush();
@@ -346,7 +352,7 @@ export class Gateway implements ConnectionHooks, UplinkHooks {
     return heldBytes >= limits.keptBytes || (heldBytes > 0 && nodeBytes >= limits.nodeKeptBytes);
   }
 
-  /** A flush on one connection covers the writes of the others, so every writer must be told. */
+  /** Reports lost writes to every writer, since a flush on one connection covers the writes of the others. */
   private loseWrites(): void {
     this.forgetAnswered();
     const writers = [...this.connections.values()].filter(({ hasWritten }) => hasWritten);

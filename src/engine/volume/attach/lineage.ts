@@ -1,6 +1,6 @@
 /**
- * What a node tells `cairn volume attach` about a volume's history, so that it can tell whether the
- * volume still has what it flushed through another node.
+ * A volume's history as a node reports it to `cairn volume attach`, which checks that the volume still
+ * has what was flushed through another node.
  */
 import type { VolumeMap } from "../../wire/volume-messages.ts";
 import { type Caller, hostIn } from "../access.ts";
@@ -11,11 +11,11 @@ import { compareStamps, type Stamp } from "../stamp.ts";
 export type Lineage = Pick<VolumeMap, "history"> & {
   /** A value that changes when the volume is created again, restored or rolled back. */
   readonly identity: string;
-  /** This attachment holds the exclusive volume. Nodes of 0.5.0 do not tell. */
+  /** Whether this attachment holds the exclusive volume. Nodes of 0.5.0 omit it. */
   readonly isHolder?: boolean;
 };
 
-/** The history is the owner's, since this node's map may lack the newest epoch. */
+/** Builds a lineage. `history` comes from the owner, since this node's map may lack the newest epoch. */
 export const lineageOf = (
   map: VolumeMap,
   history: Lineage["history"],
@@ -26,14 +26,14 @@ export const lineageOf = (
   isHolder: hostIn(map.exclusive, caller) === map.exclusive?.holder,
 });
 
-/** Flattening may move a volume to the next branch, and a node's map may still have the one before. */
+/** Whether two identities match. Flattening may move a volume to the next branch, and a node's map may be stale. */
 export function isSameVolume(one: string, other: string): boolean {
   const flattened = (identity: string): string =>
     identity.replace(/\d+$/, (branch) => String(flattenedBranch(Number(branch))));
   return one === other || flattened(one) === other || one === flattened(other);
 }
 
-/** `newest` is the stamp of a flush just now. The history forgets its oldest epochs. */
+/** Whether flushed writes are lost. `newest` is the stamp of a fresh flush. The history drops its oldest epochs. */
 export function hasLost({ history }: Lineage, flushed: Stamp, newest: Stamp): boolean {
   const isKnown = flushed.epoch >= (history[0]?.epoch ?? 0);
   const kept = isKnown ? validPrefix({ history }, flushed) : flushed;

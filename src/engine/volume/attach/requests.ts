@@ -15,10 +15,10 @@ export type Request<Of extends Operation = Operation> = {
   /** The connection that sent the request, or null for the gateway's own flush. */
   readonly connection: Connection | null;
   readonly operation: Of;
-  /** What it takes on the link, in one direction or the other. */
+  /** The request's size on the link, in either direction. */
   readonly bytes: number;
   readonly sinceMs: number;
-  /** The stream that it was last sent in, or 0. */
+  /** The stream in which the request was last sent, or 0. */
   stream: number;
 };
 type Answered = Request<WriteOperation>;
@@ -26,7 +26,7 @@ type Answered = Request<WriteOperation>;
 const SMALL_BYTES = 256;
 const stampOf = ({ operation }: Answered): Stamp => operation.stamp ?? NO_STAMP;
 
-/** An answered write that an owner started without, on its way to the next one. */
+/** Whether this is an acknowledged write that a takeover lost, and that is being resent. */
 export const isReplay = (request: Request): request is Answered =>
   request.operation.kind === "write" && request.operation.stamp !== null;
 
@@ -40,7 +40,7 @@ export class Requests {
   /** Flushed writes reach up to this transaction. */
   private flushed = NO_STAMP;
   private lastId = 0;
-  /** Shared by the gateways of all volumes of this node. */
+  /** The total of held bytes, shared by the gateways of all volumes on this node. */
   private readonly node: { bytes: number };
   private readonly bufferPool: BufferPool;
 
@@ -83,8 +83,8 @@ export class Requests {
   }
 
   /**
-   * Moves the kept writes that the epochs of `history` started without to the front of `open`.
-   * Returns false if flushed writes are gone too, which only `volume recover` can cause.
+   * Moves the retained writes that the takeovers in `history` lost to the front of `open`. Returns
+   * false if flushed writes are gone too, which only `volume recover` can cause.
    */
   reopenLost(history: VolumeMap["history"]): boolean {
     const isLost = (stamp: Stamp): boolean =>
@@ -93,7 +93,7 @@ export class Requests {
     this.keep(this.kept.filter((request) => !isLost(stampOf(request))));
     this.open = new Map([...lost, ...this.open.values()].map((request) => [request.id, request]));
     const isWhole = !isLost(this.flushed);
-    // The history forgets its oldest epochs, so the mark moves along with it.
+    // The history drops its oldest epochs, so `flushed` advances with it.
     if (this.flushed.epoch > 0) this.flushed = history.at(-1)?.from ?? NO_STAMP;
     return isWhole;
   }
@@ -105,7 +105,7 @@ export class Requests {
     this.open = new Map(all.map((request) => [request.id, request]));
   }
 
-  /** The kept ones, and then the open ones. */
+  /** Returns the retained writes, followed by the open ones. */
   writes(): Request<WriteOperation>[] {
     const isWrite = (request: Request): request is Answered => request.operation.kind === "write";
     return [...this.kept, ...this.open.values().filter(isWrite)];

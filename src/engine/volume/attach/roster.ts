@@ -1,23 +1,23 @@
 /**
- * The nodes that `cairn volume attach` may use (docs/design/volume-clients.md). An address only says
- * where to look. The server there counts if its fingerprint is of the cluster that was met first.
+ * The nodes that `cairn volume attach` may use (docs/design/volume-clients.md). An address is only a
+ * hint: its server is used if its fingerprint belongs to the first cluster seen.
  */
 
 const REMOVED_MAX = 64;
 
-/** A node of 0.4.0 has no fingerprint. */
+/** A member of the cluster. A node of 0.4.0 has no fingerprint. */
 export type Member = {
   readonly id: string;
   readonly fingerprint: string | null;
   readonly admin: string | null;
 };
 
-/** What one node has said on its admin port. */
+/** One node's report from its admin port. */
 export type Report = Omit<Member, "admin"> & {
   /** The node's NBD address: null if it offers none to this machine, and undefined while it starts. */
   readonly nbd: string | null | undefined;
   readonly members: readonly Member[];
-  /** The version of its store, by which the lists of members are ordered. */
+  /** The version of the node's store, which decides whose member list is newest. */
   readonly version: number;
   readonly isLeader: boolean;
 };
@@ -27,7 +27,7 @@ export class Roster {
   cluster: string | null = null;
   members: readonly Member[] = [];
   private readonly given: readonly string[];
-  /** The last report of each member that has told its address. A node that is down keeps it. */
+  /** The last report of each member that has given its address. It is kept while the node is down. */
   private readonly reports = new Map<string, Report>();
   private removed: readonly Member[] = [];
   private version = 0;
@@ -41,7 +41,7 @@ export class Roster {
     return [...new Set([...this.given, ...learned])];
   }
 
-  /** The admin ports to ask. Those that were given may all have been replaced. */
+  /** Returns the admin addresses to poll. It adds the members', since all the given nodes may have been replaced. */
   admins(given: readonly string[]): string[] {
     return [...new Set([...given, ...this.members.flatMap(({ admin }) => admin ?? [])])];
   }
@@ -80,12 +80,12 @@ export class Roster {
     for (const { fingerprint } of reports) this.pin(fingerprint);
     const own = reports.filter(({ fingerprint }) => !this.isForeign(fingerprint));
     const [newest] = own.toSorted((a, b) => b.version - a.version);
-    // A leader is believed in any case, since the cluster may have been put back to a copy.
+    // A leader's list always wins, since the cluster may have been restored from an older copy.
     if (newest !== undefined && (newest.version >= this.version || own.some(isOfLeader)))
       this.replaceMembers(newest);
     for (const report of own) {
       if (report.nbd === undefined || !this.members.some(({ id }) => id === report.id)) continue;
-      // A port that was found once is not given up because it is slow to answer.
+      // A known NBD address is kept even if it is slow to respond now.
       const nbd = report.nbd ?? this.reports.get(report.id)?.nbd ?? null;
       this.reports.set(report.id, { ...report, nbd });
     }

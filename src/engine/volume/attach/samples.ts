@@ -25,13 +25,13 @@ export class Samples {
     this.samples = [];
   }
 
-  /** These blocks are about to change. */
+  /** Drops the samples in a range that is about to be written. */
   forget({ first, count }: Range): void {
     const isIn = ({ block }: Sample): boolean => block >= first && block < first + count;
     if (this.samples.some(isIn)) this.samples = this.samples.filter((each) => !isIn(each));
   }
 
-  /** `writes` are all that are open or kept. The flush with this id has covered the kept ones before it. */
+  /** Samples the writes that the flush `flushId` covered. `writes` has all open and retained writes. */
   take(writes: readonly Request<WriteOperation>[], flushId: number, among = writes): void {
     const isSettled = ({ id, operation }: Request<WriteOperation>): boolean =>
       id < flushId && operation.stamp !== null;

@@ -1,7 +1,7 @@
 /**
- * A gateway's way to the owner: finds it, opens a stream, and opens another when that one breaks or
- * the owner changes. It also records how long the gateway was out of touch, which decides whether
- * its clients may go on writing.
+ * A gateway's link to the owner: finds it, opens a stream, and opens another when that one breaks or
+ * the owner changes. It also records how long the gateway was out of touch, which decides whether its
+ * clients may go on writing.
  */
 import type { NodeId } from "../../base/ids.ts";
 import type { Message, VolumeMap, VolumeMessage } from "../../wire/volume-messages.ts";
@@ -41,22 +41,22 @@ export type UplinkHooks = {
   receive(message: OwnerSays): void;
 };
 
-/** The leases of silence after which a gateway counts as cut off. A takeover ends well before. */
+/** A gateway counts as cut off after this many lease periods of silence. A takeover ends well before. */
 const AWAY_FACTOR = 5;
 
 export class Uplink {
   stream: Stream<OwnerSays> | null = null;
   owner: NodeId;
-  /** For how long there has been no stream, leaving out time in which this node stood still. */
+  /** How long there has been no stream, excluding time in which this node was stalled. */
   aloneMs = 0;
   private readonly node: GatewayNode;
   private readonly volume: number;
   private readonly hooks: UplinkHooks;
-  /** The epoch of the stream, or the newest that asked for one. */
+  /** The stream's epoch, or the newest epoch whose owner has requested a stream. */
   private epoch = 0;
   private attempt: number;
   private seen = NO_STAMP;
-  /** Since the last stream opened: this node stood still, or reached no other node, for long. */
+  /** Whether this node was stalled or cut off from all others for long, since the last stream opened. */
   private away: "no" | "cut off" | "stalled" = "no";
   private silentMs = 0;
   private sentMs = Number.NEGATIVE_INFINITY;
@@ -86,8 +86,8 @@ export class Uplink {
   }
 
   /**
-   * Calls back once the owner's node has read all that was sent, or is late with that. The question is
-   * a poll, which every release answers, since a ping would tell the owner that the stream has resumed.
+   * Calls back once the owner's node has read all that was sent, or on a timeout. It sends a poll,
+   * which every release answers, since a ping would signal that the stream has resumed.
    */
   whenDelivered(done: (isDelivered: boolean) => void): void {
     const { node, stream, volume } = this;
@@ -139,7 +139,7 @@ export class Uplink {
     if (peer === this.owner) this.end();
   }
 
-  /** A stream that is still being resumed carries no pings. */
+  /** Checks the timeouts and sends pings, except on a stream that is still resuming. */
   tick(nowMs: number, elapsedMs: number, isResuming: boolean): void {
     const { node, stream } = this;
     const { pingMs, leaseMs, resendMs } = node.host.limits;
@@ -170,7 +170,7 @@ export class Uplink {
   end(): void {
     const { stream, volume } = this;
     if (stream === null) return;
-    // An owner on this node has written nothing behind the gateway's back.
+    // A local owner cannot have written anything while this gateway was out of touch.
     if (this.owner === this.node.host.self)
       this.seen = laterStamp(this.seen, this.node.localNewest(volume));
     stream.isEnded = true;
@@ -184,7 +184,8 @@ export class Uplink {
     this.noteStall();
     const { volume, attempt, seen, away } = this;
     const wasAway = away !== "no";
-    // After a stall the open writes may never have left, so they explain nothing that was written.
+    // After a stall the open writes may never have been sent, so they cannot account for any new
+    // transactions.
     const unanswered = away === "stalled" ? 0 : this.hooks.unansweredWrites();
     this.sentMs = this.node.host.monotonicMs();
     this.send({ kind: "volume.open", volume, attempt, seen, unanswered, wasAway });
@@ -215,7 +216,7 @@ export class Uplink {
     else this.hooks.receive(message);
   }
 
-  /** What a stream delivers after a stall is old, and says nothing about the time in between. */
+  /** Detects a stall of this node. What the stream delivers afterwards is stale, and proves no contact meanwhile. */
   private noteStall(): void {
     const { host } = this.node;
     const nowMs = host.monotonicMs();

@@ -39,7 +39,10 @@ export function answered<T>(result: T | null): T {
   return result;
 }
 
-/** `change` gets the present tree, and a stamp that no block exceeds. It may return that tree. */
+/**
+ * Commits a change of the tree. `change` gets the current tree, which it may return, and a stamp that
+ * no block exceeds.
+ */
 export function* commitTree(owner: OwnerParts, change: (tree: Tree, newest: Stamp) => Tree): Task {
   const { state } = owner;
   yield* idleMap(state);
@@ -65,8 +68,8 @@ export function* flushAll(owner: OwnerParts, repeatsRecord = false): Task {
 }
 
 /**
- * No write reaches the snapshot's layer any more, so it is whole once it is durable. Only then does it
- * get its lasting id: a copy of the cluster from before may complete it with other content.
+ * Flushes a snapshot's layer, which gets no more writes, and only then assigns its permanent ID: an
+ * earlier copy of the cluster may complete the snapshot with other content.
  */
 export function* completeSnapshot(owner: OwnerParts, id: number): Task {
   const { state } = owner;

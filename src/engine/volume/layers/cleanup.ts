@@ -29,7 +29,7 @@ import {
 } from "./tree.ts";
 import { REGION_BLOCKS } from "./views.ts";
 
-/** A layer that nothing names, and its only child. */
+/** An unreferenced layer and its only child. */
 type Pair = { readonly lower: Layer; readonly upper: Layer };
 /** How far a pass over the volume has come, and how many blocks that take space it has counted. */
 type Progress = { first: number; blocks: number };
@@ -41,7 +41,7 @@ export class Cleanup {
   private readonly owner: OwnerParts;
   private readonly passes = new Map<string, Progress>();
   private isRunning = false;
-  /** The last tree that needed nothing, and the last one that every open read goes by. */
+  /** The last tree that needed no cleanup, and the last tree that all open reads use. */
   private tidy: Tree | undefined;
   private drained: Tree | undefined;
 
@@ -85,7 +85,7 @@ export class Cleanup {
     }
   }
 
-  /** Whatever frees space comes before whatever needs it. Only this task adds and removes lower layers. */
+  /** Runs one cleanup step. Steps that free space come first. Only this task adds and removes lower layers. */
   private *step(tree: Tree): Task {
     const { owner } = this;
     const unready = tree.snapshots.find(({ isReady }) => !isReady);
@@ -111,12 +111,12 @@ export class Cleanup {
     const begun = pairs.find(
       ({ lower, upper }) => layerOf(tree, lower.parent)?.area === upper.area,
     );
-    // Without room, the head's merge comes first: it may copy nothing, and allows overwrites again.
+    // On a full disk, merge the head first: that may copy nothing, and allows overwrites again.
     const isFull = this.mover.spareBlocks() === 0;
     const pair = begun ?? pairs.find(({ upper }) => isFull && upper.id === tree.head) ?? pairs[0];
     invariant(pair !== undefined, "an untidy tree has an area to empty or a layer to merge");
     // A full disk takes overwrites only of the blocks that the head holds. So a layer leaves its area
-    // only if there is room to bring all its blocks along.
+    // only if there is space to move all its blocks.
     const mustStay = this.mover.spareBlocks() < 2 * this.passOf("trim", pair).blocks;
     const isUpwards = pair === begun || mustStay || (yield* this.isLowerSmaller(pair));
     if (isUpwards === true) yield* this.merge(pair);
@@ -162,7 +162,7 @@ export class Cleanup {
     pass.first = range.first + range.count;
   }
 
-  /** Counts one more region of the lower layer. Null while that does not decide it. */
+  /** Counts one more region, and returns whether the lower layer is the smaller, or null while that is unknown. */
   private *isLowerSmaller(pair: Pair): Task<boolean | null> {
     const pass = this.passOf("count", pair);
     if (pass.blocks > this.passOf("trim", pair).blocks) return false;
@@ -195,7 +195,8 @@ export class Cleanup {
           for (const run of answered(yield* reads.fetchRuns(batch, seq))) yield* put(run);
       });
     } finally {
-      // Also after a full disk has stopped it: what was copied then makes room for the rest.
+      // Do this even if a full disk stopped the copy: freeing the copied blocks makes space for the
+      // rest.
       const above = (yield* this.piecesOf([upper], range)).filter(({ layer }) => layer !== null);
       const below = (yield* this.piecesOf([lower], range)).filter(({ kind }) => kind !== HOLE);
       yield* mover.trim(lower, intersection(above, below));

@@ -42,14 +42,14 @@ export type LayerCommand =
   | { readonly kind: "snapshot"; readonly id: number; readonly name: string }
   | { readonly kind: "forget"; readonly id: number }
   | { readonly kind: "rollback"; readonly id: number; readonly branch: number }
-  // An owner of an earlier release takes these two for a rollback, so they must not have an `id`.
+  // These two must have no `id`, since an owner of an earlier release treats them as a rollback.
   | { readonly kind: "backup-snapshots" }
   | { readonly kind: "flatten" }
   /** Counts one region of the space that only this snapshot holds. */
   | { readonly kind: "held"; readonly id: number; readonly first: number }
   | ({ readonly kind: "extents"; readonly snapshot: number; readonly since: Since | null } & Range);
 
-/** The wait for a client that has just left to be gone at the owner too. */
+/** How long to wait for the owner to notice that a client has just disconnected. */
 const LEAVE_MS = 500;
 
 /** The snapshots of backups that a volume can have beyond its limit. */
@@ -57,14 +57,14 @@ const SURPLUS_MAX = 8;
 
 export type Held = { readonly blocks: number; readonly next: number };
 
-/** Throws NOT_FOUND, VOLUME_EXISTS, VOLUME_CONFLICT, VOLUME_SUSPENDED. The last one means: ask again. */
+/** Runs a snapshot command. Throws NOT_FOUND, VOLUME_EXISTS, VOLUME_CONFLICT, or the retryable VOLUME_SUSPENDED. */
 export function* runLayerCommand(owner: Owner, command: LayerCommand): Task<object> {
   if (owner.state.phase !== "active") throw notNow("it has no active owner yet");
   if (command.kind === "extents") return { extents: yield* extents(owner, command) };
   if (command.kind === "held") return yield* countHeld(owner, command.id, command.first);
   if (command.kind === "backup-snapshots")
     return { snapshots: readySnapshots(owner.state.map).filter(isOfBackup) };
-  // Writes that the last owner answered and lost come first.
+  // Acknowledged writes that the previous owner lost must be replayed first.
   if (!owner.gateways.sessions.isOpen || !owner.state.isServing())
     throw notNow("it is not serving");
   if (command.kind === "flatten") return yield* owner.cleanup.flattening.request();
@@ -83,7 +83,7 @@ function readySnapshot({ state: { map } }: Owner, id: number): Snapshot {
   throw new EngineError("NOT_FOUND", `the snapshot of ${map.name} was deleted`);
 }
 
-/** A backup takes no user's place. Its snapshot need not be stored, unless somebody has cloned it. */
+/** Whether another snapshot fits the limit. A backup's snapshot uses no slot, and is stored only if it is cloned. */
 function hasPlaceFor(name: string, { map, node }: OwnerState): boolean {
   const { snapshots } = treeOf(map);
   if (snapshots.length < SNAPSHOTS_MAX) return true;
@@ -94,7 +94,7 @@ function hasPlaceFor(name: string, { map, node }: OwnerState): boolean {
   return snapshots.length - ofBackups.length < SNAPSHOTS_MAX && !ofBackups.some(isCloned);
 }
 
-/** Clients do not wait: their writes go to the old head until the owner knows of the new one. */
+/** Takes a snapshot without pausing clients. Their writes go to the old head until the owner learns of the new one. */
 function* takeSnapshot(owner: Owner, id: number, name: string): Task {
   const { state } = owner;
   yield* commitTree(owner, (tree, stamp) => {
@@ -163,7 +163,7 @@ function* rollBack(owner: Owner, id: number, branch: number): Task {
   }
 }
 
-/** Data in the snapshot's layer that no layer above still shows. */
+/** Counts the data in a snapshot's layer that no layer above still shows. */
 function* countHeld(owner: Owner, id: number, from: number): Task<Held> {
   const { views, state } = owner;
   const tree = treeOf(state.map);

@@ -39,7 +39,7 @@ const SUSPECT_COUNT_MAX = 4_096;
 const ID_BYTES = FIRST_CHUNK.length / 2;
 /** A lane may seal a chunk this long after its last block has come. */
 const SEAL_MS = CALL_MS;
-/** The lane looks at this many files in one turn. */
+/** The number of file sizes that a lane looks up in one step. */
 const SIZED_COUNT = 64;
 
 /** Some stored chunks. `position` is set where a listing can go on after a restart. */
@@ -105,7 +105,7 @@ export class ChunkStore {
     return { writtenBytes: sum(WRITTEN), readBytes: sum(READ) };
   }
 
-  /** Answers a request on the main thread. Links of earlier releases come here; those of lanes do not. */
+  /** Answers a chunk request on the main thread. Earlier releases send theirs here, while lanes talk to lanes. */
   *answer(body: Request): Task<Answer> {
     const needsFiles =
       body.kind === "chunk.abandon" ||
@@ -145,7 +145,7 @@ export class ChunkStore {
     if (this.suspects.size < SUSPECT_COUNT_MAX) this.suspects.add(id);
   }
 
-  /** Discards the unsealed chunks that their writers are done with. Time tells nothing: a client may be slow. */
+  /** Discards the unsealed chunks that their writers are done with. No timeout decides that: a client may be slow. */
   *discardDrafts(overOf: (ids: readonly ChunkId[]) => readonly ChunkId[]): Task {
     for (const { pipe } of this.lanes)
       yield* pipe.call("discard", overOf(yield* pipe.call("staged")));
@@ -164,7 +164,7 @@ export class ChunkStore {
     return sealed;
   }
 
-  /** Tells the collector of a new copy. */
+  /** Queues a new copy for the collector to examine. */
   noteSealed(stored: Stored): void {
     if (this.sealed.length < SEALED_COUNT_MAX) this.sealed.push(stored);
   }
@@ -185,7 +185,7 @@ export class ChunkStore {
     for (const shard of (yield* this.lane.call("shards")).filter((each) => each >= from)) {
       const joined = yield* this.lane.call("list", shard, which);
       for (let at = 0; at < joined.length; at += pageLength) {
-        // The round trip through bytes makes each ID a text of its own, and no view of the long one.
+        // Converting through bytes copies each ID, so that it does not keep the long string alive.
         const bytes = Uint8Array.fromHex(joined.slice(at, at + pageLength));
         const ids = Array.from({ length: bytes.length / ID_BYTES }, (_, index) =>
           bytes.subarray(index * ID_BYTES, (index + 1) * ID_BYTES).toHex(),
@@ -210,7 +210,7 @@ export class ChunkStore {
     return bytes;
   }
 
-  /** The removal of a file is durable only after the lane's `syncRemovals`. */
+  /** Deletes chunks. A file's removal is durable only after the lane's `syncRemovals`. */
   *remove(ids: readonly ChunkId[]): Task {
     const rows = ids.filter((id) => this.small.has(id));
     if (rows.length > 0) yield* this.small.remove(rows);
@@ -238,7 +238,7 @@ export class ChunkStore {
   *copy(chunk: Sized, sources: readonly NodeId[]): Task {
     const { ports, small } = this;
     if (!this.isSmall(chunk)) return yield* this.laneOf(chunk).call("copy", chunk, sources);
-    // A damaged copy of the other kind would hide the new one.
+    // A damaged copy in the other form (row or file) would hide the new copy.
     if (!this.takesRows) {
       yield* this.laneOf(chunk).call("copy", chunk, sources);
       if (small.has(chunk.id)) yield* small.remove([chunk.id]);

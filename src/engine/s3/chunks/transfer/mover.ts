@@ -34,12 +34,12 @@ export class Mover {
     return new ChunkWriter(this, chunk, new TransferWindow(this.ports, this.shareOf));
   }
 
-  /** `firstSources` are those of the first span, if the caller knows them. */
+  /** Opens a reader. `firstSources` are the holders of the first span, if the caller knows them. */
   openReader(spans: readonly Span[], firstSources?: readonly NodeId[]): ChunkReader {
     return new ChunkReader(this, spans, new TransferWindow(this.ports, this.shareOf), firstSources);
   }
 
-  /** Towards far stores, each thread has room for one whole window. */
+  /** Returns one transfer's share of the blocks in flight. For distant stores, each thread gets a whole window. */
   private readonly shareOf = (isFar: boolean): number => {
     const blockCount = Math.max(BLOCKS_IN_FLIGHT / this.sharers, isFar ? WINDOW_BLOCKS_MAX : 0);
     return Math.floor(blockCount / this.transferCount);

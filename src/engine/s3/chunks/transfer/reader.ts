@@ -24,10 +24,10 @@ import { dataOf, isBlockOf, type Sized } from "../blocks.ts";
 import type { MoverParts } from "../ports.ts";
 import type { TransferWindow } from "./transfer-window.ts";
 
-/** A holder that takes longer for one block is not waited for alone, unless the next is as slow. */
+/** After this long, a block is also requested from the next holder, unless that holder is as slow. */
 const SLOW_MS = 1_000;
 const REMEMBERED_BYTES_MAX = 16 * 1_024 * 1_024;
-/** A shorter manifest costs no more than the object's own row. */
+/** The fewest parts of a cached manifest. A shorter one costs no more to read than the object's row. */
 const REMEMBERED_PARTS_MIN = 256;
 
 /** Bytes `[from, to)` of a chunk. */
@@ -60,7 +60,7 @@ export class Manifests {
   }
 }
 
-/** A version with what says where its data is, all read from one state. */
+/** An object version and the location of its data, read from one consistent state. */
 export type Located = {
   readonly version: ObjectVersion;
   /** The object's parts, or null unless it came from a multipart upload. */

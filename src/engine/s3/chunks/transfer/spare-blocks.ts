@@ -1,13 +1,13 @@
 /**
- * The buffers of whole blocks that a download has sent, which later reads use again. A new one costs
- * page faults and zeroing, about as much as the read itself. Hot path.
+ * A pool of block buffers for downloads. A new buffer costs page faults and zeroing, about as much as
+ * the read itself. Hot path.
  */
 import { freeBuffer } from "../../../base/bytes.ts";
 import type { Host } from "../../../host/host.ts";
 
 /** The most buffers in the pool: as many as the transfers of a node have in flight. */
 const SPARE_COUNT_MAX = 64;
-/** The spare buffers are freed once none has come back for so long. */
+/** The pool is emptied once no buffer has been returned for this long. */
 const KEEP_MS = 1_000;
 
 export class SpareBlocks {
@@ -31,7 +31,7 @@ export class SpareBlocks {
     return block;
   }
 
-  /** Takes back a piece's buffer, which nobody may read afterwards. One not from `take` is freed. */
+  /** Returns a piece's buffer to the pool, or frees it if it is not from `take`. Nobody may read it afterwards. */
   giveBack(piece: Uint8Array): void {
     const block = this.lent.get(piece.buffer);
     this.lent.delete(piece.buffer);

@@ -1,6 +1,6 @@
 /**
- * What one thread has seen of each chunk store's pace (docs/design/progress.md). A store is measured
- * against the others, so none is slow where all are.
+ * Tracks each chunk store's speed in one thread (docs/design/progress.md). Stores are compared with
+ * each other, so none counts as slow if all are.
  */
 import type { NodeId } from "../../../base/ids.ts";
 import { newResponseTime } from "../../../base/progress.ts";
@@ -10,7 +10,7 @@ const LATE_COUNT_MIN = 3;
 
 export class StorePace {
   readonly readTime = newResponseTime();
-  /** The blocks that are on their way to the store, although their writers have dropped it. */
+  /** The blocks still in flight to the store from writers that have dropped it. */
   droppedCount = 0;
   /** Whether the store's last write failed. */
   hasFailed = false;
@@ -21,7 +21,7 @@ export class StorePace {
     return this.lateCount >= LATE_COUNT_MIN;
   }
 
-  /** The store has held up a chunk that began at `startedMs`. One pause counts once for all chunks. */
+  /** Records that the store delayed a chunk begun at `startedMs`. One stall counts once for all chunks. */
   wasLate(startedMs: number, nowMs: number): void {
     if (startedMs < this.lateMs) return;
     this.lateCount++;

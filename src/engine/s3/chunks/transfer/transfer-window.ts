@@ -13,7 +13,7 @@ import {
 } from "../../../base/progress.ts";
 import type { MoverPorts } from "../ports.ts";
 
-/** No window is larger. This many blocks fill 800 Mbit/s at a round trip of 80 ms. */
+/** The largest window. It fills 800 Mbit/s at a round trip of 80 ms. */
 export const WINDOW_BLOCKS_MAX = 32;
 /** The largest window towards a store that is near. More blocks would only crowd the CPU's caches. */
 const NEAR_BLOCKS_MAX = 8;
@@ -52,7 +52,7 @@ export class TransferWindow {
     return slowestMs(this.blockTime, this.ports.monotonicMs());
   }
 
-  /** A block that was sent or asked for at `sinceMs` has arrived. */
+  /** Records the arrival of a block that was sent or requested at `sinceMs`. */
   arrived(sinceMs: number): void {
     const nowMs = this.ports.monotonicMs();
     this.shortestMs = Math.min(this.shortestMs ?? Number.POSITIVE_INFINITY, nowMs - sinceMs);

@@ -20,7 +20,7 @@ import type { TransferWindow } from "./transfer-window.ts";
 
 /** Once enough stores have caught up, the others get at least this long in all before they are dropped. */
 const LAG_MS = 500;
-/** A store that needs more than this is late. One that is known to be slow gets no more. */
+/** A store that lags by more than this is late. A store known to be slow is dropped after this long. */
 const BRIEF_LAG_MS = 50;
 /** Lagging stores may also add this share to the time that the chunk takes without them. */
 const LAG_SHARE = 0.5;
@@ -28,7 +28,7 @@ const LAG_SHARE = 0.5;
 const CROWDED_MS = 1_000;
 /** An upload on congested links keeps its place in the queue for this many blocks: a usual part. */
 const TURN_BLOCKS = 32;
-/** A slow client sends a block in many small pieces, and each costs more memory than its data. */
+/** A block's pieces are joined at this count. A slow client sends many, each costing more memory than its data. */
 const PIECE_COUNT_MAX = 512;
 
 /** A chunk that may be written, and how many of its targets must acknowledge it. */
@@ -138,14 +138,14 @@ export class ChunkWriter {
     return this.targets.filter(({ failure }) => failure === null);
   }
 
-  /** Further blocks would only lengthen the queue to a slow store, so it gets none if others suffice. */
+  /** Whether to skip a slow store that has a backlog. It gets no more blocks if the other stores suffice. */
   private isSkipped({ node, pace }: Target): boolean {
     if (!pace.isSlow || pace.droppedCount === 0 || node === this.vital) return false;
     const others = this.live().filter((other) => other.node !== node && !other.pace.hasFailed);
     return others.length >= this.ackCount;
   }
 
-  /** With even shares of a thin link, all uploads would end so late that their clients had given up. */
+  /** Sends a block through the upload queue. If uploads shared a slow link evenly, all their clients would time out. */
   private *sendInTurn(): Task {
     const { uploads } = this;
     if (this.ticket === null || this.index % TURN_BLOCKS === 0) this.ticket = uploads.takeTicket();
@@ -156,7 +156,7 @@ export class ChunkWriter {
     );
   }
 
-  /** `arrived` is called once enough stores have answered, or at once if too few are left. */
+  /** Sends the next block. `arrived` is called once enough stores have replied, or at once if too few are left. */
   private send(isLast: boolean, arrived?: () => void): void {
     const { id } = this;
     const index = this.index++;
