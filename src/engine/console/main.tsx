@@ -38,7 +38,7 @@ function Console(): JSX.Element {
   const place: Place = Object.fromEntries(new URLSearchParams(hash.slice(1)));
   const tab = TABS.find(([view]) => view === place.view) ?? TABS[0];
   document.title = user === null ? "Cairn" : `${place.bucket ?? tab[1]} · Cairn`;
-  // The link that was followed is gone, and the keyboard would have to start at the top.
+  // Move the focus, since the followed link is gone and keyboard navigation would restart at the top.
   useEffect(() => {
     if (document.activeElement === document.body) document.querySelector("main")?.focus();
   }, [hash, user]);

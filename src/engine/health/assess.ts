@@ -60,7 +60,7 @@ export type Assessment = Pick<Seen, "brokenLinks" | "nodes"> & {
   readonly isS3Unknown: boolean;
   readonly overview: Overview;
   readonly problems: readonly Problem[];
-  /** With those of all volumes. */
+  /** All quorums, including those of the volumes. */
   readonly quorums: readonly JudgedQuorum[];
 };
 
@@ -192,7 +192,7 @@ const NO_QUORUM: Verdict = { state: "unavailable", summary: "no quorum", problem
 const isShort = (quorum: JudgedQuorum): boolean => faultyIn(quorum).length > 0;
 const isUnsure = ({ unknown }: JudgedQuorum): boolean => unknown.length > 0;
 
-/** What its quorums say of a service. `hasFault`: something else degrades it. */
+/** A service's state according to its quorums. `hasFault` means that something else degrades it. */
 function stateOf(
   quorums: readonly JudgedQuorum[],
   hasFault: boolean,
@@ -214,7 +214,7 @@ const lostQuorums = (quorums: readonly JudgedQuorum[]): Problem[] =>
 
 /** Whether a member is missing that no quorum lists, such as one that awaits its replacement. */
 const lacksNode = ({ nodes }: Seen): boolean => nodes.some(({ isReached }) => !isReached);
-/** Any node may be the one that knows of a stalled log or of lost chunks. */
+/** Whether any node's report is incomplete. That node may be the one that knows of a stalled log or lost chunks. */
 const lacksReport = ({ nodes }: Seen): boolean => nodes.some(({ gap }) => gap !== null);
 
 function assessKv(seen: Seen, quorums: readonly JudgedQuorum[]): Verdict {
@@ -240,7 +240,7 @@ type LogReport = NonNullable<NodeStatus["log"]>;
 
 const logsOf = ({ nodes }: Seen): LogReport[] => nodes.flatMap(({ status }) => status?.log ?? []);
 
-/** The primary's, if it answered. A deposed primary may not know it yet. */
+/** The log's status, from the primary if it answered. A deposed primary may not know yet that it is deposed. */
 function logStatusOf(seen: Seen): LogReport | null {
   const logs = logsOf(seen);
   const newest = logs.filter(({ epoch }) => logs.every((other) => other.epoch <= epoch));
@@ -388,7 +388,7 @@ function assessVolumes(
   const unhealthy = volumes.filter(({ state }) => state !== "ok");
   const problems = volumeProblems(volumes);
   const states = [...Map.groupBy(volumes, ({ state }) => state)];
-  // A volume that is not in use may not know yet.
+  // An idle volume may not have noticed that it lost its quorum.
   const unnoticed = quorums.filter(
     ({ name }) => !unhealthy.some((each) => name === `volume ${each.name}`),
   );
@@ -414,7 +414,7 @@ function s3Of({ nodes }: Seen, s3: S3Counts, now: Date): S3Overview {
     uploads,
     underReplicated,
     missingCopies: perNode(METRICS.chunkCopiesMissing).reduce((sum, each) => sum + each, 0),
-    // Several nodes find the same chunks lost.
+    // The maximum is used, not the sum, since several nodes find the same lost chunks.
     lostChunks: Math.max(0, ...perNode(METRICS.chunksLost)),
     auditBacklog,
     auditWaitMs: Math.max(0, now.getTime() - (auditWaitsSinceMs ?? now.getTime())),
@@ -447,7 +447,8 @@ function secretProblems({ nodes }: Seen): Problem[] {
         `${putBack} and restart it, or revoke what \`cairn s3 key list\` calls unreadable`,
       );
   }
-  // Until the store names the right one, the nodes can only be compared.
+  // Until the store names the cluster's secret, the nodes' secrets can only be compared with each
+  // other.
   const alone = secrets.filter(({ secret }) => secret.id !== null && !secret.isAgreed);
   const groups = [...Map.groupBy(alone, ({ secret }) => secret.id).values()];
   const names = groups.map((group) => group.map(({ id }) => id).join(", "));

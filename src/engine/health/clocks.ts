@@ -4,7 +4,7 @@
 import { type Problem, roughDuration } from "./overview.ts";
 import type { NodeReport } from "./reports.ts";
 
-/** `cairn doctor` measures more exactly, and allows less. */
+/** The tolerated clock skew. `cairn doctor` measures more exactly, and tolerates less. */
 export const APART_MS_MAX = 60_000;
 const FIX = "set the clock, and run a time service such as chrony or systemd-timesyncd";
 

@@ -53,7 +53,7 @@ export function diskProblems(
         return problem(`is stalled: ${reason}`, "check the disk and the kernel's log");
       case "full": {
         const free = `${sizeText(freeBytes ?? 0)} of ${sizeText(totalBytes ?? 0)} are free`;
-        // The node's directory has a problem of its own for that.
+        // For a folder in the node's directory, this is already reported as a problem of the node.
         if (!isSeparate) return [];
         return problem(
           `is full: ${reason ?? free}`,

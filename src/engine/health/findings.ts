@@ -12,7 +12,7 @@ type Found = machines.Found;
 export const WINDOW_RISK =
   "in the mode window, unflushed writes are lost if the owner and the client's node die together, and a client that reconnects by itself is not told";
 
-/** Every check, also those that find nothing. */
+/** The findings by check, including the checks that found nothing. */
 export function checksOf(survey: Survey): Readonly<Record<string, readonly Found[]>> {
   const shared = (name: Problem["check"]): Found[] =>
     survey.health.problems
@@ -41,7 +41,7 @@ export const findingsIn = (checks: ReturnType<typeof checksOf>): Finding[] =>
     all.map(({ node, problem, fix }) => ({ check, node, problem, fix })),
   );
 
-/** The gists of all that `cairn status` and `cairn doctor` report, each once. */
+/** The summaries of all that `cairn status` and `cairn doctor` report, each once. */
 export function gistsOf(survey: Survey): string[] {
   const all = [...survey.health.problems, ...Object.values(checksOf(survey)).flat()];
   return [...new Set(all.map(({ gist }) => gist))];
@@ -64,7 +64,7 @@ function margins({ health }: Survey): Found[] {
   });
 }
 
-/** The check `key-files` reports a key that has the wrong mode. */
+/** Finds nodes that could not restart. A key with the wrong file mode is left to the check `key-files`. */
 const refusedStarts = ({ nodes }: Survey): Found[] =>
   nodes.flatMap(({ id, facts }) => {
     if (facts?.start?.refusal == null || facts.start.refusal.code === "IDENTITY_MODE") return [];
@@ -73,7 +73,10 @@ const refusedStarts = ({ nodes }: Survey): Found[] =>
     return { node: id, problem, gist: `node ${id} could not start again`, fix };
   });
 
-/** Only the primary's witness policy is known to work. Without a primary, every other node's counts. */
+/**
+ * Whether a node's witness policy differs from the primary's, which alone is known to work. Without a
+ * primary, it is compared with every other node's.
+ */
 export function hasOtherPolicy(
   { facts }: machines.Surveyed,
   { nodes }: Survey,
@@ -131,7 +134,7 @@ const answerModes = ({ volumes }: Survey): Found[] =>
       fix: `run \`cairn volume set ${name} --answer applied\``,
     }));
 
-/** Every recovery puts the hold, also on a cluster that has no use for S3. */
+/** Reports suspended garbage collection, but only if there are buckets, since every recovery suspends it. */
 function heldGarbage({ s3 }: Survey): Found[] {
   if (s3 === null || s3 === "none" || !s3.isGcHeld || s3.buckets === 0) return [];
   return [

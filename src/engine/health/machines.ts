@@ -16,14 +16,14 @@ import type { Gathered } from "./reports.ts";
 export type Surveyed = {
   readonly id: string;
   readonly admin: string;
-  /** Null if it did not answer, and then `error` says why. */
+  /** The node's status, or null if it did not answer. `error` then says why. */
   readonly status: NodeStatus | null;
-  /** Null if it did not answer, or is too old to have the route (`error` is NOT_FOUND). */
+  /** The report on the machine. Null if the node did not answer, or lacks the route (`error` is NOT_FOUND). */
   readonly facts: AnswerTo<"GET /doctor"> | null;
   readonly error: EngineError | null;
-  /** How far its clock is ahead of this machine's, give or take `errorMs`. */
+  /** How far the node's clock is ahead of this machine's, give or take `errorMs`. */
   readonly clock: { readonly aheadMs: number; readonly errorMs: number } | null;
-  /** Its secret files that others can read. */
+  /** The node's secret files that other users can read. */
   readonly exposed: AnswerTo<"GET /doctor">["exposedFiles"];
 };
 
@@ -32,12 +32,12 @@ export type Survey = Gathered & {
   readonly health: Assessment;
 };
 
-/** A check names the node, the problem and what to do. */
+/** One finding of a check: the node, the problem and its fix. */
 export type Found = Omit<Finding, "check"> & Pick<Problem, "gist">;
 
-/** Leases depend only on the clocks' rates. Timestamps of objects and cosignatures need this. */
+/** The tolerated clock skew, for the timestamps of objects and cosignatures. Leases depend only on clock rates. */
 const SKEW_MS_MAX = 1_000;
-/** With fewer, a node admits only a few hundred clients. */
+/** With fewer file descriptors, a node admits only a few hundred clients. */
 const DESCRIPTORS_MIN = 4_096;
 const CLIENTS_SHARE_MAX = 0.8;
 const TLS_FIX = "set cert and key in [tls] on every node (docs/security.md)";
@@ -85,7 +85,7 @@ export function reachability({ nodes, health }: Survey): Found[] {
   return [...silent, ...broken];
 }
 
-/** Each clock is compared with the median. Among fewer than three, this machine's decides. */
+/** Compares each node's clock with the median, or with this machine's if there are fewer than three. */
 export function clocks({ nodes }: Survey): Found[] {
   const known = nodes.flatMap(({ id, clock }) => (clock === null ? [] : { id, ...clock }));
   const own = { id: "this machine", aheadMs: 0, errorMs: 0 };
@@ -129,7 +129,7 @@ export function versions({ nodes }: Survey): Found[] {
   return found;
 }
 
-/** A directory whose disk was never mounted looks like this. */
+/** Finds data directories that share a file system, which may mean that a disk was never mounted. */
 export const sharedDisks = ({ nodes }: Survey): Found[] =>
   nodes.flatMap(({ id, status }) =>
     (status?.disks ?? [])
@@ -214,7 +214,7 @@ export function ports({ nodes, health }: Survey): Found[] {
         gist: `node ${node} still accepts an old token`,
         fix: "once every client has the new token, remove that setting",
       });
-    // One that has expired is a problem of the health model.
+    // An expired certificate is reported by the health model instead.
     const leftMs = Date.parse(String(certificateExpires)) - Date.parse(health.overview.time);
     if (leftMs > 0 && leftMs < CERTIFICATE_MS_MIN)
       found.push({

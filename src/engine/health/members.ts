@@ -16,7 +16,7 @@ import { hasBulkInOwnDir, holdingsOf, INODES_FIX, ownDiskFix } from "./space.ts"
 /** A node, with what it reported. The report is empty if it did not answer. */
 export type SeenNode = NodeOverview &
   Pick<NodeReport, "status" | "metrics" | "events"> & {
-    /** What is not known about it, or null. With a gap, nothing relies on the node. */
+    /** What is missing from the node's report, or null. No quorum counts on a node with a gap. */
     readonly gap: string | null;
   };
 
@@ -28,11 +28,11 @@ export type Seen = {
   readonly voters: readonly string[];
   /** The members that `node remove` has marked. They get no new chunks. */
   readonly leaving: readonly string[];
-  /** Between nodes that are reached otherwise. */
+  /** The broken links between nodes that are otherwise reachable. */
   readonly brokenLinks: readonly { readonly from: string; readonly to: string }[];
 };
 
-/** The metrics that tell of faults, by the release that added them. */
+/** The metrics that report faults, by the release that added them. */
 const FAULT_METRICS: readonly (readonly MetricName[])[] = [
   [METRICS.diskLow],
   [METRICS.damaged, METRICS.logStalled],
@@ -89,7 +89,7 @@ export function seenIn(reports: readonly NodeReport[]): Seen {
   };
 }
 
-/** As the node with the newest store knows it. An earlier release does not tell. */
+/** The drain's reservation, according to the node with the newest store. Earlier releases do not report it. */
 export function reservationSeenBy(nodes: readonly SeenNode[]): Reservation | null {
   const telling = nodes.flatMap(({ status }) => (status?.reserved === undefined ? [] : status));
   const lastOf = ({ paxos, ready }: NodeStatus): number => (ready ? (paxos?.last ?? 0) : 0);
@@ -100,7 +100,7 @@ export function reservationSeenBy(nodes: readonly SeenNode[]): Reservation | nul
 export const isBack = (nodes: readonly SeenNode[], { id, run }: Reservation): boolean =>
   nodes.some((node) => node.id === id && node.status?.ready === true && runOf(node.status) !== run);
 
-/** What a node leaves out that its release reports. A damaged log is reported as damage instead. */
+/** What a node's report lacks although its release should have it. A damaged log is reported as damage instead. */
 function gapIn({ metrics, unreached }: NodeReport, status: NodeStatus): string | null {
   const { id, paxos, log, damage = [] } = status;
   const release = releaseOf(status);
@@ -116,8 +116,9 @@ function gapIn({ metrics, unreached }: NodeReport, status: NodeStatus): string |
 }
 
 /**
- * Only a member of Paxos can be silent. A config also lists nodes that are invited, or that await
- * replacement after a recovery. Release 0.1.0 does not report the members.
+ * Whether a node hears from `id`. Only Paxos members are reported as silent. A config also lists nodes
+ * that are invited, or that await replacement after a recovery. Release 0.1.0 does not report the
+ * members.
  */
 const hears = (
   { silent, members, nonVoters = [] }: NonNullable<NodeStatus["paxos"]>,
@@ -129,7 +130,7 @@ const hears = (
 const hasQuorum = ({ paxos, missing }: NodeStatus): boolean =>
   paxos?.leader != null && missing.every(({ step }) => step === "secret");
 
-/** For a moment, followers still name a leader that answers nobody. They then elect another. */
+/** Whether a node has a working leader. Followers still name a dead one for a moment, before they elect another. */
 function isLed(status: NodeStatus, reports: readonly NodeReport[]): boolean {
   const leader = status.paxos?.leader ?? "";
   const isSilent =

@@ -4,7 +4,7 @@
  */
 
 export type State = "healthy" | "degraded" | "unavailable";
-/** `unknown`: nothing is known to be wrong with it, but a report on it is missing. */
+/** A service is `unknown` if it has no known problem, but a report on it is missing. */
 export type ServiceState = State | "unknown";
 export type Service = "kv" | "log" | "volumes" | "s3";
 
@@ -28,12 +28,12 @@ export const ZONE_SERVICES = ["paxos", "log", "s3", "volumes"] as const;
 export type ZoneOverview = Readonly<Record<(typeof ZONE_SERVICES)[number], Survival>> & {
   readonly name: string;
   readonly nodes: readonly string[];
-  /** Whether all four do. */
+  /** Whether all four services would survive the loss of the zone. */
   readonly survives: boolean;
 };
 
 export type Problem = {
-  /** The check of `cairn doctor` that reports it. */
+  /** The check of `cairn doctor` that reports this problem. */
   readonly check:
     | "reachability"
     | "health"
@@ -44,12 +44,12 @@ export type Problem = {
     | "volumes"
     | "s3"
     | "ports";
-  /** Null for the cluster as a whole. */
+  /** The affected node, or null for the cluster as a whole. */
   readonly node: string | null;
   readonly text: string;
   /**
-   * The same in few words, which stay equal for as long as the problem lasts. It may name nodes,
-   * volumes, states and error codes, but nothing private, since a capture records it.
+   * A short summary, which stays the same for as long as the problem lasts. It may name nodes, volumes,
+   * states and error codes, but nothing private, since a capture records it.
    */
   readonly gist: string;
   readonly fix: string;
@@ -58,7 +58,7 @@ export type Problem = {
 /** What a check of `cairn doctor` has found. */
 export type Finding = {
   readonly check: string;
-  /** Null for the cluster as a whole. */
+  /** The affected node, or null for the cluster as a whole. */
   readonly node: string | null;
   readonly problem: string;
   readonly fix: string;
@@ -82,10 +82,10 @@ export const slowAdvice = (part: SlowPart): string[] => [slowLine(part), `  fix:
 export type Quorum = {
   readonly name: string;
   readonly members: readonly string[];
-  /** Those that are known to work. */
+  /** The members that are known to work. */
   readonly available: readonly string[];
   readonly needed: number;
-  /** How many more nodes it is known to be able to lose. Below 0, the service is stopped or unknown. */
+  /** How many more nodes the quorum can certainly lose. Below 0, the service is stopped or its state unknown. */
   readonly margin: number;
 };
 
@@ -96,9 +96,9 @@ export type Quorum = {
 export type ScrubAges = Readonly<Record<string, number | null>>;
 
 export type Overview = {
-  /** `unavailable` only without a quorum. Any other problem makes the cluster `degraded`. */
+  /** The cluster is `unavailable` only without a quorum. Any other problem makes it `degraded`. */
   readonly state: State;
-  /** When it was gathered, in ISO 8601. */
+  /** When the overview was gathered, in ISO 8601. */
   readonly time: string;
   readonly cluster: string | null;
   readonly leader: string | null;
@@ -109,25 +109,25 @@ export type Overview = {
   /** Slow parts are not problems, and change no state. */
   readonly slow: readonly SlowPart[];
   readonly nodes: readonly NodeOverview[];
-  /** Of Paxos, the log and S3. */
+  /** The quorums of Paxos, the log and S3. */
   readonly quorums: readonly Quorum[];
-  /** Null if no node reported on the log. */
+  /** The log's state, or null if no node reported it. */
   readonly log: LogOverview | null;
-  /** Unhealthy ones first, and cut off after a limit. Null if no node could list them. */
+  /** The volumes up to a limit, unhealthy ones first. Null if no node could list them. */
   readonly volumes: readonly VolumeOverview[] | null;
   readonly volumeCount: number;
-  /** The volumes with fewer than three mirrors, in a cluster that has room for three. That is no problem. */
+  /** The volumes with fewer than three mirrors, in a cluster that could hold three. This is only informational. */
   readonly fewMirrors: readonly string[];
   readonly s3: S3Overview | null;
   /** When the newest finished backup began, in ISO 8601. Null if no node that answered knows of one. */
   readonly lastBackup: string | null;
-  /** For each part, the oldest among the nodes that tell. */
+  /** For each service, the age of the oldest scrub that any node reports. */
   readonly scrubAgesMs: ScrubAges;
-  /** Every node runs this release, and the upgrade is not finalized. That is no problem. */
+  /** Every node runs this release, and the upgrade is not finalized. This is only informational. */
   readonly awaitsFinalize: boolean;
-  /** The node that a drain has reserved, and that has not come back yet. That is no problem either. */
+  /** The node that a drain has reserved, and that has not come back yet. This is only informational. */
   readonly reserved: string | null;
-  /** By name. Empty if no member has a zone. */
+  /** The zones in order of name. The list is empty if no member has a zone. */
   readonly zones: readonly ZoneOverview[];
   /** The newest events of all nodes, oldest first. */
   readonly events: readonly EventOverview[];
@@ -136,37 +136,37 @@ export type Overview = {
 export type NodeOverview = {
   readonly id: string;
   /**
-   * `unreachable`: its admin port did not answer, but the other nodes hear from it. `up`: the same,
-   * but its address is not known, so it was not asked.
+   * A node is `unreachable` if its admin port did not answer, but other nodes hear from it. It is `up`
+   * if they hear from it, but it was not queried because its address is unknown.
    */
   readonly state: "ready" | "syncing" | "waiting" | "up" | "unreachable" | "down";
-  /** It and the leader reach each other. Only then does it count towards a quorum. */
+  /** The node and the leader reach each other. Only then does it count towards a quorum. */
   readonly isReached: boolean;
-  /** Why it is not ready. */
+  /** Why the node is not ready. */
   readonly detail: string | null;
   readonly roles: readonly string[];
   readonly zone: string | null;
   readonly admin: string | null;
   readonly version: string | null;
   readonly uptimeMs: number | null;
-  /** The newest version of the replicated store that it has applied. */
+  /** The newest version of the replicated store that the node has applied. */
   readonly applied: number | null;
-  /** Log entries that it has verified. */
+  /** The number of log entries that the node has verified. */
   readonly logSize: number | null;
   readonly sync: { readonly percent: number; readonly etaMs: number | null } | null;
-  /** The file system of its directory. One without a fixed number of inodes has 0 of 0. */
+  /** The file system of the node's directory. One without a fixed number of inodes reports 0 of 0. */
   readonly disk: Readonly<
     Record<"freeBytes" | "totalBytes" | "freeInodes" | "totalInodes", number>
   > | null;
-  /** Where it keeps chunks and mirrors. Empty if that is only the disk of its directory. */
+  /** The disks for chunks and mirrors. The list is empty if the node uses only the disk of its directory. */
   readonly disks: readonly DiskOverview[];
-  /** In ISO 8601. Null without TLS. */
+  /** When the TLS certificate expires, in ISO 8601. Null without TLS. */
   readonly certificateExpires: string | null;
-  /** Since the node started. `seconds` is the sum of their durations. */
+  /** The requests since the node started. `seconds` is the sum of their durations. */
   readonly requests: Readonly<
     Record<RequestService, Readonly<Record<"count" | "failed" | "seconds", number>>>
   > | null;
-  /** Counted since the node started. The last two are as of its last collection, and null before it. */
+  /** S3 counters since the node started. The last two are from its last garbage collection, and null before it. */
   readonly s3: {
     readonly isServing: boolean;
     readonly requests: number;
@@ -195,7 +195,7 @@ export type DiskOverview = {
   readonly reason: string | null;
   /** False for a plain folder in the node's directory. */
   readonly isSeparate: boolean;
-  /** Null while it is out of use. */
+  /** The free space, or null while the disk is out of use. */
   readonly freeBytes: number | null;
   readonly totalBytes: number | null;
   /** Releases before 0.6.0 do not report the inodes. */
@@ -205,7 +205,7 @@ export type DiskOverview = {
   readonly sharesWith: string | null;
   /** For a foreign disk: the directory under which the node has its files already. */
   readonly sameAs: string | undefined;
-  /** Whether it is to be emptied, but out of use. */
+  /** Whether the disk should be emptied, but is out of use. */
   readonly isStranded: boolean | undefined;
 };
 
@@ -215,7 +215,7 @@ export type LogOverview = {
   readonly backupquorum: number;
   readonly signing: "ok" | "needs-init" | "blocked" | "unknown";
   readonly publishedSize: number | null;
-  /** As the primary reports it; null if it did not answer. */
+  /** The merge's state as the primary reports it, or null if it did not answer. */
   readonly merge: {
     readonly orderSize: number;
     /** The size that `backupquorum` secondaries have verified, and that may be signed. */
@@ -234,22 +234,22 @@ export type VolumeOverview = {
   readonly allocatedBytes: number | null;
   readonly owner: string;
   readonly writeQuorum: number;
-  /** The zones whose loss it would not survive now. */
+  /** The zones whose loss the volume would not survive now. */
   readonly needsZones: readonly string[];
   readonly mirrors: readonly {
     readonly node: string;
     /** `clean`, `stale` or `resyncing`. */
     readonly state: string;
-    /** Why it cannot be read. */
+    /** Why the mirror cannot be read. */
     readonly reason: string | null;
-    /** Only while it is resyncing. */
+    /** The progress of the mirror's resync, or null if none is running. */
     readonly resync: { readonly changedBytes: number; readonly sentBytes: number } | null;
   }[];
 };
 
 export type SeenVolume = Omit<VolumeOverview, "needsZones">;
 
-/** Each is counted up to 10,000. */
+/** The totals of the S3 service. Each count stops at 10,000. */
 export type S3Overview = {
   readonly buckets: number;
   readonly uploads: number;
@@ -261,7 +261,7 @@ export type S3Overview = {
   /** Records of audited buckets that are not in the log yet, and the age of the oldest. */
   readonly auditBacklog: number;
   readonly auditWaitMs: number;
-  /** The first 100. Null if the node that was asked runs an earlier release. */
+  /** The first 100 audited buckets, or null if the queried node runs an earlier release. */
   readonly audited: readonly AuditedBucket[] | null;
 };
 
@@ -280,7 +280,7 @@ export type EventOverview = {
   readonly text: string;
 };
 
-/** `3d 4h`, `12m 5s`: the two largest units. */
+/** Formats a duration in its two largest units, such as `3d 4h` or `12m 5s`. */
 export function roughDuration(ms: number): string {
   const seconds = Math.floor(ms / 1_000);
   const [minutes, hours] = [Math.floor(seconds / 60), Math.floor(seconds / 3_600)];
@@ -297,7 +297,7 @@ export const backupAge = (overview: {
     ? `${roughDuration(Math.max(0, Date.parse(overview.time) - Date.parse(overview.lastBackup)))} ago`
     : "none";
 
-/** These are no findings, because an operator may have only two sites. */
+/** Notes on voters that are spread unevenly over zones. They are not findings: there may be only two sites. */
 export const unevenVotes = ({ zones }: Pick<Overview, "zones">): string[] =>
   zones
     .filter(({ paxos }) => zones.length > 1 && !paxos.survives)

@@ -10,7 +10,7 @@ import { METRICS } from "../http/metrics.ts";
 import { hasNoInodes, isSet, type Seen, type SeenNode } from "./members.ts";
 import type { Quorum, SeenVolume, Service } from "./overview.ts";
 
-/** Copies of an S3 chunk before a PUT succeeds (s3/chunks/placement.ts). */
+/** The number of copies of an S3 chunk that a PUT needs (s3/chunks/placement.ts). */
 const S3_COPY_COUNT = 2;
 
 export const LOG_PRIMARY = "log primary";
@@ -23,13 +23,13 @@ export type JudgedQuorum = Quorum & {
   readonly unknown: readonly string[];
   /** The members that run and are reached, whether or not they work. */
   readonly reached: readonly string[];
-  /** What stops without it. */
+  /** What stops working if the quorum is lost. */
   readonly loss: string;
-  /** What to do if it lacks a margin even with all of its members. */
+  /** The advice for a quorum that has no margin even when all its members work. */
   readonly grow: string;
 };
 
-/** `log` is the log's status on the node that knows it best. Empty if no node answered. */
+/** Assesses all quorums, or none if no node answered. `log` is the status from the best-informed node. */
 export function quorumsOf(
   { nodes, voters, leaving, brokenLinks }: Seen,
   log: NodeStatus["log"],
@@ -121,10 +121,10 @@ export function quorumsOf(
   ].filter(({ needed }) => needed > 0);
 }
 
-/** A node that waits for one of these still does part of its work, so each quorum judges it. */
+/** A node that waits for one of these startup steps still does part of its work, so each quorum judges it. */
 const PARTIAL_STEPS: readonly string[] = ["secret", "quorum", "sync", "space", "replace"];
 
-/** It is starting or stopping, or is not ready for a reason that this release does not know. */
+/** Whether a node is starting or stopping, or is not ready for a reason that this release does not know. */
 function isOutOfService({ status }: SeenNode): boolean {
   if (status === null || status.ready) return false;
   const { missing } = status;
@@ -141,7 +141,7 @@ function votes(node: SeenNode): boolean {
   );
 }
 
-/** It lacks members even if all that are unknown work. */
+/** Whether a quorum has too few members, even if all those in an unknown state work. */
 export const isLost = ({ margin, unknown }: JudgedQuorum): boolean => margin + unknown.length < 0;
 
 /** The members that are known not to work. */
@@ -154,7 +154,7 @@ export const quorumText = ({ name, members, available, needed }: Quorum): string
 export const quorumGist = (quorum: JudgedQuorum): string =>
   `${quorum.name} has ${isLost(quorum) ? "lost its quorum" : "no node to spare"}`;
 
-/** What restores the margin. */
+/** The advice for restoring a quorum's margin. */
 export function quorumFix({ members, available, reached, grow }: JudgedQuorum): string {
   const missing = members.filter((id) => !available.includes(id));
   if (missing.length === 0) return grow;

@@ -1,10 +1,10 @@
 /**
- * How far the refill of a node's disks has come, for people.
+ * Formats the progress of refilling a node's disks.
  */
 import { spanText } from "../base/text.ts";
 import { METRICS, metricSum } from "../http/metrics.ts";
 
-/** Empty until the node has counted its chunks. */
+/** The refill's progress as text, which is empty until the node has counted its chunks. */
 export function refillText(metrics: Parameters<typeof metricSum>[0]): string {
   const share = metricSum(metrics, METRICS.refillRatio);
   const seconds = metricSum(metrics, METRICS.refillRemaining);

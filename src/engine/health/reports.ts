@@ -13,12 +13,12 @@ export type NodeReport = {
   /** Why `/status` or `/metrics` failed. The other fields are then empty. */
   readonly error: EngineError | null;
   readonly status: NodeStatus | null;
-  /** Prometheus text. */
+  /** The node's metrics, in the Prometheus text format. */
   readonly metrics: string;
   readonly events: AnswerTo<"GET /events">["events"];
-  /** Whom it cannot reach. Releases before 0.3.0 do not tell. */
+  /** The peers that the node cannot reach. Releases before 0.3.0 do not report them. */
   readonly unreached: readonly string[] | null;
-  /** How far its wall clock is ahead of the asker's, give or take `errorMs`. Older releases do not tell. */
+  /** How far the node's wall clock is ahead of the caller's, give or take `errorMs`. Older releases omit it. */
   readonly clock: { readonly aheadMs: number; readonly errorMs: number } | null;
 };
 
@@ -28,19 +28,19 @@ export type S3Counts = Readonly<
   readonly auditWaitsSinceMs: number | null;
   readonly isGcHeld: boolean;
   readonly audited: readonly AuditedBucket[] | null;
-  /** By zone, the chunks that only it has. Null if they are not counted. */
+  /** For each zone, the number of chunks that exist only there. Null if they are not counted. */
   readonly confined: Readonly<Record<string, number>> | null;
 };
 
 export type Gathered = {
   readonly reports: readonly NodeReport[];
-  /** These two come from one ready node. Release 0.1.0 has no volumes, and no S3. */
+  /** The volumes and the S3 counts come from one ready node. Release 0.1.0 has neither. */
   readonly volumes: readonly VolumeAnswer[] | null;
   readonly s3: S3Counts | "none" | null;
-  /** Left out if no ready node runs a release that tells. */
+  /** The unfinished restores and imports. It is absent if no ready node's release reports them. */
   readonly unfinished?: AnswerTo<"GET /unfinished"> | null | undefined;
 };
 
-/** The node runs, but the caller's token or trusted certificates do not fit it. */
+/** Whether an error means that the node runs, but the caller's token or trusted certificates do not match. */
 export const isRefusal = (error: EngineError | null): boolean =>
   error?.code === "NOT_ALLOWED" || error?.code === "TLS_UNTRUSTED";

@@ -9,9 +9,9 @@ import type { SlowPart } from "./overview.ts";
 const SLOW_FLUSH_MS = 100;
 const SLOW_ROUND_TRIP_MS = 50;
 const SLOW_TIMER_MS = 25;
-/** This is half of the time after which a disk is stalled, which is a problem. */
+/** A flush that takes this long makes its disk slow. After twice this time the disk is stalled, a problem. */
 const OPEN_FLUSH_MS = 5_000;
-/** A node that waits for a core sees every call end late, by up to this multiple of its timers' delay. */
+/** A node that waits for a CPU sees every call end late, by up to this multiple of its timers' delay. */
 const TIMER_DELAY_FACTOR = 10;
 
 type Timed = Timings & { readonly id: string };
@@ -59,7 +59,7 @@ function slowDisks(node: Timed): SlowPart[] {
   });
 }
 
-/** Both ends measure the same path, so the lower figure counts. An earlier release has none. */
+/** Reports a slow link. Both ends measure it, and the lower figure counts. Earlier releases report none. */
 function slowLink(from: string, to: string, timed: readonly Timed[]): SlowPart[] {
   const ends = timed.filter(({ id }) => id === from || id === to);
   const figures = ends.flatMap(({ id, roundTripMs }) => roundTripMs[id === from ? to : from] ?? []);

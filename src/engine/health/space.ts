@@ -11,7 +11,7 @@ const FREE_OBJECTS = "delete objects and their old versions, then run `cairn s3 
 
 export const INODES_FIX = `each chunk file of S3 takes an inode: ${FREE_OBJECTS}; or delete other programs' files there, or add a disk to [data] dirs`;
 
-/** What a node keeps on all its disks together. `chunkBytes` is null if its release does not tell. */
+/** What a node stores on all its disks together. `chunkBytes` is null if its release does not report it. */
 export type Holdings = { readonly chunkBytes: number | null; readonly mirrorBytes: number };
 
 export const holdingsOf = (
@@ -25,7 +25,7 @@ export const holdingsOf = (
     .reduce((sum, { allocatedBytes }) => sum + (allocatedBytes ?? 0), 0),
 });
 
-/** The larger one comes first. Both are always named, since a count may lag or be missing. */
+/** Advice for freeing chunks and mirrors, the larger first. Both are named, since a count may lag or be missing. */
 function bulkAdvice({ chunkBytes, mirrorBytes }: Holdings): string[] {
   const amount = (bytes: number | null): string =>
     bytes ? ` (about ${sizeText(bytes)} on this node)` : "";

@@ -1,6 +1,6 @@
 /**
- * The restores and imports that have not ended (docs/design/backup.md), as the rows of a store or of a
- * backup tell them, and the problems that they are to the health model. Pure.
+ * Finds unfinished restores and imports (docs/design/backup.md) in the rows of a store or a backup, and
+ * turns them into problems of the health model. Pure.
  */
 import { equalBytes, fromUtf8 } from "../base/bytes.ts";
 import { counted } from "../base/text.ts";
@@ -20,7 +20,7 @@ import type { Problem, Service } from "./overview.ts";
 
 /** The tag of a bucket that is being restored. Its value names the backup and the saved bucket. */
 export const UNFINISHED_TAG = "cairn-unfinished-restore";
-/** This and an import's ID make its mark, which is stored as those of volumes are. */
+/** The prefix of an unfinished import's marker, before its ID. It is stored like the markers of volumes. */
 export const IMPORT_MARK = "!import:";
 
 /** The prefixes of all rows that `unfinishedIn` reads. */

@@ -112,7 +112,7 @@ function chunkRisk({ s3 }: ZoneFacts, { zone }: Loss): string | null {
   return count === undefined ? null : `it has the only copies of ${counted(count, "chunk")}`;
 }
 
-/** A new owner must hear from enough clean mirrors to meet every write quorum. */
+/** A new owner must hear from enough clean mirrors to intersect every write quorum. */
 function volumeRisk(volume: SeenVolume, loss: Loss): string | null {
   const { name, owner, writeQuorum, mirrors } = volume;
   const cleanCount = mirrors.filter(({ state }) => state === "clean").length;

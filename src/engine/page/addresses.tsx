@@ -12,11 +12,11 @@ type Addresses = Readonly<Record<"S3 address" | "Verifier key", string | null | 
 type Tally = { readonly count: number; readonly bytes: number };
 type UsagePage = Record<"current" | "older" | "parts", Tally> & { readonly next: string | null };
 
-/** The node counts rows for this, so it is asked once, and not for longer. */
+/** The time limit for counting the buckets' usage. The node must scan rows, so this is requested only once. */
 const COUNTING_MS = 2_000;
 const BUCKETS_PAGE = 1_000;
 
-/** Null for a token that may not count. */
+/** How much the buckets hold, or null if the token may not request that. */
 async function storedText(token: string | null): Promise<string | null> {
   const listed = await ask<{ buckets: string[] }>("../s3/buckets", token);
   if ("kind" in listed) return null;
@@ -33,7 +33,7 @@ async function storedText(token: string | null): Promise<string | null> {
   return `${sum.isComplete ? "" : "at least "}${sizeText(sum.bytes)} in ${counted(sum.count, "object")}`;
 }
 
-/** `isReady` makes it ask again, since a node that starts does not know them yet. */
+/** Shows the addresses. They are fetched again when `isReady` changes, since a starting node lacks them. */
 export function Addresses(props: { token: string | null; isReady: boolean }): JSX.Element {
   const [addresses, setAddresses] = useState<Addresses | null>(null);
   const [stored, setStored] = useState<string | null>(null);

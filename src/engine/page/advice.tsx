@@ -20,7 +20,7 @@ type Props = { readonly overview: Overview; readonly token: string | null };
 
 function useFindings({ overview, token }: Props): readonly Finding[] {
   const [findings, setFindings] = useState<readonly Finding[]>([]);
-  // Counts and times in a problem's text change with every overview.
+  // Digits are ignored, since the counts and times in a problem's text change with every overview.
   const problems = overview.problems.join().replaceAll(/\d+/g, "");
   useEffect(() => {
     let timer = 0;
@@ -40,7 +40,7 @@ function useFindings({ overview, token }: Props): readonly Finding[] {
   return findings;
 }
 
-/** Sets the parts between backticks as code. */
+/** Formats the parts between backticks as code. */
 const withCode = (text: string): (string | JSX.Element)[] =>
   text.split("`").map((part, at) => (at % 2 === 0 ? part : <code key={at}>{part}</code>));
 

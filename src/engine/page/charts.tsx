@@ -105,7 +105,7 @@ export function S3Panel({ overview: { s3, nodes, services }, history }: Shown): 
   );
 }
 
-/** Per second, over all nodes. A node that was away or has restarted adds nothing to that step. */
+/** A counter's rate per second over all nodes. A node that was down or restarted adds nothing to that interval. */
 function ratesOf(history: readonly Point[], counter: Counter): (number | null)[] {
   return history.map((point, at) => {
     const before = history[at - 1];

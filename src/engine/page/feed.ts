@@ -17,7 +17,7 @@ type Failure = { readonly kind: "refused" | "silent"; readonly message: string }
 export type Point = Pick<Overview, "nodes" | "log"> & { readonly timeMs: number };
 
 type Polled = {
-  /** The newest that arrived. It is outdated while there is a failure. */
+  /** The newest overview that arrived. It is outdated while there is a failure. */
   readonly overview: Overview | null;
   readonly history: readonly Point[];
   readonly failure: Failure | null;

@@ -7,14 +7,14 @@ import uPlot from "uplot";
 import type { Point } from "./feed.ts";
 import { clockTime } from "./panels.tsx";
 
-/** Readable on both the light and the dark background. */
+/** These colours are readable on both the light and the dark background. */
 export const COLOURS = {
   series: ["#3b82f6", "#0d9488", "#a855f7", "#db2777", "#65a30d", "#0891b2"],
   quorum: "#ea8a0c",
   bad: "#dc2626",
   grey: "#8892a0",
 };
-/** The time axis is never shorter, so that the first points do not fill the chart. */
+/** The minimum span of the time axis, so that the first points do not fill the chart. */
 const SPAN_S_MIN = 30;
 const FONT = "11px system-ui, sans-serif";
 const WHOLE_STEPS = [...Array(15).keys()].flatMap((power) => [1, 2, 5].map((n) => n * 10 ** power));
@@ -23,7 +23,7 @@ const BYTE_STEPS = [...Array(45).keys()].map((power) => 2 ** power);
 export type Line = {
   readonly label: string;
   readonly colour: string;
-  /** One for each point of the history; null leaves a gap. */
+  /** One value for each point of the history; null leaves a gap. */
   readonly values: readonly (number | null)[];
   readonly isDashed?: boolean;
   readonly isFilled?: boolean;

@@ -39,7 +39,7 @@ export function RequestsPanel({ history }: { readonly history: readonly Point[] 
   );
 }
 
-/** What was added since the point before. A node that was away or has restarted adds nothing. */
+/** The counters' increase since the previous point. A node that was down or has restarted adds nothing. */
 function stepsOf(history: readonly Point[], service: RequestService): (Step | null)[] {
   return history.map((point, at) => {
     const before = history[at - 1];

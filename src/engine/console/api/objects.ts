@@ -43,7 +43,7 @@ export async function listPage(
   const kind: Texts = hasVersions ? { versions: "" } : { "list-type": "2" };
   const query = { ...kind, prefix, "encoding-type": "url", "max-keys": "100", ...more };
   const { responseText } = await askS3({ path: bucket, query });
-  // Under one name, versions and delete markers keep their order.
+  // Delete markers are parsed as versions, so that the two keep their relative order.
   const xml = readXml(responseText.replaceAll("DeleteMarker>", "Version>"));
   const versionId = xml.text("NextVersionIdMarker");
   const next: Texts = hasVersions
@@ -81,8 +81,8 @@ export async function* pagesOf(
 }
 
 /**
- * The ACL for an object that takes the place of these versions of it, where null is the current one. In a
- * public bucket it would otherwise be public too. What this key cannot read counts as private.
+ * The ACL for an object that replaces these versions, where null is the current one. Without it, the
+ * object would be public in a public bucket. An ACL that this key cannot read counts as private.
  */
 export async function aclAfter(path: string, ...versions: (string | null)[]): Promise<string> {
   const found = versions.map((versionId) =>
@@ -98,7 +98,7 @@ export async function aclAfter(path: string, ...versions: (string | null)[]): Pr
 const isForAll = (grant: XmlElement): boolean =>
   grant.child("Grantee")?.text("URI")?.endsWith("/AllUsers") === true;
 
-/** Throws the first refusal, after deleting whatever is allowed. */
+/** Deletes every entry that it may, and then throws the first error, if any. */
 export async function deletePage(bucket: string, entries: readonly Entry[]): Promise<void> {
   if (entries.length === 0) return;
   const objects = entries.map(({ key, versionId }) =>

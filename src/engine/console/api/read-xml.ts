@@ -5,7 +5,7 @@ import { XmlElement } from "../../s3/api/body/xml.ts";
 
 type Tree = { [name: string]: Tree[] | string };
 
-/** `XmlElement` takes this for the start of an escape. */
+/** `XmlElement` treats this character as the start of an escape. */
 const MASK = "\ufdd0";
 const TOKEN = /<(\/?)(\w+)[^>]*>([^<]*)/g;
 const ENTITIES: Readonly<Record<string, string>> = { amp: "&", lt: "<", gt: ">" };

@@ -13,7 +13,7 @@ const WORDS: Texts = {
   SignatureDoesNotMatch: "The secret key is wrong.",
   BucketNotEmpty: "The bucket still has objects or old versions. Delete them first.",
 };
-/** For an answer without an error document, such as that of a HEAD or of a proxy. */
+/** Messages for responses without an error document, such as those to a HEAD or from a proxy. */
 const STATUS_WORDS: Readonly<Record<number, string>> = {
   0: "The node is not answering.",
   403: DENIED,
@@ -22,7 +22,7 @@ const STATUS_WORDS: Readonly<Record<number, string>> = {
 };
 
 export class Failure extends Error {
-  /** 0 if no answer came. */
+  /** The HTTP status, or 0 if there was no response. */
   readonly status: number;
   readonly code: string;
 
@@ -41,7 +41,7 @@ export class Failure extends Error {
 
 export type Sending = {
   readonly body?: Blob | string;
-  /** It has no effect once the whole body is sent, since the write may then be stored. */
+  /** Aborts the request, but only until the whole body is sent, since the write may then be stored. */
   readonly signal?: AbortSignal;
   onProgress?(sentBytes: number): void;
 };

@@ -1,6 +1,6 @@
 /**
- * Who is signed in, and requests in that name. The secret stays in this tab's memory, or in its
- * session storage if the user asks for that.
+ * The signed-in user, and requests with that user's credentials. The secret stays in this tab's memory,
+ * or in its session storage if the user asks for that.
  */
 import type { About } from "../../node/console/about.ts";
 import { allows, type Credentials, type Grant, isAccessKey } from "../../s3/api/auth/keys.ts";
@@ -11,7 +11,7 @@ import { Failure, failureIn, type Sending, send } from "./send.ts";
 import { type Ask, signedHeaders, signedUrl, urlOf } from "./sign.ts";
 
 const STORED = "cairn-console";
-/** As long as an election may take. */
+/** Reads are retried for as long as an election may take. */
 const READ_TIMEOUT_MS = 8_000;
 const RETRY_MS = 1_000;
 
@@ -24,7 +24,7 @@ let clockOffsetMs = 0;
 
 export const nowMs = (): number => Date.now() + clockOffsetMs;
 
-/** Also sets the clock by which requests are signed. */
+/** Fetches the node's description, and sets the clock for signing requests from it. */
 export async function askAbout(): Promise<About> {
   const about: About = JSON.parse((await send("GET", "about", {})).responseText);
   clockOffsetMs = about.timeMs - Date.now();
@@ -74,7 +74,7 @@ export async function askAdmin<T>(
   return JSON.parse(answer.responseText);
 }
 
-/** A read is repeated while the failure may pass, and a write only if it has `timeoutMs`. */
+/** Sends an S3 request. A read is retried after transient errors, and a write only if it has `timeoutMs`. */
 export async function askS3(call: Call, keys: Credentials = signedIn()): Promise<XMLHttpRequest> {
   const { method = "GET", timeoutMs = method === "GET" ? READ_TIMEOUT_MS : 0 } = call;
   for (let failedMs: number | undefined; ; ) {
@@ -100,7 +100,7 @@ export async function askXml(call: Call): Promise<XmlElement> {
   return xml;
 }
 
-/** For `catch`: null if the failure says that the thing is not there. */
+/** A `catch` handler that turns a 404 into null, unless the whole bucket is missing. */
 export const unlessMissing = (error: unknown): Promise<null> =>
   error instanceof Failure && error.status === 404 && error.code !== "NoSuchBucket"
     ? Promise.resolve(null)

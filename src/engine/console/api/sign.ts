@@ -25,7 +25,7 @@ const sha256 = (bytes: Uint8Array): Uint8Array => hasher.init().update(bytes).di
 const hex = (bytes: Uint8Array): string =>
   Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("");
 
-/** RFC 2104. The library's own is asynchronous, and a link is signed while it is clicked. */
+/** HMAC (RFC 2104). The library's version is asynchronous, but a link must be signed during its click. */
 function hmac(key: Uint8Array, text: string): Uint8Array {
   const block = new Uint8Array(BLOCK_BYTES);
   block.set(key.length > BLOCK_BYTES ? sha256(key) : key);

@@ -13,7 +13,7 @@ const PART_BYTES = 16 * 1_024 * 1_024;
 const PARTS_MAX = 10_000;
 /** A browser opens six connections to a host, and browsing needs some. */
 const REQUESTS_MAX = 4;
-/** Long enough for a node to restart. */
+/** Uploads are retried for long enough that a node can restart. */
 const TIMEOUT_MS = 120_000;
 const REDRAW_MS = 200;
 
@@ -152,13 +152,14 @@ async function put(
     onProgress: (bytes) => count(bytes, "sending"),
     async onRetry() {
       count(0, "retrying");
-      // A file that was changed or removed looks like a failure of the network.
+      // Check that the file is still readable, since a changed or removed one looks like a network
+      // failure.
       await body.slice(0, 1).arrayBuffer();
     },
   }).finally(() => requests.release());
 }
 
-/** The files in what was dropped, by their paths. */
+/** Lists the dropped files with their paths, including those in folders. */
 export async function filesIn(entries: readonly FileSystemEntry[]): Promise<[string, File][]> {
   const found: [string, File][][] = [];
   for (const entry of entries) {

@@ -14,7 +14,7 @@ const TIMES = new Intl.DateTimeFormat([], { dateStyle: "medium", timeStyle: "med
 export const timeText = (time: string | number | null): string =>
   time === null ? "" : TIMES.format(new Date(time));
 
-/** Text of a user. Control and direction characters show as their codes, and affect nothing. */
+/** Shows untrusted text. Control and bidirectional characters appear as their codes, and have no effect. */
 export function Name(props: { text: string; to?: Place | undefined; icon?: string }): JSX.Element {
   const shown = (char: string): JSX.Element | string =>
     escapeLine(char) === char ? char : <mark>{escapeLine(char)}</mark>;
@@ -121,7 +121,7 @@ export function Table<Item>(props: {
   );
 }
 
-/** It copies the selection, since the clipboard's own interface needs HTTPS. */
+/** Text with a copy button. It copies through the selection, since the Clipboard API needs HTTPS. */
 export function Copyable({ text }: { text: string }): JSX.Element {
   const code = useRef<HTMLPreElement | null>(null);
   const [copied, setCopied] = useState("");

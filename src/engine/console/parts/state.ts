@@ -1,5 +1,5 @@
 /**
- * State that components share, the place in the address, and hooks that load what a view shows.
+ * State that components share, the current route, and hooks that load what a view shows.
  */
 import { useEffect, useLayoutEffect, useState } from "preact/hooks";
 
@@ -16,7 +16,7 @@ export class Shared<T> {
     for (const listener of this.listeners) listener({});
   }
 
-  /** A hook. */
+  /** A hook that returns the value, and renders the component again when it changes. */
   use(): T {
     const [, redraw] = useState({});
     useLayoutEffect(() => {
@@ -38,10 +38,10 @@ export const messageOf = (error: unknown): string =>
   error instanceof Error ? error.message : String(error);
 
 const changes = new Shared(0);
-/** Loads everything that is shown again. */
+/** Reloads all data that is on the screen. */
 export const refresh = (): void => changes.set(changes.value + 1);
 
-/** It has neither until the first answer. */
+/** The result of a load. Both fields are absent until the first response. */
 export type Loaded<T> = { readonly value?: T; readonly error?: unknown };
 
 export function useLoad<T>(

@@ -11,7 +11,7 @@ import { Dialog, type Fields, Opener } from "../parts/dialog.tsx";
 import { Await, Copyable, Field, Name, Section, Table, timeText } from "../parts/elements.tsx";
 import { go, type Loaded, useLoad, usePages } from "../parts/state.ts";
 
-/** A bucket without a quota has no counters, and a node counts it for up to a second. */
+/** Buckets are counted one at a time. One without a quota has no counters, so a node scans it for up to a second. */
 const counting = new Semaphore(1);
 
 export const useTotals = (bucket: string): Loaded<Totals> =>
@@ -33,7 +33,7 @@ function Total({ bucket }: { bucket: string }): JSX.Element {
   return <td>{value && totalText(value.current, "object", value.isComplete)}</td>;
 }
 
-/** A key that may not ask sees no mark. */
+/** A bucket's badges. A key that may not read the bucket's status sees none. */
 export function Marks({ bucket }: { bucket: string }): JSX.Element {
   const status = useLoad((signal) => askXml({ path: bucket, query: { policyStatus: "" }, signal }));
   const audit = useLoad((signal) => askS3({ path: bucket, query: { "cairn-audit": "" }, signal }));

@@ -14,7 +14,7 @@ import { totalText } from "./buckets.tsx";
 const NAMED_MAX = 5;
 const storedMs = ({ modified }: Entry): number => Date.parse(modified ?? "") || 0;
 
-/** Empty if it was never on. */
+/** A bucket's versioning status, which is empty if versioning was never enabled. */
 export const versioningOf = async (bucket: string): Promise<string> =>
   (await askXml({ path: bucket, query: { versioning: "" } })).text("Status") ?? "";
 

@@ -1,5 +1,5 @@
 /**
- * The past of an object: its versions and, in an audited bucket, its records and its proof.
+ * The history of an object: its versions and, in an audited bucket, its records and its proof.
  */
 import type { JSX } from "preact";
 import { escapeLine, shellWord, sizeText } from "../../base/text.ts";
@@ -84,11 +84,11 @@ export async function auditOf(bucket: string, query: Texts = {}): Promise<Audit>
   return { ...state, records };
 }
 
-/** Null in a bucket that is not audited. `ask` is null if the object does not exist. */
+/** Shows an object's audit records, or nothing if the bucket is not audited. `ask` is null for a missing object. */
 export function History({ bucket, name, ask }: Named & { ask: Ask | null }): JSX.Element | null {
   const proof = ask && { ...ask, query: { ...ask.query, "cairn-proof": "" } };
   const isAudited = useLoad(async () => {
-    // A key for a prefix may not read the records, but it gets proofs.
+    // A key that is limited to a prefix may not read the records, but it can get proofs.
     const found = auditOf(bucket).catch((error: unknown) =>
       proof !== null && error instanceof Failure && error.status === 403
         ? askS3(proof)
@@ -97,7 +97,7 @@ export function History({ bucket, name, ask }: Named & { ask: Ask | null }): JSX
     return (await found.catch(unlessMissing)) !== null;
   }, proof === null).value;
   if (!isAudited) return null;
-  // A browser changes other names when it saves a file.
+  // Only a plain file name is used, since a browser changes other names when it saves a file.
   const file = /(?:^|\/)(\w[\w -]*(?:\.\w+)*)$/.exec(name)?.[1] ?? "FILE";
   const words = [`${file}.proof`, "--object", file, "--bucket", bucket];
   if (escapeLine(name) === name) words.push(`--key=${name}`);

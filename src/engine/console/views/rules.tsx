@@ -23,9 +23,9 @@ import { useLoad } from "../parts/state.ts";
 type Kind = {
   readonly name: string;
   readonly title: string;
-  /** Of its XML. Null if the node takes JSON. */
+  /** The root element of the setting's XML, or null if the node takes JSON. */
   readonly root: string | null;
-  /** The member that has the rules. */
+  /** The JSON field that holds the list of rules. */
   readonly list: string;
   readonly none: string;
   readonly words: (rule: Rule) => Words;

@@ -1,5 +1,5 @@
 /**
- * Signing in, with an access key or with the admin token. A key for one prefix lands there.
+ * Signing in, with an access key or with the admin token. A key for one prefix starts in that folder.
  */
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";

@@ -27,7 +27,7 @@ function makeWorld(words: Words): FoundingScene {
   if (nodeCount < 2 || nodeCount + spareCount > NODES_MAX)
     throw words.refuse(`expected 2 nodes or more, and at most ${NODES_MAX} with the spares`);
   const sync = profileNamed("default", CHUNK_KEYS, "full");
-  // `lose-disk` spares the last disk, so a founder would listen for an earlier cluster in vain.
+  // Founders need not listen for an earlier cluster, because `lose-disk` never takes the last disk.
   const listenMs = 0;
   const story = new FoundingCluster({ seed, nodeCount, spareCount, isPrepared, listenMs, sync });
   return { world: story.world, story };

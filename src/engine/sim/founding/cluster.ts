@@ -45,7 +45,7 @@ export class FoundingCluster extends PaxosStory {
   readonly founders: readonly NodeId[] = this.members.map(({ id }) => id);
   /** The config that `node init` wrote, if it did. */
   readonly prepared: Config | null;
-  /** The births of lost disks that had voted, in hex. */
+  /** The IDs of lost disks that had voted, in hex. */
   readonly spent = new Set<string>();
   /** Whether the founders start with their first `--peers`, which lack the later members. */
   hasStalePeers = false;
@@ -82,7 +82,7 @@ export class FoundingCluster extends PaxosStory {
     return this.dirs?.get(id)?.birth ?? super.birthOf(id); // The constructor of the base asks too.
   }
 
-  /** Null while the node is down. */
+  /** The node's `join` process, or null while the node is down. */
   joinOf(id: NodeId): JoinProcess | null {
     return (this.world.running(id, JOIN)?.core as JoinProcess | undefined) ?? null;
   }
@@ -99,7 +99,7 @@ export class FoundingCluster extends PaxosStory {
     return state !== null && state.last > 0 && canVote(state) && this.isNamed(id);
   }
 
-  /** Without this disk, the founders would rightly begin anew, and the checkers know one history. */
+  /** Whether this is the cluster's last disk. Without it a new cluster would be founded, which the checkers reject. */
   isLastDisk(id: NodeId): boolean {
     const hasPast = this.spent.size > 0 || this.nodeIds.some((each) => this.isUsed(each));
     if (this.prepared === null)
@@ -114,7 +114,7 @@ export class FoundingCluster extends PaxosStory {
     return this.loseDirectory(id);
   }
 
-  /** Replaces the disk with the node's directory, and keeps its data disk. Returns the lost birth. */
+  /** Replaces the disk that holds the node's directory, and keeps its data disk. Returns the lost disk's ID. */
   loseDirectory(id: NodeId): Uint8Array {
     if (this.joinOf(id) !== null) this.world.crashNode(id, "none");
     if (this.isUsed(id)) {
@@ -126,7 +126,7 @@ export class FoundingCluster extends PaxosStory {
     return was;
   }
 
-  /** Starts an empty node called `name` at another address. Its own `--peers` may say so. */
+  /** Starts an empty node called `name` at another address. Its own `--peers` may list that address. */
   startTwin(name: NodeId, listsItself: boolean): void {
     const { world } = this;
     if (!world.nodes.has(TWIN)) world.addNode(TWIN, {});
@@ -142,7 +142,7 @@ export class FoundingCluster extends PaxosStory {
     return this.founders.includes(id) || this.dirOf(id).config !== null;
   }
 
-  /** `a b vote, leader a; c is empty` */
+  /** Summarises the cluster, as in `a b vote, leader a; c is empty`. */
   override statusLine(): string {
     const leader = this.leader();
     const groups = Map.groupBy(this.nodeIds, (id) => this.standingOf(id));
@@ -208,7 +208,7 @@ export class FoundingCluster extends PaxosStory {
     );
   }
 
-  /** A spare lists the nodes before it. Once it is a member, every node that starts lists it. */
+  /** A node's `--peers`. A spare lists the nodes before it, and every starting node lists it once it is a member. */
   private peersOf(id: NodeId): Map<NodeId, NodeId> {
     const map = this.hasStalePeers ? null : this.clients.checkers.map;
     const members = map?.members.map((each) => each.id) ?? this.founders;
@@ -247,7 +247,7 @@ export class FoundingCluster extends PaxosStory {
     };
   }
 
-  /** Its config never learns of a new node, which is the most that a real one can lag. */
+  /** A node's view of its store. Its config never learns of new nodes, which is the worst lag of a real one. */
   private storeOf(name: NodeId, config: Config): ReturnType<Machine["store"]> {
     const open = (): PaxosState => {
       const state = this.stateOf(name);

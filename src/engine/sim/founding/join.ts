@@ -34,11 +34,11 @@ export type Directory = {
   birth: Uint8Array;
   life: Life;
   config: Config | null;
-  /** Whether it lists the machine's data disk. */
+  /** Whether the directory lists the machine's data disk. */
   knowsDataDisk: boolean;
 };
 
-/** A second disk of a machine, which may outlive its directory. It holds only its mark. */
+/** A second disk of a machine, which may outlive its directory. It holds only its owner's marker. */
 export type DataDisk = { markedBy: NodeId | null };
 
 export type Machine = {
@@ -50,18 +50,18 @@ export type Machine = {
   readonly listenMs: number;
   newBirth(): Uint8Array;
   openReplica(): void;
-  /** Its methods throw NOT_READY while the store cannot be read. */
+  /** A view of the node's store, whose methods throw NOT_READY while it cannot be read. */
   store(config: Config): Pick<Admitter, "map" | "row" | "listed" | "isFounder">;
 };
 
 export const JOIN = "join";
 const HELLO_MS = 2_000;
-/** A third of the real time, so that two members more often work on one request. */
+/** The timeout of a join request is a third of the real one, so that two members more often handle the same one. */
 const ENTER_MS = 5_000;
 /** A crash within this time loses the write. */
 const WRITE_MS = 5;
 const DATA_DIR = "/data";
-/** The marks say the same as the event log. */
+/** Events are discarded, since the trace's marks have the same information. */
 const NO_EVENTS: Events = { info() {}, warn() {}, error() {} };
 
 function keysOf(birth: Uint8Array) {
@@ -81,12 +81,12 @@ export function configOf(disks: readonly { name: string; birth: string }[]): Con
 
 export class JoinProcess extends SimHost<JoinRequest> {
   override readonly name = JOIN;
-  /** Null unless the directory was empty when the process started. */
+  /** The state of the first start, or null if the directory was not empty when the process started. */
   newcomer: Newcomer<Report, Config> | null = null;
   private readonly machine: Machine;
   private readonly tasks = new Scope();
   private prepared: PreparedStart | null = null;
-  /** Null unless an empty node listens on its peer port. */
+  /** The nodes that have called the peer port. Null unless an empty node listens on it. */
   private callers: Callers | null = null;
 
   constructor(machine: Machine, options: Omit<SimHostOptions<JoinRequest>, "inner">) {
@@ -94,7 +94,7 @@ export class JoinProcess extends SimHost<JoinRequest> {
     this.machine = machine;
   }
 
-  /** Whether it has the peer port, which the daemon takes over afterwards. */
+  /** Whether this process holds the peer port, which the daemon takes over afterwards. */
   get isListening(): boolean {
     return this.callers !== null || this.prepared !== null;
   }
@@ -118,7 +118,7 @@ export class JoinProcess extends SimHost<JoinRequest> {
     const { dir } = this.machine;
     try {
       const config = dir.config ?? (yield* this.joinCluster());
-      // The daemon leaves a marked disk alone until the first start has seen the mark.
+      // The daemon leaves a marked disk alone until the first start has seen the marker.
       if ((yield* findMarkedDisk(this.firstStartPorts())) === null) this.useDataDisk();
       if (dir.life !== "started") yield* this.startPrepared(config);
       this.useDataDisk();
@@ -148,7 +148,7 @@ export class JoinProcess extends SimHost<JoinRequest> {
     return refused("PEER_UNKNOWN", `${name} does not list ${from}`);
   }
 
-  /** A lost link and a late answer are errors. */
+  /** Sends a request to a node. It throws if the link is lost or the request times out. */
   private *askNode(
     to: NodeId,
     body: JoinRequest,
@@ -278,7 +278,7 @@ export class JoinProcess extends SimHost<JoinRequest> {
     };
   }
 
-  /** The request crosses the network, which delays and repeats it. */
+  /** Sends a request to the local replica through the simulated network, which may delay and duplicate it. */
   private *askReplica(body: Request): Task<Answer> {
     return yield* this.call(this.machine.name, body);
   }

@@ -1,5 +1,5 @@
 /**
- * What stands for `POST /join` in the simulator. It travels as JSON among the messages of Paxos.
+ * The simulator's version of `POST /join`. It travels as JSON among the messages of Paxos.
  */
 import { concatBytes, fromUtf8, utf8 } from "../../base/bytes.ts";
 import type { NodeId } from "../../base/ids.ts";
@@ -15,11 +15,11 @@ import { kindOf } from "../world/process.ts";
 export type Config = {
   readonly cluster: string;
   readonly voters: readonly { id: NodeId; number: number; birth: string }[];
-  /** The nodes whose addresses it has. */
+  /** The nodes whose addresses the config has. */
   readonly listed: readonly NodeId[];
 };
 
-/** `address` is the one in its `--peers`: an ID in the world, which is the name unless it is a twin. */
+/** A request to join. `address` is the node's ID in the world, which equals its name unless it is a twin. */
 export type Entry = { kind: "join.enter"; name: NodeId; birth: string; address: NodeId };
 export type JoinRequest = Request | Entry | { kind: "join.hello" };
 export type JoinAnswer =
@@ -27,7 +27,7 @@ export type JoinAnswer =
   | { kind: "join.report"; report: Report }
   | { kind: "join.welcome"; config: Config };
 
-/** No other message has this tag. */
+/** The wire tag of JSON messages, which no real message uses. */
 const JSON_TAG = 0;
 const isJoin = (body: unknown): boolean => JOIN_KINDS.includes(kindOf(body));
 const toJson = (body: unknown): Uint8Array =>

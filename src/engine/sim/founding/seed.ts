@@ -155,7 +155,7 @@ class FoundingPart implements SeedPart {
     return wrong;
   }
 
-  /** Leaves one sign of the cluster: a later member that calls, or a marked data disk. */
+  /** Loses all founders, but leaves one sign of the cluster: a later member that calls, or a marked data disk. */
   private loseFounders(): void {
     const { cluster, rng } = this;
     const { world, founders, nodeIds } = cluster;

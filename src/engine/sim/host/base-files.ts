@@ -9,11 +9,11 @@ export const PAGE_BYTES = 4_096;
 
 export type BaseFile = {
   readonly size: number;
-  /** What lies beyond the end reads as zeros. */
+  /** Reads into `into`. Bytes beyond the end of the file are zeros. */
   read(at: number, into: Uint8Array): void;
   /** Where the hole at `at` ends, or Infinity. */
   nextData(at: number): number;
-  /** Undefined in a hole. */
+  /** The page's content, or undefined in a hole. */
   page(number: number): Uint8Array | undefined;
 };
 
@@ -23,7 +23,7 @@ export type BaseFiles = {
   list(folder: string, without: ReadonlySet<string>): string[];
 };
 
-/** `root` is a folder in the node's directory. `isHere` selects the files of one disk. */
+/** The image's files below `root`, a folder in the node's directory. `isHere` selects those of one disk. */
 export function baseFilesOf(
   all: ReadonlyMap<string, ImageFile>,
   root: string,

@@ -16,7 +16,7 @@ export const isOwnDir = (dir: string): boolean => /^\/(chunks|volumes)?$/.test(d
 
 export class Drive {
   readonly files = { chunks: new SimFiles(), volumes: new SimFiles() };
-  /** The disk of the node's directory is 0. */
+  /** The device number, which is 0 for the disk of the node's directory. */
   device = 0;
   mark: Mark | null = null;
   fault: "failed" | "stalled" | null = null;
@@ -27,7 +27,7 @@ export class Drive {
 export class Drives {
   config: DataConfig = { dirs: [], useOwnDir: true };
   known: readonly KnownDisk[] = [];
-  /** Of a device or a mark. */
+  /** The last number that was assigned to a device or a disk marker. */
   lastNumber = 0;
   readonly byDir = new Map<string, Drive>();
   /** The directories of a real machine's disks, by the keys of their real paths. */
@@ -45,7 +45,7 @@ export class Drives {
     return drive;
   }
 
-  /** A directory gets a disk when it is first listed. A node that lists none uses its own directory. */
+  /** Applies an action to a data directory. It gets a disk when first listed. Without any, the node uses its own. */
   change(dir: string, action: (typeof DRIVE_ACTIONS)[number]): void {
     const isOwn = isOwnDir(dir);
     const found = this.byDir.get(dir) ?? (isOwn ? new Drive() : this.plug(dir));

@@ -19,10 +19,10 @@ const CAPACITY_BYTES = 2 ** 40;
 type Content = {
   readonly pages: Map<number, Uint8Array>;
   size: number;
-  /** Has the pages that are not in `pages`. */
+  /** The underlying file, which supplies the pages that are not in `pages`. */
   readonly base?: BaseFile;
 };
-/** Stands in `pages` for a hole that was punched over the base. */
+/** The value in `pages` for a hole that was punched over the base file. */
 const PUNCHED = new Uint8Array(0);
 /** The files that were there before the simulation, and those of them that have an inode by now. */
 type Base = { readonly files: BaseFiles; readonly taken: Set<string> };
@@ -44,7 +44,7 @@ type Inode = {
 /** Names that change together. A null inode removes the name. */
 type Renaming = {
   readonly order: number;
-  /** The folder whose sync makes it durable. */
+  /** The folder whose sync makes this rename durable. */
   readonly folder: string;
   readonly names: readonly (readonly [file: string, inode: Inode | null])[];
 };
@@ -53,7 +53,7 @@ export type FilesCopy = ReadonlyMap<string, Content> & { readonly base?: Base | 
 const copyOf = (content: Content): Content => ({ ...content, pages: new Map(content.pages) });
 const copyOfBase = (base: Base | null = null): Base | null =>
   base && { files: base.files, taken: new Set(base.taken) };
-/** Undefined in a hole. */
+/** A page of a file's content, or undefined in a hole. */
 function pageOf({ pages, base }: Content, number: number): Uint8Array | undefined {
   const page = pages.get(number);
   return page === PUNCHED ? undefined : (page ?? base?.page(number));
@@ -85,7 +85,7 @@ export type FilesProcess = {
 export class SimFiles implements Files {
   /** Inclusive range of the time that one sync takes. */
   syncMs: readonly [min: number, max: number] = [1, 1];
-  /** The same for a read, a write or a rename. */
+  /** Inclusive range of the time that a read, a write or a rename takes. */
   transferMs: readonly [min: number, max: number] = [0, 1];
   /** Makes the next sync of a file with unsynced writes fail. */
   failsNextSync = false;
@@ -279,7 +279,7 @@ export class SimFiles implements Files {
     return this.later("remove", this.transferMs, () => this.remove(file));
   }
 
-  /** In one step, as the rename of a real folder is. */
+  /** Removes a folder atomically, as a real node does by renaming it. */
   removeFolder(folder: string): void {
     const files = this.list(folder).map((name) => [`${folder}/${name}`, null] as const);
     this.name(...files, [folder, null]);
@@ -307,7 +307,7 @@ export class SimFiles implements Files {
     return (this.names.get(file)?.unsynced.length ?? 0) > 0;
   }
 
-  /** Something else takes all space but this much. Null gives the space back. */
+  /** Fills the disk until only `bytes` are free. Null frees that space again. */
   leaveFree(bytes: number | null): void {
     this.capacityBytes = CAPACITY_BYTES;
     if (bytes !== null) this.capacityBytes -= this.freeBytes() - bytes;
@@ -353,7 +353,7 @@ export class SimFiles implements Files {
     return this.base === null ? copy : Object.assign(copy, { base: copyOfBase(this.base) });
   }
 
-  /** Puts files under an empty folder. They are read when needed, and changes stay in memory. */
+  /** Makes this empty folder an overlay on `files`. They are read on demand, and changes stay in memory. */
   layOver(files: BaseFiles): void {
     this.base = { files, taken: new Set() };
   }
@@ -379,7 +379,7 @@ export class SimFiles implements Files {
     return base && { pages: new Map(), size: base.size, base };
   }
 
-  /** A file of the base gets its inode before its first change. */
+  /** Returns a file's inode. A base file gets one here, before its first change. */
   private take(file: string): Inode | undefined {
     const content = this.names.has(file) ? undefined : this.contentOf(file);
     if (content !== undefined) {
@@ -428,7 +428,7 @@ export class SimFiles implements Files {
     return future;
   }
 
-  /** Only what was changed before the call becomes durable. */
+  /** Syncs a file or a folder. Only the changes from before the call become durable. */
   private flush<T>(file: string | null, folder: string | null, result: T): Future<T> {
     const inode = file === null ? undefined : this.names.get(file);
     const { order, process } = this;
@@ -444,7 +444,7 @@ export class SimFiles implements Files {
     return synced;
   }
 
-  /** Returns false if the sync fails. */
+  /** Makes a file's changes up to `order` durable. Returns false if the sync fails. */
   private storeContent(inode: Inode, order: number): boolean {
     const due = inode.unsynced.filter((change) => change.order <= order);
     inode.unsynced = inode.unsynced.slice(due.length);

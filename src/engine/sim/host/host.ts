@@ -22,7 +22,7 @@ const FIRST_IDS = { volume: 2 ** 30, table: 2 ** 31, repair: 2 ** 32, join: 2 **
 const ID_COUNT = 2 ** 30;
 const SYNCS = ["fsync", "syncfs"];
 const PAUSED_POLL_MS = 50;
-/** As on a real node, Paxos decides how long a request waits. It lets none wait longer than this. */
+/** The longest time that Paxos lets a request wait. As on a real node, Paxos sets the actual timeout. */
 const ASK_MS = 30_000;
 
 export type SimHostOptions<Body> = {
@@ -46,14 +46,14 @@ export abstract class SimHost<Extra = never>
   readonly name: string = "daemon";
   readonly self: NodeId;
   readonly files: SimFiles;
-  /** That of `files`. Only a whole node has other disks. */
+  /** The disk that holds `files`. Only a whole simulated node has other disks. */
   readonly ownDisk: DataDisk;
   readonly disks: Disks;
   isStarted = false;
   private readonly service: keyof typeof FIRST_IDS;
   private readonly timerPrefix: string;
   private readonly options: SimHostOptions<Request | Extra>;
-  /** By timer name. */
+  /** The scheduled callbacks, by timer name. */
   private readonly planned = new Map<string, () => void>();
   private readonly calls: OpenCalls<Answer>;
   private readonly links = new Map<NodeId, Unanswered>();
@@ -84,7 +84,7 @@ export abstract class SimHost<Extra = never>
 
   /** Starts the service, in the first step. */
   protected abstract start(): void;
-  /** Returns false if the request is for the inner core. */
+  /** Handles a request, or returns false if it is for the inner core. */
   protected abstract serve(asked: Asked<Request | Extra>): boolean;
   /** The link to a peer is down. Calls to it have failed already. */
   protected lost(_peer: NodeId): void {}
@@ -184,7 +184,7 @@ export abstract class SimHost<Extra = never>
     this.now.own.push(effect);
   }
 
-  /** `snapOf` gives the databases, also between two steps. */
+  /** The service's saved cursors and state. `snapOf` returns the databases, even between two steps. */
   protected notesIn(snapOf: () => Snapshot): NoteRows {
     return {
       get: (key) => snapOf().get("local", key),
@@ -209,7 +209,7 @@ export abstract class SimHost<Extra = never>
     return id > FIRST_IDS[this.service] && id < FIRST_IDS[this.service] + ID_COUNT;
   }
 
-  /** Returns false if the inner core gets the event. */
+  /** Handles an event, or returns false if it is for the inner core. */
   private take(event: Event<Request | Extra, Answer>): boolean {
     switch (event.kind) {
       case "timer": {

@@ -10,7 +10,7 @@ import { World, type WorldOptions } from "../world/world.ts";
 import { Drives } from "./drives.ts";
 import { type FilesCopy, SimFiles } from "./files.ts";
 
-/** The machine of a simulated cluster, which starts from settings and has nothing wrong. */
+/** The default setup of a simulated machine, which starts from settings and has no faults. */
 const SOUND_SETUP: NodeSetup = {
   startedFrom: "peers",
   startRefusal: null,
@@ -20,7 +20,7 @@ const SOUND_SETUP: NodeSetup = {
 };
 
 export class HostWorld<In, Ans, Send = In, Reply = Ans> extends World<In, Ans, Send, Reply> {
-  /** Each is asked before a daemon starts. It returns why the node stays down, or null. */
+  /** Hooks that run before a daemon starts. Each returns why the node must stay down, or null. */
   readonly beforeStart: ((id: NodeId) => string | null)[] = [];
   readonly setups = new Map<NodeId, NodeSetup>();
   private readonly drives = new Map<NodeId, Drives>();

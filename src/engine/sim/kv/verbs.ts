@@ -16,7 +16,7 @@ import type { Words } from "../story/words.ts";
 import { nodeOf, type PaxosScene, sendCommand } from "../sync/paxos-verbs.ts";
 import type { PaxosStory } from "../sync/story.ts";
 
-/** `kv events` prints the newest of so many revisions. */
+/** `kv events` prints at most this many of the newest revisions. */
 const SHOWN_MAX = 50;
 const NUMBER = /^\d{1,15}$/;
 

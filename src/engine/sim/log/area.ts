@@ -33,7 +33,7 @@ import { witnessVerbs } from "./witness-verbs.ts";
 import type { WitnessShape } from "./witnesses.ts";
 import { type MergeShape, REGISTER_NODE } from "./world.ts";
 
-/** Larger logs are built by a story's own rounds, or by a campaign. */
+/** Larger logs are built by a scenario's own rounds, or by a campaign. */
 const SIZE_MAX = 100_000;
 const WITNESS_COUNT_MAX = 9;
 
@@ -212,7 +212,7 @@ export const mergeArea: Area = defineArea({
   runSeed: runMergeSeed,
 });
 
-/** It has no seed runs of its own, since the merge's cover the log. */
+/** The `log` area has no seed runs of its own, since the merge's cover the log. */
 export const logArea: Area = defineArea(
   spec("log", "the log on a single node that has every role", logRoles, "world log size=300"),
 );

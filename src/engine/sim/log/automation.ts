@@ -1,6 +1,7 @@
 /**
- * What the log of whole simulated nodes does by itself (docs/design/simulator.md). While it is on, every
- * daemon runs the chores of a real one. While it is off, a node only finishes what a command has begun.
+ * The log's background work on whole simulated nodes (docs/design/simulator.md). While automation is
+ * on, every daemon runs the background tasks of a real one. While it is off, a node only finishes what
+ * a command has begun.
  */
 
 import { EngineError } from "../../base/errors.ts";
@@ -22,20 +23,20 @@ import type { MergeCluster, MergeProcess } from "./world.ts";
 
 /** About as long as a real daemon takes to start the process of its merge loop. */
 const START_MS = 200;
-/** Longer than a promotion and the wait for the other nodes take. */
+/** This timeout covers a promotion and the wait for the other nodes. */
 const PROMOTION_MS = 60_000;
 
 export class LogAutomation {
   isOn = false;
-  /** Nodes on a new disk. Even while this is off, each takes its role, and a primary fetches its log. */
+  /** Nodes on a new disk. Even with automation off, each takes its role, and a primary fetches its log. */
   readonly replaced = new Set<NodeId>();
-  /** The commands that run now and wait for the log. */
+  /** The number of running commands that wait for the log. */
   private waiterCount = 0;
   private readonly operations: Operations;
   private readonly cluster: MergeCluster;
-  /** Of the daemon that each node runs, or ran when it was last asked for. */
+  /** The log of each node's daemon, as of the last lookup. */
   private readonly logs = new Map<NodeId, RunningLog>();
-  /** A promotion that a command has asked for. The nodes that ran then follow it even while this is off. */
+  /** A promotion that a command requested. The nodes that ran at the time follow it even with automation off. */
   private promotion = { epoch: 0, untilMs: 0, daemons: [] as readonly RunningNode[] };
 
   constructor(operations: Operations) {
@@ -82,7 +83,7 @@ export class LogAutomation {
     return nodeIds.every((id) => world.running(id, REPAIR) === null);
   }
 
-  /** A step that runs when this is turned off still finishes. */
+  /** Turns automation on or off. A merge step that is running still finishes. */
   turn(isOn: boolean): void {
     this.isOn = isOn;
     for (const id of this.cluster.nodeIds) {
@@ -91,7 +92,7 @@ export class LogAutomation {
     }
   }
 
-  /** The log works by itself while this command runs, even if it is off. */
+  /** Runs a command with automation temporarily on. */
   *during<T>(command: Task<T>): Task<T> {
     this.waiterCount++;
     this.turn(this.isOn);
@@ -110,7 +111,7 @@ export class LogAutomation {
     return log;
   }
 
-  /** Null if the node is down, or its log has done nothing by itself since it started. */
+  /** A node's running log. Null if the node is down, or its log has done no background work since it started. */
   startedAt(id: NodeId): RunningLog | null {
     const log = this.logs.get(id);
     return log?.node.isAlive === true ? log : null;

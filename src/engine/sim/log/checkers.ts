@@ -37,7 +37,7 @@ export class MergeCheckers {
   /** Heads that became final in a register, by size. */
   private readonly final = new Map<number, string>();
   private finalMax = -1;
-  /** By epoch, the size of its last final head. */
+  /** The size of the last final head of each epoch. */
   private readonly finalBy = new Map<number, number>();
   private registerEpoch = 1;
   /** The epoch of the primary whose order is in `ordered`. */
@@ -77,7 +77,7 @@ export class MergeCheckers {
 
   /** The violated invariant, or null. */
   check(): string | null {
-    // the register first: the other nodes are checked against the heads that became final there
+    // The register comes first: the other nodes are checked against the heads that became final there.
     if (this.registerVersion !== this.cluster.registerVersion) {
       for (const row of this.cluster.registerRowsAfter(this.registerVersion)) {
         const wrong = this.checkRegister(row);
@@ -166,7 +166,7 @@ export class MergeCheckers {
     return null;
   }
 
-  /** The nodes that may count for a quorum, and the least that it may need. */
+  /** The nodes that may count towards a quorum, and its smallest size, over all past and present roles. */
   private quorum(role: "storages" | "secondaries", setting: keyof Quorums): [NodeId[], number] {
     const all = [this.cluster.shape, ...this.cluster.pastRosters];
     return [
@@ -256,7 +256,7 @@ export class MergeCheckers {
     );
   }
 
-  /** I10. */
+  /** I10: a published head satisfies the witness policy. */
   private wasWitnessed(id: NodeId, head: Head | null): string | null {
     const { witnesses } = this.cluster;
     if (witnesses === null || head === null) return null;
@@ -280,7 +280,7 @@ export class MergeCheckers {
     return null;
   }
 
-  /** I3. */
+  /** I3: a size never shrinks. */
   private grows(id: NodeId, what: string, size: number): string | null {
     const name = `${id} ${what}`;
     const floor = this.floors.get(name) ?? 0;
@@ -290,8 +290,8 @@ export class MergeCheckers {
   }
 
   /**
-   * I2. A root that was only verified may belong to a branch that was never signed, so only signed
-   * roots are recorded and compared.
+   * I2: each size has one root. A root that was only verified may belong to a branch that was never
+   * signed, so only signed roots are recorded and compared.
    */
   private oneRoot(size: number, root: Hash, by: string, signed: boolean): string | null {
     if (size === 0) return null;

@@ -1,8 +1,8 @@
 /**
- * The log's part of a seed of whole nodes that merge, follow and fail over by themselves. Once the faults
- * have ended, nobody runs a step by hand:
- *   I9   every receipt is signed and published
- *   I11  a primary that answers keeps its role, and a secondary takes over from one that does not
+ * The log's part of a seed run of whole nodes, which merge, follow and fail over by themselves. Once
+ * the faults have ended, no step is run by hand, and these invariants must hold:
+ * - I9: every receipt is signed and published.
+ * - I11: a primary that answers keeps its role, and a secondary takes over from one that does not.
  */
 import { utf8 } from "../../base/bytes.ts";
 import { nextBelow, nextChance, nextOf, type Prng } from "../../base/prng.ts";
@@ -13,9 +13,9 @@ import type { LogAutomation } from "./automation.ts";
 import { addSome, drawFaults, makeFault, promote, revive } from "./promotion-seed.ts";
 import type { MergeRun } from "./run.ts";
 
-/** Long enough for the second of two secondaries to take over. */
+/** An outage may last long enough for the second of two secondaries to take over. */
 const OUTAGE_MS_MAX = 2_000 + DOWN_MS + TURN_MS;
-/** Longer than a step waits for a lost message, and than its retries after that. */
+/** The time allowed for recovery, which covers a step's timeout for a lost message and its retries. */
 const HEALED_MS = 120_000;
 /** A failover that began before the faults ended is over after this time. */
 const LATE_MS = 2_000;

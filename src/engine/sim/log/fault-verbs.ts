@@ -19,8 +19,8 @@ import type { Knobs } from "./story.ts";
 import { type MergeScene, member } from "./verbs.ts";
 
 /**
- * The default bit to flip: past the format and length bytes, where damage would be obvious, and
- * within the digits that stories print.
+ * The default bit to flip: past the format and length bytes, where damage would be obvious, and within
+ * the digits that scenarios print.
  */
 const BIT = 24;
 

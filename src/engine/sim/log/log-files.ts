@@ -19,7 +19,7 @@ export function withoutOrderFiles(disk: DiskImage, folder: string): DiskImage {
 
 export const isRebuilding = (disk: DiskImage): boolean => fileOf(disk, REBUILD_FILE) !== undefined;
 
-/** The disk as a rebuild begins. */
+/** The disk at the start of a rebuild, with an empty log. */
 export function withEmptyLog(disk: DiskImage, folder: string): DiskImage {
   const marked = setFile(withoutOrderFiles(disk, folder), REBUILD_FILE, new Uint8Array(0));
   return { ...marked, dbs: { ...marked.dbs, log: emptyTree } };

@@ -199,7 +199,7 @@ const lastHead = (snap: DiskSnapshot, log: LogId): Head | null =>
 
 type Proven = Record<"entry" | "leaf" | "path" | "root", Uint8Array> & { size: number };
 
-/** Made from the tiles, written as a file, read and checked as somebody would who has only the log's key. */
+/** Builds a proof from the tiles, encodes and parses it, and verifies it with only the log's key. */
 function provenEntry({ config, head, reader }: Found, index: number): Proven {
   const text = encodeProof({
     index,
@@ -254,7 +254,7 @@ function verdict(story: StoryCluster, node: string): string {
   }
 }
 
-/** Throws at the first difference; answers how many heads were held against the entries. */
+/** Verifies a log, and throws at the first difference. Returns the number of heads that it checked. */
 function checkLog(snap: DiskSnapshot, config: MergeConfig, head: Head): number {
   const reader = new LogReader(snap, config.log);
   const leaves = checkEntries(reader, head.size);
@@ -297,7 +297,7 @@ function checkEntries(reader: LogReader, size: number): Uint8Array {
   return leaves;
 }
 
-/** Every upper tile from the tiles below it. */
+/** Recomputes every upper tile from the tiles below it. */
 function checkTiles(reader: LogReader, leaves: Uint8Array): void {
   let below = leaves;
   for (let level = 1; below.length >= TILE_WIDTH * 32; level++) {

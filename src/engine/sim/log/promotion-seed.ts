@@ -45,7 +45,7 @@ export const drawFaults = (rng: Prng): Fault[] => FAULTS.filter(() => nextChance
 export function promotionPart(run: MergeRun, rng: Prng): SeedPart {
   const { cluster } = run;
   const allowed = drawFaults(rng);
-  // It learns of no promotion until the end, and so misses several terms.
+  // This node learns of no promotion until the end, and so misses several terms.
   const sleeper =
     cluster.nodeIds.length > 2 && nextChance(rng, 0.3) ? nextOf(rng, cluster.nodeIds) : null;
   const act = (): void => {
@@ -89,7 +89,7 @@ export function addSome(run: MergeRun, rng: Prng): void {
   run.add(nextOf(rng, run.cluster.shape.storages), entries);
 }
 
-/** Starts a step on any node that takes itself for the primary. */
+/** Starts a step on any node that believes that it is the primary. */
 function step(cluster: MergeCluster, rng: Prng): void {
   const primaries = cluster.nodeIds.filter(
     (id) => isUp(cluster, id) && cluster.config(id).primary === id,

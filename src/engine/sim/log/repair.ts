@@ -15,7 +15,7 @@ import { SimHost } from "../host/host.ts";
 import { DiskSnapshot } from "../world/disk.ts";
 import type { MergeCluster, MergeProcess } from "./world.ts";
 
-/** Far longer than a repair takes, even if every other member is silent. */
+/** The time limit is far longer than a repair takes, even if every other member is silent. */
 const LIMIT_MS = 600_000;
 
 export const REPAIR = "repair";
