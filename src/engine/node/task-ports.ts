@@ -1,6 +1,6 @@
 /**
- * The real ports of the tasks in `operations` (docs/design/operations.md): the runtime's clocks and
- * timers, and HTTP to the admin ports.
+ * The real dependencies of the tasks in `operations` (docs/design/operations.md): the runtime's clocks
+ * and timers, and HTTP to the admin ports.
  */
 import { futureOf } from "../host/task.ts";
 import type { AdminPorts, Clock } from "../operations/ports.ts";

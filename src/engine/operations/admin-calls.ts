@@ -13,7 +13,7 @@ const MARGIN_MS = 400;
 export type AdminNode = {
   /** The node's name, or its address if the name is unknown. */
   readonly id: string;
-  /** `http://host:port` */
+  /** The URL of the node's admin port, such as `http://host:port`. */
   readonly admin: string;
   readonly token: string | null;
   readonly clusterId?: Uint8Array;
@@ -25,7 +25,7 @@ export type AdminNode = {
 export type AdminRoute = JsonRoute | "GET /metrics";
 export type AdminAnswer<R extends AdminRoute> = R extends "GET /metrics" ? string : AnswerTo<R>;
 
-/** The node's release lacks the route, or a field of the request. It did nothing. */
+/** The error for a node whose release lacks the route or a field. The request had no effect. */
 export class OlderRelease extends EngineError {}
 
 /** The parts of a request besides its route. */
@@ -71,7 +71,7 @@ export type CallFailure = {
   readonly cause?: unknown;
 };
 
-/** A request that was never received had no effect. For any other write, the outcome is unknown. */
+/** Builds the error for a call without a reply. A write's outcome is unknown unless it was never received. */
 export function unanswered(
   node: AdminNode,
   mayHaveActed: boolean,

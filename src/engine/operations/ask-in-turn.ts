@@ -15,7 +15,7 @@ import { attempt, deadline } from "./tasks.ts";
 
 /** Pause between rounds over all nodes. Electing a new leader takes about a second. */
 const AGAIN_MS = 200;
-/** A running node answers in a few milliseconds, on a busy machine too. */
+/** The timeout of a liveness probe. A running node replies within milliseconds, even on a busy machine. */
 const SIGN_MS = 1_000;
 /** The least time in which another round is tried. With less it would only time out. */
 const ROUND_MS_MIN = 500;
@@ -27,7 +27,7 @@ export const NOT_DONE: readonly ErrorCode[] = [
   "UNAVAILABLE",
   "LOG_BUSY",
 ];
-/** After these, a request that does no harm if it is done twice may go to another node. */
+/** The errors after which an idempotent request may be retried on another node. */
 export const MAYBE_DONE: readonly ErrorCode[] = [...NOT_DONE, "PAXOS_OUTCOME_UNKNOWN", "TIMEOUT"];
 export const passingFor = (route: Route): readonly ErrorCode[] =>
   isWrite(route) ? NOT_DONE : MAYBE_DONE;
@@ -36,7 +36,7 @@ export type InTurn<Node, T> = {
   readonly timeoutMs: number;
   /** Codes which mean that the node did nothing, so another may be tried. */
   readonly tryNext: readonly ErrorCode[];
-  /** With this, a node whose release lacks the request is passed over, and fails with this code. */
+  /** If set, a node whose release lacks the request is skipped, and counts as failing with this code. */
   readonly ifOlder?: ErrorCode;
   ask(node: Node, leftMs: number): Task<T> | Future<T>;
 };

@@ -1,5 +1,5 @@
 /**
- * Why a cluster cannot do without one of its nodes now (docs/operations.md). Pure.
+ * Lists the reasons why a node cannot be stopped safely now (docs/operations.md). It does no I/O.
  */
 import type { AnswerTo } from "../admin/table.ts";
 import { EngineError } from "../base/errors.ts";
@@ -17,7 +17,7 @@ const isChunkStoreStalled = (node: Assessment["nodes"][number]): boolean =>
   isSet(node, METRICS.dataDiskStalled, "chunks") &&
   node.disks.every(({ isSeparate, freeBytes }) => !isSeparate || freeBytes === null);
 
-/** Why the others cannot do without the node now. */
+/** Lists the reasons why the cluster cannot spare this node now. */
 export function obstacles(health: Assessment, id: string): string[] {
   const { nodes, quorums, brokenLinks, isS3Unknown } = health;
   const { leader, volumes, s3 } = health.overview;

@@ -19,7 +19,7 @@ import { Reserver } from "./reserver.ts";
 import { attempt, together } from "./tasks.ts";
 
 const POLL_MS = 250;
-/** The node's own deadlines for its volumes, the log and the leadership add up to less. */
+/** The timeout for a handover. It exceeds the sum of the node's deadlines for volumes, log and leadership. */
 const HAND_OVER_MS = 15_000;
 /** A node that probes a silent member answers `/doctor` after four seconds. */
 const DOCTOR_MS = 6_000;
@@ -27,9 +27,9 @@ const DOCTOR_MS = 6_000;
 const REASONS_MAX = 5;
 /** A drained node avoids the leadership for this long, or until it restarts. */
 const ASIDE_MS = 600_000;
-/** The core answers sooner, unless its answer waits behind a write to a hung or full disk. */
+/** The timeout for resigning as leader, which is reached only behind a write to a hung or full disk. */
 const STEP_ASIDE_MS = 2_500;
-/** A disk that finishes no sync must not hold up the rest of the handover. */
+/** The timeout for handing over volumes, so that a stalled disk does not block the rest of the handover. */
 const VOLUMES_MS = 8_000;
 const VOLUMES_POLL_MS = 10;
 
@@ -51,7 +51,7 @@ const assessed = (ports: CommandPorts): Task<Assessment> =>
     ports.cluster.nodes.map((node) => sourceOf(ports, node, ASK_MS)),
   );
 
-/** Throws TIMEOUT, also when it is interrupted. It then takes back the reservation that it made. */
+/** Drains a node. On a timeout or an interruption, it releases its reservation and throws TIMEOUT. */
 export function* drain(ports: CommandPorts, node: AdminNode): Task<Drained> {
   const { id } = node;
   const { terminal } = ports;
@@ -113,7 +113,7 @@ class SpareWait {
       const wasHeld = reserver.isHeld;
       const health = yield* assessed(ports);
       const reasons = yield* this.obstaclesIn(health);
-      // Reports from before the reservation may still count on the node of the drain before.
+      // Reports from before the reservation may still count the previously drained node as available.
       if (reasons.length === 0 && reserver.isHeld && !wasHeld) continue;
       if (reasons.length === 0) return health;
       const more = reasons.length > REASONS_MAX ? [`${reasons.length - REASONS_MAX} more`] : [];
@@ -125,7 +125,7 @@ class SpareWait {
     }
   }
 
-  /** A node that cannot tell is drained, since it may have a stalled disk or an older release. */
+  /** Lists why the node could not restart. One that cannot report, being stalled or older, is drained anyway. */
   private *startObstacles({ nodes }: Assessment): Task<string[]> {
     const { ports, id } = this;
     const node = ports.cluster.nodes.find((each) => each.id === id);
@@ -137,7 +137,7 @@ class SpareWait {
     return refusal == null ? [] : [`${id} could not start again: ${refusal.text}`];
   }
 
-  /** If there is no other obstacle, it tries to reserve the node. */
+  /** Lists the obstacles to the drain, and tries to reserve the node if there are none. */
   private *obstaclesIn(health: Assessment): Task<string[]> {
     const { ports, reserver, id } = this;
     const others = ports.cluster.nodes.filter((each) => isOther(health, id, each.id));

@@ -31,7 +31,7 @@ const PLAN =
 const obstacleOf = (doubt: string): string =>
   `finalizing needs every node to run this release, but ${doubt}`;
 
-/** `cairn node finalize`. Null if the operator declines. */
+/** Implements `cairn node finalize`. Returns null if the operator declines. */
 export function* finalizeCluster(ports: CommandPorts): Task<AnswerTo<"POST /finalize"> | null> {
   const found = yield* attempt(askAny(ports, "GET /finalize"));
   if (found instanceof OlderRelease) {
@@ -45,7 +45,7 @@ export function* finalizeCluster(ports: CommandPorts): Task<AnswerTo<"POST /fina
   return { wasFinalized: found.isFinalized };
 }
 
-/** A node's part. */
+/** The node's side of finalizing an upgrade. */
 export class Finalizer {
   private readonly parts: Pick<NodeParts, "replica" | "ask" | "inS3">;
   private isKnownFinalized = false;
@@ -72,7 +72,7 @@ export class Finalizer {
     return { isFinalized, obstacle };
   }
 
-  /** Throws NOT_READY. */
+  /** Finalizes the cluster. Throws NOT_READY if there is an obstacle. */
   *finalize(): Task<AnswerTo<"POST /finalize">> {
     const { isFinalized, obstacle, readers } = yield* this.survey();
     if (obstacle !== null) throw new EngineError("NOT_READY", obstacle);
@@ -82,7 +82,7 @@ export class Finalizer {
     return { wasFinalized: isFinalized };
   }
 
-  /** Whether the keys may have their newest format. */
+  /** Whether the KV store may use its newest format. */
   *mayUseNewest(members: readonly NodeId[]): Task<boolean> {
     if (this.parts.replica.chosen(finalizedFormatOf) < ZONES_FORMAT) return false;
     return (yield* this.doubtAbout(members, ZONES_FORMAT)) === null;
@@ -101,7 +101,7 @@ export class Finalizer {
       yield* this.raiseFormats();
   }
 
-  /** Two releases may found a cluster. The leader stops the earlier one once no member runs it. */
+  /** Two releases may found a cluster. The leader locks out the older release once no member runs it. */
   *endFounding(): Task {
     const { replica } = this.parts;
     if (this.isFoundingEnded || !replica.facts().isSettledLeader) return;

@@ -13,7 +13,7 @@ import type { AdminAnswer, AdminNode } from "./admin-calls.ts";
 import type { AdminPorts, Clock } from "./ports.ts";
 import { attempt, together } from "./tasks.ts";
 
-/** A node that runs answers within milliseconds, and lists volumes within about a second. */
+/** The timeout for a node's report. A running node replies in milliseconds, or about a second for volumes. */
 export const ASK_MS = 3_000;
 
 export type ReportRoute =
@@ -65,7 +65,8 @@ export function* gather(clock: WallClock, sources: readonly Source[]): Task<Gath
       return { source, report: report instanceof EngineError ? failed(source, report) : report };
     }),
   );
-  // Nodes that are given by address may be of several clusters. The one with the most counts.
+  // Nodes given by address may belong to different clusters. The cluster with the most nodes is
+  // reported.
   const answering = answers.filter(({ report }) => report.error === null);
   const groups = Map.groupBy(answering, ({ report }) => report.status?.cluster);
   const [own = []] = [...groups.values()].sort((a, b) => b.length - a.length);
@@ -149,7 +150,7 @@ function* s3CountsOf({ source, release }: Ready): Task<S3Counts | null> {
 
 function* surveyNode(clock: WallClock, source: Source): Task<Surveyed> {
   const { id, admin } = source;
-  // A node that refuses to start with such a file cannot report it, so its directory is read.
+  // A node that refuses to start with an exposed key file cannot report it, so its directory is read.
   const unknown = (status: Surveyed["status"], error: EngineError): Surveyed => {
     const exposed = source.exposedFiles?.() ?? [];
     return { id, admin, status, facts: null, error, clock: null, exposed };

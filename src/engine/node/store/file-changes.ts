@@ -54,9 +54,7 @@ export function insidePath(dir: string, file: string): string {
   return join(dir, file);
 }
 
-/**
- * Throws STORE_FULL if the disk is full (the change is then undone), otherwise the system error.
- */
+/** Applies a file change durably. On a full disk it is undone with STORE_FULL. Other system errors are thrown. */
 export async function changeFile(dir: string, change: FileChange, calls: FileCalls): Promise<void> {
   try {
     switch (change.change) {

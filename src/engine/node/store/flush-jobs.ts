@@ -1,16 +1,17 @@
 /**
- * The flusher's jobs, and the memory through which it gets them. A vote is copied there, since a
- * message costs more than its write. Any other job is posted, and only counted there.
+ * The jobs of the flusher thread, and the shared memory that carries them. A vote is copied into that
+ * memory, since posting a message costs more than the write. Other jobs are posted, and only counted
+ * there.
  */
 
 export type Write = readonly [bytes: Uint8Array, at: number];
 export type FlushJob =
   | readonly [kind: "flush", fd: number, writes: readonly Write[]]
   | readonly [kind: "reserve", fd: number, from: number, bytes: number];
-/** Whether it worked, or the code and the message of the system's error. */
+/** A job's outcome: whether it succeeded, or the code and message of the system error. */
 export type FlushResult = boolean | readonly [code: unknown, message: string];
 
-/** The largest vote fits. Pages that no vote has reached take no memory. */
+/** The size of the shared slot, which fits the largest vote. Pages that were never written take no memory. */
 export const SLOT_BYTES = 5 * 1_024 * 1_024;
 const HEAD_BYTES = 32;
 /** Indexes of `words`. The length is 0 while the slot is empty. */
@@ -32,7 +33,7 @@ export class JobSlot {
     this.bytes = new Uint8Array(memory, HEAD_BYTES);
   }
 
-  /** No job may be open, so that this one is the next. False if it does not fit. */
+  /** Copies a job into the shared slot, or returns false if it does not fit. No other job may be in flight. */
   fill(job: FlushJob): boolean {
     if (job[0] !== "flush" || job[2].length !== 1) return false;
     const [bytes, at] = job[2][0] as Write;
@@ -50,7 +51,7 @@ export class JobSlot {
     Atomics.notify(this.words, JOB_COUNT);
   }
 
-  /** Blocks this thread until there is a job. Null if that was posted. */
+  /** Blocks this thread until a job arrives. Returns null if the job came as a message, and not in the slot. */
   next(): FlushJob | null {
     const { words } = this;
     // A job may be taken before its notification, which then wakes the next wait.

@@ -15,7 +15,7 @@ export class Flusher implements JournalCalls {
   private readonly activity: Activity;
   private readonly slot = new JobSlot();
   private readonly worker: Worker = startThread("store/flush-thread", "flusher", this.slot.memory);
-  /** By descriptor: the writes that go with its next flush. */
+  /** For each descriptor, the buffered writes that are sent with its next flush. */
   private readonly writes = new Map<number, Write[]>();
   private readonly waiting: ((result: FlushResult) => void)[] = [];
   private failure: FlushResult | null = null;
@@ -31,7 +31,7 @@ export class Flusher implements JournalCalls {
     this.worker.on("exit", () => fail("the thread that flushes has ended"));
   }
 
-  /** The bytes must not change until the next `datasync`, in which a failure shows. */
+  /** Buffers a write. The bytes must not change until the next `datasync`, which reports any failure. */
   readonly write = (fd: number, bytes: Uint8Array, at: number): void => {
     const writes = this.writes.get(fd) ?? [];
     writes.push([bytes, at]);
@@ -57,7 +57,7 @@ export class Flusher implements JournalCalls {
   readonly reserve = async (fd: number, from: number, bytes: number): Promise<boolean> =>
     (await this.run(["reserve", fd, from, bytes])) === true;
 
-  /** No job may be open. */
+  /** Stops the flusher thread. No job may be in flight. */
   async close(): Promise<void> {
     await this.worker.terminate();
   }

@@ -28,7 +28,7 @@ export type Recovered = {
   readonly last: Uint8Array;
 };
 
-/** Throws STORE_CORRUPT and STORE_TRUNCATED. */
+/** Replays a journal's files. Throws STORE_CORRUPT or STORE_TRUNCATED. */
 export function recovered(path: string): Recovered {
   const files = ([0, 1] as const).map((number) => {
     const bytes = readOr(`${path}.${number}`);

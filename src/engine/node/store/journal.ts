@@ -61,7 +61,7 @@ const PAGE = new Uint8Array(PAGE_BYTES);
 const NO_RECORD = new Uint8Array(8);
 /** Maximum bytes of queued batches per flush. */
 const GROUP_BYTES_MAX = 4 * 1_024 * 1_024;
-/** After a commit that took this long, the next waits for batches that would miss it by a moment. */
+/** After a commit that was this slow, the next one waits briefly so that more batches can share it. */
 const SLOW_COMMIT_MS = 200;
 /**
  * The files switch when at most this many new rows must be carried over, as just after an erasure.
@@ -73,11 +73,11 @@ const OVERDUE_BYTES = 2 * SEGMENT_BYTES;
 /** The rows of a full record are split into batches of this size. */
 const PART_BYTES = 2 * 1_024 * 1_024;
 
-/** A record that is longer, or has all rows, is not made in the turn that made its batches. */
+/** A record above this size, or one with all rows, is built in a later event-loop iteration than its batches. */
 const LONG_RECORD_BYTES = 512 * 1_024;
 
 export type JournalStore = Store & {
-  /** Rereads the current file. Says what a start would fail on, or null. */
+  /** Rereads the current file, and returns the corruption that would fail a restart, or null. */
   faultOnDisk(): string | null;
   /** Writes all rows to the other file, so that nothing in the current one is needed any more. */
   rewrite(): Promise<void>;
@@ -122,7 +122,7 @@ export async function makeJournal(path: string, calls: JournalCalls = journalCal
   syncFolderNow(dirname(path));
 }
 
-/** One of 2^52 values, which leaves as many again for later records. */
+/** Picks the first record number from 2^52 values, which leaves as many again for later records. */
 const randomSequence = (): number =>
   Number((crypto.getRandomValues(new BigUint64Array(1))[0] as bigint) >> 12n) + 1;
 
@@ -132,8 +132,8 @@ export async function removeJournal(path: string): Promise<void> {
 }
 
 /**
- * Throws STORE_CORRUPT if a record is damaged or no file starts with a complete one, and
- * STORE_TRUNCATED if the newer file was truncated.
+ * Opens a journal. Throws STORE_CORRUPT if a record is damaged or no file starts with a complete one,
+ * and STORE_TRUNCATED if the newer file was truncated.
  */
 export function openJournal(path: string, calls: JournalCalls = journalCalls): JournalStore {
   const found = recovered(path);
@@ -275,7 +275,7 @@ class Journal {
     });
   }
 
-  /** Never rejects: errors go to each batch's promise. */
+  /** Writes all queued batches. It never rejects, since errors go to each batch's promise. */
   private async drain(): Promise<void> {
     await null; // group the batches submitted in the same turn
     while (this.queue.length > 0) {
@@ -317,7 +317,7 @@ class Journal {
     const record = encodeRecord(sequence, rotates, all);
     if (record.length > PART_BYTES) await new Promise<void>(afterNextTurn);
     try {
-      // A start takes a short file that was left for a truncated one.
+      // The old file is grown first, because recovery would mistake a short one for a truncated one.
       if (mustRotate) await this.grow(this.segments[this.current], SEGMENT_BYTES);
       await this.store(this.segments[into], record, at);
       if (rotates) await this.leave(sequence);
@@ -441,7 +441,7 @@ async function openSegment(path: string, calls: JournalCalls): Promise<number> {
   return calls.open(path);
 }
 
-/** All rows as encoded batches. Each long batch has a turn of its own. */
+/** Encodes all rows as batches, and yields to the event loop for each long batch. */
 async function wholeParts(root: Tree): Promise<Uint8Array[]> {
   const parts: Uint8Array[] = [];
   let batch: Op[] = [];

@@ -25,23 +25,20 @@ const KEPT_BYTES = 8 * 1_024 * 1_024;
  * twelfth of each read.
  */
 const ASKED_KEPT_BYTES = 64 * 1_024 * 1_024;
-/** Resident memory is checked this long after a few reads, such as those of an idle node … */
+/** The delay before resident memory is checked after only a few reads, as on an idle node. */
 const QUIET_LOOK_MS = 1_000;
-/** … this often during a commit … */
+/** The interval between checks of resident memory during a commit. */
 const LOOK_MS = 10;
-/** … sooner during a commit of scattered rows, whose thread can map 20 MiB in that time … */
+/** The shorter interval during a commit of scattered rows, which can map 20 MiB in the usual interval. */
 const SCATTERED_LOOK_MS = 1;
-/**
- * … and after this many reads within one long step. A read needs a few pages, and the system maps
- * sixteen around each.
- */
+/** The reads between checks within one long step. Each touches a few pages, and the kernel maps 16 around each. */
 const READS_MAX = 32;
 /** How many reads an erased row counts as. Most share their pages with the previous row. */
 const ERASED_READS = 1 / 4;
 
 /** The mappings of one disk, and the number of reads since the last check. */
 export class MappedPages {
-  /** By file. */
+  /** The memory mappings of each data file. */
   private readonly mappings = new Map<string, Mapping[]>();
   /** Resident bytes of all mapped files, including the program itself, after the last release. */
   private lowBytes = 0;
@@ -66,18 +63,18 @@ export class MappedPages {
     this.mappings.delete(file);
   }
 
-  /** Notes that `count` more values are about to be read. */
+  /** Records that `count` more values are about to be read. */
   reading(count: number): void {
     this.keptBytes = KEPT_BYTES;
     this.count(count);
   }
 
-  /** Notes that a row is about to be read for a client, who may ask for it again. */
+  /** Records that a row is about to be read for a client, who may ask for it again. */
   asked(): void {
     this.count(1);
   }
 
-  /** Notes that a range deletion erased a row. The whole range is one long step. */
+  /** Records that a range deletion erased a row. The whole range is one long step. */
   erased(): void {
     this.count(ERASED_READS);
   }
@@ -174,7 +171,7 @@ function residentFileBytes(): number {
 let statm: { readonly file: number; readonly text: Buffer; readonly pageBytes: number } | null =
   null;
 
-/** 4 KiB, or up to 64 KiB on arm64. */
+/** Returns the system's page size: 4 KiB, or up to 64 KiB on arm64. */
 const systemPageBytes = (): number =>
   fromLibc({ getpagesize: { args: [], returns: FFIType.i32 } })?.getpagesize() ?? 4_096;
 

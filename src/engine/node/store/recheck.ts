@@ -20,7 +20,7 @@ import { pause } from "../os/pause.ts";
 import type { Disk } from "./disk.ts";
 
 const MARK_FILE = "recheck";
-/** The log has a scrub of its own, which also repairs (`operations/log/scrubber.ts`). */
+/** The databases to recheck. The log has its own scrubber, which also repairs (`operations/log/scrubber.ts`). */
 const DATABASES: readonly Db[] = ["replicated", "local", "accepts", "small"];
 /** Limits for one turn of the event loop, so that `/health` is still answered. */
 const PAGE: PageLimits = { count: 4_096, bytes: 16 * 1_024 * 1_024 };
@@ -35,12 +35,12 @@ const SCRUB_SHARE = 50;
 /** Sorts after every key, since keys are at most 1,024 bytes. */
 const END = new Uint8Array(1_025).fill(0xff);
 
-/** `db` counts in `SCRUBBED`. */
+/** The store scrubber's saved cursor. `db` is an index into `SCRUBBED`. */
 const positionRow = record("store scrub position", { db: u32, from: bytes(END.length) });
 
 type PageLimits = { readonly count: number; readonly bytes: number };
 
-/** Best effort: the disk that failed may fail again, and then halting is all we can do. */
+/** Writes the marker that forces a full check at the next start. This is best effort, as the disk may fail again. */
 export function markForRecheck(dir: string, detail: string): void {
   try {
     writeFileSync(join(dir, MARK_FILE), `${detail}\n`);
@@ -49,10 +49,7 @@ export function markForRecheck(dir: string, detail: string): void {
 
 export const mustRecheck = (dir: string): boolean => existsSync(join(dir, MARK_FILE));
 
-/**
- * Returns the number of rows read, also reported along the way; null if no write had failed. Throws
- * STORE_CORRUPT.
- */
+/** Verifies all rows if a write had failed, and returns their count, or else null. Throws STORE_CORRUPT. */
 export async function recheck(
   dir: string,
   disk: Pick<Disk, "snapshot">,

@@ -1,7 +1,7 @@
 /**
- * How much more the replicated store may take (docs/design/storage.md), and the space that the
- * journal keeps in reserve. Both exist so that deletes can still be decided and stored when the disk
- * is full. paxos/space.ts acts on the figure.
+ * Computes the free space left for the replicated store (docs/design/storage.md), and the space that
+ * the journal keeps in reserve. Both exist so that deletes can still be decided and stored when the
+ * disk is full. paxos/space.ts acts on the figure.
  */
 import { closeSync, openSync } from "node:fs";
 import { dirname } from "node:path";
@@ -9,18 +9,18 @@ import { reservedBytesOf } from "../../store/lmdb/space.ts";
 import type { EnvironmentStat } from "../../store/lmdb/store.ts";
 import { fallocate, isNoSpace, roomBytesOf } from "../../store/os/file-system.ts";
 
-/** Puts leave this many pages of the disk, or of the file's free pages: 16 MiB with 4 KiB pages. */
+/** The free pages, on the disk or within the file, that puts may not use: 16 MiB with 4 KiB pages. */
 const MARGIN_PAGES = 4_096;
-/** They leave this many beyond the file's end in any case, since free pages may be scattered or pinned. */
+/** The pages that puts always leave beyond the file's end, since its free pages may be scattered or pinned. */
 const FLOOR_PAGES = 768;
-/** Above this, the exact figure changes nothing. */
+/** With more free space than this, the exact amount does not matter. */
 const PLENTY_BYTES = 2 * 1_024 ** 3;
-/** A journal file takes turns at 4 MiB, and grows by 1 MiB at a time. */
+/** The space reserved for each journal file, which rotates at 4 MiB and grows by 1 MiB at a time. */
 const JOURNAL_BYTES = 6 * 1_024 * 1_024;
-/** On a disk with less, the reserve would take the place of the data. */
+/** The free space needed before the journal's reserve is allocated, so that it does not crowd out data. */
 const JOURNAL_FREE_BYTES = 32 * 1_024 * 1_024;
 
-/** Negative if the margin is already used. */
+/** Returns the bytes by which the store may still grow, which is negative if the safety margin is in use. */
 export function storeRoomOf(dataPath: string, stat: () => EnvironmentStat): number {
   const diskBytes = roomBytesOf(dirname(dataPath));
   if (diskBytes >= PLENTY_BYTES) return diskBytes;
@@ -29,7 +29,7 @@ export function storeRoomOf(dataPath: string, stat: () => EnvironmentStat): numb
   return Math.min(beyond - FLOOR_PAGES * pageBytes, beyond + freeBytes - MARGIN_PAGES * pageBytes);
 }
 
-/** Reserves space for both files of a journal without changing their length. False: no room yet. */
+/** Preallocates both journal files without changing their length. Returns false if too little space is free. */
 export function reserveJournal(path: string): boolean {
   if (roomBytesOf(dirname(path)) < JOURNAL_FREE_BYTES) return false;
   try {

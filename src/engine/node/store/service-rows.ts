@@ -1,5 +1,5 @@
 /**
- * The rows that a service's tasks write beside the replica's: small chunks, and notes.
+ * The rows that a service's tasks write beside the replica's: small chunks, and saved cursors.
  */
 import type { Batch } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
@@ -11,7 +11,7 @@ import type { Disk } from "./disk.ts";
 
 type Halt = (error: EngineError) => void;
 
-/** Gives false if the disk is full. A failed sync calls `halt`. */
+/** Commits a batch, and returns false if the disk is full. A failed sync calls `halt`. */
 export function commitOn(
   disk: Pick<Disk, "write">,
   db: "small" | "local",

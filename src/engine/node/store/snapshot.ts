@@ -27,7 +27,7 @@ export class DiskSnapshot implements KeyedSnapshot, Disposable {
   private readonly open: (name: EnvironmentName) => EnvironmentSnapshot<LmdbName> | null;
   private readonly openAccepts: () => StoreSnapshot;
   private readonly pages: MappedPages;
-  /** Null until one is opened, since most steps read nothing. */
+  /** The open read transactions. The map is allocated lazily, since most steps read nothing. */
   private opened: Map<EnvironmentName, EnvironmentSnapshot<LmdbName> | null> | null = null;
   private accepts: StoreSnapshot | null = null;
   private closed = false;

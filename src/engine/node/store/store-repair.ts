@@ -24,7 +24,7 @@ export const storeFile = (dir: string): string => join(dir, "store", "data.mdb")
 /** Where the damaged file is kept until the sync ends. It may hold the last copy of a version. */
 export const damagedFile = (dir: string): string => join(dir, "store", "damaged.mdb");
 
-/** The first fault of the store, or null. `tell` hears how many pages have been read. */
+/** Checks the store and returns its first fault, or null. The callback gets the number of pages read so far. */
 export async function storeFault(
   dir: string,
   reach: Reach,
@@ -60,9 +60,9 @@ export function retireStore(dir: string): void {
 }
 
 export type Remains = {
-  /** Null if it is lost. The votes in the journal then belong to no known disk. */
+  /** The disk ID, or null if it is lost. The votes in the journal then belong to no known disk. */
   readonly birth: Uint8Array | null;
-  /** The node takes no part until it has this version again. */
+  /** The version that the node must have again before it rejoins Paxos. */
   readonly floor: number;
 };
 
@@ -88,7 +88,7 @@ export function remainsOf(dir: string): Remains {
   };
 }
 
-/** One rename makes the change, so a crash leaves either the damaged store or the flagged one. */
+/** Replaces a damaged store with an empty one that is flagged for sync. A single rename makes this crash-safe. */
 export async function startAfresh(dir: string, birth: Uint8Array, floor: number): Promise<void> {
   const folder = join(dir, "store");
   const fresh = join(folder, "fresh");
@@ -106,7 +106,8 @@ export async function startAfresh(dir: string, birth: Uint8Array, floor: number)
   } finally {
     await environment.close();
   }
-  // If one is kept already, the present file is only a partial copy.
+  // If a damaged file is already kept, the current file is only a partial copy, and must not replace
+  // it.
   if (!existsSync(damagedFile(dir))) linkSync(storeFile(dir), damagedFile(dir));
   rmSync(join(folder, "lock.mdb"), { force: true }); // a reader of the old file keeps the old locks
   renameSync(join(fresh, "data.mdb"), storeFile(dir));

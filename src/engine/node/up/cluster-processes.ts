@@ -25,15 +25,9 @@ import { startCommand } from "../os/start-command.ts";
 import { CONSOLE_VARIABLE } from "./console-ports.ts";
 import { logWords, nodeLine, ownLine, type UpLog } from "./node-lines.ts";
 
-/**
- * A node opens its store and ports in well under a second, and reports it if it must first read a
- * large store.
- */
+/** The timeout for a silent node at startup. A node opens within a second, or reports progress on a large store. */
 const READY_MS = 60_000;
-/**
- * The first head normally reaches the frontends at once. On an overloaded machine, some attempts
- * find nodes that are late.
- */
+/** The timeout for the log's first checkpoint to reach the frontends, which is slow only under overload. */
 const HEAD_MS = 30_000;
 const ASK_EVERY_MS = 50;
 const TRY_AGAIN_MS = 500;
@@ -53,7 +47,7 @@ export type ClusterOptions = {
   readonly keepsLeases?: boolean;
   readonly paranoidBytesMax?: number | undefined;
   readonly restart: boolean;
-  /** In the order of the nodes. */
+  /** The console port of each node, in the order of the nodes. */
   readonly consolePorts?: readonly number[];
   readonly log: UpLog;
   /** Prints one log line. */
@@ -309,7 +303,7 @@ export function readyDeadline(): (missing: string) => number {
 /** A node's sync progress text; null if it is waiting for something else or did not answer. */
 function copyIn(text: string): string | null {
   try {
-    // Produced by this program.
+    // The JSON comes from this program, so it is not validated.
     return (JSON.parse(text) as Health).missing.find(({ step }) => step === "sync")?.detail ?? null;
   } catch {
     return null;
@@ -377,7 +371,7 @@ export function listenTo(
   return { ready: ready.finally(() => silence.end()), said };
 }
 
-/** Only the first call of `found` counts. */
+/** Reads a node's ready line and final error from its stdout. Only the first call of `found` counts. */
 async function readStdout(
   stdout: Child["stdout"],
   found: (ready: ReadyLine | null) => void,

@@ -9,7 +9,7 @@ import { type Endpoint, LOOPBACK_HOST } from "../os/endpoint.ts";
 
 export const CONSOLE_VARIABLE = "CAIRN_UP_CONSOLE_PORT";
 
-/** One for each node, or none if too few are free. */
+/** Picks a console port for each node, or none at all if too few are free. */
 export async function consolePorts({ nodes, id }: Cluster): Promise<number[]> {
   const taken = nodes.flatMap(({ peer, admin, log }) => [peer.port, admin.port, log.port]);
   taken.push(...(await servicePortsBeside(nodes[0]?.dir ?? "")));
@@ -19,7 +19,7 @@ export async function consolePorts({ nodes, id }: Cluster): Promise<number[]> {
   });
 }
 
-/** Null unless this process is a node of `cairn up`. */
+/** Returns the console address that `cairn up` assigned to this node, or null if it did not start the node. */
 export function consoleOfUp(): Endpoint | null {
   const port = Number(process.env[CONSOLE_VARIABLE]);
   return port > 0 ? { host: LOOPBACK_HOST, port } : null;

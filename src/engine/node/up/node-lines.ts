@@ -6,13 +6,13 @@ import { formatEvent, isAtLeast, type Level, type LogFormat, parseEvent } from "
 
 export type UpLog = { readonly level: Level; readonly format: LogFormat };
 
-/** A slow start shows that it is alive through events, so a node logs at least those of `info`. */
+/** Returns a node's logging options. It always logs `info` events, which show that a slow start is alive. */
 export const logWords = ({ level }: UpLog): string[] => [
   "--log-format=json",
   `--log-level=${level === "debug" ? level : "info"}`,
 ];
 
-/** Null if the line is below the level. Lines that are not events, such as errors, always show. */
+/** Reformats a node's log line, or returns null if it is below the level. Lines that are not events always show. */
 export function nodeLine({ level, format }: UpLog, node: string, line: string): string | null {
   const event = parseEvent(line);
   if (event === null)

@@ -11,7 +11,7 @@ import type { VolumeNode } from "../../volume/node.ts";
 
 const DELETE_MS = 2_000;
 
-/** One that cannot be deleted now is left for the next call. */
+/** Deletes the snapshots that ended backups left behind. Any that fails is retried by the next call. */
 export function* deleteLeftSnapshots(
   node: VolumeNode,
   isLeft: (hold: string, taker: string) => Task<boolean>,

@@ -15,9 +15,9 @@ const HALF_CLOSED_MS = 60_000;
 
 export type Served = {
   push(chunk: Uint8Array): void;
-  /** Some of the output has left. */
+  /** Called when some of the pending output has been sent. */
   drained(): void;
-  /** The node is stopping. */
+  /** Called when the node is stopping. */
   shutDown(): void;
   /** The socket has closed. `isByClient`: in an orderly way, and not by a timeout or a reset. */
   close(isByClient?: boolean): void;
@@ -46,7 +46,7 @@ export class ClientSocket implements Transport {
     else if (!this.isClosing) this.socket = upgrade();
   }
 
-  /** Gives up the connection for another lane. Null if it has ended, or output is still waiting. */
+  /** Detaches the socket for another worker. Returns null if it has closed, or output is still pending. */
   release(): number | null {
     if (this.isClosing || this.queue.length > 0) return null;
     this.isClosing = true;

@@ -35,17 +35,17 @@ import { RELAY_ACCEPTED, Relay, relayTransport } from "./relay.ts";
 const OPEN_MS = 15_000;
 const RETRY_MS = 20;
 const REFRESH_MS = 250;
-/** Clients that nodes of release 0.2.0 relay to this one. */
+/** The limit on NBD clients that nodes of release 0.2.0 relay to this node. */
 const RELAYED_MAX = 256;
 const ID_CHARS_MAX = 128;
 
-/** The name that qemu and the backup tools for it know. */
+/** The prefix of the NBD metadata context for changed blocks, as qemu and its backup tools expect it. */
 const CHANGES = "qemu:dirty-bitmap:";
 
 export type VolumeExport = Export & {
   readonly map: VolumeMap;
   readonly mirror: NodeId | null;
-  /** Its id, or 0. */
+  /** The ID of the exported snapshot, or 0 for the volume itself. */
   readonly snapshot: number;
   /** For an exclusive volume, the name and the addresses of each member's machine. */
   readonly machines?: readonly (readonly string[])[];
@@ -68,7 +68,7 @@ export class Exports {
   private readonly node: VolumeNode;
   private readonly dial: Dial;
   private readonly addressOf: (node: NodeId) => string;
-  /** By the id of their volume. */
+  /** The open relays, each with the ID of its volume. */
   private readonly relays = new Map<Relay, number>();
   private readonly relayed = new Set<Session>();
   private readonly complete: CompleteVolumes;
@@ -84,7 +84,7 @@ export class Exports {
     return this.node.isStopping;
   }
 
-  /** Whether this lane has the volume. */
+  /** Whether this worker thread hosts the volume. */
   isHere({ name }: VolumeMap): boolean {
     return this.node.host.lane.has(name);
   }
@@ -96,7 +96,7 @@ export class Exports {
     return maps.filter((_, at) => refusals[at] === null).map((map) => exportOf(map, null));
   }
 
-  /** The empty name is the oldest volume, until a volume that it has meant is deleted. */
+  /** Looks up an export. The empty name means the oldest volume, until such a default volume is deleted. */
   *find(name: string): Task<VolumeExport | Refusal> {
     const { node } = this;
     using wait = new Countdown(node.host, OPEN_MS / 2);
@@ -112,7 +112,7 @@ export class Exports {
     return STOPPING;
   }
 
-  /** A client on a member has that member's name at its own node, and an IP address at the others. */
+  /** Adds the members' addresses, since a client on a member is known by name there, and by IP address elsewhere. */
   private *withMachines(served: VolumeExport): Task<VolumeExport> {
     if (served.map.exclusive === undefined || served.isReadOnly) return served;
     const { host } = this.node;
@@ -143,7 +143,7 @@ export class Exports {
       : unknown(`${map.name} has mirrors on ${map.mirrors.map(({ node }) => node).join(", ")}`);
   }
 
-  /** The map decides, so that a mere question wakes no volume and waits for no owner. */
+  /** Describes an export from the volume map alone, so that a query neither wakes a volume nor awaits its owner. */
   describe(served: VolumeExport, terms: Terms, client: ClientSocket): Export {
     const isAdmitted = admits(served.map.exclusive, this.callerOf(served, client, terms));
     return { ...served, isReadOnly: served.isReadOnly || !isAdmitted };
@@ -258,7 +258,7 @@ export class Exports {
     return aliases && exclusive ? asKnownTo(exclusive, caller, aliases) : caller;
   }
 
-  /** A loopback address names a different host on each machine. */
+  /** Identifies a client's machine. A loopback address means a different host on each gateway. */
   private hostOf(clientId: string, gateway: NodeId): string {
     const address = clientId.slice(0, clientId.lastIndexOf(":")).replace(/^::ffff:/, "");
     const machine = this.addressOf(gateway);

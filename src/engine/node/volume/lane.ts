@@ -31,12 +31,12 @@ import { volumeMetrics } from "./metrics.ts";
 import { type Moving, type NbdClient, NbdServer } from "./nbd-server.ts";
 
 export type VolumesOfLane = {
-  /** Comes first. */
+  /** Opens the worker's volumes. It must be the first call. */
   open(mapCounter: number, lane: number, tallies: Float64Array): void;
   setMapCounter(counter: number): void;
   setLayout(layout: MemberLayout): void;
   setFinalized(): void;
-  /** Ends when the connection does, or must move. */
+  /** Serves an NBD client until it disconnects or must move to another worker. */
   serveNbd(client: NbdClient): Promise<Moving | null>;
   takePassed(from: NodeId, message: VolumeMessage): void;
   /** Sends a message for another lane. */
@@ -49,7 +49,7 @@ export type VolumesOfLane = {
   deleteLeftSnapshots(only: string | null): Task;
   /** Gives each volume that this node owns to another clean mirror, if it has one. */
   handOver(): Task;
-  /** The links stay open, since other lanes may still need them. */
+  /** Stops the worker's volumes. Its links stay open, since other workers may still need them. */
   stop(): Promise<void>;
   end(): void;
 };
@@ -58,7 +58,7 @@ export type VolumesOfMain = {
   /** Whether the backup that took a snapshot has ended. */
   isLeft(hold: string, taker: string): boolean;
   pass: NodeVolumeHost["pass"];
-  /** These go to the first lane, and to all others. */
+  /** The main thread forwards `send` to the first worker, and `lost` to all the others. */
   send: VolumesOfLane["send"];
   lost: VolumesOfLane["lost"];
 };
@@ -66,10 +66,10 @@ export type VolumesOfMain = {
 type Options = LaneHostOptions & { readonly config: LaneConfig };
 
 const NAMES_MS = 1_000;
-/** A disk that finishes no sync must not keep the node from stopping. */
+/** The timeout for stopping volumes, so that a stalled disk cannot block the node's shutdown. */
 const STOP_MS = 8_000;
 
-/** The main thread opens it once the lane has started. */
+/** The volume service of a worker thread. The main thread opens it once the worker has started. */
 export class VolumeLane {
   private opened: OpenVolumes | null = null;
 
@@ -148,7 +148,7 @@ class OpenVolumes {
     };
     const first: Request =
       lane.number === 0 ? { kind: "volume.link" } : { kind: "volume.lane-link", lane: lane.number };
-    // A node sends while it is being made.
+    // Declared early, because a `VolumeNode` already sends messages from its constructor.
     let releases: Releases | null = null;
     this.links = new VolumeLinks(config.self.name, {
       dial: (to, hooks) => openStream(addressOf(to), first, hooks),

@@ -16,11 +16,11 @@ import type { StreamHooks } from "../link/listener.ts";
 /** A peer that leaves this much unread is cut off. The owner's limits keep a link far below it. */
 const QUEUE_BYTES_MAX = 128 * 1_024 * 1_024;
 const BACKLOG_BYTES = 256 * 1_024;
-/** More than an owner's largest batch of small writes. */
+/** The size of the encoding buffer, which exceeds an owner's largest batch of small writes. */
 const BATCH_BYTES = 1_280 * 1_024;
 
 export type LinkHooks = {
-  /** Throws UNKNOWN_NODE. */
+  /** Opens a connection to a peer. Throws UNKNOWN_NODE. */
   dial(to: NodeId, hooks: StreamHooks): Channel;
   receive(from: NodeId, message: VolumeMessage): void;
   lost(peer: NodeId): void;
@@ -37,7 +37,7 @@ export class VolumeLinks {
   private readonly self: NodeId;
   private readonly hooks: LinkHooks;
   private readonly outgoing: LinkPool<Channel>;
-  /** By the peer and its lane. */
+  /** The incoming connections, keyed by the peer and its worker's number. */
   private readonly incoming = new Map<string, Channel>();
   private readonly untold = new Set<NodeId>();
   private readonly payloads = new WeakMap<VolumeMessage, Uint8Array>();
@@ -165,7 +165,7 @@ export class VolumeLinks {
     for (const ack of acks) this.hooks.receive(from, { kind: "volume.ack", ...ack });
   }
 
-  /** Later, because a channel can fail inside `send`. */
+  /** Reports a lost link asynchronously, because a channel can fail inside `send`. */
   private tellLost(peer: NodeId): void {
     if (this.untold.has(peer)) return;
     this.untold.add(peer);

@@ -14,26 +14,26 @@ import { REAL_CLOCK } from "../task-ports.ts";
 import { ClientSocket } from "./client-socket.ts";
 import type { Exports, Opened, VolumeExport } from "./exports.ts";
 
-/** A further handshake takes the place of the oldest one. */
+/** The limit on concurrent NBD handshakes. A further one evicts the oldest. */
 const HANDSHAKES_MAX = 64;
 const KEEPALIVE_MS = 15_000;
 /** The answers to options are small, so a client with this much unread is not reading them. */
 const HANDSHAKE_UNSENT_BYTES_MAX = 256 * 1_024;
 
-/** `progress` is that of a handshake which another lane has begun. */
+/** An NBD connection. `progress` is the state of a handshake that another worker began. */
 export type NbdClient = MovedClient & {
   readonly progress?: Progress;
   readonly fingerprint?: string;
 };
-/** A client that goes on in the lane of this volume. */
+/** An NBD client that must move to the worker that hosts `volume`. */
 export type Moving = { readonly volume: string; readonly client: NbdClient };
 type Ended = (moving: Moving | null) => void;
 
 export class NbdServer {
   private readonly exports: Exports;
-  /** Each with what is called at its end. */
+  /** The connected clients, each with the callback for its end. */
   private readonly clients = new Map<ClientSocket, Ended>();
-  /** Oldest first, each with its deadline. */
+  /** The handshakes in progress with their deadlines, oldest first. */
   private readonly handshakes = new Map<ClientSocket, HandshakeDeadline>();
   private readonly allowsPlain: boolean;
   private isClosed = false;
@@ -53,7 +53,7 @@ export class NbdServer {
     this.exports = exports;
   }
 
-  /** Resolves when the connection has ended, or must move. */
+  /** Serves an NBD client until it disconnects or must move to another worker. */
   async serve(moved: NbdClient): Promise<Moving | null> {
     const { promise, resolve } = Promise.withResolvers<Moving | null>();
     const open = (socket: Bun.Socket<ClientSocket | null>): void =>
@@ -118,7 +118,7 @@ export class NbdServer {
     /** Runs to its end even if the client leaves, so that a relay is never left open. */
     const open = (task: Task<Opened | Refusal>): Task<Export | Refusal> =>
       until((done) => {
-        // A client that has come this far is the last to make way for new ones.
+        // A client that has come this far moves to the end of the eviction order.
         if (this.handshakes.delete(client)) this.handshakes.set(client, deadline);
         new Scope().run(deadline.excuse(task), (result) => {
           if (!("refused" in result)) opened = result;

@@ -8,7 +8,7 @@ import type { Channel } from "../link/channel.ts";
 import type { StreamHooks } from "../link/listener.ts";
 import type { ClientSocket, Served } from "./client-socket.ts";
 
-/** One side is not read while this much waits to leave on the other. */
+/** The backpressure limit: one side is not read while this much is queued for the other. */
 const BUFFERED_BYTES_MAX = 512 * 1_024;
 /** The owner's first frame: it serves the volume, and the rest is NBD. */
 export const RELAY_ACCEPTED = Uint8Array.of(1);
@@ -49,7 +49,7 @@ export class Relay implements Served {
   push(chunk: Uint8Array): void {
     if (chunk.length === 0) return; // an empty frame is the link's goodbye
     this.channel?.send([chunk]);
-    // The channel writes at the end of this turn, and reports nothing if all of it leaves.
+    // The channel writes at the end of this loop iteration, and reports nothing if all of it leaves.
     if ((this.channel?.queuedBytes() ?? 0) > BUFFERED_BYTES_MAX)
       queueMicrotask(() => this.throttle());
   }

@@ -35,7 +35,7 @@ import type { NbdClient } from "./nbd-server.ts";
 const CONNECTIONS_MAX = 256;
 const MAPS_MS = 250;
 const METRICS_MS = 1_000;
-/** Longer than the lane's own limits for a stop and a handover. */
+/** The timeout for a worker to stop, which exceeds its own timeouts for a stop and a handover. */
 const STOP_MS = 9_000;
 /** A lane gets this long beyond a request's own limit. */
 const LATE_MS = 5_000;
@@ -79,7 +79,7 @@ export class Volumes {
     return `${tls === null ? "nbd" : "nbds"}://${endpointText({ host, port: this.port.port })}`;
   }
 
-  /** Throws CANNOT_LISTEN. */
+  /** Opens the NBD port. Throws CANNOT_LISTEN. */
   listen(entrance: Entrance): void {
     const { nbd } = this.config.listen;
     if (nbd === null) return;
@@ -92,7 +92,7 @@ export class Volumes {
     });
   }
 
-  /** Null unless this first request makes a peer's connection one of the volumes'. */
+  /** Returns a function that moves a peer's connection to a worker, if its first request is for volumes, or null. */
   moverOf(body: Request): ((link: MovedChannel) => Promise<void>) | null {
     const { first } = this;
     if (body.kind === "volume.link") return (link) => first.lane.takeLink(link);
@@ -121,14 +121,14 @@ export class Volumes {
     return volumes;
   }
 
-  /** One region of `volume verify --repair`. */
+  /** Verifies one region for `volume verify --repair`. */
   verify(name: string, first: number): Promise<Compared> {
     const call = { route: "POST /volumes/:name/verify", target: "", name, snapshot: "" } as const;
     const body = { first, deep: true, repair: true };
     return this.answer({ ...NO_BODY, ...call, body }) as Promise<Compared>;
   }
 
-  /** Without those of the volumes whose lane does not answer. */
+  /** Collects the volume metrics, and omits those of any worker that does not reply. */
   async metrics(): Promise<Metric[]> {
     const count = this.port?.connectionCount ?? 0;
     const ofLanes = await this.askAll((pipe) =>
@@ -177,7 +177,7 @@ export class Volumes {
     return this.at(laneOfName(name, this.laneCount));
   }
 
-  /** Null if the lane is not open, and the node is stopping. */
+  /** Returns a worker, opening it if needed. Returns null if it is not open and the node is stopping. */
   private at(number: number): Opened | null {
     const opened = this.opened.get(number);
     if (opened !== undefined || this.isClosing) return opened ?? null;
@@ -239,7 +239,7 @@ export class Volumes {
   }
 }
 
-/** Null if the lane has not answered in time. */
+/** Awaits a call to a worker, and returns null on timeout. */
 async function orLate<T>(call: Future<T>, ms: number): Promise<T | null> {
   const answered = new AbortController();
   const late = sleep(ms, null, { ref: false, signal: answered.signal }).catch(() => null);

@@ -31,18 +31,18 @@ const PROBE_EVERY = 10;
 /** The free space for chunks below which a disk counts as full. */
 const FULL_BYTES = 1_024 * 1_024;
 
-/** The I/O behind a node's data disks. A task throws what the system does. */
+/** The I/O operations on a node's data disks. They throw system errors unchanged. */
 export type DiskPorts = Pick<Clock, "timer"> & {
-  /** Absolute. */
+  /** The absolute path of the node's directory. */
   readonly nodeDir: string;
   readonly names: Omit<Mark, "id">;
   readonly events: Events;
   newId(): string;
   look(place: DiskLocation, isKnown: boolean): Task<DiskObservation>;
-  /** Fails if there is a mark. With `isDamaged` it removes that one first, and fails if there is none. */
+  /** Writes the ownership marker, and fails if one exists. With `isDamaged`, one must exist and is replaced. */
   writeMark(place: DiskLocation, mark: Mark, isDamaged: boolean): Task;
   removeMark(place: DiskLocation): Task;
-  /** Writes and syncs. A disk that is only full passes. */
+  /** Tests a disk with a write and a sync. A disk that is merely full passes. */
   probe(place: DiskLocation): Task;
   holdsData(place: DiskLocation): Task<boolean>;
   draftsIn(place: DiskLocation): Task<readonly string[]>;
@@ -56,7 +56,7 @@ export type DiskPorts = Pick<Clock, "timer"> & {
 
 type DiskOwner = {
   readonly ports: DiskPorts;
-  /** Another disk of the node that has the same mark or folder, and comes before this one. */
+  /** Finds another of the node's disks that has the same marker or folder, and takes precedence. */
   twinOf(disk: NodeDisk): NodeDisk | undefined;
   newKey(): number;
 };
@@ -66,13 +66,13 @@ const STALLED: Trouble = { state: "stalled", reason: "calls on its files do not 
 export class NodeDisk {
   readonly place: DiskLocation;
   readonly slot: number;
-  /** Only `apply` changes it. */
+  /** The disk's lifecycle phase. Only `apply` changes it. */
   phase: DiskPhase = { name: "unchecked", isListed: true };
   /** What the node has recorded about the disk, or null until the disk has been marked. */
   known: KnownDisk | null;
   /** What the last check found. */
   observed: DiskObservation | null = null;
-  /** The state that the event log was last told. */
+  /** The disk's state that was last logged. */
   logged: string | null = null;
   private readonly owner: DiskOwner;
   private checking = new Future<void>().resolve();
@@ -110,7 +110,7 @@ export class NodeDisk {
     return { ...record, leaving: phase.name === "given-up" ? "given-up" : "emptying" };
   }
 
-  /** The ID in its mark, as of the last check. */
+  /** The ID in the disk's ownership marker, as of the last check. */
   get seenId(): string | null {
     const mark = this.observed?.mark;
     return mark == null || mark === "damaged" ? null : mark.id;
@@ -128,7 +128,7 @@ export class NodeDisk {
     );
   }
 
-  /** The node can forget it: it has been emptied, or it has left the list without ever being used. */
+  /** Whether the node can forget the disk: it has been emptied, or was unlisted before it was ever used. */
   get isOver(): boolean {
     if (this.place.isOwn || this.isListed) return false;
     if (this.phase.name === "emptied") return !this.isChecking;
@@ -163,7 +163,7 @@ export class NodeDisk {
     this.phase = nextPhase(this.phase, event);
   }
 
-  /** Joins the check that is running. Never rejects. */
+  /** Checks the disk, or joins the check in progress. The future never rejects. */
   check({ isAccepted = false } = {}): Future<void> {
     if (!this.isChecking) this.checking = spawn(this.examineOrFail(isAccepted));
     return this.checking;
@@ -177,14 +177,14 @@ export class NodeDisk {
     if (this.isStalled) this.leave(STALLED);
   }
 
-  /** Uses what is there, although it has failed or lacks the mark. A foreign disk stays out. */
+  /** Puts the disk into use even if it has failed or lacks its marker. Another node's disk is still refused. */
   *accept(): Task {
     yield* this.checking;
     this.apply({ kind: "accepted" });
     yield* this.check({ isAccepted: true });
   }
 
-  /** The store's disk is never taken out of use. */
+  /** Whether a separate disk is stalled. The store's own disk is never taken out of use. */
   private get isStalled(): boolean {
     return this.isSeparate && this.owner.ports.isStalled(this.place);
   }
@@ -257,7 +257,7 @@ export class NodeDisk {
     else this.apply({ kind: "usable", use: { key: this.owner.newKey(), isApart } });
   }
 
-  /** A full `chunks/` or `volumes/` is used without a mark until it has room for one. */
+  /** Ensures that the disk has its marker. A full `chunks/` or `volumes/` is used without one until space is free. */
   private *keepMarked(observed: DiskObservation): Task {
     const { dir, isOwn, folders } = this.place;
     if (this.seenId === null) {

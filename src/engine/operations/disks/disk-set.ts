@@ -48,7 +48,7 @@ export class DiskSet {
   readonly ports: DiskPorts;
   private readonly listeners: (() => void)[] = [];
   private disks: readonly NodeDisk[] = [];
-  /** What the lanes and `disks.json` were last told. */
+  /** The state that was last sent to the workers and written to `disks.json`. */
   private readonly told = { chunks: "", volumes: "", known: "" };
   private saving = new Future<void>().resolve();
   private lastKey = 0;
@@ -58,7 +58,7 @@ export class DiskSet {
     this.ports = ports;
   }
 
-  /** Ends when every disk has been checked once, or is late. `known` is what `disks.json` has. */
+  /** Loads the disks, and waits until each has been checked or timed out. `known` comes from `disks.json`. */
   *load(known: readonly KnownDisk[], data: DataConfig): Task {
     const { nodeDir } = this.ports;
     const knownAs = (dir: string): KnownDisk | null =>
@@ -75,13 +75,13 @@ export class DiskSet {
     yield* this.review();
   }
 
-  /** Nothing is passed on or saved from now on. Is done when the last save is. */
+  /** Stops all notifications and saves. The future completes when the last save has. */
   stop(): Future<void> {
     this.isStopped = true;
     return this.saving;
   }
 
-  /** A disk that the config no longer has is emptied, or given up if it is lost. */
+  /** Applies the configured disk list. A disk that was removed from it is emptied, or abandoned if it is lost. */
   list({ dirs, useOwnDir }: DataConfig): void {
     for (const dir of dirs)
       if (!this.disks.some(({ place }) => place.dir === dir)) this.add(dataPlace(dir), null);
@@ -91,7 +91,7 @@ export class DiskSet {
     }
   }
 
-  /** A disk that does not answer holds up no other. */
+  /** Checks all disks. An unresponsive disk does not delay the others. */
   *check(): Task {
     for (const disk of this.disks) disk.leaveIfStalled();
     const checks = this.disks.flatMap((disk) => (disk.isChecking ? [] : disk.check()));
@@ -111,7 +111,7 @@ export class DiskSet {
     });
   }
 
-  /** A lane has dropped the disk already. */
+  /** Records the failure of a disk that a worker has already stopped using. */
   failed(key: number, reason: string): void {
     this.disks.find(({ use }) => use?.key === key)?.fail(reason);
     this.review();
@@ -198,7 +198,7 @@ export class DiskSet {
     yield* this.review();
   }
 
-  /** Passes on what has changed. Is done when `disks.json` has it. */
+  /** Notifies the workers of changes, and completes once they are saved in `disks.json`. */
   private review(): Future<void> {
     const { told } = this;
     if (this.isStopped) return this.saving;
@@ -258,11 +258,11 @@ export class DiskSet {
 const comesBefore = (other: NodeDisk, disk: NodeDisk): boolean => {
   if (other === disk) return false;
   if (disk.observed?.folderIds.some((id) => other.observed?.folderIds.includes(id)) === true) {
-    // A link can also join two disks that are both in use.
+    // A symlink can also make two disks that are in use point to the same place.
     if (other.use !== null) return disk.use === null || other.slot < disk.slot;
     if (other.place.isOwn) return disk.use === null;
   }
-  // A link to a known disk must not take the bare mount point for a new one.
+  // A symlink to a known disk must not cause its bare mount point to be adopted as a new disk.
   const isAlias = disk.known === null && disk.observed?.realDir === other.observed?.realDir;
   if (isAlias && other.known !== null && !other.isGivenUp) return true;
   const id = disk.seenId;

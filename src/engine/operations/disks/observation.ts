@@ -31,17 +31,17 @@ export type DiskObservation = {
   /** The directory's real path, which stays the same when its disk is unmounted. */
   readonly realDir: string;
   readonly device: number;
-  /** Whether it is on another file system than the node's directory. */
+  /** Whether the disk is on another file system than the node's directory. */
   readonly isMounted: boolean;
   readonly space: Space;
   readonly mark: Mark | "damaged" | null;
-  /** What a further directory without a mark holds. */
+  /** The kind of content found in an extra data directory that has no marker. */
   readonly content: "node" | "data" | null;
-  /** The marks in its folders. A node whose own `chunks/` or `volumes/` leads there has left them. */
+  /** The markers inside the disk's folders, left by a node whose own `chunks/` or `volumes/` points there. */
   readonly innerMarks: readonly Mark[];
-  /** The name, device and inode of each of its folders that exists. */
+  /** The name, device and inode of each of the disk's folders that exists. */
   readonly folderIds: readonly string[];
-  /** One of its folders that is a link to nothing, as when the link's target is not mounted. */
+  /** A folder of the disk that is a dangling symlink, as when its target is not mounted. */
   readonly brokenLink: string | null;
 };
 
@@ -53,7 +53,7 @@ export type Expected = Pick<Mark, "cluster" | "node"> & {
   readonly isAccepted: boolean;
 };
 
-/** Why the node must not use it, or null. */
+/** Returns the reason why the node must not use the disk, or null if it may. */
 export function refusalOf(observed: DiskObservation, expected: Expected): Trouble | null {
   const { exists, mark, content, isMounted } = observed;
   const { cluster, node, known, isOwn, isAccepted } = expected;

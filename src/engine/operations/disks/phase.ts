@@ -48,7 +48,7 @@ const EMPTY_CHECKS = 3;
 export const isListedIn = (phase: DiskPhase): boolean =>
   phase.name === "unchecked" ? phase.isListed : phase.name === "serving" || phase.name === "out";
 
-/** A disk that only does not answer is not known to be lost. */
+/** Whether a disk is known to be lost. A stalled disk is not. */
 const isLost = ({ state }: Trouble): boolean => state !== "stalled";
 
 export function nextPhase(phase: DiskPhase, event: DiskEvent): DiskPhase {
@@ -95,7 +95,7 @@ function troubled(phase: DiskPhase, trouble: Trouble): DiskPhase {
   if (phase.name === "emptied") return phase;
   if (phase.name === "emptying") return { name: "stranded", trouble };
   if ("trouble" in phase) {
-    // A failure ends when the disk is taken away, so whatever is mounted next gets its chance.
+    // Removing a disk clears its failure, so that the next disk mounted there is tried.
     const isGone = trouble.state === "missing" || trouble.state === "foreign";
     return phase.trouble.isLasting === true && !isGone ? phase : { ...phase, trouble };
   }

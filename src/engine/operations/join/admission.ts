@@ -28,23 +28,23 @@ import { answerAmend, answerLayout, type SettingsParts } from "../members/settin
 export type Applicant = Omit<RequestOf<"cluster.invite">, "kind" | "rank">;
 type Address = Pick<Applicant["address"], "peer" | "admin">;
 
-/** The member that is asked. */
+/** The member that handles a join request. */
 export type Admitter = Pick<Host, "mark"> & {
   readonly name: NodeId;
-  /** The newest map that it knows to be chosen. */
+  /** Returns the newest cluster map that this member knows to be chosen. */
   map(): ClusterMap;
-  /** A row of the same state. */
+  /** Reads a row from the same state as `map`. */
   row(key: Uint8Array): Uint8Array | null;
-  /** A node's address in its config, which follows the store a little later. */
+  /** Returns a node's address from this member's config, which lags slightly behind the store. */
   listed(id: string): Address | null;
-  /** Whether the voters in its config have its own disk. */
+  /** Whether this member still has the disk with which its config lists it as a voter. */
   readonly isFounder: boolean;
-  /** Whether its config has this node as the log's primary. */
+  /** Whether this member's config names `id` as the log's primary. */
   isPrimary(id: string): boolean;
   hasLogKey(): boolean;
-  /** Asks its own replica. */
+  /** Sends a request to this member's replica. */
   ask(body: Request): Task<Answer>;
-  /** What the node at this admin address says of itself. */
+  /** Asks the node at this admin address to identify itself. */
   askBack(admin: string): Task<Report>;
   /** Checks that the config can take the applicant, and gives it roles unless it has them. */
   makeRoom(hasRoles: boolean): Task;
@@ -57,7 +57,7 @@ function invitedDisk(admitter: Admitter, id: string): Uint8Array | null {
   return row && invitationRow.decode(row).birth;
 }
 
-/** A disk that has no config has never voted, so this needs no majority. Its first answer was lost, or it is a founder. */
+/** Whether the disk is a founder or was already admitted. Without a config it never voted, so no quorum is needed. */
 function isAdmitted(admitter: Admitter, { id, birth }: Applicant): boolean {
   const known = anyMemberOf(admitter.map(), id)?.birth ?? invitedDisk(admitter, id);
   return known !== null && equalBytes(known, birth);
@@ -103,8 +103,9 @@ export function* admit(admitter: Admitter, applicant: Applicant): Task<Admission
 }
 
 /**
- * Each change names the disk that it deposes, and that disk was read before the address answered with
- * another. So it is lost, however long a request or a change is delayed.
+ * Commits the membership change. Each change names the disk that it replaces, which was read before a
+ * different disk replied from that address. That disk is therefore really lost, however long any
+ * message is delayed.
  */
 function* changeMembers(admitter: Admitter, applicant: Applicant): Task<Admission> {
   const { address, ...disk } = applicant;

@@ -4,7 +4,7 @@
  */
 import type { Host } from "../../host/host.ts";
 
-/** Members try again at least every two seconds. */
+/** How long to listen for members, which retry their connections at least every two seconds. */
 export const LISTEN_MS = 3_000;
 /** A caller counts for this long, so that a busy one is not taken for stopped. */
 const RECENT_MS = 5_000;

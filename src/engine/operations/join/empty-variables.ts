@@ -7,7 +7,7 @@ type Table = Readonly<Record<string, unknown>>;
 /** Parsed TOML, by section and key. */
 type Values = Readonly<Record<string, Table>>;
 
-/** Each option has its section and its setting. The secret may be the join token instead. */
+/** The config section and setting behind each security option. The secret may set the join token instead. */
 export const PROTECTIONS = {
   "admin-token-file": ["listen", "adminToken"],
   "secret-file": ["listen", "adminToken"],
@@ -35,7 +35,7 @@ type Start = {
   readonly stored: Values;
   /** The file of `--config`. */
   readonly file: Values;
-  /** The token or the absolute path that this start gives, if any. */
+  /** The secret given for this start, as a token or an absolute path. */
   readonly secret: string | undefined;
   readonly givesAdminToken: boolean;
 };
@@ -43,7 +43,7 @@ type Start = {
 const tokenIn = (listen: Table | undefined, name: string): unknown =>
   listen?.[name] ?? listen?.[`${name}File`];
 
-/** A variable whose setting is not stored gets no verdict. */
+/** Decides whether each empty variable's setting is kept or removed. Settings that are not stored are skipped. */
 export function judgeEmptyVariables(
   empty: readonly EmptyVariable[],
   start: Start,

@@ -5,9 +5,10 @@
 import type { Task } from "../../host/task.ts";
 import type { DataDiskPorts } from "./ports.ts";
 
-/** Returns its directory, or null. A mark that cannot be read counts too. */
+/** Returns the directory of a disk with this node's marker or an unreadable one, or null. */
 export function* findMarkedDisk(ports: DataDiskPorts): Task<string | null> {
-  // A directory that knows of disks has marked them itself, at a start that had to wait.
+  // If this directory already lists data disks, it wrote their markers itself, during an earlier start
+  // attempt.
   if (yield* ports.knowsDataDisks()) return null;
   for (const dir of ports.dataDirs()) {
     const mark = yield* ports.readMark(dir);

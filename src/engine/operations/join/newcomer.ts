@@ -19,17 +19,17 @@ import type { FirstStartPorts } from "./ports.ts";
 import { WaitReport } from "./wait-report.ts";
 
 const ROUND_MS = 250;
-/** Asking again does not help against these. */
+/** The errors that a retry cannot fix. */
 const FINAL_CODES: readonly string[] = ["BAD_CONFIG", "NODE_RUNNING", "USAGE"];
 
 /** `Said` is a report with whatever else the driver sends along, and `Welcome` holds a config. */
 export type NewcomerPorts<Said extends Report, Welcome> = FirstStartPorts & {
-  /** Asks every listed node, this one too, what it is. */
+  /** Requests the state of every listed node, including this one. */
   askRound(): Task<Round<Said>>;
   askEntry(member: string): Task<Welcome | EngineError>;
-  /** Opens the peer port, and tells `callers` of each call. Returns what closes it. */
+  /** Opens the peer port, and records each connection in `callers`. Returns a function that closes the port. */
   listen(callers: Callers): () => void;
-  /** The config of the cluster that the disks of this round found. */
+  /** Builds the config of the new cluster whose founders replied in this round. */
   foundingConfig(round: Round<Said>): Welcome;
 };
 
@@ -39,7 +39,7 @@ const reachIn = (round: Round): Round<Reach> =>
 export class Newcomer<Said extends Report, Welcome> {
   readonly founder: Founder;
   readonly report: WaitReport;
-  /** Whether it waits only for nodes that have not been started. */
+  /** Whether this node waits only for nodes that have not been started. */
   isAwaitingStart = false;
   private readonly ports: NewcomerPorts<Said, Welcome>;
   private listener: { readonly callers: Callers; close(): void } | null = null;

@@ -32,7 +32,7 @@ export function peerListCheck(
   };
 }
 
-/** The members that the list has elsewhere, as they would be there. Their other ports move along. */
+/** Returns the members whose address differs in `--peers`, with that address. Their other ports shift with it. */
 export function movedMembers<M extends Addressed>(
   members: readonly M[],
   listed: readonly Addressed[],

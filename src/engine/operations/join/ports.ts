@@ -6,7 +6,7 @@ import type { Host } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
 import type { Events } from "../ports.ts";
 
-/** What lies at the top of a data disk: the name in its mark, or null if it has none. */
+/** A data disk's ownership marker: the name of its node, or null if it has no marker. */
 export type DiskMark = { readonly node: string } | "unreadable" | null;
 
 export type DataDiskPorts = {
@@ -23,7 +23,7 @@ export type FirstStartPorts = DataDiskPorts &
   Pick<Host, "monotonicMs" | "mark"> & {
     /** How long the node listens for members before it may found a cluster. */
     readonly listenMs: number;
-    /** Ends early when the node is told to stop. */
+    /** Sleeps, and wakes early if the node is stopping. */
     pause(ms: number): Task;
     isStopping(): boolean;
     readonly events: Events;

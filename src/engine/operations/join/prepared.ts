@@ -1,7 +1,8 @@
 /**
  * The first start of a directory that `node init`, `node add`, `node replace` or a restore prepared
  * (docs/design/founding.md). It may be a second copy of that directory, whose first copy has voted. So
- * unless it founds the cluster, the disk takes a new birth, and waits until the members have admitted it.
+ * unless it founds the cluster, the disk takes a new disk ID, and waits until the members have admitted
+ * it.
  */
 import { equalBytes } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
@@ -29,8 +30,8 @@ const PROBE_MS = 2_000;
 const CHANGE_MS = 10_000;
 
 /**
- * A command prepares a disk with a birth that every copy of it shares. It is `reborn` once it has its
- * own, and `started` once the cluster counts on it.
+ * A disk's stage. A `prepared` disk has an ID that all copies of it share. It is `reborn` once it has a
+ * unique ID, and `started` once the cluster relies on it.
  */
 export type Life = "prepared" | "reborn" | "started";
 
@@ -50,7 +51,7 @@ export type PreparedPorts = FirstStartPorts & {
   keys(): Pick<RequestOf<"cluster.renew">, "key" | "cosignerKey" | "receiptKey">;
   birth(): Uint8Array;
   life(): Life;
-  /** Stores it durably. `reborn` comes with a new birth. */
+  /** Stores the disk's stage durably. `reborn` also generates a new disk ID. */
   setLife(life: Exclude<Life, "prepared">): Task;
   ask(member: NodeId, body: Request, timeoutMs: number): Task<Answer | EngineError>;
   /** Called after each round that leaves the node waiting. */
@@ -76,15 +77,12 @@ export class PreparedStart {
     return firstStartAnswer(this.ports.life() === "reborn" ? null : this.ports.birth());
   }
 
-  /** Such a caller has proved that it knows the cluster's ID, so it is never forgotten. */
+  /** Records a connection from an unlisted peer. It proved that it knows the cluster's ID, so it is never forgotten. */
   heardUnlisted(): void {
     this.unlisted = ["a machine that this directory does not list"];
   }
 
-  /**
-   * The peer port must be open. Returns whether the disk has a new birth. Throws NOT_READY if the
-   * node is told to stop.
-   */
+  /** Runs the first start with the peer port open. Returns whether the disk ID changed. Throws NOT_READY on a stop. */
   *run(): Task<boolean> {
     const { ports } = this;
     const { name, members } = ports;
@@ -150,7 +148,7 @@ export class PreparedStart {
     };
   }
 
-  /** Returns the member's last answer, which is `cluster.is` if the new birth is decided. */
+  /** Returns the member's last answer, which is `cluster.is` if the new disk ID is decided. */
   private *renewThrough(member: NodeId): Task<Answer> {
     const { ports } = this;
     function* ask(body: Request): Task<Answer> {
@@ -167,14 +165,14 @@ export class PreparedStart {
     const first = yield* ask({ ...renewal, was: own?.birth ?? null });
     if (own !== undefined || first.kind !== "refused" || first.code !== "NODE_EXISTS") return first;
 
-    // The node is a member without a vote, or else it is invited with the prepared birth.
+    // The node is a member without a vote, or else it is invited with the prepared disk ID.
     const invited = invitedDiskIn(first);
     const change = { kind: "cluster.change", ...disk } as const;
     let answer = yield* ask({ ...change, what: "replace" });
     const was = answer.kind === "cluster.is" ? disk.birth : null;
     if (invited !== null && isRefusal(answer, "UNKNOWN_NODE"))
       answer = yield* ask({ ...change, what: "cancel", birth: invited });
-    // A leader of an earlier release knows only the removal, which does not spare another disk.
+    // An older leader supports only "remove", which does not check which disk is invited.
     if (invited !== null && isRefusal(answer, "USAGE"))
       answer = yield* ask({ ...change, what: "remove" });
     return answer.kind === "cluster.is" ? yield* ask({ ...renewal, was }) : answer;

@@ -1,5 +1,5 @@
 /**
- * What a node says while it waits for the others at its first start.
+ * Reports why a node is waiting for the others at its first start.
  */
 import type { Waiting } from "../../paxos/founding.ts";
 import type { FirstStartPorts } from "./ports.ts";
