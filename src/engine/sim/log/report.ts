@@ -18,7 +18,7 @@ import type { StoryCluster } from "./story.ts";
 import type { MergeProcess } from "./world.ts";
 
 const MARKED = /^(.*?)\s+\[([\w.-]+)\]$/;
-/** Trace lines that no step reports itself, because the event ended it. */
+/** The kinds of trace line that a step cannot report itself, because the event killed the step. */
 const ENDINGS: readonly LineKind[] = ["crash-point", "disk-replaced"];
 
 /** A position's age is shown once it is this old. */
@@ -138,7 +138,7 @@ function outcome(primary: NodeId, { step, target, counts, changed, error }: Step
 
 // ------------------------------------------------------------------ status
 
-/** `a b p s1 f up, signed 90, epoch 1` */
+/** Summarises the cluster, as in `a b p s1 f up, signed 90, epoch 1`. */
 export function statusLine(story: StoryCluster): string {
   const { world } = story;
   const isUp = (id: NodeId): boolean => world.running(id, DAEMON) !== null;

@@ -17,7 +17,7 @@ import { MergeCluster, type MergeShape, type MergeWorldOptions, resultOf } from 
 
 /** A healed cluster must sign and publish everything it promised within this many rounds. */
 const HEALED_ROUNDS_MAX = 12;
-/** No message is delayed for longer. */
+/** The longest delay of any message. */
 const LATE_MS = 6_000;
 
 /** Two seeds in three run on format 2, where an add of a few entries counts as large. */
@@ -104,8 +104,8 @@ export class MergeRun {
       if (this.unfinished() === null) return null;
     }
     const missing = this.unfinished();
-    // a restored directory is rightly kept from signing; the seed only requires that nothing wrong
-    // was signed
+    // A restored directory is rightly kept from signing. The seed only requires that nothing wrong was
+    // signed.
     return missing === null || (this.restored && shut) ? null : `I9 ${missing}`;
   }
 

@@ -1,7 +1,7 @@
 /**
  * The log's part of one run of a simulated daemon. It drives what `operations/log` decides: the merge
- * loop, promotion, the zones and repairs. Its chores run from one timer, and only while `LogAutomation`
- * wants them to.
+ * loop, promotion, the zones and repairs. Its background tasks run from one timer, and only while
+ * `LogAutomation` wants them to.
  */
 import type { StepName } from "../../assembly/assemble.ts";
 import { equalBytes, utf8 } from "../../base/bytes.ts";
@@ -36,7 +36,10 @@ import { intactRowsOf, isRebuilding, withEmptyLog } from "./log-files.ts";
 import { startRepair } from "./repair.ts";
 import { type MergeCluster, type MergeProcess, type Roster, resultOf } from "./world.ts";
 
-/** `all` is what a real node does. `terms` only follows a new primary, and notices a missing log. */
+/**
+ * Which background tasks run. `all` is as on a real node. `terms` only follows a new primary and
+ * notices a missing log.
+ */
 export type Chores = "all" | "terms" | "none";
 
 export class RunningLog {
@@ -72,20 +75,20 @@ export class RunningLog {
     this.scrubber.start("on-demand");
   }
 
-  /** Starts the chores, unless they run already. They stop once none is wanted. */
+  /** Starts the background tasks, unless they run already. They stop once none is wanted. */
   wake(afterMs: number): void {
     if (this.isLookPlanned) return;
     this.isLookPlanned = true;
     this.node.timer(afterMs, "log", () => this.look());
   }
 
-  /** A storage node has told this node that it has new entries. */
+  /** Handles a storage node's notification that it has new entries. */
   hint(storage: NodeId): void {
     this.use.isUsed = true;
     if (this.loop !== null) this.node.timer(0, "hint", () => this.loop?.schedule.hint(storage));
   }
 
-  /** Starts or stops the merge loop and the wait for other zones, as the chores and the role require. */
+  /** Starts or stops the merge loop and the wait for other zones, as automation and the role require. */
   adjust(): void {
     const { node, cluster, scrubber, config } = this;
     const isAll = this.chores() === "all";
@@ -234,7 +237,7 @@ export class RunningLog {
     };
   }
 
-  /** A simulated database has no pages that could be damaged, and a step reports its failure as it ends. */
+  /** The log's files for repair. Simulated databases have no pages to damage, and steps report failures as they end. */
   private logFiles(): LogFiles {
     const { cluster } = this;
     const { world, self } = this.node;

@@ -73,7 +73,7 @@ function drawShape(rng: Prng): MergeShape {
     primary: name("p"),
     secondaries,
     frontends: frontends.toSorted(),
-    // usually above 0, as on real nodes
+    // The quorum is usually above 0, as on real nodes.
     backupquorum:
       secondaryCount > 0 && nextChance(rng, 0.75)
         ? 1 + nextBelow(rng, secondaryCount)

@@ -27,7 +27,7 @@ import {
   type Roster,
 } from "./world.ts";
 
-/** Settings that a story may change. The node restarts, as after an edit of its config.toml. */
+/** Settings that a scenario may change. The node restarts, as after an edit of its config.toml. */
 export type Knobs = {
   -readonly [Name in
     | "backupquorum"
@@ -81,7 +81,7 @@ export class StoryCluster extends MergeCluster {
     return { ...super.config(self), ...this.knobs.get(self) };
   }
 
-  /** A term writes its `backupquorum` over the one that an operator has set. */
+  /** A term's `backupquorum` overrides the one that an operator has set. */
   protected override recordTerm(id: NodeId, term: Term): void {
     delete this.knobs.get(id)?.backupquorum;
     super.recordTerm(id, term);
@@ -98,7 +98,7 @@ export class StoryCluster extends MergeCluster {
     return new DiskSnapshot(this.world.diskOf(id), id);
   }
 
-  /** In the order of the roles: storage nodes, the primary, secondaries, frontends. */
+  /** The nodes in the order of their roles: storage nodes, the primary, secondaries, frontends. */
   get nodesByRole(): readonly NodeId[] {
     const { storages, primary, secondaries, frontends } = this.shape;
     return [...new Set([...storages, primary, ...secondaries, ...frontends])];

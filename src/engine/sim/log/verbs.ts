@@ -23,7 +23,7 @@ import { type MergeProcess, type MergeReply, resultOf } from "./world.ts";
 
 export type MergeScene = Scene & { readonly story: StoryCluster };
 
-/** Maximum rounds per verb. A story that needs more repeats the verb. */
+/** Maximum rounds per verb. A scenario that needs more repeats the verb. */
 const ROUNDS_MAX = 100;
 const ENTRIES_MAX = 100_000;
 
@@ -218,7 +218,7 @@ function unanswered(
   return world.trace.report("FAILED", `${storage}: an answer that is no receipt`);
 }
 
-/** `a:60,b:40`: the second batch begins with the last `repeat` entries of the first. */
+/** Runs one round. With `adds=a:60,b:40`, the second batch begins with the last `repeat` entries of the first. */
 function round(story: StoryCluster, words: Words): string[] {
   const adds = (words.key("adds") ?? "").split(",").filter((each) => each !== "");
   const repeat = words.count("repeat", 0);
@@ -242,7 +242,7 @@ function round(story: StoryCluster, words: Words): string[] {
 
 // ------------------------------------------------------------------ steps
 
-/** `fetch`, `fetch:a`, `queue`, `backup`, `backup:s1`, `dist`. */
+/** Parses a step's name: `fetch`, `fetch:a`, `queue`, `backup`, `backup:s1` or `dist`. */
 function stepsNamed(story: StoryCluster, text: string, words: Words): readonly StepName[] {
   const [name = "", target] = text.split(":");
   const { storages, secondaries } = story.shape;

@@ -16,7 +16,7 @@ import { witnessPolicyOf } from "../../log/merge/publish/witness-policy.ts";
 import { readOffer, refusalOf, type Tree } from "../../log/witness/decide.ts";
 import type { Answer, AnswerOf, Request, RequestOf } from "../../wire/messages.ts";
 
-/** `late` gives its previous answer to every other request, as the real transport may. */
+/** How a witness behaves. `late` repeats its previous response to every other request, as the real transport may. */
 export const CONDUCTS = ["honest", "late", "garbled"] as const;
 /** What a member's `witnessPolicy` names: the quorum, `quorum none`, or nothing. */
 export const POLICIES = ["quorum", "none", "unset"] as const;
@@ -49,7 +49,7 @@ export function witnessedBy(snap: Snapshot): Tree {
 export class Witnesses {
   readonly ids: readonly NodeId[];
   readonly conducts = new Map<NodeId, (typeof CONDUCTS)[number]>();
-  /** By member; the default is `quorum`. */
+  /** Each member's witness policy. The default is `quorum`. */
   readonly policies = new Map<NodeId, (typeof POLICIES)[number]>();
   /** A member was given `quorum none`, so checkpoints may lack the quorum. */
   isWaived = false;
@@ -73,7 +73,7 @@ export class Witnesses {
     this.asked = { ...asked, witnesses };
   }
 
-  /** The part of a member's config. */
+  /** The witness policy for a member's config. */
   configOf(member: NodeId): Pick<MergeConfig, "witnessPolicy"> {
     const kind = this.policies.get(member) ?? "quorum";
     if (kind === "unset") return {};

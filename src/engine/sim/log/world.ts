@@ -57,9 +57,9 @@ export type MergeShape = {
   /** The register is served by a node of its own instead of the primary, and so outlives it. */
   readonly isPromotable?: boolean;
   readonly witnesses?: WitnessShape;
-  /** With it, every log starts in format 2. */
+  /** An add of this many entries counts as large. If this is set, every log starts in format 2. */
   readonly largeCount?: number;
-  /** Only whole nodes fail over. */
+  /** Automatic failover works only in a world of whole nodes. */
   readonly failover?: "off" | "auto";
 };
 type OpenShape = { -readonly [Name in keyof MergeShape]: MergeShape[Name] };
@@ -77,11 +77,11 @@ export type MergeWorldOptions = {
   readonly replicas?: Replicas;
 };
 
-/** `checkers` know what Paxos has chosen, before any store has it. */
+/** The Paxos cluster that the log runs on. `checkers` know what was chosen before any store has it. */
 export type Replicas = {
   readonly paxos: PaxosCluster;
   readonly checkers: Pick<PaxosCheckers, "newest" | "valueAt">;
-  /** Of the nodes of a real cluster. They take the place of the shape. */
+  /** The settings of a real cluster's nodes, which replace the generated roles and quorums. */
   readonly settings?: Map<NodeId, LogSettings>;
 };
 /** A node's own config, without keys. */
@@ -129,14 +129,14 @@ class ReplicatedWorld extends World<MergeIn, Answer, Request, MergeReply> {
   }
 }
 
-/** A merge cluster in a world: what stories and seed runs act on. */
+/** A merge cluster in a world: what scenarios and seed runs act on. */
 export class MergeCluster {
   /** Called when a node has followed a term, with the disk and the epoch that it had before. */
   onFollow: ((id: NodeId, before: DiskImage, epoch: number) => void) | null = null;
   /** Called before a node's log is emptied for a rebuild. */
   onRebuild: ((id: NodeId) => void) | null = null;
   daemonHooks: DaemonHooks | null = null;
-  /** By process, the steps that a node has started by itself, and what tells it of their end. */
+  /** The merge steps that nodes started by themselves, by process, each with its completion callback. */
   readonly ownSteps = new Map<number, () => void>();
   /** The nodes that have `log.key`. */
   readonly keyHolders: Set<NodeId>;
@@ -148,9 +148,9 @@ export class MergeCluster {
   readonly stoppedLogs = new Set<NodeId>();
   /** What each node's `log.damaged/` holds. */
   readonly setAsideLogs = new Map<NodeId, Tree>();
-  /** Of the nodes whose config a change of the members has rewritten. */
+  /** The roles and quorums of each node whose config a membership change has rewritten. */
   readonly rosters = new Map<NodeId, Roster>();
-  /** Nodes learn of such a change one by one, so the checkers allow for each roster that there was. */
+  /** Earlier rosters. Nodes learn of a membership change one by one, so the checkers accept any of them. */
   readonly pastRosters: Roster[] = [];
   protected readonly open: OpenShape;
   /** The term that each node follows, once there is one. */
@@ -272,12 +272,12 @@ export class MergeCluster {
     return isApart ? REGISTER_NODE : this.shape.primary;
   }
 
-  /** Changes whenever the register may have. */
+  /** A value that changes whenever the register may have changed. */
   get registerVersion(): unknown {
     return this.replicas?.checkers.newest ?? this.world.diskOf(this.registerNode);
   }
 
-  /** As decided. */
+  /** The register's newest decided value. */
   register(): RegisterRow | null {
     const { replicas, registerNode, common } = this;
     if (replicas === undefined)
@@ -292,7 +292,7 @@ export class MergeCluster {
     return value === null ? null : registerRecord.decode(value);
   }
 
-  /** Its rows after an earlier `registerVersion`, oldest first. One event can decide several versions. */
+  /** The register's rows after an earlier `registerVersion`, oldest first. One event can decide several versions. */
   registerRowsAfter(seen: unknown): RegisterRow[] {
     const { replicas, common } = this;
     if (replicas === undefined) return [this.register() ?? []].flat();
@@ -317,7 +317,7 @@ export class MergeCluster {
     return this.terms.get(id)?.epoch ?? this.replicas?.settings?.get(id)?.epoch ?? 1;
   }
 
-  /** Null while the node's log is being rebuilt, or its rows cannot be read. */
+  /** A node's log status. Null while its log is being rebuilt, or its rows cannot be read. */
   statusOf(id: NodeId): LogStatus | null {
     const disk = this.world.diskOf(id);
     if (isRebuilding(disk)) return null;
@@ -341,7 +341,7 @@ export class MergeCluster {
     return term && { term, following: spawn(followTerm(ports, term)).result() };
   }
 
-  /** None of these waits. Without replicas, the register's disk stands for the node's own store. */
+  /** Synchronous dependencies for following a term. Without replicas, the register's disk acts as the node's store. */
   followPortsOf(id: NodeId): FollowPorts {
     const { world } = this;
     return {
@@ -506,5 +506,5 @@ export function resultOf(process: MergeProcess): StepResult | null {
   return process.end?.kind === "done" ? (process.end.body as StepResult) : null;
 }
 
-/** Names of a comma-separated list, checked. */
+/** Parses and validates a comma-separated list of node names. */
 export const namesOf = (text: string): NodeId[] => (text === "" ? [] : text.split(",").map(nodeId));

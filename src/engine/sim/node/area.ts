@@ -1,6 +1,6 @@
 /**
- * The area `node`: whole nodes, with the store, the log, a volume and S3. Its scene is made of the
- * scenes of the other areas, and it takes their verbs and conditions.
+ * The area `node`: whole nodes, with the store, the log, a volume and S3. It combines the simulations
+ * of the other areas, and it takes their verbs and conditions.
  */
 
 import type { NodeId } from "../../base/ids.ts";
@@ -71,9 +71,9 @@ type PartName = "store" | "log" | "volumes" | "s3";
 
 const SERVICE_OF = { store: "kv", log: "log", volumes: "volume", s3: "s3" } as const;
 const NODE_COUNTS = { min: 3, max: 7 };
-/** They would change the members, a whole disk or the register behind the other services' backs. */
+/** These verbs would change the members, a whole disk or the register without the other services knowing. */
 const LEFT_OUT = ["member", "folder", "register", "log init"];
-/** `trace` and `ANSWERED` are for all parts at once, and whole nodes run the real commands. */
+/** These verbs are replaced: `trace` and `ANSWERED` cover all services, and whole nodes run the real commands. */
 const REPLACED = ["trace", "ANSWERED", "log scrub", "lose-disk"];
 
 function makeWorld(words: Words): NodeScene {
@@ -160,17 +160,17 @@ const conditionsOf = <Name extends PartName>(
 ): Condition<NodeScene>[] =>
   conditions.map((each) => ({ ...each, holds: (scene, text) => each.holds(scene[part], text) }));
 
-/** `write` and `trim` are the volume's. */
+/** The store's verbs get other names where the volume uses the same ones: `write` and `trim`. */
 const storeVerbs = paxosVerbs.map((verb) =>
   ["write", "trim"].includes(verb.name)
     ? { ...verb, name: `paxos ${verb.name}`, example: `paxos ${verb.example}` }
     : verb,
 );
 
-/** The log's other faults make a node lie, or replace its whole disk. */
+/** The log's other faults are left out, since they make a node lie or replace its whole disk. */
 const logFaultVerbs = mergeFaultVerbs.filter(({ name }) => ["flip", "knob"].includes(name));
 
-/** Their examples name the nodes of `world merge`. */
+/** The log's verbs, whose examples name the nodes of `world merge`. */
 const allLogVerbs = [
   ...mergeVerbs,
   ...promotionVerbs,

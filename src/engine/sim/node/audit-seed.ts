@@ -1,7 +1,7 @@
 /**
- * One seed run of an audited bucket. The parts of the areas `table` and `promotion` take turns on
- * one cluster, with lifecycle expiry and imitated leaves. The audit begins at a random moment.
- *   A-audit  after the faults end, a deep audit passes: each change is in the log exactly once
+ * One seed run of an audited bucket. The parts of the areas `table` and `promotion` take turns on one
+ * cluster, with lifecycle expiry and imitated leaves. The audit begins at a random moment. The
+ * invariant A-audit: after the faults end, a deep audit passes: each change is in the log exactly once
  */
 import { utf8 } from "../../base/bytes.ts";
 import type { NodeId } from "../../base/ids.ts";

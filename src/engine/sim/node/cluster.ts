@@ -17,7 +17,7 @@ export const ALL_MESSAGES: Pick<PaxosWorldOptions, "wire" | "describe"> = {
     ),
 };
 
-/** As `cairn up` gives them: every node stores and serves, and the first is the primary. */
+/** The log's roles as `cairn up` assigns them: every node stores and serves, and the first is the primary. */
 export function logRoles(nodeIds: readonly NodeId[]): MergeShape {
   const [primary, ...secondaries] = nodeIds as [NodeId, ...NodeId[]];
   return {

@@ -44,14 +44,15 @@ function scrub(scene: LogScene, words: Words): string[] {
 
 /** The default of the real command's `--timeout`. */
 const PROMOTE_MS = 120_000;
-/** A world reads no key file, and takes any for the log's. */
+/** A world reads no key file, and accepts any key as the log's. */
 const ANY_KEY: KeyDelivery = { check: () => {}, deliver: () => atOnce(() => "00".repeat(32)) };
 
 function promote(scene: LogScene, words: Words): string[] {
   const id = nodeAmong(scene.log.story.nodeIds, words.text("node"));
   const backupquorum = words.has("quorum") ? words.count("quorum") : undefined;
   const isKeyGiven = words.key("key") !== null;
-  // Released worlds promote without a key, so the verb assumes one, and only its status is that of the command.
+  // Earlier releases promoted here without a key, so the verb assumes one. Only its status matches the
+  // real command.
   const isKeyAssumed = !isKeyGiven && !scene.log.story.keyHolders.has(id);
   const key = isKeyGiven || isKeyAssumed ? ANY_KEY : null;
   function* command(ports: CommandPorts): Task<string[]> {

@@ -29,22 +29,22 @@ import { ALL_MESSAGES, logRoles } from "./cluster.ts";
 const SEED_EVENTS = 15_000;
 /** A log that runs by itself takes more events to recover, so its faults stop earlier. */
 const AUTOMATIC_SEED_EVENTS = 12_000;
-/** Of all actions. The parts fail the syncs of their own files. */
+/** The chance, per action, that the store's fsync fails. Each service's part fails the syncs of its own files. */
 const STORE_FSYNC_CHANCE = 0.002;
 const OPERATOR_CHANCE = 0.15;
 const BURST_COUNT = 6;
 const BURST_PAUSE_MS = 30;
 
-/** In the other seeds, the seed itself starts each step of the log. */
+/** Whether the log runs by itself. In the other seeds, the seed starts each merge step. */
 const isLogAutomatic = (seed: number): boolean => seed % 3 === 0;
 
-/** The operator ends faults to get its drains through, so the other seeds go without it. */
+/** Only every second seed has an operator, because the operator ends faults to let its drains succeed. */
 const hasOperator = (seed: number): boolean => seed % 2 === 0;
 
-/** A quarter of the seeds, none of which has that operator. */
+/** A quarter of the seeds have data disks. None of those has the operator that drains nodes. */
 const hasDataDisks = (seed: number): boolean => seed % 4 === 3;
 
-/** These have an automatic log, no drains, and a node that they can spare. */
+/** The seeds that change members have an automatic log, no drains, and a node to spare. */
 const changesMembers = (seed: number): boolean => seed % 12 === 9;
 
 export function runNodeSeed(seed: number, how: SeedOptions = {}): SeedReport {

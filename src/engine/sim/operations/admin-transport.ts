@@ -46,7 +46,7 @@ const isTask = (value: unknown): value is Task<unknown> =>
 
 export class AdminTransport<Node extends Machine> {
   private readonly world: PaxosWorld;
-  /** Null while the node is down. */
+  /** Returns a node's daemon, or null while the node is down. */
   private readonly nodeAt: (id: NodeId) => Node | null;
   private readonly handlers: Handlers<Node> = {};
   private readonly open = new Set<OpenCall>();
@@ -132,7 +132,7 @@ export class AdminTransport<Node extends Machine> {
     return outcome;
   }
 
-  /** A connection needs both directions of its link. */
+  /** Delivers a request or response. As a TCP connection does, it needs both directions of the link. */
   private carry(from: NodeId, to: Machine, text: string, arrive: () => void): void {
     const { network, rng } = this.world;
     if (network.isCut(from, to.self) || network.isCut(to.self, from)) return;

@@ -37,7 +37,7 @@ export function findingsOfWorld(operations: Operations): Finding[] {
   return findingsIn(checksOf(surveyed)).filter(({ check }) => !NOT_SIMULATED.includes(check));
 }
 
-/** The gists of the findings of both commands. */
+/** The summaries of what `cairn status` and `cairn doctor` would find. */
 export const gistsOfWorld = (operations: Operations): string[] =>
   gistsOf(atOnce(survey(operations.operator, sourcesOf(operations))));
 
@@ -60,7 +60,7 @@ const sourcesOf = (operations: Operations): Source[] =>
     },
   }));
 
-/** The routes whose handlers would wait for a peer or for Paxos. */
+/** Synchronous replacements for the routes whose handlers would wait for a peer or for Paxos. */
 const ANSWERS_NOW: { readonly [R in ReportRoute]?: (node: RunningNode) => AdminAnswer<R> } = {
   "GET /peers": (node) => ({
     unreached: node.configured().filter((id) => node.reachOf(id) !== "answers"),

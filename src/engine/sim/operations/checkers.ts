@@ -1,9 +1,9 @@
 /**
- * The invariants of the operator's commands. They compare a command's verdict with the world itself, and
- * use nothing of the health model:
- *   O-drain    a drain that passed costs no quorum
- *   O-single   no drain passes while another node is drained and has not restarted
- *   O-healthy  `healthy` means that every copy exists
+ * The invariants of the operator's commands. They compare a command's verdict with the world itself,
+ * and do not use the health model:
+ * - O-drain: a drain that passed breaks no quorum.
+ * - O-single: no drain passes while another node is drained and has not restarted.
+ * - O-healthy: `healthy` means that every copy exists.
  */
 import type { NodeId } from "../../base/ids.ts";
 import { majorityAmong } from "../../base/majority.ts";
@@ -32,7 +32,7 @@ export function volumeMapsOf(operations: Operations): VolumeMap[] {
 
 /**
  * Watches one drain. Faults go on while its reports travel, so a member counts for a quorum if it has
- * worked at any moment of the drain. A quorum counts with the least that it needed.
+ * worked at any moment of the drain. Each quorum's smallest size during that time applies.
  */
 export class DrainWatch {
   private readonly operations: Operations;
@@ -46,7 +46,7 @@ export class DrainWatch {
     this.volumeIds = volumeMapsOf(operations).map((map) => map.id);
   }
 
-  /** Must be called after every event of the drain. */
+  /** Records which members work. It must be called after every event of the drain. */
   look(): void {
     const { paxos, volumes, log } = this.operations.services;
     const { nodeIds: members, world } = paxos;
@@ -86,7 +86,7 @@ export class DrainWatch {
   }
 }
 
-/** A copy that a fault has damaged in secret is unknown to every node, and so does not count as missing. */
+/** Checks O-healthy. A silently corrupted copy is unknown to every node, and so does not count as missing. */
 export function checkHealthy(operations: Operations, s3Checkers: S3Checkers): string | null {
   const { paxos, s3, volumes } = operations.services;
   if (assessWorld(operations).overview.state !== "healthy") return null;

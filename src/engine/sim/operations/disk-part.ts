@@ -1,8 +1,8 @@
 /**
- * The data disks in a seed of whole nodes. On two nodes, an operator adds, empties and replaces disks,
- * which also fail and are mounted late, while the other parts go on with their faults.
- *   D-bare   no node takes a bare mount point for its disk
- *   D-known  no node forgets a disk that has data
+ * The data disks in a seed run of whole nodes. On two nodes, an operator adds, empties and replaces
+ * disks, which also fail and are mounted late, while the other parts go on with their faults.
+ * - D-bare: no node mistakes a bare mount point for its disk.
+ * - D-known: no node forgets a disk that has data.
  */
 import type { NodeId } from "../../base/ids.ts";
 import { nextChance, nextOf, type Prng } from "../../base/prng.ts";
@@ -29,7 +29,7 @@ function checkDrives(id: NodeId, { byDir, known }: Drives): string | null {
   return null;
 }
 
-/** It must recover before the other parts do. */
+/** The disks' part of a seed run. It must recover before the other parts do. */
 export function diskPart(operations: Operations, checkers: S3Checkers, rng: Prng): SeedPart {
   const { paxos, volumes } = operations.services;
   const { world } = paxos;
@@ -40,7 +40,7 @@ export function diskPart(operations: Operations, checkers: S3Checkers, rng: Prng
   };
   const use = (id: NodeId, dir: string): unknown =>
     operations.finish(operations.start("use-disk", (ports) => attempt(useDisk(ports, id, dir))));
-  /** Tells the checkers that its data is lost. Returns false if it may have the last copy of something. */
+  /** Declares a disk's data lost to the checkers. Returns false if it may hold the last copy of something. */
   const giveUp = (id: NodeId, { files }: Drive): boolean => {
     const maps = volumes.nodeOf(id)?.maps() ?? [];
     const spare = maps.filter((map) => map.writeQuorum > 1 && volumes.isWhole(map.id));
@@ -59,7 +59,7 @@ export function diskPart(operations: Operations, checkers: S3Checkers, rng: Prng
     act() {
       const [id, dir, action] = [nextOf(rng, ids), nextOf(rng, DIRS), nextOf(rng, ACTIONS)];
       const drive = world.drivesOf(id).byDir.get(dir) as Drive;
-      // A node cannot know that a directory lacks a disk which it has not marked, or has emptied.
+      // A node cannot notice a missing disk that it has never marked, or has already emptied.
       const isKnown = world.drivesOf(id).known.some((each) => each.dir === dir);
       if (action === "unmount" && (drive.mark === null || !isKnown)) return;
       if (action === "replace" && !giveUp(id, drive.unmounted ?? drive)) return;

@@ -9,7 +9,7 @@ import type { OperatedScene } from "./verbs.ts";
 
 export const problemLine = (text: string): string => `problem: ${text}`;
 
-/** A healthy cluster without a drain or a slow part has none. Any other state fails the verb. */
+/** The last lines of `status`, for problems, drains and slow parts. Any state but healthy fails the verb. */
 export function healthLines(operations: Operations): string[] {
   const { state, services, problems, reserved, slow, nodes } = assessWorld(operations).overview;
   if (state !== "healthy")

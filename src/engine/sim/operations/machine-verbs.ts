@@ -12,7 +12,7 @@ import { runFor, runNow } from "../world/steer.ts";
 import { assessWorld } from "./assessment.ts";
 import type { MemberScene } from "./member-verbs.ts";
 
-/** A supervisor kills a node that has not stopped by then. */
+/** A supervisor kills a node that has not stopped within this time. */
 const STOP_MS = 30_000;
 /** A real process takes about this long to exit, start and open its store. */
 const RESTART_MS = 1_000;

@@ -16,7 +16,7 @@ export class Machine implements Clock {
   readonly world: PaxosWorld;
   /** The number of the daemon's process. Null for the operator's machine, which never fails. */
   readonly process: number | null;
-  /** Tasks that have started and not ended. A world takes no checkpoint while there is one. */
+  /** The number of tasks that have started and not ended. A world takes no checkpoint while there is one. */
   taskCount = 0;
 
   constructor(world: PaxosWorld, daemon: { readonly id: number; readonly node: NodeId } | null) {
@@ -48,12 +48,12 @@ export class Machine implements Clock {
     const entry = agenda.push(ms, task);
     return () => {
       agenda.cancel(entry);
-      // A paused or slow node has put the task off, under another entry.
+      // Disable the task too, since a paused or slow node may have rescheduled it under another entry.
       task.work = () => {};
     };
   }
 
-  /** Starts a task in an event of its own. The future never ends if the daemon does so first. */
+  /** Starts a task in an event of its own. The future never completes if the daemon ends first. */
   start<T>(name: string, task: Task<T>): Future<T> {
     const ended = new Future<T>();
     this.taskCount++;

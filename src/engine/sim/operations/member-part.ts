@@ -18,14 +18,14 @@ import { volumeMapsOf } from "./checkers.ts";
 import type { Members } from "./members.ts";
 import type { Operations } from "./operations.ts";
 
-/** Enough for an election and a takeover. */
+/** The pause without faults is long enough for an election and a takeover. */
 const CALM_MS = 1_500;
 const HEALED_MS = 120_000;
 const REFUSAL = /NOT_FOUND|NODE_HAS_DATA|VOLUME_CONFLICT|MERGE_/;
 
 type Parts = { operations: Operations; members: Members; s3Checkers: S3Checkers; rng: Prng };
 
-/** It must recover before the other parts, which expect every node to be a member. */
+/** The membership part of a seed run. It must recover first, since other parts expect every node to be a member. */
 export function memberPart(parts: Parts, endFaults: () => void): SeedPart {
   const { operations, rng } = parts;
   const { paxos, volumes } = operations.services;
@@ -50,7 +50,7 @@ export function memberPart(parts: Parts, endFaults: () => void): SeedPart {
   };
 }
 
-/** Returns what is wrong. */
+/** Makes one membership change. Returns a violation, or null. */
 function* change(parts: Parts, ports: CommandPorts, id: NodeId): Task<string | null> {
   const { operations, members, rng } = parts;
   const repeat = (command: () => Task<unknown>) => repeated(ports, rng, command);
@@ -76,7 +76,7 @@ function* change(parts: Parts, ports: CommandPorts, id: NodeId): Task<string | n
   return null;
 }
 
-/** Returns false after a refusal. As a real one, an interrupted command cleans nothing up. */
+/** Interrupts and repeats a command, with no cleanup in between. Returns false if the command is refused. */
 function* repeated(ports: CommandPorts, rng: Prng, command: () => Task<unknown>): Task<boolean> {
   for (let limitMs = 100; ; limitMs *= 2) {
     const scope = new Scope();

@@ -31,7 +31,7 @@ import { askForAdmission } from "./rejoin.ts";
 import { membersOf } from "./reports.ts";
 import type { RunningNode, Services } from "./running-node.ts";
 
-/** It must learn of a disk's loss before that happens. */
+/** A checker that must be notified before a disk is lost. */
 type Checker = { diskReplaced(id: NodeId): void };
 
 const keysOf = (birth: Uint8Array) => publicKeyTexts(publicKeysOf(digest(birth.toHex())));

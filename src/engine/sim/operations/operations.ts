@@ -1,6 +1,6 @@
 /**
  * The tasks of `operations` in a world of whole nodes (docs/design/operations.md): each daemon's admin
- * port and chores, and the operator's machine, which runs the commands.
+ * port and periodic tasks, and the operator's machine, which runs the commands.
  */
 
 import { EngineError } from "../../base/errors.ts";
@@ -29,7 +29,7 @@ const OVERRUN_MS = 600_000;
 export class Command<T> implements Terminal {
   readonly notes: string[] = [];
   readonly ended: Future<T>;
-  /** As by Ctrl-C. */
+  /** Whether the command was interrupted, as by Ctrl-C. */
   isInterrupted = false;
 
   constructor(start: (terminal: Terminal) => Future<T>) {
@@ -58,9 +58,9 @@ export class Operations {
   readonly operator: Machine;
   /** What a drained node hands over besides its volumes and the leadership. */
   readonly handovers: ((node: RunningNode) => Task)[] = [];
-  /** The name that a node's next daemon takes, because it stands for a real process. */
+  /** The run ID for a node's next daemon, if that represents a real process. */
   readonly nextRuns = new Map<NodeId, string>();
-  /** The daemon that each node runs, or ran when it was last asked for. */
+  /** Each node's daemon, as of the last lookup. */
   private readonly nodes = new Map<NodeId, RunningNode>();
   private readonly chores = new Map<string, Chore>();
   private sampleDueMs = 0;
@@ -113,8 +113,8 @@ export class Operations {
   }
 
   /**
-   * From now on, every daemon runs the work again and again, `everyMs` after its last run ended. An
-   * EngineError only ends that run. A chore that is repeated already stays as it is.
+   * Registers a periodic task on every daemon, which runs `everyMs` after its last run ended. An
+   * EngineError only ends that run. A name that is already registered is ignored.
    */
   repeat(name: string, everyMs: number, work: Chore["work"]): void {
     if (this.chores.has(name)) return;
@@ -122,7 +122,7 @@ export class Operations {
     for (const id of this.services.paxos.nodeIds) this.arm(id, name);
   }
 
-  /** Has each node end its own reservation. Until there can be one, that chore would only add events. */
+  /** Starts the task that ends each node's reservation. Before the first drain it would only add events. */
   endReservations(): void {
     this.repeat("reservation", END_RESERVATION_MS, ({ reservations }) => reservations.endOwn());
   }

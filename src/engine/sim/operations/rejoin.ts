@@ -21,7 +21,7 @@ const ADMISSION_MS = 15_000;
 
 type Welcome = { readonly from: NodeId; readonly hasLogKey: boolean };
 
-/** Null if the node is stopped before a member admits it. */
+/** Requests admission from the members. Returns null if the node is stopped before one admits it. */
 export function* askForAdmission(operations: Operations, id: NodeId): Task<Welcome | null> {
   const { paxos, log } = operations.services;
   const { world } = paxos;
@@ -70,7 +70,7 @@ function admitterOf(
     mark: (name, text) => mark(name, text ?? name),
     ask,
     askBack: () => atOnce(() => newcomer.report()),
-    // The node is a member, and has its roles.
+    // Nothing needs preparing, since the node is a member and has its roles.
     makeRoom: () => atOnce(() => {}),
   };
 }

@@ -26,7 +26,7 @@ export const hasData = (files: SimFiles, folder: DataFolder): boolean =>
   files.list(folder === "chunks" ? DRAFTS_FOLDER : "").length + sealedIn(files).length > 0;
 
 function portsOf({ self, world, events, timer }: Node, cluster: string, drives: Drives): DiskPorts {
-  /** The node's own folders have none, unless they are mounts. */
+  /** The node's own folders have no drive, unless they are mount points. */
   const driveAt = ({ dir }: DiskLocation): Drive | undefined => drives.byDir.get(dir);
   const filesAt = (place: DiskLocation, folder: DataFolder): SimFiles =>
     driveAt(place)?.files[folder] ?? world.filesOf(self, folder);
@@ -105,10 +105,10 @@ export class RunningDisks extends DiskSet {
     service.disks.set(this.inUse(folder).map((use) => Object.assign(opened(use), use)));
   }
 
-  /** The calls on a disk that has left are never done. */
+  /** Opens a data disk. Calls on it never complete once it has been taken out of use. */
   private open(service: Service, folder: DataFolder, use: DiskInUse): DataDisk {
     const found = this.drives.byDir.get(use.place.dir) as Drive;
-    // It may have been unmounted since its check.
+    // The disk may have been unmounted since its check.
     const drive = (use.device > 0 && found.unmounted) || found;
     const fail = ({ message }: EngineError): void => {
       this.failed(use.key, message);

@@ -48,21 +48,21 @@ export type Services = {
   readonly log: MergeCluster;
 };
 
-/** As long as a real node waits for a member that it probes. */
+/** The timeout of a probe, as on a real node. */
 const PROBE_MS = 4_000;
 
 export class RunningNode extends Machine implements NodeParts {
   readonly services: Services;
   readonly run: string;
   readonly replica: ReplicaView;
-  /** An event is a line of the trace. */
+  /** The node's event log, which writes to the trace. */
   readonly events: Events;
   readonly finalizer: Finalizer = new Finalizer(this);
   readonly zones: Zones = new Zones(this, this.finalizer);
   readonly s3: SimulatedNode;
   readonly monitor: Monitor;
   readonly disks: RunningDisks;
-  /** What the scrubber of its log has found and not yet repaired. */
+  /** The damage that the log's scrubber has found and not yet repaired. */
   logDamage: Damage | null = null;
   readonly reservations: Reservations;
   readonly readiness: Readiness;
@@ -149,7 +149,7 @@ export class RunningNode extends Machine implements NodeParts {
     return { ready: missing.length === 0, missing, ...damage };
   }
 
-  /** What the files of its real machine have against a promotion, or null. */
+  /** Why the files of the real machine would prevent a promotion, or null. */
   takeoverRefusal(): EngineError | null {
     const { self } = this;
     const { takeoverRefusal: code, hasWitnessPolicy } = this.world.setupOf(self);
@@ -161,7 +161,7 @@ export class RunningNode extends Machine implements NodeParts {
   sample(): void {
     this.storeStall.sample(this.waitingWrite, this.monotonicMs());
     this.monitor.sample(this.monotonicMs());
-    // A real node measures these two. Here they follow from the machine's faults.
+    // A real node measures these timings. Here they are derived from the machine's faults.
     const { faults, cpuPercent } = this.world.node(this.self);
     for (const disk of ["store", ...this.disks.drives.config.dirs])
       this.flushes.of(disk).record(faults.flushMs, this.monotonicMs());
@@ -193,7 +193,7 @@ export class RunningNode extends Machine implements NodeParts {
       call.onAnswer = done;
     });
 
-  /** Asks a member's log. The request crosses no link, but is answered only if a probe would be. */
+  /** Sends a request to a member's log. The request crosses no link, but is answered only if a probe would be. */
   readonly callLog = (to: NodeId, request: Request): Future<Answer> => {
     const answer = new Future<Answer>();
     const silence = refused("UNAVAILABLE", `${to} did not answer`);
@@ -245,7 +245,7 @@ export class RunningNode extends Machine implements NodeParts {
     return reach;
   }
 
-  /** The task goes on in an event of its own, and not within the step of the service that answers. */
+  /** Waits for a service's reply, and resumes the task in a new event, outside that service's step. */
   private *awaited<T>(
     name: string,
     begin: (done: (end: T | EngineError) => void) => void,

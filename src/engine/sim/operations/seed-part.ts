@@ -43,7 +43,7 @@ export class OperatorPart implements SeedPart {
   private readonly drains = new Map<NodeId, Drain>();
   /** The daemon whose drain passed last, unless that was cancelled. */
   private drained: RunningNode | null = null;
-  /** A cancellation may take effect long after its command has given up. */
+  /** The nodes with a cancelled drain. A cancellation may take effect long after its command has timed out. */
   private readonly cancelled = new Set<NodeId>();
 
   constructor(operations: Operations, s3Checkers: S3Checkers, rng: Prng) {
@@ -134,7 +134,7 @@ export class OperatorPart implements SeedPart {
     return command;
   }
 
-  /** Few drains pass among the other parts' faults. So this ends all but one, and lets the drain run alone. */
+  /** Ends all faults but one and runs a drain alone, since few drains pass among the other parts' faults. */
   private drainInCalm(id: NodeId): void {
     const { rng, world, nodeIds } = this;
     const isBroken = (): boolean => world.violations.length > 0;

@@ -35,7 +35,7 @@ function changeOf({ op, key }: Op): string[] {
   return [`${what} ${escapeLine(text)}${name.length > NAME_BYTES_MAX ? "…" : ""}`];
 }
 
-/** `put motd, delete k`. A batch that only keeps a service's books names that service. */
+/** Describes a batch, as in `put motd, delete k`. For pure bookkeeping it names only the service. */
 export function batchText(bytes: Uint8Array): string {
   const ops = unlessFailed(() => decodeBatch(bytes).batch);
   if (ops === null) return `${bytes.length}B`;

@@ -44,11 +44,11 @@ type Seen = {
   promised: Ballot;
   first: number;
   applied: number;
-  /** Its store is being replaced: `sync/synchronizing` is on disk. */
+  /** The node's store is being replaced: `sync/synchronizing` is on disk. */
   isFlagged: boolean;
   leading: PaxosState["leading"];
   process: number;
-  /** Its daemon's state as of this event; null if it is down. */
+  /** The daemon's state as of this event; null if it is down. */
   state: PaxosState | null;
   /** Accepted entries on disk, by version. */
   accepted: Map<number, Ballot>;
@@ -69,7 +69,7 @@ const NOTHING: Seen = {
 };
 
 export class PaxosCheckers {
-  /** By version; index 0 is unused. */
+  /** The chosen batches by version. Index 0 is unused. */
   readonly chosen: (Chosen | undefined)[] = [];
   /** The newest version acknowledged to a client. */
   acknowledged = 0;
@@ -196,7 +196,7 @@ export class PaxosCheckers {
 
   private holds(id: NodeId, version: number): boolean {
     const snap = this.cluster.snapOf(id);
-    // the flag alone removes nothing: the store is complete until it is cleared
+    // The sync flag alone removes nothing: the store stays complete until its rows are cleared.
     if (historyIn(snap).last >= version && syncRows.flag(snap)?.isCleared !== true) return true;
     const wanted = this.chosen[version]?.hash;
     const row = snap.get("accepts", acceptsKeys.accepted(version));
@@ -329,7 +329,7 @@ export class PaxosCheckers {
     this.leaders.set(state.epoch, id);
     for (let version = state.last + 1; version <= this.acknowledged; version++) {
       const [entry, known] = [state.accepted.get(version), this.chosen[version]];
-      // a collector that missed a newer leader only thinks that it leads
+      // A node in the collect phase that missed a newer leader only believes that it leads.
       if (known !== undefined && compareBallots(known.ballot, leading.ballot) >= 0) continue;
       if (entry === undefined || known === undefined || !equalBytes(entry.hash, known.hash))
         return `I2 ${id} leads under ${ballotText(leading.ballot)} without version ${version}, which was acknowledged`;
@@ -352,7 +352,7 @@ export class PaxosCheckers {
     )) {
       const { version, ballot } = this.decodedVotes.get(stored) ?? this.readOnce(id, key, stored);
       accepted.set(version, ballot);
-      // an accepted entry is removed once applied; the promise stays
+      // An accepted entry is removed once it is applied, but the promise stays.
       if (compareBallots(ballot, promised) > 0)
         return `I4 ${id} has version ${version} of ${ballotText(ballot)} on disk, and the promise of ${ballotText(promised)}`;
       const before = seen.accepted.get(version);

@@ -38,7 +38,7 @@ export function stuckWrite(
   return null;
 }
 
-/** For the end of a run in which no disk was replaced. */
+/** Reports a node that was mistaken for an old copy. Call it at the end of a run that replaced no disk. */
 export const takenForOldCopy = ({ world }: PaxosCluster): string | null =>
   world.trace.marks.has("paxos.old-copy")
     ? "I4 a disk that is no old copy was taken for one"

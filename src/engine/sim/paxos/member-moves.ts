@@ -18,7 +18,7 @@ const MEMBERS_MIN = 2;
 /** Share of the additions that are without a vote. */
 const NON_VOTER_SHARE = 0.5;
 const AGAIN_MS = 500;
-/** Longer than a client's call waits. */
+/** The time to settle exceeds the timeout of a client's request. */
 const SETTLE_MS = 5_000;
 
 export class MemberMoves {

@@ -62,7 +62,7 @@ const REPLAYED = [
   "paxos.version",
 ];
 const KEYS = ["a", "b", "c"];
-/** Requests of clients that may be open at once. */
+/** The maximum number of client requests in flight. */
 const OPEN_MAX = 24;
 const EQUAL_MS = 10_000;
 
@@ -338,7 +338,7 @@ class PaxosPart implements SeedPart {
   private drawMajority(): NodeId[] {
     const nodeIds = this.cluster.nodeIds.filter((id) => this.moves.isMember(id));
     const least = majorityAmong(nodeIds.length);
-    // a node behind the others' trim point needs store sync, which this phase does not test
+    // A node behind the others' trim point needs store sync, which this phase does not test.
     const first = Math.max(...nodeIds.map((id) => this.firstLeftBy(id)));
     const left = nodeIds.filter(
       (id) => historyIn(this.cluster.snapOf(id)).last + 1 >= first && !this.isForeign(id),

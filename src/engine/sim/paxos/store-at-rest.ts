@@ -9,7 +9,7 @@ import { historyIn } from "../../store/versions.ts";
 
 export type StoreAtRest = { readonly version: number; readonly view: View };
 
-/** What the node has only accepted counts too, since most of it was chosen. */
+/** Reads a node's store from its disk. Accepted entries are included, since most of them were chosen. */
 export function storeAtRest(snap: Snapshot): StoreAtRest {
   const waiting = emptyLayer();
   let { last } = historyIn(snap);

@@ -59,7 +59,7 @@ export type SyncProfile = Pick<
 export type PaxosWorldOptions = {
   readonly seed: number;
   readonly nodeCount: number;
-  /** In the place of the names, voters and log that derive from the seed. */
+  /** A real cluster's names, voters and log, which replace those derived from the seed. */
   readonly real?: Pick<PaxosCluster, "nodeIds" | "members" | "log">;
   /** The log's primary, which alone may change the register. By default it is `a`. */
   readonly primary?: string;
@@ -78,7 +78,7 @@ export type PaxosWorldOptions = {
   readonly link?: Partial<LinkFaults>;
   readonly flushMs?: readonly [number, number];
   readonly keep?: Keep;
-  /** For layers that have messages of their own. */
+  /** The codec for services that have messages of their own. */
   readonly wire?: WireCodec<unknown, Answer, never, Answer>;
   readonly describe?: (body: unknown) => string;
 };
@@ -108,7 +108,7 @@ export class PaxosCluster {
   readonly log: Uint8Array;
   readonly options: PaxosWorldOptions;
   private readonly clusterId: Uint8Array;
-  /** The birth of the disk that each node has now. */
+  /** The ID of the disk that each node has now. */
   private readonly births = new Map<NodeId, Uint8Array>();
   private readonly layers: { readonly folder: DataFolder; readonly wrap: Layer<never> }[] = [];
   private bootCount = 0;
@@ -184,15 +184,12 @@ export class PaxosCluster {
     return this.births.get(id) ?? new Uint8Array(8);
   }
 
-  /** The birth id of the node's next disk. */
+  /** The ID of the node's next disk. */
   freshBirth(id: NodeId): Uint8Array {
     return digest(`${this.options.seed}/${id}/${this.world.eventCount}`).slice(0, 8);
   }
 
-  /**
-   * Replaces the node's disk by the one with birth id `next` (an earlier disk, or else an empty
-   * one). Returns the birth id of the old disk.
-   */
+  /** Replaces the node's disk by the one with the ID `next`, an earlier or empty one. Returns the old disk's ID. */
   loseDisk(id: NodeId, next: Uint8Array | null = null): Uint8Array {
     if (this.isUp(id)) this.world.crashNode(id, "none");
     const was = this.birthOf(id);
@@ -263,7 +260,7 @@ export class PaxosCluster {
     };
   }
 
-  /** Open snapshots. One that is never closed would pin freed pages forever. */
+  /** The number of open snapshots. One that is never closed would pin freed pages forever. */
   openViewCount(id: NodeId): number {
     return this.views.get(id)?.size ?? 0;
   }
@@ -341,9 +338,9 @@ export class PaxosCluster {
   }
 
   /**
-   * Whether another store has the latest membership change. Until then a replacement is unfinished
-   * and `cairn node replace` has not returned, so losing a disk would be a second loss (see the
-   * story `replaced-and-nobody-knows`).
+   * Whether another store has the latest membership change. Until then a replacement is unfinished and
+   * `cairn node replace` has not returned, so losing a disk would be a second loss (see the scenario
+   * `replaced-and-nobody-knows`).
    */
   isKnownWithout(id: NodeId, change: ClusterMap | null): boolean {
     if (change === null) return true;
@@ -352,7 +349,7 @@ export class PaxosCluster {
     return this.nodeIds.some((other) => other !== id && hasIt(this.snapOf(other)));
   }
 
-  /** Every node works again, and runs. */
+  /** Ends every node's faults, and starts those that are down. */
   reviveNodes(): void {
     for (const id of this.nodeIds) {
       healNode(this.world, id);
@@ -375,7 +372,7 @@ export class PaxosCluster {
     return best?.id ?? null;
   }
 
-  /** `from` is the sender, if it matters. It defaults to a client of the node. */
+  /** Sends a request to a node. The sender, `from`, defaults to a client. */
   request(id: NodeId, body: Request, from: NodeId = CLIENT): PaxosCall {
     return this.world.request(id, body, DAEMON, from);
   }

@@ -16,7 +16,7 @@ import { realVerbs } from "./verbs.ts";
 /** `audit` would sign with a real bucket's key, and `chunks` would read every chunk. */
 const LEFT_OUT = /^(audit|chunks)\b/;
 
-/** The area `node` leaves this out, but a real cluster may need it. */
+/** The area `node` leaves out `log init`, but a real cluster may need it. */
 const borrowedVerbs = mergeVerbs
   .filter(({ name }) => name === "log init")
   .map((verb): Verb<RealScene> => ({ ...verb, run: ({ log }, words) => verb.run(log, words) }));

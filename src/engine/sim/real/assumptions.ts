@@ -63,7 +63,7 @@ function noteStart(
     trial.filling.set(`node ${id}`, id);
 }
 
-/** The files of a stopped node tell all but whether it reaches the witnesses. */
+/** Records what a takeover assumes. A stopped node's files show everything but whether it reaches the witnesses. */
 function noteTakeover(
   { paxos, trial, log }: RealScene,
   id: NodeId,
@@ -74,7 +74,10 @@ function noteTakeover(
     trial.assume(`whether node ${id} could take over the log`);
 }
 
-/** A world copies data much faster than real machines. The parts of the node `spared` do not count. */
+/**
+ * Records that a loss assumes earlier copies have finished, since a world copies much faster than real
+ * machines. Copies on the node `spared` do not count.
+ */
 export function noteLossOf({ trial }: RealScene, part: string, spared: NodeId | null): void {
   for (const [other, node] of trial.filling)
     if (other !== part && node !== spared)

@@ -9,13 +9,13 @@ import { NEEDS_ACCEPT_LOSS } from "../volume/operator-verbs.ts";
 import { noteLossOf } from "./assumptions.ts";
 import type { RealScene } from "./scene.ts";
 
-/** It runs after its verb, and returns further lines for the answer. */
+/** A hook that runs after its verb, and returns further lines of output. */
 type Caveat = (scene: RealScene, call: Called) => readonly string[];
 
 type Called = {
-  /** The verb's words without a key, options included. */
+  /** The verb's positional arguments and options. */
   readonly words: readonly string[];
-  /** The member that the first of them names. */
+  /** The member that the first argument names. */
   readonly id: NodeId;
   /** Whether that member had an intact store before the verb. */
   readonly hadStore: boolean;
@@ -65,7 +65,7 @@ const changesDataDisk: Caveat = (scene, { words: [, typed = "", action], id }) =
   return [];
 };
 
-/** By the verb's name. */
+/** The caveat of each verb, by its name. */
 const CAVEATS: Readonly<Record<string, Caveat>> = {
   "log scrub": readsStandIns("log's entries"),
   scrub: readsStandIns("objects' chunks"),

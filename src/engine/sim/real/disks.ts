@@ -9,7 +9,7 @@ import { baseFilesOf } from "../host/base-files.ts";
 import { NODE_DIR } from "../host/drives.ts";
 import type { PaxosCluster } from "../paxos/world.ts";
 
-/** A file whose disk is not known goes to one in the first of these states that occurs. */
+/** A file whose disk is unknown is put on a disk in one of these states, in order of preference. */
 const HOLDING = ["ok", "full", "emptying", "stalled", "failed"];
 
 const pathOf = ({ dir }: ImageDisk): string => resolve(NODE_DIR, dir);

@@ -12,12 +12,12 @@ import type { Operations } from "../operations/operations.ts";
 import { runFor } from "../world/steer.ts";
 import type { RealStore } from "./store.ts";
 
-/** By then the nodes have a leader, and have noticed their links and disks. */
+/** After this time the nodes have a leader, and have noticed their links and disks. */
 const SETTLE_MS = 5_000;
 
 type Parts = { readonly paxos: RealStore; readonly operations: Operations };
 
-/** Runs a world that is then thrown away. Returns those of the gists that its assessment lacks. */
+/** Runs a throwaway world, and returns the real cluster's findings that it does not reproduce. */
 export function unreproducedIn({ paxos, operations }: Parts, gists: readonly string[]): string[] {
   try {
     paxos.world.trace.recording = false;
@@ -73,7 +73,7 @@ export function startWorkingWitnesses(paxos: RealStore, { witnesses }: MergeClus
     if (areFailing[at] === false) paxos.world.startNode(id);
 }
 
-/** What the world has taken over, for the status with which it opens. */
+/** Describes the real faults that the world reproduces, for its opening status. */
 export function faultLines(
   { world, nodeIds, real }: RealStore,
   { witnesses }: MergeCluster,

@@ -47,7 +47,7 @@ function replicasOf(paxos: RealStore): Replicas {
   };
 }
 
-/** A damaged row stays damaged. */
+/** Signs the heads in a log's rows again with the simulated key. A damaged row stays damaged. */
 function withHeadsSigned(rows: RankedRows, config: MergeConfig, seed: Uint8Array): RankedRows {
   const { log, origin } = config;
   const newest = [logKeys.published(log), logKeys.cosigned(log)];
@@ -125,7 +125,7 @@ export class RealLog extends StoryCluster {
     if ("checkpoint" in body)
       return { ...body, checkpoint: this.signedNote(body.checkpoint, config) };
     if (body.kind !== "witness.add") return body;
-    // An empty line parts the consistency proof from the checkpoint.
+    // An empty line separates the consistency proof from the checkpoint.
     const text = fromUtf8(body.body);
     const noteAt = text.indexOf("\n\n") + 2;
     const note = this.signedNote(utf8(text.slice(noteAt)), config);

@@ -15,20 +15,20 @@ export type RealMember = Pick<
   "isBackup" | "hasLogKey" | "notes" | "events" | "disks"
 > & {
   readonly settings: ImageSettings;
-  /** Whether the image says which disk has each file, and how much room there is. */
+  /** Whether the image says which disk has each file, and how much space is free. */
   readonly knowsDisks: boolean;
   /** False for a member whose directory is not in the image. It has an empty disk. */
   readonly hasImage: boolean;
 };
 
 export type RealMembers = {
-  /** Sorted by name. */
+  /** The members, sorted by name. */
   readonly byId: ReadonlyMap<NodeId, RealMember>;
-  /** Those of the node that knows the most. */
+  /** The settings of the most up-to-date node. */
   readonly newest: ImageSettings;
 };
 
-/** Throws USAGE if the nodes are of different clusters, or one is there twice. */
+/** Derives the members from the images. Throws USAGE for nodes of different clusters, or for a duplicate. */
 export function membersOf(nodes: readonly NodeImage[]): RealMembers {
   const lastOf = ({ dbs, id }: NodeImage): number =>
     historyOf(treeSnapshot(treeOver(dbs.replicated), id)).last;

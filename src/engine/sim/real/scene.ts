@@ -29,11 +29,11 @@ export type RealScene = NodeScene & {
   readonly unreproduced: readonly string[] | null;
 };
 
-/** Of the rows and pages that all nodes have written. */
+/** The limit on the rows and pages that all simulated nodes write together. */
 export const WRITTEN_BYTES_MAX = 1_024 ** 3;
 const EVENTS_PER_COUNT = 256;
 
-/** Throws USAGE or STORE_CORRUPT. */
+/** Builds the simulation of a cluster from its image. Throws USAGE or STORE_CORRUPT. */
 export function realSceneOf(
   { nodes, findings, isMasked }: Omit<ClusterImage, keyof Disposable>,
   seed: number,
@@ -69,7 +69,7 @@ function sceneOf(
   const known = paxos.known();
   const reserved = reservationIn(known.view, paxos.mapIn(known));
   for (const { id } of nodes.filter(({ wasRunning }) => wasRunning)) {
-    // Under another name, the drained process would count as restarted. A node that was down has none.
+    // Keep the run ID, or the drained process would count as restarted. A node that was down has none.
     if (reserved?.id === id && reserved.run !== "") operations.nextRuns.set(id, reserved.run);
     world.startNode(id);
   }

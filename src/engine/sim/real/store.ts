@@ -1,6 +1,6 @@
 /**
- * The replicas of a real cluster: its names, disk IDs and settings, on simulated disks that lie over
- * its image.
+ * The replicas of a real cluster: its names, disk IDs and settings, on simulated disks that overlay its
+ * image.
  */
 import type { ClientPort, NodeImage } from "../../assembly/image.ts";
 import { mapOf } from "../../assembly/recovery.ts";
@@ -29,12 +29,12 @@ import { applyFlush, type DiskImage } from "../world/disk.ts";
 import { layDisks } from "./disks.ts";
 import type { RealMember, RealMembers } from "./members.ts";
 
-/** As on a real node. */
+/** The number of versions that a trim keeps, as on a real node. */
 const KEEP_COUNT = 500;
 const CLUSTER_BYTES = 8;
 /** A file of the merge is read whole. `logorder` reaches this at eleven million entries. */
 const MERGE_FILE_BYTES_MAX = 1_024 ** 3;
-/** A node that `node add` has made. */
+/** The properties of a node that `node add` has created. */
 const ADDED = {
   hasImage: true,
   knowsDisks: true,
@@ -105,7 +105,7 @@ export class RealStore extends PaxosStory {
     return !this.memberOf(id).hasImage && !this.unmarked.has(id);
   }
 
-  /** If no node opens the port, all take its clients, so that a rehearsal still looks for losses. */
+  /** The nodes that open a port. If none does, all count, so that a rehearsal still checks for losses. */
   override nodesWithPort(port: ClientPort): readonly NodeId[] {
     const open = this.nodeIds.filter((id) => {
       const member = this.real.byId.get(id);

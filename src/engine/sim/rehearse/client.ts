@@ -6,7 +6,7 @@ import type { NodeId } from "../../base/ids.ts";
 import type { Trace } from "../world/trace.ts";
 import type { Loss } from "./verdict.ts";
 
-/** Tells how a write stands. It notes an acknowledged write in its service's ledger. */
+/** Polls the state of a write, and records it in its service's ledger once it is acknowledged. */
 export type Attempt = () => "waiting" | "acknowledged" | "failed";
 
 export type Findings = { readonly losses: readonly Loss[]; readonly unchecked: readonly string[] };
@@ -14,10 +14,10 @@ export type Findings = { readonly losses: readonly Loss[]; readonly unchecked: r
 /** One service as a rehearsal uses it. */
 export type Probe = {
   readonly service: string;
-  /** The nodes that take its writes. */
+  /** The nodes that accept the service's writes. */
   nodes(): readonly NodeId[];
   write(via: NodeId): Attempt;
-  /** Whether the running nodes hold all its data, or a sample of it. By default, that goes with taking writes. */
+  /** Whether the running nodes hold all the service's data, or a sample. By default, a writable service is readable. */
   isReadable?(checksAll: boolean): boolean;
   /** Compares what was acknowledged with what is there. It may let time pass. */
   check(): Findings;
@@ -40,10 +40,10 @@ export class Client {
   servedMs = Number.NEGATIVE_INFINITY;
   private readonly trace: Trace;
   private open: Open[] = [];
-  /** The position of its node among those of the probe. */
+  /** The index of the client's current node among those of the probe. */
   private turn: number;
   private dueMs = 0;
-  /** Null between an acknowledgement and the next write. */
+  /** When the current wait began. Null between an acknowledgement and the next write. */
   private waitsSinceMs: number | null = null;
   private longestMs = 0;
 

@@ -28,7 +28,7 @@ export const rehearseVerb: VerbInfo = {
     "run a plan from the present state under many schedules, with clients on all services, and report refusals, outages and lost writes; faults=1 adds a crash, a cut or a stalled disk to each run; with max-outage, a longer pause is an outage; open replays one run here",
 };
 
-/** What a session knows of a step of a plan. */
+/** How a session parses and validates the steps of a plan. */
 export type Reader = Pick<Request, "whatIsWrong"> & { prepared(typed: Call): Call };
 
 export class Director {
@@ -41,7 +41,7 @@ export class Director {
     this.reader = reader;
   }
 
-  /** Null if it is interrupted before the end of its first run. */
+  /** Runs a rehearsal. Returns null if it is interrupted before the end of its first run. */
   rehearse(
     text: string,
     options: Pick<Request, "runCount" | "hasFault" | "outageMsMax">,
@@ -91,7 +91,8 @@ export class Director {
     const run = last.runs[number - 1];
     if (run === undefined)
       throw new EngineError("NOT_FOUND", `no run ${number}: expected 1 to ${last.runs.length}`);
-    // Without its verdict, the world stands as the plan left it, with the clients still at work.
+    // The final verdict is left out, so the world stays as the plan left it, with the clients still
+    // running.
     const calls = [...last.base, ...run.calls.slice(0, -1)];
     if (!this.timeline.become(calls, shouldStop))
       return [`interrupted; \`rehearse open ${number}\` continues`];

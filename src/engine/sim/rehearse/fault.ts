@@ -6,7 +6,7 @@ import { equalBytes } from "../../base/bytes.ts";
 import type { NodeId } from "../../base/ids.ts";
 import type { PaxosCluster } from "../paxos/world.ts";
 
-/** Each begins the fault, and returns what ends it. */
+/** Each function injects a fault, and returns the function that ends it. */
 export const FAULTS = { crash, cut, stall } as const;
 export type FaultKind = keyof typeof FAULTS;
 export const FAULT_KINDS = Object.keys(FAULTS) as readonly FaultKind[];
@@ -23,7 +23,7 @@ function crash(paxos: PaxosCluster, id: NodeId): () => void {
   };
 }
 
-/** The links lose every frame, which leaves the cuts of `partition` alone. */
+/** Isolates a node by dropping all its frames, which does not interfere with the cuts of `partition`. */
 function cut({ world: { network }, nodeIds }: PaxosCluster, id: NodeId): () => void {
   const routes = nodeIds
     .filter((other) => other !== id)

@@ -52,7 +52,7 @@ export class KvProbe implements Probe {
     };
   }
 
-  /** Notes when the last copy of a chosen version goes, since a recovery hides that by a leap. */
+  /** Records when the last copy of a chosen version is lost, since a recovery hides that by skipping versions. */
   watchVersions(): void {
     const { paxos } = this;
     const heldVersion = decidingStores(paxos)[0]?.version ?? 0;

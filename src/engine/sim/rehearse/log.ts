@@ -79,7 +79,7 @@ export class ReceiptProbe implements Probe {
   }
 }
 
-/** Its write ends when a running frontend serves a checkpoint with the entry. */
+/** A probe whose write completes when a running frontend serves a checkpoint with the entry. */
 export class SigningProbe extends ReceiptProbe {
   override readonly service = "log signing";
   /** The largest head that was ever signed. */

@@ -19,20 +19,20 @@ export type Request = {
   readonly runCount: number;
   /** Whether each run has one more fault, at a drawn moment. */
   readonly hasFault: boolean;
-  /** A longer pause of a service is an outage. Without it, only one that stays down is. */
+  /** A service that pauses for longer has an outage. Without this limit, only one that stays down has. */
   readonly outageMsMax?: number | undefined;
-  /** Why no verb takes a step. */
+  /** Explains why no verb accepts a step. */
   whatIsWrong(step: Call): string;
 };
 
 export type Refusal = { readonly step: string; readonly code: ErrorCode; readonly message: string };
 
 export type Run = {
-  /** From 1. */
+  /** The run's number, starting at 1. */
   readonly number: number;
-  /** Its verbs, without the steps after a refusal. */
+  /** The run's verbs, without the steps after a refusal. */
   readonly calls: readonly Call[];
-  /** The verb of its extra fault, or null. */
+  /** The verb of the run's extra fault, or null. */
   readonly fault: string | null;
   readonly refusal: Refusal | null;
   readonly verdict: Verdict;
@@ -42,19 +42,19 @@ export type Rehearsal = {
   readonly plan: readonly Call[];
   /** The commands that lead to the state from which every run begins. */
   readonly base: readonly Call[];
-  /** Of a run with no step. What goes wrong there is not the plan's doing. */
+  /** The verdict of a run without the plan. Whatever goes wrong there is not caused by the plan. */
   readonly baseline: Verdict;
-  /** Fewer than were asked for, after an interruption. */
+  /** The finished runs, which are fewer than requested after an interruption. */
   readonly runs: readonly Run[];
 };
 
 /** A step of the plan, or a verb that the rehearsal adds. */
 type Step = { readonly call: Call; readonly isOfPlan: boolean };
 
-/** These mean that the plan is wrong in any run. */
+/** These errors mean that the plan is wrong in any run. */
 const BAD_INPUT: readonly ErrorCode[] = ["PARSE", "UNKNOWN_NODE", "BAD_NODE_NAME", "BAD_OPTION"];
 const OWN_VERBS = ["workload", "verdict", "schedule"];
-/** An operator pauses between two steps. The least is the time in which clients look once. */
+/** The operator's pause between two steps. The minimum is the clients' polling interval. */
 const PAUSE_MS = { min: 100, max: 1_000 };
 const FAULT_MS = { min: 1_000, max: 8_000 };
 
@@ -63,8 +63,8 @@ const NO_FINDINGS = { outages: [], losses: [], violations: [], unchecked: [] };
 const added = (line: string): Step[] => parseCalls(line).map((call) => ({ call, isOfPlan: false }));
 
 /**
- * Null if it is interrupted before the end of its first run. Throws if the plan is not understood. An
- * `earlier` rehearsal from the same state lends its baseline.
+ * Runs a plan, or throws if it is invalid. Returns null if interrupted before the end of the first run.
+ * It reuses the baseline of an `earlier` rehearsal from the same state.
  */
 export function rehearse(
   timeline: Timeline,
@@ -84,7 +84,7 @@ export function rehearse(
   let baseline = earlier !== null && Bun.deepEquals(earlier.base, base) ? earlier.baseline : null;
   for (let number = 1; number <= runCount; number++) {
     const run = play(number, request, `run ${number} of ${runCount}`);
-    // The first run comes before this one, so that a misspelt step is refused at once.
+    // The baseline comes after the first run, so that a misspelt step is rejected at once.
     baseline ??= run && (play(1, stepless, "without the plan")?.verdict ?? null);
     if (run === null || baseline === null) break;
     runs.push(run);
@@ -104,7 +104,8 @@ function mustBeRehearsable(stage: Stage, { plan, runCount, whatIsWrong }: Reques
     const name = step[0]?.value ?? "";
     if (OWN_VERBS.includes(name))
       throw new EngineError("PARSE", `${name} cannot be a step: each run does that itself`);
-    // A step behind a refusal never runs, and would hide its typing error until the real day.
+    // Check each step now, since one after a refusal never runs, and its typo would show only in
+    // production.
     if (!stage.knows(step)) throw new EngineError("PARSE", whatIsWrong(step));
   }
 }
@@ -113,7 +114,7 @@ function playRun(stage: Stage, number: number, request: Request, stops: ShouldSt
   const { steps, fault } = stepsOf(stage, number, request);
   const calls: Call[] = [];
   let refusal: Refusal | null = null;
-  /** A request that fails between two steps was started by this one. */
+  /** The step that is blamed for a request that fails between two steps. */
   let blamed: Call | null = null;
   for (const { call, isOfPlan } of steps) {
     if (isOfPlan && refusal !== null) continue;

@@ -15,7 +15,7 @@ import {
   type Verdict,
 } from "./verdict.ts";
 
-/** From the best to the worst. */
+/** The outcomes, from the best to the worst. */
 const OUTCOMES = ["ok", "unknown", "refused", "outage", "loss"] as const;
 export type Outcome = (typeof OUTCOMES)[number];
 
@@ -26,7 +26,7 @@ const FAST_PARTS: Assumption = {
   isOptimistic: true,
 };
 
-/** One finding of several runs. Its text is that of the first. */
+/** A finding that several runs share. Its text is from the first of them. */
 type Found<T> = T & { readonly firstRun: number; readonly runs: number };
 
 export type Report = {
@@ -40,7 +40,7 @@ export type Report = {
   readonly services: readonly ServiceReport[];
   readonly refusals: readonly Found<Refusal>[];
   readonly losses: readonly Found<{ readonly service: string; readonly text: string }>[];
-  /** What is lost without the plan, too. */
+  /** The losses that occur even without the plan. */
   readonly earlierLosses: readonly string[];
   /** The facts on which the plan depends, and which the world lacks. */
   readonly unknowns: readonly string[];
@@ -49,9 +49,9 @@ export type Report = {
 
 type ServiceReport = {
   readonly service: string;
-  /** Of the runs in which the service returned. */
+  /** The longest outage among the runs in which the service came back. */
   readonly longestOutageMs: number;
-  /** The runs in which it stayed down. */
+  /** The number of runs in which the service stayed down. */
   readonly downRuns: number;
   readonly withoutPlan: { readonly longestOutageMs: number; readonly staysDown: boolean } | null;
 };
