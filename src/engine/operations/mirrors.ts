@@ -22,7 +22,7 @@ const isWhole = ({ state, isAttached, reason }: Mirror): boolean =>
 export const isFilled = ({ mirrors }: VolumeAnswer, node: string): boolean =>
   mirrors.some(({ id, state }) => id === node && state === "clean");
 
-/** A node of an older release is passed over. */
+/** Sends a volume request to any node, skipping those whose release lacks it. */
 export const askVolumes = <R extends JsonRoute>(
   ports: Omit<CommandPorts, "terminal">,
   route: R,
@@ -30,7 +30,7 @@ export const askVolumes = <R extends JsonRoute>(
 ): Task<AnswerTo<R>> =>
   askAny({ ...ports, ifOlder: "UNAVAILABLE" }, route, ...([asked] as AskedIf<R>));
 
-/** Waits as long as the copy makes progress, and `timeoutMs` without any. Throws TIMEOUT. */
+/** Waits for a mirror's resync. Throws TIMEOUT after `timeoutMs` without progress. */
 export function* untilResynced(
   ports: Waiter,
   name: string,

@@ -15,10 +15,10 @@ import { readCounters } from "../log/merge/storage/state.ts";
 import type { ReplicaView } from "./replica-view.ts";
 
 export const SAMPLE_EVERY_MS = 500;
-/** A chosen version reaches the store within two seconds. */
+/** The time without progress after which the store counts as stalled. A version is normally applied within 2 s. */
 export const DISK_STALLED_MS = 10_000;
 
-/** Tells whether work has stood at one point for too long. */
+/** Detects pending work that has made no progress for too long. */
 export class Stall {
   private readonly limitMs: number;
   private point: string | null = null;
@@ -28,7 +28,7 @@ export class Stall {
     this.limitMs = limitMs;
   }
 
-  /** A null point means that no work waits. */
+  /** Records the work's current position, which is null if nothing is pending. */
   sample(point: string | null, monotonicMs: number): void {
     if (point !== this.point) this.sinceMs = monotonicMs;
     this.point = point;
@@ -65,7 +65,7 @@ export type Sampled = {
   readonly isStalled: boolean;
 };
 
-/** A point says where the waiting work stands, and is null if there is none. */
+/** A sample of the log. A `point` is the position of pending work, or null if there is none. */
 type LogLook = {
   readonly point: string | null;
   readonly isStalled: boolean;

@@ -1,6 +1,6 @@
 /**
  * What the tasks of this folder need from a driver (docs/design/operations.md). `node/task-ports.ts`
- * has the real ports, and `sim/operations` the simulated ones.
+ * has the real implementations, and `sim/operations` the simulated ones.
  */
 import type { NodeId } from "../base/ids.ts";
 import type { Host } from "../host/host.ts";
@@ -38,13 +38,13 @@ export type Terminal = {
   /** Shows the plan, and returns whether the operator agrees. Throws NEEDS_ANSWER. */
   confirm(plan: string): Task<boolean>;
   /**
-   * Whether the operator has interrupted the command. A task asks before each wait, and throws, so
-   * that its `catch` and `finally` run. A real command that has never asked is ended at once.
+   * Whether the operator has interrupted the command. A task checks before each wait, and throws, so
+   * that its `catch` and `finally` run. A real command that has never checked is ended at once.
    */
   isCancelled(): boolean;
 };
 
-/** The ports of a command, which runs on the operator's machine. */
+/** The dependencies of a command, which runs on the operator's machine. */
 export type CommandPorts = AdminPorts & {
   readonly terminal: Terminal;
   readonly cluster: AdminCluster;
@@ -57,17 +57,20 @@ export type Events = Readonly<
   Record<"info" | "warn" | "error", (message: string, fields?: EventFields) => void>
 >;
 
-/** The ports of a running node whose store is open. A task takes the part of them that it needs. */
+/** The dependencies that a running node with an open store provides. Each task picks those that it needs. */
 export type NodeParts = Clock & {
   readonly self: NodeId;
-  /** The name of this process, in hex. */
+  /** The random ID of this process, in hex. */
   readonly run: string;
   readonly replica: ReplicaView;
   readonly events: Events;
-  /** Asks this node's replica. A failure or an unknown outcome is a `refused` answer, or an EngineError. */
+  /**
+   * Sends a request to this node's replica. A failure or an unknown outcome is a `refused` answer, or
+   * an EngineError.
+   */
   ask(request: Request, timeoutMs?: number): Task<Answer>;
   /** Runs a task of this node's S3 service. Throws NOT_READY while that is not open. */
   inS3<T>(work: (table: S3Node) => Task<T>): Task<T>;
-  /** Calls a member on a new link. It tells a refused connection, `absent`, from silence. */
+  /** Probes a member on a new connection, and distinguishes a refused connection (`absent`) from a timeout. */
   probe(member: NodeId): Task<Reach>;
 };

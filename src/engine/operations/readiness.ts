@@ -1,7 +1,7 @@
 /**
- * `GET /readyz`: whether whoever starts the nodes in turn may go on to the next one
- * (docs/deployment.md). That is so once this node serves, votes, reaches the others and has fetched the
- * data that it missed. It is also so while it waits for a node that has not been started.
+ * `GET /readyz`: whether a rolling start or restart may proceed to the next node (docs/deployment.md).
+ * That is so once this node serves, votes, reaches the others and has fetched the data that it missed.
+ * It is also so while it waits for a node that has not been started.
  */
 
 import type { VolumeAnswer } from "../admin/answers.ts";
@@ -16,11 +16,11 @@ import { step } from "./missing.ts";
 import type { Clock } from "./ports.ts";
 import type { ReplicaView } from "./replica-view.ts";
 
-/** Anyone may ask, so the answer is looked for no more often than this. */
+/** How long the readiness result is cached, since the route needs no authentication. */
 const KEEP_MS = 500;
 /** In a working cluster, even idle followers call each other within this time. */
 const IDLE_CALL_MS = 20_000;
-/** These steps may need the members that are not running. */
+/** The readiness steps that may depend on members that are not running. */
 const SHARED_STEPS: readonly string[] = ["quorum", "secret", "presets", "copies"];
 
 export type ReadinessParts = Pick<Clock, "monotonicMs"> & {
@@ -43,9 +43,9 @@ export type ReadinessParts = Pick<Clock, "monotonicMs"> & {
 export class Readiness {
   private readonly parts: ReadinessParts;
   private last: { untilMs: number; readonly health: Future<Health> } | null = null;
-  /** Later, a mirror that falls behind must not take the node from its clients. */
+  /** Set once the node has caught up, so that a mirror that lags later does not make it unready. */
   private hasCaughtUp = false;
-  /** Later, one member that cannot be called must not make all the others unready. */
+  /** Set once links work in both directions, so that one unreachable member later does not make all others unready. */
   private isLinkedBothWays = false;
 
   constructor(parts: ReadinessParts) {

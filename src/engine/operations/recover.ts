@@ -20,7 +20,7 @@ export type DiskRows = Pick<Snapshot, "get" | "range">;
 /** Another member's directory. */
 export type OtherDisk = {
   readonly id: string;
-  /** What errors call it. */
+  /** The directory's name in error messages. */
   readonly label: string;
   readonly isBackup: boolean;
   /** Throws an EngineError if the databases are missing, truncated or damaged. */
@@ -40,7 +40,7 @@ export type Surroundings = {
 export const concerns = ({ plan, voters }: Recovery, id: string): boolean =>
   voters.some((each) => each.id === id) || plan.leaving.some((each) => each === id);
 
-/** Throws PAXOS_QUORUM, NODE_RUNNING or SYNC_BEHIND. */
+/** Checks that the survivor may recover alone. Throws PAXOS_QUORUM, NODE_RUNNING or SYNC_BEHIND. */
 export function* mustBeNewest(recovery: Recovery, found: Surroundings): Task {
   const { plan, voters } = recovery;
   const { id } = plan;

@@ -24,14 +24,14 @@ export type ReplicaView = {
   chosen<T>(work: (view: View, version: number) => T): T;
   /** The newest cluster map that is known to be chosen. */
   map(): ClusterMap;
-  /** The voters in that map. */
+  /** Returns the voters in the newest chosen cluster map. */
   memberIds(): readonly NodeId[];
-  /** How far trimming could go, where this node leads; else null. */
+  /** Returns how far the Paxos history could be trimmed, or null unless this node leads. */
   trim(): TrimFacts | null;
   sync(): SyncStatus;
-  /** Lines that explain why it is or is not syncing. */
+  /** Lines that explain why the replica is or is not syncing. */
   explainSync(): readonly string[];
-  /** This node leads, follows a leader it heard of within a lease, or expects a resigned one's successor. */
+  /** Whether this node leads, has heard from a leader within a lease, or awaits a resigned leader's successor. */
   hasQuorum(): boolean;
   /** Members from which nothing is heard. */
   silent(): readonly NodeId[];
@@ -41,7 +41,7 @@ export type ReplicaView = {
    * node.
    */
   refusalOf(member: NodeId): EngineError | undefined;
-  /** Whether it is in the newest map that it knows. An added node is not, until it has the store. */
+  /** Whether this node is in its newest known cluster map. An added node is not, until it has the store. */
   isMember(): boolean;
   /** Why this node's disk has no vote; null if it has one, as far as it knows. */
   voteless(): string | null;

@@ -24,7 +24,7 @@ import type { ReplicaView } from "./replica-view.ts";
 type Status = Sent<typeof nodeStatus>;
 
 export type DiskSpace = Space & {
-  /** The store refuses puts. */
+  /** Whether the disk is so full that the store refuses puts. */
   readonly isFull: boolean;
 };
 
@@ -48,7 +48,7 @@ type SharedStatus = Pick<
 >;
 
 export const DAMAGE_PARTS: readonly Damage["part"][] = ["store", "journal", "log"];
-/** Less than an overview waits for a node. */
+/** The ping timeout, which is shorter than the time that an overview waits for a node. */
 const PING_MS = 2_000;
 
 /**
@@ -88,7 +88,7 @@ export function statusOf(view: NodeView): SharedStatus {
   };
 }
 
-/** The members that do not answer a ping now. A chunk store without room answers too. */
+/** The members that do not answer a ping now. A full chunk store answers too. */
 export function* unreachedOf(
   host: Pick<Host, "self" | "timer" | "call">,
   members: readonly NodeId[],

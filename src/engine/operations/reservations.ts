@@ -31,7 +31,7 @@ export class Reservations {
     return unlessFailed(() => this.known());
   }
 
-  /** `reserved` is the reservation that holds afterwards. It is null if the leader's release can make none. */
+  /** Reserves a node for a drain, and returns the reservation in force. It is null if the leader is too old. */
   *reserve({ id, run }: BodyOf<"POST /drain/reserve">): Task<AnswerTo<"POST /drain/reserve">> {
     if (!RUN_PATTERN.test(run)) throw new EngineError("USAGE", '"run" must be up to 32 hex digits');
     const answer = yield* this.parts.ask({ kind: "cluster.reserve", id: nodeId(id), run });

@@ -14,7 +14,7 @@ import type { AdminAnswer, AdminNode, AskedIf } from "./admin-calls.ts";
 import { MAYBE_DONE, tryInTurn } from "./ask-in-turn.ts";
 import type { CommandPorts } from "./ports.ts";
 
-/** Long enough for an election. */
+/** The timeout for a reservation request, long enough to outlast an election. */
 const RESERVE_MS = 5_000;
 
 type Route = `POST /drain/${"reserve" | "cancel"}`;
@@ -41,7 +41,7 @@ export class Reserver {
     return held && (yield* this.obstacleIn(held, nodes));
   }
 
-  /** Reserves the node, or says what it must wait for. Among earlier releases it may do neither. */
+  /** Reserves the node, or returns what it must wait for. With older releases it may do neither. */
   *reserve(nodes: Nodes): Task<string | null> {
     const { id } = this;
     const status = nodes.find((node) => node.id === id)?.status;
@@ -55,7 +55,7 @@ export class Reserver {
     return obstacle;
   }
 
-  /** Whether the node was reserved. */
+  /** Cancels the node's reservation, and returns whether there was one. */
   *cancel(nodes: Nodes, timeoutMs: number): Task<boolean> {
     const reports = nodes.flatMap(({ status }) => status ?? []);
     if (reports.length > 0 && reports.every(({ run }) => run === undefined)) return false;

@@ -13,7 +13,7 @@ export type StatusAnswer<Node extends AdminNode = AdminNode> = { readonly node: 
   | { readonly value: null; readonly error: EngineError }
 );
 
-/** The answers are in the order of the nodes. A silent node yields an error. */
+/** Requests every node's status, and returns the replies in order. A silent node yields an error. */
 export function* statusesOf(
   ports: AdminPorts,
   nodes: readonly AdminNode[],

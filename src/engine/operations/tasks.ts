@@ -5,7 +5,7 @@ import { EngineError } from "../base/errors.ts";
 import { lastOf, spawn, type Task } from "../host/task.ts";
 import type { Clock } from "./ports.ts";
 
-/** Returns an EngineError as a value, and passes a bug on. */
+/** Runs a task and returns an EngineError as a value. Any other error is a bug, and is rethrown. */
 export function* attempt<T>(task: Task<T>): Task<T | EngineError> {
   try {
     return yield* task;

@@ -1,6 +1,6 @@
 /**
  * The scheduled scrub of volumes (docs/design/volumes.md): `volume verify --repair` for one volume
- * after the other, with rests that leave the disks to the clients. It goes on after a restart.
+ * after the other, throttled to leave disk bandwidth for clients. It resumes after a restart.
  */
 import { EngineError } from "../base/errors.ts";
 import type { ScrubSchedule } from "../host/scrub-schedule.ts";
@@ -16,7 +16,7 @@ import { attempt } from "./tasks.ts";
 
 /** The throttle: a scrub sleeps this many times as long as a region took, so load slows it. */
 const REST_SHARE = 9;
-/** A volume that fails at this many looks in a row is left out, so that the others get their turn. */
+/** A volume is skipped after this many consecutive failures, so that the others are still scrubbed. */
 const FAILURE_COUNT_MAX = 60;
 
 const positionRow = record("volume scrub position", { volume: u53, first: u53, isComplete: flag });
@@ -31,8 +31,8 @@ export type VolumeScrubPorts = Pick<NodeParts, "self" | "events" | "monotonicMs"
 };
 
 /**
- * The first mirror scrubs, because owners change with each restart. While it is stale, the next one
- * does so too.
+ * Whether this node scrubs the volume. The first mirror does, because owners change with each restart.
+ * While that mirror is stale, the next one does too.
  */
 function isScrubbedBy(self: string, map: VolumeMap): boolean {
   const inCharge = map.mirrors.find(({ node, isClean }) => node === self || isClean);
@@ -49,7 +49,7 @@ export class VolumeScrub {
     this.schedule = schedule;
   }
 
-  /** Scrubs if that is due. After an EngineError, the next look goes on from the same place. */
+  /** Scrubs if a scrub is due. After an EngineError, the next call resumes from the same position. */
   *look(): Task {
     const { ports, schedule } = this;
     if (!schedule.isDue) return;

@@ -1,5 +1,6 @@
 /**
- * What the commands that wait for long work share: their ports, and occasional lines of progress.
+ * What the commands that wait for long work share: their dependencies, and occasional lines of
+ * progress.
  */
 import type { AdminNode } from "./admin-calls.ts";
 import type { Clock, CommandPorts, Terminal } from "./ports.ts";
@@ -11,20 +12,20 @@ export type Progress = Disposable & {
   show(what: string, doneBytes: number, totalBytes: number): void;
 };
 
-/** The ports of a command that asks no question. */
+/** The dependencies of a command that never prompts the operator. */
 export type Waiter = Omit<CommandPorts, "terminal"> & {
   readonly terminal: Pick<Terminal, "note">;
   /** Shows how far a copy is, until it is disposed of. */
   progress?(): Progress;
 };
 
-/** The same ports, for some of the nodes. */
+/** Restricts a command's dependencies to the nodes that pass a filter. */
 export const among = (ports: Waiter, isKept: (node: AdminNode) => boolean): Waiter => ({
   ...ports,
   cluster: { ...ports.cluster, nodes: ports.cluster.nodes.filter(isKept) },
 });
 
-/** The worker calls in as often as it likes. There is no timer, since a busy loop would starve one. */
+/** Returns a rate-limited progress printer. It uses no timer, since a busy loop would starve one. */
 export function occasionally(
   { monotonicMs, terminal }: Pick<Clock, "monotonicMs"> & Pick<Waiter, "terminal">,
   silentMs = SILENT_MS,

@@ -17,7 +17,7 @@ import type { Finalizer } from "./finalize.ts";
 import type { CommandPorts, NodeParts } from "./ports.ts";
 import { attempt } from "./tasks.ts";
 
-/** A recorded capacity stays for this long after it has changed, as while a disk is exchanged. */
+/** The delay before a changed capacity is recorded, so that swapping a disk moves no data. */
 const REWEIGH_MS = 600_000;
 
 type Change = RequestOf<"cluster.place">["changes"][number];
@@ -26,7 +26,7 @@ const KEEP = { zone: null, configured: null, capacityBytes: null };
 export const zoneText = (id: string, zone: string): string =>
   `${id} is in ${zone === "" ? "no zone" : `zone ${zone}`}`;
 
-/** `cairn node zone`. An empty zone stands for none. */
+/** Sets a member's zone, for `cairn node zone`. An empty string means no zone. */
 export function* setZone(ports: CommandPorts, id: string, zone: string): Task {
   const answer = yield* attempt(askAny(ports, "POST /members/zone", { body: { id, zone } }));
   if (answer instanceof OlderRelease) {
@@ -36,7 +36,7 @@ export function* setZone(ports: CommandPorts, id: string, zone: string): Task {
   if (answer instanceof EngineError) throw answer;
 }
 
-/** A node's part. */
+/** The node's side of recording zones and capacities. */
 export class Zones {
   private readonly parts: NodeParts;
   private readonly finalizer: Finalizer;
@@ -47,14 +47,14 @@ export class Zones {
     this.finalizer = finalizer;
   }
 
-  /** An empty zone stands for none. Throws BAD_OPTION, UNKNOWN_NODE, NOT_READY. */
+  /** Commits a member's zone, where an empty string means none. Throws BAD_OPTION, UNKNOWN_NODE or NOT_READY. */
   *set(id: string, zone: string): Task {
     const { replica, ask } = this.parts;
     if (zone !== "" && !ZONE_PATTERN.test(zone))
       throw new EngineError("BAD_OPTION", `invalid zone ${JSON.stringify(zone)}: use ${ZONE_FORM}`);
     const { members } = mustBe(yield* ask({ kind: "cluster.read" }), "cluster.is");
     const isMember = members.some((each) => each.id === id);
-    // A change that changes nothing must not end the way back.
+    // A no-op is not written, since writing a zone would rule out a downgrade.
     if (isMember && placeOf(placesOf(replica.map()), id).zone === zone) return;
     yield* this.place([{ ...KEEP, id: nodeId(id), zone }]);
   }
@@ -68,7 +68,7 @@ export class Zones {
     events.info("zone recorded", { zone });
   }
 
-  /** Nobody has asked for this, so it waits until the cluster is finalized. */
+  /** Records the members' capacities. This is automatic, so it waits until the cluster is finalized. */
   *weigh(): Task {
     const { replica, inS3, events, monotonicMs } = this.parts;
     const sinceMs = this.misweightedSinceMs ?? monotonicMs();

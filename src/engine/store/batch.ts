@@ -122,7 +122,7 @@ export function closeBatch(bytes: Uint8Array, end: number, count: number): Uint8
 export const opCountIn = (bytes: Uint8Array): number =>
   readU32be(bytes, bytes[5] === HAS_PREV ? 6 + HASH_BYTES : 6);
 
-/** Throws FRAME_CORRUPT. Keys and values are views of `bytes`. */
+/** Decodes a batch, whose keys and values are views of `bytes`. Throws FRAME_CORRUPT. */
 export function decodeBatch(bytes: Uint8Array): EncodedBatch {
   const { from, prev, count } = openBatch(bytes);
   const batch: Op[] = [];
@@ -158,7 +158,7 @@ export class CopiedRowCursor {
     this.from = from;
   }
 
-  /** Goes on to the next row; false where there is none. */
+  /** Advances to the next row, and returns false at the end. */
   next(): boolean {
     const { from } = this;
     if (this.readCount++ >= this.count) {
@@ -274,7 +274,7 @@ class Cursor {
   left(): number {
     return this.end - this.at;
   }
-  /** Steps over `length` bytes and says where they start. */
+  /** Skips `length` bytes and returns their offset. */
   skip(length: number, what: string): number {
     if (length > this.left())
       throw wrong(`${what}: ${length} bytes announced, ${this.left()} left`);

@@ -49,7 +49,7 @@ export function* unequalParts(
 export const digestSnapshot = (snapshot: StoreSnapshot, bounds: Bounds = {}): Hash =>
   finish(digestInSteps(snapshot, bounds));
 
-/** The same digest; see `scanInSteps`. */
+/** Like `digestSnapshot`, but pauses between steps (see `scanInSteps`). */
 export function* digestInSteps(
   snapshot: StoreSnapshot,
   bounds: Bounds = {},

@@ -16,7 +16,7 @@ export type NodeSet = { readonly level: number; readonly nodes: readonly number[
 export type DigestSet = NodeSet & { readonly digests: readonly string[] };
 
 export type DigestSource = {
-  /** An empty tree has no nodes. */
+  /** Returns the root node, or an empty set for an empty tree. */
   root(): Promise<DigestSet>;
   /** The children of all these nodes, in order. */
   below(nodes: NodeSet): Promise<DigestSet>;

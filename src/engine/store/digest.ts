@@ -40,7 +40,7 @@ export type DigestNode = {
   readonly rowCount: number;
   readonly digest: Uint8Array;
   readonly children: readonly DigestNode[];
-  /** A key of it was touched since the digest was computed. */
+  /** Whether a key below this node has changed since its digest was computed. */
   dirty: boolean;
 };
 
@@ -55,7 +55,7 @@ export type DigestBuild = {
   readonly seed: number;
   /** The lowest level whose nodes are kept. The root's children always are. */
   readonly lowest: number;
-  /** Bytes of the run that is open: `[0, used)`. */
+  /** The buffer for the leaf that is being built, filled up to `used`. */
   run: Uint8Array;
   used: number;
   rowCount: number;
@@ -75,7 +75,7 @@ export const newDigestBuild = (seed: number, lowest = 0): DigestBuild => ({
   groups: [],
 });
 
-/** The next row; its value lies in stored form at `storedAt`. The key is kept. */
+/** Adds the next row to a build, which keeps `key`. The value is in stored form at `storedAt`. */
 export function digestRow(
   build: DigestBuild,
   key: Uint8Array,
@@ -123,7 +123,7 @@ export function finishDigest(build: DigestBuild, levelMin = 0): DigestNode {
   };
 }
 
-/** The tree of a whole store, from nothing. */
+/** Builds the digest tree of a whole store from scratch. */
 export function digestTreeOf(snapshot: StoreSnapshot, seed: number): DigestNode {
   const build = newDigestBuild(seed);
   for (const [key, stored] of snapshot.peekStored()) digestRow(build, key, stored);
@@ -137,7 +137,7 @@ export function findNode(root: DigestNode, level: number, end: Uint8Array): Foun
   return node.level === level && node.end !== null && equalBytes(node.end, end) ? found : null;
 }
 
-/** The node of a level that a key belongs to; where the tree has not that level, the nearest one. */
+/** Finds the node on `level` that covers a key, or the node on the nearest level that the tree has. */
 export function nodeOver(root: DigestNode, level: number, key: Uint8Array): FoundNode {
   let node = root;
   let after: Uint8Array | null = null;
@@ -194,7 +194,7 @@ export class DigestTree {
     }
   }
 
-  /** The tree of this snapshot, which shows exactly the commits that `touch` was told of. */
+  /** Returns the tree of a snapshot, which must contain exactly the commits passed to `touch`. */
   tree(snapshot: StoreSnapshot): DigestNode {
     if (!this.root.dirty) return this.root;
     const build = newDigestBuild(this.seed);
@@ -227,7 +227,7 @@ function closeRun(build: DigestBuild, endLevel: number): void {
   build.rowCount = 0;
 }
 
-/** Where the node's last key ends a run of its parent's level too, the parent is complete. */
+/** Adds a finished node, and completes its parent if the node's last key is a boundary on that level too. */
 function addNode(build: DigestBuild, node: DigestNode): void {
   while (build.groups.length <= node.level) build.groups.push([]);
   const group = build.groups[node.level] as DigestNode[];

@@ -25,14 +25,14 @@ export type JournalRecord = {
   readonly sequence: number;
   readonly isWhole: boolean;
   readonly batches: readonly Batch[];
-  /** Where the next one begins. */
+  /** The offset at which the next record begins. */
   readonly end: number;
 };
 
 export const recordBytes = (parts: readonly Uint8Array[]): number =>
   aligned(HEADER_BYTES + parts.reduce((sum, part) => sum + 4 + part.length, 0));
 
-/** `parts` are encoded batches. */
+/** Encodes a journal record from `parts`, which are encoded batches. */
 export function encodeRecord(
   sequence: number,
   isWhole: boolean,

@@ -23,7 +23,7 @@ export class NodeVolumeHost extends LaneHost implements VolumeHost {
   readonly lane: LanePlace;
   readonly pass: VolumeHost["pass"];
   readonly isTracing = false;
-  /** The main thread keeps these two up to date. */
+  /** The count of volume map changes. The main thread keeps it and `memberLayout` up to date. */
   counter: number;
   memberLayout: MemberLayout = { places: NO_PLACES, leaving: [] };
   isKnownFinalized = false;

@@ -7,7 +7,7 @@
 import { EngineError } from "../../base/errors.ts";
 import type { MergeView, PrimaryView } from "./view.ts";
 
-/** Entries `[from, to)`. */
+/** A range `[from, to)` of log entries. */
 type Range = { readonly from: number; readonly to: number };
 
 export type Burn = {
@@ -100,7 +100,7 @@ export function burnText(
 const rangeText = ({ from, to }: Range): string =>
   to === from + 1 ? `${from}` : `${from} to ${to - 1}`;
 
-/** The value of `--burn`. Throws UNKNOWN_NODE. */
+/** Parses the node names of `--burn`. Throws UNKNOWN_NODE. */
 export function burnedNodes(words: string, { nodes }: MergeView): string[] {
   const ids = words === "none" ? [] : [...new Set(words.split(","))];
   for (const id of ids)

@@ -15,7 +15,7 @@ import {
 import type { Term } from "../../paxos/services/register.ts";
 
 export type FollowPorts = {
-  /** The current one. `recordTerm` changes it. */
+  /** Returns the current merge config, which `recordTerm` changes. */
   config(): MergeConfig;
   /** Reads the node's log and its replica of the register. */
   read<T>(work: (snap: Snapshot) => T): T;
@@ -35,8 +35,8 @@ export function termToFollow(snap: Snapshot, config: MergeConfig): Term | null {
 }
 
 /**
- * The log changes before the config does. After a crash in between, only the config is left to do, and
- * the result is null.
+ * Moves this node to a new term, changing the log before the config. After a crash in between, only the
+ * config is left to do, and the result is null.
  */
 export function* followTerm(ports: FollowPorts, term: Term): Task<Following | null> {
   yield* ports.checkTerm(term);

@@ -21,7 +21,7 @@ export type GiveUpPorts = Pick<Terminal, "confirm"> & {
 
 type Lost = { readonly storage: string; readonly seq: number; readonly hash: string };
 
-/** Throws NOT_FOUND if no entry is lost, and UNAVAILABLE if a storage node does not confirm a loss. */
+/** Revokes the lost entries. Throws NOT_FOUND if there are none, or UNAVAILABLE if a loss is not confirmed. */
 export function* giveUpLost({ config, read, confirm, runSteps }: GiveUpPorts): Task {
   let lost = yield* read((snap) => lostEntries(snap, config));
   if (lost.length === 0)
@@ -32,7 +32,7 @@ export function* giveUpLost({ config, read, confirm, runSteps }: GiveUpPorts): T
     const question = `${named}\nNo node can serve these entries, so their receipts will not be honoured. Anyone who has such an entry can add it again, now or later.`;
     if (!(yield* confirm(question))) return;
     const givenUp = new Set(lost.map(({ hash }) => hash));
-    // The dist step tells the storage nodes.
+    // The `dist` step notifies the storage nodes.
     yield* runSteps([{ step: "queue", givenUp }, { step: "dist" }]);
     const askedCount = lost.length;
     lost = yield* read((snap) => lostEntries(snap, config));

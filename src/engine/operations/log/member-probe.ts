@@ -1,6 +1,6 @@
 /**
- * Asks a member of the log once a second whether it is there, for automatic failover and zones. Paxos
- * cannot tell: two followers never talk to each other. Any answer counts, also a refusal.
+ * Pings a member of the log once a second, for automatic failover and zones. Paxos cannot detect these
+ * failures, since two followers never exchange messages. Any reply counts, even a refusal.
  */
 import type { NodeId } from "../../base/ids.ts";
 import type { MergeConfig } from "../../log/merge/config.ts";
@@ -10,7 +10,7 @@ import type { Request } from "../../wire/messages.ts";
 
 const EVERY_MS = 1_000;
 
-/** Links of the probe's own. Any message from a member is an answer. */
+/** The probe's dedicated connections. Any message from a member counts as a reply. */
 export type ProbeLinks = {
   send(to: NodeId, requestId: number, body: Request): void;
   close(): void;
@@ -37,7 +37,7 @@ export class MemberProbe {
     });
   }
 
-  /** Asks again if it is time. True once a request has gone unanswered for a second. */
+  /** Sends the next ping if one is due. Returns true once a ping has gone unanswered for a second. */
   isSilent(config: MergeConfig, member: NodeId, monotonicMs: number): boolean {
     const probed = this.probed(member);
     if (!probed.isInFlight && monotonicMs - probed.askedMs >= EVERY_MS) {

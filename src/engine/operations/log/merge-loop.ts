@@ -49,9 +49,9 @@ export type LoopPorts = Pick<Host, "monotonicMs" | "timer"> & {
 
 type ScheduledStep = {
   readonly name: StepName;
-  /** A step that rests waits out its batching interval or its retry delay, even if it is wanted. */
+  /** The step's scheduling state. `resting` waits out a batching interval or retry delay, even if a run is due. */
   phase: "idle" | "resting" | "running";
-  /** Something that it reads has changed since its last run began. */
+  /** Whether the step's input has changed since its last run began. */
   isWanted: boolean;
   startedMs: number;
   retryMs: number;
@@ -81,12 +81,12 @@ export class MergeLoop {
       });
   }
 
-  /** The first run of each step finishes what an earlier loop has left. */
+  /** Starts every step once, which finishes any work left by an earlier loop. */
   start(): void {
     for (const key of this.steps.keys()) this.want(key);
   }
 
-  /** No further run starts. */
+  /** Stops scheduling runs. */
   stop(): void {
     for (const step of this.steps.values()) step.cancelTimer?.();
     this.steps.clear();
@@ -97,7 +97,7 @@ export class MergeLoop {
     this.want(`fetch.${storage}`);
   }
 
-  /** The result is null if the step's process ended without one. */
+  /** Handles the end of a run. `result` is null if the step's process ended without one. */
   ended(name: StepName, result: StepResult | null): void {
     const step = this.steps.get(stepKey(name));
     if (step === undefined) return;
@@ -160,11 +160,13 @@ export class MergeLoop {
     }
     if (step.name.step === "backup") return ASKED_AGAIN_MS;
     if (step.name.step === "queue") {
-      // There is no new head, but the node that listed the repeats must get the old one.
+      // Duplicates produce no new tree head, but the node that submitted them still needs the existing
+      // one.
       if (!changed && (counts["repeats"] ?? 0) > 0) this.want("dist");
       return notes.length > 0 ? OWED_MS : null;
     }
-    // Nothing else may prompt the signing of what was verified beyond the resumed head.
+    // Run `dist` again, since nothing else may trigger signing what was verified beyond the resumed
+    // head.
     if ((counts["resumed"] ?? 0) > 0) this.want("dist");
     const { published = 0, owed = 0, witnessed = 0, witnesses, awaitsZone } = counts;
     if (awaitsZone !== undefined) return OWED_MS; // the daemon may give that zone up

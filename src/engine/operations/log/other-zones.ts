@@ -19,7 +19,7 @@ export type ZonePorts = {
 };
 
 export class OtherZones {
-  /** The members that answered in other zones at the last look. */
+  /** The members in other zones that responded at the last check. */
   answering: readonly NodeId[] = [];
   private readonly ports: ZonePorts;
   private readonly laggards = new Laggards();
@@ -29,7 +29,7 @@ export class OtherZones {
     this.ports = ports;
   }
 
-  /** A node calls this several times a second. */
+  /** Updates which members of other zones respond. A node calls this several times a second. */
   look(map: ClusterMap): void {
     const { probe, monotonicMs } = this.ports;
     const config = this.ports.config();
@@ -38,12 +38,13 @@ export class OtherZones {
     const members = hasZones(places) ? allMembers(map).map(({ id }) => id) : [];
     const far = members.filter((id) => zoneOf(places, id) !== own);
     const silent = far.filter((id) => probe.isSilent(config, id, monotonicMs()));
-    // After a pause of this process, the answers have not been read at the first look.
+    // A member must be silent in two checks, since replies are still unread right after a pause of this
+    // process.
     this.answering = far.filter((id) => !silent.includes(id) || !this.wereSilent.includes(id));
     this.wereSilent = silent;
   }
 
-  /** The signer chooses no size above the highest position among these. */
+  /** Returns the members that the signer waits for. It signs no size above their highest verified position. */
   awaitedBySigner(): readonly NodeId[] {
     const { answering, ports } = this;
     const { self, primary } = ports.config();

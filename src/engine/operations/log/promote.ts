@@ -11,7 +11,7 @@ import type { CommandPorts } from "../ports.ts";
 import { type StatusAnswer, statusesOf } from "../statuses.ts";
 import { type NodeView, viewOf } from "./view.ts";
 
-/** A node that runs answers within milliseconds. */
+/** The timeout for a status request. A running node replies within milliseconds. */
 const STATUS_MS = 2_000;
 /** The other running nodes get this long to follow before the command returns. */
 const FOLLOW_MS = 10_000;
@@ -19,14 +19,14 @@ const ASK_EVERY_MS = 100;
 
 /** The operator's copy of the log's key. */
 export type KeyDelivery = {
-  /** Throws if the key cannot reach the node unseen. */
+  /** Throws if the key cannot be sent to the node confidentially. */
   check(): void;
   /** Returns the key in hex if it goes with the request, or puts it into the node's directory. */
   deliver(): Task<string | undefined>;
 };
 
 export type PromotionAsked = {
-  /** One of the cluster's nodes. */
+  /** The node to promote. */
   readonly node: AdminNode;
   /** The new backupquorum. By default it is unchanged. */
   readonly backupquorum: number | undefined;
@@ -60,7 +60,7 @@ export function* promoteLog(ports: CommandPorts, asked: PromotionAsked): Task<Pr
   if (primary === node.id && backupquorum === before)
     return { primary, epoch, backupquorum, changed: false };
   mustAllFollow(answers);
-  // A node that does know the witnesses checks its own policy.
+  // Only a node that reports nothing about witnesses is refused here. Any other checks its own policy.
   if (log.needsWitnesses === undefined && answers.some(({ value }) => value?.log?.needsWitnesses))
     throw new EngineError(
       "UNAVAILABLE",
@@ -113,7 +113,7 @@ const isUp = ({ error }: NodeView): boolean => error === null;
 const namesOf = (nodes: readonly NodeView[]): string =>
   nodes.map(({ id }) => id).join(", ") || "none";
 
-/** An operator who names a backupquorum accepts that signing may have to wait for it. */
+/** Throws if the promotion is impossible. With an explicit backupquorum, signing may have to wait for it. */
 function mustBePossible(plan: Plan, isChosen: boolean, newestEpoch: number): void {
   const { id, primary, epoch, backupquorum, nodes } = plan;
   const secondaries = nodes.filter(({ roles }) => roles.includes("secondary"));
@@ -124,7 +124,7 @@ function mustBePossible(plan: Plan, isChosen: boolean, newestEpoch: number): voi
     );
   const able = isChosen ? keepersOf(plan) : keepersOf(plan).filter(isUp);
   if (backupquorum <= able.length) return;
-  // The roles of two epochs do not add up, and a lower quorum would be the wrong advice.
+  // Roles from different epochs cannot be combined, and advising a lower quorum would be wrong.
   if (newestEpoch > epoch)
     throw new EngineError(
       "MERGE_FENCED",

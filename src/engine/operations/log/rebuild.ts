@@ -37,7 +37,7 @@ export type LogFiles = {
   endRebuild(): Task;
 };
 
-/** `always` is forced by an operator. So is `or-salvage`, which falls back on the damaged file. */
+/** When to rebuild. An operator forces `always` and `or-salvage`; the latter falls back on the damaged file. */
 export type RebuildWhen = "if-safe" | "always" | "or-salvage";
 
 /**
@@ -69,7 +69,7 @@ export function* planRebuild(
   return target;
 }
 
-/** Nothing else may use `log/` meanwhile, nor after a failure, until a later call has succeeded. */
+/** Rebuilds `log/`. Nothing else may use it meanwhile, or after a failure, until a later call succeeds. */
 export function* rebuildLog(files: LogFiles, run: RepairRun, target: Target | null): Task {
   yield* files.beginRebuild();
   if (unlessDamaged(() => run.read(isFormatDue)) === true) yield* run.write([PUT_BUNDLE_FORMAT]);

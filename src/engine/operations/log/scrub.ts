@@ -37,7 +37,7 @@ export function* scrubLogs(
   return terminal.isCancelled() ? null : rows;
 }
 
-/** Throws USAGE. */
+/** Derives the scrub mode from the command's options. Throws USAGE. */
 export function scrubModeOf(
   node: string | undefined,
   { repair, rebuild }: Record<"repair" | "rebuild", boolean>,

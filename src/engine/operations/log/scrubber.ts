@@ -1,7 +1,7 @@
 /**
- * Keeps a node's log intact (docs/design/log.md). It scrubs on a schedule that outlasts a restart, after
- * a failed read and on request. What it finds is reported and mended in place, or else the log is
- * rebuilt from the other members. A repair that cannot finish is tried again. One round runs at a
+ * Keeps a node's log intact (docs/design/log.md). It scrubs on a schedule that outlasts a restart,
+ * after a failed read and on request. What it finds is reported and repaired in place, or else the log
+ * is rebuilt from the other members. A repair that cannot finish is tried again. One round runs at a
  * time, and a request is answered by the next round that begins.
  */
 import type { DaemonAnswer, DaemonRequest } from "../../assembly/assemble.ts";
@@ -32,14 +32,14 @@ const LOOK_MS = 1_000;
 /** A repair that must wait is tried again after this time, which doubles up to the limit. */
 const RETRY_MS = 500;
 const RETRY_MS_MAX = 10_000;
-/** On a large log, it also waits this many times as long as the round took. */
+/** The retry delay is also at least this multiple of the last round's duration, which matters for a large log. */
 const RETRY_SHARE = 4;
-/** A mere suspicion starts at most one round in this time. */
+/** The minimum interval between scrubs that are triggered only by suspected damage. */
 const SUSPECT_EVERY_MS = 60_000;
-/** Damage that is still there after this many repairs in place is not what it seems. */
+/** The limit on in-place repair attempts. Damage that survives them has some other cause. */
 const MEND_COUNT_MAX = 3;
 const DETAIL_COUNT_MAX = 32;
-/** Errors of a repair that a later one may not meet. Any other ends the node. */
+/** The transient errors, after which a repair is retried. Any other error stops the node. */
 const PASSING = [
   "UNAVAILABLE",
   "NOT_ALLOWED",
@@ -48,7 +48,7 @@ const PASSING = [
   "LOG_ROOT_MISMATCH",
 ];
 
-/** The log's core has worked around an unreadable row. */
+/** The trace events that show that the log's core has worked around an unreadable row. */
 const DAMAGE_MARKS = ["copy.index-anew", "copy.mended", "storage.unreadable"];
 
 export type ScrubberPorts = Pick<Clock, "timer" | "monotonicMs"> & {
@@ -65,11 +65,11 @@ export type ScrubberPorts = Pick<Clock, "timer" | "monotonicMs"> & {
   readonly exclusively: Exclusively;
   /** Starts whichever of the core and the merge loop is not running. */
   resume(): void;
-  /** Starts a round, whose run lasts until it ends. What the round throws ends the node. */
+  /** Starts a scrub round with a `RepairRun` that lasts as long as the round. An error from it stops the node. */
   startRound(round: (run: RepairRun) => Task): void;
 };
 
-/** What a start checks at once, whatever the schedule says: the whole log, LMDB's pages, or nothing. */
+/** The check required at startup, regardless of the schedule: the whole log, only LMDB's pages, or none. */
 export type Doubt = "all" | "pages" | "none";
 
 type Job = { readonly mode: ScrubMode; readonly result: Future<ScrubResult> };
@@ -77,14 +77,14 @@ type Job = { readonly mode: ScrubMode; readonly result: Future<ScrubResult> };
 type Stuck = { readonly why: string; readonly repair: string };
 
 export class LogScrubber {
-  /** Whether the round under way works without rests. */
+  /** Whether the current round runs unthrottled. */
   isHurried = false;
   /** What is wrong with the copy of the log, while it must not count as verified. */
   copyDamage: string | null = null;
-  /** The driver sets it before the start. It is "none" once the first scrub has begun. */
+  /** The check still required from startup. The driver sets it, and it becomes "none" when the first scrub begins. */
   doubt: Doubt = "all";
   private readonly ports: ScrubberPorts;
-  /** A scrubber that rests starts no round, even if one is wanted. */
+  /** The scrubber's state. While `resting`, it starts no round even if one is due. */
   private phase: "stopped" | "waiting" | "working" | "resting" = "stopped";
   /** The schedule of periodic scrubs, or null if there are none. */
   private schedule: ScrubSchedule | null = null;
@@ -100,7 +100,7 @@ export class LogScrubber {
   private isWanted = false;
   private suspectedMs = Number.NEGATIVE_INFINITY;
   private isRepairing = false;
-  /** The latest work that changed the log beside the scrubs. */
+  /** The latest operation, other than a scrub, that changed the log. */
   private change = new Future<void>().resolve();
 
   constructor(ports: ScrubberPorts) {
@@ -111,7 +111,7 @@ export class LogScrubber {
     return this.closedWhy !== null;
   }
 
-  /** Call it once the node's links can be answered. */
+  /** Starts the scrubber. Call it once the node's peer port is serving. */
   start(scrubs: ScrubSchedule | "on-demand"): void {
     invariant(this.phase === "stopped", "the scrubber of a log starts once");
     this.schedule = scrubs === "on-demand" ? null : scrubs;
@@ -119,13 +119,13 @@ export class LogScrubber {
     else this.wait();
   }
 
-  /** No further round begins. */
+  /** Stops scheduling scrub rounds. */
   stop(): void {
     this.phase = "stopped";
     this.cancelTimer?.();
   }
 
-  /** `log/` could not be opened. */
+  /** Records that `log/` could not be opened. */
   closedBy(detail: string): void {
     this.closedWhy = detail;
     this.found(detail);
@@ -139,24 +139,24 @@ export class LogScrubber {
     return refused("STORE_CORRUPT", `its log is damaged: ${this.copyDamage}`);
   }
 
-  /** The log's core has given this answer. */
+  /** Inspects a reply of the log's core for reported corruption. */
   answered(answer: DaemonAnswer): void {
     if (answer.kind === "refused" && answer.code === "STORE_CORRUPT") this.found(answer.text);
     if (answer.kind === "storage.entries" && answer.absent.length > 0) this.suspect();
   }
 
-  /** The log's core has reached this mark. */
+  /** Inspects a trace event of the log's core for signs of corruption. */
   marked(name: string): void {
     if (DAMAGE_MARKS.includes(name)) this.suspect();
   }
 
-  /** A read has failed. */
+  /** Records that a read of the log has failed. */
   found(detail: string): void {
     if (!this.ports.damage.has("log")) this.report(detail, true);
     if (this.stuck === null) this.want();
   }
 
-  /** Something happened that damage would explain. */
+  /** Records an anomaly that corruption could explain. */
   suspect(): void {
     const monotonicMs = this.ports.monotonicMs();
     if (this.stuck !== null || monotonicMs < this.suspectedMs + SUSPECT_EVERY_MS) return;
@@ -192,7 +192,7 @@ export class LogScrubber {
     if (this.phase === "waiting") this.wait();
   }
 
-  /** Plans the next look at the reasons for a round. */
+  /** Schedules the next check of whether a round is due. */
   private wait(): void {
     const { timer, monotonicMs } = this.ports;
     this.phase = "waiting";
@@ -274,7 +274,7 @@ export class LogScrubber {
     }
   }
 
-  /** A scrub that has a reason reads everything, since the damage may lie behind the position. */
+  /** Scrubs once. A triggered scrub reads everything, since the damage may lie before the saved cursor. */
   private *scrubOnce(run: RepairRun, mayResume = false): Task<Scrubbed> {
     const { files } = this.ports;
     const { schedule, doubt } = this;
@@ -283,7 +283,8 @@ export class LogScrubber {
     this.isWanted = false;
     this.doubt = "none";
     if (schedule !== null && !resumes) yield* schedule.begin();
-    // LMDB may crash on a damaged page, so the pages come first. That pins them, so it is hurried.
+    // Pages are checked first, as LMDB may crash on a damaged one. The check pins them, so it is
+    // unthrottled.
     const skipsPages = resumes && doubt === "none";
     const detail = this.closedWhy ?? (skipsPages ? null : yield* files.auditPages());
     if (detail !== null) return { size: 0, rowCount: 0, findings: [{ kind: "structure", detail }] };
@@ -292,7 +293,7 @@ export class LogScrubber {
     return scrubbed;
   }
 
-  /** Sets `stuck`, and returns what a request is told. */
+  /** Repairs the findings, updates `stuck`, and returns the result for waiting requests. */
   private *repair(run: RepairRun, first: Scrubbed, isForced: boolean): Task<Partial<ScrubResult>> {
     const name = run.config.self;
     let { findings, size, rowCount } = first;
@@ -322,7 +323,7 @@ export class LogScrubber {
     return { size, rowCount, isRepaired: first.findings.length > 0, isRebuilt };
   }
 
-  /** The findings that must wait, or null if they cannot be mended in place. */
+  /** Repairs findings in place. Returns those that must wait, or null if an in-place repair is impossible. */
   private *mend(run: RepairRun, findings: readonly Finding[]): Task<Finding[] | null> {
     try {
       return yield* mendLog(run, findings, (work) => this.suspended(work));

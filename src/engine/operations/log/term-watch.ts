@@ -41,7 +41,7 @@ export type LogKey = {
   isHeld(): boolean;
   /** Throws if the node holds a key that it cannot sign with. */
   check(): void;
-  /** Keeps the key unless the node has one. Throws BAD_OPTION for another log's. */
+  /** Stores the signing key unless the node has one. Throws BAD_OPTION for another log's key. */
   give(seed: Uint8Array): void;
 };
 
@@ -98,7 +98,7 @@ export class TermWatch {
     if (read(isFormatDue)) yield* scrubber.alone(this.ports.raiseFormat());
   }
 
-  /** A look has thrown this error. The next one is due after `TERM_RETRY_MS`. */
+  /** Handles an error from a term check. The next check is due after `TERM_RETRY_MS`. */
   failed(error: EngineError): void {
     const { scrubber, events, isStopping, halt } = this.ports;
     const { code, message: detail } = error;
@@ -107,7 +107,7 @@ export class TermWatch {
     else if (!isStopping()) events.warn("cannot follow the log's primary", { code, detail });
   }
 
-  /** `POST /log/promote`. */
+  /** Serves `POST /log/promote`, which makes this node the log's primary. */
   *promote({ epoch, backupquorum, key }: PromoteRequest): Task<Promoted> {
     const { ports } = this;
     const config = ports.config();

@@ -13,7 +13,7 @@ export type Unlatching = {
   readonly file: FileChange;
 };
 
-/** Throws NOT_FOUND if this node has no latch. */
+/** Plans the clearing of the latch. Throws NOT_FOUND if this node has none. */
 export function unlatching(snap: Snapshot, config: MergeConfig): Unlatching {
   const latch = readLatch(snap, config);
   const file = filePath(config, "latch");

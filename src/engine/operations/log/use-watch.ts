@@ -27,7 +27,7 @@ export class UseWatch {
     this.status = status;
   }
 
-  /** Polls again, and decides by the earlier answers. Outsiders are witnesses and static copies. */
+  /** Whether earlier polls show work for the merge loop. `hasOutsiders` means witnesses or publish targets. */
   needsLoop(config: MergeConfig, hasOutsiders: boolean): boolean {
     if (this.isUsed || hasOutsiders) return true;
     const status = this.status();
@@ -53,7 +53,7 @@ export class UseWatch {
   }
 }
 
-/** The loop could do nothing for a member that is silent or refuses. */
+/** Whether a poll's reply shows work. A silent or refusing member has none that the loop could do. */
 function showsWork(answer: Answer): boolean {
   if (answer.kind === "storage.listed") return answer.lastSeq > 0;
   return answer.kind === "copy.piece" && decodeSummary(answer.bytes).published === null;

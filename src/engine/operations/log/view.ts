@@ -15,20 +15,20 @@ import { type StatusAnswer, statusesOf } from "../statuses.ts";
 export type NodeView = {
   readonly id: string;
   readonly roles: readonly string[];
-  /** Why it did not answer, or null. */
+  /** The reason why the node did not reply, or null. */
   readonly error: { readonly code: string; readonly message: string } | null;
-  /** The head it serves. */
+  /** The size of the tree head that the node serves. */
   readonly publishedSize: number | null;
-  /** The size that it reports as verified. The primary relies on its position file instead. */
+  /** The size that the node reports as verified. The primary relies on its position file instead. */
   readonly verifiedSize: number | null;
-  /** Only while its log is damaged. */
+  /** The damage in the node's log, if there is any. */
   readonly damage?: DamageView;
 };
 
 export type DamageView = Pick<Damage, "detail" | "isRepairing" | "repair">;
 type Merge = NonNullable<NonNullable<NodeStatus["log"]>["merge"]>;
 
-/** What the primary knows. */
+/** The state of the merge, as the primary reports it. */
 export type PrimaryView = Pick<
   Merge,
   "signedSize" | "k" | "standings" | "latch" | "gate" | "notes"
@@ -53,7 +53,7 @@ export type MergeView = {
   readonly nodes: readonly NodeView[];
 };
 
-/** Throws UNAVAILABLE where no node answers. */
+/** Collects the merge's state from all nodes. Throws UNAVAILABLE if none replies. */
 export function* askMerge(ports: Omit<CommandPorts, "terminal">): Task<MergeView> {
   const { cluster, timeoutMs } = ports;
   const answers = yield* statusesOf(ports, cluster.nodes, timeoutMs);
@@ -76,11 +76,11 @@ export function primaryIn({ merge, primary }: MergeView): PrimaryView {
 
 export function viewOf(answers: readonly StatusAnswer[]): MergeView {
   const all = answers.flatMap(({ value }) => value?.log ?? []);
-  // A deposed primary may not know it yet.
+  // Only the newest epoch counts, since a deposed primary may not know that it was replaced.
   const logs = all.filter(({ epoch }) => all.every((other) => other.epoch <= epoch));
   const { origin = null, epoch = null, primary = null, storagequorum = null } = logs[0] ?? {};
   const merge = logs.find((each) => each.merge !== undefined)?.merge;
-  // From all answers, so that a silent node's roles are known too.
+  // The members are taken from all replies, so that a silent node's roles are known too.
   const members = answers.flatMap(({ value }) => value?.members ?? []);
   const nodes = answers.map(({ node, value, error }): NodeView => {
     const damage = value?.damage?.find(({ part }) => part === "log");

@@ -23,7 +23,7 @@ type Newcomer = {
 type Directory = { readonly member: NewMember; readonly birth: Uint8Array };
 type Invited = { readonly version: number; readonly roles: readonly ChangeableRole[] };
 
-/** Returns the members. Throws NODE_EXISTS if the node is one. */
+/** Returns the current members. Throws NODE_EXISTS if `id` is already among them. */
 export function* membersBefore(ports: CommandPorts, id: string): Task<readonly MapMember[]> {
   const members = yield* membersNow(ports);
   const member = members.find((each) => each.id === id);
@@ -31,7 +31,7 @@ export function* membersBefore(ports: CommandPorts, id: string): Task<readonly M
   throw new EngineError("NODE_EXISTS", `${id} is already a member (number ${member.number})`);
 }
 
-/** `makeDirectory` must return the same disk when the command is run again. Null if the operator declines. */
+/** Adds a member, or returns null if the operator declines. `makeDirectory` must return the same disk on a rerun. */
 export function* addMember<Made extends Directory>(
   ports: CommandPorts,
   members: readonly MapMember[],
@@ -48,7 +48,7 @@ export function* addMember<Made extends Directory>(
   if (!(yield* ports.terminal.confirm(planText(newcomer, votersIn(members), roles)))) return null;
 
   const made = yield* makeDirectory();
-  // Before the invitation, so that it cannot join without them.
+  // The roles are committed before the invitation, so that the node cannot join without them.
   if (obstacle === null) yield* amend(ports, { id, votes, roles });
   else if (lacking.length > 0)
     ports.terminal.note(

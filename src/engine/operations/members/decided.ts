@@ -20,7 +20,7 @@ import { areSameRoles, decidedRoles, type RoleHolder } from "./roles.ts";
  */
 export const LOOK_EVERY_MS = 1_000;
 
-/** The members whose roles in the config are not the decided ones, with those. */
+/** Returns the members whose configured roles differ from the committed ones, with the committed roles. */
 export const changedRoles = (map: ClusterMap, members: readonly RoleHolder[]): RoleHolder[] =>
   members.flatMap(({ id, roles: configured }) => {
     const decided = anyMemberOf(map, id) && settingsOf(map, id).roles;
@@ -28,7 +28,7 @@ export const changedRoles = (map: ClusterMap, members: readonly RoleHolder[]): R
     return areSameRoles(roles, configured) ? [] : [{ id, roles }];
   });
 
-/** `known` are the members in the config of `self`, which never drops itself. */
+/** Returns the configured members in `known` that the cluster has removed. A node never drops itself. */
 export const removedIn = (
   snap: Snapshot,
   map: ClusterMap,

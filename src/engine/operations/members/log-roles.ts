@@ -26,7 +26,7 @@ import {
 } from "./roles.ts";
 
 const POLL_MS = 100;
-/** A hung node delays the others' answers by at most this long. */
+/** The timeout for a status request, which bounds the delay that a hung node causes. */
 export const STATUS_MS = 1_000;
 
 /** The members' roles, or null from an older release. `mayBeDown` need not report its release. */
@@ -125,7 +125,7 @@ export function* untilSigned(ports: Waiter, id: string): Task {
     const layout = yield* layoutOf(only);
     if (layout?.entries == null) return `${id} cannot read its log`;
     const { stored, signed } = layout.entries;
-    // What still arrives is a copy of an entry that another storage node has.
+    // Entries that arrive later are only copies of entries that another storage node has.
     if (wanted === undefined || layout.storagequorum === 1) wanted = stored;
     return signed >= wanted
       ? null
@@ -138,7 +138,7 @@ type RoleEdit = { readonly action: "add" | "remove"; readonly role: ChangeableRo
 export const rolesText = ({ id, roles }: RoleHolder): string =>
   `${id} has ${roles.length === 0 ? "no role in the log" : `the roles ${roles.join(", ")}`}`;
 
-/** Reads the command's words. Throws USAGE. */
+/** Parses the arguments of `cairn node role`. Throws USAGE. */
 export function roleEditOf(action: string, name: string): RoleEdit {
   const role = CHANGEABLE_ROLES.find((each) => each === name);
   if (action !== "add" && action !== "remove")
@@ -154,7 +154,7 @@ export function roleEditOf(action: string, name: string): RoleEdit {
   return { action, role };
 }
 
-/** `cairn node role`. */
+/** Adds or removes a member's role, for `cairn node role`. */
 export function* changeRole(
   ports: Waiter,
   id: string,

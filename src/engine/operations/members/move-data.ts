@@ -39,7 +39,7 @@ export function* censusOf(others: Waiter, id: string): Task<Census | null> {
   throw failures[0] ?? new EngineError("UNAVAILABLE", "no other member is serving");
 }
 
-/** What may exist only on this member, or null. */
+/** Describes the data whose last copy may be on this member, or returns null. */
 export function lastCopiesText(
   id: string,
   census: Census | null,
@@ -86,12 +86,12 @@ export function* moveChunks(
   }
 }
 
-/** Where a mirror goes: to where an interrupted move took it, or to the member with the fewest. */
+/** Picks a mirror's new member: the target of an interrupted move, or else the member with the fewest mirrors. */
 export function mirrorTarget(
   volume: VolumeAnswer,
   volumes: readonly VolumeAnswer[],
   candidates: readonly string[],
-  /** How many of the mirrors that stay share a candidate's zone, which counts first. */
+  /** Counts the remaining mirrors in a candidate's zone. This takes priority over the member's load. */
   neighboursOf: (id: string) => number = () => 0,
 ): string | undefined {
   const begun = volume.mirrors.find(

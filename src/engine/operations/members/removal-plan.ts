@@ -22,16 +22,16 @@ export type RemovalRequest = {
 };
 
 export type Removal = RemovalRequest & {
-  /** The ports for every node, under the name that it reports. */
+  /** The command's context for all nodes, each under the name that it reports. */
   readonly all: Waiter;
-  /** The ports for the other members that are serving. */
+  /** The command's context for only the other members that are serving. */
   readonly others: Waiter;
   readonly members: readonly MapMember[];
   readonly layout: Layout | null;
   /** The member's roles, or null if it is only invited, or a recovery took it out of the map. */
   readonly member: MemberRoles | null;
   readonly isRunning: boolean;
-  /** Why its data cannot be moved first, or null. */
+  /** Why the member's data cannot be moved first, or null. */
   readonly obstacle: string | null;
   /** The members that stay, with their roles afterwards, and those of them that gain one. */
   readonly staying: readonly MemberRoles[];
@@ -43,11 +43,11 @@ export type Removal = RemovalRequest & {
   /** The member's mirrors that will be moved, and the others that have data. */
   readonly moved: readonly VolumeAnswer[];
   readonly left: readonly VolumeAnswer[];
-  /** What is lost with it, or null. */
+  /** A description of the data that would be lost with the member, or null. */
   readonly loss: string | null;
 };
 
-/** `answers` are the nodes' `/status`. Throws if the member must stay. */
+/** Plans a removal from the nodes' `/status` replies. Throws if the member cannot be removed. */
 export function* planRemoval(
   ports: Waiter,
   answers: readonly StatusAnswer[],

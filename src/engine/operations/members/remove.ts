@@ -18,16 +18,16 @@ import { mustBeAsPlanned } from "./members-now.ts";
 import { chunksText, lastCopiesText, moveChunks, moveMirrors } from "./move-data.ts";
 import { planRemoval, planText, type Removal, type RemovalRequest } from "./removal-plan.ts";
 
-/** `version` is null if an earlier run removed it. `isChecked` means that its chunks are known to be elsewhere. */
+/** A removal's result. `version` is null if an earlier run did it. `isChecked`: all chunks have other copies. */
 type Removed = { readonly version: number | null; readonly isChecked: boolean };
 
 export const keptText = (id: string): string => `${id} stays a member, and takes new data again`;
 
-/** `--cancel`. */
+/** Cancels a member's removal, for `--cancel`. */
 export const keepMember = (ports: Waiter, id: string): Task<{ readonly version: number }> =>
   amend(ports, { id, isLeaving: false, refusesEntries: false });
 
-/** `answers` are the nodes' `/status`. Null if the operator declines. */
+/** Removes a member, given the nodes' `/status` replies. Returns null if the operator declines. */
 export function* removeMember(
   ports: CommandPorts & Waiter,
   answers: readonly StatusAnswer[],
@@ -56,7 +56,7 @@ export function* removeMember(
   return { version, isChecked: isMarked || removal.census?.chunks === 0 };
 }
 
-/** Gives its roles to the heirs, and stops new data from going to it. False if it cannot be marked. */
+/** Passes the member's roles to its successors, and stops placing data on it. Returns false if that is impossible. */
 function* markLeaving(removal: Removal): Task<boolean> {
   const { id, others, member, heirs, obstacle, lowerQuorums } = removal;
   if (member === null || obstacle !== null) return false;
@@ -72,7 +72,7 @@ function* markLeaving(removal: Removal): Task<boolean> {
   return true;
 }
 
-/** Throws NODE_HAS_DATA, or whatever keeps a mirror or the log from moving. */
+/** Moves the member's data and duties away. Throws NODE_HAS_DATA, or the error that blocks a mirror or the log. */
 function* handOver(removal: Removal): Task {
   const { id, all, others, member, layout, census, isRunning, acceptsLoss } = removal;
   const { terminal } = all;

@@ -26,7 +26,7 @@ import {
 import type { Role } from "./roles.ts";
 
 const AGAIN_MS = 50;
-/** The plan does without its sentence on mirrors if the volumes take longer to answer. */
+/** The timeout for listing volumes, after which the plan omits its sentence about mirrors. */
 const LIST_MS = 3_000;
 
 export type ReplacementPlan = {
@@ -48,7 +48,7 @@ type NewDirectory = {
 /** The new disk's ID, the node's keys, and its addresses if it moves. */
 export type NewDisk = Omit<BodyOf<"POST /members/change">, "what" | "id" | "rank" | "was">;
 
-/** Throws NODE_RUNNING, UNKNOWN_NODE, or PAXOS_NO_QUORUM. It changes nothing. */
+/** Plans a disk replacement, and changes nothing. Throws NODE_RUNNING, UNKNOWN_NODE or PAXOS_NO_QUORUM. */
 export function* planReplacement(ports: Waiter, id: string): Task<ReplacementPlan> {
   yield* mustBeStopped(ports, id);
   const others = without(ports, id);
@@ -107,7 +107,8 @@ export function* commitReplacement(
   roles: readonly Role[] = [],
 ): Task<number> {
   const others = without(ports, id);
-  // The other members rewrite its section in their configs, and take its roles from the cluster.
+  // The other members rewrite a moved node's section in their configs, and take its roles from the
+  // cluster.
   if (disk.isMoved) yield* amend(others, { id, roles: recorded(roles), mayBeDown: id });
   const body = { ...changeOf(members, member), id, ...disk };
   const { version } = yield* askAny(others, "POST /members/change", { body });

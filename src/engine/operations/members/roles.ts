@@ -34,7 +34,7 @@ export const lackingRoles = (members: readonly RoleHolder[], quorums: Quorums): 
     withRole(members, role).length <= Math.max(usual, quorums[setting]) ? [role] : [],
   );
 
-/** A member's roles under those that the cluster decided. The primary stays what it is. */
+/** Applies the committed roles to a member's configured ones. A primary stays the primary. */
 export const decidedRoles = (configured: readonly Role[], decided: readonly string[]): Role[] =>
   CHANGEABLE_ROLES.flatMap((role): Role[] => {
     if (role === "secondary" && configured.includes("primary")) return ["primary"];

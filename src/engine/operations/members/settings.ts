@@ -43,13 +43,13 @@ export function entriesRefusal(replica: ReplicaView, self: NodeId): string | nul
     : null;
 }
 
-/** A linearizable read. */
+/** Reads the cluster map linearizably. */
 function* newestMap(parts: SettingsParts): Task<ClusterMap> {
   mustBe(yield* parts.ask({ kind: "cluster.read" }), "cluster.is");
   return parts.replica.map();
 }
 
-/** A config follows the map a second later, so the map comes first. */
+/** Lists the members with their roles. The map takes precedence, since the config lags it by a second. */
 const membersOf = (map: ClusterMap, members: readonly RoleHolder[]): MemberRoles[] =>
   allMembers(map).map(({ id }) => {
     const settings = settingsOf(map, id);
@@ -58,7 +58,7 @@ const membersOf = (map: ClusterMap, members: readonly RoleHolder[]): MemberRoles
     return { ...settings, votes: !isNonVoter(map, id), roles };
   });
 
-/** An older release cannot read a map with settings. */
+/** Returns why member settings cannot be written yet, or null. An older release cannot read a map that has them. */
 export function* formatObstacle(
   parts: SettingsParts,
   mayBeDown: string | null,
@@ -114,7 +114,7 @@ export function* answerAmend(
   const stays = ({ isLeaving }: MemberRoles): boolean => !isLeaving;
   const [before, after] = [members.filter(stays), next.filter(stays)];
   checkRoleChange({ before, after, quorums: config, mayLower: asked.lowerQuorums === true });
-  // The settings of a node that has not joined affect no other.
+  // No version check is needed for a node that has not joined, since its settings affect no other node.
   const ifVersion = asked.ifVersion ?? (member === undefined ? null : map.version);
   const answer = yield* parts.ask({ kind: "cluster.amend", ...settings, ifVersion });
   return { version: mustBe(answer, "cluster.is").version };
