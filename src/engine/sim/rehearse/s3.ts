@@ -21,7 +21,7 @@ import type { Attempt, Findings, Probe } from "./client.ts";
 import { decidingStores } from "./kv.ts";
 
 const BUCKET = "rehearsal";
-/** An object is this much larger than those that a store keeps, so that it needs a disk for chunks. */
+/** Objects exceed the inline limit by this much, so that they need a disk for chunks. */
 const EXTRA_BYTES = 500;
 /** While the verdict waits for the service, it looks only at the oldest chunks. */
 const SAMPLED_CHUNKS = 1_000;
@@ -46,7 +46,7 @@ export class S3Probe implements Probe {
     const clients = this.s3.clientsOf(BUCKET);
     if (cluster.rowsAt(via)?.has(rowKeys.bucket(BUCKET)) === false) {
       const created = clients.createBucket(via, false);
-      // The bucket is no write of the ledger, so the client goes on to its first object at once.
+      // Creating the bucket is not a measured write, so the client goes on to its first object at once.
       return () => (outcomeOf(created) === null ? "waiting" : "failed");
     }
     const key = String(world.nowMs);
@@ -104,7 +104,7 @@ export class S3Probe implements Probe {
     return this.s3.cluster.ids.some((node) => this.s3.cluster.chunksAt(node).isIntact(chunk));
   }
 
-  /** A copy counts whether or not the row lists it. Of an unseen disk, the row is believed. */
+  /** Whether a chunk has no copy, listed in its row or not. For a disk that the image lacks, the row is trusted. */
   private isLost(chunk: Chunk): boolean {
     const { cluster } = this.s3;
     return !cluster.ids.some((node) =>

@@ -12,12 +12,12 @@ import { FAULT_KINDS, FAULTS } from "./fault.ts";
 import { type Assumption, type Verdict, verdictLines } from "./verdict.ts";
 import { RETURN_MS, type Services, Workload } from "./workload.ts";
 
-/** What these verbs keep in a world. */
+/** The state of a rehearsal's run within a world. */
 export class Trial {
   workload: Workload | null = null;
-  /** Of the last `verdict`. */
+  /** The result of the last `verdict`. */
   verdict: Verdict | null = null;
-  /** The faults that have not ended yet. */
+  /** The number of faults that have not ended yet. */
   faultCount = 0;
   hasSlowPart = false;
   /** What this world lacks of its real cluster, and what its verbs leave to the operator. */
@@ -29,7 +29,7 @@ export class Trial {
   /** The unlisted disks that may still have data in reality. */
   readonly emptying = new Set<string>();
 
-  /** `text` completes "the plan depends on". */
+  /** Records an assumption. `text` completes the sentence "the plan depends on". */
   assume(text: string, { isOptimistic } = { isOptimistic: true }): void {
     if (!this.assumptions.some((each) => each.text === text))
       this.assumptions.push({ text, isOptimistic });
@@ -42,7 +42,7 @@ export class Trial {
 
 type TrialScene = Scene & Services & { readonly trial: Trial };
 
-/** The longest delay of a link, from one rack to a busy network. */
+/** The choices for a link's longest delay, from one rack to a busy network. */
 const DELAYS_MS = [1, 2, 3, 8];
 const FAULT_MS = 5_000;
 

@@ -5,7 +5,7 @@ import { counted } from "../../base/text.ts";
 
 export type Outage = {
   readonly service: string;
-  /** The longest time that its client waited for an acknowledged write. */
+  /** The longest time that the service's client waited for an acknowledged write. */
   readonly longestMs: number;
   readonly staysDown: boolean;
 };
@@ -13,7 +13,7 @@ export type Outage = {
 /** Acknowledged data that no disk holds any more. */
 export type Loss = {
   readonly service: string;
-  /** In the singular, such as `acknowledged key`. */
+  /** What was lost, in the singular, such as `acknowledged key`. */
   readonly noun: string;
   readonly count: number;
   readonly why: string;
@@ -33,7 +33,7 @@ export type Verdict = {
   readonly losses: readonly Loss[];
   /** The invariants that the cores or the checkers found broken. */
   readonly violations: readonly string[];
-  /** With any of these, a run is not `ok`. */
+  /** The run's assumptions. A run that has any is not `ok`. */
   readonly assumptions: readonly Assumption[];
   /** What the run leaves to the operator, or what no step depends on. */
   readonly unchecked: readonly string[];

@@ -24,12 +24,12 @@ export class VolumeProbe implements Probe {
   /** The ledger judges the reads, so this history reports nothing. */
   private readonly history = new ClientHistory(() => {});
   private connection: AttachedClient | null = null;
-  /** The newest that it has seen. The nodes that are left at the end may know only an older one. */
+  /** The newest volume map seen so far. The nodes that are left at the end may know only an older one. */
   private map: VolumeMap;
-  /** The clean mirrors that a recovery has left behind, all at once. */
+  /** The number of clean mirrors that a recovery abandoned at once. */
   private abandonedCount = 0;
   private writeCount = 0;
-  /** By block: the number of the newest acknowledged write to it. */
+  /** The number of the newest acknowledged write to each block. */
   private readonly acknowledged = new Map<number, number>();
 
   constructor(story: VolumeStory, paxos: PaxosStory, volume: StoryVolume) {
@@ -92,7 +92,7 @@ export class VolumeProbe implements Probe {
     this.connection = null;
   }
 
-  /** Only a recovery starts an epoch from nothing, on mirrors that were all stale. */
+  /** Updates the map and detects a recovery, which alone starts an epoch on mirrors that were all stale. */
   followMap(): void {
     const [old, map] = [this.map, this.story.mapOf(this.volume)];
     if (map.version <= old.version) return;
@@ -103,7 +103,7 @@ export class VolumeProbe implements Probe {
       this.abandonedCount += wereClean.length;
   }
 
-  /** Null if the volume does not answer. */
+  /** Counts the acknowledged writes that are lost. Returns null if the volume does not answer. */
   private lostWriteCount(): number | null {
     const blocks = [...this.acknowledged.keys()];
     const [from, to] = [Math.min(...blocks), Math.max(...blocks) + 1];
@@ -117,7 +117,7 @@ export class VolumeProbe implements Probe {
     return count;
   }
 
-  /** A mirror that was made anew has files, but another incarnation. */
+  /** Whether a clean mirror still exists. A recreated mirror has files, but another incarnation. */
   private hasCleanCopy({ name, mirrors }: VolumeMap): boolean {
     const { cluster } = this.story;
     return mirrors.some(({ node, isClean, incarnation }) => {
@@ -130,7 +130,7 @@ export class VolumeProbe implements Probe {
     });
   }
 
-  /** A write that was sent later, and never answered, may have replaced the block. */
+  /** Whether a block holds its acknowledged write, or a later one that was never acknowledged. */
   private isKept(block: number, data: Uint8Array): boolean {
     const number = this.acknowledged.get(block);
     if (number === undefined) return true;
@@ -138,7 +138,7 @@ export class VolumeProbe implements Probe {
     return valuesIn(data).every((value) => value !== null && value >= least && value < end);
   }
 
-  /** Through the owner's node. Null if the volume does not answer. */
+  /** Reads blocks through the owner's node. Returns null if the volume does not answer. */
   private read(first: number, count: number): Uint8Array | null {
     const { cluster } = this.story;
     const via = cluster.activeOwner(this.volume.map.id)?.state.host.self;

@@ -1,6 +1,7 @@
 /**
- * The clients of a rehearsal, one for each service and volume, and the verdict on what they were told.
- * They run from a timer on the operator's machine, so they go on during any verb that lets time pass.
+ * The clients of a rehearsal, one for each service and volume, and the verdict on their acknowledged
+ * writes. They run from a timer on the operator's machine, so they go on during any verb that lets time
+ * pass.
  */
 import { nextBelow } from "../../base/prng.ts";
 import { counted } from "../../base/text.ts";
@@ -30,7 +31,7 @@ export type Services = {
 const WARM_UP_MS = 10_000;
 /** A fault of the last step shows within this time, since leases are shorter. */
 const AFTERMATH_MS = 2_000;
-/** A service that takes longer to return stays down. A takeover or a failover takes less. */
+/** A service that takes longer to return counts as staying down. A takeover or a failover takes less. */
 export const RETURN_MS = 30_000;
 const VOLUME_CLIENTS_MAX = 8;
 
@@ -40,7 +41,7 @@ export class Workload {
   private readonly signing: SigningProbe;
   private readonly firstViolation: number;
   private clients: Client[] = [];
-  /** By the volume's ID. */
+  /** The probes by volume ID. */
   private readonly volumes = new Map<number, VolumeProbe>();
   private cancel: (() => void) | null = null;
 

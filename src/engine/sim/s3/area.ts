@@ -82,7 +82,7 @@ function told(scene: S3Scene, act: () => readonly string[]): string[] {
   return [...(scene.tracing ? trace.since(before) : foldMarks(marks.lines)), ...lines];
 }
 
-/** The outcomes. Requests that were only started get theirs in a later verb. */
+/** Waits for the requests and returns their outcomes. With `isStarted`, a later verb prints them instead. */
 export function outcomes(scene: S3Scene, asked: readonly Asked[], isStarted: boolean): string[] {
   const { trace } = scene.world;
   const ended = (each: Asked): string => trace.report(failureCodeOf(each), lineOf(each));
@@ -109,7 +109,7 @@ function request(scene: S3Scene, words: Words, send: (via: NodeId) => Asked): st
 export function bucketNamed(scene: S3Scene, named: string | null): string {
   const buckets = scene.buckets();
   const bucket = named ?? (buckets.includes(BUCKET) ? BUCKET : (buckets[0] ?? BUCKET));
-  // While no node can tell, the request fails as it would for any bucket.
+  // If no node can list the buckets, the request is sent and fails as it would for any bucket.
   if (buckets.includes(bucket) || scene.cluster.rowsAt(scene.cluster.newest()) === null)
     return bucket;
   throw new EngineError(

@@ -75,7 +75,7 @@ export class SimulatedAudit implements NodeAudit {
     this.log = log;
   }
 
-  /** Until the first call, no node runs a relay. */
+  /** Begins a bucket's audit. No node runs a relay before the first call. */
   begin(via: NodeId, bucket = BUCKET): Asked {
     const { cluster, clients } = this.scene;
     cluster.runAudit(this);
@@ -119,7 +119,7 @@ export class SimulatedAudit implements NodeAudit {
     return { kind: "chunk.ack" };
   }
 
-  /** At the node that knows the most. Null unless the bucket is audited. */
+  /** A bucket's audit state on the most up-to-date node, or null if it is not audited. */
   state(bucket = BUCKET): Audit | null {
     const { cluster } = this.scene;
     const rows = cluster.rowsAt(cluster.newest());
@@ -132,7 +132,7 @@ export class SimulatedAudit implements NodeAudit {
     );
   }
 
-  /** What the node has published. */
+  /** The log entries that the node has published. */
   entries(node: NodeId, snap: Snapshot): Uint8Array[] {
     const { log } = this.log.config(node);
     const size = logRows.published(snap, log)?.size ?? 0;
@@ -142,7 +142,7 @@ export class SimulatedAudit implements NodeAudit {
     return Array.from({ length: size }, (_, at) => entryAt(bundle, offsets, at));
   }
 
-  /** As `cairn s3 audit --deep`. The outcome begins with `passes` if all is well. */
+  /** Audits a bucket as `cairn s3 audit --deep` does. The outcome begins with `passes` if all is well. */
   check(via: NodeId, name = BUCKET): Asked {
     const { cluster, clients } = this.scene;
     const findings = new Findings();

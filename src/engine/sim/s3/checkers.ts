@@ -88,11 +88,11 @@ function isUsageRight(rows: Rows): boolean {
 }
 
 export class S3Checkers {
-  /** Of the newest version that any node has known to be chosen. */
+  /** The chunks as of the newest version that any node has known to be chosen. */
   chunks: readonly Chunk[] = [];
   private readonly cluster: S3Cluster;
   private version = 0;
-  /** The newest copies that the queue has named, of chunks that have no row. */
+  /** The copies of deleted chunks that the garbage queue has listed most recently. */
   private readonly freed: { node: NodeId; id: ChunkId; stamp: number; isCollected: boolean }[] = [];
   private queuedBelow = 0;
   /** `node/chunk` of the copies that a fault has damaged or removed. */
@@ -180,7 +180,10 @@ export class S3Checkers {
       each.isCollected ||= each.stamp < collectedBelow(rows, each.node);
   }
 
-  /** A data disk that was away keeps its garbage until a sweep, and a power cut can undo an injected loss. */
+  /**
+   * Checks S-queue. An offline data disk keeps its garbage until a sweep, and a power cut can undo an
+   * injected loss.
+   */
   private checkFreed(): string | null {
     for (const { node, id, isCollected } of this.freed) {
       if (!isCollected || !this.cluster.ids.includes(node)) continue;

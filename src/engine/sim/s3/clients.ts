@@ -1,6 +1,6 @@
 /**
- * The clients of the simulated S3 cluster. They call the data path as the gateway does, and check
- * what they are told:
+ * The clients of the simulated S3 cluster. They call the data path as the gateway does, and check the
+ * responses:
  *   S-bytes   a GET that ends cleanly has the whole body of one write
  *   S-cut     a PUT whose client hung up is never visible
  *   S-order   a GET sees every write that was acknowledged before it began, or a later one
@@ -55,7 +55,7 @@ import {
 } from "./replies.ts";
 
 type History = {
-  /** Of the newest acknowledged write or delete. */
+  /** The stamp of the newest acknowledged write or delete. */
   stamp: number;
   isDeleted: boolean;
   /** Deletes that were sent and not acknowledged. They may take effect at any time. */
@@ -65,7 +65,7 @@ type History = {
   winners: number;
   /** The stamps of all acknowledged writes and deletes. */
   readonly stamps: number[];
-  /** Of each copy from this key: the stamp that it read, and its own. */
+  /** For each copy from this key, the stamp that it read and its own stamp. */
   readonly copies: (readonly [number, number])[];
 };
 
@@ -91,18 +91,18 @@ const LISTED_COUNT_MAX = 50;
 /** The clients of one bucket. */
 export class S3Clients {
   readonly bucket: string;
-  /** The clients of all buckets share this, `served` and `bodies`. */
+  /** All requests so far. The clients of all buckets share this list, `served` and `bodies`. */
   readonly asked: Asked[];
   /** S3 requests that each node has accepted. */
   readonly served: Map<NodeId, number>;
   readonly histories = new Map<string, History>();
-  /** By key: the ID of the open upload. */
+  /** The ID of the open upload for each key. */
   readonly uploads = new Map<string, number>();
   violation: string | null = null;
   private readonly cluster: S3Cluster;
-  /** By ETag, which is `w` and a number. Null: the client hung up. */
+  /** The written bodies by ETag, which is `w` and a number. A body is null if its client disconnected. */
   private readonly bodies: Map<string, Uint8Array | null>;
-  /** The clients that hold the violation. */
+  /** The first bucket's clients, which record the violations of all. */
   private readonly first: S3Clients;
 
   constructor(cluster: S3Cluster, bucket = BUCKET, first?: S3Clients) {
@@ -181,7 +181,7 @@ export class S3Clients {
     );
   }
 
-  /** Shares the source's data: all of it, or its first chunk as this part of the key's upload. */
+  /** Copies an object by sharing its data: all of it, or its first chunk as a part of the key's upload. */
   copy(
     via: NodeId,
     from: string,
@@ -260,7 +260,7 @@ export class S3Clients {
     });
   }
 
-  /** The first page of the objects. */
+  /** Lists the first page of objects. */
   list(via: NodeId, prefix: string, delimiter: string): Asked {
     const { bucket } = this;
     return this.read(via, `list ${bucket}/${escapeLine(prefix)}`, (rows) => {
@@ -326,7 +326,7 @@ export class S3Clients {
     return this.request(via, text, answer, "linearizable");
   }
 
-  /** `mode` is null for a write. */
+  /** Sends a request through a node. `mode` is a read's consistency, and null for a write. */
   private request(
     via: NodeId,
     text: string,
@@ -549,7 +549,7 @@ function withMover<T>(table: S3Node, size: number, move: (mover: Mover) => Task<
   return size <= node.smallBytesMax ? move(table.mover) : node.inLane(({ mover }) => move(mover));
 }
 
-/** Returns null if the data is not the whole body. */
+/** Writes an object's data. Returns null if the data is not the whole body. */
 function* write(
   table: S3Node,
   pending: PendingWrite,

@@ -24,7 +24,7 @@ import { StoredChunks } from "./stored.ts";
 
 export const BUCKET = "docs";
 const READY_MS = 20_000;
-/** Lets the last commit reach every node's store. */
+/** This pause lets the last commit reach every node's store. */
 const QUIET_MS = 100;
 
 /** Either a cluster that has other services too, or the options of a new one. */
@@ -119,7 +119,7 @@ export class S3Cluster {
     return new StoredChunks(this.world, id, this.settings.blockBytes);
   }
 
-  /** A full disk has no room for chunks. Metadata still fits. */
+  /** Fills or frees a node's disks for chunks. Metadata still fits on a full one. */
   setFull(id: NodeId, isFull: boolean): void {
     for (const files of this.world.allFilesOf(id, "chunks")) files.leaveFree(isFull ? 0 : null);
   }
@@ -145,7 +145,7 @@ export class S3Cluster {
     return this.ids.find(leads) ?? null;
   }
 
-  /** The call's state becomes `lost` if the node is down, or when it dies. */
+  /** Runs a job on a node. The call's state becomes `lost` if the node is down or dies. */
   run(id: NodeId, run: Job["run"]): ClientCall<Answer> {
     return this.world.request(id, { kind: "job", run });
   }

@@ -31,9 +31,9 @@ import { S3Scene } from "./scene.ts";
 const EVENTS_MAX = 4_000;
 const YEAR_MS = 365 * DAY_MS;
 const READY_MS = 60_000;
-/** A change is seen a little after it was dated. */
+/** The tolerance for a change that is observed a little after its timestamp. */
 const SLACK_MS = 600_000;
-/** How many days each thing lasts. */
+/** The lifetime of each kind of item, in days. */
 const DAYS = { current: 3, noncurrent: 2, retention: 4, upload: 2, idle: 3, answer: 1 } as const;
 
 const EMPTY = {
@@ -97,10 +97,10 @@ function lockedIn(rows: Rows): number[] {
   return stampsIn(rows, rowKeys.current(bucketId, ""), rowKeys.olderFrom(bucketId, ""));
 }
 
-/** `upload` may end it sooner, by being completed. */
+/** An item that expires after `days`. Completing its `upload` may remove it sooner. */
 type Mortal = { readonly days: number; readonly upload?: number };
 
-/** Everything that only its age may end, by name. Each lasts so many days from when it first appears. */
+/** The items that only expiry may remove, by name. Each one's lifetime counts from when it first appears. */
 function mortalsIn(rows: Rows): Map<string, Mortal> {
   const mortals = new Map<string, Mortal>();
   const add = (name: string, stamps: readonly number[], days: number): void => {
@@ -128,7 +128,7 @@ class ExpiryRun implements SeedPart {
   private readonly weighted: readonly ((id: NodeId) => unknown)[];
   private readonly living = new Map<string, Mortal & { readonly sinceMs: number }>();
   private skewMs = 0;
-  /** The days that have passed while all nodes were off. */
+  /** The time that has passed while all nodes were off. */
   private skippedMs = 0;
   private version = 0;
   private count = 0;
@@ -267,7 +267,7 @@ class ExpiryRun implements SeedPart {
     }
   }
 
-  /** A command that was dated before these days must not be chosen after them, so all are decided first. */
+  /** Skips time. Pending commands are decided first, since none dated before the jump may be chosen after it. */
   private pass(ms: number): void {
     const { world, cluster } = this.scene;
     const settle = (): void => {

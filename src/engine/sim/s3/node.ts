@@ -60,7 +60,7 @@ type NodeOptions = SimHostOptions<NodeRequest> & {
 export class SimulatedNode extends SimHost<Job> implements S3Ports, LanePorts {
   readonly settings: S3Settings;
   readonly table: S3Node;
-  /** Its only lane, which shares this host. */
+  /** The node's only lane, which shares this host. */
   readonly lane: ChunkLane;
   readonly number = 0;
   readonly laneCount = 1;
@@ -70,7 +70,7 @@ export class SimulatedNode extends SimHost<Job> implements S3Ports, LanePorts {
   private readonly snapBetweenSteps: () => Snapshot;
   /** False while a dedicated leader has closed its S3 port. */
   isServing = true;
-  /** A chunk of one block is small. */
+  /** The rows for small chunks, which are those of one block. */
   readonly small: SmallRows;
   readonly notes: NoteRows;
   readonly replica: Replica;

@@ -1,12 +1,13 @@
 /**
- * What a simulated S3 client is told: a line for people, and the error code of a request that failed.
+ * The responses that a simulated S3 client gets: a line for people, and the error code of a request
+ * that failed.
  */
 import type { EngineError, ErrorCode } from "../../base/errors.ts";
 import type { Done } from "../../s3/metadata/service.ts";
 import type { ClientCall } from "../world/process.ts";
 import type { Failure } from "../world/trace.ts";
 
-/** A text alone is a success. */
+/** A response: plain text for a success, or else a failure. */
 export type S3Reply = string | Failure;
 
 /** A request. It has an outcome once it is answered, and never if its node dies first. */
@@ -39,12 +40,12 @@ export function answerToError({ code, row, message }: EngineError): Failure {
   return failed(code, code === "S3_AUDIT" ? `fails: ${message}` : `${status} ${code}`);
 }
 
-/** Null while the request waits. */
+/** A request's outcome as text, or null while it is pending. */
 export function outcomeOf({ call, outcome }: Asked): string | null {
   if (outcome === null) return call?.state === "lost" ? "connection lost" : null;
   return typeof outcome === "string" ? outcome : outcome.message;
 }
 
-/** Null if the request has succeeded. */
+/** A request's error code, or null if it succeeded. */
 export const failureCodeOf = ({ outcome }: Asked): ErrorCode | null =>
   typeof outcome === "string" ? null : (outcome?.code ?? "UNAVAILABLE");

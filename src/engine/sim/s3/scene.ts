@@ -15,7 +15,7 @@ import { bucketsIn, S3Clients } from "./clients.ts";
 import { type ClusterOptions, S3Cluster } from "./cluster.ts";
 import { type Asked, outcomeOf } from "./replies.ts";
 
-/** Longer than any request stays without an answer. */
+/** Every request is answered within this time. */
 const ANSWER_MS = 30_000;
 const UPGRADE_RETRY_MS = 100;
 const USAGE_NOUNS = { current: "object", older: "old version", parts: "part" };
@@ -23,7 +23,7 @@ const USAGE_NOUNS = { current: "object", older: "old version", parts: "part" };
 export class S3Scene {
   readonly cluster: S3Cluster;
   readonly world: S3Cluster["world"];
-  /** Those of the bucket `docs`, and the operator. */
+  /** The clients of the bucket `docs`, which also run the operator's commands. */
   readonly clients: S3Clients;
   private readonly others = new Map<string, S3Clients>();
   readonly checkers: S3Checkers;
@@ -69,7 +69,7 @@ export class S3Scene {
     });
   }
 
-  /** With `isStale`, the node does not ask the leader first, and goes by what its replica has. */
+  /** Collects garbage on a node. With `isStale`, it relies on its own replica without asking the leader. */
   collect(id: NodeId, isStale = false, graceMs = 0): Asked {
     return this.clients.operate(id, "gc", function* (table) {
       const [report, options] = [emptyCollect(), { graceMs, isDryRun: false }];
@@ -90,7 +90,7 @@ export class S3Scene {
     });
   }
 
-  /** Raises the rows to the format that has the queue of garbage. */
+  /** Upgrades the metadata to the format that has the garbage queue. */
   useQueue(): void {
     const upgrade = this.clients.operate(this.cluster.newest(), "upgrade", function* (table) {
       while ((yield* table.upgrader.obstacle(QUEUE_FORMAT)) !== null)

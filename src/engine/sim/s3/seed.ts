@@ -19,7 +19,7 @@ import { S3Scene } from "./scene.ts";
 const EVENTS_MAX = 4_000;
 const BLOCK_BYTES = 16;
 const KEYS = ["k1", "k2", "k3", "k4"];
-/** Longer than the timeout of a link, so that every open request has ended. */
+/** The time to settle exceeds a link's timeout, so that every request in flight has ended. */
 const SETTLE_MS = 12_000;
 const READY_MS = 60_000;
 
@@ -79,7 +79,7 @@ class Actions {
   private readonly scene: S3Scene;
   private readonly rng: Prng;
   private readonly weighted: readonly ((id: NodeId, key: string) => unknown)[];
-  /** Of the collections that are periodic rounds, and not the operator's. */
+  /** The fraction of garbage collections that are periodic rounds, and not the operator's. */
   private readonly roundShare: number;
   private onceCount = 0;
 
@@ -145,7 +145,7 @@ class Actions {
     if (step === 1 || step >= 6) clients.uploads.delete(key);
   }
 
-  /** At most one copy of a chunk, so that an intact one always remains. */
+  /** Damages at most one copy of a chunk, so that an intact one always remains. */
   private harm(): void {
     const { rng } = this;
     const { checkers } = this.scene;
@@ -213,7 +213,7 @@ class Actions {
     world.startNode(victim);
   }
 
-  /** A store that hears no Paxos gets the chunk of a boot that it does not know, and collects. */
+  /** A node that is cut off from Paxos stores a chunk from a boot that it does not know, and collects garbage. */
   private collectBehind(id: NodeId, size: number): void {
     const { scene } = this;
     const { world, cluster } = scene;
@@ -243,7 +243,7 @@ function recover(scene: S3Scene, byRounds: boolean): string | null {
   runFor(world, SETTLE_MS);
   if (runFor(world, READY_MS, () => ids.every((id) => cluster.isGateOpen(id))) !== "met")
     return "S-live some gate stays shut after the faults have ended";
-  // Rebalancing follows a scrub, and a chunk that is moving has a draft or a copy too many.
+  // Rebalancing follows a scrub, and a chunk that is moving has a partial or an extra copy.
   const { rebalanceBytesPerSecond } = cluster.settings;
   Object.assign(cluster.settings, { rebalanceBytesPerSecond: 0 });
   const fault = tidy(scene, byRounds);

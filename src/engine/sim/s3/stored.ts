@@ -59,7 +59,7 @@ export class StoredChunks {
     );
   }
 
-  /** Empty without a copy. */
+  /** A chunk's stored bytes, which are empty if the node has no copy. */
   contentOf(id: ChunkId, files = this.diskWith(id)): Uint8Array {
     const row = this.snap.get("small", Uint8Array.fromHex(id));
     if (row !== undefined) return row;

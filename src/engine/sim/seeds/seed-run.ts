@@ -18,7 +18,7 @@ export type SeedPart = {
   /** Sends a request, makes a fault or ends one. */
   act(): void;
   /**
-   * Ends its faults, and checks that the service recovers and has lost nothing. Returns what is
+   * Ends the part's faults, and checks that the service recovers and has lost nothing. Returns what is
    * wrong, or throws BrokenInvariant.
    */
   recover(): string | null;
@@ -27,9 +27,9 @@ export type SeedPart = {
 export type SeedPlan = {
   readonly seed: number;
   readonly rng: Prng;
-  /** Events before the faults stop, unless the user says otherwise. */
+  /** The default number of events before the faults stop. */
   readonly events: number;
-  /** At most so many events, and so much time, pass between two actions. */
+  /** The most events, and the most time, that pass between two actions. */
   readonly driftMax: number;
   readonly driftMs?: number;
   /** Starts what does not run yet. */
@@ -63,7 +63,7 @@ export function runSeed<In, Ans, Send, Reply>(
   return { seed, events: eventCount, traceHash: trace.hash, violation, marks: trace.marks };
 }
 
-/** Up to 3 % fast or slow. */
+/** Makes each node's clock run up to 3% fast or slow. */
 export function drawClockRates<In, Ans, Send, Reply>(
   world: World<In, Ans, Send, Reply>,
   rng: Prng,

@@ -11,7 +11,7 @@ import { queueLines } from "../story/verbs.ts";
 import { Words } from "../story/words.ts";
 import type { AnyWorld } from "../world/any-world.ts";
 
-/** `[from, to)`. */
+/** The seeds in `[from, to)`. */
 export type SeedRange = { readonly from: number; readonly to: number };
 
 export type SeedsReport = {
@@ -125,7 +125,7 @@ export function seedToBreak(
   return stop;
 }
 
-/** One seed up to where it breaks an invariant; null where it breaks none. */
+/** Runs a seed until it violates an invariant. Returns null if it violates none. */
 export function seedToViolation(
   area: Area,
   seed: number,

@@ -24,9 +24,7 @@ export type Shrunk = {
 
 type Wanted = SeedBounds & { readonly seed: number };
 
-/**
- * Null if the seed breaks nothing. `between` is called after each attempt and may throw to stop.
- */
+/** Shrinks a failing seed, or returns null if it passes. `between` runs after each attempt, and may throw to stop. */
 export async function shrinkSeed(
   area: Area,
   wanted: Wanted,
@@ -44,7 +42,7 @@ export async function shrinkSeed(
   for (let parts = 2; best.actions.length > 0 && tries < TRIES_MAX; ) {
     const size = Math.ceil(best.actions.length / parts);
     let smaller: typeof best | null = null;
-    // try removing the last actions first: those after the violation never matter
+    // Try removing the last actions first, since those after the violation never matter.
     for (
       let from = best.actions.length - size;
       smaller === null && from > -size && tries < TRIES_MAX;
@@ -103,7 +101,7 @@ function runOn(area: Area, { seed, ...bounds }: Wanted, tape: Tape): SeedReport 
   return area.runSeed(seed, { ...bounds, tape });
 }
 
-/** `3,17..20`, as the command takes them. */
+/** Formats action numbers as the command accepts them, such as `3,17..20`. */
 export function printActions(actions: readonly number[]): string {
   const parts: string[] = [];
   for (let at = 0; at < actions.length; ) {
@@ -118,7 +116,7 @@ export function printActions(actions: readonly number[]): string {
 
 const DEEDS_MAX = 100_000;
 
-/** Throws BAD_OPTION. */
+/** Parses a list of action numbers. Throws BAD_OPTION. */
 export function parseActions(text: string): readonly number[] {
   if (text === "none") return [];
   const actions = new Set<number>();

@@ -4,7 +4,7 @@
 import type { NodeId } from "../../base/ids.ts";
 import type { Request } from "../../wire/messages.ts";
 
-/** Each item or letter of `zones` is the zone of one node. */
+/** Builds the request that assigns zones. Each item or letter of `zones` is the zone of one node. */
 export const placing = (ids: readonly NodeId[], zones: ArrayLike<string>): Request => ({
   kind: "cluster.place",
   readers: ids,
@@ -16,6 +16,6 @@ export const placing = (ids: readonly NodeId[], zones: ArrayLike<string>): Reque
   })),
 });
 
-/** Null for a seed without zones. */
+/** A seed's zones, one letter for each node, or null if it has none. */
 export const zonesOfSeed = (seed: number): string | null =>
   seed % 12 !== 9 ? null : seed % 24 === 9 ? "xxyzy" : "xxyyx";

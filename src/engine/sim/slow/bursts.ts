@@ -19,7 +19,7 @@ import type { SlowCluster } from "./cluster.ts";
 
 export type Burst = {
   readonly name: string;
-  /** The size of its data. */
+  /** The size of the burst's data. */
   readonly bytes: number;
   /** How often the data must cross a link, if the client's node has no role. */
   readonly crossings: number;

@@ -44,7 +44,7 @@ export function runSlowSeed(seed: number, how: SeedOptions = {}): SeedReport {
   const rng = prng(seed ^ 0x5107);
   const cluster = new SlowCluster(seed, rng);
   const fault = LASTING_FAULTS[seed % LASTING_FAULTS.length];
-  // The two lengths have no common factor, so each fault meets each burst.
+  // The numbers of faults and of bursts are coprime, so each fault meets each burst.
   const burst = BURSTS[seed % BURSTS.length];
   invariant(fault !== undefined && burst !== undefined, "a seed selects a fault and a burst");
   const begin = (): SeedPart => ({

@@ -1,7 +1,7 @@
 /**
- * The interface that a subsystem ("area") gives to scenarios and seed runs: how to create its
- * world, its verbs, conditions and status, and how to run one seed. `defineArea` hides the scene's
- * type, so that one list can hold every area.
+ * The interface that a subsystem ("area") gives to scenarios and seed runs: how to create its world,
+ * its verbs, conditions and status, and how to run one seed. `defineArea` hides the simulation's type,
+ * so that one list can hold every area.
  */
 import { EngineError } from "../../base/errors.ts";
 import type { Verdict } from "../rehearse/verdict.ts";
@@ -12,7 +12,7 @@ import type { Call } from "./grammar.ts";
 import type { Service, VerbInfo } from "./verb-info.ts";
 import { didYouMean, Words, withTexts } from "./words.ts";
 
-/** What verbs act on; areas add what they know beside the world. */
+/** The state that verbs act on. Each area adds its own state beside the world. */
 export type Scene = { readonly world: AnyWorld };
 
 export type Verb<S extends Scene> = VerbInfo & {
@@ -23,7 +23,7 @@ export type Verb<S extends Scene> = VerbInfo & {
   run(scene: S, words: Words): readonly string[] | null;
 };
 
-/** `until=NAME` or `until=NAME(argument)`. */
+/** A condition for `until=NAME` or `until=NAME(argument)`. */
 export type Condition<S extends Scene> = {
   readonly name: string;
   readonly summary: string;
@@ -57,28 +57,28 @@ export type SeedOptions = SeedBounds & {
 export type AreaSpec<S extends Scene> = {
   readonly name: string;
   readonly summary: string;
-  /** The first verb of a file, complete: `world merge storage=a primary=p`. */
+  /** An example of the `world` line, such as `world merge storage=a primary=p`. */
   readonly example: string;
-  /** Its keys: `storage=a,b primary=p …`. */
+  /** The syntax of the `world` line's keys, such as `storage=a,b primary=p …`. */
   readonly forms: readonly string[];
-  /** The service of its verbs, if they have the same. */
+  /** The service that all of the area's verbs belong to, if there is one. */
   readonly service?: Service;
   makeWorld(words: Words): S;
   readonly verbs: readonly Verb<S>[];
   readonly conditions: readonly Condition<S>[];
   /** What `world` and `status` answer. */
   status(scene: S): readonly string[];
-  /** Phases of its cores and what may follow each, for `help states`. */
+  /** The phases of the area's cores and what may follow each, for `help states`. */
   readonly transitions?: Readonly<Record<string, Readonly<Record<string, readonly string[]>>>>;
   /**
    * Replacement examples for general verbs, by name, if the defaults use messages that this area
    * lacks.
    */
   readonly examples?: Readonly<Record<string, string>>;
-  /** The marks that its worlds can reach. Without this, a breakpoint may name any. */
+  /** The marks that the area's worlds can reach. Without this, a breakpoint may name any. */
   readonly marks?: readonly string[];
   /**
-   * Whether all state that can still change is reachable from the scene through properties now,
+   * Whether all state that can still change is reachable from the simulation through properties now,
    * with none in a closure or a generator. Only then is a checkpoint taken. Never, by default.
    */
   isPlain?(scene: S): boolean;
@@ -88,12 +88,12 @@ export type AreaSpec<S extends Scene> = {
   verdict?(scene: S): Verdict | null;
   /** The keys for which a fixture file has the default of a real cluster, while a `world` line has a simpler one. */
   readonly fixtureDefaults?: Readonly<Record<string, string>>;
-  /** Its nodes always have something in flight, so a run needs an explicit end. */
+  /** The area's nodes always have something in flight, so a run needs an explicit end. */
   readonly isRestless?: boolean;
   /** What `run` prints without `show=`. Everything by default. */
   readonly show?: string;
   runSeed?(seed: number, how?: SeedOptions): SeedReport;
-  /** The node counts that its seeds support, if the count can be overridden. */
+  /** The node counts that the area's seeds support, if the count can be overridden. */
   readonly nodeCounts?: { readonly min: number; readonly max: number };
 };
 
@@ -103,13 +103,13 @@ export type OpenScene = Scene & {
   readonly show: string;
   readonly marks: readonly string[] | null;
   readonly conditionNames: readonly string[];
-  /** The area's own scene, for checkpoints. */
+  /** The area's own state, for checkpoints. */
   readonly memory: object;
   isPlain(): boolean;
   isWaiting(): boolean;
   verdict(): Verdict | null;
   status(): readonly string[];
-  /** Runs the area's verb of this name; null where there is none, or not of this form. */
+  /** Runs the area's verb of this name. Returns null if there is none, or the arguments do not match it. */
   run(name: string, call: Call): readonly string[] | null;
   /** A test for a condition, `NAME` or `NAME(argument)`; refuses a name it does not have. */
   condition(text: string): () => boolean;

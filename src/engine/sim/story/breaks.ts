@@ -18,7 +18,7 @@ import { didYouMean, nodeAmong, type Words } from "./words.ts";
 
 type Break = {
   readonly text: string;
-  /** The IDs of the messages that it has stopped at. */
+  /** The IDs of the messages that this breakpoint has stopped at. */
   readonly seen?: Set<number>;
   /**
    * Starts watching from the current state. The returned function is called after every event and
@@ -32,7 +32,7 @@ export class Breaks {
   readonly byNumber = new Map<number, Break>();
   lastNumber = 0;
 
-  /** Starts watching all of them. The result describes those that an event hit. */
+  /** Starts watching all breakpoints. The returned function describes those that an event hit. */
   watch(): () => string[] {
     const watched = [...this.byNumber.values()].map(({ watch }) => watch());
     return () => watched.flatMap((seen) => seen() ?? []); // check all: one event may hit two
@@ -135,7 +135,7 @@ function turned(holds: () => boolean): () => boolean {
   };
 }
 
-/** Stops before it arrives, once for each message. */
+/** A breakpoint that stops once before each matching message arrives. */
 function onMessage(world: AnyWorld, match: FrameMatch): Break {
   const seen = new Set<number>();
   const next = (): string | null => {
@@ -217,6 +217,6 @@ function rowsAt(tree: Tree, prefix: Uint8Array): Uint8Array[] {
   return values;
 }
 
-/** `kv/key/k1`, or `0x…` in hex. */
+/** Parses a store key, given as text such as `kv/key/k1`, or as `0x…` in hex. */
 const keyOf = (text: string): Uint8Array =>
   text.startsWith("0x") ? (fromHex(text.slice(2)) ?? utf8(text)) : utf8(text);

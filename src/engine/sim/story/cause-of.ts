@@ -12,12 +12,12 @@ export const PERIODIC_TIMER =
 const HANDOVER_TIMER = /^\w+\.(ask|answer|local)\.\d+$/;
 /** The ID of a volume's transaction, such as 1.2, or of a chunk, such as 3.0/1. */
 const DATA_ID = /^\d+\.\d+(\/\d+)?$/;
-/** The network adds its remark to a message that did not arrive. */
+/** Matches the trace line of an undelivered message, which ends with the network's remark. */
 const UNDELIVERED = /^\S+ → \S+ +(\w+)\..* {2}\([^()]+\)$/;
 const SEARCHED_MAX = 5_000;
 
 const timerOf = ({ text }: TracedEvent): string => /^\S+: timer (\S+)$/.exec(text)?.[1] ?? "";
-/** A ballot looks like a transaction's ID, so it stays joined to its name. */
+/** Splits an event's text into tokens. A ballot looks like a transaction ID, so it stays joined to its label. */
 export const tokensOf = ({ text }: TracedEvent): string[] =>
   text.split(/(?<!ballot)[\s,:[\]()"]+|\bid=/);
 

@@ -19,7 +19,7 @@ type Kept = {
 };
 
 export class Checkpoints {
-  /** In the order of their positions. */
+  /** The checkpoints in the order of their positions. */
   private kept: Kept[] = [];
 
   /** Takes a checkpoint of the state after `position` commands, if one is due and possible. */
@@ -34,7 +34,7 @@ export class Checkpoints {
     if (this.kept.length > KEPT_MAX) this.thin(at);
   }
 
-  /** The latest one at or before a position. */
+  /** The latest checkpoint at or before a position. */
   nearest(position: number): Kept | undefined {
     return this.kept.findLast((each) => each.position <= position);
   }
@@ -43,7 +43,7 @@ export class Checkpoints {
     this.kept = this.kept.filter((each) => each.position <= position);
   }
 
-  /** Drops the one that leaves the smallest gap, but not the first, the last or the newest. */
+  /** Evicts the checkpoint that leaves the smallest gap, but not the first, the last or the newest. */
   private thin(newest: number): void {
     const gaps = this.kept.map((_, at) => {
       const [before, after] = [this.kept[at - 1], this.kept[at + 1]];

@@ -11,22 +11,22 @@ export type Given = ReadonlyMap<string, string>;
 export type Command = {
   readonly name: string;
   readonly spellings?: readonly string[];
-  /** By default, the verb has the command's name. */
+  /** The verb that implements the command. By default it has the command's name. */
   readonly verb?: string;
   /** What the verb lacks of the real command. A world's own verb of the command's name replaces such a row. */
   readonly leavesOut?: string;
-  /** Only where two services have a verb of that name. */
+  /** The verb's service, needed only if two services have a verb of that name. */
   readonly service?: Service;
   /** The arguments as help shows them. An optional one is in brackets. */
   readonly args?: string;
   readonly example?: string;
-  /** By default, the verb's. */
+  /** The summary in the help. It defaults to the verb's. */
   readonly summary?: string;
   /** Each option as help shows it, and the verb's words for it. `$` is its value. */
   readonly options?: Readonly<Record<string, string>>;
   /** The verb's words before those of the options, if they are not just the arguments. */
   readonly words?: (args: readonly string[], given: Given) => readonly (string | Keyed)[];
-  /** Rows of one name all run, in the order of the table, unless this leaves one out. */
+  /** Whether this row applies. All rows of one name that apply run in the order of the table. */
   readonly applies?: (args: readonly string[], isStarted: boolean) => boolean;
   /** Verbs that complete the command, unless it was only started. */
   readonly after?: (given: Given) => string;
@@ -36,16 +36,16 @@ export type Command = {
 
 type Keyed = readonly [key: string, value: string];
 
-/** Every command takes these, and a world has no use for them. */
+/** Options that every command accepts, and that a simulated world ignores. */
 export const IGNORED_OPTIONS = { "--yes": "", "--timeout TIME": "", "--log NAME": "" };
 
-/** The commands that run as tasks of `operations` do wait that long. */
+/** The commands that run as tasks of `operations` honour `--timeout`. */
 const TIMEOUT = { "--timeout TIME": "timeout=$" };
 
-/** These say where a real command works, which makes no difference in a world. */
+/** These options say where a real command works, which makes no difference in a world. */
 const ON_MACHINE = { "--host HOST": "", "--dir DIR": "", "--cluster CLUSTER": "" };
 
-/** The first words of the commands. A world has some of them at most. */
+/** The first words of the program's commands. A world supports only some of them. */
 export const COMMAND_WORDS: readonly string[] = `
   up env demo status tour doctor scrub node backup log merge kv paxos sync lock token s3 store volume
   config secret repl rehearse sim bench capture capture-part explain completion man version server`

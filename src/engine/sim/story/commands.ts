@@ -20,7 +20,7 @@ const textOf = ({ key, value }: Word): string => (key === null ? value : `${key}
 export const startsWithName = (call: Call, name: string): boolean =>
   name.split(" ").every((word, at) => call[at]?.key === null && call[at].value === word);
 
-/** Without the `cairn` and the `debug` that a shell needs. A request for help becomes `help`. */
+/** Strips the `cairn` and `debug` that a shell needs, and turns a request for help into `help`. */
 export function withoutProgram(typed: Call): Call {
   let call = typed;
   for (const word of ["cairn", "debug"])
@@ -104,7 +104,7 @@ function match(call: Call, verbs: readonly VerbInfo[]): { rows: Command[]; rest:
 }
 
 type Parsed = {
-  /** All but the options and `start`, in their order. */
+  /** The arguments other than options and `start`, in order. */
   readonly words: Call;
   readonly args: readonly string[];
   readonly given: Given;
@@ -117,7 +117,7 @@ const slotsOf = ({ args }: Command): string[] => args?.match(/\S+/g) ?? [];
 const requiredCount = (row: Command): number =>
   slotsOf(row).filter((slot) => !slot.startsWith("[")).length;
 
-/** `template` is as in `Command.options`. */
+/** Fills an option's value into a template from `Command.options`. */
 const filled = (template: string, value: string): Word[] =>
   (template === "" ? [] : (parseCalls(`_ ${template}`)[0]?.slice(1) ?? [])).map((word) =>
     word.value === "$" ? { ...word, value } : word,

@@ -69,7 +69,7 @@ function choicesOf({ forms }: VerbInfo): string[] {
   });
 }
 
-/** `drop KIND …`, `break message KIND …` */
+/** Whether the next argument is a message kind, as in `drop KIND …` or `break message KIND …`. */
 const wantsKind = ({ forms }: VerbInfo, words: readonly string[]): boolean =>
   forms.some((form) => form.replace("[", "").startsWith([...words.slice(1, -1), "KIND"].join(" ")));
 

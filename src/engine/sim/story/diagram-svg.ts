@@ -10,11 +10,11 @@ export type Row = {
   readonly kind: "arrived" | "missed" | "note";
   readonly from: string;
   readonly to: string;
-  /** Holds no control characters. */
+  /** The row's text, which has no control characters. */
   readonly label: string;
 };
 
-/** In pixels. A character of the 12 px monospace font is at most CHARACTER wide. */
+/** Dimensions in pixels. A character of the 12 px monospace font is at most CHARACTER wide. */
 const [CHARACTER, ROW, MARGIN, HEADER, LANE_MIN] = [7.3, 24, 16, 28, 110];
 const COLOURS = { arrived: "#0b5cad", missed: "#c62828", note: "#8a5a00" } as const;
 

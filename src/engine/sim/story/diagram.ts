@@ -11,7 +11,7 @@ import type { Scene, Verb } from "./area.ts";
 import { type Row, svgOf } from "./diagram-svg.ts";
 import { plainText, stampOf } from "./why.ts";
 
-/** Null where a session may not touch files. */
+/** File access for saving a diagram. `files` is null if the session may not touch files. */
 export type DiagramFiles = {
   readonly files: { write(path: string, text: string): void } | null;
 };
@@ -24,7 +24,7 @@ const COLUMNS = 80;
 const LABEL_LENGTH_MIN = 32;
 const LANE_WIDTH_MIN = 7;
 const MESSAGE = /^(\S+) → (\S+) {2}((\S+).*?)(?: {2}\(([^()]+)\))?$/;
-/** With any other remark, such as `1.2 dropped`, the rest of the message arrived. */
+/** The remarks of an undelivered message. With any other, such as `1.2 dropped`, the rest of it arrived. */
 const MISSED = ["held", "lost", "cut", "corrupt", "dropped", "nobody there"];
 const FIRST_FIELD = /^([^=…]*?)(?: …)? \w+=[\w.-]+(?= \w+=)/;
 const NOTE = /^([^\s:]+)[^:]*: (.*?)(?: +\[([\w-]+\.[\w-]+)\])?$/;
@@ -105,7 +105,7 @@ function rowOf(event: TracedEvent, isWanted: (name: string) => boolean): Row | n
   return isShown ? { event, kind: "note", from: node, to: node, label } : null;
 }
 
-/** The first fields of a message, such as its epoch, vary least, so they are left out first. */
+/** Shortens a message's label. Its first fields, such as the epoch, vary least, so they are dropped first. */
 function shortened(whole: string, lengthMax: number): string {
   let text = whole;
   while (text.length > lengthMax && FIRST_FIELD.test(text))

@@ -1,12 +1,12 @@
 /**
- * The scenario ("story") format, shared by files, the REPL, pipes and tests (docs/repl.md). Each
- * stanza has comments and verbs, a `----` line, and the expected output. `parse(print(x))` equals
- * x, and printing preserves comments and verbs as they were read. Knows no verbs: a call is a list
- * of words that the runner interprets.
+ * The scenario format, shared by files, the REPL, pipes and tests (docs/repl.md). Each stanza has
+ * comments and verbs, a `----` line, and the expected output. `parse(print(x))` equals x, and printing
+ * preserves comments and verbs as they were read. Knows no verbs: a call is a list of words that the
+ * runner interprets.
  */
 import { EngineError } from "../../base/errors.ts";
 
-/** `word`, or `key=value`; quotes are already taken off. */
+/** One argument, `word` or `key=value`, with its quotes removed. */
 export type Word = { readonly key: string | null; readonly value: string };
 /** A verb with its words; the first has no key. */
 export type Call = readonly Word[];
@@ -15,7 +15,7 @@ export type StoryLine =
   | { readonly kind: "comment"; readonly text: string }
   | { readonly kind: "verbs"; readonly text: string; readonly calls: readonly Call[] };
 export type Stanza = {
-  /** Number of its first line in the file, from 1. */
+  /** The number of the stanza's first line in the file, starting at 1. */
   readonly lineNumber: number;
   readonly lines: readonly StoryLine[];
   /** The expected or actual answer. No line is empty. */
@@ -26,10 +26,7 @@ export const ANSWER_MARK = "----";
 /** Stands for an empty line, which would end the answer. */
 const EMPTY_ANSWER = ".";
 const KEY = /^[A-Za-z][\w.-]*$/;
-/**
- * More than a world's trace can hold. Without a limit, a pipe that never sends an empty line would
- * fill memory.
- */
+/** A stanza's limit exceeds what a trace can hold. Without it, a pipe with no empty line would fill memory. */
 const STANZA_LINES_MAX = 200_000;
 
 /** The lines of a file, whichever line ends it has. */
@@ -46,10 +43,7 @@ export function parseStory(text: string): Stanza[] {
   return last === null ? stanzas : [...stanzas, last];
 }
 
-/**
- * Reads a story line by line and returns each stanza as soon as it is complete, so a pipe need not
- * end first.
- */
+/** Reads a scenario line by line and returns each stanza as soon as it is complete, so a pipe need not end first. */
 export class StanzaReader {
   private lineNumber = 0;
   private firstLine = 0;
@@ -97,7 +91,7 @@ export class StanzaReader {
     this.lines.push(parseLine(begun.join("\n"), begunLine));
   }
 
-  /** The stanza that was begun, if any. */
+  /** Ends the input, and returns the unfinished stanza, if any. */
   end(): Stanza | null {
     this.endLine();
     const { lines, answer } = this;
@@ -111,7 +105,7 @@ export function printStory(stanzas: readonly Stanza[]): string {
   return stanzas.map(printStanza).join("\n");
 }
 
-/** One stanza, each line with its LF; stories put an empty line between two. */
+/** Prints one stanza, each line with its LF. A scenario has an empty line between stanzas. */
 export function printStanza({ lines, answer }: Stanza): string {
   return [...lines.map(({ text }) => text), ANSWER_MARK, ...answer.map(answerLine)]
     .map((line) => `${line}\n`)
@@ -135,11 +129,11 @@ export function withoutComment(line: string): string {
   return line.trimEnd();
 }
 
-/** As in a shell, `#` at the start of a word. A number such as `#3` stays a word. */
+/** As in a shell, `#` at the start of a word begins a comment. A number such as `#3` stays a word. */
 const startsComment = (line: string, at: number): boolean =>
   line[at] === "#" && /^\s?$/.test(line[at - 1] ?? "") && !/\d/.test(line[at + 1] ?? "");
 
-/** A backslash hides a character that has a meaning here. Before any other it is itself. */
+/** A backslash escapes a special character. Before any other character it is literal. */
 const isEscape = (line: string, at: number): boolean =>
   line[at] === "\\" && /[ "'#;=\\]/.test(line[at + 1] ?? "");
 
@@ -224,7 +218,7 @@ function readWord(line: string, start: number, lineNumber: number): { word: Word
   return { word: { key, value }, end: at };
 }
 
-/** Single quotes keep everything; double quotes know `\"` and `\\`. Null if the quote stays open. */
+/** Reads a quoted string, or returns null if it is unclosed. Only double quotes have the escapes `\"` and `\\`. */
 function readQuoted(line: string, start: number): { text: string; end: number } | null {
   const quote = line[start];
   let text = "";

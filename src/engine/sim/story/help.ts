@@ -36,7 +36,7 @@ const GROUPS: Readonly<Record<string, string>> = {
   session: "world story save load rehearse help",
 };
 const COLUMNS_MAX = 80;
-/** So many verbs of one family fit on a line. */
+/** This many verbs of one family fit on a line. */
 const FAMILY_MAX = 9;
 
 const SYNTAX: readonly string[] = [
@@ -93,7 +93,7 @@ export function helpOn(offered: Offered, call: Call): readonly string[] {
 export const isVerb = ({ verbs, areas }: Offered, name: string): boolean =>
   named([...verbs, ...areas.flatMap((area) => area.verbs)], name).length > 0;
 
-/** Why no verb took a call. */
+/** Explains why no verb accepted a call. */
 export function whatIsWrong({ verbs, areas }: Offered, call: Call): string {
   const name = call[0]?.value ?? "";
   const longest = (among: readonly VerbInfo[]): string =>
@@ -131,7 +131,7 @@ function advice(word: string, known: readonly string[], prefix: string): string 
   return guess === null ? ": `help` lists the verbs" : `; did you mean \`${prefix}${guess}\`?`;
 }
 
-/** `kv put|get` stands for `kv put` and `kv get`. */
+/** Groups verbs by their first words: `kv put` and `kv get` become `kv put|get`. */
 function families(names: readonly string[]): string[] {
   const byStart = Map.groupBy(new Set(names), (name) => name.replace(/ \S+$/, " "));
   return [...byStart].flatMap(([start, same]) => {
@@ -144,7 +144,7 @@ function families(names: readonly string[]): string[] {
   });
 }
 
-/** A few lines for each group. A command hides the verb behind it. */
+/** Lists the verbs by group. A command is listed in place of the verb that implements it. */
 function verbIndex(offered: Offered): string[] {
   const isShown = ({ name }: VerbInfo): boolean =>
     SHOWN_TOO.test(name) || !offered.verbs.some(({ standsFor }) => standsFor === name);
@@ -160,7 +160,7 @@ function verbIndex(offered: Offered): string[] {
   );
 }
 
-/** It fits on a screen of 24 lines. */
+/** The top-level help, which fits on a screen of 24 lines. */
 function overview(offered: Offered): string[] {
   const groups = Object.keys(GROUPS).filter((group) => verbsOf(offered, group).length > 0);
   // A world that differs from another only in its seeds is left to `help world`.
@@ -236,7 +236,7 @@ const stateLines = ({ transitions = {} }: Area): string[] =>
     ),
   );
 
-/** A kind of world, a verb, or the verbs that begin with this word. `merge` is two of these. */
+/** The help on a kind of world, a verb, or the verbs that begin with this word. `merge` is two of these. */
 function nameHelp({ verbs, areas }: Offered, topic: string): string[] {
   const area = areas.find(({ name }) => name === (topic === "s3" ? "table" : topic));
   const here = named(verbs, topic);
@@ -269,7 +269,7 @@ const areaHelp = ({ name, summary, forms, example }: Area): string[] => [
   `  example: ${example}`,
 ];
 
-/** `LEADING`, also as Tab writes it: `until=LEADING(`. */
+/** The help on a condition, given as `LEADING` or as Tab completes it: `until=LEADING(`. */
 function conditionHelp({ area, areas }: Offered, topic: string): string[] {
   const wanted = topic.replace(/^until=|\(.*/g, "");
   const found = [...(area === null ? [] : [area]), ...areas]
@@ -279,7 +279,7 @@ function conditionHelp({ area, areas }: Offered, topic: string): string[] {
   return [...explain(topic), found.summary, "a condition, for `run until=` and `break`"];
 }
 
-/** A node, a word of `topics/`, or a key or fixed word of some verbs' forms. */
+/** The help on a node, a term in `topics/`, or a key or keyword in the syntax of some verbs. */
 function wordHelp({ verbs, areas, nodes }: Offered, topic: string): string[] {
   if (nodes.includes(topic))
     return [`${topic} is a node of this world; \`status\` shows it, \`ls ${topic}\` its files`];

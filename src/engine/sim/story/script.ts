@@ -37,7 +37,7 @@ export type Watch = Disposable & {
   shouldStop(progress: () => string): boolean;
 };
 
-/** What the REPL adds to a story. A scenario that is checked or loaded touches no files. */
+/** What the REPL adds to a scenario. One that is checked or loaded touches no files. */
 export type Host = {
   readonly files?: {
     isFile(path: string): boolean;
@@ -54,7 +54,7 @@ export type Host = {
 
 const UNWATCHED: Watch = { stop: null, shouldStop: () => false, [Symbol.dispose]: () => {} };
 
-/** Verbs of the story itself. */
+/** The verbs that act on the session and not on its world. */
 const storyVerbs: readonly VerbInfo[] = [
   {
     name: "world",
@@ -149,12 +149,12 @@ export class Story {
     ];
   }
 
-  /** Runs one verb, and throws its error in the place of printing it. */
+  /** Runs one verb, and throws its error instead of printing it. */
   mustPerform(call: Call): readonly string[] {
     return this.perform(call, UNWATCHED);
   }
 
-  /** It rehearses plans in the present world, and remembers the last rehearsal. */
+  /** Returns the object that rehearses plans in the current world, and remembers the last rehearsal. */
   directorOfWorld(): Director {
     const { timeline } = this;
     invariant(timeline !== null, "a rehearsal has a world");
@@ -217,7 +217,7 @@ export class Story {
     return [failureLine(failure)];
   }
 
-  /** Answers calls that are part of another command. Null if that one is interrupted. */
+  /** Runs calls on behalf of another command. Returns null if that command is interrupted. */
   private replay(calls: readonly Call[], watch: Watch): string[] | null {
     const answers: (readonly string[])[] = [];
     for (const call of calls) {
@@ -263,7 +263,7 @@ export class Story {
     throw new EngineError("PARSE", whatIsWrong(this.offered, call));
   }
 
-  /** The output comes from a new world, as it will in `cairn sim run`. */
+  /** Saves the session. Its output is regenerated in a new world, as `cairn sim run` will do. */
   private save(words: Words, calls: readonly Call[], watch: Watch): readonly string[] {
     const path = words.text("file");
     const isForced = words.flag("force");
@@ -356,7 +356,7 @@ function parseScenario(path: string, text: string): Stanza[] {
   }
 }
 
-/** The story with its actual answers: what `--rewrite` writes and a pipe prints. */
+/** The scenario with its actual answers: what `--rewrite` writes and a pipe prints. */
 export function runScript(text: string, areas: readonly Area[]): string {
   const story = new Story(areas);
   return printStory(
@@ -374,7 +374,7 @@ export type ScriptResult = {
 };
 
 /**
- * Plays a story until a run first hits the breakpoint, and shows what is in flight there; null if
+ * Plays a scenario until a run first hits the breakpoint, and shows what is in flight there; null if
  * none does. `what` uses the syntax of the verb `break`.
  */
 export function runToBreak(text: string, areas: readonly Area[], what: string): string | null {
@@ -409,7 +409,7 @@ function setBreak(story: Story, what: string, call: Call): void {
     throw new EngineError("BAD_OPTION", `--break ${JSON.stringify(what)}: ${detail}`);
 }
 
-/** Runs a story and compares each answer with the one that is written. */
+/** Runs a scenario and compares each answer with the one that is written. */
 export function checkScript(name: string, text: string, areas: readonly Area[]): ScriptResult {
   const story = new Story(areas);
   const stanzas = parseStory(text);
@@ -433,7 +433,7 @@ function difference(name: string, stanza: Stanza, answer: readonly string[]): st
   return [`${name}:${lineNumber}: ${head.join("; ")}`, ...gone, ...come, ...order];
 }
 
-/** The first comment names a story. */
+/** A scenario's title, which is its first comment. */
 export function titleOf(text: string): string | null {
   const first = linesIn(text.trimStart()).find((line) => line.startsWith("#"));
   return first === undefined ? null : first.slice(1).trim();

@@ -16,11 +16,11 @@ import { errorLine, reportError, type StoryScene, worldVerbs } from "./verbs.ts"
 import { COMMAND_PREFIX, focusAfter, whyVerbs } from "./why.ts";
 import { Words } from "./words.ts";
 
-/** Asked between events whether to stop. `progress` describes how far the command is. */
+/** Called between events to decide whether to stop. `progress` describes how far the command is. */
 export type ShouldStop = (progress: () => string) => boolean;
 
 export type Outcome = {
-  /** Null if no verb takes these words. */
+  /** The output, or null if no verb accepts these arguments. */
   readonly answer: readonly string[] | null;
   /** The command that has the same effect in a replay. Null if nothing changed. */
   readonly kept: Call | null;
@@ -39,7 +39,7 @@ export const generalVerbs: readonly Verb<StoryScene & DiagramFiles>[] = [
   diagramVerb,
 ];
 
-/** Not an EngineError, so that no verb mistakes it for its own failure. */
+/** Interrupts a verb. It is not an EngineError, so that no verb mistakes it for its own failure. */
 class Stopped extends Error {}
 
 export class Stage {
@@ -156,7 +156,7 @@ export class Stage {
     );
   }
 
-  /** Throws PARSE for a command whose words are wrong. */
+  /** Whether a call only reads the world. Throws PARSE if a command's arguments are invalid. */
   isReading(call: Call): boolean {
     const words = call.filter(({ key }) => key !== STOP_AFTER);
     return verbCalls(words, this.area.verbs).every((each) => this.isReadingVerb(each));
@@ -180,7 +180,7 @@ function stopAfterOf(call: Call): number {
 
 export const failureLine = ({ code, message }: Failure): string => errorLine(code, message);
 
-/** Anything but an EngineError or a broken invariant is thrown on. */
+/** Converts an EngineError or a broken invariant into a verb's failure, and rethrows anything else. */
 export function failureOf(error: unknown): Failure {
   if (!(error instanceof EngineError || error instanceof BrokenInvariant)) throw error;
   return { code: error instanceof EngineError ? error.code : "VIOLATION", message: error.message };

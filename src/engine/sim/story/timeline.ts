@@ -51,9 +51,9 @@ export const timelineVerbs: readonly VerbInfo[] = [
 
 export class Timeline {
   stage: Stage;
-  /** The first is the `world` line. */
+  /** The session's commands, of which the first is the `world` line. */
   private readonly calls: Call[];
-  /** How many of them the world has run. */
+  /** How many of the commands the world has run. */
   private position = 1;
   /** The beginning of the next command, if travel was interrupted inside it. */
   private partial: Call | null = null;

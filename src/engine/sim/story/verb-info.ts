@@ -7,7 +7,7 @@ export type Service = (typeof SERVICES)[number];
 
 /** A verb as help and completion see it. */
 export type VerbInfo = {
-  /** One word, or two: `merge queue`. A command may have three. */
+  /** The verb's name: one word, or two as in `merge queue`. A command may have three. */
   readonly name: string;
   /**
    * Each form without the verb's name: `[50ms] [until=COND]`. The allowed keys are parsed from
@@ -16,10 +16,10 @@ export type VerbInfo = {
   readonly forms: readonly string[];
   readonly example: string;
   readonly summary: string;
-  /** It changes nothing, and lets no time pass: `undo` does not count it. */
+  /** The verb changes nothing and lets no time pass, so `undo` does not count it. */
   readonly isReading?: true;
-  /** Its group in `help`. By default, that of its area. */
+  /** The verb's group in `help`. It defaults to that of its area. */
   readonly service?: Service | undefined;
-  /** It is a command (`commands.ts`), and this verb does its work. */
+  /** For a command (`commands.ts`), the name of the verb that implements it. */
   readonly standsFor?: string;
 };

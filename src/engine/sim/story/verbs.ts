@@ -25,7 +25,7 @@ import { slowVerb } from "./slow-verb.ts";
 import { MESSAGE, messagesBefore } from "./why.ts";
 import { nodeAmong, type Words } from "./words.ts";
 
-/** What the world verbs act on: the open scene, and where runs are to stop. */
+/** What the world verbs act on: the open simulation and its breakpoints. */
 export type StoryScene = Scene & { readonly open: OpenScene; readonly breaks: Breaks };
 
 const KEEPS = ["none", "torn", "all", "random"] as const;
@@ -249,7 +249,7 @@ export const worldVerbs: readonly Verb<StoryScene>[] = [
   ...fileVerbs,
 ];
 
-/** An error as a story shows it. */
+/** An error as a scenario shows it. */
 export const errorLine = (code: string, detail: string): string => `error[${code}]: ${detail}`;
 
 /** Makes the present verb fail without throwing, and returns the line of its error. */
@@ -280,7 +280,7 @@ function run({ world, open, breaks }: StoryScene, words: Words): readonly string
   const { causes } = world.trace;
   const firstEvent = causes.last + 1;
   const isWanted = isShown(show);
-  /** By event number. */
+  /** The lines to print, by event number. */
   const shown = new Map<number, string>();
   using _ = world.trace.follow((line, kind) => {
     if (!isWanted(line, kind)) return false;
@@ -437,7 +437,7 @@ function partition(world: AnyWorld, words: Words): string[] {
     world.network.cut(route.from, route.to);
     return [`${route.from}→${route.to} is cut`];
   }
-  // The answer below is accepted too.
+  // The verb also accepts its own output as arguments.
   const groups = words
     .rest()
     .join(" ")

@@ -8,17 +8,17 @@ import { type Causes, NO_CAUSE, type TracedEvent } from "../world/causes.ts";
 import type { Scene, Verb } from "./area.ts";
 import { causeOf, isPeriodic, tokensOf } from "./cause-of.ts";
 
-/** Begins the text of an event that is a command of the user. */
+/** The prefix of an event that is a command of the user. */
 export const COMMAND_PREFIX = "> ";
 const LINKS_SHOWN_MAX = 32;
 const STEPS_SHOWN_MAX = 8;
-/** A message, and its kind. */
+/** Matches the trace line of a message, and captures its kind. */
 export const MESSAGE = /^\S+ → \S+ +(\S+)/;
-/** A gateway asks for the others' clocks and, with the reserved chunk 0, their releases. */
+/** Matches a gateway's background requests for the others' clocks and, with the reserved chunk 0, their releases. */
 const ASIDE = / chunk\.(clock|read id=0\.0\/)/;
 const EVENTS_SHOWN = 20;
 const PRINTED_SEARCHED = 100;
-/** An event may get one after its line was printed. */
+/** Matches a remark, which may be appended to an event after its line was printed. */
 const REMARK = / {2}\([^()]+\)$/;
 
 /** One event of a chain, which stands for `count` equal ones in a row. */
@@ -108,7 +108,7 @@ function numbered(causes: Causes, number: number): TracedEvent {
   throw new EngineError("NOT_FOUND", `no event ${number}: there are ${kept}`);
 }
 
-/** Oldest first. A timer that arms itself again takes one line, and a periodic one ends the chain. */
+/** An event's chain of causes, oldest first. A re-arming timer takes one line, and a periodic one ends the chain. */
 function chainLines(causes: Causes, last: TracedEvent, nodes: readonly string[]): string[] {
   const links: Link[] = [];
   let number = last.number;
@@ -149,6 +149,6 @@ export function stampOf(events: readonly TracedEvent[]): (event: TracedEvent) =>
     `${String(number).padEnd(String(numberMax).length)}  ${String(atMs).padStart(String(msMax).length)}ms`;
 }
 
-/** Without the padding of marks, and without characters that a terminal or XML would not show. */
+/** Removes the padding of marks, and replaces characters that a terminal or XML would not show. */
 export const plainText = (text: string): string =>
   text.replace(/ +(\[[\w.-]+\])$/, "  $1").replace(/[\p{Cc}\p{Cs}\ufffe\uffff]/gu, "\ufffd");

@@ -52,7 +52,7 @@ export class Words {
     return this.keyed.get(name) ?? this.bare[0] ?? null;
   }
 
-  /** Only as `name=value`. */
+  /** The value of `name=`, or null. It never reads a positional argument. */
   key(name: string): string | null {
     const value = this.keyed.get(name) ?? null;
     this.keyed.delete(name);
@@ -100,7 +100,7 @@ export class Words {
     return isYes;
   }
 
-  /** The next bare word if it has this form. */
+  /** Consumes the next positional argument if it matches the pattern. */
   next(form: RegExp): string | null {
     return this.bare[0] !== undefined && form.test(this.bare[0])
       ? (this.bare.shift() ?? null)
@@ -148,7 +148,7 @@ export class Words {
     return this.asMs(value);
   }
 
-  /** One of a few words. */
+  /** The value of `name=`, which must be one of `words`. */
   oneOf<const T extends readonly string[]>(name: string, words: T, absent: T[number]): T[number] {
     const value = this.key(name) ?? absent;
     const found = words.find((word) => word === value);
@@ -230,7 +230,7 @@ export class Words {
   }
 }
 
-/** They stand for `POST /join`, and exist only in the simulator. */
+/** These message kinds stand for `POST /join`, and exist only in the simulator. */
 export const JOIN_KINDS: readonly string[] = [
   "join.hello",
   "join.report",

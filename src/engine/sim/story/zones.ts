@@ -26,7 +26,7 @@ export function zonesOf(words: Words, nodeCount: number): readonly string[] {
   return zones;
 }
 
-/** The cluster must have a leader. */
+/** Assigns the nodes to zones. The cluster must have a leader. */
 export function placeInZones(
   world: AnyWorld & { request(node: NodeId, body: Request): ClientCall<Answer> },
   ids: readonly NodeId[],

@@ -24,10 +24,10 @@ import { runSyncSeed } from "./seed.ts";
 import { type Laggards, PaxosStory } from "./story.ts";
 import { syncVerbs } from "./verbs.ts";
 
-/** A window so small that a small store fills it. */
+/** Scenarios use a sync window so small that a small store fills it. */
 const STORY_LIMITS: Limits = { ...DEFAULT_LIMITS, windowChunks: 8 };
 
-/** Longer histories are built by a story's own writes. */
+/** Longer histories are built by a scenario's own writes. */
 const LAST_MAX = 10_000;
 const KEEP_COUNT = 500;
 /** With a laggard, a trim keeps this little by default, so that a short history leaves it behind. */

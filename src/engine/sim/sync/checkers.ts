@@ -44,7 +44,7 @@ type OnDisk = {
   readonly flagged: boolean;
   readonly floor: number;
   readonly row: CursorRow | null;
-  /** `replicated` as the delta copy under way found it. */
+  /** The `replicated` database at the start of the running delta copy. */
   readonly found: Tree;
 };
 
@@ -134,7 +134,7 @@ export class SyncCheckers {
 
   /** I9: the copied rows equal the snapshot's, and there are no others. */
   private checkCopy(replicated: Tree, { row, found }: OnDisk): string | null {
-    // Flagged but not yet copying: none of it will be trusted.
+    // If the store is flagged but not yet copying, none of its rows will be trusted.
     if (row === null || this.damaged) return null;
     if (row.oldest !== row.version || row.position !== row.version)
       return this.checkMixture(replicated, row);
@@ -181,8 +181,8 @@ export class SyncCheckers {
     if (flag !== null && state.transfers.size > 0) return "I8 flagged, and it provides";
     for (const transfer of state.transfers.values()) {
       const row = this.seen.get(transfer.requester)?.row ?? null;
-      // a newer snapshot may restart the count; until the requester reports its position, the
-      // number is the older snapshot's
+      // A newer snapshot may restart the count. Until the requester reports its position, the number is
+      // the older snapshot's.
       if (
         row !== null &&
         transfer.isReady &&
@@ -193,7 +193,7 @@ export class SyncCheckers {
       const last = this.seen.get(id)?.last ?? 0;
       if (last < transfer.floor) return `I12 provides ${last} to a floor of ${transfer.floor}`;
       const { phase, oldest, version, ack } = transfer;
-      // the requester's own disk determines what it needs next, whatever the provider believes
+      // The requester's own disk determines what it needs next, whatever the provider believes.
       const isBegun = row !== null && equalBytes(row.transfer, transfer.id);
       const needs =
         phase === "holding"

@@ -88,7 +88,7 @@ export class DiskSwap {
     );
   }
 
-  /** Clients write all the while. */
+  /** Runs the world while clients keep writing. */
   private run(isMet: () => boolean = () => false, withinMs = TURN_MS): void {
     const { world } = this.cluster;
     const isOver = (): boolean => isMet() || world.violations.length > 0;

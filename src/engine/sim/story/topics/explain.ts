@@ -12,7 +12,7 @@ export const explainedWords = (): string[] => [
   ...Object.values(CONFIG_KEYS).flat(),
 ];
 
-/** The word may be written as the output has it: `[sync.cleared]`, `keep=5`, `merge/position.b`. */
+/** Explains a word, which may be written as in the output: `[sync.cleared]`, `keep=5`, `merge/position.b`. */
 export function explain(typed: string): string[] {
   const word = typed.replace(/^\[|\]$|=.*/g, "");
   const term = word.replace(/^merge\//, "").replace(/^position\..*/, "position");
