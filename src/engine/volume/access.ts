@@ -1,8 +1,8 @@
 /**
  * Who may write to an exclusive volume, as pure functions of its map (docs/design/volume-clients.md).
- * The heir is the host that may open it for writing beside its holder, and writes once that has left.
- * A binding says which attachment stands for the holder or for a detached host. The map lists both
- * among the detached hosts, behind a sign that no address has, so earlier releases store them.
+ * The successor is the host that may open it for writing too, and writes once the holder has left. A
+ * binding names the attachment that represents the holder or a detached host. The map lists both among
+ * the detached hosts, with a prefix that no address has, so that earlier releases store them.
  */
 import { utf8 } from "../base/bytes.ts";
 import { type Access, DETACHED_MAX } from "../wire/volume-messages.ts";

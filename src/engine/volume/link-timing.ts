@@ -12,9 +12,9 @@ export const PADDING_BYTES = 256 * 1_024;
 const TIMEOUT_MS = 10_000;
 
 type Prober = { readonly host: VolumeHost; readonly calls: Calls };
-/** `passTo` asks for the round trip of a padded probe to that node. */
+/** A probe request. With `passTo`, the receiver times a padded probe to that node. */
 type Question = { readonly passTo?: NodeId };
-/** `arrivedMs` is on the clock of the node that answers. */
+/** The times in a probe's reply. `arrivedMs` is on the replying node's clock. */
 export type ProbeTimes = { readonly arrivedMs?: number; readonly passedMs?: number };
 
 function* ask({ calls }: Prober, to: NodeId, question: Question, bytes = 0): Task<ProbeTimes> {
@@ -36,7 +36,10 @@ export function* timesFor(node: Prober, json: string): Task<ProbeTimes> {
   return passed.arrivedMs === undefined ? {} : { passedMs: node.host.monotonicMs() - arrivedMs };
 }
 
-/** The padding's time in this node's link, or 0 if unknown. The gap after a bare probe leaves out queue and distance. */
+/**
+ * Measures the padding's transfer time on this node's link, or 0 if unknown. Timing it from an unpadded
+ * probe excludes queueing and latency.
+ */
 export function* ownLinkMs(node: Prober, to: NodeId): Task<number> {
   const pair = yield* allOf([ask(node, to, {}), ask(node, to, {}, PADDING_BYTES)]);
   const [bareMs, paddedMs] = pair.map(({ arrivedMs }) => arrivedMs);

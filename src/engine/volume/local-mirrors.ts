@@ -40,7 +40,7 @@ type Stored = {
   readonly replayFrom: number;
 };
 
-/** A mirror leaves a disk with room for fewer journal segments, for one that keeps twice as much. */
+/** A mirror moves off a disk with space for fewer journal segments than this, to a disk with twice as much left. */
 const TIGHT_SEGMENTS = 4;
 const MOVE_RETRY_MS = 30_000;
 
@@ -58,7 +58,7 @@ export class LocalMirrors {
   private readonly refilling = new Set<Mirror>();
   /** The folders that are being removed, moved or exchanged. They are looked for again afterwards. */
   private readonly busy = new Set<string>();
-  /** One mirror moves at a time. */
+  /** The earliest time for the next move. Only one mirror moves at a time. */
   private nextMoveMs = 0;
   private moveFailures = 0;
 
@@ -124,7 +124,7 @@ export class LocalMirrors {
     for (const { budget } of this.homes.all) budget.showTallies();
   }
 
-  /** A folder under another name than its volume's is the operator's copy, and stays. */
+  /** Removes the folders of deleted volumes. A folder under another name is an operator's copy, and stays. */
   *removeDeleted(deleted: readonly number[]): Task {
     for (const volume of this.folders().filter(({ id }) => deleted.includes(id)))
       if ((yield* hadOtherName(this.node, volume)) === false) this.removeVolume(volume);
@@ -137,7 +137,7 @@ export class LocalMirrors {
     if (mirror?.volume.id === id) this.remove(mirror, why);
   }
 
-  /** Shows each mirror its volume's map, and looks for those that it no longer lists. */
+  /** Passes each mirror its volume's map, and finds the mirrors that their map no longer lists. */
   check(): void {
     const { host } = this.node;
     this.checkFormat();
@@ -169,7 +169,7 @@ export class LocalMirrors {
     return [...this.all(), ...[...this.extras.values()].flat()].map(({ volume }) => volume);
   }
 
-  /** Format 2 is written once every member can read it. A mirror in that format shows that they could. */
+  /** Enables format 2 once every member can read it. An existing mirror in that format proves that they can. */
   private checkFormat(): void {
     if (this.mayUpgrade || this.mirrors.size === 0) return;
     const { host, releases } = this.node;
@@ -180,7 +180,7 @@ export class LocalMirrors {
       host.members().filter(isCurrent).length === host.members().length;
   }
 
-  /** `name` is given for an attach. */
+  /** Returns why a message for a mirror is refused. `name` is the volume's name in an attach, and otherwise null. */
   private refusal(name: string | null): string {
     const { host, isStopping } = this.node;
     if (isStopping) return "its node is stopping";
@@ -191,7 +191,7 @@ export class LocalMirrors {
       : `${host.self} has no usable disk for mirrors`;
   }
 
-  /** The map alone is no evidence: this node's copy may be old, or restored from a backup. */
+  /** Removes an unlisted mirror once the owner confirms it. The local map may be stale, or restored from a backup. */
   private *removeIfSpare(mirror: Mirror, { id, name, owner }: VolumeMap): Task {
     const { host, calls } = this.node;
     const { attachment } = mirror;
@@ -238,7 +238,7 @@ export class LocalMirrors {
     });
   }
 
-  /** An operator's copy has the mirror's id too. Without a map, the attachment tells them apart. */
+  /** Finds a volume's mirror. An operator's copy has the same ID, so without a map the attachment decides. */
   private find(id: number, name = this.node.mapOf(id)?.name): Mirror | undefined {
     const found =
       name === undefined
@@ -261,7 +261,7 @@ export class LocalMirrors {
     const { node, homes } = this;
     node.refresh(); // a folder of that name may belong to a volume that was deleted
     if (this.mirrors.has(name) || this.busy.has(name) || !VOLUME_NAME.test(name)) return null;
-    // A folder that could not be opened is tried again, and never passed over for an empty one.
+    // A folder that failed to open is retried, and never replaced by an empty one.
     const has = (home: Home): boolean =>
       this.onDisk(home, name, () => hadState(home.disk.files, name)) === true;
     const home = homes.all.find(has) ?? homes.best();
@@ -277,7 +277,7 @@ export class LocalMirrors {
     return mirror;
   }
 
-  /** Returns false if it was closed already. */
+  /** Closes a mirror. Returns false if it was already closed. */
   private *shut(mirror: Mirror): Task<boolean> {
     if (this.mirrors.get(mirror.volume.name) !== mirror) return false;
     this.mirrors.delete(mirror.volume.name);
@@ -366,7 +366,7 @@ export class LocalMirrors {
     return rows.some((row) => row.node === this.node.host.self && row.incarnation === incarnation);
   }
 
-  /** Only the map says which of several folders is the mirror. */
+  /** Whether the choice among several folders for a mirror must wait for the map, which alone decides it. */
   private isUndecided({ volume, name }: { volume: number; name: string }): boolean {
     const mirror = this.mirrors.get(name);
     if (mirror === undefined || !this.extras.has(name)) return false;
@@ -375,7 +375,7 @@ export class LocalMirrors {
     return true;
   }
 
-  /** Goes back to the folder that the map names, unless this one is about to take its place there. */
+  /** Switches back to the folder that the map names, unless the open mirror is about to replace it in the map. */
   private exchange(mirror: Mirror): boolean {
     const { volume, home, open, attachment } = mirror;
     const { name } = volume;

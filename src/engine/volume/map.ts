@@ -18,9 +18,9 @@ import { compareStamps, earlierStamp, NO_STAMP, type Stamp } from "./stamp.ts";
 export type MirrorRow = VolumeMap["mirrors"][number];
 
 export const ANSWER_MODES = ["window", "applied", "durable"] as const;
-/** A name is a folder name and an NBD export name. */
+/** The valid volume names. Each is also a folder name and an NBD export name. */
 export const VOLUME_NAME = /^[a-z0-9][a-z0-9._-]{0,63}$/;
-/** 8 TiB: block numbers fit in 31 bits. */
+/** The largest volume, 8 TiB, so that block numbers fit in 31 bits. */
 const SIZE_BYTES_MAX = 2 ** 43;
 export const DEFAULT_MIRRORS = 3;
 export const DEFAULT_ANSWER = "applied";
@@ -41,7 +41,7 @@ export type VolumeDraft = {
 
 const invalid = (detail: string): EngineError => new EngineError("BAD_OPTION", detail);
 
-/** Throws BAD_OPTION. */
+/** Throws BAD_OPTION unless a new volume's name and size are valid. */
 export function checkNameAndSize({ name, sizeBytes }: VolumeDraft): void {
   if (!VOLUME_NAME.test(name))
     throw invalid(
@@ -55,7 +55,7 @@ export function checkNameAndSize({ name, sizeBytes }: VolumeDraft): void {
     );
 }
 
-/** Throws BAD_OPTION. */
+/** Throws BAD_OPTION unless the mode is one of `ANSWER_MODES`. */
 export function checkAnswerMode(answer: string): void {
   if (!ANSWER_MODES.some((mode) => mode === answer))
     throw invalid(
@@ -63,7 +63,7 @@ export function checkAnswerMode(answer: string): void {
     );
 }
 
-/** Throws BAD_OPTION. */
+/** Throws BAD_OPTION unless the write quorum is an integer from 1 to `mirrorCount`. */
 export function checkWriteQuorum(writeQuorum: number, mirrorCount: number): void {
   if (!Number.isInteger(writeQuorum) || writeQuorum < 1 || writeQuorum > mirrorCount)
     throw invalid(
@@ -71,7 +71,7 @@ export function checkWriteQuorum(writeQuorum: number, mirrorCount: number): void
     );
 }
 
-/** Throws UNKNOWN_NODE. */
+/** Throws UNKNOWN_NODE unless the node is a member. */
 export function checkMember(node: string, members: readonly NodeId[]): void {
   if (!members.some((member) => member === node))
     throw new EngineError(
@@ -152,7 +152,7 @@ export function withEpoch(
   return [{ epoch: second.epoch, from: NO_STAMP }, ...rest];
 }
 
-/** Lowers a mirror's prefix past the transactions that later owners started without. */
+/** Truncates a mirror's prefix to exclude the transactions that later takeovers dropped. */
 export function validPrefix({ history }: Pick<VolumeMap, "history">, prefix: Stamp): Stamp {
   return history.reduce(
     (valid, { epoch, from }) => (prefix.epoch < epoch ? earlierStamp(valid, from) : valid),

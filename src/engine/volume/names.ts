@@ -28,7 +28,7 @@ export function* lookUpName(node: Asker, name: string, local: boolean): Task<boo
   return found ?? (local ? null : yield* lookUpName(node, name, true));
 }
 
-/** A name that cannot be looked up counts as retired. */
+/** Whether a name is retired. A failed lookup counts as retired. */
 export function* isRetired(node: Asker, name: string): Task<boolean> {
   return (yield* lookUpName(node, name, false)) ?? true;
 }
@@ -57,7 +57,7 @@ export function* hasAttachments(node: Asker, volume: number): Task<boolean> {
   return (yield* allOf(asking)).includes(true);
 }
 
-/** Best effort: a record of a deleted volume is never read again. */
+/** Clears the members' client records of a deleted volume. Best effort is enough: they are never read again. */
 export function* clearAttachments(node: Asker, volume: number): Task {
   const clear = (member: string): Task<unknown> =>
     ask(node, { kind: "volume.retire", name: recordOf(volume, member), isRetired: false });
@@ -68,12 +68,12 @@ type Clients = {
   count: number;
   /** Some connection ended without its client closing it, in this run of the node or an earlier one. */
   wasCut: boolean;
-  /** What the store has. `unread` before the first look, `unknown` after a write without an answer. */
+  /** The stored record's value: `unread` before the first read, and `unknown` after an unanswered write. */
   recorded: boolean | "unread" | "unknown";
   isWriting: boolean;
 };
 
-/** Keeps this node's records up to date. Clients do not wait for them. */
+/** Keeps this node's records of which volumes have clients up to date. Clients do not wait for that. */
 export class Attachments {
   readonly host: VolumeHost;
   private readonly tasks: Scope;

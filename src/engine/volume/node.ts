@@ -95,7 +95,7 @@ export class VolumeNode {
     return this.watches.get(volume)?.map;
   }
 
-  /** The gateway ends by itself once it is idle. */
+  /** Returns the volume's gateway, creating it if needed. It closes by itself once it is idle. */
   gatewayOf(map: VolumeMap): Gateway {
     const gateway = this.gateways.getOrInsertComputed(map.id, () => new Gateway(this, map));
     this.wake(this.mapOf(map.id) ?? map);
@@ -203,7 +203,7 @@ export class VolumeNode {
     this.closeOwner(id);
   }
 
-  /** Takes back a `volume recover` that did not get anywhere, so that it cannot happen later. */
+  /** Cancels a `volume recover` that has not succeeded, so that it cannot take effect later. */
   cancelRecovery(id: number): void {
     const watch = this.watches.get(id);
     if (watch !== undefined) watch.forcedAbove = null;
@@ -268,7 +268,8 @@ export class VolumeNode {
         this.onHandover(from, message);
         return;
       case "volume.poll": {
-        // An owner that is still looking for its source would fare no worse than the one who asks.
+        // An owner that is still looking for its source counts as alive: the polling node would do no
+        // better.
         const owner = this.owners.get(message.volume)?.state;
         const hearsOwner =
           owner === undefined
@@ -313,7 +314,7 @@ export class VolumeNode {
     this.calls.abandon(peer, `the connection to ${peer} broke`);
   }
 
-  /** See `stopVolumes`. The caller ends the clients' connections meanwhile. */
+  /** Stops the volumes through `stopVolumes`. The caller closes the clients' connections meanwhile. */
   stop(done: () => void): void {
     this.isStopping = true;
     for (const watch of this.watches.values()) watch.close();
@@ -338,7 +339,7 @@ export class VolumeNode {
     return owner === this.host.self || mirrors.some(({ node }) => node === this.host.self);
   }
 
-  /** The other lanes see an amount fall only when this one shows it. */
+  /** Publishes this lane's counters. Otherwise the other lanes would not see them fall. */
   private showTallies(): void {
     const { lane } = this.host;
     if (lane.count === 1) return;
@@ -450,7 +451,7 @@ export class VolumeNode {
     this.host.timer(CHECK_MS, "catalog", () => this.idle());
   }
 
-  /** The tick runs only while some volume is in use. */
+  /** Schedules the next tick, which runs only while some volume is in use. */
   planTick(): void {
     if (this.isTickPlanned || this.tasks.isStopped) return;
     const isUsed = this.mirrors.count > 0 || this.gateways.size > 0;
@@ -462,7 +463,7 @@ export class VolumeNode {
 
   private tick(): void {
     const nowMs = this.host.monotonicMs();
-    // Time in which this node stood still says nothing about the others.
+    // Time in which this node was stalled must not count towards the other nodes' timeouts.
     const elapsedMs = Math.min(nowMs - this.tickedMs, 2 * this.host.limits.tickMs);
     this.isTickPlanned = false;
     if (this.tasks.isStopped) return;

@@ -30,14 +30,15 @@ import { isUp } from "./releases.ts";
 import { beginRestore, isRestoring, isUnfinished } from "./restoring.ts";
 import { mapStatus, unusedStatus, type VolumeStatus } from "./status.ts";
 
-/** Longer than a takeover: a volume that is suspended only for that is not reported as such. */
+/** The timeout of a status request. It outlasts a takeover, so that a takeover is not reported as a suspension. */
 const STATUS_MS = 4_000;
 /** The wait for the record of a client that has just left to be cleared. */
 const LEAVE_MS = 500;
 
 /**
- * Throws VOLUME_EXISTS, VOLUME_NAME_RETIRED, UNAVAILABLE. Returns null and creates nothing with `ifUnused`
- * if any volume was ever created, and with `restore` if that restore has left the volume unfinished.
+ * Creates a volume. It returns null instead with `ifUnused` if any volume was ever created, and with
+ * `restore` if that restore left the volume unfinished. Throws VOLUME_EXISTS, VOLUME_NAME_RETIRED,
+ * UNAVAILABLE.
  */
 export function* createVolume(
   node: VolumeNode,
@@ -117,7 +118,7 @@ function placed(
   return { ...map, owner };
 }
 
-/** `retired` lists the export names that no other volume gets (names.ts). */
+/** Deletes a volume. `retired` lists the export names that no other volume gets (names.ts). */
 export function* deleteVolume(
   node: VolumeNode,
   name: string,
@@ -169,7 +170,7 @@ function* namesInUse(node: VolumeNode, map: VolumeMap): Task<string[]> {
   return [...(isHeld ? [map.name] : []), ...(node.maps()[0]?.id === map.id ? [""] : [])];
 }
 
-/** Throws BAD_OPTION, VOLUME_CONFLICT, NOT_FOUND, UNAVAILABLE, UNKNOWN_NODE, VOLUME_SUSPENDED. */
+/** Edits a map. Throws BAD_OPTION, VOLUME_CONFLICT, NOT_FOUND, UNAVAILABLE, UNKNOWN_NODE, VOLUME_SUSPENDED. */
 export function* editVolume(
   node: VolumeNode,
   name: string,
@@ -241,7 +242,7 @@ function checkEdit(node: VolumeNode, map: VolumeMap, edit: Edit, presences: Pres
     checkUpgraded(node, presences, "an exclusive volume");
 }
 
-/** Does not wake a volume that was never used. */
+/** Lists the status of all volumes, without waking those that were never used. */
 export function* listVolumes(node: VolumeNode): Task<VolumeStatus[]> {
   yield* until((done) => node.refresh(done));
   const unused = node.maps().filter(({ epoch }) => epoch === 0);

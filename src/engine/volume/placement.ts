@@ -31,7 +31,7 @@ function byLoad({ maps, presences, places }: Sites): NodeId[] {
   return ranked([...presences.keys()].sort(), cost) as NodeId[];
 }
 
-/** The best nodes for the mirrors of a new volume first. Those that are down come last. */
+/** Sorts the nodes for a new volume's mirrors, best first. Nodes that are down come last. */
 export function byMirrors(sites: Sites): NodeId[] {
   const nodes = byLoad(sites);
   const up = nodes.filter((node) => isUp(sites.presences.get(node)));
@@ -68,7 +68,8 @@ export type Move = { readonly from: string; readonly to: NodeId };
 
 /**
  * A move to the first of `spares` whose zone has at least two mirrors fewer than the fullest one, or
- * null. The owner's mirror stays. A node without a zone gets none, since it may be about to tell one.
+ * null. The owner's mirror stays. A node without a zone gets none, since it may be about to report its
+ * zone.
  */
 export function spreadingMove(
   map: VolumeMap,

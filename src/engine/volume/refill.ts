@@ -22,7 +22,7 @@ type RefillNode = {
 };
 type Region = Compared & { readonly end: number; readonly mirrors: readonly string[] };
 
-/** Ends early if the mirror is closed, or no longer belongs to the volume. */
+/** Repairs the mirror. It ends early if the mirror is closed, or no longer belongs to the volume. */
 export function* refill(node: RefillNode, mirror: Mirror): Task {
   const { host } = node;
   const total = { repaired: 0, lost: 0 };
@@ -46,7 +46,7 @@ export function* refill(node: RefillNode, mirror: Mirror): Task {
   );
 }
 
-/** Returns null if the region must be tried again. A mirror that is away may have its lost blocks. */
+/** Repairs one region, or returns null if it must be retried: a mirror that is down may have the lost blocks. */
 function* repairRegion(
   { host, calls }: RefillNode,
   map: VolumeMap,

@@ -1,7 +1,7 @@
 /**
  * Which members are up, and which of them know the messages that came after the first release with
- * volumes. That release closes a link at an unknown message, so the question is an operator command
- * for volume 0, which it refuses without harm.
+ * volumes. That release closes a link at an unknown message, so the probe is an operator command for
+ * volume 0, which it refuses without harm.
  */
 
 import type { NodeId } from "../base/ids.ts";
@@ -11,12 +11,12 @@ import type { Message, VolumeMessage } from "../wire/volume-messages.ts";
 import type { Calls } from "./calls.ts";
 import type { VolumeHost } from "./host.ts";
 
-/** `old`: it runs release 0.2.0. `stopping`: it runs this one, and takes on no new work. */
+/** A member's state. `old` means release 0.2.0. A `stopping` member is current, but takes no new work. */
 export type Presence = "current" | "old" | "stopping" | "down";
 
-/** No volume has this id. */
+/** The volume ID of a probe. No real volume has it. */
 export const PROBED_VOLUME = 0;
-/** Each level adds messages to the one before. Releases that name none have level 0. */
+/** Each protocol level adds messages to the previous one. A release that reports none has level 0. */
 export const TRAIL_LEVEL = 1;
 const LANES_LEVEL = 2;
 const BINDINGS_LEVEL = 3;
@@ -46,9 +46,9 @@ export class Releases {
   private readonly host: VolumeHost;
   private readonly calls: Calls;
   private readonly tasks = new Scope();
-  /** Holds until the link breaks, which it does when the node restarts. */
+  /** Each member's release, cached until its link breaks, as it does at a restart. */
   private readonly known = new Map<NodeId, "current" | "old">();
-  /** What each member last said. It outlasts the link. */
+  /** The release that each member last reported, kept even after its link breaks. */
   private readonly lastSaid = new Map<string, "current" | "old">();
   private readonly levels = new Map<NodeId, number>();
   private readonly freeBytes = new Map<string, number>();
@@ -103,7 +103,7 @@ export class Releases {
     return this.levels.get(node) ?? 0;
   }
 
-  /** Asks the node now. */
+  /** Probes a node's state, bypassing the cache. */
   *probe(node: NodeId): Task<Presence> {
     const question = { kind: "volume.command", volume: PROBED_VOLUME, json: "{}" } as const;
     const reply = yield* this.calls.reply(node, question, this.host.limits.leaseMs / 2);
@@ -125,13 +125,13 @@ export class Releases {
     return "old";
   }
 
-  /** Asks these nodes, or every member, side by side. */
+  /** Probes these nodes, or every member, concurrently. */
   *survey(nodes = this.host.members()): Task<ReadonlyMap<string, Presence>> {
     const found = yield* this.tasks.all(nodes.map((node) => this.probe(node)));
     return new Map(nodes.map((node, at) => [node, found[at] ?? "down"]));
   }
 
-  /** Whether the node had room for a mirror of this much data when it was last asked, or never said. */
+  /** Whether the node had space for a mirror of this size at its last probe. True if it never reported its space. */
   hasRoom(node: string, bytes: number): boolean {
     const { reserveBytes, segmentBytes } = this.host.limits;
     return (

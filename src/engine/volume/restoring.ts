@@ -1,7 +1,7 @@
 /**
- * The marks of a volume that is being restored (docs/design/backup.md). They are retired names that no
- * volume can have (names.ts), so earlier releases store them too. They are written before the volume's
- * map and name its id, so a later volume of the same name never inherits them.
+ * The markers of a volume that is being restored (docs/design/backup.md). They are retired names that
+ * no volume can have (names.ts), so earlier releases store them too. They are written before the
+ * volume's map and name its id, so a later volume of the same name never inherits them.
  */
 import { EngineError } from "../base/errors.ts";
 import { Scope, type Task } from "../host/task.ts";
@@ -17,15 +17,15 @@ type Named = Asking & { readonly name: string };
 export const workIdOf = (content: string | Uint8Array): string =>
   Bun.SHA256.hash(content, "hex").slice(0, 32);
 
-/** Throws USAGE. */
+/** Validates the ID of a restore or an import. Throws USAGE. */
 export function checkedWorkId(id: string): string {
   if (/^[0-9a-f]{32}$/.test(id)) return id;
   throw new EngineError("USAGE", `the ID ${JSON.stringify(id)} must be 32 hex digits`);
 }
 
-/** This and the volume's id make the mark that stays until the restore ends. */
+/** The prefix, before the volume's ID, of the marker that stays until the restore ends. */
 export const VOLUME_MARK = "!volume:";
-/** This mark says which restore created the volume, and is never removed. */
+/** The permanent marker that records which restore created the volume. */
 const sourceMark = ({ id }: VolumeMap, restore: string): string =>
   `${id}=${checkedWorkId(restore)}`;
 
@@ -101,7 +101,7 @@ export function* finishRestore(asking: Named, restore: string): Task<object> {
   return { name };
 }
 
-/** Throws VOLUME_CONFLICT. */
+/** Throws VOLUME_CONFLICT if the volume's restore is unfinished. */
 export function* mustBeFinished(asking: Named): Task {
   const { node, name } = asking;
   const { id } = yield* findMap(node, name);

@@ -15,7 +15,7 @@ export type Extent = { readonly kind: number; readonly count: number };
 export const blockSum = (volume: number, block: number, bytes: Uint8Array, at: number): number =>
   Bun.hash.crc32(bytes.subarray(at, at + BLOCK_BYTES), (volume ^ block) >>> 0);
 
-/** Tells apart what checksums cannot: all blocks that end in their own CRC-32 have the same `blockSum`. */
+/** Hashes content that checksums cannot distinguish: all blocks that end in their own CRC-32 share a `blockSum`. */
 export const contentHashOf = (bytes: Uint8Array): number =>
   Number(BigInt.asUintN(32, Bun.hash.xxHash3(bytes)));
 
@@ -87,13 +87,13 @@ export const blocksIn = (ranges: readonly Range[]): number =>
 export const overlaps = (a: Range, b: Range): boolean =>
   a.first < b.first + b.count && b.first < a.first + a.count;
 
-/** `[4096, 8192)`, in bytes. */
+/** Formats a block range in bytes, such as `[4096, 8192)`. */
 export function rangeText({ first, count }: Range): string {
   const [area, offset] = [Math.floor(first / AREA_BLOCKS), (first % AREA_BLOCKS) * BLOCK_BYTES];
   return `[${offset}, ${offset + count * BLOCK_BYTES})${area === 0 ? "" : ` of area ${area}`}`;
 }
 
-/** Both lists are in ascending order. */
+/** Intersects two lists of ranges, which must both be in ascending order. */
 export function intersection(left: readonly Range[], right: readonly Range[]): Range[] {
   const both: Range[] = [];
   for (let a = 0, b = 0; ; ) {

@@ -15,7 +15,7 @@ import { clonesOf, snapshotOf, treeOf } from "./layers/tree.ts";
 import { tombstoneNames } from "./names.ts";
 import { mapRow } from "./stored-map.ts";
 
-/** A store has a format from the first map on that needs it. */
+/** The newest format of volume maps. A store is raised to a format by the first map that needs it. */
 const FORMAT = 3;
 const FORMAT_KEY = replicatedKeys.serviceFormat("volume");
 const ALL_MAPS = replicatedKeys.volumeMap("");

@@ -48,7 +48,7 @@ export type VolumeStatus = {
   readonly origin: string | null;
   /** Set while a restore keeps clients out. Only a list or a status of the admin port reports this. */
   readonly isUnfinished: true | undefined;
-  /** Why it is suspended. */
+  /** Why the volume is suspended, or null. */
   readonly reason: string | null;
   readonly window: { bytes: number; bytesMax: number; count: number; notDurableBytes: number };
   readonly mirrors: readonly MirrorStatus[];
@@ -70,7 +70,7 @@ export type TxnStatus = {
 
 const KIND_NAMES = ["hole", "data", "zero", "unknown"];
 
-/** What the map alone says. With a reason, the volume is suspended. */
+/** Builds a status from the map alone. With a `reason`, the volume is suspended. */
 export function mapStatus(
   map: VolumeMap,
   limits: VolumeLimits,

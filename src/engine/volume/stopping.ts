@@ -65,7 +65,7 @@ function* stopGateways(node: StoppingNode, untilMs: number): Task {
   });
 }
 
-/** The map then tells a mirror that was put back from an old copy from the others. */
+/** Records the last flush in the map, so that a mirror restored from an old copy can be detected. */
 function recordFlush({ state }: Owner): void {
   if (lacksFlush(state) && state.phase === "active" && state.proposed === null)
     state.tasks.run(swapMap(state, { flushed: state.stampOf(state.flushed) }));

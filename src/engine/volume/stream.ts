@@ -50,14 +50,14 @@ export class Stream<Received extends Streamed> {
     }
   }
 
-  /** Whether a long message from the other end has moved since the last call. The stream is then not silent. */
+  /** Whether more of a long message has arrived since the last call. The stream then does not count as silent. */
   isArriving(partialBytes: number): boolean {
     const before = this.partialBytes;
     this.partialBytes = partialBytes;
     return partialBytes > 0 && partialBytes !== before;
   }
 
-  /** Lets time pass. Returns whether a message has been missing for longer than `limitMs`. */
+  /** Advances the gap timer, and returns whether a message has been missing for longer than `limitMs`. */
   hasLost(elapsedMs: number, limitMs: number): boolean {
     if (this.ahead.size > 0) this.gapMs += elapsedMs;
     return this.gapMs > limitMs;

@@ -1,6 +1,7 @@
 /**
- * Looks after volumes that were never used. They have no owner to replace a mirror that stays away
- * or to spread them over the zones, and no data, so any node can move their mirrors by changing the map alone.
+ * Looks after volumes that were never used. They have no owner to replace a mirror that stays down or
+ * to spread them over the zones, and no data, so any node can move their mirrors by changing the map
+ * alone.
  */
 import type { Scope, Task } from "../host/task.ts";
 import type { VolumeMap } from "../wire/volume-messages.ts";
@@ -32,7 +33,7 @@ const URGENT_FACTOR = 2;
 export class UnusedVolumes {
   private readonly node: UnusedNode;
   private readonly tasks: Scope;
-  /** Since when each node has been found down at every look. */
+  /** The time since which each node has been down at every check. */
   private readonly downMs = new Map<string, number>();
   /** The volumes that a client or an operator has asked for since the last look. */
   private wanted = new Set<number>();
@@ -49,7 +50,7 @@ export class UnusedVolumes {
     this.wanted.add(id);
   }
 
-  /** Called about twice a second. */
+  /** Checks the unused volumes if that is due. It is called about twice a second. */
   check(): void {
     const { host } = this.node;
     const isDue = host.monotonicMs() - this.lookedMs >= LOOK_FACTOR * host.limits.leaseMs;

@@ -22,7 +22,7 @@ export type WatchNode = {
   refresh(): void;
 };
 
-/** Candidates go one after the other, in the order of the map. */
+/** The delay between the candidates' claims, which follow the order of the map. */
 const STAGGER_MS = 200;
 const POLL_MS = 200;
 
@@ -38,9 +38,9 @@ export class Watch {
   private isBusy = false;
   /** The polls since an owner was last heard. */
   private pollCount = 0;
-  /** This node has given the volume up, and leaves it to the others until then. */
+  /** The time until which this node, having resigned, leaves the volume to the others. */
   private resignedMs = 0;
-  /** The owner counts as alive until then. */
+  /** The owner that was last heard from, and the time until which it counts as alive. */
   private heard: { from: string; untilMs: number };
 
   constructor(node: WatchNode, map: VolumeMap) {
@@ -84,7 +84,7 @@ export class Watch {
     return this.node.host.monotonicMs() < this.heard.untilMs;
   }
 
-  /** Called while this node runs no owner for the volume. */
+  /** Starts a claim if one is due. It is called while this node runs no owner for the volume. */
   tick(): void {
     const { self } = this.node.host;
     if (this.isBusy || !this.isActive || this.node.host.monotonicMs() < this.resignedMs) return;

@@ -102,7 +102,7 @@ export class Gateway implements ConnectionHooks, UplinkHooks {
     for (const connection of [...this.connections.values()]) this.failConnection(connection, error);
   }
 
-  /** Drops the retained writes, because the volume was deleted. */
+  /** Drops the retained writes and fails all connections, because the volume was deleted. */
   abandon(): void {
     this.forgetAnswered();
     this.leavers.clear();

@@ -195,8 +195,7 @@ export class Cleanup {
           for (const run of answered(yield* reads.fetchRuns(batch, seq))) yield* put(run);
       });
     } finally {
-      // Do this even if a full disk stopped the copy: freeing the copied blocks makes space for the
-      // rest.
+      // Trim even if a full disk stopped the copy: that frees space for the rest.
       const above = (yield* this.piecesOf([upper], range)).filter(({ layer }) => layer !== null);
       const below = (yield* this.piecesOf([lower], range)).filter(({ kind }) => kind !== HOLE);
       yield* mover.trim(lower, intersection(above, below));

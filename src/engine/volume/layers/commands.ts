@@ -83,7 +83,7 @@ function readySnapshot({ state: { map } }: Owner, id: number): Snapshot {
   throw new EngineError("NOT_FOUND", `the snapshot of ${map.name} was deleted`);
 }
 
-/** Whether another snapshot fits the limit. A backup's snapshot uses no slot, and is stored only if it is cloned. */
+/** Whether another snapshot fits the limit. A backup's snapshot need not be stored or counted, unless it is cloned. */
 function hasPlaceFor(name: string, { map, node }: OwnerState): boolean {
   const { snapshots } = treeOf(map);
   if (snapshots.length < SNAPSHOTS_MAX) return true;

@@ -1,7 +1,7 @@
 /**
  * Decides whether a snapshot descends from an earlier moment of its volume, so that only the blocks
  * with newer stamps can differ (docs/design/snapshots.md). Stamps alone never decide that: a cluster
- * that is put back to a copy gives them out again.
+ * that is restored from a copy reuses them.
  */
 import { EngineError } from "../../base/errors.ts";
 import type { Snapshot, Tree } from "../../wire/volume-layers.ts";
@@ -14,14 +14,17 @@ import { snapshotOf, treeOf } from "./tree.ts";
 export type Moment = Pick<Snapshot, "branch" | "stamp">;
 type Maps = { mapOf(volume: number): VolumeMap | undefined };
 
-/** Earlier releases have a volume's id in the first place, so they take this mark for another volume's. */
+/**
+ * Encodes a snapshot's change token. Earlier releases expect a volume ID first, so they treat it as
+ * another volume's.
+ */
 export const markOf = ({ id, branch, stamp }: Snapshot): string =>
   [id, branch, stamp.epoch, stamp.seq].join(".");
 
-/** Whether a mark proves content. One of an earlier release does not: its nodes trust the stamp alone. */
+/** Whether a change token identifies content. An earlier release's does not: its nodes trust the stamp alone. */
 export const isEvidence = (mark: string): boolean => provesContent(Number.parseInt(mark, 10));
 
-/** The moment of a mark, if the snapshot provably descends from it. Throws BAD_OPTION. */
+/** Returns a change token's point in time, if the snapshot provably descends from it. Throws BAD_OPTION. */
 export function momentOf(mark: string, node: Maps, map: VolumeMap, later: Snapshot): Moment | null {
   if (!/^\d{1,15}(\.\d{1,15}){3}$/.test(mark))
     throw new EngineError("BAD_OPTION", `${JSON.stringify(mark)} is not the mark of a snapshot`);
@@ -38,13 +41,13 @@ export const descendsFrom = (later: Moment, earlier: Moment): boolean =>
   !wasRecovered(later) &&
   compareStamps(later.stamp, earlier.stamp) > 0;
 
-/** Notes that blocks of these snapshots may have gone back, without a new stamp. */
+/** Flags the snapshots after a recovery, which may have rolled their blocks back without new stamps. */
 export const recovered = ({ snapshots }: Tree): Snapshot[] =>
   snapshots.map((each) => ({ ...each, stamp: LAST_STAMP }));
 
 export const wasRecovered = ({ stamp }: Moment): boolean => stamp.epoch === LAST_STAMP.epoch;
 
-/** Whether the blocks that a clone inherits are known to be what they always were. */
+/** Whether the blocks that a clone inherits are known never to have changed. */
 export function hasFirmOrigin(node: Maps, map: VolumeMap): boolean {
   const { origin } = treeOf(map);
   if (origin === null) return true;

@@ -19,7 +19,7 @@ import { changed, flattenedBranch, treeOf } from "./tree.ts";
 import { REGION_BLOCKS } from "./views.ts";
 
 export type Flattened = {
-  /** The volume reads nothing from another one any more. */
+  /** Whether the volume no longer reads from an origin. */
   readonly isFlat: boolean;
   /** How far through the volume the copying has come. */
   readonly doneBytes: number;
@@ -45,13 +45,13 @@ export class Flattening {
     this.mover = mover;
   }
 
-  /** The work goes on only while somebody keeps asking for it. */
+  /** Whether flattening should continue, which it does only while it keeps being requested. */
   get isWanted(): boolean {
     const { map, host } = this.owner.state;
     return host.monotonicMs() < this.wantedUntilMs && treeOf(map).origin !== null;
   }
 
-  /** The owner's next tick starts the work. Throws VOLUME_SUSPENDED while that is failing. */
+  /** Requests flattening, which starts at the owner's next tick. Throws VOLUME_SUSPENDED while it is failing. */
   *request(): Task<Flattened> {
     const { state } = this.owner;
     const { host } = state;
@@ -66,7 +66,7 @@ export class Flattening {
     return { isFlat, doneBytes: isFlat ? sizeBytes : this.first * BLOCK_BYTES, sizeBytes };
   }
 
-  /** Copies one region. The tree must be tidy. */
+  /** Copies one region. The tree must need no cleanup. */
   *step({ layers, origin }: Tree): Task {
     const { owner, mover } = this;
     const { state, views } = owner;

@@ -18,7 +18,7 @@ export function parseBackupName(name: string): { hold: string; taker: string } |
 
 export const isOfBackup = ({ name }: { readonly name: string }): boolean => BACKUP_NAME.test(name);
 
-/** `random` is a result of `Host.random`. */
+/** Returns the permanent ID of a snapshot that becomes ready. `random` comes from `Host.random`. */
 export const readyId = (snapshot: { readonly name: string }, random: number): number =>
   random + (isOfBackup(snapshot) ? BACKUP_IDS_ABOVE : READY_IDS_ABOVE);
 

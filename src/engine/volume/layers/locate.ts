@@ -11,9 +11,9 @@ import { NO_STAMP } from "../stamp.ts";
 import { startOf } from "./tree.ts";
 
 export type Level = Pick<Layer, "area" | "born">;
-/** Blocks of one kind in one layer. A null layer: none of them holds these blocks. */
+/** Blocks of one kind in one layer. `layer` is null if no layer holds them. */
 export type Piece = Range & { readonly layer: Level | null; readonly kind: number };
-/** Gives the entries of the mirrors' blocks: none at all if nothing was written there, null on an error. */
+/** Fetches a range's block table entries. The result is empty if nothing was written there, and null on an error. */
 export type Entries = (range: Range) => Task<Uint32Array | null>;
 
 export const NO_ENTRIES = new Uint32Array(0);
@@ -22,7 +22,7 @@ export const NO_ENTRIES = new Uint32Array(0);
 export const isDamaged = (words: Uint32Array, index: number): boolean =>
   kindAt(words, index) === UNKNOWN && compareAt(words, index, NO_STAMP) === 0;
 
-/** The pieces cover the range in order. For each block, the first of the layers counts. */
+/** Splits a range into ordered pieces, by the first of the layers that holds each block. */
 export function* locate(
   layers: readonly Level[],
   { first, count }: Range,
@@ -53,7 +53,7 @@ export function* locate(
   return pieces;
 }
 
-/** A piece as the mirrors number it. */
+/** Converts a piece to the mirrors' block numbers. */
 export function placeOf({ first, count, layer }: Piece): Range {
   invariant(layer !== null, "only a piece that a layer holds has a place");
   return { first: startOf(layer) + first, count };

@@ -22,7 +22,7 @@ import { flushAll, notNow, type OwnerParts, POLL_MS } from "./changing.ts";
 import type { Level } from "./locate.ts";
 import { startOf } from "./tree.ts";
 
-/** One step copies this share of the spare room. Until a checkpoint, data takes its space twice. */
+/** One step copies the spare space divided by this. Until a checkpoint, data takes its space twice. */
 const ROOM_SHARE = 4;
 
 /** Writes a run to the same blocks of the layer that is being filled. */
@@ -41,7 +41,7 @@ export class Mover {
     this.share = { client, bytes: 0, isSlowed: false };
   }
 
-  /** The room of the fullest clean mirror, less one segment that copies leave to the clients. */
+  /** Returns the free blocks of the fullest clean mirror, less one segment that is reserved for clients. */
   spareBlocks(): number {
     const { peers, host } = this.owner.state;
     const rooms = peers.filter(({ isReadable }) => isReadable).map(({ roomBytes }) => roomBytes);
@@ -49,7 +49,7 @@ export class Mover {
     return Math.max(0, Math.floor(spareBytes / BLOCK_BYTES));
   }
 
-  /** The first of these blocks, as many as one step has room for. A hole takes only a table entry. */
+  /** Returns as many leading blocks as one step has space for. A hole takes only a table entry. */
   fitting<T extends Range & Extent>(wanted: readonly T[]): T[] {
     let left = Math.floor(this.spareBlocks() / ROOM_SHARE);
     if (left === 0 && wanted.length > 0) throw notNow("its mirrors have no room for more blocks");
@@ -90,7 +90,7 @@ export class Mover {
     return isWhole;
   }
 
-  /** What replaces the blocks must be durable first, and no read may still be on its way to them. */
+  /** Trims blocks of a layer, once their replacements are durable and no read of them is in flight. */
   *trim(layer: Level, ranges: readonly Range[]): Task {
     if (ranges.length === 0) return;
     yield* flushAll(this.owner);
@@ -109,7 +109,7 @@ export class Mover {
     while (window.released < newest) yield* sleep(host, 5 * POLL_MS, "layers");
   }
 
-  /** Ends once the write is admitted, with false if it was no longer wanted. */
+  /** Submits a write and waits for its admission. Returns false if it was no longer wanted. */
   private *write({ kind, first, count, body }: Run, isWanted: () => boolean): Task<boolean> {
     let error = null as IoError | null;
     const done = (found: IoError | null): void => {
@@ -125,7 +125,7 @@ export class Mover {
   }
 }
 
-/** Each part has a body of its own. */
+/** Splits a run into parts of at most `blocksMax` blocks, each with its own body. */
 function partsOf(run: Run, blocksMax: number): Run[] {
   return Array.from({ length: Math.ceil(run.count / blocksMax) }, (_, at) => {
     const count = Math.min(blocksMax, run.count - at * blocksMax);

@@ -28,19 +28,19 @@ export type SnapshotStatus = {
   readonly name: string;
   readonly takenAt: string;
   readonly sizeBytes: number;
-  /** What deleting it would free on each mirror. Null if that was not counted. */
+  /** The bytes that deleting the snapshot would free on each mirror, or null if they were not counted. */
   readonly heldBytes: number | null;
   readonly clones: readonly string[];
-  /** Names this moment of the volume, also after the snapshot is deleted. */
+  /** A token for this point in the volume's history. It stays valid after the snapshot is deleted. */
   readonly mark: string;
 };
 export type SnapshotList = {
   readonly snapshots: readonly SnapshotStatus[];
-  /** The space of deleted snapshots is still being given back. */
+  /** Whether the space of deleted snapshots is still being reclaimed. */
   readonly isFreeing: boolean;
 };
 
-/** A read of a clone may pass through each of its ancestors. */
+/** The most ancestors of a clone, since a read may pass through each of them. */
 const ANCESTORS_MAX = 16;
 
 function statusOf(node: VolumeNode, map: VolumeMap, snapshot: Snapshot): SnapshotStatus {
@@ -56,7 +56,7 @@ function statusOf(node: VolumeNode, map: VolumeMap, snapshot: Snapshot): Snapsho
   };
 }
 
-/** The snapshots that only the owner knows of (`storedForm`), or why it does not say. */
+/** Returns the snapshots that only the owner knows of (`storedForm`), or why it did not report them. */
 function* unstoredSnapshots(node: VolumeNode, map: VolumeMap): Task<Snapshot[] | string> {
   if (treeOf(map).snapshots.length < SNAPSHOTS_MAX) return [];
   try {
@@ -79,7 +79,7 @@ export function* allSnapshots(node: VolumeNode, map: VolumeMap): Task<Snapshot[]
   return [...readySnapshots(map), ...(typeof unstored === "string" ? [] : unstored)];
 }
 
-/** Throws NOT_FOUND, VOLUME_SUSPENDED. */
+/** Looks up a snapshot by name. Throws NOT_FOUND, VOLUME_SUSPENDED. */
 export function* findSnapshot({ node, name, snapshot }: Asking): Task<[VolumeMap, Snapshot]> {
   const map = yield* findMap(node, name);
   const isNamed = (each: Snapshot): boolean => each.name === snapshot;
@@ -98,7 +98,7 @@ export function* findSnapshot({ node, name, snapshot }: Asking): Task<[VolumeMap
   );
 }
 
-/** Throws BAD_OPTION, NOT_FOUND, VOLUME_EXISTS, VOLUME_CONFLICT, VOLUME_SUSPENDED, UNAVAILABLE. */
+/** Takes a snapshot. Throws BAD_OPTION, NOT_FOUND, VOLUME_EXISTS, VOLUME_CONFLICT, VOLUME_SUSPENDED, UNAVAILABLE. */
 export function* takeSnapshot(asking: Asking): Task<SnapshotStatus> {
   const { node, name, snapshot, timeoutMs } = asking;
   if (!VOLUME_NAME.test(snapshot))
@@ -171,7 +171,7 @@ export function* cloneSnapshot(
   return (yield* createVolume(node, { ...draft, sizeBytes, tree }, timeoutMs)) ?? {};
 }
 
-/** Lets the owner go on for a moment. The caller asks again until the volume is flat. */
+/** Has the owner flatten a clone for a short while. The caller repeats this until the volume is flat. */
 export function* flattenVolume({
   node,
   name,

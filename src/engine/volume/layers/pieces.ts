@@ -16,7 +16,7 @@ type Reading = {
   readPiece(piece: Piece, at: number): Task<boolean>;
 };
 
-/** Returns false if a block cannot be read. */
+/** Reads the data of located pieces. Returns false if a block cannot be read. */
 export function* readPieces(
   node: Reader,
   origin: Origin,
@@ -56,7 +56,7 @@ export function copyRuns(
   return runs?.every(({ kind }) => kind !== UNKNOWN) === true;
 }
 
-/** May cover less than the pieces. Null on an error. */
+/** Returns the block kinds of the pieces, or of their beginning only. Null means an error. */
 export function* kindsOf(
   node: Reader,
   origin: Origin,

@@ -24,7 +24,7 @@ import { compareStamps, type Stamp } from "../stamp.ts";
 import { recovered } from "./descent.ts";
 import { PLAIN, storedForm, treeOf } from "./tree.ts";
 
-/** Room for the largest tree. */
+/** The blocks that hold the record, enough for the largest tree. */
 const RECORD = { first: END_BLOCK - AREA_BLOCKS, count: 8 };
 const LENGTH_BYTES = 4;
 const CALL_MS = 5_000;

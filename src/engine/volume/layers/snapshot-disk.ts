@@ -18,7 +18,7 @@ export type Reader = {
   mapOf(volume: number): VolumeMap | undefined;
   refresh(): void;
 };
-/** Snapshot 0 is the volume itself, which only `askExtents` takes. */
+/** A range of a snapshot. Snapshot 0 is the live volume, which only `askExtents` accepts. */
 export type Part = { readonly volume: number; readonly snapshot: number; readonly range: Range };
 /** A snapshot by its id, or a moment that stays known after its snapshot is deleted. */
 export type Since = number | Moment;
@@ -30,7 +30,7 @@ function* callOwner(node: Reader, volume: number, call: Call): Task<Reply | null
   function* ask(owner: NodeId): Task<Reply | undefined> {
     const spentMs = host.monotonicMs() - startMs;
     if (node.mapOf(volume)?.owner !== owner || spentMs >= requestMs) return undefined;
-    // An owner that hangs is given up soon, and one with a slow disk gets longer with each try.
+    // The timeout starts short, for a hung owner, and grows with each try, for a slow disk.
     return yield* calls.reply(owner, call, Math.max(leaseMs, spentMs));
   }
   function* askInTurn(owner: NodeId): Task<Reply | undefined> {
@@ -87,7 +87,7 @@ export function* askExtents(
 export function snapshotDisk(node: Reader, volume: number, snapshot: number): Disk {
   const tasks = new Scope();
   const { host } = node;
-  /** A failure that comes sooner than the timeout is no outage. */
+  /** Retries a read through an outage. A failure before the timeout is not an outage. */
   function* outlasting<T>(ask: () => Task<T>): Task<T> {
     for (;;) {
       const untilMs = host.monotonicMs() + host.limits.requestMs;

@@ -26,18 +26,18 @@ import { readySnapshots } from "./tree.ts";
 import { CHANGED } from "./views.ts";
 
 export const TRANSFER_BYTES_MAX = 4 * 1_024 * 1_024;
-/** One answer about changes is complete after this long. */
+/** The time budget for one reply about changed ranges. */
 const CHANGES_MS = 500;
 
 export type ChangedRanges = {
   readonly ranges: readonly { offset: number; bytes: number }[];
-  /** These are the ranges that hold data, and not those that changed. */
+  /** Whether the ranges are all those that hold data, and not only the changed ones. */
   readonly isFull: boolean;
-  /** The offset to ask for next. The snapshot's size at the end. */
+  /** The offset to request next. At the end it is the snapshot's size. */
   readonly next: number;
 };
 
-/** Throws BAD_OPTION. */
+/** Splits an aligned byte range into block ranges of at most `blocksMax`. Throws BAD_OPTION. */
 function piecesOf(offset: number, bytes: number, sizeBytes: number, blocksMax: number): Range[] {
   if (offset % BLOCK_BYTES !== 0 || bytes % BLOCK_BYTES !== 0 || offset + bytes > sizeBytes)
     throw new EngineError(
@@ -57,7 +57,7 @@ const unreadable = ({ name, snapshot }: Asking, offset: number): EngineError =>
     `${name}:${snapshot} cannot be read at ${offset}; see \`cairn volume status ${name}\` and \`cairn volume verify ${name} --deep\``,
   );
 
-/** Asks Paxos only if this node does not know the snapshot. The owner refuses one that was deleted. */
+/** Looks up a snapshot locally, or else through Paxos. If it was deleted since, the owner refuses the read. */
 function* known(asking: Asking): Task<{ volume: number; found: Snapshot }> {
   const { node, name, snapshot } = asking;
   const map = node.maps().find((each) => each.name === name);
@@ -83,7 +83,7 @@ export function* readBytes(asking: Asking, offset: number, bytes: number): Task<
   throw unreadable(asking, offset);
 }
 
-/** The ranges that hold data, unless the snapshot provably descends from that of `mark`. */
+/** Returns the ranges changed since `mark`, or all ranges with data unless the snapshot provably descends from it. */
 export function* changedRanges(
   asking: Asking,
   offset: number,
@@ -117,7 +117,7 @@ export function* changedRanges(
   return { ranges, isFull: since === null, next };
 }
 
-/** Writes as a client of its own, and flushes. With `restore`, it writes only while that is unfinished. */
+/** Writes data as a separate client, and flushes. With `restore`, it writes only while that restore is unfinished. */
 export function* writeBytes(
   asking: Asking,
   offset: number,

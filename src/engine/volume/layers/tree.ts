@@ -34,11 +34,11 @@ export const PLAIN: Tree = {
 
 export const treeOf = ({ tree }: VolumeMap): Tree => tree ?? PLAIN;
 export const startOf = ({ area }: Pick<Layer, "area">): number => area * AREA_BLOCKS;
-/** No mirror has a block from here on. */
+/** Returns the block number at and after which no mirror has a block. */
 export const endOf = ({ tree, sizeBytes }: VolumeMap): number =>
   tree === undefined ? sizeBytes / BLOCK_BYTES : END_BLOCK;
 
-/** All other branches are random, so a client can tell that this one has changed no content. */
+/** Returns the branch after a flatten. Other branches are random, so a client can see that no content changed. */
 export const flattenedBranch = (branch: number): number => branch + 1;
 
 export const snapshotOf = (map: VolumeMap, id: number): Snapshot | undefined =>
@@ -72,11 +72,11 @@ export function chainOf(tree: Tree, id: number): Chain {
 
 export const headChain = (tree: Tree): Chain => chainOf(tree, tree.head);
 
-/** Whether the volume or a snapshot shows this layer as it is. */
+/** Whether the layer is the volume's head or a snapshot's layer. */
 export const isHeld = ({ head, snapshots }: Tree, { id }: Layer): boolean =>
   id === head || snapshots.some(({ layer }) => layer === id);
 
-/** Every change of a tree passes through here, and is checked before anybody stores it. */
+/** Applies a change to a tree, and checks the result before it can be stored. Every change uses this. */
 export function changed(tree: Tree, change: Partial<Tree>): Tree {
   const next = { ...tree, ...change, serial: tree.serial + 1 };
   checkTree(next);
@@ -100,7 +100,7 @@ function checkTree(tree: Tree): void {
   invariant(!layers.some(({ area }) => freed.includes(area)), "no freed area has a layer");
 }
 
-/** The ids of backups' snapshots have half of the list to themselves: the next backup needs its one. */
+/** Adds a snapshot ID to `spent`. Half of the list is reserved for backups, since the next backup needs the last ID. */
 export function withSpent(tree: Tree, id: number): Tree {
   const spent = [...tree.spent, id];
   if (spent.length <= SPENT_MAX) return { ...tree, spent };
@@ -121,7 +121,7 @@ export function storedForm(tree: Tree): Tree {
   return { ...tree, snapshots: tree.snapshots.filter((each) => !unstored.includes(each)) };
 }
 
-/** No layer holds a block of this area with a stamp up to the result, nor will a later layer. */
+/** Returns the stamp up to which this area's blocks are dead: no current or future layer holds them. */
 export function deadUpTo(map: VolumeMap, area: number): Stamp {
   if (area === AREAS_MAX - 1) return NO_STAMP;
   return treeOf(map).layers.reduce(
@@ -173,7 +173,7 @@ export function withLayerAbove(tree: Tree, upper: Layer, area: number, born: Sta
   });
 }
 
-/** Whether the space of deleted snapshots is still being given back. */
+/** Whether the space of deleted snapshots is still being reclaimed. */
 export const isUntidy = (tree: Tree): boolean =>
   tree.freed.length > 0 ||
   tree.layers.some((layer) => !isHeld(tree, layer) && childrenOf(tree, layer).length < 2);

@@ -27,7 +27,7 @@ export const [SAME, CHANGED] = [0, 1];
 export class Views {
   private readonly owner: OwnerState;
   private readonly reads: Reads;
-  /** The reads that are under way. */
+  /** The reads in flight. */
   private readonly open = new Set<Future<void>>();
 
   /** Where a clone's origin was last found to have only holes, and when it may be asked again. */
@@ -52,7 +52,7 @@ export class Views {
       );
   }
 
-  /** Returns false if the read would have to wait. */
+  /** Reads synchronously, or returns false if the read would have to wait. */
   readNow(range: Range, target: Uint8Array, at: number): boolean {
     const { owner, reads } = this;
     const flat = this.flat(range);
@@ -78,7 +78,7 @@ export class Views {
     return this.areLayersUntouched(range);
   }
 
-  /** Learns how far the origin has holes from this block on. An origin that is slow is left alone. */
+  /** Learns how far the origin has holes from this block on. It backs off from a slow origin. */
   *surveyOrigin(first: number): Task {
     const { node, map, host, tasks } = this.owner;
     const { origin } = this;
@@ -109,7 +109,7 @@ export class Views {
     return this.counted(this.fromOrigin(reading, "EIO"));
   }
 
-  /** May cover less than the range. */
+  /** Returns the block kinds as seen through a chain of layers, perhaps for less than the range. */
   extentsThrough(chain: readonly Level[], range: Range): Task<readonly Extent[] | null> {
     return this.counted(this.fromOrigin((origin) => this.kinds(chain, range, origin), null));
   }
@@ -121,7 +121,7 @@ export class Views {
     return changes === undefined ? null : yield* kindsOf(this.owner.node, null, changes);
   }
 
-  /** Resolves when the reads that are under way have ended. They may use an older tree. */
+  /** Resolves when the reads now in flight, which may use an older tree, have ended. */
   drained(): Future<void> {
     return lastOf([...this.open]);
   }
@@ -194,8 +194,8 @@ export class Views {
   }
 
   /**
-   * A task that began before a clone was flattened must go by its origin to the end. If it fails, the
-   * origin may have been deleted since, and it starts again without one.
+   * Runs a task with the clone's current origin, even if the clone is flattened meanwhile. If the task
+   * fails, the origin may have been deleted since, and it restarts without one.
    */
   private *fromOrigin<T>(task: (origin: Origin) => Task<T>, failure: T): Task<T> {
     const { origin } = this;
@@ -278,7 +278,7 @@ export class Views {
   }
 }
 
-/** Enters the runs into the entries of a range, unless those are newer. */
+/** Overlays runs on the table entries of a range, except where an entry is newer. */
 function overlaid(
   entries: Uint32Array,
   { first, count }: Range,

@@ -1,5 +1,5 @@
 /**
- * A mirror's queue of queries. Those that must wait for the disk do so side by side, off the event
+ * A mirror's queue of queries. Those that must wait for the disk do so concurrently, off the event
  * loop, and each is answered in one step once its pages are in the cache.
  */
 import type { NodeId } from "../../base/ids.ts";

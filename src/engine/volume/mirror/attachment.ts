@@ -71,7 +71,7 @@ export class Attachment {
   private syncedMs: number; // when a sync last started, or nothing was left to sync
   /** The backpressure flag of the last ack. */
   private isBehind = false;
-  /** The newest call that asked for the reset, and whether the reset succeeded once it has ended. */
+  /** The newest call that requested the reset, and the reset's result once it has ended. */
   private resetting: { call: number; isDone: boolean | null } | null = null;
 
   constructor(mirror: OpenMirror, owner: NodeId, { attempt, sentMs }: Message<"volume.attach">) {
@@ -118,7 +118,7 @@ export class Attachment {
     );
   }
 
-  /** Syncs if that is due, and tells the owner as soon as backpressure ends, so that its writes go on. */
+  /** Syncs if that is due, and notifies the owner as soon as backpressure ends. */
   tick(): void {
     this.syncIfDue();
     if (this.isBehind && !this.mirror.upkeep.pressure().isBehind) this.ack([]);
@@ -206,7 +206,8 @@ export class Attachment {
     const { resetting } = this;
     resetting.call = Math.max(resetting.call, call);
     if (isFirst) {
-      // An owner compares content only with a joined mirror, so foreign blocks must be gone before it leaves.
+      // Foreign blocks must go before the mirror is marked unjoined: an owner compares content only
+      // with a joined one.
       const mayLeave =
         message.kind === "volume.rewind" ||
         !store.position.isJoined ||
@@ -238,7 +239,10 @@ export class Attachment {
     return { kind: "volume.trail", call, ...this.mirror.store.trail.tell(from) };
   }
 
-  /** Sets the prefix back to `base` for a resync, and demotes. Returns false if `demote` does. */
+  /**
+   * Sets the prefix back to `base` for a resync, and marks abandoned blocks unknown. Returns false if
+   * `demote` does.
+   */
   private *leave(base: Stamp, lower: (stamp: Stamp) => Stamp): Task<boolean> {
     const { store } = this.mirror;
     store.setPosition({ isJoined: false, base, applied: 0 });

@@ -31,13 +31,13 @@ import {
 } from "./table-page.ts";
 import type { WriteQueue } from "./write-queue.ts";
 
-/** `backed` has a bit for each block that has space in its slot now. */
+/** A table page with changes in the journal. `backed` has a bit for each block whose slot has disk space. */
 export type DirtyPage = Page & {
   journalAt: Float64Array;
   readonly journaled: Uint8Array;
   readonly backed: Uint8Array;
 };
-/** `top` is the newest stamp that the extent has had. `stored` has a bit for each table page on disk. */
+/** An extent's metadata. `top` is the newest stamp that it has had, and `stored` has a bit per table page on disk. */
 export type ExtentRow = { readonly number: number; top: Stamp; readonly stored: Uint8Array };
 /** `touched` has a bit for each page that is stored or dirty. */
 type Extent = ExtentRow & { readonly touched: Uint8Array };
@@ -50,7 +50,7 @@ export class BlockTable {
   /** Pages with blocks in the journal, by page number. */
   readonly dirty = new Map<number, DirtyPage>();
   readonly extents = new Map<number, Extent>(); // the extents that were written, by number
-  /** Blocks that the next checkpoint gives space to, and blocks whose space it frees. */
+  /** The blocks that the next checkpoint allocates, and those that it frees. */
   owedBlocks = 0;
   freedBlocks = 0;
   /** Whether both slots are used. In format 1, all data is in slot 0 or in the journal. */
@@ -101,7 +101,7 @@ export class BlockTable {
     return page;
   }
 
-  /** Whether `pageOf` would not wait for the disk in this range. */
+  /** Whether the range's table pages are cached, so that `pageOf` would not wait for the disk. */
   isAtHand({ first, count }: Range): boolean {
     for (let number = pageNumberOf(first); number * PAGE_BLOCKS < first + count; number++) {
       if (this.dirty.has(number) || this.cached.has(number) || !this.isStored(number)) continue;
@@ -271,7 +271,7 @@ export class BlockTable {
     if (isWhole) this.extents.delete(FORGETTING_EXTENT);
   }
 
-  /** Whether a trim that has been forgotten would have kept this late copy out. */
+  /** Whether a trim in a dropped extent would have fenced off this late copy. */
   isOutdated(run: Run): boolean {
     const top = this.forgotten.get(Math.floor(run.first / EXTENT_BLOCKS));
     return top !== undefined && takesSpace(run.kind) && compareStamps(run, top) <= 0;
@@ -287,7 +287,7 @@ export class BlockTable {
     if (this.spare.delete(pageNumber)) this.budget.sparePages--;
   }
 
-  /** Forgets the page that has been cached the longest. */
+  /** Evicts the page that has been cached the longest. */
   evict(): void {
     const [oldest] = this.cached.keys();
     invariant(oldest !== undefined, "only a table that caches a page is asked to evict one");
@@ -305,7 +305,7 @@ export class BlockTable {
     for (let number = after; number < last; number++)
       if (this.extents.has(number)) return number * EXTENT_BLOCKS;
     let next = end;
-    // The gap is longer than the list of extents.
+    // For a long gap, scanning the list of extents is faster.
     if (last * EXTENT_BLOCKS < end)
       for (const number of this.extents.keys())
         if (number >= after) next = Math.min(next, number * EXTENT_BLOCKS);
@@ -382,7 +382,7 @@ export class BlockTable {
   }
 }
 
-/** Returns whether the block leaves space behind in its other slot. */
+/** Moves a block to a slot, and returns whether its other slot still takes space. */
 function moveTo(
   { slots, backed }: DirtyPage,
   index: number,

@@ -9,7 +9,7 @@ import type { MirrorHost } from "../host.ts";
 import { TALLY } from "../lanes.ts";
 import { PAGE_BLOCKS } from "./table-page.ts";
 
-/** A mirror's block table, as far as it is counted. */
+/** The parts of a mirror's block table that the budget counts. */
 type Table = {
   readonly owedBlocks: number;
   readonly dirty: { readonly size: number };
@@ -44,8 +44,8 @@ export class MirrorBudget {
   /** The block table of each mirror, by folder. */
   private readonly tables = new Map<string, Table>();
   /**
-   * Lets writes trickle on while checkpoints wait for the disk, instead of stopping for seconds.
-   * Checkpoints earn it back with half of the pages that they store.
+   * Extra dirty pages that let writes trickle on while checkpoints wait for the disk, instead of
+   * stopping for seconds. Checkpoints reduce it by half of the pages that they store.
    */
   private headroomPages = 0;
   /** The folders written in the current period, their count in the one before, and the period's start. */
@@ -119,7 +119,7 @@ export class MirrorBudget {
     this.writers.now.add(folder);
   }
 
-  /** How many mirrors compete for the room. At least 1. */
+  /** How many mirrors compete for the free space. The result is at least 1. */
   writerCount(): number {
     const nowMs = this.host.monotonicMs();
     if (nowMs - this.writers.sinceMs >= WRITER_MS)
@@ -167,7 +167,7 @@ export class MirrorBudget {
     );
   }
 
-  /** Takes pages from the table that caches the most. A lane may always keep its share. */
+  /** Evicts pages from the table that caches the most. A lane may always keep its share. */
   private evictAbove(pagesMax: number): void {
     const share = Math.floor(pagesMax / this.host.lane.count);
     while (this.total("cachedPages") > pagesMax && this.inLane("cachedPages") > share) {

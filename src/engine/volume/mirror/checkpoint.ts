@@ -88,7 +88,7 @@ export class Checkpointer {
       if (!isDue(from)) continue;
       const kind = kindAt(words, from);
       const slot = slots[from] as number;
-      // Data of either slot goes to that of its first block, which joins a split range again.
+      // Data from both slots goes to the first block's slot, which defragments the range.
       const belongs = (index: number): boolean =>
         isDue(index) && kindAt(words, index) === kind && (kind === DATA || slots[index] === slot);
       while (to < PAGE_BLOCKS && belongs(to)) to++;
@@ -114,7 +114,7 @@ export class Checkpointer {
     return moved;
   }
 
-  /** Whatever a failed read leaves in the buffer fails the block's checksum later. */
+  /** Reads blocks from the journal. After a failed read, the block fails its checksum later. */
   private *readJournal(offsets: Float64Array, into: Uint8Array): Task {
     const { host, journal } = this.store;
     for (let from = 0, to = 1; from < offsets.length; from = to++) {

@@ -21,7 +21,7 @@ export class DeadExtents {
   private readonly store: BlockStore;
   /** The volume's map. An old one is safe: a block that is dead by any committed map stays dead. */
   private map: VolumeMap | null = null;
-  /** The `top` of each extent when more than holes was found in it. */
+  /** The `top` of each extent when it was last found to hold more than holes. */
   private readonly occupied = new Map<number, Stamp>();
   /** The last process may have ended between dropping an extent and removing its files. */
   private mayHaveStrayFiles = true;

@@ -17,7 +17,7 @@ import type { WriteQueue } from "./write-queue.ts";
 
 export type Placement = { readonly first: number; count: number; slot: number };
 
-/** Stands for the slot of a block without data, whose places are both free. */
+/** The slot value of a block without data, for which either slot is free. */
 const EITHER = -1;
 
 export const extentOffset = (block: number): number => (block % EXTENT_BLOCKS) * BLOCK_BYTES;
@@ -88,7 +88,7 @@ export class Extents {
     return places.every((place) => place.count * BLOCK_BYTES >= bytesMin) ? places : null;
   }
 
-  /** Gives the space of spare places back, page by page, while `isWanted` says so. */
+  /** Frees the blocks' unused slots, page by page, while `isWanted` returns true. */
   *sweep(
     { budget, writes }: { readonly budget: MirrorBudget; readonly writes: WriteQueue },
     synced: () => number,

@@ -36,7 +36,7 @@ export class FolderCopy {
   /** What must still be copied of each file, or null once the copy has stopped. */
   private changes: Map<string, Change> | null = new Map();
 
-  /** The mirror must be closed. */
+  /** Prepares the copy. The mirror must be closed at this point. */
   constructor(source: Files, target: Home, folder: string) {
     this.host = target.host;
     this.source = source;
@@ -86,7 +86,7 @@ export class FolderCopy {
     if (isWhole) yield* writes.track(files.removeLater(file));
     const size = source.size(file);
     if (size === 0) return;
-    // A journal counts on having the space of its segments.
+    // A journal relies on its segments being preallocated.
     const isSegment = file.startsWith(`${this.folder}/journal.`);
     if (isSegment && !(yield* writes.track(files.allocate(file, size)))) throw this.full();
     for (const piece of isWhole ? this.piecesWithData(file, size) : pieces)
@@ -141,7 +141,7 @@ export class FolderCopy {
         change.pieces.add(piece);
   }
 
-  /** A change is noted when it has ended, since a copy that was made before may lack it. */
+  /** Wraps the files to record each change when it completes, since a copy made earlier may lack it. */
   private watch(files: Files): Files {
     const written = (file: string, at: number, ...pieces: Uint8Array[]): void =>
       this.note(

@@ -1,6 +1,6 @@
 /**
- * Tells the files of a mirror from any others in its folder, and removes only those. A data disk may
- * be shared with another program that has a `volumes/` too (docs/design/disks.md).
+ * Distinguishes the files of a mirror from any others in its folder, and removes only those. A data
+ * disk may be shared with another program that has a `volumes/` too (docs/design/disks.md).
  */
 import type { Files } from "../../host/files.ts";
 import { copiesIn } from "./state-file.ts";
@@ -11,7 +11,7 @@ export const isMirrorFile = (name: string): boolean =>
 export const hasForeignFiles = (files: Files, folder: string): boolean =>
   !files.list(folder).every(isMirrorFile);
 
-/** Without its state files, a folder is no mirror. The second goes first, as `hadState` needs. */
+/** Removes the state files, without which a folder is no mirror. `hadState` needs the second to go first. */
 export function removeState(files: Files, folder: string): void {
   for (const file of copiesIn(folder).reverse()) files.remove(file);
 }

@@ -49,7 +49,7 @@ export class Homes {
     this.host = host;
   }
 
-  /** Takes the host's disks. `close` must close the mirrors on a disk that has left. Returns the new ones. */
+  /** Updates the list of disks from the host, and returns the new ones. `close` must close a removed disk's mirrors. */
   follow(close: (home: Home) => void): Home[] {
     const { host, budgets, all: before } = this;
     const disks = host.disks.all;

@@ -24,9 +24,9 @@ import type { WriteQueue } from "./write-queue.ts";
 /** A longer body is written from where it lies instead of being copied behind its header. */
 const COPIED_BYTES_MAX = 32 * 1_024;
 const STAGED_BYTES = 256 * 1_024;
-/** Data leaves 1/32 of a segment free in the file, so that new epochs and trims fit on a full disk. */
+/** Data leaves 1/32 of a segment free, so that the records of new epochs and trims fit on a full disk. */
 const SLACK_SHARE = 32;
-/** A file doubles only while there is room for this many segments. */
+/** A journal file doubles only while there is free space for this many segments. */
 const ROOMY_SEGMENTS = 4;
 export const NO_RUN: Run = { kind: HOLE, first: 0, count: 0, epoch: 0, seq: 0, body: NO_BODY };
 
@@ -48,7 +48,7 @@ export class Journal {
   synced: number;
   /** The end of the last record that changes blocks or the position. */
   contentEnd: number;
-  /** A durable record says that everything before this offset is durable. */
+  /** The offset up to which a durable record confirms that the journal is synced. */
   vouched = 0;
   /** The end of the last record whose data is in an extent. */
   placedEnd = 0;
@@ -72,7 +72,7 @@ export class Journal {
   private written: RecordBuffer | null = null;
   private queuedBytes = 0;
   private stagedBytes = 0;
-  /** Extents with data of records that no sync has started on. */
+  /** The extent files with direct writes for which no sync has started. */
   private readonly placedFiles = new Set<string>();
   /** What unsynced records add to `unsyncedBytes` beside their size: data in extents, and window cost. */
   private extraBytes = 0;
@@ -147,7 +147,7 @@ export class Journal {
     }
   }
 
-  /** Makes room for records of this size. Only data has to respect the node's reserve. */
+  /** Reserves space for records of this size, or returns false. Only data must respect the node's reserve. */
   makeRoom(bytes: number, isData: boolean): boolean {
     const needed = bytes + HEADER_BYTES + (isData ? this.segmentBytes / SLACK_SHARE : 0);
     const upTo = (this.end % this.segmentBytes) + needed;
@@ -158,7 +158,7 @@ export class Journal {
     return fileBytes !== null;
   }
 
-  /** Leaves a file that has grown for a small one, so that the next checkpoint releases it. */
+  /** Rolls from a grown segment file to a small one, so that the next checkpoint releases the large file. */
   *shrink(): Task {
     const fileBytes = firstFileBytes(this.segmentBytes);
     invariant(this.preparing === null, "a journal changes its files for one task at a time");
@@ -167,7 +167,7 @@ export class Journal {
     this.commit();
   }
 
-  /** Adds a record for which there is room. Its body must stay as it is until `commit` is done. */
+  /** Appends a record into reserved space. Its body must not change until `commit` is done. */
   append(type: number, run: Run, after: Position | null): void {
     const { kind, first, count, epoch, seq, body } = run;
     const bytes = recordBytes(body.length);
@@ -343,7 +343,10 @@ export class Journal {
     if (yield* writes.track(files.allocate(nextFile, fileBytes))) this.roll(files.size(nextFile));
   }
 
-  /** Goes on in the next segment, with a file of more than `bytes`. It waits for the disk unless that is prepared. */
+  /**
+   * Rolls to the next segment, with a file of more than `bytes`. It blocks on the disk unless that file
+   * is prepared.
+   */
   private rollNow(bytes: number, isData: boolean): boolean {
     const { files, nextFile } = this;
     const spare = this.nextFileBytes === 0 ? this.spares.pop() : undefined;
@@ -376,7 +379,7 @@ export class Journal {
     return wanted !== null && this.files.allocateNow(file, wanted) ? wanted : null;
   }
 
-  /** The size to which a file grows to be larger than `bytes`. Null if the node has no room for that. */
+  /** Returns the size to which a file grows to exceed `bytes`, or null if the node lacks the space. */
   private sizeFor(size: number, bytes: number, isData: boolean): number | null {
     const { segmentBytes } = this;
     const stepBytes = segmentBytes / SLACK_SHARE;
@@ -393,7 +396,7 @@ export class Journal {
     return Math.floor(offset / this.segmentBytes);
   }
 
-  /** Makes room in `staged`. Its start is used again once everything in it is written. */
+  /** Reserves space in `staged`. The buffer is reused from its start once all of it is written. */
   private stage(bytes: number): void {
     const isFree = this.queuedBytes === this.stagedBytes && this.writes.isEmpty;
     if (!isFree && this.stagedBytes + bytes <= STAGED_BYTES) return;

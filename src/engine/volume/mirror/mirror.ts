@@ -126,7 +126,7 @@ export class Mirror {
     }
   }
 
-  /** Brings blocks into the page cache, for `readDirect`. Never done if the mirror closes first. */
+  /** Brings blocks into the page cache, for `readDirect`. It never resolves if the mirror closes first. */
   prefetch(ranges: readonly Range[]): Future<void> {
     const { open } = this;
     return open === null

@@ -17,10 +17,7 @@ export type Moving = {
   open(home: Home): Mirror | null;
 };
 
-/**
- * Leaves the mirror on one of the two disks, closed or open. Throws an EngineError if that is not
- * the target.
- */
+/** Moves a mirror. On failure it throws an EngineError and leaves the mirror on its old disk, closed or open. */
 export function* moveMirror(mirror: Mirror, to: Home, moving: Moving): Task {
   const { home: from } = mirror;
   const { name } = mirror.volume;
@@ -58,7 +55,8 @@ export function* moveMirror(mirror: Mirror, to: Home, moving: Moving): Task {
 
 function* removeDurably(home: Home, name: string): Task {
   const { files } = home.disk;
-  // A folder that stays is not removed in one step, and no power cut may leave a part of a mirror.
+  // A shared folder cannot be removed atomically, so its state goes first: a power cut must leave no
+  // partial mirror.
   if (!home.lost.isDone && hasForeignFiles(files, name)) {
     removeState(files, name);
     yield* unlessLost(files.syncNames(name), home);

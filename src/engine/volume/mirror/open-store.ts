@@ -22,7 +22,7 @@ import {
 import { BlockStore, enterRecord, type MirrorContext, type VolumeIdentity } from "./store.ts";
 import { Trail } from "./trail.ts";
 
-/** Throws STORE_FULL, STORE_CORRUPT, NOT_ALLOWED. */
+/** Opens and recovers a mirror's store, or creates it. Throws STORE_FULL, STORE_CORRUPT, NOT_ALLOWED. */
 export function* openStore(
   context: MirrorContext,
   volume: VolumeIdentity,
@@ -46,7 +46,8 @@ export function* openStore(
   let placedEnd = 0;
   let position: Position = { ...state.position };
   const { end, isDamaged } = yield* replay(context, state, extents, (record) => {
-    // A hash counts only if its transaction follows. A sync in between shows that a crash tore that off.
+    // A hash counts only if its transaction follows. A sync in between shows that a crash lost the
+    // transaction.
     if (hash !== null && record.synced <= hash.offset) trail.add(hash, hash.first, hash.count);
     hash = record.type === HASH ? record : null;
     if (record.type === RESYNCED) trail.resynced = { epoch: record.epoch, seq: record.seq };
@@ -63,12 +64,12 @@ export function* openStore(
       position.top = { epoch: record.epoch, seq: record.seq };
   });
   table.hasSlots = state.spare !== null;
-  // A write or a checkpoint that was interrupted may have left a place behind in a changed page.
+  // An interrupted write or checkpoint may have left an unused slot allocated in a changed page.
   for (const page of state.spare === null ? [] : [...state.spare, ...table.dirty.keys()])
     table.addSpare(page);
   const store = new BlockStore(context, state, { table, extents, trail, position, end });
   store.journal.placedEnd = placedEnd;
-  // Without its trail, a mirror of an abandoned history could pass for a faster one.
+  // Without its trail, a mirror of an abandoned history could look like one that is merely ahead.
   return { store, isDamaged: isDamaged || state.trail === null };
 }
 

@@ -81,7 +81,7 @@ const decodeState = (raw: Uint8Array): Omit<MirrorState, "trail"> =>
 const CRC_BYTES = 4;
 const LENGTH_BYTES = 4;
 const MARK_BYTES = LENGTH_BYTES + CRC_BYTES;
-/** Stands for a damaged trail: a length that no file has, so that it reads as damaged again. */
+/** The encoding of a damaged trail: an impossible length, so that it reads as damaged again. */
 const DAMAGED_TRAIL = new Uint8Array(LENGTH_BYTES).fill(0xff);
 const FILE_BYTES_MAX = 256 * 1_024 * 1_024;
 export const copiesIn = (folder: string): string[] => [`${folder}/state.0`, `${folder}/state.1`];
@@ -104,7 +104,7 @@ function unsealed(raw: Uint8Array, seed = 0): Uint8Array | null {
   return isWhole ? raw.subarray(LENGTH_BYTES, end) : null;
 }
 
-/** A checkpoint of an earlier release leaves the old trail in the file, and changes its seed. */
+/** The trail's checksum seed. It changes with each checkpoint, which voids a trail that an earlier release leaves. */
 const trailSeedOf = ({ salt, replayFrom }: Omit<MirrorState, "trail">): number =>
   (salt ^ replayFrom) >>> 0;
 

@@ -60,7 +60,7 @@ export type MirrorContext = {
   readonly writes: WriteQueue;
   readonly folder: string;
 };
-/** Blocks of one kind whose data, if they have any, follows each other in one file. */
+/** Blocks of one kind whose data, if any, is contiguous in one file. */
 type Stretch = Range & { readonly kind: number; readonly file: string; readonly at: number };
 
 /** The target of reads that only fill the page cache. Nobody looks at it. */
@@ -174,7 +174,7 @@ export class BlockStore {
     yield* this.journal.prepare(bytesMaxOf(runs));
   }
 
-  /** Writes the state file anew. Returns false if the disk is full. */
+  /** Writes the state file with a change. Returns false if the disk is full. */
   *changeState(change: Partial<MirrorState>): Task<boolean> {
     const state = { ...this.state, ...change };
     if (!(yield* writeState(this.host.files, this.writes, this.folder, state))) return false;
@@ -224,7 +224,7 @@ export class BlockStore {
     return bad;
   }
 
-  /** Returns false unless every block is good and could be read without waiting for the disk. */
+  /** Reads from the page cache. Returns false unless every block is good and needed no disk access. */
   readCached(range: Range, target: Uint8Array, at: number): boolean {
     const { first, count } = range;
     if (!this.table.isAtHand(range)) return false;
@@ -237,7 +237,7 @@ export class BlockStore {
     return true;
   }
 
-  /** Brings the data of these ranges into the page cache, with the reads side by side. */
+  /** Brings the data of these ranges into the page cache, with concurrent reads. */
   *prefetch(ranges: readonly Range[]): Task {
     const { files } = this.host;
     const reads: Future<number>[] = [];

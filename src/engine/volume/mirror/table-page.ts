@@ -108,7 +108,7 @@ export function removeChecks(number: number, { words, slots }: Page): void {
   }
 }
 
-/** An entry's check. It covers the block number and is never 0, so a zeroed sector is not holes. */
+/** Computes an entry's check. It covers the block number and is never 0, so a zeroed sector does not read as holes. */
 function checkOf(words: Uint32Array, index: number, pageNumber: number): number {
   let hash = pageNumber * PAGE_BLOCKS + index + 1;
   for (let at = index * ENTRY_WORDS; at < (index + 1) * ENTRY_WORDS; at++) {

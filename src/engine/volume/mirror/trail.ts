@@ -1,8 +1,8 @@
 /**
- * A mirror's trail: a hash of each of its latest transactions. An owner whose machine was put back to a
- * copy of its memory gives out stamps again, and only the trail shows that two transactions with one
- * stamp differ (docs/design/volumes.md). The journal has the hashes since the last checkpoint, and
- * the state files the earlier ones. Hot path.
+ * A mirror's trail: a hash of each of its latest transactions. An owner whose machine was rolled back
+ * to a memory snapshot reuses stamps, and only the trail shows that two transactions with one stamp
+ * differ (docs/design/volumes.md). The journal has the hashes since the last checkpoint, and the state
+ * files the earlier ones. Hot path.
  */
 import { readU32be, writeU32be } from "../../base/bytes.ts";
 import { fixed, list, struct, u32, u53 } from "../../wire/codec.ts";
@@ -86,7 +86,7 @@ export class Trail {
     }
   }
 
-  /** `bytes` is the transaction's cost in a window. */
+  /** Adds a transaction's hash. `bytes` is the transaction's cost in a window. */
   add({ epoch, seq }: Stamp, hash: number, bytes: number): void {
     if (epoch !== this.epoch) this.clear();
     this.epoch = epoch;
@@ -99,7 +99,7 @@ export class Trail {
     this.bytes += added;
   }
 
-  /** The start of a resync ends the trail, under any release. */
+  /** Clears the trail if the position shows that a resync has started, under any release. */
   follow({ isJoined, applied }: Position): void {
     if (isJoined || applied > 0) return;
     this.clear();
@@ -139,12 +139,12 @@ export class Trail {
 
   private begin(number: number): Part {
     for (const [oldest, { bytes, hashes }] of [...this.parts].sort((a, b) => a[0] - b[0])) {
-      // An earlier release leaves a gap that has no cost.
+      // A gap that an earlier release left has no recorded cost, so the distance is checked too.
       const isNear = (number - oldest - 1) * PART_TXNS <= leadTxnsOf(this.limits);
       if (isNear && this.bytes - bytes <= leadBytesOf(this.limits)) break;
       this.parts.delete(oldest);
       this.bytes -= bytes;
-      // The 0 says that what came before this part is unknown.
+      // A digest of 0 marks the history before this part as unknown.
       if (oldest !== this.firstKept) this.digests = [0];
       this.digests.push(digestOf(oldest, hashes));
       this.firstKept = oldest + 1;

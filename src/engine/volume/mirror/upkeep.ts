@@ -1,5 +1,5 @@
 /**
- * Decides when a mirror checkpoints, how much room it reports, and when it asks the owner to slow
+ * Decides when a mirror checkpoints, how much free space it reports, and when it asks the owner to slow
  * down. Backpressure bounds the unsynced bytes, the journal and the node's dirty table pages.
  */
 
@@ -13,7 +13,7 @@ import type { BlockStore } from "./store.ts";
 
 const RETRY_MS = 1_000;
 
-/** A `roomBytes` of 1 means that only blocks which have their space already can be written. */
+/** A mirror's backpressure report. A `roomBytes` of 1 allows only overwrites of allocated blocks. */
 export type Pressure = { roomBytes: number; isBehind: boolean; allocatedBlocks: number };
 
 export class Upkeep {
@@ -44,7 +44,7 @@ export class Upkeep {
     const { syncBytes, checkpointBytes, segmentBytes, reserveBytes } = host.limits;
     const nodeBytes = budget.roomBytes();
     const writers = budget.writerCount();
-    // The margin is for overwrites, and for what owners sent before they knew that room was short.
+    // The margin is for overwrites, and for what owners sent before they knew that space was low.
     const shareBytes = Math.floor((nodeBytes - reserveBytes / 2) / writers);
     const bytes = journal.end - journal.start;
     const mayGainRoom =

@@ -46,7 +46,7 @@ export class WriteQueue {
     this.newest.set(file, write);
   }
 
-  /** Starts the queued writes. Done when all of them have ended. They must not overlap. */
+  /** Starts the queued writes, which must not overlap, and resolves when all have ended. */
   flush(): Future<void> {
     const done = (this.next ?? this.running)?.done ?? NOTHING;
     if (this.running === null && this.next !== null && !this.isStopped) this.start(this.next);
@@ -59,7 +59,7 @@ export class WriteQueue {
     return this.track(this.files.write(file, at, ...pieces));
   }
 
-  /** Corrects what a read of the file has put into `into`. Returns whether a queued write overlaps it. */
+  /** Overlays queued writes on data that was read into `into`. Returns whether any overlapped. */
   overlay(file: string, at: number, into: Uint8Array, offset: number, length: number): boolean {
     let overlaps = false;
     for (const batch of [this.running, this.next])

@@ -52,7 +52,7 @@ export type ClientOptions = {
   ended(why: LinkEnd): void;
 };
 
-/** `data` is the payload of a write, or takes that of the reply. */
+/** An NBD request to send. `data` is a write's payload, or the buffer for the reply's. */
 export type Asked = {
   readonly type: number;
   readonly flags?: number;
@@ -104,7 +104,7 @@ export class ClientSession {
     while (this.phase === "open" && this.takeReply());
   }
 
-  /** The requests of one turn leave in one write. */
+  /** Sends a request. The requests of one event-loop iteration share a socket write. */
   send(asked: Asked): void {
     const { header, output } = this;
     const { type, flags = 0, offset, length, data } = asked;
@@ -125,7 +125,7 @@ export class ClientSession {
     });
   }
 
-  /** Says goodbye if the export is open. Open requests are not answered. */
+  /** Closes the session, with a disconnect request if the export is open. Open requests get no reply. */
   close(): void {
     if (this.phase === "open")
       this.send({ type: COMMAND.disconnect, offset: 0, length: 0, done() {} });

@@ -5,10 +5,10 @@
 import type { VolumeHost } from "../host.ts";
 import type { Input } from "./input.ts";
 
-/** More than Linux lets both ends of a socket buffer by default: only a living client sends this much. */
+/** The read-ahead limit. It exceeds Linux's default socket buffers, so only a live client sends this much. */
 export const READ_AHEAD_BYTES = 12 * 1_024 * 1_024;
 const STEP_MS = 4;
-/** Several steps, because a timer may fire before the sockets are polled. */
+/** The socket must be quiet for this many steps, because a timer may fire before the sockets are polled. */
 const QUIET_STEPS = 3;
 /** A client that keeps sending for this many steps is alive. */
 const STEPS_MAX = 50;

@@ -22,7 +22,7 @@ export class HandshakeDeadline {
     this.total = new Countdown(clock, TOTAL_MS, over);
   }
 
-  /** Runs work that the client waits for. */
+  /** Runs work that the client waits for, without counting that time against it. */
   *excuse<T>(work: Task<T>): Task<T> {
     this.client.isHeld = true;
     const result = yield* work;

@@ -5,7 +5,7 @@
 import type { Disk } from "../disk.ts";
 import type { Extent, Range } from "../runs.ts";
 
-/** One page of the block table. */
+/** The size of the first piece: one page of the block table. */
 const FIRST_BLOCKS = 256;
 const GROWTH = 16;
 

@@ -37,11 +37,11 @@ export type Export = {
 /** What the client has negotiated. */
 export type Terms = {
   readonly isStructured: boolean;
-  /** `base:allocation`. */
+  /** Whether the client chose the meta context `base:allocation`. */
   readonly hasContext: boolean;
-  /** What a connection of `cairn volume attach` has said of itself. */
+  /** The tag with which a connection of `cairn volume attach` identified itself. */
   readonly tag?: string;
-  /** What `INFO` has said just before, which `GO` must repeat. */
+  /** The read-only flag that `INFO` has just reported, which `GO` must repeat. */
   readonly isReadOnly?: boolean;
   /** The meta contexts for changed blocks. Their IDs follow that of `base:allocation`. */
   readonly changeContexts?: readonly string[];
@@ -50,7 +50,7 @@ export type Terms = {
 /** Why a client gets no export. `isTemporary`: the export may exist, and a later try may succeed. */
 export type Refusal = { readonly refused: string; readonly isTemporary: boolean };
 
-/** What was agreed so far, and the input from the option on that opens an export. */
+/** A handshake to resume: what was negotiated so far, and the input starting at the option that opens an export. */
 export type Progress = {
   readonly wantsZeroes: boolean;
   readonly isStructured: boolean;
@@ -71,13 +71,13 @@ export type HandshakeHooks<E extends Export> = {
   describe?(found: E, terms: Terms): Export;
   /** Gets ready to serve the export. Returns it as this client gets it, or why it cannot. */
   open(found: E, terms: Terms): Task<Export | Refusal>;
-  /** Returns true if the handshake goes on elsewhere, from what `progress` gives. It then ends here. */
+  /** Returns true if the handshake is resumed elsewhere, from the state that `progress` returns. It then ends here. */
   moves?(found: E, progress: () => Progress): boolean;
   /** The transmission phase starts. `rest` is what the client has already sent for it. */
   start(rest: Uint8Array): void;
-  /** The node's, which any client may ask for, also before TLS. */
+  /** The node's fingerprint, which any client may request, even before TLS. */
   readonly fingerprint?: string | undefined;
-  /** Left out by a server without TLS. After `start`, all bytes in both directions are in TLS. */
+  /** The server's TLS support, if it has any. After `start`, all bytes in both directions are encrypted. */
   readonly tls?: { readonly isRequired: boolean; start(): void } | undefined;
 };
 
@@ -105,7 +105,7 @@ export class Handshake<E extends Export> {
   private told: Progress["told"] = null;
   private hasMoved = false;
 
-  /** With `resumed`, the caller pushes its input. */
+  /** Starts a handshake. For a `resumed` one, the caller must push the saved input. */
   constructor(hooks: HandshakeHooks<E>, resumed: Progress | null = null) {
     this.hooks = hooks;
     if (resumed !== null) {
@@ -134,7 +134,7 @@ export class Handshake<E extends Export> {
     this.tasks.stop();
   }
 
-  /** Returns whether an export was opened. */
+  /** Runs the handshake, and returns whether an export was opened. */
   private *negotiate(): Task<boolean> {
     const known = HANDSHAKE.fixedNewstyle | HANDSHAKE.noZeroes;
     this.hooks.write(concatBytes(utf8(GREETING), u16be(known)));
@@ -207,7 +207,7 @@ export class Handshake<E extends Export> {
     }
   }
 
-  /** Nothing that was sent or agreed in clear text may have an effect inside TLS. */
+  /** Handles STARTTLS. Nothing that was sent or agreed in clear text may have an effect inside TLS. */
   private startTls(tls: { start(): void }, data: Uint8Array): false | null {
     if (this.isEncrypted || data.length > 0)
       return this.refuse(OPTION.startTls, OPTION_REPLY.invalid, "TLS starts once, without data");
@@ -221,7 +221,7 @@ export class Handshake<E extends Export> {
     return null;
   }
 
-  /** This old option has no way to report an error, except by closing. */
+  /** Handles the old option EXPORT_NAME, which can report an error only by closing. */
   private *exportName(data: Uint8Array): Task<boolean> {
     const name = names.decode(data);
     const found = yield* this.hooks.find(name);
@@ -322,7 +322,7 @@ export class Handshake<E extends Export> {
     return "refused" in found ? this.turnAway(option, found) : found;
   }
 
-  /** Clients take "unknown" as final. "Shutdown" is the protocol's only error for "not now". */
+  /** Refuses an export. Clients treat "unknown" as final, and "shutdown" is NBD's only temporary error. */
   private turnAway(option: number, { refused, isTemporary }: Refusal): null {
     return this.refuse(option, isTemporary ? OPTION_REPLY.shutdown : OPTION_REPLY.unknown, refused);
   }

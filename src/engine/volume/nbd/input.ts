@@ -14,7 +14,7 @@ export class Input {
   private at = 0;
   private whenMore: (() => void) | null = null;
 
-  /** The chunk belongs to the input from now on. A large one with a buffer of its own is freed once it is taken. */
+  /** Appends a chunk and takes ownership of it. A large one with its own buffer is freed once it is consumed. */
   push(chunk: Uint8Array): void {
     if (chunk.length === 0) return;
     this.chunks.push(chunk);

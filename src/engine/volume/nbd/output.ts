@@ -16,15 +16,15 @@ export type Transport = {
   close(): void;
 };
 
-/** Room for one piece of a long read. */
+/** The buffer's size, which fits one piece of a long read. */
 const BUFFER_BYTES = 260 * 1_024;
 const NO_BUFFER: Uint8Array = new Uint8Array(0);
-/** A connection borrows a buffer only between two flushes, so a few serve all of them. */
+/** The pool of free buffers. A connection borrows one only between two flushes, so a few are enough. */
 const spares: Uint8Array[] = [];
 const SPARES_MAX = 4;
 
 export class Output {
-  /** Valid from `reserve` until the next other call. */
+  /** The buffer in which to build a reply. It is valid from `reserve` until the next other call. */
   buffer = NO_BUFFER;
   private readonly transport: Transport;
   private used = 0;

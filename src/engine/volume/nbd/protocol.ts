@@ -13,7 +13,7 @@ const STRUCTURED_REPLY_MAGIC = 0x668e_33ef;
 
 export const REQUEST_BYTES = 28;
 export const SIMPLE_BYTES = 16;
-/** An epoch and a number, which follow the reply to a flush on an export with a lineage. */
+/** The size of the stamp (epoch and sequence number) after a flush's reply, on an export with a lineage. */
 export const STAMP_BYTES = 12;
 export const CHUNK_BYTES = 20;
 /** The largest read that is served, and the advertised maximum. */
@@ -30,7 +30,7 @@ export const OPTION = {
   structuredReply: 8,
   listContexts: 9,
   setContexts: 10,
-  /** Cairn's own, far from the numbers that the specification assigns. */
+  /** Cairn's own options, far from the numbers that the specification assigns. */
   cairnClient: 0x4341_4952,
   cairnNode: 0x4341_4953,
 } as const;

@@ -20,7 +20,7 @@ export const UNFRAGMENTED_BYTES_MAX = 1_024 * 1_024;
 export type NbdRequest = Cookie & {
   readonly type: number;
   readonly flags: number;
-  /** Rounded above 2^53, which is outside every volume anyway. */
+  /** The byte offset. It is rounded above 2^53, which is outside every volume anyway. */
   readonly offset: number;
   readonly length: number;
   /** Bytes that were handed to the volume so far. */

@@ -108,7 +108,7 @@ export class Session implements GatewayClient {
     else this.regulate();
   }
 
-  /** The client has read some of its replies. */
+  /** Resumes work after the client has read some of its replies. */
   drained(): void {
     this.plan();
   }
@@ -140,7 +140,7 @@ export class Session implements GatewayClient {
     this.plan();
   }
 
-  /** An attachment lets go of a volume only with `DISC`, since a mere close may come from a proxy. */
+  /** Closes the session. An attachment releases its volume only with `DISC`, since a proxy may close the socket. */
   close(isByClient = false): void {
     if (this.phase === "closed") return;
     const isMeant =
@@ -186,7 +186,7 @@ export class Session implements GatewayClient {
     this.options.transport.setReading(isReading);
   }
 
-  /** Does one piece of work. Returns false if it needs input or room. */
+  /** Does one piece of work. Returns false if it must wait for input or for capacity. */
   private step(): boolean {
     const request = this.current ?? this.nextRequest();
     if (request === null) return false;
@@ -237,7 +237,7 @@ export class Session implements GatewayClient {
     return request;
   }
 
-  /** The payload of a refused write is read and dropped. */
+  /** Advances a write request. The payload of a refused write is read and dropped. */
   private stepWrite(request: NbdRequest): boolean {
     if (this.arriving === null && request.error !== null) {
       const dropped = this.input.take(request.length - request.started, null, 0);
@@ -263,7 +263,7 @@ export class Session implements GatewayClient {
     return true;
   }
 
-  /** Whole blocks become a transaction without data. A partial block is written as zeros. */
+  /** Advances a request for zeros. Whole blocks become a transaction without data, and a partial block is written. */
   private stepZero(request: NbdRequest): boolean {
     const wholeBlocks = Math.floor((request.length - request.started) / BLOCK_BYTES);
     const isPartial = (request.offset + request.started) % BLOCK_BYTES !== 0 || wholeBlocks === 0;
@@ -375,7 +375,7 @@ export class Session implements GatewayClient {
     return true;
   }
 
-  /** An unaligned read of 1 MiB has one block more than the volume reads at once. */
+  /** Reads blocks, in parts if needed: an unaligned 1 MiB has one block more than the volume reads at once. */
   private readBlocks(
     first: number,
     count: number,

@@ -1,6 +1,6 @@
 /**
- * The rules by which an owner takes a gateway back (docs/design/volume-clients.md): whether its
- * clients may have gone on elsewhere, and whether its lost writes can still be replayed.
+ * The rules by which an owner readmits a gateway (docs/design/volume-clients.md): whether its clients
+ * may have gone on elsewhere, and whether its lost writes can still be replayed.
  */
 import type { NodeId } from "../../base/ids.ts";
 import type { Message } from "../../wire/volume-messages.ts";

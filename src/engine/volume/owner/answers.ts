@@ -1,7 +1,7 @@
 /**
- * Requests that wait to be answered: for the lease, or until a write quorum has applied or synced
- * a transaction. The lease is checked when answering, so an owner that was paused wakes up mute.
- * A request that runs out of time fails, but its transaction is still driven to every mirror.
+ * Requests that wait to be answered: for the lease, or until a write quorum has applied or synced a
+ * transaction. The lease is checked when answering, so an owner that was paused sends no stale reply. A
+ * request that runs out of time fails, but its transaction is still driven to every mirror.
  */
 import type { Done, IoError } from "../disk.ts";
 import type { Peer } from "./peer.ts";
@@ -68,7 +68,7 @@ export class Answers {
     if (need === "applied") return owner.spreadQuorumOf(appliedOf);
     const durable = owner.spreadQuorumOf(durableOf);
     if (!owner.peers.some(lacksTrail)) return durable;
-    // A takeover could not tell whether a mirror that this flush passes over has another history.
+    // A takeover could not detect whether a mirror that this flush skips has diverged.
     return Math.min(durable, ...owner.peers.filter(mayBeSource).map(appliedOf));
   }
 

@@ -87,7 +87,7 @@ export class ClientSession implements Client {
     this.disk = options.connect(this);
   }
 
-  /** The arrival of its oldest request that has not entered the volume's order yet. */
+  /** The arrival number of the session's oldest request that the volume has not ordered yet. */
   get oldest(): number {
     return (this.waiting ?? this.queue[0])?.arrival ?? Number.POSITIVE_INFINITY;
   }

@@ -66,7 +66,7 @@ export class ClientSessions {
     return !hasReplays && !hooks.isGathering() && !hooks.isPaused();
   }
 
-  /** A new connection cannot hold a write from before it joined. A resumed one can. */
+  /** Adds a session. Only a resumed connection can hold a write from before it joined. */
   add(session: ClientSession, isResumed: boolean): void {
     this.all.add(session);
     if (!isResumed) session.confirmedAt = this.firstWriteCount;

@@ -16,7 +16,7 @@ export class CopySize {
     this.delayMaxMs = delayMaxMs;
   }
 
-  /** A copy that was allowed `blocks` has been answered after `ms`. */
+  /** Adjusts the size after a copy of up to `blocks` was acknowledged in `ms`. */
   answered(blocks: number, ms: number): void {
     this.shortestMs = Math.min(this.shortestMs, ms);
     const factor = Math.min(2, this.delayMaxMs / (ms - this.shortestMs));

@@ -27,7 +27,7 @@ export type Editable = {
   flush(done: Done): void;
 };
 
-/** Throws BAD_OPTION, VOLUME_CONFLICT, VOLUME_SUSPENDED. The last one means: ask again. */
+/** Commits an edit of the map. Throws BAD_OPTION, VOLUME_CONFLICT, or the retryable VOLUME_SUSPENDED. */
 export function* commitEdit(owner: Editable, edit: Edit): Task {
   const { state, gateways } = owner;
   const { host } = state;

@@ -6,7 +6,7 @@
 import { compareStamps } from "../stamp.ts";
 import type { OwnerState } from "./state.ts";
 
-/** Whether the map should learn of a flush. Only that shows when a lone mirror has lost its journal. */
+/** Whether the map lacks the newest flush. Only that record reveals that a lone mirror has lost its journal. */
 export const lacksFlush = (owner: OwnerState): boolean =>
   compareStamps(owner.stampOf(owner.flushed), owner.map.flushed) > 0;
 

@@ -24,14 +24,14 @@ export type GatewayMessage = Message<"volume.open" | "volume.closed"> | GatewayS
 type Known = {
   readonly node: NodeId;
   stream: Stream<GatewaySays> | null;
-  /** The answer to its `volume.open`, until the stream has carried something. */
+  /** The reply to the gateway's `volume.open`, cached until the stream has carried a message. */
   opened: Message<"volume.opened"> | null;
   /** Whether the gateway may still send lost writes for replay. Its first ping ends that. */
   isResuming: boolean;
   silentMs: number; // time since anything arrived from the gateway
   /** When the gateway was last sent a pong. */
   pongMs: number;
-  /** Whether the gateway missed the epoch's start or was silent for a lease, and has not been told yet. */
+  /** Whether the gateway missed the epoch's start or was silent for a lease, and has not been notified yet. */
   wasAway: boolean;
   readonly sessions: Map<number, ClientSession>; // by client number
   replayer: ClientSession | null; // the session that writes the gateway's replays
@@ -121,7 +121,7 @@ export class Gateways {
     if (known !== undefined) this.end(known);
   }
 
-  /** `elapsedMs` leaves out time in which this node itself stood still. */
+  /** Checks the gateways' timeouts. `elapsedMs` excludes time in which this node was stalled. */
   tick(elapsedMs: number): void {
     const { leaseMs, resendMs } = this.owner.host.limits;
     this.releaseLeavers();
@@ -148,7 +148,7 @@ export class Gateways {
     this.disconnect((session) => this.exclusive.hostOf(session) === host);
   }
 
-  /** The newest transaction counts as another client's write, for each gateway that is not in touch now. */
+  /** Makes the newest transaction count as another client's write, for each gateway that is disconnected now. */
   supersede(): void {
     this.writers.set(NO_GATEWAY, this.owner.window.newest);
     for (const known of this.known.values()) known.wasAway ||= known.stream === null;
@@ -158,7 +158,7 @@ export class Gateways {
     for (const known of this.known.values()) this.end(known);
   }
 
-  /** Asks a node for lost writes, if its release has a gateway. That opens its stream before it answers. */
+  /** Requests a node's lost writes, if its release has a gateway. The gateway opens its stream before it replies. */
   private *reclaim(node: NodeId): Task {
     const { host, map, epoch } = this.owner;
     const { calls, releases } = this.owner.node;
@@ -168,7 +168,7 @@ export class Gateways {
     yield* calls.reply(node, call, host.limits.leaseMs / 2);
   }
 
-  /** `isLate` counts only for a gateway that this epoch has not seen before. */
+  /** Opens a gateway's stream. `isLate` matters only for a gateway that this epoch has not seen before. */
   private open(node: NodeId, message: Message<"volume.open">, isLate: boolean): void {
     const { host, map, epoch, inherited } = this.owner;
     const known = this.known.get(node) ?? this.add(node, isLate);
@@ -265,7 +265,7 @@ export class Gateways {
     this.sessions.pumpHeld();
   }
 
-  /** The gateway's pings wait behind a long message on a thin link, so it gets pongs without them. */
+  /** Sends unprompted pongs while a long message arrives, since the gateway's pings are queued behind it. */
   private noteArriving(known: Known): void {
     const { host } = this.owner;
     if (known.stream?.isArriving(host.partialBytes(known.node)) !== true) return;
@@ -295,7 +295,7 @@ export class Gateways {
     }
   }
 
-  /** A mere reader of the host says nothing about a writer that was cut off and may come back. */
+  /** Ends a session. A reader's exit releases nothing, since a writer on its host may be cut off and return. */
   private leave(
     session: ClientSession,
     { isClosedByClient, wasWriter }: Message<"volume.client-leave">,
@@ -333,7 +333,7 @@ export class Gateways {
     this.sessions.addReplay({ node, message, isWanted, answer });
   }
 
-  /** The gateway's own flush covers only writes that are answered, so it waits for nothing. */
+  /** Runs a gateway's own flush at once, since it covers only acknowledged writes. */
   private flush(known: Known, request: number): void {
     const { stream } = known;
     const stamp = this.owner.stampOf(this.owner.window.newest);

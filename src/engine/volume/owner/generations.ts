@@ -17,7 +17,7 @@ export const tagOf = (client: string, generation: number | string): string =>
   `#${client}.${generation}`;
 export const isTag = (text: string): boolean => TAG.exec(text)?.[0] === text;
 
-/** A zero before the generation says that the client begins with an ID. Nodes of 0.5.0 pass it on. */
+/** Builds a tag. A zero before the generation signals that the client part begins with an ID. 0.5.0 passes it on. */
 export const attachmentTag = ({ id, run }: Attachment, generation: number): string =>
   tagOf(id + run, `0${generation}`);
 

@@ -90,7 +90,7 @@ export function* hasForeignWrites(
   if (top.seq > window.newest) return true;
   const trail = yield* askTrail(owner, peer, report, peer.applied + 1);
   if (trail === null) return null;
-  // A trail is longer than a window.
+  // A trail is longer than a window, so in one history it would reach back to the last ack.
   if (trail.epoch === epoch && trail.keptFrom > peer.applied + 1) return true;
   const unhashed: Run[] = [];
   for (let seq = window.released + 1; seq <= top.seq; seq++) {
@@ -99,7 +99,7 @@ export function* hasForeignWrites(
     if (hash !== 0 && hash !== hashOf(run)) return true;
     if (hash === 0 && seq > peer.applied && compareStamps(run, prefix) <= 0) unhashed.push(run);
   }
-  // A mirror without a trail has only its table to show.
+  // A mirror without a trail can be checked only by its block table.
   const spans = spansOf(unhashed, SUMS_BLOCKS_MAX);
   const found = yield* owner.tasks.all(
     spans.map((span) => lacksRuns(owner, peer, report, span, unhashed)),
@@ -186,7 +186,7 @@ export function* compareUnlessCovered(
   b: Witness,
 ): Task<Peer | null> {
   const upTo = earlierStamp(a.report.prefix, b.report.prefix);
-  // The histories part no earlier than this, because the owner has had no ack from one of the two since.
+  // The histories diverge no earlier than this, because one of the two has sent the owner no ack since.
   const after = laterStamp(earlierStamp(a.recorded, b.recorded), {
     epoch: upTo.epoch,
     seq: Math.max(0, upTo.seq - txnsMaxOf(owner.host.limits)),

@@ -1,7 +1,7 @@
 /**
- * The owner's changes to the volume map, one at a time: a mirror that lags becomes stale, one that
- * has been resynced becomes clean, and one that stays away is replaced.
- * A transaction leaves the window without a mirror's ack only once a committed map calls it stale.
+ * The owner's changes to the volume map, one at a time: a mirror that lags becomes stale, one that has
+ * been resynced becomes clean, and one that stays down is replaced. A transaction leaves the window
+ * without a mirror's ack only once a committed map calls it stale.
  */
 
 import { slowestMs, timeoutAfter } from "../../base/progress.ts";
@@ -17,7 +17,7 @@ import { abandonResync } from "./resync.ts";
 import type { OwnerState } from "./state.ts";
 import { swapMap } from "./swap.ts";
 
-/** A mirror whose link is known to be broken is not waited for as long as a silent one. */
+/** The lag allowed for a mirror whose link is known to be broken. A merely silent mirror gets longer. */
 const DOWN_MS = 50;
 /** The timeouts of an idle mirror's silence and of a disk's sync, as multiples of `lagMs`. */
 const IDLE_FACTOR = 4;
@@ -104,7 +104,7 @@ export class MapChanges {
       : null;
   }
 
-  /** A mirror is measured against the others, so that none goes stale where all are slow. */
+  /** Returns a mirror's lag limit. It follows the other mirrors' latency, so that none goes stale if all are slow. */
   private allowedLagMs(peer: Peer): number {
     const { host, peers } = this.owner;
     const others = peers.filter((other) => other !== peer && other.counts);
@@ -182,7 +182,7 @@ export class MapChanges {
 
   private commit(change: (row: MirrorRow) => MirrorRow): Task<boolean> {
     const { owner } = this;
-    // A mirror that misses a takeover is compared with the others from here on.
+    // Record each mirror's acked prefix. If it misses a takeover, it is compared from there on.
     const acked = (row: MirrorRow): MirrorRow => {
       const peer = owner.peerOf(row.node);
       return peer?.counts === true ? { ...row, prefix: peer.prefix } : row;

@@ -146,7 +146,7 @@ export class Owner {
     this.advance();
   }
 
-  /** `elapsedMs` leaves out time in which this node itself stood still. */
+  /** Runs the owner's periodic work. `elapsedMs` excludes time in which this node was stalled. */
   tick(nowMs: number, elapsedMs: number): void {
     const { state } = this;
     for (const peer of state.peers) this.replicator.tick(peer, nowMs, elapsedMs);
@@ -222,7 +222,7 @@ export class Owner {
       peer.sentMs = state.host.monotonicMs();
     }
     if (promised === 0) return;
-    // The store was rolled back if the map still names this owner: only `volume recover` goes on.
+    // If the map still names this owner, the store was rolled back. Only `volume recover` may continue.
     if (state.isForced && state.phase === "attaching") state.node.restart(state.map.id, promised);
     else state.node.refresh();
   }

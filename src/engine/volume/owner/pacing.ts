@@ -13,9 +13,9 @@ const PACING_MS_MAX = 2_000;
 const DEFER_MS = 30_000;
 /** The delay of a resync runs down this many times as fast while nothing is written. */
 const QUIET_FACTOR = 15;
-/** The backoff begins anew for a mirror that has kept up for this long. */
+/** The backoff is reset for a mirror that has kept up for this long. */
 const FORGET_MS = 600_000;
-/** The owner's own mirror needs no link, so it alone does not show that another one is slow. */
+/** How many mirrors must be faster. The owner's local mirror needs no link, so it alone proves nothing. */
 const FASTER_COUNT_MIN = 2;
 
 export const PACING_REASON = "it is much slower than the other mirrors";
@@ -35,7 +35,7 @@ export class Pacing {
     this.owner = owner;
   }
 
-  /** `isWriteWaiting` tells whether some write waits to be admitted. */
+  /** Updates each mirror's slowness. `isWriteWaiting` means that some write awaits admission. */
   tick(elapsedMs: number, isWriteWaiting: boolean): void {
     const { owner } = this;
     const isQuiet = owner.window.newest === this.newest && owner.window.count === 0;
@@ -48,7 +48,7 @@ export class Pacing {
     }
   }
 
-  /** A volume that cannot serve needs the mirror at once, however slow it is. */
+  /** Counts down a resync's delay. A volume that cannot serve needs the mirror at once, however slow it is. */
   private countDown(peer: Peer, ms: number): void {
     const { owner } = this;
     const isStalled =
@@ -79,7 +79,7 @@ export class Pacing {
   }
 }
 
-/** Puts off the resync of a mirror that was just given up, if it paced the writes or lags again after that. */
+/** Defers the resync of a mirror that just became stale, if it slowed the writes or lags again after doing so. */
 export function deferIfSlow({ host }: OwnerState, peer: Peer): void {
   const nowMs = host.monotonicMs();
   const count = nowMs - peer.deferrals.atMs < FORGET_MS ? peer.deferrals.count : 0;

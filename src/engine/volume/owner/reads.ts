@@ -27,7 +27,7 @@ import { isOverdue } from "./answers.ts";
 import type { Peer } from "./peer.ts";
 import type { OwnerState } from "./state.ts";
 
-/** A mirror that takes longer for a call is given up for that call, and another one is asked. */
+/** The timeout of a call to one mirror, after which another mirror is tried. */
 const CALL_MS = 5_000;
 /** The weight of one local read in the running average of their time. */
 const AVERAGE_WEIGHT = 1 / 64;
@@ -53,7 +53,7 @@ export class Reads {
     this.owner.tasks.run(this.readMissing(missing, target, origin), done);
   }
 
-  /** `origin` is where block 0 would be in `target`. */
+  /** Reads the ranges that `readHere` left. `origin` is the offset in `target` at which block 0 would be. */
   *readMissing(ranges: readonly Range[], target: Uint8Array, origin: number): Task<IoError | null> {
     if (yield* this.readLocalDisk(ranges, target, origin)) return null;
     const runs = yield* this.fetchRuns(ranges, 0);
@@ -205,7 +205,10 @@ export class Reads {
     }
   }
 
-  /** A mirror's acks renew the lease, and must not wait long behind the blocks that it sends. */
+  /**
+   * Whether a mirror's read window fits `bytes` more. Its acks renew the lease, and must not queue
+   * behind much data.
+   */
   private hasRoom({ node, pendingBytes, readWindow }: Peer, bytes: number): boolean {
     const { host } = this.owner;
     if (node === host.self || bytes === 0 || pendingBytes === 0) return true;
@@ -241,7 +244,7 @@ export class Reads {
     return true;
   }
 
-  /** Returns false if the local disk is slow, fails, or lacks a good copy. */
+  /** Reads from the local mirror's disk. Returns false if it is slow, fails, or lacks a good copy. */
   private *readLocalDisk(
     ranges: readonly Range[],
     target: Uint8Array,

@@ -1,6 +1,6 @@
 /**
- * Replaces a stale mirror whose node was removed, or has been away or full for too long, with an empty one on
- * a spare node. A resync then fills it.
+ * Replaces a stale mirror whose node was removed, or has been down or full for too long, with an empty
+ * one on a spare node. A resync then fills it.
  */
 
 import { sleep } from "../../host/host.ts";
@@ -19,7 +19,7 @@ export function dueForReplacement(owner: OwnerState): Peer | undefined {
   return owner.host.members().some((node) => owner.peerOf(node) === undefined) ? peer : undefined;
 }
 
-/** The stale copy is given up only while the volume does not depend on it. */
+/** Returns why a stale mirror should be replaced, or null. It is kept while the volume depends on it. */
 function reasonFor(owner: OwnerState, peer: Peer): string | null {
   const { node, isClean, link, silentMs, fullMs, resync } = peer;
   if (isClean) return null;

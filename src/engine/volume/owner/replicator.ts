@@ -15,7 +15,7 @@ import type { OwnerState } from "./state.ts";
 const BATCH_BYTES = 1_024 * 1_024;
 /** A batch below this size crosses any link within the usual timeouts. */
 const QUICK_BYTES_MAX = 128 * 1_024;
-/** An owner that has a change of its map, and hears no leader for this long, asks the mirrors to replace it. */
+/** An owner with a pending map change asks the mirrors to replace it after this long without a Paxos leader. */
 const UNCOMMITTED_MS = 10_000;
 /** An owner that is still attaching tells the mirrors for this long not to replace it. */
 const ATTACH_GRACE_MS = 5_000;
@@ -132,7 +132,7 @@ export class Replicator {
     if (wasAttached) this.owner.node.calls.abandon(peer.node, reason, this.owner.map.id);
   }
 
-  /** `elapsedMs` leaves out time in which this node itself stood still. */
+  /** Sends the resends, pings and attaches that are due. `elapsedMs` excludes time in which this node was stalled. */
   tick(peer: Peer, nowMs: number, elapsedMs: number): void {
     const { owner } = this;
     const { host, window, map, syncTo } = owner;
@@ -146,7 +146,7 @@ export class Replicator {
     const isPingDue = this.isPingDue(peer, nowMs);
     const isResendDue =
       peer.isStreaming && hasWork && peer.lagMs >= peer.resendAtMs + this.transitMs(peer);
-    // Pings go out regardless: a thin link has a backlog for as long as somebody reads through it.
+    // A backlog delays resends but not pings: a slow link is backlogged for as long as reads use it.
     if (isResendDue && !host.isBacklogged(peer.node)) {
       const seqs: number[] = [];
       const endBytes = window.bytesUpTo(peer.applied) + BATCH_BYTES;

@@ -45,7 +45,10 @@ import type { OwnerNode, OwnerState } from "./state.ts";
 
 const COPIES_IN_FLIGHT = 4;
 const CALL_MS = 10_000;
-/** A reset reads the table of every extent that changed, so it has no deadline. It is asked again this often. */
+/**
+ * The interval at which a reset request is repeated. A reset has no deadline: it reads every changed
+ * extent's table.
+ */
 const RESET_MS = 2_000;
 const POLL_MS = 5;
 const RETRY_MAX_MS = 10_000;
@@ -158,7 +161,7 @@ class Resyncing {
     this.base = earlierStamp(validPrefix(owner.map, peer.prefix), validPrefix(owner.map, known));
   }
 
-  /** Throws UNAVAILABLE. */
+  /** Runs the resync. Throws UNAVAILABLE. */
   *run(): Task {
     const { owner, peer, resync, base, linked } = this;
     const { host, map, window } = owner;
@@ -327,7 +330,7 @@ class Resyncing {
     }
   }
 
-  /** Takes batches until none is left. */
+  /** Copies batches until none is left. */
   private *copy(batches: Iterator<Range[], undefined>): Task {
     const { owner, peer, resync, size } = this;
     for (let ranges = batches.next().value; ranges !== undefined; ranges = batches.next().value) {

@@ -9,7 +9,7 @@ import type { Range } from "../runs.ts";
 /** A range that covers its `parts` and the short gaps between them. */
 export type Span = { first: number; count: number; readonly parts: Range[] };
 
-/** Groups ranges into batches that one read can carry. `blocksMax` is asked anew for each. */
+/** Groups ranges into batches that one read can carry. `blocksMax` is called for each batch. */
 export function* batchesOf(
   ranges: readonly Range[],
   blocksMax: () => number = () => DATA_BLOCKS_MAX,

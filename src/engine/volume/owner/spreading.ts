@@ -67,7 +67,7 @@ export class Spreading {
     return !arriving.isClean && (isSilent || isFailing) ? this.remove(arriving.node) : null;
   }
 
-  /** A node moves one mirror at a time, and only of a volume that is whole. */
+  /** Whether to start a move. A node moves one mirror at a time, and only if all the volume's mirrors are readable. */
   private isDue(): boolean {
     const { host, map, peers, node } = this.owner.state;
     const spares = host.members().filter((each) => !nodesOf(map).includes(each));

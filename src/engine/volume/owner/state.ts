@@ -75,7 +75,7 @@ export class OwnerState {
   start: Stamp = NO_STAMP;
   /** The newest transaction of an earlier epoch that left blocks in the volume. */
   inherited: Stamp = NO_STAMP;
-  /** The newest transactions that a client was told are durable, or applied, on a write quorum. */
+  /** The newest transactions that were acknowledged to a client as durable, and as applied, on a write quorum. */
   flushed = 0;
   promisedApplied = 0;
   /** The newest transaction that a client waits to be durable. */
@@ -125,7 +125,7 @@ export class OwnerState {
     return undefined;
   }
 
-  /** The id of transaction `seq`. Before the first one, where the epoch started. */
+  /** Returns the stamp of transaction `seq`, or for 0 the stamp that the epoch started from. */
   stampOf(seq: number): Stamp {
     return seq === 0 ? this.start : { epoch: this.epoch, seq };
   }
@@ -153,7 +153,7 @@ export class OwnerState {
     return Math.min(quorum, inTwo ?? quorum);
   }
 
-  /** The owner's own lease is shorter than the mirror's, in case their clocks run at other rates. */
+  /** Records a mirror's lease. The owner counts it as shorter than the mirror does, to allow for clock drift. */
   grantLease(peer: Peer, sentMs: number): void {
     const untilMs = sentMs + this.host.limits.leaseMs * (1 - 2 * CLOCK_MARGIN);
     if (untilMs <= peer.leaseUntilMs) return;

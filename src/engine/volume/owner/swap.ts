@@ -34,7 +34,7 @@ export function* askSwap(host: Pick<Host, "ask" | "timer">, map: VolumeMap): Tas
   return outcome.result();
 }
 
-/** While the leader answers reads, a change is only slow, and no other owner would commit it sooner. */
+/** Polls the leader during a map change. While it replies, no other owner would commit the change sooner. */
 function* watchLeader(owner: OwnerState, map: VolumeMap): Task {
   const { host } = owner;
   while (owner.proposed === map) {

@@ -32,7 +32,7 @@ const STRAGGLER_MS = 750;
 const POLL_MS = 10;
 const JOIN_MS = 5_000;
 
-/** Ends when the epoch is active, with the mirrors that stay clean; with null if another owner came first. */
+/** Activates the epoch, and returns the mirrors that stay clean, or null if another owner came first. */
 export function* takeOver(owner: OwnerState): Task<readonly Witness[] | null> {
   const { host } = owner;
   for (let enoughMs: number | null = null; ; ) {
@@ -154,7 +154,7 @@ function sourceOf(owner: OwnerState, answers: readonly Witness[]): Witness | nul
   return best.count >= answersNeeded(map) ? best.source : null;
 }
 
-/** A forced source may be in the middle of a resync, or damaged: it is declared whole. */
+/** Declares a forced source complete, although it may be damaged or in the middle of a resync. */
 function* joined({ node, map }: OwnerState, { peer, report }: Witness): Task<boolean> {
   const call = {
     kind: "volume.join",

@@ -1,5 +1,5 @@
 /**
- * An owner whose own links pace the clients of other nodes hands its volume over
+ * An owner whose own slow links throttle the clients of other nodes hands its volume over
  * (docs/design/progress.md). Its acks look the same if every link or disk is slow, so it first measures
  * its links against those between the other mirrors.
  */
@@ -15,7 +15,7 @@ const THIN_MS = PADDING_BYTES / THIN_BYTES_PER_MS;
 /** The links are measured if all had this much in flight for a quarter of a period. */
 const BUSY_BYTES = 32 * 1_024;
 const PERIOD_MS = 2_000;
-/** The other links must be this many times as fast, in so many rounds in a row. */
+/** The other links must be this many times as fast, for several rounds in a row. */
 const FASTER_FACTOR = 4;
 const ROUND_COUNT = 3;
 /** The least time between two measurements. */
@@ -26,7 +26,7 @@ const DRAIN_MS = 15_000;
 export class ThinLinks {
   private readonly owner: OwnerState;
   private readonly newestRemoteWrite: () => number;
-  /** `seq` and `bytes` are the window's at the start of the period. */
+  /** The current measuring period. `seq` and `bytes` are the window's values at its start. */
   private period = { ms: 0, busyMs: 0, seq: 0, bytes: 0 };
   private restsUntilMs = 0;
 
@@ -63,7 +63,10 @@ export class ThinLinks {
     node.handOver(map.id, DRAIN_MS);
   }
 
-  /** Each other mirror measures its link to the next, so any of them may become the owner. */
+  /**
+   * Whether this node's links are the slow ones. Each other mirror, a possible owner, measures its link
+   * to the next.
+   */
   private *isThin(): Task<boolean> {
     const { node, map } = this.owner;
     const ring = this.others().map((peer) => peer.node);

@@ -98,7 +98,7 @@ function checked<Kind extends Reply["kind"]>(
   });
 }
 
-/** Leaves out the blocks that were written after `settled`. */
+/** Compares the mirrors' table entries for a range, except blocks that were written after `settled`. */
 function* compareTables(
   owner: OwnerState,
   tables: readonly Table[],
@@ -153,7 +153,7 @@ function newestGood(tables: readonly Table[], index: number): Table | null {
   return good.toSorted((a, b) => votes(b) - votes(a))[0] ?? null;
 }
 
-/** Returns the ranges that were repaired. */
+/** Copies blocks from one mirror to another, and returns the ranges that were repaired. */
 function* copyBetween(
   owner: OwnerState,
   from: Peer,

@@ -25,8 +25,8 @@ type Waiting = {
   readonly share: Share;
   readonly write: Write;
   /**
-   * Says whether the owner still wants a write of its own, which has the mirrors' block numbers. A
-   * client's write has null.
+   * For the owner's own write, which uses the mirrors' block numbers: whether it is still wanted. Null
+   * for a client's.
    */
   readonly isWanted: (() => boolean) | null;
   readonly sinceMs: number;
@@ -69,7 +69,7 @@ export class Writes {
     return this.waiting.length > 0;
   }
 
-  /** Short writes share a crowded window among more clients, and fit into the small journal of a full disk. */
+  /** Whether long writes are allowed. Short ones share a busy window better, and fit a full disk's small journal. */
   takesLongOnes(): boolean {
     const { window, peers, host } = this.owner;
     return (
@@ -173,7 +173,7 @@ export class Writes {
     return window.bytesUpTo(window.newest) > this.owner.quorumOf(limitOf);
   }
 
-  /** Mirrors that report any room at all can overwrite what they have, one write at a time. */
+  /** Whether the mirrors have space for a write. With any free space, they take overwrites one at a time. */
   private hasRoom(entry: Waiting, bytes: number, roomBytes: number): boolean {
     const { window } = this.owner;
     const { write } = entry;
@@ -244,7 +244,7 @@ export class Writes {
     hasReturned = true;
   }
 
-  /** Fills the bytes that the write keeps. Usually that is done when this returns. */
+  /** Reads the bytes of partial blocks that the write preserves. It usually completes synchronously. */
   private readEdges(entry: Waiting): void {
     const { first, count, body, keepHead, keepTail } = entry.write;
     const edges = [
