@@ -30,7 +30,7 @@ export const logKeys = {
   tail: (log: LogId, index: number) => key(log, "a", u64be(index)),
   /** Size, root and right-edge hashes: all that appending needs. */
   edge: (log: LogId) => key(log, "e"),
-  /** Sizes of a copy: order, stored; and the proven size and root. */
+  /** The sizes of this node's copy of the log (ordered and stored), and its proven size and root. */
   copy: (log: LogId) => key(log, "y"),
   /** Epoch and primary this node promised to follow, and the pairs it was told. */
   fence: (log: LogId) => key(log, "f"),
@@ -39,7 +39,7 @@ export const logKeys = {
   cosigned: (log: LogId) => key(log, "g"),
   /** Each head this node published, by size: note bytes. */
   head: (log: LogId, size: number) => key(log, "h", u64be(size)),
-  /** The signer's candidate. */
+  /** The tree head that the signer is about to sign. */
   stage: (log: LogId) => key(log, "s"),
   /** The signer's open gate: for which run of the daemon, and the floor it met. */
   gate: (log: LogId) => key(log, "k"),
@@ -96,7 +96,7 @@ const historyOf = ofService((service) => numbered(`${service}/hist/`));
 /** The `local` database: this node's own state. */
 export const localKeys = {
   birth: fixed("node/birth"),
-  /** How far the first start of the disk has come. */
+  /** The stage that the disk's first start has reached. */
   life: fixed("node/life"),
   /** The state in which a restore left the disks. The first start erases it. */
   restored: fixed("node/restored"),
@@ -104,9 +104,9 @@ export const localKeys = {
   synchronizing: fixed("sync/synchronizing"),
   /** The node never again serves a version below this. It stays when the sync flag is cleared. */
   syncFloor: fixed("sync/floor"),
-  /** How far the copy is durable. */
+  /** The cursor up to which a store sync is durable. */
   syncCursor: fixed("sync/cursor"),
-  /** Where some background work stands (host/note.ts). */
+  /** The saved cursor of a background job (host/note.ts). */
   note: (name: string) => utf8(`node/note/${name}`),
 } as const;
 
@@ -114,7 +114,7 @@ export const localKeys = {
 export const acceptsKeys = {
   /** Epoch and newest promise of this member. */
   vote: fixed("paxos/vote"),
-  /** What this member accepted and does not know to be applied. */
+  /** The proposals that this member has accepted, and does not yet know to be applied. */
   accepted: numbered("paxos/accepted/"),
   /** The version that the store had reached. A store with less is an old copy. */
   applied: fixed("paxos/applied"),
@@ -128,7 +128,7 @@ export const acceptsKeys = {
 export const termKey = (register: Uint8Array, epoch: number): Uint8Array =>
   concatBytes(register, u64be(epoch));
 
-/** Sorts after every node name. */
+/** A key suffix that sorts after every node name. */
 export const BEHIND_NAMES = "~";
 
 /**
@@ -152,13 +152,13 @@ export const replicatedKeys = {
   passedOver: fixed("paxos/passed-over"),
   /** The members and their disk IDs, as of the last change. */
   clusterMap: fixed("cluster/map"),
-  /** The cluster has no earlier release to go back to (paxos/finalized.ts). */
+  /** The marker of a finalized cluster, which can no longer be downgraded (paxos/finalized.ts). */
   finalized: fixed("cluster/finalized"),
   /** The public keys of a member that was given a new identity. */
   memberKeys: (id: string) => utf8(`cluster/keys/${id}`),
   /** The addresses of a node that was added later, or a marker that it was removed. */
   memberAddress: (id: string) => utf8(`cluster/address/${id}`),
-  /** Who may become a member, with which disk. */
+  /** The invitation that lets a node join with a particular disk. */
   invitation: (id: string) => utf8(`cluster/invited/${id}`),
   /** The member that a drain has reserved (paxos/reservation.ts). */
   reservation: fixed("cluster/reserved"),

@@ -61,7 +61,7 @@ export class LaidSnapshot extends StoredSnapshot {
     return this.count;
   }
 
-  /** Unordered, and without reading values: one trim can remove hundreds of 1 MiB rows. */
+  /** Lists a range's keys, unordered and without reading values: one trim can remove hundreds of 1 MiB rows. */
   private keysIn(from: Uint8Array, to: Uint8Array | undefined): Uint8Array[] {
     const keys = Array.from(this.below.keys(from, to)).filter(
       (key) => treeGet(this.laid, key) === undefined,

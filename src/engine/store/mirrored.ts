@@ -307,5 +307,5 @@ const shown = (value: Uint8Array | undefined): string =>
   value === undefined
     ? "nothing"
     : `${toHex(value.subarray(0, VALUE_SHOWN_BYTES))}${value.length > VALUE_SHOWN_BYTES ? "…" : ""} (${value.length} bytes)`;
-/** The twin keeps keys and values; the caller's buffers may be reused. */
+/** Clones a batch, since the in-memory mirror keeps its bytes and the caller may reuse them. */
 const ownBytes = (batch: Batch): Batch => structuredClone(batch);

@@ -15,7 +15,7 @@ export type RankedRows = {
   bytesBefore(rank: number): number;
 };
 
-/** Smaller subtrees are made anew for each visit, so that a scan leaves few nodes in memory. */
+/** The smallest subtree that is cached. Smaller ones are rebuilt on each visit, so a scan retains few nodes. */
 const KEPT_COUNT_MIN = 64;
 
 /** `rows` are sorted by key, with values in stored form. */
@@ -36,7 +36,7 @@ export const rankedRowsIn = (tree: Tree): RankedRows => rankedRowsOf([...treeIte
 export const treeOver = (rows: RankedRows, from = 0, to = rows.count): Tree =>
   from < to ? new RankedNode(rows, from, to) : null;
 
-/** The rows `[from, to)`, with the middle one at the top. */
+/** A lazy tree node for the rows `[from, to)`, with the middle row as its root. */
 class RankedNode implements TreeNode {
   readonly count: number;
   private readonly rows: RankedRows;

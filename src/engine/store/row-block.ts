@@ -16,7 +16,7 @@ export type BlockLimits = {
 /** Called for each row in the block. Only the key is a copy that the callee may keep. */
 export type OnRow = (key: Uint8Array, bytes: Uint8Array, storedAt: number) => void;
 
-/** Tag, length of the key. */
+/** The offset of a row's key, after its tag and its key length. */
 const ROW_KEY_AT = 3;
 const LENGTH_BYTES = 4;
 const FIRST_BYTES = 65_536;
@@ -38,7 +38,7 @@ export class RowBlock {
     this.refused = null;
   }
 
-  /** A row's key, `[from, to)` of the source; its value follows at once. */
+  /** Begins a row with the key in `source[from, to)`. Its value must be added next. */
   addKey(source: Uint8Array, from: number, to: number): void {
     const length = to - from;
     this.rowAt = this.used;
@@ -112,7 +112,7 @@ export class RowBlock {
     );
   }
 
-  /** The rows as an encoded batch, in bytes of its own. */
+  /** Returns a copy of the rows as an encoded batch. */
   encode(): Uint8Array {
     this.room(LENGTH_BYTES);
     return closeBatch(this.bytes, this.used, this.count);

@@ -39,7 +39,7 @@ export type Bounds = {
 
 const SCAN_LIMITS = { bytes: STEP_BYTES, keys: STEP_ROWS };
 const FIRST_KEY = new Uint8Array(0);
-/** Small enough to stay in the CPU cache between reading a page and processing its rows. */
+/** The scan's reused block, small enough to stay in the CPU cache while its rows are processed. */
 const block = new RowBlock();
 
 /**
@@ -91,7 +91,7 @@ export function mustBeAll(snapshot: StoreSnapshot, rowCount: number): void {
     );
 }
 
-/** All steps in one go. */
+/** Runs a generator to its end without pausing, and returns its result. */
 export function finish<T>(steps: Generator<unknown, T>): T {
   for (;;) {
     const { done, value } = steps.next();

@@ -36,7 +36,7 @@ export abstract class StoredSnapshot implements StoreSnapshot {
     this.onClose = onClose;
   }
 
-  /** May be a view that the next read overwrites. */
+  /** Looks up a stored value. The result may be a view that the next read overwrites. */
   protected abstract find(key: Uint8Array): Uint8Array | undefined;
   /** Keys are copies; a value may be a view that the next read overwrites. */
   protected abstract rows(

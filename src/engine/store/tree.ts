@@ -48,7 +48,7 @@ export function treePut(tree: Tree, key: Uint8Array, value: Uint8Array): TreeNod
   return node(key, value, tree.left, tree.right);
 }
 
-/** The same tree where there is no such key. */
+/** Returns the tree without `key`, or the same tree if the key is absent. */
 export function treeDel(tree: Tree, key: Uint8Array): Tree {
   if (tree === null) return null;
   const order = compareBytes(key, tree.key);
@@ -63,7 +63,7 @@ export function treeDel(tree: Tree, key: Uint8Array): Tree {
   return join(tree.left, tree.right);
 }
 
-/** Without the keys of `[from, to)`. */
+/** Returns the tree without the keys in `[from, to)`. */
 export function treeDelRange(tree: Tree, from: Uint8Array, to: Uint8Array): Tree {
   if (compareBytes(from, to) >= 0) return tree;
   return join(below(tree, from), atLeast(tree, to));

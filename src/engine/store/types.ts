@@ -9,9 +9,9 @@ import type { BlockLimits, OnRow, RowBlock } from "./row-block.ts";
 
 export type StoreStat = {
   readonly keyCount: number;
-  /** Bytes of the file on disk (0 for the memory twin). */
+  /** Bytes of the file on disk (0 for the in-memory store). */
   readonly fileBytes: number;
-  /** Bytes of pages in use, or of keys and values for the twin. */
+  /** Bytes of pages in use, or of keys and values for the in-memory store. */
   readonly liveBytes: number;
   readonly openSnapshotCount: number;
 };
@@ -68,9 +68,9 @@ export interface StoreSnapshot extends Disposable {
     to?: Uint8Array,
     options?: RangeOptions,
   ): Iterable<readonly [Uint8Array, Uint8Array]>;
-  /** The same rows, with the versions that wrote them. */
+  /** Like `iterate`, but also gives the version that wrote each row. */
   found(from: Uint8Array, to: Uint8Array): Iterable<FoundRow>;
-  /** The same rows with their values in stored form (`store/value.ts`): what comparing and digesting read. Checked too. */
+  /** Like `iterate`, but gives the checked values in stored form (`store/value.ts`), for comparing and digesting. */
   stored(
     from?: Uint8Array,
     to?: Uint8Array,
@@ -99,7 +99,7 @@ export interface StoreSnapshot extends Disposable {
    * STORE_CORRUPT if the two disagree, which means that a page is damaged.
    */
   checkedKeys(): Iterable<Uint8Array>;
-  /** Only a snapshot that is all in one file has it. */
+  /** Returns what another thread needs to read this snapshot. Only a snapshot of a single file has this method. */
   location?(): SnapshotLocation;
 }
 
@@ -107,7 +107,10 @@ export interface StoreSnapshot extends Disposable {
 export interface Store {
   /** Name for messages: the folder or `memory`. */
   readonly name: string;
-  /** All or nothing, copied rows first; resolves only when durable. Throws STORE_FULL (nothing left behind, reads go on) or STORE_SYNC_FAILED (final). */
+  /**
+   * Commits a batch atomically, copied rows first; resolves only when durable. Throws STORE_FULL
+   * (nothing left behind, reads go on) or STORE_SYNC_FAILED (final).
+   */
   commit(batch: Batch, wroteAt?: number, copied?: CopiedRows): Promise<void>;
   snapshot(): StoreSnapshot;
   stat(): StoreStat;

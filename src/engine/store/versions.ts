@@ -11,9 +11,9 @@ import { sha256 } from "../base/sha256.ts";
 import { opCountIn } from "./batch.ts";
 import { replicatedKeys } from "./keys.ts";
 
-/** Rows of `replicated`, of a step's snapshot or of one that outlives it. */
+/** Read access to the `replicated` database, through a step's snapshot or a long-lived one. */
 export type Reads = { get(key: Uint8Array): Uint8Array | undefined };
-/** Committed versions held are `[first, last]`; none where last is below first. */
+/** The range `[first, last]` of committed versions that a store holds. It is empty if `last < first`. */
 export type History = { readonly first: number; readonly last: number };
 
 /** The chain's hash before the first version. */
@@ -26,7 +26,7 @@ export const replicatedOf = (snap: Snapshot): Reads => ({
   get: (key) => snap.get("replicated", key),
 });
 
-/** Throws STORE_CORRUPT where a bound is no number. */
+/** Reads the range of versions that a store holds. Throws STORE_CORRUPT if a bound is malformed. */
 export const historyOf = (rows: Reads): History => ({
   first: storedNumber(rows.get(replicatedKeys.first())) ?? 1,
   last: storedNumber(rows.get(replicatedKeys.last())) ?? 0,
@@ -105,7 +105,7 @@ export function numberedDeletes(from: Uint8Array, end: Uint8Array): Op[] | null 
   return ops;
 }
 
-/** The numbers in such a range, or null if it is not one. */
+/** Returns the numbers in a range of numbered keys, or null for any other range. */
 export function numberedSpan(
   from: Uint8Array,
   end: Uint8Array,

@@ -22,9 +22,9 @@ const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 /** From this length on, a separate piece is cheaper than a copy. */
 export const LENT_BYTES_MIN = 16_384;
 
-/** Most messages fit in this. */
+/** The size of a writer's initial buffer, which most messages fit in. */
 const SCRATCH_BYTES = 4_096;
-/** Extra room when a writer grows, for the fields that follow a large one. */
+/** Extra capacity when a writer grows, for the fields that follow a large one. */
 const SLACK_BYTES = 256;
 /**
  * The buffer that each writer starts with, reused so that it stays in the CPU cache. Null while a
@@ -39,7 +39,8 @@ function takeScratch(): Uint8Array {
 }
 
 /**
- * Grows by doubling. With `lent`, long fields are not copied, and the output is in several pieces.
+ * An output buffer that grows by doubling. With `lent`, long fields are not copied, and the output is
+ * in several pieces.
  */
 export class Writer {
   private parts: Uint8Array;
@@ -76,7 +77,7 @@ export class Writer {
     const at = this.room(8);
     writeU64be(this.parts, at, value);
   }
-  /** Makes room for so many more bytes at once, instead of growing step by step. */
+  /** Reserves capacity for `length` more bytes at once, instead of growing step by step. */
   expect(length: number): void {
     this.used = this.room(length);
   }
@@ -90,7 +91,7 @@ export class Writer {
     const at = this.room(bytes.length);
     putBytes(this.parts, at, bytes);
   }
-  /** What was written; the writer is not used again. */
+  /** Returns the encoded bytes. The writer must not be used afterwards. */
   done(): Uint8Array {
     if (this.parts.length > SCRATCH_BYTES) return this.parts.subarray(0, this.used);
     scratch = this.parts;
@@ -109,7 +110,7 @@ export class Reader {
         ? bytes
         : new Uint8Array(bytes.buffer, bytes.byteOffset, bytes.byteLength);
   }
-  /** Steps over `length` bytes and says where they start. */
+  /** Skips `length` bytes and returns their offset. */
   private skip(length: number, what: string): number {
     const at = this.at;
     const left = this.bytes.length - at;
@@ -157,7 +158,7 @@ export class Reader {
 }
 
 export type Field<T> = { write(to: Writer, value: T): void; read(from: Reader, what: string): T };
-/** Any field at all: what a table of fields may hold. */
+/** A field codec of any value type, as the entries of a field table are. */
 export type AnyField = {
   write(to: Writer, value: never): void;
   read(from: Reader, what: string): unknown;

@@ -66,7 +66,7 @@ export class FrameDecoder {
     return null;
   }
 
-  /** Whether it has read every chunk to its end. */
+  /** Whether the decoder has consumed all chunks. */
   get isDrained(): boolean {
     return this.chunks.length === 0;
   }

@@ -288,7 +288,7 @@ function sha256(...parts: readonly Uint8Array[]): Uint8Array {
   return new Uint8Array(hash.digest());
 }
 
-/** X25519; a point of small order would give a secret that everybody knows. */
+/** Computes an X25519 shared secret, and rejects a point of small order, whose result is public. */
 function exchange(secret: Uint8Array, publicKey: Uint8Array): Uint8Array {
   const shared = x25519(secret, publicKey);
   if (shared === null) throw failed("the other side's key is a point of small order");

@@ -47,7 +47,7 @@ const PREFIX = "ed25519:";
 /** `ed25519:` and base64: the form of public keys in config.toml and messages. */
 export const publicKeyText = (publicKey: Uint8Array): string => PREFIX + toBase64(publicKey);
 
-/** Throws BAD_CONFIG where the text is not exactly what `publicKeyText` makes of 32 bytes. */
+/** Parses a public key. Throws BAD_CONFIG unless the text is exactly in the format of `publicKeyText`. */
 export function parsePublicKey(text: string): Uint8Array {
   const publicKey = text.startsWith(PREFIX) ? fromBase64(text.slice(PREFIX.length)) : null;
   if (publicKey === null || publicKey.length !== PUBLIC_KEY_BYTES)
@@ -58,7 +58,7 @@ export function parsePublicKey(text: string): Uint8Array {
   return publicKey;
 }
 
-/** What others must know of a node: for its links, its cosignatures and its receipts. */
+/** A node's public keys for links, cosignatures and receipts. */
 export type PublicKeys<Form> = {
   readonly key: Form;
   readonly cosignerKey: Form;
@@ -101,7 +101,7 @@ export function exchangeKeyOf(publicKey: Uint8Array): Uint8Array | null {
   return Uint8Array.fromHex(u.toString(16).padStart(64, "0")).reverse();
 }
 
-/** x^(p − 2) mod p. */
+/** Computes the modular inverse as x^(p − 2) mod p. */
 function inverse(x: bigint): bigint {
   let result = 1n;
   let base = x % P;

@@ -85,7 +85,7 @@ export const requests = messages({
       next: struct({ epoch: u53, ...sizeAndRoot, note: bytes(NOTE_BYTES_MAX), timeMs: u53 }),
     },
   ],
-  /** From a secondary that has verified this many entries, for the epoch after its own. */
+  /** A secondary with `verifiedSize` verified entries asks to become the primary in the next epoch. */
   "register.promote": [18, { ...scope, verifiedSize: u53, backupquorum: u32 }],
   /** An HTTP request of C2SP tlog-witness. Only the simulator encodes it, and every member refuses it. */
   "witness.add": [19, { url: text(4_096), oldSize: u53, size: u53, body: bytes(NOTE_BYTES_MAX) }],

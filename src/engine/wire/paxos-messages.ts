@@ -7,23 +7,23 @@
  */
 import { added, bytes, fixed, flag, list, nullable, struct, text, u8, u32, u53 } from "./codec.ts";
 
-/** An encoded batch: store/batch.ts has the same cap. */
+/** The size limit of an encoded batch, the same as in store/batch.ts. */
 const BATCH_BYTES_MAX = 8 * 1_024 * 1_024;
 /**
  * Limit on the accepted entries in one LAST. An acceptor takes no more than this above what it
  * knows to be chosen.
  */
 export const ACCEPTED_COUNT_MAX = 2_560;
-/** Versions in one RECENT: at most 1 MiB of them, or one. */
+/** The most versions in one RECENT message, which is also limited to 1 MiB unless it has only one. */
 export const RECENT_COUNT_MAX = 1_024;
-/** `cairn up` names its nodes a to z. Builds before S3 accept only 16. */
+/** The member limit, since `cairn up` names its nodes a to z. Builds before S3 accept only 16. */
 export const MEMBERS_COUNT_MAX = 26;
-/** The longest host name there is, in brackets, and a port. */
+/** The size limit of an address: the longest possible host name, in brackets, and a port. */
 const ENDPOINT_BYTES_MAX = 262;
 export const KV_KEY_BYTES_MAX = 1_000;
-/** On `/kv/`. It is also all that earlier releases can read. */
+/** The size limit of a value on `/kv/`, which is also the most that older releases can read. */
 export const KV_VALUE_BYTES_MAX = 1_024 * 1_024;
-/** On the etcd API with its highest setting, once the cluster is finalized. */
+/** The size limit of a value on the etcd API at its highest setting, once the cluster is finalized. */
 export const ETCD_VALUE_BYTES_MAX = 3 * 1_024 * 1_024;
 export const KV_ROWS_MAX = 1_024;
 /** Limit on an encoded command of `kv/commands.ts`, or its result. */
@@ -39,7 +39,7 @@ const ballot = struct({ round: u53, member: u32 });
 const batch = bytes(BATCH_BYTES_MAX);
 const entry = struct({ version: u53, ballot, batch });
 const member = struct({ id: name, number: u32, rank: u32, birth: fixed(8) });
-/** `HOST:PORT` each, as `config.toml` has them. */
+/** An address as `HOST:PORT`, as in `config.toml`. */
 const endpoint = text(ENDPOINT_BYTES_MAX);
 export const memberAddress = struct({ peer: endpoint, log: endpoint, admin: endpoint });
 /** A member's keys for links, cosignatures and receipts, and the disk that they belong to. */
@@ -81,9 +81,9 @@ const STORAGE_KINDS = new Set(
 );
 
 /**
- * Leases have a connection of their own, so that they never wait behind values. So have forwarded
- * writes, which would hold up a follower's reads and fetches. So has a storage node, which stops
- * taking entries if the word that they are signed waits behind its copy of the log.
+ * Picks the connection for a message, to avoid head-of-line blocking. Leases must not wait behind
+ * values. Forwarded writes must not delay a follower's reads and fetches. A storage node stops
+ * accepting entries if the notice that they are signed waits behind its copy of the log.
  */
 export function linkPurposeOf(kind: string): LinkPurpose {
   if (kind === "paxos.lease" || kind === "paxos.lease-ack") return "leases";
@@ -145,7 +145,7 @@ export const paxosRequests = {
     83,
     { id: name, rank: u32, was: nullable(fixed(8)), address: memberAddress, ...memberKeys },
   ],
-  /** Gives up the earlier releases, if `readers` has every member and every invited node. */
+  /** Finalizes an upgrade, if `readers` has every member and every invited node. */
   "cluster.finalize": [88, { readers: list(name, 2 * MEMBERS_COUNT_MAX) }],
   /** Sets zones and capacities. Null keeps a value. The first one needs `readers` as `cluster.finalize` does. */
   "cluster.place": [

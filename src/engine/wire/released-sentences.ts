@@ -6,10 +6,10 @@ import type { AnswerOf } from "./messages.ts";
 
 type Refusal = Pick<AnswerOf<"refused">, "text" | "mine">;
 
-/** The refusal of a prepared directory that still has its prepared birth. */
+/** The refusal of a prepared directory that still has its original disk ID. */
 export const FIRST_START = "this is its first start";
 
-/** The birth of the disk that gave this refusal at its first start, or null. Up to 0.4.0 it is `prepared`. */
+/** The ID of the disk that gave this refusal at its first start, or null. Up to 0.4.0 it is `prepared`. */
 export function firstStartBirthIn(
   { text, mine }: Refusal,
   prepared: Uint8Array | undefined,
@@ -27,7 +27,7 @@ export function invitedDiskIn({ text, mine }: Refusal): Uint8Array | null {
 
 const SPREAD_REASON = "it spreads the zones, in the place of the mirror on ";
 
-/** The reason of a mirror that is to replace the one on `from`. It stays in the map until that is gone. */
+/** The stored reason for a mirror that replaces the one on `from`. It stays in the map until that one is gone. */
 export const spreadReason = (from: string): string => SPREAD_REASON + from;
 
 /** The node whose mirror this one is to replace, or null. */

@@ -19,20 +19,20 @@ import {
   u53,
 } from "./codec.ts";
 
-/** The largest command completes an upload of 10,000 parts. */
+/** The size limit of a metadata command. The largest one completes an upload of 10,000 parts. */
 const COMMAND_BYTES_MAX = 4 * 1_024 * 1_024;
 /** A block of 256 KiB and its checksum. */
 const BLOCK_BYTES_MAX = 256 * 1_024 + 8;
 const PROOF_BYTES_MAX = 160 * 1_024;
-/** Keys of one DeleteObjects request. */
+/** The maximum number of keys in one DeleteObjects request. */
 export const DELETE_COUNT_MAX = 1_000;
 
-/** Audited buckets or versions in one command. */
+/** The maximum number of audited buckets or versions in one command. */
 export const AUDIT_ITEMS_MAX = 1_000;
-/** Leaves of audited buckets in one message. Each has less than 256 bytes. */
+/** The maximum number of audit log leaves in one message. Each is shorter than 256 bytes. */
 export const LEAF_COUNT_MAX = 1_024;
 
-/** Bytes on the wire and on disk, hex digits in memory. */
+/** A field that is bytes on the wire and on disk, and a hex string in memory. */
 export function hex(length: number): Field<string> {
   const field = fixed(length);
   return {

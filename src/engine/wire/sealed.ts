@@ -27,8 +27,8 @@ const NONCE_BYTES = 12;
 const JOINED_BYTES_MAX = 4_096;
 
 /**
- * Far below GCM's limits (2^32 frames, 2^36 bytes in one), and small enough that a key leaked from
- * memory decrypts little.
+ * The limits after which a link's key is replaced. They are far below GCM's limits (2^32 frames, 2^36
+ * bytes in one), and small enough that a key leaked from memory decrypts little.
  */
 export type RekeyLimits = { readonly framesPerKey: number; readonly bytesPerKey: number };
 export const REKEY_LIMITS: RekeyLimits = {

@@ -8,16 +8,16 @@
 import { bytes, fixed, flag, list, nullable, struct, text, u8, u32, u53 } from "./codec.ts";
 
 const KEY_BYTES_MAX = 1_024;
-/** An encoded batch: store/batch.ts has the same cap. */
+/** The size limit of an encoded batch, the same as in store/batch.ts. */
 const BATCH_BYTES_MAX = 8 * 1_024 * 1_024;
-/** Versions in one RECENT: at most 1 MiB of them, or one. */
+/** The most versions in one RECENT message, which is also limited to 1 MiB unless it has only one. */
 export const SYNC_RECENT_COUNT_MAX = 1_024;
 /** Top-level digests in one VERIFY: the root's children, or none where there are more. */
 export const TOP_DIGESTS_MAX = 256;
 const DIGEST_BYTES = 16;
 /** Limit on the digest tree nodes in one request of a delta copy. */
 export const RANGE_NODES_MAX = 256;
-/** Children of a node, or rows of a run: 16 on average. A tree with more below one node is copied whole. */
+/** The limit on a digest node's children or rows, which average 16. A tree that exceeds it is copied in full. */
 export const RANGE_BELOW_MAX = 4_096;
 /** Length of one row's digest, which is salted with the transfer ID. */
 export const ITEM_BYTES = 8;
@@ -27,7 +27,7 @@ export const MODE_DELTA = 1;
 
 /** As in `paxos-messages.ts`: the cluster, the sender's epoch, and the ID of the sender's disk. */
 const scope = { cluster: fixed(8), epoch: u53, birth: fixed(8) };
-/** Random per grant: a message of another transfer is dropped with a mark. */
+/** A random ID for each granted transfer. A message with another ID is dropped and traced. */
 const transfer = fixed(8);
 const hash = fixed(32);
 const reason = text(32);
@@ -107,7 +107,10 @@ export const syncAnswers = {
   "sync.aborted": [161, { ...scope, transfer, reason, retryAfterMs: u32 }],
   "hold.ack": [162, { ...scope, hold: fixed(8), first: u53, last: u53, leaseMs: u32 }],
   "hold.refused": [163, { ...scope, hold: fixed(8), reason, retryAfterMs: u32 }],
-  /** The highest durable chunk, the first key that is missing (null: none), and room for more. Number 0: cleared and ready. */
+  /**
+   * The highest durable chunk, the first key that is missing (null: none), and the free window. Number
+   * 0: cleared and ready.
+   */
   "sync.chunk-ack": [
     164,
     { ...scope, transfer, number: u53, cursor: nullable(key), chunks: u32, bytes: u32 },

@@ -15,12 +15,12 @@ import {
   u53,
 } from "./codec.ts";
 
-/** A read of 256 blocks, or a write with its checksums. */
+/** The size limit of a body: a read of 256 blocks, or a write with its checksums. */
 const BODY_BYTES_MAX = 1_024 * 1_024;
 
 const CLIENTS_MAX = 4_096;
 
-/** The owner draws `stream`. Each side numbers its messages in it from 1. */
+/** The owner picks a random `stream` ID. Each side numbers its messages in that stream from 1. */
 const streamed = { volume: u53, stream: u53, number: u53 };
 const ofClient = { ...streamed, client: u53 };
 const request = { ...ofClient, request: u53 };
@@ -39,9 +39,9 @@ export const clientMessages = <Stamp, History, Extents>({
   extents,
 }: Given<Stamp, History, Extents>) =>
   ({
-    /** A new owner asks each member to open its stream, if it has clients. A call. */
+    /** A call in which a new owner asks each member that has clients to open its stream. */
     "volume.reclaim": [70, { call: u53, volume: u53, epoch: u32 }],
-    /** An owner that has given the volume up asks a clean mirror to claim it. A call. */
+    /** A call in which an owner that has released the volume asks a clean mirror to claim it. */
     "volume.handover": [71, { call: u53, volume: u53 }],
     /** `seen`: the newest transaction that the gateway knows of. `unanswered`: how many after it may be its own. */
     "volume.open": [72, { volume: u53, attempt: u53, seen: stamp, unanswered: u32, wasAway: flag }],
@@ -61,7 +61,7 @@ export const clientMessages = <Stamp, History, Extents>({
     /** Ends a stream. Either side may send it. */
     "volume.closed": [74, { volume: u53, stream: u53, isByOwner: flag }],
 
-    // From the gateway.
+    // The following messages go from the gateway to the owner.
     "volume.client-join": [80, { ...ofClient, id: text(128), host: text(128), isResumed: flag }],
     /** `isClosedByClient`: the client itself ended the connection. `wasWriter`: it wrote or flushed. */
     "volume.client-leave": [81, { ...ofClient, isClosedByClient: flag, wasWriter: flag }],
@@ -83,20 +83,20 @@ export const clientMessages = <Stamp, History, Extents>({
     "volume.client-extents": [84, { ...request, ...range }],
     "volume.client-flush": [85, request],
     "volume.client-checked": [86, ofClient],
-    /** The first one of a stream says that everything has been sent again. */
+    /** A stream's first ping signals that the gateway has resent everything. */
     "volume.client-ping": [
       87,
       { ...streamed, unread: list(struct({ client: u53, bytes: u53 }), CLIENTS_MAX) },
     ],
 
-    // From the owner.
+    // The following messages go from the owner to the gateway.
     "volume.client-joined": [90, { ...ofClient, isReadOnly: flag }],
-    /** `stamp`: of the write, or the newest that the flush covers. */
+    /** `stamp` is that of the write, or for a flush the newest that it covers. */
     "volume.client-answer": [
       91,
       { ...streamed, request: u53, error: text(8), stamp, data: bytes(BODY_BYTES_MAX), extents },
     ],
-    /** Is this client still there? */
+    /** Asks whether a client is still connected. */
     "volume.client-check": [92, ofClient],
     /** The owner serves this client no longer: it was cut off, or its close has been noted. */
     "volume.client-detached": [93, ofClient],

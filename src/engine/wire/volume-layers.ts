@@ -17,7 +17,7 @@ import {
 } from "./codec.ts";
 
 export const AREA_BLOCKS = 2 ** 31;
-/** The last area holds no layer, but a copy of the tree. */
+/** The number of block address areas. The last holds a copy of the layer tree instead of a layer. */
 export const AREAS_MAX = 256;
 export const END_BLOCK = AREAS_MAX * AREA_BLOCKS;
 export const SNAPSHOTS_MAX = 128;
@@ -45,14 +45,14 @@ const name = text(64);
 
 const layerFields = {
   id: u53,
-  /** The layer below it, or 0. */
+  /** The ID of the parent layer, or 0 if there is none. */
   parent: u53,
   area: u8,
   /** The layer holds the blocks of its area whose stamps are newer than this one. */
   born: stampField,
 };
 const snapshotFields = {
-  /** Random, and drawn again when it becomes ready. */
+  /** The snapshot's random ID, which is regenerated when the snapshot becomes ready. */
   id: u53,
   name,
   layer: u53,
@@ -65,20 +65,20 @@ const snapshotFields = {
   stamp: stampField,
 };
 const treeFields = {
-  /** Rises with each change. */
+  /** A counter that increases with each change of the layer tree. */
   serial: u53,
   /** The layer that clients write to. */
   head: u53,
-  /** Random for each rollback and recovery. */
+  /** The ID of the current line of history, chosen at random by each rollback and recovery. */
   branch: u53,
   layers: list(struct(layerFields), AREAS_MAX),
   /** Areas without a layer that still take space. */
   freed: list(u8, AREAS_MAX),
-  /** Oldest first. */
+  /** The volume's snapshots, oldest first. */
   snapshots: list(struct(snapshotFields), SNAPSHOTS_MAX),
   /**
-   * The newest ids of commands and of deleted snapshots. A late repeat of such a command does nothing,
-   * and the mark of such a snapshot is of this history.
+   * The IDs of recent commands and deleted snapshots. A late duplicate of such a command is ignored,
+   * and such a snapshot is still recognised as part of this volume's history.
    */
   spent: list(u53, SPENT_MAX),
   /** For a clone: the snapshot below its lowest layer. */

@@ -29,9 +29,9 @@ export const VOLUMES_MAX = 256;
 export const MIRRORS_MAX = 9;
 export const HISTORY_MAX = 64;
 export const DETACHED_MAX = 64;
-/** Runs, ranges or extents in one message. */
+/** The maximum number of runs, ranges or extents in one message. */
 export const ITEMS_MAX = 4_096;
-/** Blocks of one run with data (1 MiB), and of one without (32 MiB). */
+/** The maximum number of blocks in a run with data (1 MiB), and in a run without (32 MiB). */
 export const DATA_BLOCKS_MAX = 256;
 export const EMPTY_BLOCKS_MAX = 8_192;
 const JSON_BYTES_MAX = 4 * 1_024 * 1_024;
@@ -99,7 +99,7 @@ const ranges = list(struct({ first: blockField, count: u32 }), ITEMS_MAX);
 const extents = list(struct({ kind: u8, count: u32 }), ITEMS_MAX);
 
 const mapFields = {
-  /** Random. A volume that is deleted and created again under the same name has another one. */
+  /** The volume's random ID. A volume that is recreated under the same name gets a new one. */
   id: u53,
   name,
   sizeBytes: u53,
@@ -108,12 +108,12 @@ const mapFields = {
   answer: text(8),
   /** The store version that created the volume. */
   created: u53,
-  /** Rises by one with each change. Every change is a compare-and-swap on it. */
+  /** The map's version, which each change increments with a compare-and-swap. */
   version: u53,
   owner: node,
   /** The volume's epoch, which is 0 until the volume is first used. */
   epoch: u32,
-  /** Random for each epoch, so that a rolled-back cluster cannot reuse an epoch number. */
+  /** A random ID for each epoch, so that a rolled-back cluster cannot reuse an epoch number. */
   session: u53,
   /** The newest flush that was answered before the last change. */
   flushed: stampField,
@@ -194,7 +194,7 @@ export const volumeAnswers = {
   "volume.name": [202, { isRetired: flag }],
 } as const;
 
-/** `link` names one attachment. A mirror draws it, and forgets it at a restart or a new attach. */
+/** `link` identifies one attachment. The mirror picks it at random, and forgets it on a restart or a new attach. */
 const linked = { volume: u53, link: u53 };
 /** The mirror echoes `sentMs`, from which the owner counts its lease. */
 const beat = { epoch: u32, sentMs: u53, hasQuorum: flag };
@@ -261,7 +261,7 @@ export const volumeMessages = messages({
   /** Like a deep `volume.sums`, but each block's entry has a hash of its content in place of the checksum. */
   "volume.hashes": [53, { ...call, ...linked, first: blockField, count: u32 }],
 
-  // Between nodes, whatever their role.
+  // The following calls go between any two nodes, whatever their roles.
   "volume.poll": [30, { ...call, volume: u53 }],
   "volume.command": [31, { ...call, volume: u53, json: text(JSON_BYTES_MAX) }],
   "volume.wake": [32, { volume: u53 }],

@@ -48,8 +48,8 @@ import {
 import { type Level, TreeCursor } from "./tree.ts";
 
 /**
- * How much is read. Each includes the one before: the meta pages and the table of databases; the
- * free list and the branch pages, about a hundredth of the file; the leaves; every value.
+ * The depth of an audit. Each level includes the one before: the meta pages and the table of databases;
+ * the free list and the branch pages, about a hundredth of the file; the leaves; every value.
  */
 export type Reach = "names" | "branches" | "leaves" | "values";
 
@@ -57,19 +57,19 @@ export type Reach = "names" | "branches" | "leaves" | "values";
 const ORDER_FLAGS = 0x7e;
 const INTEGER_KEYS = 0x08;
 const NO_PAGE = 2 ** 64;
-/** How early a valid file may end. */
+/** The most by which a valid file may be shorter than its meta page says. */
 const UNWRITTEN_BYTES_MAX = 1_024 ** 3;
 /** Pages read between two pauses: a few milliseconds. */
 const STEP_PAGES = 512;
-/** A meta page may be read while it is written, so a failure counts only if both are unchanged. */
+/** The retry limit. A meta page may be read while it is written, so a failure counts only if both are unchanged. */
 const TRIES_MAX = 16;
 
-/** Throws STORE_CORRUPT or STORE_TRUNCATED at the first fault. The file must hold these databases. */
+/** Audits a file that must hold these databases. Throws STORE_CORRUPT or STORE_TRUNCATED at the first fault. */
 export function auditDataFile(path: string, names: readonly string[], reach: Reach): void {
   finish(auditInSteps(path, names, reach));
 }
 
-/** The same, yielding the number of pages read so far. */
+/** Like `auditDataFile`, but pauses between steps and yields the number of pages read so far. */
 export function* auditInSteps(
   path: string,
   names: readonly string[],
@@ -107,7 +107,7 @@ class Audit {
   private readonly older: Uint8Array;
   private readonly metaPage: number;
   private readonly lastPage: number;
-  /** Read after the meta pages: any page that they name was written before them. */
+  /** The file's size. It is read after the meta pages, so it covers every page that they refer to. */
   private readonly fileBytes: number;
   private readonly cursor: TreeCursor;
   private readonly header = new Uint8Array(PAGE_HEADER_BYTES);
@@ -208,7 +208,7 @@ class Audit {
       throw new EngineError("STORE_CORRUPT", `${this.file.path}: the record of ${name} is damaged`);
   }
 
-  /** Without `onRow`, the leaves are not read. */
+  /** Checks the pages of one tree. The leaves are read only if `onRow` is given. */
   private *walk(
     name: string,
     record: Uint8Array,
@@ -256,7 +256,7 @@ class Audit {
     }
   }
 
-  /** LMDB writes in place to a page that claims to be of the running commit. */
+  /** Rejects a page from a future commit, which LMDB could mistake for a dirty page and modify in place. */
   private checkCommit(page: number, commit: number): void {
     if (commit > commitOf(this.meta))
       throw this.file.damaged(page, `it is of commit ${commit}, which is still to come`);

@@ -31,7 +31,7 @@ export type CommitOptions = {
    * it the whole process blocks.
    */
   readonly pause?: () => Promise<void>;
-  /** With it, a long batch is copied over several turns, and must not change until it is committed. */
+  /** Yields to the event loop. If given, a long batch is copied in slices, and must not change until it commits. */
   readonly turn?: (() => Promise<void>) | undefined;
   /** Reserves space in another thread, so that a stalled disk does not block this one. */
   readonly reserveAside?: ReserveAside | undefined;
@@ -39,7 +39,7 @@ export type CommitOptions = {
 
 type Opened = {
   readonly dataPath: string;
-  /** That of the system which created the file: 4 KiB, or up to 64 KiB on arm64. */
+  /** The page size of the system that created the file: 4 KiB, or up to 64 KiB on arm64. */
   readonly pageBytes: number;
   readonly root: NativeRoot;
   readonly lock: OpenLock;
@@ -101,7 +101,7 @@ export class Committer {
     });
   }
 
-  /** Never rejects: each batch's own promise is settled instead. */
+  /** Commits all queued batches. It never rejects, but settles each batch's own promise. */
   private async drain(): Promise<void> {
     await null; // batches asked for in the same turn go together
     while (this.queue.length > 0) {
@@ -119,7 +119,7 @@ export class Committer {
     this.running = null;
   }
 
-  /** Batches without ranges together, up to the limit; one with a range alone: it must read what it deletes. */
+  /** Picks the batches for the next group commit. A range delete goes alone, since it must read what it deletes. */
   private nextGroup(): Pending[] {
     let count = 0;
     for (let bytes = 0; count < this.queue.length; count++) {
@@ -137,7 +137,7 @@ export class Committer {
     this.space.close();
   }
 
-  /** One transaction. Null once it is durable. */
+  /** Commits a group in one transaction. Returns null once it is durable, or the error. */
   private async write(group: readonly Pending[]): Promise<EngineError | null> {
     const appending = new Set<EncodedOps>();
     const apply = (): void => {
@@ -145,7 +145,7 @@ export class Committer {
         for (const { db, encoded } of parts)
           encoded.apply(db, appending.has(encoded), this.onErased);
     };
-    // Runs under LMDB's write lock, so that no other process uses up the room that was found.
+    // Runs under LMDB's write lock, so that no other process uses up the free space that was found.
     const applyWhereRoom = (): void => {
       this.space.wasCut(); // another process may have truncated it
       const refused = this.room.refusalOf(group);

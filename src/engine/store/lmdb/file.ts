@@ -13,15 +13,15 @@ const PROBE_BYTES = 1_024 * 1_024;
 type FailedCommit = {
   readonly code: unknown;
   readonly commitBytes: number;
-  /** The file had room of its own for it. */
+  /** Whether the data file had preallocated space for the commit. */
   readonly hasRoom: boolean;
 };
 
 /**
- * Whether a failed commit hit a full disk. LMDB reports a short write as EIO, and a full disk
- * starts with one. So on EIO, a probe file as long as the commit is written at the data file's end
- * offset. If that fits, the EIO was a real disk error. It was also if the data file had reserved
- * room, unless the file size limit was hit.
+ * Whether a failed commit hit a full disk. LMDB reports a short write as EIO, and a full disk starts
+ * with one. So on EIO, a probe file as long as the commit is written at the data file's end offset. If
+ * that fits, the EIO was a real disk error. It was also real if the data file had preallocated space,
+ * unless the file size limit was hit.
  */
 export function commitMetFullDisk(
   dataPath: string,
@@ -44,7 +44,7 @@ export function commitMetFullDisk(
   }
 }
 
-/** Writes them all or throws: after a short write, the next write reports the reason. */
+/** Writes `length` zeros or throws. After a short write, the next write reports the reason. */
 function writeZeros(fd: number, start: number, length: number): void {
   const block = new Uint8Array(PROBE_BYTES);
   for (let at = 0; at < length; ) at += writeSync(fd, block, 0, block.length, start + at);

@@ -18,7 +18,7 @@ import { EngineError } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
 import { flock, fromLibc } from "../os/libc.ts";
 
-/** Retries, since a signal can interrupt the wait for a lock. */
+/** The retry limit for a lock, since a signal can interrupt the wait. */
 const WAITS_MAX = 1_000;
 
 /**
@@ -48,10 +48,7 @@ export class OpenLock {
     return fstatSync(this.gate).size;
   }
 
-  /**
-   * Blocks this process for one commit of each other process, like LMDB's own lock. Throws what
-   * `open` throws.
-   */
+  /** Runs `open` under the exclusive lock, which may block for one commit of each other process. */
   opening<T>(open: () => T): T {
     try {
       if (existsSync(this.dataPath)) this.gate = openSync(this.dataPath, "r+");

@@ -22,7 +22,7 @@ import { fromLibc } from "../os/libc.ts";
 
 /** LMDB opens the data file twice and the lock file once, and Cairn keeps five more. */
 const DESCRIPTORS = 8;
-/** Two meta pages and the start of the lock file, with pages of up to 64 KiB. */
+/** The disk space that a new environment needs: two meta pages and one of the lock file, each up to 64 KiB. */
 const FIRST_BYTES = 3 * 64 * 1_024;
 const PROT_READ = 1;
 const PROT_READ_WRITE = 3;

@@ -49,7 +49,7 @@ const DEPTH_AT = 6;
 export const PAGE_COUNTS_AT = [8, 16, 24];
 const ROWS_AT = 32;
 const ROOT_AT = 40;
-/** LMDB's own limit: a deeper path is a loop. */
+/** LMDB's limit on a tree's depth. A deeper path must be a cycle. */
 export const DEPTH_MAX = 32;
 
 export const commitOf = (meta: Uint8Array): number => u64(meta, META_COMMIT_AT);
@@ -71,7 +71,7 @@ export const u32 = (bytes: Uint8Array, at: number): number =>
 /** A branch node stores only 48 bits of a page number. The key length follows. */
 export const u48 = (bytes: Uint8Array, at: number): number =>
   u32(bytes, at) + u16(bytes, at + 4) * 0x1_0000_0000;
-/** Inexact above 2^53, which no intact page number or count reaches. */
+/** Reads a little-endian u64. It is inexact above 2^53, which no intact page number or count reaches. */
 export const u64 = (bytes: Uint8Array, at: number): number =>
   u32(bytes, at) + u32(bytes, at + 4) * 0x1_0000_0000;
 
@@ -102,7 +102,7 @@ export const compareNodes = (a: Uint8Array, aNode: number, b: Uint8Array, bNode:
 export class PageFile {
   readonly path: string;
   readonly pageBytes: number;
-  /** The first page of a large value, with a hash of the key and commit that it was checked for. */
+  /** Caches the verified large values by first page, each with a hash of the key and commit that were checked. */
   readonly intact = new Map<number, number>();
   private readonly fd: number;
   /** For each offset, the length of the node that starts there. All zero between two checks. */
@@ -189,7 +189,7 @@ export class PageFile {
     return this.large.subarray(PAGE_HEADER_BYTES, end);
   }
 
-  /** Bytes `[from, to)` of that value, cut at its end. The rest of a large one is not read. */
+  /** Bytes `[from, to)` of a leaf node's value, cut at its end. The rest of a large one is not read. */
   partOf(leaf: Uint8Array, node: number, from: number, to: number): Uint8Array {
     if (!isLarge(leaf, node)) return this.valueOf(leaf, node).subarray(from, to);
     const length = Math.max(0, Math.min(to, u32(leaf, node)) - from);

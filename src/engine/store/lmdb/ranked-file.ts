@@ -32,9 +32,7 @@ export type RankedFile<Name extends string> = Disposable & {
   readonly databases: Readonly<Record<Name, RankedRows>>;
 };
 
-/**
- * `beforeRead` may throw if the file has changed since. Throws STORE_CORRUPT or STORE_TRUNCATED.
- */
+/** Opens a data file. `beforeRead` may throw if it has changed. Throws STORE_CORRUPT or STORE_TRUNCATED. */
 export function openRankedFile<Name extends string>(
   path: string,
   names: readonly Name[],

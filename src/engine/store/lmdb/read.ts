@@ -52,7 +52,7 @@ type Range = {
   readonly inclusiveEnd?: boolean;
 };
 
-/** LMDB refuses empty keys, so this is the least. */
+/** The smallest valid key, since LMDB refuses empty ones. */
 const LEAST_KEY = Uint8Array.of(0);
 
 /** A plain view of LMDB's reused buffer, cached while the buffer stays the same. */
@@ -166,7 +166,7 @@ export class ReadTransaction {
     this.shared = shared.join();
     this.onEnd = onEnd;
   }
-  /** A view that the next read of any store overwrites. */
+  /** Returns a key's value as a view, which the next read of any store overwrites. */
   read(db: Native, key: Uint8Array): Uint8Array | undefined {
     this.checkOpen();
     if (key.length === 0) return undefined;
@@ -208,7 +208,7 @@ export class ReadTransaction {
       throw new EngineError("STORE_CORRUPT", `${name}: not in the table of databases`);
     return record;
   }
-  /** The same object for all readers of one transaction. */
+  /** Returns a database's root, as the same object for all readers of one transaction. */
   sharedRootOf(name: string): TreeRoot {
     const { roots } = this.shared;
     const root = roots.get(name) ?? rootIn(this.databaseRecord(name));

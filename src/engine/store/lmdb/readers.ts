@@ -42,7 +42,7 @@ export class Readers {
     this.follow();
   }
 
-  /** Without the kept one. */
+  /** The number of open read transactions, not counting the cached one. */
   get openCount(): number {
     return this.open.size;
   }
@@ -70,7 +70,7 @@ export class Readers {
     }
   }
 
-  /** The same after a commit. Never throws. */
+  /** Like `catchUp`, for use after a commit. It never throws. */
   follow(): void {
     try {
       this.catchUp();

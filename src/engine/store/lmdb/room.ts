@@ -10,13 +10,13 @@ import type { Readers } from "./readers.ts";
 import type { FileSpace } from "./space.ts";
 import type { Part } from "./write.ts";
 
-/** Reserved beyond what a transaction may add, so that deletes still work when the disk is full. */
+/** The pages reserved beyond a transaction's needs, so that deletes still work when the disk is full. */
 const SPARE_PAGES = 1_024;
-/** On a full disk, the spare that must remain for a transaction that only deletes. */
+/** On a full disk, the spare pages required for a transaction that only deletes. */
 const SPARE_DELETING_PAGES = 256;
-/** The same for one that puts rows, if the file's free pages add up to enough room. */
+/** The spare pages required for a transaction with puts, if the file has enough free pages in total. */
 const SPARE_REUSING_PAGES = 512;
-/** The same for one whose rows certainly fit in free pages (`fitsWithin`). */
+/** The spare pages required for a transaction whose rows certainly fit in free pages (`fitsWithin`). */
 const SPARE_WITHIN_PAGES = 64;
 /** A value longer than this share of a page gets its own contiguous pages. */
 const SHARING_SHARE_MAX = 0.488;
@@ -95,7 +95,7 @@ export class Room {
     );
   }
 
-  /** LMDB ignores a failure to map a file that has grown, and then crashes. */
+  /** Checks that a grown file could still be mapped, since LMDB ignores such a failure and then crashes. */
   private noMap(endBytes: number): EngineError | null {
     if (endBytes >= this.mapBytes) this.mapBytes = this.readers.numbers().mapSize;
     return endBytes < this.mapBytes || canMap(this.dataPath, 2 * endBytes)

@@ -10,12 +10,12 @@ import { closeSync, openSync, statSync } from "node:fs";
 import { dirname } from "node:path";
 import { fallocate, roomBytesOf } from "../os/file-system.ts";
 
-/** Resolves to false if the space could not be reserved. */
+/** Preallocates file space on another thread. Resolves to false if that fails. */
 export type ReserveAside = (fd: number, from: number, bytes: number) => Promise<boolean>;
 
 export class FileSpace {
   private readonly path: string;
-  /** Kept open, so that a process that runs out of descriptors can still commit. */
+  /** The data file's descriptor, kept open so that a process that runs out of descriptors can still commit. */
   private readonly fd: number;
   /** The offset up to which space is reserved, or 0 if unknown. */
   private reservedTo = 0;
@@ -37,7 +37,7 @@ export class FileSpace {
       this.reservedTo = from + askBytes;
   }
 
-  /** Reserves `[from, from + bytes)` for the file, `from` being its end, and more ahead where there is room. False: the disk is full. */
+  /** Preallocates `bytes` from the file's end at `from`, and more if possible. Returns false if the disk is full. */
   reserve(from: number, bytes: number): boolean {
     if (from + bytes <= this.reservedTo) return true;
     const mayHave = this.behind(from);
@@ -80,9 +80,9 @@ export class FileSpace {
   }
 }
 
-/** Reserved in advance if available, so that most commits need no call. */
+/** The extra space that is preallocated if available, so that most commits need no system call. */
 const AHEAD_BYTES = 4 * 1_024 * 1_024;
-/** More than several processes write in one transaction each. */
+/** Below this much free space the disk is nearly full. It exceeds one transaction each of several processes. */
 const TIGHT_BYTES = 256 * 1_024 * 1_024;
 /** The unit of `stat`'s block count, on every file system. */
 const BLOCK_BYTES = 512;

@@ -39,7 +39,7 @@ export type EnvironmentOptions = CommitOptions & {
   readonly mapBytes?: number;
   /** Keeps a read transaction open, so that reads do not write to the disk (`readers.ts`). */
   readonly keepsFor?: Writers | undefined;
-  /** A miss is not verified. For data whose absence only makes the caller ask another node. */
+  /** Skips verifying that a key is really absent, for data that the caller can then fetch from another node. */
   readonly trustsMisses?: boolean;
   /** Called for each STORE_CORRUPT of a read, before it is thrown. */
   readonly onDamage?: (error: EngineError) => void;
@@ -82,7 +82,7 @@ export type Environment<Name extends string> = {
   close(): Promise<void>;
 };
 
-/** Small enough for an emulator or a limit on address space, and large enough that growing is rare. */
+/** The initial mapping: small enough for an emulator or limited address space, yet rarely outgrown. */
 const MAP_BYTES = 1_024 ** 3;
 /** Snapshots open at once over all processes that share the environment. */
 const READERS_MAX = 512;
@@ -139,7 +139,7 @@ function openAlone<Name extends string>(
   options: EnvironmentOptions,
 ): Environment<Name> {
   const { dir, dataPath, isNew } = files;
-  // LMDB would create a database whose name is damaged anew, and empty.
+  // The names are audited first, since LMDB would recreate a database with a damaged name as empty.
   if (!isNew) auditDataFile(dataPath, options.create === true ? [] : names, "names");
   const native = open({
     path: dir,

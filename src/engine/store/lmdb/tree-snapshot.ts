@@ -18,13 +18,13 @@ export type TreePlace = {
   readonly file: PageFile;
   /** Cursors that no read is using. The last still holds the pages of the last read. */
   readonly cursors: TreeCursor[];
-  /** Made by the first copy of whole blocks. It reads ahead, which single rows do not need. */
+  /** A read-ahead cursor for copying whole blocks, created on first use. */
   blockCursor: TreeCursor | null;
   readonly trustsMisses: boolean;
   readonly onDamage: (error: EngineError) => void;
 };
 
-/** More cursors than this are needed only for a moment. */
+/** The limit on pooled cursors. More than this are needed only briefly. */
 const CURSORS_KEPT = 8;
 
 export const isEmpty = (from?: Uint8Array, to?: Uint8Array): boolean =>

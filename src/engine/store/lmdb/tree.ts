@@ -41,7 +41,7 @@ export type Level = { bytes: Uint8Array; page: number; count: number; index: num
 /** Adjacent leaves that were read together: `count` of them from page `first`, and a view of each. */
 type Run = { readonly bytes: Buffer; readonly views: Uint8Array[]; first: number; count: number };
 
-/** Stands on a row, or just beyond the first or the last. Every move may throw STORE_CORRUPT. */
+/** A cursor on a row of an LMDB tree, or just beyond either end. Every move may throw STORE_CORRUPT. */
 export class TreeCursor {
   private readonly file: PageFile;
   private readonly name: string;
@@ -67,7 +67,7 @@ export class TreeCursor {
     this.run = { bytes: Buffer.from(buffer), views, first: 0, count: 0 };
   }
 
-  /** Pages that the cursor holds are kept only for the same object, which stands for one snapshot. */
+  /** Points the cursor at a snapshot's root. Its cached pages are kept only if that is the same object as before. */
   use(root: TreeRoot): this {
     if (root === this.root) return this;
     if (root.depth > DEPTH_MAX) throw this.file.damaged(root.page, `${root.depth} levels below it`);
@@ -179,18 +179,18 @@ export class TreeCursor {
     }
   }
 
-  /** The current row's key against this one. */
+  /** Compares the current row's key with `key`. */
   compare(key: Uint8Array): number {
     return compareKey(this.leaf.bytes, this.node, key);
   }
 
-  /** A copy. */
+  /** Returns a copy of the current row's key. */
   key(): Uint8Array {
     const { node, leaf } = this;
     return leaf.bytes.slice(node + NODE_HEADER_BYTES, keyEndOf(leaf.bytes, node));
   }
 
-  /** A view that the next move or read overwrites. Not checked. */
+  /** Returns the current row's value unchecked, as a view that the next move or read overwrites. */
   value(): Uint8Array {
     return this.file.valueOf(this.leaf.bytes, this.node);
   }

@@ -22,9 +22,9 @@ export type EncodedOps = {
   readonly copiedFrom: Uint8Array | null;
   /** The private buffer, which nothing reads after the commit. */
   readonly buffer?: Uint8Array;
-  /** Each copies some more of a long batch's values. All must have run before `apply`. */
+  /** The deferred steps that copy a long batch's values. All must run before `apply`. */
   readonly copies: (() => void)[];
-  /** Inside a transaction, or inside a list of operations that becomes one. A range must be inside a transaction. */
+  /** Applies the operations within an LMDB transaction or write batch. A range delete needs a transaction. */
   apply(db: Native, append: boolean, onErased: () => void): void;
 };
 export type Part = { readonly db: Native; readonly encoded: EncodedOps };

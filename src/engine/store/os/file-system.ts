@@ -7,7 +7,7 @@ import { open } from "node:fs/promises";
 import { constants } from "node:os";
 import { fromLibc } from "./libc.ts";
 
-/** A file system without a fixed number of inodes has no counts, or 0 of 0. */
+/** A file system's inode counts. They are absent or zero if it has no fixed number of inodes. */
 export type Inodes = {
   readonly freeInodes?: number | undefined;
   readonly totalInodes?: number | undefined;
@@ -52,7 +52,7 @@ const loadCalls = () =>
   });
 let libc: ReturnType<typeof loadCalls> | undefined;
 
-/** fallocate(2). Null, or why it failed: ENOTSUP if the system or its file system lacks the call. */
+/** Calls fallocate(2), and returns null or the error code. ENOTSUP means that the call is unsupported. */
 export function fallocateError(
   fd: number,
   mode: keyof typeof FALLOCATE_MODES,
@@ -106,7 +106,7 @@ export const roomBytesOf = (dir: string): number => spaceOf(dir).freeBytes;
 
 export const spaceOf = (dir: string): Space => spaceIn(statfsSync(dir));
 
-/** A file system that has no fixed number of inodes reports 0 of 0. */
+/** Whether enough inodes are free. A file system without a fixed number of inodes reports 0 of 0. */
 export function canCreateFiles(dir: string, count: number): boolean {
   const { files, ffree } = statfsSync(dir);
   return files === 0 || ffree >= count;
@@ -133,7 +133,7 @@ export function spaceIn(found: {
   };
 }
 
-/** Two paths lead to one file or folder exactly if this is equal. An inode may need all 64 bits. */
+/** Identifies a file by its device and inode. These are bigints, since an inode may need all 64 bits. */
 export const identityOf = ({ dev, ino }: { dev: bigint; ino: bigint }): string => `${dev}:${ino}`;
 
 /** The text of a small file, such as one of /proc. Null if it cannot be read, for any reason. */

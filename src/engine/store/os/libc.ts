@@ -18,7 +18,7 @@ export function fromLibc<const Functions extends Record<string, FFIFunction>>(
     try {
       return dlopen(library, functions).symbols;
     } catch {
-      // try the next library
+      // This library is missing or lacks a function, so try the next.
     }
   }
   return null;

@@ -24,14 +24,14 @@ import { fromLibc } from "./libc.ts";
 
 type Owner = { readonly uid: number; readonly gid: number };
 
-/** If one of these is root's, the directory's owner can neither run the node nor read its store. */
+/** If root owns one of these files, the directory's owner can neither run the node nor read its store. */
 const SERVICE_FILES = ["store", "lock.node", "lock.up"];
-/** Takes the place of root's group, which a directory keeps after `chown USER`. */
+/** The `nogroup` ID, used instead of root's group, which a directory keeps after `chown USER`. */
 const NO_GROUP = 65_534;
 
-/** What commands change in a directory, along with the entries of these … */
+/** Matches the entries of a node's directory that commands modify, including their contents. */
 const WRITTEN = /^(store|log|small|merge|chunks|volumes|accepts\.\d|lock\..+|\..+\.tmp)$/;
-/** … and what they read, or replace as a whole. */
+/** Matches the files that commands only read, or replace as a whole. */
 const READ = /^(config\.toml|identity|log\.key|cluster\.secret|(cluster|disks)\.json)$/;
 const { R_OK, W_OK, X_OK, O_RDONLY, O_NONBLOCK } = constants;
 
@@ -113,9 +113,10 @@ function mustAllow(path: string, mode: number): void {
 }
 
 /**
- * For a directory that is filled from the node in `source`, and may not exist yet. Among that
- * node's user's files it becomes that user's too. Anywhere else root creates it, and it is root's.
- * Throws NOT_ALLOWED if it exists as a third user's, who could redirect what root writes there.
+ * Like `becomeOwnerOf`, for a possibly new directory that is filled from the node in `source`. If it
+ * lies among the files of that node's owner, it gets the same owner. Anywhere else root creates it, and
+ * it is root's. Throws NOT_ALLOWED if it exists as a third user's, who could redirect what root writes
+ * there.
  */
 export function becomeOwnerFor(dir: string, source: string, ...others: readonly string[]): void {
   let at = dir;
