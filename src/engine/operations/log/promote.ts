@@ -60,7 +60,7 @@ export function* promoteLog(ports: CommandPorts, asked: PromotionAsked): Task<Pr
   if (primary === node.id && backupquorum === before)
     return { primary, epoch, backupquorum, changed: false };
   mustAllFollow(answers);
-  // Only a node that reports nothing about witnesses is refused here. Any other checks its own policy.
+  // A release without witness support is refused here. A newer node checks its own witness policy.
   if (log.needsWitnesses === undefined && answers.some(({ value }) => value?.log?.needsWitnesses))
     throw new EngineError(
       "UNAVAILABLE",
