@@ -16,7 +16,7 @@ import { printCalls } from "../engine/sim/story/grammar.ts";
 /** The path that stands for the capture of the tour `repair`, which is compiled in. */
 const TOUR_PATH = "@broken";
 
-/** Throws USAGE if a capture is not the only path. */
+/** Opens a capture or node directories. Throws USAGE if a capture is not the only path. */
 function openImage(paths: readonly string[]): ClusterImage {
   if (paths.join() === TOUR_PATH) return readCapture(broken);
   const file = paths.find((path) => existsSync(path) && !statSync(path).isDirectory());

@@ -8,11 +8,11 @@ import { concatBytes } from "../engine/base/bytes.ts";
 import type { Watch } from "../engine/sim/story/script.ts";
 import { setModes, suspend } from "./keyboard.ts";
 
-/** Shorter commands never touch the terminal. */
+/** The interval for polling the terminal. Shorter commands never touch it. */
 const POLL_MS = 50;
 const PROGRESS_AFTER_MS = 500;
 const PROGRESS_EVERY_MS = 200;
-/** Further keys are dropped, but still searched for Ctrl-C. */
+/** The limit on type-ahead. Further keys are dropped, but still searched for Ctrl-C. */
 const TYPED_BYTES_MAX = 1_024 * 1_024;
 const CTRL_C = 3;
 const CTRL_Z = 26;
@@ -22,7 +22,7 @@ const SIGNALS = ["SIGINT", "SIGTERM", "SIGHUP", "SIGQUIT"] as const;
 export type ControlOptions = {
   /** Whether stdin is a terminal that the REPL reads keys from. */
   readonly isInteractive: boolean;
-  /** For each command; null for no limit. */
+  /** The timeout of each command, or null for no limit. */
   readonly timeoutMs: number | null;
   onTimeout(): void;
 };

@@ -31,7 +31,7 @@ type Table = Readonly<Record<string, unknown>>;
 
 const GZIP_START = "\x1f";
 
-/** In the order that the REPL offers them. */
+/** The built-in fixtures, in the order in which the REPL offers them. */
 const builtIn: ReadonlyMap<string, Table> = new Map(
   Object.entries({
     "paxos-three": paxosThree,
@@ -48,7 +48,7 @@ const builtIn: ReadonlyMap<string, Table> = new Map(
 
 export const fixtureNames: readonly string[] = [...builtIn.keys()];
 
-/** Those for these areas. */
+/** The built-in fixtures of these areas. */
 export const builtInFixtures = (areas: readonly Area[]): Fixture[] =>
   [...builtIn]
     .filter(([, table]) => areas.some(({ name }) => name === table["area"]))

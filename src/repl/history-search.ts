@@ -24,7 +24,7 @@ export class HistorySearch {
     return this.newestFirst[this.at] ?? this.typedBefore;
   }
 
-  /** False if the key ends the search. Ctrl-G also brings back what was typed before it. */
+  /** Handles a key, and returns false if it ends the search. Ctrl-G also restores what was typed before. */
   take(stroke: Keystroke): boolean {
     const { text = "", key } = stroke;
     if (isControl(stroke, "r")) this.find(this.query, this.at + 1);

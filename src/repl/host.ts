@@ -19,7 +19,7 @@ import { printCalls } from "../engine/sim/story/grammar.ts";
 import type { Host } from "../engine/sim/story/script.ts";
 import { CommandWatch, type ControlOptions } from "./control.ts";
 
-/** Lines that no TOML file has. */
+/** Recognises a scenario by lines that no TOML file has. */
 const SCENARIO = /^[ \t]*(world[ \t]+[a-z]|----)/m;
 
 /** `timeoutMs` limits each command. `onTimeout` is called when that ends one in a pipe. */

@@ -10,7 +10,7 @@ const BRACKETED_PASTE = { on: "\x1b[?2004h", off: "\x1b[?2004l" };
  * its signal, which therefore gets this long to end the process first.
  */
 const RETAKE_AFTER_MS = 100;
-/** These would end the process with the terminal still in raw mode. */
+/** These signals would end the process with the terminal still in raw mode. */
 const FATAL_SIGNALS = ["SIGHUP", "SIGQUIT"] as const;
 
 export type Keystroke = { readonly text: string | undefined; readonly key: Key };

@@ -20,7 +20,7 @@ export type LiveOutcome = {
 
 /** The commands that a live session offers. */
 export type LiveCommands = {
-  /** One word or more: `status`, `kv put`. */
+  /** The commands' names, of one word or more, such as `status` and `kv put`. */
   readonly names: readonly string[];
   /** Other names that work, and are not listed. */
   readonly spellings?: readonly string[];
@@ -105,7 +105,7 @@ export class LiveSession {
   }
 
   private async run(typed: readonly string[]): Promise<LiveOutcome> {
-    // A line from the manual works as it stands.
+    // A leading `cairn` is dropped, so that a line from the manual works unchanged.
     const line = typed[0] === "cairn" ? typed.slice(1) : typed;
     const words = line[0] === "debug" ? line.slice(1) : line;
     const [first = "help", ...rest] = words;

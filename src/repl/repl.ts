@@ -25,14 +25,14 @@ import { beforeExit } from "./session.ts";
 /** A line of output. Its text is escaped, so it cannot style itself. */
 export type Line = string | { readonly bold: string };
 
-/** It runs with the terminal out of raw mode, and prints its own output. */
+/** A command that runs with the terminal out of raw mode, and prints its own output. */
 type Job = () => Promise<void>;
 
 /** What the prompt talks to: a simulated session, a tour or a running cluster. */
 export type Dialogue = {
   /** The name shown in the prompt. */
   readonly name: string;
-  /** Whether its commands change real data. */
+  /** Whether the session's commands change real data. */
   readonly isLive?: boolean;
   /** The lines to print, or a job that needs the terminal for itself. */
   answer(calls: readonly Call[], typed: string): readonly Line[] | Job;
@@ -46,7 +46,7 @@ const SKIPPING_PROMPT = "(skipped until an empty line) ";
 export const isOnTerminal = (): boolean =>
   process.stdin.isTTY === true && process.stdout.isTTY === true;
 
-/** Talks on the process's terminal, and resolves when the input ends. */
+/** Runs the REPL on the process's terminal, and resolves when the input ends. */
 export async function repl(session: Dialogue, greeting: readonly Line[]): Promise<void> {
   const file = historyFile(session.isLive === true);
   const history = await openHistory(file);

@@ -11,7 +11,7 @@ const EXPANSION = /\$(?:[A-Za-z_]\w*|[{(])|`/;
 const OPERATOR = /(?<=^|\s)(?:[12]?>|[<|&])|(?<=[\s:=])~(?=\/|;?\s|$)/;
 const INSIDE_A_WORD = /[<>|&]|;(?=\S)/;
 
-/** Inside a word, such as a URL, the character is more likely meant as text, and `isCertain` is false. */
+/** A piece of shell syntax. `isCertain` is false inside a word, such as a URL, where it is more likely text. */
 export type ShellSyntax = { readonly text: string; readonly isCertain: boolean };
 
 export function shellSyntaxIn(typed: string): ShellSyntax | null {

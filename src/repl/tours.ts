@@ -37,7 +37,7 @@ export type Tour = {
   readonly text: string;
 };
 
-/** In the order in which to take them. */
+/** The tours, in the order in which to take them. */
 const TEXTS: Readonly<Record<string, string>> = {
   "paxos-write": paxosWrite,
   "leader-dies": leaderDies,
@@ -56,13 +56,13 @@ const TEXTS: Readonly<Record<string, string>> = {
   rehearse,
 };
 
-/** The names of earlier releases. */
+/** The names that tours had in earlier releases. */
 const SPELLINGS = new Map([["s3-master-dies", "s3-leader-dies"]]);
 
 export const allTours = (): Tour[] =>
   Object.entries(TEXTS).map(([name, text]) => tourOf(name, text));
 
-/** Throws NOT_FOUND. */
+/** Finds a tour by its name. Throws NOT_FOUND. */
 export function tourNamed(wanted: string): Tour {
   const found = allTours().find(({ name }) => name === (SPELLINGS.get(wanted) ?? wanted));
   if (found !== undefined) return found;

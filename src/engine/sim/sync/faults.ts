@@ -56,7 +56,7 @@ const REPLAYED_DELTA = [
   "sync.range-digests",
   "sync.range-rows",
 ];
-/** Chunks kept for an echo. */
+/** The number of chunks that are kept for a later replay. */
 const KEPT_MAX = 16;
 const ECHO_MS = 30;
 /** Chance of a disk loss between two actions: about two per seed. */
@@ -83,16 +83,16 @@ export class SyncFaults {
   private readonly replayed: readonly string[];
   /** Only a few seeds corrupt a copy, because chunks are no longer compared afterwards. */
   private readonly maySpoil: boolean;
-  /** Waiting for a copy that has a row to corrupt. */
+  /** Whether a fault is waiting for a copy that has a row to corrupt. */
   private spoils = false;
   /** From now on, each new transfer receives chunks of older ones. */
   private echoes = false;
   private echoed = "";
   /** A few seeds lose disks. They use their own generator, so that other seeds are unaffected. */
   private readonly losses: Prng | null;
-  /** Nodes that lost their disks, until the new ones vote, with the birth ids of the old disks. */
+  /** Nodes that lost their disks, until the new ones vote, with the IDs of the old disks. */
   private readonly lost = new Map<NodeId, Uint8Array>();
-  /** Nodes that were started with their old disk again, with the birth ids of their new disks. */
+  /** Nodes that were started with their old disk again, with the IDs of their new disks. */
   private readonly misled = new Map<NodeId, Uint8Array>();
   private readonly chunks: { readonly frame: Frame; readonly transfer: string }[] = [];
 
@@ -107,7 +107,7 @@ export class SyncFaults {
     this.losses = mayLoseDisks && nextChance(losses, 0.2) ? losses : null;
   }
 
-  /** In such a seed, promises stored on a disk may be lost. */
+  /** Whether this seed loses disks, and with them the promises that they store. */
   get losesDisks(): boolean {
     return this.losses !== null;
   }
@@ -227,15 +227,12 @@ export class SyncFaults {
     const others = cluster.nodeIds.filter(
       (other) => other !== id && !lost.has(other) && !misled.has(other) && cluster.isWhole(other),
     );
-    // the remaining complete stores must be a majority
+    // The remaining complete stores must be a majority.
     if (lost.has(id) || misled.has(id) || others.length * 2 <= cluster.nodeIds.length) return;
     if (cluster.isKnownWithout(id, this.paxos.change)) lost.set(id, this.putDisk(id, null));
   }
 
-  /**
-   * Gives the node the disk with this birth id, or an empty one. Returns the birth id of the old
-   * disk.
-   */
+  /** Gives the node the disk with this ID, or an empty one. Returns the ID of the old disk. */
   putDisk(id: NodeId, next: Uint8Array | null): Uint8Array {
     this.paxos.diskReplaced(id);
     this.checkers.diskReplaced(id);
@@ -249,7 +246,7 @@ export class SyncFaults {
     this.putDisk(id, fresh);
   }
 
-  /** Gives misled nodes their new disks back before the cluster heals. */
+  /** Gives the nodes that run on their old disks the new ones back, before the cluster heals. */
   end(): void {
     for (const [id, fresh] of this.misled) this.comeToSenses(id, fresh);
   }

@@ -367,7 +367,7 @@ export function nodeOf(
 const unknown = (story: PaxosStory, id: string): EngineError =>
   new EngineError("UNKNOWN_NODE", `unknown node ${id}; the nodes are ${story.nodeIds.join(", ")}`);
 
-/** A version, any version, or none at all. */
+/** Parses a write's condition: that the key has a given version, has any version, or is absent. */
 function conditionOf(
   words: Words,
   text: string | null,
@@ -400,7 +400,7 @@ function putKey(
   const write = (condition: string | null): string[] => {
     const body = put(key, utf8(value), conditionOf(words, condition));
     if (ttlSeconds === null) return outcome(story, text, story.clients.ask(id, body), isWaiting);
-    // No verb can name so high a lease, and no two requests get the same one.
+    // The lease ID is too high for any verb to name, and unique to this request.
     const lease = 2n ** 62n + BigInt(story.world.eventCount + story.asked.length);
     const command = { ...body, kind: "put-for", id: lease, ttlSeconds } as const;
     return sendCommand(story, text, id, command, isWaiting);
@@ -434,7 +434,7 @@ function ask(
   return story.told(() => outcome(story, text, send(id), isWaiting));
 }
 
-/** As on a real cluster, the first command gives the store revisions. */
+/** As on a real cluster, the first command enables revisions in the store. */
 export function sendCommand(
   story: PaxosStory,
   text: string,

@@ -39,7 +39,7 @@ const TIMING = Object.fromEntries(
   Object.entries(SYNC_TIMING).map(([name, ms]) => [name, Math.max(20, ms / 20)]),
 ) as unknown as SyncTiming;
 
-/** A few round trips of the slowest link. */
+/** This short lifetime of a snapshot is a few round trips of the slowest link. */
 const SHORT_AGE_MS = 800;
 
 export function runSyncSeed(seed: number, how: SeedOptions = {}): SeedReport {

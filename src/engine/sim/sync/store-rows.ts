@@ -10,7 +10,7 @@ import type { PaxosStory } from "./story.ts";
 
 const ROWS_SHOWN = 100;
 const ROWS_MAX = 10_000;
-/** After a prefix, these bytes lie above every key that has it. */
+/** A prefix followed by these bytes sorts after every key with that prefix. */
 const HIGHEST = new Uint8Array(2_048).fill(0xff);
 
 export function storeRows(story: PaxosStory, words: Words): string[] {

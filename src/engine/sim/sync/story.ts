@@ -30,7 +30,7 @@ const TRIM_WAIT_MS = 61_000;
 const QUIET_MS = 5;
 const MAINTAIN_MS = 200;
 const MARKED = / \[[a-z]+\.[a-z-]+\]$/;
-/** The steps of a merge loop start all the time. */
+/** Matches full disks and process starts, except the steps of a merge loop, which start all the time. */
 const ENDINGS = /(?<! (?:fetch\.\S+|backup\.\S+|queue|dist)): starts|: no space/;
 /** Marks of routine traffic, shown only with `trace on`. */
 const ORDINARY = /\[(paxos|sync|hold)\.(late-[a-z-]+|unheard)\]$/;
@@ -45,9 +45,9 @@ export class PaxosStory extends PaxosCluster {
   tracing = false;
   /** Requests of clients that did not wait. */
   readonly asked: Asked[] = [];
-  /** The checkers of synchronisation, where this world has it. */
+  /** The checkers of store sync, if this world has it. */
   readonly watched: SyncCheckers | null;
-  /** Whether a verb has given the store revisions. */
+  /** Whether a verb has enabled revisions in the store. */
   hasRevisions = false;
   private nextKey = 0;
   private maintainAtMs = 0;
@@ -154,7 +154,7 @@ export class PaxosStory extends PaxosCluster {
     );
   }
 
-  /** Tells the checkers, which remember what that disk attested and stop expecting its data. */
+  /** Notifies the checkers of a replaced disk. They remember what it attested, and stop expecting its data. */
   diskReplaced(id: NodeId): void {
     this.clients.checkers.diskReplaced(id);
     this.watched?.diskReplaced(id);
@@ -165,12 +165,12 @@ export class PaxosStory extends PaxosCluster {
     return state !== null && isSettled(state) && leasesHold(state, this.monotonicMs(id));
   }
 
-  /** One more generated write. */
+  /** Sends a write of a new generated key. */
   put(at: NodeId): PaxosCall {
     return this.clients.ask(at, put(`k${++this.nextKey}`, this.clients.nextValue()));
   }
 
-  /** Until a client has its answer, or gives up. */
+  /** Runs the world until the request is answered or times out. */
   wait(call: PaxosCall): PaxosCall {
     runFor(this.world, ANSWER_MS, () => call.state !== "waiting");
     return call;
@@ -189,7 +189,7 @@ export class PaxosStory extends PaxosCluster {
     return [...(this.tracing ? trace.since(before) : foldMarks(actions.lines)), ...lines];
   }
 
-  /** `a b up at 412, leader a; c down at 12` */
+  /** Summarises the cluster, as in `a b up at 412, leader a; c down at 12`. */
   statusLine(): string {
     const groups = new Map<string, NodeId[]>();
     for (const id of this.nodeIds) {
@@ -213,7 +213,7 @@ export class PaxosStory extends PaxosCluster {
     return this.stateOf(id)?.applied ?? this.clients.checkers.appliedOn(id);
   }
 
-  /** Where one node stands. */
+  /** One node's state, as a line of text. */
   nodeLine(id: NodeId): string {
     const state = this.stateOf(id);
     if (state === null) return `${id}: down at ${this.appliedOf(id)}`;
@@ -238,7 +238,7 @@ export class PaxosStory extends PaxosCluster {
   }
 }
 
-/** What a client was told, in one line. Anything but success makes the present verb fail. */
+/** Formats a client's response as one line. Anything but success makes the current verb fail. */
 export function answerText(
   { world }: PaxosStory,
   text: string,

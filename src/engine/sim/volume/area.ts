@@ -26,7 +26,7 @@ export const STORY_LIMITS: VolumeLimits = {
   segmentBytes: MIB,
   checkpointBytes: 4 * MIB,
 };
-/** Room for the largest write. */
+/** The window must hold the largest write. */
 const WINDOW_BYTES_MIN = 512 * 1_024;
 
 function makeWorld(words: Words): VolumeScene {

@@ -19,11 +19,11 @@ export type AttachedOptions = {
   readonly history: ClientHistory;
   readonly map: VolumeMap;
   readonly node: NodeId;
-  /** Whether a write must survive from its answer on, without a flush. */
+  /** Whether a write must be durable once it is acknowledged, without a flush. */
   keepsAnswered(): boolean;
 };
 
-/** What a real node takes to read a socket to its end, and to notice a close by itself. */
+/** The times that a real node takes to read a socket to its end, and to notice a close by itself. */
 const CONFIRM_MS = 2;
 const NOTICE_MS = 500;
 const JOIN_POLL_MAX_MS = 100;
@@ -31,7 +31,7 @@ const JOIN_POLL_MAX_MS = 100;
 export class AttachedClient implements GatewayClient {
   readonly id: string;
   readonly node: NodeId;
-  /** Requests without an answer. */
+  /** The requests in flight. */
   readonly open = new Set<Io>();
   /** Whether some request has failed. */
   hasFailed = false;
@@ -43,7 +43,7 @@ export class AttachedClient implements GatewayClient {
   private isWaiting = false;
   private isPolling = false;
   private isClosed = false;
-  /** `silent`: it has given up, and its close never reaches the node. */
+  /** How the client left. `silent` means that it gave up, and its close never reaches the node. */
   private left: "no" | "closed" | "silent" = "no";
 
   constructor(options: AttachedOptions) {
@@ -64,7 +64,6 @@ export class AttachedClient implements GatewayClient {
     );
   }
 
-  /** False once either side has closed the connection, or its node's process has ended. */
   get sizeBytes(): number {
     return this.options.map.sizeBytes;
   }
@@ -75,7 +74,7 @@ export class AttachedClient implements GatewayClient {
     return isRunning && !this.isClosed && this.left === "no";
   }
 
-  /** Whether its handshake has ended. */
+  /** Whether the client's handshake has ended. */
   get isReady(): boolean {
     return this.connection !== null && this.connection.state !== "joining";
   }
@@ -141,7 +140,7 @@ export class AttachedClient implements GatewayClient {
     while (!this.isClosed && !this.isWaiting && this.socket.length > 0) this.socket.shift()?.();
   }
 
-  /** Tells the history what is asked now, and returns what the node does when it reads the request. */
+  /** Records a request in the history, and returns what the node does when it reads the request. */
   private prepare(io: Io): () => void {
     const { history, keepsAnswered } = this.options;
     const { request } = io;
@@ -174,7 +173,7 @@ export class AttachedClient implements GatewayClient {
     return () => this.connection?.read(range, data, 0, done);
   }
 
-  /** FUA is a flush behind the write. */
+  /** FUA is implemented as a flush after the write. */
   private write(request: Extract<IoRequest, { kind: "write" }>, done: Done): void {
     let left = request.isFua ? 2 : 1;
     let failure: Parameters<Done>[0] = null;

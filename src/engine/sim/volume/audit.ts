@@ -42,7 +42,7 @@ export function readMirror(
   return error === null ? data : null;
 }
 
-/** The node must have only this mirror. Throws BrokenInvariant. */
+/** Checks a mirror's space accounting, and throws BrokenInvariant. The node must have no other mirror. */
 function checkAccounts({ table, budget, host }: BlockStore): void {
   let [owedBlocks, freedBlocks] = [0, 0];
   for (const { words, backed } of table.dirty.values())
@@ -60,7 +60,7 @@ function checkAccounts({ table, budget, host }: BlockStore): void {
     );
 }
 
-/** Its methods throw BrokenInvariant. */
+/** The final checks of a volume's seed run. The methods throw BrokenInvariant. */
 export class Audit {
   private readonly cluster: VolumeCluster;
   private readonly map: VolumeMap;
@@ -198,7 +198,7 @@ export class Audit {
     throw new BrokenInvariant(`L1 a ${request.kind} gets no answer from a whole volume`);
   }
 
-  /** Also ends when another invariant breaks, which is then the one that is reported. */
+  /** Runs until the condition holds, or until another invariant breaks, which is then the one reported. */
   private wait(isMet: () => boolean): boolean {
     const { world } = this.cluster;
     runFor(world, WHOLE_MS, () => world.violations.length > 0 || isMet());

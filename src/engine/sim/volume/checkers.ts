@@ -5,7 +5,7 @@
 import type { OwnerState } from "../../volume/owner/state.ts";
 import type { VolumeCluster } from "./cluster.ts";
 
-/** Returns what is wrong, or null. */
+/** Checks the invariants of a volume's owners. Returns the violation, or null. */
 export function checkOwners(cluster: VolumeCluster, volume: number): string | null {
   let leased: OwnerState | null = null;
   for (const id of cluster.nodeIds) {

@@ -1,7 +1,6 @@
 /**
- * What attached clients may see, sector by sector (invariants V10 and V11 of
- * docs/design/simulator.md). It knows nothing of owners or epochs: only what the clients asked, what
- * they were told, and in which order.
+ * What attached clients may see, sector by sector (invariants V10 and V11 of docs/design/simulator.md).
+ * It knows nothing of owners or epochs: only the clients' requests, the responses, and their order.
  */
 import { SECTOR_BYTES } from "../host/files.ts";
 import { hex, type Sectors, valuesIn } from "./history.ts";
@@ -13,7 +12,7 @@ export type Sent = {
   readonly value: number;
   readonly sentAt: number;
   answeredAt: number;
-  /** No failure may lose it, whatever becomes of its client's node. */
+  /** No failure may lose this write, whatever becomes of its client's node. */
   isKept: boolean;
 };
 /** For each sector: when the newest write that binds a read was sent, and when its connection began to write. */
@@ -65,7 +64,7 @@ export class ClientHistory {
     for (const sent of this.all) sent.isKept = false;
   }
 
-  /** A read is bound by every kept write, and by every write that its own connection had answered. */
+  /** A read must see every durable write, and every write that was acknowledged on its own connection. */
   boundsNow(reader: Writer, sectors: Sectors): Bounds {
     const newest: { sentAt: number; beganAt: number }[] = [];
     for (let number = sectors.from; number < sectors.to; number++) {

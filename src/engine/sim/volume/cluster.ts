@@ -28,7 +28,7 @@ import { Gate } from "./gate.ts";
 /** Either a cluster that has other services too, or the options of a new one. */
 export type ClusterOptions = {
   readonly limits: VolumeLimits;
-  /** For each node. One by default. */
+  /** The number of lanes of each node. The default is one. */
   readonly laneCounts?: readonly number[] | undefined;
 } & (PaxosWorldOptions | { readonly paxos: PaxosCluster });
 
@@ -111,7 +111,7 @@ export class VolumeCluster {
     return id;
   }
 
-  /** Every node that takes itself for the owner, newest epoch first. */
+  /** Every node that believes that it is the owner, newest epoch first. */
   ownersOf(volume: number): Owner[] {
     const owners = this.nodeIds.flatMap((id) => this.ownerOn(id, volume) ?? []);
     return owners.sort((a, b) => b.state.epoch - a.state.epoch);

@@ -1,7 +1,7 @@
 /**
  * A connection straight to a volume's owner, for one epoch. It uses the `Disk` as gateways' clients do:
- * requests start in order, none starts while a write waits for admission, and FUA is a flush after
- * the write. It tells the history everything that it asks and is told.
+ * requests start in order, none starts while a write waits for admission, and FUA is a flush after the
+ * write. It records every request and response in the history.
  */
 import type { NodeId } from "../../base/ids.ts";
 import { invariant, unreachable } from "../../base/invariant.ts";
@@ -61,7 +61,7 @@ export type ConnectionOptions = {
   readonly cluster: VolumeCluster;
   readonly history: History;
   readonly owner: Owner;
-  /** Whether a write must survive from its answer on, without a flush. */
+  /** Whether a write must be durable once it is acknowledged, without a flush. */
   readonly keepsAnswered: boolean;
 };
 
@@ -69,7 +69,7 @@ export class Connection implements Client {
   readonly id: string;
   readonly node: NodeId;
   readonly epoch: number;
-  /** Requests without an answer. */
+  /** The requests in flight. */
   readonly open = new Set<Io>();
   private readonly options: ConnectionOptions;
   private readonly queue: Io[] = [];
@@ -86,7 +86,7 @@ export class Connection implements Client {
     this.epoch = epoch;
   }
 
-  /** False once it was closed, or the owner's epoch or process has ended. */
+  /** False once the connection was closed, or the owner's epoch or process has ended. */
   get isAlive(): boolean {
     const { cluster, owner } = this.options;
     return !this.isClosed && cluster.ownerOn(this.node, owner.state.map.id) === owner;

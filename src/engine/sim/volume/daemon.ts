@@ -30,12 +30,12 @@ export type DaemonOptions = SimHostOptions<Body> & {
   readonly isTracing: () => boolean;
   /** Sees each volume message on arrival. Returns what is delivered, or null. */
   readonly screen: (from: NodeId, message: VolumeMessage) => VolumeMessage | null;
-  /** Told of a request that will get no answer: volume messages are one-way. */
+  /** Called for a request that will get no answer: volume messages are one-way. */
   readonly forget: (id: number) => void;
 };
 
 export class VolumeDaemon extends SimHost<VolumeMessage> {
-  /** The lanes that have started, by number. The first one does in the first step. */
+  /** The lanes that have started, by number. The first lane starts in the first step. */
   readonly lanes = new Map<number, VolumeNode>();
   readonly laneCount: number;
   private readonly tallies: Float64Array;
@@ -68,7 +68,7 @@ export class VolumeDaemon extends SimHost<VolumeMessage> {
     this.lane(0);
   }
 
-  /** A peer's messages arrive in one lane, as they do if it has fewer, and are passed on from there. */
+  /** All of a peer's messages arrive in one lane, as from a peer with fewer lanes, and are forwarded from there. */
   protected serve({ id, from, body }: Asked<Body>): boolean {
     if (!isVolumeMessage(body)) return false;
     this.hooks.forget(id);
@@ -128,7 +128,8 @@ export class VolumeDaemon extends SimHost<VolumeMessage> {
 
   private receive(lane: number, from: NodeId, sent: VolumeMessage): void {
     const message = this.hooks.screen(from, sent);
-    // The bodies of a peer's write count as held, so they too are spoiled when they are released.
+    // A peer's write is copied into tracked buffers, so that those too are overwritten when they are
+    // released.
     if (message?.kind === "volume.write" && from !== this.self) {
       const runs = message.runs.map((run) => ({ ...run, body: this.copyOf(run.body) }));
       this.lane(lane).receive(from, { ...message, runs });

@@ -21,7 +21,7 @@ const covers = (rule: Copies, { volume, to, stamp }: Copies): boolean =>
 export class Gate {
   /** Nodes whose acks are lost. */
   readonly mute = new Set<NodeId>();
-  /** Newest first. */
+  /** The active rules, newest first. */
   private rules: Rule[] = [];
 
   add(treatment: Treatment, copies: Copies): void {
@@ -29,7 +29,7 @@ export class Gate {
       this.rules.unshift({ ...copies, treatment, held: [] });
   }
 
-  /** Null if these copies are not being held. */
+  /** The number of copies that are held back, or null if there is no such hold. */
   heldCount(copies: Copies): number | null {
     return this.holdOf(copies)?.held.length ?? null;
   }
@@ -46,7 +46,7 @@ export class Gate {
     this.mute.clear();
   }
 
-  /** `tell` learns what was taken away: `dropped` for all, or `1.2 dropped` for a part. */
+  /** Applies the rules to a message. `tell` gets a remark: `dropped` for all of it, or `1.2 dropped` for a part. */
   screen(
     from: NodeId,
     to: NodeId,

@@ -1,7 +1,7 @@
 /**
  * What the clients of one volume may see, sector by sector (invariants V1 to V4 of
- * docs/design/simulator.md). It knows only what they asked and what they were told. A write fills
- * its sectors with one 32-bit value, and writes are ordered by epoch and then by admission.
+ * docs/design/simulator.md). It knows only their requests and the responses. A write fills its sectors
+ * with one 32-bit value, and writes are ordered by epoch and then by admission.
  */
 import { SECTOR_BYTES } from "../host/files.ts";
 
@@ -52,7 +52,7 @@ export class History {
     this.report = report;
   }
 
-  /** From now on the write may take effect, even if it fails. */
+  /** Records an admitted write. From now on it may take effect, even if it fails. */
   admitted(epoch: number, sectors: Sectors, value: number): Written {
     const written = { ...sectors, value, rank: epoch * RANKS_PER_EPOCH + ++this.writeCount };
     for (const sector of this.each(written)) sector.writes.push(written);

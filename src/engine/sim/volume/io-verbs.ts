@@ -23,7 +23,7 @@ import type { Asker, VolumeScene, VolumeStory } from "./story.ts";
 
 const KIND_NAMES = ["hole", "data", "zero", "unknown"];
 
-/** `4096`, `64K`, `64M` or `1G`. */
+/** Parses a size such as `4096`, `64K`, `64M` or `1G`. */
 export function bytesOf(words: Words, name: string, text: string): number {
   const [, digits, unit = ""] = /^(\d{1,13})([KMGT]?)$/.exec(text) ?? [];
   if (digits === undefined)
@@ -67,7 +67,7 @@ function clientOf({ cluster }: VolumeStory, words: Words): Omit<Asker, "label"> 
   return { client, via: via === null ? null : nodeAmong(cluster.nodeIds, via) };
 }
 
-/** `aa x 4096, 00 x 8192`. Data that no verb wrote is shown by its hash. */
+/** Describes data, as in `aa x 4096, 00 x 8192`. Data that no verb wrote is shown by its hash. */
 export function contentText(data: Uint8Array): string {
   const runs: string[] = [];
   for (let from = 0, to = 1; from < data.length; from = to++) {

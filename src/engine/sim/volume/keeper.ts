@@ -42,12 +42,12 @@ export type KeeperOptions = Omit<Subject, "taken"> & {
   readonly faults: VolumeFaults;
 };
 
-/** Snapshots of a volume that exist, and that exist or were asked for. */
+/** The limits on a volume's snapshots: those that exist, and those that exist or were requested. */
 const [KEPT_MAX, WANTED_MAX] = [4, 10];
 const CLONES_MAX = 2;
 const COMMAND_MS = 3_000;
 const SURE_MS = 30_000;
-/** Beside the region of the first volume's attached clients. */
+/** The region of a clone's attached clients, next to that of the first volume's. */
 const visitedOf = (clone: number): Range => ({ first: 100 + 4 * clone, count: 4 });
 
 export class Keeper {
@@ -57,7 +57,7 @@ export class Keeper {
   /** The content of the clones that may be about to appear, by name. */
   private readonly wanted = new Map<string, Map<number, number>>();
   private nameCount = 0;
-  /** The history does not know yet what the volume holds. */
+  /** True during a rollback, when the history does not yet know what the volume holds. */
   private isRollingBack = false;
 
   constructor(options: KeeperOptions) {
@@ -127,7 +127,7 @@ export class Keeper {
     const dataBlocks = [...workload.regions, workload.visitors.region]
       .flatMap((range) => audit.succeed({ kind: "extents", range }).extents ?? [])
       .reduce((sum, { kind, count }) => sum + (kind === DATA ? count : 0), 0);
-    // One more block is the copy of the tree.
+    // One extra block is allowed for the copy of the tree.
     if (layers.length > 1 || usedBytes > (dataBlocks + 1) * BLOCK_BYTES)
       throw new BrokenInvariant(
         `V14 without snapshots, ${dataBlocks} blocks take ${usedBytes} bytes in ${layers.length} layers`,
@@ -138,7 +138,7 @@ export class Keeper {
     return this.options.cluster.activeOwner(map.id)?.state.map ?? map;
   }
 
-  /** Notes the snapshots and clones that have appeared, whatever their commands were told. */
+  /** Records the snapshots and clones that have appeared, even if their commands failed. */
   private observe(): void {
     const { cluster, rng, faults, workload: first } = this.options;
     for (const subject of this.subjects) {
@@ -199,7 +199,7 @@ export class Keeper {
     this.start((node) => cloneSnapshot(askingOf(node, subject, snapshot), { name, mirrors }));
   }
 
-  /** Its clients work before and meanwhile. Half the time its owner loses power. */
+  /** Flattens a clone while its clients work. Half the time its owner loses power. */
   private flatten(clone: Subject): void {
     const { cluster, rng } = this.options;
     const { world } = cluster;
@@ -222,7 +222,10 @@ export class Keeper {
     this.sure((node) => flattening(askingOf(node, clone, "", SURE_MS)));
   }
 
-  /** Its clients must know when it took effect, so the faults end for it. Half the time the owner dies. */
+  /**
+   * Rolls a volume back. Faults end first, since clients must know when it took effect. Half the time
+   * the owner dies.
+   */
   private rollBack(subject: Subject, taken: Taken): void {
     const { cluster, rng, faults } = this.options;
     const { workload, audit, map } = subject;
@@ -251,7 +254,7 @@ export class Keeper {
     this.isRollingBack = false;
   }
 
-  /** The volume must be whole. */
+  /** Checks a volume and its snapshots. All its mirrors must be clean. */
   private check(subject: Subject): void {
     const { rotted } = this.options.faults;
     this.observe();
@@ -333,7 +336,7 @@ function run(task: Task<unknown>): void {
   new Scope().run(attempt());
 }
 
-/** Tells the history that the volume now has this content, durably. */
+/** Records in the history that the volume now has this content, durably. */
 function fill({ history }: Workload, epoch: number, content: ReadonlyMap<number, number>): void {
   for (const [sector, value] of content)
     history.wrote(history.admitted(epoch, { from: sector, to: sector + 1 }, value), true);

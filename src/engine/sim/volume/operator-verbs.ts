@@ -146,7 +146,7 @@ export const operatorVerbs: readonly Verb<VolumeScene>[] = [
         try {
           yield* deleteVolume(node, map.name, SETTLE_MS, withSnapshots);
         } catch (error) {
-          // An earlier request has deleted it, and its answer was lost.
+          // An earlier request has deleted the volume, and its answer was lost.
           if (error instanceof EngineError && error.code === "NOT_FOUND") story.forget(map);
           throw error;
         }

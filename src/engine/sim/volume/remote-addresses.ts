@@ -10,12 +10,12 @@ import type { VolumeCluster } from "./cluster.ts";
 export const BALANCER = "balancer";
 export const OWN_CLUSTER = "own";
 
-/** It runs on the machine `node`. A member's `id` is also its address. */
+/** The server at an address, which runs on the machine `node`. A member's `id` is also its address. */
 export type Server = {
   readonly node: NodeId;
   readonly id: string;
   readonly fingerprint: string | null;
-  /** What it tells for ever, once it is no member. */
+  /** The stale report that the server keeps sending once it is no longer a member. */
   readonly report?: Report;
 };
 
@@ -42,7 +42,7 @@ export class RemoteAddresses {
     this.members = cluster.nodeIds.map((node) => serverOf(node, node));
   }
 
-  /** The load balancer leads to any of them. */
+  /** The server that an address leads to. The load balancer's address leads to a random one. */
   serverAt(address: string): Server {
     const { members, others, rng } = this;
     const found = [...members, ...others].find(({ id }) => id === address);
@@ -62,7 +62,7 @@ export class RemoteAddresses {
     this.members = members.with(members.indexOf(old), serverOf(old.node, old.node + others.length));
   }
 
-  /** Asks the admin ports, of which the first node's was given. Returns whether a member has answered. */
+  /** Queries the admin ports, of which the user gave the first node's. Returns whether a member answered. */
   refresh(roster: Roster): boolean {
     const { cluster, members, others } = this;
     const asked = roster.admins(cluster.nodeIds.slice(0, 1)).map((each) => this.serverAt(each));

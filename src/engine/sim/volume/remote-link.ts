@@ -40,7 +40,7 @@ export class SimulatedLink implements Link {
   private isWaiting = false;
   isClosed = false;
   private hasCloseArrived = false;
-  /** Nothing passes any more, not even the close. The node reads what it has got only after this time. */
+  /** Set while the link is cut, which blocks even a close. The node reads what it has received only after this time. */
   cutUntilMs: number | null = null;
 
   constructor(options: LinkOptions, call: Call, hooks: LinkHooks) {

@@ -33,9 +33,9 @@ type Client = Writer & {
   readonly socket: ((connection: Connection) => void)[];
   connection: Connection | null;
   isWaiting: boolean;
-  /** Requests without an answer. */
+  /** The number of requests in flight. */
   openCount: number;
-  /** One of its writes was answered. */
+  /** Whether any of the client's writes was acknowledged. */
   hasWritten: boolean;
 };
 
@@ -168,7 +168,7 @@ export class RemoteClient {
     return client;
   }
 
-  /** Its machine runs after each event of the world. */
+  /** The client's machine runs after each event of the world. */
   private step(): null {
     const { client } = this;
     const { world, limits } = this.options.cluster;

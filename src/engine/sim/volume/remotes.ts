@@ -78,7 +78,7 @@ export class Remotes {
       this.addresses.replaceOne();
   }
 
-  /** The faults have ended, and have let few requests through. These rounds each reach a hard case. */
+  /** Runs rounds that each reach a hard case. It follows the faults, which let few requests through. */
   drill(): void {
     const { cluster, rng, region, draw } = this.options;
     for (let round = 0; round < ROUNDS; round++) {
@@ -102,7 +102,7 @@ export class Remotes {
     if (this.all.length > 0) this.finish([{ kind: "read", range: this.options.region }]);
   }
 
-  /** The last faults of a seed destroy disks, and spare only the first volume. */
+  /** Ends the clone's use, since the last faults of a seed destroy disks and spare only the first volume. */
   endClone(): void {
     const { cluster } = this.options;
     if (this.mode === "alone") return;
@@ -153,7 +153,7 @@ export class Remotes {
     return nextOf<Task<unknown>>(rng, [takeSnapshot(asking), flattenVolume(asking), growing]);
   }
 
-  /** Its origin is marked as `volume recover` marks it, so that flattening starts a branch. */
+  /** Creates the clone. Its origin is marked as by `volume recover`, so that flattening starts a branch. */
   private createClone(): VolumeMap {
     const { cluster, map } = this.options;
     const { id } = cluster.create({ name: ORIGIN, sizeBytes: map.sizeBytes });

@@ -29,10 +29,10 @@ import { Remotes } from "./remotes.ts";
 import { Workload } from "./workload.ts";
 
 const SEED_EVENTS = 5_000;
-/** Until every node has learned of the links that broke. */
+/** The time until every node has noticed the links that broke. */
 const QUIET_MS = 250;
 const KIB = 1_024;
-/** Between the two regions of `drawRegions`. */
+/** The region of the attached clients, between the two regions of `drawRegions`. */
 const VISITED: Range = { first: 100, count: 4 };
 const REMOTE: Range = { first: 110, count: 4 };
 /** The longest read lies here, after both regions, and the longest write at its start. */
@@ -178,7 +178,7 @@ class VolumePart implements SeedPart {
   private readonly audit: Audit;
   private readonly keeper: Keeper | null;
   private readonly remote: Remotes | null;
-  /** In percent of all actions. */
+  /** The percentage of actions that are faults. */
   private readonly faultShare: number;
   private readonly repairShare: number;
   /** Older copies of the mirrors' folders. */
@@ -188,7 +188,7 @@ class VolumePart implements SeedPart {
   constructor(setting: Setting) {
     const { cluster, rng, map, losesPower } = setting;
     this.setting = setting;
-    // An applied write is with the kernel of a write quorum, which only a power cut can undo.
+    // An applied write is in the page caches of a write quorum, which only a power cut can undo.
     const keepsAnswered = map.answer === "durable" || (map.answer === "applied" && !losesPower);
     this.workload = new Workload({ ...setting, visited: VISITED, keepsAnswered });
     this.faults = new VolumeFaults({ ...setting, workload: this.workload });
@@ -263,8 +263,8 @@ class VolumePart implements SeedPart {
   }
 
   /**
-   * Spares the owner, and comes with no other fault: a clean mirror that was rolled back answers a
-   * new owner as if it were whole. Returns false if there is only one mirror.
+   * Rolls back, wipes or damages a mirror other than the owner's. No other fault accompanies it, since
+   * a rolled-back mirror looks complete to a new owner. Returns false if there is only one mirror.
    */
   private spoilOneMirror(): boolean {
     const { cluster, rng, map } = this.setting;

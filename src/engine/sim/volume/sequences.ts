@@ -23,7 +23,7 @@ export type SequenceOptions = {
 };
 
 const WAIT_MS = 1_500;
-/** Longer than a write takes to reach a mirror. */
+/** A slow sync takes longer than a write needs to reach a mirror. */
 const SLOW_SYNC_MS = 45;
 
 export class Sequences {
@@ -196,7 +196,7 @@ export class Sequences {
     const others = nodeIds.filter((id) => id !== old?.node);
     if (old === undefined || others.length === 0) return;
     const range = workload.drawRange(1, [visitors.region]);
-    // A close that is lost is made up for only by a long silence.
+    // If the close is lost, only a long silence ends the connection.
     const isSilent = nextChance(rng, 0.5);
     const pausedMs = world.nowMs;
     world.pauseNode(old.node);

@@ -1,5 +1,5 @@
 /**
- * The scene of a volume scenario: its cluster, its volumes and their clients. A verb prints the
+ * The state of a volume scenario: its cluster, its volumes and their clients. A verb prints the
  * `volume.*` trace events that it causes. A request that is answered after its verb has returned
  * appears as a trace event of a later verb.
  */
@@ -25,10 +25,10 @@ import type { IoRequest, Outcome } from "./connection.ts";
 export type VolumeScene = { readonly world: VolumeCluster["world"]; readonly story: VolumeStory };
 
 export type StoryVolume = {
-  /** As it was created, but with its present size. */
+  /** The volume's map as it was created, but with its current size. */
   readonly map: VolumeMap;
   readonly history: ClientHistory;
-  /** By client name. */
+  /** The attached clients, by name. */
   readonly clients: Map<string, AttachedClient>;
 };
 
@@ -41,7 +41,7 @@ export type Asker = {
 
 /** A verb waits this long for an answer, which is less than any timeout of the protocol. */
 const ANSWER_MS = 100;
-/** Longer than a takeover, or than the resync of a scenario. */
+/** The time to settle exceeds that of a takeover, and of a scenario's resync. */
 export const SETTLE_MS = 10_000;
 const VOLUME_MARK = /\[volume\.[\w-]+\]$/;
 
@@ -65,7 +65,10 @@ export class VolumeStory {
     if (isBooted) cluster.boot();
   }
 
-  /** Also those that only the nodes know. Nobody saw what was written to them, so no read of theirs is judged. */
+  /**
+   * All volumes, including those that only the nodes know. Reads of those are not checked: their writes
+   * are unknown.
+   */
   get volumes(): ReadonlyMap<string, StoryVolume> {
     for (const map of this.catalog()) {
       const { name, id, sizeBytes } = map;
@@ -78,7 +81,7 @@ export class VolumeStory {
     return this.known;
   }
 
-  /** The volume has been deleted. */
+  /** Forgets a volume that has been deleted. */
   forget({ name, id }: VolumeMap): void {
     this.deleted.add(id);
     if (this.known.get(name)?.map.id === id) this.known.delete(name);
@@ -133,7 +136,7 @@ export class VolumeStory {
     return volume;
   }
 
-  /** Without a name, the oldest volume. Throws NOT_FOUND. */
+  /** Finds a volume by name, or else the oldest. Throws NOT_FOUND. */
   volume(name: string | null): StoryVolume {
     const names = [...this.volumes.keys()];
     const found = this.volumes.get(name ?? names[0] ?? "");
@@ -146,7 +149,7 @@ export class VolumeStory {
     );
   }
 
-  /** Throws VOLUME_SUSPENDED. */
+  /** The volume's active owner. Throws VOLUME_SUSPENDED if it has none. */
   ownerOf({ map }: StoryVolume): Owner {
     const owner = this.cluster.activeOwner(map.id);
     if (owner !== undefined) return owner;
@@ -224,7 +227,7 @@ export class VolumeStory {
     ];
   }
 
-  /** As the newest owner sees it. */
+  /** The volume's status as its newest owner sees it. */
   volumeLines(volume: StoryVolume): string[] {
     const { map } = volume;
     const [newest] = this.cluster.ownersOf(map.id);
@@ -243,7 +246,7 @@ export class VolumeStory {
     ];
   }
 
-  /** As the newest owner has it, or else the nodes. */
+  /** The volume's map according to its newest owner, or else to the nodes. */
   mapOf({ map }: StoryVolume): VolumeMap {
     const owned = this.cluster.ownersOf(map.id)[0]?.state.map;
     return owned ?? this.catalog().find(({ id }) => id === map.id) ?? map;

@@ -9,11 +9,11 @@ import { type History, hex, valuesIn } from "./history.ts";
 
 export class Taken {
   readonly name: string;
-  /** Null until an owner's map has it as ready. */
+  /** The snapshot's row, or null until an owner's map lists it as ready. */
   row: Snapshot | null = null;
-  /** Some command to delete it has started, or has succeeded. */
+  /** The snapshot is `doomed` once a deletion has started, and `deleted` once one has succeeded. */
   fate: "kept" | "doomed" | "deleted" = "kept";
-  /** By sector. */
+  /** The values that each sector may have. */
   private readonly allowed = new Map<number, Set<number>>();
   private readonly epoch: number;
   private readonly ends: ((isWithinEpoch: boolean) => void)[];
@@ -38,7 +38,7 @@ export class Taken {
     return this.row !== null && known.length === this.allowed.size ? new Map(known) : null;
   }
 
-  /** The owner of `epoch` has it as ready. */
+  /** Records that the owner of `epoch` lists the snapshot as ready. */
   appeared(row: Snapshot, epoch: number): void {
     this.row = row;
     for (const end of this.ends) end(epoch === this.epoch);

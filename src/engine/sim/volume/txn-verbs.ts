@@ -20,14 +20,14 @@ import type { Copies } from "./gate.ts";
 import { mirrorAmong } from "./io-verbs.ts";
 import type { StoryVolume, VolumeScene, VolumeStory } from "./story.ts";
 
-/** Long enough for a copy to arrive and for its ack to return. */
+/** The time for a copy to arrive and for its ack to return. */
 const ROUND_TRIP_MS = 5;
 
 type Named = {
   readonly volume: StoryVolume;
   readonly stamp: Stamp;
   readonly id: string;
-  /** To the mirror after `on`, or else to every mirror. */
+  /** The transaction's copies for the mirror named after `on`, or else for every mirror. */
   readonly copies: readonly Copies[];
 };
 
@@ -49,7 +49,7 @@ function named(story: VolumeStory, words: Words, takesMirror = true): Named | nu
 
 const mirrorsOf = (copies: readonly Copies[]): string => copies.map(({ to }) => to).join(" ");
 
-/** Throws NOT_FOUND. */
+/** Finds a transaction in the owner's window. Throws NOT_FOUND. */
 function inWindow({ state }: Owner, stamp: Stamp): Txn {
   const { window, epoch } = state;
   if (stamp.epoch === epoch && stamp.seq > window.released && stamp.seq <= window.newest)

@@ -39,7 +39,7 @@ export class Visitors {
     );
   }
 
-  /** Requests that a living connection still waits for. */
+  /** The number of requests in flight on open connections. */
   get openCount(): number {
     return this.clients.reduce((sum, each) => sum + (each?.isAlive ? each.open.size : 0), 0);
   }

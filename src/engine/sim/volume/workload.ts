@@ -33,9 +33,9 @@ export class Workload {
   private readonly options: WorkloadOptions;
   private readonly clients: (Connection | undefined)[] = [];
   private readonly opened: Connection[] = [];
-  /** In percent of all requests. */
+  /** The percentage of requests that are flushes. */
   private readonly flushShare: number;
-  /** Of all actions. */
+  /** The share of actions that go to the attached clients. */
   readonly visitorShare: number;
   private connectionCount = 0;
   private lastValue = 0;
@@ -53,7 +53,7 @@ export class Workload {
     this.visitors = new Visitors({ ...options, region: options.visited, draw });
   }
 
-  /** Requests that a living connection still waits for. */
+  /** The number of requests in flight on open connections. */
   get openCount(): number {
     return this.clients.reduce(
       (sum, each) => sum + (each?.isAlive === true ? each.open.size : 0),

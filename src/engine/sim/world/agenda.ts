@@ -19,7 +19,7 @@ const isWork = ({ kind }: { readonly kind: string }): boolean =>
 
 export class Agenda<T extends { readonly kind: string }> {
   nowMs = 0;
-  /** Entries other than timers and steps of tasks. The world is not settled while there are any. */
+  /** The number of entries other than timers and steps of tasks. The world is not settled while there are any. */
   workCount = 0;
   lastSeq = 0;
   private readonly heap: Entry<T>[] = [];

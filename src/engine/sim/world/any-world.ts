@@ -18,9 +18,9 @@ export interface AnyWorld {
   readonly nowMs: number;
   readonly eventCount: number;
   readonly boundaryCount: number;
-  /** Nothing in flight, nothing to be flushed. */
+  /** Whether no message is in flight, and no write is waiting to be flushed. */
   readonly settled: boolean;
-  /** Settled, and no timer armed but periodic ones. */
+  /** Whether the world is settled, and only periodic timers are armed. */
   readonly idle: boolean;
   /** Called after every event. Returns the violated invariant, or null. */
   check: (() => string | null) | null;
@@ -53,7 +53,7 @@ export interface AnyWorld {
   pauseDisk(id: NodeId): void;
   resumeDisk(id: NodeId): void;
   saveFolder(id: NodeId, name: string): void;
-  /** Throws NOT_FOUND where no copy has this name. */
+  /** A saved copy of a node's directory. Throws NOT_FOUND if none has this name. */
   savedFolder(id: NodeId, name: string | null): DiskImage;
   restoreFolder(id: NodeId, name: string | null): void;
   /** Frames in flight. */

@@ -5,7 +5,7 @@
  */
 
 export const NO_CAUSE = 0;
-/** Beyond this, the older half is forgotten. */
+/** Beyond this many events, the older half is dropped. */
 const EVENTS_MAX = 50_000;
 /** Longer texts are cut, so that the count bounds the memory. */
 const TEXT_LENGTH_MAX = 300;
@@ -14,12 +14,12 @@ const TEXT_LENGTH_MAX = 300;
 export type LineKind = "answer" | "end" | "crash-point" | "disk-replaced" | "other";
 
 export type TracedEvent = {
-  /** From 1, in the order they happened. */
+  /** Events are numbered from 1, in the order in which they happened. */
   readonly number: number;
   readonly atMs: number;
   readonly text: string;
   readonly kind: LineKind;
-  /** Invariant: below `number`. */
+  /** The number of the event that caused this one. It is always below `number`. */
   readonly cause: number;
 };
 
@@ -73,7 +73,7 @@ export class Causes {
     for (const column of [this.texts, this.kinds, this.times, this.causes]) column.pop();
   }
 
-  /** Null if it is forgotten or has not happened. */
+  /** The event with this number, or null if it was dropped or has not happened. */
   at(number: number): TracedEvent | null {
     const index = number - this.first;
     const text = this.texts[index];

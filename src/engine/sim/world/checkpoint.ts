@@ -41,7 +41,7 @@ export class Checkpoint {
     }
   }
 
-  /** May be called any number of times. */
+  /** Restores the saved state. It may be called any number of times. */
   restore(): void {
     for (const [object, fields] of this.objects) restoreFields(object, fields);
     for (const [array, items] of this.arrays) restoreItems(array, items);

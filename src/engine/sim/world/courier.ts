@@ -45,7 +45,7 @@ const REFUSED_AFTER_MS = 1;
 export class Courier<In, Ans, Send, Reply> {
   private readonly host: CourierHost<In, Ans, Send, Reply>;
   private readonly options: CourierOptions<In, Ans, Send, Reply>;
-  /** By frame number, in the order they were launched. */
+  /** The frames in flight by number, in the order in which they were sent. */
   private readonly flying = new Map<number, Entry<Item<In, Ans>>>();
   private lastFrameId = 0;
   /** The node whose register everyone asks. Without one, each node has its own. */
@@ -155,7 +155,7 @@ export class Courier<In, Ans, Send, Reply> {
   decodeRequest = (frame: Frame): In => this.options.wire.decodeRequest(frame.bytes);
   decodeAnswer = (frame: Frame): Ans => this.options.wire.decodeAnswer(frame.bytes);
 
-  /** `b → a  kind field=value …` */
+  /** Formats a frame as a trace line: `b → a  kind field=value …`. */
   lineOf(frame: Frame): string {
     return `${frame.from} → ${frame.to}  ${this.options.describe(frame.toward === "server" ? this.decodeRequest(frame) : this.decodeAnswer(frame))}`;
   }

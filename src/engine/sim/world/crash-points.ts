@@ -15,7 +15,7 @@ function atPoint(point: CrashPoint, at: Boundary): boolean {
   );
 }
 
-/** `a will crash after commit:log, number 2` */
+/** Describes a crash point, as in `a will crash after commit:log, number 2`. */
 export function crashPointText({
   node,
   process,

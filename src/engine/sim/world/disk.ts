@@ -283,9 +283,9 @@ function checkedValue(owner: string, db: Db, key: Uint8Array, stored: Uint8Array
   return payload;
 }
 
-/** From this length on, a file gets room to grow, so that an append does not copy it. */
+/** From this length on, a file gets spare capacity, so that an append does not copy it. */
 const LONG_FILE_BYTES = 1_024 * 1_024;
-/** For each buffer with such room, the length of the longest version of the file in it. */
+/** For each buffer with spare capacity, the length of the longest version of the file in it. */
 const usedBytes = new WeakMap<ArrayBufferLike, number>();
 
 function appended(disk: DiskImage, file: string, at: number, bytes: Uint8Array): Uint8Array {

@@ -9,7 +9,7 @@ import { nextBelow, nextChance, type Prng } from "../../base/prng.ts";
 import { LinkQueues } from "./link-queues.ts";
 
 export type LinkFaults = {
-  /** Inclusive range. A wide range reorders frames. */
+  /** The inclusive range of a frame's delay. A wide range reorders frames. */
   readonly delayMs: readonly [min: number, max: number];
   /** Probabilities per frame, 0 to 1. */
   readonly loss: number;
@@ -34,7 +34,7 @@ export type Frame = {
   /** The body's kind, for rules and listings. */
   readonly kind: string;
   readonly bytes: Uint8Array;
-  /** The event in which it was sent (`causes.ts`). */
+  /** The event in which the frame was sent (`causes.ts`). */
   readonly cause: number;
 };
 

@@ -12,7 +12,10 @@ import type { DiskFaults, SimNode } from "./process.ts";
 export class NodeTable<In, Ans, Send, Reply> {
   readonly nodes = new Map<NodeId, SimNode<In, Ans, Send, Reply>>();
 
-  /** A node that is down, with the long-running processes it will start: `daemon`, and `register` where it keeps one. */
+  /**
+   * Adds a node that is down, with the long-running processes it will start: `daemon`, and `register`
+   * where it keeps one.
+   */
   addNode(
     id: NodeId,
     services: Readonly<Record<string, () => Core<In, Ans, Send, Reply>>>,

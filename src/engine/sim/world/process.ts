@@ -56,16 +56,16 @@ export const WRITE_QUEUES: readonly WriteQueue[] = ["accepts", "store"];
 /** A write on its way to disk, and the effects of its step that wait for it (duty 2). */
 export type PendingWrite<Send, Reply> = {
   readonly ticket: number;
-  /** Number of the step that asked for it, within its process. */
+  /** The number of the step that requested the write, within its process. */
   readonly step: number;
   readonly cause: number;
   readonly queue: WriteQueue;
   readonly flushes: readonly Flush[];
   /** Flushes `[0, next)` are on disk. */
   next: number;
-  /** A slow flush of an earlier vote has covered this one too. */
+  /** Whether the slow flush of an earlier vote has covered this write too, as in a group commit. */
   isInGroup?: boolean;
-  /** Votes that come until then share its flush too. */
+  /** Votes that arrive before this time share this write's flush. */
   groupOpenUntilMs?: number;
   waiting: Effect<Send, Reply>[];
 };
@@ -108,11 +108,11 @@ export type Process<In, Ans, Send, Reply> = {
   /** `daemon`, `register`, or a step's name: `fetch:a`. */
   readonly name: string;
   readonly core: Core<In, Ans, Send, Reply>;
-  /** In virtual time. */
+  /** When the process started, in virtual time. */
   readonly startedMs: number;
   /** Armed timers by name. `armed` distinguishes a timer from the one that it replaced. */
   readonly timers: Map<string, { readonly armed: number; readonly atMs: number }>;
-  /** In request order. The first of each queue is in progress. */
+  /** The pending writes in request order. The first of each queue is in progress. */
   readonly writes: PendingWrite<Send, Reply>[];
   /** Queues that have a flush on the agenda. */
   readonly flushing: Set<WriteQueue>;
@@ -144,7 +144,7 @@ export type DiskFaults = {
 export type SimNode<In, Ans, Send, Reply> = {
   readonly id: NodeId;
   disk: DiskImage;
-  /** Set by stories and seeds. */
+  /** The disk's faults, which scenarios and seeds set. */
   readonly faults: DiskFaults;
   /** Copies of the folder, by name. */
   readonly saved: Map<string, DiskImage>;
@@ -167,7 +167,7 @@ export type SimNode<In, Ans, Send, Reply> = {
   stuckProcess: string | null;
   /** Nothing starts on a node whose directory was deleted. */
   hasDirectory: boolean;
-  /** How often its power was cut, also while it was down. */
+  /** How often the node's power was cut, also while it was down. */
   crashCount: number;
 };
 
@@ -195,9 +195,9 @@ export type CrashPoint = {
   /** Start of the message kind, file, database, timer or mark. */
   readonly what?: string;
   readonly when?: "before" | "after";
-  /** 1 is the first match. */
+  /** Which matching boundary crashes, counted from 1. */
   readonly nth?: number;
-  /** The whole node (the default), just the process, or every node there is. */
+  /** What crashes: the whole node (the default), only the process, or every node. */
   readonly scope?: "node" | "process" | "cluster";
   readonly keep?: Keep;
 };
@@ -216,7 +216,7 @@ export type Boundary = {
   readonly when: "before" | "after";
 };
 
-/** `p` for a daemon, `p queue` for another process of the node. */
+/** A process's name in traces: `p` for a daemon, and `p queue` for another process of the node. */
 export const labelOf = (process: { readonly node: NodeId; readonly name: string }): string =>
   process.name === DAEMON ? process.node : `${process.node} ${process.name}`;
 

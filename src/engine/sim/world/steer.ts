@@ -14,7 +14,7 @@ export type RunEnd = "quiet" | "met" | "time" | "bound";
 /** Runs everything that is due right now. */
 export const runNow = (world: AnyWorld): RunEnd => runFor(world, 0);
 
-/** Until only periodic timers are left, or the condition holds. */
+/** Runs until only periodic timers are left, or the condition holds. */
 export function runUntil(world: AnyWorld, met: () => boolean = () => false): RunEnd {
   if (met()) return "met";
   let isMet = false;

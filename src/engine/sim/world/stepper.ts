@@ -172,7 +172,7 @@ export class Stepper<In, Ans, Send, Reply> {
     this.host.agenda.push(afterMs, { kind: "timer", process: process.id, timer, armed, cause });
   }
 
-  /** Duty 8: at most once, and silently dropped where nobody waits any more. */
+  /** Duty 8: a request is answered at most once, and the answer is dropped if its caller is gone. */
   private answer(process: Process<In, Ans, Send, Reply>, id: number, body: Reply): void {
     const caller = process.requests.get(id);
     if (caller === undefined) return;
@@ -202,7 +202,7 @@ export function asked<In, Ans, Send, Reply>(
   return { kind: "request", id, from, body, ...(timeoutMs !== undefined && { timeoutMs }) };
 }
 
-/** Duty 6: an arm that still waits for its write is replaced or disarmed like one that does not. */
+/** Duty 6: a timer whose arming still waits for a write is replaced or disarmed like any other. */
 function forgetWaitingArms<In, Ans, Send, Reply>(
   process: Process<In, Ans, Send, Reply>,
   timer: string,

@@ -34,7 +34,7 @@ export function doActions(actions: Actions, tape: Tape | undefined): void {
 
 export class Tape {
   private readonly runs: Run[] = [];
-  /** Null while recording. */
+  /** The actions to replay, or null while recording. */
   private kept: ReadonlySet<number> | null = null;
   private runNumber = 0;
   private actionNumber = 0;

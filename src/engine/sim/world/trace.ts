@@ -69,7 +69,7 @@ export class Trace {
     this.causes = new Causes(clock);
   }
 
-  /** Says a line, and makes it the cause of what follows in this step. */
+  /** Records a line, and makes it the cause of what follows in this step. */
   lead(line: string, kind?: LineKind): void {
     if (!this.recording) return;
     this.say(line, kind);
@@ -87,7 +87,7 @@ export class Trace {
     this.droppedCount += this.lines.splice(0, TRACE_LINES_MAX / 2).length;
   }
 
-  /** Says the answers that started requests have got. */
+  /** Records the responses that have arrived for started requests. */
   sayAnswers(): void {
     if (this.started.length === 0) return;
     this.started = this.started.filter((answer) => {
@@ -145,7 +145,7 @@ export class Trace {
     this.fold(Bun.hash.xxHash32(bytes, this.low >>> 0));
   }
 
-  /** 16 hex digits over everything so far. */
+  /** The hash of all events so far, as 16 hex digits. */
   get hash(): string {
     return [this.high, this.low].map((half) => (half >>> 0).toString(16).padStart(8, "0")).join("");
   }

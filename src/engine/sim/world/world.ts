@@ -47,9 +47,9 @@ export type WorldOptions<In, Ans, Send, Reply> = {
   readonly lostAfterMs?: number;
   /** What crashes keep by default. */
   readonly keep?: Keep;
-  /** Trace lines for people: on in stories, off in seed runs. */
+  /** Whether to record readable trace lines, as scenarios do and seed runs do not. */
   readonly recording?: boolean;
-  /** One line of a body, in trace lines. */
+  /** Formats a message body for a trace line. */
   readonly describe?: (body: unknown) => string;
   /** Timers that repeat forever. An unbounded run does not wait for them. */
   readonly periodic?: (timer: string, process: string) => boolean;
@@ -60,7 +60,7 @@ export type WorldOptions<In, Ans, Send, Reply> = {
   joins?(body: In): boolean;
 };
 
-/** 2025-01-01T00:00:00Z. */
+/** Virtual time starts at 2025-01-01T00:00:00Z. */
 const EPOCH_MS = 1_735_689_600_000;
 /** Numbers for the trace hash. */
 const ITEM_CODES = { event: 1, frame: 2, timer: 3, flush: 4, lost: 5, task: 6 } as const;
@@ -72,16 +72,16 @@ export class World<In, Ans, Send = In, Reply = Ans>
   readonly rng: Prng;
   readonly trace: Trace;
   readonly network: Network;
-  /** Where something is to crash. */
+  /** The requested crash points. */
   readonly crashPoints = new CrashPoints();
   readonly agenda = new Agenda<Item<In, Ans>>();
   /** Every process there was, by instance number. */
   readonly processes = new Map<number, Process<In, Ans, Send, Reply>>();
   /** Broken invariants of the shipped code, and what `check` found. */
   readonly violations: Violation[] = [];
-  /** Items of the agenda that were taken. */
+  /** The number of agenda items that have run. */
   eventCount = 0;
-  /** Effects that were performed: what a crash grid counts through. */
+  /** The number of crash boundaries so far, which a crash grid iterates over. */
   boundaryCount = 0;
   /** Called at every boundary, so that they can be listed. */
   onBoundary: ((boundary: Boundary) => void) | null = null;
@@ -90,12 +90,12 @@ export class World<In, Ans, Send = In, Reply = Ans>
   beforeEvent: (() => void) | null = null;
   /** Like `beforeEvent`, but of the world itself: it throws if the world must not go on. */
   guard: (() => void) | null = null;
-  /** These are called when a process has started, and when one has ended. */
+  /** These hooks are called when a process has started, and when one has ended. */
   readonly onStart: ((process: Process<In, Ans, Send, Reply>) => void)[] = [];
   readonly onEnd: ((process: Process<In, Ans, Send, Reply>) => void)[] = [];
-  /** These are called after each event, and must add none. */
+  /** These hooks are called after each event, and must add none. */
   readonly afterEvent: (() => void)[] = [];
-  /** These are called when a request of another process reaches a node. */
+  /** These hooks are called when a request of another process reaches a node. */
   readonly onCall: ((frame: Frame) => void)[] = [];
   /** The wall clock at virtual time 0. */
   epochMs = EPOCH_MS;
@@ -129,7 +129,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
     this.stepper = new Stepper(this, this.options);
   }
 
-  /** Runs after the checks that were added before it. */
+  /** Adds an invariant check, which runs after those that were added before it. */
   addCheck(check: () => string | null): void {
     const before = this.check;
     this.check = before === null ? check : () => before() ?? check();
@@ -284,7 +284,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
     return at !== -1;
   }
 
-  /** Something crashes at this point, once. */
+  /** Requests one crash at this point. */
   crashAt(point: CrashPoint): void {
     this.crashPoints.add(point);
   }
@@ -368,7 +368,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
     );
   }
 
-  // What happens
+  // Event delivery
 
   /** A frame reaches its process, or finds nobody. */
   private arrive(frame: Frame): void {
@@ -511,7 +511,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
     if (wrong !== null) this.violations.push({ invariant: wrong, at: this.eventCount });
   }
 
-  // Endings
+  // Crashes and halts
 
   /** Counts boundaries, and crashes where that was asked for; true when the process is gone. */
   crashesHere(

@@ -48,7 +48,7 @@ export type WritesHost<In, Ans, Send, Reply> = {
 };
 
 export class Writes<In, Ans, Send, Reply> {
-  /** Of the rows that were put and what was appended to files, without the votes, which do not stay. */
+  /** The bytes put into rows and appended to files. Votes are excluded, since they do not stay. */
   committedBytes = 0;
   private readonly host: WritesHost<In, Ans, Send, Reply>;
   private readonly flushMs: readonly [min: number, max: number];
@@ -167,7 +167,7 @@ export class Writes<In, Ans, Send, Reply> {
       this.host.stepper.deliver(process, { kind: "stored", ticket: write.ticket });
   }
 
-  /** The write leaves nothing behind, and what its step listed after it never happens. */
+  /** Fails a write on a full disk. It leaves nothing behind, and its step's later effects never happen. */
   private refuseForSpace(
     process: Process<In, Ans, Send, Reply>,
     write: PendingWrite<Send, Reply>,
