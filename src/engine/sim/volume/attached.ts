@@ -68,6 +68,7 @@ export class AttachedClient implements GatewayClient {
     return this.options.map.sizeBytes;
   }
 
+  /** False once either side has closed the connection, or its node's process has ended. */
   get isAlive(): boolean {
     const isRunning =
       this.process !== null && this.options.cluster.nodeOf(this.node) === this.process;
