@@ -102,7 +102,7 @@ export class Remotes {
     if (this.all.length > 0) this.finish([{ kind: "read", range: this.options.region }]);
   }
 
-  /** Ends the clone's use, since the last faults of a seed destroy disks and spare only the first volume. */
+  /** Deletes the clone, since the last faults of a seed destroy disks and spare only the first volume. */
   endClone(): void {
     const { cluster } = this.options;
     if (this.mode === "alone") return;
