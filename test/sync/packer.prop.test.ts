@@ -11,7 +11,7 @@ import { applyBatch, treeSnapshot } from "../../src/engine/store/memory.ts";
 import { emptyTree, type Tree, treeCount, treeIterate } from "../../src/engine/store/tree.ts";
 import { countRows, pack } from "../../src/engine/sync/packer.ts";
 import { newScan, scanOn } from "../../src/engine/sync/scan.ts";
-import type { Scan, SyncConfig, Turn } from "../../src/engine/sync/state.ts";
+import type { Scan, StepContext, SyncConfig } from "../../src/engine/sync/state.ts";
 import { copied, put } from "../contract/store.ts";
 
 const CRC_BYTES = 4;
@@ -85,12 +85,12 @@ test("a chunk that does not match its key range is refused", () => {
 
 test("a walk that finds fewer rows than the store counts reports a damaged page", () => {
   const view = treeSnapshot(applyBatch(emptyTree, [put("a", "1"), put("b", "1")], 1), "memory");
-  const turnOn = (rowCount: number): Turn =>
+  const turnOn = (rowCount: number): StepContext =>
     ({
       ports: {
         views: { read: () => Object.assign(Object.create(view), { rowCount: () => rowCount }) },
       },
-    }) as unknown as Turn;
+    }) as unknown as StepContext;
   const scan = (): Scan => newScan({ cluster: new Uint8Array(8) } as SyncConfig, 1, 1);
   expect(scanOn(turnOn(2), scan())).toBe(true);
   expect(() => scanOn(turnOn(3), scan())).toThrow("2 of 3 rows are found");

@@ -17,7 +17,7 @@ import { canVote, unappliedAt } from "./queries.ts";
 import { decodedEntry, follows, heldHash, putAccepted, putVote } from "./records.ts";
 import { remember } from "./remembered.ts";
 import { abstains, fall, isBehindDisk, isStranger, see } from "./standing.ts";
-import type { Entry, PaxosEffect, PaxosState, Turn } from "./state.ts";
+import type { Entry, PaxosEffect, PaxosState, StepContext } from "./state.ts";
 
 /** Limit on accepted but unapplied bytes: after a restart they must all fit in one LAST frame. */
 const ACCEPTED_BYTES_MAX = 12 * 1_024 * 1_024;
@@ -28,44 +28,53 @@ const ACCEPTED_BYTES_MAX = 12 * 1_024 * 1_024;
 const OWN_COUNT = 32;
 const OWN_BYTES = 64 * 1_024;
 
-export function onCollect(turn: Turn, id: number, from: NodeId, body: RequestOf<"paxos.collect">) {
-  const { state } = turn;
+export function onCollect(
+  ctx: StepContext,
+  id: number,
+  from: NodeId,
+  body: RequestOf<"paxos.collect">,
+) {
+  const { state } = ctx;
   see(state, body.ballot);
-  const why = isStranger(state, from, body) ? "stranger" : abstains(turn);
+  const why = isStranger(state, from, body) ? "stranger" : abstains(ctx);
   if (why !== null)
-    return refuse(turn, id, why, `no promise of ${ballotText(body.ballot)} to ${from}`);
+    return refuse(ctx, id, why, `no promise of ${ballotText(body.ballot)} to ${from}`);
   if (body.last + 1 < state.first)
     return refuse(
-      turn,
+      ctx,
       id,
       "behind",
       `${from} has last ${body.last}, the first here is ${state.first}`,
     );
   if (compareBallots(body.ballot, state.promised) < 0)
-    return refuse(turn, id, "promised", `${ballotText(state.promised)} is promised`);
+    return refuse(ctx, id, "promised", `${ballotText(state.promised)} is promised`);
   // A leader adopts everything it finds, on top of what it has not applied. After it crashes, that
   // may be more than one LAST can carry.
   if (state.accepted.has(Math.max(body.last, state.last) + ACCEPTED_COUNT_MAX + 1))
     return refuse(
-      turn,
+      ctx,
       id,
       "behind",
       `${from} has last ${body.last}, and more than ${ACCEPTED_COUNT_MAX} versions above are accepted here`,
     );
-  if (!compareHistory(turn, from, body.last, body.hash)) return;
-  fall(turn);
+  if (!compareHistory(ctx, from, body.last, body.hash)) return;
+  fall(ctx);
   state.promised = body.ballot;
   const asker = memberOf(state.map, from);
   if (asker !== null) remember(state.memory, asker.number, body.birth, body.ballot, 0);
-  writeVote(turn, { kind: "vote", ballot: body.ballot }, [putVote(state)]);
-  answer(turn, id, lastOf(turn, body.ballot, body.last));
+  writeVote(ctx, { kind: "vote", ballot: body.ballot }, [putVote(state)]);
+  answer(ctx, id, lastOf(ctx, body.ballot, body.last));
 }
 
 /**
  * What this member accepted, and its newest version. The collector learns newer commits before it
  * selects values.
  */
-function lastOf({ state, snap }: Turn, ballot: Ballot, askersLast: number): AnswerOf<"paxos.last"> {
+function lastOf(
+  { state, snap }: StepContext,
+  ballot: Ballot,
+  askersLast: number,
+): AnswerOf<"paxos.last"> {
   const accepted = [...state.accepted.values()]
     .filter(({ version }) => version > askersLast)
     .sort((a, b) => a.version - b.version);
@@ -86,37 +95,42 @@ function lastOf({ state, snap }: Turn, ballot: Ballot, askersLast: number): Answ
   };
 }
 
-export function onBegin(turn: Turn, id: number, from: NodeId, body: RequestOf<"paxos.begin">) {
-  const { state } = turn;
+export function onBegin(
+  ctx: StepContext,
+  id: number,
+  from: NodeId,
+  body: RequestOf<"paxos.begin">,
+) {
+  const { state } = ctx;
   const { ballot, version } = body;
   see(state, ballot);
   if (!canVote(state))
     return refuse(
-      turn,
+      ctx,
       id,
       state.phase === "syncing" ? "synchronizing" : state.isInDoubt ? "busy" : "stranger",
       `version ${version} of ${from} is not accepted`,
     );
   if (compareBallots(ballot, state.promised) < 0)
     return refuse(
-      turn,
+      ctx,
       id,
       "promised",
       `${ballotText(state.promised)} is promised, version ${version} comes under ${ballotText(ballot)}`,
     );
-  commitUpTo(turn, from, ballot, Math.min(body.reached, version - 1));
+  commitUpTo(ctx, from, ballot, Math.min(body.reached, version - 1));
   const entry = decodedEntry(version, ballot, body.batch);
   if (entry === null)
-    return refuse(turn, id, "gap", `version ${version} of ${from} does not decode`);
+    return refuse(ctx, id, "gap", `version ${version} of ${from} does not decode`);
   const isFollowed = state.phase === "following" && sameBallot(ballot, state.leaderBallot);
-  if (compareBallots(ballot, state.promised) > 0 && !isFollowed) fall(turn);
+  if (compareBallots(ballot, state.promised) > 0 && !isFollowed) fall(ctx);
   if (isBehindDisk(state))
-    return refuse(turn, id, "busy", `${state.writing.size} writes are on their way to disk`);
-  if (version <= state.last) return again(turn, id, from, entry);
-  if (!fits(turn, id, from, entry, body.reached)) return;
+    return refuse(ctx, id, "busy", `${state.writing.size} writes are on their way to disk`);
+  if (version <= state.last) return again(ctx, id, from, entry);
+  if (!fits(ctx, id, from, entry, body.reached)) return;
   if (isUnderWay(state, entry))
-    return refuse(turn, id, "busy", `version ${version} of ${from} is on its way to disk`);
-  accept(turn, entry, id);
+    return refuse(ctx, id, "busy", `version ${version} of ${from} is on its way to disk`);
+  accept(ctx, entry, id);
 }
 
 /**
@@ -132,13 +146,13 @@ function isUnderWay({ accepted }: PaxosState, { version, ballot }: Entry): boole
  * Handles a BEGIN for a version that is already chosen: our reply was lost, or a deposed leader is
  * still proposing another value.
  */
-function again(turn: Turn, id: number, from: NodeId, { version, ballot, hash }: Entry) {
-  const { state, snap } = turn;
+function again(ctx: StepContext, id: number, from: NodeId, { version, ballot, hash }: Entry) {
+  const { state, snap } = ctx;
   const own = heldHash(state, snap, version);
-  if (own === null) return refuse(turn, id, "trimmed", `version ${version} is trimmed here`);
+  if (own === null) return refuse(ctx, id, "trimmed", `version ${version} is trimmed here`);
   if (!equalBytes(own, hash))
     return refuse(
-      turn,
+      ctx,
       id,
       "stale",
       `version ${version} of ${from} is another than the one chosen here`,
@@ -149,8 +163,8 @@ function again(turn: Turn, id: number, from: NodeId, { version, ballot, hash }: 
   const vote = compareBallots(ballot, state.storedPromise) > 0 ? [putVote(state)] : [];
   const rows = [...vote, ...(waiting === undefined ? [] : [putAccepted({ ...waiting, ballot })])];
   // The version is chosen, but reaches the store only with the next apply.
-  if (rows.length > 0) writeVote(turn, { kind: "vote", ballot }, rows);
-  answer(turn, id, { kind: "paxos.accept", ...scopeOf(state), ballot, version });
+  if (rows.length > 0) writeVote(ctx, { kind: "vote", ballot }, rows);
+  answer(ctx, id, { kind: "paxos.accept", ...scopeOf(state), ballot, version });
 }
 
 /**
@@ -158,13 +172,13 @@ function again(turn: Turn, id: number, from: NodeId, { version, ballot, hash }: 
  * A deposed leader may unknowingly build on another v. That proves a fork only if it claims that
  * its v is chosen.
  */
-function fits(turn: Turn, id: number, from: NodeId, entry: Entry, reached: number): boolean {
-  const { state } = turn;
+function fits(ctx: StepContext, id: number, from: NodeId, entry: Entry, reached: number): boolean {
+  const { state } = ctx;
   if (entry.version === state.last + 1) {
-    if (follows(entry, state.lastHash)) return hasRoom(turn, id, from, entry);
+    if (follows(entry, state.lastHash)) return hasRoom(ctx, id, from, entry);
     const text = `version ${entry.version} of ${from} does not follow the ${state.last} chosen here`;
-    if (reached >= state.last) halt(turn, "PAXOS_FORK", text);
-    else refuse(turn, id, "stale", text);
+    if (reached >= state.last) halt(ctx, "PAXOS_FORK", text);
+    else refuse(ctx, id, "stale", text);
     return false;
   }
   const before = state.accepted.get(entry.version - 1);
@@ -173,14 +187,14 @@ function fits(turn: Turn, id: number, from: NodeId, entry: Entry, reached: numbe
     sameBallot(before.ballot, entry.ballot) &&
     follows(entry, before.hash)
   )
-    return hasRoom(turn, id, from, entry);
-  refuse(turn, id, "gap", `version ${entry.version} of ${from} comes before the one below it`);
-  if (before === undefined) fetchFrom(turn, from);
+    return hasRoom(ctx, id, from, entry);
+  refuse(ctx, id, "gap", `version ${entry.version} of ${from} comes before the one below it`);
+  if (before === undefined) fetchFrom(ctx, from);
   return false;
 }
 
-function hasRoom(turn: Turn, id: number, from: NodeId, entry: Entry): boolean {
-  const { accepted, applied, unapplied, unappliedBytes } = turn.state;
+function hasRoom(ctx: StepContext, id: number, from: NodeId, entry: Entry): boolean {
+  const { accepted, applied, unapplied, unappliedBytes } = ctx.state;
   const count = accepted.size + unapplied.length;
   let bytes = entry.batch.length + unappliedBytes;
   if (accepted.has(entry.version)) return true;
@@ -188,9 +202,9 @@ function hasRoom(turn: Turn, id: number, from: NodeId, entry: Entry): boolean {
   const [countLeft, bytesLeft] = entry.ops.length === 1 ? [0, 0] : [OWN_COUNT, OWN_BYTES];
   if (count < ACCEPTED_COUNT_MAX - countLeft && bytes <= ACCEPTED_BYTES_MAX - bytesLeft)
     return true;
-  refuse(turn, id, "busy", `${count} versions above ${applied} are accepted and not applied`);
+  refuse(ctx, id, "busy", `${count} versions above ${applied} are accepted and not applied`);
   // Fetching after the next store commit makes the leader resend at once, not at the next renewal.
-  turn.state.fetchNext = from;
+  ctx.state.fetchNext = from;
   return false;
 }
 
@@ -198,8 +212,8 @@ function hasRoom(turn: Turn, id: number, from: NodeId, entry: Entry): boolean {
  * Writes the entry, then answers the leader's request. `asked` is null if this member is the
  * leader.
  */
-export function accept(turn: Turn, entry: Entry, asked: number | null): void {
-  const { state, out } = turn;
+export function accept(ctx: StepContext, entry: Entry, asked: number | null): void {
+  const { state, out } = ctx;
   const { version, ballot } = entry;
   const { cluster, epoch, birth } = scopeOf(state);
   const reply: PaxosEffect | null =
@@ -223,12 +237,16 @@ export function accept(turn: Turn, entry: Entry, asked: number | null): void {
     compareBallots(entry.ballot, state.storedPromise) > 0
       ? [putVote(state), putAccepted(entry)]
       : [putAccepted(entry)];
-  writeVote(turn, { kind: "accept", version, ballot, asked }, rows);
+  writeVote(ctx, { kind: "accept", version, ballot, asked }, rows);
   if (reply !== null) out.push(reply);
 }
 
 /** Marks the entry as stored and returns it, unless it has been replaced since the write. */
-export function onAcceptStored({ state }: Turn, version: number, ballot: Ballot): Entry | null {
+export function onAcceptStored(
+  { state }: StepContext,
+  version: number,
+  ballot: Ballot,
+): Entry | null {
   const entry = state.accepted.get(version);
   if (entry === undefined || !sameBallot(entry.ballot, ballot)) return null;
   entry.stored = true;

@@ -7,7 +7,7 @@
 import type { NodeId } from "../base/ids.ts";
 import { majorityOf } from "./cluster-map.ts";
 import { isSettled, newestMap, othersOf } from "./queries.ts";
-import type { Leading, PaxosState, Turn } from "./state.ts";
+import type { Leading, PaxosState, StepContext } from "./state.ts";
 
 /** The interval at which bystanders are notified of chosen versions. */
 export const BYSTANDER_MS = 25;
@@ -30,7 +30,7 @@ export const askAllAfterMs = ({ applying }: PaxosState): number =>
  * Runs at each renewal. The followers whose ACCEPT was needed most often since the last one stay
  * active.
  */
-export function pickBystanders({ state, monotonicMs }: Turn, leading: Leading): void {
+export function pickBystanders({ state, monotonicMs }: StepContext, leading: Leading): void {
   const { helped, callers, bystanders } = leading;
   bystanders.clear();
   if (isSettled(state) && Math.max(...helped.values()) >= BUSY_COUNT) {
@@ -47,7 +47,7 @@ export function pickBystanders({ state, monotonicMs }: Turn, leading: Leading): 
  * A follower sent a request for its clients. They wait until it learns what is chosen, so it stops
  * being a bystander.
  */
-export function involve({ monotonicMs }: Turn, leading: Leading, member: NodeId): void {
+export function involve({ monotonicMs }: StepContext, leading: Leading, member: NodeId): void {
   leading.callers.set(member, monotonicMs);
   if (!leading.bystanders.delete(member)) return;
   leading.told = Math.min(leading.told, leading.bystandersTold);

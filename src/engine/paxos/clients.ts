@@ -32,7 +32,13 @@ import type { Call, Command, Outcome } from "./services/command.ts";
 import { bytesOf, serviceOf } from "./services/services.ts";
 import { type View, viewAt } from "./services/view.ts";
 import { silenceText } from "./silence.ts";
-import { type Entry, expectSuccessor, type PaxosState, type Read, type Turn } from "./state.ts";
+import {
+  type Entry,
+  expectSuccessor,
+  type PaxosState,
+  type Read,
+  type StepContext,
+} from "./state.ts";
 import { passesQueue } from "./urgent.ts";
 
 /** Limits on requests and bytes waiting for a proposal. Beyond them, new requests are rejected. */
@@ -68,13 +74,13 @@ export const READ_TIMER = "read";
 
 /** Handles a request from a client of this node. */
 export function onClient(
-  turn: Turn,
+  ctx: StepContext,
   id: number,
   from: NodeId,
   body: Request,
   timeoutMs = Number.POSITIVE_INFINITY,
 ) {
-  const { state, monotonicMs, services } = turn;
+  const { state, monotonicMs, services } = ctx;
   const call: Call = {
     id,
     isForwarded: false,
@@ -82,7 +88,7 @@ export function onClient(
   };
   if (state.phase === "syncing")
     return respond(
-      turn,
+      ctx,
       call,
       refused("NOT_READY", `${state.config.self} is being synchronised`, { retry: true }),
       0,
@@ -91,7 +97,7 @@ export function onClient(
   invariant(service !== null, "what a client asks is a request of a service");
   const queuedUntilMs = monotonicMs + Math.min(QUEUED_MS_MAX, timeoutMs);
   if (service.keysOf(body).length > 0) {
-    return admit(turn, {
+    return admit(ctx, {
       id,
       isForwarded: false,
       deadlineMs: call.deadlineMs,
@@ -112,9 +118,9 @@ export function onClient(
     onVersion,
   };
   if (state.reads.length + state.due.length >= QUEUE_COUNT_MAX)
-    return giveUp(turn, read, "PAXOS_NO_QUORUM");
+    return giveUp(ctx, read, "PAXOS_NO_QUORUM");
   (isLocal ? state.due : state.reads).push(read);
-  sweepLater(turn);
+  sweepLater(ctx);
 }
 
 /**
@@ -122,26 +128,26 @@ export function onClient(
  * Anyone else refuses, which guarantees that nothing was done.
  */
 export function onCall(
-  turn: Turn,
+  ctx: StepContext,
   id: number,
   peer: NodeId,
   { ballot, run, number, from, body }: RequestOf<"paxos.call">,
 ) {
-  const { state, monotonicMs, services } = turn;
+  const { state, monotonicMs, services } = ctx;
   const { leading } = state;
   if (!isNew(state, peer, run, number)) {
-    mark(turn, "paxos.repeated-call", `call ${number} of ${peer} was taken before`);
+    mark(ctx, "paxos.repeated-call", `call ${number} of ${peer} was taken before`);
     // A refusal would be mistaken for the reply to the original.
-    return answer(turn, id, { kind: "paxos.noted" });
+    return answer(ctx, id, { kind: "paxos.noted" });
   }
   if (leading === null || !sameBallot(leading.ballot, ballot))
     return refuse(
-      turn,
+      ctx,
       id,
-      notLeading(turn),
+      notLeading(ctx),
       `a call of ${peer} came to a member that does not lead`,
     );
-  involve(turn, leading, peer);
+  involve(ctx, leading, peer);
   const call: Call = {
     id,
     isForwarded: true,
@@ -150,8 +156,8 @@ export function onCall(
   const asked = unlessFailed(() => requests.decode(body));
   const service = asked === null ? null : serviceOf(services, asked);
   if (asked === null || service === null || service.keysOf(asked).length === 0)
-    return respond(turn, call, refused("USAGE", `a call of ${from} is no command of a service`), 0);
-  admit(turn, {
+    return respond(ctx, call, refused("USAGE", `a call of ${from} is no command of a service`), 0);
+  admit(ctx, {
     ...call,
     queuedUntilMs: monotonicMs + QUEUED_MS_MAX,
     from: from as NodeId,
@@ -159,7 +165,7 @@ export function onCall(
   });
 }
 
-const notLeading = ({ state, monotonicMs }: Turn): Refusal =>
+const notLeading = ({ state, monotonicMs }: StepContext): Refusal =>
   isInSuccession(state, monotonicMs) ? "resigned" : "not-leader";
 
 /**
@@ -185,15 +191,15 @@ function isNew({ calls }: PaxosState, peer: NodeId, run: number, number: number)
   return true;
 }
 
-function admit(turn: Turn, command: Command) {
-  const { state } = turn;
-  if (passesQueue(turn, command)) return sweepLater(turn);
+function admit(ctx: StepContext, command: Command) {
+  const { state } = ctx;
+  if (passesQueue(ctx, command)) return sweepLater(ctx);
   const bytes = bytesOf(command.body);
   if (state.queue.length >= QUEUE_COUNT_MAX || state.queueBytes + bytes > QUEUE_BYTES_MAX)
-    return giveUp(turn, command, "PAXOS_NO_QUORUM");
+    return giveUp(ctx, command, "PAXOS_NO_QUORUM");
   state.queue.push(command);
   state.queueBytes += bytes;
-  sweepLater(turn);
+  sweepLater(ctx);
 }
 
 /** Replaces the queue with what remains after proposing or forwarding. */
@@ -208,12 +214,12 @@ export function setQueue(state: PaxosState, queue: Command[]): void {
  * Replies to a call with an outcome that was computed on `version`. A follower that forwarded the call
  * answers its client once it has reached that version.
  */
-export function respond(turn: Turn, call: Call, body: Answer, version: number) {
-  if (!call.isForwarded) return answer(turn, call.id, body);
-  tellNow(turn.state);
-  answer(turn, call.id, {
+export function respond(ctx: StepContext, call: Call, body: Answer, version: number) {
+  if (!call.isForwarded) return answer(ctx, call.id, body);
+  tellNow(ctx.state);
+  answer(ctx, call.id, {
     kind: "paxos.result",
-    ...scopeOf(turn.state),
+    ...scopeOf(ctx.state),
     version,
     body: answers.encode(body),
   });
@@ -230,12 +236,12 @@ function tellNow({ leading }: PaxosState): void {
  * Fails a read that timed out waiting for a leader or for its client's minimum version. `onVersion`
  * may be the leader's version, so it does not show what the client asked for.
  */
-function giveUpRead(turn: Turn, read: Read): void {
-  const { last, config, leader } = turn.state;
+function giveUpRead(ctx: StepContext, read: Read): void {
+  const { last, config, leader } = ctx.state;
   const wanted = read.ask !== null && "minVersion" in read.ask ? read.ask.minVersion : 0;
   if (wanted > last && leader !== null)
     respond(
-      turn,
+      ctx,
       read,
       refused(
         "TIMEOUT",
@@ -246,13 +252,17 @@ function giveUpRead(turn: Turn, read: Read): void {
       ),
       0,
     );
-  else giveUp(turn, read, "PAXOS_NO_QUORUM");
+  else giveUp(ctx, read, "PAXOS_NO_QUORUM");
 }
 
-function giveUp(turn: Turn, call: Call, code: "PAXOS_NO_QUORUM" | "PAXOS_OUTCOME_UNKNOWN"): void {
-  const { state, monotonicMs } = turn;
+function giveUp(
+  ctx: StepContext,
+  call: Call,
+  code: "PAXOS_NO_QUORUM" | "PAXOS_OUTCOME_UNKNOWN",
+): void {
+  const { state, monotonicMs } = ctx;
   respond(
-    turn,
+    ctx,
     call,
     refused(code, `${state.config.self}: ${silenceText(state, monotonicMs)}`, { retry: true }),
     0,
@@ -263,15 +273,15 @@ function giveUp(turn: Turn, call: Call, code: "PAXOS_NO_QUORUM" | "PAXOS_OUTCOME
  * Answers the requests waiting on a version that is now chosen. If another batch was chosen, none
  * of them happened.
  */
-export function settleOutcomes(turn: Turn, entry: Entry): void {
-  const { outcomes } = turn.state;
-  if (entry.batch.length >= LARGE_BATCH_BYTES) turn.state.queueMovedMs = turn.monotonicMs;
+export function settleOutcomes(ctx: StepContext, entry: Entry): void {
+  const { outcomes } = ctx.state;
+  if (entry.batch.length >= LARGE_BATCH_BYTES) ctx.state.queueMovedMs = ctx.monotonicMs;
   const waiting = outcomes.get(entry.version);
   if (waiting === undefined) return;
   outcomes.delete(entry.version);
   for (const outcome of waiting.list) {
-    if (equalBytes(waiting.hash, entry.hash)) respond(turn, outcome, outcome.body, entry.version);
-    else giveUp(turn, outcome, "PAXOS_NO_QUORUM");
+    if (equalBytes(waiting.hash, entry.hash)) respond(ctx, outcome, outcome.body, entry.version);
+    else giveUp(ctx, outcome, "PAXOS_NO_QUORUM");
   }
 }
 
@@ -280,11 +290,11 @@ export function settleOutcomes(turn: Turn, entry: Entry): void {
  * older ballot get an unknown outcome: that value may be on a member that this leader's COLLECT
  * missed, and the next leader may still find it.
  */
-export function awaitVersion(turn: Turn, entry: Entry, list: readonly Outcome[]): void {
-  const { outcomes } = turn.state;
+export function awaitVersion(ctx: StepContext, entry: Entry, list: readonly Outcome[]): void {
+  const { outcomes } = ctx.state;
   const older = outcomes.get(entry.version);
   if (older !== undefined) {
-    for (const outcome of older.list) giveUp(turn, outcome, "PAXOS_OUTCOME_UNKNOWN");
+    for (const outcome of older.list) giveUp(ctx, outcome, "PAXOS_OUTCOME_UNKNOWN");
     outcomes.delete(entry.version);
   }
   if (list.length > 0) outcomes.set(entry.version, { hash: entry.hash, list });
@@ -294,9 +304,9 @@ export function awaitVersion(turn: Turn, entry: Entry, list: readonly Outcome[])
  * A deposed leader fails the outcomes that it evaluated without proposing: the versions that they
  * depend on may never be chosen.
  */
-export function dropHeldBack(turn: Turn): void {
-  const { state } = turn;
-  for (const read of state.reads) if (read.outcome !== null) giveUp(turn, read, "PAXOS_NO_QUORUM");
+export function dropHeldBack(ctx: StepContext): void {
+  const { state } = ctx;
+  for (const read of state.reads) if (read.outcome !== null) giveUp(ctx, read, "PAXOS_NO_QUORUM");
   state.reads = state.reads.filter(({ outcome }) => outcome === null);
 }
 
@@ -304,7 +314,11 @@ export function dropHeldBack(turn: Turn): void {
  * Queues outcomes that changed nothing. They are answered only when a read of that version could
  * be.
  */
-export function holdBack({ state }: Turn, outcomes: readonly Outcome[], onVersion: number): void {
+export function holdBack(
+  { state }: StepContext,
+  outcomes: readonly Outcome[],
+  onVersion: number,
+): void {
   for (const { id, isForwarded, deadlineMs, queuedUntilMs, body } of outcomes)
     state.reads.push({
       id,
@@ -325,34 +339,34 @@ export function mayRead(state: PaxosState, monotonicMs: number): boolean {
 }
 
 /** Answers the reads that are ready, and sends one version request to the leader for all others. */
-export function pumpReads(turn: Turn): void {
-  const { state, monotonicMs } = turn;
+export function pumpReads(ctx: StepContext): void {
+  const { state, monotonicMs } = ctx;
   if (state.leading !== null && state.leading.earlyAsks.length > 0)
-    for (const { id, from } of state.leading.earlyAsks.splice(0)) onVersionReq(turn, id, from);
+    for (const { id, from } of state.leading.earlyAsks.splice(0)) onVersionReq(ctx, id, from);
   // Check the flag once for both lists of reads, or the first list could starve the second.
   const mayNow = !state.isReadingLater;
   if (mayNow && state.reads.length > 0 && state.leading !== null && mayRead(state, monotonicMs))
-    state.reads = readAll(turn, state.reads);
+    state.reads = readAll(ctx, state.reads);
   if (state.reads.length > 0 && state.phase === "following" && state.leader !== null)
-    askVersion(turn, state.leader);
-  if (mayNow && state.due.length > 0) state.due = readAll(turn, state.due);
+    askVersion(ctx, state.leader);
+  if (mayNow && state.due.length > 0) state.due = readAll(ctx, state.due);
 }
 
 /**
  * Answers, from one view, the reads whose version this node has reached. Returns the others, and
  * those beyond the byte limit of one step.
  */
-function readAll(turn: Turn, reads: readonly Read[]): Read[] {
-  const { state } = turn;
+function readAll(ctx: StepContext, reads: readonly Read[]): Read[] {
+  const { state } = ctx;
   const later: Read[] = [];
-  const view = viewAt(turn, state.last);
+  const view = viewAt(ctx, state.last);
   let bytes = 0;
   for (const read of reads)
-    if (read.onVersion <= state.last && bytes < READ_BYTES_MAX) bytes += readNow(turn, read, view);
+    if (read.onVersion <= state.last && bytes < READ_BYTES_MAX) bytes += readNow(ctx, read, view);
     else later.push(read);
   if (bytes >= READ_BYTES_MAX) {
     state.isReadingLater = true;
-    arm(turn, READ_TIMER, 0);
+    arm(ctx, READ_TIMER, 0);
   }
   return later;
 }
@@ -361,26 +375,26 @@ function readAll(turn: Turn, reads: readonly Read[]): Read[] {
  * A read must not join a version request that is already in flight. The leader may have answered
  * before a write that this client has since seen, which would break linearizability.
  */
-function askVersion(turn: Turn, leader: NodeId): void {
-  const { state } = turn;
+function askVersion(ctx: StepContext, leader: NodeId): void {
+  const { state } = ctx;
   if (state.asked === null) {
-    const requestId = send(turn, leader, { kind: "paxos.version-req", ...scopeOf(state) });
+    const requestId = send(ctx, leader, { kind: "paxos.version-req", ...scopeOf(state) });
     state.asked = { requestId, reads: state.reads.splice(0) };
   }
 }
 
 /** Answers one read and returns the size of its value in bytes. */
-function readNow(turn: Turn, read: Read, view: View): number {
-  const { state, services } = turn;
+function readNow(ctx: StepContext, read: Read, view: View): number {
+  const { state, services } = ctx;
   if (read.outcome !== null) {
-    respond(turn, read, read.outcome, Math.min(read.onVersion, state.last));
+    respond(ctx, read, read.outcome, Math.min(read.onVersion, state.last));
     return 0;
   }
   invariant(read.ask !== null, "a read asks for something");
   const service = serviceOf(services, read.ask);
   invariant(service !== null, `a read of a service, not ${read.ask.kind}`);
   const body = service.read(read.ask, view, state.last);
-  respond(turn, read, body, state.last);
+  respond(ctx, read, body, state.last);
   return body.kind === "kv.value" ? (body.value?.length ?? 0) : 0;
 }
 
@@ -388,26 +402,26 @@ function readNow(turn: Turn, read: Read, view: View): number {
  * A follower asks which version its reads must see. The leader answers under the same conditions as
  * a read.
  */
-export function onVersionReq(turn: Turn, id: number, from: NodeId) {
-  const { state, monotonicMs } = turn;
+export function onVersionReq(ctx: StepContext, id: number, from: NodeId) {
+  const { state, monotonicMs } = ctx;
   if (state.leading === null)
-    return refuse(turn, id, notLeading(turn), "a member asks for a version here");
+    return refuse(ctx, id, notLeading(ctx), "a member asks for a version here");
   // A refusal would stall the follower's reads and writes until the next lease.
   if (!mayRead(state, monotonicMs) && state.leading.earlyAsks.length < EARLY_ASKS_MAX)
     return void state.leading.earlyAsks.push({ id, from });
   if (!mayRead(state, monotonicMs))
     return refuse(
-      turn,
+      ctx,
       id,
       "not-leader",
       "the leases of a majority do not hold, or older values are not settled",
     );
-  involve(turn, state.leading, from);
+  involve(ctx, state.leading, from);
   tellNow(state);
-  answer(turn, id, { kind: "paxos.version", ...scopeOf(state), version: state.last });
+  answer(ctx, id, { kind: "paxos.version", ...scopeOf(state), version: state.last });
 }
 
-export function onVersion({ state }: Turn, requestId: number, version: number): void {
+export function onVersion({ state }: StepContext, requestId: number, version: number): void {
   if (state.asked?.requestId !== requestId) return;
   state.awaited = Math.max(state.awaited, version);
   for (const read of state.asked.reads)
@@ -418,8 +432,8 @@ export function onVersion({ state }: Turn, requestId: number, version: number): 
 // ------------------------------------------------------------------ forwarding
 
 /** Forwards waiting commands to the leader, as far as the window allows. */
-export function forward(turn: Turn, leader: NodeId): void {
-  const { state } = turn;
+export function forward(ctx: StepContext, leader: NodeId): void {
+  const { state } = ctx;
   let [count, bytes] = [0, 0];
   for (const { command, to } of state.forwards.values())
     if (to === leader) [count, bytes] = [count + 1, bytes + bytesOf(command.body)];
@@ -428,12 +442,12 @@ export function forward(turn: Turn, leader: NodeId): void {
   const later: Command[] = [];
   for (const command of state.queue) {
     if (command.isForwarded)
-      refuse(turn, command.id, "not-leader", "a call came to a member that leads no more");
+      refuse(ctx, command.id, "not-leader", "a call came to a member that leads no more");
     else if (count >= window || bytes >= FORWARD_BYTES_MAX) later.push(command);
     else {
       const [number, body] = [state.lastRequestId + 1, requests.encode(command.body)];
       const call = { ballot: state.leaderBallot, run: state.run, number, from: command.from, body };
-      state.forwards.set(send(turn, leader, { kind: "paxos.call", ...scopeOf(state), ...call }), {
+      state.forwards.set(send(ctx, leader, { kind: "paxos.call", ...scopeOf(state), ...call }), {
         command,
         to: leader,
       });
@@ -445,20 +459,20 @@ export function forward(turn: Turn, leader: NodeId): void {
 }
 
 export function onResult(
-  turn: Turn,
+  ctx: StepContext,
   requestId: number,
   { version, body }: AnswerOf<"paxos.result">,
 ) {
-  const { state } = turn;
+  const { state } = ctx;
   const command = state.forwards.get(requestId)?.command;
   if (command === undefined) return; // its client was already told that the outcome is unknown
   state.forwards.delete(requestId);
   if (state.queue.length > 0 && version > 0) state.forwardGrowth += FORWARDS_STEP;
   else if (state.forwards.size === 0) state.forwardGrowth = 0;
-  if (state.forwardGrowth > 0 && version > 0) state.queueMovedMs = turn.monotonicMs;
+  if (state.forwardGrowth > 0 && version > 0) state.queueMovedMs = ctx.monotonicMs;
   state.awaited = Math.max(state.awaited, version);
   const outcome = unlessFailed(() => answers.decode(body));
-  if (outcome === null) return giveUp(turn, command, "PAXOS_OUTCOME_UNKNOWN");
+  if (outcome === null) return giveUp(ctx, command, "PAXOS_OUTCOME_UNKNOWN");
   state.due.push({
     id: command.id,
     isForwarded: false,
@@ -474,8 +488,13 @@ export function onResult(
  * The receiver was not the leader and did nothing, so the request waits for the next leader, which
  * may be this member.
  */
-export function onCallRefused(turn: Turn, from: NodeId, requestId: number, why: string): void {
-  const { state } = turn;
+export function onCallRefused(
+  ctx: StepContext,
+  from: NodeId,
+  requestId: number,
+  why: string,
+): void {
+  const { state } = ctx;
   const command = state.forwards.get(requestId)?.command;
   if (command !== undefined) {
     state.forwards.delete(requestId);
@@ -486,16 +505,16 @@ export function onCallRefused(turn: Turn, from: NodeId, requestId: number, why: 
   if (state.leader !== from) return;
   state.leader = null; // until its next lease
   // The resigned leader's lease release travels on another link, and may arrive later.
-  if (why === "resigned" && !isInSuccession(state, turn.monotonicMs)) expectSuccessor(turn, null);
+  if (why === "resigned" && !isInSuccession(state, ctx.monotonicMs)) expectSuccessor(ctx, null);
 }
 
 /** The link to a peer is lost. Forwarded commands have an unknown outcome; reads are retried. */
-export function onLinkLost(turn: Turn, peer: NodeId): void {
-  const { state } = turn;
+export function onLinkLost(ctx: StepContext, peer: NodeId): void {
+  const { state } = ctx;
   for (const [requestId, { command, to }] of state.forwards) {
     if (to !== peer) continue;
     state.forwards.delete(requestId);
-    giveUp(turn, command, "PAXOS_OUTCOME_UNKNOWN");
+    giveUp(ctx, command, "PAXOS_OUTCOME_UNKNOWN");
   }
   if (peer !== state.leader) return;
   state.forwardGrowth = 0;
@@ -512,15 +531,15 @@ export function unask(state: PaxosState): void {
 // ------------------------------------------------------------------ deadlines
 
 /** Arms the deadline timer, which runs while any request waits. */
-export function sweepLater(turn: Turn): void {
-  if (turn.state.isSweeping) return;
-  turn.state.isSweeping = true;
-  arm(turn, SWEEP_TIMER, SWEEP_MS);
+export function sweepLater(ctx: StepContext): void {
+  if (ctx.state.isSweeping) return;
+  ctx.state.isSweeping = true;
+  arm(ctx, SWEEP_TIMER, SWEEP_MS);
 }
 
 /** Fails the requests that are past their deadline, with what is known about each. */
-export function sweep(turn: Turn): void {
-  const { state, monotonicMs } = turn;
+export function sweep(ctx: StepContext): void {
+  const { state, monotonicMs } = ctx;
   state.isSweeping = false;
   const { requestMs } = state.config.timing;
   const slackMs = Math.max(0, WRITE_FLUSHES * slowestMs(state.flushTime, monotonicMs) - requestMs);
@@ -529,8 +548,7 @@ export function sweep(turn: Turn): void {
     deadlineMs <= monotonicMs &&
     Math.min(Math.max(deadlineMs, movingUntilMs) + slackMs, queuedUntilMs) <= monotonicMs;
   if (state.queue.some(isLate)) {
-    for (const command of state.queue)
-      if (isLate(command)) giveUp(turn, command, "PAXOS_NO_QUORUM");
+    for (const command of state.queue) if (isLate(command)) giveUp(ctx, command, "PAXOS_NO_QUORUM");
     setQueue(
       state,
       state.queue.filter((command) => !isLate(command)),
@@ -539,23 +557,23 @@ export function sweep(turn: Turn): void {
   for (const [requestId, { command }] of state.forwards) {
     if (!isLate(command)) continue;
     state.forwards.delete(requestId);
-    giveUp(turn, command, "PAXOS_OUTCOME_UNKNOWN");
+    giveUp(ctx, command, "PAXOS_OUTCOME_UNKNOWN");
   }
   for (const [version, { hash, list }] of state.outcomes) {
     if (!list.some(isLate)) continue;
-    for (const outcome of list) if (isLate(outcome)) giveUp(turn, outcome, "PAXOS_OUTCOME_UNKNOWN");
+    for (const outcome of list) if (isLate(outcome)) giveUp(ctx, outcome, "PAXOS_OUTCOME_UNKNOWN");
     const kept = list.filter((outcome) => !isLate(outcome));
     if (kept.length === 0) state.outcomes.delete(version);
     else state.outcomes.set(version, { hash, list: kept });
   }
-  state.reads = sweepReads(turn, state.reads, isLate);
+  state.reads = sweepReads(ctx, state.reads, isLate);
   // A result from the leader that is not yet visible here may be a committed write.
   for (const read of state.due.filter(isLate))
-    read.outcome === null ? giveUpRead(turn, read) : giveUp(turn, read, "PAXOS_OUTCOME_UNKNOWN");
+    read.outcome === null ? giveUpRead(ctx, read) : giveUp(ctx, read, "PAXOS_OUTCOME_UNKNOWN");
   state.due = state.due.filter((read) => !isLate(read));
   if (state.asked?.reads.some(isLate) === true) {
     unask(state);
-    state.reads = sweepReads(turn, state.reads, isLate);
+    state.reads = sweepReads(ctx, state.reads, isLate);
   }
   if (
     state.queue.length +
@@ -566,12 +584,16 @@ export function sweep(turn: Turn): void {
       0 ||
     state.asked !== null
   )
-    sweepLater(turn);
+    sweepLater(ctx);
 }
 
-function sweepReads(turn: Turn, reads: readonly Read[], isLate: (call: Call) => boolean): Read[] {
+function sweepReads(
+  ctx: StepContext,
+  reads: readonly Read[],
+  isLate: (call: Call) => boolean,
+): Read[] {
   return reads.filter((read) => {
-    if (isLate(read)) giveUpRead(turn, read);
+    if (isLate(read)) giveUpRead(ctx, read);
     return !isLate(read);
   });
 }

@@ -19,7 +19,7 @@ import { othersOf, selfOf } from "./queries.ts";
 import { decodedEntry, follows, putVote } from "./records.ts";
 import { remember, showsLess } from "./remembered.ts";
 import { COLLECT_TIMER, demote, ELECT_TIMER, fall, see } from "./standing.ts";
-import { type Collecting, type Entry, enter, type PaxosState, type Turn } from "./state.ts";
+import { type Collecting, type Entry, enter, type PaxosState, type StepContext } from "./state.ts";
 import { backOff, resetBackoff, roundMs } from "./timeouts.ts";
 
 /**
@@ -32,103 +32,103 @@ const FAILED_COLLECTS_MAX = 2;
  * Starts a collect with a ballot above all seen. The member's own promise is durable before COLLECT
  * is sent.
  */
-export function startCollect(turn: Turn) {
-  const { state } = turn;
+export function startCollect(ctx: StepContext) {
+  const { state } = ctx;
   const self = selfOf(state);
-  if (self === null) return fall(turn);
+  if (self === null) return fall(ctx);
   const ballot = nextBallot(
     self,
     compareBallots(state.seen, state.promised) > 0 ? state.seen : state.promised,
   );
   see(state, ballot);
-  enter(turn, "collecting");
+  enter(ctx, "collecting");
   state.promised = ballot;
   state.collecting = { ballot, mapVersion: state.map.version, ownStored: false, lasts: new Map() };
-  writeVote(turn, { kind: "vote", ballot }, [putVote(state)]);
+  writeVote(ctx, { kind: "vote", ballot }, [putVote(state)]);
   const { first, last, lastHash: hash } = state;
   for (const { id } of othersOf(state))
-    send(turn, id, { kind: "paxos.collect", ...scopeOf(state), ballot, first, last, hash });
-  turn.out.push({ kind: "disarm", timer: ELECT_TIMER });
-  arm(turn, COLLECT_TIMER, roundMs(turn, state.config.timing.collectMs));
+    send(ctx, id, { kind: "paxos.collect", ...scopeOf(state), ballot, first, last, hash });
+  ctx.out.push({ kind: "disarm", timer: ELECT_TIMER });
+  arm(ctx, COLLECT_TIMER, roundMs(ctx, state.config.timing.collectMs));
 }
 
-export function onPromiseStored(turn: Turn, ballot: Ballot): void {
-  const { collecting } = turn.state;
+export function onPromiseStored(ctx: StepContext, ballot: Ballot): void {
+  const { collecting } = ctx.state;
   if (collecting === null || !sameBallot(collecting.ballot, ballot)) return;
   collecting.ownStored = true;
-  choose(turn, collecting);
+  choose(ctx, collecting);
 }
 
-export function onLast(turn: Turn, from: NodeId, body: AnswerOf<"paxos.last">) {
-  const { state } = turn;
+export function onLast(ctx: StepContext, from: NodeId, body: AnswerOf<"paxos.last">) {
+  const { state } = ctx;
   const { collecting } = state;
   const member = memberOf(state.map, from);
   if (collecting === null || !sameBallot(collecting.ballot, body.ballot) || member === null) {
     backOff(state, body.epoch);
-    return mark(turn, "paxos.late-last");
+    return mark(ctx, "paxos.late-last");
   }
-  if (checkIfBehind(turn, from, body.first)) return fall(turn);
-  if (!compareHistory(turn, from, body.last, body.hash)) return;
+  if (checkIfBehind(ctx, from, body.first)) return fall(ctx);
+  if (!compareHistory(ctx, from, body.last, body.hash)) return;
   const accepted = body.accepted.map(({ version, ballot, batch }) =>
     decodedEntry(version, ballot, batch),
   );
   if (!accepted.every((entry) => entry !== null))
-    return mark(turn, "paxos.bad-batch", `an accepted entry of ${from} does not decode`);
+    return mark(ctx, "paxos.bad-batch", `an accepted entry of ${from} does not decode`);
   // The peer's `last` may be only in its memory, not yet on its disk.
   const stored = Math.max(0, ...accepted.map(({ version }) => version));
   // Entries up to this member's own `last` are not reported, so their absence proves nothing.
   if (showsLess(state.memory, member.number, body.birth, Math.max(stored, body.last, state.last)))
-    return mark(turn, "paxos.shows-less", `${from} reports up to ${stored} only`);
+    return mark(ctx, "paxos.shows-less", `${from} reports up to ${stored} only`);
   remember(state.memory, member.number, body.birth, body.ballot, stored);
   collecting.lasts.set(member.number, { birth: body.birth, last: body.last, accepted });
-  if (body.last > state.last) fetchFrom(turn, from);
-  choose(turn, collecting);
+  if (body.last > state.last) fetchFrom(ctx, from);
+  choose(ctx, collecting);
 }
 
 /** Selects the values to propose again, once a majority has promised. Runs after each promise or fetched version. */
-export function choose(turn: Turn, collecting: Collecting) {
-  const { state } = turn;
+export function choose(ctx: StepContext, collecting: Collecting) {
+  const { state } = ctx;
   if (!collecting.ownStored) return;
   for (const [number, { last }] of collecting.lasts)
-    if (last > state.last) return fetchFromNumber(turn, number);
+    if (last > state.last) return fetchFromNumber(ctx, number);
   if (state.map.version > collecting.mapVersion) {
     mark(
-      turn,
+      ctx,
       "paxos.newer-members",
       `the members changed in version ${state.map.version}: collects again`,
     );
     state.collecting = null;
-    return startCollect(turn);
+    return startCollect(ctx);
   }
-  const found = select(turn, collecting);
+  const found = select(ctx, collecting);
   const settled = settledBy(found);
   if (settled > 0) {
     mark(
-      turn,
+      ctx,
       "paxos.settled-below",
       `a change of members was proposed above ${state.last + settled}: so much is chosen`,
     );
-    for (const entry of found.slice(0, settled)) if (!learn(turn, entry)) return;
-    return choose(turn, collecting);
+    for (const entry of found.slice(0, settled)) if (!learn(ctx, entry)) return;
+    return choose(ctx, collecting);
   }
   const newest = found.reduce((map: ClusterMap, { ops }) => mapIn(ops) ?? map, state.map);
   if (!hasMajority(state, collecting, newest)) return;
   state.failedCollects = 0;
   state.vainAcks = 0;
   resetBackoff(state);
-  turn.out.push({ kind: "disarm", timer: COLLECT_TIMER });
-  enter(turn, "leading");
+  ctx.out.push({ kind: "disarm", timer: COLLECT_TIMER });
+  enter(ctx, "leading");
   const dropped = [...state.accepted.values()].filter(
     ({ version }) => version > state.last + found.length,
   ).length;
   if (dropped > 0)
     mark(
-      turn,
+      ctx,
       "paxos.dropped",
       `${dropped} accepted above ${state.last + found.length} follow nothing that could be chosen`,
     );
-  lead(turn, collecting.ballot, found);
-  renew(turn);
+  lead(ctx, collecting.ballot, found);
+  renew(ctx);
 }
 
 /**
@@ -141,9 +141,9 @@ function settledBy(found: readonly Entry[]): number {
   return changes.length > 1 ? (changes.at(-1) ?? 0) : 0;
 }
 
-function fetchFromNumber(turn: Turn, number: number): void {
-  const member = turn.state.map.members.find((each) => each.number === number);
-  if (member !== undefined) fetchFrom(turn, member.id);
+function fetchFromNumber(ctx: StepContext, number: number): void {
+  const member = ctx.state.map.members.find((each) => each.number === number);
+  if (member !== undefined) fetchFrom(ctx, member.id);
 }
 
 /**
@@ -167,7 +167,7 @@ function hasMajority(state: PaxosState, { lasts }: Collecting, found: ClusterMap
 }
 
 /** The values to propose again, consecutive from `last` + 1. */
-function select({ state }: Turn, { lasts }: Collecting): Entry[] {
+function select({ state }: StepContext, { lasts }: Collecting): Entry[] {
   const reported = [
     ...state.accepted.values(),
     ...[...lasts.values()].flatMap(({ accepted }) => accepted),
@@ -189,17 +189,17 @@ function select({ state }: Turn, { lasts }: Collecting): Entry[] {
 }
 
 /** Too few members answered the COLLECT, so the election is lost after all. */
-export function onCollectTimer(turn: Turn): void {
-  const { state } = turn;
+export function onCollectTimer(ctx: StepContext): void {
+  const { state } = ctx;
   if (state.collecting === null) return;
   mark(
-    turn,
+    ctx,
     "paxos.uncollected",
     `ballot ${ballotText(state.collecting.ballot)}: ${state.collecting.lasts.size} of ${state.map.members.length - 1} answered`,
   );
   if (++state.failedCollects >= FAILED_COLLECTS_MAX) {
     state.failedCollects = 0;
-    demote(turn, "the others are not heard");
+    demote(ctx, "the others are not heard");
   }
-  fall(turn);
+  fall(ctx);
 }

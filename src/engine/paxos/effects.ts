@@ -9,7 +9,7 @@ import type { NodeId } from "../base/ids.ts";
 import { acceptsKeys } from "../store/keys.ts";
 import type { Request } from "../wire/messages.ts";
 import { takeUnwritten } from "./remembered.ts";
-import type { PaxosState, Purpose, Turn } from "./state.ts";
+import type { PaxosState, Purpose, StepContext } from "./state.ts";
 
 /**
  * The fields of every Paxos message. BEGIN and ACCEPT list them explicitly, to save each put the
@@ -28,7 +28,7 @@ export const scopeOf = ({
   birth: config.birth,
 });
 
-export function send({ state, out, monotonicMs }: Turn, to: NodeId, body: Request): number {
+export function send({ state, out, monotonicMs }: StepContext, to: NodeId, body: Request): number {
   if (!state.unansweredMs.has(to)) state.unansweredMs.set(to, monotonicMs);
   const requestId = ++state.lastRequestId;
   out.push({ kind: "send", to, requestId, body });
@@ -53,11 +53,11 @@ export type Refusal =
   | "unfit"
   | "busy";
 
-export function refuse(turn: Turn, id: number, why: Refusal, text: string): void {
-  const { state } = turn;
-  mark(turn, `paxos.${why}`, text);
+export function refuse(ctx: StepContext, id: number, why: Refusal, text: string): void {
+  const { state } = ctx;
+  mark(ctx, `paxos.${why}`, text);
   const { promised, first, last } = state;
-  answer(turn, id, {
+  answer(ctx, id, {
     kind: "paxos.refused",
     ...scopeOf(state),
     why,
@@ -73,7 +73,11 @@ export function refuse(turn: Turn, id: number, why: Refusal, text: string): void
  * it wait for it. It also deletes the accepted rows of applied versions, which are redundant by
  * then.
  */
-export function writeVote({ state, out, monotonicMs }: Turn, purpose: Purpose, rows: Batch): void {
+export function writeVote(
+  { state, out, monotonicMs }: StepContext,
+  purpose: Purpose,
+  rows: Batch,
+): void {
   const batch: Op[] = [];
   if (state.applied > state.dropped && !state.isRegressed) {
     batch.push(
@@ -95,14 +99,18 @@ export function writeVote({ state, out, monotonicMs }: Turn, purpose: Purpose, r
  * Moves the effects from index `from` on ahead of this step's writes. They depend on none of them,
  * and a write may stall or be rejected.
  */
-export function moveAhead({ out }: Turn, from: number): void {
+export function moveAhead({ out }: StepContext, from: number): void {
   if (from === out.length) return;
   const write = out.findIndex(({ kind }) => kind === "write");
   if (write >= 0 && write < from) out.splice(write, 0, ...out.splice(from));
 }
 
 /** Commits chosen versions to the store. This write and the vote writes do not wait for each other. */
-export function writeApply({ state, out, monotonicMs }: Turn, upTo: number, batch: Batch): void {
+export function writeApply(
+  { state, out, monotonicMs }: StepContext,
+  upTo: number,
+  batch: Batch,
+): void {
   const ticket = ticketOf(state, { kind: "apply", upTo }, monotonicMs);
   out.push({ kind: "write", ticket, db: "replicated", batch });
 }

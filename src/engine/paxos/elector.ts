@@ -25,7 +25,7 @@ import {
   probe,
   see,
 } from "./standing.ts";
-import { enter, type PaxosState, type Turn } from "./state.ts";
+import { enter, type PaxosState, type StepContext } from "./state.ts";
 import { areRoundsLong, backOff, isDiskSlow, pendingVoteMs, roundMs } from "./timeouts.ts";
 
 /** The rank of a member that has demoted itself. */
@@ -50,12 +50,11 @@ const rankOf = (state: PaxosState, monotonicMs: number): number =>
 
 const nextOdd = (epoch: number): number => (epoch % 2 === 0 ? epoch + 1 : epoch + 2);
 
-export function onElectTimer(turn: Turn) {
-  const { state, monotonicMs } = turn;
-  if (state.electing !== null && state.electing.acks.size >= majorityOf(state.map))
-    return win(turn);
+export function onElectTimer(ctx: StepContext) {
+  const { state, monotonicMs } = ctx;
+  if (state.electing !== null && state.electing.acks.size >= majorityOf(state.map)) return win(ctx);
   // No peer can reply while this member's request still waits for the local disk.
-  if (state.phase !== "following" && pendingVoteMs(state) !== null) return awaitWinner(turn);
+  if (state.phase !== "following" && pendingVoteMs(state) !== null) return awaitWinner(ctx);
   const { acked, epoch } = state;
   // Shun a candidate only once per ack: a member that needs a sync never stands, so its epoch does not
   // advance.
@@ -67,23 +66,23 @@ export function onElectTimer(turn: Turn) {
   )
     state.shunned = { candidate: acked.candidate, epoch, untilMs: monotonicMs + SHUNNED_MS };
   if (state.phase === "following") {
-    mark(turn, "paxos.leader-silent", `no lease from ${state.lease?.leader ?? "anyone"} any more`);
-    fall(turn);
+    mark(ctx, "paxos.leader-silent", `no lease from ${state.lease?.leader ?? "anyone"} any more`);
+    fall(ctx);
   }
-  if (!canVote(state)) probe(turn); // A disk without a vote learns from any member that answers.
+  if (!canVote(state)) probe(ctx); // A disk without a vote learns from any member that answers.
   if (
-    abstains(turn) !== null ||
+    abstains(ctx) !== null ||
     state.mustSync !== null ||
     state.phase === "leading" ||
     state.phase === "collecting"
   )
-    return armElection(turn);
-  stand(turn, nextOdd(state.epoch));
+    return armElection(ctx);
+  stand(ctx, nextOdd(state.epoch));
 }
 
 /** Requests to join once the node finds its invitation in its store, which proves that it has copied the store. */
-export function join(turn: Turn, leader: NodeId): void {
-  const { state, snap } = turn;
+export function join(ctx: StepContext, leader: NodeId): void {
+  const { state, snap } = ctx;
   const { self: id, birth } = state.config;
   const found =
     anyMemberOf(state.map, id) === null
@@ -91,40 +90,39 @@ export function join(turn: Turn, leader: NodeId): void {
       : undefined;
   const invitation = found === undefined ? null : invitationRow.decode(found);
   if (invitation === null || !equalBytes(invitation.birth, birth)) return;
-  send(turn, leader, { kind: "cluster.change", what: "join", id, rank: invitation.rank, birth });
+  send(ctx, leader, { kind: "cluster.change", what: "join", id, rank: invitation.rank, birth });
 }
 
 /** Stands for election at once, because the resigned leader has named this member as its successor. */
-export const standNow = (turn: Turn): void => stand(turn, nextOdd(turn.state.epoch));
+export const standNow = (ctx: StepContext): void => stand(ctx, nextOdd(ctx.state.epoch));
 
 /**
  * Stands for election in an epoch: writes the epoch to disk, then notifies all members. A slow disk
  * skips that write, which only shows that the disk works: a victory waits for a write of its own.
  */
-function stand(turn: Turn, epoch: number): void {
-  const { state } = turn;
+function stand(ctx: StepContext, epoch: number): void {
+  const { state } = ctx;
   const self = selfOf(state);
   if (self === null) return;
   const { electMs } = state.config.timing;
   if (state.vainAcks >= VAIN_ACKS_MAX) {
     state.vainAcks = 0;
-    demote(turn, "others ack it, and never a majority");
+    demote(ctx, "others ack it, and never a majority");
   }
-  enter(turn, "electing");
+  enter(ctx, "electing");
   state.epoch = epoch;
   state.leader = null;
   state.acked = { epoch, candidate: state.config.self };
   state.electing = { epoch, acks: new Map([[self.number, state.config.birth]]) };
-  if (!isDiskSlow(turn))
-    writeVote(turn, { kind: "vote", ballot: state.promised }, [putVote(state)]);
-  for (const { id } of othersOf(state)) askForAck(turn, id);
-  arm(turn, ELECT_TIMER, roundMs(turn, electMs), electMs);
+  if (!isDiskSlow(ctx)) writeVote(ctx, { kind: "vote", ballot: state.promised }, [putVote(state)]);
+  for (const { id } of othersOf(state)) askForAck(ctx, id);
+  arm(ctx, ELECT_TIMER, roundMs(ctx, electMs), electMs);
 }
 
-function askForAck(turn: Turn, to: NodeId): void {
-  const { state, monotonicMs } = turn;
+function askForAck(ctx: StepContext, to: NodeId): void {
+  const { state, monotonicMs } = ctx;
   const { first, last } = state;
-  send(turn, to, {
+  send(ctx, to, {
     kind: "paxos.elect",
     ...scopeOf(state),
     rank: rankOf(state, monotonicMs),
@@ -133,60 +131,59 @@ function askForAck(turn: Turn, to: NodeId): void {
   });
 }
 
-export function onElect(turn: Turn, id: number, from: NodeId, body: RequestOf<"paxos.elect">) {
-  const { state } = turn;
-  const why = isStranger(state, from, body) ? "stranger" : abstains(turn);
-  if (why !== null) return refuse(turn, id, why, `no ack to ${from}`);
+export function onElect(
+  ctx: StepContext,
+  id: number,
+  from: NodeId,
+  body: RequestOf<"paxos.elect">,
+) {
+  const { state } = ctx;
+  const why = isStranger(state, from, body) ? "stranger" : abstains(ctx);
+  if (why !== null) return refuse(ctx, id, why, `no ack to ${from}`);
   if (body.last + 1 < state.first)
     return refuse(
-      turn,
+      ctx,
       id,
       "behind",
       `${from} has last ${body.last}, the first here is ${state.first}`,
     );
   // A better candidate with a slower disk would otherwise always be an epoch late.
-  if (body.epoch < state.epoch && yields(turn, from, body)) backOff(state, body.epoch);
+  if (body.epoch < state.epoch && yields(ctx, from, body)) backOff(state, body.epoch);
   if (body.epoch < state.epoch || body.epoch % 2 === 0)
-    return refuse(
-      turn,
-      id,
-      "epoch",
-      `${from} is at epoch ${body.epoch}, here it is ${state.epoch}`,
-    );
-  if (!yields(turn, from, body)) {
-    refuse(turn, id, "rank", `${from} does not rank before this member`);
+    return refuse(ctx, id, "epoch", `${from} is at epoch ${body.epoch}, here it is ${state.epoch}`);
+  if (!yields(ctx, from, body)) {
+    refuse(ctx, id, "rank", `${from} does not rank before this member`);
     if (state.mustSync !== null) return;
     // The other members may have used their ack for that epoch, so stand in the next one.
-    if (isOvertaken(turn, body.epoch)) stand(turn, nextOdd(body.epoch));
-    else if (state.phase === "looking" && state.acked?.epoch !== body.epoch)
-      stand(turn, body.epoch);
+    if (isOvertaken(ctx, body.epoch)) stand(ctx, nextOdd(body.epoch));
+    else if (state.phase === "looking" && state.acked?.epoch !== body.epoch) stand(ctx, body.epoch);
     // Request the ack again: the first request may have arrived while that member's lease was valid.
-    else if (state.electing?.epoch === body.epoch && isDiskSlow(turn)) askForAck(turn, from);
+    else if (state.electing?.epoch === body.epoch && isDiskSlow(ctx)) askForAck(ctx, from);
     return;
   }
-  takeUp(turn, from, body.first, body.last);
-  fall(turn);
+  takeUp(ctx, from, body.first, body.last);
+  fall(ctx);
   state.epoch = body.epoch;
   state.acked = { epoch: body.epoch, candidate: from };
-  writeVote(turn, { kind: "vote", ballot: state.promised }, [putVote(state)]);
-  answer(turn, id, { kind: "paxos.ack", ...scopeOf(state) });
-  awaitWinner(turn);
+  writeVote(ctx, { kind: "vote", ballot: state.promised }, [putVote(state)]);
+  answer(ctx, id, { kind: "paxos.ack", ...scopeOf(state) });
+  awaitWinner(ctx);
 }
 
 /** Whether this candidate would wait out a long round, while another is in a later epoch already. */
-function isOvertaken(turn: Turn, epoch: number): boolean {
-  const { state } = turn;
+function isOvertaken(ctx: StepContext, epoch: number): boolean {
+  const { state } = ctx;
   const { electing, map } = state;
-  if (electing === null || !areRoundsLong(turn) || pendingVoteMs(state) !== null) return false;
+  if (electing === null || !areRoundsLong(ctx) || pendingVoteMs(state) !== null) return false;
   return epoch > electing.epoch && electing.acks.size < majorityOf(map);
 }
 
-function awaitWinner(turn: Turn): void {
-  const { electMs } = turn.state.config.timing;
+function awaitWinner(ctx: StepContext): void {
+  const { electMs } = ctx.state.config.timing;
   arm(
-    turn,
+    ctx,
     ELECT_TIMER,
-    Math.max(roundMs(turn, ACK_WAIT * electMs), 2 * roundMs(turn, electMs)),
+    Math.max(roundMs(ctx, ACK_WAIT * electMs), 2 * roundMs(ctx, electMs)),
     electMs,
   );
 }
@@ -195,8 +192,8 @@ function awaitWinner(turn: Turn): void {
  * Whether to ack this candidate. There is one ack per epoch, for a better rank. A member gives up
  * its own candidacy for it, but never withdraws an ack.
  */
-function yields(turn: Turn, from: NodeId, body: RequestOf<"paxos.elect">): boolean {
-  const { state, monotonicMs } = turn;
+function yields(ctx: StepContext, from: NodeId, body: RequestOf<"paxos.elect">): boolean {
+  const { state, monotonicMs } = ctx;
   const { acked, config, shunned } = state;
   const [member, self] = [memberOf(state.map, from), selfOf(state)];
   if (member === null || self === null) return false;
@@ -214,63 +211,68 @@ function yields(turn: Turn, from: NodeId, body: RequestOf<"paxos.elect">): boole
   return body.rank < own || (body.rank === own && member.number < self.number);
 }
 
-export function onAck(turn: Turn, from: NodeId, body: AnswerOf<"paxos.ack">) {
-  const { state } = turn;
+export function onAck(ctx: StepContext, from: NodeId, body: AnswerOf<"paxos.ack">) {
+  const { state } = ctx;
   const { electing } = state;
   const member = memberOf(state.map, from);
   if (state.phase !== "collecting" && body.epoch < state.epoch) backOff(state, body.epoch);
   if (electing === null || electing.epoch !== body.epoch || member === null)
-    return mark(turn, "paxos.late-ack");
+    return mark(ctx, "paxos.late-ack");
   if (!birthCounts(state.map, member.number, body.birth))
-    return mark(turn, "paxos.old-birth", `an ack of another disk of ${from} does not count`);
+    return mark(ctx, "paxos.old-birth", `an ack of another disk of ${from} does not count`);
   electing.acks.set(member.number, body.birth);
   state.vainAcks++;
   // After a handover clients are waiting, and no better candidate is to be expected.
-  const wanted = isInSuccession(state, turn.monotonicMs)
+  const wanted = isInSuccession(state, ctx.monotonicMs)
     ? majorityOf(state.map)
     : state.map.members.length;
-  if (electing.acks.size >= wanted) win(turn);
+  if (electing.acks.size >= wanted) win(ctx);
   else if (electing.acks.size === majorityOf(state.map))
-    arm(turn, ELECT_TIMER, Math.ceil(state.config.timing.electMs / LAST_CALL));
+    arm(ctx, ELECT_TIMER, Math.ceil(state.config.timing.electMs / LAST_CALL));
 }
 
 /** Declares victory. An even epoch has one winner, which leads only if its COLLECT succeeds. */
-function win(turn: Turn): void {
-  const { state } = turn;
+function win(ctx: StepContext): void {
+  const { state } = ctx;
   const { electing } = state;
   if (electing === null) return;
   const quorum = [...electing.acks.keys()].sort((a, b) => a - b);
   state.epoch = electing.epoch + 1;
-  writeVote(turn, { kind: "vote", ballot: state.promised }, [putVote(state)]);
+  writeVote(ctx, { kind: "vote", ballot: state.promised }, [putVote(state)]);
   for (const { id } of othersOf(state))
-    send(turn, id, { kind: "paxos.victory", ...scopeOf(state), quorum });
+    send(ctx, id, { kind: "paxos.victory", ...scopeOf(state), quorum });
   mark(
-    turn,
+    ctx,
     "paxos.won",
     `won epoch ${state.epoch} with ${quorum.length} of ${state.map.members.length}`,
   );
-  startCollect(turn);
+  startCollect(ctx);
 }
 
-export function onVictory(turn: Turn, id: number, from: NodeId, body: RequestOf<"paxos.victory">) {
-  const { state } = turn;
-  answer(turn, id, { kind: "paxos.noted" });
+export function onVictory(
+  ctx: StepContext,
+  id: number,
+  from: NodeId,
+  body: RequestOf<"paxos.victory">,
+) {
+  const { state } = ctx;
+  answer(ctx, id, { kind: "paxos.noted" });
   if (body.epoch < state.epoch) backOff(state, body.epoch);
   if (
     state.phase === "syncing" ||
     memberOf(state.map, from) === null ||
     body.epoch <= state.epoch ||
     body.epoch % 2 === 1 ||
-    abstains(turn) !== null
+    abstains(ctx) !== null
   )
-    return mark(turn, "paxos.late-victory");
-  fall(turn);
+    return mark(ctx, "paxos.late-victory");
+  fall(ctx);
   state.epoch = body.epoch;
-  writeVote(turn, { kind: "vote", ballot: state.promised }, [putVote(state)]);
+  writeVote(ctx, { kind: "vote", ballot: state.promised }, [putVote(state)]);
   arm(
-    turn,
+    ctx,
     ELECT_TIMER,
-    2 * roundMs(turn, state.config.timing.collectMs),
+    2 * roundMs(ctx, state.config.timing.collectMs),
     state.config.timing.electMs,
   );
 }
@@ -279,8 +281,12 @@ export function onVictory(turn: Turn, id: number, from: NodeId, body: RequestOf<
  * A refusal may reveal a newer epoch or promise to start above, a leader to wait for, or versions
  * to learn.
  */
-export function onElectRefused(turn: Turn, from: NodeId, body: AnswerOf<"paxos.refused">): void {
-  const { state } = turn;
+export function onElectRefused(
+  ctx: StepContext,
+  from: NodeId,
+  body: AnswerOf<"paxos.refused">,
+): void {
+  const { state } = ctx;
   // The shunned candidate does get our messages. Without a third voter, each would keep refusing the
   // other.
   if (body.why === "rank" && state.shunned?.candidate === from) state.shunned = null;
@@ -288,7 +294,7 @@ export function onElectRefused(turn: Turn, from: NodeId, body: AnswerOf<"paxos.r
   if (state.electing !== null && body.epoch > state.epoch) {
     // The next attempt starts above this epoch, and writes it to disk then.
     state.epoch = body.epoch;
-    fall(turn);
+    fall(ctx);
   }
-  takeUp(turn, from, body.first, body.last);
+  takeUp(ctx, from, body.first, body.last);
 }

@@ -3,7 +3,7 @@
  * the latency of recent versions.
  */
 import { arm } from "../base/effect-list.ts";
-import type { Leading, Turn } from "./state.ts";
+import type { Leading, StepContext } from "./state.ts";
 
 /**
  * While a version is in flight, new writes wait up to this long for it to finish and are then
@@ -27,24 +27,28 @@ export const GATHER_TIMER = "gather";
  */
 const TOOK_COUNT = 256;
 
-export function mustGather(turn: Turn, leading: Leading): boolean {
-  const { state, monotonicMs } = turn;
+export function mustGather(ctx: StepContext, leading: Leading): boolean {
+  const { state, monotonicMs } = ctx;
   const sentAtMs = leading.sentAtMs.get(leading.newest) ?? Number.NEGATIVE_INFINITY;
   const leftMs = sentAtMs + GATHER_MS + leading.queuedMs - monotonicMs;
   if (leading.newest === state.last || state.queueBytes >= GATHER_BYTES || leftMs <= 0)
     return false;
-  if (!leading.isGathering) arm(turn, GATHER_TIMER, Math.ceil(leftMs));
+  if (!leading.isGathering) arm(ctx, GATHER_TIMER, Math.ceil(leftMs));
   leading.isGathering = true;
   return true;
 }
 
-export function onGatherTimer({ state }: Turn): void {
+export function onGatherTimer({ state }: StepContext): void {
   if (state.leading === null) return;
   state.leading.isGathering = false;
   state.leading.isResting = false;
 }
 
-export function recordChosen({ monotonicMs }: Turn, leading: Leading, version: number): void {
+export function recordChosen(
+  { monotonicMs }: StepContext,
+  leading: Leading,
+  version: number,
+): void {
   const tookMs = monotonicMs - (leading.sentAtMs.get(version) ?? monotonicMs);
   leading.took[version % TOOK_COUNT] = { atMs: monotonicMs, tookMs };
   const shortestMs = Math.min(leading.shortestMs ?? tookMs, tookMs);

@@ -20,7 +20,7 @@ import {
   type Handover,
   type Leading,
   type PaxosState,
-  type Turn,
+  type StepContext,
 } from "./state.ts";
 import { roundMs } from "./timeouts.ts";
 
@@ -35,44 +35,44 @@ const BEHIND_COUNT_MAX = 256;
  * can, and the requests that this node's clients had open are answered.
  */
 export function onStepAside(
-  turn: Turn,
+  ctx: StepContext,
   id: number,
   from: NodeId,
   { forMs }: RequestOf<"paxos.step-aside">,
 ): void {
-  const { state, monotonicMs } = turn;
+  const { state, monotonicMs } = ctx;
   if (from !== CLIENT) {
-    answer(turn, id, refused("NOT_ALLOWED", `${from} cannot make another node step aside`));
+    answer(ctx, id, refused("NOT_ALLOWED", `${from} cannot make another node step aside`));
     return;
   }
   state.demotedUntilMs = Math.max(state.demotedUntilMs, monotonicMs + forMs);
-  if (state.handover === null) arm(turn, HANDOVER_TIMER, roundMs(turn, HANDOVER_MS));
+  if (state.handover === null) arm(ctx, HANDOVER_TIMER, roundMs(ctx, HANDOVER_MS));
   state.handover ??= { askers: [], offer: null };
   state.handover.askers.push(id);
 }
 
 /** Runs after every step of a handover. */
-export function advanceHandover(turn: Turn, handover: Handover): void {
-  const { state, monotonicMs } = turn;
+export function advanceHandover(ctx: StepContext, handover: Handover): void {
+  const { state, monotonicMs } = ctx;
   const { leading } = state;
   if (leading !== null && handover.offer === null) {
     const successors = successorsOf(state, leading, monotonicMs);
     // Outcomes that wait for a version or a lease would be lost with the leadership.
     const isBusy = leading.newest > state.last || state.reads.length > 0;
-    if (successors.length === 0) endHandover(turn);
-    else if (!isBusy) resign(turn, handover, leading, successors);
+    if (successors.length === 0) endHandover(ctx);
+    else if (!isBusy) resign(ctx, handover, leading, successors);
     return;
   }
   const hasLeader = state.leader !== null;
   const mayGetLeader = (handover.offer?.successors.length ?? 0) > 0;
-  if (hasLeader ? !hasOpenRequests(state) : !mayGetLeader) endHandover(turn);
+  if (hasLeader ? !hasOpenRequests(state) : !mayGetLeader) endHandover(ctx);
 }
 
-export function endHandover(turn: Turn): void {
-  const { state } = turn;
-  for (const id of state.handover?.askers ?? []) answer(turn, id, { kind: "paxos.noted" });
+export function endHandover(ctx: StepContext): void {
+  const { state } = ctx;
+  for (const id of state.handover?.askers ?? []) answer(ctx, id, { kind: "paxos.noted" });
   state.handover = null;
-  turn.out.push({ kind: "disarm", timer: HANDOVER_TIMER });
+  ctx.out.push({ kind: "disarm", timer: HANDOVER_TIMER });
 }
 
 const hasOpenRequests = ({ queue, forwards, reads, due, asked }: PaxosState): boolean =>
@@ -86,15 +86,20 @@ function successorsOf(state: PaxosState, leading: Leading, monotonicMs: number):
     .sort((a, b) => lag(a) - lag(b) || a.rank - b.rank || a.number - b.number);
 }
 
-function resign(turn: Turn, handover: Handover, { ballot }: Leading, successors: Member[]): void {
-  const { state } = turn;
+function resign(
+  ctx: StepContext,
+  handover: Handover,
+  { ballot }: Leading,
+  successors: Member[],
+): void {
+  const { state } = ctx;
   state.lease = null;
   // From here on this member serves no read under the ballot, so nobody needs its leases.
-  fall(turn);
+  fall(ctx);
   handover.offer = { ballot, successors, requestId: 0 };
-  offer(turn, handover.offer);
+  offer(ctx, handover.offer);
   for (const { id, isForwarded } of state.queue)
-    if (isForwarded) refuse(turn, id, "resigned", "a forwarded write is left to the next leader");
+    if (isForwarded) refuse(ctx, id, "resigned", "a forwarded write is left to the next leader");
   setQueue(
     state,
     state.queue.filter(({ isForwarded }) => !isForwarded),
@@ -102,12 +107,12 @@ function resign(turn: Turn, handover: Handover, { ballot }: Leading, successors:
 }
 
 /** Releases the followers' leases. The successor's comes last, so that the others are free to vote for it. */
-function offer(turn: Turn, offered: NonNullable<Handover["offer"]>): void {
-  const { state } = turn;
+function offer(ctx: StepContext, offered: NonNullable<Handover["offer"]>): void {
+  const { state } = ctx;
   const [successor] = offered.successors;
   if (successor === undefined) return;
-  mark(turn, "paxos.hands-over", `hands the leadership to ${successor.id}`);
-  expectSuccessor(turn, successor.number);
+  mark(ctx, "paxos.hands-over", `hands the leadership to ${successor.id}`);
+  expectSuccessor(ctx, successor.number);
   const release: RequestOf<"paxos.lease"> = {
     kind: "paxos.lease",
     ...scopeOf(state),
@@ -118,44 +123,44 @@ function offer(turn: Turn, offered: NonNullable<Handover["offer"]>): void {
     first: state.first,
     commitP99Us: successor.number,
   };
-  for (const { id } of othersOf(state)) if (id !== successor.id) send(turn, id, release);
-  offered.requestId = send(turn, successor.id, release);
+  for (const { id } of othersOf(state)) if (id !== successor.id) send(ctx, id, release);
+  offered.requestId = send(ctx, successor.id, release);
 }
 
 /** Tries the next successor after one has refused. `requestId` is null if its link was lost. */
-export function onOfferFailed(turn: Turn, from: NodeId, requestId: number | null): void {
-  const { handover, leader } = turn.state;
+export function onOfferFailed(ctx: StepContext, from: NodeId, requestId: number | null): void {
+  const { handover, leader } = ctx.state;
   const offered = handover?.offer ?? null;
   if (offered === null || leader !== null || offered.successors[0]?.id !== from) return;
   if (requestId !== null && requestId !== offered.requestId) return;
   offered.successors.shift();
-  offer(turn, offered);
+  offer(ctx, offered);
 }
 
 /** Handles a lease of 0 ms. A late one must not end the lease of a newer leader. */
 export function onRelease(
-  turn: Turn,
+  ctx: StepContext,
   id: number,
   from: NodeId,
   body: RequestOf<"paxos.lease">,
 ): void {
-  const { state, monotonicMs } = turn;
+  const { state, monotonicMs } = ctx;
   const { ballot, first, reached, commitP99Us: successor } = body;
-  if (admitsLease(turn, id, from, body) !== true) return;
+  if (admitsLease(ctx, id, from, body) !== true) return;
   state.lease = null;
-  if (state.phase !== "electing") fall(turn);
-  if (!checkIfBehind(turn, from, first)) commitUpTo(turn, from, ballot, reached);
-  expectSuccessor(turn, successor);
+  if (state.phase !== "electing") fall(ctx);
+  if (!checkIfBehind(ctx, from, first)) commitUpTo(ctx, from, ballot, reached);
+  expectSuccessor(ctx, successor);
   const isNamed = selfOf(state)?.number === successor;
   const isFit =
-    abstains(turn) === null &&
+    abstains(ctx) === null &&
     monotonicMs >= state.demotedUntilMs &&
     state.mustSync === null &&
     reached - state.last <= BEHIND_COUNT_MAX;
   if (isNamed && !isFit) {
-    refuse(turn, id, "unfit", "declines the leadership");
+    refuse(ctx, id, "unfit", "declines the leadership");
     return;
   }
-  answer(turn, id, { kind: "paxos.noted" });
-  if (isNamed && state.phase === "looking") standNow(turn);
+  answer(ctx, id, { kind: "paxos.noted" });
+  if (isNamed && state.phase === "looking") standNow(ctx);
 }

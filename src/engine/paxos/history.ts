@@ -20,7 +20,7 @@ import { emptyLayer, lay, layOver, opsOf } from "./services/layer.ts";
 import { appendedIn } from "./services/services.ts";
 import { waitingLayer } from "./services/view.ts";
 import { isPartDue, takePart } from "./space.ts";
-import type { Entry, PaxosState, Turn } from "./state.ts";
+import type { Entry, PaxosState, StepContext } from "./state.ts";
 import { firstIn, hasErasedEnough } from "./trim.ts";
 
 /**
@@ -93,19 +93,19 @@ export const hasLagRoomForClients = (state: PaxosState): boolean =>
   !(state.refusedUpTo !== null && state.unapplied.length >= state.config.lagCount * FULL_SHARE);
 
 /** Records a version as chosen. Returns false if it does not fit and the node is halting. */
-export function learn(turn: Turn, entry: Entry): boolean {
-  const { state } = turn;
+export function learn(ctx: StepContext, entry: Entry): boolean {
+  const { state } = ctx;
   if (entry.version !== state.last + 1 || !follows(entry, state.lastHash)) {
     halt(
-      turn,
+      ctx,
       "PAXOS_FORK",
       `version ${entry.version} is chosen and does not follow ${state.last} here`,
     );
     return false;
   }
-  const newer = newerFormat(turn.services, entry.ops);
+  const newer = newerFormat(ctx.services, entry.ops);
   if (newer !== null) {
-    halt(turn, "STORE_FORMAT", `version ${entry.version}: ${newer}`);
+    halt(ctx, "STORE_FORMAT", `version ${entry.version}: ${newer}`);
     return false;
   }
   state.last = entry.version;
@@ -114,17 +114,17 @@ export function learn(turn: Turn, entry: Entry): boolean {
   state.unapplied.push({ version: entry.version, ballot: entry.ballot, batch: entry.batch });
   state.unappliedBytes += entry.batch.length;
   const comesMs =
-    turn.monotonicMs < state.restsUntilMs ? COMES_MS_MAX : COMES_MS * state.unapplied.length;
-  state.comesUntilMs = turn.monotonicMs + Math.min(comesMs, COMES_MS_MAX);
+    ctx.monotonicMs < state.restsUntilMs ? COMES_MS_MAX : COMES_MS * state.unapplied.length;
+  state.comesUntilMs = ctx.monotonicMs + Math.min(comesMs, COMES_MS_MAX);
   const isLarge = entry.ops.length >= COMMIT_OPS_MAX / 8;
   if (state.unlaid.push(entry) >= UNLAID_COUNT_MAX || isLarge) waitingLayer(state);
   if (isLarge) state.deletedCount += entry.ops.filter(({ op }) => op === "del").length;
   const first = firstIn(entry.ops) ?? state.first;
   state.erasedCount += first - state.first;
   state.first = first;
-  state.appendedCount += Math.max(0, appendedIn(turn.services, entry.ops) - 1);
+  state.appendedCount += Math.max(0, appendedIn(ctx.services, entry.ops) - 1);
   state.map = mapIn(entry.ops) ?? state.map;
-  settleOutcomes(turn, entry);
+  settleOutcomes(ctx, entry);
   return true;
 }
 
@@ -132,8 +132,8 @@ const enoughOf = (lagCount: number): number =>
   Math.max(lagCount * APPLY_SHARE, lagCount - APPLY_ROOM_COUNT);
 
 /** Applies the backlog to the store in one commit, once it is large or old enough. */
-export function apply(turn: Turn): void {
-  const { state } = turn;
+export function apply(ctx: StepContext): void {
+  const { state } = ctx;
   if (state.applying === "asked" || state.isFull || state.unapplied.length === 0) return;
   const isEnough =
     state.unapplied.length >= enoughOf(state.config.lagCount) ||
@@ -144,9 +144,9 @@ export function apply(turn: Turn): void {
     hasErasedEnough(state) ||
     isPartDue(state);
   if (state.applying !== "due" && !isEnough) {
-    const from = turn.out.length;
-    if (state.applying === "idle") arm(turn, APPLY_TIMER, APPLY_MS);
-    moveAhead(turn, from);
+    const from = ctx.out.length;
+    if (state.applying === "idle") arm(ctx, APPLY_TIMER, APPLY_MS);
+    moveAhead(ctx, from);
     state.applying = "waits";
     return;
   }
@@ -160,13 +160,13 @@ export function apply(turn: Turn): void {
     else layOver(state.leaving, waitingLayer(state)); // the last commit failed for lack of space
     state.waiting = emptyLayer();
     if (state.appendedCount + state.deletedCount > COMMIT_OPS_MAX) state.partsUpTo = state.last;
-  } else return void writeApply(turn, ...nextPart(state));
+  } else return void writeApply(ctx, ...nextPart(state));
   state.erasedCount = 0;
   state.appendedCount = 0;
   state.deletedCount = 0;
-  if (part !== null) writeApply(turn, part.upTo, part.batch);
-  else if (state.applied < state.partsUpTo) writeApply(turn, ...nextPart(state));
-  else writeApply(turn, state.last, wholeBacklog(state));
+  if (part !== null) writeApply(ctx, part.upTo, part.batch);
+  else if (state.applied < state.partsUpTo) writeApply(ctx, ...nextPart(state));
+  else writeApply(ctx, state.last, wholeBacklog(state));
 }
 
 /** Builds the next partial commit of the versions up to `partsUpTo`. They all stay in `leaving` until the last part. */
@@ -203,17 +203,21 @@ export function applySoon(state: PaxosState): void {
   if (state.applying === "waits") state.applying = "due";
 }
 
-export function onApplyTimer(turn: Turn): void {
-  const { state, monotonicMs } = turn;
+export function onApplyTimer(ctx: StepContext): void {
+  const { state, monotonicMs } = ctx;
   if (state.applying !== "waits") return;
   const waitsMax = state.isFollowed ? FOLLOWED_WAITS_MAX : APPLY_WAITS_MAX;
   if (++state.applyWaits < waitsMax && monotonicMs < state.comesUntilMs)
-    arm(turn, APPLY_TIMER, APPLY_MS);
+    arm(ctx, APPLY_TIMER, APPLY_MS);
   else state.applying = "due";
 }
 
 /** Handles a finished store commit, which was requested at `sinceMs`. */
-export function onApplied({ state, monotonicMs }: Turn, upTo: number, sinceMs: number): void {
+export function onApplied(
+  { state, monotonicMs }: StepContext,
+  upTo: number,
+  sinceMs: number,
+): void {
   state.restsUntilMs = monotonicMs + (state.config.restFactor ?? 0) * (monotonicMs - sinceMs);
   state.applying = "idle";
   if (state.refusedUpTo !== null) state.demotedUntilMs = 0; // there is room again

@@ -17,7 +17,7 @@ import { moveAhead, refuse, scopeOf, send } from "./effects.ts";
 import { hasLagRoom, learn } from "./history.ts";
 import { unappliedAt } from "./queries.ts";
 import { decodedEntry, heldHash } from "./records.ts";
-import type { Turn } from "./state.ts";
+import type { StepContext } from "./state.ts";
 
 export const FETCH_TIMER = "fetch";
 /**
@@ -27,58 +27,58 @@ export const FETCH_TIMER = "fetch";
 const FETCH_MS = 250;
 
 /** Learns versions up to `reached`, as far as they were accepted under this ballot. */
-export function commitUpTo(turn: Turn, from: NodeId, ballot: Ballot, reached: number): void {
-  const { state } = turn;
+export function commitUpTo(ctx: StepContext, from: NodeId, ballot: Ballot, reached: number): void {
+  const { state } = ctx;
   while (state.last < reached && hasLagRoom(state)) {
     const next = state.accepted.get(state.last + 1);
     // An entry of an older ballot may differ from the value that was chosen.
     if (next === undefined || !sameBallot(next.ballot, ballot)) break;
-    if (!learn(turn, next)) return;
+    if (!learn(ctx, next)) return;
   }
-  if (state.last < reached && hasLagRoom(state)) fetchFrom(turn, from); // without room, the next message that carries `reached` resumes
+  if (state.last < reached && hasLagRoom(state)) fetchFrom(ctx, from); // without room, the next message that carries `reached` resumes
 }
 
-export function fetchFrom(turn: Turn, peer: NodeId): void {
-  const { state } = turn;
+export function fetchFrom(ctx: StepContext, peer: NodeId): void {
+  const { state } = ctx;
   if (state.fetching !== null) return;
   if (!hasLagRoom(state)) {
     state.fetchNext = peer;
     return;
   }
   state.fetchNext = null;
-  const from = turn.out.length;
-  const requestId = send(turn, peer, {
+  const from = ctx.out.length;
+  const requestId = send(ctx, peer, {
     kind: "paxos.recent-req",
     ...scopeOf(state),
     from: state.last + 1,
   });
-  state.fetching = { peer, requestId, sentMs: turn.monotonicMs };
-  arm(turn, FETCH_TIMER, timeoutAfter(FETCH_MS, state.fetchTookMs));
-  moveAhead(turn, from);
+  state.fetching = { peer, requestId, sentMs: ctx.monotonicMs };
+  arm(ctx, FETCH_TIMER, timeoutAfter(FETCH_MS, state.fetchTookMs));
+  moveAhead(ctx, from);
 }
 
 /** Fetches the versions that a non-voter's clients await, without waiting for the leader's next COMMIT. */
-export function fetchAwaited(turn: Turn): void {
-  const { state } = turn;
+export function fetchAwaited(ctx: StepContext): void {
+  const { state } = ctx;
   if (state.awaited === 0 || state.fetching !== null) return;
   const { awaited, leader, last, map, config } = state;
   state.awaited = 0;
-  if (awaited > last && leader !== null && isNonVoter(map, config.self)) fetchFrom(turn, leader);
+  if (awaited > last && leader !== null && isNonVoter(map, config.self)) fetchFrom(ctx, leader);
 }
 
 /** Resumes a catch-up that was waiting for a store commit. */
-export function fetchOn(turn: Turn): void {
-  const { fetchNext, leading } = turn.state;
-  turn.state.fetchNext = null;
-  if (fetchNext !== null && leading === null) fetchFrom(turn, fetchNext);
+export function fetchOn(ctx: StepContext): void {
+  const { fetchNext, leading } = ctx.state;
+  ctx.state.fetchNext = null;
+  if (fetchNext !== null && leading === null) fetchFrom(ctx, fetchNext);
 }
 
 /** The fetch timed out. The next peer that shows a newer version is asked. */
-export function onFetchTimer(turn: Turn): void {
-  endFetch(turn);
+export function onFetchTimer(ctx: StepContext): void {
+  endFetch(ctx);
 }
 
-function endFetch({ state, monotonicMs }: Turn): void {
+function endFetch({ state, monotonicMs }: StepContext): void {
   if (state.fetching !== null) state.fetchTookMs = monotonicMs - state.fetching.sentMs;
   state.fetching = null;
 }
@@ -88,14 +88,14 @@ function endFetch({ state, monotonicMs }: Turn): void {
  * syncing node also replays from these.
  */
 export function onRecentReq(
-  turn: Turn,
+  ctx: StepContext,
   id: number,
   { from }: RequestOf<"paxos.recent-req">,
 ): boolean {
-  const { state, snap } = turn;
+  const { state, snap } = ctx;
   if (from < state.first) {
     refuse(
-      turn,
+      ctx,
       id,
       "trimmed",
       `versions from ${from} are asked for, the first here is ${state.first}`,
@@ -106,61 +106,57 @@ export function onRecentReq(
   const batchAt = (version: number): Uint8Array | undefined =>
     unappliedAt(state, version)?.batch ?? batchOf(rows, version);
   const batches = recentBatches(batchAt, from, state.last, RECENT_COUNT_MAX);
-  answer(turn, id, { kind: "paxos.recent", ...scopeOf(state), from, last: state.last, batches });
+  answer(ctx, id, { kind: "paxos.recent", ...scopeOf(state), from, last: state.last, batches });
   return from + batches.length > state.last;
 }
 
 export function onRecent(
-  turn: Turn,
+  ctx: StepContext,
   from: NodeId,
   requestId: number,
   body: AnswerOf<"paxos.recent">,
 ) {
-  const { state } = turn;
-  if (state.fetching?.requestId === requestId) endFetch(turn);
-  else mark(turn, "paxos.late-recent");
+  const { state } = ctx;
+  if (state.fetching?.requestId === requestId) endFetch(ctx);
+  else mark(ctx, "paxos.late-recent");
   if (state.leading !== null) return; // a leader determines what is chosen itself
   for (const [at, batch] of body.batches.entries()) {
     if (body.from + at !== state.last + 1) continue; // already learned another way
     // Learn all of it regardless of the backlog: one reply is bounded and is applied in one commit.
-    if (!learnFetched(turn, body.from + at, batch)) return;
+    if (!learnFetched(ctx, body.from + at, batch)) return;
   }
-  if (state.last < body.last && body.batches.length > 0) fetchFrom(turn, from);
+  if (state.last < body.last && body.batches.length > 0) fetchFrom(ctx, from);
 }
 
-function learnFetched(turn: Turn, version: number, batch: Uint8Array): boolean {
+function learnFetched(ctx: StepContext, version: number, batch: Uint8Array): boolean {
   const entry = decodedEntry(version, NO_BALLOT, batch);
-  if (entry !== null) return learn(turn, entry);
-  mark(turn, "paxos.bad-batch", `version ${version} does not decode`);
+  if (entry !== null) return learn(ctx, entry);
+  mark(ctx, "paxos.bad-batch", `version ${version} does not decode`);
   return false;
 }
 
 /** Handles a refused fetch: the peer has trimmed the versions that this node lacks. */
 export function onRecentRefused(
-  turn: Turn,
+  ctx: StepContext,
   from: NodeId,
   requestId: number,
   body: AnswerOf<"paxos.refused">,
 ): void {
-  const { state } = turn;
+  const { state } = ctx;
   if (state.fetching?.requestId !== requestId) return;
   state.fetching = null;
-  checkIfBehind(turn, from, body.first);
+  checkIfBehind(ctx, from, body.first);
 }
 
 /**
  * Checks a peer's first version. If this node cannot catch up to it, a sync is needed and this
  * returns true.
  */
-export function checkIfBehind(turn: Turn, peer: NodeId, first: number): boolean {
-  const { state } = turn;
+export function checkIfBehind(ctx: StepContext, peer: NodeId, first: number): boolean {
+  const { state } = ctx;
   if (state.last + 1 >= first) return false;
   if (state.mustSync === null)
-    mark(
-      turn,
-      "paxos.must-sync",
-      `last ${state.last}, ${peer} has first ${first}: not recoverable`,
-    );
+    mark(ctx, "paxos.must-sync", `last ${state.last}, ${peer} has first ${first}: not recoverable`);
   state.mustSync = peer;
   return true;
 }
@@ -169,13 +165,18 @@ export function checkIfBehind(turn: Turn, peer: NodeId, first: number): boolean 
  * Compares a peer's hash of a version with ours. A mismatch means that agreement is broken, and
  * this node halts.
  */
-export function compareHistory(turn: Turn, peer: NodeId, version: number, hash: Hash): boolean {
-  const { state, snap } = turn;
+export function compareHistory(
+  ctx: StepContext,
+  peer: NodeId,
+  version: number,
+  hash: Hash,
+): boolean {
+  const { state, snap } = ctx;
   if (version > state.last || version < state.first) return true;
   const own = heldHash(state, snap, version);
   if (own === null || equalBytes(own, hash)) return true;
   halt(
-    turn,
+    ctx,
     "PAXOS_FORK",
     `version ${version} is ${own.toHex().slice(0, 16)} here and ${hash.toHex().slice(0, 16)} at ${peer}`,
   );

@@ -25,7 +25,7 @@ import { heldHash, putVote } from "./records.ts";
 import { recordAckGap } from "./silence.ts";
 import { firstOrRoom, hearRoom } from "./space.ts";
 import { demote, ELECT_TIMER, fall, RENEW_TIMER, see } from "./standing.ts";
-import { enter, type Leading, type PaxosState, type Turn } from "./state.ts";
+import { enter, type Leading, type PaxosState, type StepContext } from "./state.ts";
 import { resetBackoff } from "./timeouts.ts";
 import { isNear } from "./trim.ts";
 
@@ -51,8 +51,8 @@ const HUNG_MS = 10_000;
 const OUTPACED_MS = 2_500;
 
 /** Gives every member, this one included, a new lease. */
-export function renew(turn: Turn) {
-  const { state, monotonicMs } = turn;
+export function renew(ctx: StepContext) {
+  const { state, monotonicMs } = ctx;
   const { leading } = state;
   if (leading === null) return;
   const { leaseMs, renewMs } = state.config.timing;
@@ -62,11 +62,11 @@ export function renew(turn: Turn) {
   if (isMajorityPresent(state, monotonicMs)) leading.lastHeldMs = monotonicMs;
   if (monotonicMs - leading.lastHeldMs > LEASES_MISSED_MAX * leaseMs) {
     mark(
-      turn,
+      ctx,
       "paxos.minority",
       `no majority held a lease for ${LEASES_MISSED_MAX * leaseMs} ms: stands down`,
     );
-    return fall(turn);
+    return fall(ctx);
   }
   const [oldest] = state.writing.values();
   if (
@@ -75,18 +75,18 @@ export function renew(turn: Turn) {
     canOthersLead(state, leading, monotonicMs)
   ) {
     // Leases need no disk, so renewing them would keep the others from leading.
-    demote(turn, `its disk has not stored anything for ${HUNG_MS / 1_000} s`);
-    return fall(turn);
+    demote(ctx, `its disk has not stored anything for ${HUNG_MS / 1_000} s`);
+    return fall(ctx);
   }
   if (
     oldest !== undefined &&
     monotonicMs - oldest.sinceMs > OUTPACED_MS &&
-    isOutpaced(turn, leading)
+    isOutpaced(ctx, leading)
   ) {
-    demote(turn, "writes wait for its disk, and for no other");
-    return fall(turn);
+    demote(ctx, "writes wait for its disk, and for no other");
+    return fall(ctx);
   }
-  beginAgain(turn, leading);
+  beginAgain(ctx, leading);
   for (const [requestId, sentMs] of leading.leases)
     if (monotonicMs - sentMs > LEASES_REMEMBERED * leaseMs) leading.leases.delete(requestId);
   state.lease = {
@@ -96,11 +96,11 @@ export function renew(turn: Turn) {
   };
   leading.told = state.last;
   leading.bystandersTold = state.last;
-  pickBystanders(turn, leading);
+  pickBystanders(ctx, leading);
   for (const { id } of othersOf(state))
-    leading.leases.set(sendLease(turn, leading, id), monotonicMs);
-  for (const { id } of nonVotersOf(state.map)) sendLease(turn, leading, id); // it only names the leader
-  arm(turn, RENEW_TIMER, renewMs);
+    leading.leases.set(sendLease(ctx, leading, id), monotonicMs);
+  for (const { id } of nonVotersOf(state.map)) sendLease(ctx, leading, id); // it only names the leader
+  arm(ctx, RENEW_TIMER, renewMs);
 }
 
 /** Whether a majority without this member is responding. */
@@ -112,7 +112,7 @@ function canOthersLead(state: PaxosState, leading: Leading, monotonicMs: number)
 }
 
 /** Whether writes wait for this member's store, while a majority without it has applied everything. */
-function isOutpaced({ state, monotonicMs }: Turn, leading: Leading): boolean {
+function isOutpaced({ state, monotonicMs }: StepContext, leading: Leading): boolean {
   if (state.queue.length === 0 || hasLagRoom(state)) return false;
   const ahead = othersOf(state).filter(
     (member) =>
@@ -121,16 +121,16 @@ function isOutpaced({ state, monotonicMs }: Turn, leading: Leading): boolean {
   return ahead.length >= majorityOf(state.map);
 }
 
-function sendLease(turn: Turn, leading: Leading, to: NodeId): number {
-  const { state, monotonicMs } = turn;
+function sendLease(ctx: StepContext, leading: Leading, to: NodeId): number {
+  const { state, monotonicMs } = ctx;
   const { leaseMs } = state.config.timing;
   const { ballot } = leading;
   const told = {
-    ...chosenFor(turn, leading, to),
+    ...chosenFor(ctx, leading, to),
     first: state.first,
     commitP99Us: commitP99Us(leading, monotonicMs),
   };
-  return send(turn, to, { kind: "paxos.lease", ...scopeOf(state), ballot, leaseMs, ...told });
+  return send(ctx, to, { kind: "paxos.lease", ...scopeOf(state), ballot, leaseMs, ...told });
 }
 
 /**
@@ -138,7 +138,7 @@ function sendLease(turn: Turn, leading: Leading, to: NodeId): number {
  * if it named their versions, the follower would fetch them too.
  */
 function chosenFor(
-  { state, snap }: Turn,
+  { state, snap }: StepContext,
   leading: Leading,
   to: NodeId,
 ): Pick<RequestOf<"paxos.lease">, "reached" | "hash"> {
@@ -150,16 +150,21 @@ function chosenFor(
 }
 
 /** Whether a LEASE comes from the newest known leader. If not, this function has already handled the request. */
-export function admitsLease(turn: Turn, id: number, from: NodeId, body: RequestOf<"paxos.lease">) {
-  const { state, monotonicMs } = turn;
+export function admitsLease(
+  ctx: StepContext,
+  id: number,
+  from: NodeId,
+  body: RequestOf<"paxos.lease">,
+) {
+  const { state, monotonicMs } = ctx;
   const { ballot } = body;
   see(state, ballot);
   if (state.phase === "syncing" || memberOf(state.map, from) === null)
-    return refuse(turn, id, "stranger", `no lease for ${from} here`);
-  if (state.isInDoubt) return refuse(turn, id, "busy", "no lease before the disk was read again");
+    return refuse(ctx, id, "stranger", `no lease for ${from} here`);
+  if (state.isInDoubt) return refuse(ctx, id, "busy", "no lease before the disk was read again");
   if (compareBallots(ballot, state.promised) < 0)
     return refuse(
-      turn,
+      ctx,
       id,
       "promised",
       `${ballotText(state.promised)} is promised, ${from} leads under less`,
@@ -169,18 +174,23 @@ export function admitsLease(turn: Turn, id: number, from: NodeId, body: RequestO
     compareBallots(ballot, state.lease.ballot) < 0 &&
     leaseRuns(state, monotonicMs)
   )
-    return refuse(turn, id, "leased", `a lease of ${state.lease.leader} runs`);
-  return compareHistory(turn, from, body.reached, body.hash);
+    return refuse(ctx, id, "leased", `a lease of ${state.lease.leader} runs`);
+  return compareHistory(ctx, from, body.reached, body.hash);
 }
 
-export function onLease(turn: Turn, id: number, from: NodeId, body: RequestOf<"paxos.lease">) {
-  if (admitsLease(turn, id, from, body) !== true) return;
-  const { state } = turn;
+export function onLease(
+  ctx: StepContext,
+  id: number,
+  from: NodeId,
+  body: RequestOf<"paxos.lease">,
+) {
+  if (admitsLease(ctx, id, from, body) !== true) return;
+  const { state } = ctx;
   const { ballot } = body;
-  follow(turn, from, body);
+  follow(ctx, from, body);
   // Report `applied`, which trimming relies on: versions that are only in memory die with this
   // process.
-  answer(turn, id, {
+  answer(ctx, id, {
     kind: "paxos.lease-ack",
     ...scopeOf(state),
     ballot,
@@ -190,17 +200,17 @@ export function onLease(turn: Turn, id: number, from: NodeId, body: RequestOf<"p
 }
 
 function follow(
-  turn: Turn,
+  ctx: StepContext,
   from: NodeId,
   { ballot, leaseMs, reached, first, epoch }: RequestOf<"paxos.lease">,
 ): void {
-  const { state, monotonicMs } = turn;
+  const { state, monotonicMs } = ctx;
   if (state.leading !== null || state.phase === "collecting" || state.phase === "electing")
-    fall(turn);
+    fall(ctx);
   if (!sameBallot(state.leaderBallot, ballot)) unask(state);
   if (state.phase === "looking")
-    mark(turn, "paxos.follows", `follows ${from} under ballot ${ballotText(ballot)}`);
-  const silenceMs = allowedSilenceMs(turn, ballot, leaseMs);
+    mark(ctx, "paxos.follows", `follows ${from} under ballot ${ballotText(ballot)}`);
+  const silenceMs = allowedSilenceMs(ctx, ballot, leaseMs);
   // Grant the lease even without a vote: the leader may already know that this disk is a voter.
   state.lease = { ballot, leader: from, untilMs: monotonicMs + leaseMs };
   state.leader = from;
@@ -208,20 +218,24 @@ function follow(
   state.shunned = null;
   state.vainAcks = 0;
   resetBackoff(state);
-  enter(turn, "following");
+  enter(ctx, "following");
   if (epoch > state.epoch && epoch % 2 === 0) {
     state.epoch = epoch;
-    writeVote(turn, { kind: "vote", ballot: state.promised }, [putVote(state)]);
+    writeVote(ctx, { kind: "vote", ballot: state.promised }, [putVote(state)]);
   }
-  arm(turn, ELECT_TIMER, silenceMs, state.config.timing.electMs);
-  if (!checkIfBehind(turn, from, first)) {
+  arm(ctx, ELECT_TIMER, silenceMs, state.config.timing.electMs);
+  if (!checkIfBehind(ctx, from, first)) {
     state.mustSync = null;
-    commitUpTo(turn, from, ballot, reached);
+    commitUpTo(ctx, from, ballot, reached);
   }
 }
 
 /** Records how late this lease has come, and returns how long to wait for the next one. */
-function allowedSilenceMs({ state, monotonicMs }: Turn, ballot: Ballot, leaseMs: number): number {
+function allowedSilenceMs(
+  { state, monotonicMs }: StepContext,
+  ballot: Ballot,
+  leaseMs: number,
+): number {
   const { lease, leaseDelay, config } = state;
   const limitMs = LEASES_AWAITED_MAX * leaseMs;
   if (lease !== null && sameBallot(lease.ballot, ballot)) {
@@ -236,12 +250,12 @@ function allowedSilenceMs({ state, monotonicMs }: Turn, ballot: Ballot, leaseMs:
 }
 
 export function onLeaseAck(
-  turn: Turn,
+  ctx: StepContext,
   from: NodeId,
   requestId: number,
   body: AnswerOf<"paxos.lease-ack">,
 ) {
-  const { state } = turn;
+  const { state } = ctx;
   const { leading } = state;
   if (isNonVoter(state.map, from)) return;
   const sentMs = leading?.leases.get(requestId);
@@ -253,14 +267,14 @@ export function onLeaseAck(
     member === null ||
     !sameBallot(leading.ballot, body.ballot)
   )
-    return mark(turn, "paxos.late-lease-ack");
+    return mark(ctx, "paxos.late-lease-ack");
   leading.leases.delete(requestId);
   hearRoom(state, member.number, body.first);
   leading.reached.set(member.number, Math.max(body.last, leading.reached.get(member.number) ?? 0));
   if (!birthCounts(map, member.number, body.birth))
-    return mark(turn, "paxos.old-birth", `a lease of another disk of ${from} does not count`);
-  recordAckGap(turn, leading, member);
-  leading.ackedMs.set(member.number, turn.monotonicMs);
+    return mark(ctx, "paxos.old-birth", `a lease of another disk of ${from} does not count`);
+  recordAckGap(ctx, leading, member);
+  leading.ackedMs.set(member.number, ctx.monotonicMs);
   leading.heardAtVersion.set(member.number, state.last);
   if (isNear(state, body.last)) leading.nearAtBytes.set(member.number, leading.proposedBytes);
   const { leaseMs } = state.config.timing;
@@ -272,35 +286,35 @@ export function onLeaseAck(
 }
 
 /** Handles a lost link to the leader. It is not merely slow, so the election starts as soon as its lease ends. */
-export function onLeaderLost(turn: Turn): void {
-  const { state, monotonicMs } = turn;
+export function onLeaderLost(ctx: StepContext): void {
+  const { state, monotonicMs } = ctx;
   const { leaseMs, electMs } = state.config.timing;
   const isExtended = STALL_FACTOR * state.leaseDelay.peakMs > leaseMs;
   if (state.phase === "following" && state.lease !== null && isExtended)
-    arm(turn, ELECT_TIMER, Math.ceil(Math.max(0, state.lease.untilMs - monotonicMs)), electMs);
+    arm(ctx, ELECT_TIMER, Math.ceil(Math.max(0, state.lease.untilMs - monotonicMs)), electMs);
 }
 
 /** Handles COMMIT, unless its ballot is below this member's promise. */
 export function onCommit(
-  turn: Turn,
+  ctx: StepContext,
   id: number,
   from: NodeId,
   { ballot, reached }: RequestOf<"paxos.commit">,
 ) {
-  const { state } = turn;
-  answer(turn, id, { kind: "paxos.noted" });
+  const { state } = ctx;
+  answer(ctx, id, { kind: "paxos.noted" });
   if (
     state.phase === "syncing" ||
     state.leading !== null ||
     compareBallots(ballot, state.promised) < 0
   )
-    return mark(turn, "paxos.late-commit");
-  commitUpTo(turn, from, ballot, reached);
+    return mark(ctx, "paxos.late-commit");
+  commitUpTo(ctx, from, ballot, reached);
 }
 
 /** Fetches versions from a peer that is further ahead, unless this member leads. */
-export function takeUp(turn: Turn, peer: NodeId, first: number, last: number): void {
-  const { state } = turn;
-  if (state.leading === null && !checkIfBehind(turn, peer, first) && last > state.last)
-    fetchFrom(turn, peer);
+export function takeUp(ctx: StepContext, peer: NodeId, first: number, last: number): void {
+  const { state } = ctx;
+  if (state.leading === null && !checkIfBehind(ctx, peer, first) && last > state.last)
+    fetchFrom(ctx, peer);
 }

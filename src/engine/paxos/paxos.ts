@@ -86,7 +86,7 @@ import {
   RENEW_TIMER,
   see,
 } from "./standing.ts";
-import { enter, type PaxosEffect, type PaxosState, type Turn } from "./state.ts";
+import { enter, type PaxosEffect, type PaxosState, type StepContext } from "./state.ts";
 import { trimInFlight } from "./trim.ts";
 
 /** The cap on a measured fsync time. A longer one was a stall, which must not slow the next minutes' elections. */
@@ -104,7 +104,7 @@ export function stepPaxos(
   event: Event<Request, Answer>,
   snap: Snapshot,
 ): readonly PaxosEffect[] {
-  const turn: Turn = {
+  const ctx: StepContext = {
     state,
     services,
     snap,
@@ -112,35 +112,35 @@ export function stepPaxos(
     monotonicMs: event.monotonicMs,
     out: [],
   };
-  take(turn, event);
-  if (!isAmongMany(event, services)) goOn(turn);
-  return turn.out;
+  take(ctx, event);
+  if (!isAmongMany(event, services)) goOn(ctx);
+  return ctx.out;
 }
 
 /** Client requests that arrive together share one proposal, or are read from one state. */
 const isAmongMany = (event: Event<Request, Answer>, services: readonly Service[]): boolean =>
   event.kind === "request" && event.more === true && serviceOf(services, event.body) !== null;
 
-function take(turn: Turn, event: Event<Request, Answer>) {
+function take(ctx: StepContext, event: Event<Request, Answer>) {
   if (event.kind === "request" || event.kind === "message")
-    turn.state.unansweredMs.delete(event.from);
+    ctx.state.unansweredMs.delete(event.from);
   switch (event.kind) {
     case "start":
-      return onStart(turn);
+      return onStart(ctx);
     case "request":
-      onRequest(turn, event);
-      if ("cluster" in event.body) askAnew(turn, event.from);
+      onRequest(ctx, event);
+      if ("cluster" in event.body) askAnew(ctx, event.from);
       return;
     case "message":
-      return onMessage(turn, event.from, event.requestId, event.body);
+      return onMessage(ctx, event.from, event.requestId, event.body);
     case "timer":
-      return onTimer(turn, event.timer);
+      return onTimer(ctx, event.timer);
     case "stored":
-      return onStored(turn, event.ticket);
+      return onStored(ctx, event.ticket);
     case "full":
-      return onFull(turn, event.ticket);
+      return onFull(ctx, event.ticket);
     case "lost":
-      return onLost(turn, event.peer);
+      return onLost(ctx, event.peer);
     default:
       return unreachable(event);
   }
@@ -149,41 +149,41 @@ function take(turn: Turn, event: Event<Request, Answer>) {
 type RequestEvent = Extract<Event<Request, Answer>, { kind: "request" }>;
 
 /** Advances all work that the last event may have unblocked. */
-function goOn(turn: Turn): void {
-  const { state } = turn;
+function goOn(ctx: StepContext): void {
+  const { state } = ctx;
   if (state.phase === "syncing") return;
-  if (state.leading !== null) choose(turn, state.leading);
-  if (state.collecting !== null) chooseFound(turn, state.collecting);
-  pump(turn);
-  fetchAwaited(turn);
-  const from = turn.out.length;
+  if (state.leading !== null) choose(ctx, state.leading);
+  if (state.collecting !== null) chooseFound(ctx, state.collecting);
+  pump(ctx);
+  fetchAwaited(ctx);
+  const from = ctx.out.length;
   if (state.phase === "following" && state.leader !== null && state.queue.length > 0)
-    forward(turn, state.leader);
-  pumpReads(turn);
-  moveAhead(turn, from);
-  tell(turn);
-  if (state.handover !== null) advanceHandover(turn, state.handover);
-  apply(turn);
+    forward(ctx, state.leader);
+  pumpReads(ctx);
+  moveAhead(ctx, from);
+  tell(ctx);
+  if (state.handover !== null) advanceHandover(ctx, state.handover);
+  apply(ctx);
 }
 
 /** Starts the replica. It skips an unfinished election epoch, in which it may already have acked. */
-function onStart(turn: Turn) {
-  const { state, snap, timeMs, monotonicMs } = turn;
+function onStart(ctx: StepContext) {
+  const { state, snap, timeMs, monotonicMs } = ctx;
   state.run = timeMs;
   load(state, snap);
   if (state.epoch % 2 === 1) state.epoch++;
   state.quietUntilMs = monotonicMs + quietMs(state);
-  if (snap.get("local", localKeys.synchronizing()) !== undefined) return enter(turn, "syncing");
-  checkFormats(turn.services, snap);
+  if (snap.get("local", localKeys.synchronizing()) !== undefined) return enter(ctx, "syncing");
+  checkFormats(ctx.services, snap);
   mark(
-    turn,
+    ctx,
     "paxos.starts",
     `versions ${state.first} to ${state.last}, ${state.accepted.size} accepted above`,
   );
   // Sent before any other request, so that peers can discard replies from our previous process.
-  announce(turn, true);
-  probe(turn);
-  armElection(turn);
+  announce(ctx, true);
+  probe(ctx);
+  armElection(ctx);
 }
 
 /**
@@ -192,7 +192,7 @@ function onStart(turn: Turn) {
  */
 const LEAP_MAX = 2 ** 32;
 
-function leaps({ state }: Turn, body: Request | Answer): boolean {
+function leaps({ state }: StepContext, body: Request | Answer): boolean {
   const { round } =
     "ballot" in body ? body.ballot : "promised" in body ? body.promised : { round: 0 };
   return (
@@ -201,15 +201,15 @@ function leaps({ state }: Turn, body: Request | Answer): boolean {
   );
 }
 
-function onRequest(turn: Turn, { id, from, body, timeoutMs }: RequestEvent) {
-  const { state } = turn;
+function onRequest(ctx: StepContext, { id, from, body, timeoutMs }: RequestEvent) {
+  const { state } = ctx;
   if ("cluster" in body) {
-    if (leaps(turn, body))
-      return refuse(turn, id, "epoch", `${from} is at a round or epoch that no elections lead to`);
+    if (leaps(ctx, body))
+      return refuse(ctx, id, "epoch", `${from} is at a round or epoch that no elections lead to`);
     if (!equalBytes(body.cluster, state.config.cluster)) {
-      mark(turn, "paxos.foreign", `${from} is of another cluster`);
+      mark(ctx, "paxos.foreign", `${from} is of another cluster`);
       return answer(
-        turn,
+        ctx,
         id,
         refused(
           "NOT_ALLOWED",
@@ -222,34 +222,34 @@ function onRequest(turn: Turn, { id, from, body, timeoutMs }: RequestEvent) {
     case "paxos.probe":
       state.leading?.away.delete(from);
       applySoon(state);
-      return answer(turn, id, probeReply(turn));
+      return answer(ctx, id, probeReply(ctx));
     case "paxos.return":
-      return onReturn(turn, id, from, body);
+      return onReturn(ctx, id, from, body);
     case "paxos.elect":
-      return onElect(turn, id, from, body);
+      return onElect(ctx, id, from, body);
     case "paxos.victory":
-      return onVictory(turn, id, from, body);
+      return onVictory(ctx, id, from, body);
     case "paxos.collect":
-      return onCollect(turn, id, from, body);
+      return onCollect(ctx, id, from, body);
     case "paxos.begin":
-      return onBegin(turn, id, from, body);
+      return onBegin(ctx, id, from, body);
     case "paxos.commit":
-      return onCommit(turn, id, from, body);
+      return onCommit(ctx, id, from, body);
     case "paxos.lease":
-      return (body.leaseMs === 0 ? onRelease : onLease)(turn, id, from, body);
+      return (body.leaseMs === 0 ? onRelease : onLease)(ctx, id, from, body);
     case "paxos.recent-req":
-      if (onRecentReq(turn, id, body)) beginBehind(turn, from);
+      if (onRecentReq(ctx, id, body)) beginBehind(ctx, from);
       return;
     case "paxos.call":
-      return onCall(turn, id, from, body);
+      return onCall(ctx, id, from, body);
     case "paxos.version-req":
-      return onVersionReq(turn, id, from);
+      return onVersionReq(ctx, id, from);
     case "paxos.step-aside":
-      return onStepAside(turn, id, from, body);
+      return onStepAside(ctx, id, from, body);
     case "paxos.trim":
-      return onTrim(turn, id);
+      return onTrim(ctx, id);
     default:
-      return onClient(turn, id, from, body, timeoutMs);
+      return onClient(ctx, id, from, body, timeoutMs);
   }
 }
 
@@ -257,7 +257,7 @@ function onRequest(turn: Turn, { id, from, body, timeoutMs }: RequestEvent) {
  * Builds a probe reply, in any phase. It reports only what is on disk, because a forced sync clears
  * another store if this one has its versions.
  */
-function probeReply({ state, snap }: Turn): AnswerOf<"paxos.probe-reply"> {
+function probeReply({ state, snap }: StepContext): AnswerOf<"paxos.probe-reply"> {
   const { promised, phase, leader, leading } = state;
   const { first, last } = historyIn(snap);
   const hash = hashAt(replicatedOf(snap), last) ?? ZERO_HASH;
@@ -277,92 +277,92 @@ function probeReply({ state, snap }: Turn): AnswerOf<"paxos.probe-reply"> {
   };
 }
 
-function onMessage(turn: Turn, from: NodeId, requestId: number, body: Answer) {
-  const { state } = turn;
+function onMessage(ctx: StepContext, from: NodeId, requestId: number, body: Answer) {
+  const { state } = ctx;
   if (
     state.phase === "syncing" ||
-    ("cluster" in body && (!equalBytes(body.cluster, state.config.cluster) || leaps(turn, body)))
+    ("cluster" in body && (!equalBytes(body.cluster, state.config.cluster) || leaps(ctx, body)))
   )
-    return mark(turn, "paxos.unheard");
+    return mark(ctx, "paxos.unheard");
   if (isOfEarlierRun(state, from, requestId))
     return mark(
-      turn,
+      ctx,
       "paxos.earlier-run",
       `${body.kind} of ${from} answers what its earlier run was asked`,
     );
   switch (body.kind) {
     case "paxos.probe-reply":
       see(state, body.promised);
-      if (!body.synchronizing) takeUp(turn, from, body.first, body.last);
-      if (body.leader === from) join(turn, from);
+      if (!body.synchronizing) takeUp(ctx, from, body.first, body.last);
+      if (body.leader === from) join(ctx, from);
       return;
     case "cluster.is":
       return; // the join succeeded; the next versions will show it
     case "paxos.own":
-      return onOwn(turn, from, body);
+      return onOwn(ctx, from, body);
     case "paxos.ack":
-      return onAck(turn, from, body);
+      return onAck(ctx, from, body);
     case "paxos.last":
-      return onLast(turn, from, body);
+      return onLast(ctx, from, body);
     case "paxos.accept":
-      onBeginAnswered(turn, from, requestId);
-      return onAccept(turn, from, body);
+      onBeginAnswered(ctx, from, requestId);
+      return onAccept(ctx, from, body);
     case "paxos.lease-ack":
-      return onLeaseAck(turn, from, requestId, body);
+      return onLeaseAck(ctx, from, requestId, body);
     case "paxos.recent":
-      return onRecent(turn, from, requestId, body);
+      return onRecent(ctx, from, requestId, body);
     case "paxos.result":
-      return onResult(turn, requestId, body);
+      return onResult(ctx, requestId, body);
     case "paxos.version":
-      return onVersion(turn, requestId, body.version);
+      return onVersion(ctx, requestId, body.version);
     case "paxos.refused":
-      return onRefused(turn, from, requestId, body);
+      return onRefused(ctx, from, requestId, body);
     case "paxos.noted":
       return;
     default:
-      return mark(turn, "paxos.unheard", `${body.kind} from ${from} answers nothing`);
+      return mark(ctx, "paxos.unheard", `${body.kind} from ${from} answers nothing`);
   }
 }
 
 /** All refusals share one message type. Each part handles what concerns it. */
 function onRefused(
-  turn: Turn,
+  ctx: StepContext,
   from: NodeId,
   requestId: number,
   body: AnswerOf<"paxos.refused">,
 ): void {
-  onCallRefused(turn, from, requestId, body.why);
-  onOfferFailed(turn, from, requestId);
-  onRecentRefused(turn, from, requestId, body);
-  onBeginAnswered(turn, from, requestId);
-  onBeginRefused(turn, from, body);
-  onElectRefused(turn, from, body);
+  onCallRefused(ctx, from, requestId, body.why);
+  onOfferFailed(ctx, from, requestId);
+  onRecentRefused(ctx, from, requestId, body);
+  onBeginAnswered(ctx, from, requestId);
+  onBeginRefused(ctx, from, body);
+  onElectRefused(ctx, from, body);
 }
 
-function onTimer(turn: Turn, timer: string) {
-  if (timer === SWEEP_TIMER) return sweep(turn);
+function onTimer(ctx: StepContext, timer: string) {
+  if (timer === SWEEP_TIMER) return sweep(ctx);
   if (timer === SPACE_TIMER) {
-    turn.state.isFull = false;
-    return keepRegressed(turn);
+    ctx.state.isFull = false;
+    return keepRegressed(ctx);
   }
   if (timer === READ_TIMER) {
-    turn.state.isReadingLater = false;
+    ctx.state.isReadingLater = false;
     return;
   }
-  if (timer === HANDOVER_TIMER) return endHandover(turn);
-  if (timer === APPLY_TIMER) return onApplyTimer(turn);
-  if (turn.state.phase === "syncing") return;
-  if (timer === ELECT_TIMER) return onElectTimer(turn);
-  if (timer === TELL_TIMER) return onTellTimer(turn);
-  if (timer === GATHER_TIMER) return onGatherTimer(turn);
-  if (timer === BYSTANDER_TIMER) return onBystanderTimer(turn);
-  if (timer === RENEW_TIMER) return renew(turn);
-  if (timer === COLLECT_TIMER) return onCollectTimer(turn);
-  if (timer === FETCH_TIMER) return onFetchTimer(turn);
+  if (timer === HANDOVER_TIMER) return endHandover(ctx);
+  if (timer === APPLY_TIMER) return onApplyTimer(ctx);
+  if (ctx.state.phase === "syncing") return;
+  if (timer === ELECT_TIMER) return onElectTimer(ctx);
+  if (timer === TELL_TIMER) return onTellTimer(ctx);
+  if (timer === GATHER_TIMER) return onGatherTimer(ctx);
+  if (timer === BYSTANDER_TIMER) return onBystanderTimer(ctx);
+  if (timer === RENEW_TIMER) return renew(ctx);
+  if (timer === COLLECT_TIMER) return onCollectTimer(ctx);
+  if (timer === FETCH_TIMER) return onFetchTimer(ctx);
 }
 
-function onStored(turn: Turn, ticket: number): void {
-  const { state } = turn;
+function onStored(ctx: StepContext, ticket: number): void {
+  const { state } = ctx;
   const write = state.writing.get(ticket);
   state.writing.delete(ticket);
   if (write === undefined) return;
@@ -370,35 +370,35 @@ function onStored(turn: Turn, ticket: number): void {
   if (purpose.kind !== "apply")
     recordResponse(
       state.flushTime,
-      Math.min(turn.monotonicMs - sinceMs, FLUSH_MS_MAX),
-      turn.monotonicMs,
+      Math.min(ctx.monotonicMs - sinceMs, FLUSH_MS_MAX),
+      ctx.monotonicMs,
     );
   if (purpose.kind !== "apply" && compareBallots(purpose.ballot, state.storedPromise) > 0)
     state.storedPromise = purpose.ballot;
   if (purpose.kind === "apply") {
-    onApplied(turn, purpose.upTo, sinceMs);
-    fetchOn(turn);
-  } else if (state.isInDoubt) readAgain(turn);
+    onApplied(ctx, purpose.upTo, sinceMs);
+    fetchOn(ctx);
+  } else if (state.isInDoubt) readAgain(ctx);
   else if (purpose.kind === "accept") {
-    onAcceptStored(turn, purpose.version, purpose.ballot);
+    onAcceptStored(ctx, purpose.version, purpose.ballot);
     // A good moment to merge the overlay: no client is waiting for this member.
     waitingLayer(state);
-  } else onPromiseStored(turn, purpose.ballot);
-  if (state.isInDoubt) readAgain(turn);
+  } else onPromiseStored(ctx, purpose.ballot);
+  if (state.isInDoubt) readAgain(ctx);
 }
 
 /** A write did not fit on the disk. It is retried after a delay. */
-function onFull(turn: Turn, ticket: number): void {
-  const { state } = turn;
+function onFull(ctx: StepContext, ticket: number): void {
+  const { state } = ctx;
   const purpose = state.writing.get(ticket)?.purpose;
   state.writing.delete(ticket);
   state.isFull = true;
-  arm(turn, SPACE_TIMER, SPACE_MS);
-  if (purpose?.kind === "apply") onStoreFull(turn, purpose.upTo);
-  else onVotesFull(turn);
+  arm(ctx, SPACE_TIMER, SPACE_MS);
+  if (purpose?.kind === "apply") onStoreFull(ctx, purpose.upTo);
+  else onVotesFull(ctx);
   if (purpose?.kind === "accept" && purpose.asked !== null)
-    refuse(turn, purpose.asked, "busy", `no room for version ${purpose.version}`);
-  readAgain(turn);
+    refuse(ctx, purpose.asked, "busy", `no room for version ${purpose.version}`);
+  readAgain(ctx);
 }
 
 /**
@@ -406,11 +406,11 @@ function onFull(turn: Turn, ticket: number): void {
  * fit, this member would keep winning elections, so it ranks itself last. It keeps leading until
  * another member has stored what did not fit here.
  */
-function onStoreFull(turn: Turn, upTo: number): void {
-  const { state, monotonicMs } = turn;
+function onStoreFull(ctx: StepContext, upTo: number): void {
+  const { state, monotonicMs } = ctx;
   state.applying = "idle";
   state.refusedUpTo ??= upTo;
-  demote(turn, "its store is full");
+  demote(ctx, "its store is full");
   const { leading, refusedUpTo } = state;
   if (leading === null) return;
   const { ballot, reached } = leading;
@@ -421,29 +421,29 @@ function onStoreFull(turn: Turn, upTo: number): void {
   if (!othersOf(state).some((member) => hasRoom(member) && votes(member))) return;
   // If re-elected anyway, wait for further versions before stepping down again.
   state.refusedUpTo = state.last + 1;
-  fall(turn);
+  fall(ctx);
 }
 
 /**
  * A promise or an entry did not fit. Later writes may have succeeded, so the member does not vote
  * until all have finished and the disk is reread.
  */
-function onVotesFull(turn: Turn): void {
-  const { state } = turn;
+function onVotesFull(ctx: StepContext): void {
+  const { state } = ctx;
   state.isInDoubt = true;
   state.fetchNext = null;
   // The fetch's request and timer may have followed a sync write that was also rejected.
   state.fetching = null;
   state.isSweeping = false; // and the deadline timer may have followed this write
-  sweepLater(turn);
-  mark(turn, "paxos.full", "disk full: votes nothing until it has been read again");
-  demote(turn, "its disk is full");
-  fall(turn);
+  sweepLater(ctx);
+  mark(ctx, "paxos.full", "disk full: votes nothing until it has been read again");
+  demote(ctx, "its disk is full");
+  fall(ctx);
 }
 
 /** Reloads promises and accepted entries from disk, which is authoritative. */
-function readAgain(turn: Turn): void {
-  const { state, snap } = turn;
+function readAgain(ctx: StepContext): void {
+  const { state, snap } = ctx;
   if (!state.isInDoubt || state.writing.size > 0) return;
   const { epoch } = state;
   loadVotes(state, snap);
@@ -451,16 +451,16 @@ function readAgain(turn: Turn): void {
   state.isInDoubt = false;
 }
 
-function onLost(turn: Turn, peer: NodeId): void {
-  const { state } = turn;
+function onLost(ctx: StepContext, peer: NodeId): void {
+  const { state } = ctx;
   // Store sync has a link to its own node. A leader that loses it still leads, and keeps its holds.
   if (peer === state.config.self) return;
   if (state.unansweredMs.has(peer) || peer === state.leader)
     state.unansweredMs.set(peer, Number.NEGATIVE_INFINITY);
-  if (peer === state.leader) onLeaderLost(turn);
+  if (peer === state.leader) onLeaderLost(ctx);
   state.leading?.inflights.delete(peer);
-  onLinkLost(turn, peer);
-  onOfferFailed(turn, peer, null);
+  onLinkLost(ctx, peer);
+  onOfferFailed(ctx, peer, null);
   if (state.fetching?.peer === peer) state.fetching = null;
 }
 
@@ -526,11 +526,11 @@ export function beginSync(
   { timeMs, monotonicMs }: Clocks,
   snap: Snapshot,
 ): readonly PaxosEffect[] {
-  const turn: Turn = { state, services, snap, timeMs, monotonicMs, out: [] };
-  fall(turn);
-  enter(turn, "syncing");
-  turn.out.push({ kind: "disarm", timer: ELECT_TIMER });
-  return turn.out;
+  const ctx: StepContext = { state, services, snap, timeMs, monotonicMs, out: [] };
+  fall(ctx);
+  enter(ctx, "syncing");
+  ctx.out.push({ kind: "disarm", timer: ELECT_TIMER });
+  return ctx.out;
 }
 
 /** The sync flag is cleared: reloads all state and looks for a leader. */
@@ -540,7 +540,7 @@ export function endSync(
   { timeMs, monotonicMs }: Clocks,
   snap: Snapshot,
 ): readonly PaxosEffect[] {
-  const turn: Turn = { state, services, snap, timeMs, monotonicMs, out: [] };
+  const ctx: StepContext = { state, services, snap, timeMs, monotonicMs, out: [] };
   const { epoch, promised } = state;
   checkFormats(services, snap);
   load(state, snap);
@@ -553,9 +553,9 @@ export function endSync(
   state.mustSync = null;
   state.fetching = null;
   state.fetchNext = null;
-  enter(turn, "looking");
-  probe(turn);
-  announce(turn, false);
-  armElection(turn);
-  return turn.out;
+  enter(ctx, "looking");
+  probe(ctx);
+  announce(ctx, false);
+  armElection(ctx);
+  return ctx.out;
 }

@@ -18,28 +18,28 @@ import { canVote, newestMap, othersOf, selfOf } from "./queries.ts";
 import { decodedEntry } from "./records.ts";
 import { knownOf } from "./remembered.ts";
 import { fall } from "./standing.ts";
-import type { PaxosState, Turn } from "./state.ts";
+import type { PaxosState, StepContext } from "./state.ts";
 
 /** The newest version that this disk holds, accepted or chosen. */
 export const topOf = ({ last, accepted }: PaxosState): number => Math.max(last, ...accepted.keys());
 
 /** Announces to all peers that this member is back. `isAnew` means that the process has just started. */
-export function announce(turn: Turn, isAnew: boolean): void {
-  for (const { id } of othersOf(turn.state)) announceTo(turn, id, isAnew);
+export function announce(ctx: StepContext, isAnew: boolean): void {
+  for (const { id } of othersOf(ctx.state)) announceTo(ctx, id, isAnew);
 }
 
-function announceTo(turn: Turn, to: NodeId, isAnew: boolean): void {
-  const { state } = turn;
-  state.remindedMs.set(to, turn.monotonicMs);
-  send(turn, to, { kind: "paxos.return", ...scopeOf(state), isAnew });
+function announceTo(ctx: StepContext, to: NodeId, isAnew: boolean): void {
+  const { state } = ctx;
+  state.remindedMs.set(to, ctx.monotonicMs);
+  send(ctx, to, { kind: "paxos.return", ...scopeOf(state), isAnew });
 }
 
 /**
  * Asks a peer what it remembers of this disk, if it was down when this process started or its reply
  * was lost. This happens as soon as the peer shows up, before it can help elect anyone.
  */
-export function askAnew(turn: Turn, from: NodeId): void {
-  const { state, monotonicMs } = turn;
+export function askAnew(ctx: StepContext, from: NodeId): void {
+  const { state, monotonicMs } = ctx;
   if (isNonVoter(state.map, state.config.self)) return; // it has no votes to be reminded of
   if (
     monotonicMs - (state.remindedMs.get(from) ?? Number.NEGATIVE_INFINITY) <
@@ -47,24 +47,24 @@ export function askAnew(turn: Turn, from: NodeId): void {
   )
     return;
   if (state.phase !== "syncing" && othersOf(state).some(({ id }) => id === from))
-    announceTo(turn, from, false);
+    announceTo(ctx, from, false);
 }
 
 export function onReturn(
-  turn: Turn,
+  ctx: StepContext,
   id: number,
   from: NodeId,
   { birth, isAnew }: RequestOf<"paxos.return">,
 ) {
-  const { state } = turn;
+  const { state } = ctx;
   const member = memberOf(newestMap(state), from);
-  if (member === null) return refuse(turn, id, "stranger", `${from} is no member`);
+  if (member === null) return refuse(ctx, id, "stranger", `${from} is no member`);
   if (isAnew) endEarlierRun(state, from, member.number);
   const own = [...state.accepted.values()]
     .filter(({ ballot }) => ballot.member === member.number)
     .sort((a, b) => a.version - b.version);
   const { round, member: by, version } = knownOf(state.memory, member.number, birth);
-  answer(turn, id, {
+  answer(ctx, id, {
     kind: "paxos.own",
     ...scopeOf(state),
     known: { round, member: by },
@@ -103,21 +103,21 @@ export const isOfEarlierRun = (
  * ballots. They imply its own vote, which only its disk recorded.
  */
 export function onOwn(
-  turn: Turn,
+  ctx: StepContext,
   from: NodeId,
   { known: remembered, version: newest, entries }: AnswerOf<"paxos.own">,
 ) {
-  const { state } = turn;
+  const { state } = ctx;
   if (state.isInDoubt)
     return mark(
-      turn,
+      ctx,
       "paxos.own-early",
       `what ${from} remembers may be on its way to this disk: it is asked again`,
     );
   state.remindedMs.set(from, Number.POSITIVE_INFINITY);
   // Compare with the current state: the peer also remembers what this process has acked since.
   if (compareBallots(state.promised, remembered) < 0 || topOf(state) < newest)
-    regress(turn, from, `${newest} under ${ballotText(remembered)}`);
+    regress(ctx, from, `${newest} under ${ballotText(remembered)}`);
   const self = selfOf(state);
   if (self === null || !canVote(state)) return;
   for (const { version, ballot, batch } of [...entries].sort((a, b) => a.version - b.version)) {
@@ -132,39 +132,39 @@ export function onOwn(
       continue;
     const entry = decodedEntry(version, ballot, batch);
     if (entry === null)
-      return mark(turn, "paxos.bad-batch", `version ${version} of ${from} does not decode`);
+      return mark(ctx, "paxos.bad-batch", `version ${version} of ${from} does not decode`);
     mark(
-      turn,
+      ctx,
       "paxos.takes-back",
       `version ${version} under ballot ${ballotText(ballot)}, from ${from}`,
     );
-    accept(turn, entry, null);
+    accept(ctx, entry, null);
   }
 }
 
 /** A peer remembers more than this disk has, so it is permanently marked as an old copy. */
-function regress(turn: Turn, from: NodeId, what: string): void {
-  const { state } = turn;
+function regress(ctx: StepContext, from: NodeId, what: string): void {
+  const { state } = ctx;
   if (state.isRegressed) return;
   mark(
-    turn,
+    ctx,
     "paxos.old-copy",
     `${from} remembers ${what}, here it is ${topOf(state)} under ${ballotText(state.promised)}: votes no more`,
   );
   state.isRegressed = true;
   state.isToldRegressed = true;
-  fall(turn); // Before the write, so that its timer is not lost if the write is rejected.
-  keepRegressed(turn);
+  fall(ctx); // Before the write, so that its timer is not lost if the write is rejected.
+  keepRegressed(ctx);
 }
 
 /**
  * Writes the old-copy marker, again after each rejection for space. Without it, a node that had
  * caught up would vote after a restart.
  */
-export function keepRegressed(turn: Turn): void {
-  const { state, snap } = turn;
+export function keepRegressed(ctx: StepContext): void {
+  const { state, snap } = ctx;
   if (!state.isToldRegressed || snap.get("accepts", acceptsKeys.regressed()) !== undefined) return;
-  writeVote(turn, { kind: "vote", ballot: state.promised }, [
+  writeVote(ctx, { kind: "vote", ballot: state.promised }, [
     { op: "put", key: acceptsKeys.regressed(), value: new Uint8Array(1) },
   ]);
 }

@@ -48,7 +48,7 @@ import { viewAt } from "./services/view.ts";
 import { silenceText } from "./silence.ts";
 import { admit, affordableOps, isMajorityTight, NO_ROOM, useRoom } from "./space.ts";
 import { fall, see, WRITING_MAX } from "./standing.ts";
-import type { Entry, Leading, PaxosState, Turn } from "./state.ts";
+import type { Entry, Leading, PaxosState, StepContext } from "./state.ts";
 import { dueTrim, trimFacts } from "./trim.ts";
 import { passesQueue } from "./urgent.ts";
 
@@ -72,8 +72,8 @@ export const BYSTANDER_TIMER = "bystanders";
  * Starts leading: proposes the found values again under this ballot, then a version of its own. The
  * leader is settled once that is chosen.
  */
-export function lead(turn: Turn, ballot: Ballot, found: readonly Entry[]): void {
-  const { state, monotonicMs } = turn;
+export function lead(ctx: StepContext, ballot: Ballot, found: readonly Entry[]): void {
+  const { state, monotonicMs } = ctx;
   const leading: Leading = {
     ballot,
     name: utf8(ballotText(ballot)),
@@ -117,30 +117,30 @@ export function lead(turn: Turn, ballot: Ballot, found: readonly Entry[]): void 
   state.leader = state.config.self;
   state.mustSync = null; // what was missing came from another member
   mark(
-    turn,
+    ctx,
     "paxos.leads",
     `leads epoch ${state.epoch} under ballot ${ballotText(ballot)}: ${found.length} found above ${state.last}`,
   );
-  for (const entry of found) begin(turn, leading, { ...entry, ballot, stored: false });
+  for (const entry of found) begin(ctx, leading, { ...entry, ballot, stored: false });
   const genesis = [
     putMap({ ...state.map, version: leading.ownVersion }),
     ...(state.config.foundingOps ?? []),
   ];
-  propose(turn, leading, newestMap(state).version === 0 ? genesis : [], []);
+  propose(ctx, leading, newestMap(state).version === 0 ? genesis : [], []);
   setQueue(
     state,
-    state.queue.filter((command) => !passesQueue(turn, command)),
+    state.queue.filter((command) => !passesQueue(ctx, command)),
   );
 }
 
 /** Proposes the next version, to the active followers and to the local disk. */
 function propose(
-  turn: Turn,
+  ctx: StepContext,
   leading: Leading,
   operations: readonly Op[],
   outcomes: readonly Outcome[],
 ): void {
-  const { state } = turn;
+  const { state } = ctx;
   const version = leading.newest + 1;
   const prev =
     version === 1
@@ -155,19 +155,19 @@ function propose(
   const entry = entryOf(version, leading.ballot, encodeBatch(batch, prev), { batch, prev });
   useRoom(state, entry.batch.length);
   leading.proposedBytes += entry.batch.length;
-  awaitVersion(turn, entry, outcomes);
-  begin(turn, leading, entry);
+  awaitVersion(ctx, entry, outcomes);
+  begin(ctx, leading, entry);
 }
 
-function begin(turn: Turn, leading: Leading, entry: Entry): void {
-  const { state } = turn;
+function begin(ctx: StepContext, leading: Leading, entry: Entry): void {
+  const { state } = ctx;
   leading.newest = entry.version;
   leading.accepts.set(entry.version, new Map());
   const map = mapIn(entry.ops);
   if (map !== null) involveAll(leading);
-  if (entry.version <= state.last + AHEAD_COUNT_MAX) sendBegins(turn, leading, entry);
+  if (entry.version <= state.last + AHEAD_COUNT_MAX) sendBegins(ctx, leading, entry);
   if (map !== null) leading.maps.push({ version: entry.version, map });
-  accept(turn, entry, null);
+  accept(ctx, entry, null);
 }
 
 /**
@@ -175,30 +175,30 @@ function begin(turn: Turn, leading: Leading, entry: Entry): void {
  * steps' versions would overtake it and find a gap (with 64 clients, 1% of versions then waited for
  * a renewal).
  */
-function sendBegins(turn: Turn, leading: Leading, entry: Entry): void {
-  const { out, state, monotonicMs } = turn;
+function sendBegins(ctx: StepContext, leading: Leading, entry: Entry): void {
+  const { out, state, monotonicMs } = ctx;
   leading.sentAtMs.set(entry.version, monotonicMs);
   leading.told = state.last;
   const from = out.length;
   for (const { id } of state.map.members) {
     if (id === state.config.self || leading.bystanders.has(id) || leading.away.has(id)) continue;
-    if (leading.inflights.get(id)?.isBehind !== true) sendBegin(turn, leading, id, entry);
+    if (leading.inflights.get(id)?.isBehind !== true) sendBegin(ctx, leading, id, entry);
   }
   if (leading.bystanders.size > 0) {
     leading.passedBy = entry.version;
-    passBy(turn, leading);
+    passBy(ctx, leading);
   }
-  moveAhead(turn, from);
+  moveAhead(ctx, from);
 }
 
 /** Sends BEGIN to a follower, unless that version is already in flight to it or its window is full. */
 function sendBegin(
-  turn: Turn,
+  ctx: StepContext,
   leading: Leading,
   to: NodeId,
   { ballot, version, batch }: Entry,
 ): void {
-  const { state, monotonicMs } = turn;
+  const { state, monotonicMs } = ctx;
   const inflights = leading.inflights.getOrInsertComputed(to, newInflights);
   const isLarge = batch.length >= LARGE_BATCH_BYTES;
   if (isLarge && hasVersion(inflights, version)) return;
@@ -207,7 +207,7 @@ function sendBegin(
     return;
   }
   const { cluster, epoch, birth } = scopeOf(state);
-  const requestId = send(turn, to, {
+  const requestId = send(ctx, to, {
     kind: "paxos.begin",
     cluster,
     epoch,
@@ -224,7 +224,7 @@ function sendBegin(
 
 /** A follower has accepted or refused a request, which may be a large BEGIN. */
 export function onBeginAnswered(
-  { state, monotonicMs }: Turn,
+  { state, monotonicMs }: StepContext,
   from: NodeId,
   requestId: number,
 ): void {
@@ -236,23 +236,28 @@ export function onBeginAnswered(
  * Resends versions that a follower has not accepted for a renewal period, or longer on slow disks:
  * the message or its reply was lost.
  */
-export function beginAgain(turn: Turn, leading: Leading): void {
-  const { state, monotonicMs } = turn;
+export function beginAgain(ctx: StepContext, leading: Leading): void {
+  const { state, monotonicMs } = ctx;
   const answerMs = timeoutAfter(
     state.config.timing.renewMs,
     slowestMs(state.flushTime, monotonicMs),
   );
   for (const inflights of leading.inflights.values()) expire(inflights, answerMs, monotonicMs);
   leading.away.clear();
-  beginFor(turn, leading, othersOf(state), answerMs);
+  beginFor(ctx, leading, othersOf(state), answerMs);
 }
 
 /**
  * Sends the versions that have been in flight for `sinceMs` to those of `members` that have not
  * accepted them.
  */
-function beginFor(turn: Turn, leading: Leading, members: readonly Member[], sinceMs: number): void {
-  const { state, monotonicMs } = turn;
+function beginFor(
+  ctx: StepContext,
+  leading: Leading,
+  members: readonly Member[],
+  sinceMs: number,
+): void {
+  const { state, monotonicMs } = ctx;
   for (
     let version = state.last + 1;
     version <= Math.min(leading.newest, state.last + AHEAD_COUNT_MAX);
@@ -265,19 +270,19 @@ function beginFor(turn: Turn, leading: Leading, members: readonly Member[], sinc
     )
       continue;
     for (const { id, number } of members)
-      if (leading.accepts.get(version)?.has(number) !== true) sendBegin(turn, leading, id, entry);
+      if (leading.accepts.get(version)?.has(number) !== true) sendBegin(ctx, leading, id, entry);
   }
 }
 
 /** A lagging follower has caught up, so it can now accept the versions in flight. */
-export function beginBehind(turn: Turn, to: NodeId): void {
-  const { state } = turn;
+export function beginBehind(ctx: StepContext, to: NodeId): void {
+  const { state } = ctx;
   const { leading } = state;
   const member = memberOf(state.map, to);
   if (leading === null || member === null || leading.away.has(to)) return;
   leading.heardAtVersion.set(member.number, state.last);
   hasCaughtUp(leading, to);
-  if (!leading.bystanders.has(to)) beginFor(turn, leading, [member], 0);
+  if (!leading.bystanders.has(to)) beginFor(ctx, leading, [member], 0);
 }
 
 function hasCaughtUp(leading: Leading, follower: NodeId): void {
@@ -285,8 +290,8 @@ function hasCaughtUp(leading: Leading, follower: NodeId): void {
   if (inflights !== undefined) inflights.isBehind = false;
 }
 
-function passBy(turn: Turn, leading: Leading): void {
-  if (!leading.isPassingBy) arm(turn, BYSTANDER_TIMER, BYSTANDER_MS);
+function passBy(ctx: StepContext, leading: Leading): void {
+  if (!leading.isPassingBy) arm(ctx, BYSTANDER_TIMER, BYSTANDER_MS);
   leading.isPassingBy = true;
 }
 
@@ -294,8 +299,8 @@ function passBy(turn: Turn, leading: Leading): void {
  * Notifies bystanders and non-voters of chosen versions. A version that is still not chosen goes to all
  * followers, which then stay active.
  */
-export function onBystanderTimer(turn: Turn): void {
-  const { state, monotonicMs } = turn;
+export function onBystanderTimer(ctx: StepContext): void {
+  const { state, monotonicMs } = ctx;
   const { leading } = state;
   if (leading === null) return;
   leading.isPassingBy = false;
@@ -306,39 +311,39 @@ export function onBystanderTimer(turn: Turn): void {
     involveAll(leading);
     leading.passedBy = 0;
     const present = othersOf(state).filter(({ id }) => !leading.away.has(id));
-    beginFor(turn, leading, present, 0);
+    beginFor(ctx, leading, present, 0);
   } else if (leading.bystandersTold < state.last) {
     leading.bystandersTold = state.last;
     for (const { id } of othersOf(state))
-      if (leading.bystanders.has(id)) sendCommit(turn, leading, id);
-    for (const { id } of nonVotersOf(state.map)) sendCommit(turn, leading, id);
+      if (leading.bystanders.has(id)) sendCommit(ctx, leading, id);
+    for (const { id } of nonVotersOf(state.map)) sendCommit(ctx, leading, id);
   }
-  if (leading.passedBy > state.last) passBy(turn, leading);
+  if (leading.passedBy > state.last) passBy(ctx, leading);
 }
 
-function sendCommit(turn: Turn, { ballot }: Leading, to: NodeId): void {
-  const { state } = turn;
-  send(turn, to, { kind: "paxos.commit", ...scopeOf(state), ballot, reached: state.last });
+function sendCommit(ctx: StepContext, { ballot }: Leading, to: NodeId): void {
+  const { state } = ctx;
+  send(ctx, to, { kind: "paxos.commit", ...scopeOf(state), ballot, reached: state.last });
 }
 
 /**
  * Proposes as much as the window, the apply lag and the leases allow, then a trim if one is due and
  * there is room.
  */
-export function pump(turn: Turn): void {
-  const { state } = turn;
+export function pump(ctx: StepContext): void {
+  const { state } = ctx;
   const { leading } = state;
   if (leading === null) return;
   if (selfOf(state) === null) {
-    mark(turn, "paxos.removed", "is no member any more");
-    fall(turn);
+    mark(ctx, "paxos.removed", "is no member any more");
+    fall(ctx);
     return;
   }
   if (state.handover?.offer === null) return;
-  while (state.queue.length > 0 && mayPropose(turn, leading) && proposeQueue(turn, leading));
+  while (state.queue.length > 0 && mayPropose(ctx, leading) && proposeQueue(ctx, leading));
   if (!hasTrimRoom(state, leading)) return;
-  const trim = dueTrim(turn);
-  if (trim !== null) proposeTrim(turn, leading, trim);
+  const trim = dueTrim(ctx);
+  if (trim !== null) proposeTrim(ctx, leading, trim);
 }
 
 const hasTrimRoom = ({ last }: PaxosState, leading: Leading): boolean =>
@@ -348,18 +353,18 @@ const hasTrimRoom = ({ last }: PaxosState, leading: Leading): boolean =>
  * Handles an operator's trim request. If anything can be trimmed, the proposal's outcome is the
  * reply. Otherwise the reply gives the reason.
  */
-export function onTrim(turn: Turn, id: number) {
-  const { state, monotonicMs } = turn;
+export function onTrim(ctx: StepContext, id: number) {
+  const { state, monotonicMs } = ctx;
   const { leading, config } = state;
   const facts = trimFacts(state, monotonicMs, true);
   if (leading === null || facts === null) {
     const text = `${config.self} does not lead with a majority's leases: ${state.leader === null ? silenceText(state, monotonicMs) : `it follows ${state.leader}`}`;
-    return answer(turn, id, refused("PAXOS_NO_QUORUM", text, { retry: true }));
+    return answer(ctx, id, refused("PAXOS_NO_QUORUM", text, { retry: true }));
   }
   const hasRoom = hasTrimRoom(state, leading);
-  const ops = hasRoom ? dueTrim(turn, true) : null;
+  const ops = hasRoom ? dueTrim(ctx, true) : null;
   if (ops === null)
-    return answer(turn, id, {
+    return answer(ctx, id, {
       kind: "paxos.trimmed",
       ...facts,
       ...(hasRoom ? {} : { by: "proposals" }),
@@ -372,42 +377,42 @@ export function onTrim(turn: Turn, id: number) {
     deadlineMs: monotonicMs + config.timing.requestMs,
     body: { kind: "paxos.trimmed", ...facts, version: leading.newest + 1 },
   };
-  sweepLater(turn); // before the write, which may hang
-  proposeTrim(turn, leading, ops, [outcome]);
+  sweepLater(ctx); // before the write, which may hang
+  proposeTrim(ctx, leading, ops, [outcome]);
 }
 
 /**
  * Makes one proposal from the queue. Returns false if the rest must wait for the versions in
  * flight.
  */
-function proposeQueue(turn: Turn, leading: Leading): boolean {
-  const { state, services } = turn;
+function proposeQueue(ctx: StepContext, leading: Leading): boolean {
+  const { state, services } = ctx;
   const isDrained = leading.newest === state.last;
-  const isAlone = isNextAlone(turn);
+  const isAlone = isNextAlone(ctx);
   if (isAlone && !(isDrained && isSettled(state))) return false; // drain, propose, commit, go on
-  const { now, later, full } = admit(state, leading, turn.monotonicMs);
+  const { now, later, full } = admit(state, leading, ctx.monotonicMs);
   if (full.length > 0) {
-    for (const command of full) respond(turn, command, NO_ROOM, state.last);
+    for (const command of full) respond(ctx, command, NO_ROOM, state.last);
     setQueue(state, [...now, ...later]);
     return true;
   }
   const { operations, outcomes, left, isSpent } = evaluate(
     services,
     now,
-    viewAt(turn, leading.newest),
+    viewAt(ctx, leading.newest),
     leading.newest + 1,
     leading.histories,
-    turn.timeMs,
+    ctx.timeMs,
     {
-      monotonicMs: turn.monotonicMs,
-      isTight: isMajorityTight(state, turn.monotonicMs),
-      opsMax: affordableOps(state, leading, turn.monotonicMs),
+      monotonicMs: ctx.monotonicMs,
+      isTight: isMajorityTight(state, ctx.monotonicMs),
+      opsMax: affordableOps(state, leading, ctx.monotonicMs),
       memory: leading.memory,
     },
   );
   if (isSpent) {
     leading.isResting = true;
-    arm(turn, GATHER_TIMER, REST_MS);
+    arm(ctx, GATHER_TIMER, REST_MS);
   }
   const isLarge = encodedBatchBytes(operations, state.lastHash) > 2 * PROPOSAL_BYTES_MAX;
   if (isLarge && !isDrained) {
@@ -415,12 +420,12 @@ function proposeQueue(turn: Turn, leading: Leading): boolean {
     return false;
   }
   setQueue(state, later.length === 0 ? left : [...left, ...later]);
-  const refusal = isAlone ? refusalOf(turn, leading, mapIn(operations)) : null;
+  const refusal = isAlone ? refusalOf(ctx, leading, mapIn(operations)) : null;
   if (refusal !== null) {
     leading.histories.clear();
-    for (const outcome of outcomes) respond(turn, outcome, refusal, leading.newest);
-  } else if (operations.length > 0) propose(turn, leading, operations, outcomes);
-  else holdBack(turn, outcomes, leading.newest);
+    for (const outcome of outcomes) respond(ctx, outcome, refusal, leading.newest);
+  } else if (operations.length > 0) propose(ctx, leading, operations, outcomes);
+  else holdBack(ctx, outcomes, leading.newest);
   return !isLarge;
 }
 
@@ -430,7 +435,7 @@ function proposeQueue(turn: Turn, leading: Leading): boolean {
  * asked to join. A replacement disk does not.
  */
 function refusalOf(
-  { state, monotonicMs }: Turn,
+  { state, monotonicMs }: StepContext,
   leading: Leading,
   next: ClusterMap | null,
 ): Answer | null {
@@ -449,24 +454,24 @@ function refusalOf(
 /**
  * A membership change is proposed alone, and only after this leader's own first version is chosen.
  */
-function isNextAlone({ state, services }: Turn): boolean {
+function isNextAlone({ state, services }: StepContext): boolean {
   const [next] = state.queue;
   return next !== undefined && serviceOf(services, next.body)?.isAlone(next.body) === true;
 }
 
 function proposeTrim(
-  turn: Turn,
+  ctx: StepContext,
   leading: Leading,
   ops: readonly Op[],
   outcomes: readonly Outcome[] = [],
 ): void {
   leading.trimVersion = leading.newest + 1;
   mark(
-    turn,
+    ctx,
     "paxos.trim",
-    `trim [${turn.state.first}, ${trimEnd(ops)}) is proposed as version ${leading.trimVersion}`,
+    `trim [${ctx.state.first}, ${trimEnd(ops)}) is proposed as version ${leading.trimVersion}`,
   );
-  propose(turn, leading, ops, outcomes);
+  propose(ctx, leading, ops, outcomes);
 }
 
 const trimEnd = (ops: readonly Op[]): string => {
@@ -478,8 +483,8 @@ const trimEnd = (ops: readonly Op[]): string => {
  * Client proposals need a majority's recent acks, so that in a minority they fail definitely instead
  * of being left in doubt.
  */
-function mayPropose(turn: Turn, leading: Leading): boolean {
-  const { state, monotonicMs } = turn;
+function mayPropose(ctx: StepContext, leading: Leading): boolean {
+  const { state, monotonicMs } = ctx;
   if (
     leading.isResting ||
     leading.newest - state.last >= IN_FLIGHT_MAX ||
@@ -488,22 +493,22 @@ function mayPropose(turn: Turn, leading: Leading): boolean {
   )
     return false;
   // A membership change is in flight alone.
-  return leading.maps.length === 0 && !mustGather(turn, leading);
+  return leading.maps.length === 0 && !mustGather(ctx, leading);
 }
 
-export function onAccept(turn: Turn, from: NodeId, body: AnswerOf<"paxos.accept">) {
-  const { state } = turn;
+export function onAccept(ctx: StepContext, from: NodeId, body: AnswerOf<"paxos.accept">) {
+  const { state } = ctx;
   const { leading } = state;
   const member = memberOf(mapOf(state, from), from);
   if (leading === null || !sameBallot(leading.ballot, body.ballot) || member === null)
-    return mark(turn, "paxos.late-accept");
+    return mark(ctx, "paxos.late-accept");
   remember(state.memory, member.number, body.birth, body.ballot, body.version);
   leading.heardAtVersion.set(member.number, state.last);
   if (body.version === leading.newest) hasCaughtUp(leading, from);
   const accepts = leading.accepts.get(body.version);
   accepts?.set(member.number, body.birth);
   if (accepts !== undefined) leading.helped.set(from, 1 + (leading.helped.get(from) ?? 0));
-  choose(turn, leading);
+  choose(ctx, leading);
 }
 
 /**
@@ -511,22 +516,22 @@ export function onAccept(turn: Turn, from: NodeId, body: AnswerOf<"paxos.accept"
  * other, once the entry is durable. The apply lag is not checked: there was room when they were
  * proposed, or the leader needs them to become settled.
  */
-export function choose(turn: Turn, leading: Leading): void {
-  const { state } = turn;
+export function choose(ctx: StepContext, leading: Leading): void {
+  const { state } = ctx;
   for (
     let next = state.accepted.get(state.last + 1);
     next !== undefined && next.version <= leading.newest;
     next = state.accepted.get(state.last + 1)
   ) {
-    if (!sameBallot(next.ballot, leading.ballot) || !isChosen(turn, leading, next)) return;
+    if (!sameBallot(next.ballot, leading.ballot) || !isChosen(ctx, leading, next)) return;
     const { version } = next;
-    recordChosen(turn, leading, version);
-    if (!learn(turn, next)) return;
+    recordChosen(ctx, leading, version);
+    if (!learn(ctx, next)) return;
     // Announce a membership change at once: whoever elects the next leader must know the voters,
     // even if this leader dies now or was just removed.
     if (mapIn(next.ops) !== null)
-      for (const { id } of othersOf(state)) sendCommit(turn, leading, id);
-    if (state.map.nonVoters !== undefined) passBy(turn, leading);
+      for (const { id } of othersOf(state)) sendCommit(ctx, leading, id);
+    if (state.map.nonVoters !== undefined) passBy(ctx, leading);
     leading.accepts.delete(version);
     leading.sentAtMs.delete(version);
     while (leading.maps[0] !== undefined && leading.maps[0].version <= version)
@@ -535,11 +540,11 @@ export function choose(turn: Turn, leading: Leading): void {
       version + AHEAD_COUNT_MAX <= leading.newest
         ? state.accepted.get(version + AHEAD_COUNT_MAX)
         : undefined;
-    if (ahead !== undefined) sendBegins(turn, leading, ahead);
+    if (ahead !== undefined) sendBegins(ctx, leading, ahead);
   }
 }
 
-function isChosen({ state }: Turn, leading: Leading, entry: Entry): boolean {
+function isChosen({ state }: StepContext, leading: Leading, entry: Entry): boolean {
   const map = mapFor(state, entry.version);
   const self = memberOf(map, state.config.self);
   let count =
@@ -553,8 +558,8 @@ function isChosen({ state }: Turn, leading: Leading, entry: Entry): boolean {
  * Sends COMMIT to followers, unless a BEGIN or LEASE has carried it: at once if a follower's client is
  * waiting, otherwise after a short timer.
  */
-export function tell(turn: Turn): void {
-  const { state } = turn;
+export function tell(ctx: StepContext): void {
+  const { state } = ctx;
   const { leading } = state;
   if (leading === null) return;
   if (leading.told >= state.last) {
@@ -563,26 +568,30 @@ export function tell(turn: Turn): void {
   }
   if (leading.telling !== "now") {
     if (leading.telling === "never")
-      arm(turn, TELL_TIMER, leading.bystanders.size > 0 ? BYSTANDER_MS : TELL_MS);
+      arm(ctx, TELL_TIMER, leading.bystanders.size > 0 ? BYSTANDER_MS : TELL_MS);
     leading.telling = "soon";
     return;
   }
   leading.telling = "never";
   leading.told = state.last;
   for (const { id } of othersOf(state))
-    if (!leading.bystanders.has(id)) sendCommit(turn, leading, id);
+    if (!leading.bystanders.has(id)) sendCommit(ctx, leading, id);
 }
 
-export function onTellTimer({ state }: Turn): void {
+export function onTellTimer({ state }: StepContext): void {
   if (state.leading?.telling === "soon") state.leading.telling = "now";
 }
 
 /** Handles a refusal. If the member promised a newer ballot, this leader is deposed. */
-export function onBeginRefused(turn: Turn, from: NodeId, body: AnswerOf<"paxos.refused">): void {
-  const { state } = turn;
+export function onBeginRefused(
+  ctx: StepContext,
+  from: NodeId,
+  body: AnswerOf<"paxos.refused">,
+): void {
+  const { state } = ctx;
   see(state, body.promised);
   if (body.why === "synchronizing" || body.why === "stranger") state.leading?.away.add(from);
   if (state.leading === null || compareBallots(body.promised, state.leading.ballot) <= 0) return;
-  mark(turn, "paxos.deposed", `${from} promised ${ballotText(body.promised)}`);
-  fall(turn);
+  mark(ctx, "paxos.deposed", `${from} promised ${ballotText(body.promised)}`);
+  fall(ctx);
 }

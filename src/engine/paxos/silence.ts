@@ -7,7 +7,7 @@ import type { NodeId } from "../base/ids.ts";
 import { newResponseTime, recordResponse, slowestMs, timeoutAfter } from "../base/progress.ts";
 import { type Member, majorityOf } from "./cluster-map.ts";
 import { isSettled, leaseHolds, othersOf } from "./queries.ts";
-import type { Leading, PaxosState, Turn } from "./state.ts";
+import type { Leading, PaxosState, StepContext } from "./state.ts";
 
 /**
  * A member counts as silent after this many lease periods. One may pass during a normal election.
@@ -51,7 +51,7 @@ export function isStillSilent(state: PaxosState, member: NodeId, monotonicMs: nu
 }
 
 export function recordAckGap(
-  { state, monotonicMs }: Turn,
+  { state, monotonicMs }: StepContext,
   leading: Leading,
   { number }: Member,
 ): void {

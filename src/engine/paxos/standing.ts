@@ -10,7 +10,7 @@ import { dropHeldBack, unask } from "./clients.ts";
 import { anyMemberOf, memberOf } from "./cluster-map.ts";
 import { type Refusal, refuse, scopeOf, send } from "./effects.ts";
 import { canVote, leaseRuns, newestMap, othersOf } from "./queries.ts";
-import { enter, type PaxosState, type Turn } from "./state.ts";
+import { enter, type PaxosState, type StepContext } from "./state.ts";
 
 export const ELECT_TIMER = "elect";
 export const RENEW_TIMER = "renew";
@@ -33,7 +33,7 @@ export const WRITING_MAX = 32;
 export const isBehindDisk = ({ writing }: PaxosState): boolean => writing.size >= WRITING_MAX;
 
 /** Why this member cannot ack, promise or collect now, even for itself; or null. */
-export function abstains({ state, monotonicMs }: Turn): Refusal | null {
+export function abstains({ state, monotonicMs }: StepContext): Refusal | null {
   if (state.phase === "syncing") return "synchronizing";
   if (state.isInDoubt || isBehindDisk(state)) return "busy";
   if (!canVote(state)) return "stranger";
@@ -84,10 +84,10 @@ export function see(state: PaxosState, ballot: Ballot): void {
 /** How long a member ranks itself last, so that others get to lead. */
 const DEMOTED_MS = 60_000;
 
-export function demote(turn: Turn, why: string): void {
-  const { state, monotonicMs } = turn;
+export function demote(ctx: StepContext, why: string): void {
+  const { state, monotonicMs } = ctx;
   if (monotonicMs >= state.demotedUntilMs)
-    mark(turn, "paxos.demoted", `ranks itself last for ${DEMOTED_MS / 1_000} s: ${why}`);
+    mark(ctx, "paxos.demoted", `ranks itself last for ${DEMOTED_MS / 1_000} s: ${why}`);
   state.demotedUntilMs = monotonicMs + DEMOTED_MS;
 }
 
@@ -95,42 +95,42 @@ export function demote(turn: Turn, why: string): void {
  * Stops electing, collecting, leading or following. Promises, accepted entries and the granted
  * lease remain.
  */
-export function fall(turn: Turn): void {
-  const { state } = turn;
+export function fall(ctx: StepContext): void {
+  const { state } = ctx;
   if (state.phase === "looking" || state.phase === "syncing") return;
   unask(state);
   if (state.leading !== null) {
-    dropHeldBack(turn);
+    dropHeldBack(ctx);
     for (const { id } of state.leading.earlyAsks)
-      refuse(turn, id, "not-leader", "stopped leading before it could read");
+      refuse(ctx, id, "not-leader", "stopped leading before it could read");
     state.leading = null;
-    turn.out.push({ kind: "disarm", timer: RENEW_TIMER });
+    ctx.out.push({ kind: "disarm", timer: RENEW_TIMER });
   }
   state.leader = null;
-  enter(turn, "looking");
-  armElection(turn);
+  enter(ctx, "looking");
+  armElection(ctx);
 }
 
 /**
  * Asks all members for their versions. The replies lead to a catch-up, or show that a sync is
  * needed.
  */
-export function probe(turn: Turn): void {
-  for (const { id } of othersOf(turn.state))
-    send(turn, id, { kind: "paxos.probe", ...scopeOf(turn.state) });
+export function probe(ctx: StepContext): void {
+  for (const { id } of othersOf(ctx.state))
+    send(ctx, id, { kind: "paxos.probe", ...scopeOf(ctx.state) });
 }
 
 /**
  * Schedules the next election, which hearing from a leader cancels. It is never before the granted
  * lease expires.
  */
-export function armElection(turn: Turn): void {
-  const { state, monotonicMs } = turn;
+export function armElection(ctx: StepContext): void {
+  const { state, monotonicMs } = ctx;
   const { electMs } = state.config.timing;
   const leftMs = Math.max(
     0,
     state.quietUntilMs - monotonicMs,
     (state.lease?.untilMs ?? 0) - monotonicMs,
   );
-  arm(turn, ELECT_TIMER, Math.ceil(leftMs) + electMs, electMs);
+  arm(ctx, ELECT_TIMER, Math.ceil(leftMs) + electMs, electMs);
 }

@@ -1,6 +1,6 @@
 /**
  * A replica's state, as plain data (docs/design/paxos.md). Every function of a Paxos part takes a
- * `Turn`, changes the state in place and appends its effects. Fields that are on disk say so. All
+ * `StepContext`, changes the state in place and appends its effects. Fields that are on disk say so. All
  * others are lost with the process, and safety does not depend on them.
  */
 
@@ -348,7 +348,7 @@ export type PaxosState = {
 
 export type PaxosEffect = Effect<Request, Answer>;
 
-export type Turn = {
+export type StepContext = {
   readonly state: PaxosState;
   readonly services: readonly Service[];
   readonly snap: Snapshot;
@@ -441,12 +441,12 @@ export function initialPaxos(config: PaxosConfig): PaxosState {
 }
 
 /** Records that a successor should lead soon. `number` is null if only the resignation is known. */
-export function expectSuccessor({ state, monotonicMs }: Turn, number: number | null): void {
+export function expectSuccessor({ state, monotonicMs }: StepContext, number: number | null): void {
   state.succession = { number, untilMs: monotonicMs + state.config.timing.leaseMs };
 }
 
-export function enter(turn: Turn, next: Phase): void {
-  const { state } = turn;
+export function enter(ctx: StepContext, next: Phase): void {
+  const { state } = ctx;
   if (state.phase === next) return;
   invariant(
     paxosTransitions[state.phase].includes(next),

@@ -4,14 +4,14 @@
  * flight. A member that is merely alone does not back off.
  */
 import { backedOffMs, slowestMs, timeoutAfter } from "../base/progress.ts";
-import type { PaxosState, Turn } from "./state.ts";
+import type { PaxosState, StepContext } from "./state.ts";
 
 /** Returns when the oldest vote write in flight was issued, or null. */
 export const pendingVoteMs = ({ writing }: PaxosState): number | null =>
   writing.values().find(({ purpose }) => purpose.kind === "vote")?.sinceMs ?? null;
 
 /** Returns the timeout of an election step. `floorMs` is the timeout on fast disks and links. */
-export function roundMs({ state, monotonicMs }: Turn, floorMs: number): number {
+export function roundMs({ state, monotonicMs }: StepContext, floorMs: number): number {
   const flushMs = Math.max(
     slowestMs(state.flushTime, monotonicMs),
     monotonicMs - (pendingVoteMs(state) ?? monotonicMs),
@@ -20,13 +20,13 @@ export function roundMs({ state, monotonicMs }: Turn, floorMs: number): number {
 }
 
 /** Whether slow disks or links have lengthened the election rounds. */
-export function areRoundsLong(turn: Turn): boolean {
-  const { electMs } = turn.state.config.timing;
-  return roundMs(turn, electMs) > electMs;
+export function areRoundsLong(ctx: StepContext): boolean {
+  const { electMs } = ctx.state.config.timing;
+  return roundMs(ctx, electMs) > electMs;
 }
 
 /** Whether this member's recent vote writes were slow enough to lengthen the election rounds. */
-export function isDiskSlow({ state, monotonicMs }: Turn): boolean {
+export function isDiskSlow({ state, monotonicMs }: StepContext): boolean {
   const { electMs } = state.config.timing;
   return timeoutAfter(electMs, slowestMs(state.flushTime, monotonicMs)) > electMs;
 }

@@ -16,7 +16,7 @@ import { isFirstTerm, isSettled, leasesHold } from "./queries.ts";
 import { historyVersion, type Service } from "./services/services.ts";
 import { type View, viewAt } from "./services/view.ts";
 import { isMajorityTight, TIGHT_COUNT } from "./space.ts";
-import type { PaxosState, Turn } from "./state.ts";
+import type { PaxosState, StepContext } from "./state.ts";
 
 /** A trim is worth a proposal only once this many versions beyond `keepCount` exist. */
 const slackOf = (keepCount: number): number => Math.ceil(keepCount / 2);
@@ -129,15 +129,15 @@ export function trimFacts(
  * The operations of a trim that is due, or null. `isAsked`: an operator requested it, however
  * little there is to remove.
  */
-export function dueTrim(turn: Turn, isAsked = false): Op[] | null {
-  const { state, monotonicMs, services } = turn;
+export function dueTrim(ctx: StepContext, isAsked = false): Op[] | null {
+  const { state, monotonicMs, services } = ctx;
   const { first, last, config } = state;
   if (!isAsked && last - first < config.keepCount + slackOf(config.keepCount)) return null;
   if (state.applied < first) return null; // the usual case on a busy leader
   const limit = trimFacts(state, monotonicMs, isAsked)?.next ?? first;
   if (limit === first) return null;
   // committed state only: what is merely proposed may never be chosen
-  const view = viewAt(turn, last);
+  const view = viewAt(ctx, last);
   const ops = trimVersions(first, limit);
   for (const service of services) ops.push(...trimHistory(service, view, limit));
   return ops;

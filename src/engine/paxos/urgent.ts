@@ -5,21 +5,21 @@
 import type { Command } from "./services/command.ts";
 import { serviceOf } from "./services/services.ts";
 import { viewAt } from "./services/view.ts";
-import type { Turn } from "./state.ts";
+import type { StepContext } from "./state.ts";
 
 /** With this many answers held back, further commands stay in the queue, which is evaluated in parts. */
 const HELD_COUNT_MAX = 256;
 
 /** Tries to evaluate a command ahead of the queue, and returns whether it did. The reply waits as a read's does. */
-export function passesQueue(turn: Turn, command: Command): boolean {
-  const { state, services, monotonicMs } = turn;
+export function passesQueue(ctx: StepContext, command: Command): boolean {
+  const { state, services, monotonicMs } = ctx;
   const { leading } = state;
   if (leading === null || state.reads.length >= HELD_COUNT_MAX) return false;
   const service = serviceOf(services, command.body);
   if (service?.isUrgent?.(command.body) !== true) return false;
   // The versions that a new leader found may already have been chosen and acknowledged to clients.
   const onVersion = Math.max(state.last, leading.ownVersion);
-  const [chosen, proposed] = [viewAt(turn, onVersion), viewAt(turn, leading.newest)];
+  const [chosen, proposed] = [viewAt(ctx, onVersion), viewAt(ctx, leading.newest)];
   const term = { monotonicMs, isTight: false, opsMax: 0, memory: leading.memory };
   const outcome = service.answerAhead?.(command, chosen, proposed, term) ?? null;
   if (outcome !== null) state.reads.push({ ...command, ask: null, outcome, onVersion });

@@ -6,39 +6,39 @@
  */
 import { answer, arm, disarm, mark } from "../base/effect-list.ts";
 import { syncRows } from "./records.ts";
-import { enterRequester, scopeOf, send, type Turn, timingOf, write } from "./state.ts";
+import { enterRequester, type StepContext, scopeOf, send, timingOf, write } from "./state.ts";
 
 /** The abort reasons that are not the provider's fault, and do not count against it. */
 const BLAMELESS: readonly string[] = ["disk-full", "unconfirmed", "busy"];
 
 /** Ends the transfer. Durable state stays, including the flag and cursor, and the node retries. */
-export function abandon(turn: Turn, reason: string, avoidMs = 0): void {
-  const { state, monotonicMs } = turn;
+export function abandon(ctx: StepContext, reason: string, avoidMs = 0): void {
+  const { state, monotonicMs } = ctx;
   const { requester } = state;
   const { provider, transfer } = requester;
   mark(
-    turn,
+    ctx,
     "sync.abandoned",
     `transfer given up: ${reason}${provider === null ? "" : `, provider ${provider}`}`,
   );
   if (provider !== null && transfer !== null)
     send(
-      turn,
+      ctx,
       provider,
-      { kind: "sync.abort", ...scopeOf(turn), transfer, reason },
+      { kind: "sync.abort", ...scopeOf(ctx), transfer, reason },
       { what: "told" },
     );
   if (provider !== null && !BLAMELESS.includes(reason))
     requester.failures.set(provider, (requester.failures.get(provider) ?? 0) + 1);
   if (provider !== null && avoidMs > 0) requester.avoided.set(provider, monotonicMs + avoidMs);
-  forget(turn);
+  forget(ctx);
   enterRequester(state, "probing");
-  if (!withdraw(turn)) backOff(turn);
+  if (!withdraw(ctx)) backOff(ctx);
 }
 
 /** Gives up a forced sync if the store is still intact, and returns the node to service. */
-export function withdraw(turn: Turn): boolean {
-  const { requester } = turn.state;
+export function withdraw(ctx: StepContext): boolean {
+  const { requester } = ctx.state;
   if (
     requester.flag === null ||
     !requester.flag.isForced ||
@@ -46,8 +46,8 @@ export function withdraw(turn: Turn): boolean {
     requester.awaited !== 0
   )
     return false;
-  mark(turn, "sync.withdrawn", "nothing was cleared: this store goes back into service");
-  write(turn, "withdraw", { db: "local", batch: [syncRows.dropFlag(), syncRows.dropCursor()] });
+  mark(ctx, "sync.withdrawn", "nothing was cleared: this store goes back into service");
+  write(ctx, "withdraw", { db: "local", batch: [syncRows.dropFlag(), syncRows.dropCursor()] });
   return true;
 }
 
@@ -55,19 +55,18 @@ export function withdraw(turn: Turn): boolean {
  * Drops the transfer's state. The provider's open requests are answered, because a link carries
  * only a limited number.
  */
-export function forget(turn: Turn): void {
-  const { requester } = turn.state;
+export function forget(ctx: StepContext): void {
+  const { requester } = ctx.state;
   const { transfer, start, waiting } = requester;
   const open = [
     ...requester.acking,
     ...[...waiting.values(), ...(start === null ? [] : [start])].map(({ id }) => id),
   ];
   if (transfer !== null)
-    for (const id of open)
-      answer(turn, id, { kind: "sync.no-transfer", ...scopeOf(turn), transfer });
+    for (const id of open) answer(ctx, id, { kind: "sync.no-transfer", ...scopeOf(ctx), transfer });
   requester.acking = [];
-  closeScan(turn);
-  closeWalk(turn);
+  closeScan(ctx);
+  closeWalk(ctx);
   requester.provider = null;
   requester.transfer = null;
   requester.start = null;
@@ -77,29 +76,29 @@ export function forget(turn: Turn): void {
   requester.ahead = null;
   requester.progress = null;
   requester.waiting.clear();
-  disarm(turn, "x.patience", "x.keep", "x.scan", "x.probe");
+  disarm(ctx, "x.patience", "x.keep", "x.scan", "x.probe");
 }
 
-export function closeScan(turn: Turn): void {
-  const { requester } = turn.state;
-  if (requester.scan !== null) turn.ports.views.close(requester.scan.view);
+export function closeScan(ctx: StepContext): void {
+  const { requester } = ctx.state;
+  if (requester.scan !== null) ctx.ports.views.close(requester.scan.view);
   requester.scan = null;
 }
 
 /** Schedules a retry. The delay doubles until some progress is durable. */
-export function backOff(turn: Turn): void {
-  const { requester } = turn.state;
+export function backOff(ctx: StepContext): void {
+  const { requester } = ctx.state;
   requester.backoffMs = Math.min(
-    timingOf(turn).backoffMaxMs,
-    Math.max(timingOf(turn).backoffMs, requester.backoffMs * 2),
+    timingOf(ctx).backoffMaxMs,
+    Math.max(timingOf(ctx).backoffMs, requester.backoffMs * 2),
   );
-  arm(turn, "x.retry", requester.backoffMs, requester.backoffMs / 2);
+  arm(ctx, "x.retry", requester.backoffMs, requester.backoffMs / 2);
 }
 
-export function closeWalk(turn: Turn): void {
-  const { requester } = turn.state;
-  if (requester.walk !== null) turn.ports.views.close(requester.walk.view);
+export function closeWalk(ctx: StepContext): void {
+  const { requester } = ctx.state;
+  if (requester.walk !== null) ctx.ports.views.close(requester.walk.view);
   requester.walk = null;
   requester.question = null;
-  disarm(turn, "x.walk", "x.ask");
+  disarm(ctx, "x.walk", "x.ask");
 }

@@ -13,9 +13,9 @@ import { seedOf } from "./scan.ts";
 import {
   enterRequester,
   type Requester,
+  type StepContext,
   scopeOf,
   send,
-  type Turn,
   timingOf,
   write,
 } from "./state.ts";
@@ -30,22 +30,27 @@ export const FIRST_KEY = new Uint8Array(0);
  * snapshot that continues from the cursor. It may overtake its grant, as they travel on different
  * links.
  */
-export function onStart(turn: Turn, id: number, from: NodeId, body: RequestOf<"sync.start">): void {
-  const { requester } = turn.state;
+export function onStart(
+  ctx: StepContext,
+  id: number,
+  from: NodeId,
+  body: RequestOf<"sync.start">,
+): void {
+  const { requester } = ctx.state;
   if (requester.phase === "requested" && requester.provider === from) {
-    mark(turn, "sync.start-early", `${from} starts before its grant is here`);
+    mark(ctx, "sync.start-early", `${from} starts before its grant is here`);
     requester.start = { id, body };
   } else if (
-    isOurs(turn, from, body.transfer) &&
+    isOurs(ctx, from, body.transfer) &&
     (requester.phase === "clearing" || requester.phase === "copying")
   ) {
     requester.start = { id, body };
-    begin(turn);
-  } else if (requester.durable !== null && isOurs(turn, from, body.transfer)) {
-    answer(turn, id, chunkAck(turn, requester.durable)); // every row is here already
+    begin(ctx);
+  } else if (requester.durable !== null && isOurs(ctx, from, body.transfer)) {
+    answer(ctx, id, chunkAck(ctx, requester.durable)); // every row is here already
   } else {
-    mark(turn, "sync.foreign", `${from} speaks of another transfer`);
-    answer(turn, id, { kind: "sync.no-transfer", ...scopeOf(turn), transfer: body.transfer });
+    mark(ctx, "sync.foreign", `${from} speaks of another transfer`);
+    answer(ctx, id, { kind: "sync.no-transfer", ...scopeOf(ctx), transfer: body.transfer });
   }
 }
 
@@ -53,8 +58,8 @@ export function onStart(turn: Turn, id: number, from: NodeId, body: RequestOf<"s
  * Once the store is cleared and SYNC_START has arrived, makes the cursor durable and lets the
  * provider send.
  */
-export function begin(turn: Turn): void {
-  const { state } = turn;
+export function begin(ctx: StepContext): void {
+  const { state } = ctx;
   const { requester } = state;
   const { start, cursor, isCleared, awaited, transfer } = requester;
   if (
@@ -67,16 +72,16 @@ export function begin(turn: Turn): void {
     return;
   // These chunks follow a lost one. They will be resent from the new snapshot.
   for (const { id } of requester.waiting.values())
-    if (requester.durable !== null) answer(turn, id, chunkAck(turn, requester.durable));
+    if (requester.durable !== null) answer(ctx, id, chunkAck(ctx, requester.durable));
   requester.waiting.clear();
   const { version, hash } = start.body;
   if (cursor !== null && version < cursor.version) {
     requester.start = null;
-    mark(turn, "sync.start-late", `a snapshot at ${version} after one at ${cursor.version}`);
+    mark(ctx, "sync.start-late", `a snapshot at ${version} after one at ${cursor.version}`);
     return;
   }
   if (requester.isDelta) {
-    beginWalk(turn, transfer, start);
+    beginWalk(ctx, transfer, start);
     return;
   }
   requester.cursor =
@@ -94,14 +99,14 @@ export function begin(turn: Turn): void {
     enterRequester(state, "copying");
     requester.progress = newProgress(
       start.body,
-      cursor === null ? { keyCount: 0, liveBytes: 0 } : turn.ports.views.stat(),
-      turn.monotonicMs,
+      cursor === null ? { keyCount: 0, liveBytes: 0 } : ctx.ports.views.stat(),
+      ctx.monotonicMs,
     );
   }
-  write(turn, "begin", { db: "local", batch: [syncRows.putCursor(requester.cursor)] });
+  write(ctx, "begin", { db: "local", batch: [syncRows.putCursor(requester.cursor)] });
   if (requester.resumes && cursor !== null)
-    mark(turn, "sync.resumed", `resumed: replay from ${cursor.oldest}, snapshot ${version}`);
-  answer(turn, start.id, chunkAck(turn, requester.cursor));
+    mark(ctx, "sync.resumed", `resumed: replay from ${cursor.oldest}, snapshot ${version}`);
+  answer(ctx, start.id, chunkAck(ctx, requester.cursor));
 }
 
 /**
@@ -109,24 +114,24 @@ export function begin(turn: Turn): void {
  * From here on the store is not intact.
  */
 function beginWalk(
-  turn: Turn,
+  ctx: StepContext,
   transfer: Uint8Array,
   { id, body }: NonNullable<Requester["start"]>,
 ): void {
-  const { state, ports, monotonicMs } = turn;
+  const { state, ports, monotonicMs } = ctx;
   const { requester } = state;
   requester.start = null;
   if (requester.walk?.version === body.version && requester.cursor !== null) {
-    answer(turn, id, chunkAck(turn, requester.cursor)); // a duplicate
+    answer(ctx, id, chunkAck(ctx, requester.cursor)); // a duplicate
     return;
   }
-  closeWalk(turn);
+  closeWalk(ctx);
   requester.cursor = { ...freshCursor(transfer, body.version, body.hash), isDelta: true };
   if (requester.phase === "clearing") enterRequester(state, "copying");
   if (requester.flag !== null) requester.flag = { ...requester.flag, isCleared: true };
   const flag = requester.flag === null ? [] : [syncRows.putFlag(requester.flag)];
-  write(turn, "begin", { db: "local", batch: [...flag, syncRows.putCursor(requester.cursor)] });
-  answer(turn, id, chunkAck(turn, requester.cursor));
+  write(ctx, "begin", { db: "local", batch: [...flag, syncRows.putCursor(requester.cursor)] });
+  answer(ctx, id, chunkAck(ctx, requester.cursor));
   requester.progress = newProgress(body, { keyCount: 0, liveBytes: 0 }, monotonicMs);
   requester.walk = newWalk({
     version: body.version,
@@ -134,7 +139,7 @@ function beginWalk(
     view: ports.views.open(),
     seed: seedOf(state.config),
   });
-  arm(turn, "x.walk", 0);
+  arm(ctx, "x.walk", 0);
 }
 
 const freshCursor = (transfer: Uint8Array, version: number, hash: Uint8Array): CursorRow => ({
@@ -151,8 +156,8 @@ const freshCursor = (transfer: Uint8Array, version: number, hash: Uint8Array): C
 });
 
 /** An ack with the durable position and the remaining window. */
-export function chunkAck(turn: Turn, row: CursorRow): AnswerOf<"sync.chunk-ack"> {
-  const { config, requester } = turn.state;
+export function chunkAck(ctx: StepContext, row: CursorRow): AnswerOf<"sync.chunk-ack"> {
+  const { config, requester } = ctx.state;
   let bytes = config.limits.windowBytes;
   for (const { body } of requester.waiting.values()) bytes -= body.batch.length;
   const room = {
@@ -161,7 +166,7 @@ export function chunkAck(turn: Turn, row: CursorRow): AnswerOf<"sync.chunk-ack">
   };
   return {
     kind: "sync.chunk-ack",
-    ...scopeOf(turn),
+    ...scopeOf(ctx),
     transfer: row.transfer,
     number: row.number,
     cursor: row.cursor,
@@ -170,15 +175,15 @@ export function chunkAck(turn: Turn, row: CursorRow): AnswerOf<"sync.chunk-ack">
 }
 
 /** Whether a message belongs to the current transfer. If so, the provider's timeout restarts. */
-export function isOurs(turn: Turn, from: NodeId, transfer: Uint8Array): boolean {
-  const { requester } = turn.state;
+export function isOurs(ctx: StepContext, from: NodeId, transfer: Uint8Array): boolean {
+  const { requester } = ctx.state;
   if (
     requester.transfer === null ||
     requester.provider !== from ||
     !equalBytes(requester.transfer, transfer)
   )
     return false;
-  arm(turn, "x.patience", timingOf(turn).timeoutMs);
+  arm(ctx, "x.patience", timingOf(ctx).timeoutMs);
   return true;
 }
 
@@ -187,22 +192,17 @@ export function isOurs(turn: Turn, from: NodeId, transfer: Uint8Array): boolean 
  * message is due: a provider that replies but whose own messages never arrive would be waited for
  * forever.
  */
-export function onAlive(turn: Turn, from: NodeId, transfer: Uint8Array): void {
-  const { phase, awaited, isCleared, walk } = turn.state.requester;
+export function onAlive(ctx: StepContext, from: NodeId, transfer: Uint8Array): void {
+  const { phase, awaited, isCleared, walk } = ctx.state.requester;
   const isItsTurn =
     awaited === 0 &&
     ((phase === "clearing" && isCleared) || (phase === "copying" && walk === null));
-  if (!isItsTurn) isOurs(turn, from, transfer);
+  if (!isItsTurn) isOurs(ctx, from, transfer);
 }
 
-export function onKeep(turn: Turn): void {
-  const { provider, transfer } = turn.state.requester;
+export function onKeep(ctx: StepContext): void {
+  const { provider, transfer } = ctx.state.requester;
   if (provider === null || transfer === null) return;
-  send(
-    turn,
-    provider,
-    { kind: "sync.keepalive", ...scopeOf(turn), transfer },
-    { what: "keepalive" },
-  );
-  arm(turn, "x.keep", timingOf(turn).keepaliveMs);
+  send(ctx, provider, { kind: "sync.keepalive", ...scopeOf(ctx), transfer }, { what: "keepalive" });
+  arm(ctx, "x.keep", timingOf(ctx).keepaliveMs);
 }

@@ -17,30 +17,35 @@ import { afterCopy } from "./finish.ts";
 import { countRows } from "./packer.ts";
 import { count } from "./progress.ts";
 import { type CursorRow, runningDigest, syncRows } from "./records.ts";
-import { MIB, scopeOf, type Turn, type WaitingChunk, write } from "./state.ts";
+import { MIB, type StepContext, scopeOf, type WaitingChunk, write } from "./state.ts";
 
 /** Byte limit for the chunks of one commit. A larger fsync would delay all other writers. */
 const GROUP_BYTES_MAX = 3 * MIB;
 
-export function onChunk(turn: Turn, id: number, from: NodeId, body: RequestOf<"sync.chunk">): void {
-  const { config, requester } = turn.state;
-  if (!isOurs(turn, from, body.transfer)) {
-    mark(turn, "sync.foreign-chunk", `chunk ${body.number} of another transfer`);
-    answer(turn, id, { kind: "sync.no-transfer", ...scopeOf(turn), transfer: body.transfer });
+export function onChunk(
+  ctx: StepContext,
+  id: number,
+  from: NodeId,
+  body: RequestOf<"sync.chunk">,
+): void {
+  const { config, requester } = ctx.state;
+  if (!isOurs(ctx, from, body.transfer)) {
+    mark(ctx, "sync.foreign-chunk", `chunk ${body.number} of another transfer`);
+    answer(ctx, id, { kind: "sync.no-transfer", ...scopeOf(ctx), transfer: body.transfer });
     return;
   }
   const { durable, cursor } = requester;
   if (durable === null || cursor === null) {
-    mark(turn, "sync.chunk-early", `chunk ${body.number} before the copy began`);
+    mark(ctx, "sync.chunk-early", `chunk ${body.number} before the copy began`);
     return;
   }
   if (body.number <= cursor.number || requester.waiting.has(body.number)) {
-    mark(turn, "sync.chunk-again", `chunk ${body.number} again, ${durable.number} durable`);
-    answer(turn, id, chunkAck(turn, durable));
+    mark(ctx, "sync.chunk-again", `chunk ${body.number} again, ${durable.number} durable`);
+    answer(ctx, id, chunkAck(ctx, durable));
     return;
   }
   if (requester.phase !== "copying" || body.number > cursor.number + config.limits.windowChunks) {
-    mark(turn, "sync.chunk-ahead", `chunk ${body.number}, ${cursor.number} came before`);
+    mark(ctx, "sync.chunk-ahead", `chunk ${body.number}, ${cursor.number} came before`);
     return;
   }
   const before =
@@ -49,7 +54,7 @@ export function onChunk(turn: Turn, id: number, from: NodeId, body: RequestOf<"s
       : requester.waiting.get(body.number - 1)?.digest;
   const digest = before == null ? null : runningDigest(before, body.batch);
   requester.waiting.set(body.number, { id, body, rowCount: countIn(body), digest });
-  copyNext(turn);
+  copyNext(ctx);
 }
 
 function countIn({ batch, lo, hi }: RequestOf<"sync.chunk">): number | null {
@@ -58,8 +63,8 @@ function countIn({ batch, lo, hi }: RequestOf<"sync.chunk">): number | null {
 }
 
 /** Stores the next consecutive chunks, up to one commit's worth. */
-export function copyNext(turn: Turn): void {
-  const { requester } = turn.state;
+export function copyNext(ctx: StepContext): void {
+  const { requester } = ctx.state;
   if (requester.awaited !== 0) return;
   let row = requester.cursor;
   const copied: Uint8Array[] = [];
@@ -67,7 +72,7 @@ export function copyNext(turn: Turn): void {
   for (let bytes = 0; row !== null && bytes < GROUP_BYTES_MAX; ) {
     const next = requester.waiting.get(row.number + 1);
     if (next === undefined) break;
-    const taken = take(turn, row, next);
+    const taken = take(ctx, row, next);
     if (taken === null) return;
     requester.waiting.delete(next.body.number);
     bytes += next.body.batch.length;
@@ -77,19 +82,19 @@ export function copyNext(turn: Turn): void {
   }
   if (row === null || acks.length === 0) return;
   requester.cursor = row;
-  write(turn, "copy", { db: "replicated", batch: [], copied, local: [syncRows.putCursor(row)] });
+  write(ctx, "copy", { db: "replicated", batch: [], copied, local: [syncRows.putCursor(row)] });
   requester.acking = acks.map(({ id }) => id);
-  for (const ack of acks) answer(turn, ack.id, chunkAck(turn, ack.row));
+  for (const ack of acks) answer(ctx, ack.id, chunkAck(ctx, ack.row));
 }
 
 /**
  * Validates a chunk and returns the cursor after it. Null if it is invalid, which ends the
  * transfer.
  */
-function take(turn: Turn, row: CursorRow, chunk: WaitingChunk): CursorRow | null {
+function take(ctx: StepContext, row: CursorRow, chunk: WaitingChunk): CursorRow | null {
   const { body } = chunk;
   const digest = chunk.digest ?? runningDigest(row.digest, body.batch);
-  const { progress } = turn.state.requester;
+  const { progress } = ctx.state.requester;
   try {
     if (row.cursor === null || !equalBytes(row.cursor, body.lo))
       throw new EngineError("FRAME_CORRUPT", "its cover does not begin where the copy stands");
@@ -98,20 +103,20 @@ function take(turn: Turn, row: CursorRow, chunk: WaitingChunk): CursorRow | null
     if (body.last !== (body.hi === null))
       throw new EngineError("FRAME_CORRUPT", "only the last chunk covers the rest");
     const rowCount = chunk.rowCount ?? countRows(body.batch, body.lo, body.hi);
-    if (progress !== null) count(progress, rowCount, body.batch.length, turn.monotonicMs);
+    if (progress !== null) count(progress, rowCount, body.batch.length, ctx.monotonicMs);
   } catch (cause) {
     if (!(cause instanceof EngineError)) throw cause;
-    mark(turn, "sync.bad-chunk", `chunk ${body.number}: ${cause.message}`);
-    abandon(turn, "digest-mismatch");
+    mark(ctx, "sync.bad-chunk", `chunk ${body.number}: ${cause.message}`);
+    abandon(ctx, "digest-mismatch");
     return null;
   }
-  if (body.last) turn.state.requester.root = body.root;
+  if (body.last) ctx.state.requester.root = body.root;
   return { ...row, number: body.number, digest, cursor: body.hi };
 }
 
 /** Continues once a commit of chunks, or of the copy's first cursor, is durable. */
-export function onCopied(turn: Turn): void {
-  const { requester } = turn.state;
+export function onCopied(ctx: StepContext): void {
+  const { requester } = ctx.state;
   requester.durable = requester.cursor;
   requester.acking = [];
   if (requester.cursor !== null && requester.cursor.number > 0) {
@@ -120,10 +125,10 @@ export function onCopied(turn: Turn): void {
   }
   if (requester.phase !== "copying") return;
   if (requester.cursor?.cursor === null) {
-    afterCopy(turn);
+    afterCopy(ctx);
     return;
   }
-  begin(turn); // a newer snapshot may have been announced during this write
-  if (requester.walk !== null) walkOn(turn);
-  else copyNext(turn);
+  begin(ctx); // a newer snapshot may have been announced during this write
+  if (requester.walk !== null) walkOn(ctx);
+  else copyNext(ctx);
 }

@@ -18,7 +18,7 @@ import { count } from "./progress.ts";
 import { type CursorRow, syncRows } from "./records.ts";
 import { scanOn } from "./scan.ts";
 import { keyAfterStep, SCAN_LIMITS } from "./scan-step.ts";
-import { scopeOf, send, type Turn, timingOf, write } from "./state.ts";
+import { type StepContext, scopeOf, send, timingOf, write } from "./state.ts";
 import {
   eraseFrom,
   erasures,
@@ -45,77 +45,77 @@ type Question =
 type Wanted = { readonly kind: "sync.range-want"; readonly runs: ReturnType<typeof wantedRuns> };
 
 /** Advances the walk, unless it is waiting for a commit or a reply. */
-export function walkOn(turn: Turn): void {
-  const { requester } = turn.state;
+export function walkOn(ctx: StepContext): void {
+  const { requester } = ctx.state;
   const { walk, question, awaited, phase } = requester;
   if (walk === null || question !== null || awaited !== 0 || phase !== "copying") return;
-  if (walk.root === null) ask(turn, { kind: "sync.range-req", level: 0, ends: [] });
+  if (walk.root === null) ask(ctx, { kind: "sync.range-req", level: 0, ends: [] });
   else if (walk.own === null)
     return; // the local scan is still running
-  else if (walk.batch !== null) workOn(turn, walk, walk.batch);
-  else compareNext(turn, walk);
+  else if (walk.batch !== null) workOn(ctx, walk, walk.batch);
+  else compareNext(ctx, walk);
 }
 
-function compareNext(turn: Turn, walk: Walk): void {
+function compareNext(ctx: StepContext, walk: Walk): void {
   if (walk.own === null || walk.root === null) return;
-  const nodes = nextNodes(walk, walk.own, (rowCount) => settle(turn, rowCount));
+  const nodes = nextNodes(walk, walk.own, (rowCount) => settle(ctx, rowCount));
   const [first] = nodes;
   if (first === undefined) {
-    finish(turn, walk, walk.root);
+    finish(ctx, walk, walk.root);
     return;
   }
   walk.asked = nodes;
-  ask(turn, { kind: "sync.range-req", level: first.level, ends: nodes.map(({ end }) => end) });
+  ask(ctx, { kind: "sync.range-req", level: first.level, ends: nodes.map(({ end }) => end) });
 }
 
 /** Reads the local rows in steps, then requests the missing ones and deletes the extra ones. */
-function workOn(turn: Turn, walk: Walk, batch: RunBatch): void {
+function workOn(ctx: StepContext, walk: Walk, batch: RunBatch): void {
   if (batch.readCount < batch.runs.length) {
-    const isRead = readOwnRows(turn, () =>
-      readOwn(walk, batch, turn.ports.views.read(walk.view), SCAN_LIMITS),
+    const isRead = readOwnRows(ctx, () =>
+      readOwn(walk, batch, ctx.ports.views.read(walk.view), SCAN_LIMITS),
     );
     if (isRead === null) return;
     if (!isRead) {
-      arm(turn, "x.walk", 0);
+      arm(ctx, "x.walk", 0);
       return;
     }
   }
   if (batch.wanted.length > 0 && batch.taken.length === 0)
-    ask(turn, { kind: "sync.range-want", runs: wantedRuns(batch, WANT_ITEMS_MAX) });
-  else apply(turn, batch);
+    ask(ctx, { kind: "sync.range-want", runs: wantedRuns(batch, WANT_ITEMS_MAX) });
+  else apply(ctx, batch);
 }
 
 export function onRangeDigests(
-  turn: Turn,
+  ctx: StepContext,
   requestId: number,
   body: AnswerOf<"sync.range-digests">,
 ): void {
-  const walk = answered(turn, requestId, body.version, "sync.range-req");
-  if (walk !== null && believed(turn, () => takeDigests(walk, body)) !== null) walkOn(turn);
+  const walk = answered(ctx, requestId, body.version, "sync.range-req");
+  if (walk !== null && believed(ctx, () => takeDigests(walk, body)) !== null) walkOn(ctx);
 }
 
 export function onRangeRows(
-  turn: Turn,
+  ctx: StepContext,
   requestId: number,
   body: AnswerOf<"sync.range-rows">,
 ): void {
-  const walk = answered(turn, requestId, body.version, "sync.range-want");
+  const walk = answered(ctx, requestId, body.version, "sync.range-want");
   const batch = walk?.batch ?? null;
   if (walk === null || batch === null) return;
-  const rows = believed(turn, () => takeRows(walk, batch, body.batch));
+  const rows = believed(ctx, () => takeRows(walk, batch, body.batch));
   if (rows === null) return;
   batch.taken = rows;
-  apply(turn, batch);
+  apply(ctx, batch);
 }
 
 /** Returns the walk if this reply answers its current request. */
 function answered(
-  turn: Turn,
+  ctx: StepContext,
   requestId: number,
   version: number,
   kind: Question["kind"],
 ): Walk | null {
-  const { requester } = turn.state;
+  const { requester } = ctx.state;
   const { walk, question } = requester;
   if (
     walk === null ||
@@ -124,22 +124,22 @@ function answered(
     question.body.kind !== kind ||
     version !== walk.version
   ) {
-    mark(turn, "sync.late-range");
+    mark(ctx, "sync.late-range");
     return null;
   }
   requester.question = null;
-  disarm(turn, "x.ask");
+  disarm(ctx, "x.ask");
   return walk;
 }
 
 /** Runs `take` on a reply. Returns null if the reply is invalid, which ends the transfer. */
-function believed<T>(turn: Turn, take: () => T): T | null {
+function believed<T>(ctx: StepContext, take: () => T): T | null {
   try {
     return take();
   } catch (cause) {
     if (!(cause instanceof EngineError)) throw cause;
-    mark(turn, "sync.bad-range", cause.message);
-    abandon(turn, "digest-mismatch");
+    mark(ctx, "sync.bad-range", cause.message);
+    abandon(ctx, "digest-mismatch");
     return null;
   }
 }
@@ -148,8 +148,8 @@ function believed<T>(turn: Turn, take: () => T): T | null {
  * Commits a batch's fetched rows and the deletions up to the last of them, with the cursor. If
  * there are many deletions, only the first part is committed.
  */
-function apply(turn: Turn, batch: RunBatch): void {
-  const { requester } = turn.state;
+function apply(ctx: StepContext, batch: RunBatch): void {
+  const { requester } = ctx.state;
   const { walk, cursor } = requester;
   if (walk === null || cursor === null) return;
   const hasAll = batch.wanted.length === 0;
@@ -160,91 +160,91 @@ function apply(turn: Turn, batch: RunBatch): void {
   const ops = [...erasures(batch, upTo), ...rows];
   if (hasAll && upTo === goal) {
     walk.batch = null;
-    for (const { items } of batch.runs) settle(turn, items.length);
+    for (const { items } of batch.runs) settle(ctx, items.length);
   }
-  if (ops.length === 0) walkOn(turn);
-  else store(turn, { ...cursor, number: cursor.number + 1, cursor: keyBehind(upTo) ?? upTo }, ops);
+  if (ops.length === 0) walkOn(ctx);
+  else store(ctx, { ...cursor, number: cursor.number + 1, cursor: keyBehind(upTo) ?? upTo }, ops);
 }
 
-function store(turn: Turn, row: CursorRow, batch: readonly Op[]): void {
-  turn.state.requester.cursor = row;
-  write(turn, "copy", { db: "replicated", batch, local: [syncRows.putCursor(row)] });
+function store(ctx: StepContext, row: CursorRow, batch: readonly Op[]): void {
+  ctx.state.requester.cursor = row;
+  write(ctx, "copy", { db: "replicated", batch, local: [syncRows.putCursor(row)] });
 }
 
 /** Ends the walk by deleting the local rows after the provider's last key, in bounded steps. */
-function finish(turn: Turn, walk: Walk, root: NonNullable<Walk["root"]>): void {
-  const { requester } = turn.state;
+function finish(ctx: StepContext, walk: Walk, root: NonNullable<Walk["root"]>): void {
+  const { requester } = ctx.state;
   if (requester.cursor === null) return;
   const from = walk.restAt ?? keyBehind(root.end);
-  const rest = readOwnRows(turn, () => ({
-    at: from === null ? null : keyAfterStep(turn.ports.views.read(walk.view), from),
+  const rest = readOwnRows(ctx, () => ({
+    at: from === null ? null : keyAfterStep(ctx.ports.views.read(walk.view), from),
   }));
   if (rest === null) return;
   const row = { ...requester.cursor, number: requester.cursor.number + 1, cursor: rest.at };
   if (from !== null && rest.at !== null) {
     walk.restAt = rest.at;
-    store(turn, row, [{ op: "delRange", key: from, end: rest.at }]);
+    store(ctx, row, [{ op: "delRange", key: from, end: rest.at }]);
     return;
   }
   mark(
-    turn,
+    ctx,
     "sync.walked",
     `runs that differed: ${walk.runCount}, rows taken: ${walk.takenCount}, dropped: ${walk.erasedCount}`,
   );
   requester.root = root.digest;
-  closeWalk(turn);
-  store(turn, row, eraseFrom(from));
+  closeWalk(ctx);
+  store(ctx, row, eraseFrom(from));
 }
 
-export function onWalkTimer(turn: Turn): void {
-  const { walk } = turn.state.requester;
+export function onWalkTimer(ctx: StepContext): void {
+  const { walk } = ctx.state.requester;
   if (walk === null) return;
   if (walk.own !== null) {
-    walkOn(turn);
+    walkOn(ctx);
     return;
   }
-  const isDone = readOwnRows(turn, () => scanOn(turn, walk));
+  const isDone = readOwnRows(ctx, () => scanOn(ctx, walk));
   if (isDone === null) return;
   if (isDone) {
     walk.own = finishDigest(walk.build);
-    walkOn(turn);
-  } else arm(turn, "x.walk", 0);
+    walkOn(ctx);
+  } else arm(ctx, "x.walk", 0);
 }
 
 // ------------------------------------------------------------------ requests
 
-function ask(turn: Turn, body: Question): void {
-  const { provider, transfer, walk } = turn.state.requester;
+function ask(ctx: StepContext, body: Question): void {
+  const { provider, transfer, walk } = ctx.state.requester;
   if (provider === null || transfer === null || walk === null) return;
-  const about: Request = { ...body, ...scopeOf(turn), transfer, version: walk.version };
-  turn.state.requester.question = {
-    requestId: send(turn, provider, about, { what: "range" }),
+  const about: Request = { ...body, ...scopeOf(ctx), transfer, version: walk.version };
+  ctx.state.requester.question = {
+    requestId: send(ctx, provider, about, { what: "range" }),
     body: about,
   };
-  arm(turn, "x.ask", timingOf(turn).stallMs);
+  arm(ctx, "x.ask", timingOf(ctx).stallMs);
 }
 
 /**
  * Resends the request after a timeout. A reply to either counts: on a slow link the first may still
  * be coming.
  */
-export function askAgain(turn: Turn): void {
-  const { requester } = turn.state;
+export function askAgain(ctx: StepContext): void {
+  const { requester } = ctx.state;
   const { question, provider } = requester;
   if (question === null || provider === null) return;
-  mark(turn, "sync.asked-again", `${provider} has not answered`);
-  send(turn, provider, question.body, { what: "range" });
-  arm(turn, "x.ask", timingOf(turn).stallMs);
+  mark(ctx, "sync.asked-again", `${provider} has not answered`);
+  send(ctx, provider, question.body, { what: "range" });
+  arm(ctx, "x.ask", timingOf(ctx).stallMs);
 }
 
 /** Counts rows as done, whether they were fetched or already equal. */
-function settle(turn: Turn, rowCount: number): void {
-  const { progress } = turn.state.requester;
+function settle(ctx: StepContext, rowCount: number): void {
+  const { progress } = ctx.state.requester;
   if (progress !== null)
     count(
       progress,
       rowCount,
       Math.round((rowCount * progress.bytes) / Math.max(1, progress.keys)),
-      turn.monotonicMs,
+      ctx.monotonicMs,
     );
 }

@@ -17,68 +17,63 @@ import { chunkAck } from "./begin.ts";
 import { probe } from "./probe.ts";
 import { applyOps, decodeNext, syncRows } from "./records.ts";
 import { newScan, scanOn } from "./scan.ts";
-import { enterRequester, scopeOf, send, type Turn, timingOf, write } from "./state.ts";
+import { enterRequester, type StepContext, scopeOf, send, timingOf, write } from "./state.ts";
 
 /** Starts the verification or the replay, once every copied row is durable. */
-export function afterCopy(turn: Turn): void {
-  const { state } = turn;
+export function afterCopy(ctx: StepContext): void {
+  const { state } = ctx;
   const { cursor, root, start } = state.requester;
   if (cursor === null) return;
-  if (start !== null) answer(turn, start.id, chunkAck(turn, cursor));
+  if (start !== null) answer(ctx, start.id, chunkAck(ctx, cursor));
   state.requester.start = null;
   // The snapshot may be older than what this node had when its flag was set. The later versions are
   // then replayed as usual.
   const isWhole = cursor.version >= state.requester.floor;
   if (root !== null && isWhole) {
     state.requester.verify = { version: cursor.version, root };
-    startScan(turn);
+    startScan(ctx);
     return;
   }
   enterRequester(state, "replaying");
-  replayNext(turn);
+  replayNext(ctx);
 }
 
 /**
  * Takes the next step: requests more versions, requests the provider's root, or computes the local
  * one.
  */
-function replayNext(turn: Turn): void {
-  const { requester } = turn.state;
+function replayNext(ctx: StepContext): void {
+  const { requester } = ctx.state;
   const { cursor, provider, transfer, verify } = requester;
   if (cursor === null || provider === null || transfer === null) return;
-  if (verify !== null && verify.version === cursor.position) startScan(turn);
-  else if (verify !== null || requester.newest !== cursor.position) askRecent(turn);
+  if (verify !== null && verify.version === cursor.position) startScan(ctx);
+  else if (verify !== null || requester.newest !== cursor.position) askRecent(ctx);
   // The floor has risen above this provider's version since the grant. Another provider continues the
   // copy.
-  else if (cursor.position < requester.floor) abandon(turn, "behind", wrongMs(turn));
+  else if (cursor.position < requester.floor) abandon(ctx, "behind", wrongMs(ctx));
   else
-    send(
-      turn,
-      provider,
-      { kind: "sync.verify-req", ...scopeOf(turn), transfer },
-      { what: "verify" },
-    );
+    send(ctx, provider, { kind: "sync.verify-req", ...scopeOf(ctx), transfer }, { what: "verify" });
 }
 
-function askRecent(turn: Turn): void {
-  const { cursor, provider, transfer } = turn.state.requester;
+function askRecent(ctx: StepContext): void {
+  const { cursor, provider, transfer } = ctx.state.requester;
   if (cursor === null || provider === null || transfer === null) return;
   send(
-    turn,
+    ctx,
     provider,
-    { kind: "sync.recent-req", ...scopeOf(turn), transfer, from: cursor.position + 1 },
+    { kind: "sync.recent-req", ...scopeOf(ctx), transfer, from: cursor.position + 1 },
     { what: "recent" },
   );
 }
 
 /** Retries after a lost request or reply. A late reply changes nothing. */
-export function replayAgain(turn: Turn): void {
-  const { requester } = turn.state;
-  if (requester.phase === "replaying" && requester.awaited === 0) replayNext(turn);
+export function replayAgain(ctx: StepContext): void {
+  const { requester } = ctx.state;
+  if (requester.phase === "replaying" && requester.awaited === 0) replayNext(ctx);
 }
 
-export function onRecent(turn: Turn, body: AnswerOf<"sync.recent">): void {
-  const { requester } = turn.state;
+export function onRecent(ctx: StepContext, body: AnswerOf<"sync.recent">): void {
+  const { requester } = ctx.state;
   const { cursor, verify } = requester;
   if (requester.ahead === "asked" && body.from === (cursor?.position ?? 0) + 1) {
     requester.ahead = body;
@@ -90,7 +85,7 @@ export function onRecent(turn: Turn, body: AnswerOf<"sync.recent">): void {
     requester.awaited !== 0 ||
     body.from !== cursor.position + 1
   ) {
-    mark(turn, "sync.late-recent", `versions from ${body.from} on were not waited for`);
+    mark(ctx, "sync.late-recent", `versions from ${body.from} on were not waited for`);
     return;
   }
   requester.newest = body.last;
@@ -112,146 +107,146 @@ export function onRecent(turn: Turn, body: AnswerOf<"sync.recent">): void {
   } catch (cause) {
     if (!(cause instanceof EngineError)) throw cause;
     // Two histories both count as committed, so the node must halt.
-    if (cause.code === "PAXOS_FORK") halt(turn, cause.code, cause.message);
-    else abandon(turn, "digest-mismatch");
+    if (cause.code === "PAXOS_FORK") halt(ctx, cause.code, cause.message);
+    else abandon(ctx, "digest-mismatch");
     return;
   }
   if (position === cursor.position) {
     if (body.last > position) {
-      abandon(turn, "trimmed");
+      abandon(ctx, "trimmed");
       return;
     }
-    replayNext(turn);
+    replayNext(ctx);
     return;
   }
   requester.cursor = { ...cursor, position, positionHash };
   // Request more while these are written. Alternating would never catch up under writes.
   if (body.last > position && position !== upTo) {
-    askRecent(turn);
+    askRecent(ctx);
     requester.ahead = "asked";
   }
-  write(turn, "replay", {
+  write(ctx, "replay", {
     db: "replicated",
     batch: ops,
     local: [syncRows.putCursor(requester.cursor)],
   });
 }
 
-export function onReplayed(turn: Turn): void {
-  const { requester } = turn.state;
+export function onReplayed(ctx: StepContext): void {
+  const { requester } = ctx.state;
   requester.durable = requester.cursor;
   requester.backoffMs = 0;
   const { ahead, verify, cursor } = requester;
   requester.ahead = null;
-  if (ahead === null || verify?.version === cursor?.position) replayNext(turn);
-  else if (ahead !== "asked") onRecent(turn, ahead);
+  if (ahead === null || verify?.version === cursor?.position) replayNext(ctx);
+  else if (ahead !== "asked") onRecent(ctx, ahead);
 }
 
-export function onVerify(turn: Turn, body: AnswerOf<"sync.verify">): void {
-  const { requester } = turn.state;
+export function onVerify(ctx: StepContext, body: AnswerOf<"sync.verify">): void {
+  const { requester } = ctx.state;
   if (
     requester.phase !== "replaying" ||
     requester.cursor === null ||
     body.version < requester.cursor.position
   ) {
-    mark(turn, "sync.late-verify", `a root at ${body.version} was not waited for`);
+    mark(ctx, "sync.late-verify", `a root at ${body.version} was not waited for`);
     return;
   }
   requester.verify = { version: body.version, root: body.root };
-  if (requester.awaited === 0) replayNext(turn);
+  if (requester.awaited === 0) replayNext(ctx);
 }
 
 // ------------------------------------------------------------------ the local root
 
-function startScan(turn: Turn): void {
-  const { state, ports } = turn;
+function startScan(ctx: StepContext): void {
+  const { state, ports } = ctx;
   enterRequester(state, "verifying");
   state.requester.scan = newScan(
     state.config,
     ports.views.open(),
     state.requester.verify?.version ?? 0,
   );
-  arm(turn, "x.scan", 0);
+  arm(ctx, "x.scan", 0);
 }
 
-export function onScan(turn: Turn): void {
-  const { requester } = turn.state;
+export function onScan(ctx: StepContext): void {
+  const { requester } = ctx.state;
   const { scan, verify } = requester;
   if (scan === null || verify === null) return;
-  const isDone = readOwnRows(turn, () => scanOn(turn, scan));
+  const isDone = readOwnRows(ctx, () => scanOn(ctx, scan));
   if (isDone === null) return;
   if (!isDone) {
-    arm(turn, "x.scan", 0);
+    arm(ctx, "x.scan", 0);
     return;
   }
   const { digest } = finishDigest(scan.build);
-  closeScan(turn);
-  const { last } = historyIn(turn.snap);
+  closeScan(ctx);
+  const { last } = historyIn(ctx.snap);
   if (!equalBytes(digest, verify.root)) {
     amend(
-      turn,
+      ctx,
       `root ${toHex(digest)} at ${last}, ${requester.provider} has ${toHex(verify.root)} at ${verify.version}`,
     );
     return;
   }
   if (last < requester.floor) {
-    startOver(turn, `the copy ends at ${last}, below the floor ${requester.floor}`);
+    startOver(ctx, `the copy ends at ${last}, below the floor ${requester.floor}`);
     return;
   }
-  mark(turn, "sync.verified", `root equal to ${requester.provider} at ${last}`);
+  mark(ctx, "sync.verified", `root equal to ${requester.provider} at ${last}`);
   const batch = [syncRows.dropFlag(), syncRows.dropCursor(), syncRows.putFloor(last)];
-  write(turn, "finish", { db: "local", batch });
+  write(ctx, "finish", { db: "local", batch });
 }
 
 /**
  * Handles a copy whose root is wrong. The differences are fetched once, from any provider. If that
  * fails too, the copy is discarded, another provider is asked, and `sync.alarm` is traced.
  */
-function amend(turn: Turn, text: string): void {
-  const { requester } = turn.state;
+function amend(ctx: StepContext, text: string): void {
+  const { requester } = ctx.state;
   if (requester.isRepairing) {
-    startOver(turn, text);
+    startOver(ctx, text);
     return;
   }
-  mark(turn, "sync.mismatch", text);
+  mark(ctx, "sync.mismatch", text);
   requester.isRepairing = true;
-  again(turn, 0);
+  again(ctx, 0);
 }
 
 /**
  * Runs a read of the local rows. Returns null if one is damaged: the sync then restarts as a full
  * copy, which reads none of them.
  */
-export function readOwnRows<T>(turn: Turn, read: () => T): T | null {
+export function readOwnRows<T>(ctx: StepContext, read: () => T): T | null {
   try {
     return read();
   } catch (cause) {
     if (!(cause instanceof EngineError) || cause.code !== "STORE_CORRUPT") throw cause;
-    startOver(turn, `a row here is damaged: ${cause.message}`, 0);
+    startOver(ctx, `a row here is damaged: ${cause.message}`, 0);
     return null;
   }
 }
 
-function startOver(turn: Turn, text: string, avoidMs = wrongMs(turn)): void {
-  const { requester } = turn.state;
-  mark(turn, "sync.alarm", text);
+function startOver(ctx: StepContext, text: string, avoidMs = wrongMs(ctx)): void {
+  const { requester } = ctx.state;
+  mark(ctx, "sync.alarm", text);
   requester.isRepairing = false;
   requester.avoidsDelta = true;
-  again(turn, avoidMs);
+  again(ctx, avoidMs);
 }
 
-function again(turn: Turn, avoidMs: number): void {
-  abandon(turn, "digest-mismatch", avoidMs);
-  turn.state.requester.cursor = null;
-  write(turn, "restart", { db: "local", batch: [syncRows.dropCursor()] });
+function again(ctx: StepContext, avoidMs: number): void {
+  abandon(ctx, "digest-mismatch", avoidMs);
+  ctx.state.requester.cursor = null;
+  write(ctx, "restart", { db: "local", batch: [syncRows.dropCursor()] });
 }
 
 /** How long to avoid a provider whose copy had a wrong root or was too old for this node. */
-const wrongMs = (turn: Turn): number => 2 * timingOf(turn).timeoutMs;
+const wrongMs = (ctx: StepContext): number => 2 * timingOf(ctx).timeoutMs;
 
 /** Ends the sync once the flag is durably cleared. Paxos then catches up as usual. */
-export function onFinished(turn: Turn): void {
-  const { state, snap } = turn;
+export function onFinished(ctx: StepContext): void {
+  const { state, snap } = ctx;
   const { requester } = state;
   const { provider, transfer } = requester;
   const { last } = historyIn(snap);
@@ -264,16 +259,16 @@ export function onFinished(turn: Turn): void {
   requester.avoidsDelta = false;
   requester.failures.clear();
   state.synced = last;
-  mark(turn, "sync.flag-off", `flag off at ${last}`);
+  mark(ctx, "sync.flag-off", `flag off at ${last}`);
   if (provider !== null && transfer !== null)
     send(
-      turn,
+      ctx,
       provider,
-      { kind: "sync.done", ...scopeOf(turn), transfer, version: last },
+      { kind: "sync.done", ...scopeOf(ctx), transfer, version: last },
       { what: "told" },
     );
   if (requester.phase !== "verifying") return; // abandoned meanwhile, so already probing
-  forget(turn);
+  forget(ctx);
   enterRequester(state, "probing");
-  probe(turn);
+  probe(ctx);
 }

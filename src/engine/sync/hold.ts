@@ -14,9 +14,9 @@ import {
   factsOf,
   HOLDS_MAX,
   type Hold,
+  type StepContext,
   type SyncState,
   scopeOf,
-  type Turn,
   timingOf,
 } from "./state.ts";
 
@@ -34,48 +34,53 @@ export function heldFrom({ holds, leading }: SyncState, monotonicMs: number): nu
 }
 
 /** Updates the holds after a possible change of the leader or of the trim in flight. */
-export function onHoldFacts(turn: Turn): void {
-  const { state, monotonicMs } = turn;
-  const { leader, epoch, isTrimming, isFirstTerm } = factsOf(turn);
+export function onHoldFacts(ctx: StepContext): void {
+  const { state, monotonicMs } = ctx;
+  const { leader, epoch, isTrimming, isFirstTerm } = factsOf(ctx);
   const leads = leader === state.config.self;
-  if (state.leading !== null && (!leads || state.leading.epoch !== epoch)) depose(turn);
+  if (state.leading !== null && (!leads || state.leading.epoch !== epoch)) depose(ctx);
   if (leads && state.leading === null) {
-    const waitMs = isFirstTerm ? 0 : timingOf(turn).holdWaitMs;
+    const waitMs = isFirstTerm ? 0 : timingOf(ctx).holdWaitMs;
     state.leading = { epoch, waitUntilMs: monotonicMs + waitMs };
     if (waitMs > 0)
       mark(
-        turn,
+        ctx,
         "hold.new-leader",
         `leads in epoch ${epoch}: nothing is trimmed for ${waitMs} ms, holds may live`,
       );
   }
   if (!isTrimming)
-    for (const { id, from, body } of state.holdAsks.splice(0)) onHoldReq(turn, id, from, body);
+    for (const { id, from, body } of state.holdAsks.splice(0)) onHoldReq(ctx, id, from, body);
 }
 
-function depose(turn: Turn): void {
-  const { state } = turn;
-  for (const { name } of state.holds.values()) disarm(turn, timerOf(name));
+function depose(ctx: StepContext): void {
+  const { state } = ctx;
+  for (const { name } of state.holds.values()) disarm(ctx, timerOf(name));
   if (state.holds.size > 0)
-    mark(turn, "hold.deposed", `${state.holds.size} holds are the next leader's`);
+    mark(ctx, "hold.deposed", `${state.holds.size} holds are the next leader's`);
   state.holds.clear();
   state.leading = null;
 }
 
-export function onHoldReq(turn: Turn, id: number, from: NodeId, body: RequestOf<"hold.req">): void {
-  const { state, monotonicMs } = turn;
-  const facts = factsOf(turn);
-  const no = objection(turn, body.epoch);
+export function onHoldReq(
+  ctx: StepContext,
+  id: number,
+  from: NodeId,
+  body: RequestOf<"hold.req">,
+): void {
+  const { state, monotonicMs } = ctx;
+  const facts = factsOf(ctx);
+  const no = objection(ctx, body.epoch);
   if (no !== null) {
-    refuse(turn, id, body.hold, no, from);
+    refuse(ctx, id, body.hold, no, from);
     return;
   }
   if (facts.isTrimming) {
     if (state.holdAsks.length >= WAITING_MAX) {
-      refuse(turn, id, body.hold, "too-many", from);
+      refuse(ctx, id, body.hold, "too-many", from);
       return;
     }
-    mark(turn, "hold.waits", `hold for ${from} waits for the trim in flight`);
+    mark(ctx, "hold.waits", `hold for ${from} waits for the trim in flight`);
     state.holdAsks.push({ id, from, body });
     return;
   }
@@ -83,10 +88,10 @@ export function onHoldReq(turn: Turn, id: number, from: NodeId, body: RequestOf<
   const name = body.hold.toHex();
   const before = state.holds.get(name);
   if (before === undefined && state.holds.size >= HOLDS_MAX) {
-    refuse(turn, id, body.hold, "too-many", from);
+    refuse(ctx, id, body.hold, "too-many", from);
     return;
   }
-  const leaseMs = Math.min(body.leaseMs, timingOf(turn).holdLeaseMs);
+  const leaseMs = Math.min(body.leaseMs, timingOf(ctx).holdLeaseMs);
   const lowest = Math.max(body.lowest, first); // the ack reports what was already trimmed
   if (before === undefined) {
     state.holds.set(name, {
@@ -101,33 +106,33 @@ export function onHoldReq(turn: Turn, id: number, from: NodeId, body: RequestOf<
       bytes: 0,
     });
     mark(
-      turn,
+      ctx,
       "hold.active",
       `hold ${name.slice(0, 4)} ACTIVE for ${from}, lowest ${lowest}, lease ${leaseMs} ms`,
     );
   } else before.renewedMs = monotonicMs;
-  arm(turn, timerOf(name), leaseMs);
-  answer(turn, id, { kind: "hold.ack", ...scopeOf(turn), hold: body.hold, first, last, leaseMs });
+  arm(ctx, timerOf(name), leaseMs);
+  answer(ctx, id, { kind: "hold.ack", ...scopeOf(ctx), hold: body.hold, first, last, leaseMs });
 }
 
 export function onHoldRenew(
-  turn: Turn,
+  ctx: StepContext,
   id: number,
   from: NodeId,
   body: RequestOf<"hold.renew">,
 ): void {
-  const { state, monotonicMs } = turn;
-  const { first, last } = factsOf(turn);
+  const { state, monotonicMs } = ctx;
+  const { first, last } = factsOf(ctx);
   const hold = state.holds.get(body.hold.toHex());
   const no =
-    objection(turn, body.epoch) ??
+    objection(ctx, body.epoch) ??
     (hold === undefined
       ? "unknown"
-      : monotonicMs - hold.sinceMs > timingOf(turn).holdAgeMaxMs
+      : monotonicMs - hold.sinceMs > timingOf(ctx).holdAgeMaxMs
         ? "limit"
         : null);
   if (no !== null || hold === undefined) {
-    refuse(turn, id, body.hold, no ?? "unknown", from);
+    refuse(ctx, id, body.hold, no ?? "unknown", from);
     return;
   }
   hold.renewedMs = monotonicMs;
@@ -135,12 +140,12 @@ export function onHoldRenew(
   if (body.lowest > hold.lowest) hold.lowest = body.lowest;
   if (body.ending && hold.phase === "active") {
     enterHold(hold, "grace");
-    mark(turn, "hold.grace", `hold ${hold.name.slice(0, 4)} GRACE, ${hold.leaseMs} ms left`);
+    mark(ctx, "hold.grace", `hold ${hold.name.slice(0, 4)} GRACE, ${hold.leaseMs} ms left`);
   }
-  arm(turn, timerOf(hold.name), hold.leaseMs);
-  answer(turn, id, {
+  arm(ctx, timerOf(hold.name), hold.leaseMs);
+  answer(ctx, id, {
     kind: "hold.ack",
-    ...scopeOf(turn),
+    ...scopeOf(ctx),
     hold: body.hold,
     first,
     last,
@@ -149,40 +154,40 @@ export function onHoldRenew(
 }
 
 export function onHoldRelease(
-  turn: Turn,
+  ctx: StepContext,
   id: number,
   from: NodeId,
   body: RequestOf<"hold.release">,
 ): void {
-  const hold = turn.state.holds.get(body.hold.toHex());
+  const hold = ctx.state.holds.get(body.hold.toHex());
   if (hold === undefined || hold.provider !== from)
-    mark(turn, "hold.late-release", `${from} releases what is not held`);
+    mark(ctx, "hold.late-release", `${from} releases what is not held`);
   else {
     enterHold(hold, "released");
-    turn.state.holds.delete(hold.name);
-    disarm(turn, timerOf(hold.name));
-    mark(turn, "hold.released", `hold ${hold.name.slice(0, 4)} RELEASED: ${body.reason}`);
+    ctx.state.holds.delete(hold.name);
+    disarm(ctx, timerOf(hold.name));
+    mark(ctx, "hold.released", `hold ${hold.name.slice(0, 4)} RELEASED: ${body.reason}`);
   }
-  answer(turn, id, { kind: "sync.noted", ...scopeOf(turn), transfer: body.hold });
+  answer(ctx, id, { kind: "sync.noted", ...scopeOf(ctx), transfer: body.hold });
 }
 
 /** Expires a hold that was not renewed, so that a dead provider cannot block trimming. */
-export function onHoldTimer(turn: Turn, name: string): void {
-  const hold = turn.state.holds.get(name);
+export function onHoldTimer(ctx: StepContext, name: string): void {
+  const hold = ctx.state.holds.get(name);
   if (hold === undefined) return;
   enterHold(hold, "expired");
-  turn.state.holds.delete(name);
+  ctx.state.holds.delete(name);
   mark(
-    turn,
+    ctx,
     "hold.expired",
     `hold ${name.slice(0, 4)} EXPIRED: ${hold.provider} did not renew it for ${hold.leaseMs} ms`,
   );
 }
 
 /** Why this node may not grant a hold at all, or null. */
-function objection(turn: Turn, askedIn: number): string | null {
-  const facts = factsOf(turn);
-  if (facts.leader !== turn.state.config.self) return "not-leader";
+function objection(ctx: StepContext, askedIn: number): string | null {
+  const facts = factsOf(ctx);
+  if (facts.leader !== ctx.state.config.self) return "not-leader";
   if (askedIn !== facts.epoch) return "stale-epoch";
   if (!facts.isSettled) return "unsettled";
   // Without leases, a successor may be past its wait and trim what this hold promises.
@@ -190,14 +195,20 @@ function objection(turn: Turn, askedIn: number): string | null {
   return facts.isCrowded ? "disk-pressure" : null;
 }
 
-function refuse(turn: Turn, id: number, hold: Uint8Array, reason: string, from: NodeId): void {
-  mark(turn, "hold.refused", `no hold for ${from}: ${reason}`);
-  answer(turn, id, {
+function refuse(
+  ctx: StepContext,
+  id: number,
+  hold: Uint8Array,
+  reason: string,
+  from: NodeId,
+): void {
+  mark(ctx, "hold.refused", `no hold for ${from}: ${reason}`);
+  answer(ctx, id, {
     kind: "hold.refused",
-    ...scopeOf(turn),
+    ...scopeOf(ctx),
     hold,
     reason,
-    retryAfterMs: timingOf(turn).holdRetryMs,
+    retryAfterMs: timingOf(ctx).holdRetryMs,
   });
 }
 

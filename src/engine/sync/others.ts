@@ -4,7 +4,7 @@
  * the copies that made a version chosen. This file evaluates the replies of one probe round;
  * `requester.ts` sends the probes and acts on the result.
  */
-import type { Requester, Turn } from "./state.ts";
+import type { Requester, StepContext } from "./state.ts";
 
 /**
  * Whether this store may hold a copy that made a version chosen. A cleared store has nothing left
@@ -17,7 +17,7 @@ export const mayHoldACopy = ({ isForced, flag }: Requester): boolean =>
  * Counts the other voters that have this version. A replacement disk that does not vote yet is not
  * counted, whatever it holds.
  */
-export function othersWith({ state, ports }: Turn, version: number): number {
+export function othersWith({ state, ports }: StepContext, version: number): number {
   let count = 0;
   for (const [peer, reply] of state.requester.replies)
     if (!reply.synchronizing && reply.last >= version && ports.votes(peer, reply.birth)) count++;

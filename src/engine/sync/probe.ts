@@ -14,10 +14,10 @@ import { othersWith } from "./others.ts";
 import {
   enterRequester,
   factsOf,
+  type StepContext,
   type SyncState,
   scopeOf,
   send,
-  type Turn,
   timingOf,
 } from "./state.ts";
 
@@ -38,27 +38,27 @@ const MOMENT_GROWTH = 4;
 /** How many short rounds a first probe round counts as if it timed out. */
 const MOMENTS = 4;
 
-export function probe(turn: Turn): void {
-  const { config, requester } = turn.state;
+export function probe(ctx: StepContext): void {
+  const { config, requester } = ctx.state;
   requester.replies.clear();
-  requester.probedMs = turn.monotonicMs;
+  requester.probedMs = ctx.monotonicMs;
   for (const peer of config.members)
     if (peer !== config.self)
-      send(turn, peer, { kind: "paxos.probe", ...scopeOf(turn) }, { what: "probe" });
-  arm(turn, "x.probe", timingOf(turn).probeMs);
-  if (config.members.every((peer) => peer === config.self)) decide(turn);
+      send(ctx, peer, { kind: "paxos.probe", ...scopeOf(ctx) }, { what: "probe" });
+  arm(ctx, "x.probe", timingOf(ctx).probeMs);
+  if (config.members.every((peer) => peer === config.self)) decide(ctx);
 }
 
 /** Decides what to do once all members have answered the probe, or it has timed out. */
-export function decide(turn: Turn): void {
-  const { state, snap, monotonicMs } = turn;
+export function decide(ctx: StepContext): void {
+  const { state, snap, monotonicMs } = ctx;
   const { requester } = state;
   if (requester.phase !== "probing") return;
-  disarm(turn, "x.probe");
-  if (withdraw(turn)) return;
+  disarm(ctx, "x.probe");
+  if (withdraw(ctx)) return;
   if (requester.awaited !== 0) {
     // The write in flight determines where a copy resumes.
-    arm(turn, "x.retry", timingOf(turn).backoffMs);
+    arm(ctx, "x.retry", timingOf(ctx).backoffMs);
     return;
   }
   const own = historyIn(snap);
@@ -67,16 +67,16 @@ export function decide(turn: Turn): void {
   if (
     requester.isForced &&
     requester.flag === null &&
-    othersWith(turn, requester.wishedLast) < turn.ports.majority()
+    othersWith(ctx, requester.wishedLast) < ctx.ports.majority()
   ) {
     const tries = countRound(state);
     if (tries < WISH_TRIES) {
-      arm(turn, "x.retry", Math.min(timingOf(turn).backoffMs, momentMs(tries - 1)));
+      arm(ctx, "x.retry", Math.min(timingOf(ctx).backoffMs, momentMs(tries - 1)));
       return;
     }
     requester.isForced = false;
     mark(
-      turn,
+      ctx,
       "sync.force-refused",
       `too few others have ${requester.wishedLast}: this store stays`,
     );
@@ -86,26 +86,26 @@ export function decide(turn: Turn): void {
     !requester.isForced &&
     !isInfeasible(own, requester.replies.values())
   ) {
-    if (factsOf(turn).mustSync) {
-      backOff(turn); // Paxos heard from a peer that we did not. Retry until the two agree.
+    if (factsOf(ctx).mustSync) {
+      backOff(ctx); // Paxos heard from a peer that we did not. Retry until the two agree.
       return;
     }
     enterRequester(state, "joined");
-    disarm(turn, "x.retry");
-    mark(turn, "sync.feasible", `last ${own.last}: the rest is recovered by Paxos`);
+    disarm(ctx, "x.retry");
+    mark(ctx, "sync.feasible", `last ${own.last}: the rest is recovered by Paxos`);
     return;
   }
-  requester.isVoteless = !turn.ports.votes(state.config.self, state.config.birth);
+  requester.isVoteless = !ctx.ports.votes(state.config.self, state.config.birth);
   const rated = candidates(state, own, monotonicMs);
   const [best] = rated;
   if (best === undefined || best.why !== null) {
     mark(
-      turn,
+      ctx,
       "sync.no-provider",
       `nobody can provide: ${rated.map(({ peer, why }) => `${peer} ${why}`).join(", ")}`,
     );
     if (requester.replies.size === 0) requester.aheadSinceMs = null;
-    backOff(turn);
+    backOff(ctx);
     return;
   }
   const { first = 0, last = 0 } = requester.replies.get(best.peer) ?? {};
@@ -117,30 +117,30 @@ export function decide(turn: Turn): void {
   if (
     point !== null &&
     requester.aheadSinceMs !== null &&
-    monotonicMs - requester.aheadSinceMs < 2 * timingOf(turn).backoffMaxMs
+    monotonicMs - requester.aheadSinceMs < 2 * timingOf(ctx).backoffMaxMs
   ) {
     mark(
-      turn,
+      ctx,
       "sync.copy-ahead",
       `${best.peer} has ${last}, and what was copied is of ${point.version}: it may catch up`,
     );
-    backOff(turn);
+    backOff(ctx);
     return;
   }
   if (requester.flag === null && !requester.isForced)
     mark(
-      turn,
+      ctx,
       "sync.infeasible",
       `last ${own.last}, ${best.peer} has first ${first}: not recoverable`,
     );
-  ask(turn, best.peer);
+  ask(ctx, best.peer);
 }
 
 /**
  * The newest version on this disk, even if only accepted: it may have been acknowledged, and exist
  * nowhere else after a recovery.
  */
-function newestOwn({ state, snap }: Turn, last: number): number {
+function newestOwn({ state, snap }: StepContext, last: number): number {
   if (state.requester.flag?.isCleared === true) return last;
   const [[key] = []] = snap.range(
     "accepts",
@@ -151,34 +151,34 @@ function newestOwn({ state, snap }: Turn, last: number): number {
   return key === undefined ? last : (readU64be(key, key.length - 8) ?? last);
 }
 
-function ask(turn: Turn, peer: NodeId): void {
-  const { config, requester } = turn.state;
-  const own = historyIn(turn.snap);
-  requester.isDelta = wantsDelta(turn, own.last);
-  const resume = requester.isDelta ? null : resumeOf(turn.state);
-  enterRequester(turn.state, "requested");
+function ask(ctx: StepContext, peer: NodeId): void {
+  const { config, requester } = ctx.state;
+  const own = historyIn(ctx.snap);
+  requester.isDelta = wantsDelta(ctx, own.last);
+  const resume = requester.isDelta ? null : resumeOf(ctx.state);
+  enterRequester(ctx.state, "requested");
   requester.provider = peer;
   const wants = {
     mode: requester.isDelta ? MODE_DELTA : MODE_FULL,
-    last: newestOwn(turn, own.last),
-    floor: askedFloor(turn.state, own),
+    last: newestOwn(ctx, own.last),
+    floor: askedFloor(ctx.state, own),
     resume,
     limits: config.limits,
   };
   requester.grantRequest = send(
-    turn,
+    ctx,
     peer,
-    { kind: "sync.req", ...scopeOf(turn), ...wants },
+    { kind: "sync.req", ...scopeOf(ctx), ...wants },
     { what: "grant" },
   );
-  arm(turn, "x.patience", timingOf(turn).timeoutMs);
+  arm(ctx, "x.patience", timingOf(ctx).timeoutMs);
 }
 
 /**
  * Whether to ask for differences only. That needs an existing store, not the remains of an
  * interrupted full copy.
  */
-function wantsDelta({ state: { config, requester } }: Turn, last: number): boolean {
+function wantsDelta({ state: { config, requester } }: StepContext, last: number): boolean {
   if (requester.avoidsDelta || (requester.cursor !== null && !requester.cursor.isDelta))
     return false;
   return requester.isRepairing || (config.mode === "delta" && last > 0);

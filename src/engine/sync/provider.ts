@@ -22,11 +22,11 @@ import { newScan, seedOf } from "./scan.ts";
 import {
   factsOf,
   MIB,
+  type StepContext,
   scopeOf,
   send,
   TRANSFERS_MAX,
   type Transfer,
-  type Turn,
   timingOf,
 } from "./state.ts";
 
@@ -46,17 +46,22 @@ export const timerOf = (
 ): string => `y.${transfer.name}.${what}`;
 const TIMERS = ["hold", "renew", "expire", "stall", "pack", "drain", "scan", "tree"] as const;
 
-export function onSyncReq(turn: Turn, id: number, from: NodeId, body: RequestOf<"sync.req">): void {
-  const { state, snap } = turn;
+export function onSyncReq(
+  ctx: StepContext,
+  id: number,
+  from: NodeId,
+  body: RequestOf<"sync.req">,
+): void {
+  const { state, snap } = ctx;
   const { config } = state;
   for (const old of [...state.transfers.values()])
-    if (old.requester === from) giveUp(turn, old, "expired"); // superseded by this request
-  const no = objection(turn, body);
+    if (old.requester === from) giveUp(ctx, old, "expired"); // superseded by this request
+  const no = objection(ctx, body);
   if (no !== null) {
-    mark(turn, "sync.refused", `${from} is refused: ${no}`);
-    answer(turn, id, {
+    mark(ctx, "sync.refused", `${from} is refused: ${no}`);
+    answer(ctx, id, {
       kind: "sync.aborted",
-      ...scopeOf(turn),
+      ...scopeOf(ctx),
       transfer: new Uint8Array(ID_BYTES),
       reason: no,
       retryAfterMs: BUSY_MS,
@@ -68,15 +73,15 @@ export function onSyncReq(turn: Turn, id: number, from: NodeId, body: RequestOf<
   const resumes =
     body.resume !== null &&
     oldest !== null &&
-    isHere(turn, oldest, body.resume.oldestHash) &&
+    isHere(ctx, oldest, body.resume.oldestHash) &&
     own.last >= body.resume.version;
   if (body.resume !== null && !resumes)
     mark(
-      turn,
+      ctx,
       "sync.no-resume",
       `${from} cannot go on from ${oldest}: held are ${own.first} to ${own.last}`,
     );
-  const transferId = nextName(turn);
+  const transferId = nextName(ctx);
   const limits = {
     chunkBytes: Math.min(body.limits.chunkBytes, config.limits.chunkBytes),
     chunkKeys: Math.max(1, Math.min(body.limits.chunkKeys, config.limits.chunkKeys)),
@@ -88,7 +93,7 @@ export function onSyncReq(turn: Turn, id: number, from: NodeId, body: RequestOf<
     name: transferId.toHex(),
     requester: from,
     floor: body.floor,
-    hold: nextName(turn),
+    hold: nextName(ctx),
     limits,
     oldest: resumes ? oldest : null,
     phase: "holding",
@@ -129,15 +134,15 @@ export function onSyncReq(turn: Turn, id: number, from: NodeId, body: RequestOf<
     asks: [],
   };
   state.transfers.set(transfer.name, transfer);
-  answer(turn, id, { kind: "sync.grant", ...scopeOf(turn), transfer: transferId, resumes, limits });
+  answer(ctx, id, { kind: "sync.grant", ...scopeOf(ctx), transfer: transferId, resumes, limits });
   arm(
-    turn,
+    ctx,
     timerOf(transfer, "hold"),
-    factsOf(turn).leader === null ? timingOf(turn).leaderlessMs : timingOf(turn).holdAnswerMs,
+    factsOf(ctx).leader === null ? timingOf(ctx).leaderlessMs : timingOf(ctx).holdAnswerMs,
   );
   // This timer also fires if the hold is granted but this node does not catch up.
-  arm(turn, timerOf(transfer, "expire"), timingOf(turn).expireMs);
-  askHold(turn, transfer);
+  arm(ctx, timerOf(transfer, "expire"), timingOf(ctx).expireMs);
+  askHold(ctx, transfer);
 }
 
 /**
@@ -147,20 +152,20 @@ export function onSyncReq(turn: Turn, id: number, from: NodeId, body: RequestOf<
 export const GIVEN_UP = "given-up";
 
 /** The reason to refuse a sync request, or null. */
-function objection(turn: Turn, body: RequestOf<"sync.req">): string | null {
-  const { state, snap } = turn;
+function objection(ctx: StepContext, body: RequestOf<"sync.req">): string | null {
+  const { state, snap } = ctx;
   const { requester, config } = state;
   if (!equalBytes(body.cluster, config.cluster)) return "foreign";
   if (requester.flag !== null) return "provider-syncing";
   if (body.mode > MODE_DELTA) return "mode";
   if (isPassedOver(replicatedOf(snap), body.last)) return GIVEN_UP;
   if (historyIn(snap).last < body.floor) return "behind";
-  return state.transfers.size >= TRANSFERS_MAX || factsOf(turn).isFull ? "busy" : null;
+  return state.transfers.size >= TRANSFERS_MAX || factsOf(ctx).isFull ? "busy" : null;
 }
 
 /** Whether this node has the version that a copy started from, with the same hash. */
-function isHere(turn: Turn, version: number, hash: Uint8Array): boolean {
-  const own = hashAt(replicatedOf(turn.snap), version);
+function isHere(ctx: StepContext, version: number, hash: Uint8Array): boolean {
+  const own = hashAt(replicatedOf(ctx.snap), version);
   return own !== null && equalBytes(own, hash);
 }
 
@@ -170,67 +175,67 @@ function isHere(turn: Turn, version: number, hash: Uint8Array): boolean {
  * Requests the hold: at the start, after a timeout, and in every new epoch, always under the same
  * name.
  */
-function askHold(turn: Turn, transfer: Transfer): void {
-  const { leader, epoch } = factsOf(turn);
+function askHold(ctx: StepContext, transfer: Transfer): void {
+  const { leader, epoch } = factsOf(ctx);
   if (leader === null) {
-    arm(turn, timerOf(transfer, "renew"), timingOf(turn).holdRetryMs);
+    arm(ctx, timerOf(transfer, "renew"), timingOf(ctx).holdRetryMs);
     return;
   }
   transfer.epoch = epoch;
   const body = {
     hold: transfer.hold,
-    lowest: lowestOf(turn, transfer),
-    leaseMs: timingOf(turn).holdLeaseMs,
+    lowest: lowestOf(ctx, transfer),
+    leaseMs: timingOf(ctx).holdLeaseMs,
   };
   const requestId = send(
-    turn,
+    ctx,
     leader,
-    { kind: "hold.req", ...scopeOf(turn), ...body },
+    { kind: "hold.req", ...scopeOf(ctx), ...body },
     { what: "hold", transfer: transfer.name, number: epoch },
   );
-  transfer.holdAsked.set(requestId, turn.monotonicMs);
+  transfer.holdAsked.set(requestId, ctx.monotonicMs);
   arm(
-    turn,
+    ctx,
     timerOf(transfer, "renew"),
-    transfer.ack === null ? timingOf(turn).holdRetryMs : timingOf(turn).holdRenewMs,
+    transfer.ack === null ? timingOf(ctx).holdRetryMs : timingOf(ctx).holdRenewMs,
   );
 }
 
-function renewHold(turn: Turn, transfer: Transfer, ending: boolean): void {
-  const { leader, epoch } = factsOf(turn);
+function renewHold(ctx: StepContext, transfer: Transfer, ending: boolean): void {
+  const { leader, epoch } = factsOf(ctx);
   if (leader === null || epoch !== transfer.epoch) {
-    askHold(turn, transfer);
+    askHold(ctx, transfer);
     return;
   }
   const body = {
     hold: transfer.hold,
-    lowest: lowestOf(turn, transfer),
-    leaseMs: timingOf(turn).holdLeaseMs,
+    lowest: lowestOf(ctx, transfer),
+    leaseMs: timingOf(ctx).holdLeaseMs,
     bytes: transfer.sentBytes,
     ending,
   };
   const requestId = send(
-    turn,
+    ctx,
     leader,
-    { kind: "hold.renew", ...scopeOf(turn), ...body },
+    { kind: "hold.renew", ...scopeOf(ctx), ...body },
     { what: "hold", transfer: transfer.name, number: epoch },
   );
-  transfer.holdAsked.set(requestId, turn.monotonicMs);
-  arm(turn, timerOf(transfer, "renew"), timingOf(turn).holdRenewMs);
+  transfer.holdAsked.set(requestId, ctx.monotonicMs);
+  arm(ctx, timerOf(transfer, "renew"), timingOf(ctx).holdRenewMs);
 }
 
 /**
  * The lowest version to hold. In the `seed` profile, and before the snapshot (while first versions
  * are compared), that is all of them. Afterwards it is this copy's oldest snapshot.
  */
-function lowestOf(turn: Turn, { oldest, version, view, phase }: Transfer): number {
-  if (turn.state.config.holdsAll || (view === null && phase === "holding"))
-    return historyIn(turn.snap).first;
+function lowestOf(ctx: StepContext, { oldest, version, view, phase }: Transfer): number {
+  if (ctx.state.config.holdsAll || (view === null && phase === "holding"))
+    return historyIn(ctx.snap).first;
   return oldest ?? version;
 }
 
 export function onHoldAck(
-  turn: Turn,
+  ctx: StepContext,
   transfer: Transfer,
   requestId: number,
   askedIn: number,
@@ -238,82 +243,82 @@ export function onHoldAck(
 ): void {
   const sentMs = transfer.holdAsked.get(requestId);
   transfer.holdAsked.delete(requestId);
-  if (sentMs === undefined || askedIn !== factsOf(turn).epoch || ack.epoch !== askedIn) {
-    mark(turn, "hold.stale-ack", "a hold of an earlier leader is none");
+  if (sentMs === undefined || askedIn !== factsOf(ctx).epoch || ack.epoch !== askedIn) {
+    mark(ctx, "hold.stale-ack", "a hold of an earlier leader is none");
     return;
   }
   if (transfer.phase !== "holding") {
     // If the previous hold lapsed, a trim may have passed. If there was none, the hold starts now.
-    const isLost = transfer.heldFromMs !== null && !isHeld(turn, transfer);
+    const isLost = transfer.heldFromMs !== null && !isHeld(ctx, transfer);
     if (isLost || ack.first > (transfer.oldest ?? transfer.version) + 1)
-      abort(turn, transfer, "hold-lost");
+      abort(ctx, transfer, "hold-lost");
     else transfer.heldFromMs = Math.max(transfer.heldFromMs ?? 0, sentMs);
     return;
   }
   if (transfer.oldest !== null && ack.first > transfer.oldest + 1) {
     // Versions needed for the replay were trimmed before the hold began.
-    abort(turn, transfer, "trimmed");
+    abort(ctx, transfer, "trimmed");
     return;
   }
-  if (!isHeld(turn, transfer)) {
+  if (!isHeld(ctx, transfer)) {
     // After a lapse this is a new hold. A trim may have passed in between, so only this ack counts.
     if (transfer.ack !== null)
       mark(
-        turn,
+        ctx,
         "hold.anew",
         `held again from ${ack.first} on, before it was from ${transfer.ack.first}`,
       );
     transfer.ack = { first: ack.first, last: ack.last };
   }
   transfer.heldFromMs = Math.max(transfer.heldFromMs ?? 0, sentMs);
-  disarm(turn, timerOf(transfer, "hold"));
-  arm(turn, timerOf(transfer, "renew"), timingOf(turn).holdRenewMs);
-  startStream(turn, transfer);
+  disarm(ctx, timerOf(transfer, "hold"));
+  arm(ctx, timerOf(transfer, "renew"), timingOf(ctx).holdRenewMs);
+  startStream(ctx, transfer);
 }
 
 export function onHoldRefused(
-  turn: Turn,
+  ctx: StepContext,
   transfer: Transfer,
   requestId: number,
   body: AnswerOf<"hold.refused">,
 ): void {
   transfer.holdAsked.delete(requestId);
   transfer.refusedFor = body.reason;
-  mark(turn, "hold.was-refused", `no hold: ${body.reason}`);
+  mark(ctx, "hold.was-refused", `no hold: ${body.reason}`);
   // Unknown holds and temporary refusals are retried. Any other refusal ends the transfer when the
   // lease runs out.
   if (
     transfer.phase === "holding" &&
     (body.reason === "disk-pressure" || body.reason === "too-many")
   ) {
-    abort(turn, transfer, "busy");
+    abort(ctx, transfer, "busy");
     return;
   }
   if (body.reason === "unknown") transfer.epoch = -1;
   if (body.reason === "limit" && transfer.steps > transfer.heldSteps) {
     mark(
-      turn,
+      ctx,
       "hold.follows",
       `${transfer.requester} got further while it was held: another hold follows`,
     );
-    transfer.hold = nextName(turn);
+    transfer.hold = nextName(ctx);
     transfer.heldSteps = transfer.steps;
-    askHold(turn, transfer);
+    askHold(ctx, transfer);
     return;
   }
   arm(
-    turn,
+    ctx,
     timerOf(transfer, "renew"),
-    Math.max(100, Math.min(timingOf(turn).holdRetryMs, body.retryAfterMs)),
+    Math.max(100, Math.min(timingOf(ctx).holdRetryMs, body.retryAfterMs)),
   );
 }
 
-export function onRenewTimer(turn: Turn, transfer: Transfer): void {
-  if (transfer.phase !== "holding" && transfer.heldFromMs !== null && !isHeld(turn, transfer)) {
-    abort(turn, transfer, "hold-lost");
+export function onRenewTimer(ctx: StepContext, transfer: Transfer): void {
+  if (transfer.phase !== "holding" && transfer.heldFromMs !== null && !isHeld(ctx, transfer)) {
+    abort(ctx, transfer, "hold-lost");
     return;
   }
-  renewHold(turn, transfer, transfer.phase === "draining");
+  renewHold(ctx, transfer, transfer.phase === "draining");
 }
 
 /**
@@ -321,7 +326,7 @@ export function onRenewTimer(turn: Turn, transfer: Transfer): void {
  * leader's count started later, but its clock may be faster.
  */
 export const isHeld = (
-  { state, monotonicMs }: Pick<Turn, "state" | "monotonicMs">,
+  { state, monotonicMs }: Pick<StepContext, "state" | "monotonicMs">,
   { heldFromMs }: Transfer,
 ): boolean =>
   heldFromMs !== null &&
@@ -330,7 +335,7 @@ export const isHeld = (
 // ------------------------------------------------------------------ the snapshot
 
 /** Adjusts the rate once a second. All of this node's transfers share it. */
-export function adjustRate({ state, ports, monotonicMs }: Turn): void {
+export function adjustRate({ state, ports, monotonicMs }: StepContext): void {
   let isStreaming = false;
   for (const { phase } of state.transfers.values()) isStreaming ||= phase === "streaming";
   if (isDue(state.rate, monotonicMs))
@@ -342,14 +347,14 @@ export function adjustRate({ state, ports, monotonicMs }: Turn): void {
 }
 
 /** Advances or aborts each transfer after a change of the Paxos state or the local history. */
-export function onProviderFacts(turn: Turn): void {
-  adjustRate(turn);
-  for (const transfer of [...turn.state.transfers.values()]) {
-    if (factsOf(turn).leader !== null && transfer.epoch !== factsOf(turn).epoch)
-      askHold(turn, transfer);
-    else if (transfer.phase === "holding") startStream(turn, transfer);
-    else if (historyIn(turn.snap).first > (transfer.oldest ?? transfer.version) + 1)
-      abort(turn, transfer, "trimmed");
+export function onProviderFacts(ctx: StepContext): void {
+  adjustRate(ctx);
+  for (const transfer of [...ctx.state.transfers.values()]) {
+    if (factsOf(ctx).leader !== null && transfer.epoch !== factsOf(ctx).epoch)
+      askHold(ctx, transfer);
+    else if (transfer.phase === "holding") startStream(ctx, transfer);
+    else if (historyIn(ctx.snap).first > (transfer.oldest ?? transfer.version) + 1)
+      abort(ctx, transfer, "trimmed");
   }
 }
 
@@ -357,24 +362,24 @@ export function onProviderFacts(turn: Turn): void {
  * Starts streaming. First versions are compared only after this node has applied what the leader
  * had, since the last trim may not have arrived before that.
  */
-function startStream(turn: Turn, transfer: Transfer): void {
+function startStream(ctx: StepContext, transfer: Transfer): void {
   const { ack } = transfer;
   if (ack === null) return;
-  const own = historyIn(turn.snap);
+  const own = historyIn(ctx.snap);
   if (own.last < ack.last) {
-    mark(turn, "sync.first-later", `applied ${own.last}, the leader had ${ack.last}`);
+    mark(ctx, "sync.first-later", `applied ${own.last}, the leader had ${ack.last}`);
     return;
   }
-  if (!isHeld(turn, transfer)) {
-    abort(turn, transfer, "hold-lost");
+  if (!isHeld(ctx, transfer)) {
+    abort(ctx, transfer, "hold-lost");
     return;
   }
   invariant(
     own.first === ack.first,
     `first version ${own.first} here, ${ack.first} at the leader that holds it`,
   );
-  stream(turn, transfer, `first ${own.first}, as the leader says`);
-  releaseLeft(turn, transfer.requester);
+  stream(ctx, transfer, `first ${own.first}, as the leader says`);
+  releaseLeft(ctx, transfer.requester);
 }
 
 /**
@@ -382,32 +387,32 @@ function startStream(turn: Turn, transfer: Transfer): void {
  * requester's vote may be the missing one. The local history shows if too much gets trimmed, and a
  * hold starts as soon as a leader can grant it.
  */
-function streamUnheld(turn: Turn, transfer: Transfer): void {
-  if (transfer.oldest !== null && historyIn(turn.snap).first > transfer.oldest + 1)
-    abort(turn, transfer, "trimmed");
-  else stream(turn, transfer, `nobody can hold: ${transfer.refusedFor ?? "nobody leads"}`);
+function streamUnheld(ctx: StepContext, transfer: Transfer): void {
+  if (transfer.oldest !== null && historyIn(ctx.snap).first > transfer.oldest + 1)
+    abort(ctx, transfer, "trimmed");
+  else stream(ctx, transfer, `nobody can hold: ${transfer.refusedFor ?? "nobody leads"}`);
 }
 
-function stream(turn: Turn, transfer: Transfer, why: string): void {
+function stream(ctx: StepContext, transfer: Transfer, why: string): void {
   enter(transfer, "streaming");
-  mark(turn, "sync.streaming", why);
-  takeView(turn, transfer);
-  arm(turn, timerOf(transfer, "expire"), timingOf(turn).expireMs);
+  mark(ctx, "sync.streaming", why);
+  takeView(ctx, transfer);
+  arm(ctx, timerOf(transfer, "expire"), timingOf(ctx).expireMs);
 }
 
 /**
  * Takes a snapshot, the first or a newer one, and sends SYNC_START. The requester replies with its
  * position.
  */
-export function takeView(turn: Turn, transfer: Transfer): void {
-  const { views } = turn.ports;
+export function takeView(ctx: StepContext, transfer: Transfer): void {
+  const { views } = ctx.ports;
   const isFirst = transfer.version === 0 && transfer.oldest === null;
   if (transfer.view !== null) views.close(transfer.view);
   // The copy will be replayed from the previous snapshot. A delta copy needs it until it has left
   // that snapshot, which may already be closed.
   if (transfer.version > 0) transfer.oldest ??= transfer.version;
   transfer.view = views.open();
-  transfer.viewSinceMs = turn.monotonicMs;
+  transfer.viewSinceMs = ctx.monotonicMs;
   transfer.isReady = false;
   const rows = views.read(transfer.view);
   const { first, last } = historyOf(rows);
@@ -419,11 +424,11 @@ export function takeView(turn: Turn, transfer: Transfer): void {
   transfer.isWalked = false;
   transfer.question = null;
   transfer.treeScan = transfer.isDelta
-    ? newScan(turn.state.config, transfer.view, last, lowestLevelFor(turn.state.config, keys))
+    ? newScan(ctx.state.config, transfer.view, last, lowestLevelFor(ctx.state.config, keys))
     : null;
-  if (transfer.isDelta) arm(turn, timerOf(transfer, "tree"), 0);
+  if (transfer.isDelta) arm(ctx, timerOf(transfer, "tree"), 0);
   transfer.build =
-    isFirst && !transfer.isDelta ? newDigestBuild(seedOf(turn.state.config), TOP_ONLY) : null;
+    isFirst && !transfer.isDelta ? newDigestBuild(seedOf(ctx.state.config), TOP_ONLY) : null;
   const hash = hashAt(rows, last) ?? chainHash();
   const about = {
     transfer: transfer.id,
@@ -434,16 +439,16 @@ export function takeView(turn: Turn, transfer: Transfer): void {
     bytes,
     limits: transfer.limits,
   };
-  transfer.start = { kind: "sync.start", ...scopeOf(turn), ...about };
-  mark(turn, "sync.snapshot", `snapshot at ${last}`);
-  sendStart(turn, transfer, transfer.start);
+  transfer.start = { kind: "sync.start", ...scopeOf(ctx), ...about };
+  mark(ctx, "sync.snapshot", `snapshot at ${last}`);
+  sendStart(ctx, transfer, transfer.start);
 }
 
-export function isViewOld(turn: Turn, transfer: Transfer): boolean {
+export function isViewOld(ctx: StepContext, transfer: Transfer): boolean {
   const { viewSinceMs, viewFileBytes } = transfer;
-  transfer.grownBytes = turn.ports.views.fileBytes() - viewFileBytes;
+  transfer.grownBytes = ctx.ports.views.fileBytes() - viewFileBytes;
   return (
-    turn.monotonicMs - viewSinceMs > timingOf(turn).snapshotAgeMaxMs ||
+    ctx.monotonicMs - viewSinceMs > timingOf(ctx).snapshotAgeMaxMs ||
     hasGrown(viewFileBytes, transfer.grownBytes)
   );
 }
@@ -452,94 +457,107 @@ export function isViewOld(turn: Turn, transfer: Transfer): boolean {
 export const hasGrown = (fileBytes: number, grownBytes: number): boolean =>
   grownBytes > Math.max(GROWTH_BYTES_MIN, fileBytes * GROWTH_MAX);
 
-export function sendStart(turn: Turn, transfer: Transfer, start: RequestOf<"sync.start">): void {
-  send(turn, transfer.requester, start, {
+export function sendStart(
+  ctx: StepContext,
+  transfer: Transfer,
+  start: RequestOf<"sync.start">,
+): void {
+  send(ctx, transfer.requester, start, {
     what: "start",
     transfer: transfer.name,
     number: transfer.view ?? 0,
   });
-  arm(turn, timerOf(transfer, "stall"), timingOf(turn).stallMs);
+  arm(ctx, timerOf(transfer, "stall"), timingOf(ctx).stallMs);
 }
 
 // ------------------------------------------------------------------ the end
 
-export function onSilence(turn: Turn, transfer: Transfer, what: "hold" | "expire" | "drain"): void {
+export function onSilence(
+  ctx: StepContext,
+  transfer: Transfer,
+  what: "hold" | "expire" | "drain",
+): void {
   if (what === "hold") {
     const canNobodyHold =
-      factsOf(turn).leader === null || UNSETTLED.includes(transfer.refusedFor ?? "");
-    if (canNobodyHold) streamUnheld(turn, transfer);
-    else abort(turn, transfer, "busy");
+      factsOf(ctx).leader === null || UNSETTLED.includes(transfer.refusedFor ?? "");
+    if (canNobodyHold) streamUnheld(ctx, transfer);
+    else abort(ctx, transfer, "busy");
     return;
   }
   if (transfer.phase === "holding") {
-    abort(turn, transfer, "busy");
+    abort(ctx, transfer, "busy");
     return;
   }
   mark(
-    turn,
+    ctx,
     `sync.${what === "expire" ? "expired" : "drained"}`,
     `${what === "expire" ? "nothing heard of" : "enough time for"} ${transfer.requester}`,
   );
-  close(turn, transfer, what === "expire" ? "expired" : "drained");
+  close(ctx, transfer, what === "expire" ? "expired" : "drained");
 }
 
 /** Starts the grace period: the hold stays while the requester begins to catch up through Paxos. */
-export function endHold(turn: Turn, transfer: Transfer): void {
-  renewHold(turn, transfer, true);
+export function endHold(ctx: StepContext, transfer: Transfer): void {
+  renewHold(ctx, transfer, true);
 }
 
 /** Ends the transfer and tells the requester. */
-export function abort(turn: Turn, transfer: Transfer, reason: string): void {
-  mark(turn, "sync.provider-aborts", `transfer to ${transfer.requester} ends: ${reason}`);
+export function abort(ctx: StepContext, transfer: Transfer, reason: string): void {
+  mark(ctx, "sync.provider-aborts", `transfer to ${transfer.requester} ends: ${reason}`);
   send(
-    turn,
+    ctx,
     transfer.requester,
-    { kind: "sync.abort", ...scopeOf(turn), transfer: transfer.id, reason },
+    { kind: "sync.abort", ...scopeOf(ctx), transfer: transfer.id, reason },
     { what: "told" },
   );
-  close(turn, transfer, reason);
+  close(ctx, transfer, reason);
 }
 
 /**
  * Closes a transfer that the requester ended. The hold stays until it expires or the next transfer has
  * its own, because the copy will resume from versions that a busy cluster would trim at once.
  */
-export function giveUp(turn: Turn, transfer: Transfer, reason: string): void {
+export function giveUp(ctx: StepContext, transfer: Transfer, reason: string): void {
   const isBegun = transfer.acked > 0 || transfer.oldest !== null;
   const keepsHold = isBegun && transfer.heldFromMs !== null;
   if (keepsHold) {
-    releaseLeft(turn, transfer.requester);
-    turn.state.left.set(transfer.requester, transfer.hold);
+    releaseLeft(ctx, transfer.requester);
+    ctx.state.left.set(transfer.requester, transfer.hold);
   }
-  close(turn, transfer, reason, keepsHold);
+  close(ctx, transfer, reason, keepsHold);
 }
 
-function releaseLeft(turn: Turn, requester: NodeId): void {
-  const hold = turn.state.left.get(requester);
-  turn.state.left.delete(requester);
-  if (hold !== undefined) release(turn, hold, "resumed");
+function releaseLeft(ctx: StepContext, requester: NodeId): void {
+  const hold = ctx.state.left.get(requester);
+  ctx.state.left.delete(requester);
+  if (hold !== undefined) release(ctx, hold, "resumed");
 }
 
-function release(turn: Turn, hold: Uint8Array, reason: string): void {
-  const { leader } = factsOf(turn);
+function release(ctx: StepContext, hold: Uint8Array, reason: string): void {
+  const { leader } = factsOf(ctx);
   if (leader !== null)
-    send(turn, leader, { kind: "hold.release", ...scopeOf(turn), hold, reason }, { what: "told" });
+    send(ctx, leader, { kind: "hold.release", ...scopeOf(ctx), hold, reason }, { what: "told" });
 }
 
-export function close(turn: Turn, transfer: Transfer, reason: string, keepsHold = false): void {
-  const { state, ports } = turn;
+export function close(
+  ctx: StepContext,
+  transfer: Transfer,
+  reason: string,
+  keepsHold = false,
+): void {
+  const { state, ports } = ctx;
   enter(transfer, "closed");
   state.transfers.delete(transfer.name);
   if (transfer.view !== null) ports.views.close(transfer.view);
   if (transfer.scan !== null) ports.views.close(transfer.scan.view);
-  for (const timer of TIMERS) disarm(turn, timerOf(transfer, timer));
+  for (const timer of TIMERS) disarm(ctx, timerOf(transfer, timer));
   for (const id of transfer.asks)
-    answer(turn, id, { kind: "sync.no-transfer", ...scopeOf(turn), transfer: transfer.id });
-  if (!keepsHold) release(turn, transfer.hold, reason);
+    answer(ctx, id, { kind: "sync.no-transfer", ...scopeOf(ctx), transfer: transfer.id });
+  if (!keepsHold) release(ctx, transfer.hold, reason);
 }
 
-export function closeTransfers(turn: Turn, reason: string): void {
-  for (const transfer of [...turn.state.transfers.values()]) abort(turn, transfer, reason);
+export function closeTransfers(ctx: StepContext, reason: string): void {
+  for (const transfer of [...ctx.state.transfers.values()]) abort(ctx, transfer, reason);
 }
 
 export function enter(transfer: Transfer, next: ProviderPhase): void {
@@ -551,6 +569,6 @@ export function enter(transfer: Transfer, next: ProviderPhase): void {
 }
 
 /** A unique 8-byte name, derived from this process's nonce. */
-function nextName({ state }: Turn): Uint8Array {
+function nextName({ state }: StepContext): Uint8Array {
   return chainHash(state.config.nonce, utf8(String(++state.lastName))).slice(0, ID_BYTES);
 }

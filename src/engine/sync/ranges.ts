@@ -15,7 +15,7 @@ import { findKept, type KeptTree, keptTreeOf, openOn, prepare } from "./kept-tre
 import { abort, adjustRate, isViewOld, takeView, timerOf } from "./provider.ts";
 import { spend, waitMs } from "./rate.ts";
 import { scanOn } from "./scan.ts";
-import { MIB, scopeOf, type Transfer, type Turn, timingOf } from "./state.ts";
+import { MIB, type StepContext, scopeOf, type Transfer, timingOf } from "./state.ts";
 
 export type RangeAsk = RequestOf<"sync.range-req"> | RequestOf<"sync.range-want">;
 type Groups = AnswerOf<"sync.range-digests">["groups"];
@@ -31,51 +31,51 @@ const NODE_BYTES = 24;
 const STAMPS = { isUnchecked: true };
 
 /** One step of digesting the whole tree, or the parts that a request is waiting for. */
-export function onTreeScan(turn: Turn, transfer: Transfer): void {
+export function onTreeScan(ctx: StepContext, transfer: Transfer): void {
   const { treeScan, tree, view } = transfer;
-  if (tree !== null && view !== null) openOn(tree, turn.ports.views.read(view));
+  if (tree !== null && view !== null) openOn(tree, ctx.ports.views.read(view));
   else if (treeScan === null) return;
-  else if (scanOn(turn, treeScan)) {
-    transfer.tree = keptTreeOf(turn.state.config, treeScan.build);
+  else if (scanOn(ctx, treeScan)) {
+    transfer.tree = keptTreeOf(ctx.state.config, treeScan.build);
     transfer.treeScan = null;
   }
-  if (transfer.tree?.wanted.length === 0) replyRange(turn, transfer);
-  else arm(turn, timerOf(transfer, "tree"), 0);
+  if (transfer.tree?.wanted.length === 0) replyRange(ctx, transfer);
+  else arm(ctx, timerOf(transfer, "tree"), 0);
 }
 
-export function onRangeAsk(turn: Turn, id: number, from: NodeId, body: RangeAsk): void {
-  const transfer = turn.state.transfers.get(body.transfer.toHex());
+export function onRangeAsk(ctx: StepContext, id: number, from: NodeId, body: RangeAsk): void {
+  const transfer = ctx.state.transfers.get(body.transfer.toHex());
   if (
     transfer === undefined ||
     transfer.requester !== from ||
     !transfer.isDelta ||
     transfer.phase !== "streaming"
   ) {
-    mark(turn, "sync.no-transfer", `${from} asks in a transfer that is over`);
-    answer(turn, id, { kind: "sync.no-transfer", ...scopeOf(turn), transfer: body.transfer });
+    mark(ctx, "sync.no-transfer", `${from} asks in a transfer that is over`);
+    answer(ctx, id, { kind: "sync.no-transfer", ...scopeOf(ctx), transfer: body.transfer });
     return;
   }
-  arm(turn, timerOf(transfer, "expire"), timingOf(turn).expireMs);
+  arm(ctx, timerOf(transfer, "expire"), timingOf(ctx).expireMs);
   if (body.version !== transfer.version)
     mark(
-      turn,
+      ctx,
       "sync.late-range",
       `${from} asks about ${body.version}, the snapshot is ${transfer.version}`,
     );
-  else if (isViewOld(turn, transfer)) {
-    mark(turn, "sync.snapshot-old", `snapshot ${transfer.version} is too old`);
+  else if (isViewOld(ctx, transfer)) {
+    mark(ctx, "sync.snapshot-old", `snapshot ${transfer.version} is too old`);
     // If a snapshot expires before both sides have digested their stores, the next one would expire
     // too.
-    if (!transfer.isWalked) abort(turn, transfer, "no-delta");
-    else takeView(turn, transfer);
+    if (!transfer.isWalked) abort(ctx, transfer, "no-delta");
+    else takeView(ctx, transfer);
   } else {
     transfer.question = { id, body }; // a resent request replaces the earlier one
-    replyRange(turn, transfer);
+    replyRange(ctx, transfer);
   }
 }
 
 /** Answers the pending request once the tree is ready and the rate allows. */
-export function replyRange(turn: Turn, transfer: Transfer): void {
+export function replyRange(ctx: StepContext, transfer: Transfer): void {
   const { tree, view, question } = transfer;
   if (tree === null || view === null || question === null || tree.wanted.length > 0) return;
   const { id, body } = question;
@@ -88,40 +88,40 @@ export function replyRange(turn: Turn, transfer: Transfer): void {
         )
       : prepare(tree, body.level, body.ends);
   if (tree.wanted.length > 0) {
-    arm(turn, timerOf(transfer, "tree"), 0);
+    arm(ctx, timerOf(transfer, "tree"), 0);
     return;
   }
-  adjustRate(turn);
-  const pauseMs = waitMs(turn.state.rate, turn.monotonicMs);
+  adjustRate(ctx);
+  const pauseMs = waitMs(ctx.state.rate, ctx.monotonicMs);
   if (pauseMs > 0) {
     transfer.limitedBy = "rate";
-    arm(turn, timerOf(transfer, "pack"), pauseMs);
+    arm(ctx, timerOf(transfer, "pack"), pauseMs);
     return;
   }
   transfer.question = null;
   transfer.limitedBy = "window";
   transfer.isWalked ||= body.kind === "sync.range-want" || body.ends.length > 0;
-  const about = { ...scopeOf(turn), transfer: transfer.id, version: transfer.version };
+  const about = { ...scopeOf(ctx), transfer: transfer.id, version: transfer.version };
   if (body.kind === "sync.range-want") {
-    const batch = rowsOf(turn, transfer, tree, body.runs.slice(0, count));
+    const batch = rowsOf(ctx, transfer, tree, body.runs.slice(0, count));
     if (batch === null) return;
-    account(turn, transfer, batch.length);
-    answer(turn, id, { kind: "sync.range-rows", ...about, batch });
+    account(ctx, transfer, batch.length);
+    answer(ctx, id, { kind: "sync.range-rows", ...about, batch });
     return;
   }
   const groups =
     body.ends.length === 0
       ? rootOf(tree.root)
-      : below(turn, transfer, tree, body.level, body.ends.slice(0, count));
+      : below(ctx, transfer, tree, body.level, body.ends.slice(0, count));
   if (groups === null) return;
-  account(turn, transfer, bytesOf(groups));
+  account(ctx, transfer, bytesOf(groups));
   const level = body.ends.length === 0 ? tree.root.level : Math.max(0, body.level - 1);
-  answer(turn, id, { kind: "sync.range-digests", ...about, level, groups });
+  answer(ctx, id, { kind: "sync.range-digests", ...about, level, groups });
 }
 
-function account(turn: Turn, transfer: Transfer, bytes: number): void {
+function account(ctx: StepContext, transfer: Transfer, bytes: number): void {
   transfer.sentBytes += bytes;
-  spend(turn.state.rate, bytes);
+  spend(ctx.state.rate, bytes);
 }
 
 const rootOf = ({ end, digest }: DigestNode): Groups => [
@@ -140,7 +140,7 @@ const bytesOf = (groups: Groups): number =>
  * reply. Null if the transfer was aborted.
  */
 function below(
-  turn: Turn,
+  ctx: StepContext,
   transfer: Transfer,
   tree: KeptTree,
   level: number,
@@ -155,7 +155,7 @@ function below(
       found === null ||
       Math.max(found.node.children.length, level === 0 ? found.node.rowCount : 0) > RANGE_BELOW_MAX
     ) {
-      abort(turn, transfer, found === null ? "digest-mismatch" : "no-delta");
+      abort(ctx, transfer, found === null ? "digest-mismatch" : "no-delta");
       return null;
     }
     const nodes = found.node.children.map((child) => ({
@@ -163,7 +163,7 @@ function below(
       digest: child.digest,
     }));
     const items = new Uint8Array(level === 0 ? found.node.rowCount * ITEM_BYTES : 0);
-    if (level === 0) readBytes += listItems(turn, transfer, found.after, end, items);
+    if (level === 0) readBytes += listItems(ctx, transfer, found.after, end, items);
     groups.push({ nodes, items });
     bytes += bytesOf(groups.slice(-1));
     if (bytes > ANSWER_BYTES_MAX || readBytes > READ_BYTES_MAX) break;
@@ -173,7 +173,7 @@ function below(
 
 /** Writes the digests of a run's rows into `items`, and returns the bytes read. */
 function listItems(
-  { ports }: Turn,
+  { ports }: StepContext,
   { view, id }: Transfer,
   after: Uint8Array | null,
   end: Uint8Array,
@@ -192,7 +192,7 @@ function listItems(
 
 /** One chunk's worth of the requested rows. Null if the transfer was aborted. */
 function rowsOf(
-  turn: Turn,
+  ctx: StepContext,
   transfer: Transfer,
   tree: KeptTree,
   runs: RequestOf<"sync.range-want">["runs"],
@@ -203,13 +203,13 @@ function rowsOf(
   for (const { end, items } of runs) {
     const found = findKept(tree, 0, end);
     if (found === null || transfer.view === null) {
-      abort(turn, transfer, "digest-mismatch");
+      abort(ctx, transfer, "digest-mismatch");
       return null;
     }
     const wanted = new Set(items);
     const last = items.at(-1) ?? 0;
     let at = 0;
-    const rows = turn.ports.views.read(transfer.view);
+    const rows = ctx.ports.views.read(transfer.view);
     for (const [key, stored] of rowsBetween(rows, found.after, end, STAMPS)) {
       if (!wanted.has(at++)) continue;
       const op: Op = {

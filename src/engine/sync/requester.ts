@@ -22,9 +22,9 @@ import { syncRows } from "./records.ts";
 import {
   enterRequester,
   type Requester,
+  type StepContext,
   scopeOf,
   send,
-  type Turn,
   timingOf,
   write,
 } from "./state.ts";
@@ -44,29 +44,33 @@ const CLEAR: Batch = [
 ];
 
 /** Reads the disk first: a flag found there leads to a sync, never to an election. */
-export function startRequester(turn: Turn): void {
-  const { requester } = turn.state;
-  reload(turn);
+export function startRequester(ctx: StepContext): void {
+  const { requester } = ctx.state;
+  reload(ctx);
   requester.isForced = requester.flag?.isForced ?? false;
   if (requester.flag !== null)
-    mark(turn, "sync.flag-on-boot", `flag found, floor ${requester.floor}: will not vote`);
-  if (!withdraw(turn)) probe(turn);
+    mark(ctx, "sync.flag-on-boot", `flag found, floor ${requester.floor}: will not vote`);
+  if (!withdraw(ctx)) probe(ctx);
 }
 
 /** Reloads the state from disk, which is authoritative after a start or a rejected write. */
-export function reload({ state: { requester }, snap }: Turn): void {
+export function reload({ state: { requester }, snap }: StepContext): void {
   requester.flag = syncRows.flag(snap);
   requester.floor = syncRows.floor(snap);
   requester.durable = requester.flag === null ? null : syncRows.cursor(snap);
   requester.cursor = requester.durable;
 }
 
-export function onProbeReply(turn: Turn, from: NodeId, reply: AnswerOf<"paxos.probe-reply">): void {
-  const { state, monotonicMs } = turn;
+export function onProbeReply(
+  ctx: StepContext,
+  from: NodeId,
+  reply: AnswerOf<"paxos.probe-reply">,
+): void {
+  const { state, monotonicMs } = ctx;
   const { requester } = state;
   requester.replies.set(from, { ...reply, tookMs: monotonicMs - requester.probedMs });
-  if (requester.phase === "clearing") confirm(turn);
-  else if (haveAllReplied(state)) decide(turn);
+  if (requester.phase === "clearing") confirm(ctx);
+  else if (haveAllReplied(state)) decide(ctx);
 }
 
 /**
@@ -74,26 +78,26 @@ export function onProbeReply(turn: Turn, from: NodeId, reply: AnswerOf<"paxos.pr
  * Paxos promises are durable before any key is cleared.
  */
 export function onGrant(
-  turn: Turn,
+  ctx: StepContext,
   from: NodeId,
   requestId: number,
   grant: AnswerOf<"sync.grant">,
 ): void {
-  const { state } = turn;
+  const { state } = ctx;
   const { requester } = state;
   if (requester.phase !== "requested" || requester.grantRequest !== requestId) {
-    mark(turn, "sync.late-grant", `${from} grants what was given up`);
+    mark(ctx, "sync.late-grant", `${from} grants what was given up`);
     send(
-      turn,
+      ctx,
       from,
-      { kind: "sync.abort", ...scopeOf(turn), transfer: grant.transfer, reason: "expired" },
+      { kind: "sync.abort", ...scopeOf(ctx), transfer: grant.transfer, reason: "expired" },
       { what: "told" },
     );
     return;
   }
-  closeTransfers(turn, "provider-syncing");
+  closeTransfers(ctx, "provider-syncing");
   requester.transfer = grant.transfer;
-  requester.floor = neededFloor(state, historyIn(turn.snap));
+  requester.floor = neededFloor(state, historyIn(ctx.snap));
   requester.flag = {
     provider: from,
     transfer: grant.transfer,
@@ -107,10 +111,10 @@ export function onGrant(
     requester.start = null;
   enterRequester(state, "clearing");
   const keeps = requester.resumes ? [] : [syncRows.dropCursor()];
-  arm(turn, "x.patience", timingOf(turn).timeoutMs);
+  arm(ctx, "x.patience", timingOf(ctx).timeoutMs);
   // Keepalives continue while the local disk is slow.
-  arm(turn, "x.keep", timingOf(turn).keepaliveMs);
-  write(turn, "flag", {
+  arm(ctx, "x.keep", timingOf(ctx).keepaliveMs);
+  write(ctx, "flag", {
     db: "local",
     batch: [syncRows.putFlag(requester.flag), syncRows.putFloor(requester.floor), ...keeps],
   });
@@ -120,12 +124,12 @@ export function onGrant(
  * Clears the store once the flag is durable: at once if lag caused the sync, and otherwise when a
  * majority without this node has everything that it had.
  */
-export function onFlagged(turn: Turn): void {
-  const { requester } = turn.state;
+export function onFlagged(ctx: StepContext): void {
+  const { requester } = ctx.state;
   if (requester.phase !== "clearing") return;
   if (requester.cursor === null) requester.durable = null;
   const { flag } = requester;
-  const { last } = historyIn(turn.snap);
+  const { last } = historyIn(ctx.snap);
   if (flag !== null && !flag.isCleared && last > requester.floor) {
     // More versions were being written when the flag was requested; none can follow now. This store
     // may be one of the copies that chose them.
@@ -133,109 +137,105 @@ export function onFlagged(turn: Turn): void {
     requester.isForced = true;
     requester.flag = { ...flag, isForced: true };
     mark(
-      turn,
+      ctx,
       "sync.floor-rose",
       `${last} was stored before the flag: the floor is raised, and others must have it`,
     );
-    write(turn, "flag", {
+    write(ctx, "flag", {
       db: "local",
       batch: [syncRows.putFlag(requester.flag), syncRows.putFloor(last)],
     });
     return;
   }
   if (requester.isCleared) {
-    begin(turn);
+    begin(ctx);
     return;
   }
   if (!mayHoldACopy(requester)) {
-    makeRoom(turn);
+    makeRoom(ctx);
     return;
   }
   requester.wishTries = 0;
   // Replies from before the flag was durable do not count: two nodes that are both being forced
   // could each count on the other.
-  for (const [id, { what }] of turn.state.asked) if (what === "probe") turn.state.asked.delete(id);
-  probe(turn);
+  for (const [id, { what }] of ctx.state.asked) if (what === "probe") ctx.state.asked.delete(id);
+  probe(ctx);
 }
 
 /**
  * Probes again, or gives up. The others had everything when the flag was requested, but those that
  * have gone since may never return, and this store is still intact.
  */
-export function confirmLater(turn: Turn): void {
-  if (countRound(turn.state) < CONFIRM_TRIES) probe(turn);
-  else abandon(turn, "unconfirmed");
+export function confirmLater(ctx: StepContext): void {
+  if (countRound(ctx.state) < CONFIRM_TRIES) probe(ctx);
+  else abandon(ctx, "unconfirmed");
 }
 
 /**
  * This node may hold one of the copies that made a version chosen, so it is cleared only once
  * enough others show that they have it.
  */
-function confirm(turn: Turn): void {
-  const { state } = turn;
+function confirm(ctx: StepContext): void {
+  const { state } = ctx;
   const { requester } = state;
   if (!mayHoldACopy(requester) || requester.isCleared || requester.awaited !== 0) return;
-  const count = othersWith(turn, requester.floor);
-  if (count < turn.ports.majority()) {
+  const count = othersWith(ctx, requester.floor);
+  if (count < ctx.ports.majority()) {
     if (haveAllReplied(state))
-      arm(turn, "x.probe", Math.min(timingOf(turn).probeMs, momentMs(requester.wishTries)));
+      arm(ctx, "x.probe", Math.min(timingOf(ctx).probeMs, momentMs(requester.wishTries)));
     return;
   }
-  disarm(turn, "x.probe");
-  mark(
-    turn,
-    "sync.confirmed",
-    `${count} others have ${requester.floor}: this store may be cleared`,
-  );
-  makeRoom(turn);
+  disarm(ctx, "x.probe");
+  mark(ctx, "sync.confirmed", `${count} others have ${requester.floor}: this store may be cleared`);
+  makeRoom(ctx);
 }
 
 /** Prepares for rows: clears the store, or keeps it for a delta copy. */
-function makeRoom(turn: Turn): void {
-  const { requester } = turn.state;
+function makeRoom(ctx: StepContext): void {
+  const { requester } = ctx.state;
   requester.isCleared = requester.isDelta;
   if (!requester.isDelta) {
-    clear(turn);
+    clear(ctx);
     return;
   }
   mark(
-    turn,
+    ctx,
     "sync.kept",
     `flag and floor ${requester.floor} durable, and nothing cleared: what differs is fetched`,
   );
-  begin(turn);
+  begin(ctx);
 }
 
-function clear(turn: Turn): void {
-  const { flag } = turn.state.requester;
+function clear(ctx: StepContext): void {
+  const { flag } = ctx.state.requester;
   const cleared = flag === null ? [] : [syncRows.putFlag({ ...flag, isCleared: true })];
-  write(turn, "clear", {
+  write(ctx, "clear", {
     db: "replicated",
     batch: CLEAR,
     local: cleared,
   });
 }
 
-export function onCleared(turn: Turn): void {
-  const { requester } = turn.state;
+export function onCleared(ctx: StepContext): void {
+  const { requester } = ctx.state;
   if (requester.flag === null) return;
   // The clear is recorded even if the transfer was abandoned meanwhile.
   requester.flag = { ...requester.flag, isCleared: true };
   requester.isCleared = true;
-  mark(turn, "sync.cleared", `flag and floor ${requester.floor} durable, then every key cleared`);
-  begin(turn);
+  mark(ctx, "sync.cleared", `flag and floor ${requester.floor} durable, then every key cleared`);
+  begin(ctx);
 }
 
 /** Returns to service once a forced sync's flag is withdrawn. The store is unchanged. */
-export function onWithdrawn(turn: Turn): void {
-  const { state, snap } = turn;
+export function onWithdrawn(ctx: StepContext): void {
+  const { state, snap } = ctx;
   const { requester } = state;
   requester.flag = null;
   requester.isForced = false;
   requester.durable = null;
   requester.cursor = null;
   state.synced = historyIn(snap).last;
-  if (requester.phase === "probing") probe(turn);
+  if (requester.phase === "probing") probe(ctx);
 }
 
 /** The node does not vote, lead, read or provide while keys may be missing or inconsistent. */

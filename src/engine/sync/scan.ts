@@ -6,7 +6,7 @@ import { readU32be } from "../base/bytes.ts";
 import { newDigestBuild, TOP_ONLY } from "../store/digest.ts";
 import { mustBeAll } from "../store/steps.ts";
 import { digestStep, stepRowCount } from "./scan-step.ts";
-import type { Scan, SyncConfig, Turn } from "./state.ts";
+import type { Scan, StepContext, SyncConfig } from "./state.ts";
 
 /**
  * The tree's hash seed comes from the cluster ID, so that outsiders cannot choose keys that never
@@ -32,7 +32,7 @@ export const newScan = (
 });
 
 /** Digests one step's rows. Returns true after the last row. Throws STORE_CORRUPT. */
-export function scanOn({ ports }: Turn, scan: Scan): boolean {
+export function scanOn({ ports }: StepContext, scan: Scan): boolean {
   const view = ports.views.read(scan.view);
   const next = digestStep(view, scan);
   scan.rowCount += stepRowCount();

@@ -511,7 +511,7 @@ export const initialSync = (config: SyncConfig): SyncState => ({
 });
 
 /** One step of the core: what it may read, and the effects so far. */
-export type Turn = {
+export type StepContext = {
   readonly state: SyncState;
   readonly snap: Snapshot;
   readonly monotonicMs: number;
@@ -519,14 +519,15 @@ export type Turn = {
   readonly out: SyncEffect[];
 };
 
-export const timingOf = ({ state }: Turn): SyncTiming => state.config.timing;
+export const timingOf = ({ state }: StepContext): SyncTiming => state.config.timing;
 
-export const factsOf = ({ ports, monotonicMs }: Turn): PaxosFacts => ports.facts(monotonicMs);
+export const factsOf = ({ ports, monotonicMs }: StepContext): PaxosFacts =>
+  ports.facts(monotonicMs);
 
 /** Limit on remembered unanswered requests: far more than all transfers have in flight. */
 const ASKED_MAX = 4_096;
 
-export function send({ state, out }: Turn, to: NodeId, body: Request, asked: Asked): number {
+export function send({ state, out }: StepContext, to: NodeId, body: Request, asked: Asked): number {
   const requestId = ++state.lastRequestId;
   state.asked.set(requestId, asked);
   if (state.asked.size > ASKED_MAX)
@@ -538,7 +539,11 @@ export function send({ state, out }: Turn, to: NodeId, body: Request, asked: Ask
 type Write = Omit<Extract<SyncEffect, { kind: "write" }>, "kind" | "ticket">;
 
 /** Adds a requester's write. Effects listed after it wait for it. */
-export function write({ state, out, monotonicMs }: Turn, purpose: WritePurpose, what: Write): void {
+export function write(
+  { state, out, monotonicMs }: StepContext,
+  purpose: WritePurpose,
+  what: Write,
+): void {
   const ticket = ++state.lastTicket;
   state.writing.set(ticket, purpose);
   state.requester.awaited = ticket;
@@ -547,13 +552,13 @@ export function write({ state, out, monotonicMs }: Turn, purpose: WritePurpose, 
 }
 
 /** The sender's fields in every message. */
-export function scopeOf(turn: Turn): {
+export function scopeOf(ctx: StepContext): {
   readonly cluster: Uint8Array;
   readonly epoch: number;
   readonly birth: Uint8Array;
 } {
-  const { cluster, birth } = turn.state.config;
-  return { cluster, birth, epoch: factsOf(turn).epoch };
+  const { cluster, birth } = ctx.state.config;
+  return { cluster, birth, epoch: factsOf(ctx).epoch };
 }
 
 export function enterRequester({ requester }: SyncState, next: RequesterPhase): void {

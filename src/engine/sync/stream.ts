@@ -27,20 +27,27 @@ import {
 import { spend, waitMs } from "./rate.ts";
 import { runningDigest } from "./records.ts";
 import { newScan, scanOn } from "./scan.ts";
-import { type FlyingChunk, scopeOf, send, type Transfer, type Turn, timingOf } from "./state.ts";
+import {
+  type FlyingChunk,
+  type StepContext,
+  scopeOf,
+  send,
+  type Transfer,
+  timingOf,
+} from "./state.ts";
 
 /** Handles a CHUNK_ACK, which answers SYNC_START or a chunk. */
 export function onChunkAck(
-  turn: Turn,
+  ctx: StepContext,
   transfer: Transfer,
   isStart: boolean,
   ack: AnswerOf<"sync.chunk-ack">,
 ): void {
   if (transfer.phase !== "streaming") {
-    mark(turn, "sync.late-ack", `chunk ${ack.number} was acknowledged before`);
+    mark(ctx, "sync.late-ack", `chunk ${ack.number} was acknowledged before`);
     return;
   }
-  arm(turn, timerOf(transfer, "expire"), timingOf(turn).expireMs);
+  arm(ctx, timerOf(transfer, "expire"), timingOf(ctx).expireMs);
   if (isStart && !transfer.isReady) {
     // Trust the requester's cursor: it is durable, and only the requester knows it.
     transfer.isReady = true;
@@ -55,12 +62,12 @@ export function onChunkAck(
     transfer.flying.clear();
   }
   if (ack.number > transfer.sent && !transfer.isDelta) {
-    abort(turn, transfer, "digest-mismatch");
+    abort(ctx, transfer, "digest-mismatch");
     return;
   }
   transfer.ackedDigest = transfer.flying.get(ack.number)?.digest ?? transfer.ackedDigest;
   for (let number = transfer.acked + 1; number <= ack.number; number++) {
-    recordBulkAck(transfer.sendWindow, transfer.flying.get(number)?.bytes ?? 0, turn.monotonicMs);
+    recordBulkAck(transfer.sendWindow, transfer.flying.get(number)?.bytes ?? 0, ctx.monotonicMs);
     transfer.flying.delete(number);
   }
   if (ack.number > transfer.acked) transfer.steps++;
@@ -69,14 +76,14 @@ export function onChunkAck(
   transfer.creditBytes = ack.bytes;
   // An ack for chunks of the previous snapshot does not acknowledge the new SYNC_START.
   if (transfer.flying.size === 0 && transfer.start === null)
-    disarm(turn, timerOf(transfer, "stall"));
-  else arm(turn, timerOf(transfer, "stall"), timingOf(turn).stallMs);
-  if (transfer.isReady && transfer.at === null && transfer.flying.size === 0) drain(turn, transfer);
-  else arm(turn, timerOf(transfer, "pack"), 0);
+    disarm(ctx, timerOf(transfer, "stall"));
+  else arm(ctx, timerOf(transfer, "stall"), timingOf(ctx).stallMs);
+  if (transfer.isReady && transfer.at === null && transfer.flying.size === 0) drain(ctx, transfer);
+  else arm(ctx, timerOf(transfer, "pack"), 0);
 }
 
 /** Packs and sends one chunk, and comes back for the next: packing yields to whatever else waits. */
-export function pump(turn: Turn, transfer: Transfer): void {
+export function pump(ctx: StepContext, transfer: Transfer): void {
   if (!transfer.isReady || transfer.at === null || transfer.view === null) return;
   let flyingBytes = 0;
   for (const { bytes } of transfer.flying.values()) flyingBytes += bytes;
@@ -84,37 +91,37 @@ export function pump(turn: Turn, transfer: Transfer): void {
   const room = Math.min(limits.windowChunks, Math.max(1, transfer.creditChunks));
   const isFull =
     transfer.flying.size >= room ||
-    flyingBytes >= windowBytes(transfer.sendWindow, turn.monotonicMs) ||
+    flyingBytes >= windowBytes(transfer.sendWindow, ctx.monotonicMs) ||
     (transfer.flying.size > 0 &&
       flyingBytes + limits.chunkBytes > Math.min(limits.windowBytes, transfer.creditBytes));
   transfer.limitedBy = isFull ? "window" : "disk";
   if (isFull) return;
-  if (isViewOld(turn, transfer)) {
+  if (isViewOld(ctx, transfer)) {
     // The snapshot is replaced only once the chunks in flight are acknowledged.
-    if (transfer.flying.size === 0) renewView(turn, transfer);
+    if (transfer.flying.size === 0) renewView(ctx, transfer);
     return;
   }
-  adjustRate(turn);
-  const pauseMs = waitMs(turn.state.rate, turn.monotonicMs);
+  adjustRate(ctx);
+  const pauseMs = waitMs(ctx.state.rate, ctx.monotonicMs);
   if (pauseMs > 0) {
     transfer.limitedBy = "rate";
-    mark(turn, "sync.throttled");
-    arm(turn, timerOf(transfer, "pack"), pauseMs);
+    mark(ctx, "sync.throttled");
+    arm(ctx, timerOf(transfer, "pack"), pauseMs);
     return;
   }
-  sendNext(turn, transfer, transfer.at, transfer.view);
-  if (transfer.at !== null) arm(turn, timerOf(transfer, "pack"), 0);
+  sendNext(ctx, transfer, transfer.at, transfer.view);
+  if (transfer.at !== null) arm(ctx, timerOf(transfer, "pack"), 0);
 }
 
-function renewView(turn: Turn, transfer: Transfer): void {
-  mark(turn, "sync.snapshot-old", `snapshot ${transfer.version} is too old`);
-  takeView(turn, transfer);
+function renewView(ctx: StepContext, transfer: Transfer): void {
+  mark(ctx, "sync.snapshot-old", `snapshot ${transfer.version} is too old`);
+  takeView(ctx, transfer);
 }
 
-function sendNext(turn: Turn, transfer: Transfer, lo: Uint8Array, view: number): void {
+function sendNext(ctx: StepContext, transfer: Transfer, lo: Uint8Array, view: number): void {
   const { build } = transfer;
   const { batch, hi } = pack(
-    turn.ports.views.read(view),
+    ctx.ports.views.read(view),
     lo,
     transfer.limits,
     (key, bytes, storedAt) => {
@@ -125,7 +132,7 @@ function sendNext(turn: Turn, transfer: Transfer, lo: Uint8Array, view: number):
   transfer.at = hi;
   const number = ++transfer.sent;
   const whole = hi === null && build !== null ? finishDigest(build) : null;
-  if (whole !== null) mustBeAll(turn.ports.views.read(view), whole.rowCount);
+  if (whole !== null) mustBeAll(ctx.ports.views.read(view), whole.rowCount);
   const chunk: FlyingChunk = {
     number,
     lo,
@@ -137,90 +144,90 @@ function sendNext(turn: Turn, transfer: Transfer, lo: Uint8Array, view: number):
   };
   transfer.flying.set(number, chunk);
   transfer.sentBytes += batch.length;
-  spend(turn.state.rate, batch.length);
-  if (chunk.last) mark(turn, "sync.last-chunk", `chunk ${number} is the last`);
-  sendChunk(turn, transfer, chunk, batch);
+  spend(ctx.state.rate, batch.length);
+  if (chunk.last) mark(ctx, "sync.last-chunk", `chunk ${number} is the last`);
+  sendChunk(ctx, transfer, chunk, batch);
 }
 
 function sendChunk(
-  turn: Turn,
+  ctx: StepContext,
   transfer: Transfer,
   { bytes: _, ...cover }: FlyingChunk,
   batch: Uint8Array,
 ): void {
   const body: RequestOf<"sync.chunk"> = {
     kind: "sync.chunk",
-    ...scopeOf(turn),
+    ...scopeOf(ctx),
     transfer: transfer.id,
     ...cover,
     batch,
   };
-  send(turn, transfer.requester, body, {
+  send(ctx, transfer.requester, body, {
     what: "chunk",
     transfer: transfer.name,
     number: cover.number,
   });
-  arm(turn, timerOf(transfer, "stall"), timingOf(turn).stallMs);
+  arm(ctx, timerOf(transfer, "stall"), timingOf(ctx).stallMs);
 }
 
 /**
  * No ack arrived in time: resends the same bytes from the same snapshot. The expiry timer keeps
  * running.
  */
-export function onStall(turn: Turn, transfer: Transfer): void {
-  if (!transfer.isDelta && isViewOld(turn, transfer)) {
+export function onStall(ctx: StepContext, transfer: Transfer): void {
+  if (!transfer.isDelta && isViewOld(ctx, transfer)) {
     // Chunks in flight do not matter here: the requester reports how many arrived.
-    renewView(turn, transfer);
+    renewView(ctx, transfer);
     return;
   }
   if (transfer.start !== null) {
-    if (transfer.isDelta && turn.monotonicMs - transfer.viewSinceMs > timingOf(turn).expireMs) {
+    if (transfer.isDelta && ctx.monotonicMs - transfer.viewSinceMs > timingOf(ctx).expireMs) {
       // The requester still asks about the previous snapshot, so SYNC_START does not reach it.
-      abort(turn, transfer, "expired");
+      abort(ctx, transfer, "expired");
       return;
     }
-    mark(turn, "sync.start-again", `${transfer.requester} has not said where it stands`);
-    sendStart(turn, transfer, transfer.start);
+    mark(ctx, "sync.start-again", `${transfer.requester} has not said where it stands`);
+    sendStart(ctx, transfer, transfer.start);
     return;
   }
   if (transfer.view === null) return;
-  const view = turn.ports.views.read(transfer.view);
+  const view = ctx.ports.views.read(transfer.view);
   mark(
-    turn,
+    ctx,
     "sync.sent-again",
     `${transfer.flying.size} chunks from ${transfer.acked + 1} on are sent again`,
   );
   for (const chunk of transfer.flying.values())
-    sendChunk(turn, transfer, chunk, pack(view, chunk.lo, transfer.limits, () => {}).batch);
+    sendChunk(ctx, transfer, chunk, pack(view, chunk.lo, transfer.limits, () => {}).batch);
 }
 
-function dropView(turn: Turn, transfer: Transfer): void {
-  if (transfer.view !== null) turn.ports.views.close(transfer.view);
+function dropView(ctx: StepContext, transfer: Transfer): void {
+  if (transfer.view !== null) ctx.ports.views.close(transfer.view);
   transfer.view = null;
   transfer.tree = null;
   transfer.treeScan = null;
 }
 
-function drain(turn: Turn, transfer: Transfer): void {
+function drain(ctx: StepContext, transfer: Transfer): void {
   enter(transfer, "draining");
   disarm(
-    turn,
+    ctx,
     timerOf(transfer, "expire"),
     timerOf(transfer, "stall"),
     timerOf(transfer, "pack"),
     timerOf(transfer, "tree"),
   );
-  dropView(turn, transfer);
-  transfer.heardMs = turn.monotonicMs;
+  dropView(ctx, transfer);
+  transfer.heardMs = ctx.monotonicMs;
   transfer.steps++;
-  mark(turn, "sync.draining", `${transfer.requester} has all of ${transfer.version}`);
-  endHold(turn, transfer);
-  arm(turn, timerOf(transfer, "drain"), timingOf(turn).drainMs);
+  mark(ctx, "sync.draining", `${transfer.requester} has all of ${transfer.version}`);
+  endHold(ctx, transfer);
+  arm(ctx, timerOf(transfer, "drain"), timingOf(ctx).drainMs);
 }
 
 /** Handles the requester's requests while it finishes. */
 export function onDrainAsk(
-  turn: Turn,
+  ctx: StepContext,
   from: NodeId,
   id: number,
   body: Extract<
@@ -228,45 +235,44 @@ export function onDrainAsk(
     { readonly kind: "sync.recent-req" | "sync.verify-req" | "sync.done" | "sync.keepalive" }
   >,
 ): void {
-  const transfer = turn.state.transfers.get(body.transfer.toHex());
+  const transfer = ctx.state.transfers.get(body.transfer.toHex());
   if (transfer === undefined || transfer.requester !== from) {
-    mark(turn, "sync.no-transfer", `${from} asks in a transfer that is over`);
-    answer(turn, id, { kind: "sync.no-transfer", ...scopeOf(turn), transfer: body.transfer });
+    mark(ctx, "sync.no-transfer", `${from} asks in a transfer that is over`);
+    answer(ctx, id, { kind: "sync.no-transfer", ...scopeOf(ctx), transfer: body.transfer });
     return;
   }
-  if (transfer.phase === "draining") transfer.heardMs = turn.monotonicMs;
-  if (transfer.isDelta && transfer.view !== null && isViewOld(turn, transfer))
-    dropView(turn, transfer); // it may have no more range requests
-  stayAlive(turn, transfer);
+  if (transfer.phase === "draining") transfer.heardMs = ctx.monotonicMs;
+  if (transfer.isDelta && transfer.view !== null && isViewOld(ctx, transfer))
+    dropView(ctx, transfer); // it may have no more range requests
+  stayAlive(ctx, transfer);
   if (body.kind === "sync.done" && transfer.phase === "streaming" && transfer.isDelta)
-    drain(turn, transfer); // a delta requester fetched the last rows itself
-  const noted = { kind: "sync.noted", ...scopeOf(turn), transfer: transfer.id } as const;
+    drain(ctx, transfer); // a delta requester fetched the last rows itself
+  const noted = { kind: "sync.noted", ...scopeOf(ctx), transfer: transfer.id } as const;
   if (body.kind === "sync.recent-req" && body.from > transfer.replayedTo) {
     transfer.replayedTo = body.from;
     transfer.steps++;
   }
-  if (body.kind === "sync.recent-req") answer(turn, id, recent(turn, transfer, body.from));
-  else if (body.kind === "sync.verify-req") verify(turn, transfer, id);
-  else answer(turn, id, noted);
+  if (body.kind === "sync.recent-req") answer(ctx, id, recent(ctx, transfer, body.from));
+  else if (body.kind === "sync.verify-req") verify(ctx, transfer, id);
+  else answer(ctx, id, noted);
 }
 
 /**
  * Extends the transfer's timeout. A finishing requester gets all the time it needs, since it reads
  * a whole store. Its Paxos catch-up afterwards is limited to `drainMaxMs`.
  */
-export function stayAlive(turn: Turn, transfer: Transfer): void {
-  if (transfer.phase === "streaming")
-    arm(turn, timerOf(transfer, "expire"), timingOf(turn).expireMs);
+export function stayAlive(ctx: StepContext, transfer: Transfer): void {
+  if (transfer.phase === "streaming") arm(ctx, timerOf(transfer, "expire"), timingOf(ctx).expireMs);
   else if (
     transfer.phase === "draining" &&
-    turn.monotonicMs - transfer.heardMs < timingOf(turn).drainMaxMs
+    ctx.monotonicMs - transfer.heardMs < timingOf(ctx).drainMaxMs
   )
-    arm(turn, timerOf(transfer, "drain"), timingOf(turn).drainMs);
+    arm(ctx, timerOf(transfer, "drain"), timingOf(ctx).drainMs);
 }
 
 /** The versions from `from` on: at most 1 MiB of them, but at least one. */
-function recent(turn: Turn, transfer: Transfer, from: number): AnswerOf<"sync.recent"> {
-  const rows = replicatedOf(turn.snap);
+function recent(ctx: StepContext, transfer: Transfer, from: number): AnswerOf<"sync.recent"> {
+  const rows = replicatedOf(ctx.snap);
   const { last } = historyOf(rows);
   const batches = recentBatches(
     (version) => batchOf(rows, version),
@@ -274,31 +280,31 @@ function recent(turn: Turn, transfer: Transfer, from: number): AnswerOf<"sync.re
     last,
     SYNC_RECENT_COUNT_MAX,
   );
-  return { kind: "sync.recent", ...scopeOf(turn), transfer: transfer.id, from, last, batches };
+  return { kind: "sync.recent", ...scopeOf(ctx), transfer: transfer.id, from, last, batches };
 }
 
 /**
  * Computes the root of the newest local state, in steps. Requests that arrive meanwhile share the
  * result.
  */
-function verify(turn: Turn, transfer: Transfer, id: number): void {
+function verify(ctx: StepContext, transfer: Transfer, id: number): void {
   transfer.asks.push(id);
   if (transfer.scan !== null) return;
-  const { views } = turn.ports;
+  const { views } = ctx.ports;
   const view = views.open();
   // The view may be newer than this step's snapshot.
-  transfer.scan = newScan(turn.state.config, view, historyOf(views.read(view)).last);
-  arm(turn, timerOf(transfer, "scan"), 0);
+  transfer.scan = newScan(ctx.state.config, view, historyOf(views.read(view)).last);
+  arm(ctx, timerOf(transfer, "scan"), 0);
 }
 
-export function onVerifyScan(turn: Turn, transfer: Transfer): void {
+export function onVerifyScan(ctx: StepContext, transfer: Transfer): void {
   const { scan } = transfer;
   if (scan === null) return;
-  if (!scanOn(turn, scan)) {
-    arm(turn, timerOf(transfer, "scan"), 0);
+  if (!scanOn(ctx, scan)) {
+    arm(ctx, timerOf(transfer, "scan"), 0);
     return;
   }
-  turn.ports.views.close(scan.view);
+  ctx.ports.views.close(scan.view);
   transfer.scan = null;
   const { digest, children } = finishDigest(scan.build);
   const top =
@@ -309,17 +315,17 @@ export function onVerifyScan(turn: Turn, transfer: Transfer): void {
         );
   const said = {
     kind: "sync.verify",
-    ...scopeOf(turn),
+    ...scopeOf(ctx),
     transfer: transfer.id,
     version: scan.version,
     root: digest,
     top,
   } as const;
-  for (const id of transfer.asks.splice(0)) answer(turn, id, said);
+  for (const id of transfer.asks.splice(0)) answer(ctx, id, said);
 }
 
 /** Closes a transfer that its requester has abandoned or replaced. */
-export function onAbort(turn: Turn, transfer: Transfer, reason: string): void {
-  mark(turn, "sync.requester-aborts", `${transfer.requester} ends its transfer: ${reason}`);
-  giveUp(turn, transfer, reason);
+export function onAbort(ctx: StepContext, transfer: Transfer, reason: string): void {
+  mark(ctx, "sync.requester-aborts", `${transfer.requester} ends its transfer: ${reason}`);
+  giveUp(ctx, transfer, reason);
 }

@@ -54,13 +54,13 @@ import {
   type Asked,
   enterRequester,
   factsOf,
+  type StepContext,
   type SyncCall,
   type SyncEffect,
   type SyncEvent,
   type SyncPorts,
   type SyncState,
   scopeOf,
-  type Turn,
   timingOf,
 } from "./state.ts";
 import {
@@ -90,98 +90,98 @@ export function stepSync(
   snap: Snapshot,
   ports: SyncPorts,
 ): SyncEffect[] {
-  const turn: Turn = { state, snap, monotonicMs: event.monotonicMs, ports, out: [] };
-  take(turn, event);
-  return loopBack(turn);
+  const ctx: StepContext = { state, snap, monotonicMs: event.monotonicMs, ports, out: [] };
+  take(ctx, event);
+  return loopBack(ctx);
 }
 
 /** Delivers this node's messages to itself at once, using the negated request ID. */
-function loopBack(turn: Turn): SyncEffect[] {
-  const { self } = turn.state.config;
+function loopBack(ctx: StepContext): SyncEffect[] {
+  const { self } = ctx.state.config;
   const done: SyncEffect[] = [];
-  for (let effect = turn.out.shift(); effect !== undefined; effect = turn.out.shift()) {
+  for (let effect = ctx.out.shift(); effect !== undefined; effect = ctx.out.shift()) {
     if (effect.kind === "send" && effect.to === self)
-      onRequest(turn, -effect.requestId, self, effect.body);
+      onRequest(ctx, -effect.requestId, self, effect.body);
     else if (effect.kind === "answer" && effect.id < 0)
-      onAnswer(turn, self, -effect.id, effect.body);
+      onAnswer(ctx, self, -effect.id, effect.body);
     else done.push(effect);
   }
   return done;
 }
 
-function take(turn: Turn, event: SyncEvent): void {
+function take(ctx: StepContext, event: SyncEvent): void {
   switch (event.kind) {
     case "start":
-      startRequester(turn);
-      onHoldFacts(turn);
+      startRequester(ctx);
+      onHoldFacts(ctx);
       return;
     case "request":
-      onRequest(turn, event.id, event.from, event.body);
+      onRequest(ctx, event.id, event.from, event.body);
       return;
     case "message":
-      onAnswer(turn, event.from, event.requestId, event.body);
+      onAnswer(ctx, event.from, event.requestId, event.body);
       return;
     case "timer":
-      onTimer(turn, event.timer);
+      onTimer(ctx, event.timer);
       return;
     case "stored":
-      onStored(turn, event.ticket);
+      onStored(ctx, event.ticket);
       return;
     case "full":
-      onFull(turn, event.ticket);
+      onFull(ctx, event.ticket);
       return;
     case "lost":
-      onLost(turn, event.peer);
+      onLost(ctx, event.peer);
       return;
     default:
       unreachable(event);
   }
 }
 
-function onRequest(turn: Turn, id: number, from: NodeId, body: Request | SyncCall): void {
+function onRequest(ctx: StepContext, id: number, from: NodeId, body: Request | SyncCall): void {
   switch (body.kind) {
     case "sync.facts":
-      onHoldFacts(turn);
-      onProviderFacts(turn);
-      onRequesterFacts(turn);
+      onHoldFacts(ctx);
+      onProviderFacts(ctx);
+      onRequesterFacts(ctx);
       return;
     case "sync.force":
-      force(turn, id);
+      force(ctx, id);
       return;
     case "sync.recent-asked":
-      for (const transfer of turn.state.transfers.values())
-        if (transfer.requester === body.peer) stayAlive(turn, transfer);
+      for (const transfer of ctx.state.transfers.values())
+        if (transfer.requester === body.peer) stayAlive(ctx, transfer);
       return;
     case "sync.req":
-      onSyncReq(turn, id, from, body);
+      onSyncReq(ctx, id, from, body);
       return;
     case "hold.req":
-      onHoldReq(turn, id, from, body);
+      onHoldReq(ctx, id, from, body);
       return;
     case "hold.renew":
-      onHoldRenew(turn, id, from, body);
+      onHoldRenew(ctx, id, from, body);
       return;
     case "hold.release":
-      onHoldRelease(turn, id, from, body);
+      onHoldRelease(ctx, id, from, body);
       return;
     case "sync.start":
-      onStart(turn, id, from, body);
+      onStart(ctx, id, from, body);
       return;
     case "sync.chunk":
-      onChunk(turn, id, from, body);
+      onChunk(ctx, id, from, body);
       return;
     case "sync.recent-req":
     case "sync.verify-req":
     case "sync.done":
     case "sync.keepalive":
-      onDrainAsk(turn, from, id, body);
+      onDrainAsk(ctx, from, id, body);
       return;
     case "sync.range-req":
     case "sync.range-want":
-      onRangeAsk(turn, id, from, body);
+      onRangeAsk(ctx, id, from, body);
       return;
     case "sync.abort":
-      onAborted(turn, id, from, body.transfer, body.reason);
+      onAborted(ctx, id, from, body.transfer, body.reason);
       return;
     default:
       return;
@@ -189,99 +189,105 @@ function onRequest(turn: Turn, id: number, from: NodeId, body: Request | SyncCal
 }
 
 /** Starts probing when Paxos reports that it cannot catch up. */
-function onRequesterFacts(turn: Turn): void {
-  const { state } = turn;
-  if (state.requester.phase !== "joined" || !factsOf(turn).mustSync) return;
+function onRequesterFacts(ctx: StepContext): void {
+  const { state } = ctx;
+  if (state.requester.phase !== "joined" || !factsOf(ctx).mustSync) return;
   enterRequester(state, "probing");
-  probe(turn);
+  probe(ctx);
 }
 
 /** Starts a sync that an operator has forced. */
-function force(turn: Turn, id: number): void {
-  const { state } = turn;
+function force(ctx: StepContext, id: number): void {
+  const { state } = ctx;
   const { requester } = state;
-  answer(turn, id, { kind: "sync.noted", ...scopeOf(turn), transfer: new Uint8Array(8) });
+  answer(ctx, id, { kind: "sync.noted", ...scopeOf(ctx), transfer: new Uint8Array(8) });
   if (requester.flag !== null || (requester.phase !== "joined" && requester.phase !== "probing")) {
-    mark(turn, "sync.under-way", "a sync is under way already");
+    mark(ctx, "sync.under-way", "a sync is under way already");
     return;
   }
   requester.isForced = true;
-  requester.wishedLast = historyIn(turn.snap).last;
+  requester.wishedLast = historyIn(ctx.snap).last;
   requester.wishTries = 0;
   if (requester.phase === "joined") enterRequester(state, "probing");
-  probe(turn);
+  probe(ctx);
 }
 
 /** Handles SYNC_ABORT, which either side of a transfer may send. */
-function onAborted(turn: Turn, id: number, from: NodeId, name: Uint8Array, reason: string): void {
-  const transfer = turn.state.transfers.get(name.toHex());
-  if (transfer !== undefined && transfer.requester === from) onAbort(turn, transfer, reason);
-  else if (isOurs(turn, from, name))
+function onAborted(
+  ctx: StepContext,
+  id: number,
+  from: NodeId,
+  name: Uint8Array,
+  reason: string,
+): void {
+  const transfer = ctx.state.transfers.get(name.toHex());
+  if (transfer !== undefined && transfer.requester === from) onAbort(ctx, transfer, reason);
+  else if (isOurs(ctx, from, name))
     endedBy(
-      turn,
+      ctx,
       reason,
-      reason === "trimmed" || reason === "provider-syncing" ? timingOf(turn).backoffMs : 0,
+      reason === "trimmed" || reason === "provider-syncing" ? timingOf(ctx).backoffMs : 0,
     );
-  else mark(turn, "sync.foreign", `${from} ends a transfer that is over`);
-  answer(turn, id, { kind: "sync.noted", ...scopeOf(turn), transfer: name });
+  else mark(ctx, "sync.foreign", `${from} ends a transfer that is over`);
+  answer(ctx, id, { kind: "sync.noted", ...scopeOf(ctx), transfer: name });
 }
 
 /** Abandons a transfer that the provider has ended or refused. */
-function endedBy(turn: Turn, reason: string, avoidMs: number): void {
-  if (NO_DIFFERENCES.includes(reason)) turn.state.requester.avoidsDelta = true;
-  abandon(turn, reason, avoidMs);
+function endedBy(ctx: StepContext, reason: string, avoidMs: number): void {
+  if (NO_DIFFERENCES.includes(reason)) ctx.state.requester.avoidsDelta = true;
+  abandon(ctx, reason, avoidMs);
 }
 
-function onAnswer(turn: Turn, from: NodeId, requestId: number, body: Answer): void {
-  const { asked } = turn.state;
+function onAnswer(ctx: StepContext, from: NodeId, requestId: number, body: Answer): void {
+  const { asked } = ctx.state;
   const about = asked.get(requestId);
   if (about === undefined) {
-    mark(turn, "sync.late-answer");
+    mark(ctx, "sync.late-answer");
     return;
   }
   asked.delete(requestId);
   if ("transfer" in about) {
-    onTransferAnswer(turn, about, requestId, body);
+    onTransferAnswer(ctx, about, requestId, body);
     return;
   }
   switch (body.kind) {
     case "paxos.probe-reply":
-      onProbeReply(turn, from, body);
+      onProbeReply(ctx, from, body);
       return;
     case "sync.grant":
-      onGrant(turn, from, requestId, body);
+      onGrant(ctx, from, requestId, body);
       return;
     case "sync.aborted":
       if (
-        requestId !== turn.state.requester.grantRequest ||
-        turn.state.requester.phase !== "requested"
+        requestId !== ctx.state.requester.grantRequest ||
+        ctx.state.requester.phase !== "requested"
       )
         return;
       if (body.reason === GIVEN_UP)
         halt(
-          turn,
+          ctx,
           "PAXOS_FORK",
           `this disk has versions that \`node recover\` gave up, and ${from} continued without them`,
         );
-      else endedBy(turn, body.reason, Math.max(timingOf(turn).backoffMs, body.retryAfterMs));
+      else endedBy(ctx, body.reason, Math.max(timingOf(ctx).backoffMs, body.retryAfterMs));
       return;
     case "sync.recent":
-      if (isOurs(turn, from, body.transfer)) onRecent(turn, body);
+      if (isOurs(ctx, from, body.transfer)) onRecent(ctx, body);
       return;
     case "sync.verify":
-      if (isOurs(turn, from, body.transfer)) onVerify(turn, body);
+      if (isOurs(ctx, from, body.transfer)) onVerify(ctx, body);
       return;
     case "sync.range-digests":
-      if (isOurs(turn, from, body.transfer)) onRangeDigests(turn, requestId, body);
+      if (isOurs(ctx, from, body.transfer)) onRangeDigests(ctx, requestId, body);
       return;
     case "sync.range-rows":
-      if (isOurs(turn, from, body.transfer)) onRangeRows(turn, requestId, body);
+      if (isOurs(ctx, from, body.transfer)) onRangeRows(ctx, requestId, body);
       return;
     case "sync.noted":
-      if (about.what === "keepalive") onAlive(turn, from, body.transfer);
+      if (about.what === "keepalive") onAlive(ctx, from, body.transfer);
       return;
     case "sync.no-transfer":
-      if (isOurs(turn, from, body.transfer)) abandon(turn, "expired");
+      if (isOurs(ctx, from, body.transfer)) abandon(ctx, "expired");
       return;
     default:
       return;
@@ -290,133 +296,133 @@ function onAnswer(turn: Turn, from: NodeId, requestId: number, body: Answer): vo
 
 /** Handles replies to a provider, from the leader or the requester. */
 function onTransferAnswer(
-  turn: Turn,
+  ctx: StepContext,
   about: Extract<Asked, { transfer: string }>,
   requestId: number,
   body: Answer,
 ): void {
-  const transfer = turn.state.transfers.get(about.transfer);
+  const transfer = ctx.state.transfers.get(about.transfer);
   if (transfer === undefined) {
-    mark(turn, "sync.late-answer");
+    mark(ctx, "sync.late-answer");
     return;
   }
   if (body.kind === "hold.ack") {
-    onHoldAck(turn, transfer, requestId, about.number, body);
+    onHoldAck(ctx, transfer, requestId, about.number, body);
     return;
   }
   if (body.kind === "hold.refused") {
-    onHoldRefused(turn, transfer, requestId, body);
+    onHoldRefused(ctx, transfer, requestId, body);
     return;
   }
   if (body.kind === "sync.chunk-ack" && equalBytes(body.transfer, transfer.id)) {
     if (about.what === "start" && about.number !== transfer.view)
       mark(
-        turn,
+        ctx,
         "sync.late-ack",
         `${transfer.requester} says where it stood with an older snapshot`,
       );
-    else onChunkAck(turn, transfer, about.what === "start", body);
+    else onChunkAck(ctx, transfer, about.what === "start", body);
     return;
   }
   if (body.kind === "sync.no-transfer") {
-    onAbort(turn, transfer, "expired");
+    onAbort(ctx, transfer, "expired");
     return;
   }
 }
 
-function onTimer(turn: Turn, timer: string): void {
-  const { state } = turn;
+function onTimer(ctx: StepContext, timer: string): void {
+  const { state } = ctx;
   const [side, name = "", what] = timer.split(".");
   if (side === "h") {
-    onHoldTimer(turn, name);
+    onHoldTimer(ctx, name);
     return;
   }
   if (side === "x") {
-    onRequesterTimer(turn, name);
+    onRequesterTimer(ctx, name);
     return;
   }
   const transfer = state.transfers.get(name);
   if (transfer === undefined) return;
   switch (what) {
     case "renew":
-      onRenewTimer(turn, transfer);
+      onRenewTimer(ctx, transfer);
       return;
     case "pack":
-      if (transfer.isDelta) replyRange(turn, transfer);
-      else pump(turn, transfer);
+      if (transfer.isDelta) replyRange(ctx, transfer);
+      else pump(ctx, transfer);
       return;
     case "tree":
-      onTreeScan(turn, transfer);
+      onTreeScan(ctx, transfer);
       return;
     case "stall":
-      onStall(turn, transfer);
+      onStall(ctx, transfer);
       return;
     case "scan":
-      onVerifyScan(turn, transfer);
+      onVerifyScan(ctx, transfer);
       return;
     case "hold":
     case "expire":
     case "drain":
-      onSilence(turn, transfer, what);
+      onSilence(ctx, transfer, what);
       return;
   }
 }
 
-function onRequesterTimer(turn: Turn, what: string): void {
-  const { requester } = turn.state;
+function onRequesterTimer(ctx: StepContext, what: string): void {
+  const { requester } = ctx.state;
   switch (what) {
     case "probe":
-      requester.phase === "clearing" ? confirmLater(turn) : decide(turn);
+      requester.phase === "clearing" ? confirmLater(ctx) : decide(ctx);
       return;
     case "retry":
-      if (requester.phase === "probing") probe(turn);
+      if (requester.phase === "probing") probe(ctx);
       return;
     case "keep":
-      onKeep(turn);
-      replayAgain(turn);
+      onKeep(ctx);
+      replayAgain(ctx);
       return;
     case "scan":
-      onScan(turn);
+      onScan(ctx);
       return;
     case "walk":
-      onWalkTimer(turn);
+      onWalkTimer(ctx);
       return;
     case "ask":
-      askAgain(turn);
+      askAgain(ctx);
       return;
     case "patience":
-      abandon(turn, `nothing heard for ${timingOf(turn).timeoutMs} ms`, timingOf(turn).backoffMs);
+      abandon(ctx, `nothing heard for ${timingOf(ctx).timeoutMs} ms`, timingOf(ctx).backoffMs);
       return;
   }
 }
 
-function onStored(turn: Turn, ticket: number): void {
-  const { state } = turn;
+function onStored(ctx: StepContext, ticket: number): void {
+  const { state } = ctx;
   const { requester } = state;
   const purpose = state.writing.get(ticket);
   state.writing.delete(ticket);
   if (requester.awaited === ticket) requester.awaited = 0;
   requester.isFull = false;
-  if (requester.progress !== null) endWrite(requester.progress, turn.monotonicMs);
+  if (requester.progress !== null) endWrite(requester.progress, ctx.monotonicMs);
   switch (purpose) {
     case "flag":
-      onFlagged(turn);
+      onFlagged(ctx);
       return;
     case "clear":
-      onCleared(turn);
+      onCleared(ctx);
       return;
     case "begin":
     case "copy":
-      onCopied(turn);
+      onCopied(ctx);
       return;
     case "replay":
-      onReplayed(turn);
+      onReplayed(ctx);
       return;
     case "finish":
-      onFinished(turn);
+      onFinished(ctx);
       return;
     case "withdraw":
-      onWithdrawn(turn);
+      onWithdrawn(ctx);
       return;
     case "restart":
       requester.durable = requester.cursor;
@@ -425,26 +431,26 @@ function onStored(turn: Turn, ticket: number): void {
 }
 
 /** Handles a write that failed whole for lack of space. The sync retries from its durable state. */
-function onFull(turn: Turn, ticket: number): void {
-  const { requester, writing } = turn.state;
+function onFull(ctx: StepContext, ticket: number): void {
+  const { requester, writing } = ctx.state;
   writing.delete(ticket);
   if (requester.awaited === ticket) requester.awaited = 0;
   requester.isFull = true;
-  reload(turn);
+  reload(ctx);
   // The flag was never set: back into service.
-  if (requester.flag === null) turn.state.synced = historyIn(turn.snap).last;
-  mark(turn, "sync.disk-full", "no space for what the sync writes");
+  if (requester.flag === null) ctx.state.synced = historyIn(ctx.snap).last;
+  mark(ctx, "sync.disk-full", "no space for what the sync writes");
   if (requester.phase === "probing") {
-    arm(turn, "x.retry", timingOf(turn).backoffMs);
+    arm(ctx, "x.retry", timingOf(ctx).backoffMs);
     return;
   }
-  abandon(turn, "disk-full");
+  abandon(ctx, "disk-full");
 }
 
-function onLost(turn: Turn, peer: NodeId): void {
+function onLost(ctx: StepContext, peer: NodeId): void {
   // A lost requester is dropped by its timer, since it may return and resume. A lost leader is
   // asked again on a timer.
-  if (turn.state.requester.provider === peer) abandon(turn, "link lost");
+  if (ctx.state.requester.provider === peer) abandon(ctx, "link lost");
 }
 
 // ------------------------------------------------------------------ interface to Paxos

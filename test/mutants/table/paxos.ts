@@ -8,7 +8,7 @@ export const paxosMutants: readonly Mutant[] = [
     edits: [
       [
         "paxos/acceptor",
-        '«compareBallots(ballot, state.promised) < 0») return refuse(turn, id, "promised", `',
+        '«compareBallots(ballot, state.promised) < 0») return refuse(ctx, id, "promised", `',
         "false",
       ],
     ],
@@ -46,7 +46,7 @@ export const paxosMutants: readonly Mutant[] = [
       [
         "paxos/lease",
         "untilMs = «sentMs + leaseMs * (1 - CLOCK_MARGIN)»",
-        "turn.monotonicMs + 2 * leaseMs",
+        "ctx.monotonicMs + 2 * leaseMs",
       ],
     ],
   },
@@ -91,18 +91,14 @@ export const paxosMutants: readonly Mutant[] = [
     area: "sync",
     edits: [
       ["paxos/lease", "ELECT_TIMER, «silenceMs», state", "leaseMs / 3"],
-      [
-        "paxos/elector",
-        "«abstains(turn) !== null» ||",
-        '![null, "leased"].includes(abstains(turn))',
-      ],
+      ["paxos/elector", "«abstains(ctx) !== null» ||", '![null, "leased"].includes(abstains(ctx))'],
       ["paxos/standing", "Math.ceil(«leftMs») + electMs", "0"],
     ],
   },
   {
     name: "paxos.release-while-leading",
     area: "sync",
-    edits: [["paxos/handover", "«fall(turn);» handover.offer = {", ""]],
+    edits: [["paxos/handover", "«fall(ctx);» handover.offer = {", ""]],
   },
   {
     name: "paxos.commit-other-ballot",

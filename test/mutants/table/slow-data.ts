@@ -112,7 +112,7 @@ export const slowDataMutants: readonly Mutant[] = [
   ]),
   owner("no-poll-backoff", "polls back off", ["this.pollCount++", "0"]),
   sync("sync-floods-link", "a thin link", [
-    "flyingBytes >= windowBytes(transfer.sendWindow, turn.monotonicMs)",
+    "flyingBytes >= windowBytes(transfer.sendWindow, ctx.monotonicMs)",
     "false",
   ]),
   sync("slow-disk-shrinks-window", "a slow disk", ["nowMs - WINDOW_MS / RESPONSE_FACTOR", "0"]),

@@ -44,13 +44,13 @@ export const slowMutants: readonly Mutant[] = [
   byTest("late-ack-allows-reads", "a late ack keeps", [
     "paxos/lease",
     "untilMs = «sentMs» +",
-    "turn.monotonicMs",
+    "ctx.monotonicMs",
   ]),
   byTest("batch-resent-into-moving-link", "on thin links", ["this.transitMs(peer)", "0"]),
   byTest("client-far-ahead", "on thin links", ["this.isFarAhead()", "false"]),
   byTest("no-election-backoff", "elections back off", ["lateRounds.count + 1", "0"]),
   byTest("slow-candidate-outrun", "whose messages are slow", [
-    "body.epoch < state.epoch && yields(turn, from, body)",
+    "body.epoch < state.epoch && yields(ctx, from, body)",
     "false",
   ]),
   byTest("read-times-out-behind-values", "a read at a follower", [
@@ -84,11 +84,8 @@ export const slowMutants: readonly Mutant[] = [
     "state.leading.earlyAsks.length < EARLY_ASKS_MAX",
     "false",
   ]),
-  byTest("successor-writes-first", "hands over in four", ["!isDiskSlow(turn)", "true"]),
-  byLease("keep-alive-queued", "waits for no flush", [
-    "if («passesQueue(turn, command)»)",
-    "false",
-  ]),
+  byTest("successor-writes-first", "hands over in four", ["!isDiskSlow(ctx)", "true"]),
+  byLease("keep-alive-queued", "waits for no flush", ["if («passesQueue(ctx, command)»)", "false"]),
   byLease("keep-alive-passes-expiry", "once the expiry", [
     "equalBytes(now.body, later.body)",
     "true",
@@ -103,11 +100,11 @@ export const slowMutants: readonly Mutant[] = [
     "false",
   ]),
   byTest("successor-never-named", "hands over in four", [
-    "roundMs(turn, HANDOVER_MS)",
+    "roundMs(ctx, HANDOVER_MS)",
     "HANDOVER_MS",
   ]),
   byTest("overtaken-candidate-waits", "has been overtaken", [
-    "isOvertaken(turn, body.epoch)",
+    "isOvertaken(ctx, body.epoch)",
     "false",
   ]),
   byTest("late-leader-deposed", "followers wait longer", ["delayMs < limitMs", "false"]),
@@ -116,7 +113,7 @@ export const slowMutants: readonly Mutant[] = [
     "0",
   ]),
   byTest("dead-leader-awaited", "followers wait longer", ["&& «isExtended»", "false"]),
-  byTest("outpaced-leader-stays", "disk alone holds up", ["isOutpaced(turn, leading)", "false"]),
+  byTest("outpaced-leader-stays", "disk alone holds up", ["isOutpaced(ctx, leading)", "false"]),
   byTest("inflights-unbounded", "a bounded amount", [
     "bytesOf(inflights) >= INFLIGHT_BYTES_MAX",
     "false",

@@ -6,7 +6,7 @@ export const syncMutants: readonly Mutant[] = [
     name: "sync.flag-after-clear",
     area: "sync",
     edits: [
-      ['«enterRequester(state, "clearing");» const keeps', "$& clear(turn);"],
+      ['«enterRequester(state, "clearing");» const keeps', "$& clear(ctx);"],
       ["local: «cleared»", "[]"],
     ],
   },
@@ -16,8 +16,8 @@ export const syncMutants: readonly Mutant[] = [
     edits: [
       [
         "sync/copy",
-        '«requester.cursor = row;» write(turn, "copy"',
-        "$& for (const ack of acks.splice(0)) answer(turn, ack.id, chunkAck(turn, ack.row));",
+        '«requester.cursor = row;» write(ctx, "copy"',
+        "$& for (const ack of acks.splice(0)) answer(ctx, ack.id, chunkAck(ctx, ack.row));",
       ],
     ],
   },
@@ -27,7 +27,7 @@ export const syncMutants: readonly Mutant[] = [
     edits: [
       [
         '«enterRequester(state, "clearing");» const keeps',
-        '$& turn.out.push({ kind: "write", ticket: 0, db: "accepts", batch: [{ op: "delRange", key: Buffer.from("paxos/"), end: Buffer.from("paxos0") }] });',
+        '$& ctx.out.push({ kind: "write", ticket: 0, db: "accepts", batch: [{ op: "delRange", key: Buffer.from("paxos/"), end: Buffer.from("paxos0") }] });',
       ],
     ],
   },
@@ -75,10 +75,10 @@ export const syncMutants: readonly Mutant[] = [
     area: "sync",
     edits: [
       [
-        "pack(«turn.ports.views.read(view)»,",
-        "turn.ports.views.read((transfer.live = turn.ports.views.open()))",
+        "pack(«ctx.ports.views.read(view)»,",
+        "ctx.ports.views.read((transfer.live = ctx.ports.views.open()))",
       ],
-      ["transfer.at = hi;", "$& turn.ports.views.close(transfer.live);"],
+      ["transfer.at = hi;", "$& ctx.ports.views.close(transfer.live);"],
     ],
   },
   {
@@ -103,7 +103,7 @@ export const syncMutants: readonly Mutant[] = [
     edits: [
       [
         '«enterRequester(state, "replaying");» replayNext',
-        '$& if (cursor.position < cursor.version) state.requester.cursor = { ...cursor, position: cursor.version, positionHash: require("../store/versions.ts").hashAt(require("../store/versions.ts").replicatedOf(turn.snap), cursor.version) ?? cursor.positionHash };',
+        '$& if (cursor.position < cursor.version) state.requester.cursor = { ...cursor, position: cursor.version, positionHash: require("../store/versions.ts").hashAt(require("../store/versions.ts").replicatedOf(ctx.snap), cursor.version) ?? cursor.positionHash };',
       ],
     ],
   },
@@ -112,7 +112,7 @@ export const syncMutants: readonly Mutant[] = [
     area: "sync",
     edits: [
       [
-        'if («!isOurs(turn, from, body.transfer)») { mark(turn, "sync.foreign-chunk"',
+        'if («!isOurs(ctx, from, body.transfer)») { mark(ctx, "sync.foreign-chunk"',
         '$& && requester.phase !== "copying"',
       ],
       ["!equalBytes(digest, body.digest)", "false"],
@@ -136,7 +136,7 @@ export const syncMutants: readonly Mutant[] = [
     area: "sync",
     edits: [
       ['if («requester.flag !== null») return "provider-syncing"', "false"],
-      ['closeTransfers(turn, "provider-syncing");', ";"],
+      ['closeTransfers(ctx, "provider-syncing");', ";"],
     ],
   },
   {
