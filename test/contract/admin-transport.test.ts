@@ -3,9 +3,9 @@ import { describe, expect, test } from "bun:test";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import { nodeId } from "../../src/engine/base/ids.ts";
 import { Future, promised, type Task } from "../../src/engine/host/task.ts";
-import { ADMIN_PORTS } from "../../src/engine/node/task-ports.ts";
+import { ADMIN_PORTS } from "../../src/engine/node/task-deps.ts";
 import type { AdminNode } from "../../src/engine/operations/admin-calls.ts";
-import type { AdminPorts } from "../../src/engine/operations/ports.ts";
+import type { AdminDeps } from "../../src/engine/operations/deps.ts";
 import { attempt } from "../../src/engine/operations/tasks.ts";
 import { AdminTransport, adminNodeOf } from "../../src/engine/sim/operations/admin-transport.ts";
 import { Machine } from "../../src/engine/sim/operations/machine.ts";
@@ -16,7 +16,7 @@ import { send } from "../admin/in-process.ts";
 
 /** What a node does with a request. `die` ends it in the middle of the handler. */
 type Handler = (die: () => void) => object | "silence";
-type Call = (ports: AdminPorts, node: AdminNode, timeoutMs: number) => Task<unknown>;
+type Call = (deps: AdminDeps, node: AdminNode, timeoutMs: number) => Task<unknown>;
 /** A null handler stands for a node that is down. */
 type Driver = (handler: Handler | null, call: Call, timeoutMs: number) => Promise<unknown>;
 
@@ -64,11 +64,11 @@ const simulated: Driver = async (handler, call, timeoutMs) => {
   return ended.result();
 };
 
-const read: Call = (ports, node, timeoutMs) => ports.admin(node, "GET /finalize", timeoutMs);
+const read: Call = (deps, node, timeoutMs) => deps.admin(node, "GET /finalize", timeoutMs);
 const writeOf =
   (body: object): Call =>
-  (ports, node, timeoutMs) =>
-    ports.admin(node, "POST /drain/cancel", timeoutMs, { body });
+  (deps, node, timeoutMs) =>
+    deps.admin(node, "POST /drain/cancel", timeoutMs, { body });
 const ANSWER = { isFinalized: true, obstacle: null, wasReserved: false };
 const UNKNOWN = "PAXOS_OUTCOME_UNKNOWN";
 

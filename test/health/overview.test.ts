@@ -12,7 +12,7 @@ import { StallWatch } from "../../src/engine/node/daemon/stall-watch.ts";
 import { EventLog } from "../../src/engine/node/events/event-log.ts";
 import { overviewMetrics } from "../../src/engine/node/overview/metrics.ts";
 import { sourceOver } from "../../src/engine/node/overview/route.ts";
-import { REAL_CLOCK } from "../../src/engine/node/task-ports.ts";
+import { REAL_CLOCK } from "../../src/engine/node/task-deps.ts";
 import type { AdminNode } from "../../src/engine/operations/admin-calls.ts";
 import { avoidedStores, obstacles } from "../../src/engine/operations/drain-obstacles.ts";
 import { gather as gatherReports } from "../../src/engine/operations/gather.ts";

@@ -2,13 +2,13 @@
 import { expect, test } from "bun:test";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import { Future, spawn, type Task } from "../../src/engine/host/task.ts";
+import type { CommandDeps } from "../../src/engine/operations/deps.ts";
 import {
   cancelDrain,
   drain,
   handOverVolumes,
   stepAside,
 } from "../../src/engine/operations/drain.ts";
-import type { CommandPorts } from "../../src/engine/operations/ports.ts";
 import { attempt } from "../../src/engine/operations/tasks.ts";
 import type { Reservation } from "../../src/engine/paxos/reservation.ts";
 import type { VolumeNode } from "../../src/engine/volume/node.ts";
@@ -35,7 +35,7 @@ class MadeUpCluster {
   readonly after: Record<string, () => void> = {};
   private readonly timers = new Set<{ readonly atMs: number; work(): void }>();
 
-  readonly ports = {
+  readonly deps = {
     cluster: { name: "made up", nodes: NODES },
     timeoutMs: TIMEOUT_MS,
     terminal: {
@@ -50,7 +50,7 @@ class MadeUpCluster {
       return () => this.timers.delete(timer);
     },
     admin: ({ id }, route, _, asked) => this.admin(id, route, asked?.body),
-  } as unknown as CommandPorts;
+  } as unknown as CommandDeps;
 
   /** The task's result, or the message of its error. */
   run<T>(task: Task<T>): T | string {
@@ -67,7 +67,7 @@ class MadeUpCluster {
   }
 
   drainB() {
-    return this.run(drain(this.ports, B));
+    return this.run(drain(this.deps, B));
   }
 
   cutLinkFromAToC = (): void => {
@@ -211,7 +211,7 @@ test("nodes of an older release are not asked to reserve or to cancel, and the d
   const cluster = new MadeUpCluster();
   for (const { id } of NODES) cluster.statuses[id] = OLDER;
   expect(cluster.drainB()).toMatchObject({ isReserved: false });
-  expect(cluster.run(cancelDrain(cluster.ports, B))).toEqual({ id: "b", wasReserved: false });
+  expect(cluster.run(cancelDrain(cluster.deps, B))).toEqual({ id: "b", wasReserved: false });
   expect(cluster.writes).toEqual(["b POST /drain"]);
   expect(cluster.notes).toEqual([expect.stringContaining("b is not reserved")]);
 });
@@ -230,8 +230,8 @@ test("a drain ends the reservation of a restarted node only if that runs an olde
 test("a replica or a volume that never answers does not hold up the handover", () => {
   const cluster = new MadeUpCluster();
   const ask = () => new Future<never>()[Symbol.iterator]();
-  cluster.run(stepAside({ ...cluster.ports, ask }));
+  cluster.run(stepAside({ ...cluster.deps, ask }));
   const lane = { owners: new Map(), isHandingOver: true } as unknown as VolumeNode;
-  cluster.run(handOverVolumes(lane, cluster.ports));
+  cluster.run(handOverVolumes(lane, cluster.deps));
   expect(cluster.nowMs).toBeLessThan(15_000);
 });

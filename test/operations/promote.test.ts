@@ -2,8 +2,8 @@
 import { expect, test } from "bun:test";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import { promised } from "../../src/engine/host/task.ts";
+import type { CommandDeps } from "../../src/engine/operations/deps.ts";
 import { promoteLog } from "../../src/engine/operations/log/promote.ts";
-import type { CommandPorts } from "../../src/engine/operations/ports.ts";
 
 const NAMES = ["a", "b", "c"];
 const nodes = NAMES.map((id) => ({ id, admin: `http://${id}:7102`, token: null }));
@@ -16,7 +16,7 @@ function statusOf(id: string, epoch: number, primary: string): object {
 
 function refusalBeside(statusOfA: object | null): Promise<unknown> {
   const statuses: Record<string, object | null> = { a: statusOfA, b: statusOf("b", 1, "c") };
-  const ports = {
+  const deps = {
     cluster: { nodes },
     timeoutMs: 1_000,
     // biome-ignore lint/correctness/useYield: every node answers at once
@@ -24,8 +24,8 @@ function refusalBeside(statusOfA: object | null): Promise<unknown> {
       if (statuses[id] == null) throw new EngineError("UNAVAILABLE", `${id} is down`);
       return statuses[id];
     },
-  } as unknown as CommandPorts;
-  const promoting = promoteLog(ports, { node: nodes[1]!, backupquorum: undefined, key: null });
+  } as unknown as CommandDeps;
+  const promoting = promoteLog(deps, { node: nodes[1]!, backupquorum: undefined, key: null });
   return promised(promoting).catch(({ code }) => code);
 }
 

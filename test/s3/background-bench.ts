@@ -1,7 +1,7 @@
 /** Simulated S3 nodes whose rows have the queue of garbage, and counts of what their background work touches. */
 import { expect } from "bun:test";
 import type { NodeId } from "../../src/engine/base/ids.ts";
-import type { S3Settings } from "../../src/engine/s3/chunks/ports.ts";
+import type { S3Settings } from "../../src/engine/s3/chunks/deps.ts";
 import { outcomeOf } from "../../src/engine/sim/s3/replies.ts";
 import { S3Scene } from "../../src/engine/sim/s3/scene.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";

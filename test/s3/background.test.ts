@@ -1,7 +1,7 @@
 /** The background work of simulated S3 nodes: damage outlives a restart, and rebalancing keeps its rate. */
 import { expect, test } from "bun:test";
 import type { NodeId } from "../../src/engine/base/ids.ts";
-import type { S3Settings } from "../../src/engine/s3/chunks/ports.ts";
+import type { S3Settings } from "../../src/engine/s3/chunks/deps.ts";
 import { S3Scene } from "../../src/engine/sim/s3/scene.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
 

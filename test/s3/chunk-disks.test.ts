@@ -193,7 +193,7 @@ test("an upload that began before its disk was to be emptied is moved when it ha
   runFor(scene.world, 1);
   const id = chunkIdOf(9, 1);
   const draft = node.lane.chunks.stage(id);
-  expect(draft.chunks.ports.files).toBe(more);
+  expect(draft.chunks.deps.files).toBe(more);
   own.leaveFree(null);
   attach(true);
   const settleLater = (): void => {

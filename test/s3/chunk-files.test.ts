@@ -4,7 +4,7 @@ import { mkdirSync, readdirSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { Future, promised } from "../../src/engine/host/task.ts";
 import { CHECKSUM_BYTES } from "../../src/engine/s3/chunks/blocks.ts";
-import { DEFAULT_SETTINGS } from "../../src/engine/s3/chunks/ports.ts";
+import { DEFAULT_SETTINGS } from "../../src/engine/s3/chunks/deps.ts";
 import { SYNC_EVERY_BLOCKS } from "../../src/engine/s3/chunks/storage/chunks.ts";
 import { reserveOf } from "../../src/engine/s3/chunks/storage/room.ts";
 import { chunkIdOf } from "../../src/engine/s3/metadata/schema.ts";

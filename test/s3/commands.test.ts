@@ -8,7 +8,7 @@ import { PUT_FINALIZED, RELEASE_FORMAT, ZONES_FORMAT } from "../../src/engine/pa
 import { emptyLayer, lay } from "../../src/engine/paxos/services/layer.ts";
 import { evaluate } from "../../src/engine/paxos/services/services.ts";
 import { overlaid } from "../../src/engine/paxos/services/view.ts";
-import type { S3Ports } from "../../src/engine/s3/chunks/ports.ts";
+import type { S3Deps } from "../../src/engine/s3/chunks/deps.ts";
 import { Upgrader } from "../../src/engine/s3/chunks/upgrade.ts";
 import {
   type CopySource,
@@ -159,14 +159,14 @@ function upgraderOf(master: Master, reports: Record<string, number[] | null | "d
     report === "down"
       ? refused("UNAVAILABLE", "down")
       : { kind: "chunk.block", block: report && Uint8Array.from(report) };
-  const ports: Partial<S3Ports> = {
+  const deps: Partial<S3Deps> = {
     ask: (body) => new Future<Answer>().resolve(master.ask(body)),
     call: (to: NodeId) => new Future<Answer>().resolve(answerOf(reports[to] ?? null)),
     read: (work) => work(master.rows),
     members: () => MEMBERS,
     monotonicMs: () => (monotonicMs += 1_000),
   };
-  return new Upgrader(ports as S3Ports);
+  return new Upgrader(deps as S3Deps);
 }
 
 test("an upgrade waits for a member that is old or silent, and goes no further than it is asked", () => {

@@ -2,9 +2,9 @@
 
 import type { EngineError } from "../../src/engine/base/errors.ts";
 import { DiskFiles } from "../../src/engine/node/host/files.ts";
-import { smallChunksOn } from "../../src/engine/node/s3/ports.ts";
+import { smallChunksOn } from "../../src/engine/node/s3/deps.ts";
 import { type Disk, openDisk } from "../../src/engine/node/store/disk.ts";
-import { DEFAULT_SETTINGS } from "../../src/engine/s3/chunks/ports.ts";
+import { DEFAULT_SETTINGS } from "../../src/engine/s3/chunks/deps.ts";
 import { CHUNKS_FOLDER, DiskChunks } from "../../src/engine/s3/chunks/storage/chunks.ts";
 import { SmallChunks } from "../../src/engine/s3/chunks/storage/small.ts";
 

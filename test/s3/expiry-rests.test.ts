@@ -36,11 +36,11 @@ test.each([
 
 test("the leader leaves a resting bucket alone, until its rules change or an operator asks", () => {
   const scene = new Background();
-  const leader = scene.at(A).table.ports.leader()!;
+  const leader = scene.at(A).table.deps.leader()!;
   const { table } = scene.at(leader);
   table.expiryRests = new ExpiryRests(60_000);
   const run = (work) => scene.wait([scene.clients.operate(leader, "expire", work)]);
-  const bucketId = table.ports.read(bucketOf).id;
+  const bucketId = table.deps.read(bucketOf).id;
   const setRule = (id: string): void =>
     run(function* () {
       const setting = { name: "lifecycle", json: JSON.stringify([{ ...RULE, id }]) };
@@ -48,7 +48,7 @@ test("the leader leaves a resting bucket alone, until its rules change or an ope
       return "done";
     });
   const isThere = (key: string): boolean =>
-    table.ports.read((rows) => rows.has(rowKeys.current(bucketId, key)));
+    table.deps.read((rows) => rows.has(rowKeys.current(bucketId, key)));
   const outlastsRound = (key: string): boolean => {
     run(function* () {
       yield* table.expireAtLeader();

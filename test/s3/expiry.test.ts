@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import type { NodeId } from "../../src/engine/base/ids.ts";
 import { Future } from "../../src/engine/host/task.ts";
-import { commit, type S3Ports } from "../../src/engine/s3/chunks/ports.ts";
+import { commit, type S3Deps } from "../../src/engine/s3/chunks/deps.ts";
 import { FORMAT_CHUNK } from "../../src/engine/s3/chunks/upgrade.ts";
 import { commands, type S3Command } from "../../src/engine/s3/metadata/commands.ts";
 import { DAY_MS } from "../../src/engine/s3/metadata/lifecycle.ts";
@@ -48,8 +48,8 @@ class Bucket extends S3Scene {
   /** As a gateway of an older release sends it. */
   undated(command: S3Command): void {
     this.wait([
-      this.clients.operate(B, command.kind, function* ({ ports }) {
-        return (yield* commit(ports, command)).error;
+      this.clients.operate(B, command.kind, function* ({ deps }) {
+        return (yield* commit(deps, command)).error;
       }),
     ]);
   }
@@ -71,16 +71,16 @@ class Bucket extends S3Scene {
 
   /** Collects the kinds that a node sends to voters and the leader. `answerOf` may answer in their place. */
   tap(id: NodeId, answerOf: (request: Request) => Answer | null = () => null): string[] {
-    const ports: S3Ports = this.cluster.nodeAt(id)!;
-    const [call, ask] = [ports.call.bind(ports), ports.ask.bind(ports)];
+    const deps: S3Deps = this.cluster.nodeAt(id)!;
+    const [call, ask] = [deps.call.bind(deps), deps.ask.bind(deps)];
     const kinds: string[] = [];
     const answered = (request: Request): Future<Answer> | null => {
       kinds.push(request.kind);
       const answer = answerOf(request);
       return answer && new Future<Answer>().resolve(answer);
     };
-    ports.call = (to, request) => (to === id ? null : answered(request)) ?? call(to, request);
-    ports.ask = (request) => answered(request) ?? ask(request);
+    deps.call = (to, request) => (to === id ? null : answered(request)) ?? call(to, request);
+    deps.ask = (request) => answered(request) ?? ask(request);
     return kinds;
   }
 }

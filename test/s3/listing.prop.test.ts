@@ -5,9 +5,9 @@ import fc from "fast-check";
 import { compareBytes, utf8 } from "../../src/engine/base/bytes.ts";
 import { Future, spawn, until } from "../../src/engine/host/task.ts";
 import { AgreedClock } from "../../src/engine/s3/chunks/clock.ts";
+import type { S3Deps } from "../../src/engine/s3/chunks/deps.ts";
+import { commit } from "../../src/engine/s3/chunks/deps.ts";
 import { expire } from "../../src/engine/s3/chunks/garbage/expiry.ts";
-import type { S3Ports } from "../../src/engine/s3/chunks/ports.ts";
-import { commit } from "../../src/engine/s3/chunks/ports.ts";
 import { deletionOf } from "../../src/engine/s3/metadata/commands.ts";
 import {
   DAY_MS,
@@ -163,7 +163,7 @@ test("lifecycle rules expire a current version, then the noncurrent ones, then t
     noncurrentDays: 3,
   };
   master.run({ kind: "configure", ...inBucket, name: "lifecycle", json: JSON.stringify([rule]) });
-  const ports: Pick<S3Ports, "ask" | "read" | "timeMs"> = {
+  const deps: Pick<S3Deps, "ask" | "read" | "timeMs"> = {
     ask: (body) => new Future<Answer>().resolve(master.ask(body)),
     read: (work) => work(master.rows),
     timeMs: () => master.timeMs,
@@ -171,10 +171,10 @@ test("lifecycle rules expire a current version, then the noncurrent ones, then t
   const onDay = (day: number): string => {
     master.timeMs = day * DAY_MS;
     // How the nodes agree on the time is tested in `expiry.test.ts`.
-    const clock = new AgreedClock(ports as S3Ports);
+    const clock = new AgreedClock(deps as S3Deps);
     clock.passedMs = () => until((done) => done(master.timeMs));
-    clock.commit = (command) => commit(ports as S3Ports, command);
-    spawn(expire(ports as S3Ports, clock, () => false, { versions: 0, uploads: 0 })).result();
+    clock.commit = (command) => commit(deps as S3Deps, command);
+    spawn(expire(deps as S3Deps, clock, () => false, { versions: 0, uploads: 0 })).result();
     return listVersions(master.rows, WHOLE)
       .entries.map(({ key, head }) => (head.isMarker ? "marker" : key))
       .join(" ");

@@ -52,8 +52,8 @@ class Started extends Background {
   advice(...settings: [buckets: string, accessKey?: string][]): string[] {
     const nodes = settings.map(([buckets, accessKey]) => {
       const presets = { key: accessKey ? { accessKey } : null, buckets: parseBuckets(buckets) };
-      const asked = this.clients.operate(A, "leftovers", function* ({ ports }) {
-        return JSON.stringify(yield* findLeftovers(ports, presets));
+      const asked = this.clients.operate(A, "leftovers", function* ({ deps }) {
+        return JSON.stringify(yield* findLeftovers(deps, presets));
       });
       this.wait([asked]);
       return { facts: { access: JSON.parse(outcomeOf(asked)) } };

@@ -393,7 +393,7 @@ test("a key for a prefix does not get the totals of its bucket", async () => {
   master.run({ ...newBucket, bucket: "totals" });
   const totalsFor = (grant: string, query = ""): ReturnType<typeof getUsage> => {
     const call = callOf(master, requestOf("GET", `/totals?cairn-usage${query}`));
-    Object.assign(call.services.table.ports, {
+    Object.assign(call.services.table.deps, {
       ask: () => atOnce(() => ({ kind: "table.version" })),
       timer: (_ms: number, _name: string, work: () => void) => {
         setImmediate(work);

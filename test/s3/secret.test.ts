@@ -9,7 +9,7 @@ import { DATA_KEY_CONTEXT, Keyring } from "../../src/engine/s3/api/auth/keys.ts"
 import { seal } from "../../src/engine/s3/api/data/cipher.ts";
 import { reseal } from "../../src/engine/s3/api/data/reseal.ts";
 import { keyringFor, secretFor, secretRowOf } from "../../src/engine/s3/api/data/secret-row.ts";
-import type { S3Ports } from "../../src/engine/s3/chunks/ports.ts";
+import type { S3Deps } from "../../src/engine/s3/chunks/deps.ts";
 import type { Rows } from "../../src/engine/s3/metadata/rows.ts";
 import { objectRow, rowKeys, secretRow } from "../../src/engine/s3/metadata/schema.ts";
 import type { Request } from "../../src/engine/wire/messages.ts";
@@ -59,15 +59,15 @@ test("resealing shuts the old secret out, and leaves an object alone that is rep
   };
   const kept = put("kept", old.sealingKey("data"));
   let replaced = put("replaced", old.sealingKey("data"));
-  const ports = {
+  const deps = {
     read: (work: (rows: Rows) => unknown) => work(master.rows),
     ask(body: Request) {
       if (body.kind === "table.read") return futureOf(Promise.resolve({ kind: "table.version" }));
       replaced = put("replaced", next.sealingKey("data"));
       return futureOf(Promise.resolve(master.ask(body)));
     },
-  } as unknown as S3Ports;
-  await promised(reseal(ports, () => next, randomBytes, { keys: 0, objects: 0 }));
+  } as unknown as S3Deps;
+  await promised(reseal(deps, () => next, randomBytes, { keys: 0, objects: 0 }));
   expect(opened("kept", old)).toBeNull();
   expect(opened("kept", new Keyring(next.secret))?.toHex()).toBe(kept.toHex());
   expect(opened("replaced", next)?.toHex()).toBe(replaced.toHex());

@@ -8,7 +8,7 @@ test("when many write slots come free at once, their waiters go on over several 
     const handle = setImmediate(fire);
     return () => clearImmediate(handle);
   };
-  const transfers = new Transfers({ transferCount: 600, sharers: 1, ports: { timer } });
+  const transfers = new Transfers({ transferCount: 600, sharers: 1, deps: { timer } });
   const held = await Promise.all(Array.from({ length: 256 }, () => transfers.takeWrite()));
   let count = 0;
   const waiting = held.map(() => transfers.takeWrite().then(() => count++));

@@ -2,8 +2,8 @@
 import { expect, test } from "bun:test";
 import { type NodeId, nodeId } from "../../src/engine/base/ids.ts";
 import { isMisweighted, type Places, zoneCount } from "../../src/engine/base/zones.ts";
+import { DEFAULT_SETTINGS, type S3Deps } from "../../src/engine/s3/chunks/deps.ts";
 import { homesAmong, Placement } from "../../src/engine/s3/chunks/placement.ts";
-import { DEFAULT_SETTINGS, type S3Ports } from "../../src/engine/s3/chunks/ports.ts";
 import { chunkIdOf } from "../../src/engine/s3/metadata/schema.ts";
 import { outcomeOf } from "../../src/engine/sim/s3/replies.ts";
 import { S3Scene } from "../../src/engine/sim/s3/scene.ts";
@@ -31,7 +31,7 @@ function placementAt(self: NodeId, places: Places): Placement {
     places: () => places,
     monotonicMs: () => 0,
   };
-  return new Placement(ports as unknown as S3Ports);
+  return new Placement(ports as unknown as S3Deps);
 }
 
 test("without zones and with equal capacities, chunks belong where earlier releases put them", () => {
@@ -100,8 +100,8 @@ function begun(nodeCount: number) {
   return {
     scene,
     name(zones: string): void {
-      cluster.run(A, function* ({ ports }) {
-        yield* ports.ask(placing(cluster.ids, zones));
+      cluster.run(A, function* ({ deps }) {
+        yield* deps.ask(placing(cluster.ids, zones));
       });
       runFor(world, 500);
     },

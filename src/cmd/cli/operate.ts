@@ -2,14 +2,14 @@
  * Runs a task of `engine/operations` as a real command (docs/design/operations.md).
  */
 import { futureOf, promised, type Task } from "../../engine/host/task.ts";
-import { ADMIN_PORTS } from "../../engine/node/task-ports.ts";
-import type { AdminCluster, CommandPorts, Terminal } from "../../engine/operations/ports.ts";
+import { ADMIN_PORTS } from "../../engine/node/task-deps.ts";
+import type { AdminCluster, CommandDeps, Terminal } from "../../engine/operations/deps.ts";
 import type { Context } from "./spec.ts";
 
 export function operate<T>(
   ctx: Pick<Context, "note" | "confirm" | "signal" | "timeoutMs">,
   cluster: AdminCluster,
-  task: (ports: CommandPorts) => Task<T>,
+  task: (deps: CommandDeps) => Task<T>,
 ): Promise<T> {
   const terminal: Terminal = {
     note: (text) => ctx.note(text),

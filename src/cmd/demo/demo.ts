@@ -14,7 +14,7 @@ import { askLog } from "../../engine/client/log.ts";
 import { promised } from "../../engine/host/task.ts";
 import { checkReceipt } from "../../engine/log/merge/storage/check-receipt.ts";
 import { pause } from "../../engine/node/os/pause.ts";
-import { ADMIN_PORTS } from "../../engine/node/task-ports.ts";
+import { ADMIN_PORTS } from "../../engine/node/task-deps.ts";
 import { askMerge, type MergeView, type PrimaryView } from "../../engine/operations/log/view.ts";
 import { LiveBlock } from "../cli/live-block.ts";
 import { command } from "../cli/spec.ts";

@@ -40,7 +40,7 @@ export const logScrub = command({
     const cluster = await wholeCluster(ctx.cluster);
     mustBeMain(ctx.options.log, cluster.name);
     const named = ctx.args.node === undefined ? null : namedNode(cluster, ctx.args.node);
-    const rows = await operate(ctx, cluster, (ports) => scrubLogs(ports, named, mode));
+    const rows = await operate(ctx, cluster, (deps) => scrubLogs(deps, named, mode));
     if (rows === null) return;
     await ctx.answer(rows, rows.flatMap(scrubLines).join("\n"));
     const code = scrubCodeOf(rows);

@@ -74,7 +74,7 @@ export const mergePromote = command({
     const node = namedNode(cluster, ctx.args.node);
     const key = seed && deliveryOf(seed, node);
     const asked = { node, backupquorum: ctx.options.backupquorum, key };
-    const done = await operate(ctx, cluster, (ports) => promoteLog(ports, asked));
+    const done = await operate(ctx, cluster, (deps) => promoteLog(deps, asked));
     if (done !== null) await ctx.answer(done, promotionText(done));
   },
 });

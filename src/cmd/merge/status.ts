@@ -9,7 +9,7 @@ import { askStatuses } from "../../engine/client/cluster.ts";
 import { wholeCluster } from "../../engine/client/discover.ts";
 import { mustBeMain } from "../../engine/client/log.ts";
 import { promised } from "../../engine/host/task.ts";
-import { ADMIN_PORTS } from "../../engine/node/task-ports.ts";
+import { ADMIN_PORTS } from "../../engine/node/task-deps.ts";
 import { burn, burnedNodes, burnText } from "../../engine/operations/log/burn.ts";
 import {
   askMerge,

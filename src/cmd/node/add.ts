@@ -67,7 +67,7 @@ export const nodeAdd = command({
     const { nodeId } = await import("../../engine/base/ids.ts");
     const cluster = await resolveCluster(ctx.cluster);
     const id = nodeId(ctx.args.node);
-    const members = await operate(ctx, cluster, (ports) => membersBefore(ports, id));
+    const members = await operate(ctx, cluster, (deps) => membersBefore(deps, id));
     await using remote = await remoteSibling(cluster, ctx.timeoutMs);
     const sibling =
       remote?.dir ??
@@ -89,8 +89,8 @@ export const nodeAdd = command({
     const plan = await planAdded(id, dir, sibling, host);
     const votes = !ctx.options["no-vote"];
     const make = () => makeFolder("--dir", dir).then(() => makeAdded(plan, mapVoters(members)));
-    const invited = await operate(ctx, cluster, (ports) =>
-      addMember(ports, members, { ...plan, votes }, () => taskOf(make())),
+    const invited = await operate(ctx, cluster, (deps) =>
+      addMember(deps, members, { ...plan, votes }, () => taskOf(make())),
     );
     if (invited === null) return;
     const { member: added, birth, version, roles, done } = invited;

@@ -32,10 +32,10 @@ export const nodeDrain = command({
     const cluster = await wholeCluster(ctx.cluster);
     const node = namedNode(cluster, ctx.args.node);
     if (ctx.options.cancel) {
-      const cancelled = await operate(ctx, cluster, (ports) => cancelDrain(ports, node));
+      const cancelled = await operate(ctx, cluster, (deps) => cancelDrain(deps, node));
       return ctx.answer(cancelled, cancelledText(cancelled));
     }
-    const drained = await operate(ctx, cluster, (ports) => drain(ports, node));
+    const drained = await operate(ctx, cluster, (deps) => drain(deps, node));
     await ctx.answer(drained, drainedText(drained));
   },
 });

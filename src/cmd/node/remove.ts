@@ -51,14 +51,14 @@ export const nodeRemove = command({
     const cluster = await wholeCluster(ctx.cluster);
     const id = nodeId(ctx.args.node);
     if (ctx.options.cancel) {
-      const { version } = await operate(ctx, cluster, (ports) => keepMember(ports, id));
+      const { version } = await operate(ctx, cluster, (deps) => keepMember(deps, id));
       return ctx.answer({ id, version }, keptText(id));
     }
     const answers = await askStatuses(cluster, ctx.timeoutMs, ctx.note);
     const { "accept-loss": acceptsLoss, "lower-quorums": lowerQuorums } = ctx.options;
     const asked = { id, acceptsLoss, lowerQuorums };
-    const removed = await operate(ctx, cluster, (ports) =>
-      removeMember({ ...ports, progress: () => progress(ctx.note) }, answers, asked),
+    const removed = await operate(ctx, cluster, (deps) =>
+      removeMember({ ...deps, progress: () => progress(ctx.note) }, answers, asked),
     );
     if (removed === null) return;
     const { putClusterNode } = await import("../../engine/node/directory/cluster-folder.ts");

@@ -85,7 +85,7 @@ export const nodeReplace = command({
         "NOT_FOUND",
         `${cluster.name}: cannot find the directory of ${id}; pass it with --dir`,
       );
-    const planned = await operate(ctx, cluster, (ports) => planReplacement(ports, id));
+    const planned = await operate(ctx, cluster, (deps) => planReplacement(deps, id));
     const { members, member } = planned;
     const others = { ...cluster, nodes: cluster.nodes.filter((node) => node.id !== id) };
     const local = others.nodes.flatMap((node) => node.dir ?? []).filter(hasConfig); // another folder may be lost too
@@ -103,7 +103,7 @@ export const nodeReplace = command({
       ? ` Its damaged store is kept as ${join(dir, "store", "replaced.mdb")}; delete that once ${id} is ready.`
       : "";
     const directory = { dir, host, isNewIdentity, remark: kept };
-    if (!(await operate(ctx, cluster, (ports) => confirmReplacement(ports, planned, directory))))
+    if (!(await operate(ctx, cluster, (deps) => confirmReplacement(deps, planned, directory))))
       return;
 
     await makeFolder("--dir", dir);
@@ -117,8 +117,8 @@ export const nodeReplace = command({
     };
     const moved = host === undefined ? {} : { ...address, isMoved: true };
     const disk = { birth: birth.toHex(), ...keys, ...moved };
-    const version = await operate(ctx, cluster, (ports) =>
-      commitReplacement(ports, planned, disk, roles),
+    const version = await operate(ctx, cluster, (deps) =>
+      commitReplacement(deps, planned, disk, roles),
     );
     // The nodes then check these keys against their stores. New addresses come only from the store.
     const told = { id, ...keys, isDecided: true };

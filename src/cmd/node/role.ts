@@ -38,8 +38,8 @@ export const nodeRole = command({
   examples: ["cairn node role d add secondary", "cairn node role b remove storage"],
   async run(ctx) {
     const edit = roleEditOf(ctx.args.action, ctx.args.role);
-    const changed = await operate(ctx, await wholeCluster(ctx.cluster), (ports) =>
-      changeRole(ports, ctx.args.node, edit, ctx.options["lower-quorums"]),
+    const changed = await operate(ctx, await wholeCluster(ctx.cluster), (deps) =>
+      changeRole(deps, ctx.args.node, edit, ctx.options["lower-quorums"]),
     );
     await ctx.answer(changed, rolesText(changed));
   },

@@ -32,7 +32,7 @@ export const nodeZone = command({
     if ((zone === "") !== ctx.options.clear)
       throw new EngineError("USAGE", "pass either a zone or --clear");
     const cluster = await resolveCluster(ctx.cluster);
-    await operate(ctx, cluster, (ports) => setZone(ports, id, zone));
+    await operate(ctx, cluster, (deps) => setZone(deps, id, zone));
     await ctx.answer({ id, zone: zone || null }, zoneText(id, zone));
   },
 });

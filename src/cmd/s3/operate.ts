@@ -124,7 +124,7 @@ export const s3Gc = command({
       if (release) await askCluster(cluster, "POST /s3/release-gc", ctx.timeoutMs);
       const text = ({ versions, uploads }: JobReport<"expire">): string =>
         `${versions} versions and ${uploads} uploads expired`;
-      const ran = await operate(ctx, cluster, (ports) => runJob(ports, { name: "expire" }, text));
+      const ran = await operate(ctx, cluster, (deps) => runJob(deps, { name: "expire" }, text));
       const total = { versions: 0, uploads: 0 };
       for (const { result } of ran) {
         if (result instanceof EngineError) continue;
@@ -134,9 +134,9 @@ export const s3Gc = command({
       if (total.versions + total.uploads > 0) ctx.note(text(total));
       failures = ran.filter(({ result }) => result instanceof EngineError);
     }
-    const ran = await operate(ctx, cluster, (ports) =>
+    const ran = await operate(ctx, cluster, (deps) =>
       runJob(
-        ports,
+        deps,
         { name: "collect", graceMs, isDryRun },
         ({ live, deleted }) => `${tallyText(live)} live, ${tallyText(deleted)} garbage so far`,
       ),
@@ -178,9 +178,9 @@ export const s3Scrub = command({
   errors: [...errors, "CHUNK_UNREADABLE", "LOG_BUSY"],
   examples: ["cairn s3 scrub"],
   async run(ctx) {
-    const ran = await operate(ctx, await wholeCluster(ctx.cluster), (ports) =>
+    const ran = await operate(ctx, await wholeCluster(ctx.cluster), (deps) =>
       runJob(
-        ports,
+        deps,
         { name: "scrub" },
         (report) => `${tallyText(report)} read, ${report.damaged} damaged so far`,
       ),

@@ -59,8 +59,8 @@ export const secretRotate = command({
       );
     const text = ({ keys, objects }: ResealReport): string =>
       `sealed with the new secret: access keys ${keys}, encrypted objects and uploads ${objects}`;
-    const ran = await operate(ctx, { ...cluster, nodes: [node] }, (ports) =>
-      runJob(ports, { name: "reseal" }, text),
+    const ran = await operate(ctx, { ...cluster, nodes: [node] }, (deps) =>
+      runJob(deps, { name: "reseal" }, text),
     );
     for (const { result } of ran) {
       if (result instanceof EngineError) {

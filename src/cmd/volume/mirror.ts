@@ -105,8 +105,8 @@ const move = command({
       (await client.list()).find((each) => each.name === name) ?? (await client.status(name));
     const nodes = before.mirrors.map(({ id }) => id);
     checkMove({ name, from, to }, nodes, ctx.options.resume);
-    const moved = await operate(ctx, client.cluster, (ports) =>
-      moveMirror({ ...ports, progress: () => progress(ctx.note) }, { name, from, to }),
+    const moved = await operate(ctx, client.cluster, (deps) =>
+      moveMirror({ ...deps, progress: () => progress(ctx.note) }, { name, from, to }),
     );
     await report(ctx, moved);
   },

@@ -13,12 +13,12 @@ import { progress } from "./view.ts";
 
 /** Waits for a resync to end. Throws TIMEOUT after `how.timeoutMs` without progress. */
 export function awaitResync(
-  { ports }: VolumeClient,
+  { deps }: VolumeClient,
   name: string,
   mirror: string | undefined,
   { timeoutMs, note }: { timeoutMs: number; note: (text: string) => void },
 ): Promise<Mirror[]> {
-  const waiter = { ...ports, terminal: { note }, progress: () => progress(note) };
+  const waiter = { ...deps, terminal: { note }, progress: () => progress(note) };
   return promised(untilResynced(waiter, name, mirror, timeoutMs));
 }
 

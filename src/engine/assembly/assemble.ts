@@ -41,7 +41,7 @@ import { logService, type RegisterOwner } from "../paxos/services/log.ts";
 import { serviceOf } from "../paxos/services/services.ts";
 import { initialPaxos, type PaxosState } from "../paxos/state.ts";
 import { s3Service } from "../s3/metadata/service.ts";
-import type { SyncCall, SyncPorts, SyncState } from "../sync/state.ts";
+import type { SyncCall, SyncDeps, SyncState } from "../sync/state.ts";
 import { stepSync } from "../sync/sync.ts";
 import { volumeService } from "../volume/service.ts";
 import { type Answer, type Request, refused } from "../wire/messages.ts";
@@ -246,10 +246,10 @@ export function assembleReplica(
 }
 
 /** The store sync core. It reads Paxos through its dependencies, and Paxos reads it through its state. */
-export function assembleSync(state: SyncState, ports: SyncPorts): SyncCore {
+export function assembleSync(state: SyncState, deps: SyncDeps): SyncCore {
   return {
     name: "sync",
     memory: state,
-    step: (event, snap) => stepSync(state, event, snap, ports),
+    step: (event, snap) => stepSync(state, event, snap, deps),
   };
 }

@@ -9,7 +9,7 @@ import type { ErrorCode } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
 import type { MergeConfig } from "../log/merge/config.ts";
 import type { Member } from "../paxos/cluster-map.ts";
-import type { S3Settings } from "../s3/chunks/ports.ts";
+import type { S3Settings } from "../s3/chunks/deps.ts";
 import type { RankedRows } from "../store/ranked.ts";
 import type { VolumeLimits } from "../volume/host.ts";
 

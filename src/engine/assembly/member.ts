@@ -19,7 +19,7 @@ import {
   type PaxosFacts,
   type SyncCall,
   type SyncConfig,
-  type SyncPorts,
+  type SyncDeps,
   type SyncState,
   type Views,
 } from "../sync/state.ts";
@@ -109,7 +109,7 @@ class Member {
   readonly replica: ReplicaCore;
   readonly sync: SyncState;
   private readonly options: MemberOptions;
-  private readonly ports: SyncPorts;
+  private readonly deps: SyncDeps;
   /** Bytes that versions wrote to the store while this node was providing. */
   private writtenBytes = 0;
   /** The commit p99 from the leader's last LEASE. */
@@ -131,7 +131,7 @@ class Member {
     this.options = options;
     this.replica = assembleReplica(options.paxos, options.registers);
     this.sync = initialSync(options.sync);
-    this.ports = {
+    this.deps = {
       views: options.views,
       facts: (monotonicMs) => this.facts(monotonicMs),
       commitP99Us: (monotonicMs) => this.p99Us(monotonicMs),
@@ -166,7 +166,7 @@ class Member {
   private stepPart(part: number, event: MemberEvent, snap: Snapshot, out: Effects): void {
     const effects =
       part === SYNC
-        ? stepSync(this.sync, event, snap, this.ports)
+        ? stepSync(this.sync, event, snap, this.deps)
         : this.replica.step(event as Event<Request, Answer>, snap);
     if (part === PAXOS && this.sync.transfers.size > 0)
       for (const effect of effects)

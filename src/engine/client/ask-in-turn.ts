@@ -3,7 +3,7 @@
  */
 import type { AnswerTo, JsonRoute } from "../admin/table.ts";
 import { futureOf, promised } from "../host/task.ts";
-import { ADMIN_PORTS } from "../node/task-ports.ts";
+import { ADMIN_PORTS } from "../node/task-deps.ts";
 import type { AskedIf } from "../operations/admin-calls.ts";
 import { askAny, type InTurn, tryInTurn } from "../operations/ask-in-turn.ts";
 import type { ClientCluster, ClientNode } from "./cluster.ts";

@@ -5,7 +5,7 @@ import type { Survey } from "../health/machines.ts";
 import type { Gathered } from "../health/reports.ts";
 import { promised } from "../host/task.ts";
 import { exposedFiles } from "../node/config/key-files.ts";
-import { ADMIN_PORTS } from "../node/task-ports.ts";
+import { ADMIN_PORTS } from "../node/task-deps.ts";
 import { gather, type Source, sourceOf, survey } from "../operations/gather.ts";
 import type { ClientCluster } from "./cluster.ts";
 

@@ -6,20 +6,20 @@ import type { VolumeAnswer } from "../admin/answers.ts";
 import type { AnswerTo, JsonRoute } from "../admin/table.ts";
 import { EngineError } from "../base/errors.ts";
 import { promised } from "../host/task.ts";
-import { ADMIN_PORTS } from "../node/task-ports.ts";
+import { ADMIN_PORTS } from "../node/task-deps.ts";
 import type { Asked } from "../operations/admin-calls.ts";
+import type { CommandDeps } from "../operations/deps.ts";
 import { askVolumes } from "../operations/mirrors.ts";
-import type { CommandPorts } from "../operations/ports.ts";
 import { VOLUME_NAME } from "../volume/map.ts";
 import type { ClientCluster } from "./cluster.ts";
 
 export class VolumeClient {
   readonly cluster: ClientCluster;
-  readonly ports: Omit<CommandPorts, "terminal">;
+  readonly deps: Omit<CommandDeps, "terminal">;
 
   constructor(cluster: ClientCluster, timeoutMs: number) {
     this.cluster = cluster;
-    this.ports = { ...ADMIN_PORTS, cluster, timeoutMs };
+    this.deps = { ...ADMIN_PORTS, cluster, timeoutMs };
   }
 
   async list(): Promise<readonly VolumeAnswer[]> {
@@ -35,6 +35,6 @@ export class VolumeClient {
     const { name } = asked as { readonly name?: string };
     if (name !== undefined && !VOLUME_NAME.test(name))
       throw new EngineError("NOT_FOUND", `no volume named ${JSON.stringify(name)}`);
-    return await promised(askVolumes(this.ports, route, asked));
+    return await promised(askVolumes(this.deps, route, asked));
   }
 }

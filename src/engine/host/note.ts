@@ -18,10 +18,10 @@ export type NoteRows = {
   commit(batch: Batch): Future<boolean>;
 };
 
-export type NotePorts = { readonly notes: NoteRows; monotonicMs(): number };
+export type NoteDeps = { readonly notes: NoteRows; monotonicMs(): number };
 
 export class Note<T> {
-  private readonly ports: NotePorts;
+  private readonly deps: NoteDeps;
   private readonly key: Uint8Array;
   private readonly codec: RecordCodec<T>;
   private readonly blank: T;
@@ -30,8 +30,8 @@ export class Note<T> {
   private savedMs = Number.NEGATIVE_INFINITY;
 
   /** `blank` stands for a row that is missing or unreadable. */
-  constructor(ports: NotePorts, name: string, codec: RecordCodec<T>, blank: T) {
-    this.ports = ports;
+  constructor(deps: NoteDeps, name: string, codec: RecordCodec<T>, blank: T) {
+    this.deps = deps;
     this.key = localKeys.note(name);
     this.codec = codec;
     this.blank = blank;
@@ -55,20 +55,20 @@ export class Note<T> {
     this.set(change);
     const value = this.codec.encode(this.value);
     if (equalBytes(value, this.saved)) return;
-    this.savedMs = this.ports.monotonicMs();
+    this.savedMs = this.deps.monotonicMs();
     this.saved = value;
-    if (!(yield* this.ports.notes.commit([{ op: "put", key: this.key, value }])))
+    if (!(yield* this.deps.notes.commit([{ op: "put", key: this.key, value }])))
       this.saved = new Uint8Array(0);
   }
 
   /** Records progress, and saves it if the last save is at least `SAVE_MS` old. */
   *advance(change: Partial<T>): Task {
     this.set(change);
-    if (this.ports.monotonicMs() - this.savedMs >= SAVE_MS) yield* this.save();
+    if (this.deps.monotonicMs() - this.savedMs >= SAVE_MS) yield* this.save();
   }
 
   private read(): T | undefined {
-    const raw = this.ports.notes.get(this.key);
+    const raw = this.deps.notes.get(this.key);
     return raw && this.codec.decode(raw);
   }
 }

@@ -4,7 +4,7 @@
  */
 import { bytes, nullable, u53 } from "../wire/codec.ts";
 import { record } from "../wire/record.ts";
-import { Note, type NotePorts } from "./note.ts";
+import { Note, type NoteDeps } from "./note.ts";
 import type { Task } from "./task.ts";
 
 export const SCRUB_PERIOD_MS = 7 * 86_400_000;
@@ -19,18 +19,18 @@ const scheduleRow = record("scrub schedule", {
   position: nullable(bytes(POSITION_BYTES_MAX)),
 });
 
-export type SchedulePorts = NotePorts & { timeMs(): number };
+export type ScheduleDeps = NoteDeps & { timeMs(): number };
 
 export class ScrubSchedule {
-  private readonly ports: SchedulePorts;
+  private readonly deps: ScheduleDeps;
   private readonly note: Note<ReturnType<typeof scheduleRow.decode>>;
   private readonly periodMs: number;
 
   /** A scrub begins `periodMs` after the last one began. */
-  constructor(ports: SchedulePorts, name: string, periodMs: number) {
+  constructor(deps: ScheduleDeps, name: string, periodMs: number) {
     const blank = { beganMs: null, endedMs: null, position: null };
-    this.ports = ports;
-    this.note = new Note(ports, `scrub/${name}`, scheduleRow, blank);
+    this.deps = deps;
+    this.note = new Note(deps, `scrub/${name}`, scheduleRow, blank);
     this.periodMs = periodMs;
   }
 
@@ -90,6 +90,6 @@ export class ScrubSchedule {
   }
 
   nowMs(): number {
-    return Math.max(0, Math.floor(this.ports.timeMs()));
+    return Math.max(0, Math.floor(this.deps.timeMs()));
   }
 }

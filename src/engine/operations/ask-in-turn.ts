@@ -10,7 +10,7 @@ import { EngineError, type ErrorCode } from "../base/errors.ts";
 import { sleep } from "../host/host.ts";
 import type { Future, Task } from "../host/task.ts";
 import { type AdminNode, type AskedIf, isWrite, OlderRelease } from "./admin-calls.ts";
-import type { AdminCluster, AdminPorts, CommandPorts } from "./ports.ts";
+import type { AdminCluster, AdminDeps, CommandDeps } from "./deps.ts";
 import { attempt, deadline } from "./tasks.ts";
 
 /** Pause between rounds over all nodes. Electing a new leader takes about a second. */
@@ -43,29 +43,29 @@ export type InTurn<Node, T> = {
 
 /** Asks each node in turn until one answers. */
 export const askAny = <R extends JsonRoute>(
-  ports: Omit<CommandPorts, "terminal"> & { readonly ifOlder?: ErrorCode },
+  deps: Omit<CommandDeps, "terminal"> & { readonly ifOlder?: ErrorCode },
   route: R,
   ...asked: AskedIf<R>
 ): Task<AnswerTo<R>> =>
-  tryInTurn(ports, ports.cluster, {
-    ...ports,
+  tryInTurn(deps, deps.cluster, {
+    ...deps,
     tryNext: passingFor(route),
-    ask: (node, leftMs) => ports.admin(node, route, leftMs, ...asked) as Task<AnswerTo<R>>,
+    ask: (node, leftMs) => deps.admin(node, route, leftMs, ...asked) as Task<AnswerTo<R>>,
   });
 
 /** Returns the first answer from any node. When time runs out, throws the last round's error. */
 export function* tryInTurn<Node extends AdminNode, T>(
-  ports: AdminPorts,
+  deps: AdminDeps,
   { nodes, name }: AdminCluster<Node>,
   { timeoutMs, tryNext, ifOlder, ask }: InTurn<Node, T>,
 ): Task<T> {
-  const leftMs = deadline(ports, timeoutMs);
+  const leftMs = deadline(deps, timeoutMs);
   for (;;) {
     const failed: EngineError[] = [];
     let isAdmitted = false;
     for (const [at, node] of nodes.entries()) {
       const silence = yield* givesSign(
-        ports,
+        deps,
         node,
         Math.min(SIGN_MS, Math.ceil(leftMs() / (nodes.length - at))),
       );
@@ -85,17 +85,13 @@ export function* tryInTurn<Node extends AdminNode, T>(
       failed.every(({ code }) => code === "TLS_UNTRUSTED") ||
       (!isAdmitted && failed.some(({ code }) => code === "NOT_ALLOWED"));
     if (isHopeless || leftMs() < AGAIN_MS + ROUND_MS_MIN) throw told(failed, name);
-    yield* sleep(ports, AGAIN_MS, "again");
+    yield* sleep(deps, AGAIN_MS, "again");
   }
 }
 
 /** Probes a node. Returns null if it responds and knows the token, even if it is not ready. */
-function* givesSign(
-  ports: AdminPorts,
-  node: AdminNode,
-  withinMs: number,
-): Task<EngineError | null> {
-  const said = yield* attempt(ports.admin(node, "GET /health", withinMs));
+function* givesSign(deps: AdminDeps, node: AdminNode, withinMs: number): Task<EngineError | null> {
+  const said = yield* attempt(deps.admin(node, "GET /health", withinMs));
   const silent = ["UNAVAILABLE", "TIMEOUT", "TLS_UNTRUSTED", "NOT_ALLOWED"];
   return said instanceof EngineError && silent.includes(said.code) ? said : null;
 }

@@ -12,9 +12,9 @@ import { spawn, type Task } from "../host/task.ts";
 import type { VolumeNode } from "../volume/node.ts";
 import type { AdminNode } from "./admin-calls.ts";
 import { MAYBE_DONE } from "./ask-in-turn.ts";
+import type { AdminDeps, CommandDeps, NodeParts } from "./deps.ts";
 import { avoidedStores, isOther, obstacles } from "./drain-obstacles.ts";
 import { ASK_MS, assessmentOf, sourceOf } from "./gather.ts";
-import type { AdminPorts, CommandPorts, NodeParts } from "./ports.ts";
 import { Reserver } from "./reserver.ts";
 import { attempt, together } from "./tasks.ts";
 
@@ -45,23 +45,23 @@ export const drainedText = ({ id }: Drained): string => `${id} can be stopped`;
 export const cancelledText = ({ id, wasReserved }: Cancelled): string =>
   wasReserved ? `the drain of ${id} is cancelled` : `${id} is not drained`;
 
-const assessed = (ports: CommandPorts): Task<Assessment> =>
+const assessed = (deps: CommandDeps): Task<Assessment> =>
   assessmentOf(
-    ports,
-    ports.cluster.nodes.map((node) => sourceOf(ports, node, ASK_MS)),
+    deps,
+    deps.cluster.nodes.map((node) => sourceOf(deps, node, ASK_MS)),
   );
 
 /** Drains a node. On a timeout or an interruption, it releases its reservation and throws TIMEOUT. */
-export function* drain(ports: CommandPorts, node: AdminNode): Task<Drained> {
+export function* drain(deps: CommandDeps, node: AdminNode): Task<Drained> {
   const { id } = node;
-  const { terminal } = ports;
-  const wait = new SpareWait(ports, id);
+  const { terminal } = deps;
+  const wait = new SpareWait(deps, id);
   const { reserver } = wait;
   let after: Assessment;
   try {
     const before = yield* wait.untilSpare();
     const isDown = before.overview.nodes.some((each) => each.id === id && each.state === "down");
-    if (!isDown && !(yield* askToHandOver(ports, node)))
+    if (!isDown && !(yield* askToHandOver(deps, node)))
       terminal.note(
         `${id} runs an older release, which hands nothing over: clients will see a pause`,
       );
@@ -85,53 +85,53 @@ export function* drain(ports: CommandPorts, node: AdminNode): Task<Drained> {
   return { id, leader, isPrimary, isReserved: reserver.isHeld };
 }
 
-export function* cancelDrain(ports: CommandPorts, { id }: AdminNode): Task<Cancelled> {
-  const { nodes } = yield* assessed(ports);
-  return { id, wasReserved: yield* new Reserver(ports, id).cancel(nodes, ports.timeoutMs) };
+export function* cancelDrain(deps: CommandDeps, { id }: AdminNode): Task<Cancelled> {
+  const { nodes } = yield* assessed(deps);
+  return { id, wasReserved: yield* new Reserver(deps, id).cancel(nodes, deps.timeoutMs) };
 }
 
 /** The waits of one drain, which share its deadline. */
 class SpareWait {
   readonly reserver: Reserver;
-  private readonly ports: CommandPorts;
+  private readonly deps: CommandDeps;
   private readonly id: string;
   private readonly untilMs: number;
   private noted = "";
   private isStartChecked = false;
 
-  constructor(ports: CommandPorts, id: string) {
-    this.ports = ports;
+  constructor(deps: CommandDeps, id: string) {
+    this.deps = deps;
     this.id = id;
-    this.reserver = new Reserver(ports, id);
-    this.untilMs = ports.monotonicMs() + ports.timeoutMs;
+    this.reserver = new Reserver(deps, id);
+    this.untilMs = deps.monotonicMs() + deps.timeoutMs;
   }
 
   /** Returns an assessment without obstacles, which was begun after the node was reserved. */
   *untilSpare(): Task<Assessment> {
-    const { ports, reserver, id } = this;
-    for (; ; yield* sleep(ports, POLL_MS, "drain")) {
+    const { deps, reserver, id } = this;
+    for (; ; yield* sleep(deps, POLL_MS, "drain")) {
       const wasHeld = reserver.isHeld;
-      const health = yield* assessed(ports);
+      const health = yield* assessed(deps);
       const reasons = yield* this.obstaclesIn(health);
       // Reports from before the reservation may still count the previously drained node as available.
       if (reasons.length === 0 && reserver.isHeld && !wasHeld) continue;
       if (reasons.length === 0) return health;
       const more = reasons.length > REASONS_MAX ? [`${reasons.length - REASONS_MAX} more`] : [];
       const text = [...reasons.slice(0, REASONS_MAX), ...more].join("; ");
-      if (ports.monotonicMs() >= this.untilMs || ports.terminal.isCancelled())
+      if (deps.monotonicMs() >= this.untilMs || deps.terminal.isCancelled())
         throw new EngineError("TIMEOUT", `${id} cannot be stopped yet: ${text}`);
-      if (text !== this.noted) ports.terminal.note(escapeLine(`waiting: ${text}`));
+      if (text !== this.noted) deps.terminal.note(escapeLine(`waiting: ${text}`));
       this.noted = text;
     }
   }
 
   /** Lists why the node could not restart. One that cannot report, being stalled or older, is drained anyway. */
   private *startObstacles({ nodes }: Assessment): Task<string[]> {
-    const { ports, id } = this;
-    const node = ports.cluster.nodes.find((each) => each.id === id);
+    const { deps, id } = this;
+    const node = deps.cluster.nodes.find((each) => each.id === id);
     const answers = nodes.some((each) => each.id === id && each.status !== null);
     if (this.isStartChecked || node === undefined || !answers) return [];
-    const facts = yield* attempt(ports.admin(node, "GET /doctor", DOCTOR_MS));
+    const facts = yield* attempt(deps.admin(node, "GET /doctor", DOCTOR_MS));
     const refusal = facts instanceof EngineError ? null : facts.start?.refusal;
     this.isStartChecked = refusal == null;
     return refusal == null ? [] : [`${id} could not start again: ${refusal.text}`];
@@ -139,13 +139,13 @@ class SpareWait {
 
   /** Lists the obstacles to the drain, and tries to reserve the node if there are none. */
   private *obstaclesIn(health: Assessment): Task<string[]> {
-    const { ports, reserver, id } = this;
-    const others = ports.cluster.nodes.filter((each) => isOther(health, id, each.id));
+    const { deps, reserver, id } = this;
+    const others = deps.cluster.nodes.filter((each) => isOther(health, id, each.id));
     const stores = yield* together(
       others.map(function* (each) {
         return {
           node: each.id,
-          answer: yield* attempt(ports.admin(each, "GET /s3/status", ASK_MS)),
+          answer: yield* attempt(deps.admin(each, "GET /s3/status", ASK_MS)),
         };
       }),
     );
@@ -162,8 +162,8 @@ class SpareWait {
 }
 
 /** Asks a node to hand over its duties. Returns false if its release cannot. */
-export function* askToHandOver(ports: AdminPorts, node: AdminNode): Task<boolean> {
-  const answer = yield* attempt(ports.admin(node, "POST /drain", HAND_OVER_MS));
+export function* askToHandOver(deps: AdminDeps, node: AdminNode): Task<boolean> {
+  const answer = yield* attempt(deps.admin(node, "POST /drain", HAND_OVER_MS));
   // A node that is starting or stopping has no duties to hand over.
   if (!(answer instanceof EngineError) || answer.code === "NOT_READY") return true;
   if (answer.code === "NOT_FOUND") return false;

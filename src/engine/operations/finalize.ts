@@ -20,7 +20,7 @@ import { invitedIn } from "../paxos/services/cluster.ts";
 import { allowedFormatOf, isUsed } from "../s3/metadata/format.ts";
 import { OlderRelease } from "./admin-calls.ts";
 import { askAny } from "./ask-in-turn.ts";
-import type { CommandPorts, NodeParts } from "./ports.ts";
+import type { CommandDeps, NodeParts } from "./deps.ts";
 import { attempt } from "./tasks.ts";
 
 /** How often a node runs `Finalizer.follow`. */
@@ -32,16 +32,16 @@ const obstacleOf = (doubt: string): string =>
   `finalizing needs every node to run this release, but ${doubt}`;
 
 /** Implements `cairn node finalize`. Returns null if the operator declines. */
-export function* finalizeCluster(ports: CommandPorts): Task<AnswerTo<"POST /finalize"> | null> {
-  const found = yield* attempt(askAny(ports, "GET /finalize"));
+export function* finalizeCluster(deps: CommandDeps): Task<AnswerTo<"POST /finalize"> | null> {
+  const found = yield* attempt(askAny(deps, "GET /finalize"));
   if (found instanceof OlderRelease) {
     const text = `finalizing needs every node to run this release: ${found.message}`;
     throw new EngineError("NOT_READY", text, { cause: found });
   }
   if (found instanceof EngineError) throw found;
   if (found.obstacle !== null) throw new EngineError("NOT_READY", found.obstacle);
-  if (!found.isFinalized && !(yield* ports.terminal.confirm(PLAN))) return null;
-  yield* askAny(ports, "POST /finalize");
+  if (!found.isFinalized && !(yield* deps.terminal.confirm(PLAN))) return null;
+  yield* askAny(deps, "POST /finalize");
   return { wasFinalized: found.isFinalized };
 }
 
@@ -143,8 +143,8 @@ export class Finalizer {
       if (doubt !== null) throw new EngineError("NOT_READY", obstacleOf(doubt));
       mustBe(yield* this.parts.ask({ kind: "kv.upgrade", readers, format: KV_FORMAT }), "kv.done");
     }
-    yield* this.parts.inS3(function* ({ ports, upgrader }) {
-      if (ports.read(isUsed)) yield* upgrader.require(ports.read(allowedFormatOf), "finalizing");
+    yield* this.parts.inS3(function* ({ deps, upgrader }) {
+      if (deps.read(isUsed)) yield* upgrader.require(deps.read(allowedFormatOf), "finalizing");
     });
   }
 }

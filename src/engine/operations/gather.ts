@@ -10,7 +10,7 @@ import type { Survey, Surveyed } from "../health/machines.ts";
 import type { Gathered, NodeReport, S3Counts } from "../health/reports.ts";
 import type { Task } from "../host/task.ts";
 import type { AdminAnswer, AdminNode } from "./admin-calls.ts";
-import type { AdminPorts, Clock } from "./ports.ts";
+import type { AdminDeps, Clock } from "./deps.ts";
 import { attempt, together } from "./tasks.ts";
 
 /** The timeout for a node's report. A running node replies in milliseconds, or about a second for volumes. */
@@ -33,11 +33,11 @@ type Ready = {
 };
 
 /** Only `/doctor` gets more than ASK_MS, since it probes the node's links. */
-export const sourceOf = (ports: AdminPorts, node: AdminNode, timeoutMs: number): Source => ({
+export const sourceOf = (deps: AdminDeps, node: AdminNode, timeoutMs: number): Source => ({
   id: node.id,
   admin: node.admin,
   read: <R extends ReportRoute>(route: R) =>
-    ports.admin<ReportRoute>(
+    deps.admin<ReportRoute>(
       node,
       route,
       route === "GET /doctor" ? timeoutMs : Math.min(ASK_MS, timeoutMs),

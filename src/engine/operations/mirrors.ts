@@ -9,7 +9,7 @@ import { sleep } from "../host/host.ts";
 import type { Task } from "../host/task.ts";
 import type { Asked, AskedIf } from "./admin-calls.ts";
 import { askAny } from "./ask-in-turn.ts";
-import type { CommandPorts } from "./ports.ts";
+import type { CommandDeps } from "./deps.ts";
 import type { Waiter } from "./waiting.ts";
 
 const POLL_MS = 100;
@@ -24,24 +24,24 @@ export const isFilled = ({ mirrors }: VolumeAnswer, node: string): boolean =>
 
 /** Sends a volume request to any node, skipping those whose release lacks it. */
 export const askVolumes = <R extends JsonRoute>(
-  ports: Omit<CommandPorts, "terminal">,
+  deps: Omit<CommandDeps, "terminal">,
   route: R,
   asked: Asked<R>,
 ): Task<AnswerTo<R>> =>
-  askAny({ ...ports, ifOlder: "UNAVAILABLE" }, route, ...([asked] as AskedIf<R>));
+  askAny({ ...deps, ifOlder: "UNAVAILABLE" }, route, ...([asked] as AskedIf<R>));
 
 /** Waits for a mirror's resync. Throws TIMEOUT after `timeoutMs` without progress. */
 export function* untilResynced(
-  ports: Waiter,
+  deps: Waiter,
   name: string,
   mirror: string | undefined,
-  timeoutMs = ports.timeoutMs,
+  timeoutMs = deps.timeoutMs,
 ): Task<Mirror[]> {
-  using shown = ports.progress?.();
+  using shown = deps.progress?.();
   let [untilMs, lastSign] = [0, ""];
   let leastBytes = Number.POSITIVE_INFINITY;
   for (;;) {
-    const status = yield* askVolumes(ports, "POST /volumes/:name/resync", {
+    const status = yield* askVolumes(deps, "POST /volumes/:name/resync", {
       name,
       body: { mirror },
     });
@@ -53,29 +53,29 @@ export function* untilResynced(
     // A resumed resync also advances by skipping what the mirror has.
     leastBytes = Math.min(leastBytes, running?.changedBytes || leastBytes);
     const sign = `${status.counters.resyncBytes} ${leastBytes}`;
-    if (sign !== lastSign) [untilMs, lastSign] = [ports.monotonicMs() + timeoutMs, sign];
+    if (sign !== lastSign) [untilMs, lastSign] = [deps.monotonicMs() + timeoutMs, sign];
     const why =
       behind === undefined
         ? status.reason
         : `mirror ${behind.id} is ${behind.state}${behind.reason === null ? "" : `: ${behind.reason}`}`;
-    if (ports.monotonicMs() >= untilMs)
+    if (deps.monotonicMs() >= untilMs)
       throw new EngineError("TIMEOUT", `${name}: no progress for ${timeoutMs} ms; ${why}`);
     if (running === null) shown?.show(`waiting for ${name}: ${why}`, 0, 0);
     else shown?.show(`resyncing ${name} on ${behind?.id}`, running.sentBytes, running.changedBytes);
-    yield* sleep(ports, POLL_MS, "resync");
+    yield* sleep(deps, POLL_MS, "resync");
   }
 }
 
 /** Removes the old mirror only once the new one is clean. */
 export function* moveMirror(
-  ports: Waiter,
+  deps: Waiter,
   { name, from, to }: Readonly<Record<"name" | "from" | "to", string>>,
 ): Task<VolumeAnswer> {
-  const added = yield* askVolumes(ports, "POST /volumes/:name/add-mirror", {
+  const added = yield* askVolumes(deps, "POST /volumes/:name/add-mirror", {
     name,
     body: { node: to },
   });
-  if (!isFilled(added, to)) yield* untilResynced(ports, name, to);
+  if (!isFilled(added, to)) yield* untilResynced(deps, name, to);
   const body = { node: from, keepWriteQuorum: true };
-  return yield* askVolumes(ports, "POST /volumes/:name/remove-mirror", { name, body });
+  return yield* askVolumes(deps, "POST /volumes/:name/remove-mirror", { name, body });
 }

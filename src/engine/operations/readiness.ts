@@ -10,10 +10,10 @@ import type { NodeId } from "../base/ids.ts";
 import { type Future, spawn, type Task } from "../host/task.ts";
 import type { Health, Missing } from "../http/health.ts";
 import { awaitsStart, type Contacts, oneWayReason } from "../paxos/reach.ts";
+import type { Clock } from "./deps.ts";
 import type { Callers } from "./join/callers.ts";
 import type { WaitReport } from "./join/wait-report.ts";
 import { step } from "./missing.ts";
-import type { Clock } from "./ports.ts";
 import type { ReplicaView } from "./replica-view.ts";
 
 /** How long the readiness result is cached, since the route needs no authentication. */

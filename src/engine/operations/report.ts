@@ -18,7 +18,7 @@ import type { ReplicaFacts } from "../paxos/paxos.ts";
 import { endOf } from "../store/keys.ts";
 import type { Space } from "../store/os/file-system.ts";
 import type { Answer } from "../wire/messages.ts";
-import type { NodeParts } from "./ports.ts";
+import type { NodeParts } from "./deps.ts";
 import type { ReplicaView } from "./replica-view.ts";
 
 type Status = Sent<typeof nodeStatus>;

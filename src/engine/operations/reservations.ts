@@ -9,7 +9,7 @@ import { nodeId } from "../base/ids.ts";
 import type { Task } from "../host/task.ts";
 import { mustBe } from "../kv/api/routes.ts";
 import { type Reservation, reservationIn } from "../paxos/reservation.ts";
-import type { NodeParts } from "./ports.ts";
+import type { NodeParts } from "./deps.ts";
 
 /** How often a node runs `Reservations.endOwn`. */
 export const END_RESERVATION_MS = 250;

@@ -12,7 +12,7 @@ import type { Task } from "../host/task.ts";
 import type { Reservation } from "../paxos/reservation.ts";
 import type { AdminAnswer, AdminNode, AskedIf } from "./admin-calls.ts";
 import { MAYBE_DONE, tryInTurn } from "./ask-in-turn.ts";
-import type { CommandPorts } from "./ports.ts";
+import type { CommandDeps } from "./deps.ts";
 
 /** The timeout for a reservation request, long enough to outlast an election. */
 const RESERVE_MS = 5_000;
@@ -25,12 +25,12 @@ export class Reserver {
   isHeld = false;
   /** The reservation that this command made, as opposed to one that it found. */
   private made: Reservation | null = null;
-  private readonly ports: CommandPorts;
+  private readonly deps: CommandDeps;
   private readonly id: string;
   private able: readonly AdminNode[] = [];
 
-  constructor(ports: CommandPorts, id: string) {
-    this.ports = ports;
+  constructor(deps: CommandDeps, id: string) {
+    this.deps = deps;
     this.id = id;
   }
 
@@ -60,7 +60,7 @@ export class Reserver {
     const reports = nodes.flatMap(({ status }) => status ?? []);
     if (reports.length > 0 && reports.every(({ run }) => run === undefined)) return false;
     this.choose(nodes);
-    if (this.able.length === 0) this.able = this.ports.cluster.nodes; // their errors say why
+    if (this.able.length === 0) this.able = this.deps.cluster.nodes; // their errors say why
     return (yield* this.ask("POST /drain/cancel", { id: this.id }, timeoutMs)).wasReserved;
   }
 
@@ -78,22 +78,22 @@ export class Reserver {
   }
 
   private choose(nodes: Nodes): void {
-    this.able = this.ports.cluster.nodes.filter(({ id }) =>
+    this.able = this.deps.cluster.nodes.filter(({ id }) =>
       nodes.some((node) => node.id === id && node.status?.run !== undefined),
     );
   }
 
   /** Sends a request to the nodes in turn, which is safe because both routes are idempotent. */
   private ask<R extends Route>(route: R, body: BodyOf<R>, timeoutMs: number): Task<AdminAnswer<R>> {
-    const { ports } = this;
+    const { deps } = this;
     return tryInTurn(
-      ports,
-      { ...ports.cluster, nodes: this.able },
+      deps,
+      { ...deps.cluster, nodes: this.able },
       {
         timeoutMs,
         tryNext: MAYBE_DONE,
         ask: (node, leftMs) =>
-          ports.admin(node, route, leftMs, ...([{ body }] as unknown as AskedIf<R>)),
+          deps.admin(node, route, leftMs, ...([{ body }] as unknown as AskedIf<R>)),
       },
     );
   }

@@ -18,15 +18,15 @@ export type Ran<Report> = { readonly node: AdminNode; readonly result: Report | 
 
 /** Runs a job on every node at once, and waits for all of them. */
 export function runJob<Name extends JobName>(
-  ports: Waiter,
+  deps: Waiter,
   body: BodyOf<"POST /s3/job"> & { readonly name: Name },
   progress: (report: JobReport<Name>) => string,
 ): Task<Ran<JobReport<Name>>[]> {
-  const { cluster, timeoutMs } = ports;
+  const { cluster, timeoutMs } = deps;
   function* run(node: AdminNode): Task<JobReport<Name>> {
-    const tell = occasionally(ports);
-    let state = yield* ports.admin(node, "POST /s3/job", timeoutMs, { body });
-    for (; state.name === body.name; state = yield* ports.admin(node, "GET /s3/job", timeoutMs)) {
+    const tell = occasionally(deps);
+    let state = yield* deps.admin(node, "POST /s3/job", timeoutMs, { body });
+    for (; state.name === body.name; state = yield* deps.admin(node, "GET /s3/job", timeoutMs)) {
       const report = mustFit(
         node.id,
         "GET /s3/job",
@@ -35,7 +35,7 @@ export function runJob<Name extends JobName>(
       ) as JobReport<Name>;
       if (state.isDone) return report;
       tell(() => `${node.id}: ${progress(report)}`);
-      yield* sleep(ports, POLL_MS, "job");
+      yield* sleep(deps, POLL_MS, "job");
     }
     throw new EngineError("LOG_BUSY", `${node.id} has begun another job`);
   }

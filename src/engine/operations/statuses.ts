@@ -5,7 +5,7 @@ import type { NodeStatus } from "../admin/answers.ts";
 import { EngineError } from "../base/errors.ts";
 import type { Task } from "../host/task.ts";
 import type { AdminNode } from "./admin-calls.ts";
-import type { AdminPorts } from "./ports.ts";
+import type { AdminDeps } from "./deps.ts";
 import { attempt, together } from "./tasks.ts";
 
 export type StatusAnswer<Node extends AdminNode = AdminNode> = { readonly node: Node } & (
@@ -15,12 +15,12 @@ export type StatusAnswer<Node extends AdminNode = AdminNode> = { readonly node: 
 
 /** Requests every node's status, and returns the replies in order. A silent node yields an error. */
 export function* statusesOf(
-  ports: AdminPorts,
+  deps: AdminDeps,
   nodes: readonly AdminNode[],
   timeoutMs: number,
 ): Task<StatusAnswer[]> {
   function* answerOf(node: AdminNode): Task<StatusAnswer> {
-    const said = yield* attempt(ports.admin(node, "GET /status", timeoutMs));
+    const said = yield* attempt(deps.admin(node, "GET /status", timeoutMs));
     return said instanceof EngineError
       ? { node, value: null, error: said }
       : { node, value: said, error: null };

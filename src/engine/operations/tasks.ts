@@ -3,7 +3,7 @@
  */
 import { EngineError } from "../base/errors.ts";
 import { lastOf, spawn, type Task } from "../host/task.ts";
-import type { Clock } from "./ports.ts";
+import type { Clock } from "./deps.ts";
 
 /** Runs a task and returns an EngineError as a value. Any other error is a bug, and is rethrown. */
 export function* attempt<T>(task: Task<T>): Task<T | EngineError> {

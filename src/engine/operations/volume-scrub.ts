@@ -11,7 +11,7 @@ import type { Compared } from "../volume/owner/verify.ts";
 import { flag, u53 } from "../wire/codec.ts";
 import { record } from "../wire/record.ts";
 import type { VolumeMap } from "../wire/volume-messages.ts";
-import type { NodeParts } from "./ports.ts";
+import type { NodeParts } from "./deps.ts";
 import { attempt } from "./tasks.ts";
 
 /** The throttle: a scrub sleeps this many times as long as a region took, so load slows it. */
@@ -23,7 +23,7 @@ const positionRow = record("volume scrub position", { volume: u53, first: u53, i
 type Position = ReturnType<typeof positionRow.decode>;
 const START: Position = { volume: 0, first: 0, isComplete: true };
 
-export type VolumeScrubPorts = Pick<NodeParts, "self" | "events" | "monotonicMs"> & {
+export type VolumeScrubDeps = Pick<NodeParts, "self" | "events" | "monotonicMs"> & {
   rest(ms: number): Task;
   maps(): VolumeMap[];
   /** Reads and repairs one region of the volume's clean mirrors. */
@@ -40,20 +40,20 @@ function isScrubbedBy(self: string, map: VolumeMap): boolean {
 }
 
 export class VolumeScrub {
-  private readonly ports: VolumeScrubPorts;
+  private readonly deps: VolumeScrubDeps;
   private readonly schedule: ScrubSchedule;
   private failureCount = 0;
 
-  constructor(schedule: ScrubSchedule, ports: VolumeScrubPorts) {
-    this.ports = ports;
+  constructor(schedule: ScrubSchedule, deps: VolumeScrubDeps) {
+    this.deps = deps;
     this.schedule = schedule;
   }
 
   /** Scrubs if a scrub is due. After an EngineError, the next call resumes from the same position. */
   *look(): Task {
-    const { ports, schedule } = this;
+    const { deps, schedule } = this;
     if (!schedule.isDue) return;
-    const maps = ports.maps().filter((map) => isScrubbedBy(ports.self, map));
+    const maps = deps.maps().filter((map) => isScrubbedBy(deps.self, map));
     const saved = maps.length > 0 || schedule.hasData ? yield* schedule.due() : null;
     if (saved === null) return;
     let at = saved.length === 0 ? START : positionRow.decode(saved);
@@ -68,20 +68,20 @@ export class VolumeScrub {
   }
 
   private *scrubRegion(map: VolumeMap, at: Position): Task<Position> {
-    const { ports } = this;
+    const { deps } = this;
     const volume = map.name;
-    const beganMs = ports.monotonicMs();
-    const found = yield* attempt(ports.verify(volume, at.first));
+    const beganMs = deps.monotonicMs();
+    const found = yield* attempt(deps.verify(volume, at.first));
     if (found instanceof EngineError && ++this.failureCount < FAILURE_COUNT_MAX) throw found;
     this.failureCount = 0;
     if (found instanceof EngineError) {
-      ports.events.warn("the scrub leaves out a volume", { volume, detail: found.message });
+      deps.events.warn("the scrub leaves out a volume", { volume, detail: found.message });
       return { ...at, first: endOf(map), isComplete: false };
     }
     const { repaired, lost, next } = found;
     if (repaired + lost > 0)
-      ports.events.warn("the scrub found damaged blocks", { volume, repaired, lost });
-    yield* ports.rest(REST_SHARE * (ports.monotonicMs() - beganMs));
+      deps.events.warn("the scrub found damaged blocks", { volume, repaired, lost });
+    yield* deps.rest(REST_SHARE * (deps.monotonicMs() - beganMs));
     return { ...at, first: next };
   }
 }

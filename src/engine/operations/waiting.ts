@@ -3,7 +3,7 @@
  * progress.
  */
 import type { AdminNode } from "./admin-calls.ts";
-import type { Clock, CommandPorts, Terminal } from "./ports.ts";
+import type { Clock, CommandDeps, Terminal } from "./deps.ts";
 
 /** Work that ends within this time prints nothing. */
 const SILENT_MS = 3_000;
@@ -13,16 +13,16 @@ export type Progress = Disposable & {
 };
 
 /** The dependencies of a command that never prompts the operator. */
-export type Waiter = Omit<CommandPorts, "terminal"> & {
+export type Waiter = Omit<CommandDeps, "terminal"> & {
   readonly terminal: Pick<Terminal, "note">;
   /** Shows how far a copy is, until it is disposed of. */
   progress?(): Progress;
 };
 
 /** Restricts a command's dependencies to the nodes that pass a filter. */
-export const among = (ports: Waiter, isKept: (node: AdminNode) => boolean): Waiter => ({
-  ...ports,
-  cluster: { ...ports.cluster, nodes: ports.cluster.nodes.filter(isKept) },
+export const among = (deps: Waiter, isKept: (node: AdminNode) => boolean): Waiter => ({
+  ...deps,
+  cluster: { ...deps.cluster, nodes: deps.cluster.nodes.filter(isKept) },
 });
 
 /** Returns a rate-limited progress printer. It uses no timer, since a busy loop would starve one. */

@@ -81,7 +81,7 @@ export function forget(ctx: StepContext): void {
 
 export function closeScan(ctx: StepContext): void {
   const { requester } = ctx.state;
-  if (requester.scan !== null) ctx.ports.views.close(requester.scan.view);
+  if (requester.scan !== null) ctx.deps.views.close(requester.scan.view);
   requester.scan = null;
 }
 
@@ -97,7 +97,7 @@ export function backOff(ctx: StepContext): void {
 
 export function closeWalk(ctx: StepContext): void {
   const { requester } = ctx.state;
-  if (requester.walk !== null) ctx.ports.views.close(requester.walk.view);
+  if (requester.walk !== null) ctx.deps.views.close(requester.walk.view);
   requester.walk = null;
   requester.question = null;
   disarm(ctx, "x.walk", "x.ask");

@@ -99,7 +99,7 @@ export function begin(ctx: StepContext): void {
     enterRequester(state, "copying");
     requester.progress = newProgress(
       start.body,
-      cursor === null ? { keyCount: 0, liveBytes: 0 } : ctx.ports.views.stat(),
+      cursor === null ? { keyCount: 0, liveBytes: 0 } : ctx.deps.views.stat(),
       ctx.monotonicMs,
     );
   }
@@ -118,7 +118,7 @@ function beginWalk(
   transfer: Uint8Array,
   { id, body }: NonNullable<Requester["start"]>,
 ): void {
-  const { state, ports, monotonicMs } = ctx;
+  const { state, deps, monotonicMs } = ctx;
   const { requester } = state;
   requester.start = null;
   if (requester.walk?.version === body.version && requester.cursor !== null) {
@@ -136,7 +136,7 @@ function beginWalk(
   requester.walk = newWalk({
     version: body.version,
     salt: transfer,
-    view: ports.views.open(),
+    view: deps.views.open(),
     seed: seedOf(state.config),
   });
   arm(ctx, "x.walk", 0);

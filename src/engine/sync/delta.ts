@@ -72,7 +72,7 @@ function compareNext(ctx: StepContext, walk: Walk): void {
 function workOn(ctx: StepContext, walk: Walk, batch: RunBatch): void {
   if (batch.readCount < batch.runs.length) {
     const isRead = readOwnRows(ctx, () =>
-      readOwn(walk, batch, ctx.ports.views.read(walk.view), SCAN_LIMITS),
+      readOwn(walk, batch, ctx.deps.views.read(walk.view), SCAN_LIMITS),
     );
     if (isRead === null) return;
     if (!isRead) {
@@ -177,7 +177,7 @@ function finish(ctx: StepContext, walk: Walk, root: NonNullable<Walk["root"]>): 
   if (requester.cursor === null) return;
   const from = walk.restAt ?? keyBehind(root.end);
   const rest = readOwnRows(ctx, () => ({
-    at: from === null ? null : keyAfterStep(ctx.ports.views.read(walk.view), from),
+    at: from === null ? null : keyAfterStep(ctx.deps.views.read(walk.view), from),
   }));
   if (rest === null) return;
   const row = { ...requester.cursor, number: requester.cursor.number + 1, cursor: rest.at };

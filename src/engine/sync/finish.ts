@@ -159,11 +159,11 @@ export function onVerify(ctx: StepContext, body: AnswerOf<"sync.verify">): void 
 // ------------------------------------------------------------------ the local root
 
 function startScan(ctx: StepContext): void {
-  const { state, ports } = ctx;
+  const { state, deps } = ctx;
   enterRequester(state, "verifying");
   state.requester.scan = newScan(
     state.config,
-    ports.views.open(),
+    deps.views.open(),
     state.requester.verify?.version ?? 0,
   );
   arm(ctx, "x.scan", 0);

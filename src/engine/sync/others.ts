@@ -17,9 +17,9 @@ export const mayHoldACopy = ({ isForced, flag }: Requester): boolean =>
  * Counts the other voters that have this version. A replacement disk that does not vote yet is not
  * counted, whatever it holds.
  */
-export function othersWith({ state, ports }: StepContext, version: number): number {
+export function othersWith({ state, deps }: StepContext, version: number): number {
   let count = 0;
   for (const [peer, reply] of state.requester.replies)
-    if (!reply.synchronizing && reply.last >= version && ports.votes(peer, reply.birth)) count++;
+    if (!reply.synchronizing && reply.last >= version && deps.votes(peer, reply.birth)) count++;
   return count;
 }

@@ -67,7 +67,7 @@ export function decide(ctx: StepContext): void {
   if (
     requester.isForced &&
     requester.flag === null &&
-    othersWith(ctx, requester.wishedLast) < ctx.ports.majority()
+    othersWith(ctx, requester.wishedLast) < ctx.deps.majority()
   ) {
     const tries = countRound(state);
     if (tries < WISH_TRIES) {
@@ -95,7 +95,7 @@ export function decide(ctx: StepContext): void {
     mark(ctx, "sync.feasible", `last ${own.last}: the rest is recovered by Paxos`);
     return;
   }
-  requester.isVoteless = !ctx.ports.votes(state.config.self, state.config.birth);
+  requester.isVoteless = !ctx.deps.votes(state.config.self, state.config.birth);
   const rated = candidates(state, own, monotonicMs);
   const [best] = rated;
   if (best === undefined || best.why !== null) {

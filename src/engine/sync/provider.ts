@@ -335,13 +335,13 @@ export const isHeld = (
 // ------------------------------------------------------------------ the snapshot
 
 /** Adjusts the rate once a second. All of this node's transfers share it. */
-export function adjustRate({ state, ports, monotonicMs }: StepContext): void {
+export function adjustRate({ state, deps, monotonicMs }: StepContext): void {
   let isStreaming = false;
   for (const { phase } of state.transfers.values()) isStreaming ||= phase === "streaming";
   if (isDue(state.rate, monotonicMs))
     adjust(
       state.rate,
-      { p99Us: ports.commitP99Us(monotonicMs), writtenBytes: ports.writtenBytes(), isStreaming },
+      { p99Us: deps.commitP99Us(monotonicMs), writtenBytes: deps.writtenBytes(), isStreaming },
       monotonicMs,
     );
 }
@@ -405,7 +405,7 @@ function stream(ctx: StepContext, transfer: Transfer, why: string): void {
  * position.
  */
 export function takeView(ctx: StepContext, transfer: Transfer): void {
-  const { views } = ctx.ports;
+  const { views } = ctx.deps;
   const isFirst = transfer.version === 0 && transfer.oldest === null;
   if (transfer.view !== null) views.close(transfer.view);
   // The copy will be replayed from the previous snapshot. A delta copy needs it until it has left
@@ -446,7 +446,7 @@ export function takeView(ctx: StepContext, transfer: Transfer): void {
 
 export function isViewOld(ctx: StepContext, transfer: Transfer): boolean {
   const { viewSinceMs, viewFileBytes } = transfer;
-  transfer.grownBytes = ctx.ports.views.fileBytes() - viewFileBytes;
+  transfer.grownBytes = ctx.deps.views.fileBytes() - viewFileBytes;
   return (
     ctx.monotonicMs - viewSinceMs > timingOf(ctx).snapshotAgeMaxMs ||
     hasGrown(viewFileBytes, transfer.grownBytes)
@@ -545,11 +545,11 @@ export function close(
   reason: string,
   keepsHold = false,
 ): void {
-  const { state, ports } = ctx;
+  const { state, deps } = ctx;
   enter(transfer, "closed");
   state.transfers.delete(transfer.name);
-  if (transfer.view !== null) ports.views.close(transfer.view);
-  if (transfer.scan !== null) ports.views.close(transfer.scan.view);
+  if (transfer.view !== null) deps.views.close(transfer.view);
+  if (transfer.scan !== null) deps.views.close(transfer.scan.view);
   for (const timer of TIMERS) disarm(ctx, timerOf(transfer, timer));
   for (const id of transfer.asks)
     answer(ctx, id, { kind: "sync.no-transfer", ...scopeOf(ctx), transfer: transfer.id });

@@ -33,7 +33,7 @@ const STAMPS = { isUnchecked: true };
 /** One step of digesting the whole tree, or the parts that a request is waiting for. */
 export function onTreeScan(ctx: StepContext, transfer: Transfer): void {
   const { treeScan, tree, view } = transfer;
-  if (tree !== null && view !== null) openOn(tree, ctx.ports.views.read(view));
+  if (tree !== null && view !== null) openOn(tree, ctx.deps.views.read(view));
   else if (treeScan === null) return;
   else if (scanOn(ctx, treeScan)) {
     transfer.tree = keptTreeOf(ctx.state.config, treeScan.build);
@@ -173,7 +173,7 @@ function below(
 
 /** Writes the digests of a run's rows into `items`, and returns the bytes read. */
 function listItems(
-  { ports }: StepContext,
+  { deps }: StepContext,
   { view, id }: Transfer,
   after: Uint8Array | null,
   end: Uint8Array,
@@ -182,7 +182,7 @@ function listItems(
   let at = 0;
   let bytes = 0;
   if (view === null) return bytes;
-  for (const [key, stored] of rowsBetween(ports.views.read(view), after, end, STAMPS)) {
+  for (const [key, stored] of rowsBetween(deps.views.read(view), after, end, STAMPS)) {
     items.set(itemDigest(id, key, stored, ITEM_BYTES), at);
     at += ITEM_BYTES;
     bytes += stored.length;
@@ -209,7 +209,7 @@ function rowsOf(
     const wanted = new Set(items);
     const last = items.at(-1) ?? 0;
     let at = 0;
-    const rows = ctx.ports.views.read(transfer.view);
+    const rows = ctx.deps.views.read(transfer.view);
     for (const [key, stored] of rowsBetween(rows, found.after, end, STAMPS)) {
       if (!wanted.has(at++)) continue;
       const op: Op = {

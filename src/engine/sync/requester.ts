@@ -180,7 +180,7 @@ function confirm(ctx: StepContext): void {
   const { requester } = state;
   if (!mayHoldACopy(requester) || requester.isCleared || requester.awaited !== 0) return;
   const count = othersWith(ctx, requester.floor);
-  if (count < ctx.ports.majority()) {
+  if (count < ctx.deps.majority()) {
     if (haveAllReplied(state))
       arm(ctx, "x.probe", Math.min(timingOf(ctx).probeMs, momentMs(requester.wishTries)));
     return;

@@ -32,8 +32,8 @@ export const newScan = (
 });
 
 /** Digests one step's rows. Returns true after the last row. Throws STORE_CORRUPT. */
-export function scanOn({ ports }: StepContext, scan: Scan): boolean {
-  const view = ports.views.read(scan.view);
+export function scanOn({ deps }: StepContext, scan: Scan): boolean {
+  const view = deps.views.read(scan.view);
   const next = digestStep(view, scan);
   scan.rowCount += stepRowCount();
   if (next === null) mustBeAll(view, scan.rowCount);

@@ -165,7 +165,7 @@ export interface Views {
   fileBytes(): number;
 }
 
-export type SyncPorts = {
+export type SyncDeps = {
   facts(monotonicMs: number): PaxosFacts;
   /** The last second's commit p99 in microseconds, as the leader reports it, or null if unknown. */
   commitP99Us(monotonicMs: number): number | null;
@@ -515,14 +515,13 @@ export type StepContext = {
   readonly state: SyncState;
   readonly snap: Snapshot;
   readonly monotonicMs: number;
-  readonly ports: SyncPorts;
+  readonly deps: SyncDeps;
   readonly out: SyncEffect[];
 };
 
 export const timingOf = ({ state }: StepContext): SyncTiming => state.config.timing;
 
-export const factsOf = ({ ports, monotonicMs }: StepContext): PaxosFacts =>
-  ports.facts(monotonicMs);
+export const factsOf = ({ deps, monotonicMs }: StepContext): PaxosFacts => deps.facts(monotonicMs);
 
 /** Limit on remembered unanswered requests: far more than all transfers have in flight. */
 const ASKED_MAX = 4_096;

@@ -121,7 +121,7 @@ function renewView(ctx: StepContext, transfer: Transfer): void {
 function sendNext(ctx: StepContext, transfer: Transfer, lo: Uint8Array, view: number): void {
   const { build } = transfer;
   const { batch, hi } = pack(
-    ctx.ports.views.read(view),
+    ctx.deps.views.read(view),
     lo,
     transfer.limits,
     (key, bytes, storedAt) => {
@@ -132,7 +132,7 @@ function sendNext(ctx: StepContext, transfer: Transfer, lo: Uint8Array, view: nu
   transfer.at = hi;
   const number = ++transfer.sent;
   const whole = hi === null && build !== null ? finishDigest(build) : null;
-  if (whole !== null) mustBeAll(ctx.ports.views.read(view), whole.rowCount);
+  if (whole !== null) mustBeAll(ctx.deps.views.read(view), whole.rowCount);
   const chunk: FlyingChunk = {
     number,
     lo,
@@ -191,7 +191,7 @@ export function onStall(ctx: StepContext, transfer: Transfer): void {
     return;
   }
   if (transfer.view === null) return;
-  const view = ctx.ports.views.read(transfer.view);
+  const view = ctx.deps.views.read(transfer.view);
   mark(
     ctx,
     "sync.sent-again",
@@ -202,7 +202,7 @@ export function onStall(ctx: StepContext, transfer: Transfer): void {
 }
 
 function dropView(ctx: StepContext, transfer: Transfer): void {
-  if (transfer.view !== null) ctx.ports.views.close(transfer.view);
+  if (transfer.view !== null) ctx.deps.views.close(transfer.view);
   transfer.view = null;
   transfer.tree = null;
   transfer.treeScan = null;
@@ -290,7 +290,7 @@ function recent(ctx: StepContext, transfer: Transfer, from: number): AnswerOf<"s
 function verify(ctx: StepContext, transfer: Transfer, id: number): void {
   transfer.asks.push(id);
   if (transfer.scan !== null) return;
-  const { views } = ctx.ports;
+  const { views } = ctx.deps;
   const view = views.open();
   // The view may be newer than this step's snapshot.
   transfer.scan = newScan(ctx.state.config, view, historyOf(views.read(view)).last);
@@ -304,7 +304,7 @@ export function onVerifyScan(ctx: StepContext, transfer: Transfer): void {
     arm(ctx, timerOf(transfer, "scan"), 0);
     return;
   }
-  ctx.ports.views.close(scan.view);
+  ctx.deps.views.close(scan.view);
   transfer.scan = null;
   const { digest, children } = finishDigest(scan.build);
   const top =

@@ -11,7 +11,7 @@
  * - No node votes or serves below its floor, the highest version that it had before.
  *
  * A provider that is also the leader sends its hold requests to itself. This core never imports
- * Paxos: it reads it through `SyncPorts`, and reports to it through the functions at the end.
+ * Paxos: it reads it through `SyncDeps`, and reports to it through the functions at the end.
  */
 import { equalBytes } from "../base/bytes.ts";
 import { answer, arm, halt, mark } from "../base/effect-list.ts";
@@ -56,9 +56,9 @@ import {
   factsOf,
   type StepContext,
   type SyncCall,
+  type SyncDeps,
   type SyncEffect,
   type SyncEvent,
-  type SyncPorts,
   type SyncState,
   scopeOf,
   timingOf,
@@ -88,9 +88,9 @@ export function stepSync(
   state: SyncState,
   event: SyncEvent,
   snap: Snapshot,
-  ports: SyncPorts,
+  deps: SyncDeps,
 ): SyncEffect[] {
-  const ctx: StepContext = { state, snap, monotonicMs: event.monotonicMs, ports, out: [] };
+  const ctx: StepContext = { state, snap, monotonicMs: event.monotonicMs, deps, out: [] };
   take(ctx, event);
   return loopBack(ctx);
 }

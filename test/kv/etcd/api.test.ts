@@ -225,7 +225,7 @@ test("a certificate of any name can have grants, or all can have full access", a
   ]);
   await revokeToken(node.store, long);
   expect(await codesOf(long)).toEqual([7]);
-  Object.assign(node.api.ports.access, { trustsCertificates: true });
+  Object.assign(node.api.deps.access, { trustsCertificates: true });
   expect(await codesOf(long, "")).toEqual([undefined, undefined]);
   expect(await node.call("put", { key: b64("a") }, as(null))).toMatchObject({ code: 3 });
 });
@@ -253,7 +253,7 @@ test("a higher setting allows longer transactions", async () => {
   }));
   const txn = { compare: success.map(({ request_put }) => request_put), success };
   expect(await node.call("txn", txn)).toMatchObject({ code: 3 });
-  Object.assign(node.api.ports, { limits: ETCD_LIMITS_MAX });
+  Object.assign(node.api.deps, { limits: ETCD_LIMITS_MAX });
   expect((await node.call("txn", txn))["responses"]).toHaveLength(1_024);
 });
 

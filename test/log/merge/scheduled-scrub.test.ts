@@ -8,7 +8,7 @@ import type { LogFiles } from "../../../src/engine/operations/log/rebuild.ts";
 import {
   type Doubt,
   LogScrubber,
-  type ScrubberPorts,
+  type ScrubberDeps,
 } from "../../../src/engine/operations/log/scrubber.ts";
 import { runRepair } from "../../../src/engine/sim/log/repair.ts";
 import { MergeCluster } from "../../../src/engine/sim/log/world.ts";
@@ -64,7 +64,7 @@ function bench() {
       if (++seen.steps === stepCount) throw RESTART;
     };
     const timers: (() => void)[] = [];
-    const rounds: Parameters<ScrubberPorts["startRound"]>[0][] = [];
+    const rounds: Parameters<ScrubberDeps["startRound"]>[0][] = [];
     const auditPages = (): Task<null> => {
       seen.audits++;
       return atOnce(() => null);

@@ -53,7 +53,7 @@ export const drainMutants: readonly Mutant[] = [
   ]),
   bug("ignores-interruption", "an interrupted drain", [
     DRAIN,
-    "ports.terminal.isCancelled()",
+    "deps.terminal.isCancelled()",
     "false",
   ]),
   bug("waits-after-refusal", "a refused one an error", [

@@ -51,11 +51,11 @@ export const foundingMutants: readonly Mutant[] = [
   ]),
   seeded("newcomer-ignores-callers", [NEWCOMER, "this.listener.callers.recent()", "[]"]),
   seeded("copy-ignores-callers", [PREPARED, "callers: «this.unlisted»", "[]"]),
-  seeded("copy-does-not-listen", [PREPARED, "ports.monotonicMs() >= listenedMs", "true"]),
-  seeded("newcomer-ignores-its-data-disk", [NEWCOMER, "yield* findMarkedDisk(this.ports)", "null"]),
-  seeded("copy-ignores-its-data-disk", [PREPARED, "yield* findMarkedDisk(ports)", "null"]),
+  seeded("copy-does-not-listen", [PREPARED, "deps.monotonicMs() >= listenedMs", "true"]),
+  seeded("newcomer-ignores-its-data-disk", [NEWCOMER, "yield* findMarkedDisk(this.deps)", "null"]),
+  seeded("copy-ignores-its-data-disk", [PREPARED, "yield* findMarkedDisk(deps)", "null"]),
   tested("own-mark-stops-the-founding", "node/first-start", "a damaged mark counts", [
-    "yield* ports.knowsDataDisks()",
+    "yield* deps.knowsDataDisks()",
     "false",
   ]),
   tested("restored-disk-counts-as-started", "node/first-start", "a restored disk", [

@@ -67,7 +67,7 @@ export const guardMutants: readonly Mutant[] = [
   {
     name: "s3.old-cluster-gets-newest-format",
     test: ["s3/commands", "only a finalized cluster"],
-    edits: [["s3/chunks/upgrade", "ports.read(allowedFormatOf)", "S3_FORMAT"]],
+    edits: [["s3/chunks/upgrade", "deps.read(allowedFormatOf)", "S3_FORMAT"]],
   },
   {
     name: "s3.newest-format-beside-older-member",

@@ -45,7 +45,7 @@ export const healthMutants: readonly Mutant[] = [
   {
     name: "health.lost-disk-is-no-refill",
     test: ["s3/chunk-disks", "says that it is refilling"],
-    edits: [["return «ports.diskChanges() !== this.changes.checked»", "false"]],
+    edits: [["return «deps.diskChanges() !== this.changes.checked»", "false"]],
   },
   {
     name: "health.unfinished-unknown-is-none",

@@ -227,7 +227,7 @@ export const kvMutants: readonly Mutant[] = [
   {
     name: "kv.call-after-goaway",
     test: [PORT, "cannot serve"],
-    edits: [["isLeaving || !api.ports.canServe()", "false"]],
+    edits: [["isLeaving || !api.deps.canServe()", "false"]],
   },
   {
     name: "kv.gzip-unbounded",

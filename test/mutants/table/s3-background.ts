@@ -30,7 +30,7 @@ export const backgroundMutants: readonly Mutant[] = [
   ]),
   tested("sample-never-changes", SAMPLE, "each sample is another", [
     "s3/chunks/chunk-rows",
-    "ports.random()",
+    "deps.random()",
     "1",
   ]),
   tested("missing-copy-begins-no-check", SAMPLE, "one missing copy", [
@@ -78,7 +78,7 @@ export const backgroundMutants: readonly Mutant[] = [
     "FIRST_CHUNK",
   ]),
   tested("small-file-before-format", "s3/chunk-disks", "small chunks go", [
-    "(unlessFailed(() => this.ports.read(formatOf)) ?? 0) >= QUEUE_FORMAT",
+    "(unlessFailed(() => this.deps.read(formatOf)) ?? 0) >= QUEUE_FORMAT",
     "true",
   ]),
 ];

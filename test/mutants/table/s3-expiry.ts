@@ -14,15 +14,15 @@ const tested = (name: string, file: string, title: string, edit: Edit): Mutant =
 });
 
 export const expiryMutants: readonly Mutant[] = [
-  seeded("on-own-clock", ["return «yield* clock.passedMs()»;", "ports.timeMs()"]),
+  seeded("on-own-clock", ["return «yield* clock.passedMs()»;", "deps.timeMs()"]),
   seeded("uploads-on-own-clock", [
     "s3/chunks/garbage/expiry",
     "isIdle = «nowMs» -",
-    "ports.timeMs()",
+    "deps.timeMs()",
   ]),
-  seeded("answers-on-own-clock", ["«nowMs» - completedRow", "ports.timeMs()"]),
+  seeded("answers-on-own-clock", ["«nowMs» - completedRow", "deps.timeMs()"]),
   seeded("dated-by-master", ["return «dating.agreedMs»;", "ownMs"]),
-  seeded("dated-by-gateway", ["present.offsetMs + ports.monotonicMs()", "ports.timeMs()"]),
+  seeded("dated-by-gateway", ["present.offsetMs + deps.monotonicMs()", "deps.timeMs()"]),
   seeded("earlier-of-two-clocks", ["known ?? «high»", "low"]),
   seeded("later-of-two-clocks-passed", [
     '(yield* this.bounds("steadyMs")).low',

@@ -28,7 +28,7 @@ export const s3Mutants: readonly Mutant[] = [
   {
     name: "table.chunk-data-not-synced",
     test: ["s3/power-cut", "after a power cut at any step"],
-    edits: [["!(yield* this.chunks.ports.files.syncData(this.path))", "false"]],
+    edits: [["!(yield* this.chunks.deps.files.syncData(this.path))", "false"]],
   },
   {
     name: "table.chunk-name-not-synced",
@@ -121,7 +121,7 @@ export const s3Mutants: readonly Mutant[] = [
     edits: [
       [
         "encodeDated(«command», dating)",
-        'command.kind === "put" && ports.read((rows) => !rows.has(require("../metadata/schema.ts").rowKeys.current(command.bucketId, command.key))) ? { ...command, ifNoneMatch: null } : command',
+        'command.kind === "put" && deps.read((rows) => !rows.has(require("../metadata/schema.ts").rowKeys.current(command.bucketId, command.key))) ? { ...command, ifNoneMatch: null } : command',
       ],
     ],
   },
@@ -190,13 +190,13 @@ export const s3Mutants: readonly Mutant[] = [
   {
     name: "table.read-not-verified",
     area: "table",
-    edits: [["isBlockOf(chunk, index, block, ports.settings.blockBytes)", "true"]],
+    edits: [["isBlockOf(chunk, index, block, deps.settings.blockBytes)", "true"]],
   },
   {
     name: "table.read-skips-master",
     area: "table",
     edits: [
-      ['yield* ports.ask({ kind: "table.read", local, minVersion })', '{ kind: "table.version" }'],
+      ['yield* deps.ask({ kind: "table.read", local, minVersion })', '{ kind: "table.version" }'],
     ],
   },
   {

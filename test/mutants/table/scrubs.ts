@@ -50,11 +50,7 @@ export const scrubMutants: readonly Mutant[] = [
     ["node/log-start", "only an orderly stop"],
     ["if (wasStopped) rmSync(join(dir, STOPPED_FILE));", ";"],
   ),
-  tested(
-    "volumes-without-rest",
-    [VOLUMES, RESUMES],
-    [VOLUME_SCRUB, "ports.rest(«REST_SHARE»", "0"],
-  ),
+  tested("volumes-without-rest", [VOLUMES, RESUMES], [VOLUME_SCRUB, "deps.rest(«REST_SHARE»", "0"]),
   tested(
     "volumes-wake-unused",
     [VOLUMES, "only the first mirror scrubs"],

@@ -51,7 +51,7 @@ export const slowDataMutants: readonly Mutant[] = [
   stores("upload-floods-link", "thin link short", ["Math.min(wanted, limit)", "limit"]),
   stores("refills-flood-link", "thin link short", ["this.heldBytes < limitBytes", "true"]),
   stores("fixed-wait-for-holder", "a second holder", [
-    "slowestMs(paces.of(next).readTime, ports.monotonicMs())",
+    "slowestMs(paces.of(next).readTime, deps.monotonicMs())",
     "0",
   ]),
   stores("slow-store-awaited", "one slow disk", [

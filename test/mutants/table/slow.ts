@@ -32,10 +32,7 @@ export const slowMutants: readonly Mutant[] = [
   bySeed("stuck-primary-keeps-log", ["this.failover.isStuck(config, sample)", "false"]),
   bySeed("queued-write-times-out", ["state.queueMovedMs + requestMs", "0"]),
   bySeed("moving-link-times-out", ["id === this.oldest", "false"]),
-  bySeed("clock-not-awaited", [
-    'boundsOf(round, "wallMs") === null && ports.isGateOpen()',
-    "false",
-  ]),
+  bySeed("clock-not-awaited", ['boundsOf(round, "wallMs") === null && deps.isGateOpen()', "false"]),
   byTest("send-window-unbounded", "on thin links", [
     "Math.max(WINDOW_BYTES_MIN, recentBytes(window, nowMs))",
     "Infinity",

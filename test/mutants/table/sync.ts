@@ -75,10 +75,10 @@ export const syncMutants: readonly Mutant[] = [
     area: "sync",
     edits: [
       [
-        "pack(«ctx.ports.views.read(view)»,",
-        "ctx.ports.views.read((transfer.live = ctx.ports.views.open()))",
+        "pack(«ctx.deps.views.read(view)»,",
+        "ctx.deps.views.read((transfer.live = ctx.deps.views.open()))",
       ],
-      ["transfer.at = hi;", "$& ctx.ports.views.close(transfer.live);"],
+      ["transfer.at = hi;", "$& ctx.deps.views.close(transfer.live);"],
     ],
   },
   {

@@ -126,7 +126,7 @@ export const witnessMutants: readonly Mutant[] = [
     name: "witness.own-time-zero",
     test: [OWN, "a clock at zero"],
     edits: [
-      ["Math.max(1, Math.floor(ports.timeMs() / 1_000))", "Math.floor(ports.timeMs() / 1_000)"],
+      ["Math.max(1, Math.floor(deps.timeMs() / 1_000))", "Math.floor(deps.timeMs() / 1_000)"],
     ],
   },
   {
@@ -145,7 +145,7 @@ export const witnessMutants: readonly Mutant[] = [
     edits: [
       [
         "readState(files, dir)",
-        'readState(files, dir) ?? (ports.readKey() && { vkey: vkeyOf("w", 4, publicKeyOf(ports.readKey())), logs: {} })',
+        'readState(files, dir) ?? (deps.readKey() && { vkey: vkeyOf("w", 4, publicKeyOf(deps.readKey())), logs: {} })',
       ],
     ],
   },

@@ -39,7 +39,7 @@ export type AskReplica = (body: Request, timeoutMs?: number) => Promise<Answer>;
 export type KvAccess = {
   readonly caller: Caller;
   revisions(): {
-    readonly ports: { turn(): Promise<void> };
+    readonly deps: { turn(): Promise<void> };
     list(ask: ListAsk, client: Pick<HttpRequest, "signal">): Promise<Gathered<ListPage>>;
     isCurrent(caller: Caller): boolean;
     putFor(put: RequestOf<"kv.put">, ttlSeconds: number, caller: string): Promise<Answer>;

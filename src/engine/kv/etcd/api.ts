@@ -13,6 +13,7 @@ import { type Caller, mayPerform, mayUse } from "../tokens.ts";
 import { refuse, type WatchStream } from "../watches.ts";
 import { type Credentials, callerOf, isApplicationToken } from "./access.ts";
 import { Delegate } from "./delegate.ts";
+import type { ApiDeps, ApiStream, Outlet } from "./deps.ts";
 import { ELECTION, observe } from "./election.ts";
 import { type EtcdError, etcdError, noLeader, stopped, toEtcdError, tooLarge } from "./errors.ts";
 import { EVERY_KEY } from "./hash.ts";
@@ -20,7 +21,6 @@ import { lock } from "./lock.ts";
 import { MAINTENANCE, noSnapshots } from "./maintenance.ts";
 import { CallCounts } from "./metrics.ts";
 import type { Form } from "./pieces.ts";
-import type { ApiPorts, ApiStream, Outlet } from "./ports.ts";
 import { type Int64, int64, type Message, type MethodName } from "./proto.ts";
 import { EtcdReads, postponedIn, type Reader } from "./reads.ts";
 import {
@@ -56,16 +56,16 @@ const idOf = (bytes: Uint8Array): Int64 => int64(viewOf(hashOf(bytes)).getBigUin
 const denied = (): KvFault => new KvFault("denied");
 
 export class EtcdApi {
-  readonly ports: ApiPorts;
+  readonly deps: ApiDeps;
   readonly calls = new CallCounts();
   private readonly ids: { readonly cluster_id: Int64; readonly member_id: Int64 };
   private readonly reads: EtcdReads;
   private readonly streams = new Set<Opened>();
 
-  constructor(ports: ApiPorts) {
-    this.ports = ports;
-    this.reads = new EtcdReads(ports.store, (revision) => this.header(revision));
-    this.ids = { cluster_id: idOf(ports.clusterId), member_id: this.memberId(ports.self) };
+  constructor(deps: ApiDeps) {
+    this.deps = deps;
+    this.reads = new EtcdReads(deps.store, (revision) => this.header(revision));
+    this.ids = { cluster_id: idOf(deps.clusterId), member_id: this.memberId(deps.self) };
   }
 
   /** Serves a unary call. A long response is returned already serialised, as an `Encoded`. */
@@ -76,9 +76,9 @@ export class EtcdApi {
     client: Presence,
     form: Form,
   ): Promise<object> {
-    const { store } = this.ports;
+    const { store } = this.deps;
     const reader = { client, form };
-    if (name === "health") return { status: this.ports.isReady() ? SERVING : NOT_SERVING };
+    if (name === "health") return { status: this.deps.isReady() ? SERVING : NOT_SERVING };
     if (name === "authenticate") return this.authenticate(String(request["password"]));
     if (name === "snapshot") throw noSnapshots();
     const caller = await this.admit(credentials);
@@ -96,7 +96,7 @@ export class EtcdApi {
       case "unlock":
         return this.perform(deleteOf(request), caller, reader);
       case "txn":
-        return this.perform(txnOf(request, this.ports.limits.txnOpsMax), caller, reader);
+        return this.perform(txnOf(request, this.deps.limits.txnOpsMax), caller, reader);
       case "compact": {
         if (!mayUse(caller, EVERY_KEY, "write")) throw denied();
         const revision = numberOf(request["revision"]);
@@ -134,7 +134,7 @@ export class EtcdApi {
     needsLeader = false,
   ): ApiStream {
     if (name === "observe") return observe(this, credentials, outlet);
-    const { store } = this.ports;
+    const { store } = this.deps;
     const opened: Opened = { credentials, outlet, needsLeader, caller: null };
     this.streams.add(opened);
     const watches = store.watches.open({
@@ -171,13 +171,13 @@ export class EtcdApi {
 
   /** Whether to reject clients that require a leader. During an ordinary election they wait instead. */
   lacksLeader(): boolean {
-    return this.ports.isCutOff() && this.ports.facts().leader === null;
+    return this.deps.isCutOff() && this.deps.facts().leader === null;
   }
 
   /** Ends the streams that cannot be served, whose token was revoked, or that need a leader and have none. */
   checkStreams(): void {
-    if (!this.ports.canServe()) return void this.failStreams(stopped());
-    const isCutOff = this.ports.isCutOff();
+    if (!this.deps.canServe()) return void this.failStreams(stopped());
+    const isCutOff = this.deps.isCutOff();
     for (const opened of this.streams) {
       const { outlet, needsLeader } = opened;
       if (isCutOff && needsLeader) outlet.fail(noLeader());
@@ -186,7 +186,7 @@ export class EtcdApi {
   }
 
   private isRevoked({ caller }: Opened): boolean {
-    return caller !== null && !this.ports.store.isCurrent(caller);
+    return caller !== null && !this.deps.store.isCurrent(caller);
   }
 
   failStreams(error: EtcdError): void {
@@ -194,7 +194,7 @@ export class EtcdApi {
   }
 
   private async admit(credentials: Credentials): Promise<Caller> {
-    const caller = await callerOf(credentials, this.ports.access, this.ports.store);
+    const caller = await callerOf(credentials, this.deps.access, this.deps.store);
     if (caller !== null) return caller;
     if (credentials.secret !== null) throw etcdError("unauthenticated", "invalid auth token");
     if (credentials.certificateName !== null) throw denied();
@@ -203,7 +203,7 @@ export class EtcdApi {
 
   /** The password is its own token, so it works on every node and never has to be renewed. */
   private async authenticate(secret: string): Promise<object> {
-    const { access, store } = this.ports;
+    const { access, store } = this.deps;
     if (access.token === null && !isApplicationToken(secret))
       throw etcdError("conflict", "authentication is not enabled");
     if ((await callerOf({ secret, certificateName: null }, access, store)) === null)
@@ -213,7 +213,7 @@ export class EtcdApi {
 
   private async perform(operation: Operation, caller: Caller, reader: Reader): Promise<object> {
     if (!mayPerform(caller, operation)) throw denied();
-    const { store } = this.ports;
+    const { store } = this.deps;
     if (longestValueIn(operation) > KV_VALUE_BYTES_MAX && store.state()?.headsAfter == null) {
       await store.catchUp();
       if (store.state()?.headsAfter == null) throw tooLarge();
@@ -232,15 +232,15 @@ export class EtcdApi {
   private async grant(wanted: bigint, ttl: number, caller: Caller): Promise<object> {
     if (ttl > TTL_SECONDS_MAX) throw etcdError("range", "too large lease TTL");
     if (caller.grants?.some(({ mayWrite }) => mayWrite) === false) throw denied();
-    const id = wanted === 0n ? this.ports.store.ports.randomId() : wanted;
+    const id = wanted === 0n ? this.deps.store.deps.randomId() : wanted;
     const ttlSeconds = Math.max(ttl, TTL_SECONDS_MIN);
-    const result = await this.ports.store.command({ kind: "grant", id, ttlSeconds }, caller.name);
+    const result = await this.deps.store.command({ kind: "grant", id, ttlSeconds }, caller.name);
     return { ...this.headed(result), ID: int64(id), TTL: ttlSeconds };
   }
 
   /** A lease with very many keys takes several steps, which the leader may finish first. */
   private async revoke(id: bigint, { name }: Caller): Promise<object> {
-    const { store } = this.ports;
+    const { store } = this.deps;
     let result = await store.command({ kind: "revoke", id }, name);
     while (result.kind === "done" && result.more)
       result = await store.command({ kind: "revoke", id }, name).catch((error: unknown) => {
@@ -252,14 +252,14 @@ export class EtcdApi {
 
   private async renew(requests: readonly Message[], caller: Caller): Promise<Message[]> {
     const ids = requests.map((request) => bigOf(request["ID"]));
-    const result = await this.ports.store.command({ kind: "renew", ids }, caller.name);
+    const result = await this.deps.store.command({ kind: "renew", ids }, caller.name);
     invariant(result.kind === "renewed", "a renewal is answered with times");
     const header = this.header(result.revision);
     return ids.map((id, at) => ({ header, ID: int64(id), TTL: result.ttlsSeconds[at] }));
   }
 
   private async timeToLive(request: Message, caller: Caller, reader: Reader): Promise<object> {
-    const { store } = this.ports;
+    const { store } = this.deps;
     const id = bigOf(request["ID"]);
     const result = await store.command({ kind: "time-to-live", id, wantsKeys: false }, caller.name);
     invariant(result.kind === "lease", "a question about a lease is answered with one");
@@ -272,7 +272,7 @@ export class EtcdApi {
   }
 
   private watch(stream: WatchStream, request: Message, caller: Caller): void {
-    const { store } = this.ports;
+    const { store } = this.deps;
     const { watches } = store;
     const revision = store.atNewest(({ state }) => state.revision);
     const [create, cancel] = [request["create_request"], request["cancel_request"]];
@@ -289,12 +289,12 @@ export class EtcdApi {
   }
 
   memberId(name: string): Int64 {
-    return idOf(utf8(`${this.ports.clusterId.toHex()}/${name}`));
+    return idOf(utf8(`${this.deps.clusterId.toHex()}/${name}`));
   }
 
-  header(revision = this.ports.store.state()?.revision ?? 0): object {
+  header(revision = this.deps.store.state()?.revision ?? 0): object {
     const { cluster_id, member_id } = this.ids;
-    return { cluster_id, member_id, revision, raft_term: this.ports.facts().term };
+    return { cluster_id, member_id, revision, raft_term: this.deps.facts().term };
   }
 
   private headed(result: KvResult): object {

@@ -4,9 +4,9 @@
  */
 import { joinBytes } from "../../base/bytes.ts";
 import type { Credentials } from "./access.ts";
+import type { Api } from "./deps.ts";
 import { etcdError, toEtcdError, tooBusy } from "./errors.ts";
 import { Encoded } from "./pieces.ts";
-import type { Api } from "./ports.ts";
 import { METHODS, type Message, type MethodName } from "./proto.ts";
 import { numberOf } from "./requests.ts";
 import type { Presence } from "./store.ts";
@@ -46,7 +46,7 @@ export class Delegate {
         return await reads();
       } catch (error) {
         const mayPass = toEtcdError(error).code === "NOT_READY" && !signal.aborted;
-        if (!mayPass || !(await this.api.ports.mayRecover(signal))) throw error;
+        if (!mayPass || !(await this.api.deps.mayRecover(signal))) throw error;
       }
   }
 

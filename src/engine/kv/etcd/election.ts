@@ -5,9 +5,9 @@
 import { KvFault } from "../commands.ts";
 import type { Credentials } from "./access.ts";
 import { Delegate, revisionOf } from "./delegate.ts";
+import type { Api, ApiStream, Outlet } from "./deps.ts";
 import { EtcdError, toEtcdError } from "./errors.ts";
 import { awaitTurn, queueOf } from "./lock.ts";
-import type { Api, ApiStream, Outlet } from "./ports.ts";
 import { int64, type Message } from "./proto.ts";
 import { bigOf, numberOf } from "./requests.ts";
 

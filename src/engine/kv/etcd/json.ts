@@ -50,20 +50,20 @@ export async function answerJson(
   pause: Pause,
 ): Promise<HttpAnswer> {
   try {
-    const { access } = api.ports;
+    const { access } = api.deps;
     if (access.token === null) mustBeLocal(request, access.hosts);
     const path = request.target.split("?", 1)[0] ?? "";
     if (path === "/version") return jsonAnswer(200, VERSIONS);
     if (path === "/livez") return textAnswer(200, "text/plain; charset=utf-8", "ok\n");
     if (path === "/metrics") {
       if (request.certificateName?.() == null) admitCaller(request, "reader", access);
-      return metricsAnswer(etcdMetrics(api.ports, api.calls));
+      return metricsAnswer(etcdMetrics(api.deps, api.calls));
     }
     if (!["/health", "/readyz"].includes(path)) return await callJson(request, path, api, pause);
     // Liveness probes older than `/livez` use this URL, and must not restart a node that lacks a
     // leader.
     const isLiveness = path === "/health" && /[?&]serializable=true/.test(request.target);
-    const isReady = isLiveness || api.ports.isReady();
+    const isReady = isLiveness || api.deps.isReady();
     return jsonAnswer(isReady ? 200 : 503, { health: String(isReady), reason: "" });
   } catch (thrown) {
     const error = toEtcdError(thrown);
@@ -84,13 +84,13 @@ export async function callJson(
     throw new EtcdError("unimplemented", `Cairn does not serve ${request.method} ${path}`);
   const method = METHODS[name];
   // Base64 makes a request a third longer.
-  const bytesMax = Math.ceil((api.ports.limits.requestBytesMax * 4) / 3);
+  const bytesMax = Math.ceil((api.deps.limits.requestBytesMax * 4) / 3);
   const body = fromUtf8(await request.body(bytesMax, "HTTP_BODY_TOO_LARGE"));
   const texts = isStream(name) ? objectsIn(body) : [body];
   const messages = texts.map((text) => method.fromJson(text, !isStrict));
   if (request.header("grpc-metadata-hasleader") === "true" && api.lacksLeader()) throw noLeader();
   if (["lock", "campaign", "hashKv", "defragment"].includes(name)) request.keepWaiting?.();
-  const { turn } = api.ports.store.ports;
+  const { turn } = api.deps.store.deps;
   if (body.length > LONG_BODY_BYTES) await turn();
   const credentials = {
     secret: bearerOf(request) ?? (request.header("authorization") || null),

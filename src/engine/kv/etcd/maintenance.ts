@@ -4,9 +4,9 @@
  */
 import { KvFault } from "../commands.ts";
 import type { Caller } from "../tokens.ts";
+import type { Api } from "./deps.ts";
 import { EtcdError } from "./errors.ts";
 import { hashRead } from "./hash.ts";
-import type { Api } from "./ports.ts";
 import type { Message } from "./proto.ts";
 import { numberOf } from "./requests.ts";
 import type { Presence } from "./store.ts";
@@ -28,7 +28,7 @@ function mustBeAdministrator({ grants }: Caller): void {
 }
 
 async function members(api: Api): Promise<object> {
-  const all = (await api.ports.members()).map(({ name, peer, url, votes }) => ({
+  const all = (await api.deps.members()).map(({ name, peer, url, votes }) => ({
     ID: api.memberId(name),
     name,
     peerURLs: [`cairn://${peer}`],
@@ -39,8 +39,8 @@ async function members(api: Api): Promise<object> {
 }
 
 function status(api: Api): object {
-  const { leader, term, version, isLearner } = api.ports.facts();
-  const { fileBytes, liveBytes, roomBytes } = api.ports.storeBytes();
+  const { leader, term, version, isLearner } = api.deps.facts();
+  const { fileBytes, liveBytes, roomBytes } = api.deps.storeBytes();
   return {
     header: api.header(),
     version: VERSIONS.etcdserver,
@@ -59,16 +59,16 @@ function status(api: Api): object {
 function alarm(api: Api, { request }: Asked): object {
   if (request["action"] === ACTIVATE)
     throw new EtcdError("unimplemented", "Cairn raises no alarms on request");
-  const { store, isFull } = api.ports;
+  const { store, isFull } = api.deps;
   if (request["action"] !== GET) store.wasOutOfSpace = false;
   const isRaised = request["action"] === GET && (store.wasOutOfSpace || isFull());
-  const alarms = isRaised ? [{ memberID: api.memberId(api.ports.self), alarm: NO_SPACE }] : [];
+  const alarms = isRaised ? [{ memberID: api.memberId(api.deps.self), alarm: NO_SPACE }] : [];
   return { header: api.header(), alarms };
 }
 
 async function hashKv(api: Api, { request, caller, client }: Asked): Promise<object> {
   mustBeAdministrator(caller);
-  const { store } = api.ports;
+  const { store } = api.deps;
   const asked = Math.max(0, numberOf(request["revision"]));
   await store.catchUp();
   const { result } = await store.gathered(hashRead, { revision: asked }, client);
@@ -84,7 +84,7 @@ async function hashKv(api: Api, { request, caller, client }: Asked): Promise<obj
 
 async function defragment(api: Api, { caller }: Asked): Promise<object> {
   mustBeAdministrator(caller);
-  await api.ports.defragment();
+  await api.deps.defragment();
   return { header: api.header() };
 }
 

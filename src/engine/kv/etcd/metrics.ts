@@ -3,8 +3,8 @@
  * names.
  */
 import { gauge, type Metric, metric } from "../../http/metrics.ts";
+import type { ApiDeps } from "./deps.ts";
 import { VERSIONS } from "./maintenance.ts";
-import type { ApiPorts } from "./ports.ts";
 import { METHODS, type MethodName } from "./proto.ts";
 
 /** gRPC's statuses, by their numbers. */
@@ -62,20 +62,20 @@ export class CallCounts {
 const labelled = (name: string, help: string, labels: Record<string, string>): Metric =>
   metric("gauge", name, help, [{ labels, value: 1 }]);
 
-export const etcdMetrics = (ports: ApiPorts, calls: CallCounts): Metric[] => [
+export const etcdMetrics = (deps: ApiDeps, calls: CallCounts): Metric[] => [
   labelled("etcd_server_version", "The version of etcd that clients are told.", {
     server_version: VERSIONS.etcdserver,
   }),
-  ...ports.metrics(),
+  ...deps.metrics(),
   gauge(
     "etcd_mvcc_db_total_size_in_bytes",
     "The size of the store's file.",
-    ports.storeBytes().fileBytes,
+    deps.storeBytes().fileBytes,
   ),
   gauge(
     "etcd_mvcc_db_total_size_in_use_in_bytes",
     "The size of the store's file without its free pages.",
-    ports.storeBytes().liveBytes,
+    deps.storeBytes().liveBytes,
   ),
   ...calls.metrics(),
 ];

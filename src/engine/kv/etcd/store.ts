@@ -55,7 +55,7 @@ const SEND_TRIES = 3;
 /** A waiting client. `signal` aborts when it stops waiting, which short requests never check. */
 export type Presence = { readonly signal: AbortSignal; readonly rangeBytesMax?: number };
 
-export type StorePorts = {
+export type StoreDeps = {
   readonly ask: AskReplica;
   /** Reads the newest chosen state. Throws NOT_READY. */
   chosen<T>(work: (view: View, version: number) => T): T;
@@ -102,7 +102,7 @@ async function beginningOf(
 
 export class RevisionStore {
   readonly watches = new Watches();
-  readonly ports: StorePorts;
+  readonly deps: StoreDeps;
   /** The last put through this node's etcd API was refused for lack of space. */
   wasOutOfSpace = false;
   private readonly largeReads = new Semaphore(LARGE_READS_MAX);
@@ -119,13 +119,13 @@ export class RevisionStore {
   private isUpgraded = false;
   private isAdvancing = false;
 
-  constructor(ports: StorePorts) {
-    this.ports = ports;
+  constructor(deps: StoreDeps) {
+    this.deps = deps;
   }
 
   /** The store's state row at the chosen version, or null in format 1. */
   state(): State | null {
-    return this.ports.chosen((view, version) => this.stateAt(view, version));
+    return this.deps.chosen((view, version) => this.stateAt(view, version));
   }
 
   private stateAt(view: View, version: number): State | null {
@@ -134,7 +134,7 @@ export class RevisionStore {
   }
 
   view<T>(work: (view: View) => T): T {
-    return this.ports.chosen(work);
+    return this.deps.chosen(work);
   }
 
   /** Whether the caller is still valid: neither its token nor its secret is revoked. */
@@ -152,8 +152,8 @@ export class RevisionStore {
   /** `PUT /kv/KEY?ttl=`: the key gets a lease of its own. */
   async putFor(put: RequestOf<"kv.put">, ttlSeconds: number, caller: string): Promise<Answer> {
     await this.open();
-    const command = { ...put, kind: "put-for", id: this.ports.randomId(), ttlSeconds } as const;
-    const answer = await this.ports.ask(requestOf(command, caller));
+    const command = { ...put, kind: "put-for", id: this.deps.randomId(), ttlSeconds } as const;
+    const answer = await this.deps.ask(requestOf(command, caller));
     if (answer.kind !== "kv.done") return answer;
     throw new EngineError("LOG_BUSY", "the cluster has too many leases");
   }
@@ -178,15 +178,15 @@ export class RevisionStore {
   private async upgrade(): Promise<void> {
     await this.catchUp();
     if (this.state() !== null) return;
-    const upgrade = await this.ports.firstUpgrade();
-    const answer = await this.ports.ask({ kind: "kv.upgrade", ...upgrade });
+    const upgrade = await this.deps.firstUpgrade();
+    const answer = await this.deps.ask({ kind: "kv.upgrade", ...upgrade });
     // The client's own request has not been sent, so its outcome is not in doubt.
     if (answer.kind === "refused") throw new EngineError("NOT_READY", answer.text);
   }
 
   /** Resolves once this node has everything that was acknowledged before the call. */
   async catchUp(): Promise<void> {
-    const answer = await this.ports.ask({ kind: "table.read", local: false, minVersion: 0 });
+    const answer = await this.deps.ask({ kind: "table.read", local: false, minVersion: 0 });
     mustBe(answer, "table.version");
   }
 
@@ -199,9 +199,9 @@ export class RevisionStore {
   send(command: KvCommand, caller: string): Promise<Answer> {
     const request = requestOf(command, caller);
     const ask = (): Promise<Answer> =>
-      isRepeatable(command) ? this.insist(request) : this.ports.ask(request);
+      isRepeatable(command) ? this.insist(request) : this.deps.ask(request);
     const isLong = command.kind === "txn" && request.body.length > LONG_COMMAND_BYTES;
-    return isLong ? this.ports.turn().then(ask) : ask();
+    return isLong ? this.deps.turn().then(ask) : ask();
   }
 
   /**
@@ -215,14 +215,14 @@ export class RevisionStore {
       if (sentCount === SEND_TRIES || !this.unanswered.has(send)) return;
       sentCount++;
       openCount++;
-      this.ports.ask(request).then((answer) => {
+      this.deps.ask(request).then((answer) => {
         openCount--;
         const isLost = answer.kind === "refused" && answer.code === "PAXOS_OUTCOME_UNKNOWN";
         if (isLost && sentCount === 1) send();
         if (answer.kind !== "refused" || openCount === 0) resolve(answer);
       }, reject);
     };
-    this.leader ??= this.ports.leader();
+    this.leader ??= this.deps.leader();
     this.unanswered.add(send);
     send();
     return promise.finally(() => this.unanswered.delete(send));
@@ -234,14 +234,14 @@ export class RevisionStore {
       // A scan cannot pause among the rows that a removal has yet to erase.
       this.state()?.removal != null
         ? null
-        : this.ports.chosen((view, version) => shortList(ask, view, version, meter)),
+        : this.deps.chosen((view, version) => shortList(ask, view, version, meter)),
     );
     return short ?? this.gathered(listRead, ask, client);
   }
 
   /** The URL of a member's etcd port; empty if it has none, and null if it has not announced one yet. */
   urlOf(node: string): string | null {
-    const row = this.ports.chosen((view) => view.get(rowKeys.port(node)));
+    const row = this.deps.chosen((view) => view.get(rowKeys.port(node)));
     return row === null ? null : fromUtf8(row.value);
   }
 
@@ -273,28 +273,28 @@ export class RevisionStore {
     else this.followLeader();
     if (this.isAdvancing || this.watches.count === 0) return;
     this.isAdvancing = true;
-    void this.ports.turn().then(() => {
+    void this.deps.turn().then(() => {
       this.isAdvancing = false;
       try {
         const meter = new Meter(WATCH_ROWS, WATCH_BYTES);
         if (this.atNewest((source) => this.watches.advance(source, meter))) this.wake();
       } catch (error) {
         if (!(error instanceof EngineError)) throw error;
-        this.ports.watchesFailed(error);
+        this.deps.watchesFailed(error);
       }
     });
   }
 
   private followLeader(): void {
-    const leader = this.ports.leader();
+    const leader = this.deps.leader();
     if (leader === null || leader === this.leader) return;
     this.leader = leader;
     // The resends are deferred, because `wake` is called from within the core's step.
-    for (const send of this.unanswered) void this.ports.turn().then(send);
+    for (const send of this.unanswered) void this.deps.turn().then(send);
   }
 
   atNewest<T>(work: (source: Source) => T): T {
-    return this.ports.chosen((view, version) => {
+    return this.deps.chosen((view, version) => {
       const state = this.stateAt(view, version);
       if (state === null) throw new EngineError("NOT_READY", "this node has no revisions yet");
       return work({ view, state });
@@ -319,7 +319,7 @@ export class RevisionStore {
     await this.largeReads.take();
     try {
       mustBeWanted(client);
-      return await gather(this.ports.large(read, ask), () => mustBeWanted(client));
+      return await gather(this.deps.large(read, ask), () => mustBeWanted(client));
     } finally {
       this.largeReads.release();
     }
@@ -332,14 +332,14 @@ export class RevisionStore {
     client: Presence,
     onEnd: (result: Result) => void,
   ): Promise<Encoded> {
-    const { streams, largeReads, ports } = this;
+    const { streams, largeReads, deps } = this;
     let hasSlot = false;
     async function* partsOf(): AsyncGenerator<Uint8Array> {
       const end = (): void => void rest.return(undefined);
       // The client may disconnect before the rest of the response is consumed.
       client.signal.addEventListener("abort", end);
       try {
-        await using steps = ports.large(read, ask);
+        await using steps = deps.large(read, ask);
         for (;;) {
           mustBeWanted(client);
           const step = await steps.next();
@@ -368,7 +368,7 @@ export class RevisionStore {
   }
 
   private nextTurn(): Promise<void> {
-    this.refill ??= this.ports.turn().then(() => {
+    this.refill ??= this.deps.turn().then(() => {
       this.refill = null;
       this.meter = new Meter(TURN_ROWS, TURN_BYTES);
     });

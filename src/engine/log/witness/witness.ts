@@ -23,7 +23,7 @@ import {
 
 export const KEY_FILE = "witness.key";
 
-export type WitnessPorts = {
+export type WitnessDeps = {
   readonly files: Files;
   /** The folder of `files`, for messages. */
   readonly dir: string;
@@ -42,17 +42,17 @@ export type WitnessReply = { readonly status: number; readonly text: string };
  * Opens or creates a witness. The first start stores the state before the key, so a key alone means
  * that the state was lost. Throws WITNESS_STATE_LOST, or BAD_OPTION if the witness has another name.
  */
-export function* openWitness(ports: WitnessPorts, name: string | undefined): Task<Witness> {
-  const { files, dir } = ports;
-  let [seed, state] = [ports.readKey(), readState(files, dir)];
+export function* openWitness(deps: WitnessDeps, name: string | undefined): Task<Witness> {
+  const { files, dir } = deps;
+  let [seed, state] = [deps.readKey(), readState(files, dir)];
   if (seed === null && Object.keys(state?.logs ?? {}).length === 0) {
-    seed = ports.newSeed();
+    seed = deps.newSeed();
     const publicKey = publicKeyOf(seed);
     const vkey = vkeyOf(name ?? `witness-${toHex(publicKey.subarray(0, 4))}`, 4, publicKey);
     state = { vkey, logs: {} };
     yield* writeState(files, state);
-    ports.storeKey(seed);
-    ports.note(`created a new key in ${dir}/${KEY_FILE}`);
+    deps.storeKey(seed);
+    deps.note(`created a new key in ${dir}/${KEY_FILE}`);
   }
   const lost = (what: string): EngineError =>
     new EngineError("WITNESS_STATE_LOST", `${dir}/${what}`);
@@ -63,13 +63,13 @@ export function* openWitness(ports: WitnessPorts, name: string | undefined): Tas
     throw lost(`${STATE_FILE} belongs to another key than ${KEY_FILE}`);
   if (name !== undefined && name !== own)
     throw new EngineError("BAD_OPTION", `--name ${name}: the witness in ${dir} is called ${own}`);
-  return new Witness(ports, seed, state);
+  return new Witness(deps, seed, state);
 }
 
 export class Witness {
   readonly name: string;
   readonly vkey: string;
-  private readonly ports: WitnessPorts;
+  private readonly deps: WitnessDeps;
   private readonly seed: Uint8Array;
   private readonly lock = new Lock();
   private logs: WitnessState["logs"];
@@ -78,10 +78,10 @@ export class Witness {
   /** The last warning on each subject, since a refused log tries again every few seconds. */
   private readonly warnings = new Map<string, string>();
 
-  constructor(ports: WitnessPorts, seed: Uint8Array, { vkey, logs }: WitnessState) {
+  constructor(deps: WitnessDeps, seed: Uint8Array, { vkey, logs }: WitnessState) {
     this.name = splitVkey(vkey).name;
     this.vkey = vkey;
-    this.ports = ports;
+    this.deps = deps;
     this.seed = seed;
     this.logs = logs;
   }
@@ -93,24 +93,24 @@ export class Witness {
 
   /** Answers `add-checkpoint`. Throws if the state cannot be stored. */
   *add(body: Uint8Array): Task<WitnessReply> {
-    const offer = readOffer(body, this.ports.logs);
+    const offer = readOffer(body, this.deps.logs);
     return "status" in offer ? offer : yield* this.lock.hold(this.decide(offer));
   }
 
   private *decide(offer: Offer): Task<WitnessReply> {
-    const { name, seed, vkey, ports } = this;
+    const { name, seed, vkey, deps } = this;
     const log = hashOf(offer.checkpoint.origin);
     const known = this.logs[log];
     const refusal = refusalOf(offer, treeOf(known));
     if (refusal?.conflict !== undefined && known !== undefined)
       yield* this.report(refusal.conflict, known, offer);
     if (refusal !== null) return refusal;
-    const timeSeconds = Math.max(1, Math.floor(ports.timeMs() / 1_000));
+    const timeSeconds = Math.max(1, Math.floor(deps.timeMs() / 1_000));
     const line = cosign({ name, seed, note: offer.note, timeSeconds });
     const logs = { ...this.logs, [log]: offer.note + line };
     try {
       // A client that replays the last checkpoint causes at most one write per second.
-      if (logs[log] !== known || !this.isSynced) yield* writeState(ports.files, { vkey, logs });
+      if (logs[log] !== known || !this.isSynced) yield* writeState(deps.files, { vkey, logs });
     } catch (error) {
       if (error instanceof EngineError) this.warn(STATE_FILE, `cannot cosign: ${error.message}`);
       throw error;
@@ -121,7 +121,7 @@ export class Witness {
   }
 
   private *report(kind: Conflict, known: string, offer: Offer): Task {
-    const { files, dir } = this.ports;
+    const { files, dir } = this.deps;
     const { origin } = offer.checkpoint;
     const ours = `the one cosigned at size ${treeOf(known).size}`;
     const what =
@@ -138,7 +138,7 @@ export class Witness {
   }
 
   private warn(subject: string, text: string): void {
-    if (this.warnings.get(subject) !== text) this.ports.note(`warning: ${escapeLine(text)}`);
+    if (this.warnings.get(subject) !== text) this.deps.note(`warning: ${escapeLine(text)}`);
     this.warnings.set(subject, text);
   }
 }

@@ -3,7 +3,7 @@
  * of a cluster should have the same values.
  */
 
-import { DEFAULT_SETTINGS, type S3Settings } from "../../s3/chunks/ports.ts";
+import { DEFAULT_SETTINGS, type S3Settings } from "../../s3/chunks/deps.ts";
 import { INLINE_BYTES_MAX } from "../../s3/metadata/schema.ts";
 import { choiceForm, countForm, flagForm, type TomlSection, textForm } from "./toml-section.ts";
 

@@ -25,11 +25,11 @@ import { importStep } from "../../kv/etcd/import-route.ts";
 import { createToken, listTokens, revokeToken, rotateToken } from "../../kv/etcd/token-routes.ts";
 import { seedOf } from "../../log/api/promote.ts";
 import { ScrubRoute } from "../../log/api/scrub.ts";
+import type { NodeParts } from "../../operations/deps.ts";
 import type { Finalizer } from "../../operations/finalize.ts";
 import type { Callers } from "../../operations/join/callers.ts";
 import type { WaitReport } from "../../operations/join/wait-report.ts";
 import { answerAmend, answerLayout, formatObstacle } from "../../operations/members/settings.ts";
-import type { NodeParts } from "../../operations/ports.ts";
 import { Readiness } from "../../operations/readiness.ts";
 import { metricsOf, type NodeView, statusOf } from "../../operations/report.ts";
 import type { Reservations } from "../../operations/reservations.ts";
@@ -38,7 +38,7 @@ import { allMembers, nonVotersOf } from "../../paxos/cluster-map.ts";
 import type { LargeReads } from "../../paxos/services/large-read.ts";
 import { createKey, listKeys, revokeKey, updateKey } from "../../s3/admin/keys.ts";
 import { bucketNames, readUsage, setQuota } from "../../s3/admin/usage.ts";
-import { commit } from "../../s3/chunks/ports.ts";
+import { commit } from "../../s3/chunks/deps.ts";
 import type { LiveConfig } from "../config/live-config.ts";
 import { hasLogKey } from "../config/log-key.ts";
 import { portableConfig } from "../config/portable.ts";
@@ -65,7 +65,7 @@ import type { Replica } from "../replica/replica.ts";
 import type { S3Host } from "../s3/host.ts";
 import type { Disk } from "../store/disk.ts";
 import { mustBeClearable } from "../store/recheck.ts";
-import { REAL_CLOCK } from "../task-ports.ts";
+import { REAL_CLOCK } from "../task-deps.ts";
 import type { Volumes } from "../volume/volumes.ts";
 import { BackupRoutes } from "./backup-routes.ts";
 import { captureRoute } from "./capture-route.ts";
@@ -325,7 +325,7 @@ const s3Handlers = ({ admin, secret }: S3Host, node: S3Teller): Handlers<Below<"
   "POST /s3/quota": ({ body }) => promised(setQuota(admin.table, body)),
   "POST /s3/restart-audit": ({ body }) => promised(admin.restartAudit(body)),
   "POST /s3/release-gc": () =>
-    promised(commit(admin.table.ports, { kind: "release-gc" })).then(() => ({ isGcHeld: false })),
+    promised(commit(admin.table.deps, { kind: "release-gc" })).then(() => ({ isGcHeld: false })),
   "GET /s3/job": () => admin.jobStatus(),
   "POST /s3/job": ({ body: { name, node, graceMs, isDryRun } }) =>
     admin.startJob({ name, node, graceMs, isDryRun }),

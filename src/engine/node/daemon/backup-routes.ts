@@ -13,7 +13,7 @@ import { promised } from "../../host/task.ts";
 import { gauge, type Metric } from "../../http/metrics.ts";
 import { bytesAnswer, type HttpAnswer, type HttpRequest } from "../../http/types.ts";
 import type { LargeReads } from "../../paxos/services/large-read.ts";
-import { catchUp } from "../../s3/chunks/ports.ts";
+import { catchUp } from "../../s3/chunks/deps.ts";
 import type { Span } from "../../s3/chunks/transfer/reader.ts";
 import { type NodeConfig, readLogSeed } from "../config/config.ts";
 import { hasLogKey } from "../config/log-key.ts";
@@ -108,9 +108,9 @@ export class BackupRoutes {
   }
 
   private async rows({ signal }: HttpRequest): Promise<HttpAnswer> {
-    const { ports } = this.parts.s3.openTable();
-    await promised(catchUp(ports));
-    const version = ports.read((rows) => rows.version);
+    const { deps } = this.parts.s3.openTable();
+    await promised(catchUp(deps));
+    const version = deps.read((rows) => rows.version);
     const store = this.parts.replica?.store;
     if (store === undefined) throw new EngineError("NOT_READY", "the node's store is not open");
     await store.moved(version - 1, APPLIED_MS, signal);

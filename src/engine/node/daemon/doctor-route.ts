@@ -18,7 +18,7 @@ import { endpointText, isLoopback } from "../os/endpoint.ts";
 import { probeMember } from "../replica/twin.ts";
 import type { S3Host } from "../s3/host.ts";
 import { isNearlyFull } from "../store/disk.ts";
-import { REAL_CLOCK } from "../task-ports.ts";
+import { REAL_CLOCK } from "../task-deps.ts";
 
 /** The timeout for probing a peer: a connection, a handshake and one reply, on a busy machine. */
 const PROBE_MS = 4_000;

@@ -3,11 +3,11 @@
  * (docs/design/operations.md).
  */
 import { futureOf } from "../../host/task.ts";
-import type { NodeParts } from "../../operations/ports.ts";
+import type { NodeParts } from "../../operations/deps.ts";
 import type { NodeConfig } from "../config/config.ts";
 import type { Replica } from "../replica/replica.ts";
 import type { S3Host } from "../s3/host.ts";
-import { REAL_CLOCK } from "../task-ports.ts";
+import { REAL_CLOCK } from "../task-deps.ts";
 import { reachOf } from "./member-reach.ts";
 
 export type OpenDaemon = Pick<NodeParts, "run" | "events"> & {

@@ -5,7 +5,7 @@ import type { ScrubAges } from "../../health/overview.ts";
 import type { ScrubSchedule } from "../../host/scrub-schedule.ts";
 import { promised, Scope, spawn, taskOf } from "../../host/task.ts";
 import { type Metric, metric } from "../../http/metrics.ts";
-import type { NodeParts } from "../../operations/ports.ts";
+import type { NodeParts } from "../../operations/deps.ts";
 import { attempt } from "../../operations/tasks.ts";
 import { VolumeScrub } from "../../operations/volume-scrub.ts";
 import { allMaps } from "../../volume/service.ts";

@@ -8,7 +8,7 @@ import { EngineError } from "../../base/errors.ts";
 import { IMPORT_MARK } from "../../health/unfinished.ts";
 import { promised } from "../../host/task.ts";
 import { mustBe } from "../../kv/api/routes.ts";
-import type { NodeParts } from "../../operations/ports.ts";
+import type { NodeParts } from "../../operations/deps.ts";
 import { listUnfinished } from "../../operations/report.ts";
 import { checkedWorkId } from "../../volume/restoring.ts";
 

@@ -19,7 +19,7 @@ import type { EventLog } from "../events/event-log.ts";
 import type { DiskUse } from "../host/lane-disks.ts";
 import { repeatEvery } from "../os/beat.ts";
 import { Activity, type Counts, FLUSH, TRANSFER } from "../store/activity.ts";
-import { REAL_CLOCK } from "../task-ports.ts";
+import { REAL_CLOCK } from "../task-deps.ts";
 import { createMark, MARK_FILE, readKnown, writeKnown } from "./marks.ts";
 import { draftsIn, holdsData, look, PROBE_FILE, probe, unlessFull } from "./observe.ts";
 
@@ -68,13 +68,13 @@ export class DataDisks extends DiskSet {
 
   /** Loads the known and the configured data disks. Throws STORE_CORRUPT. */
   async open(data: DataConfig): Promise<void> {
-    await promised(this.load(await readKnown(this.ports.nodeDir), data));
+    await promised(this.load(await readKnown(this.deps.nodeDir), data));
   }
 
   /** Opens the disks and starts monitoring them. Returns a function that stops the monitoring. */
   async follow(data: DataConfig): Promise<() => Promise<void>> {
     await this.open(data);
-    const config = [join(this.ports.nodeDir, CONFIG_FILE)];
+    const config = [join(this.deps.nodeDir, CONFIG_FILE)];
     const endWatch = await watchFiles(
       () => config,
       () => this.reload(),
@@ -131,7 +131,7 @@ export class DataDisks extends DiskSet {
   }
 
   private async reload(): Promise<void> {
-    const { nodeDir, events } = this.ports;
+    const { nodeDir, events } = this.deps;
     try {
       this.list((await loadSettings(nodeDir)).data);
       void promised(this.check());

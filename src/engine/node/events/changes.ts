@@ -4,7 +4,7 @@
  * log. The caller supplies the samples and the time.
  */
 
-import type { EventFields } from "../../operations/ports.ts";
+import type { EventFields } from "../../operations/deps.ts";
 import type { CollectReport } from "../../s3/chunks/garbage/collector.ts";
 import type { EventLog } from "./event-log.ts";
 

@@ -3,7 +3,7 @@
  * each event, and keeps the newest for `/events`. A message is a fixed phrase. What varies goes in
  * the fields, and the first field names the subject (a peer, a volume).
  */
-import type { EventFields } from "../../operations/ports.ts";
+import type { EventFields } from "../../operations/deps.ts";
 import { formatEvent, isAtLeast, type Level, type LogFormat, type LoggedEvent } from "./event.ts";
 
 /** The rate limit: how many events with the same message and subject are written in one window. */

@@ -2,7 +2,7 @@
  * An event and its two line formats (docs/operations.md). Fields may hold users' text, so a line
  * never contains a raw control character, and text cannot pass for another field.
  */
-import type { EventFields } from "../../operations/ports.ts";
+import type { EventFields } from "../../operations/deps.ts";
 
 export const LEVELS = ["debug", "info", "warn", "error"] as const;
 export type Level = (typeof LEVELS)[number];

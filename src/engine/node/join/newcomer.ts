@@ -48,6 +48,7 @@ import { lockFile } from "../os/lock.ts";
 import { bindable } from "../os/own-name.ts";
 import { replaceFile } from "../os/replace-file.ts";
 import { BIRTH_BYTES } from "../store/birth.ts";
+import { firstStartDeps, watchCalls } from "./deps.ts";
 import {
   answerJoin,
   askEntry,
@@ -58,7 +59,6 @@ import {
   type Welcome,
 } from "./exchange.ts";
 import { listenAddresses, portValues } from "./listen.ts";
-import { firstStartPorts, watchCalls } from "./ports.ts";
 import { addressesOf, merged, type Peer, peersText, type StartSettings } from "./settings.ts";
 
 const GRACE_MS = 500;
@@ -173,7 +173,7 @@ class WaitingRoom {
     this.node = draft();
     this.newcomer = new Newcomer<Hello | Unheard, Welcome>(
       {
-        ...firstStartPorts(this.node, events, signal),
+        ...firstStartDeps(this.node, events, signal),
         // A single node on loopback is unreachable from other machines, so it need not wait for their
         // connections.
         ...(listed.isSingle && isLoopback(this.node.listen.peer.host) ? { listenMs: 0 } : {}),

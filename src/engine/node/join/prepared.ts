@@ -18,7 +18,7 @@ import { askMember } from "../replica/twin.ts";
 import { birthOf, lifeOf, setLife } from "../store/birth.ts";
 import type { Disk } from "../store/disk.ts";
 import { restoredPromises } from "../store/restored.ts";
-import { firstStartPorts } from "./ports.ts";
+import { firstStartDeps } from "./deps.ts";
 
 export type FirstStart = {
   readonly node: NodeConfig;
@@ -38,7 +38,7 @@ export async function startPrepared(options: FirstStart): Promise<boolean> {
   if (lifeOf(disk) === "started" || (await clusterAround(node.dir)) !== null) return false;
   const { name, key, cosignerKey, receiptKey } = node.self;
   const start = new PreparedStart({
-    ...firstStartPorts(node, events, signal),
+    ...firstStartDeps(node, events, signal),
     name,
     members: node.members,
     restored: restoredPromises(disk),

@@ -16,9 +16,9 @@ import { gunzipSync } from "node:zlib";
 import { RENEWALS_MAX } from "../../kv/commands.ts";
 import type { Credentials } from "../../kv/etcd/access.ts";
 import { type EtcdApi, isStream } from "../../kv/etcd/api.ts";
+import type { ApiStream } from "../../kv/etcd/deps.ts";
 import { EtcdError, noLeader, toEtcdError, tooBusy, tooLarge } from "../../kv/etcd/errors.ts";
 import type { Encoded } from "../../kv/etcd/pieces.ts";
-import type { ApiStream } from "../../kv/etcd/ports.ts";
 import { BY_GRPC_PATH, METHODS, type MethodName } from "../../kv/etcd/proto.ts";
 import type { Http2Socket } from "../http/http2-socket.ts";
 import { atTurnsEnd } from "../os/turn.ts";
@@ -58,7 +58,7 @@ let callCount = 0;
  * writes, so a node that cannot serve closes the connection.
  */
 export function serveGrpc(socket: Http2Socket, api: EtcdApi): void {
-  if (socket.host.isClosing || !api.ports.canServe()) return void socket.cut();
+  if (socket.host.isClosing || !api.deps.canServe()) return void socket.cut();
   const server = createServer(OPTIONS);
   const calls = new Set<Call>();
   const windows = new SendWindows(2 * STREAMS_MAX);
@@ -78,7 +78,7 @@ export function serveGrpc(socket: Http2Socket, api: EtcdApi): void {
     stream.on("error", () => {}); // it closes next
     const { id = 0 } = stream;
     stream.once("close", () => windows.forget(id));
-    if (isLeaving || !api.ports.canServe()) {
+    if (isLeaving || !api.deps.canServe()) {
       sendAway();
       return void refuse(stream);
     }
@@ -117,7 +117,7 @@ export function serveGrpc(socket: Http2Socket, api: EtcdApi): void {
       if (session?.destroyed === false && !session.closed) session.ping(() => {});
     },
     check: (nowMs) => {
-      if (!api.ports.canServe()) sendAway();
+      if (!api.deps.canServe()) sendAway();
       for (const call of calls) call.check(nowMs);
     },
     stop: sendAway,
@@ -295,7 +295,7 @@ class Call {
     }
     const bytes = this.inbox.length === 1 ? (this.inbox[0] as Buffer) : Buffer.concat(this.inbox);
     const end = PREFIX_BYTES + bytes.readUInt32BE(1);
-    if (end > PREFIX_BYTES + this.api.ports.limits.requestBytesMax)
+    if (end > PREFIX_BYTES + this.api.deps.limits.requestBytesMax)
       return void this.fail(tooLarge());
     if (end > bytes.length) {
       [this.inbox, this.wantedBytes] = [[bytes], end];
@@ -307,7 +307,7 @@ class Call {
       ({ messages, taken } = messagesIn(
         bytes,
         this.name === "keepAlive" ? RENEWALS_MAX : 1,
-        this.isGzip ? this.api.ports.limits.requestBytesMax : null,
+        this.isGzip ? this.api.deps.limits.requestBytesMax : null,
       ));
     } catch (error) {
       return void this.fail(toEtcdError(error));

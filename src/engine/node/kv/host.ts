@@ -11,9 +11,9 @@ import type { NodeId } from "../../base/ids.ts";
 import type { Metric } from "../../http/metrics.ts";
 import { type HttpAnswer, type HttpRequest, splitTarget } from "../../http/types.ts";
 import type { EtcdApi } from "../../kv/etcd/api.ts";
+import type { ApiDeps } from "../../kv/etcd/deps.ts";
 import { stopped, toEtcdError } from "../../kv/etcd/errors.ts";
-import type { ApiPorts } from "../../kv/etcd/ports.ts";
-import { RevisionStore, type StorePorts } from "../../kv/etcd/store.ts";
+import { RevisionStore, type StoreDeps } from "../../kv/etcd/store.ts";
 import { KEEP_MS } from "../../kv/history.ts";
 import { KV_FORMAT } from "../../kv/schema.ts";
 import { allMembers, isNonVoter } from "../../paxos/cluster-map.ts";
@@ -149,7 +149,7 @@ export class EtcdHost {
     if (this.api !== null) return this.api;
     const { EtcdApi } = await import("../../kv/etcd/api.ts");
     if (this.api !== null) return this.api;
-    const api = new EtcdApi(this.apiPorts());
+    const api = new EtcdApi(this.apiDeps());
     const every = (ms: number, work: () => void): void => {
       this.ends.push(repeatEvery(ms, work));
     };
@@ -169,7 +169,7 @@ export class EtcdHost {
     return api;
   }
 
-  private apiPorts(): ApiPorts {
+  private apiDeps(): ApiDeps {
     const { node, replica, disk, isReady } = this.parts;
     const trustsCertificates = node.tls?.clientCertAuth === true;
     const access = accessOf(node, node.listen.etcd);
@@ -238,7 +238,7 @@ export class EtcdHost {
   }
 
   /** A client that replaces its endpoints with this list must not lose the other nodes. */
-  private async members(): ReturnType<ApiPorts["members"]> {
+  private async members(): ReturnType<ApiDeps["members"]> {
     const { node, replica } = this.parts;
     const urls = (): (string | null)[] =>
       allMembers(replica.map()).map(({ id }) => this.store.urlOf(id));
@@ -258,7 +258,7 @@ export class EtcdHost {
     });
   }
 
-  private async firstUpgrade(): ReturnType<StorePorts["firstUpgrade"]> {
+  private async firstUpgrade(): ReturnType<StoreDeps["firstUpgrade"]> {
     const ids = allMembers(this.parts.replica.map()).map(({ id }) => id);
     const doubt = await this.parts.doubtAbout(ids);
     if (doubt === null)

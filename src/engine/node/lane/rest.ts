@@ -8,9 +8,9 @@ const RESTING_SHARE = 0.02;
 /** The interval between idle checks. It is long, because code must be recompiled after the heap is shrunk. */
 export const REST_LOOK_MS = 300_000;
 
-export type RestPorts = { cpuMs(): number; shrink(): void };
+export type RestDeps = { cpuMs(): number; shrink(): void };
 
-export const REAL_REST: RestPorts = {
+export const REAL_REST: RestDeps = {
   cpuMs() {
     const { user, system } = process.threadCpuUsage();
     return (user + system) / 1_000;
@@ -19,13 +19,13 @@ export const REAL_REST: RestPorts = {
 };
 
 /** Returns the check to run every `REST_LOOK_MS`. It shrinks the heap once after each busy period. */
-export function restWatch(ports: RestPorts): () => void {
+export function restWatch(deps: RestDeps): () => void {
   let lookedMs = 0;
   let hasWorked = true;
   return () => {
-    const cpuMs = ports.cpuMs();
+    const cpuMs = deps.cpuMs();
     const isResting = cpuMs - lookedMs < RESTING_SHARE * REST_LOOK_MS;
-    if (isResting && hasWorked) ports.shrink();
+    if (isResting && hasWorked) deps.shrink();
     hasWorked = !isResting;
     lookedMs = cpuMs;
   };

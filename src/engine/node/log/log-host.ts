@@ -15,7 +15,7 @@ import { type LogStatus, logStatus } from "../../log/api/status.ts";
 import type { MergeConfig } from "../../log/merge/config.ts";
 import { isUnreadable } from "../../log/merge/repair/findings.ts";
 import { roundOf, stepKey } from "../../operations/log/merge-loop.ts";
-import { LogScrubber, type ScrubberPorts } from "../../operations/log/scrubber.ts";
+import { LogScrubber, type ScrubberDeps } from "../../operations/log/scrubber.ts";
 import { UseWatch } from "../../operations/log/use-watch.ts";
 import { isDamage } from "../../store/lmdb/audit.ts";
 import { refused } from "../../wire/messages.ts";
@@ -30,10 +30,10 @@ import { type Lock, lockFile } from "../os/lock.ts";
 import { random } from "../os/random.ts";
 import type { Disk } from "../store/disk.ts";
 import { scheduleOn } from "../store/service-rows.ts";
-import { REAL_CLOCK } from "../task-ports.ts";
+import { REAL_CLOCK } from "../task-deps.ts";
 import { type MergeChild, startMergeChild } from "./child.ts";
 import { isRebuilding, markStopped, openLog } from "./log-files.ts";
-import { logFilesOf, withRepairRun } from "./scrubber-ports.ts";
+import { logFilesOf, withRepairRun } from "./scrubber-deps.ts";
 
 /** A step that was started by hand gets this long to end before a repair gives up for now. */
 const STEP_WAIT_MS = 30_000;
@@ -84,7 +84,7 @@ export class LogHost {
     this.connect = this.links.connect;
     this.calls = new MemberCalls(node);
     this.use = new UseWatch(this.calls, () => this.status());
-    this.scrubber = new LogScrubber(this.carePorts());
+    this.scrubber = new LogScrubber(this.scrubberDeps());
     this.schedule = scheduleOn(disk, "log", node.scrubPeriodsMs.log, halt);
     try {
       if (isRebuilding(node.dir))
@@ -276,7 +276,7 @@ export class LogHost {
     return this.loopEnded;
   }
 
-  private carePorts(): ScrubberPorts {
+  private scrubberDeps(): ScrubberDeps {
     const { node, disk, damage, events, halt } = this.options;
     const { signal } = this.stop;
     const run = { node, disk, signal, halt, isHurried: () => this.scrubber.isHurried };

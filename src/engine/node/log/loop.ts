@@ -5,7 +5,7 @@
 import type { StepName } from "../../assembly/assemble.ts";
 import type { MergeConfig, StepResult } from "../../log/merge/config.ts";
 import { MergeLoop, roundOf, stepKey } from "../../operations/log/merge-loop.ts";
-import { REAL_CLOCK } from "../task-ports.ts";
+import { REAL_CLOCK } from "../task-deps.ts";
 import { LONG_RUN_MS } from "./loop-trouble.ts";
 import type { Outcome } from "./step-process.ts";
 

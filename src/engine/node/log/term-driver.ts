@@ -18,7 +18,7 @@ import {
   mustHoldKey,
   TERM_LOOK_MS,
   TERM_RETRY_MS,
-  type TermPorts,
+  type TermDeps,
   TermWatch,
 } from "../../operations/log/term-watch.ts";
 import type { ReplicaView } from "../../operations/replica-view.ts";
@@ -32,7 +32,7 @@ import { describeFailure, openDriver } from "../driver.ts";
 import { BEAT_MS, nextRound } from "../os/beat.ts";
 import { pause } from "../os/pause.ts";
 import type { Disk } from "../store/disk.ts";
-import { ADMIN_PORTS } from "../task-ports.ts";
+import { ADMIN_PORTS } from "../task-deps.ts";
 import { removeOrderFiles } from "./log-files.ts";
 import type { LogHost } from "./log-host.ts";
 import { WitnessLinks } from "./witness-links.ts";
@@ -40,7 +40,7 @@ import { WitnessLinks } from "./witness-links.ts";
 /** The retry delay for a term check that was postponed, for example by a repair of the log. */
 const QUIET_LOOK_MS = 1_000;
 
-export type TermDriverOptions = Pick<TermPorts, "events" | "halt"> & {
+export type TermDriverOptions = Pick<TermDeps, "events" | "halt"> & {
   readonly replica: ReplicaView;
   readonly config: LiveConfig;
   readonly disk: Disk;
@@ -79,7 +79,7 @@ export class TermDriver {
     const isAuto = options.config.node.merge.failover === "auto";
     if (isAuto) checkKey(options);
     this.probe = isAuto ? new MemberProbe(options.log.connect) : null;
-    this.watch = new TermWatch(this.ports());
+    this.watch = new TermWatch(this.deps());
     this.ended = this.run();
   }
 
@@ -148,7 +148,7 @@ export class TermDriver {
     }
   }
 
-  private ports(): TermPorts {
+  private deps(): TermDeps {
     const { config, disk, log, replica, events, halt } = this.options;
     const { node } = config;
     return {

@@ -17,7 +17,7 @@ import {
   KEY_FILE,
   openWitness,
   type Witness,
-  type WitnessPorts,
+  type WitnessDeps,
 } from "../../log/witness/witness.ts";
 import { SEED_BYTES } from "../../wire/identity.ts";
 import { createSeedFile, readSeedFile } from "../config/identity-file.ts";
@@ -38,7 +38,7 @@ const LIMITS: HttpLimits = {
 const GRACE_MS = 1_000;
 const TEXT = "text/plain; charset=utf-8";
 
-export type WitnessOptions = Pick<WitnessPorts, "dir" | "logs" | "note"> & {
+export type WitnessOptions = Pick<WitnessDeps, "dir" | "logs" | "note"> & {
   readonly name: string | undefined;
   readonly listen: Endpoint;
   readonly certificate: Certificate | null;
@@ -58,7 +58,7 @@ export async function serveWitness(
   const files = new DiskFiles(dir, "", halted.reject);
   opened.defer(() => files.close());
   const key = join(dir, KEY_FILE);
-  const ports: WitnessPorts = {
+  const deps: WitnessDeps = {
     ...options,
     files,
     readKey: () => (existsSync(key) ? readSeedFile(key) : null),
@@ -66,7 +66,7 @@ export async function serveWitness(
     storeKey: (seed) => void createSeedFile(key, seed),
     timeMs: () => Date.now(),
   };
-  const witness = await Promise.race([promised(openWitness(ports, name)), halted.promise]);
+  const witness = await Promise.race([promised(openWitness(deps, name)), halted.promise]);
   const entrance = { ...OPEN_ENTRANCE, certificate: () => certificate };
   const server = await listenHttp(listen, (each) => answer(witness, each), LIMITS, entrance);
   opened.defer(() => server.close(GRACE_MS));

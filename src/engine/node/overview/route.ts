@@ -13,7 +13,7 @@ import { ASK_MS, gather, type ReportRoute, type Source, survey } from "../../ope
 import type { Member, NodeConfig } from "../config/config.ts";
 import { urlOf } from "../config/security-config.ts";
 import { adminAnswerIn, exchange, type Reply } from "../http/ask-node.ts";
-import { REAL_CLOCK } from "../task-ports.ts";
+import { REAL_CLOCK } from "../task-deps.ts";
 
 /** The least time between the end of one round and the start of the next. */
 const PAUSE_MS = 200;

@@ -22,9 +22,9 @@ import { loadChecksums } from "../../s3/api/body/checksums.ts";
 import { readWhole } from "../../s3/api/data/jobs.ts";
 import { Gateway, type GatewayOptions } from "../../s3/api/gateway.ts";
 import type { S3Request, S3Response } from "../../s3/api/request.ts";
+import { SMALL_BYTES_MAX } from "../../s3/chunks/deps.ts";
 import { type ChunksOfMain, LANE_CHUNK } from "../../s3/chunks/lane.ts";
 import { S3Node } from "../../s3/chunks/node.ts";
-import { SMALL_BYTES_MAX } from "../../s3/chunks/ports.ts";
 import type { Span } from "../../s3/chunks/transfer/reader.ts";
 import { isUpgraded, isUsed } from "../../s3/metadata/format.ts";
 import { type Answer, type Request, refused } from "../../wire/messages.ts";
@@ -44,10 +44,10 @@ import { bindable } from "../os/own-name.ts";
 import { random } from "../os/random.ts";
 import type { Replica } from "../replica/replica.ts";
 import type { Disk } from "../store/disk.ts";
-import { REAL_CLOCK } from "../task-ports.ts";
+import { REAL_CLOCK } from "../task-deps.ts";
+import { NodeS3Deps } from "./deps.ts";
 import { S3Lanes } from "./lanes.ts";
 import { answerForLog, isForLog } from "./log-requests.ts";
-import { NodeS3Ports } from "./ports.ts";
 import type { PresetStart } from "./presets.ts";
 import { ClusterSecret } from "./secret.ts";
 
@@ -84,7 +84,7 @@ export class S3Host {
   private port = 0;
   consoleAt: Endpoint | null = null;
   private console: { readonly port: LanePort; readonly parts: ConsoleParts } | null = null;
-  private ports: NodeS3Ports | null = null;
+  private deps: NodeS3Deps | null = null;
   private table: S3Node | null = null;
   private isClosed = false;
 
@@ -165,7 +165,7 @@ export class S3Host {
 
   open(disk: Disk, replica: Replica): void {
     const { hooks } = this;
-    const ports = new NodeS3Ports({
+    const deps = new NodeS3Deps({
       config: this.node,
       disk,
       dataDisks: hooks.dataDisks,
@@ -191,8 +191,8 @@ export class S3Host {
       answerWithoutFiles: (body) => this.openTable().store.answerWithoutFiles(body),
     };
     const ends = this.openLanes().openChunks(forLanes, fail);
-    const table: S3Node = new S3Node(ports, ends);
-    this.ports = ports;
+    const table: S3Node = new S3Node(deps, ends);
+    this.deps = deps;
     this.table = table;
     const settling = table.every(SETTLE_MS, () => table.settler.run());
     for (const work of [...table.start(), settling, ...startAudits(this.gateway.servicesOf(table))])
@@ -268,16 +268,16 @@ export class S3Host {
   }
 
   roundTripMs(): Record<string, number> {
-    return this.table?.placement.roundTrips.usualMs(this.table.ports.monotonicMs()) ?? {};
+    return this.table?.placement.roundTrips.usualMs(this.table.deps.monotonicMs()) ?? {};
   }
 
   /** The members that do not answer a ping now. A full store answers too. */
   async unreached(): Promise<NodeId[]> {
-    const { ports, node } = this;
-    if (ports === null || this.table === null) return [];
+    const { deps, node } = this;
+    if (deps === null || this.table === null) return [];
     const members = node.members.map(({ name }) => name);
     // The real clock is used, since the host's timers never fire once it is closed.
-    const host = { ...REAL_CLOCK, self: ports.self, call: ports.call.bind(ports) };
+    const host = { ...REAL_CLOCK, self: deps.self, call: deps.call.bind(deps) };
     return promised(unreachedOf(host, members));
   }
 
@@ -297,7 +297,7 @@ export class S3Host {
   }
 
   cutLinks(members: readonly NodeId[]): void {
-    this.ports?.cutLinks(members);
+    this.deps?.cutLinks(members);
   }
 
   async close(): Promise<void> {
@@ -310,7 +310,7 @@ export class S3Host {
     this.secret.close();
     this.hooks.presets.close();
     this.table = null;
-    this.ports?.close();
+    this.deps?.close();
     this.lanes?.closeChunks();
   }
 
@@ -351,14 +351,13 @@ export class S3Host {
   }
 
   /** The leader upgrades the rows of a cluster that uses S3 as soon as every member reads them. */
-  private async upgradeRows({ ports, upgrader }: S3Node): Promise<void> {
+  private async upgradeRows({ deps, upgrader }: S3Node): Promise<void> {
     for (;;) {
       await sleep(UPGRADE_RETRY_MS, undefined, { ref: false });
       if (this.isClosed) return;
       try {
-        if (ports.read(isUpgraded)) return;
-        if (ports.leader() === ports.self && ports.read(isUsed))
-          await promised(upgrader.obstacle());
+        if (deps.read(isUpgraded)) return;
+        if (deps.leader() === deps.self && deps.read(isUsed)) await promised(upgrader.obstacle());
       } catch (error) {
         if (!(error instanceof EngineError)) throw error;
       }

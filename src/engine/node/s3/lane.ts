@@ -16,8 +16,8 @@ import { openSpans } from "../../s3/api/data/outflow.ts";
 import type { ReadPlan, ResponseHead } from "../../s3/api/data/plans.ts";
 import { Transfers } from "../../s3/api/data/transfers.ts";
 import { S3Error } from "../../s3/api/errors.ts";
-import { ChunkLane, LANE_CHUNK, type LanePorts, type Traffic } from "../../s3/chunks/lane.ts";
-import { type S3Settings, SMALL_BYTES_MAX } from "../../s3/chunks/ports.ts";
+import { type S3Settings, SMALL_BYTES_MAX } from "../../s3/chunks/deps.ts";
+import { ChunkLane, LANE_CHUNK, type LaneDeps, type Traffic } from "../../s3/chunks/lane.ts";
 import { type Answer, type Request, refused } from "../../wire/messages.ts";
 import { LaneHost, type LaneHostOptions } from "../host/host.ts";
 import type { LaneConfig } from "../lane/protocol.ts";
@@ -41,9 +41,9 @@ type Open = {
   readonly response: PromiseWithResolvers<ClientResponse>;
   hasJob: boolean;
 };
-type Chunks = { readonly ports: NodeLanePorts; readonly lane: ChunkLane; readonly path: DataPath };
+type Chunks = { readonly deps: NodeLaneDeps; readonly lane: ChunkLane; readonly path: DataPath };
 
-class NodeLanePorts extends LaneHost implements LanePorts {
+class NodeLaneDeps extends LaneHost implements LaneDeps {
   readonly settings: S3Settings;
   readonly number: number;
   readonly laneCount: number;
@@ -79,13 +79,13 @@ export class S3Lane {
     this.main = channel.pipe("s3");
     this.main.serve<S3OfLane>({
       openChunks: (traffic) => {
-        const ports = new NodeLanePorts(options, number, traffic);
-        const lane = new ChunkLane(ports, channel.pipe("chunks"));
+        const deps = new NodeLaneDeps(options, number, traffic);
+        const lane = new ChunkLane(deps, channel.pipe("chunks"));
         const { mover } = lane;
-        ports.own = (request) => spawn(lane.answer(request));
-        this.chunks = { ports, lane, path: { mover, transfers: new Transfers(mover), random } };
+        deps.own = (request) => spawn(lane.answer(request));
+        this.chunks = { deps, lane, path: { mover, transfers: new Transfers(mover), random } };
       },
-      closeChunks: () => this.chunks?.ports.close(),
+      closeChunks: () => this.chunks?.deps.close(),
       serve: (client) => this.servers.current.serve(client),
       closeClients: (graceMs) => this.servers.close(graceMs),
       read: (id, offset) => outcomeOf(this.contained(() => this.openOf(id).request.read(offset))),
@@ -108,7 +108,7 @@ export class S3Lane {
 
   /** Handles a request from another member's worker thread. */
   async request(body: Request): Promise<Answer> {
-    if (this.chunks === null || this.chunks.ports.isOver)
+    if (this.chunks === null || this.chunks.deps.isOver)
       return refused("NOT_READY", "the chunk store is not open");
     const answer = await promised(this.chunks.lane.answer(body));
     // The block can be freed: it is on disk, and its frame was decrypted into a buffer of its own.
@@ -117,11 +117,11 @@ export class S3Lane {
   }
 
   cutLinks(members: readonly NodeId[]): void {
-    this.chunks?.ports.cutLinks(members);
+    this.chunks?.deps.cutLinks(members);
   }
 
   async end(): Promise<void> {
-    this.chunks?.ports.close();
+    this.chunks?.deps.close();
     await this.servers.close(0);
   }
 

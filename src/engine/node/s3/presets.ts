@@ -73,7 +73,7 @@ export class PresetStart {
   }
 
   access(admin: S3Admin): Promise<AccessReport> {
-    return promised(findLeftovers(admin.table.ports, this.presets));
+    return promised(findLeftovers(admin.table.deps, this.presets));
   }
 
   close(): void {

@@ -14,8 +14,8 @@ import type { Rotated, SecretView } from "../../s3/admin/routes.ts";
 import { ALL_RIGHTS, Keyring, secretIdOf } from "../../s3/api/auth/keys.ts";
 import { KEY_BYTES, type Random } from "../../s3/api/data/cipher.ts";
 import { keyringFor, secretFor, secretRowOf } from "../../s3/api/data/secret-row.ts";
+import { catchUp, commit, scanPages } from "../../s3/chunks/deps.ts";
 import type { S3Node } from "../../s3/chunks/node.ts";
-import { catchUp, commit, scanPages } from "../../s3/chunks/ports.ts";
 import { isUpgraded } from "../../s3/metadata/format.ts";
 import {
   keyParts,
@@ -107,7 +107,7 @@ export class ClusterSecret implements SecretView {
   async rotate(table: S3Node, acceptsLoss: boolean): Promise<Rotated> {
     const { node, random } = this;
     await promised(table.upgrader.require());
-    await promised(catchUp(table.ports));
+    await promised(catchUp(table.deps));
     const silent = this.isWrong() ? await this.search(table) : [];
     const [old, replaces] = [this.keyring(), this.row?.id ?? null];
     if (old === null && (replaces === null || !acceptsLoss))
@@ -127,11 +127,11 @@ export class ClusterSecret implements SecretView {
     };
     const row = secretRowOf(next, node.members, random);
     const done = await promised(
-      commit(table.ports, { kind: "set-secret", replaces, ...row, oldRoot }),
+      commit(table.deps, { kind: "set-secret", replaces, ...row, oldRoot }),
     );
     if (done.error !== "") throw new EngineError("NOT_READY", "the secret has just changed");
     const isValid = (accessKey: string): boolean =>
-      table.ports.read((rows) => rows.get(rowKeys.accessKey(accessKey), keyRow))?.isRevoked ===
+      table.deps.read((rows) => rows.get(rowKeys.accessKey(accessKey), keyRow))?.isRevoked ===
       false;
     const oldRootKeys = next.oldRootKeys().filter(isValid);
     return { secretId: next.id, rootKey: next.root.accessKey, oldRootKeys };
@@ -140,7 +140,7 @@ export class ClusterSecret implements SecretView {
   /** Takes up a rotation at once, so that no request meets rows that are newer than its keyring. */
   private readRow(): void {
     try {
-      this.table?.ports.read((rows) => {
+      this.table?.deps.read((rows) => {
         if (rows.version === this.seenVersion) return;
         const row = rows.get(rowKeys.secret(), secretRow);
         const isNew = row?.id !== this.row?.id;
@@ -158,20 +158,20 @@ export class ClusterSecret implements SecretView {
   }
 
   private async step(table: S3Node, round: number): Promise<void> {
-    const { ports } = table;
+    const { deps } = table;
     if (this.isWrong()) await this.search(table);
     if (this.held === null && this.node.listen.s3 !== null) await this.fetchFirst(table);
     const keyring = this.keyring();
     if (keyring === null) return;
     if (keyring.id !== this.storedId) {
       // A replica that lags must not put an older secret in the place of the current one.
-      await promised(catchUp(ports));
+      await promised(catchUp(deps));
       if (this.keyring() === keyring) await this.store(keyring);
     }
     const isInDoubt = this.row === null || this.counted?.unreadable !== 0;
     if (this.counted?.by !== keyring || (isInDoubt && round % COUNT_ROUNDS === 0))
       await this.count(table, keyring);
-    if (this.row === null && this.counted?.unreadable === 0 && ports.read(isUpgraded))
+    if (this.row === null && this.counted?.unreadable === 0 && deps.read(isUpgraded))
       await this.agree(table, keyring);
   }
 
@@ -192,21 +192,21 @@ export class ClusterSecret implements SecretView {
   private async agree(table: S3Node, keyring: Keyring): Promise<void> {
     const ids = (await this.askMembers(table)).secrets.map(secretIdOf);
     if (2 * ids.filter((id) => id === keyring.id).length < ids.length) return;
-    await promised(catchUp(table.ports));
+    await promised(catchUp(table.deps));
     if (this.keyring() !== keyring || this.row !== null) return;
     if ((await this.count(table, keyring)) > 0) return;
     const row = secretRowOf(keyring, [], this.random);
     await promised(
-      commit(table.ports, { kind: "set-secret", replaces: null, ...row, oldRoot: null }),
+      commit(table.deps, { kind: "set-secret", replaces: null, ...row, oldRoot: null }),
     );
   }
 
   /** Counts the access keys that the keyring cannot decrypt. */
-  private async count({ ports }: S3Node, keyring: Keyring): Promise<number> {
+  private async count({ deps }: S3Node, keyring: Keyring): Promise<number> {
     let unreadable = 0;
     await promised(
       // biome-ignore lint/correctness/useYield: a page needs no waiting
-      scanPages(ports, prefixes.accessKey, function* (page) {
+      scanPages(deps, prefixes.accessKey, function* (page) {
         for (const { key, value } of page)
           if (keyring.isUnreadable(keyParts.name(key), keyRow.decode(value))) unreadable++;
       }),
@@ -241,9 +241,9 @@ export class ClusterSecret implements SecretView {
     };
   }
 
-  private async ask({ ports }: S3Node, to: NodeId, create: boolean): Promise<Answer> {
+  private async ask({ deps }: S3Node, to: NodeId, create: boolean): Promise<Answer> {
     if (to === this.node.self.name) return this.answer(create);
-    return promised(ports.call(to, { kind: "chunk.secret", create }));
+    return promised(deps.call(to, { kind: "chunk.secret", create }));
   }
 }
 

@@ -6,7 +6,7 @@ import { EngineError } from "../../base/errors.ts";
 import type { NoteRows } from "../../host/note.ts";
 import { ScrubSchedule } from "../../host/scrub-schedule.ts";
 import { type Future, futureOf } from "../../host/task.ts";
-import { REAL_CLOCK } from "../task-ports.ts";
+import { REAL_CLOCK } from "../task-deps.ts";
 import type { Disk } from "./disk.ts";
 
 type Halt = (error: EngineError) => void;

@@ -22,7 +22,7 @@ import type { Channel } from "../link/channel.ts";
 import { openStream } from "../link/link.ts";
 import type { StreamHooks } from "../link/listener.ts";
 import { addressesOf } from "../link/member-links.ts";
-import { REAL_CLOCK } from "../task-ports.ts";
+import { REAL_CLOCK } from "../task-deps.ts";
 import { deleteLeftSnapshots } from "./backup-snapshots.ts";
 import { type Dial, Exports } from "./exports.ts";
 import { NodeVolumeHost } from "./host.ts";

@@ -10,7 +10,7 @@ import { type Export, Handshake, type Progress, type Refusal } from "../../volum
 import { startTls } from "../http/certificate.ts";
 import type { MovedClient } from "../lane/port.ts";
 import { adoptSocket } from "../os/move-socket.ts";
-import { REAL_CLOCK } from "../task-ports.ts";
+import { REAL_CLOCK } from "../task-deps.ts";
 import { ClientSocket } from "./client-socket.ts";
 import type { Exports, Opened, VolumeExport } from "./exports.ts";
 

@@ -8,7 +8,7 @@ import { Future, spawn, type Task } from "../../host/task.ts";
 import { reserveOf } from "../../s3/chunks/storage/room.ts";
 import { codeOf, isNoSpace } from "../../store/os/file-system.ts";
 import { VOLUME_LIMITS } from "../../volume/host.ts";
-import type { Clock, Events } from "../ports.ts";
+import type { Clock, Events } from "../deps.ts";
 import {
   type DiskLocation,
   type DiskObservation,
@@ -32,7 +32,7 @@ const PROBE_EVERY = 10;
 const FULL_BYTES = 1_024 * 1_024;
 
 /** The I/O operations on a node's data disks. They throw system errors unchanged. */
-export type DiskPorts = Pick<Clock, "timer"> & {
+export type DiskDeps = Pick<Clock, "timer"> & {
   /** The absolute path of the node's directory. */
   readonly nodeDir: string;
   readonly names: Omit<Mark, "id">;
@@ -55,7 +55,7 @@ export type DiskPorts = Pick<Clock, "timer"> & {
 };
 
 type DiskOwner = {
-  readonly ports: DiskPorts;
+  readonly deps: DiskDeps;
   /** Finds another of the node's disks that has the same marker or folder, and takes precedence. */
   twinOf(disk: NodeDisk): NodeDisk | undefined;
   newKey(): number;
@@ -186,7 +186,7 @@ export class NodeDisk {
 
   /** Whether a separate disk is stalled. The store's own disk is never taken out of use. */
   private get isStalled(): boolean {
-    return this.isSeparate && this.owner.ports.isStalled(this.place);
+    return this.isSeparate && this.owner.deps.isStalled(this.place);
   }
 
   private leave(trouble: Trouble): void {
@@ -203,7 +203,7 @@ export class NodeDisk {
   }
 
   private counted<T>(call: Task<T>): Task<T> {
-    return this.isSeparate ? this.owner.ports.watched(this.place, call) : call;
+    return this.isSeparate ? this.owner.deps.watched(this.place, call) : call;
   }
 
   private *examineOrFail(isAccepted: boolean): Task {
@@ -215,12 +215,12 @@ export class NodeDisk {
   }
 
   private *examine(isAccepted: boolean): Task {
-    const [{ ports }, { place }] = [this.owner, this];
+    const [{ deps }, { place }] = [this.owner, this];
     if (this.phase.name === "emptied") return;
     const before = { id: this.seenId, device: this.observed?.device };
-    const observed = yield* this.counted(ports.look(place, this.known !== null));
+    const observed = yield* this.counted(deps.look(place, this.known !== null));
     this.observed = observed;
-    const expected = { ...ports.names, ...place, known: this.known, isAccepted };
+    const expected = { ...deps.names, ...place, known: this.known, isAccepted };
     const refusal = this.twinTrouble() ?? refusalOf(observed, expected);
     if (refusal !== null) return this.leave(refusal);
     const isApart = !place.isOwn || observed.isMounted;
@@ -231,7 +231,7 @@ export class NodeDisk {
     const wasInUse = this.use !== null;
     yield* this.counted(isApart ? this.keepMarked(observed) : this.unmark());
     if (isApart && (!wasInUse || ++this.checkCount % PROBE_EVERY === 0))
-      yield* this.counted(ports.probe(place));
+      yield* this.counted(deps.probe(place));
     if (!wasInUse) yield* this.enter(isApart);
     else if (!this.isListed) yield* this.checkEmpty();
   }
@@ -248,9 +248,9 @@ export class NodeDisk {
   }
 
   private *enter(isApart: boolean): Task {
-    const [{ ports }, { place }] = [this.owner, this];
-    for (const draft of isApart ? yield* this.counted(ports.draftsIn(place)) : [])
-      yield* this.counted(ports.removeDraft(place, draft));
+    const [{ deps }, { place }] = [this.owner, this];
+    for (const draft of isApart ? yield* this.counted(deps.draftsIn(place)) : [])
+      yield* this.counted(deps.removeDraft(place, draft));
     // A second name for the same disk may have been checked side by side with this one.
     const trouble = this.isStalled ? STALLED : this.twinTrouble();
     if (trouble !== null) this.leave(trouble);
@@ -261,10 +261,10 @@ export class NodeDisk {
   private *keepMarked(observed: DiskObservation): Task {
     const { dir, isOwn, folders } = this.place;
     if (this.seenId === null) {
-      const { ports } = this.owner;
-      const mark = { ...ports.names, id: ports.newId() };
+      const { deps } = this.owner;
+      const mark = { ...deps.names, id: deps.newId() };
       try {
-        yield* ports.writeMark(this.place, mark, observed.mark === "damaged");
+        yield* deps.writeMark(this.place, mark, observed.mark === "damaged");
       } catch (error) {
         if (!isOwn || !isNoSpace(error)) throw error;
         this.known = null;
@@ -278,13 +278,13 @@ export class NodeDisk {
 
   private *unmark(): Task {
     if (this.known === null) return;
-    yield* this.owner.ports.removeMark(this.place);
+    yield* this.owner.deps.removeMark(this.place);
     this.known = null;
     this.observed &&= { ...this.observed, mark: null };
   }
 
   private *checkEmpty(): Task {
-    const hasData = yield* this.counted(this.owner.ports.holdsData(this.place));
+    const hasData = yield* this.counted(this.owner.deps.holdsData(this.place));
     this.apply({ kind: "searched", hasData });
     if (this.phase.name === "emptied") yield* this.counted(this.unmark());
   }

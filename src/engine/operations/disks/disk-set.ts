@@ -17,7 +17,7 @@ import { within } from "../../host/host.ts";
 import { Future, lastOf, spawn, type Task } from "../../host/task.ts";
 import type { Space } from "../../store/os/file-system.ts";
 import { together } from "../tasks.ts";
-import { type DiskPorts, NodeDisk } from "./data-disk.ts";
+import { type DiskDeps, NodeDisk } from "./data-disk.ts";
 import type { DiskLocation, KnownDisk } from "./observation.ts";
 import type { Use } from "./phase.ts";
 
@@ -45,7 +45,7 @@ const dataPlace = (dir: string): DiskLocation => ({
 export class DiskSet {
   /** The counter behind `S3Ports.diskChanges`. */
   chunkChanges = 0;
-  readonly ports: DiskPorts;
+  readonly deps: DiskDeps;
   private readonly listeners: (() => void)[] = [];
   private disks: readonly NodeDisk[] = [];
   /** The state that was last sent to the workers and written to `disks.json`. */
@@ -54,13 +54,13 @@ export class DiskSet {
   private lastKey = 0;
   private isStopped = false;
 
-  constructor(ports: DiskPorts) {
-    this.ports = ports;
+  constructor(deps: DiskDeps) {
+    this.deps = deps;
   }
 
   /** Loads the disks, and waits until each has been checked or timed out. `known` comes from `disks.json`. */
   *load(known: readonly KnownDisk[], data: DataConfig): Task {
-    const { nodeDir } = this.ports;
+    const { nodeDir } = this.deps;
     const knownAs = (dir: string): KnownDisk | null =>
       known.find((each) => each.dir === dir) ?? null;
     this.told.known = JSON.stringify(known);
@@ -71,7 +71,7 @@ export class DiskSet {
     const added = this.shown().filter(({ place, known }) => !place.isOwn && known === null);
     const others = this.shown().filter((disk) => !added.includes(disk));
     for (const disks of [others, added])
-      yield* within(this.ports, ANSWER_MS, lastOf(disks.map((disk) => disk.check())));
+      yield* within(this.deps, ANSWER_MS, lastOf(disks.map((disk) => disk.check())));
     yield* this.review();
   }
 
@@ -128,7 +128,7 @@ export class DiskSet {
 
   /** See `NodeDisk.accept`. Throws NOT_FOUND, and NOT_ALLOWED if the disk stays out of use. */
   *accept(dir: string): Task<DiskOverview> {
-    const [{ nodeDir }, { node }] = [this.ports, this.ports.names];
+    const [{ nodeDir }, { node }] = [this.deps, this.deps.names];
     const disks = this.shown().filter(({ phase }) => phase.name !== "emptied");
     const disk = disks.find(({ place }) => place.dir === resolve(nodeDir, dir));
     if (disk === undefined)
@@ -137,9 +137,9 @@ export class DiskSet {
         `${node} has no disk ${dir}; its disks are ${disks.map(({ place }) => place.dir).join(", ")}`,
       );
     // A disk that was swapped a moment ago must leave before its successor can enter.
-    if (disk.use !== null && (yield* within(this.ports, ANSWER_MS, disk.check())))
+    if (disk.use !== null && (yield* within(this.deps, ANSWER_MS, disk.check())))
       yield* this.review();
-    yield* within(this.ports, ANSWER_MS, spawn(disk.accept()));
+    yield* within(this.deps, ANSWER_MS, spawn(disk.accept()));
     yield* this.review();
     const shown = this.overviewOf(disk);
     if (disk.use !== null) return shown;
@@ -168,7 +168,7 @@ export class DiskSet {
     const sharer = this.disks
       .slice(0, this.disks.indexOf(disk))
       .find((other) => other.use !== null && other.observed?.device === observed?.device);
-    const shared = observed?.isMounted === false ? this.ports.nodeDir : (sharer?.place.dir ?? null);
+    const shared = observed?.isMounted === false ? this.deps.nodeDir : (sharer?.place.dir ?? null);
     const sharesWith = use === null || place.isOwn ? null : shared;
     return {
       dir: place.dir,
@@ -189,7 +189,7 @@ export class DiskSet {
     while (slot > 0 && slot < DISK_SLOTS - 1 && this.disks.some((disk) => disk.slot === slot))
       slot++;
     const twinOf = (disk: NodeDisk) => this.disks.find((other) => comesBefore(other, disk));
-    const owner = { ports: this.ports, twinOf, newKey: () => ++this.lastKey };
+    const owner = { deps: this.deps, twinOf, newKey: () => ++this.lastKey };
     this.disks = [...this.disks, new NodeDisk(owner, place, slot, known)];
   }
 
@@ -222,10 +222,10 @@ export class DiskSet {
   private *saveAfter(earlier: Future<void>, known: readonly KnownDisk[]): Task {
     try {
       yield* earlier;
-      yield* this.ports.saveKnown(known);
+      yield* this.deps.saveKnown(known);
     } catch (error) {
       this.told.known = ""; // the next check tries again
-      this.ports.events.warn("list of disks not saved", { reason: (error as Error).message });
+      this.deps.events.warn("list of disks not saved", { reason: (error as Error).message });
     }
   }
 
@@ -245,9 +245,9 @@ export class DiskSet {
     disk.logged = state;
     const isFine = ["ok", "emptying", "empty", "given up"].includes(state);
     const fields = { dir, detail: reason ?? undefined };
-    this.ports.events[isFine ? "info" : "error"](`data disk ${state}`, fields);
+    this.deps.events[isFine ? "info" : "error"](`data disk ${state}`, fields);
     if (state === "ok" && sharesWith !== null)
-      this.ports.events.warn("data disk has no file system of its own", { dir, sharesWith });
+      this.deps.events.warn("data disk has no file system of its own", { dir, sharesWith });
   }
 }
 

@@ -14,8 +14,8 @@ import {
 } from "../../paxos/founding.ts";
 import { awaitsStart, type Reach } from "../../paxos/reach.ts";
 import { Callers } from "./callers.ts";
+import type { FirstStartDeps } from "./deps.ts";
 import { findMarkedDisk } from "./marked-disk.ts";
-import type { FirstStartPorts } from "./ports.ts";
 import { WaitReport } from "./wait-report.ts";
 
 const ROUND_MS = 250;
@@ -23,7 +23,7 @@ const ROUND_MS = 250;
 const FINAL_CODES: readonly string[] = ["BAD_CONFIG", "NODE_RUNNING", "USAGE"];
 
 /** `Said` is a report with whatever else the driver sends along, and `Welcome` holds a config. */
-export type NewcomerPorts<Said extends Report, Welcome> = FirstStartPorts & {
+export type NewcomerDeps<Said extends Report, Welcome> = FirstStartDeps & {
   /** Requests the state of every listed node, including this one. */
   askRound(): Task<Round<Said>>;
   askEntry(member: string): Task<Welcome | EngineError>;
@@ -41,22 +41,22 @@ export class Newcomer<Said extends Report, Welcome> {
   readonly report: WaitReport;
   /** Whether this node waits only for nodes that have not been started. */
   isAwaitingStart = false;
-  private readonly ports: NewcomerPorts<Said, Welcome>;
+  private readonly deps: NewcomerDeps<Said, Welcome>;
   private listener: { readonly callers: Callers; close(): void } | null = null;
   /** This node has found no sign of a cluster. Later calls come from faster founders. */
   private mayFound = false;
 
   /** `terms` are the settings on which founders must agree. */
-  constructor(ports: NewcomerPorts<Said, Welcome>, birth: string, terms: string) {
-    this.ports = ports;
-    this.founder = new Founder(ports.name, birth, terms);
-    this.report = new WaitReport(ports);
+  constructor(deps: NewcomerDeps<Said, Welcome>, birth: string, terms: string) {
+    this.deps = deps;
+    this.founder = new Founder(deps.name, birth, terms);
+    this.report = new WaitReport(deps);
   }
 
   /** Joins the cluster. Returns null if told to stop. Throws BAD_CONFIG or a final refusal. */
   *join(): Task<Welcome | null> {
     try {
-      while (!this.ports.isStopping()) {
+      while (!this.deps.isStopping()) {
         const joined = yield* this.runRound();
         if (joined !== null) return joined;
       }
@@ -67,25 +67,25 @@ export class Newcomer<Said extends Report, Welcome> {
   }
 
   private *runRound(): Task<Welcome | null> {
-    const { ports, founder } = this;
-    const round = yield* ports.askRound();
+    const { deps, founder } = this;
+    const round = yield* deps.askRound();
     const callers = this.listenDuring(round);
     const next = (yield* this.objection(round, callers)) ?? founder.next(round);
     if (next.kind === "fail") throw new EngineError("BAD_CONFIG", next.reason);
     if (next.kind === "found") {
       invariant(this.mayFound, "a node looks for signs of a cluster before it founds one");
-      return ports.foundingConfig(round);
+      return deps.foundingConfig(round);
     }
     if (next.kind === "propose") {
-      ports.mark("founding.proposes", `proposes ${founder.report().proposal}`);
+      deps.mark("founding.proposes", `proposes ${founder.report().proposal}`);
       return null;
     }
     const outcome = next.kind === "enter" ? yield* this.enter(next.via) : next;
     if (outcome.kind === "admitted") return outcome.welcome;
     this.report.waits(outcome);
-    const contacts = { self: ports.name, reach: reachIn(round), callers };
+    const contacts = { self: deps.name, reach: reachIn(round), callers };
     this.isAwaitingStart = !outcome.isMistake && awaitsStart(contacts, { isFirstStart: true });
-    yield* ports.pause(ROUND_MS);
+    yield* deps.pause(ROUND_MS);
     return null;
   }
 
@@ -101,8 +101,8 @@ export class Newcomer<Said extends Report, Welcome> {
       return [];
     }
     if (this.listener === null) {
-      const callers = new Callers(this.ports, this.ports.listenMs);
-      this.listener = { callers, close: this.ports.listen(callers) };
+      const callers = new Callers(this.deps, this.deps.listenMs);
+      this.listener = { callers, close: this.deps.listen(callers) };
     }
     return this.listener.callers.recent();
   }
@@ -114,7 +114,7 @@ export class Newcomer<Said extends Report, Welcome> {
     const isFounder = ([id, said]: [string, Report]): boolean =>
       said.kind === "empty" ? id !== name || said.birth === birth : id === name && "detail" in said;
     if (this.mayFound || ![...round].every(isFounder)) return null;
-    const signs = { callers, markedDisk: yield* findMarkedDisk(this.ports) };
+    const signs = { callers, markedDisk: yield* findMarkedDisk(this.deps) };
     const objection = objectionTo(signs, "add that member to --peers, or stop it");
     this.mayFound = objection === null;
     return objection;
@@ -123,15 +123,15 @@ export class Newcomer<Said extends Report, Welcome> {
   private *enter(
     members: readonly string[],
   ): Task<{ kind: "admitted"; welcome: Welcome } | Waiting> {
-    const { ports } = this;
+    const { deps } = this;
     const refusals: EngineError[] = [];
     for (const member of members) {
-      if (ports.isStopping()) break;
-      const answer = yield* ports.askEntry(member);
+      if (deps.isStopping()) break;
+      const answer = yield* deps.askEntry(member);
       if (!(answer instanceof EngineError)) {
         const disk = this.founder.report().birth;
-        ports.mark("founding.admitted", `is admitted by ${member}`);
-        ports.events.info("admitted to the cluster", { by: member, disk });
+        deps.mark("founding.admitted", `is admitted by ${member}`);
+        deps.events.info("admitted to the cluster", { by: member, disk });
         return { kind: "admitted", welcome: answer };
       }
       refusals.push(answer);

@@ -4,7 +4,7 @@
 
 import { EngineError } from "../../base/errors.ts";
 import { type Round, strangenessOf } from "../../paxos/founding.ts";
-import type { Events } from "../ports.ts";
+import type { Events } from "../deps.ts";
 
 type Endpoint = { readonly host: string; readonly port: number };
 type Addressed = { readonly name: string } & Readonly<Record<"peer" | "admin" | "log", Endpoint>>;

@@ -21,8 +21,8 @@ import {
 import { type Answer, type Request, type RequestOf, refused } from "../../wire/messages.ts";
 import { invitedDiskIn } from "../../wire/released-sentences.ts";
 import { together } from "../tasks.ts";
+import type { FirstStartDeps } from "./deps.ts";
 import { findMarkedDisk } from "./marked-disk.ts";
-import type { FirstStartPorts } from "./ports.ts";
 import { WaitReport } from "./wait-report.ts";
 
 const ROUND_MS = 200;
@@ -40,7 +40,7 @@ type ListedMember = {
   readonly voter: { readonly number: number; readonly birth: Uint8Array } | null;
 };
 
-export type PreparedPorts = FirstStartPorts & {
+export type PreparedDeps = FirstStartDeps & {
   readonly name: NodeId;
   /** The members in the directory's config, this node too. */
   readonly members: readonly ListedMember[];
@@ -62,19 +62,19 @@ const isRefusal = (answer: Answer, code: string): boolean =>
   answer.kind === "refused" && answer.code === code;
 
 export class PreparedStart {
-  private readonly ports: PreparedPorts;
+  private readonly deps: PreparedDeps;
   private readonly report: WaitReport;
   /** The callers that the config lacks. Null until the node has listened long enough. */
   private unlisted: readonly string[] | null = null;
 
-  constructor(ports: PreparedPorts) {
-    this.ports = ports;
-    this.report = new WaitReport(ports);
+  constructor(deps: PreparedDeps) {
+    this.deps = deps;
+    this.report = new WaitReport(deps);
   }
 
   /** The answer to any request of a member. */
   answer(): Answer {
-    return firstStartAnswer(this.ports.life() === "reborn" ? null : this.ports.birth());
+    return firstStartAnswer(this.deps.life() === "reborn" ? null : this.deps.birth());
   }
 
   /** Records a connection from an unlisted peer. It proved that it knows the cluster's ID, so it is never forgotten. */
@@ -84,58 +84,58 @@ export class PreparedStart {
 
   /** Runs the first start with the peer port open. Returns whether the disk ID changed. Throws NOT_READY on a stop. */
   *run(): Task<boolean> {
-    const { ports } = this;
-    const { name, members } = ports;
-    invariant(ports.life() !== "started", "a disk has one first start");
+    const { deps } = this;
+    const { name, members } = deps;
+    invariant(deps.life() !== "started", "a disk has one first start");
     const others = members.filter((each) => each.name !== name);
     const voters = members
       .flatMap((each) => (each.voter === null ? [] : { ...each.voter, name: each.name }))
       .sort((a, b) => a.number - b.number);
     const order = voters.map((each) => each.name);
     const listedBirth = voters.find((each) => each.name === name)?.birth ?? new Uint8Array(0);
-    const listenedMs = ports.monotonicMs() + ports.listenMs;
-    for (; !ports.isStopping(); yield* ports.pause(ROUND_MS)) {
-      const markedDisk = yield* findMarkedDisk(ports);
+    const listenedMs = deps.monotonicMs() + deps.listenMs;
+    for (; !deps.isStopping(); yield* deps.pause(ROUND_MS)) {
+      const markedDisk = yield* findMarkedDisk(deps);
       const pasts = new Map(yield* together(others.map((each) => this.pastOf(each))));
-      if (ports.monotonicMs() >= listenedMs) this.unlisted ??= [];
-      const isFounder = ports.life() === "prepared" && equalBytes(listedBirth, ports.birth());
+      if (deps.monotonicMs() >= listenedMs) this.unlisted ??= [];
+      const isFounder = deps.life() === "prepared" && equalBytes(listedBirth, deps.birth());
       const next = isFounder
         ? preparedStep(name, order, pasts, { callers: this.unlisted, markedDisk })
         : ({ kind: "renew" } as const);
-      if (next.kind === "keep") ports.mark("founding.keeps", "keeps the prepared birth");
+      if (next.kind === "keep") deps.mark("founding.keeps", "keeps the prepared birth");
       const used = [...pasts].flatMap(([each, { kind }]) => (kind === "used" ? each : []));
       const waiting = next.kind === "renew" ? yield* this.renew(used) : next;
       if (waiting?.kind !== "wait") {
-        yield* ports.setLife("started");
+        yield* deps.setLife("started");
         return next.kind === "renew";
       }
       if (waiting === LISTENING) continue;
       this.report.waits(waiting);
-      ports.onWait(this.report);
+      deps.onWait(this.report);
     }
     throw new EngineError("NOT_READY", "the node is stopping");
   }
 
   private *pastOf({ name, voter }: ListedMember): Task<[NodeId, Past]> {
-    const { ports } = this;
-    const answer = yield* ports.ask(name, ports.probe, PROBE_MS);
+    const { deps } = this;
+    const answer = yield* deps.ask(name, deps.probe, PROBE_MS);
     if (answer instanceof EngineError)
       return [name, { kind: "silent", detail: `is not reached: ${answer.message}` }];
-    return [name, pastIn(answer, voter?.birth, ports.restored?.get(name))];
+    return [name, pastIn(answer, voter?.birth, deps.restored?.get(name))];
   }
 
   /** Asks members to commit the new disk ID. Returns null on success, or else why it waits. */
   private *renew(members: readonly NodeId[]): Task<Waiting | null> {
-    const { ports } = this;
-    if (ports.life() === "prepared") {
-      yield* ports.setLife("reborn");
-      ports.mark("founding.reborn", `takes the new birth ${ports.birth().toHex()}`);
+    const { deps } = this;
+    if (deps.life() === "prepared") {
+      yield* deps.setLife("reborn");
+      deps.mark("founding.reborn", `takes the new birth ${deps.birth().toHex()}`);
     }
     const said: string[] = [];
     for (const member of members) {
       const answer = yield* this.renewThrough(member);
       if (answer.kind === "cluster.is") {
-        ports.mark("founding.admitted", `is admitted by ${member}`);
+        deps.mark("founding.admitted", `is admitted by ${member}`);
         return null;
       }
       said.push(`${member}: ${answer.kind === "refused" ? answer.text : answer.kind}`);
@@ -150,18 +150,18 @@ export class PreparedStart {
 
   /** Returns the member's last answer, which is `cluster.is` if the new disk ID is decided. */
   private *renewThrough(member: NodeId): Task<Answer> {
-    const { ports } = this;
+    const { deps } = this;
     function* ask(body: Request): Task<Answer> {
-      const answer = yield* ports.ask(member, body, CHANGE_MS);
+      const answer = yield* deps.ask(member, body, CHANGE_MS);
       return answer instanceof EngineError ? refused(answer.code, answer.message) : answer;
     }
-    invariant(ports.life() === "reborn", "only a birth that no copy shares is admitted");
+    invariant(deps.life() === "reborn", "only a birth that no copy shares is admitted");
     const map = yield* ask({ kind: "cluster.read" });
     if (map.kind !== "cluster.is") return map;
-    const own = map.members.find(({ id }) => id === ports.name);
+    const own = map.members.find(({ id }) => id === deps.name);
     const rank = own?.rank ?? Math.max(...map.members.map((each) => each.rank)) + 1;
-    const disk = { id: ports.name, rank, birth: ports.birth() };
-    const renewal = { kind: "cluster.renew", ...disk, ...ports.keys() } as const;
+    const disk = { id: deps.name, rank, birth: deps.birth() };
+    const renewal = { kind: "cluster.renew", ...disk, ...deps.keys() } as const;
     const first = yield* ask({ ...renewal, was: own?.birth ?? null });
     if (own !== undefined || first.kind !== "refused" || first.code !== "NODE_EXISTS") return first;
 

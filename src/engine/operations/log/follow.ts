@@ -14,7 +14,7 @@ import {
 } from "../../log/merge/promotion/follow.ts";
 import type { Term } from "../../paxos/services/register.ts";
 
-export type FollowPorts = {
+export type FollowDeps = {
   /** Returns the current merge config, which `recordTerm` changes. */
   config(): MergeConfig;
   /** Reads the node's log and its replica of the register. */
@@ -38,21 +38,21 @@ export function termToFollow(snap: Snapshot, config: MergeConfig): Term | null {
  * Moves this node to a new term, changing the log before the config. After a crash in between, only the
  * config is left to do, and the result is null.
  */
-export function* followTerm(ports: FollowPorts, term: Term): Task<Following | null> {
-  yield* ports.checkTerm(term);
-  return yield* ports.whileStopped(changeRole(ports, term));
+export function* followTerm(deps: FollowDeps, term: Term): Task<Following | null> {
+  yield* deps.checkTerm(term);
+  return yield* deps.whileStopped(changeRole(deps, term));
 }
 
-function* changeRole(ports: FollowPorts, term: Term): Task<Following | null> {
-  const config = ports.config();
-  const following = ports.read((snap) => {
+function* changeRole(deps: FollowDeps, term: Term): Task<Following | null> {
+  const config = deps.config();
+  const following = deps.read((snap) => {
     const first = termsAfter(snap, config.log, promisedBy(snap, config).epoch)?.first;
     if (first === undefined || first.epoch > term.epoch) return null;
     return follow(snap, config, { first, last: term });
   });
-  if (following !== null) yield* ports.cutLog(following.batch);
-  const { epoch } = ports.read((snap) => promisedBy(snap, config));
+  if (following !== null) yield* deps.cutLog(following.batch);
+  const { epoch } = deps.read((snap) => promisedBy(snap, config));
   invariant(epoch >= term.epoch, `the log of ${config.self} follows a term before its config does`);
-  yield* ports.recordTerm(term);
+  yield* deps.recordTerm(term);
   return following;
 }

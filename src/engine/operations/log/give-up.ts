@@ -10,9 +10,9 @@ import { HASH_BYTES } from "../../base/ids.ts";
 import type { Task } from "../../host/task.ts";
 import type { MergeConfig } from "../../log/merge/config.ts";
 import { readCursor } from "../../log/merge/cursor.ts";
-import type { Terminal } from "../ports.ts";
+import type { Terminal } from "../deps.ts";
 
-export type GiveUpPorts = Pick<Terminal, "confirm"> & {
+export type GiveUpDeps = Pick<Terminal, "confirm"> & {
   readonly config: MergeConfig;
   read<T>(work: (snap: Snapshot) => T): Task<T>;
   /** Runs the steps one after the other, and waits for any that run already. */
@@ -22,7 +22,7 @@ export type GiveUpPorts = Pick<Terminal, "confirm"> & {
 type Lost = { readonly storage: string; readonly seq: number; readonly hash: string };
 
 /** Revokes the lost entries. Throws NOT_FOUND if there are none, or UNAVAILABLE if a loss is not confirmed. */
-export function* giveUpLost({ config, read, confirm, runSteps }: GiveUpPorts): Task {
+export function* giveUpLost({ config, read, confirm, runSteps }: GiveUpDeps): Task {
   let lost = yield* read((snap) => lostEntries(snap, config));
   if (lost.length === 0)
     throw new EngineError("NOT_FOUND", "no entry is lost: every listed entry could be served");

@@ -42,7 +42,7 @@ export function stepKey(name: StepName): string {
   return name.step === "backup" ? `backup.${name.secondary}` : name.step;
 }
 
-export type LoopPorts = Pick<Host, "monotonicMs" | "timer"> & {
+export type LoopDeps = Pick<Host, "monotonicMs" | "timer"> & {
   /** Starts one run, whose end goes to `ended`. `isPoll` means that only a timer asked for it. */
   start(name: StepName, isPoll: boolean): void;
 };
@@ -62,13 +62,13 @@ type ScheduledStep = {
 
 export class MergeLoop {
   private readonly config: MergeConfig;
-  private readonly ports: LoopPorts;
+  private readonly deps: LoopDeps;
   /** The scheduled steps by key. The map is empty once the loop has stopped. */
   private readonly steps = new Map<string, ScheduledStep>();
 
-  constructor(config: MergeConfig, ports: LoopPorts) {
+  constructor(config: MergeConfig, deps: LoopDeps) {
     this.config = config;
-    this.ports = ports;
+    this.deps = deps;
     for (const name of roundOf(config).flat())
       this.steps.set(stepKey(name), {
         name,
@@ -132,7 +132,7 @@ export class MergeLoop {
     step.cancelTimer?.();
     step.cancelTimer = null;
     // A fetcher batches the entries that arrive close together.
-    const earlyMs = step.startedMs + this.config.intervalMs - this.ports.monotonicMs();
+    const earlyMs = step.startedMs + this.config.intervalMs - this.deps.monotonicMs();
     if (step.name.step === "fetch" && earlyMs > 0) {
       this.wait(step, "resting", earlyMs);
       return;
@@ -140,15 +140,15 @@ export class MergeLoop {
     const isPoll = !step.isWanted;
     step.isWanted = false;
     step.phase = "running";
-    step.startedMs = this.ports.monotonicMs();
-    this.ports.start(step.name, isPoll);
+    step.startedMs = this.deps.monotonicMs();
+    this.deps.start(step.name, isPoll);
   }
 
   /** Schedules a step's next run. With a null delay, it runs only on demand. */
   private wait(step: ScheduledStep, phase: "idle" | "resting", forMs: number | null): void {
     step.phase = phase;
     if (forMs === null) return;
-    step.cancelTimer = this.ports.timer(forMs, stepKey(step.name), () => this.begin(step));
+    step.cancelTimer = this.deps.timer(forMs, stepKey(step.name), () => this.begin(step));
   }
 
   /** The delay until this step runs again unprompted, or null for never. */

@@ -10,7 +10,7 @@ import { Laggards } from "../../log/merge/publish/laggards.ts";
 import { allMembers, type ClusterMap, placesOf } from "../../paxos/cluster-map.ts";
 import type { MemberProbe } from "./member-probe.ts";
 
-export type ZonePorts = {
+export type ZoneDeps = {
   config(): MergeConfig;
   monotonicMs(): number;
   readonly probe: MemberProbe;
@@ -21,18 +21,18 @@ export type ZonePorts = {
 export class OtherZones {
   /** The members in other zones that responded at the last check. */
   answering: readonly NodeId[] = [];
-  private readonly ports: ZonePorts;
+  private readonly deps: ZoneDeps;
   private readonly laggards = new Laggards();
   private wereSilent: readonly NodeId[] = [];
 
-  constructor(ports: ZonePorts) {
-    this.ports = ports;
+  constructor(deps: ZoneDeps) {
+    this.deps = deps;
   }
 
   /** Updates which members of other zones respond. A node calls this several times a second. */
   look(map: ClusterMap): void {
-    const { probe, monotonicMs } = this.ports;
-    const config = this.ports.config();
+    const { probe, monotonicMs } = this.deps;
+    const config = this.deps.config();
     const places = placesOf(map);
     const own = zoneOf(places, config.self);
     const members = hasZones(places) ? allMembers(map).map(({ id }) => id) : [];
@@ -46,11 +46,11 @@ export class OtherZones {
 
   /** Returns the members that the signer waits for. It signs no size above their highest verified position. */
   awaitedBySigner(): readonly NodeId[] {
-    const { answering, ports } = this;
-    const { self, primary } = ports.config();
-    const status = answering.length > 0 && self === primary ? ports.status()?.merge : undefined;
+    const { answering, deps } = this;
+    const { self, primary } = deps.config();
+    const status = answering.length > 0 && self === primary ? deps.status()?.merge : undefined;
     const positions = status?.positions ?? {};
-    const lagging = this.laggards.among(positions, status?.currentSize ?? 0, ports.monotonicMs());
+    const lagging = this.laggards.among(positions, status?.currentSize ?? 0, deps.monotonicMs());
     return answering.filter((id) => !lagging.includes(id));
   }
 }

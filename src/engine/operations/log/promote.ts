@@ -7,7 +7,7 @@ import { sleep } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
 import type { Promoted } from "../../log/api/promote.ts";
 import type { AdminNode } from "../admin-calls.ts";
-import type { CommandPorts } from "../ports.ts";
+import type { CommandDeps } from "../deps.ts";
 import { type StatusAnswer, statusesOf } from "../statuses.ts";
 import { type NodeView, viewOf } from "./view.ts";
 
@@ -43,10 +43,10 @@ export const promotionText = (done: Promotion): string =>
     : `${done.primary} is the primary already, in epoch ${done.epoch}`;
 
 /** Promotes a node to the log's primary. Returns null if the operator declines. */
-export function* promoteLog(ports: CommandPorts, asked: PromotionAsked): Task<Promotion | null> {
-  const { cluster, terminal, timeoutMs } = ports;
+export function* promoteLog(deps: CommandDeps, asked: PromotionAsked): Task<Promotion | null> {
+  const { cluster, terminal, timeoutMs } = deps;
   const { node, key } = asked;
-  const answers = yield* statusesOf(ports, cluster.nodes, Math.min(timeoutMs, STATUS_MS));
+  const answers = yield* statusesOf(deps, cluster.nodes, Math.min(timeoutMs, STATUS_MS));
   const own = answers.find((each) => each.node.admin === node.admin);
   if (own?.error) throw own.error;
   const log = own?.value.log;
@@ -74,8 +74,8 @@ export function* promoteLog(ports: CommandPorts, asked: PromotionAsked): Task<Pr
   if (!(yield* terminal.confirm(planText(plan)))) return null;
 
   const body = { epoch, backupquorum, key: key === null ? undefined : yield* key.deliver() };
-  const done = yield* ports.admin(node, "POST /log/promote", timeoutMs, { body });
-  const behind = yield* untilFollowed(ports, nodes, epoch);
+  const done = yield* deps.admin(node, "POST /log/promote", timeoutMs, { body });
+  const behind = yield* untilFollowed(deps, nodes, epoch);
   if (behind.length > 0)
     terminal.note(`not yet following the new primary: ${behind.join(", ")}; their output says why`);
   return { primary: node.id, backupquorum, ...done, was: primary, changed: true };
@@ -159,18 +159,18 @@ function planText(plan: Plan): string {
  * that are still in the old epoch.
  */
 function* untilFollowed(
-  ports: CommandPorts,
+  deps: CommandDeps,
   before: readonly NodeView[],
   epoch: number,
 ): Task<string[]> {
-  const nodes = ports.cluster.nodes.filter(({ id }) =>
+  const nodes = deps.cluster.nodes.filter(({ id }) =>
     before.some((each) => each.id === id && isUp(each)),
   );
-  for (const untilMs = ports.monotonicMs() + FOLLOW_MS; ; ) {
-    const answers = yield* statusesOf(ports, nodes, STATUS_MS);
+  for (const untilMs = deps.monotonicMs() + FOLLOW_MS; ; ) {
+    const answers = yield* statusesOf(deps, nodes, STATUS_MS);
     const behind = answers.filter(({ value }) => value?.log?.epoch === epoch);
-    if (behind.length === 0 || ports.monotonicMs() > untilMs || ports.terminal.isCancelled())
+    if (behind.length === 0 || deps.monotonicMs() > untilMs || deps.terminal.isCancelled())
       return behind.map(({ node }) => node.id);
-    yield* sleep(ports, ASK_EVERY_MS, "follow");
+    yield* sleep(deps, ASK_EVERY_MS, "follow");
   }
 }

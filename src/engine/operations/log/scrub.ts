@@ -8,7 +8,7 @@ import { sleep } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
 import type { ScrubMode, ScrubResult } from "../../log/api/scrub.ts";
 import type { AdminNode } from "../admin-calls.ts";
-import type { CommandPorts } from "../ports.ts";
+import type { CommandDeps } from "../deps.ts";
 import { together } from "../tasks.ts";
 
 const ASK_EVERY_MS = 100;
@@ -26,14 +26,14 @@ export type ScrubRow = {
 
 /** Scrubs the named node, or all. Null if the operator declines or interrupts. */
 export function* scrubLogs(
-  ports: CommandPorts,
+  deps: CommandDeps,
   named: AdminNode | null,
   mode: ScrubMode,
 ): Task<ScrubRow[] | null> {
-  const { terminal, cluster } = ports;
+  const { terminal, cluster } = deps;
   if (mode === "rebuild" && !(yield* terminal.confirm(rebuildPlan(named?.id)))) return null;
   const nodes = named === null ? cluster.nodes : [named];
-  const rows = yield* together(nodes.map((node) => scrubNode(ports, node, mode)));
+  const rows = yield* together(nodes.map((node) => scrubNode(deps, node, mode)));
   return terminal.isCancelled() ? null : rows;
 }
 
@@ -50,8 +50,8 @@ export function scrubModeOf(
 const rebuildPlan = (name: string | undefined): string =>
   `${name} moves its log/ to log.damaged/ and fetches every signed entry from the other nodes. If none has them, it keeps what is intact.\nAn entry that is damaged here and stored nowhere else is lost, even if it has a receipt.`;
 
-function* scrubNode(ports: CommandPorts, node: AdminNode, mode: ScrubMode): Task<ScrubRow> {
-  const { terminal, timeoutMs } = ports;
+function* scrubNode(deps: CommandDeps, node: AdminNode, mode: ScrubMode): Task<ScrubRow> {
+  const { terminal, timeoutMs } = deps;
   const unknown: ScrubRow = {
     node: node.id,
     state: "unknown",
@@ -63,9 +63,9 @@ function* scrubNode(ports: CommandPorts, node: AdminNode, mode: ScrubMode): Task
     error: null,
   };
   try {
-    const { ticket } = yield* ports.admin(node, "POST /log/scrub", timeoutMs, { body: { mode } });
-    for (; !terminal.isCancelled(); yield* sleep(ports, ASK_EVERY_MS, "scrub")) {
-      const { result } = yield* ports.admin(node, "GET /log/scrub", timeoutMs, {
+    const { ticket } = yield* deps.admin(node, "POST /log/scrub", timeoutMs, { body: { mode } });
+    for (; !terminal.isCancelled(); yield* sleep(deps, ASK_EVERY_MS, "scrub")) {
+      const { result } = yield* deps.admin(node, "GET /log/scrub", timeoutMs, {
         query: { ticket },
       });
       if (result !== null) return rowOf(node.id, result);

@@ -24,7 +24,7 @@ import { type Exclusively, mendLog } from "../../log/merge/repair/mend.ts";
 import type { RepairRun } from "../../log/merge/repair/run.ts";
 import { isTreeRow, type Scrubbed, scrubLog, tagOf } from "../../log/merge/repair/scrub.ts";
 import { type Answer, refused } from "../../wire/messages.ts";
-import type { Clock, Events } from "../ports.ts";
+import type { Clock, Events } from "../deps.ts";
 import { type LogFiles, planRebuild, type RebuildWhen, rebuildLog, SET_ASIDE } from "./rebuild.ts";
 
 /** How often the merge steps are asked whether a read has failed. */
@@ -51,7 +51,7 @@ const PASSING = [
 /** The trace events that show that the log's core has worked around an unreadable row. */
 const DAMAGE_MARKS = ["copy.index-anew", "copy.mended", "storage.unreadable"];
 
-export type ScrubberPorts = Pick<Clock, "timer" | "monotonicMs"> & {
+export type ScrubberDeps = Pick<Clock, "timer" | "monotonicMs"> & {
   config(): MergeConfig;
   readonly files: LogFiles;
   /** The node's list of damage. */
@@ -83,7 +83,7 @@ export class LogScrubber {
   copyDamage: string | null = null;
   /** The check still required from startup. The driver sets it, and it becomes "none" when the first scrub begins. */
   doubt: Doubt = "all";
-  private readonly ports: ScrubberPorts;
+  private readonly deps: ScrubberDeps;
   /** The scrubber's state. While `resting`, it starts no round even if one is due. */
   private phase: "stopped" | "waiting" | "working" | "resting" = "stopped";
   /** The schedule of periodic scrubs, or null if there are none. */
@@ -103,8 +103,8 @@ export class LogScrubber {
   /** The latest operation, other than a scrub, that changed the log. */
   private change = new Future<void>().resolve();
 
-  constructor(ports: ScrubberPorts) {
-    this.ports = ports;
+  constructor(deps: ScrubberDeps) {
+    this.deps = deps;
   }
 
   get isClosed(): boolean {
@@ -134,7 +134,7 @@ export class LogScrubber {
   /** Refuses a request whose answer would let another node rely on a damaged copy. Otherwise null. */
   refusalOf(from: NodeId, body: DaemonRequest): Answer | null {
     if (this.copyDamage === null) return null;
-    const config = this.ports.config();
+    const config = this.deps.config();
     if (from === config.self || !vouchesFor(config, body)) return null;
     return refused("STORE_CORRUPT", `its log is damaged: ${this.copyDamage}`);
   }
@@ -152,13 +152,13 @@ export class LogScrubber {
 
   /** Records that a read of the log has failed. */
   found(detail: string): void {
-    if (!this.ports.damage.has("log")) this.report(detail, true);
+    if (!this.deps.damage.has("log")) this.report(detail, true);
     if (this.stuck === null) this.want();
   }
 
   /** Records an anomaly that corruption could explain. */
   suspect(): void {
-    const monotonicMs = this.ports.monotonicMs();
+    const monotonicMs = this.deps.monotonicMs();
     if (this.stuck !== null || monotonicMs < this.suspectedMs + SUSPECT_EVERY_MS) return;
     this.suspectedMs = monotonicMs;
     this.want();
@@ -194,7 +194,7 @@ export class LogScrubber {
 
   /** Schedules the next check of whether a round is due. */
   private wait(): void {
-    const { timer, monotonicMs } = this.ports;
+    const { timer, monotonicMs } = this.deps;
     this.phase = "waiting";
     this.cancelTimer?.();
     const dueInMs =
@@ -206,7 +206,7 @@ export class LogScrubber {
   }
 
   private look(): void {
-    const { files, monotonicMs } = this.ports;
+    const { files, monotonicMs } = this.deps;
     const detail = files.takeSuspect();
     if (detail !== null) this.found(detail);
     const isDue = this.stuck === null ? this.schedule?.isDue === true : monotonicMs() >= this.dueMs;
@@ -217,11 +217,11 @@ export class LogScrubber {
   private begin(): void {
     this.cancelTimer?.();
     this.phase = "working";
-    this.ports.startRound((run) => this.roundAndRest(run));
+    this.deps.startRound((run) => this.roundAndRest(run));
   }
 
   private *roundAndRest(run: RepairRun): Task {
-    const { timer, monotonicMs } = this.ports;
+    const { timer, monotonicMs } = this.deps;
     const beganMs = monotonicMs();
     const wasDamaged = yield* this.round(run);
     if (this.phase === "stopped") return;
@@ -237,7 +237,7 @@ export class LogScrubber {
 
   /** Scrubs, repairs, and answers the waiting requests. Returns whether damage was reported. */
   private *round(run: RepairRun): Task<boolean> {
-    const { damage, resume } = this.ports;
+    const { damage, resume } = this.deps;
     const jobs = this.jobs.splice(0);
     this.isHurried = this.isWanted || this.stuck !== null;
     const first = yield* this.scrubUndisturbed(run, !this.isHurried && jobs.length === 0);
@@ -276,7 +276,7 @@ export class LogScrubber {
 
   /** Scrubs once. A triggered scrub reads everything, since the damage may lie before the saved cursor. */
   private *scrubOnce(run: RepairRun, mayResume = false): Task<Scrubbed> {
-    const { files } = this.ports;
+    const { files } = this.deps;
     const { schedule, doubt } = this;
     const hasReason = files.takeSuspect() !== null || this.isWanted || doubt === "all";
     const resumes = mayResume && !hasReason && Boolean(schedule?.position?.length);
@@ -335,14 +335,14 @@ export class LogScrubber {
 
   private *suspended<T>(work: Task<T>): Task<T> {
     try {
-      return yield* this.ports.exclusively(work);
+      return yield* this.deps.exclusively(work);
     } finally {
-      this.ports.resume();
+      this.deps.resume();
     }
   }
 
   private *rebuild(run: RepairRun, findings: readonly Finding[], isForced: boolean): Task {
-    const { files, exclusively } = this.ports;
+    const { files, exclusively } = this.deps;
     const [broken] = findings.filter(isStructure);
     const forced = findings.length > 0 ? "or-salvage" : "always";
     const when = isForced ? forced : "if-safe";
@@ -354,7 +354,7 @@ export class LogScrubber {
   }
 
   private *replaceLog(run: RepairRun, when: RebuildWhen): Task {
-    const { files, events } = this.ports;
+    const { files, events } = this.deps;
     yield* files.close();
     const target = yield* planRebuild(files, run, when);
     const from = target?.holder ?? SET_ASIDE;
@@ -380,10 +380,10 @@ export class LogScrubber {
   private report(detail: string, isCopyDamaged: boolean): void {
     const { stuck } = this;
     this.copyDamage = isCopyDamaged ? detail : null;
-    this.ports.damage.report({
+    this.deps.damage.report({
       part: "log",
       detail: stuck === null ? detail : `${detail}; ${stuck.why}`,
-      repair: stuck?.repair ?? `cairn log scrub ${this.ports.config().self} --repair`,
+      repair: stuck?.repair ?? `cairn log scrub ${this.deps.config().self} --repair`,
       isRepairing: stuck === null,
     });
   }

@@ -19,10 +19,10 @@ import { rows } from "../../log/merge/records.ts";
 import { lacksWholeLog } from "../../log/merge/repair/scrub.ts";
 import type { Term } from "../../paxos/services/register.ts";
 import type { AdminNode } from "../admin-calls.ts";
-import type { AdminPorts, Events } from "../ports.ts";
+import type { AdminDeps, Events } from "../deps.ts";
 import type { ReplicaView } from "../replica-view.ts";
 import { attempt, deadline } from "../tasks.ts";
-import { type FollowPorts, followTerm, termToFollow } from "./follow.ts";
+import { type FollowDeps, followTerm, termToFollow } from "./follow.ts";
 import type { MemberProbe } from "./member-probe.ts";
 import type { LogScrubber } from "./scrubber.ts";
 
@@ -45,8 +45,8 @@ export type LogKey = {
   give(seed: Uint8Array): void;
 };
 
-export type TermPorts = FollowPorts &
-  AdminPorts & {
+export type TermDeps = FollowDeps &
+  AdminDeps & {
     readonly replica: Pick<ReplicaView, "sync" | "facts" | "hasQuorum" | "isStillSilent">;
     readonly scrubber: LogScrubber;
     readonly events: Events;
@@ -72,19 +72,19 @@ export function mustHoldKey(key: LogKey, self: NodeId): void {
 }
 
 export class TermWatch {
-  private readonly ports: TermPorts;
+  private readonly deps: TermDeps;
   private readonly failover = new Failover();
   private isPromoting = false;
 
-  constructor(ports: TermPorts) {
-    this.ports = ports;
+  constructor(deps: TermDeps) {
+    this.deps = deps;
   }
 
   /** Follows a new term or format. With a probe, it also considers a failover. Its errors go to `failed`. */
   *look(probe: MemberProbe | null): Task {
-    const { replica, scrubber, read } = this.ports;
+    const { replica, scrubber, read } = this.deps;
     if (replica.sync().synchronizing || scrubber.isClosed) return;
-    const config = this.ports.config();
+    const config = this.deps.config();
     const { term, signedSize, isEmpty } = read((snap) => ({
       term: termToFollow(snap, config),
       signedSize: rows.register(snap, config.log)?.head?.size ?? 0,
@@ -95,12 +95,12 @@ export class TermWatch {
       scrubber.found("it has none of the signed entries");
     if (probe !== null && config.failover === "auto" && config.secondaries.includes(config.self))
       this.considerFailover(probe, signedSize);
-    if (read(isFormatDue)) yield* scrubber.alone(this.ports.raiseFormat());
+    if (read(isFormatDue)) yield* scrubber.alone(this.deps.raiseFormat());
   }
 
   /** Handles an error from a term check. The next check is due after `TERM_RETRY_MS`. */
   failed(error: EngineError): void {
-    const { scrubber, events, isStopping, halt } = this.ports;
+    const { scrubber, events, isStopping, halt } = this.deps;
     const { code, message: detail } = error;
     if (code === "STORE_CORRUPT" || code === "LOG_RANGE") scrubber.suspect();
     if (code === "STORE_SYNC_FAILED") halt(error);
@@ -109,8 +109,8 @@ export class TermWatch {
 
   /** Serves `POST /log/promote`, which makes this node the log's primary. */
   *promote({ epoch, backupquorum, key }: PromoteRequest): Task<Promoted> {
-    const { ports } = this;
-    const config = ports.config();
+    const { deps } = this;
+    const config = deps.config();
     const { self, primary } = config;
     if (epoch !== config.epoch)
       throw new EngineError(
@@ -119,15 +119,15 @@ export class TermWatch {
       );
     const no = objectionTo(config, backupquorum);
     if (no !== null) throw new EngineError(errorCodeOf(no.code), no.detail);
-    if (key !== null) ports.key.give(key);
+    if (key !== null) deps.key.give(key);
     const size = yield* this.stand(backupquorum);
-    for (const untilMs = ports.monotonicMs() + FOLLOW_WAIT_MS; ports.config().epoch === epoch; ) {
-      if (ports.isStopping() || ports.monotonicMs() > untilMs)
+    for (const untilMs = deps.monotonicMs() + FOLLOW_WAIT_MS; deps.config().epoch === epoch; ) {
+      if (deps.isStopping() || deps.monotonicMs() > untilMs)
         throw new EngineError(
           "TIMEOUT",
           `${self} is promoted, but has not taken its role yet: see its output`,
         );
-      yield* sleep(ports, TERM_LOOK_MS / 4, "role");
+      yield* sleep(deps, TERM_LOOK_MS / 4, "role");
     }
     return { primary: self, epoch: epoch + 1, backupquorum, size };
   }
@@ -137,17 +137,17 @@ export class TermWatch {
    * does, the usual failover follows once this node is down.
    */
   *handOver(): Task {
-    const { ports } = this;
-    const { replica, events } = ports;
-    const { self, primary, epoch, backupquorum, secondaries, failover } = ports.config();
+    const { deps } = this;
+    const { replica, events } = deps;
+    const { self, primary, epoch, backupquorum, secondaries, failover } = deps.config();
     if (failover !== "auto" || self !== primary || !replica.hasQuorum()) return;
     const running: readonly string[] = secondaries.filter((id) => !replica.isStillSilent(id));
-    const up = ports.members().filter(({ id }) => running.includes(id));
+    const up = deps.members().filter(({ id }) => running.includes(id));
     if (up.length <= backupquorum) return; // the successor could not sign without this node
-    const leftMs = deadline(ports, HAND_OVER_MS);
+    const leftMs = deadline(deps, HAND_OVER_MS);
     for (const node of up) {
       const body = { epoch, backupquorum };
-      const done = yield* attempt(ports.admin(node, "POST /log/promote", leftMs(), { body }));
+      const done = yield* attempt(deps.admin(node, "POST /log/promote", leftMs(), { body }));
       if (!(done instanceof EngineError)) return events.info("log handed over", { to: node.id });
       events.info("log not handed over", { to: node.id, detail: done.message });
     }
@@ -155,8 +155,8 @@ export class TermWatch {
 
   /** Throws if its copy, its latch or its key keeps this node from becoming the primary. */
   mustBeFit(): void {
-    const { scrubber, key, dir, read } = this.ports;
-    const config = this.ports.config();
+    const { scrubber, key, dir, read } = this.deps;
+    const config = this.deps.config();
     const { self } = config;
     if (scrubber.copyDamage !== null)
       throw new EngineError("NOT_READY", `the log of ${self} is damaged: ${scrubber.copyDamage}`);
@@ -170,13 +170,13 @@ export class TermWatch {
 
   /** Runs the promote step, and returns the signed size. */
   private *stand(backupquorum: number): Task<number> {
-    const { self } = this.ports.config();
+    const { self } = this.deps.config();
     if (this.isPromoting)
       throw new EngineError("MERGE_STEP_BUSY", `${self} is being promoted already`);
     this.mustBeFit();
     this.isPromoting = true;
     try {
-      const { error, counts } = yield* this.ports.runPromoteStep(backupquorum);
+      const { error, counts } = yield* this.deps.runPromoteStep(backupquorum);
       if (error !== undefined) throw new EngineError(errorCodeOf(error.code), error.detail);
       return counts["signed"] ?? 0;
     } finally {
@@ -185,19 +185,19 @@ export class TermWatch {
   }
 
   private *take(term: Term): Task {
-    const { ports } = this;
-    const { self, primary: was } = ports.config();
-    const following = yield* followTerm(ports, term);
-    if (was === self) this.failover.deposed(ports.monotonicMs());
+    const { deps } = this;
+    const { self, primary: was } = deps.config();
+    const following = yield* followTerm(deps, term);
+    if (was === self) this.failover.deposed(deps.monotonicMs());
     const { primary, epoch } = term;
     const unsigned = following?.droppedCount ?? 0;
-    ports.events.info("log primary changed", { primary, epoch, was, unsigned });
+    deps.events.info("log primary changed", { primary, epoch, was, unsigned });
   }
 
   private considerFailover(probe: MemberProbe, signedSize: number): void {
-    const { replica, key, background, read } = this.ports;
-    const config = this.ports.config();
-    const monotonicMs = this.ports.monotonicMs();
+    const { replica, key, background, read } = this.deps;
+    const config = this.deps.config();
+    const monotonicMs = this.deps.monotonicMs();
     // The other secondaries are probed only while a failover is near.
     const isDown = (id: NodeId): boolean =>
       probe.isSilent(config, id, monotonicMs) || replica.isStillSilent(id);
@@ -225,20 +225,20 @@ export class TermWatch {
    * has signed more than this node knows, this node is the one that is stuck.
    */
   private *replaceStuck(signedSize: number): Task {
-    const { ports } = this;
-    const { primary, epoch } = ports.config();
-    const node = ports.members().find(({ id }) => id === primary);
-    const status = node && (yield* attempt(ports.admin(node, "GET /status", STATUS_MS)));
+    const { deps } = this;
+    const { primary, epoch } = deps.config();
+    const node = deps.members().find(({ id }) => id === primary);
+    const status = node && (yield* attempt(deps.admin(node, "GET /status", STATUS_MS)));
     if (status === undefined || status instanceof EngineError || status.runsMerge !== true) return;
     const merge = status.log?.merge;
     if (merge?.latch !== null || (merge.signedSize ?? 0) > signedSize) return;
-    if (ports.config().epoch === epoch)
+    if (deps.config().epoch === epoch)
       yield* this.takeOver("log primary signs nothing; taking over");
   }
 
   private *takeOver(event: string): Task {
-    const { events } = this.ports;
-    const { primary, backupquorum } = this.ports.config();
+    const { events } = this.deps;
+    const { primary, backupquorum } = this.deps.config();
     events.warn(event, { primary });
     const size = yield* attempt(this.stand(backupquorum));
     if (size instanceof EngineError)

@@ -9,7 +9,7 @@ import type { Task } from "../../host/task.ts";
 import type { Damage } from "../../http/health.ts";
 import type { PublishState } from "../../log/api/publish-state.ts";
 import type { WitnessRecord } from "../../log/merge/publish/witness-file.ts";
-import type { CommandPorts } from "../ports.ts";
+import type { CommandDeps } from "../deps.ts";
 import { type StatusAnswer, statusesOf } from "../statuses.ts";
 
 export type NodeView = {
@@ -54,9 +54,9 @@ export type MergeView = {
 };
 
 /** Collects the merge's state from all nodes. Throws UNAVAILABLE if none replies. */
-export function* askMerge(ports: Omit<CommandPorts, "terminal">): Task<MergeView> {
-  const { cluster, timeoutMs } = ports;
-  const answers = yield* statusesOf(ports, cluster.nodes, timeoutMs);
+export function* askMerge(deps: Omit<CommandDeps, "terminal">): Task<MergeView> {
+  const { cluster, timeoutMs } = deps;
+  const answers = yield* statusesOf(deps, cluster.nodes, timeoutMs);
   if (answers.every(({ error }) => error !== null))
     throw new EngineError(
       "UNAVAILABLE",

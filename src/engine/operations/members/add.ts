@@ -7,7 +7,7 @@ import { EngineError } from "../../base/errors.ts";
 import { majorityAmong } from "../../base/majority.ts";
 import type { Task } from "../../host/task.ts";
 import { askAny } from "../ask-in-turn.ts";
-import type { CommandPorts } from "../ports.ts";
+import type { CommandDeps } from "../deps.ts";
 import { amend, amendable, layoutOf, obstacleIn } from "./log-roles.ts";
 import { type MapMember, membersNow, namesOf, nextRank, votersIn } from "./members-now.ts";
 import { type ChangeableRole, lackingRoles } from "./roles.ts";
@@ -24,8 +24,8 @@ type Directory = { readonly member: NewMember; readonly birth: Uint8Array };
 type Invited = { readonly version: number; readonly roles: readonly ChangeableRole[] };
 
 /** Returns the current members. Throws NODE_EXISTS if `id` is already among them. */
-export function* membersBefore(ports: CommandPorts, id: string): Task<readonly MapMember[]> {
-  const members = yield* membersNow(ports);
+export function* membersBefore(deps: CommandDeps, id: string): Task<readonly MapMember[]> {
+  const members = yield* membersNow(deps);
   const member = members.find((each) => each.id === id);
   if (member === undefined) return members;
   throw new EngineError("NODE_EXISTS", `${id} is already a member (number ${member.number})`);
@@ -33,30 +33,30 @@ export function* membersBefore(ports: CommandPorts, id: string): Task<readonly M
 
 /** Adds a member, or returns null if the operator declines. `makeDirectory` must return the same disk on a rerun. */
 export function* addMember<Made extends Directory>(
-  ports: CommandPorts,
+  deps: CommandDeps,
   members: readonly MapMember[],
   newcomer: Newcomer,
   makeDirectory: () => Task<Made>,
 ): Task<(Made & Invited) | null> {
   const { id, votes } = newcomer;
-  const layout = yield* layoutOf(ports);
+  const layout = yield* layoutOf(deps);
   if (!votes) amendable(layout);
   const staying = layout?.members.filter(({ isLeaving }) => !isLeaving) ?? [];
   const lacking = votes && layout !== null ? lackingRoles(staying, layout) : [];
   const obstacle = obstacleIn(layout);
   const roles = [...(obstacle === null ? lacking : []), "frontend" as const];
-  if (!(yield* ports.terminal.confirm(planText(newcomer, votersIn(members), roles)))) return null;
+  if (!(yield* deps.terminal.confirm(planText(newcomer, votersIn(members), roles)))) return null;
 
   const made = yield* makeDirectory();
   // The roles are committed before the invitation, so that the node cannot join without them.
-  if (obstacle === null) yield* amend(ports, { id, votes, roles });
+  if (obstacle === null) yield* amend(deps, { id, votes, roles });
   else if (lacking.length > 0)
-    ports.terminal.note(
+    deps.terminal.note(
       `${id} does not get the roles ${lacking.join(", ")}, which the cluster lacks: ${obstacle}. Use \`cairn node role ${id} add ROLE\` later`,
     );
   const disk = { birth: made.birth.toHex(), ...made.member };
   const body = { what: "add", rank: nextRank(members), ...disk } as const;
-  const { version } = yield* askAny(ports, "POST /members/change", { body });
+  const { version } = yield* askAny(deps, "POST /members/change", { body });
   return { ...made, version, roles };
 }
 

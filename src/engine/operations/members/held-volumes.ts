@@ -5,13 +5,13 @@ import type { VolumeAnswer } from "../../admin/answers.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { Task } from "../../host/task.ts";
 import { OlderRelease } from "../admin-calls.ts";
+import type { CommandDeps } from "../deps.ts";
 import { askVolumes } from "../mirrors.ts";
-import type { CommandPorts } from "../ports.ts";
 import { attempt } from "../tasks.ts";
 
 /** All volumes. A release without volumes has none. */
-export function* volumesIn(ports: Omit<CommandPorts, "terminal">): Task<readonly VolumeAnswer[]> {
-  const answer = yield* attempt(askVolumes(ports, "GET /volumes", {}));
+export function* volumesIn(deps: Omit<CommandDeps, "terminal">): Task<readonly VolumeAnswer[]> {
+  const answer = yield* attempt(askVolumes(deps, "GET /volumes", {}));
   if (!(answer instanceof EngineError)) return answer.volumes;
   if (answer instanceof OlderRelease) return [];
   throw answer;

@@ -30,8 +30,8 @@ const POLL_MS = 100;
 export const STATUS_MS = 1_000;
 
 /** The members' roles, or null from an older release. `mayBeDown` need not report its release. */
-export function* layoutOf(ports: Waiter, mayBeDown?: string): Task<Layout | null> {
-  const answer = yield* attempt(askAny(ports, "GET /members/roles", { query: { mayBeDown } }));
+export function* layoutOf(deps: Waiter, mayBeDown?: string): Task<Layout | null> {
+  const answer = yield* attempt(askAny(deps, "GET /members/roles", { query: { mayBeDown } }));
   if (!(answer instanceof EngineError)) return answer;
   if (answer instanceof OlderRelease) return null;
   throw answer;
@@ -47,8 +47,8 @@ export function amendable(layout: Layout | null): Layout {
   throw new EngineError("NOT_READY", obstacleIn(layout) ?? "");
 }
 
-export const amend = (ports: Waiter, body: BodyOf<"POST /members/amend">) =>
-  askAny(ports, "POST /members/amend", { body });
+export const amend = (deps: Waiter, body: BodyOf<"POST /members/amend">) =>
+  askAny(deps, "POST /members/amend", { body });
 
 /** Roles as the cluster map records them. A primary that is replaced becomes a secondary. */
 export const recorded = (roles: readonly Role[]): ChangeableRole[] =>
@@ -60,35 +60,35 @@ export const plusRoles = (member: MemberRoles, roles: readonly Role[]): MemberRo
 });
 
 /** The `/status` of the nodes that answer, by name. */
-export function* statusesByName(ports: Waiter): Task<ReadonlyMap<string, NodeStatus>> {
-  const answers = yield* statusesOf(ports, ports.cluster.nodes, STATUS_MS);
+export function* statusesByName(deps: Waiter): Task<ReadonlyMap<string, NodeStatus>> {
+  const answers = yield* statusesOf(deps, deps.cluster.nodes, STATUS_MS);
   return new Map(answers.flatMap(({ value }) => (value ? [[value.id, value]] : [])));
 }
 
 /** What is still missing, or null. The timeout starts again whenever that text changes. */
 type Missing = () => Task<string | null>;
 
-function* until(ports: Waiter, missing: Missing): Task {
-  const { timeoutMs } = ports;
-  const tell = occasionally(ports);
+function* until(deps: Waiter, missing: Missing): Task {
+  const { timeoutMs } = deps;
+  const tell = occasionally(deps);
   let [untilMs, last] = [0, ""];
   for (let what = yield* missing(); what !== null; what = yield* missing()) {
-    if (what !== last) [untilMs, last] = [ports.monotonicMs() + timeoutMs, what];
-    if (ports.monotonicMs() >= untilMs)
+    if (what !== last) [untilMs, last] = [deps.monotonicMs() + timeoutMs, what];
+    if (deps.monotonicMs() >= untilMs)
       throw new EngineError("TIMEOUT", `no progress for ${timeoutMs} ms: ${what}`);
     tell(() => `waiting: ${last}`);
-    yield* sleep(ports, POLL_MS, "roles");
+    yield* sleep(deps, POLL_MS, "roles");
   }
 }
 
 /** Waits until every serving member has these roles in its config. */
-export function untilApplied(ports: Waiter, changed: readonly MemberRoles[]): Task {
+export function untilApplied(deps: Waiter, changed: readonly MemberRoles[]): Task {
   const hasAll = ({ members }: NodeStatus): boolean =>
     changed.every(({ id, roles }) =>
       members.some((each) => each.id === id && areSameRoles(recorded(each.roles), recorded(roles))),
     );
-  return until(ports, function* () {
-    const statuses = [...(yield* statusesByName(ports))];
+  return until(deps, function* () {
+    const statuses = [...(yield* statusesByName(deps))];
     const late = statuses.filter(([, status]) => status.ready && !hasAll(status));
     return late.length === 0
       ? null
@@ -98,16 +98,16 @@ export function untilApplied(ports: Waiter, changed: readonly MemberRoles[]): Ta
 
 /** Waits until enough of these members are secondaries that have verified all that is signed now. */
 export function* untilBackedUp(
-  ports: Waiter,
+  deps: Waiter,
   staying: readonly MemberRoles[],
   backupquorum: number,
 ): Task {
-  const statuses = [...(yield* statusesByName(ports)).values()];
+  const statuses = [...(yield* statusesByName(deps)).values()];
   const signedSize = Math.max(0, ...statuses.map((status) => status.log?.publishedSize ?? 0));
   const secondaries = withRole(staying, "secondary");
   const wanted = Math.min(backupquorum, secondaries.length);
-  yield* until(ports, function* () {
-    const now = yield* statusesByName(ports);
+  yield* until(deps, function* () {
+    const now = yield* statusesByName(deps);
     const behind = secondaries.filter((id) => (now.get(id)?.log?.verifiedSize ?? 0) < signedSize);
     if (secondaries.length - behind.length >= wanted) return null;
     const sizes = behind.map((id) =>
@@ -118,10 +118,10 @@ export function* untilBackedUp(
 }
 
 /** Waits until the entries that a storage node has taken are signed. It must take no new ones. */
-export function* untilSigned(ports: Waiter, id: string): Task {
-  const only = among(ports, (node) => node.id === id);
+export function* untilSigned(deps: Waiter, id: string): Task {
+  const only = among(deps, (node) => node.id === id);
   let wanted: number | undefined;
-  yield* until(ports, function* () {
+  yield* until(deps, function* () {
     const layout = yield* layoutOf(only);
     if (layout?.entries == null) return `${id} cannot read its log`;
     const { stored, signed } = layout.entries;
@@ -156,12 +156,12 @@ export function roleEditOf(action: string, name: string): RoleEdit {
 
 /** Adds or removes a member's role, for `cairn node role`. */
 export function* changeRole(
-  ports: Waiter,
+  deps: Waiter,
   id: string,
   { action, role }: RoleEdit,
   lowerQuorums: boolean,
 ): Task<RoleHolder & { readonly version: number }> {
-  const layout = amendable(yield* layoutOf(ports));
+  const layout = amendable(yield* layoutOf(deps));
   const member = layout.members.find((each) => each.id === id);
   if (member === undefined)
     throw new EngineError(
@@ -182,15 +182,15 @@ export function* changeRole(
   const lowered = checkRoleChange({ before, after, quorums: layout, mayLower: lowerQuorums });
 
   const isLost = changed.roles.length < member.roles.length;
-  const isDrained = isLost && (yield* statusesByName(ports)).has(id);
+  const isDrained = isLost && (yield* statusesByName(deps)).has(id);
   let { version: ifVersion } = layout;
-  if (isDrained && role === "secondary") yield* untilBackedUp(ports, after, layout.backupquorum);
+  if (isDrained && role === "secondary") yield* untilBackedUp(deps, after, layout.backupquorum);
   if (isDrained && role === "storage") {
-    const closed = yield* amend(ports, { id, refusesEntries: true, ifVersion });
+    const closed = yield* amend(deps, { id, refusesEntries: true, ifVersion });
     ifVersion = closed.version;
-    const failure = yield* attempt(untilSigned(ports, id));
+    const failure = yield* attempt(untilSigned(deps, id));
     if (failure instanceof EngineError) {
-      yield* amend(ports, { id, refusesEntries: member.isLeaving });
+      yield* amend(deps, { id, refusesEntries: member.isLeaving });
       throw failure;
     }
   }
@@ -204,8 +204,8 @@ export function* changeRole(
     lowerQuorums,
     ...(reopens && { refusesEntries: false }),
   };
-  const { version } = yield* amend(ports, change);
-  yield* untilApplied(ports, [changed]);
-  if (lowered.length > 0) ports.terminal.note(`lowered ${lowered.join(" and ")}`);
+  const { version } = yield* amend(deps, change);
+  yield* untilApplied(deps, [changed]);
+  if (lowered.length > 0) deps.terminal.note(`lowered ${lowered.join(" and ")}`);
   return { id, roles: changed.roles, version };
 }

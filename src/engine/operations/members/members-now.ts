@@ -11,7 +11,7 @@ import type { NodeId } from "../../base/ids.ts";
 import type { Task } from "../../host/task.ts";
 import type { Member } from "../../paxos/cluster-map.ts";
 import { MAYBE_DONE, told } from "../ask-in-turn.ts";
-import type { CommandPorts } from "../ports.ts";
+import type { CommandDeps } from "../deps.ts";
 import { attempt } from "../tasks.ts";
 
 export type MapMember = Read<typeof mapMember> & { readonly votes?: false };
@@ -20,12 +20,12 @@ export type MapMember = Read<typeof mapMember> & { readonly votes?: false };
  * The newest cluster map, confirmed by a majority. Without one nothing can be decided, so nothing
  * should be created. A member that does not vote has `votes: false`.
  */
-export function* membersNow(ports: Omit<CommandPorts, "terminal">): Task<readonly MapMember[]> {
-  const { nodes, name } = ports.cluster;
+export function* membersNow(deps: Omit<CommandDeps, "terminal">): Task<readonly MapMember[]> {
+  const { nodes, name } = deps.cluster;
   if (nodes.length === 0) throw new EngineError("UNAVAILABLE", `${name}: there is no other node`);
   const failed: EngineError[] = [];
   for (const node of nodes) {
-    const map = yield* attempt(ports.admin(node, "GET /members", ports.timeoutMs));
+    const map = yield* attempt(deps.admin(node, "GET /members", deps.timeoutMs));
     if (map instanceof EngineError) failed.push(map);
     else
       return [
@@ -50,11 +50,11 @@ export function* membersNow(ports: Omit<CommandPorts, "terminal">): Task<readonl
  * the map.
  */
 export function* mustBeAsPlanned(
-  ports: Omit<CommandPorts, "terminal">,
+  deps: Omit<CommandDeps, "terminal">,
   planned: readonly MapMember[],
   id: string,
 ): Task {
-  const [was, is] = [planned, yield* membersNow(ports)].map(
+  const [was, is] = [planned, yield* membersNow(deps)].map(
     (members) => members.find((each) => each.id === id)?.birth,
   );
   if (was !== is)

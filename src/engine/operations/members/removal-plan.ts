@@ -49,13 +49,13 @@ export type Removal = RemovalRequest & {
 
 /** Plans a removal from the nodes' `/status` replies. Throws if the member cannot be removed. */
 export function* planRemoval(
-  ports: Waiter,
+  deps: Waiter,
   answers: readonly StatusAnswer[],
   asked: RemovalRequest,
 ): Task<Removal> {
   const { id, acceptsLoss, lowerQuorums } = asked;
   const nodes = answers.map(({ node, value }) => ({ ...node, id: value?.id ?? node.id }));
-  const all = { ...ports, cluster: { ...ports.cluster, nodes } };
+  const all = { ...deps, cluster: { ...deps.cluster, nodes } };
   const configured = answers.flatMap(({ value }) => value?.members ?? []);
   const known = configured.findLast((each) => each.id === id);
   if (known?.roles.includes("primary"))

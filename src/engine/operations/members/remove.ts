@@ -7,8 +7,8 @@
 import { EngineError } from "../../base/errors.ts";
 import type { Task } from "../../host/task.ts";
 import { askAny } from "../ask-in-turn.ts";
+import type { CommandDeps } from "../deps.ts";
 import { askToHandOver } from "../drain.ts";
-import type { CommandPorts } from "../ports.ts";
 import type { StatusAnswer } from "../statuses.ts";
 import { attempt } from "../tasks.ts";
 import type { Waiter } from "../waiting.ts";
@@ -24,19 +24,19 @@ type Removed = { readonly version: number | null; readonly isChecked: boolean };
 export const keptText = (id: string): string => `${id} stays a member, and takes new data again`;
 
 /** Cancels a member's removal, for `--cancel`. */
-export const keepMember = (ports: Waiter, id: string): Task<{ readonly version: number }> =>
-  amend(ports, { id, isLeaving: false, refusesEntries: false });
+export const keepMember = (deps: Waiter, id: string): Task<{ readonly version: number }> =>
+  amend(deps, { id, isLeaving: false, refusesEntries: false });
 
 /** Removes a member, given the nodes' `/status` replies. Returns null if the operator declines. */
 export function* removeMember(
-  ports: CommandPorts & Waiter,
+  deps: CommandDeps & Waiter,
   answers: readonly StatusAnswer[],
   asked: RemovalRequest,
 ): Task<Removed | null> {
   const { id, lowerQuorums } = asked;
-  const removal = yield* planRemoval(ports, answers, asked);
+  const removal = yield* planRemoval(deps, answers, asked);
   const { others, members } = removal;
-  if (!(yield* ports.terminal.confirm(planText(removal)))) return null;
+  if (!(yield* deps.terminal.confirm(planText(removal)))) return null;
   yield* mustBeAsPlanned(others, members, id);
 
   const isMarked = yield* markLeaving(removal);
@@ -50,8 +50,8 @@ export function* removeMember(
     // A listed node that is unknown to the cluster was removed by an earlier run.
     const isGone = error instanceof EngineError && error.code === "UNKNOWN_NODE";
     if (isMarked && !isGone && (yield* attempt(keepMember(others, id))) instanceof EngineError)
-      ports.terminal.note(`${id} may still be marked as leaving: run this again, or with --cancel`);
-    if (!isGone || !ports.cluster.nodes.some((node) => node.id === id)) throw error;
+      deps.terminal.note(`${id} may still be marked as leaving: run this again, or with --cancel`);
+    if (!isGone || !deps.cluster.nodes.some((node) => node.id === id)) throw error;
   }
   return { version, isChecked: isMarked || removal.census?.chunks === 0 };
 }

@@ -9,7 +9,7 @@ import { majorityAmong } from "../../base/majority.ts";
 import { sleep } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
 import { askAny } from "../ask-in-turn.ts";
-import type { CommandPorts } from "../ports.ts";
+import type { CommandDeps } from "../deps.ts";
 import { statusesOf } from "../statuses.ts";
 import { attempt } from "../tasks.ts";
 import { among, type Waiter } from "../waiting.ts";
@@ -49,12 +49,12 @@ type NewDirectory = {
 export type NewDisk = Omit<BodyOf<"POST /members/change">, "what" | "id" | "rank" | "was">;
 
 /** Plans a disk replacement, and changes nothing. Throws NODE_RUNNING, UNKNOWN_NODE or PAXOS_NO_QUORUM. */
-export function* planReplacement(ports: Waiter, id: string): Task<ReplacementPlan> {
-  yield* mustBeStopped(ports, id);
-  const others = without(ports, id);
+export function* planReplacement(deps: Waiter, id: string): Task<ReplacementPlan> {
+  yield* mustBeStopped(deps, id);
+  const others = without(deps, id);
   const members = yield* membersNow(others);
   const member = members.find((each) => each.id === id) ?? null;
-  if (member === null && !ports.cluster.nodes.some((node) => node.id === id))
+  if (member === null && !deps.cluster.nodes.some((node) => node.id === id))
     throw new EngineError(
       "UNKNOWN_NODE",
       `${id} is not a member; the members are ${namesOf(members)}`,
@@ -65,16 +65,16 @@ export function* planReplacement(ports: Waiter, id: string): Task<ReplacementPla
 
 /** Shows the plan, and returns whether the operator agrees. It changes nothing. */
 export function* confirmReplacement(
-  ports: CommandPorts,
+  deps: CommandDeps,
   plan: ReplacementPlan,
   directory: NewDirectory,
 ): Task<boolean> {
   const { id, members } = plan;
   const { host, remark = "" } = directory;
-  const others = without(ports, id);
+  const others = without(deps, id);
   if (host !== undefined) amendable(yield* layoutOf(others, id));
   const volumes = yield* attempt(
-    volumesIn({ ...others, timeoutMs: Math.min(ports.timeoutMs, LIST_MS) }),
+    volumesIn({ ...others, timeoutMs: Math.min(deps.timeoutMs, LIST_MS) }),
   );
   const mirrors = mirrorsText(
     id,
@@ -82,11 +82,11 @@ export function* confirmReplacement(
     "are copied from the other mirrors, as far as it has lost them",
   );
   const moves = host === undefined ? "" : ` It moves to ${host}.`;
-  if (!(yield* ports.terminal.confirm(planText(plan, directory) + moves + remark + mirrors)))
+  if (!(yield* deps.terminal.confirm(planText(plan, directory) + moves + remark + mirrors)))
     return false;
   // The member may have been replaced or started while the plan waited for its answer.
   yield* mustBeAsPlanned(others, members, id);
-  yield* mustBeStopped(ports, id);
+  yield* mustBeStopped(deps, id);
   return true;
 }
 
@@ -101,12 +101,12 @@ function planText({ id, member }: ReplacementPlan, { dir, isNewIdentity }: NewDi
 
 /** Returns the version from which the old disk can never vote. A node that moves needs its `roles`. */
 export function* commitReplacement(
-  ports: Waiter,
+  deps: Waiter,
   { id, members, member }: ReplacementPlan,
   disk: NewDisk,
   roles: readonly Role[] = [],
 ): Task<number> {
-  const others = without(ports, id);
+  const others = without(deps, id);
   // The other members rewrite a moved node's section in their configs, and take its roles from the
   // cluster.
   if (disk.isMoved) yield* amend(others, { id, roles: recorded(roles), mayBeDown: id });
@@ -116,12 +116,12 @@ export function* commitReplacement(
   return version;
 }
 
-const without = (ports: Waiter, id: string): Waiter => among(ports, (node) => node.id !== id);
+const without = (deps: Waiter, id: string): Waiter => among(deps, (node) => node.id !== id);
 
-function* mustBeStopped(ports: Waiter, id: string): Task {
-  const node = ports.cluster.nodes.find((each) => each.id === id);
+function* mustBeStopped(deps: Waiter, id: string): Task {
+  const node = deps.cluster.nodes.find((each) => each.id === id);
   if (node === undefined) return;
-  const status = yield* attempt(ports.admin(node, "GET /status", ports.timeoutMs));
+  const status = yield* attempt(deps.admin(node, "GET /status", deps.timeoutMs));
   if (status instanceof EngineError) {
     if (status.code !== "UNAVAILABLE" && status.code !== "TIMEOUT") throw status;
   } else if (status.id === id)
@@ -145,21 +145,21 @@ function changeOf(
  * A read can still succeed under expiring leases, so check that enough voters are really up. Nodes
  * may be known only by address. Those that run may be in an election, as after a change of members.
  */
-function* mustBeMajority(ports: Waiter, members: readonly MapMember[], id: string): Task {
+function* mustBeMajority(deps: Waiter, members: readonly MapMember[], id: string): Task {
   const rest = members.flatMap((member) => (member.id === id ? [] : [member.id]));
   const wanted = majorityAmong(members.length);
-  const untilMs = ports.monotonicMs() + ports.timeoutMs;
-  let phases = yield* phasesOf(ports, rest);
+  const untilMs = deps.monotonicMs() + deps.timeoutMs;
+  let phases = yield* phasesOf(deps, rest);
   while (phases.size >= wanted) {
     const outside = [...phases].filter(([, phase]) => !["leading", "following"].includes(phase));
     if (phases.size - outside.length >= wanted) return;
-    if (ports.monotonicMs() >= untilMs)
+    if (deps.monotonicMs() >= untilMs)
       throw new EngineError(
         "PAXOS_NO_QUORUM",
         `${wanted} members other than ${id} must agree to this, but ${outside.map(([each, phase]) => `${each} is still ${phase}`).join(", ")}`,
       );
-    yield* sleep(ports, AGAIN_MS, "majority");
-    phases = yield* phasesOf(ports, rest);
+    yield* sleep(deps, AGAIN_MS, "majority");
+    phases = yield* phasesOf(deps, rest);
   }
   const silent = rest.filter((each) => !phases.has(each));
   const text = `${wanted} members other than ${id} must agree to this, but`;
@@ -177,8 +177,8 @@ function* mustBeMajority(ports: Waiter, members: readonly MapMember[], id: strin
 }
 
 /** Returns the phase of each of these nodes that answers. */
-function* phasesOf(ports: Waiter, ids: readonly string[]): Task<Map<string, string>> {
-  const answers = yield* statusesOf(ports, ports.cluster.nodes, ports.timeoutMs);
+function* phasesOf(deps: Waiter, ids: readonly string[]): Task<Map<string, string>> {
+  const answers = yield* statusesOf(deps, deps.cluster.nodes, deps.timeoutMs);
   return new Map(
     answers.flatMap(({ value }) =>
       value?.paxos != null && ids.includes(value.id) ? [[value.id, value.paxos.phase]] : [],
@@ -191,20 +191,20 @@ function* phasesOf(ports: Waiter, ids: readonly string[]): Task<Map<string, stri
  * store had it, no one would count the new disk's vote.
  */
 function* untilStored(
-  ports: Waiter,
+  deps: Waiter,
   members: readonly MapMember[],
   id: string,
   version: number,
 ): Task {
-  const { cluster, timeoutMs } = ports;
+  const { cluster, timeoutMs } = deps;
   const wanted = majorityAmong(members.length);
-  const untilMs = ports.monotonicMs() + timeoutMs;
+  const untilMs = deps.monotonicMs() + timeoutMs;
   const stored = new Set<unknown>();
-  while (ports.monotonicMs() < untilMs) {
-    for (const { value } of yield* statusesOf(ports, cluster.nodes, Math.min(timeoutMs, STATUS_MS)))
+  while (deps.monotonicMs() < untilMs) {
+    for (const { value } of yield* statusesOf(deps, cluster.nodes, Math.min(timeoutMs, STATUS_MS)))
       if ((value?.paxos?.applied ?? 0) >= version) stored.add(value?.id);
     if (members.filter((member) => stored.has(member.id)).length >= wanted) return;
-    yield* sleep(ports, AGAIN_MS, "stored");
+    yield* sleep(deps, AGAIN_MS, "stored");
   }
   const lacking = namesOf(members.filter((member) => member.id !== id && !stored.has(member.id)));
   const text = `version ${version} replaces the disk of ${id}, but has not reached ${wanted} stores after ${timeoutMs} ms: it is missing on ${lacking}`;

@@ -19,7 +19,7 @@ import {
   settingsOf,
 } from "../../paxos/cluster-map.ts";
 import { clusterFormatOf } from "../../paxos/finalized.ts";
-import type { NodeParts } from "../ports.ts";
+import type { NodeParts } from "../deps.ts";
 import type { ReplicaView } from "../replica-view.ts";
 import {
   ADDED_ROLES,

@@ -13,7 +13,7 @@ import {
   parseGrant,
 } from "../api/auth/keys.ts";
 import { OWNER_ID } from "../api/unsupported.ts";
-import { catchUp, commit, scanPages } from "../chunks/ports.ts";
+import { catchUp, commit, scanPages } from "../chunks/deps.ts";
 import {
   GRANT_COUNT_MAX,
   KEY_NAME_BYTES_MAX,
@@ -76,8 +76,8 @@ export function credentialsIn({ accessKey, secretKey }: Given<Credentials>): Cre
 }
 
 export function* listKeys(admin: S3Admin): Task<{ readonly keys: readonly ListedKey[] }> {
-  const { ports } = admin.table;
-  yield* catchUp(ports);
+  const { deps } = admin.table;
+  yield* catchUp(deps);
   const keyring = admin.view.secret.isWrong() ? null : admin.keyring;
   const root = keyring?.root.accessKey;
   const oldRoots = new Set(keyring?.oldRootKeys());
@@ -87,7 +87,7 @@ export function* listKeys(admin: S3Admin): Task<{ readonly keys: readonly Listed
       ? []
       : [{ accessKey: root, grants: [ALL_RIGHTS], isRoot: true, isRevoked: false, ...plain }];
   // biome-ignore lint/correctness/useYield: a page needs no waiting
-  yield* scanPages(ports, prefixes.accessKey, function* (page) {
+  yield* scanPages(deps, prefixes.accessKey, function* (page) {
     for (const { key, value } of page) {
       const accessKey = keyParts.name(key);
       const row = keyRow.decode(value);
@@ -133,14 +133,14 @@ export function* updateKey(
   if (accessKey === keyring.root.accessKey) throw usage("the root key cannot be changed");
   const read = (): ReturnType<typeof keyRow.decode> => {
     const row = isAccessKey(accessKey)
-      ? table.ports.read((rows) => rows.get(rowKeys.accessKey(accessKey), keyRow))
+      ? table.deps.read((rows) => rows.get(rowKeys.accessKey(accessKey), keyRow))
       : null;
     if (row === null) throw noKey(accessKey);
     if (row.isRevoked) throw new EngineError("NOT_FOUND", `the access key ${accessKey} is revoked`);
     return row;
   };
   // A mistyped key must not raise the format.
-  yield* catchUp(table.ports);
+  yield* catchUp(table.deps);
   read();
   yield* table.commit({ kind: "update-key", accessKey, grants: grants ? [...grants] : null, name });
   const row = read();
@@ -151,14 +151,14 @@ export function* revokeKey(
   admin: S3Admin,
   accessKey: string,
 ): Task<{ accessKey: string; isRevoked: true; isRoot: true | undefined }> {
-  const { ports } = admin.table;
-  yield* catchUp(ports);
+  const { deps } = admin.table;
+  yield* catchUp(deps);
   const isKnown =
     isAccessKey(accessKey) &&
-    (ports.read((rows) => rows.has(rowKeys.accessKey(accessKey))) ||
+    (deps.read((rows) => rows.has(rowKeys.accessKey(accessKey))) ||
       accessKey === admin.keyring.root.accessKey);
   if (!isKnown) throw noKey(accessKey);
-  yield* commit(ports, { kind: "revoke-key", accessKey });
+  yield* commit(deps, { kind: "revoke-key", accessKey });
   const isRoot = accessKey === admin.view.secret.keyring()?.root.accessKey;
   return { accessKey, isRevoked: true, isRoot: isRoot || undefined };
 }

@@ -7,7 +7,7 @@ import { shellWord } from "../../base/text.ts";
 import type { Task } from "../../host/task.ts";
 import { ALL_RIGHTS } from "../api/auth/keys.ts";
 import { bucketIn } from "../api/call.ts";
-import { type S3Ports, scanPages } from "../chunks/ports.ts";
+import { type S3Deps, scanPages } from "../chunks/deps.ts";
 import type { Rows } from "../metadata/rows.ts";
 import { keyParts, keyRow, prefixes, presetRow, rowKeys, settingRow } from "../metadata/schema.ts";
 import { OPENINGS, PRESET_KEY_NAME, type Presets, settingFor } from "./presets.ts";
@@ -26,25 +26,23 @@ export type AccessReport = {
 };
 
 /** Finds the leftovers in this node's own rows, which needs no quorum. */
-export function* findLeftovers(ports: S3Ports, presets: Presets | undefined): Task<AccessReport> {
+export function* findLeftovers(deps: S3Deps, presets: Presets | undefined): Task<AccessReport> {
   const { key = null, buckets = [] } = presets ?? {};
   const named = new Set(
     buckets.flatMap(({ name, traits }) => traits.map((each) => `${each} ${name}`)),
   );
   if (key !== null) named.add(`key ${key.accessKey}`);
-  const current = key && ports.read((rows) => rows.get(rowKeys.accessKey(key.accessKey), keyRow));
+  const current = key && deps.read((rows) => rows.get(rowKeys.accessKey(key.accessKey), keyRow));
   const leftovers: Leftover[] = [];
   const scan = (prefix: Uint8Array, find: (name: string, value: Uint8Array) => Leftover[]): Task =>
-    scanPages(ports, prefix, function* (page) {
+    scanPages(deps, prefix, function* (page) {
       for (const found of page.flatMap((row) => find(keyParts.name(row.key), row.value)))
         if (!named.has(found.id) && leftovers.length < LEFTOVERS_MAX) leftovers.push(found);
     });
   yield* scan(prefixes.accessKey, (name, value) =>
     keyFromSettings(name, value, current?.createdMs ?? 0),
   );
-  yield* scan(prefixes.preset, (name, value) =>
-    ports.read((rows) => openingsOf(rows, name, value)),
-  );
+  yield* scan(prefixes.preset, (name, value) => deps.read((rows) => openingsOf(rows, name, value)));
   return { leftovers, named: [...named] };
 }
 

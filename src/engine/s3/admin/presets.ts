@@ -12,7 +12,7 @@ import { bucketIn } from "../api/call.ts";
 import { isBucketName } from "../api/request.ts";
 import { OWNER_ID } from "../api/unsupported.ts";
 import { auditOf } from "../audit/trail.ts";
-import { catchUp } from "../chunks/ports.ts";
+import { catchUp } from "../chunks/deps.ts";
 import type { S3Command } from "../metadata/commands.ts";
 import { allowedFormatOf, formatOf, PRESET_FORMAT } from "../metadata/format.ts";
 import type { Rows } from "../metadata/rows.ts";
@@ -67,7 +67,7 @@ export function parseBuckets(text: string): PresetBucket[] {
 
 /** Creates the configured key and buckets. Throws an EngineError if work remains, and may then be run again. */
 export function* applyPresets(admin: S3Admin, { key, buckets, server }: Presets, tell: Tell): Task {
-  yield* catchUp(admin.table.ports);
+  yield* catchUp(admin.table.deps);
   if (key !== null && server !== undefined) {
     yield* applyFolders(admin, server.folders, tell);
     yield* applyRootUser(admin, key, tell);
@@ -88,9 +88,9 @@ function* applyKey(admin: S3Admin, key: Credentials & { name?: string }, tell: T
   const { table, keyring, view } = admin;
   const { accessKey, secretKey } = key;
   const rowKey = rowKeys.accessKey(accessKey);
-  const row = table.ports.read((rows) => rows.get(rowKey, keyRow));
+  const row = table.deps.read((rows) => rows.get(rowKey, keyRow));
   const hasSecret = (): boolean =>
-    table.ports.read((rows) => keyring.find(rows, accessKey))?.secretKey === secretKey;
+    table.deps.read((rows) => keyring.find(rows, accessKey))?.secretKey === secretKey;
   if (row?.isRevoked === true)
     return tell("warn", "the key of the settings was revoked: choose another access key", {
       accessKey,
@@ -105,7 +105,7 @@ function* applyKey(admin: S3Admin, key: Credentials & { name?: string }, tell: T
   yield* table.upgrader.require(PRESET_FORMAT, "a new secret for an access key");
   const items = [{ key: rowKey, was: row.sealed, now: keyring.seal(key, view.random) }];
   yield* commit(admin, { kind: "reseal", items });
-  yield* catchUp(table.ports);
+  yield* catchUp(table.deps);
   if (!hasSecret()) throw new EngineError("S3_CONFLICT", `${accessKey} has just changed`);
   tell("warn", "access key has the new secret of the settings", { accessKey });
 }
@@ -118,7 +118,7 @@ function* applyFolders(admin: S3Admin, folders: readonly string[], tell: Tell): 
   const isFirstStart = (yield* listKeys(admin)).keys.every(({ isRoot }) => isRoot);
   for (const name of folders)
     if (isFirstStart) yield* applyBucket(admin, { name, traits: [] }, tell);
-    else if (admin.table.ports.read((rows) => bucketIn(rows, name)) === null)
+    else if (admin.table.deps.read((rows) => bucketIn(rows, name)) === null)
       tell("warn", "only a first start makes a bucket of a folder", { folder: name });
 }
 
@@ -140,11 +140,11 @@ function* applyRootUser(admin: S3Admin, root: Credentials, tell: Tell): Task {
 
 /** Marks a key as coming from settings. A later start does it if it would prevent a rollback or wait for a member. */
 function* nameKey(admin: S3Admin, accessKey: string): Task {
-  const { ports, upgrader } = admin.table;
-  yield* catchUp(ports);
-  const row = ports.read((rows) => rows.get(rowKeys.accessKey(accessKey), keyRow));
+  const { deps, upgrader } = admin.table;
+  yield* catchUp(deps);
+  const row = deps.read((rows) => rows.get(rowKeys.accessKey(accessKey), keyRow));
   if (row === null || row.isRevoked || row.name !== null) return;
-  if (Math.max(ports.read(formatOf), ports.read(allowedFormatOf)) < KEY_NAME_FORMAT) return;
+  if (Math.max(deps.read(formatOf), deps.read(allowedFormatOf)) < KEY_NAME_FORMAT) return;
   if ((yield* upgrader.obstacle(KEY_NAME_FORMAT)) !== null) return;
   yield* commit(admin, { kind: "update-key", accessKey, grants: null, name: PRESET_KEY_NAME });
 }
@@ -172,14 +172,14 @@ export const settingFor = (
     : { name: "cors", json: JSON.stringify(OPEN_CORS) };
 
 function* applyBucket(admin: S3Admin, { name, traits }: PresetBucket, tell: Tell): Task {
-  const { ports } = admin.table;
+  const { deps } = admin.table;
   const wanted = OPENINGS.filter((opening) => traits.includes(opening));
-  const before = ports.read((rows) => rows.get(rowKeys.preset(name), presetRow))?.openings ?? [];
+  const before = deps.read((rows) => rows.get(rowKeys.preset(name), presetRow))?.openings ?? [];
   const changed = OPENINGS.filter((each) => wanted.includes(each) !== before.includes(each));
   if (changed.length > 0)
     yield* admin.table.upgrader.require(PRESET_FORMAT, `${changed.join(" and ")} in --s3-buckets`);
   const named = { by: OWNER_ID, bucket: name };
-  if (ports.read((rows) => bucketIn(rows, name)) === null) {
+  if (deps.read((rows) => bucketIn(rows, name)) === null) {
     const opened = wanted.map((opening) => settingFor(opening, name));
     const settings = opened.length === 0 ? null : opened;
     yield* commit(admin, {
@@ -190,9 +190,9 @@ function* applyBucket(admin: S3Admin, { name, traits }: PresetBucket, tell: Tell
       lock: null,
     });
     tell("info", "bucket created", { bucket: name });
-    yield* catchUp(ports);
+    yield* catchUp(deps);
   }
-  const bucket = ports.read((rows) => bucketIn(rows, name));
+  const bucket = deps.read((rows) => bucketIn(rows, name));
   if (bucket === null) throw new EngineError("S3_CONFLICT", `${name} has just been deleted`);
   const inBucket = { ...named, bucketId: bucket.id };
   // Leave suspended versioning alone, since an operator chose it.
@@ -203,7 +203,7 @@ function* applyBucket(admin: S3Admin, { name, traits }: PresetBucket, tell: Tell
       versioning: "Enabled",
       isPublic: null,
     });
-  if (traits.includes("audited") && ports.read((rows) => auditOf(rows, bucket.id)) === null) {
+  if (traits.includes("audited") && deps.read((rows) => auditOf(rows, bucket.id)) === null) {
     const key = newAuditKey({ keyring: admin.keyring, random: admin.view.random });
     const first = { replaces: null, isKeyLost: null };
     yield* commit(admin, { kind: "audit-start", ...inBucket, ...key, ...first });
@@ -212,7 +212,7 @@ function* applyBucket(admin: S3Admin, { name, traits }: PresetBucket, tell: Tell
   for (const opening of changed) {
     const { name: setting, json } = settingFor(opening, name);
     const isWanted = wanted.includes(opening);
-    if (ports.read((rows) => hasOwnRules(rows, bucket, setting, json)))
+    if (deps.read((rows) => hasOwnRules(rows, bucket, setting, json)))
       tell("warn", "bucket keeps its own rules", { bucket: name, setting });
     else {
       const rules = { name: setting, json: isWanted ? json : null };

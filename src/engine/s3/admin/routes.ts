@@ -120,9 +120,9 @@ export class S3Admin {
 
   access(): Credentials & Readonly<{ url: string | null; region: string; timeMs: number }> {
     const { accessKey, secretKey } = this.keyring.root;
-    const { ports } = this.table;
-    const url = ports.isGateOpen() ? this.view.url() : null;
-    return { url, accessKey, secretKey, region: REGION, timeMs: Math.floor(ports.timeMs()) };
+    const { deps } = this.table;
+    const url = deps.isGateOpen() ? this.view.url() : null;
+    return { url, accessKey, secretKey, region: REGION, timeMs: Math.floor(deps.timeMs()) };
   }
 
   restartAudit(asked: Parameters<typeof restartAudit>[2]): ReturnType<typeof restartAudit> {
@@ -139,7 +139,7 @@ export class S3Admin {
     const node = request.node === undefined ? undefined : nodeId(request.node);
     const { table } = this;
     if (this.job?.done.isDone === false)
-      throw new EngineError("LOG_BUSY", `${table.ports.self} is still running ${this.job.name}`);
+      throw new EngineError("LOG_BUSY", `${table.deps.self} is still running ${this.job.name}`);
     const run = <Report extends JobReport>(
       report: Report,
       task: (r: Report) => Task<void>,
@@ -149,7 +149,7 @@ export class S3Admin {
       done: spawn(task(report)),
     });
     const options = {
-      graceMs: graceMs ?? table.ports.settings.gcGraceMs,
+      graceMs: graceMs ?? table.deps.settings.gcGraceMs,
       isDryRun: isDryRun === true,
     };
     if (name === "expire")
@@ -158,7 +158,7 @@ export class S3Admin {
       this.job = run(emptyCollect(), (report) => table.collect(report, options));
     else if (name === "reseal")
       this.job = run({ keys: 0, objects: 0 }, (report) =>
-        reseal(table.ports, () => this.keyring, this.view.random, report),
+        reseal(table.deps, () => this.keyring, this.view.random, report),
       );
     else if (node !== undefined && name === "census")
       this.job = run(emptyCensus(), (report) => table.census(node, report));
@@ -184,7 +184,7 @@ type GatewayState = {
 };
 
 export function s3StatusOf(table: S3Node, { url, health, isSecretWrong }: GatewayState): S3Status {
-  const { ports, placement, isWithdrawn, mover, store } = table;
+  const { deps, placement, isWithdrawn, mover, store } = table;
   const { ready, missing } = health;
   const count = (rows: Rows, prefix: Uint8Array): number =>
     rows.page(prefix, prefix, COUNTED_MAX).length;
@@ -200,17 +200,17 @@ export function s3StatusOf(table: S3Node, { url, health, isSecretWrong }: Gatewa
     audited: auditedIn(rows),
   });
   return {
-    id: ports.self,
+    id: deps.self,
     url,
     gate:
       url === null ? "off" : isWithdrawn ? "withdrawn" : ready && !isSecretWrong ? "open" : "shut",
     missing,
-    isMaster: ports.leader() === ports.self,
-    ...(ready ? ports.read(counts) : UNCOUNTED),
+    isMaster: deps.leader() === deps.self,
+    ...(ready ? deps.read(counts) : UNCOUNTED),
     transfers: mover.transferCount,
     heldChunks: table.lastCollect?.held.chunks ?? 0,
     suspects: store.suspects.size,
-    down: ports.members().filter((node) => placement.isDown(node)),
+    down: deps.members().filter((node) => placement.isDown(node)),
   };
 }
 
@@ -234,14 +234,14 @@ export function s3Metrics(
       "counter",
       "cairn_s3_rows_read_total",
       "Rows of S3's metadata that requests and background work have read here.",
-      [{ value: table.ports.rowReadCount ?? 0 }],
+      [{ value: table.deps.rowReadCount ?? 0 }],
     ),
     gauge("cairn_s3_transfers", "Uploads and downloads in progress.", table.mover.transferCount),
     metric(
       "gauge",
       "cairn_s3_audit_backlog",
       "Records of audited buckets that are not in the log yet.",
-      isReady ? [{ value: table.ports.read(backlogOf).auditBacklog }] : [],
+      isReady ? [{ value: table.deps.read(backlogOf).auditBacklog }] : [],
     ),
     metric("counter", METRICS.chunkIoBytes, "Bytes that the chunk store took and gave.", [
       { labels: { direction: "written" }, value: traffic.writtenBytes },
@@ -261,7 +261,7 @@ export function s3Metrics(
     gauge(
       METRICS.chunkStoreFull,
       "1 while this node has no room for a new chunk.",
-      !table.store.hasRoomForFile(table.ports.settings.blockBytes),
+      !table.store.hasRoomForFile(table.deps.settings.blockBytes),
     ),
     gauge(
       METRICS.chunksLost,

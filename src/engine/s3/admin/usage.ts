@@ -9,8 +9,8 @@ import { sleep } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
 import { bucketIn } from "../api/call.ts";
 import { isBucketName } from "../api/request.ts";
+import { catchUp } from "../chunks/deps.ts";
 import type { S3Node } from "../chunks/node.ts";
-import { catchUp } from "../chunks/ports.ts";
 import type { S3Command } from "../metadata/commands.ts";
 import { after, type Rows } from "../metadata/rows.ts";
 import {
@@ -39,22 +39,19 @@ function bucketNamed(rows: Rows, name: string | undefined): Bucket {
 }
 
 /** A page of bucket names. */
-export function* bucketNames(
-  { ports }: S3Node,
-  query: Query<"after">,
-): Task<{ buckets: string[] }> {
+export function* bucketNames({ deps }: S3Node, query: Query<"after">): Task<{ buckets: string[] }> {
   const last = query.get("after") ?? "";
   if (last !== "" && !isBucketName(last))
     throw new EngineError("USAGE", "after must be the name of a bucket");
-  yield* catchUp(ports);
-  const page = ports.read((rows) =>
+  yield* catchUp(deps);
+  const page = deps.read((rows) =>
     rows.page(prefixes.bucket, after(rowKeys.bucket(last)), BUCKETS_PAGE),
   );
   return { buckets: page.map(({ key }) => keyParts.name(key)) };
 }
 
 export function* readUsage(
-  { ports }: S3Node,
+  { deps }: S3Node,
   query: Query<"bucket" | "prefix" | "from">,
 ): Task<UsagePage> {
   const prefix = query.get("prefix") ?? "";
@@ -67,19 +64,19 @@ export function* readUsage(
     );
   if (countedTo === null)
     throw new EngineError("USAGE", "from must be the next of an earlier answer");
-  yield* catchUp(ports);
-  const { id } = ports.read((rows) => bucketNamed(rows, query.get("bucket") ?? undefined));
-  const kept = ports.read((rows) => usageOf(rows, id));
+  yield* catchUp(deps);
+  const { id } = deps.read((rows) => bucketNamed(rows, query.get("bucket") ?? undefined));
+  const kept = deps.read((rows) => usageOf(rows, id));
   const isKept = kept?.countedTo === null && prefix === "" && from === "";
   let usage: Usage = isKept
     ? kept
     : { ...UNCOUNTED, quotaBytes: kept?.quotaBytes ?? null, countedTo };
   for (
-    const untilMs = ports.monotonicMs() + COUNTING_MS;
-    usage.countedTo !== null && ports.monotonicMs() < untilMs;
+    const untilMs = deps.monotonicMs() + COUNTING_MS;
+    usage.countedTo !== null && deps.monotonicMs() < untilMs;
   ) {
-    usage = ports.read((rows) => countedOn(rows, id, prefix, usage));
-    yield* sleep(ports, 1, "count");
+    usage = deps.read((rows) => countedOn(rows, id, prefix, usage));
+    yield* sleep(deps, 1, "count");
   }
   const { current, older, parts, quotaBytes } = usage;
   return { current, older, parts, quotaBytes, next: usage.countedTo?.toHex() ?? null };
@@ -89,11 +86,11 @@ export function* setQuota(
   table: S3Node,
   { bucket: name, quotaBytes }: QuotaRequest,
 ): Task<QuotaAnswer> {
-  const { ports } = table;
-  yield* catchUp(ports);
-  const { id } = ports.read((rows) => bucketNamed(rows, name));
+  const { deps } = table;
+  yield* catchUp(deps);
+  const { id } = deps.read((rows) => bucketNamed(rows, name));
   const inBucket = { by: "", bucket: name, bucketId: id };
-  const kept = (): Usage | null => ports.read((rows) => usageOf(rows, id));
+  const kept = (): Usage | null => deps.read((rows) => usageOf(rows, id));
   const answer = (isSet: boolean): QuotaAnswer => ({
     isSet,
     usedBytes: usedBytesOf(kept() ?? UNCOUNTED),
@@ -106,10 +103,10 @@ export function* setQuota(
   }
   if (quotaBytes === null && kept() === null) return answer(true);
   for (
-    const untilMs = ports.monotonicMs() + COUNTING_MS;
+    const untilMs = deps.monotonicMs() + COUNTING_MS;
     quotaBytes !== null && kept()?.countedTo !== null;
   ) {
-    if (ports.monotonicMs() >= untilMs) return answer(false);
+    if (deps.monotonicMs() >= untilMs) return answer(false);
     yield* succeeds({ kind: "count", ...inBucket });
   }
   return answer(yield* succeeds({ kind: "set-quota", ...inBucket, quotaBytes }));

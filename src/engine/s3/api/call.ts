@@ -119,12 +119,12 @@ export class Call {
   }
 
   get nowMs(): number {
-    return this.services.table.ports.timeMs();
+    return this.services.table.deps.timeMs();
   }
 
   /** The state of the bucket's audit, or null unless it is audited. */
   audit(): Audit | null {
-    return this.services.table.ports.read((rows) => auditOf(rows, this.bucket.id));
+    return this.services.table.deps.read((rows) => auditOf(rows, this.bucket.id));
   }
 
   /** The whole URL of an object in this bucket, as the client would address it. */
@@ -138,7 +138,7 @@ export class Call {
 
   /** Runs `work` on one consistent version of the metadata. */
   read<T>(work: (rows: Rows) => T): T {
-    return this.services.table.ports.read((rows) => {
+    return this.services.table.deps.read((rows) => {
       this.responseHeaders["x-cairn-read-version"] = String(rows.version);
       this.responseHeaders["x-cairn-version"] = String(rows.version);
       return work(rows);

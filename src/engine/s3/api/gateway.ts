@@ -10,8 +10,8 @@ import { sleep } from "../../host/host.ts";
 import { promised } from "../../host/task.ts";
 import { type Health, retryAfterSeconds } from "../../http/health.ts";
 import { LogClient, type LogRoles } from "../audit/log-client.ts";
+import { freshFor } from "../chunks/deps.ts";
 import type { S3Node } from "../chunks/node.ts";
-import { freshFor } from "../chunks/ports.ts";
 import { learnTime, policyNeedsTime, timeForExpiry } from "./access/context.ts";
 import { Permissions } from "./access/permissions.ts";
 import {
@@ -148,7 +148,7 @@ export class Gateway {
     const { options } = this;
     this.services ??= {
       table,
-      log: new LogClient(table.ports, options.logRoles),
+      log: new LogClient(table.deps, options.logRoles),
       // The keyring is looked up each time, because a rotation of the secret replaces it.
       get keyring(): Keyring {
         const keyring = options.keyring();
@@ -162,7 +162,7 @@ export class Gateway {
       transfers: new Transfers(table.mover),
       lanes: options.lanes(),
       large: options.large,
-      listBudget: new ListBudget(table.ports),
+      listBudget: new ListBudget(table.deps),
     };
     return this.services;
   }
@@ -211,17 +211,17 @@ export class Gateway {
     });
   }
 
-  private async waitWhile({ ports }: S3Node, isShut: () => boolean): Promise<void> {
+  private async waitWhile({ deps }: S3Node, isShut: () => boolean): Promise<void> {
     for (
-      const untilMs = ports.monotonicMs() + ELECTION_MS;
-      isShut() && ports.monotonicMs() < untilMs;
+      const untilMs = deps.monotonicMs() + ELECTION_MS;
+      isShut() && deps.monotonicMs() < untilMs;
     )
-      await promised(sleep(ports, ELECTION_POLL_MS, "election"));
+      await promised(sleep(deps, ELECTION_POLL_MS, "election"));
   }
 
   private async admit(call: Call, route: Route, target: Target): Promise<void> {
     const { request, headers, services } = call;
-    const { ports } = services.table;
+    const { deps } = services.table;
     const isPresigned = target.query.has("X-Amz-Expires") || target.query.has("AWSAccessKeyId");
     const nowMs = isPresigned ? await timeForExpiry(call) : call.nowMs;
     // A preflight repeats the URL of the real request, whose signature is for another method.
@@ -231,7 +231,7 @@ export class Gateway {
     if (mode !== "local" && mode !== "linearizable")
       throw new S3Error("InvalidArgument", "x-cairn-consistency must be local or linearizable.");
     const isRead = request.method === "GET" || request.method === "HEAD";
-    await promised(freshFor(ports, { isRead, mode, minVersion }));
+    await promised(freshFor(deps, { isRead, mode, minVersion }));
     call.read((rows) => {
       call.found = bucketIn(rows, call.bucketName);
       call.claimed = claim && services.keyring.find(rows, claim.accessKey);

@@ -6,7 +6,7 @@
 import { EngineError } from "../../base/errors.ts";
 import { sleep } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
-import { commit, type S3Ports, scanPages } from "../chunks/ports.ts";
+import { commit, type S3Deps, scanPages } from "../chunks/deps.ts";
 import { type Located, locate } from "../chunks/transfer/reader.ts";
 import type { Adopted } from "../metadata/commands.ts";
 import { listVersions, type Query } from "../metadata/listing.ts";
@@ -37,42 +37,42 @@ export type HashVersion = (located: Located) => Task<readonly Digest[]>;
  * Records the existing versions of newly audited buckets. `retryAtMs` has each audit's retry time after
  * a failed read.
  */
-export function* adoptAll(ports: S3Ports, hash: HashVersion, retryAtMs: Map<string, number>): Task {
-  for (const [id, atMs] of retryAtMs) if (ports.monotonicMs() >= atMs) retryAtMs.delete(id);
-  if (ports.leader() !== ports.self) return;
-  yield* scanPages(ports, prefixes.auditWork, function* (page) {
+export function* adoptAll(deps: S3Deps, hash: HashVersion, retryAtMs: Map<string, number>): Task {
+  for (const [id, atMs] of retryAtMs) if (deps.monotonicMs() >= atMs) retryAtMs.delete(id);
+  if (deps.leader() !== deps.self) return;
+  yield* scanPages(deps, prefixes.auditWork, function* (page) {
     for (const { key } of page) {
       const bucketId = keyParts.number(key);
-      const audit = ports.read((rows) => auditOf(rows, bucketId));
+      const audit = deps.read((rows) => auditOf(rows, bucketId));
       if (audit?.phase !== "adopting" || retryAtMs.has(audit.id)) continue;
-      yield* adopt(ports, hash, bucketId, audit);
-      retryAtMs.set(audit.id, ports.monotonicMs() + RETRY_MS);
+      yield* adopt(deps, hash, bucketId, audit);
+      retryAtMs.set(audit.id, deps.monotonicMs() + RETRY_MS);
     }
   });
 }
 
-function* adopt(ports: S3Ports, hash: HashVersion, bucketId: number, audit: Audit): Task {
+function* adopt(deps: S3Deps, hash: HashVersion, bucketId: number, audit: Audit): Task {
   const named = { by: "", bucket: audit.bucket, bucketId, id: audit.id };
   const items: Adopted[] = [];
   const unsent = { digestCount: 0, bytes: 0 };
   function* send(isLast: boolean): Task<boolean> {
     Object.assign(unsent, { digestCount: 0, bytes: 0 });
-    const done = yield* commit(ports, {
+    const done = yield* commit(deps, {
       kind: "audit-adopt",
       ...named,
       items: items.splice(0),
       isLast,
     });
-    return done.error === "" && ports.leader() === ports.self;
+    return done.error === "" && deps.leader() === deps.self;
   }
   const fixed = { bucket: bucketId, prefix: "", delimiter: "", countMax: PAGE_VERSIONS };
   let isComplete = true;
   for (let query: Query = { ...fixed, marker: "", stampMarker: null }; ; ) {
-    const { entries, next } = ports.read((rows) => listVersions(rows, query));
+    const { entries, next } = deps.read((rows) => listVersions(rows, query));
     for (const { key, row, head } of entries) {
       if (isRecorded(audit, objectRow.decode(row.value))) continue;
       const item = { key, versionId: versionIdOf(head), stamp: head.stamp };
-      const located = ports.read((rows) => stillThere(rows, audit.bucket, item));
+      const located = deps.read((rows) => stillThere(rows, audit.bucket, item));
       if (located === null) continue;
       try {
         const isReadable = !head.isMarker && located.version.encryption?.isCustomer !== true;
@@ -84,7 +84,7 @@ function* adopt(ports: S3Ports, hash: HashVersion, bucketId: number, audit: Audi
         if (!(error instanceof EngineError)) throw error;
         // The next pass retries this version, so the others need not wait.
         isComplete = false;
-        ports.mark(
+        deps.mark(
           "table.work-postponed",
           `the audit of ${audit.bucket} cannot read ${JSON.stringify(key)}: ${error.message}`,
         );
@@ -96,7 +96,7 @@ function* adopt(ports: S3Ports, hash: HashVersion, bucketId: number, audit: Audi
     if ((items.length > 0 || isLast) && !(yield* send(isLast))) return;
     if (next === null) return;
     query = { ...fixed, marker: next.marker, stampMarker: next.entry?.head.stamp ?? null };
-    yield* sleep(ports, 1, "adopt");
+    yield* sleep(deps, 1, "adopt");
   }
 }
 

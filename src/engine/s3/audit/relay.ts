@@ -11,7 +11,7 @@ import { sleep } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
 import { leafHash } from "../../log/format/merkle.ts";
 import { AUDIT_ITEMS_MAX, LEAF_COUNT_MAX } from "../../wire/s3-messages.ts";
-import { commit, type S3Ports } from "../chunks/ports.ts";
+import { commit, type S3Deps } from "../chunks/deps.ts";
 import { AS_STORED, after, type Rows } from "../metadata/rows.ts";
 import { type Audit, keyParts, prefixes, rowKeys } from "../metadata/schema.ts";
 import type { LogClient } from "./log-client.ts";
@@ -50,7 +50,7 @@ export function leafOf(
 }
 
 export class Relay {
-  private readonly ports: S3Ports;
+  private readonly deps: S3Deps;
   private readonly log: LogClient;
   private readonly seedOf: SeedOf;
   /** What is in flight to the log, in the order of sending, and so in order within each bucket. */
@@ -65,23 +65,23 @@ export class Relay {
   private gathersUntilMs = 0;
   private savedMs = Number.NEGATIVE_INFINITY;
 
-  constructor(ports: S3Ports, log: LogClient, seedOf: SeedOf) {
-    this.ports = ports;
+  constructor(deps: S3Deps, log: LogClient, seedOf: SeedOf) {
+    this.deps = deps;
     this.log = log;
     this.seedOf = seedOf;
   }
 
   *turn(): Task {
-    const { ports } = this;
-    if (ports.leader() !== ports.self) {
+    const { deps } = this;
+    if (deps.leader() !== deps.self) {
       this.forget();
       this.published.clear();
       return;
     }
     yield* this.confirm();
-    if (ports.monotonicMs() - this.savedMs >= SAVE_MS) yield* this.save();
-    if (ports.monotonicMs() < this.gathersUntilMs) return;
-    const [startMs, before] = [ports.monotonicMs(), this.flight.length];
+    if (deps.monotonicMs() - this.savedMs >= SAVE_MS) yield* this.save();
+    if (deps.monotonicMs() < this.gathersUntilMs) return;
+    const [startMs, before] = [deps.monotonicMs(), this.flight.length];
     while (this.flight.length < WINDOW_COUNT && (yield* this.send()) === LEAF_COUNT_MAX);
     const count = this.flight.length - before;
     if (count >= BUSY_COUNT) {
@@ -97,7 +97,7 @@ export class Relay {
   }
 
   private *confirm(): Task {
-    const { ports, log } = this;
+    const { deps, log } = this;
     while (this.flight.length > 0) {
       const asked = this.flight.slice(0, LEAF_COUNT_MAX);
       const { count } = yield* log.find(asked.map(({ hash }) => hash));
@@ -106,11 +106,11 @@ export class Relay {
         invariant(seq >= next, "audit: the leaves of a bucket are confirmed in order");
         this.published.set(bucketId, seq + 1);
       }
-      if (count > 0) this.progressMs = ports.monotonicMs();
+      if (count > 0) this.progressMs = deps.monotonicMs();
       if (count < asked.length) break;
     }
-    if (this.flight.length === 0 || ports.monotonicMs() - this.progressMs < STALL_MS) return;
-    ports.mark(
+    if (this.flight.length === 0 || deps.monotonicMs() - this.progressMs < STALL_MS) return;
+    deps.mark(
       "table.work-postponed",
       `${this.flight.length} leaves are not published yet, and are sent again`,
     );
@@ -123,15 +123,15 @@ export class Relay {
     const batch: Signed[] = [];
     const signed = new Map(this.sent);
     for (;;) {
-      const more = this.ports.read((rows) => this.nextBatch(rows, signed));
+      const more = this.deps.read((rows) => this.nextBatch(rows, signed));
       for (const { bucketId, seq } of more) signed.set(bucketId, seq + 1);
       batch.push(...more);
       if (more.length < BATCH_COUNT || batch.length + BATCH_COUNT > LEAF_COUNT_MAX) break;
-      yield* sleep(this.ports, 1, "relay");
+      yield* sleep(this.deps, 1, "relay");
     }
     if (batch.length === 0) return 0;
     yield* this.log.add(batch.map(({ leaf }) => leaf));
-    if (this.flight.length === 0) this.progressMs = this.ports.monotonicMs();
+    if (this.flight.length === 0) this.progressMs = this.deps.monotonicMs();
     for (const { bucketId, seq, leaf } of batch) {
       this.flight.push({ bucketId, seq, hash: leafHash(leaf) });
       this.sent.set(bucketId, seq + 1);
@@ -160,7 +160,7 @@ export class Relay {
       } catch (error) {
         // A lost key or record holds up only its own bucket.
         if (!(error instanceof EngineError)) throw error;
-        this.ports.mark("table.work-postponed", error.message);
+        this.deps.mark("table.work-postponed", error.message);
       }
       if (batch.length === BATCH_COUNT) return batch;
     }
@@ -171,8 +171,8 @@ export class Relay {
 
   /** Commits the cursors. That also lets the leader remove the records of deleted buckets. */
   private *save(): Task {
-    const { ports, published, sent } = this;
-    const items = ports.read((rows) => {
+    const { deps, published, sent } = this;
+    const items = deps.read((rows) => {
       const ended = rows
         .page(prefixes.auditWork, prefixes.auditWork, AUDIT_ITEMS_MAX)
         .map(({ key }) => keyParts.number(key))
@@ -184,9 +184,9 @@ export class Relay {
         .slice(0, AUDIT_ITEMS_MAX)
         .map((bucketId) => ({ bucketId, count: published.get(bucketId) ?? 0 }));
     });
-    this.savedMs = ports.monotonicMs();
+    this.savedMs = deps.monotonicMs();
     if (items.length === 0) return;
-    yield* commit(ports, { kind: "audit-logged", items });
+    yield* commit(deps, { kind: "audit-logged", items });
     for (const { bucketId, count } of items) {
       published.delete(bucketId);
       if (sent.get(bucketId) === count) sent.delete(bucketId);

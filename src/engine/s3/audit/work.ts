@@ -18,17 +18,17 @@ export function startAuditWork(
   seedOf: SeedOf,
   hash: HashVersion,
 ): Future<void>[] {
-  const { ports } = table;
-  const relay = new Relay(ports, log, seedOf);
+  const { deps } = table;
+  const relay = new Relay(deps, log, seedOf);
   const retryAtMs = new Map<string, number>();
   let isNeeded = false;
   function* turn(): ReturnType<Relay["turn"]> {
     isNeeded =
-      ports.leader() === ports.self && ports.read((rows) => rows.first(prefixes.audit) !== null);
+      deps.leader() === deps.self && deps.read((rows) => rows.first(prefixes.audit) !== null);
     yield* relay.turn();
   }
   return [
     table.every(() => (isNeeded ? RELAY_MS : IDLE_MS), turn),
-    table.every(IDLE_MS, () => adoptAll(ports, hash, retryAtMs)),
+    table.every(IDLE_MS, () => adoptAll(deps, hash, retryAtMs)),
   ];
 }

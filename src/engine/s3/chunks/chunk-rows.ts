@@ -19,7 +19,7 @@ import {
   prefixes,
   rowKeys,
 } from "../metadata/schema.ts";
-import { type S3Ports, scanPages } from "./ports.ts";
+import { type S3Deps, scanPages } from "./deps.ts";
 
 /** The size limit of a batch. It is copied whole before any copy is recorded, and a restart repeats it. */
 export const BATCH_BYTES_MAX = 256 * 1_024 * 1_024;
@@ -63,7 +63,7 @@ export function* batchesOf(
 
 /** Passes the chunks from `first` on to `work`, in the order of their IDs. */
 export function scanChunks(
-  ports: S3Ports,
+  deps: S3Deps,
   work: (batch: readonly [Chunk, ...Chunk[]]) => Task,
   first: ChunkId = FIRST_CHUNK,
   prefix: Uint8Array = prefixes.chunk,
@@ -71,7 +71,7 @@ export function scanChunks(
   function* visit(page: readonly Row[]): Task {
     for (const batch of batchesOf(page.map(chunkIn))) yield* work(batch);
   }
-  return scanPages(ports, prefix, visit, rowKeys.chunk(first));
+  return scanPages(deps, prefix, visit, rowKeys.chunk(first));
 }
 
 /** For each current boot, its first chunk that may still be committed. */
@@ -85,26 +85,26 @@ export const isSampleWhole = (rows: Rows): boolean =>
   rows.page(prefixes.chunk, prefixes.chunk, WHOLE_COUNT).length < WHOLE_COUNT;
 
 /** Draws a new sample of chunks. It always includes the newest, which an old copy of a disk lacks. */
-export function* sampleChunks(ports: S3Ports): Task<Chunk[]> {
-  const oldest = ports.read((rows) =>
+export function* sampleChunks(deps: S3Deps): Task<Chunk[]> {
+  const oldest = deps.read((rows) =>
     rows.page(prefixes.chunk, prefixes.chunk, WHOLE_COUNT).map(chunkIn),
   );
   if (oldest.length < WHOLE_COUNT) return oldest;
   const found = new Map(oldest.slice(0, SAMPLE.oldestCount).map((chunk) => [chunk.id, chunk]));
   const add = (first: ChunkId, count: number): void => {
     const prefix = rowKeys.chunksOf(bootOf(first));
-    for (const row of ports.read((rows) => rows.page(prefix, rowKeys.chunk(first), count)))
+    for (const row of deps.read((rows) => rows.page(prefix, rowKeys.chunk(first), count)))
       found.set(keyParts.chunk(row.key), chunkIn(row));
   };
-  const ranges = yield* bootRanges(ports);
-  const current = ports.read(floorsIn).map(bootOf);
+  const ranges = yield* bootRanges(deps);
+  const current = deps.read(floorsIn).map(bootOf);
   for (const [at, { boot, to }] of ranges.entries()) {
     if (at < ranges.length - SAMPLE.bootCount && !current.includes(boot)) continue;
     add(chunkIdOf(boot, Math.max(0, to - SAMPLE.lastCount)), SAMPLE.lastCount);
-    yield* sleep(ports, 1, "scan");
+    yield* sleep(deps, 1, "scan");
   }
-  for (const [at, id] of drawIds(ranges, ports.random()).entries()) {
-    if (at % DRAWS_PER_TURN === 0) yield* sleep(ports, 1, "scan");
+  for (const [at, id] of drawIds(ranges, deps.random()).entries()) {
+    if (at % DRAWS_PER_TURN === 0) yield* sleep(deps, 1, "scan");
     add(id, 1);
   }
   return [...found.values()];
@@ -133,16 +133,16 @@ function drawIds(ranges: readonly BootRange[], seed: number): ChunkId[] {
   return ids;
 }
 
-function* bootRanges(ports: S3Ports): Task<BootRange[]> {
+function* bootRanges(deps: S3Deps): Task<BootRange[]> {
   for (const ranges: BootRange[] = []; ; ) {
     const start = rowKeys.chunksOf((ranges.at(-1)?.boot ?? 0) + 1);
-    const row = ports.read((rows) => rows.first(prefixes.chunk, start));
+    const row = deps.read((rows) => rows.first(prefixes.chunk, start));
     if (row === null) return ranges;
     const first = keyParts.chunk(row.key);
     const boot = bootOf(first);
-    const to = ports.read((rows) => lastCounterOf(rows, boot)) + 1;
+    const to = deps.read((rows) => lastCounterOf(rows, boot)) + 1;
     ranges.push({ boot, from: counterOf(first), to });
-    if (ranges.length % BOOTS_PER_TURN === 0) yield* sleep(ports, 1, "scan");
+    if (ranges.length % BOOTS_PER_TURN === 0) yield* sleep(deps, 1, "scan");
   }
 }
 

@@ -14,7 +14,7 @@ import { agree, CLOCK_MOVED } from "../metadata/dated.ts";
 import { AUTOMATIC_FORMAT, isUpgraded } from "../metadata/format.ts";
 import { bucketRow, rowKeys } from "../metadata/schema.ts";
 import type { Done } from "../metadata/service.ts";
-import { commit, type S3Ports } from "./ports.ts";
+import { commit, type S3Deps } from "./deps.ts";
 import { FORMAT_CHUNK } from "./upgrade.ts";
 
 const ANSWER_MS = 2_000;
@@ -81,7 +81,7 @@ const tooFew = (): EngineError =>
   new EngineError("NOT_READY", "S3 needs the time, but too few nodes tell theirs");
 
 export class AgreedClock {
-  private readonly ports: S3Ports;
+  private readonly deps: S3Deps;
   /** The wall clock less the monotonic one, at the first reading. */
   private originMs: number | null = null;
   /** The latest poll, which callers share while it runs and for `REUSE_MS` from its start. */
@@ -92,14 +92,14 @@ export class AgreedClock {
   /** How far the leader's clock was ahead of the majority's when it last refused a date. */
   private leaderAheadMs = 0;
 
-  constructor(ports: S3Ports) {
-    this.ports = ports;
+  constructor(deps: S3Deps) {
+    this.deps = deps;
   }
 
   /** This node's own clock. */
   read(): Reading {
-    const wallMs = this.ports.timeMs();
-    const monotonicMs = this.ports.monotonicMs();
+    const wallMs = this.deps.timeMs();
+    const monotonicMs = this.deps.monotonicMs();
     this.originMs ??= wallMs - monotonicMs;
     return { wallMs, steadyMs: Math.min(wallMs, Math.ceil(this.originMs + monotonicMs)) };
   }
@@ -121,43 +121,43 @@ export class AgreedClock {
 
   /** Sends a command with the times that it needs. It is sent again only if its date was refused. */
   *commit(given: S3Command): Task<Done> {
-    const { ports } = this;
+    const { deps } = this;
     for (let attempt = 0; attempt < DATING_ATTEMPTS_MAX; attempt++) {
       const command = yield* this.forLocks(given);
-      if (!DATED_KINDS.includes(command.kind)) return yield* commit(ports, command);
+      if (!DATED_KINDS.includes(command.kind)) return yield* commit(deps, command);
       yield* this.refresh();
       const agreedMs = this.dateMs();
-      if (agreedMs === null) return yield* commit(ports, command);
+      if (agreedMs === null) return yield* commit(deps, command);
       const leaderMs = Math.max(0, agreedMs + this.leaderAheadMs);
-      const done = yield* commit(ports, command, { agreedMs, leaderMs });
+      const done = yield* commit(deps, command, { agreedMs, leaderMs });
       if (done.error !== CLOCK_MOVED) return done;
-      const refusedMs = ports.monotonicMs();
+      const refusedMs = deps.monotonicMs();
       this.last = null;
       if (boundsOf(yield* this.round(), "wallMs") === null) throw tooFew();
       this.leaderAheadMs = done.timeMs - Math.floor((this.present?.offsetMs ?? 0) + refusedMs);
-      ports.mark("table.clock-moved", "the leader's clock is not where this node expected it");
+      deps.mark("table.clock-moved", "the leader's clock is not where this node expected it");
     }
     throw new EngineError("NOT_READY", "the leader's clock keeps moving; run `cairn doctor`");
   }
 
   /** Makes sure that this node can date a command, unless older releases prevent that. Throws NOT_READY. */
   *refresh(): Task<void> {
-    const { ports } = this;
-    if (ports.monotonicMs() < this.presentAtMs + DATES_REUSE_MS) return;
+    const { deps } = this;
+    if (deps.monotonicMs() < this.presentAtMs + DATES_REUSE_MS) return;
     const round = this.round();
-    if (this.present !== null) yield* within(ports, LAGGARD_MS, round);
+    if (this.present !== null) yield* within(deps, LAGGARD_MS, round);
     else if ((yield* round).olderCount === 0 && this.present === null) throw tooFew();
   }
 
   private dateMs(): number | null {
-    const { present, ports } = this;
-    return present && Math.max(0, Math.floor(present.offsetMs + ports.monotonicMs()));
+    const { present, deps } = this;
+    return present && Math.max(0, Math.floor(present.offsetMs + deps.monotonicMs()));
   }
 
   /** The command with the time that Object Lock needs, if any. */
   private *forLocks(command: S3Command): Task<S3Command> {
     if (!("agreedMs" in command)) return command;
-    const lock = this.ports.read(
+    const lock = this.deps.read(
       (rows) => rows.get(rowKeys.bucket(command.bucket), bucketRow)?.lock ?? null,
     );
     if (lock === null) return command;
@@ -169,26 +169,25 @@ export class AgreedClock {
   }
 
   private round(): Future<Round> {
-    const { ports, last } = this;
+    const { deps, last } = this;
     const isFresh =
-      last !== null && (!last.round.isDone || ports.monotonicMs() < last.atMs + REUSE_MS);
-    this.last = isFresh ? last : { atMs: ports.monotonicMs(), round: spawn(this.ask()) };
+      last !== null && (!last.round.isDone || deps.monotonicMs() < last.atMs + REUSE_MS);
+    this.last = isFresh ? last : { atMs: deps.monotonicMs(), round: spawn(this.ask()) };
     return this.last.round;
   }
 
   private *bounds(of: keyof Reading): Task<{ low: number; high: number }> {
-    const { ports } = this;
+    const { deps } = this;
     const bounds = boundsOf(yield* this.round(), of);
     if (bounds === null) throw tooFew();
-    const at = (offsetMs: number): number =>
-      Math.max(0, Math.floor(offsetMs + ports.monotonicMs()));
+    const at = (offsetMs: number): number => Math.max(0, Math.floor(offsetMs + deps.monotonicMs()));
     return { low: at(bounds.low), high: at(bounds.high) };
   }
 
   private *ask(): Task<Round> {
-    const { ports } = this;
-    const voters = ports.read(votersIn);
-    const areAllAble = ports.read(isUpgraded);
+    const { deps } = this;
+    const voters = deps.read(votersIn);
+    const areAllAble = deps.read(isUpgraded);
     const round: Round = { readings: [], majority: majorityAmong(voters.length), olderCount: 0 };
     const enough = new Future<void>();
     let waitingCount = voters.length;
@@ -200,32 +199,32 @@ export class AgreedClock {
           enough.resolve();
       });
     }
-    yield* within(ports, LAGGARD_MS, enough);
-    if (!isClose(round, "wallMs", SPREAD_MS_MAX)) yield* within(ports, ANSWER_MS, enough);
+    yield* within(deps, LAGGARD_MS, enough);
+    if (!isClose(round, "wallMs", SPREAD_MS_MAX)) yield* within(deps, ANSWER_MS, enough);
     // The clock requests may queue behind data blocks. They time out by themselves if their links
     // stall.
-    if (boundsOf(round, "wallMs") === null && ports.isGateOpen()) yield* enough;
+    if (boundsOf(round, "wallMs") === null && deps.isGateOpen()) yield* enough;
     const present = presentOf(round, this.present);
     if (present !== null) {
       this.present = present;
-      this.presentAtMs = ports.monotonicMs();
+      this.presentAtMs = deps.monotonicMs();
     }
     return round;
   }
 
   /** Reads a voter's clock. It checks the release first, since an older one would close the link. */
   private *askVoter(voter: NodeId, round: Round, isAble: boolean): Task<void> {
-    const { ports } = this;
+    const { deps } = this;
     if (!isAble) {
-      const format = yield* ports.call(voter, { kind: "chunk.read", id: FORMAT_CHUNK, index: 0 });
+      const format = yield* deps.call(voter, { kind: "chunk.read", id: FORMAT_CHUNK, index: 0 });
       if (format.kind !== "chunk.block") return;
       if ((format.block?.[0] ?? 0) < AUTOMATIC_FORMAT) {
         round.olderCount++;
         return;
       }
     }
-    const answer = yield* ports.call(voter, { kind: "chunk.clock" });
-    const monotonicMs = ports.monotonicMs();
+    const answer = yield* deps.call(voter, { kind: "chunk.clock" });
+    const monotonicMs = deps.monotonicMs();
     if (answer.kind === "chunk.clock-is")
       round.readings.push({
         wallMs: answer.wallMs - monotonicMs,

@@ -22,7 +22,7 @@ import {
   type Sized,
   storedBytesOf,
 } from "./blocks.ts";
-import type { Router, S3Settings } from "./ports.ts";
+import type { Router, S3Settings } from "./deps.ts";
 import { ChunkDisks } from "./storage/chunk-disks.ts";
 import type { ChunkDraft, DiskChunks } from "./storage/chunks.ts";
 import { Mover } from "./transfer/mover.ts";
@@ -49,7 +49,7 @@ export const WRITTEN = 0;
 export const READ = 1;
 
 /** The dependencies of a chunk lane. Its `call` can also reach the lane itself. */
-export type LanePorts = Omit<Host, "files"> & {
+export type LaneDeps = Omit<Host, "files"> & {
   readonly disks: Disks;
   readonly settings: S3Settings;
   /** Which lane this is, and how many the node may have. */
@@ -72,25 +72,25 @@ type Staging = { readonly file: ChunkDraft; readonly written: Set<number> };
 export class ChunkLane {
   readonly chunks: ChunkDisks;
   readonly mover: Mover;
-  private readonly ports: LanePorts;
+  private readonly deps: LaneDeps;
   private readonly main: Pipe<ChunksOfMain>;
   /** Limits the blocks in flight for all background copies of this lane. */
   private readonly copyQueue: TransferQueue;
   private readonly staging = new Map<ChunkId, Staging>();
   private readonly sealed: Stored[] = []; // new chunks that the collector has not taken yet
 
-  constructor(ports: LanePorts, main: Pipe<ChunksOfMain>) {
-    this.ports = ports;
+  constructor(deps: LaneDeps, main: Pipe<ChunksOfMain>) {
+    this.deps = deps;
     this.main = main;
-    this.copyQueue = new TransferQueue(ports, WINDOW_BLOCKS_MAX * ports.settings.blockBytes);
-    this.chunks = new ChunkDisks(ports, ports.number);
+    this.copyQueue = new TransferQueue(deps, WINDOW_BLOCKS_MAX * deps.settings.blockBytes);
+    this.chunks = new ChunkDisks(deps, deps.number);
     const router: Router = {
       *sourcesOf(id) {
         return yield* main.call("sourcesOf", id);
       },
       failed: (node) => main.tell("failed", node),
     };
-    this.mover = new Mover(ports, router, ports.laneCount);
+    this.mover = new Mover(deps, router, deps.laneCount);
     main.serve(this.functions());
   }
 
@@ -101,19 +101,19 @@ export class ChunkLane {
         this.discard(body.id);
         return ACK;
       }
-      if (body.kind === "chunk.write" && !isSmallWrite(body, this.ports.smallBytesMax)) {
+      if (body.kind === "chunk.write" && !isSmallWrite(body, this.deps.smallBytesMax)) {
         yield* this.write(body);
         return ACK;
       }
       if (body.kind === "chunk.read") {
         const block = yield* this.chunks.read(body.id, body.index);
-        count(this.ports.traffic, READ, block?.length ?? 0);
+        count(this.deps.traffic, READ, block?.length ?? 0);
         if (block !== null || body.index > 0) return { kind: "chunk.block", block };
       }
       return yield* this.main.call("answerWithoutFiles", body);
     } catch (error) {
       if (!(error instanceof EngineError)) throw error;
-      return refused(error.code, `${this.ports.self}: ${error.message}`);
+      return refused(error.code, `${this.deps.self}: ${error.message}`);
     }
   }
 
@@ -137,7 +137,7 @@ export class ChunkLane {
       remove: (ids: readonly ChunkId[]) => chunks.remove(ids),
       isWhole: (chunk: Sized, depth: Depth) => this.isWhole(chunk, depth),
       copy: (chunk: Sized, sources: readonly NodeId[]) => this.copy(chunk, sources),
-      isEmptying: () => this.ports.disks.all.some(({ isEmptying }) => isEmptying),
+      isEmptying: () => this.deps.disks.all.some(({ isEmptying }) => isEmptying),
       settle: (id: ChunkId, size: number | null, sources: readonly NodeId[]) =>
         this.settle(id, size, sources),
       adopt: (id: ChunkId) => chunks.adopt(id),
@@ -159,8 +159,8 @@ export class ChunkLane {
 
   private *write(body: RequestOf<"chunk.write">): Task<void> {
     const { id, index, isLast, block } = body;
-    mustBeIntact(body, this.ports.settings.blockBytes);
-    count(this.ports.traffic, WRITTEN, block.length);
+    mustBeIntact(body, this.deps.settings.blockBytes);
+    count(this.deps.traffic, WRITTEN, block.length);
     if (isLast) return yield* this.seal(id, index, block);
     const staging = this.staging.get(id) ?? this.stage(id);
     yield* staging.file.write(index, block);
@@ -168,7 +168,7 @@ export class ChunkLane {
   }
 
   private stage(id: ChunkId): Staging {
-    if (this.staging.size >= STAGED_COUNT_MAX / this.ports.laneCount)
+    if (this.staging.size >= STAGED_COUNT_MAX / this.deps.laneCount)
       throw new EngineError("UNAVAILABLE", `${this.staging.size} chunks are being written`);
     const staging = { file: this.chunks.stage(id), written: new Set<number>() };
     this.staging.set(id, staging);
@@ -185,17 +185,17 @@ export class ChunkLane {
     }
     this.staging.delete(id);
     yield* (staging?.file ?? this.chunks.stage(id)).seal(index, block);
-    const bytes = index * (this.ports.settings.blockBytes + CHECKSUM_BYTES) + block.length;
+    const bytes = index * (this.deps.settings.blockBytes + CHECKSUM_BYTES) + block.length;
     if (this.sealed.length < SEALED_COUNT_MAX) this.sealed.push({ id, bytes });
   }
 
   /** Leaves one intact copy of a chunk, on a disk that is not being emptied. `size` is null if it has no row. */
   private *settle(id: ChunkId, size: number | null, sources: readonly NodeId[]): Task {
-    const { chunks, ports } = this;
+    const { chunks, deps } = this;
     const holders = chunks.holdersOf(id);
     if (holders.length === 0) return;
     const bytes = Math.max(...holders.map((each) => each.chunks.bytesOf(id)));
-    const blockCount = Math.ceil(bytes / (ports.settings.blockBytes + CHECKSUM_BYTES));
+    const blockCount = Math.ceil(bytes / (deps.settings.blockBytes + CHECKSUM_BYTES));
     const chunk = { id, size: size ?? bytes - blockCount * CHECKSUM_BYTES };
     const kept = holders.find(({ disk }) => !disk.isEmptying)?.chunks;
     if (kept === undefined || !(yield* this.isWhole(chunk, { reads: true }, kept)))
@@ -209,22 +209,22 @@ export class ChunkLane {
     { reads, bytesPerMs }: Depth,
     chunks: ChunkDisks | DiskChunks = this.chunks,
   ): Task<boolean> {
-    const { ports } = this;
-    const { blockBytes } = ports.settings;
+    const { deps } = this;
+    const { blockBytes } = deps.settings;
     if (chunks.bytesOf(chunk.id) !== storedBytesOf(chunk.size, blockBytes)) return false;
     if (!reads) return true;
     for (let index = 0; index < blockCountOf(chunk.size, blockBytes); index++) {
       const block = yield* chunks.read(chunk.id, index);
       if (block === null || !isBlockOf(chunk, index, block, blockBytes)) return false;
       if (bytesPerMs !== undefined)
-        yield* sleep(ports, Math.ceil(block.length / bytesPerMs), "scrub");
+        yield* sleep(deps, Math.ceil(block.length / bytesPerMs), "scrub");
     }
     return true;
   }
 
   private *copy(chunk: Sized, sources: readonly NodeId[]): Task<void> {
-    const { ports, chunks } = this;
-    const { blockBytes } = ports.settings;
+    const { deps, chunks } = this;
+    const { blockBytes } = deps.settings;
     const last = blockCountOf(chunk.size, blockBytes) - 1;
     const staged = chunks.stage(chunk.id, storedBytesOf(chunk.size, blockBytes));
     staged.isCopy = true;
@@ -240,7 +240,7 @@ export class ChunkLane {
   /** Fetches a chunk's blocks concurrently, and writes all but the last, which it returns. */
   private *fill(draft: ChunkDraft, chunk: Sized, sources: readonly NodeId[]): Task<Uint8Array> {
     const { copyQueue } = this;
-    const { blockBytes } = this.ports.settings;
+    const { blockBytes } = this.deps.settings;
     const last = blockCountOf(chunk.size, blockBytes) - 1;
     const reader = new BlockReader(this.mover);
     function* copyBlock(index: number): Task {

@@ -26,6 +26,7 @@ import { formatNeededBy, isUpgraded, isUsed } from "../metadata/format.ts";
 import { chunkRow, rowKeys } from "../metadata/schema.ts";
 import type { Done } from "../metadata/service.ts";
 import { AgreedClock } from "./clock.ts";
+import { catchUp, type Router, type S3Deps } from "./deps.ts";
 import {
   type CollectOptions,
   Collector,
@@ -36,7 +37,6 @@ import { type ExpiryReport, expire } from "./garbage/expiry.ts";
 import { ExpiryRests } from "./garbage/expiry-rests.ts";
 import { PendingWrite } from "./pending.ts";
 import { Placement } from "./placement.ts";
-import { catchUp, type Router, type S3Ports } from "./ports.ts";
 import { CopyCheck } from "./repair/check.ts";
 import { findLostObjects } from "./repair/lost.ts";
 import { OwedCopies } from "./repair/owed.ts";
@@ -64,7 +64,7 @@ const EXPIRE_MS = 600_000;
 type PeriodMs = number | (() => number);
 
 export class S3Node {
-  readonly ports: S3Ports;
+  readonly deps: S3Deps;
   readonly store: ChunkStore;
   readonly placement: Placement;
   readonly sessions: Sessions;
@@ -87,35 +87,35 @@ export class S3Node {
   private readonly owed: OwedCopies;
   private readonly expiryRests = new ExpiryRests();
 
-  constructor(ports: S3Ports, lanes: LaneEnds) {
-    const placement = new Placement(ports);
+  constructor(deps: S3Deps, lanes: LaneEnds) {
+    const placement = new Placement(deps);
     const router: Router = {
       *sourcesOf(id) {
         // An object that was deleted during the download has no row. Its chunks may still exist.
-        const row = ports.read((rows) => rows.get(rowKeys.chunk(id), chunkRow));
-        return placement.sources(row?.holders ?? ports.members());
+        const row = deps.read((rows) => rows.get(rowKeys.chunk(id), chunkRow));
+        return placement.sources(row?.holders ?? deps.members());
       },
       failed: (node) => placement.failed(node),
     };
-    this.ports = ports;
+    this.deps = deps;
     this.placement = placement;
-    this.mover = new Mover(ports, router, 1);
-    this.store = new ChunkStore(ports, lanes, this.mover);
-    this.upgrader = new Upgrader(ports);
-    this.clock = new AgreedClock(ports);
-    this.sessions = new Sessions(ports);
+    this.mover = new Mover(deps, router, 1);
+    this.store = new ChunkStore(deps, lanes, this.mover);
+    this.upgrader = new Upgrader(deps);
+    this.clock = new AgreedClock(deps);
+    this.sessions = new Sessions(deps);
     this.repairer = new Repairer(this);
-    this.collector = new Collector(ports, this.repairer, this.store);
+    this.collector = new Collector(deps, this.repairer, this.store);
     this.owed = new OwedCopies(this);
     this.check = new CopyCheck(this);
-    this.scrubber = new ChunkScrubber(ports, this.repairer);
+    this.scrubber = new ChunkScrubber(deps, this.repairer);
     this.rebalancer = new Rebalancer(this);
-    this.settler = new Settler(ports, this.store, this.repairer.lock);
+    this.settler = new Settler(deps, this.store, this.repairer.lock);
   }
 
   /** Whether this node has looked for its missing copies since its start, and fetched what it could. */
   get hasRefilled(): boolean {
-    return (this.check.hasChecked && this.owed.hasPaid) || !this.ports.read(isUsed);
+    return (this.check.hasChecked && this.owed.hasPaid) || !this.deps.read(isUsed);
   }
 
   /** Answers a `chunk.*` request. */
@@ -127,7 +127,7 @@ export class S3Node {
       };
     if (body.kind === "chunk.clock") return { kind: "chunk.clock-is", ...this.clock.read() };
     if (body.kind !== "chunk.serves") return yield* this.store.answer(body);
-    return this.ports.isGateOpen() ? { kind: "chunk.ack" } : refused("NOT_READY", "gate shut");
+    return this.deps.isGateOpen() ? { kind: "chunk.ack" } : refused("NOT_READY", "gate shut");
   }
 
   /** Sends a command to the leader, after upgrading the rows if it needs that. */
@@ -143,10 +143,10 @@ export class S3Node {
    * while the leader is to carry no data, or while a member is short of space.
    */
   inlineBytesMax(): number {
-    const { ports, placement, store } = this;
-    const { gateway, inlineBytes } = ports.settings;
+    const { deps, placement, store } = this;
+    const { gateway, inlineBytes } = deps.settings;
     const isAllowed =
-      gateway === "all" && !placement.isAnyCrowded && store.isRoomy && ports.read(isUpgraded);
+      gateway === "all" && !placement.isAnyCrowded && store.isRoomy && deps.read(isUpgraded);
     return isAllowed ? inlineBytes : 0;
   }
 
@@ -156,14 +156,14 @@ export class S3Node {
 
   /** First half of `cairn s3 gc`, on every node: expires metadata and raises the commit floor. */
   *prepareCollect(report: ExpiryReport): Task<void> {
-    yield* catchUp(this.ports);
-    yield* expire(this.ports, this.clock, this.isGone, report);
+    yield* catchUp(this.deps);
+    yield* expire(this.deps, this.clock, this.isGone, report);
     yield* this.sessions.raiseFloor();
   }
 
   /** Collects garbage: in a `pass` over all chunks for the operator, or in a periodic `round`. */
   *collect(report: CollectReport, options: CollectOptions, how: "pass" | "round" = "pass"): Task {
-    yield* catchUp(this.ports);
+    yield* catchUp(this.deps);
     yield* this.collector[how](report, options);
     if (this.collector.wantsFence && !options.isDryRun) {
       yield* this.sessions.booted();
@@ -179,8 +179,8 @@ export class S3Node {
    * chunks are lost, it adds `LostObjects` to the report.
    */
   *scrub(report: RepairReport): Task<void> {
-    yield* catchUp(this.ports);
-    yield* this.placement.probe(this.ports.members());
+    yield* catchUp(this.deps);
+    yield* this.placement.probe(this.deps.members());
     const { schedule } = this.scrubber;
     const beganMs = schedule.nowMs();
     yield* this.repairer.pass(report, { reads: true });
@@ -188,38 +188,38 @@ export class S3Node {
     yield* schedule.finish(beganMs);
     this.repairer.forgetDeleted();
     const lost = new Set(this.repairer.failures(true));
-    if (lost.size > 0) Object.assign(report, yield* findLostObjects(this.ports, lost));
+    if (lost.size > 0) Object.assign(report, yield* findLostObjects(this.deps, lost));
   }
 
   /** Counts the chunks that depend on a node. */
   *census(node: NodeId, census: Census): Task<void> {
-    yield* catchUp(this.ports);
-    yield* this.placement.probe(this.ports.members());
+    yield* catchUp(this.deps);
+    yield* this.placement.probe(this.deps.members());
     yield* takeCensus(this, node, census);
   }
 
   /** Copies this node's share of a leaving node's chunks, and checks its own copies of the others. */
   *relieve(node: NodeId, report: RepairReport): Task<void> {
-    yield* catchUp(this.ports);
-    yield* this.placement.probe(this.ports.members());
+    yield* catchUp(this.deps);
+    yield* this.placement.probe(this.deps.members());
     yield* this.repairer.pass(report, { reads: false }, node);
   }
 
   /** Starts the background work. A future that fails shows a bug. */
   start(): Future<void>[] {
-    const { ports, placement, repairer } = this;
-    const down = (): NodeId[] => ports.members().filter((node) => placement.isDown(node));
-    const { gcGraceMs: graceMs } = ports.settings;
+    const { deps, placement, repairer } = this;
+    const down = (): NodeId[] => deps.members().filter((node) => placement.isDown(node));
+    const { gcGraceMs: graceMs } = deps.settings;
     this.clock.read();
-    this.leadsSinceMs = ports.monotonicMs();
+    this.leadsSinceMs = deps.monotonicMs();
     const collectMs = Math.min(COLLECT_MS, Math.max(graceMs, FLOOR_MS));
     return [
       spawn(repairer.recall()),
-      ...(ports.settings.gateway === "slaves-only"
+      ...(deps.settings.gateway === "slaves-only"
         ? [this.repeat(DEDICATE_MS, () => this.dedicateLeader())]
         : []),
       this.every(PROBE_DOWN_MS, () => placement.probe(down())),
-      this.every(PROBE_ALL_MS, () => placement.probe(ports.members())),
+      this.every(PROBE_ALL_MS, () => placement.probe(deps.members())),
       this.every(REPAIR_MS, () => this.repair()),
       this.every(REPAIR_MS, () => this.check.run()),
       this.every(REBALANCE_MS, () => this.rebalancer.run()),
@@ -228,7 +228,7 @@ export class S3Node {
         this.collect(emptyCollect(), { graceMs, isDryRun: false }, "round"),
       ),
       this.every(EXPIRE_MS, () => this.expireAtLeader()),
-      this.every(Math.min(SCRUB_CHECK_MS, ports.settings.scrubPeriodMs), () =>
+      this.every(Math.min(SCRUB_CHECK_MS, deps.settings.scrubPeriodMs), () =>
         this.scrubber.run(
           () => this.collector.storedBytes,
           () => this.afterScrub(),
@@ -255,7 +255,7 @@ export class S3Node {
     }
     const wait = (): void => {
       const ms = typeof periodMs === "number" ? periodMs : periodMs();
-      this.ports.timer(ms, "period", () => spawnQueued(turn()));
+      this.deps.timer(ms, "period", () => spawnQueued(turn()));
     };
     wait();
     return failed;
@@ -263,52 +263,51 @@ export class S3Node {
 
   /** Repeats work that a failure only postpones, once the cluster uses S3. */
   every(periodMs: PeriodMs, work: () => Task<void>): Future<void> {
-    const { ports } = this;
+    const { deps } = this;
     return this.repeat(periodMs, function* () {
       try {
-        if (ports.read(isUsed) && ports.members().includes(ports.self)) yield* work();
+        if (deps.read(isUsed) && deps.members().includes(deps.self)) yield* work();
       } catch (error) {
         // No quorum, a store sync, a full disk: the next period tries again.
         if (!(error instanceof EngineError)) throw error;
-        ports.mark("table.work-postponed", error.message);
+        deps.mark("table.work-postponed", error.message);
       }
     });
   }
 
   /** The leader closes its S3 port once it has led for a while, as long as some follower serves. */
   private *dedicateLeader(): Task<void> {
-    const { ports } = this;
-    if (ports.leader() !== ports.self) this.leadsSinceMs = ports.monotonicMs();
+    const { deps } = this;
+    if (deps.leader() !== deps.self) this.leadsSinceMs = deps.monotonicMs();
     const withdraws =
-      ports.monotonicMs() - this.leadsSinceMs >= WITHDRAW_AFTER_MS &&
-      (yield* this.followerServes());
+      deps.monotonicMs() - this.leadsSinceMs >= WITHDRAW_AFTER_MS && (yield* this.followerServes());
     if (withdraws === this.isWithdrawn) return;
     try {
-      yield* ports.setServing(!withdraws);
+      yield* deps.setServing(!withdraws);
       this.isWithdrawn = withdraws;
-      if (withdraws) ports.mark("table.master-withdraws", "closes its S3 port");
-      else ports.mark("table.serves-again", "opens its S3 port");
+      if (withdraws) deps.mark("table.master-withdraws", "closes its S3 port");
+      else deps.mark("table.serves-again", "opens its S3 port");
     } catch (error) {
       if (!(error instanceof EngineError)) throw error;
-      ports.mark("table.work-postponed", error.message);
+      deps.mark("table.work-postponed", error.message);
     }
   }
 
   private *followerServes(): Task<boolean> {
-    const { ports, placement } = this;
-    for (const node of placement.sources(ports.members())) {
-      if (node === ports.self) continue;
-      const answer = ports.call(node, { kind: "chunk.serves" });
-      const isAnswered = yield* within(ports, DEDICATE_MS, answer);
+    const { deps, placement } = this;
+    for (const node of placement.sources(deps.members())) {
+      if (node === deps.self) continue;
+      const answer = deps.call(node, { kind: "chunk.serves" });
+      const isAnswered = yield* within(deps, DEDICATE_MS, answer);
       if (isAnswered && answer.result().kind === "chunk.ack") return true;
     }
     return false;
   }
 
   private *expireAtLeader(): Task<void> {
-    if (this.ports.leader() !== this.ports.self) return;
+    if (this.deps.leader() !== this.deps.self) return;
     yield* expire(
-      this.ports,
+      this.deps,
       this.clock,
       this.isGone,
       { versions: 0, uploads: 0 },

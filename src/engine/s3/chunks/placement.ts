@@ -18,7 +18,7 @@ import {
 import { within } from "../../host/host.ts";
 import { eachOf, spawn, type Task } from "../../host/task.ts";
 import { type ChunkId, COPY_COUNT } from "../metadata/schema.ts";
-import type { S3Ports } from "./ports.ts";
+import type { S3Deps } from "./deps.ts";
 
 /** Durable copies before a PUT is committed, in a cluster with at least that many members. */
 const ACK_COUNT = 2;
@@ -49,14 +49,14 @@ export class Placement {
   readonly roundTrips = new TimesByName();
   /** Stores that did not answer their last ping. One that is only slow is down, but not silent. */
   readonly silent = new Set<NodeId>();
-  private readonly ports: S3Ports;
+  private readonly deps: S3Deps;
   /** Stores that failed or were slow, with the time of the first failure. */
   private readonly downSinceMs = new Map<NodeId, number>();
   /** Stores that answered their last probe, but are low on space. */
   private readonly crowded = new Set<NodeId>();
 
-  constructor(ports: S3Ports) {
-    this.ports = ports;
+  constructor(deps: S3Deps) {
+    this.deps = deps;
   }
 
   get copyCount(): number {
@@ -68,7 +68,7 @@ export class Placement {
   }
 
   get isAnyCrowded(): boolean {
-    return this.crowded.size > 0 && this.ports.members().some((node) => this.crowded.has(node));
+    return this.crowded.size > 0 && this.deps.members().some((node) => this.crowded.has(node));
   }
 
   /** A fingerprint of the inputs of `order`, for detecting a change. */
@@ -79,13 +79,13 @@ export class Placement {
       this.isGone(node),
       this.crowded.has(node),
     ]);
-    return JSON.stringify([states, this.ports.places(), this.dedicatedLeader()]);
+    return JSON.stringify([states, this.deps.places(), this.dedicatedLeader()]);
   }
 
   /** The members that are not being removed, or all of them if none would be left. */
   staying(): readonly NodeId[] {
-    const members = this.ports.members();
-    const leaving = this.ports.leaving();
+    const members = this.deps.members();
+    const leaving = this.deps.leaving();
     if (leaving.length === 0) return members;
     const staying = members.filter((node) => !leaving.includes(node));
     return staying.length > 0 ? staying : members;
@@ -98,7 +98,7 @@ export class Placement {
 
   /** Returns the nodes where a chunk belongs while every member is up and has free space. */
   homes(id: ChunkId): NodeId[] {
-    return homesAmong(this.staying(), id, this.ports.places());
+    return homesAmong(this.staying(), id, this.deps.places());
   }
 
   /**
@@ -106,25 +106,25 @@ export class Placement {
    * moves at once never leave a chunk in fewer zones.
    */
   displaced(id: ChunkId, holders: readonly NodeId[]): NodeId[] {
-    const places = this.ports.places();
+    const places = this.deps.places();
     const homes = this.homes(id);
     const strays = holders.filter((node) => !homes.includes(node));
-    const near = strays.filter((node) => zoneOf(places, node) === zoneOf(places, this.ports.self));
+    const near = strays.filter((node) => zoneOf(places, node) === zoneOf(places, this.deps.self));
     const doubled = strays.filter((node) => countInZone(places, holders, node) > 1);
     return [near, doubled].find(({ length }) => length > 0) ?? strays;
   }
 
   /** Whether this node may take over chunks that have all their copies elsewhere. */
   get isSettled(): boolean {
-    const { ports } = this;
+    const { deps } = this;
     return (
-      this.dedicatedLeader() !== ports.self && !ports.members().some((node) => this.isDown(node))
+      this.dedicatedLeader() !== deps.self && !deps.members().some((node) => this.isDown(node))
     );
   }
 
   /** Marks a store as down. It is avoided until it answers a probe. */
   failed(node: NodeId): void {
-    if (!this.downSinceMs.has(node)) this.downSinceMs.set(node, this.ports.monotonicMs());
+    if (!this.downSinceMs.has(node)) this.downSinceMs.set(node, this.deps.monotonicMs());
   }
 
   isDown(node: NodeId): boolean {
@@ -137,10 +137,10 @@ export class Placement {
 
   /** Whether a node was removed, or has been unreachable so long that its chunks are copied elsewhere. */
   isGone(node: NodeId): boolean {
-    const { settings } = this.ports;
+    const { settings } = this.deps;
     const sinceMs = this.downSinceMs.get(node);
-    if (!this.ports.members().includes(node)) return true;
-    return sinceMs !== undefined && this.ports.monotonicMs() - sinceMs >= settings.goneAfterMs;
+    if (!this.deps.members().includes(node)) return true;
+    return sinceMs !== undefined && this.deps.monotonicMs() - sinceMs >= settings.goneAfterMs;
   }
 
   *probe(nodes: readonly NodeId[]): Task<void> {
@@ -149,7 +149,7 @@ export class Placement {
 
   /** The members that stay and are not among `holders`, the best place for a further copy first. */
   order(id: ChunkId, holders: readonly NodeId[] = []): NodeId[] {
-    const places = this.ports.places();
+    const places = this.deps.places();
     const leader = this.dedicatedLeader();
     const rankOf = (node: NodeId): number =>
       (this.isDown(node) ? 4 : this.crowded.has(node) ? 2 : 0) + (node === leader ? 1 : 0);
@@ -175,7 +175,7 @@ export class Placement {
 
   /** The target without which the others would lie in one zone. */
   vitalAmong(targets: readonly NodeId[]): NodeId | null {
-    const places = this.ports.places();
+    const places = this.deps.places();
     if (targets.length <= ACK_COUNT || zoneCount(places, targets) !== 2) return null;
     return targets.find((node) => countInZone(places, targets, node) === 1) ?? null;
   }
@@ -191,8 +191,8 @@ export class Placement {
 
   /** Holders in the order to read from: this node first, then followers, then the leader. */
   sources(holders: readonly NodeId[]): NodeId[] {
-    const { self } = this.ports;
-    const leader = this.ports.leader();
+    const { self } = this.deps;
+    const leader = this.deps.leader();
     const rankOf = (node: NodeId): number =>
       node === self ? 0 : 1 + (this.isDown(node) ? 2 : 0) + (node === leader ? 1 : 0);
     return holders.toSorted((a, b) => rankOf(a) - rankOf(b));
@@ -203,39 +203,39 @@ export class Placement {
     const leader = this.dedicatedLeader();
     const rankOf = (node: NodeId): number =>
       (this.isDown(node) ? 2 : 0) + (node === leader ? 1 : 0);
-    return byScore(this.ports.places(), holders, id).sort((a, b) => rankOf(a) - rankOf(b));
+    return byScore(this.deps.places(), holders, id).sort((a, b) => rankOf(a) - rankOf(b));
   }
 
   /** If `holders` lie in one zone, those of `nodes` that are up in another. */
   private upElsewhere(holders: readonly NodeId[], nodes: readonly NodeId[]): NodeId[] {
-    const places = this.ports.places();
+    const places = this.deps.places();
     if (holders.length < ACK_COUNT || zoneCount(places, holders) > 1) return [];
     return nodes.filter((node) => !this.isDown(node) && countInZone(places, holders, node) === 0);
   }
 
   private *pingBriefly(node: NodeId, roomy: NodeId[]): Task<void> {
-    if (!(yield* within(this.ports, ELSEWHERE_MS, spawn(this.ping(node))))) this.failed(node);
+    if (!(yield* within(this.deps, ELSEWHERE_MS, spawn(this.ping(node))))) this.failed(node);
     if (!this.isDown(node) && !this.crowded.has(node)) roomy.push(node);
   }
 
   private dedicatedLeader(): NodeId | null {
-    return this.ports.settings.gateway === "slaves-only" ? this.ports.leader() : null;
+    return this.deps.settings.gateway === "slaves-only" ? this.deps.leader() : null;
   }
 
   private *ping(node: NodeId): Task<void> {
-    const sentMs = this.ports.monotonicMs();
-    const answer = yield* this.ports.call(node, { kind: "chunk.ping" });
+    const sentMs = this.deps.monotonicMs();
+    const answer = yield* this.deps.call(node, { kind: "chunk.ping" });
     const isCrowded = answer.kind === "refused" && answer.code === "CHUNK_FULL";
     if (isCrowded) this.crowded.add(node);
     else this.crowded.delete(node);
     if (answer.kind === "chunk.ack" || isCrowded) this.downSinceMs.delete(node);
     else this.failed(node);
-    if (node !== this.ports.self) this.recordPing(node, sentMs);
+    if (node !== this.deps.self) this.recordPing(node, sentMs);
   }
 
   private recordPing(node: NodeId, sentMs: number): void {
     if (this.isDown(node)) return void this.silent.add(node);
-    const nowMs = this.ports.monotonicMs();
+    const nowMs = this.deps.monotonicMs();
     this.silent.delete(node);
     this.roundTrips.of(node).record(nowMs - sentMs, nowMs);
   }

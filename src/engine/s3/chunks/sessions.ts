@@ -17,7 +17,7 @@ import {
   rowKeys,
 } from "../metadata/schema.ts";
 import type { Done } from "../metadata/service.ts";
-import { commit, type S3Ports } from "./ports.ts";
+import { commit, type S3Deps } from "./deps.ts";
 
 type Boot = {
   readonly number: number; // the stamp of the `boot` command
@@ -28,12 +28,12 @@ type Boot = {
 };
 
 export class Sessions {
-  private readonly ports: S3Ports;
+  private readonly deps: S3Deps;
   private boot: Boot | null = null;
   private booting: Future<Boot> | null = null; // the `boot` command that all callers await
 
-  constructor(ports: S3Ports) {
-    this.ports = ports;
+  constructor(deps: S3Deps) {
+    this.deps = deps;
   }
 
   /** This process's boot number, or null before it has one and after it was fenced. */
@@ -58,8 +58,8 @@ export class Sessions {
       const done = yield* committing;
       if (done.error !== "SessionOver") return done;
       this.forget(bootOf(id));
-      this.ports.mark("table.fenced", `chunk ${chunkName(id)} is below the commit floor`);
-      throw new EngineError("TABLE_SESSION_OVER", `${this.ports.self} was fenced during the write`);
+      this.deps.mark("table.fenced", `chunk ${chunkName(id)} is below the commit floor`);
+      throw new EngineError("TABLE_SESSION_OVER", `${this.deps.self} was fenced during the write`);
     } finally {
       this.close(id);
     }
@@ -67,18 +67,18 @@ export class Sessions {
 
   /** Raises the floor to the oldest open ID. After a restart or a fence, takes a new boot instead. */
   *raiseFloor(): Task<void> {
-    const { ports, bootNumber } = this;
-    if (bootNumber !== null && !ports.read((rows) => rows.has(rowKeys.boot(bootNumber))))
+    const { deps, bootNumber } = this;
+    if (bootNumber !== null && !deps.read((rows) => rows.has(rowKeys.boot(bootNumber))))
       this.forget(bootNumber);
     const { boot } = this;
     if (boot === null) {
-      if (ports.read((rows) => rows.has(rowKeys.node(ports.self)))) yield* this.booted();
+      if (deps.read((rows) => rows.has(rowKeys.node(deps.self)))) yield* this.booted();
       return;
     }
     const [floor = boot.next] = boot.open;
     invariant(boot.floor <= floor && floor <= boot.next, "no open chunk ID is below the floor");
     if (floor === boot.floor) return;
-    const { error } = yield* commit(ports, { kind: "floor", boot: boot.number, floor });
+    const { error } = yield* commit(deps, { kind: "floor", boot: boot.number, floor });
     if (error === "") boot.floor = Math.max(boot.floor, floor);
     else this.forget(boot.number);
   }
@@ -90,7 +90,7 @@ export class Sessions {
   }
 
   private *takeBoot(): Task<Boot> {
-    const { stamp } = yield* commit(this.ports, { kind: "boot", node: this.ports.self });
+    const { stamp } = yield* commit(this.deps, { kind: "boot", node: this.deps.self });
     this.boot = { number: stamp, next: 1, floor: 1, open: new Set() };
     return this.boot;
   }

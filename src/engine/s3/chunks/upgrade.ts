@@ -18,7 +18,7 @@ import {
   S3_FORMAT,
 } from "../metadata/format.ts";
 import { chunkIdOf } from "../metadata/schema.ts";
-import { commit, type S3Ports } from "./ports.ts";
+import { commit, type S3Deps } from "./deps.ts";
 
 /** The ID of the reserved chunk. No real chunk has it, since no boot has the number 0. */
 export const FORMAT_CHUNK = chunkIdOf(0, 0);
@@ -31,13 +31,13 @@ const RETRY_MS = 1_000;
 type Poll = { readonly faults: string[]; common: number };
 
 export class Upgrader {
-  private readonly ports: S3Ports;
+  private readonly deps: S3Deps;
   /** The latest attempt to upgrade to each format. */
   private readonly attempts = new Map<number, Future<string | null>>();
   private failedMs = 0;
 
-  constructor(ports: S3Ports) {
-    this.ports = ports;
+  constructor(deps: S3Deps) {
+    this.deps = deps;
   }
 
   /** The contents of `FORMAT_CHUNK`. */
@@ -47,20 +47,20 @@ export class Upgrader {
 
   /** Returns the capacity of a node's chunk store, or null if the node does not report it. */
   *capacityOf(node: NodeId): Task<number | null> {
-    const call = this.ports.call(node, { kind: "chunk.read", id: FORMAT_CHUNK, index: 0 });
-    const answer = (yield* within(this.ports, ANSWER_MS, call)) ? call.result() : null;
+    const call = this.deps.call(node, { kind: "chunk.read", id: FORMAT_CHUNK, index: 0 });
+    const answer = (yield* within(this.deps, ANSWER_MS, call)) ? call.result() : null;
     const block = answer?.kind === "chunk.block" ? answer.block : null;
     return (block && readU64be(block, CAPACITY_AT)) || null;
   }
 
   /** Upgrades if that is possible. Returns null once it is done, and otherwise what prevents it. */
   *obstacle(format = AUTOMATIC_FORMAT): Task<string | null> {
-    const { ports } = this;
-    if (format === 0 || ports.read(formatOf) >= format) return null;
+    const { deps } = this;
+    if (format === 0 || deps.read(formatOf) >= format) return null;
     let attempt = this.attempts.get(format);
     if (
       attempt === undefined ||
-      (attempt.isDone && ports.monotonicMs() >= this.failedMs + RETRY_MS)
+      (attempt.isDone && deps.monotonicMs() >= this.failedMs + RETRY_MS)
     ) {
       attempt = spawn(this.upgrade(format));
       this.attempts.set(format, attempt);
@@ -84,7 +84,7 @@ export class Upgrader {
 
   /** Why these nodes are not all known to read format 3, or null. It changes nothing. */
   *doubtAbout(nodes: readonly NodeId[], mayBeDown: string | null): Task<string | null> {
-    if (this.ports.read(isUpgraded)) return null;
+    if (this.deps.read(isUpgraded)) return null;
     const { faults } = yield* this.poll(nodes, AUTOMATIC_FORMAT, mayBeDown);
     return faults.sort().join(", and ") || null;
   }
@@ -96,16 +96,16 @@ export class Upgrader {
   }
 
   private *upgrade(wanted: number): Task<string | null> {
-    const { ports } = this;
-    const readers = ports.members();
+    const { deps } = this;
+    const readers = deps.members();
     const { faults, common } = yield* this.poll(readers, wanted, null);
     if (faults.length === 0) {
-      const format = Math.max(wanted, Math.min(common, ports.read(allowedFormatOf)));
-      const { error } = yield* commit(ports, { kind: "upgrade", format, readers });
+      const format = Math.max(wanted, Math.min(common, deps.read(allowedFormatOf)));
+      const { error } = yield* commit(deps, { kind: "upgrade", format, readers });
       if (error === "") return null;
       faults.push("the members have just changed");
     }
-    this.failedMs = ports.monotonicMs();
+    this.failedMs = deps.monotonicMs();
     return faults.sort().join(", and ");
   }
 
@@ -115,11 +115,11 @@ export class Upgrader {
     mayBeDown: string | null,
     releaseMin = 0,
   ): Task<Poll> {
-    const { ports } = this;
+    const { deps } = this;
     const poll: Poll = { faults: [], common: S3_FORMAT };
     yield* eachOf(nodes, nodes.length, function* (node) {
-      const call = ports.call(node, { kind: "chunk.read", id: FORMAT_CHUNK, index: 0 });
-      const answer = (yield* within(ports, ANSWER_MS, call)) ? call.result() : null;
+      const call = deps.call(node, { kind: "chunk.read", id: FORMAT_CHUNK, index: 0 });
+      const answer = (yield* within(deps, ANSWER_MS, call)) ? call.result() : null;
       if (answer?.kind !== "chunk.block") {
         if (node !== mayBeDown) poll.faults.push(`${node} does not answer`);
         return;

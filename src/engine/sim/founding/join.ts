@@ -9,14 +9,14 @@ import type { NodeId } from "../../base/ids.ts";
 import { invariant } from "../../base/invariant.ts";
 import { sleep, within } from "../../host/host.ts";
 import { allOf, Scope, type Task, until } from "../../host/task.ts";
+import type { Events } from "../../operations/deps.ts";
 import { type Admitter, admit, votersFor } from "../../operations/join/admission.ts";
 import type { Callers } from "../../operations/join/callers.ts";
+import type { FirstStartDeps } from "../../operations/join/deps.ts";
 import { founderAt, foundersIn } from "../../operations/join/founders.ts";
 import { findMarkedDisk } from "../../operations/join/marked-disk.ts";
 import { Newcomer } from "../../operations/join/newcomer.ts";
-import type { FirstStartPorts } from "../../operations/join/ports.ts";
 import { type Life, PreparedStart } from "../../operations/join/prepared.ts";
-import type { Events } from "../../operations/ports.ts";
 import type { Report, Round } from "../../paxos/founding.ts";
 import { type Answer, type Request, refusalError, refused } from "../../wire/messages.ts";
 import { type Asked, SimHost, type SimHostOptions } from "../host/host.ts";
@@ -119,7 +119,7 @@ export class JoinProcess extends SimHost<JoinRequest> {
     try {
       const config = dir.config ?? (yield* this.joinCluster());
       // The daemon leaves a marked disk alone until the first start has seen the marker.
-      if ((yield* findMarkedDisk(this.firstStartPorts())) === null) this.useDataDisk();
+      if ((yield* findMarkedDisk(this.firstStartDeps())) === null) this.useDataDisk();
       if (dir.life !== "started") yield* this.startPrepared(config);
       this.useDataDisk();
       this.machine.openReplica();
@@ -168,7 +168,7 @@ export class JoinProcess extends SimHost<JoinRequest> {
     return said.report;
   }
 
-  private firstStartPorts(): FirstStartPorts {
+  private firstStartDeps(): FirstStartDeps {
     const { name, dir, dataDisk, listenMs } = this.machine;
     return {
       name,
@@ -195,7 +195,7 @@ export class JoinProcess extends SimHost<JoinRequest> {
     const terms = `--peers ${[...peers].map(([each, at]) => (each === at ? at : `${each}=${at}`))}`;
     const newcomer: Newcomer<Report, Config> = new Newcomer(
       {
-        ...this.firstStartPorts(),
+        ...this.firstStartDeps(),
         askRound: () => this.askRound(),
         askEntry: (member) => this.askEntry(member as NodeId),
         listen: (callers) => {
@@ -287,7 +287,7 @@ export class JoinProcess extends SimHost<JoinRequest> {
     const { name, dir } = this.machine;
     const scope = { cluster: Uint8Array.fromHex(cluster), epoch: 0, birth: utf8("no birth") };
     this.prepared = new PreparedStart({
-      ...this.firstStartPorts(),
+      ...this.firstStartDeps(),
       name,
       members: voters.map(({ id, number, birth }) => ({
         name: id,

@@ -11,6 +11,7 @@ import { atOnce, Future, spawn, type Task } from "../../host/task.ts";
 import { ScrubRoute } from "../../log/api/scrub.ts";
 import type { MergeConfig, StepResult } from "../../log/merge/config.ts";
 import { ELSEWHERE_FILE, elsewhereLine, filePath } from "../../log/merge/files.ts";
+import type { AdminDeps } from "../../operations/deps.ts";
 import {
   MemberProbe,
   type ProbeHooks,
@@ -19,15 +20,14 @@ import {
 import { MergeLoop, stepKey } from "../../operations/log/merge-loop.ts";
 import { OtherZones } from "../../operations/log/other-zones.ts";
 import { type LogFiles, REBUILD_FILE } from "../../operations/log/rebuild.ts";
-import { LogScrubber, type ScrubberPorts } from "../../operations/log/scrubber.ts";
+import { LogScrubber, type ScrubberDeps } from "../../operations/log/scrubber.ts";
 import {
   TERM_LOOK_MS,
   TERM_RETRY_MS,
-  type TermPorts,
+  type TermDeps,
   TermWatch,
 } from "../../operations/log/term-watch.ts";
 import { UseWatch } from "../../operations/log/use-watch.ts";
-import type { AdminPorts } from "../../operations/ports.ts";
 import { attempt } from "../../operations/tasks.ts";
 import { adminNodeOf } from "../operations/admin-transport.ts";
 import type { RunningNode } from "../operations/running-node.ts";
@@ -55,13 +55,13 @@ export class RunningLog {
   private loop: { epoch: number; roster: Roster | undefined; schedule: MergeLoop } | null = null;
   private isLookPlanned = false;
 
-  constructor(node: RunningNode, admin: AdminPorts, chores: () => Chores) {
+  constructor(node: RunningNode, admin: AdminDeps, chores: () => Chores) {
     this.node = node;
     this.cluster = node.services.log;
     this.chores = chores;
     this.probe = new MemberProbe((hooks) => probeLinksOf(node, hooks));
-    this.scrubber = new LogScrubber(this.carePorts());
-    this.terms = new TermWatch(this.termPorts(admin));
+    this.scrubber = new LogScrubber(this.scrubberDeps());
+    this.terms = new TermWatch(this.termDeps(admin));
     this.scrubs = new ScrubRoute(node.run);
     this.zones = new OtherZones({
       config: () => this.config,
@@ -177,12 +177,12 @@ export class RunningLog {
     );
   }
 
-  private termPorts(admin: AdminPorts): TermPorts {
+  private termDeps(admin: AdminDeps): TermDeps {
     const { node, cluster } = this;
     const { self } = node;
     return {
       ...admin,
-      ...cluster.followPortsOf(self),
+      ...cluster.followDepsOf(self),
       replica: node.replica,
       events: node.events,
       scrubber: this.scrubber,
@@ -205,7 +205,7 @@ export class RunningLog {
     };
   }
 
-  private carePorts(): ScrubberPorts {
+  private scrubberDeps(): ScrubberDeps {
     const { node, cluster } = this;
     const { self, timer, monotonicMs, events } = node;
     return {

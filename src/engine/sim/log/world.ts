@@ -22,7 +22,7 @@ import type {
 import { PUT_BUNDLE_FORMAT } from "../../log/merge/log-format.ts";
 import type { Following } from "../../log/merge/promotion/follow.ts";
 import { rows } from "../../log/merge/records.ts";
-import { type FollowPorts, followTerm, termToFollow } from "../../operations/log/follow.ts";
+import { type FollowDeps, followTerm, termToFollow } from "../../operations/log/follow.ts";
 import { roundOf, stepKey } from "../../operations/log/merge-loop.ts";
 import { type RegisterRow, registerRecord, type Term } from "../../paxos/services/register.ts";
 import { replicatedKeys } from "../../store/keys.ts";
@@ -336,13 +336,13 @@ export class MergeCluster {
   /** Restarts a node's merge under the register's newest term. Null if it can follow no newer one. */
   follow(id: NodeId): { readonly term: Term; readonly following: Following | null } | null {
     if (this.replicas?.paxos.isCopying(id) === true || this.stoppedLogs.has(id)) return null;
-    const ports = this.followPortsOf(id);
-    const term = ports.read((snap) => termToFollow(snap, ports.config()));
-    return term && { term, following: spawn(followTerm(ports, term)).result() };
+    const deps = this.followDepsOf(id);
+    const term = deps.read((snap) => termToFollow(snap, deps.config()));
+    return term && { term, following: spawn(followTerm(deps, term)).result() };
   }
 
   /** Synchronous dependencies for following a term. Without replicas, the register's disk acts as the node's store. */
-  followPortsOf(id: NodeId): FollowPorts {
+  followDepsOf(id: NodeId): FollowDeps {
     const { world } = this;
     return {
       config: () => this.config(id),

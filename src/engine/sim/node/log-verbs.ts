@@ -4,12 +4,12 @@
 
 import { EngineError, errorCodeOf } from "../../base/errors.ts";
 import { atOnce, spawn, type Task } from "../../host/task.ts";
+import type { CommandDeps } from "../../operations/deps.ts";
 import { burn, burnedNodes, burnText } from "../../operations/log/burn.ts";
 import { giveUpLost } from "../../operations/log/give-up.ts";
 import { type KeyDelivery, promoteLog, promotionText } from "../../operations/log/promote.ts";
 import { scrubCodeOf, scrubLines, scrubLogs, scrubModeOf } from "../../operations/log/scrub.ts";
 import { askMerge, primaryIn } from "../../operations/log/view.ts";
-import type { CommandPorts } from "../../operations/ports.ts";
 import type { LogAutomation } from "../log/automation.ts";
 import { shortened, stepLines } from "../log/report.ts";
 import type { MergeScene } from "../log/verbs.ts";
@@ -34,8 +34,8 @@ function scrub(scene: LogScene, words: Words): string[] {
   const id = name === undefined ? null : nodeAmong(paxos.nodeIds, name);
   const mode = scrubModeOf(name, options);
   if (id !== null && !paxos.isUp(id)) throw new EngineError("UNAVAILABLE", `${id} is down`);
-  return runCommand(scene, words, function* (ports) {
-    const rows = (yield* scrubLogs(ports, id && adminNodeOf(id), mode)) ?? [];
+  return runCommand(scene, words, function* (deps) {
+    const rows = (yield* scrubLogs(deps, id && adminNodeOf(id), mode)) ?? [];
     const lines = rows.flatMap(scrubLines);
     scene.world.trace.report(scrubCodeOf(rows), lines.join("; "));
     return lines;
@@ -55,13 +55,13 @@ function promote(scene: LogScene, words: Words): string[] {
   // real command.
   const isKeyAssumed = !isKeyGiven && !scene.log.story.keyHolders.has(id);
   const key = isKeyGiven || isKeyAssumed ? ANY_KEY : null;
-  function* command(ports: CommandPorts): Task<string[]> {
+  function* command(deps: CommandDeps): Task<string[]> {
     if (isKeyAssumed) {
       const caveat = `${id} has no log.key: the real command needs --key, which is assumed here`;
-      ports.terminal.note(scene.world.trace.report("NOT_FOUND", caveat));
+      deps.terminal.note(scene.world.trace.report("NOT_FOUND", caveat));
     }
     if (isKeyGiven) scene.trial.gaps.push("whether the file of --key holds the log's key");
-    const done = yield* promoteLog(ports, { node: adminNodeOf(id), backupquorum, key });
+    const done = yield* promoteLog(deps, { node: adminNodeOf(id), backupquorum, key });
     return done === null ? [] : [promotionText(done)];
   }
   return runCommand(scene, words, command, PROMOTE_MS);
@@ -70,8 +70,8 @@ function promote(scene: LogScene, words: Words): string[] {
 function explainBurn(scene: LogScene, words: Words): string[] | null {
   const names = words.key("burn");
   if (names === null) return null;
-  return runCommand(scene, words, function* (ports) {
-    const view = yield* askMerge(ports);
+  return runCommand(scene, words, function* (deps) {
+    const view = yield* askMerge(deps);
     const burned = burn(view, primaryIn(view), burnedNodes(names, view));
     return burnText(burned, view.primary ?? "primary").split("\n");
   });

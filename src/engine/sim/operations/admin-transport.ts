@@ -21,7 +21,7 @@ import {
   unanswered,
   where,
 } from "../../operations/admin-calls.ts";
-import type { AdminPorts } from "../../operations/ports.ts";
+import type { AdminDeps } from "../../operations/deps.ts";
 import { attempt } from "../../operations/tasks.ts";
 import type { PaxosWorld } from "../paxos/world.ts";
 import { drawDelayMs } from "../world/network.ts";
@@ -64,9 +64,9 @@ export class AdminTransport<Node extends Machine> {
     Object.assign(this.handlers, handlers);
   }
 
-  portsOf(from: Machine): AdminPorts {
+  portsOf(from: Machine): AdminDeps {
     const { timer, monotonicMs, timeMs } = from;
-    const admin: AdminPorts["admin"] = (node, route, timeoutMs, ...[asked]) =>
+    const admin: AdminDeps["admin"] = (node, route, timeoutMs, ...[asked]) =>
       this.call(from, node, route, { ...(asked as Parts | undefined), timeoutMs });
     return { timer, monotonicMs, timeMs, admin };
   }

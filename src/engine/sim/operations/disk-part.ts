@@ -39,7 +39,7 @@ export function diskPart(operations: Operations, checkers: S3Checkers, rng: Prng
     world.startNode(id);
   };
   const use = (id: NodeId, dir: string): unknown =>
-    operations.finish(operations.start("use-disk", (ports) => attempt(useDisk(ports, id, dir))));
+    operations.finish(operations.start("use-disk", (deps) => attempt(useDisk(deps, id, dir))));
   /** Declares a disk's data lost to the checkers. Returns false if it may hold the last copy of something. */
   const giveUp = (id: NodeId, { files }: Drive): boolean => {
     const maps = volumes.nodeOf(id)?.maps() ?? [];

@@ -3,7 +3,7 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import type { Task } from "../../host/task.ts";
-import type { CommandPorts } from "../../operations/ports.ts";
+import type { CommandDeps } from "../../operations/deps.ts";
 import { DRIVE_ACTIONS, isOwnDir } from "../host/drives.ts";
 import type { S3Scene } from "../s3/scene.ts";
 import { sealedIn } from "../s3/stored.ts";
@@ -12,9 +12,9 @@ import { nodeAmong } from "../story/words.ts";
 import { adminNodeOf } from "./admin-transport.ts";
 import { type OperatedScene, runCommand } from "./verbs.ts";
 
-export function* useDisk(ports: CommandPorts, id: string, dir: string): Task<string[]> {
+export function* useDisk(deps: CommandDeps, id: string, dir: string): Task<string[]> {
   const asked = { body: { dir } };
-  const disk = yield* ports.admin(adminNodeOf(id), "POST /disks/use", ports.timeoutMs, asked);
+  const disk = yield* deps.admin(adminNodeOf(id), "POST /disks/use", deps.timeoutMs, asked);
   return [`${id} uses ${disk.dir}`];
 }
 
@@ -58,7 +58,7 @@ export const dataDiskVerbs: readonly Verb<OperatedScene & { readonly s3: S3Scene
       const id = nodeAmong(nodeIds, words.text("node"));
       const typed = words.text("dir");
       const dir = typed.startsWith("/") ? world.drivesOf(id).dirOf(typed) : typed;
-      return runCommand(scene, words, (ports) => useDisk(ports, id, dir));
+      return runCommand(scene, words, (deps) => useDisk(deps, id, dir));
     },
   },
 ];

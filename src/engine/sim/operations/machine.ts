@@ -5,7 +5,7 @@
  */
 import type { NodeId } from "../../base/ids.ts";
 import { Future, spawn, type Task } from "../../host/task.ts";
-import type { Clock } from "../../operations/ports.ts";
+import type { Clock } from "../../operations/deps.ts";
 import type { PaxosWorld } from "../paxos/world.ts";
 import { withMark } from "../world/trace.ts";
 

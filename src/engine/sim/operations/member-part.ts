@@ -7,9 +7,9 @@ import type { NodeId } from "../../base/ids.ts";
 import { nextBelow, nextChance, nextOf, type Prng } from "../../base/prng.ts";
 import { sleep, within } from "../../host/host.ts";
 import { type Future, Scope, spawn, type Task } from "../../host/task.ts";
+import type { CommandDeps } from "../../operations/deps.ts";
 import { keepMember } from "../../operations/members/remove.ts";
 import { askVolumes } from "../../operations/mirrors.ts";
-import type { CommandPorts } from "../../operations/ports.ts";
 import { attempt } from "../../operations/tasks.ts";
 import type { S3Checkers } from "../s3/checkers.ts";
 import type { SeedPart } from "../seeds/seed-run.ts";
@@ -40,7 +40,7 @@ export function memberPart(parts: Parts, endFaults: () => void): SeedPart {
   return {
     act() {
       if (ended?.isDone !== true) calm(CALM_MS);
-      ended ??= operations.start("members", (ports) => change(parts, ports, id)).ended;
+      ended ??= operations.start("members", (deps) => change(parts, deps, id)).ended;
     },
     recover() {
       if (ended === null) return null;
@@ -51,42 +51,42 @@ export function memberPart(parts: Parts, endFaults: () => void): SeedPart {
 }
 
 /** Makes one membership change. Returns a violation, or null. */
-function* change(parts: Parts, ports: CommandPorts, id: NodeId): Task<string | null> {
+function* change(parts: Parts, deps: CommandDeps, id: NodeId): Task<string | null> {
   const { operations, members, rng } = parts;
-  const repeat = (command: () => Task<unknown>) => repeated(ports, rng, command);
+  const repeat = (command: () => Task<unknown>) => repeated(deps, rng, command);
   if (nextChance(rng, 0.6) && mayLose(parts, id)) {
     members.deleteDirectory(id);
-    yield* repeat(() => members.replace(ports, id));
+    yield* repeat(() => members.replace(deps, id));
     return null;
   }
-  if (nextChance(rng, 0.5) && !(yield* repeat(() => members.add(ports, "new" as NodeId, true))))
+  if (nextChance(rng, 0.5) && !(yield* repeat(() => members.add(deps, "new" as NodeId, true))))
     return "O-live no node is added";
   if (nextChance(rng, 0.5)) operations.operator.world.crashNode(id);
   const asked = { id, acceptsLoss: false, lowerQuorums: false };
-  if (!(yield* repeat(() => members.remove(ports, asked))))
-    return (yield* repeat(() => keepMember(ports, id))) ? null : `O-live ${id} is not kept`;
+  if (!(yield* repeat(() => members.remove(deps, asked))))
+    return (yield* repeat(() => keepMember(deps, id))) ? null : `O-live ${id} is not kept`;
   for (const { name, mirrors } of volumeMapsOf(operations)) {
     if (!mirrors.some(({ node, isClean }) => isClean && node !== id))
       return `O-removed ${id} had the last clean mirror of ${name}`;
     // A mirror that had nowhere to go would stay stale.
     const mirror = { name, body: { node: id } };
     if (mirrors.some(({ node }) => node === id))
-      yield* repeat(() => askVolumes(ports, "POST /volumes/:name/remove-mirror", mirror));
+      yield* repeat(() => askVolumes(deps, "POST /volumes/:name/remove-mirror", mirror));
   }
   return null;
 }
 
 /** Interrupts and repeats a command, with no cleanup in between. Returns false if the command is refused. */
-function* repeated(ports: CommandPorts, rng: Prng, command: () => Task<unknown>): Task<boolean> {
+function* repeated(deps: CommandDeps, rng: Prng, command: () => Task<unknown>): Task<boolean> {
   for (let limitMs = 100; ; limitMs *= 2) {
     const scope = new Scope();
     const run = spawn(attempt(command()), scope);
-    const isOver = yield* within(ports, 1 + nextBelow(rng, Math.min(limitMs, HEALED_MS)), run);
+    const isOver = yield* within(deps, 1 + nextBelow(rng, Math.min(limitMs, HEALED_MS)), run);
     scope.stop();
     const end = isOver ? run.result() : null;
     if (isOver && !(end instanceof EngineError)) return true;
     if (end instanceof EngineError && REFUSAL.test(end.code)) return false;
-    yield* sleep(ports, nextBelow(rng, 300), "again");
+    yield* sleep(deps, nextBelow(rng, 300), "again");
   }
 }
 

@@ -26,8 +26,8 @@ export const memberVerbs: readonly Verb<MemberScene>[] = [
     run(scene, words) {
       const votes = !words.option("no-vote");
       const id = words.node("node");
-      return runCommand(scene, words, function* (ports) {
-        yield* scene.members.add(ports, id, votes);
+      return runCommand(scene, words, function* (deps) {
+        yield* scene.members.add(deps, id, votes);
         return [
           `${id} is invited and runs, and ${votes ? "votes" : "serves"} once it has the store`,
         ];
@@ -45,12 +45,12 @@ export const memberVerbs: readonly Verb<MemberScene>[] = [
       const lowerQuorums = words.option("lower-quorums");
       const isCancel = words.option("cancel");
       const id = words.node("node");
-      return runCommand(scene, words, function* (ports) {
+      return runCommand(scene, words, function* (deps) {
         if (isCancel) {
-          yield* keepMember(ports, id);
+          yield* keepMember(deps, id);
           return [keptText(id)];
         }
-        yield* scene.members.remove(ports, { id, acceptsLoss, lowerQuorums });
+        yield* scene.members.remove(deps, { id, acceptsLoss, lowerQuorums });
         return [`${id} is no longer a member; it is stopped, and its directory is deleted`];
       });
     },
@@ -64,8 +64,8 @@ export const memberVerbs: readonly Verb<MemberScene>[] = [
       const lowerQuorums = words.option("lower-quorums");
       const id = words.text("node");
       const edit = roleEditOf(words.text("action"), words.text("role"));
-      return runCommand(scene, words, function* (ports) {
-        return [rolesText(yield* scene.auto.during(changeRole(ports, id, edit, lowerQuorums)))];
+      return runCommand(scene, words, function* (deps) {
+        return [rolesText(yield* scene.auto.during(changeRole(deps, id, edit, lowerQuorums)))];
       });
     },
   },
@@ -78,8 +78,8 @@ export const memberVerbs: readonly Verb<MemberScene>[] = [
       const { paxos, log } = scene.operations.services;
       words.optionValue("dir");
       const id = nodeAmong(paxos.nodeIds, words.text("node"));
-      return runCommand(scene, words, function* (ports) {
-        yield* scene.members.replace(ports, id);
+      return runCommand(scene, words, function* (deps) {
+        yield* scene.members.replace(deps, id);
         const signs = `${id} fetches the log and signs again; the real command first needs your saved log.key in its directory`;
         const caveats = log.register()?.primary === id ? [signs] : [];
         if (caveats.length > 0)

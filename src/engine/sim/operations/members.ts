@@ -7,6 +7,7 @@
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { atOnce, type Task } from "../../host/task.ts";
+import type { CommandDeps } from "../../operations/deps.ts";
 import { addMember, membersBefore } from "../../operations/members/add.ts";
 import { changedRoles, LOOK_EVERY_MS, removedIn } from "../../operations/members/decided.ts";
 import { mapVoters } from "../../operations/members/members-now.ts";
@@ -18,7 +19,6 @@ import {
   planReplacement,
 } from "../../operations/members/replace.ts";
 import { ADDED_ROLES, QUORUMS, type Role, withRole } from "../../operations/members/roles.ts";
-import type { CommandPorts } from "../../operations/ports.ts";
 import { statusesOf } from "../../operations/statuses.ts";
 import { invitedIn } from "../../paxos/services/cluster.ts";
 import { publicKeysOf, publicKeyTexts } from "../../wire/identity.ts";
@@ -88,17 +88,17 @@ export class Members {
   }
 
   /** Runs `node add`, and starts the node on a new machine. */
-  *add(ports: CommandPorts, id: NodeId, votes: boolean): Task {
+  *add(deps: CommandDeps, id: NodeId, votes: boolean): Task {
     const { paxos, log, s3 } = this.services;
     const isTaken = (): boolean => paxos.world.nodes.get(id)?.hasDirectory === true;
-    const members = yield* membersBefore(ports, id);
+    const members = yield* membersBefore(deps, id);
     if (isTaken()) throw new EngineError("NODE_EXISTS", `./${id} already belongs to node ${id}`);
     const birth = this.prepared.get(id) ?? paxos.freshBirth(id);
     this.prepared.set(id, birth);
     const { admin } = adminNodeOf(id);
     const member = { id, ...keysOf(birth), peer: admin, log: admin, admin };
     const newcomer = { id, votes, dir: `./${id}`, host: null };
-    const invited = yield* addMember(ports, members, newcomer, () =>
+    const invited = yield* addMember(deps, members, newcomer, () =>
       atOnce(() => ({ member, birth })),
     );
     if (invited === null || isTaken()) return;
@@ -112,11 +112,11 @@ export class Members {
   }
 
   /** Runs `node replace` as if the node's directory were moved aside, and starts the node. */
-  *replace(ports: CommandPorts, id: NodeId): Task {
-    const plan = yield* planReplacement(ports, id);
-    if (!(yield* confirmReplacement(ports, plan, { dir: `./${id}`, isNewIdentity: true }))) return;
+  *replace(deps: CommandDeps, id: NodeId): Task {
+    const plan = yield* planReplacement(deps, id);
+    if (!(yield* confirmReplacement(deps, plan, { dir: `./${id}`, isNewIdentity: true }))) return;
     const birth = this.services.paxos.freshBirth(id);
-    yield* commitReplacement(ports, plan, { birth: birth.toHex(), ...keysOf(birth) });
+    yield* commitReplacement(deps, plan, { birth: birth.toHex(), ...keysOf(birth) });
     this.startPrepared(id, birth);
   }
 
@@ -138,10 +138,10 @@ export class Members {
   }
 
   /** Runs `node remove`, stops the node and deletes its directory. */
-  *remove(ports: CommandPorts, asked: RemovalRequest & { readonly id: NodeId }): Task {
+  *remove(deps: CommandDeps, asked: RemovalRequest & { readonly id: NodeId }): Task {
     const { paxos, log } = this.services;
-    const answers = yield* statusesOf(ports, ports.cluster.nodes, ports.timeoutMs);
-    const removed = yield* this.auto.during(removeMember(ports, answers, asked));
+    const answers = yield* statusesOf(deps, deps.cluster.nodes, deps.timeoutMs);
+    const removed = yield* this.auto.during(removeMember(deps, answers, asked));
     if (removed === null || !paxos.nodeIds.includes(asked.id)) return;
     this.deleteDirectory(asked.id);
     for (const ids of [paxos.nodeIds, log.nodeIds]) ids.splice(ids.indexOf(asked.id), 1);

@@ -6,10 +6,10 @@
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { Future, type Task } from "../../host/task.ts";
+import type { AdminCluster, CommandDeps, Terminal } from "../../operations/deps.ts";
 import { CHECK_DISKS_MS } from "../../operations/disks/disk-set.ts";
 import { handOverDuties, handOverVolumes } from "../../operations/drain.ts";
 import { SAMPLE_EVERY_MS } from "../../operations/monitor.ts";
-import type { AdminCluster, CommandPorts, Terminal } from "../../operations/ports.ts";
 import { END_RESERVATION_MS } from "../../operations/reservations.ts";
 import { attempt } from "../../operations/tasks.ts";
 import type { Drives } from "../host/drives.ts";
@@ -138,11 +138,7 @@ export class Operations {
   }
 
   /** Starts a command on the operator's machine. */
-  start<T>(
-    name: string,
-    task: (ports: CommandPorts) => Task<T>,
-    timeoutMs = COMMAND_MS,
-  ): Command<T> {
+  start<T>(name: string, task: (deps: CommandDeps) => Task<T>, timeoutMs = COMMAND_MS): Command<T> {
     const { operator, transport, cluster } = this;
     return new Command((terminal) =>
       operator.start(name, task({ ...transport.portsOf(operator), terminal, cluster, timeoutMs })),

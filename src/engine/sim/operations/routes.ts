@@ -62,7 +62,7 @@ export const NODE_ROUTES: Handlers<RunningNode> = {
   "GET /doctor": doctorAnswerOf,
   "GET /events": () => ({ events: [] }),
   *"GET /peers"(node) {
-    return { unreached: yield* node.inS3(({ ports }) => unreachedOf(ports, node.configured())) };
+    return { unreached: yield* node.inS3(({ deps }) => unreachedOf(deps, node.configured())) };
   },
   "GET /volumes": (node) => node.inVolumes(answerVolumes),
   "GET /unfinished": (node, { timeoutMs }) => listUnfinished(node, timeoutMs),

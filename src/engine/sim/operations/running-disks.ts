@@ -5,7 +5,7 @@
 import { EngineError } from "../../base/errors.ts";
 import { DATA_FOLDERS, type DataDisk, type DataFolder } from "../../host/disks.ts";
 import { atOnce, spawn, type Task } from "../../host/task.ts";
-import type { DiskPorts } from "../../operations/disks/data-disk.ts";
+import type { DiskDeps } from "../../operations/disks/data-disk.ts";
 import { type DiskInUse, DiskSet } from "../../operations/disks/disk-set.ts";
 import type { DiskLocation, DiskObservation } from "../../operations/disks/observation.ts";
 import { DRAFTS_FOLDER } from "../../s3/chunks/storage/chunks.ts";
@@ -17,7 +17,7 @@ import { DAEMON } from "../world/process.ts";
 import type { Machine } from "./machine.ts";
 
 type Service = Pick<SimHost, "disks" | "ownDisk" | "files" | "plan" | "isStarted">;
-type Node = Machine & Pick<DiskPorts, "events">;
+type Node = Machine & Pick<DiskDeps, "events">;
 
 const NO_LINKS = { exists: true, innerMarks: [], folderIds: [], brokenLink: null };
 const brokenDisk = (): EngineError => new EngineError("FAILED", "cannot write: EIO");
@@ -25,7 +25,7 @@ const brokenDisk = (): EngineError => new EngineError("FAILED", "cannot write: E
 export const hasData = (files: SimFiles, folder: DataFolder): boolean =>
   files.list(folder === "chunks" ? DRAFTS_FOLDER : "").length + sealedIn(files).length > 0;
 
-function portsOf({ self, world, events, timer }: Node, cluster: string, drives: Drives): DiskPorts {
+function portsOf({ self, world, events, timer }: Node, cluster: string, drives: Drives): DiskDeps {
   /** The node's own folders have no drive, unless they are mount points. */
   const driveAt = ({ dir }: DiskLocation): Drive | undefined => drives.byDir.get(dir);
   const filesAt = (place: DiskLocation, folder: DataFolder): SimFiles =>

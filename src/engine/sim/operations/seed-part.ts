@@ -8,8 +8,8 @@ import type { NodeId } from "../../base/ids.ts";
 import { nextBelow, nextChance, nextOf, type Prng } from "../../base/prng.ts";
 import { LOG_PRIMARY } from "../../health/quorums.ts";
 import type { Task } from "../../host/task.ts";
+import type { CommandDeps } from "../../operations/deps.ts";
 import { cancelDrain, drain } from "../../operations/drain.ts";
-import type { CommandPorts } from "../../operations/ports.ts";
 import { attempt } from "../../operations/tasks.ts";
 import { setZone } from "../../operations/zones.ts";
 import type { S3Checkers } from "../s3/checkers.ts";
@@ -65,7 +65,7 @@ export class OperatorPart implements SeedPart {
     else if (roll < 50)
       for (const { command } of this.drains.values()) command.isInterrupted = true;
     else if (roll < 55) this.cancel(drained?.self ?? id);
-    else if (roll < 65) this.start((ports) => setZone(ports, id, nextOf(rng, ZONES)));
+    else if (roll < 65) this.start((deps) => setZone(deps, id, nextOf(rng, ZONES)));
     else if (roll < 80 && drained?.isAlive === true) this.restart(drained.self);
     else this.report(checkHealthy(this.operations, this.s3Checkers));
     runFor(world, 0);
@@ -95,8 +95,8 @@ export class OperatorPart implements SeedPart {
 
   private isBack(id: NodeId): boolean {
     const { operations } = this;
-    const asked = this.start(function* (ports) {
-      return yield* ports.admin(adminNodeOf(id), "GET /readyz", HEALED_MS);
+    const asked = this.start(function* (deps) {
+      return yield* deps.admin(adminNodeOf(id), "GET /readyz", HEALED_MS);
     });
     const answer = operations.finish(asked);
     const isReady = "ready" in answer && answer.ready === true;
@@ -104,10 +104,10 @@ export class OperatorPart implements SeedPart {
   }
 
   private start<T>(
-    task: (ports: CommandPorts) => Task<T>,
+    task: (deps: CommandDeps) => Task<T>,
     timeoutMs = DRAIN_MS_MAX,
   ): Command<T | EngineError> {
-    const command = this.operations.start("command", (ports) => attempt(task(ports)), timeoutMs);
+    const command = this.operations.start("command", (deps) => attempt(task(deps)), timeoutMs);
     command.ended.onDone(() => command.ended.result());
     return command;
   }
@@ -118,7 +118,7 @@ export class OperatorPart implements SeedPart {
     const daemon = operations.nodeAt(id);
     const watch = new DrainWatch(operations, id);
     const before = this.drained;
-    const command = this.start((ports) => drain(ports, adminNodeOf(id)), timeoutMs);
+    const command = this.start((deps) => drain(deps, adminNodeOf(id)), timeoutMs);
     drains.set(id, { watch, command });
     command.ended.onDone(() => {
       drains.delete(id);
@@ -152,7 +152,7 @@ export class OperatorPart implements SeedPart {
 
   private cancel(id: NodeId): void {
     this.cancelled.add(id);
-    this.start((ports) => cancelDrain(ports, adminNodeOf(id)));
+    this.start((deps) => cancelDrain(deps, adminNodeOf(id)));
   }
 
   private restart(id: NodeId): void {

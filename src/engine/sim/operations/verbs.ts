@@ -5,9 +5,9 @@
 
 import { EngineError } from "../../base/errors.ts";
 import type { Task } from "../../host/task.ts";
+import type { CommandDeps } from "../../operations/deps.ts";
 import { cancelDrain, cancelledText, drain, drainedText } from "../../operations/drain.ts";
 import { finalizeCluster } from "../../operations/finalize.ts";
-import type { CommandPorts } from "../../operations/ports.ts";
 import { attempt } from "../../operations/tasks.ts";
 import { setZone, zoneText } from "../../operations/zones.ts";
 import type { Scene, Verb } from "../story/area.ts";
@@ -26,14 +26,14 @@ export type OperatedScene = Scene & { readonly store: PaxosScene; readonly opera
 export function runCommand(
   { store, operations, world }: OperatedScene,
   words: Words,
-  task: (ports: CommandPorts) => Task<readonly string[]>,
+  task: (deps: CommandDeps) => Task<readonly string[]>,
   usualTimeoutMs = COMMAND_MS,
 ): string[] {
   const timeoutMs = words.ms("timeout", usualTimeoutMs);
   const isStarted = words.flag("start");
   words.done();
   if (isStarted) {
-    const { ended } = operations.start(words.verb, (ports) => attempt(task(ports)), timeoutMs);
+    const { ended } = operations.start(words.verb, (deps) => attempt(task(deps)), timeoutMs);
     world.trace.started.push(() => {
       if (!ended.isDone) return null;
       const end = ended.result();
@@ -59,9 +59,9 @@ export const operatorVerbs: readonly Verb<OperatedScene>[] = [
     run(scene, words) {
       const node = adminNodeOf(nodeAmong(scene.store.story.nodeIds, words.text("node")));
       const isCancel = words.flag("cancel");
-      return runCommand(scene, words, function* (ports) {
-        if (isCancel) return [cancelledText(yield* cancelDrain(ports, node))];
-        return [drainedText(yield* drain(ports, node))];
+      return runCommand(scene, words, function* (deps) {
+        if (isCancel) return [cancelledText(yield* cancelDrain(deps, node))];
+        return [drainedText(yield* drain(deps, node))];
       });
     },
   },
@@ -73,8 +73,8 @@ export const operatorVerbs: readonly Verb<OperatedScene>[] = [
     run(scene, words) {
       const id = words.text("node");
       const zone = words.oneOf("clear", ["yes", "no"], "no") === "yes" ? "" : words.text("zone");
-      return runCommand(scene, words, function* (ports) {
-        yield* setZone(ports, id, zone);
+      return runCommand(scene, words, function* (deps) {
+        yield* setZone(deps, id, zone);
         return [zoneText(id, zone)];
       });
     },
@@ -85,8 +85,8 @@ export const operatorVerbs: readonly Verb<OperatedScene>[] = [
     example: "node finalize",
     summary: "end an upgrade: use the new formats, and give up the earlier release",
     run: (scene, words) =>
-      runCommand(scene, words, function* (ports) {
-        const result = yield* finalizeCluster(ports);
+      runCommand(scene, words, function* (deps) {
+        const result = yield* finalizeCluster(deps);
         return [
           result?.wasFinalized ? "the cluster is already finalized" : "the upgrade is finalized",
         ];

@@ -3,7 +3,7 @@
  */
 import type { NodeId } from "../../base/ids.ts";
 import { chunkAt } from "../../s3/chunks/chunk-rows.ts";
-import { SMALL_BYTES_MAX } from "../../s3/chunks/ports.ts";
+import { SMALL_BYTES_MAX } from "../../s3/chunks/deps.ts";
 import { findVersion } from "../../s3/metadata/objects.ts";
 import { Rows } from "../../s3/metadata/rows.ts";
 import {

@@ -8,7 +8,7 @@ import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { counted } from "../../base/text.ts";
 import { isBucketName } from "../../s3/api/request.ts";
-import { DEFAULT_SETTINGS } from "../../s3/chunks/ports.ts";
+import { DEFAULT_SETTINGS } from "../../s3/chunks/deps.ts";
 import { partsOf } from "../../s3/chunks/transfer/reader.ts";
 import { findVersion } from "../../s3/metadata/objects.ts";
 import {

@@ -92,7 +92,7 @@ export class SimulatedAudit implements NodeAudit {
   }
 
   startOn(table: S3Node): void {
-    const client = new LogClient(table.ports, () => this.log.shape);
+    const client = new LogClient(table.deps, () => this.log.shape);
     const all = startAuditWork(
       table,
       client,
@@ -164,7 +164,7 @@ export class SimulatedAudit implements NodeAudit {
       );
     };
     return clients.operate(via, "audit check", function* (table) {
-      const objects = table.ports.read(checkRows);
+      const objects = table.deps.read(checkRows);
       const { loggedCount, count } = auditor;
       if (!auditor.isReady) return failed("NOT_READY", "not all objects have a record yet");
       if (loggedCount < count)

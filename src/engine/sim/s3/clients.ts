@@ -18,9 +18,9 @@ import { type Task, until } from "../../host/task.ts";
 import { sealedSpanOf } from "../../s3/api/data/cipher.ts";
 import { hashOf } from "../../s3/audit/record.ts";
 import { auditOf } from "../../s3/audit/trail.ts";
+import { type Consistency, commit, freshFor } from "../../s3/chunks/deps.ts";
 import type { S3Node } from "../../s3/chunks/node.ts";
 import type { PendingWrite } from "../../s3/chunks/pending.ts";
-import { type Consistency, commit, freshFor } from "../../s3/chunks/ports.ts";
 import type { Mover } from "../../s3/chunks/transfer/mover.ts";
 import { partsOf, spansOf } from "../../s3/chunks/transfer/reader.ts";
 import { type CommandOf, deletionOf, type S3Command } from "../../s3/metadata/commands.ts";
@@ -215,7 +215,7 @@ export class S3Clients {
     const upload = this.uploads.get(key) ?? 0;
     return this.request(via, `upload ${this.nameOf(key)} abort`, function* (table) {
       return answerOf(
-        yield* commit(table.ports, { kind: "abort", ...inBucket(table, bucket), key, upload }),
+        yield* commit(table.deps, { kind: "abort", ...inBucket(table, bucket), key, upload }),
         "204",
       );
     });
@@ -318,8 +318,8 @@ export class S3Clients {
 
   /** `itemsIn` returns null if the key does not exist. */
   private read(via: NodeId, text: string, itemsIn: (rows: Rows) => string[] | null): Asked {
-    const answer = ({ ports }: S3Node): Task<S3Reply> => {
-      const items = ports.read(itemsIn)?.join(", ");
+    const answer = ({ deps }: S3Node): Task<S3Reply> => {
+      const items = deps.read(itemsIn)?.join(", ");
       const said = items === undefined ? NO_SUCH_KEY : `200 ${escapeLine(items) || "nothing"}`;
       return until((done) => done(said));
     };
@@ -337,9 +337,9 @@ export class S3Clients {
     return this.operate(via, text, function* (table) {
       if (cluster.nodeAt(via)?.isServing === false) return CONNECTION_REFUSED;
       served.set(via, (served.get(via) ?? 0) + 1);
-      if (!table.ports.isGateOpen()) return failed("UNAVAILABLE", "503 the gate is shut");
+      if (!table.deps.isGateOpen()) return failed("UNAVAILABLE", "503 the gate is shut");
       // Nodes here default to local reads, which a write must ignore.
-      yield* freshFor(table.ports, { isRead: mode !== null, mode: mode ?? "local", minVersion: 0 });
+      yield* freshFor(table.deps, { isRead: mode !== null, mode: mode ?? "local", minVersion: 0 });
       const { mover } = nodeOf(table).lane;
       mover.transferCount++;
       try {
@@ -387,15 +387,15 @@ export class S3Clients {
     key: string,
     number: number | null,
   ): Task<S3Reply> {
-    const { ports } = table;
-    const version = ports.read(
+    const { deps } = table;
+    const version = deps.read(
       (rows) => findVersion(rows, bucketOf(rows, origin.bucket), from, null)?.version,
     );
     if (version === undefined) return NO_SUCH_KEY;
     if (version.encryption !== null) return failed("FAILED", `400 the source is ${ENCRYPTED}`);
     if (number !== null && isInline(version))
       return failed("FAILED", "400 a part cannot share inline data");
-    const [first] = ports.read((rows) => partsOf(rows, version)) ?? [];
+    const [first] = deps.read((rows) => partsOf(rows, version)) ?? [];
     const { etag, size, chunk: id } = number === null ? version : (first ?? version);
     const source = {
       bucket: origin.bucket,
@@ -447,8 +447,8 @@ export class S3Clients {
       if (cut !== null) return `hung up after ${cut} of ${size} bytes`;
       const done = yield* pending.commit(chunk, () => command(etag, { chunk, inline, digests }));
       if (done.error === "") stored(done);
-      if (done.error === "" && table.ports.read(({ version }) => version) < versionOf(done.stamp))
-        this.first.violation ??= `S-own ${table.ports.self} answered before its replica had the write`;
+      if (done.error === "" && table.deps.read(({ version }) => version) < versionOf(done.stamp))
+        this.first.violation ??= `S-own ${table.deps.self} answered before its replica had the write`;
       return answerOf(done, `200 etag ${etag} stamp ${stampText(done.stamp)}`);
     } finally {
       pending.close();
@@ -456,8 +456,8 @@ export class S3Clients {
   }
 
   private *completing(table: S3Node, key: string, upload: number): Task<S3Reply> {
-    const { ports } = table;
-    const parts = ports.read((rows) =>
+    const { deps } = table;
+    const parts = deps.read((rows) =>
       Array.from(rows.scan(rowKeys.partsOf(upload)), ({ value }) => partRow.decode(value)),
     );
     if (parts.length === 0) return failed("FAILED", "400 no parts");
@@ -495,8 +495,8 @@ export class S3Clients {
   }
 
   private *getting(table: S3Node, key: string, before: History | null): Task<S3Reply> {
-    const { ports } = table;
-    const { version, parts, inline } = ports.read((rows) => {
+    const { deps } = table;
+    const { version, parts, inline } = deps.read((rows) => {
       const version = findVersion(rows, bucketOf(rows, this.bucket), key, null)?.version;
       return {
         version,
@@ -507,12 +507,12 @@ export class S3Clients {
     if (version === undefined) {
       const now = this.historyOf(key);
       const mayBeDeleted = before?.isDeleted || now.openDeletes > 0 || now.stamp !== before?.stamp;
-      if (!mayBeDeleted) this.first.violation ??= `S-order ${key} is missing at ${ports.self}`;
+      if (!mayBeDeleted) this.first.violation ??= `S-order ${key} is missing at ${deps.self}`;
       return NO_SUCH_KEY;
     }
     const { etag, stamp, size, encryption } = version;
     if (stamp < (before?.stamp ?? 0))
-      this.first.violation ??= `S-order ${ports.self} returned ${key} of stamp ${stampText(stamp)}, which was replaced`;
+      this.first.violation ??= `S-order ${deps.self} returned ${key} of stamp ${stampText(stamp)}, which was replaced`;
     const body = this.bodies.get(etag);
     if (body === null) this.first.violation ??= `S-cut ${key} shows ${etag}, whose client hung up`;
     // An object that no simulated client wrote may be large, so only its hash is kept.
@@ -536,12 +536,12 @@ export class S3Clients {
     if (body === undefined)
       return `200 etag ${etag}, ${size} bytes with SHA-256 ${hash.slice(0, 16)}…`;
     if (body !== null && hash !== Bun.SHA256.hash(body, "hex"))
-      this.first.violation ??= `S-bytes ${ports.self} returned other bytes than ${etag} of ${key}`;
+      this.first.violation ??= `S-bytes ${deps.self} returned other bytes than ${etag} of ${key}`;
     return `200 etag ${etag}, ${size} bytes`;
   }
 }
 
-const nodeOf = ({ ports }: S3Node): SimulatedNode => ports as SimulatedNode;
+const nodeOf = ({ deps }: S3Node): SimulatedNode => deps as SimulatedNode;
 
 /** As on a real node, the main thread moves only a small body. */
 function withMover<T>(table: S3Node, size: number, move: (mover: Mover) => Task<T>): Task<T> {
@@ -570,15 +570,15 @@ function* write(
   });
 }
 
-const isAudited = ({ ports }: S3Node, bucket: string): boolean =>
-  ports.read((rows) => auditOf(rows, bucketOf(rows, bucket).id)) !== null;
+const isAudited = ({ deps }: S3Node, bucket: string): boolean =>
+  deps.read((rows) => auditOf(rows, bucketOf(rows, bucket).id)) !== null;
 
 export const bucketsIn = (rows: Rows): string[] =>
   Array.from(rows.scan(prefixes.bucket), ({ key }) => keyParts.name(key));
 
 export function inBucket(
-  { ports }: S3Node,
+  { deps }: S3Node,
   bucket = BUCKET,
 ): { by: string; bucket: string; bucketId: number } {
-  return { by: "", bucket, bucketId: ports.read((rows) => bucketOf(rows, bucket)).id };
+  return { by: "", bucket, bucketId: deps.read((rows) => bucketOf(rows, bucket)).id };
 }

@@ -7,7 +7,7 @@ import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { sleep } from "../../host/host.ts";
 import { bundleCount } from "../../log/format/entry.ts";
-import { commit, DEFAULT_SETTINGS, type S3Settings } from "../../s3/chunks/ports.ts";
+import { commit, DEFAULT_SETTINGS, type S3Settings } from "../../s3/chunks/deps.ts";
 import { decodeDated } from "../../s3/metadata/dated.ts";
 import type { Rows } from "../../s3/metadata/rows.ts";
 import { type Bucket, bucketRow, chunkName, rowKeys, stampText } from "../../s3/metadata/schema.ts";
@@ -69,11 +69,11 @@ export class S3Cluster {
     const { world, ids } = this;
     for (const id of ids) world.startNode(id);
     runFor(world, READY_MS, () => ids.every((id) => this.isGateOpen(id)));
-    this.run(ids[0] as NodeId, function* ({ ports, upgrader }) {
+    this.run(ids[0] as NodeId, function* ({ deps, upgrader }) {
       // Inline objects need format 3, and so an answer from every member. Some links may be new.
-      while (ports.settings.inlineBytes > 0 && (yield* upgrader.obstacle()) !== null)
-        yield* sleep(ports, QUIET_MS, "upgrade");
-      yield* commit(ports, {
+      while (deps.settings.inlineBytes > 0 && (yield* upgrader.obstacle()) !== null)
+        yield* sleep(deps, QUIET_MS, "upgrade");
+      yield* commit(deps, {
         kind: "create-bucket",
         by: "",
         bucket: BUCKET,
@@ -96,7 +96,7 @@ export class S3Cluster {
       node.audit = audit;
       if (node.hasStarted)
         this.run(id, function* (table) {
-          yield* sleep(table.ports, 0, "audit");
+          yield* sleep(table.deps, 0, "audit");
           audit.startOn(table);
         });
     }

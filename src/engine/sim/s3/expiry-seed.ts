@@ -213,7 +213,7 @@ class ExpiryRun implements SeedPart {
 
   private send(id: NodeId, commandOf: (rows: Rows) => S3Command): Asked {
     return this.scene.clients.operate(id, "write", function* (table) {
-      return (yield* table.commit(table.ports.read(commandOf))).error || "200";
+      return (yield* table.commit(table.deps.read(commandOf))).error || "200";
     });
   }
 

@@ -15,19 +15,19 @@ import { Future, Scope, type Task } from "../../host/task.ts";
 import { allMembers, leavingOf, placesOf } from "../../paxos/cluster-map.ts";
 import { viewAt } from "../../paxos/services/view.ts";
 import {
-  ChunkLane,
-  type ChunksOfLane,
-  type ChunksOfMain,
-  type LanePorts,
-} from "../../s3/chunks/lane.ts";
-import { S3Node } from "../../s3/chunks/node.ts";
-import {
-  type S3Ports,
+  type S3Deps,
   type S3Settings,
   SMALL_BYTES_MAX,
   type SmallRows,
   type UsedDisk,
-} from "../../s3/chunks/ports.ts";
+} from "../../s3/chunks/deps.ts";
+import {
+  ChunkLane,
+  type ChunksOfLane,
+  type ChunksOfMain,
+  type LaneDeps,
+} from "../../s3/chunks/lane.ts";
+import { S3Node } from "../../s3/chunks/node.ts";
 import { Rows } from "../../s3/metadata/rows.ts";
 import { LAST_KEY } from "../../store/keys.ts";
 import type { Space } from "../../store/os/file-system.ts";
@@ -57,7 +57,7 @@ type NodeOptions = SimHostOptions<NodeRequest> & {
   snapBetweenSteps(): Snapshot;
 };
 
-export class SimulatedNode extends SimHost<Job> implements S3Ports, LanePorts {
+export class SimulatedNode extends SimHost<Job> implements S3Deps, LaneDeps {
   readonly settings: S3Settings;
   readonly table: S3Node;
   /** The node's only lane, which shares this host. */

@@ -94,7 +94,7 @@ export class S3Scene {
   useQueue(): void {
     const upgrade = this.clients.operate(this.cluster.newest(), "upgrade", function* (table) {
       while ((yield* table.upgrader.obstacle(QUEUE_FORMAT)) !== null)
-        yield* sleep(table.ports, UPGRADE_RETRY_MS, "upgrade");
+        yield* sleep(table.deps, UPGRADE_RETRY_MS, "upgrade");
       return `format ${QUEUE_FORMAT}`;
     });
     this.wait([upgrade]);

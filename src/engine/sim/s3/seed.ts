@@ -7,7 +7,7 @@
 import type { NodeId } from "../../base/ids.ts";
 import { nextBelow, nextChance, nextOf, type Prng, prng } from "../../base/prng.ts";
 import { SCRUB_PERIOD_MS } from "../../host/scrub-schedule.ts";
-import type { S3Settings } from "../../s3/chunks/ports.ts";
+import type { S3Settings } from "../../s3/chunks/deps.ts";
 import { healLinks, healNode, runSeed, type SeedPart } from "../seeds/seed-run.ts";
 import { placing, zonesOfSeed } from "../seeds/zones.ts";
 import type { SeedOptions, SeedReport } from "../story/area.ts";
@@ -49,8 +49,8 @@ export function runS3Seed(seed: number, how: SeedOptions = {}): SeedReport {
     const part = s3Part(scene, rng);
     const zones = zonesOfSeed(seed);
     if (zones !== null)
-      cluster.run(cluster.newest(), function* ({ ports }) {
-        yield* ports.ask(placing(cluster.ids, zones));
+      cluster.run(cluster.newest(), function* ({ deps }) {
+        yield* deps.ask(placing(cluster.ids, zones));
       });
     return part;
   };

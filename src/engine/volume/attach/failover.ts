@@ -29,7 +29,7 @@ const CALL_TIMEOUT_MS_MAX = 60_000;
 const FULL_MS = 1_000;
 const REPLACED = "the volume was restored, rolled back or created again";
 
-export type FailoverPorts = Dialer & {
+export type FailoverDeps = Dialer & {
   readonly limits: VolumeLimits;
   readonly bufferPool: BufferPool;
   tell(event: "resumed" | "moves" | "failed", text: string): void;
@@ -44,7 +44,7 @@ export class Failover implements ConnectionHooks, FinderHooks {
   readonly requests: Requests;
   /** Why clients get EIO, or null. It is cleared once they have all disconnected. */
   failure: string | null = null;
-  private readonly ports: FailoverPorts;
+  private readonly deps: FailoverDeps;
   private readonly finder: Finder;
   private readonly connections = new Set<Connection>();
   private readonly joining = new Set<Joining>();
@@ -77,11 +77,11 @@ export class Failover implements ConnectionHooks, FinderHooks {
   private slowestMs = 0;
   private timeoutMs: number;
 
-  constructor(ports: FailoverPorts) {
-    this.ports = ports;
-    this.requests = new Requests({ bytes: 0 }, ports.bufferPool);
-    this.finder = new Finder(ports, this);
-    this.timeoutMs = ports.limits.leaseMs;
+  constructor(deps: FailoverDeps) {
+    this.deps = deps;
+    this.requests = new Requests({ bytes: 0 }, deps.bufferPool);
+    this.finder = new Finder(deps, this);
+    this.timeoutMs = deps.limits.leaseMs;
   }
 
   /** Whether there is no client, no open request and no held write. */
@@ -100,7 +100,7 @@ export class Failover implements ConnectionHooks, FinderHooks {
   /** Checks the timeouts. `elapsedMs` excludes time in which this process was stalled. */
   tick(elapsedMs: number): void {
     const { requests } = this;
-    const { limits } = this.ports;
+    const { limits } = this.deps;
     this.clockMs += elapsedMs;
     const isAsking = this.unansweredCount > 0 || this.probe !== null;
     this.silentMs = isAsking ? this.silentMs + elapsedMs : 0;
@@ -131,11 +131,11 @@ export class Failover implements ConnectionHooks, FinderHooks {
   }
 
   newBody(length: number): Uint8Array {
-    return this.ports.bufferPool.take(length);
+    return this.deps.bufferPool.take(length);
   }
 
   isFull({ unansweredBytes }: Connection): boolean {
-    const { inFlightBytes, keptBytes } = this.ports.limits;
+    const { inFlightBytes, keptBytes } = this.deps.limits;
     return unansweredBytes >= inFlightBytes || this.requests.heldBytes >= keptBytes;
   }
 
@@ -180,7 +180,7 @@ export class Failover implements ConnectionHooks, FinderHooks {
       this.giveUp(REPLACED);
       return;
     }
-    if (!isSame) this.ports.tell("moves", `${REPLACED}; new clients get it as it is now`);
+    if (!isSame) this.deps.tell("moves", `${REPLACED}; new clients get it as it is now`);
     this.identity = identity ?? this.identity;
     this.offer ??= { sizeBytes: link.sizeBytes, isReadOnly: link.isReadOnly };
     if (link.sizeBytes >= this.offer.sizeBytes) this.check(link, () => this.replay(link));
@@ -275,7 +275,7 @@ export class Failover implements ConnectionHooks, FinderHooks {
     const { requests } = this;
     requests.reopenAll();
     const writes = this.openWrites();
-    this.ports.tell(
+    this.deps.tell(
       "resumed",
       `uses ${link.node}${link.isReadOnly ? ", read-only since this host may not write" : ""}; writes sent again: ${writes.length}`,
     );
@@ -357,7 +357,7 @@ export class Failover implements ConnectionHooks, FinderHooks {
   }
 
   private relieve(): void {
-    const { syncBytes, keptBytes } = this.ports.limits;
+    const { syncBytes, keptBytes } = this.deps.limits;
     if (this.requests.keptBytes >= syncBytes || this.requests.heldBytes >= keptBytes) this.flush();
     for (const connection of this.connections)
       if (connection.isWaiting && !this.isFull(connection)) connection.resume();
@@ -376,7 +376,7 @@ export class Failover implements ConnectionHooks, FinderHooks {
 
   /** Sets the silence timeout, so that a volume that is merely slow causes no repeated failovers. */
   private bePatient(forMs: number): void {
-    this.timeoutMs = Math.min(Math.max(forMs, this.ports.limits.leaseMs), CALL_TIMEOUT_MS_MAX);
+    this.timeoutMs = Math.min(Math.max(forMs, this.deps.limits.leaseMs), CALL_TIMEOUT_MS_MAX);
   }
 
   /**
@@ -398,7 +398,7 @@ export class Failover implements ConnectionHooks, FinderHooks {
     const isSilent = this.silentMs >= this.timeoutMs;
     if (isSilent) this.bePatient(2 * this.timeoutMs);
     const silence = `it has not answered for ${Math.round(this.silentMs / 1_000)} s`;
-    this.ports.tell("moves", `leaves ${link.node}: ${isSilent ? silence : why}`);
+    this.deps.tell("moves", `leaves ${link.node}: ${isSilent ? silence : why}`);
     this.unlink(isOrderly);
     this.finder.avoid(link.node);
   }
@@ -420,7 +420,7 @@ export class Failover implements ConnectionHooks, FinderHooks {
   private giveUp(why: string): void {
     const { requests } = this;
     this.failure = why;
-    this.ports.tell("failed", `${why}; its clients now get EIO`);
+    this.deps.tell("failed", `${why}; its clients now get EIO`);
     this.unlink(false);
     this.finder.stop();
     this.forgetAnswered();

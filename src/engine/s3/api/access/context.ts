@@ -45,7 +45,7 @@ export const withTags = (headers: Call["headers"], tags: Pairs): Map<string, str
   );
 
 export function policyNeedsTime(call: Call, name: string): boolean {
-  return call.services.table.ports.read((rows) => {
+  return call.services.table.deps.read((rows) => {
     const bucket = name === call.bucketName ? call.found : bucketIn(rows, name);
     const policy = bucket === null ? [] : policyOf(rows, name, bucket);
     return policy.some(({ conditions }) => conditions.some(({ needsTime }) => needsTime));

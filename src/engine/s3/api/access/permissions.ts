@@ -235,6 +235,6 @@ export class Permissions {
   }
 
   private read<T>(work: (rows: Rows) => T): T {
-    return this.call.services.table.ports.read(work);
+    return this.call.services.table.deps.read(work);
   }
 }

@@ -60,7 +60,7 @@ export async function digestsOfCopy(
   const { version } = source;
   if (call.audit() === null) return null;
   if (version.encryption?.isCustomer === true) return [];
-  const known = call.services.table.ports.read((rows) => recordedDigests(rows, name, version));
+  const known = call.services.table.deps.read((rows) => recordedDigests(rows, name, version));
   if (known !== null) return known;
   if (version.size > BODY_BYTES_MAX) throw new S3Error("InvalidRequest", REWRITE_TOO_LARGE);
   return hashVersion(call.services, source);

@@ -112,19 +112,19 @@ export async function getProof(call: Call): Promise<S3Response> {
     );
   if (!isRecorded(audit, version)) throw notYet("The audit has not reached this object yet.");
   const seq = version.auditSeq ?? 0;
-  const { leaf, record, parts } = services.table.ports.read((rows) => ({
+  const { leaf, record, parts } = services.table.deps.read((rows) => ({
     leaf: leafOf(rows, bucket.id, seq, audit, seedOf(services, audit)),
     record: fromUtf8(rows.get(rowKeys.record(bucket.id, seq), AS_STORED) ?? NEWLINE),
     parts: partsTextOf(rows, bucket.id, seq),
   }));
   requireMaySee(permissions, [utf8(record)]);
-  const { ports } = services.table;
-  for (const untilMs = ports.monotonicMs() + PROOF_WAIT_MS; ports.monotonicMs() < untilMs; ) {
+  const { deps } = services.table;
+  for (const untilMs = deps.monotonicMs() + PROOF_WAIT_MS; deps.monotonicMs() < untilMs; ) {
     const { proof } = await promised(services.log.find([leafHash(leaf)], true));
     if (proof !== "")
       return textResponse(objectProofText({ record, parts, leaf: fromUtf8(leaf), proof }));
     call.checkConnected();
-    await promised(sleep(ports, PROOF_POLL_MS, "proof"));
+    await promised(sleep(deps, PROOF_POLL_MS, "proof"));
   }
   services.log.moveOn();
   throw notYet(

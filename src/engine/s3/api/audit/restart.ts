@@ -5,8 +5,8 @@
 import { EngineError } from "../../../base/errors.ts";
 import type { Task } from "../../../host/task.ts";
 import { auditOf } from "../../audit/trail.ts";
+import { catchUp } from "../../chunks/deps.ts";
 import type { S3Node } from "../../chunks/node.ts";
-import { catchUp } from "../../chunks/ports.ts";
 import { bucketIn, type Services } from "../call.ts";
 import { hasKeyOf, newAuditKey } from "./keys.ts";
 
@@ -17,12 +17,12 @@ export function* restartAudit(
 ): Task<{ readonly auditId: string }> {
   if (!/^[0-9a-f]{64}$/.test(replaces))
     throw new EngineError("USAGE", "replaces must be the ID of the bucket's audit");
-  yield* catchUp(table.ports);
-  const found = table.ports.read((rows) => bucketIn(rows, bucket));
+  yield* catchUp(table.deps);
+  const found = table.deps.read((rows) => bucketIn(rows, bucket));
   if (found === null) throw new EngineError("NOT_FOUND", `no bucket ${JSON.stringify(bucket)}`);
   const key = newAuditKey(secrets);
   const inBucket = { by: "cairn", bucket, bucketId: found.id };
-  const old = table.ports.read((rows) => auditOf(rows, found.id));
+  const old = table.deps.read((rows) => auditOf(rows, found.id));
   const isKeyLost = old === null || hasKeyOf(secrets, old) ? null : true;
   const command = { kind: "audit-start", ...inBucket, ...key, replaces, isKeyLost } as const;
   const { error } = yield* table.commit(command);

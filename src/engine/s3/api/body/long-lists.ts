@@ -75,7 +75,7 @@ export function required(item: ListItem, itemName: string, name: string): string
 }
 
 export const pause = ({ services }: Call): Promise<void> =>
-  promised(sleep(services.table.ports, 1, "parts"));
+  promised(sleep(services.table.deps, 1, "parts"));
 
 /** Runs `work` on slices of the items and joins the results. Other work runs between slices. */
 export async function inSlices<T, Result>(

@@ -32,7 +32,7 @@ const clusterSealer = ({ services }: Call): Sealer => ({
   key: services.keyring.sealingKey("data"),
 });
 const defaultOf = (call: Call): BucketDefault | null =>
-  call.services.table.ports.read((rows) => settingOf(rows, call.bucket.id, "encryption"));
+  call.services.table.deps.read((rows) => settingOf(rows, call.bucket.id, "encryption"));
 
 /** Whether the request came over TLS, through a proxy that terminated TLS, or from this machine. */
 const isPrivate = ({ request, headers }: Call): boolean =>

@@ -55,7 +55,7 @@ export class Intake {
 
   /** The number of blocks sent. The writer holds the last block back until `finish`. */
   get sentBlocks(): number {
-    return Math.max(0, Math.ceil(this.sentBytes / this.path.mover.ports.settings.blockBytes) - 1);
+    return Math.max(0, Math.ceil(this.sentBytes / this.path.mover.deps.settings.blockBytes) - 1);
   }
 
   /** Streams the source's data in, and returns once the source has verified it. */

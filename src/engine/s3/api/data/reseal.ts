@@ -4,7 +4,7 @@
  * older secrets.
  */
 import type { Task } from "../../../host/task.ts";
-import { catchUp, commit, type S3Ports, scanPages } from "../../chunks/ports.ts";
+import { catchUp, commit, type S3Deps, scanPages } from "../../chunks/deps.ts";
 import { keyParts, prefixes } from "../../metadata/schema.ts";
 import { SEALED_ROWS, sealedIn } from "../../metadata/sealed.ts";
 import { DATA_KEY_CONTEXT, type Keyring, type Purpose } from "../auth/keys.ts";
@@ -13,15 +13,15 @@ import type { Random } from "./cipher.ts";
 export type ResealReport = { keys: number; objects: number };
 
 export function* reseal(
-  ports: S3Ports,
+  deps: S3Deps,
   keyring: () => Keyring,
   random: Random,
   report: ResealReport,
 ): Task<void> {
-  yield* catchUp(ports);
+  yield* catchUp(deps);
   for (const prefix of SEALED_ROWS) {
     const purpose: Purpose = prefix === prefixes.accessKey ? "access" : "data";
-    yield* scanPages(ports, prefix, function* (page) {
+    yield* scanPages(deps, prefix, function* (page) {
       const current = keyring();
       const items = page.flatMap(({ key, value }) => {
         const was = sealedIn(key, value)?.sealed;
@@ -29,7 +29,7 @@ export function* reseal(
         const now = was && current.resealed(purpose, context, was, random);
         return was && now ? { key, was, now } : [];
       });
-      if (items.length > 0) yield* commit(ports, { kind: "reseal", items });
+      if (items.length > 0) yield* commit(deps, { kind: "reseal", items });
       report[purpose === "access" ? "keys" : "objects"] += items.length;
     });
   }

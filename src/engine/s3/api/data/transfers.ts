@@ -4,7 +4,7 @@
  */
 
 import { Semaphore } from "../../../base/semaphore.ts";
-import type { MoverPorts } from "../../chunks/ports.ts";
+import type { MoverDeps } from "../../chunks/deps.ts";
 import type { Mover } from "../../chunks/transfer/mover.ts";
 import { S3Error } from "../errors.ts";
 
@@ -16,7 +16,7 @@ const WAITING_UPLOADS_MAX = 1_024;
 
 export type Release = () => void;
 type Counter = Pick<Mover, "transferCount" | "sharers"> & {
-  readonly ports: Pick<MoverPorts, "timer">;
+  readonly deps: Pick<MoverDeps, "timer">;
 };
 
 export class Transfers {
@@ -52,7 +52,7 @@ export class Transfers {
     await this.writes.take();
     if (this.counter.transferCount > WRITES_MAX) {
       await this.turn.take();
-      this.counter.ports.timer(1, "turn", this.turn.release);
+      this.counter.deps.timer(1, "turn", this.turn.release);
     }
     return this.writes.release;
   }

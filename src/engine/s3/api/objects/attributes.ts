@@ -106,7 +106,7 @@ export function expirationHeader(
   call: Call,
   version: Pick<ObjectVersion, "size" | "tags" | "modifiedMs">,
 ): Record<string, string> {
-  const rules = call.services.table.ports.read((rows) => lifecycleOf(rows, call.bucket.id));
+  const rules = call.services.table.deps.read((rows) => lifecycleOf(rows, call.bucket.id));
   const expiry = expiryOf(rules, call.key, version);
   if (expiry === null) return {};
   const date = new Date(expiry.atMs).toUTCString();

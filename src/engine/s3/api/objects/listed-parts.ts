@@ -5,7 +5,7 @@
  */
 import { joinBytes } from "../../../base/bytes.ts";
 import { promised } from "../../../host/task.ts";
-import { scanPages } from "../../chunks/ports.ts";
+import { scanPages } from "../../chunks/deps.ts";
 import { encodePart, PartList } from "../../metadata/manifest.ts";
 import { type Checksum, type Part, partRow, rowKeys, type Upload } from "../../metadata/schema.ts";
 import {
@@ -29,7 +29,7 @@ export async function uploadedParts({ services }: Call, upload: number): Promise
   const parts: Part[] = [];
   await promised(
     // biome-ignore lint/correctness/useYield: a page needs no waiting
-    scanPages(services.table.ports, rowKeys.partsOf(upload), function* (page) {
+    scanPages(services.table.deps, rowKeys.partsOf(upload), function* (page) {
       for (const { value } of page) parts.push(partRow.decode(value));
     }),
   );

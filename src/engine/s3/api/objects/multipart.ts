@@ -104,7 +104,7 @@ export async function createUpload(call: Call): Promise<S3Response> {
     leaf("Key", key),
     leaf(
       "UploadId",
-      call.services.table.ports.read((rows) => uploadIdOf(rows, stamp)),
+      call.services.table.deps.read((rows) => uploadIdOf(rows, stamp)),
     ),
   );
 }

@@ -3,7 +3,7 @@
  * it. That is no error of the client: the next attempt judges the request by the new rows.
  */
 import { promised } from "../../../host/task.ts";
-import { catchUp } from "../../chunks/ports.ts";
+import { catchUp } from "../../chunks/deps.ts";
 import type { Call } from "../call.ts";
 import { S3Error } from "../errors.ts";
 
@@ -16,15 +16,15 @@ export async function untilUnchanged<T>(
   message: string,
   attempt: () => Promise<T>,
 ): Promise<T> {
-  const { ports } = call.services.table;
-  const untilMs = ports.monotonicMs() + RETRY_MS;
-  while (ports.monotonicMs() < untilMs) {
+  const { deps } = call.services.table;
+  const untilMs = deps.monotonicMs() + RETRY_MS;
+  while (deps.monotonicMs() < untilMs) {
     try {
       return await attempt();
     } catch (error) {
       if (!(error instanceof S3Error) || error.code !== RACE) throw error;
     }
-    await promised(catchUp(ports));
+    await promised(catchUp(deps));
   }
   throw new S3Error("SlowDown", message);
 }

@@ -13,7 +13,7 @@ const BLANK_MS = 5_000;
 
 /** Keeps the client waiting until disposed. The body must have been read. `sealer` is the stored data's encryption. */
 export function keepWaiting(call: Call, sealer: Parameters<typeof announce>[1]): Disposable {
-  const { ports } = call.services.table;
+  const { deps } = call.services.table;
   const beat = (): void => {
     // Omit the version header: it still names the version that was read, not the version of the write.
     const { "x-cairn-version": _, ...known } = call.responseHeaders;
@@ -23,8 +23,8 @@ export function keepWaiting(call: Call, sealer: Parameters<typeof announce>[1]):
     announce({ responseHeaders: headers }, sealer);
     call.request.sendAhead({ status, headers }, call.isAnswerBegun ? " " : XML_DECLARATION);
     call.isAnswerBegun = true;
-    cancel = ports.timer(BLANK_MS, "blank", beat);
+    cancel = deps.timer(BLANK_MS, "blank", beat);
   };
-  let cancel = ports.timer(SILENT_MS, "blank", beat);
+  let cancel = deps.timer(SILENT_MS, "blank", beat);
   return { [Symbol.dispose]: () => cancel() };
 }

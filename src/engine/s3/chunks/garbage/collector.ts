@@ -32,7 +32,7 @@ import {
 } from "../../metadata/schema.ts";
 import { storedBytesOf } from "../blocks.ts";
 import { chunkAt } from "../chunk-rows.ts";
-import { digestOf, disksText, PAGE_ROWS, type S3Ports } from "../ports.ts";
+import { digestOf, disksText, PAGE_ROWS, type S3Deps } from "../deps.ts";
 import type { Repairer } from "../repair/repair.ts";
 import type { ChunkStore } from "../storage/store.ts";
 import { GarbageQueue, type Queued } from "./garbage-queue.ts";
@@ -91,7 +91,7 @@ type Candidate = { readonly id: ChunkId; readonly sinceMs: number | null };
 export class Collector {
   /** Whether the last pass kept a copy only because this node had not fenced its own commands. */
   wantsFence = false;
-  private readonly ports: S3Ports;
+  private readonly deps: S3Deps;
   private readonly repairer: Repairer;
   private readonly store: ChunkStore;
   private readonly queue: GarbageQueue;
@@ -105,13 +105,13 @@ export class Collector {
     { readonly sinceMs: number; readonly untilMs: number }
   >();
 
-  constructor(ports: S3Ports, repairer: Repairer, store: ChunkStore) {
-    this.ports = ports;
+  constructor(deps: S3Deps, repairer: Repairer, store: ChunkStore) {
+    this.deps = deps;
     this.repairer = repairer;
     this.store = store;
-    this.queue = new GarbageQueue(ports, store);
+    this.queue = new GarbageQueue(deps, store);
     const blank = { basis: "", sweep: null, stored: NONE, held: NONE };
-    this.note = new Note<CollectorRow>(ports, "s3/collector", collectorRow, blank);
+    this.note = new Note<CollectorRow>(deps, "s3/collector", collectorRow, blank);
   }
 
   /** The size of all copies. It is exact after a sweep, but each restart loses the last minutes' count. */
@@ -121,7 +121,7 @@ export class Collector {
 
   /** Keeps the chunks that are not yet known to be garbage, until `forMs` after the last call. */
   hold(id: string, forMs: number): void {
-    const nowMs = this.ports.monotonicMs();
+    const nowMs = this.deps.monotonicMs();
     this.endHolds();
     if (!this.holds.has(id) && this.holds.size >= HOLD_COUNT_MAX)
       throw new EngineError("LOG_BUSY", `${HOLD_COUNT_MAX} backups are running`);
@@ -135,7 +135,7 @@ export class Collector {
 
   private endHolds(): void {
     for (const [id, { untilMs }] of this.holds)
-      if (untilMs <= this.ports.monotonicMs()) this.holds.delete(id);
+      if (untilMs <= this.deps.monotonicMs()) this.holds.delete(id);
   }
 
   stateOf(rows: Rows, id: ChunkId, row: Chunk | null = chunkAt(rows, id)): ChunkState {
@@ -144,7 +144,7 @@ export class Collector {
       if (rows.version < versionOf(bootOf(id))) return "pending";
       return isAboveFloor(rows, id) ? "pending" : "dead";
     }
-    if (row.holders.includes(this.ports.self)) return "live";
+    if (row.holders.includes(this.deps.self)) return "live";
     if (row.holders.length < COPY_COUNT) return "pending";
     if (!this.repairer.mayStillPlace(rows)) return "surplus";
     this.wantsFence = true;
@@ -153,16 +153,16 @@ export class Collector {
 
   /** Watches the new chunks that are not live. */
   *watchSealed(): Task {
-    const { ports, note } = this;
+    const { deps, note } = this;
     const sealed = yield* this.store.takeSealed();
     const bytes = sealed.reduce((sum, each) => sum + each.bytes, 0);
     note.set({ stored: plus(note.value.stored, { chunks: sealed.length, bytes }) });
     for (const { id } of sealed) this.watch({ id, sinceMs: null });
     for (let at = 0; at < sealed.length; at += PAGE_ROWS) {
-      if (at > 0) yield* sleep(ports, 1, "collect");
-      ports.read((rows) => {
+      if (at > 0) yield* sleep(deps, 1, "collect");
+      deps.read((rows) => {
         for (const { id } of sealed.slice(at, at + PAGE_ROWS))
-          if (chunkAt(rows, id)?.holders.includes(ports.self) === true) this.watched.delete(id);
+          if (chunkAt(rows, id)?.holders.includes(deps.self) === true) this.watched.delete(id);
       });
     }
   }
@@ -176,29 +176,29 @@ export class Collector {
   *pass(report: CollectReport, options: CollectOptions): Task {
     this.wantsFence = false;
     if (!options.isDryRun) yield* this.discardDrafts();
-    const { ports, repairer } = this;
+    const { deps, repairer } = this;
     const collect = (ids: readonly ChunkId[]): Task<unknown> =>
       this.collectWatching(ids, report, options);
     yield* this.store.eachPage("", function* ({ ids }) {
       yield* repairer.lock.hold(collect(ids));
-      yield* sleep(ports, 1, "collect");
+      yield* sleep(deps, 1, "collect");
     });
     if (!options.isDryRun) this.note.set({ stored: keptIn(report), held: { ...report.held } });
   }
 
   /** Runs one periodic collection: a sweep if one is due, then the watched chunks, then the queue. */
   *round(report: CollectReport, options: CollectOptions): Task {
-    const { ports, note } = this;
+    const { deps, note } = this;
     this.wantsFence = false;
     yield* this.discardDrafts();
     yield* this.watchSealed();
-    const isQueued = ports.read(formatOf) >= QUEUE_FORMAT;
+    const isQueued = deps.read(formatOf) >= QUEUE_FORMAT;
     yield* this.sweepIfDue(report.deleted, options, isQueued);
     const ids = [...this.watched.keys()];
     for (let at = 0; at < ids.length; at += PAGE_ROWS) {
       const page = ids.slice(at, at + PAGE_ROWS);
       yield* this.repairer.lock.hold(this.collectWatching(page, report, options));
-      yield* sleep(ports, 1, "collect");
+      yield* sleep(deps, 1, "collect");
     }
     if (isQueued) yield* this.queue.drain((chunks) => this.collectQueued(chunks, report, options));
     report.held = { ...note.value.held };
@@ -208,9 +208,9 @@ export class Collector {
 
   /** Starts or resumes a sweep. In a format without the queue of garbage, each round sweeps. */
   private *sweepIfDue(deleted: Tally, options: CollectOptions, isQueued: boolean): Task {
-    const { ports, note, repairer } = this;
-    const changes = ports.diskChanges();
-    const basis = digestOf([disksText(ports), this.heldBelow(), isQueued]);
+    const { deps, note, repairer } = this;
+    const changes = deps.diskChanges();
+    const basis = digestOf([disksText(deps), this.heldBelow(), isQueued]);
     const isNew = changes !== this.diskChanges || basis !== note.value.basis || this.queue.hasGap;
     if (isNew || (!isQueued && note.value.sweep === null))
       yield* note.save({ basis, sweep: { from: "", stored: NONE, held: NONE } });
@@ -228,7 +228,7 @@ export class Collector {
     yield* this.store.eachPage(sweep.from, function* ({ ids, position }) {
       if (position !== null) yield* note.advance({ sweep: { from: position, ...counted() } });
       if (!(yield* repairer.lock.hold(collect(ids)))) isComplete = false;
-      yield* sleep(ports, SWEEP_PAUSE_MS, "collect");
+      yield* sleep(deps, SWEEP_PAUSE_MS, "collect");
     });
     yield* note.save({ sweep: null, ...counted(), ...(isComplete ? {} : { basis: "" }) });
   }
@@ -237,7 +237,7 @@ export class Collector {
     const isOver = (rows: Rows, id: ChunkId): boolean =>
       rows.has(rowKeys.chunk(id)) || this.stateOf(rows, id) === "dead";
     yield* this.store.discardDrafts((ids) =>
-      this.ports.read((rows) => ids.filter((id) => isOver(rows, id))),
+      this.deps.read((rows) => ids.filter((id) => isOver(rows, id))),
     );
   }
 
@@ -266,7 +266,7 @@ export class Collector {
       else {
         kept.push(chunk);
         report.waiting.chunks++;
-        report.waiting.bytes += storedBytesOf(chunk.size, this.ports.settings.blockBytes);
+        report.waiting.bytes += storedBytesOf(chunk.size, this.deps.settings.blockBytes);
       }
     if (due.length === 0) return kept;
     return [...kept, ...(yield* this.repairer.lock.hold(this.collect(due, report, options)))];
@@ -278,21 +278,21 @@ export class Collector {
     report: CollectReport,
     options: CollectOptions,
   ): Task<T[]> {
-    const { ports, store, note } = this;
+    const { deps, store, note } = this;
     const others: (T & { readonly state: ChunkState })[] = [];
-    ports.read((rows) => {
+    deps.read((rows) => {
       for (const each of candidates) {
         const row = chunkAt(rows, each.id);
         const state = this.stateOf(rows, each.id, row);
         if (state !== "live") others.push({ ...each, state });
         else {
           report.live.chunks++;
-          report.live.bytes += storedBytesOf(row?.size ?? 0, ports.settings.blockBytes);
+          report.live.bytes += storedBytesOf(row?.size ?? 0, deps.settings.blockBytes);
         }
       }
     });
     const heldBelow = this.heldBelow();
-    const nowMs = ports.monotonicMs();
+    const nowMs = deps.monotonicMs();
     const sizes = yield* store.bytesOf(others.map(({ id }) => id));
     const doomed: ChunkId[] = [];
     const kept: T[] = [];
@@ -311,14 +311,14 @@ export class Collector {
       report[fate].bytes += bytes;
       if (isDeleted) {
         note.set({ stored: plus(note.value.stored, { chunks: 1, bytes }, -1) });
-        ports.mark("table.collected", `${state} chunk ${chunkName(id)} is deleted`);
+        deps.mark("table.collected", `${state} chunk ${chunkName(id)} is deleted`);
       } else if (fate !== "held")
         kept.push({ ...each, sinceMs: fate === "pending" ? null : sinceMs });
     }
     const isListed = (rows: Rows, id: ChunkId): boolean =>
-      chunkAt(rows, id)?.holders.includes(ports.self) === true;
+      chunkAt(rows, id)?.holders.includes(deps.self) === true;
     invariant(
-      doomed.length === 0 || !ports.read((rows) => doomed.some((id) => isListed(rows, id))),
+      doomed.length === 0 || !deps.read((rows) => doomed.some((id) => isListed(rows, id))),
       "garbage does not become live while the collector has the lock",
     );
     yield* store.remove(doomed);
@@ -334,10 +334,10 @@ export class Collector {
   private isDue(sinceMs: number, { graceMs }: CollectOptions): boolean {
     this.endHolds();
     const isHeld = this.holds.values().some((hold) => hold.sinceMs <= sinceMs);
-    return this.ports.monotonicMs() - sinceMs >= graceMs && !isHeld;
+    return this.deps.monotonicMs() - sinceMs >= graceMs && !isHeld;
   }
 
   private heldBelow(): number {
-    return this.ports.read((rows) => rows.get(rowKeys.gcHold(), gcHoldRow)?.version ?? 0);
+    return this.deps.read((rows) => rows.get(rowKeys.gcHold(), gcHoldRow)?.version ?? 0);
   }
 }

@@ -4,7 +4,7 @@
  * proportion to the versions that it has read.
  */
 import { daysAfter, type LifecycleRule } from "../../metadata/lifecycle.ts";
-import { digestOf } from "../ports.ts";
+import { digestOf } from "../deps.ts";
 
 /** The pause for each version that a scan kept. Up to 60,000 versions, it ends before the next round. */
 const REST_MS_EACH = 10;

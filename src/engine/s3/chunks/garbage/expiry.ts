@@ -36,7 +36,7 @@ import {
   versionOf,
 } from "../../metadata/schema.ts";
 import type { AgreedClock } from "../clock.ts";
-import { commit, type S3Ports, scanPages } from "../ports.ts";
+import { commit, type S3Deps, scanPages } from "../deps.ts";
 import { ExpiryRests } from "./expiry-rests.ts";
 
 const PAGE_VERSIONS = 256;
@@ -49,33 +49,33 @@ type Ruled = Bucket & { readonly name: string; readonly rules: readonly Lifecycl
 type Newer = { key: string; noncurrentCount: number; modifiedMs: number };
 
 export function* expire(
-  ports: S3Ports,
+  deps: S3Deps,
   clock: AgreedClock,
   isGone: (node: NodeId) => boolean,
   report: ExpiryReport,
   rests = new ExpiryRests(),
 ): Task<void> {
-  const knownVersion = ports.read(({ version }) => version);
-  const nowMs = yield* passedMs(ports, clock);
+  const knownVersion = deps.read(({ version }) => version);
+  const nowMs = yield* passedMs(deps, clock);
   rests.passTo(nowMs);
   const buckets = new Map<number, Ruled>();
-  yield* scanPages(ports, prefixes.bucket, function* (page) {
+  yield* scanPages(deps, prefixes.bucket, function* (page) {
     for (const { key, value } of page) {
       const row = bucketRow.decode(value);
-      const rules = ports.read((rows) => lifecycleOf(rows, row.id));
+      const rules = deps.read((rows) => lifecycleOf(rows, row.id));
       const bucket = { ...row, name: keyParts.name(key), rules };
       buckets.set(row.id, bucket);
       if (nowMs === 0 || rests.isResting(bucket)) continue;
       let keptCount = 0;
       for (const [at, prefix] of expiringPrefixes(rules).entries()) {
-        if (at > 0) yield* sleep(ports, 1, "expire");
-        keptCount += yield* expireVersions(ports, clock, { ...bucket, prefix }, nowMs, report);
+        if (at > 0) yield* sleep(deps, 1, "expire");
+        keptCount += yield* expireVersions(deps, clock, { ...bucket, prefix }, nowMs, report);
       }
       rests.scanned(bucket, nowMs, keptCount);
     }
   });
   const open = new Set<number>();
-  yield* scanPages(ports, prefixes.upload, function* (page) {
+  yield* scanPages(deps, prefixes.upload, function* (page) {
     for (const row of page) {
       const [bucketId, key] = [keyParts.number(row.key), keyParts.stampedKey(row.key)];
       const dates = uploadRow.decode(row.value);
@@ -87,41 +87,41 @@ export function* expire(
         abortDays !== null && key.startsWith(prefix) && daysAfter(begunMs, abortDays) <= nowMs;
       // A bucket that the scan did not find is deleted, unless it was created during the scan.
       const isOrphan = rules === undefined && versionOf(bucketId) <= knownVersion;
-      const isIdle = nowMs - Math.max(activeMs, begunMs) >= ports.settings.uploadExpiryMs;
+      const isIdle = nowMs - Math.max(activeMs, begunMs) >= deps.settings.uploadExpiryMs;
       const upload = keyParts.upload(row.key);
       open.add(upload);
       if (!isOrphan && !isIdle && rules?.some(isOver) !== true) continue;
-      const done = yield* commit(ports, { kind: "expire-upload", bucketId, key, upload, activeMs });
+      const done = yield* commit(deps, { kind: "expire-upload", bucketId, key, upload, activeMs });
       if (done.error !== "") continue;
       report.uploads++;
       open.delete(upload);
     }
   });
-  yield* scanPages(ports, prefixes.dropped, function* (page) {
+  yield* scanPages(deps, prefixes.dropped, function* (page) {
     for (const { key } of page)
-      while (ports.read((rows) => rows.has(key))) yield* sweep(ports, keyParts.number(key));
+      while (deps.read((rows) => rows.has(key))) yield* sweep(deps, keyParts.number(key));
   });
-  yield* sweepParts(ports, (upload) => versionOf(upload) <= knownVersion && !open.has(upload));
-  yield* scanPages(ports, prefixes.completed, function* (page) {
+  yield* sweepParts(deps, (upload) => versionOf(upload) <= knownVersion && !open.has(upload));
+  yield* scanPages(deps, prefixes.completed, function* (page) {
     const uploads = page
       .filter(({ value }) => nowMs - completedRow.decode(value).timeMs >= DAY_MS)
       .map(({ key }) => keyParts.number(key));
-    if (uploads.length > 0) yield* commit(ports, { kind: "forget-completed", uploads });
+    if (uploads.length > 0) yield* commit(deps, { kind: "forget-completed", uploads });
   });
-  yield* scanPages(ports, prefixes.boot, function* (page) {
+  yield* scanPages(deps, prefixes.boot, function* (page) {
     for (const { key, value } of page)
       if (isGone(bootRow.decode(value).node))
-        yield* commit(ports, { kind: "fence", boot: keyParts.number(key) });
+        yield* commit(deps, { kind: "fence", boot: keyParts.number(key) });
   });
 }
 
 /** Returns the agreed time, or 0 if too few nodes reply. Nothing expires then, and the other work continues. */
-function* passedMs(ports: S3Ports, clock: AgreedClock): Task<number> {
+function* passedMs(deps: S3Deps, clock: AgreedClock): Task<number> {
   try {
     return yield* clock.passedMs();
   } catch (error) {
     if (!(error instanceof EngineError)) throw error;
-    ports.mark("table.work-postponed", error.message);
+    deps.mark("table.work-postponed", error.message);
     return 0;
   }
 }
@@ -130,27 +130,27 @@ function* passedMs(ports: S3Ports, clock: AgreedClock): Task<number> {
 const earliestIn = (bucket: Bucket | undefined, nowMs: number): number =>
   bucket === undefined || bucket.createdMs > nowMs ? 0 : bucket.createdMs;
 
-function* sweep(ports: S3Ports, upload: number): Task<void> {
-  yield* commit(ports, { kind: "drop-manifest", upload });
-  yield* sleep(ports, SWEEP_PAUSE_MS, "sweep");
+function* sweep(deps: S3Deps, upload: number): Task<void> {
+  yield* commit(deps, { kind: "drop-manifest", upload });
+  yield* sleep(deps, SWEEP_PAUSE_MS, "sweep");
 }
 
 /** Removes the rows of parts that have outlasted their upload. */
-function* sweepParts(ports: S3Ports, isClosed: (upload: number) => boolean): Task<void> {
+function* sweepParts(deps: S3Deps, isClosed: (upload: number) => boolean): Task<void> {
   for (let from = prefixes.part, count = 1; ; count++) {
-    const first = ports.read((rows) => rows.first(prefixes.part, from));
+    const first = deps.read((rows) => rows.first(prefixes.part, from));
     if (first === null) return;
     const upload = keyParts.number(first.key);
-    if (isClosed(upload)) yield* sweep(ports, upload);
+    if (isClosed(upload)) yield* sweep(deps, upload);
     // A leader of an older release removes nothing.
-    if (ports.read((rows) => rows.has(first.key))) from = rowKeys.partsOf(upload + 1);
-    if (count % PAGE_VERSIONS === 0) yield* sleep(ports, 1, "scan");
+    if (deps.read((rows) => rows.has(first.key))) from = rowKeys.partsOf(upload + 1);
+    if (count % PAGE_VERSIONS === 0) yield* sleep(deps, 1, "scan");
   }
 }
 
 /** Expires a bucket's versions. Returns how many it read and kept, or zero if a deletion was refused. */
 function* expireVersions(
-  ports: S3Ports,
+  deps: S3Deps,
   clock: AgreedClock,
   bucket: Ruled & { readonly prefix: string },
   nowMs: number,
@@ -161,7 +161,7 @@ function* expireVersions(
   const newer: Newer = { key: "", noncurrentCount: 0, modifiedMs: 0 };
   const fixed = { bucket: bucketId, prefix, delimiter: "", countMax: PAGE_VERSIONS };
   for (let query: Query = { ...fixed, marker: "", stampMarker: null }; ; ) {
-    const { items, next, count } = ports.read((rows) => {
+    const { items, next, count } = deps.read((rows) => {
       const page = listVersions(rows, query);
       const due = (entry: ListedVersion): Deletion[] =>
         dueDeletion(rows, bucket, entry, newer, nowMs);
@@ -184,7 +184,7 @@ function* expireVersions(
     }
     if (next === null) return keptCount;
     query = { ...fixed, marker: next.marker, stampMarker: next.entry?.head.stamp ?? null };
-    yield* sleep(ports, 1, "expire");
+    yield* sleep(deps, 1, "expire");
   }
 }
 

@@ -15,7 +15,7 @@ import {
   rowKeys,
   versionOf,
 } from "../../metadata/schema.ts";
-import { commit, PAGE_ROWS, type S3Ports } from "../ports.ts";
+import { commit, PAGE_ROWS, type S3Deps } from "../deps.ts";
 import type { ChunkStore } from "../storage/store.ts";
 
 /** The bytes of rows that are read in one turn of the event loop. */
@@ -27,32 +27,32 @@ const PAGES_PER_REPORT = 256;
 export type Queued = Chunk & { readonly stamp: number; readonly sinceMs: number };
 
 export class GarbageQueue {
-  private readonly ports: S3Ports;
+  private readonly deps: S3Deps;
   private readonly store: ChunkStore;
   /** When each round began, and the version that the replica had. No clock of another node is used. */
   private rounds: { readonly version: number; readonly atMs: number }[] = [];
 
-  constructor(ports: S3Ports, store: ChunkStore) {
-    this.ports = ports;
+  constructor(deps: S3Deps, store: ChunkStore) {
+    this.deps = deps;
     this.store = store;
   }
 
   /** Whether rows were erased that this node has not read. */
   get hasGap(): boolean {
-    return this.ports.read((rows) => collectedBelow(rows, this.ports.self) < erasedBelow(rows));
+    return this.deps.read((rows) => collectedBelow(rows, this.deps.self) < erasedBelow(rows));
   }
 
   /** Passes the queued chunks to `collect`. The cursor stops at the first chunk that `collect` returns. */
   *drain(collect: (chunks: readonly Queued[]) => Task<readonly Queued[]>): Task {
-    const { ports } = this;
-    const version = ports.read((rows) => rows.version);
-    let below = ports.read((rows) => Math.max(collectedBelow(rows, ports.self), erasedBelow(rows)));
+    const { deps } = this;
+    const version = deps.read((rows) => rows.version);
+    let below = deps.read((rows) => Math.max(collectedBelow(rows, deps.self), erasedBelow(rows)));
     this.rounds = this.rounds.filter((round) => round.version >= versionOf(below));
-    this.rounds.push({ version, atMs: ports.monotonicMs() });
+    this.rounds.push({ version, atMs: deps.monotonicMs() });
     let isStuck = false;
     for (let from = below, count = 1; ; count++) {
       const start = rowKeys.garbage(from);
-      const page = ports
+      const page = deps
         .read((rows) => rows.page(prefixes.garbage, start, PAGE_ROWS, PAGE_BYTES))
         .map(({ key, value }) => ({ stamp: keyParts.number(key), value }))
         .filter(({ stamp }) => versionOf(stamp) <= version);
@@ -63,7 +63,7 @@ export class GarbageQueue {
       if (!isStuck) below = Math.min(from, ...kept.map(({ stamp }) => stamp));
       isStuck ||= kept.length > 0;
       if (count % PAGES_PER_REPORT === 0) yield* this.report(below);
-      yield* sleep(ports, 1, "collect");
+      yield* sleep(deps, 1, "collect");
     }
     if (!isStuck) this.rounds = [];
     yield* this.report(below);
@@ -74,17 +74,17 @@ export class GarbageQueue {
     invariant(round !== undefined, "a round reads no row that is newer than its start");
     return garbageRow
       .decode(value)
-      .chunks.filter(({ holders }) => holders.includes(this.ports.self))
+      .chunks.filter(({ holders }) => holders.includes(this.deps.self))
       .map((chunk) => ({ ...chunk, stamp, sinceMs: round.atMs }));
   }
 
   /** Syncs the removals and commits the position. Each command also erases rows that all nodes have read. */
   private *report(below: number): Task {
-    const { ports } = this;
-    const isNew = (): boolean => ports.read((rows) => below > collectedBelow(rows, ports.self));
+    const { deps } = this;
+    const isNew = (): boolean => deps.read((rows) => below > collectedBelow(rows, deps.self));
     if (isNew()) yield* this.store.lane.call("syncRemovals");
-    while (isNew() || ports.read((rows) => erasable(rows, ports.members(), 1)).length > 0) {
-      const { error } = yield* commit(ports, { kind: "collected", node: ports.self, below });
+    while (isNew() || deps.read((rows) => erasable(rows, deps.members(), 1)).length > 0) {
+      const { error } = yield* commit(deps, { kind: "collected", node: deps.self, below });
       if (error !== "") return;
     }
   }

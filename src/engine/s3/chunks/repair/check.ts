@@ -21,8 +21,8 @@ import {
   rowKeys,
 } from "../../metadata/schema.ts";
 import { floorsIn, sampleChunks, scanChunks } from "../chunk-rows.ts";
+import { catchUp, digestOf, disksText, type S3Deps, scanPages } from "../deps.ts";
 import type { Placement } from "../placement.ts";
-import { catchUp, digestOf, disksText, type S3Ports, scanPages } from "../ports.ts";
 import type { ChunkStore } from "../storage/store.ts";
 import { Landmarks } from "./landmarks.ts";
 import { emptyRepair, RETRY_MS, type Repairer, type RepairReport } from "./repair.ts";
@@ -53,7 +53,7 @@ type Running = {
 };
 
 type Parts = {
-  readonly ports: S3Ports;
+  readonly deps: S3Deps;
   readonly placement: Placement;
   readonly repairer: Repairer;
   readonly store: ChunkStore;
@@ -80,8 +80,8 @@ export class CopyCheck {
 
   constructor(parts: Parts) {
     this.parts = parts;
-    this.landmarks = new Landmarks(parts.ports, parts.store);
-    this.note = new Note(parts.ports, "s3/check", checkRow, { disks: "", members: "", pass: null });
+    this.landmarks = new Landmarks(parts.deps, parts.store);
+    this.note = new Note(parts.deps, "s3/check", checkRow, { disks: "", members: "", pass: null });
     parts.repairer.onMissing = (chunk) => {
       this.hasSeenLoss ||= this.isPassed(chunk);
     };
@@ -90,10 +90,10 @@ export class CopyCheck {
   /** Whether this node is fetching missing copies, or has yet to check for losses after a disk change. */
   get isRefilling(): boolean {
     const { running } = this;
-    const { ports } = this.parts;
+    const { deps } = this.parts;
     if (running !== null && running.report.damaged + running.report.copied > 0) return true;
-    if (this.hasChecked) return ports.diskChanges() !== this.changes.checked;
-    return running !== null && ports.monotonicMs() - running.sinceMs > CHECK_MS_MAX;
+    if (this.hasChecked) return deps.diskChanges() !== this.changes.checked;
+    return running !== null && deps.monotonicMs() - running.sinceMs > CHECK_MS_MAX;
   }
 
   /** The progress of the running check, or null if none has counted the chunks. */
@@ -101,7 +101,7 @@ export class CopyCheck {
     if (this.running?.counts == null) return null;
     const { counts, passedCount, sinceMs } = this.running;
     const leftCount = Math.max(0, counts.all - counts.before - passedCount);
-    const eachMs = (this.parts.ports.monotonicMs() - sinceMs) / passedCount;
+    const eachMs = (this.parts.deps.monotonicMs() - sinceMs) / passedCount;
     const remainingMs = passedCount === 0 ? null : Math.round(leftCount * eachMs);
     return { share: 1 - leftCount / Math.max(1, counts.all), remainingMs };
   }
@@ -111,10 +111,10 @@ export class CopyCheck {
     const { pass } = this.note.value;
     if (pass?.looksAtDisks !== true) this.hasChecked = true;
     if (pass === null) return yield* this.landmarks.renew();
-    const { ports } = this.parts;
-    yield* catchUp(ports);
+    const { deps } = this.parts;
+    yield* catchUp(deps);
     const report = this.running?.report ?? emptyRepair();
-    const running: Running = { report, sinceMs: ports.monotonicMs(), passedCount: 0, counts: null };
+    const running: Running = { report, sinceMs: deps.monotonicMs(), passedCount: 0, counts: null };
     this.running = running;
     yield* eachOf([this.count(running, pass.from), this.walk(running, pass)], 2, (task) => task);
     yield* this.note.save({ pass: null });
@@ -125,12 +125,12 @@ export class CopyCheck {
 
   *checkLate(): Task {
     const { late } = this;
-    const { ports, repairer } = this.parts;
-    if (late === null || ports.monotonicMs() < late.dueMs) return;
-    yield* catchUp(ports);
+    const { deps, repairer } = this.parts;
+    if (late === null || deps.monotonicMs() < late.dueMs) return;
+    yield* catchUp(deps);
     for (const floor of late.floors)
       yield* scanChunks(
-        ports,
+        deps,
         (batch) => repairer.visit(batch, emptyRepair(), { reads: false }),
         floor,
         rowKeys.chunksOf(bootOf(floor)),
@@ -139,17 +139,17 @@ export class CopyCheck {
   }
 
   private *beginIfDue(): Task {
-    const { ports, repairer } = this.parts;
-    const isSampleDue = ports.monotonicMs() - this.sampledMs >= SAMPLE_MS;
-    if (isSampleDue) yield* catchUp(ports);
+    const { deps, repairer } = this.parts;
+    const isSampleDue = deps.monotonicMs() - this.sampledMs >= SAMPLE_MS;
+    if (isSampleDue) yield* catchUp(deps);
     const was = this.note.value;
-    const changes = ports.diskChanges();
-    const disks = disksText(ports);
+    const changes = deps.diskChanges();
+    const disks = disksText(deps);
     const gone = this.goneText();
-    const members = digestOf([ports.members(), ports.leaving()]);
+    const members = digestOf([deps.members(), deps.leaving()]);
     let areDisksNew = changes !== this.changes.begun || disks !== was.disks;
     if (isSampleDue && !areDisksNew) {
-      const sample = [...(yield* sampleChunks(ports)), ...this.landmarks.chunks()];
+      const sample = [...(yield* sampleChunks(deps)), ...this.landmarks.chunks()];
       const passed = sample.filter((chunk) => this.isPassed(chunk));
       areDisksNew = (yield* repairer.newlyMissing(passed)).length > 0;
     }
@@ -163,8 +163,8 @@ export class CopyCheck {
       yield* this.note.save({ disks, members, pass });
     }
     if (areDisksNew && was.disks !== "")
-      this.late = { floors: ports.read(floorsIn), dueMs: ports.monotonicMs() + RETRY_MS };
-    if (isSampleDue) this.sampledMs = ports.monotonicMs();
+      this.late = { floors: deps.read(floorsIn), dueMs: deps.monotonicMs() + RETRY_MS };
+    if (isSampleDue) this.sampledMs = deps.monotonicMs();
     this.changes.begun = changes;
     this.goneSeen = gone;
   }
@@ -177,8 +177,8 @@ export class CopyCheck {
 
   /** Names the members that are gone or short of space, if the chunks of a gone one can move elsewhere. */
   private goneText(): string {
-    const { ports, placement } = this.parts;
-    const members = ports.members();
+    const { deps, placement } = this.parts;
+    const members = deps.members();
     const gone = members.filter((node) => placement.isGone(node));
     if (gone.length === 0 || members.length <= COPY_COUNT) return "";
     return `${gone} ${members.filter((node) => placement.isCrowded(node))}`;
@@ -186,10 +186,10 @@ export class CopyCheck {
 
   private *walk(running: Running, pass: NonNullable<CheckRow["pass"]>): Task {
     const { note } = this;
-    const { ports, repairer } = this.parts;
+    const { deps, repairer } = this.parts;
     const depth = pass.looksAtDisks ? { reads: false } : null;
     yield* scanChunks(
-      ports,
+      deps,
       function* (batch) {
         yield* note.advance({ pass: { ...pass, from: batch[0].id } });
         yield* repairer.visit(batch, running.report, depth);
@@ -201,7 +201,7 @@ export class CopyCheck {
 
   private *count(running: Running, from: ChunkId): Task {
     const counts = { before: 0, all: 0 };
-    yield* scanPages(this.parts.ports, prefixes.chunk, function* (page) {
+    yield* scanPages(this.parts.deps, prefixes.chunk, function* (page) {
       counts.all += page.length;
       counts.before += page.filter(({ key }) => keyParts.chunk(key) < from).length;
     });

@@ -11,7 +11,7 @@ import { chunkId } from "../../../wire/s3-messages.ts";
 import { changedAt } from "../../metadata/format.ts";
 import type { Chunk, ChunkId } from "../../metadata/schema.ts";
 import { chunkAt, isSampleWhole } from "../chunk-rows.ts";
-import { digestOf, type S3Ports } from "../ports.ts";
+import { digestOf, type S3Deps } from "../deps.ts";
 import type { ChunkStore } from "../storage/store.ts";
 
 const LANDMARK_COUNT = 16;
@@ -25,16 +25,16 @@ const landmarksRow = record("landmarks of chunks", {
 type LandmarksRow = ReturnType<typeof landmarksRow.decode>;
 
 export class Landmarks {
-  private readonly ports: S3Ports;
+  private readonly deps: S3Deps;
   private readonly store: ChunkStore;
   private readonly note: Note<LandmarksRow>;
   private isNeeded = false; // there have been too many chunks for the sample to have them all
   private renewed = { facts: "", restsUntilMs: 0 };
 
-  constructor(ports: S3Ports, store: ChunkStore) {
-    this.ports = ports;
+  constructor(deps: S3Deps, store: ChunkStore) {
+    this.deps = deps;
     this.store = store;
-    this.note = new Note<LandmarksRow>(ports, "s3/landmarks", landmarksRow, { places: [] });
+    this.note = new Note<LandmarksRow>(deps, "s3/landmarks", landmarksRow, { places: [] });
   }
 
   chunks(): Chunk[] {
@@ -43,12 +43,12 @@ export class Landmarks {
 
   /** Picks new canaries for each location that has none, or has lost half of them to deletes. */
   *renew(): Task {
-    const { ports } = this;
-    const facts = `${ports.read(changedAt)} ${ports.diskChanges()}`;
-    const startMs = ports.monotonicMs();
+    const { deps } = this;
+    const facts = `${deps.read(changedAt)} ${deps.diskChanges()}`;
+    const startMs = deps.monotonicMs();
     if (facts === this.renewed.facts || startMs < this.renewed.restsUntilMs) return;
-    this.isNeeded ||= !ports.read(isSampleWhole);
-    const disks = this.isNeeded ? [null, ...ports.chunkDisks().map(({ name }) => name)] : [];
+    this.isNeeded ||= !deps.read(isSampleWhole);
+    const disks = this.isNeeded ? [null, ...deps.chunkDisks().map(({ name }) => name)] : [];
     const places: LandmarksRow["places"][number][] = [];
     for (const disk of disks.slice(0, PLACE_COUNT_MAX)) {
       const name = digestOf(disk);
@@ -58,7 +58,7 @@ export class Landmarks {
     }
     this.renewed = {
       facts,
-      restsUntilMs: ports.monotonicMs() + REST_FACTOR * (ports.monotonicMs() - startMs),
+      restsUntilMs: deps.monotonicMs() + REST_FACTOR * (deps.monotonicMs() - startMs),
     };
     if (places.length > 0) yield* this.note.save({ places });
   }
@@ -72,7 +72,7 @@ export class Landmarks {
     const found = disk === null ? this.ownAmong(small.pages().next().value ?? []) : [];
     const shards = disk === null ? [] : [...(yield* lane.call("shards"))];
     while (disk !== null && shards.length > 0 && found.length < LANDMARK_COUNT) {
-      const [shard = ""] = shards.splice(this.ports.random() % shards.length, 1);
+      const [shard = ""] = shards.splice(this.deps.random() % shards.length, 1);
       const ids = yield* lane.call("someOn", disk, shard, LANDMARK_COUNT);
       found.push(...this.ownAmong(ids).slice(0, 1));
     }
@@ -80,8 +80,8 @@ export class Landmarks {
   }
 
   private ownAmong(ids: readonly ChunkId[]): Chunk[] {
-    const { ports } = this;
-    const chunks = ports.read((rows) => ids.flatMap((id) => chunkAt(rows, id) ?? []));
-    return chunks.filter(({ holders }) => holders.includes(ports.self));
+    const { deps } = this;
+    const chunks = deps.read((rows) => ids.flatMap((id) => chunkAt(rows, id) ?? []));
+    return chunks.filter(({ holders }) => holders.includes(deps.self));
   }
 }

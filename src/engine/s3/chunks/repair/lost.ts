@@ -12,7 +12,7 @@ import {
   prefixes,
   versionIdOf,
 } from "../../metadata/schema.ts";
-import { type S3Ports, scanPages } from "../ports.ts";
+import { type S3Deps, scanPages } from "../deps.ts";
 import { partsOf, spansOf } from "../transfer/reader.ts";
 
 /** The most lost objects that are named. The rest are only counted. */
@@ -26,17 +26,17 @@ export type LostObject = {
 };
 export type LostObjects = { readonly lost: LostObject[]; lostCount: number };
 
-export function* findLostObjects(ports: S3Ports, chunks: ReadonlySet<ChunkId>): Task<LostObjects> {
+export function* findLostObjects(deps: S3Deps, chunks: ReadonlySet<ChunkId>): Task<LostObjects> {
   const found: LostObjects = { lost: [], lostCount: 0 };
   const buckets = new Map<number, string>();
   const scan = (prefix: Uint8Array, visit: (row: Row) => void): Task<void> =>
     // biome-ignore lint/correctness/useYield: a page needs no waiting
-    scanPages(ports, prefix, function* (page) {
+    scanPages(deps, prefix, function* (page) {
       for (const row of page) visit(row);
     });
   const check = ({ key, value }: Row, isCurrent: boolean): void => {
     const version = objectRow.decode(value);
-    const pieces = ports.read((rows) => partsOf(rows, version)) ?? ([version] as const);
+    const pieces = deps.read((rows) => partsOf(rows, version)) ?? ([version] as const);
     if (!spansOf(pieces, 0, version.size).some(({ id }) => chunks.has(id))) return;
     if (++found.lostCount > NAMED_MAX) return;
     found.lost.push({

@@ -9,12 +9,12 @@ import type { Task } from "../../../host/task.ts";
 import { changedAt } from "../../metadata/format.ts";
 import { after } from "../../metadata/rows.ts";
 import { keyParts, prefixes } from "../../metadata/schema.ts";
+import { catchUp, PAGE_ROWS, type S3Deps } from "../deps.ts";
 import type { Placement } from "../placement.ts";
-import { catchUp, PAGE_ROWS, type S3Ports } from "../ports.ts";
 import { emptyRepair, type Repairer } from "./repair.ts";
 
 type Parts = {
-  readonly ports: S3Ports;
+  readonly deps: S3Deps;
   readonly placement: Placement;
   readonly repairer: Repairer;
 };
@@ -34,10 +34,10 @@ export class OwedCopies {
   }
 
   *pay(): Task {
-    const { ports, placement, repairer } = this.parts;
-    if (!this.hasPaid) yield* catchUp(ports);
+    const { deps, placement, repairer } = this.parts;
+    if (!this.hasPaid) yield* catchUp(deps);
     const { situation } = placement;
-    const version = ports.read(changedAt);
+    const version = deps.read(changedAt);
     const isNew = situation !== this.seen?.situation;
     if (this.seen === null || isNew || (this.from === null && version !== this.seen.version)) {
       this.seen = { situation, version };
@@ -47,7 +47,7 @@ export class OwedCopies {
     for (let { from } = this; from !== null; { from } = this) {
       const start = from;
       const report = emptyRepair();
-      const page = ports.read((rows) => rows.page(prefixes.owed, start, PAGE_ROWS));
+      const page = deps.read((rows) => rows.page(prefixes.owed, start, PAGE_ROWS));
       yield* repairer.visit(
         repairer.chunksOf(page.map(({ key }) => keyParts.chunk(key))),
         report,
@@ -57,7 +57,7 @@ export class OwedCopies {
       this.from = last === undefined ? null : after(last.key);
       if (report.failed > 0) this.seen.version = null;
       if (this.from === null) this.hasPaid = true;
-      else if (this.isHurried || report.copied > 0) yield* sleep(ports, 1, "scan");
+      else if (this.isHurried || report.copied > 0) yield* sleep(deps, 1, "scan");
       else return;
     }
   }

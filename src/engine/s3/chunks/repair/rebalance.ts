@@ -23,8 +23,8 @@ import {
   prefixes,
 } from "../../metadata/schema.ts";
 import { BATCH_BYTES_MAX, batchesOf, scanChunks } from "../chunk-rows.ts";
+import { catchUp, digestOf, type S3Deps, scanPages } from "../deps.ts";
 import type { Placement } from "../placement.ts";
-import { catchUp, digestOf, type S3Ports, scanPages } from "../ports.ts";
 import type { ChunkStore } from "../storage/store.ts";
 import { emptyRepair, RETRY_MS, type Repairer } from "./repair.ts";
 
@@ -45,7 +45,7 @@ const balanceRow = record("rebalancing", {
 type BalanceRow = ReturnType<typeof balanceRow.decode>;
 
 type Parts = {
-  readonly ports: S3Ports;
+  readonly deps: S3Deps;
   readonly placement: Placement;
   readonly repairer: Repairer;
   readonly store: ChunkStore;
@@ -60,7 +60,7 @@ export class Rebalancer {
 
   constructor(parts: Parts) {
     this.parts = parts;
-    this.note = new Note<BalanceRow>(parts.ports, "s3/balance", balanceRow, {
+    this.note = new Note<BalanceRow>(parts.deps, "s3/balance", balanceRow, {
       layout: "",
       pass: null,
     });
@@ -68,7 +68,7 @@ export class Rebalancer {
 
   /** The survey's `confined` counts, or null until one has run with the present members and zones. */
   get confined(): ReadonlyMap<string, number> | null {
-    if (!this.parts.ports.read(isUsed)) return new Map();
+    if (!this.parts.deps.read(isUsed)) return new Map();
     return this.lastSurvey?.layout === this.layout() ? this.lastSurvey.confined : null;
   }
 
@@ -78,70 +78,70 @@ export class Rebalancer {
 
   *survey(): Task {
     const { lastSurvey } = this;
-    const { ports, placement } = this.parts;
-    if (!hasZones(ports.places())) {
+    const { deps, placement } = this.parts;
+    if (!hasZones(deps.places())) {
       this.lastSurvey = null;
       return;
     }
     const layout = this.layout();
-    const startMs = ports.monotonicMs();
-    const down = ports.members().filter((node) => placement.isDown(node));
-    const facts = `${ports.read(changedAt)} ${down}`;
+    const startMs = deps.monotonicMs();
+    const down = deps.members().filter((node) => placement.isDown(node));
+    const facts = `${deps.read(changedAt)} ${down}`;
     if (lastSurvey?.layout === layout && (startMs < lastSurvey.dueMs || facts === lastSurvey.facts))
       return;
     const survey = yield* surveyZones(this.parts);
-    const restMs = Math.max(SURVEY_MS, SURVEY_REST_FACTOR * (ports.monotonicMs() - startMs));
-    const dueMs = ports.monotonicMs() + Math.min(restMs, REST_MS_MAX);
+    const restMs = Math.max(SURVEY_MS, SURVEY_REST_FACTOR * (deps.monotonicMs() - startMs));
+    const dueMs = deps.monotonicMs() + Math.min(restMs, REST_MS_MAX);
     this.lastSurvey = { ...survey, layout, facts, dueMs };
   }
 
   /** Runs when the layout has changed, when a survey asks for it, and after each scheduled scrub. */
   *run(): Task {
     const { note, rest } = this;
-    const { ports, placement } = this.parts;
+    const { deps, placement } = this.parts;
     const layout = this.layout();
     if (placement.staying().length <= COPY_COUNT) return;
-    if (!this.mayMove() || (layout === rest.layout && ports.monotonicMs() < rest.untilMs)) return;
+    if (!this.mayMove() || (layout === rest.layout && deps.monotonicMs() < rest.untilMs)) return;
     const isWanted = this.lastSurvey?.isWanted === true && note.value.pass === null;
     if (layout !== note.value.layout || isWanted) {
       if (this.lastSurvey !== null) this.lastSurvey.isWanted = false;
       yield* note.save({ layout, pass: { from: FIRST_CHUNK, hasMissed: false } });
     }
     if (note.value.pass === null) return;
-    yield* catchUp(ports);
-    yield* scanChunks(ports, (batch) => this.takeShareOf(batch), note.value.pass.from);
+    yield* catchUp(deps);
+    yield* scanChunks(deps, (batch) => this.takeShareOf(batch), note.value.pass.from);
     const hasMissed = note.value.pass?.hasMissed === true;
     yield* note.save({ pass: null, ...(hasMissed ? { layout: "" } : {}) });
     const restMs = hasMissed && layout === rest.layout ? rest.nextMs : RETRY_MS;
     this.rest = {
       layout,
-      untilMs: ports.monotonicMs() + restMs,
+      untilMs: deps.monotonicMs() + restMs,
       nextMs: Math.min(2 * restMs, REST_MS_MAX),
     };
   }
 
   /** Returns a digest of the members, zones and capacities, which determine where chunks belong. */
   private layout(): string {
-    return digestOf([this.parts.placement.staying(), this.parts.ports.places()]);
+    return digestOf([this.parts.placement.staying(), this.parts.deps.places()]);
   }
 
   private mayMove(): boolean {
-    const { ports, placement, store } = this.parts;
-    return ports.settings.rebalanceBytesPerSecond > 0 && placement.isSettled && store.isRoomy;
+    const { deps, placement, store } = this.parts;
+    return deps.settings.rebalanceBytesPerSecond > 0 && placement.isSettled && store.isRoomy;
   }
 
   /** Moves to this node the chunks that belong on it. Throws UNAVAILABLE if none may move; the pass resumes later. */
   private *takeShareOf(chunks: readonly [Chunk, ...Chunk[]]): Task {
     const { note } = this;
-    const { ports, placement, repairer } = this.parts;
+    const { deps, placement, repairer } = this.parts;
     const pass = { from: chunks[0].id, hasMissed: note.value.pass?.hasMissed === true };
     yield* note.advance({ pass });
     // Under-replicated chunks are left to the repairer, which runs at full speed.
     const belongsHere = ({ id, holders }: Chunk): boolean =>
       holders.length >= COPY_COUNT &&
-      !holders.includes(ports.self) &&
-      placement.homes(id).includes(ports.self);
-    const rate = ports.settings.rebalanceBytesPerSecond;
+      !holders.includes(deps.self) &&
+      placement.homes(id).includes(deps.self);
+    const rate = deps.settings.rebalanceBytesPerSecond;
     const costOf = ({ size }: Chunk): number => Math.max(size, MOVE_BYTES_MIN);
     for (const batch of batchesOf(
       chunks.filter(belongsHere),
@@ -153,7 +153,7 @@ export class Rebalancer {
       if (!(yield* repairer.takeOver(batch, emptyRepair())))
         note.set({ pass: { ...pass, hasMissed: true } });
       const seconds = batch.reduce((sum, chunk) => sum + costOf(chunk), 0) / rate;
-      yield* sleep(ports, Math.ceil(1_000 * seconds), "rebalance");
+      yield* sleep(deps, Math.ceil(1_000 * seconds), "rebalance");
     }
   }
 }
@@ -166,16 +166,16 @@ type ZoneSurvey = {
   isWanted: boolean;
 };
 
-function* surveyZones({ ports, placement }: Pick<Parts, "ports" | "placement">): Task<ZoneSurvey> {
+function* surveyZones({ deps, placement }: Pick<Parts, "deps" | "placement">): Task<ZoneSurvey> {
   const survey: ZoneSurvey = { confined: new Map(), isWanted: false };
-  yield* scanPages(ports, prefixes.chunk, function* (page) {
-    const places = ports.places();
-    const up = ports.members().filter((node) => !placement.isDown(node));
+  yield* scanPages(deps, prefixes.chunk, function* (page) {
+    const places = deps.places();
+    const up = deps.members().filter((node) => !placement.isDown(node));
     const widest = Math.min(COPY_COUNT, zoneCount(places, placement.staying()));
     for (const { key, value } of page) {
       const { holders } = chunkRow.decode(value);
-      if (zoneCount(places, holders) < widest && !holders.includes(ports.self))
-        survey.isWanted ||= placement.homes(keyParts.chunk(key)).includes(ports.self);
+      if (zoneCount(places, holders) < widest && !holders.includes(deps.self))
+        survey.isWanted ||= placement.homes(keyParts.chunk(key)).includes(deps.self);
       const readable = holders.filter((node) => up.includes(node));
       const { zone } = placeOf(places, readable[0] ?? "");
       if (zone !== "" && zoneCount(places, readable) === 1)
@@ -207,14 +207,14 @@ export const emptyCensus = (): Census => ({
 });
 
 export function* takeCensus(
-  { ports, placement }: Pick<Parts, "ports" | "placement">,
+  { deps, placement }: Pick<Parts, "deps" | "placement">,
   node: NodeId,
   census: Census,
 ): Task<void> {
-  const others = ports.members().filter((each) => each !== node);
+  const others = deps.members().filter((each) => each !== node);
   const staying = placement.staying().filter((each) => each !== node);
   const wanted = Math.min(COPY_COUNT, staying.length);
-  yield* scanPages(ports, prefixes.chunk, function* (page) {
+  yield* scanPages(deps, prefixes.chunk, function* (page) {
     for (const { value } of page) {
       const { holders, size } = chunkRow.decode(value);
       if (!holders.includes(node)) continue;

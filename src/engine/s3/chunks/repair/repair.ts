@@ -13,9 +13,9 @@ import type { Rows } from "../../metadata/rows.ts";
 import { type Chunk, type ChunkId, chunkName, rowKeys } from "../../metadata/schema.ts";
 import { storedBytesOf } from "../blocks.ts";
 import { batchesOf, chunkAt, scanChunks } from "../chunk-rows.ts";
+import { commit, PAGE_ROWS, type S3Deps } from "../deps.ts";
 import type { Depth } from "../lane.ts";
 import type { Placement } from "../placement.ts";
-import { commit, PAGE_ROWS, type S3Ports } from "../ports.ts";
 import type { Sessions } from "../sessions.ts";
 import type { ChunkStore } from "../storage/store.ts";
 import type { Mover } from "../transfer/mover.ts";
@@ -57,7 +57,7 @@ type Failure = { readonly isLost: boolean; readonly triedMs: number };
 type Move = { readonly lacking?: NodeId };
 
 type Parts = {
-  readonly ports: S3Ports;
+  readonly deps: S3Deps;
   readonly placement: Placement;
   readonly sessions: Sessions;
   readonly store: ChunkStore;
@@ -69,7 +69,7 @@ export class Repairer {
   readonly lock = new Lock();
   /** A callback for a missing copy that a reader or the scrubber meets, and this node did not know of. */
   onMissing: (chunk: Chunk) => void = () => {};
-  private readonly ports: S3Ports;
+  private readonly deps: S3Deps;
   private readonly placement: Placement;
   private readonly sessions: Sessions;
   private readonly store: ChunkStore;
@@ -82,8 +82,8 @@ export class Repairer {
   /** The guard of this process's newest `placed` command: a fresh chunk ID, which the floor fences. */
   private lastGuard: ChunkId | null = null;
 
-  constructor({ ports, placement, sessions, store, mover }: Parts) {
-    this.ports = ports;
+  constructor({ deps, placement, sessions, store, mover }: Parts) {
+    this.deps = deps;
     this.placement = placement;
     this.sessions = sessions;
     this.store = store;
@@ -129,7 +129,7 @@ export class Repairer {
     const page = this.unrestored.entries().take(PAGE_ROWS).toArray();
     for (const [id, failure] of page)
       if (this.unrestored.delete(id)) this.unrestored.set(id, failure);
-    const restedMs = this.ports.monotonicMs() - RETRY_MS;
+    const restedMs = this.deps.monotonicMs() - RETRY_MS;
     const hasRested = ({ id }: Chunk): boolean =>
       (this.unrestored.get(id)?.triedMs ?? restedMs) <= restedMs;
     const chunks = this.chunksOf(page.map(([id]) => id));
@@ -148,7 +148,7 @@ export class Repairer {
   /** Returns the chunks whose local copy is missing, and was not known to be. */
   *newlyMissing(chunks: readonly Chunk[]): Task<Chunk[]> {
     const isOwn = ({ id, holders }: Chunk): boolean =>
-      holders.includes(this.ports.self) && !this.unrestored.has(id);
+      holders.includes(this.deps.self) && !this.unrestored.has(id);
     const lacking = yield* this.store.lacking(chunks.filter(isOwn));
     return this.chunksOf(lacking.map(({ id }) => id)).filter(isOwn);
   }
@@ -158,7 +158,7 @@ export class Repairer {
     const isChosen = ({ holders }: Chunk): boolean => node === undefined || holders.includes(node);
     this.passCount++;
     try {
-      yield* scanChunks(this.ports, (batch) => this.visit(batch.filter(isChosen), report, depth));
+      yield* scanChunks(this.deps, (batch) => this.visit(batch.filter(isChosen), report, depth));
     } finally {
       this.passCount--;
     }
@@ -174,7 +174,7 @@ export class Repairer {
     const own: Chunk[] = [];
     const wanted: Chunk[] = [];
     for (const chunk of chunks)
-      if (chunk.holders.includes(this.ports.self)) own.push(chunk);
+      if (chunk.holders.includes(this.deps.self)) own.push(chunk);
       else if (this.shouldCopy(chunk)) wanted.push(chunk);
       else this.forget(chunk.id);
     if (depth !== null) wanted.push(...(yield* this.badAmong(own, report, depth, readWidth)));
@@ -188,35 +188,35 @@ export class Repairer {
   *takeOver(chunks: readonly Chunk[], report: RepairReport): Task<boolean> {
     yield* this.lock.hold(this.restore(chunks, report, {}));
     const now = this.chunksOf(chunks.map(({ id }) => id));
-    return now.every(({ holders }) => holders.includes(this.ports.self));
+    return now.every(({ holders }) => holders.includes(this.deps.self));
   }
 
   /** The chunks that still have a row. */
   chunksOf(ids: readonly ChunkId[]): Chunk[] {
     const chunks =
-      ids.length === 0 ? [] : this.ports.read((rows) => ids.map((id) => chunkAt(rows, id)));
+      ids.length === 0 ? [] : this.deps.read((rows) => ids.map((id) => chunkAt(rows, id)));
     for (const [at, id] of ids.entries()) if (chunks[at] === null) this.forget(id);
     return chunks.filter((chunk) => chunk !== null);
   }
 
   /** Takes over a chunk from a holder that reported it for lack of space to restore its own copy. */
   private *standIn(id: ChunkId, report: RepairReport): Task {
-    const { ports } = this;
+    const { deps } = this;
     const [chunk] = this.chunksOf([id]);
-    if (chunk === undefined || chunk.holders.includes(ports.self)) return;
+    if (chunk === undefined || chunk.holders.includes(deps.self)) return;
     for (const node of chunk.holders) {
-      const answer = yield* ports.call(node, { kind: "chunk.read", id, index: 0 });
+      const answer = yield* deps.call(node, { kind: "chunk.read", id, index: 0 });
       if (answer.kind === "chunk.block" && answer.block === null)
         return yield* this.lock.hold(this.restore([chunk], report, { lacking: node }));
     }
   }
 
   private askStandIn({ id, holders }: Chunk): void {
-    const { ports, placement } = this;
-    const others = holders.filter((node) => node !== ports.self);
-    const other = placement.order(id, others).find((node) => node !== ports.self);
-    if (other !== undefined && holders.includes(ports.self))
-      ports.call(other, { kind: "chunk.suspect", id });
+    const { deps, placement } = this;
+    const others = holders.filter((node) => node !== deps.self);
+    const other = placement.order(id, others).find((node) => node !== deps.self);
+    if (other !== undefined && holders.includes(deps.self))
+      deps.call(other, { kind: "chunk.suspect", id });
   }
 
   private *badAmong(
@@ -225,7 +225,7 @@ export class Repairer {
     depth: Depth,
     readWidth: number,
   ): Task<Chunk[]> {
-    const { ports, store } = this;
+    const { deps, store } = this;
     const doubted = depth.reads ? [] : yield* store.lacking(own);
     const forget = (id: ChunkId): void => this.forget(id);
     yield* eachOf(depth.reads ? own : [], readWidth, function* (chunk) {
@@ -236,10 +236,10 @@ export class Repairer {
     for (const { size } of own) report.bytes += size;
     // The collector may have deleted a copy since its row was read.
     const current = this.chunksOf(doubted.map(({ id }) => id));
-    const bad = current.filter(({ holders }) => holders.includes(ports.self));
+    const bad = current.filter(({ holders }) => holders.includes(deps.self));
     report.damaged += bad.length;
     for (const { id } of bad)
-      ports.mark("table.bad-copy", `the copy of ${chunkName(id)} is damaged or missing`);
+      deps.mark("table.bad-copy", `the copy of ${chunkName(id)} is damaged or missing`);
     // After `unrestored` has overflowed, known losses would look like new ones.
     if (depth.reads && this.passCount === 0 && !this.hasOverflowed)
       for (const chunk of yield* this.newlyMissing(bad)) this.onMissing(chunk);
@@ -248,15 +248,15 @@ export class Repairer {
 
   /** Whether the chunk lacks copies, and this node is among the best places for them. */
   private shouldCopy({ id, holders }: Chunk): boolean {
-    const { placement, ports } = this;
+    const { placement, deps } = this;
     const lacking = placement.copyCount - holders.filter((node) => placement.counts(node)).length;
     if (lacking <= 0) return false;
-    return placement.order(id, holders).slice(0, lacking).includes(ports.self);
+    return placement.order(id, holders).slice(0, lacking).includes(deps.self);
   }
 
   /** Makes durable copies here, and then lists the new ones in their rows. The caller holds the lock. */
   private *restore(wanted: readonly Chunk[], report: RepairReport, move: Move | null): Task {
-    const isOwn = ({ holders }: Chunk): boolean => holders.includes(this.ports.self);
+    const isOwn = ({ holders }: Chunk): boolean => holders.includes(this.deps.self);
     const bad = new Set(wanted.filter(isOwn).map(({ id }) => id));
     // Other work may have listed a copy while this waited for the lock.
     const chunks = this.chunksOf(wanted.map(({ id }) => id)).filter(
@@ -281,7 +281,7 @@ export class Repairer {
       report.failed++;
       if (error.code === "CHUNK_FULL") this.askStandIn(chunk);
       if (move === null) yield* this.remember(chunk, error.code === "CHUNK_UNREADABLE");
-      this.ports.mark("table.repair-failed", error.message);
+      this.deps.mark("table.repair-failed", error.message);
     }
   }
 
@@ -289,14 +289,14 @@ export class Repairer {
     yield* this.copy(chunk);
     this.forget(chunk.id);
     report.repaired++;
-    this.ports.mark("table.repaired", `the copy of ${chunkName(chunk.id)} is replaced`);
+    this.deps.mark("table.repaired", `the copy of ${chunkName(chunk.id)} is replaced`);
   }
 
   private *obtain(chunk: Chunk, durable: Chunk[]): Task {
     if (yield* this.store.isWhole(chunk, { reads: true })) yield* this.store.adopt(chunk);
     else {
       yield* this.copy(chunk);
-      const bytes = storedBytesOf(chunk.size, this.ports.settings.blockBytes);
+      const bytes = storedBytesOf(chunk.size, this.deps.settings.blockBytes);
       this.store.noteSealed({ id: chunk.id, bytes });
     }
     durable.push(chunk);
@@ -308,14 +308,14 @@ export class Repairer {
       this.hasOverflowed = true;
       return;
     }
-    this.unrestored.set(id, { isLost, triedMs: this.ports.monotonicMs() });
+    this.unrestored.set(id, { isLost, triedMs: this.deps.monotonicMs() });
     // An under-replicated chunk needs no marker file: its `owed` row outlasts this process.
-    if (isNew && !this.ports.read((rows) => rows.has(rowKeys.owed(id)) && !this.isListed(rows, id)))
+    if (isNew && !this.deps.read((rows) => rows.has(rowKeys.owed(id)) && !this.isListed(rows, id)))
       yield* this.store.lane.call("markDamaged", id);
   }
 
   private isListed(rows: Rows, id: ChunkId): boolean {
-    return chunkAt(rows, id)?.holders.includes(this.ports.self) === true;
+    return chunkAt(rows, id)?.holders.includes(this.deps.self) === true;
   }
 
   private forget(id: ChunkId): void {
@@ -324,18 +324,17 @@ export class Repairer {
   }
 
   private *copy(chunk: Chunk): Task {
-    const { ports, placement } = this;
+    const { deps, placement } = this;
     // This node's own copy comes last: it may have the only intact version of some block.
-    const isOther = (node: NodeId): boolean =>
-      node !== ports.self && ports.members().includes(node);
+    const isOther = (node: NodeId): boolean => node !== deps.self && deps.members().includes(node);
     const others = placement.copySources(chunk.id, chunk.holders.filter(isOther));
-    const sources = chunk.holders.includes(ports.self) ? [...others, ports.self] : others;
+    const sources = chunk.holders.includes(deps.self) ? [...others, deps.self] : others;
     yield* this.store.copy(chunk, sources);
   }
 
   private *list({ id, holders }: Chunk, report: RepairReport, move: Move | null): Task {
-    const { ports, placement } = this;
-    invariant(!holders.includes(ports.self), "only a node without a listed copy asks to be listed");
+    const { deps, placement } = this;
+    invariant(!holders.includes(deps.self), "only a node without a listed copy asks to be listed");
     const guard = yield* this.sessions.open();
     invariant((this.lastGuard ?? "") < guard, "the floor passes the newest guard last");
     this.lastGuard = guard;
@@ -346,10 +345,10 @@ export class Repairer {
     const replaces = gone.length > 0 ? gone : spare;
     yield* this.sessions.commit(
       guard,
-      commit(ports, { kind: "placed", guard, chunk: id, node: ports.self, replaces }),
+      commit(deps, { kind: "placed", guard, chunk: id, node: deps.self, replaces }),
     );
     this.forget(id);
     report.copied++;
-    ports.mark("table.copied", `${chunkName(id)} has a new copy here`);
+    deps.mark("table.copied", `${chunkName(id)} has a new copy here`);
   }
 }

@@ -7,7 +7,7 @@ import { ScrubSchedule } from "../../../host/scrub-schedule.ts";
 import type { Task } from "../../../host/task.ts";
 import { FIRST_CHUNK } from "../../metadata/schema.ts";
 import { scanChunks } from "../chunk-rows.ts";
-import { catchUp, type S3Ports } from "../ports.ts";
+import { catchUp, type S3Deps } from "../deps.ts";
 import { emptyRepair, type Repairer } from "./repair.ts";
 
 /** Each stream reads 16 MiB/s. The scrubber has enough of them to end within half its period. */
@@ -19,27 +19,27 @@ export const streamCountFor = (bytes: number, periodMs: number): number =>
 
 export class ChunkScrubber {
   readonly schedule: ScrubSchedule;
-  private readonly ports: S3Ports;
+  private readonly deps: S3Deps;
   private readonly repairer: Repairer;
 
-  constructor(ports: S3Ports, repairer: Repairer) {
-    this.ports = ports;
+  constructor(deps: S3Deps, repairer: Repairer) {
+    this.deps = deps;
     this.repairer = repairer;
-    this.schedule = new ScrubSchedule(ports, "chunks", ports.settings.scrubPeriodMs);
+    this.schedule = new ScrubSchedule(deps, "chunks", deps.settings.scrubPeriodMs);
   }
 
   /** Reads the copies if that is due, and then runs `afterwards`, which a restart may repeat. */
   *run(storedBytes: () => number, afterwards: () => Task): Task {
-    const { ports, repairer, schedule } = this;
+    const { deps, repairer, schedule } = this;
     const position = yield* schedule.due();
     if (position === null) return;
-    yield* catchUp(ports);
+    yield* catchUp(deps);
     const depth = { reads: true, bytesPerMs: STREAM_BYTES_PER_MS };
     yield* scanChunks(
-      ports,
+      deps,
       function* (batch) {
         yield* schedule.reached(Uint8Array.fromHex(batch[0].id));
-        const width = streamCountFor(storedBytes(), ports.settings.scrubPeriodMs);
+        const width = streamCountFor(storedBytes(), deps.settings.scrubPeriodMs);
         yield* repairer.visit(batch, emptyRepair(), depth, width);
       },
       position.toHex() || FIRST_CHUNK,

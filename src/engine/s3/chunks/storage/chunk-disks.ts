@@ -10,25 +10,25 @@ import type { Task } from "../../../host/task.ts";
 import type { ChunkId } from "../../metadata/schema.ts";
 import { CHECKSUM_BYTES } from "../blocks.ts";
 import { SpareBlocks } from "../transfer/spare-blocks.ts";
-import { type ChunkDraft, type ChunkPorts, chunkPath, DiskChunks, isChunkId } from "./chunks.ts";
+import { type ChunkDeps, type ChunkDraft, chunkPath, DiskChunks, isChunkId } from "./chunks.ts";
 import { diskFull, ROOMY_BYTES } from "./room.ts";
 
 const NAMES_PER_TURN = 8_192;
 
-type Ports = Pick<ChunkPorts, "monotonicMs" | "timer" | "settings"> & { readonly disks: Disks };
+type Deps = Pick<ChunkDeps, "monotonicMs" | "timer" | "settings"> & { readonly disks: Disks };
 export type ChunkDisk = { readonly disk: DataDisk; readonly chunks: DiskChunks };
 
 export class ChunkDisks {
   readonly spare: SpareBlocks;
-  private readonly ports: Ports;
+  private readonly deps: Deps;
   private readonly lane: number;
   private all: readonly ChunkDisk[] = [];
 
-  constructor(ports: Ports, lane = 0) {
-    this.ports = ports;
+  constructor(deps: Deps, lane = 0) {
+    this.deps = deps;
     this.lane = lane;
-    this.spare = new SpareBlocks(ports, ports.settings.blockBytes + CHECKSUM_BYTES);
-    ports.disks.onChange = () => this.follow();
+    this.spare = new SpareBlocks(deps, deps.settings.blockBytes + CHECKSUM_BYTES);
+    deps.disks.onChange = () => this.follow();
     this.follow();
   }
 
@@ -64,7 +64,7 @@ export class ChunkDisks {
     const best =
       this.all.length === 1
         ? withRoom(bytes)
-        : (order.find(isRoomy) ?? withRoom(bytes || this.ports.settings.blockBytes));
+        : (order.find(isRoomy) ?? withRoom(bytes || this.deps.settings.blockBytes));
     if (best === undefined) throw diskFull();
     best.chunks.room.countFile();
     return best.chunks.stage(id);
@@ -103,7 +103,7 @@ export class ChunkDisks {
     for (const each of this.all) {
       const names = yield* attemptLater(each, [], each.chunks.namesIn(shard));
       for (const [at, name] of names.entries()) {
-        if (at % NAMES_PER_TURN === NAMES_PER_TURN - 1) yield* sleep(this.ports, 0, "list");
+        if (at % NAMES_PER_TURN === NAMES_PER_TURN - 1) yield* sleep(this.deps, 0, "list");
         if (!isChunkId(name)) continue;
         if (each.disk.isEmptying || all.has(name)) misplaced.add(name);
         all.add(name);
@@ -137,8 +137,8 @@ export class ChunkDisks {
   *removeDuplicates(id: ChunkId, kept: DiskChunks): Task {
     for (const each of this.all) {
       if (each.chunks === kept || kept.isLost) continue;
-      const original = kept.ports.files.identity(chunkPath(id));
-      const copy = attempt(each, null, ({ ports }) => ports.files.identity(chunkPath(id)));
+      const original = kept.deps.files.identity(chunkPath(id));
+      const copy = attempt(each, null, ({ deps }) => deps.files.identity(chunkPath(id)));
       if (original !== null && copy !== null && copy !== original) yield* removeFrom(each, [id]);
     }
   }
@@ -161,20 +161,20 @@ export class ChunkDisks {
   }
 
   private follow(): void {
-    const { ports, spare } = this;
+    const { deps, spare } = this;
     const before = this.all;
     const open = (disk: DataDisk): ChunkDisk => {
-      const own: ChunkPorts = {
+      const own: ChunkDeps = {
         files: disk.files,
         isApart: disk.isApart,
-        settings: ports.settings,
+        settings: deps.settings,
         halt: (error) => disk.fail(error),
-        monotonicMs: () => ports.monotonicMs(),
-        timer: (ms, name, work) => ports.timer(ms, name, work),
+        monotonicMs: () => deps.monotonicMs(),
+        timer: (ms, name, work) => deps.timer(ms, name, work),
       };
       return { disk, chunks: new DiskChunks(own, this.lane, spare) };
     };
-    this.all = ports.disks.all.map((disk) => before.find((old) => old.disk === disk) ?? open(disk));
+    this.all = deps.disks.all.map((disk) => before.find((old) => old.disk === disk) ?? open(disk));
     for (const each of before) if (!this.all.includes(each)) each.chunks.abandon();
   }
 }

@@ -10,7 +10,7 @@ import { folderOf } from "../../../host/files.ts";
 import { type Future, lastOf, spawn, type Task } from "../../../host/task.ts";
 import type { ChunkId } from "../../metadata/schema.ts";
 import { CHECKSUM_BYTES } from "../blocks.ts";
-import type { S3Ports } from "../ports.ts";
+import type { S3Deps } from "../deps.ts";
 import { SpareBlocks } from "../transfer/spare-blocks.ts";
 import { diskFull, Room } from "./room.ts";
 import { type Seal, SealGroups } from "./seal-groups.ts";
@@ -23,8 +23,8 @@ export const DAMAGED_FOLDER = "damaged";
 /** A long chunk is synced as it grows, so that its last fsync stays short. */
 export const SYNC_EVERY_BLOCKS = 128;
 
-export type ChunkPorts = Pick<S3Ports, "files" | "halt" | "monotonicMs" | "timer"> & {
-  readonly settings: Pick<S3Ports["settings"], "blockBytes">;
+export type ChunkDeps = Pick<S3Deps, "files" | "halt" | "monotonicMs" | "timer"> & {
+  readonly settings: Pick<S3Deps["settings"], "blockBytes">;
   /** Whether the disk can be lost while the node runs. */
   readonly isApart?: boolean;
 };
@@ -45,7 +45,7 @@ export const isDraftName = (name: string): boolean => /^[0-9a-f]{32}(?:\.\d+){1,
 export const isShardName = (name: string): boolean => /^[0-9a-f]{2}$/.test(name);
 
 export class DiskChunks {
-  readonly ports: ChunkPorts;
+  readonly deps: ChunkDeps;
   /** The bytes of a whole block on disk. */
   readonly stride: number;
   readonly groups: SealGroups;
@@ -61,13 +61,13 @@ export class DiskChunks {
   private removedCount = 0;
   isLost = false; // the disk is out of use
 
-  constructor(ports: ChunkPorts, lane = 0, spare?: SpareBlocks) {
-    this.room = new Room(ports.files);
+  constructor(deps: ChunkDeps, lane = 0, spare?: SpareBlocks) {
+    this.room = new Room(deps.files);
     this.suffix = lane === 0 ? "" : `.${lane}`;
-    this.ports = ports;
-    this.groups = new SealGroups(ports);
-    this.stride = ports.settings.blockBytes + CHECKSUM_BYTES;
-    this.spare = spare ?? new SpareBlocks(ports, this.stride);
+    this.deps = deps;
+    this.groups = new SealGroups(deps);
+    this.stride = deps.settings.blockBytes + CHECKSUM_BYTES;
+    this.spare = spare ?? new SpareBlocks(deps, this.stride);
   }
 
   /** Marks the disk as out of use, and fails whatever waits for it. */
@@ -79,7 +79,7 @@ export class DiskChunks {
   /** Awaits `work`, or throws UNAVAILABLE if the disk is lost first, since its I/O then never completes. */
   *unlessLost<T>(work: Task<T> | Future<T>): Task<T> {
     if (this.isLost) throw diskLost();
-    if (this.ports.isApart !== true) return yield* work;
+    if (this.deps.isApart !== true) return yield* work;
     const result = spawn(resultOf(work));
     if (this.isLost) throw diskLost();
     this.open.add(result);
@@ -92,19 +92,19 @@ export class DiskChunks {
 
   /** Removes what the last process left unsealed. */
   removeDrafts(): void {
-    const { files } = this.ports;
+    const { files } = this.deps;
     for (const name of files.list(DRAFTS_FOLDER).filter(isDraftName))
       files.remove(`${DRAFTS_FOLDER}/${name}`);
   }
 
   /** The chunks that `markDamaged` has named, in any process. */
   markedDamaged(): ChunkId[] {
-    return this.ports.files.list(DAMAGED_FOLDER).filter(isChunkId);
+    return this.deps.files.list(DAMAGED_FOLDER).filter(isChunkId);
   }
 
   /** Creates a marker file, whose name alone counts. If that fails, the next scrub finds the damage. */
   *markDamaged(id: ChunkId): Task {
-    const { files } = this.ports;
+    const { files } = this.deps;
     const path = `${DAMAGED_FOLDER}/${id}`;
     try {
       if (yield* this.unlessLost(files.write(path, 0, new Uint8Array(1))))
@@ -117,7 +117,7 @@ export class DiskChunks {
   }
 
   unmarkDamaged(id: ChunkId): void {
-    this.ports.files.remove(`${DAMAGED_FOLDER}/${id}`);
+    this.deps.files.remove(`${DAMAGED_FOLDER}/${id}`);
   }
 
   stage(id: ChunkId): ChunkDraft {
@@ -126,14 +126,14 @@ export class DiskChunks {
 
   /** Reads a block, or returns null if this disk cannot. Throws UNAVAILABLE for a transient failure. */
   *read(id: ChunkId, index: number): Task<Uint8Array | null> {
-    const { files } = this.ports;
+    const { files } = this.deps;
     const [path, at] = [chunkPath(id), index * this.stride];
     try {
       const length = Math.min(this.stride, files.size(path) - at);
       if (length <= 0) return null;
       const block = this.spare.take(length);
       const reading = files.read(path, at, block);
-      const bytes = yield* this.ports.isApart === true ? this.unlessLost(reading) : reading;
+      const bytes = yield* this.deps.isApart === true ? this.unlessLost(reading) : reading;
       return bytes === length ? block : null;
     } catch (error) {
       if (error instanceof EngineError && (error.code === "FAILED" || this.isLost)) return null;
@@ -145,41 +145,41 @@ export class DiskChunks {
 
   /** Bytes on disk; 0 if this node has no such chunk. */
   bytesOf(id: ChunkId): number {
-    return this.ports.files.size(chunkPath(id));
+    return this.deps.files.size(chunkPath(id));
   }
 
   /** The folders that have chunks. */
   shards(): string[] {
-    return this.ports.files.list(SEALED_FOLDER).filter(isShardName);
+    return this.deps.files.list(SEALED_FOLDER).filter(isShardName);
   }
 
   /** Lists a folder in any order, including the files of other programs. */
   *namesIn(shard: string): Task<readonly string[]> {
-    return yield* this.unlessLost(this.ports.files.listLater(`${SEALED_FOLDER}/${shard}`));
+    return yield* this.unlessLost(this.deps.files.listLater(`${SEALED_FOLDER}/${shard}`));
   }
 
   /** Makes a chunk that was found here durable. Its writer may have died right after the rename. */
   *adopt(id: ChunkId): Task {
-    yield* this.unlessLost(this.ports.files.syncNames(folderOf(chunkPath(id))));
+    yield* this.unlessLost(this.deps.files.syncNames(folderOf(chunkPath(id))));
   }
 
   /** Makes the removals durable, also of files that an earlier process had removed already. */
   *syncRemovals(): Task {
     for (const [folder, count] of [...this.unsynced]) {
-      yield* this.unlessLost(this.ports.files.syncNames(folder));
+      yield* this.unlessLost(this.deps.files.syncNames(folder));
       if (this.unsynced.get(folder) === count) this.unsynced.delete(folder);
     }
   }
 
   /** Deletes chunk files. A power cut before `syncRemovals` may bring them back. */
   remove(ids: readonly ChunkId[]): void {
-    for (const id of ids) this.ports.files.remove(chunkPath(id));
+    for (const id of ids) this.deps.files.remove(chunkPath(id));
     this.noteRemoved(ids);
   }
 
   /** Removes chunks off the event loop, so that a disk which stalls holds up no other. */
   *removeLater(ids: readonly ChunkId[]): Task {
-    const { files } = this.ports;
+    const { files } = this.deps;
     yield* this.unlessLost(lastOf(ids.map((id) => files.removeLater(chunkPath(id)))));
     this.noteRemoved(ids);
   }
@@ -232,7 +232,7 @@ export class ChunkDraft implements Seal {
   discard(): void {
     this.chunks.groups.forget(this);
     lastOf([...this.writing]).onDone(() => {
-      const { files, isApart } = this.chunks.ports;
+      const { files, isApart } = this.chunks.deps;
       try {
         if (isApart !== true) files.remove(this.path);
         else if (!this.chunks.isLost) files.removeLater(this.path);
@@ -243,23 +243,23 @@ export class ChunkDraft implements Seal {
   }
 
   *syncContent(): Task {
-    if (!(yield* this.chunks.ports.files.syncData(this.path))) throw diskFull();
+    if (!(yield* this.chunks.deps.files.syncData(this.path))) throw diskFull();
   }
 
   *rename(): Task {
-    const { files } = this.chunks.ports;
+    const { files } = this.chunks.deps;
     const sealed = chunkPath(this.id);
     if (!(yield* files.rename(this.path, sealed))) throw diskFull();
     files.release(sealed);
   }
 
   *syncName(): Task {
-    yield* this.chunks.ports.files.syncNames(folderOf(chunkPath(this.id)));
+    yield* this.chunks.deps.files.syncNames(folderOf(chunkPath(this.id)));
   }
 
   private *append(index: number, block: Uint8Array): Task {
     const { chunks, path } = this;
-    const { files } = chunks.ports;
+    const { files } = chunks.deps;
     chunks.room.take(block.length);
     // The write would create the file again, without its earlier blocks.
     if (this.hasData && files.size(path) === 0)
@@ -276,7 +276,7 @@ export class ChunkDraft implements Seal {
     } catch (cause) {
       this.failure = cause;
       if (cause instanceof EngineError && cause.code === "FAILED")
-        this.chunks.ports.halt(new EngineError("STORE_SYNC_FAILED", cause.message, { cause }));
+        this.chunks.deps.halt(new EngineError("STORE_SYNC_FAILED", cause.message, { cause }));
       throw cause;
     }
   }

@@ -24,23 +24,23 @@ export type Seal = {
   syncName(): Task;
 };
 
-export type GroupPorts = Pick<Host, "files" | "monotonicMs" | "timer">;
+export type GroupDeps = Pick<Host, "files" | "monotonicMs" | "timer">;
 type Member = { readonly seal: Seal; readonly turn: Future<Future<void>> };
 
 export class SealGroups {
-  private readonly ports: GroupPorts;
+  private readonly deps: GroupDeps;
   /** When each draft that may still join began, oldest first. */
   private readonly expected = new Map<Seal, number>();
   private waiting: Member[] = []; // the complete drafts that form the next group
   private cancelTimer: (() => void) | null = null;
 
-  constructor(ports: GroupPorts) {
-    this.ports = ports;
+  constructor(deps: GroupDeps) {
+    this.deps = deps;
   }
 
   /** Announces a draft that may join a group. `seal` or `forget` must follow. */
   expect(draft: Seal): void {
-    this.expected.set(draft, this.ports.monotonicMs());
+    this.expected.set(draft, this.deps.monotonicMs());
   }
 
   forget(draft: Seal): void {
@@ -57,10 +57,10 @@ export class SealGroups {
   }
 
   private consider(): void {
-    const { ports, expected, waiting } = this;
+    const { deps, expected, waiting } = this;
     if (waiting.length === 0) return;
     for (const [draft, sinceMs] of expected) {
-      if (ports.monotonicMs() - sinceMs < YOUNG_MS) break;
+      if (deps.monotonicMs() - sinceMs < YOUNG_MS) break;
       expected.delete(draft);
     }
     const areCopies = waiting.every(({ seal }) => seal.isCopy === true);
@@ -68,14 +68,13 @@ export class SealGroups {
       expected.size > 0 &&
       waiting.length < (areCopies ? COPIES_COUNT_FULL : GROUP_COUNT_FULL) &&
       waiting.length + expected.size >= GROUP_COUNT_MIN &&
-      ports.files.canSyncAtOnce();
-    if (isWorthWaiting)
-      this.cancelTimer ??= ports.timer(GROUP_WAIT_MS, "group", () => this.start());
+      deps.files.canSyncAtOnce();
+    if (isWorthWaiting) this.cancelTimer ??= deps.timer(GROUP_WAIT_MS, "group", () => this.start());
     else this.start();
   }
 
   private start(): void {
-    const { files } = this.ports;
+    const { files } = this.deps;
     const members = this.waiting;
     this.waiting = [];
     this.cancelTimer?.();
@@ -93,7 +92,7 @@ export class SealGroups {
 
   private *syncAfter(renames: readonly Future<void>[]): Task<boolean> {
     yield* lastOf(renames);
-    return yield* this.ports.files.syncAtOnce();
+    return yield* this.deps.files.syncAtOnce();
   }
 }
 

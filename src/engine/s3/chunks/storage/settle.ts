@@ -12,7 +12,7 @@ import { record } from "../../../wire/record.ts";
 import type { ChunkId } from "../../metadata/schema.ts";
 import { CHECKSUM_BYTES } from "../blocks.ts";
 import { chunkAt } from "../chunk-rows.ts";
-import { disksText, type S3Ports } from "../ports.ts";
+import { disksText, type S3Deps } from "../deps.ts";
 import { RETRY_MS } from "../repair/repair.ts";
 import type { ChunkStore } from "./store.ts";
 
@@ -23,7 +23,7 @@ const WIDTH = { files: 4, rows: 32 };
 const settledRow = record("settled disks", { disks: text(16) });
 
 export class Settler {
-  private readonly ports: S3Ports;
+  private readonly deps: S3Deps;
   private readonly store: ChunkStore;
   /** The repairer's lock, which keeps the collector from racing a copy. */
   private readonly lock: Lock;
@@ -32,34 +32,34 @@ export class Settler {
   private tried: { readonly changes: number; readonly atMs: number } | null = null;
   private rowsTriedMs = -RETRY_MS;
 
-  constructor(ports: S3Ports, store: ChunkStore, lock: Lock) {
-    this.ports = ports;
+  constructor(deps: S3Deps, store: ChunkStore, lock: Lock) {
+    this.deps = deps;
     this.store = store;
     this.lock = lock;
-    this.note = new Note(ports, "s3/settled", settledRow, { disks: "" });
+    this.note = new Note(deps, "s3/settled", settledRow, { disks: "" });
   }
 
   *settleSoon(): Task {
-    if (this.ports.chunkDisks().length > 1) yield* this.note.save({ disks: "" });
+    if (this.deps.chunkDisks().length > 1) yield* this.note.save({ disks: "" });
   }
 
   *run(): Task {
-    if (!this.store.takesRows && this.ports.monotonicMs() - this.rowsTriedMs >= RETRY_MS) {
+    if (!this.store.takesRows && this.deps.monotonicMs() - this.rowsTriedMs >= RETRY_MS) {
       yield* this.moveRows();
-      this.rowsTriedMs = this.ports.monotonicMs();
+      this.rowsTriedMs = this.deps.monotonicMs();
     }
     yield* this.settleFiles();
   }
 
   /** Runs after the disks have changed, until a repeated pass finds nothing to do. */
   private *settleFiles(): Task {
-    const { ports, note, tried } = this;
-    const changes = ports.diskChanges();
-    const disks = disksText(ports);
+    const { deps, note, tried } = this;
+    const changes = deps.diskChanges();
+    const disks = disksText(deps);
     const isRepeated = changes === tried?.changes;
-    if (changes === 0 && ports.chunkDisks().length <= 1) return;
+    if (changes === 0 && deps.chunkDisks().length <= 1) return;
     if (disks === note.value.disks && changes === (tried?.changes ?? 0)) return;
-    if (isRepeated && ports.monotonicMs() - tried.atMs < RETRY_MS) return;
+    if (isRepeated && deps.monotonicMs() - tried.atMs < RETRY_MS) return;
     yield* note.save({ disks: "" });
     // An upload can still end on a disk that is being emptied.
     let isDone = !(yield* this.store.lane.call("isEmptying"));
@@ -69,7 +69,7 @@ export class Settler {
       isDone = false;
       return move(ids);
     });
-    this.tried = { changes, atMs: ports.monotonicMs() };
+    this.tried = { changes, atMs: deps.monotonicMs() };
     if (isDone && isRepeated) yield* note.save({ disks });
   }
 
@@ -79,18 +79,18 @@ export class Settler {
   }
 
   private *moveAll(ids: readonly ChunkId[], width: number, move: (id: ChunkId) => Task): Task {
-    const { ports } = this;
+    const { deps } = this;
     function* attempt(id: ChunkId): Task {
       try {
         yield* move(id);
       } catch (error) {
         if (!(error instanceof EngineError)) throw error;
-        ports.mark("table.work-postponed", error.message);
+        deps.mark("table.work-postponed", error.message);
       }
     }
     for (let at = 0; at < ids.length; at += width)
       yield* this.lock.hold(eachOf(ids.slice(at, at + width), width, attempt));
-    yield* sleep(ports, 1, "settle");
+    yield* sleep(deps, 1, "settle");
   }
 
   private *settle(id: ChunkId): Task {
@@ -107,11 +107,11 @@ export class Settler {
 
   /** Returns a chunk's size and sources. A chunk without a row moves too: a command or a backup may still need it. */
   private copiesOf(id: ChunkId): { readonly size: number | null; readonly sources: NodeId[] } {
-    const { ports } = this;
-    const row = ports.read((rows) => chunkAt(rows, id));
-    const others = ports
+    const { deps } = this;
+    const row = deps.read((rows) => chunkAt(rows, id));
+    const others = deps
       .members()
-      .filter((node) => node !== ports.self && row?.holders.includes(node));
-    return { size: row?.size ?? null, sources: [ports.self, ...others] };
+      .filter((node) => node !== deps.self && row?.holders.includes(node));
+    return { size: row?.size ?? null, sources: [deps.self, ...others] };
   }
 }

@@ -5,7 +5,7 @@
 import type { Task } from "../../../host/task.ts";
 import { after } from "../../metadata/rows.ts";
 import { type ChunkId, FIRST_CHUNK } from "../../metadata/schema.ts";
-import type { S3Ports, SmallRows } from "../ports.ts";
+import type { S3Deps, SmallRows } from "../deps.ts";
 import { diskFull, Room } from "./room.ts";
 
 export const PAGE_COUNT = 256;
@@ -15,7 +15,7 @@ export class SmallChunks {
   readonly room: Room;
   private readonly rows: SmallRows;
 
-  constructor({ files, small }: Pick<S3Ports, "files" | "small">) {
+  constructor({ files, small }: Pick<S3Deps, "files" | "small">) {
     this.rows = small;
     this.room = new Room(files, () => small.freePageBytes());
   }

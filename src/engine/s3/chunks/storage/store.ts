@@ -15,6 +15,7 @@ import { type Answer, type Request, type RequestOf, refused } from "../../../wir
 import { formatOf, QUEUE_FORMAT } from "../../metadata/format.ts";
 import { type ChunkId, counterOf, FIRST_CHUNK } from "../../metadata/schema.ts";
 import { isBlockOf, mustBeIntact, type Sized, storedBytesOf } from "../blocks.ts";
+import type { MoverParts, S3Deps } from "../deps.ts";
 import {
   ACK,
   type ChunksOfLane,
@@ -27,7 +28,6 @@ import {
   type Traffic,
   WRITTEN,
 } from "../lane.ts";
-import type { MoverParts, S3Ports } from "../ports.ts";
 import { BlockReader } from "../transfer/reader.ts";
 import { isShardName } from "./chunks.ts";
 import { diskFull, ROOMY_BYTES, Room, reserveOf } from "./room.ts";
@@ -55,7 +55,7 @@ export class ChunkStore {
   readonly small: SmallChunks;
   /** The free space in the node's directory. */
   private readonly room: Room;
-  private readonly ports: S3Ports;
+  private readonly deps: S3Deps;
   private readonly lanes: LaneEnds;
   private readonly mover: MoverParts;
   private readonly ownTraffic = new Float64Array(2);
@@ -64,12 +64,12 @@ export class ChunkStore {
   private readonly written: { readonly bytes: number; readonly atMs: number }[] = [];
   private mayUseFiles = false; // the format allows small chunks as files
 
-  constructor(ports: S3Ports, lanes: LaneEnds, mover: MoverParts) {
+  constructor(deps: S3Deps, lanes: LaneEnds, mover: MoverParts) {
     this.lanes = lanes;
-    this.ports = ports;
+    this.deps = deps;
     this.mover = mover;
-    this.room = new Room(ports.files);
-    this.small = new SmallChunks(ports);
+    this.room = new Room(deps.files);
+    this.small = new SmallChunks(deps);
   }
 
   /** The first lane (worker thread), which does the background work on files. */
@@ -79,9 +79,9 @@ export class ChunkStore {
 
   /** Whether a new small chunk becomes a row. With data disks it is a file, as a large one is. */
   get takesRows(): boolean {
-    const disks = this.ports.chunkDisks();
+    const disks = this.deps.chunkDisks();
     if (disks.length === 1 && disks[0]?.isApart === false && !disks[0].isEmptying) return true;
-    this.mayUseFiles ||= (unlessFailed(() => this.ports.read(formatOf)) ?? 0) >= QUEUE_FORMAT;
+    this.mayUseFiles ||= (unlessFailed(() => this.deps.read(formatOf)) ?? 0) >= QUEUE_FORMAT;
     return !this.mayUseFiles;
   }
 
@@ -91,11 +91,11 @@ export class ChunkStore {
 
   /** The total space of the disks that take new chunk files. */
   space(): Space {
-    return sumOf(this.ports.chunkSpaces());
+    return sumOf(this.deps.chunkSpaces());
   }
 
   hasRoomForFile(bytes: number): boolean {
-    return this.ports.chunkSpaces().some((space) => bytes <= space.freeBytes - reserveOf(space));
+    return this.deps.chunkSpaces().some((space) => bytes <= space.freeBytes - reserveOf(space));
   }
 
   get traffic(): { readonly writtenBytes: number; readonly readBytes: number } {
@@ -109,7 +109,7 @@ export class ChunkStore {
   *answer(body: Request): Task<Answer> {
     const needsFiles =
       body.kind === "chunk.abandon" ||
-      (body.kind === "chunk.write" && !isSmallWrite(body, this.ports.small.bytesMax));
+      (body.kind === "chunk.write" && !isSmallWrite(body, this.deps.small.bytesMax));
     if (needsFiles) return yield* this.askLane(body);
     const isFirstBlock = body.kind !== "chunk.read" || body.index === 0;
     const answer = isFirstBlock ? yield* this.answerWithoutFiles(body) : null;
@@ -157,8 +157,8 @@ export class ChunkStore {
     for (const [at, { pipe, traffic }] of this.lanes.entries()) {
       const bytes = traffic[WRITTEN] ?? 0;
       const seen = this.written[at] ?? { bytes: 0, atMs: -SEAL_MS };
-      this.written[at] = bytes === seen.bytes ? seen : { bytes, atMs: this.ports.monotonicMs() };
-      if (this.ports.monotonicMs() - this.written[at].atMs >= SEAL_MS) continue;
+      this.written[at] = bytes === seen.bytes ? seen : { bytes, atMs: this.deps.monotonicMs() };
+      if (this.deps.monotonicMs() - this.written[at].atMs >= SEAL_MS) continue;
       for (const each of yield* pipe.call("takeSealed")) sealed.push(each);
     }
     return sealed;
@@ -220,23 +220,23 @@ export class ChunkStore {
   /** The chunks whose copy is missing, or has the wrong size. */
   *lacking<T extends Sized>(chunks: readonly T[]): Task<T[]> {
     const bytes = yield* this.bytesOf(chunks.map(({ id }) => id));
-    const { blockBytes } = this.ports.settings;
+    const { blockBytes } = this.deps.settings;
     return chunks.filter(({ size }, at) => bytes[at] !== storedBytesOf(size, blockBytes));
   }
 
   *isWhole(chunk: Sized, depth: Depth): Task<boolean> {
-    const { ports } = this;
+    const { deps } = this;
     const block = this.isSmall(chunk) ? this.small.read(chunk.id) : null;
     if (block === null) return yield* this.laneOf(chunk).call("isWhole", chunk, depth);
-    if (!isBlockOf(chunk, 0, block, ports.settings.blockBytes)) return false;
+    if (!isBlockOf(chunk, 0, block, deps.settings.blockBytes)) return false;
     if (depth.bytesPerMs !== undefined)
-      yield* sleep(ports, Math.ceil(block.length / depth.bytesPerMs), "scrub");
+      yield* sleep(deps, Math.ceil(block.length / depth.bytesPerMs), "scrub");
     return true;
   }
 
   /** Makes a durable copy, each block from the first of these nodes that has it intact. */
   *copy(chunk: Sized, sources: readonly NodeId[]): Task {
-    const { ports, small } = this;
+    const { deps, small } = this;
     if (!this.isSmall(chunk)) return yield* this.laneOf(chunk).call("copy", chunk, sources);
     // A damaged copy in the other form (row or file) would hide the new copy.
     if (!this.takesRows) {
@@ -244,7 +244,7 @@ export class ChunkStore {
       if (small.has(chunk.id)) yield* small.remove([chunk.id]);
       return;
     }
-    if (!small.room.has(storedBytesOf(chunk.size, ports.settings.blockBytes))) throw diskFull();
+    if (!small.room.has(storedBytesOf(chunk.size, deps.settings.blockBytes))) throw diskFull();
     yield* small.write(chunk.id, yield* new BlockReader(this.mover).read(chunk, 0, sources));
     yield* this.lane.call("remove", [chunk.id]);
   }
@@ -263,7 +263,7 @@ export class ChunkStore {
 
   private *writeSmall(body: RequestOf<"chunk.write">): Task {
     if (!this.takesRows) return yield* this.laneOf(body).call("write", body);
-    mustBeIntact(body, this.ports.settings.blockBytes);
+    mustBeIntact(body, this.deps.settings.blockBytes);
     count(this.ownTraffic, WRITTEN, body.block.length);
     const stored = { id: body.id, bytes: body.block.length };
     yield* this.small.write(body.id, body.block);
@@ -271,7 +271,7 @@ export class ChunkStore {
   }
 
   private isSmall({ size }: Sized): boolean {
-    return size <= this.ports.small.bytesMax;
+    return size <= this.deps.small.bytesMax;
   }
 
   private *askLane(body: Request): Task<Answer> {
@@ -284,6 +284,6 @@ export class ChunkStore {
 
   private refusalOf(error: unknown): Answer {
     if (!(error instanceof EngineError)) throw error;
-    return refused(error.code, `${this.ports.self}: ${error.message}`);
+    return refused(error.code, `${this.deps.self}: ${error.message}`);
   }
 }

@@ -4,7 +4,7 @@
  */
 import type { NodeId } from "../../../base/ids.ts";
 import { TransferQueue } from "../../../host/transfer-queue.ts";
-import type { MoverPorts, Router } from "../ports.ts";
+import type { MoverDeps, Router } from "../deps.ts";
 import { ChunkReader, type Span } from "./reader.ts";
 import { StorePaces } from "./store-paces.ts";
 import { TransferWindow, WINDOW_BLOCKS_MAX } from "./transfer-window.ts";
@@ -14,7 +14,7 @@ import { ChunkWriter, type NewChunk } from "./writer.ts";
 const BLOCKS_IN_FLIGHT = 64;
 
 export class Mover {
-  readonly ports: MoverPorts;
+  readonly deps: MoverDeps;
   readonly router: Router;
   readonly paces = new StorePaces();
   readonly uploads: TransferQueue;
@@ -23,20 +23,20 @@ export class Mover {
   /** Uploads and downloads in progress. */
   transferCount = 0;
 
-  constructor(ports: MoverPorts, router: Router, sharers: number) {
-    this.ports = ports;
+  constructor(deps: MoverDeps, router: Router, sharers: number) {
+    this.deps = deps;
     this.router = router;
-    this.uploads = new TransferQueue(ports, BLOCKS_IN_FLIGHT * ports.settings.blockBytes);
+    this.uploads = new TransferQueue(deps, BLOCKS_IN_FLIGHT * deps.settings.blockBytes);
     this.sharers = sharers;
   }
 
   openWriter(chunk: NewChunk): ChunkWriter {
-    return new ChunkWriter(this, chunk, new TransferWindow(this.ports, this.shareOf));
+    return new ChunkWriter(this, chunk, new TransferWindow(this.deps, this.shareOf));
   }
 
   /** Opens a reader. `firstSources` are the holders of the first span, if the caller knows them. */
   openReader(spans: readonly Span[], firstSources?: readonly NodeId[]): ChunkReader {
-    return new ChunkReader(this, spans, new TransferWindow(this.ports, this.shareOf), firstSources);
+    return new ChunkReader(this, spans, new TransferWindow(this.deps, this.shareOf), firstSources);
   }
 
   /** Returns one transfer's share of the blocks in flight. For distant stores, each thread gets a whole window. */

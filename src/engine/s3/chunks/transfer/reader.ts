@@ -21,7 +21,7 @@ import {
   rowKeys,
 } from "../../metadata/schema.ts";
 import { dataOf, isBlockOf, type Sized } from "../blocks.ts";
-import type { MoverParts } from "../ports.ts";
+import type { MoverParts } from "../deps.ts";
 import type { TransferWindow } from "./transfer-window.ts";
 
 /** After this long, a block is also requested from the next holder, unless that holder is as slow. */
@@ -101,7 +101,7 @@ export class BlockReader {
   /** One verified block, from the first of these nodes that has it. Throws if none has. */
   *read(chunk: Sized, index: number, holders: readonly NodeId[]): Task<Uint8Array> {
     const { avoided } = this;
-    const { ports } = this.parts;
+    const { deps } = this.parts;
     const { id } = chunk;
     const sources = holders.toSorted((a, b) => Number(avoided.has(a)) - Number(avoided.has(b)));
     const waiting = new Map<NodeId, Future<Answer>>();
@@ -111,7 +111,7 @@ export class BlockReader {
       if (source !== undefined) waiting.set(source, this.ask(source, id, index));
       const any = firstOf([...waiting.values()]);
       if (source === undefined) yield* any;
-      else if (!(yield* within(ports, this.slowMs(sources[next + 1] ?? source), any)))
+      else if (!(yield* within(deps, this.slowMs(sources[next + 1] ?? source), any)))
         this.failed(source);
       for (const [node, call] of waiting) {
         if (!call.isDone) continue;
@@ -123,11 +123,11 @@ export class BlockReader {
           continue;
         }
         const { block } = answer;
-        if (block !== null && isBlockOf(chunk, index, block, ports.settings.blockBytes))
+        if (block !== null && isBlockOf(chunk, index, block, deps.settings.blockBytes))
           return block;
         const fault = block === null ? "missing" : "damaged";
-        ports.mark("table.bad-block", `block ${index} of ${chunkName(id)} is ${fault} on ${node}`);
-        ports.call(node, { kind: "chunk.suspect", id });
+        deps.mark("table.bad-block", `block ${index} of ${chunkName(id)} is ${fault} on ${node}`);
+        deps.call(node, { kind: "chunk.suspect", id });
       }
     }
     throw new EngineError(
@@ -137,11 +137,11 @@ export class BlockReader {
   }
 
   private ask(source: NodeId, id: ChunkId, index: number): Future<Answer> {
-    const { ports, paces } = this.parts;
-    const askedMs = ports.monotonicMs();
-    const call = ports.call(source, { kind: "chunk.read", id, index });
+    const { deps, paces } = this.parts;
+    const askedMs = deps.monotonicMs();
+    const call = deps.call(source, { kind: "chunk.read", id, index });
     call.onDone(() => {
-      const nowMs = ports.monotonicMs();
+      const nowMs = deps.monotonicMs();
       if (call.result().kind === "chunk.block")
         recordResponse(paces.of(source).readTime, nowMs - askedMs, nowMs);
     });
@@ -150,12 +150,12 @@ export class BlockReader {
 
   /** Returns how long to wait before `next` is asked too. */
   private slowMs(next: NodeId): number {
-    const { ports, paces } = this.parts;
-    return timeoutAfter(SLOW_MS, slowestMs(paces.of(next).readTime, ports.monotonicMs()));
+    const { deps, paces } = this.parts;
+    return timeoutAfter(SLOW_MS, slowestMs(paces.of(next).readTime, deps.monotonicMs()));
   }
 
   private failed(node: NodeId): void {
-    if (node !== this.parts.ports.self) this.avoided.add(node);
+    if (node !== this.parts.deps.self) this.avoided.add(node);
     this.parts.router.failed(node);
   }
 }
@@ -194,7 +194,7 @@ export class ChunkReader {
     spans: readonly Span[],
     firstSources?: readonly NodeId[],
   ): Generator<Task<Uint8Array>> {
-    const { blockBytes } = this.parts.ports.settings;
+    const { blockBytes } = this.parts.deps.settings;
     for (const span of spans) {
       const holders =
         span === spans[0] && firstSources !== undefined
@@ -206,12 +206,12 @@ export class ChunkReader {
   }
 
   private *piece(span: Span, index: number, holders: Future<readonly NodeId[]>): Task<Uint8Array> {
-    const { ports } = this.parts;
+    const { deps } = this.parts;
     const sources = yield* holders;
-    const askedMs = ports.monotonicMs();
+    const askedMs = deps.monotonicMs();
     const block = yield* this.blocks.read(span, index, sources);
     this.window.arrived(askedMs);
-    const start = index * ports.settings.blockBytes;
+    const start = index * deps.settings.blockBytes;
     return dataOf(block).subarray(Math.max(span.from - start, 0), span.to - start);
   }
 }

@@ -11,7 +11,7 @@ import {
   slowestMs,
   windowBytes,
 } from "../../../base/progress.ts";
-import type { MoverPorts } from "../ports.ts";
+import type { MoverDeps } from "../deps.ts";
 
 /** The largest window. It fills 800 Mbit/s at a round trip of 80 ms. */
 export const WINDOW_BLOCKS_MAX = 32;
@@ -21,27 +21,27 @@ const NEAR_BLOCKS_MAX = 8;
 const FAR_MS = 10;
 const INITIAL_BYTES = 1_024 * 1_024;
 
-type Ports = Pick<MoverPorts, "monotonicMs" | "settings">;
+type Deps = Pick<MoverDeps, "monotonicMs" | "settings">;
 
 export class TransferWindow {
-  private readonly ports: Ports;
+  private readonly deps: Deps;
   /** Returns the transfer's part of its thread's memory, in blocks. */
   private readonly shareOf: (isFar: boolean) => number;
   private readonly window = newSendWindow();
   private readonly blockTime = newResponseTime();
   private shortestMs: number | null = null;
 
-  constructor(ports: Ports, shareOf: (isFar: boolean) => number) {
-    this.ports = ports;
+  constructor(deps: Deps, shareOf: (isFar: boolean) => number) {
+    this.deps = deps;
     this.shareOf = shareOf;
-    recordAck(this.window, INITIAL_BYTES, ports.monotonicMs());
+    recordAck(this.window, INITIAL_BYTES, deps.monotonicMs());
   }
 
   get blockCount(): number {
-    const { ports } = this;
+    const { deps } = this;
     const isFar = (this.shortestMs ?? 0) >= FAR_MS;
     const wanted = Math.round(
-      windowBytes(this.window, ports.monotonicMs()) / ports.settings.blockBytes,
+      windowBytes(this.window, deps.monotonicMs()) / deps.settings.blockBytes,
     );
     const limit = Math.min(isFar ? WINDOW_BLOCKS_MAX : NEAR_BLOCKS_MAX, this.shareOf(isFar));
     return Math.max(1, Math.min(wanted, limit));
@@ -49,14 +49,14 @@ export class TransferWindow {
 
   /** The time that the slowest recent block took. */
   get slowestMs(): number {
-    return slowestMs(this.blockTime, this.ports.monotonicMs());
+    return slowestMs(this.blockTime, this.deps.monotonicMs());
   }
 
   /** Records the arrival of a block that was sent or requested at `sinceMs`. */
   arrived(sinceMs: number): void {
-    const nowMs = this.ports.monotonicMs();
+    const nowMs = this.deps.monotonicMs();
     this.shortestMs = Math.min(this.shortestMs ?? Number.POSITIVE_INFINITY, nowMs - sinceMs);
     recordResponse(this.blockTime, nowMs - sinceMs, nowMs);
-    recordBulkAck(this.window, this.ports.settings.blockBytes, nowMs);
+    recordBulkAck(this.window, this.deps.settings.blockBytes, nowMs);
   }
 }

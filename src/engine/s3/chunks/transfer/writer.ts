@@ -14,7 +14,7 @@ import { Future, type Task, until } from "../../../host/task.ts";
 import type { TransferQueue } from "../../../host/transfer-queue.ts";
 import { type Chunk, type ChunkId, chunkName } from "../../metadata/schema.ts";
 import { makeBlock } from "../blocks.ts";
-import type { MoverParts, MoverPorts, Router } from "../ports.ts";
+import type { MoverDeps, MoverParts, Router } from "../deps.ts";
 import type { StorePace } from "./store-paces.ts";
 import type { TransferWindow } from "./transfer-window.ts";
 
@@ -51,7 +51,7 @@ type Target = {
 
 export class ChunkWriter {
   readonly id: ChunkId;
-  private readonly ports: MoverPorts;
+  private readonly deps: MoverDeps;
   private readonly router: Router;
   private readonly ackCount: number;
   private readonly vital: NodeId | null;
@@ -71,13 +71,13 @@ export class ChunkWriter {
   private changed = new Future<void>(); // resolves at the next answer of a store
 
   constructor(
-    { ports, router, paces, uploads }: MoverParts,
+    { deps, router, paces, uploads }: MoverParts,
     chunk: NewChunk,
     window: TransferWindow,
   ) {
     this.id = chunk.id;
-    this.ports = ports;
-    this.startedMs = ports.monotonicMs();
+    this.deps = deps;
+    this.startedMs = deps.monotonicMs();
     this.router = router;
     this.ackCount = chunk.ackCount;
     this.vital = chunk.vital;
@@ -95,7 +95,7 @@ export class ChunkWriter {
 
   /** Appends data, which the caller must not change afterwards. Waits while the window is full. */
   *write(data: Uint8Array): Task<void> {
-    const { blockBytes } = this.ports.settings;
+    const { blockBytes } = this.deps.settings;
     for (let rest = data; rest.length > 0; ) {
       // A full block is held until more data comes, because it may be the last one.
       if (this.heldBytes === blockBytes) {
@@ -123,14 +123,14 @@ export class ChunkWriter {
     yield* this.drainTo(0);
     for (const { pace, laggedMs } of this.live())
       if (laggedMs <= BRIEF_LAG_MS + LAG_SHARE * this.neededMs()) pace.keptUp();
-      else pace.wasLate(this.startedMs, this.ports.monotonicMs());
+      else pace.wasLate(this.startedMs, this.deps.monotonicMs());
     const holders = this.live().map(({ node }) => node);
     invariant(holders.length >= this.ackCount, "a finished chunk has enough durable copies");
     return { id: this.id, size: this.size, holders };
   }
 
   abandon(): void {
-    this.ports.mark("table.abandoned", `chunk ${chunkName(this.id)} is abandoned`);
+    this.deps.mark("table.abandoned", `chunk ${chunkName(this.id)} is abandoned`);
     for (const target of this.live()) this.drop(target, "abandoned");
   }
 
@@ -164,12 +164,12 @@ export class ChunkWriter {
     this.pieces = [];
     this.heldBytes = 0;
     const live = this.live();
-    const sentMs = this.ports.monotonicMs();
+    const sentMs = this.deps.monotonicMs();
     if (live.length < this.ackCount) arrived?.();
     let unanswered = live.length;
     for (const target of live) {
       target.pending++;
-      const call = this.ports.call(target.node, { kind: "chunk.write", id, index, isLast, block });
+      const call = this.deps.call(target.node, { kind: "chunk.write", id, index, isLast, block });
       call.onDone(() => {
         const answer = call.result();
         target.pending--;
@@ -193,21 +193,21 @@ export class ChunkWriter {
     if (target.failure !== null) return;
     target.failure = failure;
     target.pace.droppedCount += target.pending;
-    if (this.index > 0) this.ports.call(target.node, { kind: "chunk.abandon", id: this.id });
+    if (this.index > 0) this.deps.call(target.node, { kind: "chunk.abandon", id: this.id });
   }
 
   private dropSlow(target: Target): void {
-    const { ports } = this;
-    ports.mark("table.slow-store", `${target.node} is too slow for ${chunkName(this.id)}`);
-    target.pace.wasLate(this.startedMs, ports.monotonicMs());
+    const { deps } = this;
+    deps.mark("table.slow-store", `${target.node} is too slow for ${chunkName(this.id)}`);
+    target.pace.wasLate(this.startedMs, deps.monotonicMs());
     this.router.failed(target.node);
     this.drop(target, "TIMEOUT");
   }
 
   /** Waits until every remaining store has at most `count` unacknowledged blocks, or room in `window`. */
   private *drainTo(count: number, window?: TransferWindow): Task<void> {
-    const { ports, ackCount } = this;
-    const sinceMs = ports.monotonicMs();
+    const { deps, ackCount } = this;
+    const sinceMs = deps.monotonicMs();
     let deadlineMs: number | null = null;
     for (let limit = count; ; ) {
       // The window grows with the acks that come meanwhile.
@@ -224,10 +224,10 @@ export class ChunkWriter {
         yield* this.changed;
         continue;
       }
-      const nowMs = ports.monotonicMs();
+      const nowMs = deps.monotonicMs();
       deadlineMs ??= nowMs + this.allowedLagMs(behind, nowMs - sinceMs);
-      const hasChanged = yield* within(ports, Math.max(0, deadlineMs - nowMs), this.changed);
-      const waitedMs = ports.monotonicMs() - nowMs;
+      const hasChanged = yield* within(deps, Math.max(0, deadlineMs - nowMs), this.changed);
+      const waitedMs = deps.monotonicMs() - nowMs;
       this.laggedMs += waitedMs;
       for (const target of behind) {
         target.laggedMs += waitedMs;
@@ -245,7 +245,7 @@ export class ChunkWriter {
 
   /** Returns the time that the chunk has taken so far, without the waits for stores that were not needed. */
   private neededMs(): number {
-    return this.ports.monotonicMs() - this.startedMs - this.laggedMs;
+    return this.deps.monotonicMs() - this.startedMs - this.laggedMs;
   }
 
   private failure(): EngineError {

@@ -1,5 +1,5 @@
 /**
- * The dependencies of the S3 data path: the common host, and a few of its own. `node/s3/ports.ts`
+ * The dependencies of the S3 data path: the common host, and a few of its own. `node/s3/deps.ts`
  * provides the real ones, and `sim/s3/node.ts` the simulated ones. Nothing in this folder does I/O in
  * any other way.
  */
@@ -73,7 +73,7 @@ export type UsedDisk = Pick<DataDisk, "name" | "isApart" | "isEmptying"> & {
 };
 
 /** The data path's dependencies. `files` is on the small chunks' disk, and `call` also reaches the local store. */
-export type S3Ports = Host & {
+export type S3Deps = Host & {
   readonly settings: S3Settings;
   readonly small: SmallRows;
   readonly notes: NoteRows;
@@ -102,21 +102,21 @@ export type S3Ports = Host & {
  * Throws PAXOS_NO_QUORUM if nothing happened, and PAXOS_OUTCOME_UNKNOWN if nobody can tell.
  */
 export function* commit(
-  ports: S3Ports,
+  deps: S3Deps,
   command: S3Command,
   dating: Dating | null = null,
 ): Task<Done> {
-  const answer = yield* ports.ask({ kind: "table.command", body: encodeDated(command, dating) });
+  const answer = yield* deps.ask({ kind: "table.command", body: encodeDated(command, dating) });
   if (answer.kind === "table.done") return answer;
   if (answer.kind !== "refused" || answer.code !== "USAGE") throw unexpected(answer);
   // A leader of an older release has not evaluated the command, and dates by its own clock.
-  if (dating !== null) return yield* commit(ports, command);
+  if (dating !== null) return yield* commit(deps, command);
   throw new EngineError("NOT_READY", "the leader runs an older release; upgrade every node");
 }
 
 /** Waits until this replica has all that the leader committed, or only `minVersion` if `local`. */
-export function* catchUp(ports: S3Ports, local = false, minVersion = 0): Task<void> {
-  const answer = yield* ports.ask({ kind: "table.read", local, minVersion });
+export function* catchUp(deps: S3Deps, local = false, minVersion = 0): Task<void> {
+  const answer = yield* deps.ask({ kind: "table.read", local, minVersion });
   if (answer.kind !== "table.version") throw unexpected(answer);
 }
 
@@ -124,12 +124,12 @@ export type Consistency = "local" | "linearizable";
 
 /** Waits until this replica is fresh enough for an S3 request. */
 export function* freshFor(
-  ports: S3Ports,
+  deps: S3Deps,
   asked: { readonly isRead: boolean; readonly mode: Consistency; readonly minVersion: number },
 ): Task {
   // A write is never admitted on older metadata, which could lack a Deny of the policy.
   const isLocal = asked.isRead && asked.mode === "local";
-  if (!isLocal || asked.minVersion > 0) yield* catchUp(ports, isLocal, asked.minVersion);
+  if (!isLocal || asked.minVersion > 0) yield* catchUp(deps, isLocal, asked.minVersion);
 }
 
 const unexpected = (answer: Answer): EngineError =>
@@ -142,26 +142,24 @@ export const PAGE_ROWS = 256;
 
 /** Scans all rows with a prefix, a page at a time, and lets other work run between pages. */
 export function* scanPages(
-  ports: S3Ports,
+  deps: S3Deps,
   prefix: Uint8Array,
   work: (page: readonly Row[]) => Task<void>,
   first: Uint8Array = prefix,
 ): Task<void> {
   for (let from = first; ; ) {
-    const page = ports.read((rows) => rows.page(prefix, from, PAGE_ROWS));
+    const page = deps.read((rows) => rows.page(prefix, from, PAGE_ROWS));
     yield* work(page);
     const last = page[PAGE_ROWS - 1];
     if (last === undefined) return;
     from = after(last.key);
-    yield* sleep(ports, 1, "scan");
+    yield* sleep(deps, 1, "scan");
   }
 }
 
 /** A digest of the disks in use, and of which are being emptied. */
-export function disksText(ports: S3Ports): string {
-  const disks = ports
-    .chunkDisks()
-    .map(({ name, seenId, isEmptying }) => [name, seenId, isEmptying]);
+export function disksText(deps: S3Deps): string {
+  const disks = deps.chunkDisks().map(({ name, seenId, isEmptying }) => [name, seenId, isEmptying]);
   return digestOf(disks);
 }
 
@@ -170,13 +168,13 @@ export const digestOf = (facts: unknown): string =>
   Bun.hash.xxHash3(JSON.stringify(facts)).toString(16);
 
 /** What the writers and readers of chunks need, in any thread. */
-export type MoverPorts = Pick<Host, "self" | "call" | "timer" | "monotonicMs" | "mark"> & {
+export type MoverDeps = Pick<Host, "self" | "call" | "timer" | "monotonicMs" | "mark"> & {
   readonly settings: Pick<S3Settings, "blockBytes">;
 };
 
 /** What the writers and readers of one thread share. */
 export type MoverParts = {
-  readonly ports: MoverPorts;
+  readonly deps: MoverDeps;
   readonly router: Router;
   readonly paces: StorePaces;
   /** The queue in which uploads take turns once their links are congested. */

@@ -5,15 +5,15 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { EngineError } from "../../base/errors.ts";
 import { futureOf, promised } from "../../host/task.ts";
 import { type Callers, LISTEN_MS } from "../../operations/join/callers.ts";
+import type { DataDiskDeps, DiskMark, FirstStartDeps } from "../../operations/join/deps.ts";
 import { findMarkedDisk } from "../../operations/join/marked-disk.ts";
-import type { DataDiskPorts, DiskMark, FirstStartPorts } from "../../operations/join/ports.ts";
 import { HELLO_BYTES } from "../../wire/handshake.ts";
 import type { NodeSettings } from "../config/config.ts";
 import { readKnown, readMark } from "../data-disks/marks.ts";
 import type { EventLog } from "../events/event-log.ts";
 import { type Endpoint, listenError } from "../os/endpoint.ts";
 import { pause } from "../os/pause.ts";
-import { REAL_CLOCK } from "../task-ports.ts";
+import { REAL_CLOCK } from "../task-deps.ts";
 
 const READ_MS = 5_000;
 
@@ -26,7 +26,7 @@ function markWithinTime(dir: string): Promise<DiskMark> {
   return Promise.race([mark, sleep(READ_MS, "unreadable" as const, { ref: false })]);
 }
 
-const dataDiskPorts = (node: DiskSettings): DataDiskPorts => ({
+const dataDiskDeps = (node: DiskSettings): DataDiskDeps => ({
   name: node.self.name,
   dataDirs: () => node.data.dirs,
   *knowsDataDisks() {
@@ -39,14 +39,14 @@ const dataDiskPorts = (node: DiskSettings): DataDiskPorts => ({
 
 /** A data disk that an earlier directory of this node has marked, or null. */
 export const markedDiskOf = (node: DiskSettings): Promise<string | null> =>
-  promised(findMarkedDisk(dataDiskPorts(node)));
+  promised(findMarkedDisk(dataDiskDeps(node)));
 
-export const firstStartPorts = (
+export const firstStartDeps = (
   node: DiskSettings,
   events: EventLog,
   signal: AbortSignal,
-): FirstStartPorts => ({
-  ...dataDiskPorts(node),
+): FirstStartDeps => ({
+  ...dataDiskDeps(node),
   monotonicMs: REAL_CLOCK.monotonicMs,
   listenMs: LISTEN_MS,
   mark: (name, detail) => events.debug("mark", { name, detail }),

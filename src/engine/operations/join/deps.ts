@@ -4,12 +4,12 @@
  */
 import type { Host } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
-import type { Events } from "../ports.ts";
+import type { Events } from "../deps.ts";
 
 /** A data disk's ownership marker: the name of its node, or null if it has no marker. */
 export type DiskMark = { readonly node: string } | "unreadable" | null;
 
-export type DataDiskPorts = {
+export type DataDiskDeps = {
   readonly name: string;
   /** The directories of `[data] dirs`. */
   dataDirs(): readonly string[];
@@ -19,7 +19,7 @@ export type DataDiskPorts = {
   readMark(dir: string): Task<DiskMark>;
 };
 
-export type FirstStartPorts = DataDiskPorts &
+export type FirstStartDeps = DataDiskDeps &
   Pick<Host, "monotonicMs" | "mark"> & {
     /** How long the node listens for members before it may found a cluster. */
     readonly listenMs: number;

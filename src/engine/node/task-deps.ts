@@ -3,7 +3,7 @@
  * and timers, and HTTP to the admin ports.
  */
 import { futureOf } from "../host/task.ts";
-import type { AdminPorts, Clock } from "../operations/ports.ts";
+import type { AdminDeps, Clock } from "../operations/deps.ts";
 import { adminAnswerIn, exchange } from "./http/ask-node.ts";
 
 export const REAL_CLOCK: Clock = {
@@ -15,7 +15,7 @@ export const REAL_CLOCK: Clock = {
   },
 };
 
-export const ADMIN_PORTS: AdminPorts = {
+export const ADMIN_PORTS: AdminDeps = {
   ...REAL_CLOCK,
   *admin(node, route, timeoutMs, ...asked) {
     const reply = yield* futureOf(exchange(node, route, timeoutMs, ...asked));

@@ -19,7 +19,7 @@ type NodeFacts = {
   readonly isLearner: boolean;
 };
 
-export type ApiPorts = {
+export type ApiDeps = {
   readonly store: RevisionStore;
   readonly access: AdminAccess;
   readonly limits: EtcdLimits;
@@ -63,7 +63,7 @@ export type ApiStream = {
 };
 
 export type Api = {
-  readonly ports: ApiPorts;
+  readonly deps: ApiDeps;
   call(
     name: "grant" | "range" | "txn",
     request: Message,

@@ -1,5 +1,5 @@
 /**
- * What the tasks of this folder need from a driver (docs/design/operations.md). `node/task-ports.ts`
+ * What the tasks of this folder need from a driver (docs/design/operations.md). `node/task-deps.ts`
  * has the real implementations, and `sim/operations` the simulated ones.
  */
 import type { NodeId } from "../base/ids.ts";
@@ -13,7 +13,7 @@ import type { ReplicaView } from "./replica-view.ts";
 
 export type Clock = Pick<Host, "timer" | "monotonicMs" | "timeMs">;
 
-export type AdminPorts = Clock & {
+export type AdminDeps = Clock & {
   /**
    * Sends one request to a node's admin port. Throws the node's error, UNAVAILABLE, TIMEOUT, or for a
    * write that may have arrived PAXOS_OUTCOME_UNKNOWN.
@@ -45,7 +45,7 @@ export type Terminal = {
 };
 
 /** The dependencies of a command, which runs on the operator's machine. */
-export type CommandPorts = AdminPorts & {
+export type CommandDeps = AdminDeps & {
   readonly terminal: Terminal;
   readonly cluster: AdminCluster;
   /** The command's `--timeout`. */

@@ -1,5 +1,5 @@
 /**
- * The real `S3Ports`: the common host, the database of small chunks, and the replica's rows.
+ * The real `S3Deps`: the common host, the database of small chunks, and the replica's rows.
  */
 
 import { EngineError, unlessDamaged } from "../../base/errors.ts";
@@ -8,8 +8,8 @@ import type { Places } from "../../base/zones.ts";
 import type { NoteRows } from "../../host/note.ts";
 import type { Future } from "../../host/task.ts";
 import { allMembers, leavingOf, placesOf } from "../../paxos/cluster-map.ts";
-import type { S3Ports, S3Settings, SmallRows, UsedDisk } from "../../s3/chunks/ports.ts";
-import { SMALL_BYTES_MAX } from "../../s3/chunks/ports.ts";
+import type { S3Deps, S3Settings, SmallRows, UsedDisk } from "../../s3/chunks/deps.ts";
+import { SMALL_BYTES_MAX } from "../../s3/chunks/deps.ts";
 import { Rows } from "../../s3/metadata/rows.ts";
 import { LAST_KEY } from "../../store/keys.ts";
 import type { Space } from "../../store/os/file-system.ts";
@@ -22,7 +22,7 @@ import type { Disk } from "../store/disk.ts";
 import { commitOn, notesOn } from "../store/service-rows.ts";
 
 type Options = Pick<HostOptions, "mark" | "halt"> &
-  Pick<S3Ports, "isGateOpen" | "setServing"> & {
+  Pick<S3Deps, "isGateOpen" | "setServing"> & {
     readonly config: NodeConfig;
     readonly disk: Disk;
     readonly dataDisks: DataDisks;
@@ -31,12 +31,12 @@ type Options = Pick<HostOptions, "mark" | "halt"> &
     answer(request: Request): Future<Answer>;
   };
 
-export class NodeS3Ports extends NodeHost implements S3Ports {
+export class NodeS3Deps extends NodeHost implements S3Deps {
   readonly settings: S3Settings;
   readonly small: SmallRows;
   readonly notes: NoteRows;
-  readonly isGateOpen: S3Ports["isGateOpen"];
-  readonly setServing: S3Ports["setServing"];
+  readonly isGateOpen: S3Deps["isGateOpen"];
+  readonly setServing: S3Deps["setServing"];
   rowReadCount = 0;
   private readonly replica: Replica;
   private readonly dataDisks: DataDisks;
