@@ -14,8 +14,8 @@ import { initialQueue, stepQueue } from "../src/engine/log/merge/queue/queue.ts"
 import { rows } from "../src/engine/log/merge/records.ts";
 import { areas } from "../src/engine/sim/areas.ts";
 import { runMergeSeed } from "../src/engine/sim/log/seed.ts";
-import { parseStory } from "../src/engine/sim/story/grammar.ts";
-import { Story } from "../src/engine/sim/story/script.ts";
+import { parseStory } from "../src/engine/sim/scenario/grammar.ts";
+import { Scenario } from "../src/engine/sim/scenario/script.ts";
 import { applyFlush, setFile } from "../src/engine/sim/world/disk.ts";
 import { CoreBench, newDisk } from "./log/merge/core-bench.ts";
 import { A, configOf, hashesOf, P } from "./log/merge/fixture.ts";
@@ -123,9 +123,9 @@ function marksOfStories(): ReadonlyMap<string, string> {
   for (const file of [
     ...new Bun.Glob("fixtures/scenarios/{merge,log,promotion,witness}/*.txt").scanSync(root),
   ].sort()) {
-    const story = new Story(areas);
-    for (const stanza of parseStory(read(file))) story.answerStanza(stanza);
-    for (const name of story.open?.world.trace.marks.keys() ?? [])
+    const scenario = new Scenario(areas);
+    for (const stanza of parseStory(read(file))) scenario.answerStanza(stanza);
+    for (const name of scenario.open?.world.trace.marks.keys() ?? [])
       if (!met.has(name)) met.set(name, file);
   }
   return met;

@@ -28,7 +28,7 @@ async function run(
   return { stdout, stderr, status };
 }
 
-const STORY = `# Two nodes talk, and one goes down.
+const SCENARIO = `# Two nodes talk, and one goes down.
 world toy nodes=a,b
 ----
 a up: b=1
@@ -48,13 +48,13 @@ error[PARSE]: unknown verb fly: \`help\` lists the verbs
 
 describe("in a pipe", () => {
   test("a scenario's transcript equals the scenario", async () => {
-    expect(await run(["repl"], STORY)).toEqual({ stdout: STORY, stderr: "", status: 0 });
+    expect(await run(["repl"], SCENARIO)).toEqual({ stdout: SCENARIO, stderr: "", status: 0 });
   });
 
   test("expected output is skipped, verbs need no separator, and line ends may be CRLF", async () => {
     const typed =
       "# Two nodes talk, and one goes down.\r\nworld toy nodes=a,b\r\n----\r\nwrong\r\n\r\n\ncrash b\nrun 15ms show=none; status\n\nfly";
-    expect((await run(["repl"], typed)).stdout).toBe(STORY);
+    expect((await run(["repl"], typed)).stdout).toBe(SCENARIO);
   });
 
   test("an unparsable line exits with 2, after the lines before it have run", async () => {
@@ -166,12 +166,12 @@ describe("sim run", () => {
     const folder = await mkdtemp(join(tmpdir(), "cairn-test-"));
     const file = join(folder, "story.txt");
     try {
-      await writeFile(file, STORY);
+      await writeFile(file, SCENARIO);
       expect(await run(["sim", "run", file])).toMatchObject({
         status: 0,
         stdout: `${file}: same\n`,
       });
-      await writeFile(file, STORY.replace("b down", "b up"));
+      await writeFile(file, SCENARIO.replace("b down", "b up"));
       const different = await run(["sim", "run", file, "--json"]);
       expect(different.status).toBe(8);
       expect(JSON.parse(different.stdout)).toEqual({
@@ -185,7 +185,7 @@ describe("sim run", () => {
         ],
       });
       expect((await run(["sim", "run", file, "--rewrite"])).status).toBe(0);
-      expect(await readFile(file, "utf8")).toBe(STORY);
+      expect(await readFile(file, "utf8")).toBe(SCENARIO);
     } finally {
       await rm(folder, { recursive: true });
     }

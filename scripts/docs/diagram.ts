@@ -4,8 +4,8 @@
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { areas } from "../../src/engine/sim/areas.ts";
-import { parseCalls, parseStory } from "../../src/engine/sim/story/grammar.ts";
-import { Story } from "../../src/engine/sim/story/script.ts";
+import { parseCalls, parseStory } from "../../src/engine/sim/scenario/grammar.ts";
+import { Scenario } from "../../src/engine/sim/scenario/script.ts";
 import { ROOT, scenariosIn } from "./pages.ts";
 
 export const DIAGRAM_PATH = "docs/lost-write.svg";
@@ -16,11 +16,11 @@ export function readmeDiagram(): string {
   const write = (_path: string, text: string): void => {
     picture = text;
   };
-  const story = new Story(areas, { files: { isFile: () => false, read: () => "", write } });
+  const scenario = new Scenario(areas, { files: { isFile: () => false, read: () => "", write } });
   const [example = ""] = scenariosIn(readFileSync(join(ROOT, "README.md"), "utf8"));
-  for (const stanza of parseStory(example)) story.answerStanza(stanza);
+  for (const stanza of parseStory(example)) scenario.answerStanza(stanza);
   const show = SHOWN.map((name) => `volume.${name}`).join();
-  const answer = story.answer(parseCalls(`diagram ${DIAGRAM_PATH} 30 show=${show}`));
+  const answer = scenario.answer(parseCalls(`diagram ${DIAGRAM_PATH} 30 show=${show}`));
   if (picture === "") throw new Error(`the README's example draws nothing: ${answer.join(" ")}`);
   return picture;
 }

@@ -10,8 +10,8 @@ import { readCapture } from "../engine/capture/read.ts";
 import { readImage } from "../engine/node/directory/image.ts";
 import { areas as simulated } from "../engine/sim/areas.ts";
 import { realArea } from "../engine/sim/real/area.ts";
-import type { Area } from "../engine/sim/story/area.ts";
-import { printCalls } from "../engine/sim/story/grammar.ts";
+import type { Area } from "../engine/sim/scenario/area.ts";
+import { printCalls } from "../engine/sim/scenario/grammar.ts";
 
 /** The path that stands for the capture of the tour `repair`, which is compiled in. */
 const TOUR_PATH = "@broken";

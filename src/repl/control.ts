@@ -5,7 +5,7 @@
  */
 import { closeSync, constants, openSync, readSync, writeSync } from "node:fs";
 import { concatBytes } from "../engine/base/bytes.ts";
-import type { Watch } from "../engine/sim/story/script.ts";
+import type { Watch } from "../engine/sim/scenario/script.ts";
 import { setModes, suspend } from "./keyboard.ts";
 
 /** The interval for polling the terminal. Shorter commands never touch it. */

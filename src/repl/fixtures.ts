@@ -16,8 +16,8 @@ import { EngineError } from "../engine/base/errors.ts";
 import { nearest } from "../engine/base/nearest.ts";
 import { badLine, keyIn } from "../engine/node/config/toml-section.ts";
 import { FIXTURE_LIMIT, readText } from "../engine/node/os/read-whole.ts";
-import { type Area, keysOf } from "../engine/sim/story/area.ts";
-import { type Call, printCalls } from "../engine/sim/story/grammar.ts";
+import { type Area, keysOf } from "../engine/sim/scenario/area.ts";
+import { type Call, printCalls } from "../engine/sim/scenario/grammar.ts";
 
 export type Fixture = {
   readonly name: string;

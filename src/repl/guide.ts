@@ -3,7 +3,7 @@
  * line goes to the simulated session. An explanation is true only of the tour's own world, so the
  * user's changes are taken back before the tour goes on.
  */
-import { type Call, parseCalls, printCalls } from "../engine/sim/story/grammar.ts";
+import { type Call, parseCalls, printCalls } from "../engine/sim/scenario/grammar.ts";
 import type { Dialogue, Line } from "./repl.ts";
 import type { Session } from "./session.ts";
 import { allTours, type Tour } from "./tours.ts";
@@ -18,13 +18,13 @@ export class Guide implements Dialogue {
   private readonly session: Session;
   /** The index of the step that Enter runs. Past the last one, the tour is over. */
   private next = 0;
-  /** What `story` printed after the last step. */
+  /** What `scenario` printed after the last step. */
   private expected: string;
 
   constructor(tour: Tour, session: Session) {
     this.tour = tour;
     this.session = session;
-    this.expected = this.story();
+    this.expected = this.scenario();
   }
 
   get name(): string {
@@ -60,7 +60,7 @@ export class Guide implements Dialogue {
     const notes = this.isOnTrack() ? [] : [this.rewind()];
     const said = this.session.answer(step.calls);
     this.next++;
-    this.expected = this.story();
+    this.expected = this.scenario();
     return [...notes, ...said, ...this.announcement()];
   }
 
@@ -83,12 +83,12 @@ export class Guide implements Dialogue {
     return this.next >= this.tour.steps.length;
   }
 
-  private story(): string {
+  private scenario(): string {
     return this.session.answer(parseCalls("story")).join("\n");
   }
 
   private isOnTrack(): boolean {
-    return this.story() === this.expected;
+    return this.scenario() === this.expected;
   }
 
   private rewind(): string {

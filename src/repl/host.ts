@@ -15,8 +15,8 @@ import { utf8 } from "../engine/base/bytes.ts";
 import { EngineError } from "../engine/base/errors.ts";
 import { decodeText } from "../engine/base/text.ts";
 import { SCENARIO_LIMIT, tooLarge } from "../engine/node/os/read-whole.ts";
-import { printCalls } from "../engine/sim/story/grammar.ts";
-import type { Host } from "../engine/sim/story/script.ts";
+import { printCalls } from "../engine/sim/scenario/grammar.ts";
+import type { Host } from "../engine/sim/scenario/script.ts";
 import { CommandWatch, type ControlOptions } from "./control.ts";
 
 /** Recognises a scenario by lines that no TOML file has. */

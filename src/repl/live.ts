@@ -5,10 +5,10 @@
 import { EngineError, errorTable } from "../engine/base/errors.ts";
 import { nearest } from "../engine/base/nearest.ts";
 import { areas } from "../engine/sim/areas.ts";
-import { answerLine, type Call } from "../engine/sim/story/grammar.ts";
-import { listLines } from "../engine/sim/story/help.ts";
-import { Story } from "../engine/sim/story/script.ts";
-import { errorLine } from "../engine/sim/story/verbs.ts";
+import { answerLine, type Call } from "../engine/sim/scenario/grammar.ts";
+import { listLines } from "../engine/sim/scenario/help.ts";
+import { Scenario } from "../engine/sim/scenario/script.ts";
+import { errorLine } from "../engine/sim/scenario/verbs.ts";
 import type { TypedLine } from "./pipe.ts";
 import { shellSyntaxIn } from "./shell-syntax.ts";
 
@@ -129,7 +129,7 @@ export class LiveSession {
   /** Refuses a verb of the simulator, and a first word that no command has. */
   private mustBeGroup(words: readonly string[]): void {
     const [first = ""] = words;
-    const verbs = [...new Story(areas).verbs(), ...areas.flatMap((area) => area.verbs)];
+    const verbs = [...new Scenario(areas).verbs(), ...areas.flatMap((area) => area.verbs)];
     const simulated = verbs.find(({ name }) => startsWith(words, name));
     if (simulated !== undefined)
       throw new EngineError(

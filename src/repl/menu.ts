@@ -2,7 +2,7 @@
  * The way into the REPL on a terminal: the list of built-in fixtures, which the user opens by
  * number or name, and the first commands that each suggests.
  */
-import { parseCalls, printCalls } from "../engine/sim/story/grammar.ts";
+import { parseCalls, printCalls } from "../engine/sim/scenario/grammar.ts";
 import type { Fixture } from "./fixtures.ts";
 import type { Session } from "./session.ts";
 

@@ -6,7 +6,12 @@
  * Nothing after `exit` is read.
  */
 import { SCENARIO_LIMIT, tooLarge } from "../engine/node/os/read-whole.ts";
-import { type Call, printStanza, type Stanza, StanzaReader } from "../engine/sim/story/grammar.ts";
+import {
+  type Call,
+  printStanza,
+  type Stanza,
+  StanzaReader,
+} from "../engine/sim/scenario/grammar.ts";
 import { beforeExit } from "./session.ts";
 
 /** A line of verbs as it was written, with those of its calls that are to run. */

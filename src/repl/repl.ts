@@ -15,8 +15,8 @@ import {
   goesOn,
   parseCalls,
   withoutComment,
-} from "../engine/sim/story/grammar.ts";
-import { errorLine } from "../engine/sim/story/verbs.ts";
+} from "../engine/sim/scenario/grammar.ts";
+import { errorLine } from "../engine/sim/scenario/verbs.ts";
 import { appendHistory, HISTORY_COUNT_MAX, historyFile, openHistory } from "./history.ts";
 import { HistorySearch } from "./history-search.ts";
 import { isControl, Keyboard, type Keystroke } from "./keyboard.ts";

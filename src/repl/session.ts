@@ -3,9 +3,9 @@
  * words. A simulated world implements it. The interactive loop and the pipe depend on nothing else.
  */
 import { EngineError } from "../engine/base/errors.ts";
-import type { Area } from "../engine/sim/story/area.ts";
-import { type Call, parseCalls } from "../engine/sim/story/grammar.ts";
-import { type Host, Story } from "../engine/sim/story/script.ts";
+import type { Area } from "../engine/sim/scenario/area.ts";
+import { type Call, parseCalls } from "../engine/sim/scenario/grammar.ts";
+import { type Host, Scenario } from "../engine/sim/scenario/script.ts";
 import type { Failure } from "../engine/sim/world/trace.ts";
 
 export type Session = {
@@ -36,16 +36,16 @@ export function simulatedSession(
   worldLine: string | null,
   host: Host = {},
 ): { session: Session; greeting: readonly string[] } {
-  const story = new Story(areas, { keepsCheckpoints: true, ...host });
+  const scenario = new Scenario(areas, { keepsCheckpoints: true, ...host });
   const session: Session = {
     name: "cairn",
-    answer: (calls) => story.answer(calls),
-    failures: () => story.failures,
-    completions: (words) => story.completions(words),
+    answer: (calls) => scenario.answer(calls),
+    failures: () => scenario.failures,
+    completions: (words) => scenario.completions(words),
   };
   const greeting = worldLine === null ? [] : session.answer(parseCalls(worldLine));
-  if (worldLine !== null && story.open === null) {
-    const [failure] = story.failures;
+  if (worldLine !== null && scenario.open === null) {
+    const [failure] = scenario.failures;
     if (worldLine.startsWith("world real ") && failure !== undefined)
       throw new EngineError(failure.code, failure.message);
     throw new EngineError("PARSE", `${worldLine}: ${greeting.join(" ")}`);

@@ -19,7 +19,7 @@ import storeSync from "../../fixtures/tours/store-sync.txt";
 import volumeResend from "../../fixtures/tours/volume-resend.txt";
 import { EngineError } from "../engine/base/errors.ts";
 import { nearest } from "../engine/base/nearest.ts";
-import { type Call, parseStory } from "../engine/sim/story/grammar.ts";
+import { type Call, parseStory } from "../engine/sim/scenario/grammar.ts";
 
 export type TourStep = {
   readonly explanation: readonly string[];

@@ -56,7 +56,7 @@ type Copy = { readonly dir: string; readonly model: Model; readonly writes: numb
 
 class ModelRun {
   /** What has happened, a line for each step. */
-  readonly story: string[] = [];
+  readonly scenario: string[] = [];
   private readonly rng: Prng;
   private readonly folder: string;
   private readonly cluster: InnerCluster;
@@ -106,7 +106,7 @@ class ModelRun {
   private async write(seed: number): Promise<void> {
     const rng = prng(seed);
     const done = await nextOf(rng, WRITES)(this.scene(rng));
-    if (done !== null) this.story.push(done);
+    if (done !== null) this.scenario.push(done);
     for (const { writes } of this.copies) writes.push(seed);
   }
 
@@ -124,7 +124,7 @@ class ModelRun {
   }
 
   private async takeCopy(): Promise<void> {
-    this.story.push(`copy ${this.copies.length}`);
+    this.scenario.push(`copy ${this.copies.length}`);
     const dir = join(this.folder, `copy-${++this.counter}`);
     await this.cluster.stop();
     await cp(this.cluster.dir, dir, { recursive: true });
@@ -136,7 +136,7 @@ class ModelRun {
   private async revert(): Promise<void> {
     const { rng, cluster, copies } = this;
     const copy = nextOf(rng, copies.slice(-2));
-    this.story.push(`revert to copy ${copies.indexOf(copy)}`);
+    this.scenario.push(`revert to copy ${copies.indexOf(copy)}`);
     copies.length = copies.indexOf(copy) + 1;
     const lost = [...copy.writes];
     for (const { writes } of copies) writes.length -= lost.length;
@@ -149,7 +149,7 @@ class ModelRun {
     for (const seed of lost.slice(0, 12)) await this.write(seed);
     // A stamp that is only equal to the last backup's would prove nothing anyway.
     for (const name of Object.keys(this.model.volumes).sort())
-      this.story.push(await writeBlocksOf(this.scene(rng), name));
+      this.scenario.push(await writeBlocksOf(this.scene(rng), name));
     await this.backUp();
   }
 
@@ -157,7 +157,7 @@ class ModelRun {
   private async recoverNode(): Promise<void> {
     const { cluster } = this;
     const others = this.ids.slice(1);
-    this.story.push("node recover");
+    this.scenario.push("node recover");
     await cluster.settle();
     await cluster.stop();
     for (const id of others) await rm(join(cluster.dir, id, "store"), { recursive: true });
@@ -176,7 +176,7 @@ class ModelRun {
     const names = Object.keys(model.volumes).filter((name) => canGoBack(name, model, copy.model));
     if (names.length === 0) return;
     const name = nextOf(rng, names.sort());
-    this.story.push(`put back the mirrors of ${name} from copy ${this.copies.indexOf(copy)}`);
+    this.scenario.push(`put back the mirrors of ${name} from copy ${this.copies.indexOf(copy)}`);
     await cluster.stop();
     for (const id of this.ids) {
       const mirror = join(id, "volumes", name);
@@ -188,7 +188,7 @@ class ModelRun {
     // The command would first wait some seconds to see whether the volume stays suspended.
     const client = new VolumeClient(await resolveCluster(cluster.dir), TIMEOUT_MS);
     await client.ask("POST /volumes/:name/recover", { name, body: { acceptLoss: true } }).then(
-      () => this.story.push(`volume recover ${name}`),
+      () => this.scenario.push(`volume recover ${name}`),
       (error: { code?: string }) => error.code === "VOLUME_NOT_SUSPENDED" || Promise.reject(error),
     );
     await relearnVolumes({ cluster, model });
@@ -196,10 +196,10 @@ class ModelRun {
 
   private async backUp(): Promise<void> {
     const full = nextChance(this.rng, 0.15) ? ["--full"] : [];
-    this.story.push(["backup", ...full].join(" "));
+    this.scenario.push(["backup", ...full].join(" "));
     const words = ["backup", "create", "--to", this.target, ...full];
     const made = await this.cluster.run<{ backup: number; checked: object | null }>(...words);
-    this.story.push(`made ${made.backup}`);
+    this.scenario.push(`made ${made.backup}`);
     deepStrictEqual(made.checked, full.length > 0 ? { wrongPieces: 0, damagedFiles: 0 } : null);
     this.records.set(made.backup, expectedOf(this.model));
   }
@@ -210,7 +210,7 @@ class ModelRun {
       nextOf(rng, ["--keep 1", "--keep 2", "--keep 3", "--keep-daily 2", "--keep-weekly 1"]),
       nextOf(rng, ["", "--keep-monthly 2", "--drop-deleted", "--dry-run"]),
     ].flatMap((rule) => rule.match(/\S+/g) ?? []);
-    this.story.push(`prune ${rules.join(" ")}`);
+    this.scenario.push(`prune ${rules.join(" ")}`);
     const words = ["backup", "prune", "--from", this.target, ...rules];
     const { removed } = await command<{ removed: number[] }>(...words);
     if (removed.includes(Math.max(...records.keys()))) throw new Error("the newest backup is gone");
@@ -223,7 +223,7 @@ class ModelRun {
     deepStrictEqual(verified.intact, numbers);
     const byCommand = this.usesCommand ? nextOf(this.rng, numbers) : null;
     for (const [number, expected] of this.records) {
-      this.story.push(`restore ${number}`);
+      this.scenario.push(`restore ${number}`);
       await using restored = new InnerCluster(join(this.folder, `restored-${number}`));
       if (number === byCommand) {
         const words = ["--backup", String(number), "--dir", restored.dir, "--nodes", "1"];
@@ -268,9 +268,9 @@ export async function runModel(seed: number): Promise<readonly string[]> {
   await using folder = await emptyFolder();
   const model = new ModelRun(seed, folder.path);
   await model.run().catch((cause: Error) => {
-    throw new Error(`seed ${seed}: ${model.story.join("; ")}\n${cause.message}`, { cause });
+    throw new Error(`seed ${seed}: ${model.scenario.join("; ")}\n${cause.message}`, { cause });
   });
-  return model.story;
+  return model.scenario;
 }
 
 /** Runs several seeds at a time, because each mostly waits for elections. */
@@ -282,7 +282,7 @@ export async function runModelSeeds(first: number, last: number) {
     while (next <= last) {
       const seed = next++;
       const failure = await runModel(seed).then(
-        (story) => void steps.push(...story),
+        (scenario) => void steps.push(...scenario),
         (error: Error) => error.message,
       );
       if (failure !== undefined) failures.push(failure);

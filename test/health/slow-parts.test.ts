@@ -10,8 +10,8 @@ import { overviewMetrics } from "../../src/engine/node/overview/metrics.ts";
 import type { NodeScene } from "../../src/engine/sim/node/area.ts";
 import { assessWorld } from "../../src/engine/sim/operations/assessment.ts";
 import { simulatedMetrics } from "../../src/engine/sim/operations/reports.ts";
-import { parseCalls } from "../../src/engine/sim/story/grammar.ts";
-import { Story } from "../../src/engine/sim/story/script.ts";
+import { parseCalls } from "../../src/engine/sim/scenario/grammar.ts";
+import { Scenario } from "../../src/engine/sim/scenario/script.ts";
 import { areas } from "../../src/repl/areas.ts";
 
 const QUIET: Timings = { flushMs: {}, openFlushMs: {}, roundTripMs: {}, timerDelayMs: 0 };
@@ -26,11 +26,11 @@ function named(reports: Record<string, Partial<Timings> | null>): string[] {
 }
 
 function session(line: string) {
-  const story = new Story(areas, {});
+  const scenario = new Scenario(areas, {});
   const type = (text: string): void =>
-    expect(story.answer(parseCalls(text)).join("\n")).not.toContain("error[");
+    expect(scenario.answer(parseCalls(text)).join("\n")).not.toContain("error[");
   type(`world node; volume delete v; ${line}`);
-  const { operations } = story.open!.memory as NodeScene;
+  const { operations } = scenario.open!.memory as NodeScene;
   return {
     type,
     node: (id: string) => operations.nodeAt(nodeId(id))!,

@@ -1,7 +1,7 @@
 /** Runs seeds against deliberate bugs. `fixtures/mutants.txt` records one that catches each. */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
-import type { Area } from "../../src/engine/sim/story/area.ts";
+import type { Area } from "../../src/engine/sim/scenario/area.ts";
 import { ROOT } from "./files.ts";
 import type { Mutant } from "./mutant.ts";
 import { importSwitched, switchOn } from "./switched.ts";

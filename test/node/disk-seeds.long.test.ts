@@ -32,7 +32,7 @@ const FOREIGN = [
 const EXTENT = "extent.7";
 
 class Run {
-  readonly story: string[] = [];
+  readonly scenario: string[] = [];
   machine!: Awaited<ReturnType<typeof startMachine>>;
   private readonly listed = new Set<string>();
   private readonly stalled = new Set<string>();
@@ -149,7 +149,7 @@ class Run {
     this.stalled.clear();
     for (const disk of [...this.unmounted]) this.mount(disk);
     for (let round = 0; round < 6; round++) await machine.check().then(machine.work);
-    this.story.push(JSON.stringify(machine.disks.status()));
+    this.scenario.push(JSON.stringify(machine.disks.status()));
     for (const [id, block] of this.chunks)
       expect(await promised(machine.lane.chunks.read(id, 0)), "a chunk is unreadable").toEqual(
         block,
@@ -192,8 +192,8 @@ class Run {
   }
 
   private async putChunk(): Promise<void> {
-    const id = chunkIdOf(9, this.story.length);
-    const block = makeBlock(id, 0, [new Uint8Array(99).fill(this.story.length)], 99);
+    const id = chunkIdOf(9, this.scenario.length);
+    const block = makeBlock(id, 0, [new Uint8Array(99).fill(this.scenario.length)], 99);
     const write = { kind: "chunk.write", id, index: 0, isLast: true, block } as const;
     const answer = await promised(this.machine.lane.answer(write));
     if (answer.kind === "chunk.ack") this.chunks.set(id, block);
@@ -201,7 +201,7 @@ class Run {
 
   private async createMirror(name: string): Promise<void> {
     if (this.volumes.has(name)) return;
-    const volume = this.story.length;
+    const volume = this.scenario.length;
     const mirror = this.machine.mirrors["create"]({ volume, name, sizeBytes: 2 ** 20 });
     await this.machine.rest();
     if (mirror?.open == null) return;
@@ -225,7 +225,7 @@ test.each(Array.from({ length: SEED_COUNT }, (_, at) => at + 1))(
       for (let count = 0; count < STEP_COUNT; count++) {
         const possible = count < EARLY_STEP_COUNT ? early : kinds;
         const [kind, disk] = [nextOf(rng, possible), nextOf(rng, DISKS)];
-        run.story.push(`${kind} ${disk}`);
+        run.scenario.push(`${kind} ${disk}`);
         await run.steps[kind]?.(disk);
         await run.machine.check();
         if (nextChance(rng, 0.3)) await run.machine.work();
@@ -236,7 +236,7 @@ test.each(Array.from({ length: SEED_COUNT }, (_, at) => at + 1))(
       run.expectNothingDeleted();
       run.expectNothingForgotten();
     } catch (error) {
-      console.error(`seed ${seed}: ${run.story.join(", ")}`);
+      console.error(`seed ${seed}: ${run.scenario.join(", ")}`);
       throw error;
     } finally {
       run.machine.stop();

@@ -11,8 +11,8 @@ import { FINALIZE_OPS, PUT_FINALIZED } from "../../src/engine/paxos/finalized.ts
 import { emptyLayer, lay } from "../../src/engine/paxos/services/layer.ts";
 import { overlaid } from "../../src/engine/paxos/services/view.ts";
 import type { NodeScene } from "../../src/engine/sim/node/area.ts";
-import { parseCalls } from "../../src/engine/sim/story/grammar.ts";
-import { Story } from "../../src/engine/sim/story/script.ts";
+import { parseCalls } from "../../src/engine/sim/scenario/grammar.ts";
+import { Scenario } from "../../src/engine/sim/scenario/script.ts";
 import { applyFlush, DiskSnapshot, emptyDisk, flipBit } from "../../src/engine/sim/world/disk.ts";
 import { LOG_FORMAT_KEY } from "../../src/engine/store/keys.ts";
 import { refused } from "../../src/engine/wire/messages.ts";
@@ -22,11 +22,11 @@ const NODES = "world node; volume delete v; auto on; log add text=one; run 1s";
 const BY_EARLIER = FINALIZE_OPS.map((op) => ({ ...op, value: Uint8Array.of(4) }));
 
 function session(line: string) {
-  const story = new Story(areas, {});
+  const scenario = new Scenario(areas, {});
   const type = (text: string): void =>
-    expect(story.answer(parseCalls(text)).join("\n")).not.toContain("error[");
+    expect(scenario.answer(parseCalls(text)).join("\n")).not.toContain("error[");
   type(line);
-  const scene = story.open!.memory as NodeScene;
+  const scene = scenario.open!.memory as NodeScene;
   const snapOf = (id: string): Snapshot => new DiskSnapshot(scene.world.diskOf(nodeId(id)), id);
   const raised = (): string => [..."abc"].filter((id) => hasBundleFormat(snapOf(id))).join("");
   return { type, scene, snapOf, raised };

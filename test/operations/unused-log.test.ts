@@ -6,18 +6,18 @@ import type { LogStatus, MergeStatus } from "../../src/engine/log/api/status.ts"
 import { UseWatch } from "../../src/engine/operations/log/use-watch.ts";
 import type { NodeScene } from "../../src/engine/sim/node/area.ts";
 import { assessWorld } from "../../src/engine/sim/operations/assessment.ts";
-import { parseCalls } from "../../src/engine/sim/story/grammar.ts";
-import { Story } from "../../src/engine/sim/story/script.ts";
+import { parseCalls } from "../../src/engine/sim/scenario/grammar.ts";
+import { Scenario } from "../../src/engine/sim/scenario/script.ts";
 import { type Answer, refused } from "../../src/engine/wire/messages.ts";
 import { areas } from "../../src/repl/areas.ts";
 
 /** Whole nodes whose log has come to rest. The primary stores no entries itself. */
 function restingWorld(settings = "") {
-  const story = new Story(areas, {});
+  const scenario = new Scenario(areas, {});
   const type = (text: string): void =>
-    expect(story.answer(parseCalls(text)).join("\n")).not.toContain("error[");
+    expect(scenario.answer(parseCalls(text)).join("\n")).not.toContain("error[");
   type(`world node storage=b,c ${settings}; volume delete v; auto on; run 2s`);
-  const { operations, world } = story.open!.memory as NodeScene;
+  const { operations, world } = scenario.open!.memory as NodeScene;
   const { log } = operations.services;
   let startCount = 0;
   world.onStart.push(() => startCount++);

@@ -4,17 +4,17 @@ import { nodeId } from "../../src/engine/base/ids.ts";
 import type { NodeScene } from "../../src/engine/sim/node/area.ts";
 import { assessWorld } from "../../src/engine/sim/operations/assessment.ts";
 import { checkHealthy } from "../../src/engine/sim/operations/checkers.ts";
-import { parseCalls } from "../../src/engine/sim/story/grammar.ts";
-import { Story } from "../../src/engine/sim/story/script.ts";
+import { parseCalls } from "../../src/engine/sim/scenario/grammar.ts";
+import { Scenario } from "../../src/engine/sim/scenario/script.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
 import { areas } from "../../src/repl/areas.ts";
 
 function session(line: string) {
-  const story = new Story(areas, {});
+  const scenario = new Scenario(areas, {});
   const type = (text: string): void =>
-    expect(story.answer(parseCalls(text)).join("\n")).not.toContain("error[");
+    expect(scenario.answer(parseCalls(text)).join("\n")).not.toContain("error[");
   type(line);
-  return { type, scene: story.open?.memory as NodeScene };
+  return { type, scene: scenario.open?.memory as NodeScene };
 }
 
 /** Checks O-healthy again and again until the cluster is called healthy. */

@@ -5,7 +5,7 @@ import { checkExample } from "../../scripts/docs/example.ts";
 import { commandsIn, readPages, scenariosIn, wordsOf } from "../../scripts/docs/pages.ts";
 import { parseWords } from "../../src/cmd/cli/parse.ts";
 import { registry } from "../../src/cmd/registry.ts";
-import { parseStory } from "../../src/engine/sim/story/grammar.ts";
+import { parseStory } from "../../src/engine/sim/scenario/grammar.ts";
 
 /**
  * Simulated traces may change between releases. These scenarios wait for one outcome of a race, and

@@ -4,9 +4,9 @@ import { commonOptions } from "../../src/cmd/cli/spec.ts";
 import { registry } from "../../src/cmd/registry.ts";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import { areas } from "../../src/engine/sim/areas.ts";
-import { COMMANDS } from "../../src/engine/sim/story/command-table.ts";
-import { parseCalls } from "../../src/engine/sim/story/grammar.ts";
-import { Story } from "../../src/engine/sim/story/script.ts";
+import { COMMANDS } from "../../src/engine/sim/scenario/command-table.ts";
+import { parseCalls } from "../../src/engine/sim/scenario/grammar.ts";
+import { Scenario } from "../../src/engine/sim/scenario/script.ts";
 import { onlyComputes } from "../only-computes.ts";
 import { InMemory } from "./in-memory.ts";
 
@@ -20,7 +20,7 @@ const commands = registry
 
 describe("the registry", () => {
   const WORLDS = ["world node", "world sync spares=1", "world promotion"];
-  const verbsOf = (line: string) => new InMemory(line).story.verbs();
+  const verbsOf = (line: string) => new InMemory(line).scenario.verbs();
   const known = new Map(WORLDS.map((line) => [line, verbsOf(line)]));
   const homeOf = (name: string) =>
     WORLDS.find((line) => known.get(line)?.some((verb) => verb.name === name));
@@ -131,7 +131,7 @@ describe("commands", () => {
 
   test("files are read once, so a replay needs none", () => {
     const files = new Map([["notes", utf8("one\r\ntwo\n")]]);
-    const story = new Story(areas, {
+    const scenario = new Scenario(areas, {
       files: {
         isFile: (path) => files.has(path),
         readBytes: (path) => files.get(path) ?? new Uint8Array(),
@@ -139,7 +139,7 @@ describe("commands", () => {
         write: () => {},
       },
     });
-    const say = (line: string) => story.answer(parseCalls(line));
+    const say = (line: string) => scenario.answer(parseCalls(line));
     say("world node; s3 put notes docs/n; log add --lines notes --wait signed");
     files.clear();
     say("goto 1; goto 3");

@@ -1,13 +1,13 @@
 /** A session with files in memory, whose commands a test can interrupt. */
 import { EngineError } from "../../src/engine/base/errors.ts";
 import { areas } from "../../src/engine/sim/areas.ts";
-import { parseCalls } from "../../src/engine/sim/story/grammar.ts";
-import { Story, type Watch } from "../../src/engine/sim/story/script.ts";
+import { parseCalls } from "../../src/engine/sim/scenario/grammar.ts";
+import { Scenario, type Watch } from "../../src/engine/sim/scenario/script.ts";
 
 export class InMemory {
   readonly files = new Map<string, string>();
   private pollsLeft = Number.POSITIVE_INFINITY;
-  readonly story = new Story(areas, {
+  readonly scenario = new Scenario(areas, {
     keepsCheckpoints: true,
     files: {
       isFile: (path) => this.files.has(path),
@@ -22,7 +22,7 @@ export class InMemory {
   }
 
   say(line: string): string[] {
-    return this.story.answer(parseCalls(line));
+    return this.scenario.answer(parseCalls(line));
   }
 
   /** Presses Ctrl-C at the n-th poll. */
@@ -35,7 +35,9 @@ export class InMemory {
 
   /** Equal for two sessions in the same state. */
   get state(): string {
-    return [this.story.open?.world.trace.hash, ...this.say("status; queue; events 5")].join("\n");
+    return [this.scenario.open?.world.trace.hash, ...this.say("status; queue; events 5")].join(
+      "\n",
+    );
   }
 
   private read(path: string): string {

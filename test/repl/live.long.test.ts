@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { writeFile } from "node:fs/promises";
 import { dirname, join } from "node:path";
-import { parseStory } from "../../src/engine/sim/story/grammar.ts";
+import { parseStory } from "../../src/engine/sim/scenario/grammar.ts";
 import { cairn, emptyFolder, shell } from "../cli/run-cairn.ts";
 import { liveCluster } from "../cluster/cluster.ts";
 import { openScreen } from "./screen.ts";

@@ -8,7 +8,7 @@ import { join } from "node:path";
 import { nodeId } from "../../src/engine/base/ids.ts";
 import { openCheckpoint } from "../../src/engine/log/format/checkpoint.ts";
 import { loadSettings } from "../../src/engine/node/config/config.ts";
-import { checkScript } from "../../src/engine/sim/story/script.ts";
+import { checkScript } from "../../src/engine/sim/scenario/script.ts";
 import { treeIterate } from "../../src/engine/store/tree.ts";
 import { areas } from "../../src/repl/areas.ts";
 import { unpackCluster } from "../cluster/stored.ts";
@@ -68,7 +68,7 @@ test("a secondary takes over from a lost primary, and no real key signs", async 
   session.must("merge promote b quorum=1; run 1s; follow");
   session.say("merge run rounds=3"); // its steps for a fail
   expect(session.must("status")).toMatch(/log: primary b, epoch 2, signed 2,/);
-  const { note } = session.scene.log.story.register()!.head!;
+  const { note } = session.scene.log.scenario.register()!.head!;
   const { origin, logPublicKey } = (await loadSettings(cluster.path("a"))).merge;
   expect(() => openCheckpoint(note, { origin, publicKey: logPublicKey })).toThrow("no signature");
   session.must("node replace a; run 5s; follow; merge run rounds=2; run 10s");

@@ -1,7 +1,7 @@
 /** A verb has the status of its real command however it words its failure, and `--bail` goes by that. */
 import { expect, test } from "bun:test";
-import { parseCalls } from "../../src/engine/sim/story/grammar.ts";
-import { Story } from "../../src/engine/sim/story/script.ts";
+import { parseCalls } from "../../src/engine/sim/scenario/grammar.ts";
+import { Scenario } from "../../src/engine/sim/scenario/script.ts";
 import { areas } from "../../src/repl/areas.ts";
 import { LiveSession } from "../../src/repl/live.ts";
 
@@ -23,19 +23,19 @@ test.each([
   ["merge; add a x; round; crash a", "add a y", "UNAVAILABLE"],
   ["merge", "run 1s until=signed(5)", "TIMEOUT"],
 ])("a verb has a status: in world %s, `%s` is %s", (before, line, code) => {
-  const story = new Story(areas);
-  story.answer(parseCalls(`world ${before}`));
-  expect(story.failures).toEqual([]);
-  story.answer(parseCalls(`${line}; status`));
-  expect(story.failures.map((each) => each.code)).toEqual([code]);
+  const scenario = new Scenario(areas);
+  scenario.answer(parseCalls(`world ${before}`));
+  expect(scenario.failures).toEqual([]);
+  scenario.answer(parseCalls(`${line}; status`));
+  expect(scenario.failures.map((each) => each.code)).toEqual([code]);
 });
 
 test.each([true, false])(
   "a simulated script ends at its first failure only if it bails (%p)",
   (bails) => {
-    const story = new Story(areas, { bails });
-    story.answer(parseCalls("world table; put x 10; copy absent y; rm x"));
-    expect(story.answer(parseCalls("get x")).join()).toContain(bails ? "200" : "404");
+    const scenario = new Scenario(areas, { bails });
+    scenario.answer(parseCalls("world table; put x 10; copy absent y; rm x"));
+    expect(scenario.answer(parseCalls("get x")).join()).toContain(bails ? "200" : "404");
   },
 );
 

@@ -41,7 +41,7 @@ test("ls, cat and Tab lead to the files of the merge", () => {
     "merge/position.s1",
     "merge/position.s2",
   ]);
-  const tab = (line: string) => session.story.completions(line.split(" "));
+  const tab = (line: string) => session.scenario.completions(line.split(" "));
   expect([tab("cat p log"), tab("cat p merge/c"), tab("break mark sign.si")]).toEqual([
     ["logorder"],
     ["merge/currentsize"],

@@ -3,12 +3,12 @@ import { expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { areas } from "../../src/engine/sim/areas.ts";
-import { keysOf } from "../../src/engine/sim/story/area.ts";
-import { MARKS } from "../../src/engine/sim/story/topics/marks.ts";
-import { MESSAGES } from "../../src/engine/sim/story/topics/messages.ts";
-import { SETTINGS } from "../../src/engine/sim/story/topics/settings.ts";
-import { TERMS } from "../../src/engine/sim/story/topics/terms.ts";
-import { messageKinds } from "../../src/engine/sim/story/words.ts";
+import { keysOf } from "../../src/engine/sim/scenario/area.ts";
+import { MARKS } from "../../src/engine/sim/scenario/topics/marks.ts";
+import { MESSAGES } from "../../src/engine/sim/scenario/topics/messages.ts";
+import { SETTINGS } from "../../src/engine/sim/scenario/topics/settings.ts";
+import { TERMS } from "../../src/engine/sim/scenario/topics/terms.ts";
+import { messageKinds } from "../../src/engine/sim/scenario/words.ts";
 import { InMemory } from "./in-memory.ts";
 
 const session = new InMemory();
@@ -53,6 +53,6 @@ test("a word may be typed as the output shows it, and a misspelt one gets advice
 });
 
 test("Tab offers these topics only once something is typed", () => {
-  expect(session.story.completions(["help", "sync.cl"])).toEqual(["sync.cleared"]);
-  expect(session.story.completions(["help", ""])).not.toContain("sync.cleared");
+  expect(session.scenario.completions(["help", "sync.cl"])).toEqual(["sync.cleared"]);
+  expect(session.scenario.completions(["help", ""])).not.toContain("sync.cleared");
 });

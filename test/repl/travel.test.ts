@@ -1,8 +1,8 @@
 /** Time travel, numbered messages, `why`, `diagram` and interrupted commands, in every kind of world. */
 import { describe, expect, spyOn, test } from "bun:test";
 import { areas } from "../../src/engine/sim/areas.ts";
-import { svgOf } from "../../src/engine/sim/story/diagram-svg.ts";
-import { checkScript } from "../../src/engine/sim/story/script.ts";
+import { svgOf } from "../../src/engine/sim/scenario/diagram-svg.ts";
+import { checkScript } from "../../src/engine/sim/scenario/script.ts";
 import { Causes } from "../../src/engine/sim/world/causes.ts";
 import { Checkpoint } from "../../src/engine/sim/world/checkpoint.ts";
 import { World } from "../../src/engine/sim/world/world.ts";
@@ -89,7 +89,7 @@ describe.each(WORLDS)("world $name", ({ name, start, first, effect, long }) => {
   test("diagram draws a lane for each node, as text and as a picture", () => {
     const session = stopped();
     session.say("run 10ms");
-    const nodes = session.story.open?.world.nodeIds() ?? [];
+    const nodes = session.scenario.open?.world.nodeIds() ?? [];
     const [head = "", row] = session.say(`diagram show=${first}`);
     expect(head.trim().split(/ +/)).toEqual([...nodes]);
     expect(row).toMatch(new RegExp(`(├─+>│|│<─+┤|↺).* ${first}`));
@@ -138,7 +138,7 @@ describe("the list of commands", () => {
   test("an undo replays less than a tenth of the events", () => {
     const session = new InMemory("world sync");
     for (let n = 0; n < 100; n++) session.say(`kv put k${n} v`);
-    const { world } = session.story.open!;
+    const { world } = session.scenario.open!;
     using step = spyOn(World.prototype, "step");
     for (let n = 0; n < 10; n++) session.say("undo");
     expect(step.mock.calls.length / 10).toBeLessThan(world.eventCount / 10);

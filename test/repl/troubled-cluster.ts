@@ -9,8 +9,8 @@ import { join } from "node:path";
 import { nodeId } from "../../src/engine/base/ids.ts";
 import { createCluster } from "../../src/engine/node/directory/cluster-folder.ts";
 import type { RealScene } from "../../src/engine/sim/real/scene.ts";
-import { parseCalls } from "../../src/engine/sim/story/grammar.ts";
-import { Story } from "../../src/engine/sim/story/script.ts";
+import { parseCalls } from "../../src/engine/sim/scenario/grammar.ts";
+import { Scenario } from "../../src/engine/sim/scenario/script.ts";
 import { readMirror } from "../../src/engine/sim/volume/audit.ts";
 import { areas, realWorldLine } from "../../src/repl/areas.ts";
 import { killProcesses } from "../cluster/cluster.ts";
@@ -173,7 +173,7 @@ export class TroubledCluster extends VolumeCluster {
 export class RealSession {
   readonly files = new Map<string, string>();
   readonly greeting: string;
-  private readonly story = new Story(areas, {
+  private readonly scenario = new Scenario(areas, {
     keepsCheckpoints: true,
     files: {
       isFile: (path) => this.files.has(path),
@@ -187,11 +187,11 @@ export class RealSession {
   }
 
   get scene(): RealScene {
-    return this.story.open?.memory as RealScene;
+    return this.scenario.open?.memory as RealScene;
   }
 
   say(line: string): string {
-    return this.story.answer(parseCalls(line)).join("\n");
+    return this.scenario.answer(parseCalls(line)).join("\n");
   }
 
   /** Fails on an error or a violation. */
@@ -203,9 +203,9 @@ export class RealSession {
 
   /** From this node's own store and mirror. */
   outcome(id: string): Outcome {
-    const { story } = this.scene.volumes;
+    const { scenario } = this.scene.volumes;
     const range = { first: 0, count: BLOCK_COUNT };
-    const blocks = readMirror(story.cluster, story.volume("disk").map, nodeId(id), range);
+    const blocks = readMirror(scenario.cluster, scenario.volume("disk").map, nodeId(id), range);
     const valueAt = (key: string): string =>
       /: (\w+) of version/.exec(this.must(`kv get ${key} at=${id} local`))?.[1] ?? "";
     return {

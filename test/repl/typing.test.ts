@@ -1,15 +1,15 @@
 /** What people type and save: the REPL accepts it, and help explains every word that Tab offers. */
 import { describe, expect, test } from "bun:test";
 import { areas } from "../../src/engine/sim/areas.ts";
-import { parseCalls, parseStory } from "../../src/engine/sim/story/grammar.ts";
-import { checkScript, Story } from "../../src/engine/sim/story/script.ts";
+import { parseCalls, parseStory } from "../../src/engine/sim/scenario/grammar.ts";
+import { checkScript, Scenario } from "../../src/engine/sim/scenario/script.ts";
 
 /** The output of the last line. */
 function last(...lines: string[]): string[] {
-  const story = new Story(areas);
+  const scenario = new Scenario(areas);
   return (
     parseStory(lines.join("\n\n"))
-      .map((stanza) => story.answerStanza(stanza))
+      .map((stanza) => scenario.answerStanza(stanza))
       .at(-1) ?? []
   );
 }
@@ -74,32 +74,32 @@ describe("help", () => {
   test.each(["world off", ...areas.map(({ name }) => `world ${name}`)])(
     "after `%s`, it explains every word that Tab offers, and lists every verb",
     (line) => {
-      const story = new Story(areas);
-      story.answer(parseCalls(line));
-      const verbs = story.verbs().map(({ name }) => name.split(" "));
+      const scenario = new Scenario(areas);
+      scenario.answer(parseCalls(line));
+      const verbs = scenario.verbs().map(({ name }) => name.split(" "));
       const typed = [[""], ["help", ""], ["run", "until="], ["crash", "at="], ["drop", "p"]];
       const topics = [
         ...[...typed, ...verbs.map((words) => [...words, ""])].flatMap((words) =>
-          story.completions(words),
+          scenario.completions(words),
         ),
-        ...areas.flatMap(({ name }) => story.completions(["world", name, ""])),
-        ...story
+        ...areas.flatMap(({ name }) => scenario.completions(["world", name, ""])),
+        ...scenario
           .completions([""])
           .flatMap((first) =>
-            story.completions(["help", first, ""]).map((second) => `${first} ${second}`),
+            scenario.completions(["help", first, ""]).map((second) => `${first} ${second}`),
           ),
       ];
       expect(new Set(topics).size).toBeGreaterThan(80);
       const unexplained = [...new Set(topics)].filter((topic) =>
-        /^(error\[|\.?$)/.test(story.answer(parseCalls(`help ${topic}`))[0] ?? ""),
+        /^(error\[|\.?$)/.test(scenario.answer(parseCalls(`help ${topic}`))[0] ?? ""),
       );
       expect(unexplained).toEqual([]);
-      const overview = story.answer(parseCalls("help"));
+      const overview = scenario.answer(parseCalls("help"));
       expect(overview.reduce((rows, each) => rows + Math.ceil(each.length / 80), 0)).toBeLessThan(
         24,
       );
       expect(overview.filter((each) => each.length > 80 && !each.startsWith("world"))).toEqual([]);
-      const listed = story
+      const listed = scenario
         .answer(parseCalls("help verbs"))
         .flatMap((each) => each.slice(10).split(/, ?/))
         .flatMap((family) => {
@@ -110,8 +110,8 @@ describe("help", () => {
             .map((end) => start + end);
         });
       // A command stands for the verb that does its work.
-      listed.push(...story.verbs().flatMap(({ standsFor }) => standsFor ?? []));
-      expect(story.verbs().filter(({ name }) => !listed.includes(name))).toEqual([]);
+      listed.push(...scenario.verbs().flatMap(({ standsFor }) => standsFor ?? []));
+      expect(scenario.verbs().filter(({ name }) => !listed.includes(name))).toEqual([]);
     },
   );
 

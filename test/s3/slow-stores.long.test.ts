@@ -4,7 +4,7 @@ import { atOnce, Future, spawn } from "../../src/engine/host/task.ts";
 import { ALL_MESSAGES } from "../../src/engine/sim/node/cluster.ts";
 import type { Asked } from "../../src/engine/sim/s3/replies.ts";
 import { S3Scene } from "../../src/engine/sim/s3/scene.ts";
-import { PaxosStory } from "../../src/engine/sim/sync/story.ts";
+import { ScriptedPaxos } from "../../src/engine/sim/sync/scripted.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
 import { onlyComputes } from "../only-computes.ts";
 import { A, ALL, B, C, changeLinks, MIB, markCount, msUntil } from "../sim/slow-links.ts";
@@ -16,7 +16,7 @@ const LONG = { mbitPerSecond: 400, delayMs: [50, 50] } as const;
 const THIN = { mbitPerSecond: 20 };
 
 function cluster() {
-  const paxos = new PaxosStory({ ...ALL_MESSAGES, seed: 1, nodeCount: 3 });
+  const paxos = new ScriptedPaxos({ ...ALL_MESSAGES, seed: 1, nodeCount: 3 });
   const s3 = new S3Scene({ paxos, settings: {} });
   const { world } = paxos;
   const { clients } = s3;

@@ -6,10 +6,10 @@ import {
   parseCalls,
   parseStory,
   printCalls,
-  printStory,
+  printScenario,
   type Stanza,
   StanzaReader,
-} from "../../src/engine/sim/story/grammar.ts";
+} from "../../src/engine/sim/scenario/grammar.ts";
 
 const value = fc.oneof(
   fc.constantFrom(
@@ -58,7 +58,7 @@ const stanza = fc.record({
     { maxLength: 3 },
   ),
 });
-const story: fc.Arbitrary<Stanza[]> = fc.array(stanza, { maxLength: 4 }).map((stanzas) => {
+const scenario: fc.Arbitrary<Stanza[]> = fc.array(stanza, { maxLength: 4 }).map((stanzas) => {
   let lineNumber = 1;
   return stanzas.map((each) => {
     const numbered = { ...each, lineNumber };
@@ -77,10 +77,10 @@ describe("round trips", () => {
 
   test("stories: parse(print(x)) is x, and print(parse(text)) is text", () => {
     fc.assert(
-      fc.property(story, (each) => {
-        const text = printStory(each);
+      fc.property(scenario, (each) => {
+        const text = printScenario(each);
         expect(parseStory(text)).toEqual(each);
-        expect(printStory(parseStory(text))).toBe(text);
+        expect(printScenario(parseStory(text))).toBe(text);
       }),
       { numRuns: 500 },
     );
@@ -109,7 +109,7 @@ describe("reading", () => {
     expect(
       stanza?.lines.map((line) => (line.kind === "verbs" ? printCalls(line.calls) : line.kind)),
     ).toEqual(["comment", "kv put k v; kv get k"]);
-    expect(printStory(parseStory(text))).toBe(text);
+    expect(printScenario(parseStory(text))).toBe(text);
   });
 
   test("verbs without a separator end at an empty line, and nothing after the separator is a verb", () => {

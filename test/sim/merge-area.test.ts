@@ -3,8 +3,8 @@ import { describe, expect, test } from "bun:test";
 import { areas } from "../../src/engine/sim/areas.ts";
 import { logArea, mergeArea } from "../../src/engine/sim/log/area.ts";
 import { runMergeSeed } from "../../src/engine/sim/log/seed.ts";
-import { parseCalls } from "../../src/engine/sim/story/grammar.ts";
-import { runScript, Story } from "../../src/engine/sim/story/script.ts";
+import { parseCalls } from "../../src/engine/sim/scenario/grammar.ts";
+import { runScript, Scenario } from "../../src/engine/sim/scenario/script.ts";
 import { readFixture } from "../../src/repl/fixtures.ts";
 import { onlyComputes } from "../only-computes.ts";
 
@@ -12,9 +12,9 @@ onlyComputes();
 
 const WORLD = "world merge storage=a,b primary=p secondaries=s1,s2,s3 frontends=f quorum=2 seed=7";
 /** Answers to each line, on one world. */
-function tell(...lines: string[]): { story: Story; answers: string[][] } {
-  const story = new Story(areas);
-  return { story, answers: lines.map((line) => story.answer(parseCalls(line))) };
+function tell(...lines: string[]): { scenario: Scenario; answers: string[][] } {
+  const scenario = new Scenario(areas);
+  return { scenario, answers: lines.map((line) => scenario.answer(parseCalls(line))) };
 }
 const last = (...lines: string[]): string[] => tell(WORLD, ...lines).answers.at(-1) ?? [];
 
@@ -127,7 +127,7 @@ describe("worlds", () => {
     async (fixture) => {
       const line = (await readFixture(fixture, areas)).worldLine;
       const storage = /storage="?([a-z0-9]+)/.exec(line)?.[1] ?? "";
-      const { story, answers } = tell(
+      const { scenario, answers } = tell(
         line,
         `add ${storage} count=20`,
         "merge run rounds=2",
@@ -135,7 +135,7 @@ describe("worlds", () => {
       );
       expect(answers[0]?.[0]).toContain("up, signed 0, epoch 1");
       expect(answers.at(-1)?.[0]).toContain("order 20, currentsize 20, signed 20");
-      expect(story.open?.world.violations).toEqual([]);
+      expect(scenario.open?.world.violations).toEqual([]);
     },
   );
 

@@ -7,8 +7,8 @@ import { expect, test } from "bun:test";
 import { join } from "node:path";
 import { readCapture } from "../../src/engine/capture/read.ts";
 import { realArea } from "../../src/engine/sim/real/area.ts";
-import { parseCalls } from "../../src/engine/sim/story/grammar.ts";
-import { Story } from "../../src/engine/sim/story/script.ts";
+import { parseCalls } from "../../src/engine/sim/scenario/grammar.ts";
+import { Scenario } from "../../src/engine/sim/scenario/script.ts";
 import { onlyComputes } from "../only-computes.ts";
 
 onlyComputes();
@@ -27,18 +27,18 @@ function worldWith(changes = {}, image = {}, words = "") {
       setup: { ...node.setup, ...changes[node.id]?.setup },
     }));
   // Without findings, no second world is run to reproduce them.
-  const story = new Story([realArea(() => ({ ...IMAGE, findings: [], nodes, ...image }))], {
+  const scenario = new Scenario([realArea(() => ({ ...IMAGE, findings: [], nodes, ...image }))], {
     keepsCheckpoints: true,
   });
-  story.mustPerform(parseCalls(`world real capture ${words}`)[0]);
+  scenario.mustPerform(parseCalls(`world real capture ${words}`)[0]);
   return {
     rehearse: (plan) =>
-      story.directorOfWorld().rehearse(plan, { runCount: 1, hasFault: false }, () => false),
+      scenario.directorOfWorld().rehearse(plan, { runCount: 1, hasFault: false }, () => false),
     /** The statuses and assumptions of some steps, without the cost of clients. */
     play(plan) {
-      const text = story.answer(parseCalls(`auto on; sleep 3s; ${plan}`)).join("\n");
-      const assumed = story.open.memory.trial.assumptions.map((each) => each.text).join("\n");
-      return { text, assumed, codes: story.failures.map(({ code }) => code) };
+      const text = scenario.answer(parseCalls(`auto on; sleep 3s; ${plan}`)).join("\n");
+      const assumed = scenario.open.memory.trial.assumptions.map((each) => each.text).join("\n");
+      return { text, assumed, codes: scenario.failures.map(({ code }) => code) };
     },
   };
 }

@@ -1,7 +1,7 @@
 /** `rehearse` on simulated whole nodes: what it finds, and that it leaves its session alone. */
 import { expect, test } from "bun:test";
-import { parseCalls } from "../../src/engine/sim/story/grammar.ts";
-import { Story } from "../../src/engine/sim/story/script.ts";
+import { parseCalls } from "../../src/engine/sim/scenario/grammar.ts";
+import { Scenario } from "../../src/engine/sim/scenario/script.ts";
 import { areas } from "../../src/repl/areas.ts";
 import { onlyComputes } from "../only-computes.ts";
 
@@ -10,12 +10,12 @@ onlyComputes();
 const NEVER = () => false;
 
 function session(line: string, keepsCheckpoints = true) {
-  const story = new Story(areas, { keepsCheckpoints });
-  const type = (text: string) => story.answer(parseCalls(text));
+  const scenario = new Scenario(areas, { keepsCheckpoints });
+  const type = (text: string) => scenario.answer(parseCalls(text));
   expect(type(line).filter((said) => said.startsWith("error["))).toEqual([]);
   const rehearse = (plan: string, runCount = 1, hasFault = false) =>
-    story.directorOfWorld().rehearse(plan, { runCount, hasFault }, NEVER);
-  return { story, type, rehearse };
+    scenario.directorOfWorld().rehearse(plan, { runCount, hasFault }, NEVER);
+  return { scenario, type, rehearse };
 }
 
 const downIn = ({ services }) =>
@@ -130,31 +130,31 @@ test("what was lost before is not the plan's doing", () => {
 
 test("a session is the same afterwards, and an opened run ends as it did, with checkpoints or without", () => {
   const [withCheckpoints, without] = [true, false].map((keeps) => {
-    const { story, type } = session("world node; kv put k v; run 1s; undo", keeps);
-    const stateOf = () => [story.open.world.trace.hash, type("commands; status; queue all")];
+    const { scenario, type } = session("world node; kv put k v; run 1s; undo", keeps);
+    const stateOf = () => [scenario.open.world.trace.hash, type("commands; status; queue all")];
     const before = stateOf();
     const report = type('rehearse "crash b; run 1s; start b" runs=1 faults=1');
     expect(stateOf()).toEqual(before);
     const opened = type("rehearse open 1");
     const foretold = opened.slice(3).map((line) => line.trim());
     expect(type("verdict")).toEqual(foretold);
-    return [report, opened, story.open.world.trace.hash];
+    return [report, opened, scenario.open.world.trace.hash];
   });
   expect(withCheckpoints).toEqual(without);
 });
 
 test("schedules differ", () => {
-  const { story, type } = session("world node");
+  const { scenario, type } = session("world node");
   const hashes = [1, 2].map((number) => {
     type(`goto 1; schedule ${number}; kv put k v; run 1s`);
-    return story.open.world.trace.hash;
+    return scenario.open.world.trace.hash;
   });
   expect(hashes[0]).not.toBe(hashes[1]);
 });
 
 test("the end of a fault does not start a node that a verb has crashed meanwhile", () => {
-  const { story, type } = session("world node");
-  const isUp = () => story.open.world.runningOn("c").length > 0;
+  const { scenario, type } = session("world node");
+  const isUp = () => scenario.open.world.runningOn("c").length > 0;
   type("fault crash c for=1s; run 500ms");
   expect(isUp()).toBe(false);
   type("run 1s");
@@ -164,9 +164,9 @@ test("the end of a fault does not start a node that a verb has crashed meanwhile
 });
 
 test("an interrupted rehearsal reports the runs that have ended", () => {
-  const { story } = session("world node");
+  const { scenario } = session("world node");
   const stops = (progress) => progress().startsWith("run 2 of");
-  const report = story
+  const report = scenario
     .directorOfWorld()
     .rehearse("run 1s", { runCount: 5, hasFault: false }, stops);
   expect(report).toMatchObject({ outcome: "ok", runs: 1 });

@@ -1,20 +1,20 @@
 /** Stories on a toy area: every verb of the world, errors as answers, undo, and what a check reports. */
 import { describe, expect, test } from "bun:test";
-import { parseCalls } from "../../src/engine/sim/story/grammar.ts";
+import { parseCalls } from "../../src/engine/sim/scenario/grammar.ts";
 import {
   checkScript,
   runScript,
   runToBreak,
-  Story,
+  Scenario,
   titleOf,
-} from "../../src/engine/sim/story/script.ts";
+} from "../../src/engine/sim/scenario/script.ts";
 import { toyArea } from "./toy-area.ts";
 
 const areas = [toyArea];
 /** Answers to each line, on one world. */
 function tell(...lines: string[]): string[][] {
-  const story = new Story(areas);
-  return lines.map((line) => story.answer(parseCalls(line)));
+  const scenario = new Scenario(areas);
+  return lines.map((line) => scenario.answer(parseCalls(line)));
 }
 const last = (...lines: string[]): string[] => tell("world toy nodes=a,b", ...lines).at(-1) ?? [];
 
@@ -55,7 +55,7 @@ describe("stories", () => {
     ],
     ["world toy noodles=3", "error[PARSE]: world toy: unknown argument noodles="],
   ])("before there is a world: %s", (line, answer) => {
-    expect(new Story(areas).answer(parseCalls(line))).toEqual([answer]);
+    expect(new Scenario(areas).answer(parseCalls(line))).toEqual([answer]);
   });
 
   test.each([
@@ -331,38 +331,42 @@ describe("help and completion come from the tables", () => {
   });
 
   test("every example parses, and its verb is in the table", () => {
-    const story = new Story(areas);
-    story.answer(parseCalls("world toy"));
-    const names = story.verbs().map(({ name }) => name);
-    for (const { example, name } of story.verbs())
+    const scenario = new Scenario(areas);
+    scenario.answer(parseCalls("world toy"));
+    const names = scenario.verbs().map(({ name }) => name);
+    for (const { example, name } of scenario.verbs())
       expect([name, names.includes(name), parseCalls(example).length]).toEqual([name, true, 1]);
   });
 
   test("completion knows verbs, second words, keys and nodes", () => {
-    const story = new Story(areas);
-    expect(story.completions(["wo"])).toEqual(["world"]);
-    expect(story.completions(["world", ""])).toEqual(["toy"]);
-    expect(story.completions(["world", "toy", "n"])).toEqual(["nodes="]);
-    story.answer(parseCalls("world toy"));
-    expect(story.completions(["to"])).toEqual(["toy"]);
-    expect(story.completions(["toy", "s"])).toEqual(["shout"]);
-    expect(story.completions(["run", "u"])).toEqual(["until="]);
-    expect(story.completions(["crash", "a"])).toEqual(["a", "at="]);
-    expect(story.completions(["crash", "a", "at=a"])).toEqual(["at=answer", "at=append", "at=arm"]);
-    expect(story.completions(["crash", "a", "keep=t"])).toEqual(["keep=torn"]);
-    expect(story.completions(["run", "until="])).toEqual(["until=heard("]);
-    expect(story.completions(["break", "me"])).toEqual(["message"]);
-    expect(story.completions(["break", "message", "storage.r"])).toEqual([
+    const scenario = new Scenario(areas);
+    expect(scenario.completions(["wo"])).toEqual(["world"]);
+    expect(scenario.completions(["world", ""])).toEqual(["toy"]);
+    expect(scenario.completions(["world", "toy", "n"])).toEqual(["nodes="]);
+    scenario.answer(parseCalls("world toy"));
+    expect(scenario.completions(["to"])).toEqual(["toy"]);
+    expect(scenario.completions(["toy", "s"])).toEqual(["shout"]);
+    expect(scenario.completions(["run", "u"])).toEqual(["until="]);
+    expect(scenario.completions(["crash", "a"])).toEqual(["a", "at="]);
+    expect(scenario.completions(["crash", "a", "at=a"])).toEqual([
+      "at=answer",
+      "at=append",
+      "at=arm",
+    ]);
+    expect(scenario.completions(["crash", "a", "keep=t"])).toEqual(["keep=torn"]);
+    expect(scenario.completions(["run", "until="])).toEqual(["until=heard("]);
+    expect(scenario.completions(["break", "me"])).toEqual(["message"]);
+    expect(scenario.completions(["break", "message", "storage.r"])).toEqual([
       "storage.read",
       "storage.ready",
       "storage.release",
     ]);
-    expect(story.completions(["drop", "storage.r"])).toEqual([
+    expect(scenario.completions(["drop", "storage.r"])).toEqual([
       "storage.read",
       "storage.ready",
       "storage.release",
     ]);
-    expect(story.completions(["help", "sta"])).toEqual([
+    expect(scenario.completions(["help", "sta"])).toEqual([
       "stale",
       "stamp",
       "start",

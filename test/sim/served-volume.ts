@@ -3,10 +3,10 @@ import { expect } from "bun:test";
 import { crc32 } from "node:zlib";
 import { type NodeId, nodeId } from "../../src/engine/base/ids.ts";
 import { Future, type Task, until } from "../../src/engine/host/task.ts";
-import { STORY_LIMITS } from "../../src/engine/sim/volume/area.ts";
+import { SCENARIO_LIMITS } from "../../src/engine/sim/volume/area.ts";
 import type { VolumeCluster } from "../../src/engine/sim/volume/cluster.ts";
 import { type IoRequest, sectorsOf } from "../../src/engine/sim/volume/connection.ts";
-import { VolumeStory } from "../../src/engine/sim/volume/story.ts";
+import { ScriptedVolumes } from "../../src/engine/sim/volume/scripted.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
 import type { Disk, IoError } from "../../src/engine/volume/disk.ts";
 import { type Asking, cloneSnapshot } from "../../src/engine/volume/layers/operator.ts";
@@ -23,15 +23,15 @@ export const BLOCK = 4_096;
 /** A direct write of one of these bytes ends in the CRC-32 of its last block, so that both have one checksum. */
 export const SELF_CHECKED = [0xe1, 0xe2];
 
-export function served(sizeBytes = 1_024 * BLOCK, windowBytes = STORY_LIMITS.windowBytes) {
-  const limits = { ...STORY_LIMITS, windowBytes, syncBytes: windowBytes / 4 };
-  const story = new VolumeStory({ seed: 1, nodeCount: 3, recording: false, limits });
-  const volume = story.create({ name: "v", sizeBytes, answer: "applied" });
-  const { cluster } = story;
+export function served(sizeBytes = 1_024 * BLOCK, windowBytes = SCENARIO_LIMITS.windowBytes) {
+  const limits = { ...SCENARIO_LIMITS, windowBytes, syncBytes: windowBytes / 4 };
+  const scenario = new ScriptedVolumes({ seed: 1, nodeCount: 3, recording: false, limits });
+  const volume = scenario.create({ name: "v", sizeBytes, answer: "applied" });
+  const { cluster } = scenario;
   const io = (request: IoRequest, via = a) => {
-    story.ask(volume, { client: via, via, label: "" }, request, () => "");
+    scenario.ask(volume, { client: via, via, label: "" }, request, () => "");
     const [sent] = volume.clients.get(via)!.open;
-    runFor(cluster.world, 5_000, () => !story.isWaiting);
+    runFor(cluster.world, 5_000, () => !scenario.isWaiting);
     return sent?.outcome;
   };
   const on = <T>(snapshot: string, command: (asking: Asking) => Task<T>, name = "v"): T =>
@@ -41,12 +41,12 @@ export function served(sizeBytes = 1_024 * BLOCK, windowBytes = STORY_LIMITS.win
       return yield* host.ask(request);
     });
   return {
-    story,
+    scenario,
     volume,
     disk: direct(cluster, volume.map.id),
     cluster,
     world: cluster.world,
-    map: () => story.mapOf(volume),
+    map: () => scenario.mapOf(volume),
     write: (first: number, count: number, byte: number, via = a, isFua = true) => {
       const sectors = sectorsOf({ first, count });
       return io({ kind: "write", content: DATA, sectors, value: byte * 0x0101_0101, isFua }, via);
@@ -95,10 +95,10 @@ export function served(sizeBytes = 1_024 * BLOCK, windowBytes = STORY_LIMITS.win
     copyAll: () => {
       const { world } = cluster;
       const copies = [a, b, c].map((id) => ({ id, files: world.filesOf(id).copy() }));
-      const map = story.mapOf(volume);
+      const map = scenario.mapOf(volume);
       return (...spared: NodeId[]) => {
         // The store gets the old map as a change, which no volume code can tell from the old row.
-        const { version } = story.mapOf(volume);
+        const { version } = scenario.mapOf(volume);
         paxos({ kind: "volume.swap", map: { ...map, version: version + 1 } });
         for (const id of [a, b, c]) cluster.kill(id);
         for (const { id, files } of copies.filter((each) => !spared.includes(each.id))) {
@@ -115,8 +115,8 @@ export function served(sizeBytes = 1_024 * BLOCK, windowBytes = STORY_LIMITS.win
         .list("v")
         .filter((name) => /^(table|extent)/.test(name)),
     merge: () => {
-      runFor(cluster.world, 60_000, () => !isUntidy(treeOf(story.mapOf(volume))));
-      expect(treeOf(story.mapOf(volume)).freed).toEqual([]);
+      runFor(cluster.world, 60_000, () => !isUntidy(treeOf(scenario.mapOf(volume))));
+      expect(treeOf(scenario.mapOf(volume)).freed).toEqual([]);
     },
   };
 }

@@ -1,13 +1,13 @@
 /** A failing seed shrinks to the few actions that matter, the same ones each time, and those alone break the same invariant. */
 import { expect, test } from "bun:test";
 import { mergeArea } from "../../src/engine/sim/log/area.ts";
+import { areaNamed } from "../../src/engine/sim/scenario/area.ts";
 import {
   parseActions,
   printActions,
   runActions,
   shrinkSeed,
 } from "../../src/engine/sim/seeds/shrink.ts";
-import { areaNamed } from "../../src/engine/sim/story/area.ts";
 import { syncArea } from "../../src/engine/sim/sync/area.ts";
 import { Tape } from "../../src/engine/sim/world/tape.ts";
 import { findCatch, recordedSeeds, switchedAreas } from "../mutants/seeds.ts";

@@ -1,7 +1,7 @@
 /** Keep-alives on disks whose flushes take 1 s, beside other clients' writes. */
 import { expect, test } from "bun:test";
 import { requestOf, results } from "../../src/engine/kv/commands.ts";
-import { PaxosStory } from "../../src/engine/sim/sync/story.ts";
+import { ScriptedPaxos } from "../../src/engine/sim/sync/scripted.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
 import { onlyComputes } from "../only-computes.ts";
 
@@ -11,7 +11,7 @@ const RENEW = { kind: "renew", ids: [1n] };
 const resultOf = ({ body }) => results.decode(body);
 
 function leased(seed = 1) {
-  const paxos = new PaxosStory({ seed, nodeCount: 3 });
+  const paxos = new ScriptedPaxos({ seed, nodeCount: 3 });
   paxos.begin(1);
   const { world, nodeIds } = paxos;
   world.trace.recording = false;

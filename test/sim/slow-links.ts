@@ -1,6 +1,6 @@
 /** Slow links and counts for tests of three simulated nodes. */
 import { type NodeId, nodeId } from "../../src/engine/base/ids.ts";
-import { routesOf } from "../../src/engine/sim/story/slow-verb.ts";
+import { routesOf } from "../../src/engine/sim/scenario/slow-verb.ts";
 import type { AnyWorld } from "../../src/engine/sim/world/any-world.ts";
 import type { LinkFaults } from "../../src/engine/sim/world/network.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";

@@ -9,10 +9,10 @@ import { latchFile } from "../../src/engine/log/merge/files.ts";
 import { mayRead } from "../../src/engine/paxos/clients.ts";
 import { put, read } from "../../src/engine/sim/paxos/clients.ts";
 import { ReceiptProbe } from "../../src/engine/sim/rehearse/log.ts";
+import { routesOf } from "../../src/engine/sim/scenario/slow-verb.ts";
 import { BURSTS } from "../../src/engine/sim/slow/bursts.ts";
 import { SlowCluster } from "../../src/engine/sim/slow/cluster.ts";
-import { routesOf } from "../../src/engine/sim/story/slow-verb.ts";
-import { PaxosStory } from "../../src/engine/sim/sync/story.ts";
+import { ScriptedPaxos } from "../../src/engine/sim/sync/scripted.ts";
 import { setFile } from "../../src/engine/sim/world/disk.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
 import { onlyComputes } from "../only-computes.ts";
@@ -25,7 +25,7 @@ const MIB = 1_024 * 1_024;
 const [LARGE_PUTS, LONG_WRITES] = BURSTS;
 
 function store() {
-  const paxos = new PaxosStory({ seed: 1, nodeCount: 3 });
+  const paxos = new ScriptedPaxos({ seed: 1, nodeCount: 3 });
   paxos.begin(1);
   const { world } = paxos;
   world.trace.recording = false;

@@ -4,9 +4,9 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { areas } from "../../src/engine/sim/areas.ts";
 import { runPaxosSeed } from "../../src/engine/sim/paxos/seed.ts";
+import { parseCalls, parseStory } from "../../src/engine/sim/scenario/grammar.ts";
+import { Scenario } from "../../src/engine/sim/scenario/script.ts";
 import { reproduceSeed, seedToBreak } from "../../src/engine/sim/seeds/seeds.ts";
-import { parseCalls, parseStory } from "../../src/engine/sim/story/grammar.ts";
-import { Story } from "../../src/engine/sim/story/script.ts";
 import { syncArea } from "../../src/engine/sim/sync/area.ts";
 import { runSyncSeed } from "../../src/engine/sim/sync/seed.ts";
 import { Stepper } from "../../src/engine/sim/world/stepper.ts";
@@ -21,8 +21,8 @@ const WORLD = "world sync nodes=3 spares=1 seed=7";
 const SEEDS = [1, 2, 3, 16, 19, 36, 45];
 
 function last(...lines: string[]): string[] {
-  const story = new Story(areas);
-  return lines.map((line) => story.answer(parseCalls(line))).at(-1) ?? [];
+  const scenario = new Scenario(areas);
+  return lines.map((line) => scenario.answer(parseCalls(line))).at(-1) ?? [];
 }
 
 describe("verbs", () => {
@@ -164,13 +164,13 @@ test("every synchronisation mark is reached by a scenario", () => {
     ))
       inSources.add(name);
   expect(inSources.size).toBeGreaterThan(50);
-  expect([...inSources].filter((name) => !met.has(name) && !WITHOUT_STORY.includes(name))).toEqual(
-    [],
-  );
+  expect(
+    [...inSources].filter((name) => !met.has(name) && !WITHOUT_SCENARIO.includes(name)),
+  ).toEqual([]);
 });
 
 /** Met by tests of the core and by seeds: it takes a coincidence, or somebody who does what no honest node does. */
-const WITHOUT_STORY: readonly string[] = [
+const WITHOUT_SCENARIO: readonly string[] = [
   "hold.anew",
   "hold.stale-ack",
   "sync.alarm",
@@ -192,10 +192,10 @@ const WITHOUT_STORY: readonly string[] = [
 function marksOfStories(folder: string): ReadonlySet<string> {
   const met = new Set<string>();
   for (const file of new Bun.Glob(`fixtures/scenarios/${folder}/*.txt`).scanSync(root)) {
-    const story = new Story(areas);
+    const scenario = new Scenario(areas);
     for (const stanza of parseStory(readFileSync(join(root, file), "utf8")))
-      story.answerStanza(stanza);
-    for (const name of story.open?.world.trace.marks.keys() ?? []) met.add(name);
+      scenario.answerStanza(stanza);
+    for (const name of scenario.open?.world.trace.marks.keys() ?? []) met.add(name);
   }
   return met;
 }

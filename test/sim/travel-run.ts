@@ -4,8 +4,8 @@
  */
 import { nextBelow, nextOf, prng } from "../../src/engine/base/prng.ts";
 import { areas } from "../../src/engine/sim/areas.ts";
-import { parseCalls } from "../../src/engine/sim/story/grammar.ts";
-import { Story } from "../../src/engine/sim/story/script.ts";
+import { parseCalls } from "../../src/engine/sim/scenario/grammar.ts";
+import { Scenario } from "../../src/engine/sim/scenario/script.ts";
 
 export type Kind = {
   readonly name: string;
@@ -67,12 +67,12 @@ export const KINDS: readonly Kind[] = [
   },
 ];
 
-const say = (story: Story, line: string): string[] => story.answer(parseCalls(line));
+const say = (scenario: Scenario, line: string): string[] => scenario.answer(parseCalls(line));
 
 /** The answer to a command, and everything that shows the state after it. */
-function observed(story: Story, line: string): string {
-  const answer = say(story, `${line}; status; queue; events 3; break`);
-  return [...answer, story.open?.world.trace.hash].join("\n");
+function observed(scenario: Scenario, line: string): string {
+  const answer = say(scenario, `${line}; status; queue; events 3; break`);
+  return [...answer, scenario.open?.world.trace.hash].join("\n");
 }
 
 /**
@@ -81,8 +81,8 @@ function observed(story: Story, line: string): string {
  */
 export function compareTravel(kind: Kind, seed: number, count: number): string | null {
   const rng = prng(seed);
-  const [fast, plain] = [new Story(areas, { keepsCheckpoints: true }), new Story(areas)];
-  for (const story of [fast, plain]) say(story, kind.world);
+  const [fast, plain] = [new Scenario(areas, { keepsCheckpoints: true }), new Scenario(areas)];
+  for (const scenario of [fast, plain]) say(scenario, kind.world);
   const nodes = plain.open?.world.nodeIds() ?? [];
   const jump = (): string => {
     const number = 1 + nextBelow(rng, say(plain, "commands").length);
@@ -115,22 +115,22 @@ const SHARE_MAX = 0.1;
 /** One line: the CPU time of `undo` after `count` commands, as a share of a full replay. */
 function measureUndo(kind: Kind, count: number): { line: string; share: number } {
   const lines = Array.from({ length: count }, (_, n) => kind.work(n + 1));
-  const played = (keepsCheckpoints: boolean): { story: Story; ms: number } => {
-    const story = new Story(areas, { keepsCheckpoints });
+  const played = (keepsCheckpoints: boolean): { scenario: Scenario; ms: number } => {
+    const scenario = new Scenario(areas, { keepsCheckpoints });
     const ms = cpuMs(() => {
-      for (const line of [`world ${kind.name}`, ...lines]) say(story, line);
+      for (const line of [`world ${kind.name}`, ...lines]) say(scenario, line);
     });
-    return { story, ms };
+    return { scenario, ms };
   };
-  const timed = (story: Story, line: string): number => {
+  const timed = (scenario: Scenario, line: string): number => {
     Bun.gc(true); // the garbage of earlier work is not this command's cost
-    return cpuMs(() => say(story, line));
+    return cpuMs(() => say(scenario, line));
   };
-  const warm = played(false).story;
+  const warm = played(false).scenario;
   const replayMs = Math.min(timed(warm, "undo"), timed(warm, "undo"));
   const plainMs = played(false).ms;
-  const { story, ms } = played(true);
-  const undos = Array.from({ length: Math.min(UNDO_COUNT, count) }, () => timed(story, "undo"));
+  const { scenario, ms } = played(true);
+  const undos = Array.from({ length: Math.min(UNDO_COUNT, count) }, () => timed(scenario, "undo"));
   const share = undos.reduce((sum, each) => sum + each) / undos.length / replayMs;
   const percent = (part: number): string => `${(100 * part).toFixed(1)}%`;
   const [first = 0] = undos;

@@ -4,8 +4,8 @@
  */
 import { expect, test } from "bun:test";
 import { areas } from "../../src/engine/sim/areas.ts";
-import { parseCalls } from "../../src/engine/sim/story/grammar.ts";
-import { Story } from "../../src/engine/sim/story/script.ts";
+import { parseCalls } from "../../src/engine/sim/scenario/grammar.ts";
+import { Scenario } from "../../src/engine/sim/scenario/script.ts";
 import { onlyComputes } from "../only-computes.ts";
 
 onlyComputes();
@@ -13,8 +13,8 @@ onlyComputes();
 const WORLDS = ["world sync nodes=3 spares=1 profile=default", "world merge size=10"];
 
 /** All that a verb could have changed. */
-function stateOf(story: Story): unknown {
-  const { world } = story.open!;
+function stateOf(scenario: Scenario): unknown {
+  const { world } = scenario.open!;
   const disks = world
     .nodeIds()
     .map((id) => [world.runningOn(id), world.diskOf(id), { ...world.diskFaults(id) }]);
@@ -23,37 +23,37 @@ function stateOf(story: Story): unknown {
     world.eventCount,
     world.trace.position,
     disks,
-    story.answer(parseCalls("status; queue; break")),
+    scenario.answer(parseCalls("status; queue; break")),
   ];
 }
 
 test.each(["world sync spares=1", "world merge", "world table", "world node", "world founding"])(
   "%s: the examples in help refer to things that exist",
   (line) => {
-    const story = new Story(areas);
-    story.answer(parseCalls(`${line}; trace off`));
-    for (const { example, name } of story.verbs().filter((verb) => verb.name !== "world")) {
-      const answer = story.answer(parseCalls(example));
+    const scenario = new Scenario(areas);
+    scenario.answer(parseCalls(`${line}; trace off`));
+    for (const { example, name } of scenario.verbs().filter((verb) => verb.name !== "world")) {
+      const answer = scenario.answer(parseCalls(example));
       expect([
         name,
         ...answer.filter((said) => /^error\[(PARSE|UNKNOWN_NODE)\]/.test(said)),
       ]).toEqual([name]);
-      story.answer(parseCalls(`world off; ${line}; trace off`));
+      scenario.answer(parseCalls(`world off; ${line}; trace off`));
     }
   },
 );
 
 for (const line of WORLDS)
   test(`${line}: every verb validates all its arguments before it acts`, () => {
-    const story = new Story(areas);
-    story.answer(parseCalls(line));
+    const scenario = new Scenario(areas);
+    scenario.answer(parseCalls(line));
     let refusedCount = 0;
-    for (const { example, name } of story.verbs()) {
-      const before = stateOf(story);
-      const [answer = ""] = story.answer(parseCalls(`${example} one-more`));
+    for (const { example, name } of scenario.verbs()) {
+      const before = stateOf(scenario);
+      const [answer = ""] = scenario.answer(parseCalls(`${example} one-more`));
       if (!answer.startsWith("error[")) continue; // it takes any number of words
       refusedCount++;
-      expect([name, Bun.deepEquals(stateOf(story), before)]).toEqual([name, true]);
+      expect([name, Bun.deepEquals(stateOf(scenario), before)]).toEqual([name, true]);
     }
     expect(refusedCount).toBeGreaterThan(30);
   });
@@ -76,26 +76,26 @@ test.each([
     "error[PARSE]: member: rank is 99999999999, at most 4294967295",
   ],
 ])("%s: %s is refused, and nothing has happened", (world, line, answer) => {
-  const story = new Story(areas);
-  story.answer(parseCalls(`${world}; trace on`));
-  const before = stateOf(story);
-  expect(story.answer(parseCalls(line))).toEqual([answer]);
-  expect(Bun.deepEquals(stateOf(story), before)).toBe(true);
-  expect(story.answer(parseCalls("trace on; undo"))).toEqual([
+  const scenario = new Scenario(areas);
+  scenario.answer(parseCalls(`${world}; trace on`));
+  const before = stateOf(scenario);
+  expect(scenario.answer(parseCalls(line))).toEqual([answer]);
+  expect(Bun.deepEquals(stateOf(scenario), before)).toBe(true);
+  expect(scenario.answer(parseCalls("trace on; undo"))).toEqual([
     "every message is shown",
     "took back trace on",
   ]);
 });
 
 test("`trace of` leaves the tracing on", () => {
-  const story = new Story(areas);
-  story.answer(parseCalls("world sync; trace on; trace of"));
-  expect(story.answer(parseCalls("kv put k v")).join("\n")).toContain("a → b  paxos.begin");
+  const scenario = new Scenario(areas);
+  scenario.answer(parseCalls("world sync; trace on; trace of"));
+  expect(scenario.answer(parseCalls("kv put k v")).join("\n")).toContain("a → b  paxos.begin");
 });
 
 test("what a verb did before it was refused is kept, and `undo` replays it", () => {
-  const story = new Story(areas);
-  const [refused] = story
+  const scenario = new Scenario(areas);
+  const [refused] = scenario
     .answer(
       parseCalls(
         "world merge; add a x; merge fetch; pause s1; merge backup s1 start; round adds=a:5",
@@ -103,8 +103,8 @@ test("what a verb did before it was refused is kept, and `undo` replays it", () 
     )
     .slice(-1);
   expect(refused).toStartWith("error[MERGE_STEP_BUSY]");
-  const before = story.answer(parseCalls("merge status"));
-  expect(story.answer(parseCalls("pause a; undo; merge status"))).toEqual([
+  const before = scenario.answer(parseCalls("merge status"));
+  expect(scenario.answer(parseCalls("pause a; undo; merge status"))).toEqual([
     "a: paused",
     "took back pause a",
     ...before,
@@ -112,8 +112,8 @@ test("what a verb did before it was refused is kept, and `undo` replays it", () 
 });
 
 test("a break condition that matches no node is refused", () => {
-  const story = new Story(areas);
+  const scenario = new Scenario(areas);
   expect(
-    story.answer(parseCalls("world sync; break LEADING(z); run 1s show=none; break")).slice(1),
+    scenario.answer(parseCalls("world sync; break LEADING(z); run 1s show=none; break")).slice(1),
   ).toEqual(["error[UNKNOWN_NODE]: unknown node z; the nodes are a, b, c", "no breaks"]);
 });

@@ -1,8 +1,8 @@
 /** The area `volume`: its verbs, its fixture, and seeds that are the same runs every time. */
 import { describe, expect, test } from "bun:test";
 import { areas } from "../../src/engine/sim/areas.ts";
-import { parseCalls } from "../../src/engine/sim/story/grammar.ts";
-import { Story } from "../../src/engine/sim/story/script.ts";
+import { parseCalls } from "../../src/engine/sim/scenario/grammar.ts";
+import { Scenario } from "../../src/engine/sim/scenario/script.ts";
 import { volumeArea } from "../../src/engine/sim/volume/area.ts";
 import { runVolumeSeed } from "../../src/engine/sim/volume/seed.ts";
 import { readFixture } from "../../src/repl/fixtures.ts";
@@ -15,9 +15,9 @@ onlyComputes();
 /** Leaves 1.1 in the window, held on its way to b. */
 const WORLD = "world volume; write v; hold 1.1 on b; run 10ms";
 
-function storyAfter(line: string, known = areas): (next: string) => string[] {
-  const story = new Story(known);
-  const say = (next: string): string[] => story.answer(parseCalls(next));
+function scenarioAfter(line: string, known = areas): (next: string) => string[] {
+  const scenario = new Scenario(known);
+  const say = (next: string): string[] => scenario.answer(parseCalls(next));
   say(line);
   return say;
 }
@@ -28,7 +28,7 @@ describe("verbs", () => {
     ...Object.values(volumeArea.examples ?? {}),
   ];
   test.each(examples)("the example runs: %s", (example) => {
-    const answer = storyAfter(WORLD)(example);
+    const answer = scenarioAfter(WORLD)(example);
     expect(answer.length).toBeGreaterThan(0);
     expect(answer.filter((line) => /^error\[(PARSE|UNKNOWN_NODE|VIOLATION)/.test(line))).toEqual(
       [],
@@ -36,7 +36,7 @@ describe("verbs", () => {
   });
 
   test("a verb with an extra argument is refused and changes nothing", () => {
-    const say = storyAfter(WORLD);
+    const say = scenarioAfter(WORLD);
     const state = (): string[] => say("status; queue; txns; story");
     const before = state();
     for (const { example } of volumeArea.verbs) {
@@ -62,18 +62,18 @@ describe("verbs", () => {
     ["mirror b wipe", "error[NODE_RUNNING]: b is running; `mirror b kill` stops it"],
     ["volume create v", "error[VOLUME_EXISTS]: a volume named v exists already"],
   ])("%s is refused", (line, answer) => {
-    expect(storyAfter(WORLD)(line)).toEqual([answer]);
+    expect(scenarioAfter(WORLD)(line)).toEqual([answer]);
   });
 
   test("undo brings back a write that a power cut lost", () => {
-    const say = storyAfter("world volume; write v fill=11; crash a; run 10s until=SERVING");
+    const say = scenarioAfter("world volume; write v fill=11; crash a; run 10s until=SERVING");
     expect(say("read v").at(-1)).toBe("read [0, 4096): 00 x 4096");
     expect(say("undo 3; read v").at(-1)).toBe("read [0, 4096): 11 x 4096");
   });
 
   test("the invariants are checked in a scenario too", async () => {
     const bug = "volume.read-skips-window";
-    const say = storyAfter("world volume; write v fill=11", await switchedAreas([bug]));
+    const say = scenarioAfter("world volume; write v fill=11", await switchedAreas([bug]));
     using _ = switchOn(bug);
     expect(say("read v").at(-1)).toBe(
       "error[VIOLATION]: V10 a client reads 00000000 at 0, which an answered write had replaced",
@@ -81,7 +81,7 @@ describe("verbs", () => {
   });
 
   test("the fixture volume-three has a volume with three clean mirrors", async () => {
-    expect(storyAfter((await readFixture("volume-three", areas)).worldLine)("status")).toEqual([
+    expect(scenarioAfter((await readFixture("volume-three", areas)).worldLine)("status")).toEqual([
       "a b c up",
       "v: ok, epoch 1, owner a, write quorum 2, answer applied, 0 in the window",
       "  a: clean, prefix 0.0",

@@ -4,7 +4,7 @@ import type { NodeId } from "../../src/engine/base/ids.ts";
 import { Scope } from "../../src/engine/host/task.ts";
 import { AttachedClient } from "../../src/engine/sim/volume/attached.ts";
 import { sectorsOf } from "../../src/engine/sim/volume/connection.ts";
-import { VolumeStory } from "../../src/engine/sim/volume/story.ts";
+import { ScriptedVolumes } from "../../src/engine/sim/volume/scripted.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
 import { heirOf } from "../../src/engine/volume/access.ts";
 import type { Edit } from "../../src/engine/volume/edits.ts";
@@ -18,9 +18,9 @@ const [a, b, c] = ["a", "b", "c"] as [NodeId, NodeId, NodeId];
 
 function attached(mirrors: number, more = {}) {
   const limits = { ...VOLUME_LIMITS, segmentBytes: 1_024 * KIB, ...more };
-  const story = new VolumeStory({ seed: 1, nodeCount: 3, recording: false, limits });
-  const { cluster } = story;
-  const { map, history } = story.create({ name: "v", sizeBytes: 4_096 * KIB, mirrors });
+  const scenario = new ScriptedVolumes({ seed: 1, nodeCount: 3, recording: false, limits });
+  const { cluster } = scenario;
+  const { map, history } = scenario.create({ name: "v", sizeBytes: 4_096 * KIB, mirrors });
   const keepsAnswered = (): boolean => false;
   const client = new AttachedClient({ id: "1", cluster, history, map, node: c, keepsAnswered });
   const write = (first: number, isFua = false) =>

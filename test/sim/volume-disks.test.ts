@@ -4,9 +4,9 @@ import type { NodeId } from "../../src/engine/base/ids.ts";
 import { prng } from "../../src/engine/base/prng.ts";
 import { type DataDisk, ownDisk } from "../../src/engine/host/disks.ts";
 import { SimFiles } from "../../src/engine/sim/host/files.ts";
-import { STORY_LIMITS } from "../../src/engine/sim/volume/area.ts";
+import { SCENARIO_LIMITS } from "../../src/engine/sim/volume/area.ts";
 import { readMirror } from "../../src/engine/sim/volume/audit.ts";
-import { VolumeStory } from "../../src/engine/sim/volume/story.ts";
+import { ScriptedVolumes } from "../../src/engine/sim/volume/scripted.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
 import { a, BLOCK, b, c, direct, served } from "./served-volume.ts";
 
@@ -237,13 +237,13 @@ test("a mirror leaves a full disk for one with room, and stays if the move fails
 });
 
 test("a mirror whose node has no room on any disk is replaced on another node, but not at once", () => {
-  const limits = { ...STORY_LIMITS, replaceMs: 20_000 };
-  const story = new VolumeStory({ seed: 1, nodeCount: 4, recording: false, limits });
-  const volume = story.create({ name: "v", sizeBytes: BLOCKS * BLOCK, on: [a, b, c] });
-  const { cluster } = story;
+  const limits = { ...SCENARIO_LIMITS, replaceMs: 20_000 };
+  const scenario = new ScriptedVolumes({ seed: 1, nodeCount: 4, recording: false, limits });
+  const volume = scenario.create({ name: "v", sizeBytes: BLOCKS * BLOCK, on: [a, b, c] });
+  const { cluster } = scenario;
   const disk = direct(cluster, volume.map.id);
   const nodes = (): string =>
-    story
+    scenario
       .mapOf(volume)
       .mirrors.map(({ node }) => node)
       .join();

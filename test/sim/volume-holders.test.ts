@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import type { NodeId } from "../../src/engine/base/ids.ts";
 import { AttachedClient } from "../../src/engine/sim/volume/attached.ts";
-import { VolumeStory } from "../../src/engine/sim/volume/story.ts";
+import { ScriptedVolumes } from "../../src/engine/sim/volume/scripted.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
 import { admits, shownAccess, takenBy } from "../../src/engine/volume/access.ts";
 import { type Edit, edited } from "../../src/engine/volume/edits.ts";
@@ -18,9 +18,9 @@ const tag = (id: number, run = 1, generation = 1): string =>
 
 function exclusiveVolume() {
   const limits = { ...VOLUME_LIMITS, segmentBytes: 2 ** 20 };
-  const story = new VolumeStory({ seed: 1, nodeCount: 3, recording: false, limits });
-  const { cluster } = story;
-  const { map, history } = story.create({
+  const scenario = new ScriptedVolumes({ seed: 1, nodeCount: 3, recording: false, limits });
+  const { cluster } = scenario;
+  const { map, history } = scenario.create({
     name: "v",
     sizeBytes: 2 ** 22,
     mirrors: 3,

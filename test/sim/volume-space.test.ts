@@ -1,7 +1,7 @@
 /** The space of snapshots and clones: full disks, tables that are left over, and flattening. */
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { type Future, spawn, type Task } from "../../src/engine/host/task.ts";
-import { STORY_LIMITS } from "../../src/engine/sim/volume/area.ts";
+import { SCENARIO_LIMITS } from "../../src/engine/sim/volume/area.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
 import {
   type Asking,
@@ -17,7 +17,7 @@ import { a, BLOCK, b, byteAt, c, served } from "./served-volume.ts";
 
 setDefaultTimeout(120_000);
 /** Free space that leaves room for overwrites only. */
-const FULL_BYTES = STORY_LIMITS.reserveBytes + 4 * 1_024 * 1_024;
+const FULL_BYTES = SCENARIO_LIMITS.reserveBytes + 4 * 1_024 * 1_024;
 
 function* flatten(asking: Asking): Task {
   while (!(yield* flattenVolume(asking)).isFlat);
@@ -50,7 +50,7 @@ test("a merge does not make a mirror stale that is full", () => {
   on("one", takeSnapshot);
   disk.write(100, 64, 0xbb);
   runFor(world, 1_000);
-  world.filesOf(c).leaveFree(STORY_LIMITS.reserveBytes + 128 * 1_024);
+  world.filesOf(c).leaveFree(SCENARIO_LIMITS.reserveBytes + 128 * 1_024);
   runFor(world, 2_000);
   on("one", deleteSnapshot);
   runFor(world, 5_000);
@@ -69,12 +69,12 @@ test("a mirror that runs full during its resync is clean again after a trim", ()
   hold(owner()["reads"], "fetchRuns");
   world.startNode(c);
   expect(runFor(world, 10_000, () => peer.resync?.phase === "streaming")).toBe("met");
-  world.filesOf(c).leaveFree(STORY_LIMITS.reserveBytes);
+  world.filesOf(c).leaveFree(SCENARIO_LIMITS.reserveBytes);
   disk.write(512, 128, 0xcc);
   runFor(world, 2_000, () => peer.resync === null);
   expect(peer).toMatchObject({ isClean: false, isFull: true, resync: null });
   // The owner looks for trouble in each tick, so the next resync must take longer than one.
-  world.filesOf(c).transferMs = [2 * STORY_LIMITS.tickMs, 2 * STORY_LIMITS.tickMs];
+  world.filesOf(c).transferMs = [2 * SCENARIO_LIMITS.tickMs, 2 * SCENARIO_LIMITS.tickMs];
   disk.trim(0, 1_024);
   expect(runFor(world, 30_000, () => cluster.isWhole(disk.id))).toBe("met");
 });
@@ -102,7 +102,7 @@ function layered() {
 
 test("deleted snapshots leave no table or extent file, and the mirrors open again without them", () => {
   const { disk, world, deleteAll, areasOn } = layered();
-  runFor(world, STORY_LIMITS.checkpointIdleMs);
+  runFor(world, SCENARIO_LIMITS.checkpointIdleMs);
   expect(areasOn(b).toSorted()).toEqual([0, 1, 2, 255]);
   deleteAll();
   for (const id of [a, b, c]) expect(areasOn(id).toSorted()).toEqual([0, 255]);
@@ -114,7 +114,7 @@ test("deleted snapshots leave no table or extent file, and the mirrors open agai
 
 test("the tables stay while a stale mirror needs their trims", () => {
   const { cluster, world, deleteAll, areasOn } = layered();
-  runFor(world, STORY_LIMITS.checkpointIdleMs);
+  runFor(world, SCENARIO_LIMITS.checkpointIdleMs);
   cluster.kill(c);
   deleteAll();
   expect(areasOn(b)).toContain(1);
@@ -248,6 +248,6 @@ test("a layer that holds only trims keeps its table", () => {
   disk.write(0, 1, 0xaa);
   on("one", takeSnapshot);
   disk.trim(0, 1);
-  runFor(world, STORY_LIMITS.checkpointIdleMs + 2_000);
+  runFor(world, SCENARIO_LIMITS.checkpointIdleMs + 2_000);
   expect([disk.byteAt(0), on("one", byteAt(0))]).toEqual([0, 0xaa]);
 });

@@ -2,8 +2,8 @@
 import { expect, test } from "bun:test";
 import { type NodeId, nodeId } from "../../src/engine/base/ids.ts";
 import { placing } from "../../src/engine/sim/seeds/zones.ts";
-import { STORY_LIMITS } from "../../src/engine/sim/volume/area.ts";
-import { VolumeStory } from "../../src/engine/sim/volume/story.ts";
+import { SCENARIO_LIMITS } from "../../src/engine/sim/volume/area.ts";
+import { ScriptedVolumes } from "../../src/engine/sim/volume/scripted.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
 import type { VolumeLimits } from "../../src/engine/volume/host.ts";
 import { createVolume } from "../../src/engine/volume/operator.ts";
@@ -15,13 +15,13 @@ const [d, e] = [nodeId("d"), nodeId("e")];
 const sizeBytes = 1_024 * BLOCK;
 
 function begun(nodeCount: number, limits: Partial<VolumeLimits> = {}) {
-  const story = new VolumeStory({
+  const scenario = new ScriptedVolumes({
     seed: 1,
     nodeCount,
     recording: false,
-    limits: { ...STORY_LIMITS, ...limits },
+    limits: { ...SCENARIO_LIMITS, ...limits },
   });
-  const { cluster } = story;
+  const { cluster } = scenario;
   const { world } = cluster;
   const mapOf = (name: string) =>
     cluster
@@ -37,7 +37,7 @@ function begun(nodeCount: number, limits: Partial<VolumeLimits> = {}) {
       runFor(world, 500);
     },
     create(on?: NodeId[]) {
-      const { map } = story.create({ name: "v", sizeBytes, on });
+      const { map } = scenario.create({ name: "v", sizeBytes, on });
       runFor(world, 10_000, () => cluster.isWhole(map.id));
       return direct(cluster, map.id);
     },

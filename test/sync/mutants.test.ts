@@ -3,10 +3,10 @@ import { describe, expect, test } from "bun:test";
 import { nodeId } from "../../src/engine/base/ids.ts";
 import { importSwitched, switchOn } from "../mutants/switched.ts";
 import { syncMutants } from "../mutants/table/sync.ts";
-import { marks, resumed, type Scene, stories } from "./mutant-stories.ts";
+import { marks, resumed, type Scene, stories } from "./mutant-scenarios.ts";
 
 const switched = await importSwitched<{ stories: typeof stories }>(
-  "test/sync/mutant-stories.ts",
+  "test/sync/mutant-scenarios.ts",
   Object.keys(stories),
 );
 

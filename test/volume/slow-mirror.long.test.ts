@@ -1,10 +1,10 @@
 /** A mirror that is slow but keeps acking. Sizes and rates are a small part of the real ones. */
 import { expect, test } from "bun:test";
 import { ALL_MESSAGES } from "../../src/engine/sim/node/cluster.ts";
-import { PaxosStory } from "../../src/engine/sim/sync/story.ts";
+import { ScriptedPaxos } from "../../src/engine/sim/sync/scripted.ts";
 import { AttachedClient } from "../../src/engine/sim/volume/attached.ts";
 import { sectorsOf } from "../../src/engine/sim/volume/connection.ts";
-import { VolumeStory } from "../../src/engine/sim/volume/story.ts";
+import { ScriptedVolumes } from "../../src/engine/sim/volume/scripted.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
 import { VOLUME_LIMITS, type VolumeLimits } from "../../src/engine/volume/host.ts";
 import { DATA } from "../../src/engine/wire/volume-messages.ts";
@@ -19,17 +19,17 @@ const THIN = { mbitPerSecond: 0.25 };
 
 /** The owner and its client are on a. */
 function volumeWith(changes: Partial<VolumeLimits> = {}, writeQuorum = 2) {
-  const paxos = new PaxosStory({ ...ALL_MESSAGES, seed: 1, nodeCount: 3 });
+  const paxos = new ScriptedPaxos({ ...ALL_MESSAGES, seed: 1, nodeCount: 3 });
   const limits = { ...VOLUME_LIMITS, ...SCALED, ...changes };
-  const story = new VolumeStory({ paxos, limits });
-  const { map, history } = story.create({
+  const scenario = new ScriptedVolumes({ paxos, limits });
+  const { map, history } = scenario.create({
     name: "v",
     sizeBytes: MIB,
     answer: "window",
     on: ALL,
     writeQuorum,
   });
-  const { cluster } = story;
+  const { cluster } = scenario;
   const { world } = paxos;
   world.trace.recording = false;
   const client = new AttachedClient({

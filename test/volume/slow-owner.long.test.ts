@@ -3,10 +3,10 @@ import { expect, test } from "bun:test";
 import type { NodeId } from "../../src/engine/base/ids.ts";
 import { allOf } from "../../src/engine/host/task.ts";
 import { ALL_MESSAGES } from "../../src/engine/sim/node/cluster.ts";
-import { PaxosStory } from "../../src/engine/sim/sync/story.ts";
+import { ScriptedPaxos } from "../../src/engine/sim/sync/scripted.ts";
 import { AttachedClient } from "../../src/engine/sim/volume/attached.ts";
 import { sectorsOf } from "../../src/engine/sim/volume/connection.ts";
-import { VolumeStory } from "../../src/engine/sim/volume/story.ts";
+import { ScriptedVolumes } from "../../src/engine/sim/volume/scripted.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
 import { VOLUME_LIMITS } from "../../src/engine/volume/host.ts";
 import { takeSnapshot } from "../../src/engine/volume/layers/operator.ts";
@@ -19,11 +19,11 @@ onlyComputes();
 
 /** The leader is a. The owner is c, and a is next in line. */
 function volume(limits = VOLUME_LIMITS) {
-  const paxos = new PaxosStory({ ...ALL_MESSAGES, seed: 1, nodeCount: 3 });
-  const story = new VolumeStory({ paxos, limits });
+  const paxos = new ScriptedPaxos({ ...ALL_MESSAGES, seed: 1, nodeCount: 3 });
+  const scenario = new ScriptedVolumes({ paxos, limits });
   const draft = { name: "v", sizeBytes: 8 * MIB, answer: "window", on: [C, A, B] };
-  const { map, history } = story.create(draft);
-  const { cluster } = story;
+  const { map, history } = scenario.create(draft);
+  const { cluster } = scenario;
   const { world } = paxos;
   world.trace.recording = false;
   const state = () => cluster.activeOwner(map.id)?.state;

@@ -5,13 +5,13 @@
 import { availableParallelism } from "node:os";
 import { EngineError } from "../../engine/base/errors.ts";
 import { selfCommand, selfEnvironment } from "../../engine/node/os/self.ts";
+import type { SeedBounds } from "../../engine/sim/scenario/area.ts";
 import {
   boundWords,
   joinHashes,
   type SeedRange,
   type SeedsReport,
 } from "../../engine/sim/seeds/seeds.ts";
-import type { SeedBounds } from "../../engine/sim/story/area.ts";
 
 /** Up to this many seeds run in the current process. */
 const SEEDS_ALONE_MAX = 50;

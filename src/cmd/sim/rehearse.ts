@@ -70,8 +70,8 @@ export const rehearse = command({
     const { CommandWatch } = await import("../../repl/control.ts");
     const { realArea } = await import("../../engine/sim/real/area.ts");
     const { reportLines } = await import("../../engine/sim/rehearse/report.ts");
-    const { parseCalls } = await import("../../engine/sim/story/grammar.ts");
-    const { Story } = await import("../../engine/sim/story/script.ts");
+    const { parseCalls } = await import("../../engine/sim/scenario/grammar.ts");
+    const { Scenario } = await import("../../engine/sim/scenario/script.ts");
     const { fixture, from, runs, faults } = ctx.options;
     if (fixture !== undefined && from.length > 0)
       throw new EngineError("USAGE", "--fixture and --from both name a cluster; give one of them");
@@ -81,12 +81,12 @@ export const rehearse = command({
     if (image === null) return ctx.note("interrupted: nothing was rehearsed");
 
     const known = image === undefined ? areas : [realArea(() => image)];
-    const story = new Story(known, { ...replHost(), keepsCheckpoints: true });
+    const scenario = new Scenario(known, { ...replHost(), keepsCheckpoints: true });
     const worldLine =
       fixture === undefined
         ? realWorldLine(isLive ? ["capture"] : from)
         : (await readFixture(fixture, areas)).worldLine;
-    for (const call of parseCalls(worldLine)) story.mustPerform(call);
+    for (const call of parseCalls(worldLine)) scenario.mustPerform(call);
     const report = (() => {
       using watch = new CommandWatch({ isInteractive: false, timeoutMs: null, onTimeout() {} });
       const options = {
@@ -94,7 +94,7 @@ export const rehearse = command({
         hasFault: faults === "1",
         outageMsMax: ctx.options["max-outage"],
       };
-      return story.directorOfWorld().rehearse(plan, options, (text) => watch.shouldStop(text));
+      return scenario.directorOfWorld().rehearse(plan, options, (text) => watch.shouldStop(text));
     })();
     if (report === null) return;
     if (report.outcome !== "ok") ctx.exitWith(errorTable.DIFFERENCES.exit);

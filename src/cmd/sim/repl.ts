@@ -3,7 +3,7 @@
  * scenario read from a pipe.
  */
 import { EngineError, errorTable } from "../../engine/base/errors.ts";
-import type { Area } from "../../engine/sim/story/area.ts";
+import type { Area } from "../../engine/sim/scenario/area.ts";
 import { type CommandSpec, command } from "../cli/spec.ts";
 
 export const repl = replOn(async () => (await import("../../repl/areas.ts")).areas);
@@ -82,8 +82,8 @@ export function replOn(load: () => Promise<readonly Area[]>): CommandSpec {
         return;
       }
       const { answerPipe } = await import("../../repl/pipe.ts");
-      const { failureLine } = await import("../../engine/sim/story/stage.ts");
-      const { answerLine } = await import("../../engine/sim/story/grammar.ts");
+      const { failureLine } = await import("../../engine/sim/scenario/stage.ts");
+      const { answerLine } = await import("../../engine/sim/scenario/grammar.ts");
       for await (const { lines, answer, text, expected } of answerPipe(process.stdin, session)) {
         // Without --bail, only a verb that was unexpectedly not understood sets the exit status.
         const failure = session

@@ -5,7 +5,7 @@
 import { EngineError } from "../../engine/base/errors.ts";
 import { readText, SCENARIO_LIMIT } from "../../engine/node/os/read-whole.ts";
 import { writeNamedFile } from "../../engine/node/os/write-file.ts";
-import { type Area, areaNamed, type SeedBounds } from "../../engine/sim/story/area.ts";
+import { type Area, areaNamed, type SeedBounds } from "../../engine/sim/scenario/area.ts";
 import { type CommandSpec, command } from "../cli/spec.ts";
 import { unlessTold } from "../cli/until-told.ts";
 
@@ -141,7 +141,7 @@ export function simRunOn(load: () => Promise<readonly Area[]>): CommandSpec {
           });
       } else if (files.length > 0) {
         for (const file of files)
-          if (!(await runStory(ctx, { areas, file, rewrite }))) ctx.exitWith(8);
+          if (!(await runScenario(ctx, { areas, file, rewrite }))) ctx.exitWith(8);
       } else if (
         !(await runRange(ctx, {
           area: areaNamed(area, areas),
@@ -178,7 +178,7 @@ type Answering = {
 /** Lets signals be handled between two seeds. */
 const turn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
 
-const readStory = (file: string): Promise<string> =>
+const readScenario = (file: string): Promise<string> =>
   readText(file, SCENARIO_LIMIT).catch((cause: unknown) => {
     if (cause instanceof EngineError) throw cause;
     throw new EngineError("NOT_FOUND", `cannot read scenario ${file}`, { cause });
@@ -188,8 +188,8 @@ async function playToBreak(
   ctx: Answering,
   { areas, file, what }: { areas: readonly Area[]; file: string; what: string },
 ): Promise<void> {
-  const { runToBreak } = await import("../../engine/sim/story/script.ts");
-  const transcript = runToBreak(await readStory(file), areas, what);
+  const { runToBreak } = await import("../../engine/sim/scenario/script.ts");
+  const transcript = runToBreak(await readScenario(file), areas, what);
   if (transcript === null)
     throw new EngineError(
       "NOT_FOUND",
@@ -272,16 +272,16 @@ async function playActions(
 }
 
 /** Matches the start of a scenario: comments and empty lines, then the `world` verb. */
-const STORY = /^(?:[ \t]*(?:#.*)?\r?\n)*[ \t]*world\b/;
+const SCENARIO = /^(?:[ \t]*(?:#.*)?\r?\n)*[ \t]*world\b/;
 
 /** Runs a scenario. Returns true if the output matched its file, or the file was rewritten. */
-async function runStory(
+async function runScenario(
   ctx: Answering,
   { areas, file, rewrite }: { areas: readonly Area[]; file: string; rewrite: boolean },
 ): Promise<boolean> {
-  const { checkScript } = await import("../../engine/sim/story/script.ts");
-  const text = await readStory(file);
-  if (rewrite && !STORY.test(text))
+  const { checkScript } = await import("../../engine/sim/scenario/script.ts");
+  const text = await readScenario(file);
+  if (rewrite && !SCENARIO.test(text))
     throw new EngineError(
       "USAGE",
       `${file} is not a scenario and was left unchanged: a scenario starts with \`world\``,

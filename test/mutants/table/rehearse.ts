@@ -79,7 +79,7 @@ export const rehearseMutants: readonly Mutant[] = [
   {
     name: "rehearse.script-goes-on",
     test: ["repl/statuses", "a simulated script ends"],
-    edits: [["sim/story/script", "this.host.bails === true", "false"]],
+    edits: [["sim/scenario/script", "this.host.bails === true", "false"]],
   },
   {
     name: "rehearse.swap-goes-unnoticed",

@@ -5,16 +5,16 @@
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { NODES_MAX } from "../paxos/world.ts";
-import { type Area, defineArea, traced, type Verb } from "../story/area.ts";
-import { markNames } from "../story/mark-names.ts";
-import { nodeAmong, type Words } from "../story/words.ts";
+import { type Area, defineArea, traced, type Verb } from "../scenario/area.ts";
+import { markNames } from "../scenario/mark-names.ts";
+import { nodeAmong, type Words } from "../scenario/words.ts";
 import { profileNamed, syncConditions, syncExamples } from "../sync/area.ts";
 import { type PaxosScene, paxosVerbs } from "../sync/paxos-verbs.ts";
 import { runNow } from "../world/steer.ts";
 import { FoundingCluster } from "./cluster.ts";
 import { runFoundingSeed } from "./seed.ts";
 
-type FoundingScene = PaxosScene & { readonly story: FoundingCluster };
+type FoundingScene = PaxosScene & { readonly scenario: FoundingCluster };
 
 const CHUNK_KEYS = 2_000;
 const PAXOS_VERBS = "kv put,kv get,write,answers,members,paxos status,diff,trace".split(",");
@@ -29,21 +29,22 @@ function makeWorld(words: Words): FoundingScene {
   const sync = profileNamed("default", CHUNK_KEYS, "full");
   // Founders need not listen for an earlier cluster, because `lose-disk` never takes the last disk.
   const listenMs = 0;
-  const story = new FoundingCluster({ seed, nodeCount, spareCount, isPrepared, listenMs, sync });
-  return { world: story.world, story };
+  const scenario = new FoundingCluster({ seed, nodeCount, spareCount, isPrepared, listenMs, sync });
+  return { world: scenario.world, scenario };
 }
 
-const nodeIn = ({ story }: FoundingScene, name: string): NodeId => nodeAmong(story.nodeIds, name);
+const nodeIn = ({ scenario }: FoundingScene, name: string): NodeId =>
+  nodeAmong(scenario.nodeIds, name);
 
 function loseDisk(scene: FoundingScene, name: string): string[] {
-  const { story } = scene;
+  const { scenario } = scene;
   const id = nodeIn(scene, name);
-  if (story.isLastDisk(id))
+  if (scenario.isLastDisk(id))
     throw new EngineError("USAGE", `no other founder has a config: begin a new world instead`);
-  return story.told(() => {
-    story.diskReplaced(id);
-    story.loseDisk(id);
-    return [story.diskLine(id)];
+  return scenario.told(() => {
+    scenario.diskReplaced(id);
+    scenario.loseDisk(id);
+    return [scenario.diskLine(id)];
   });
 }
 
@@ -54,7 +55,7 @@ const foundingVerbs: readonly Verb<FoundingScene>[] = [
     example: "disks",
     summary: "show each node's disk ID, its cluster or proposal, and whether it votes",
     isReading: true,
-    run: ({ story }) => story.nodeIds.map((id) => story.diskLine(id)),
+    run: ({ scenario }) => scenario.nodeIds.map((id) => scenario.diskLine(id)),
   },
   {
     name: "lose-disk",
@@ -88,14 +89,15 @@ const foundingVerbs: readonly Verb<FoundingScene>[] = [
     summary:
       "start an empty node with the same name at the address x; with `listed`, its own --peers have that address",
     run(scene, words) {
-      const { story } = scene;
+      const { scenario } = scene;
       const id = nodeIn(scene, words.text("node"));
       const listsItself = words.flag("listed");
       words.done();
-      if (!story.hasAddress(id)) throw new EngineError("USAGE", `${id} has not been admitted yet`);
-      return story.told(() => {
-        story.startTwin(id, listsItself);
-        runNow(story.world);
+      if (!scenario.hasAddress(id))
+        throw new EngineError("USAGE", `${id} has not been admitted yet`);
+      return scenario.told(() => {
+        scenario.startTwin(id, listsItself);
+        runNow(scenario.world);
         return [];
       });
     },
@@ -115,16 +117,16 @@ export const foundingArea: Area = defineArea<FoundingScene>({
       name: "CONFIGURED",
       summary:
         "CONFIGURED(a): the node has founded the cluster or was admitted, and has its config",
-      holds: (scene, name) => scene.story.dirOf(nodeIn(scene, name)).config !== null,
+      holds: (scene, name) => scene.scenario.dirOf(nodeIn(scene, name)).config !== null,
     },
     {
       name: "VOTING",
       summary: "VOTING(c): the node has a store, whose map names its disk",
-      holds: (scene, name) => scene.story.votes(nodeIn(scene, name)),
+      holds: (scene, name) => scene.scenario.votes(nodeIn(scene, name)),
     },
     ...syncConditions.filter(({ name }) => name === "LEADING" || name === "ANSWERED"),
   ],
-  status: ({ story }) => [story.statusLine()],
+  status: ({ scenario }) => [scenario.statusLine()],
   examples: syncExamples,
   marks: markNames(["founding", "paxos", "sync", "hold"]),
   isRestless: true,

@@ -18,8 +18,8 @@ import { historyIn } from "../../store/versions.ts";
 import type { SyncConfig } from "../../sync/state.ts";
 import { SimFiles } from "../host/files.ts";
 import type { PaxosWorldOptions, SyncProfile } from "../paxos/world.ts";
-import { JOIN_KINDS } from "../story/words.ts";
-import { PaxosStory } from "../sync/story.ts";
+import { JOIN_KINDS } from "../scenario/words.ts";
+import { ScriptedPaxos } from "../sync/scripted.ts";
 import { DAEMON } from "../world/process.ts";
 import {
   configOf,
@@ -41,7 +41,7 @@ export type FoundingOptions = Omit<PaxosWorldOptions, "recording"> & {
   readonly listenMs: number;
 };
 
-export class FoundingCluster extends PaxosStory {
+export class FoundingCluster extends ScriptedPaxos {
   readonly founders: readonly NodeId[] = this.members.map(({ id }) => id);
   /** The config that `node init` wrote, if it did. */
   readonly prepared: Config | null;

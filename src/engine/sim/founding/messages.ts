@@ -6,7 +6,7 @@ import type { NodeId } from "../../base/ids.ts";
 import type { Report } from "../../paxos/founding.ts";
 import type { Answer, Request } from "../../wire/messages.ts";
 import { describePaxos, paxosWire } from "../paxos/world.ts";
-import { JOIN_KINDS } from "../story/words.ts";
+import { JOIN_KINDS } from "../scenario/words.ts";
 import type { WireCodec } from "../world/courier.ts";
 import { describeBody } from "../world/describe.ts";
 import { kindOf } from "../world/process.ts";

@@ -10,6 +10,8 @@ import { nextBelow, nextChance, nextOf, type Prng, prng } from "../../base/prng.
 import { LISTEN_MS } from "../../operations/join/callers.ts";
 import { put, read } from "../paxos/clients.ts";
 import { stuckWrite, takenForOldCopy } from "../paxos/liveness.ts";
+import type { SeedOptions, SeedReport } from "../scenario/area.ts";
+import { JOIN_KINDS } from "../scenario/words.ts";
 import {
   drawClockRates,
   endOneFault,
@@ -20,8 +22,6 @@ import {
   type SeedPart,
   storesEqual,
 } from "../seeds/seed-run.ts";
-import type { SeedOptions, SeedReport } from "../story/area.ts";
-import { JOIN_KINDS } from "../story/words.ts";
 import { drawMembers } from "../sync/seed.ts";
 import { runFor } from "../world/steer.ts";
 import { FoundingCluster, TWIN } from "./cluster.ts";

@@ -11,10 +11,10 @@ import { ETCD_LIMITS } from "../../kv/settings.ts";
 import { keySpan } from "../../kv/spans.ts";
 import { changesAt, entryAt, type Source } from "../../kv/stored.ts";
 import { KV_KEY_BYTES_MAX } from "../../wire/paxos-messages.ts";
-import type { Condition, Verb } from "../story/area.ts";
-import type { Words } from "../story/words.ts";
+import type { Condition, Verb } from "../scenario/area.ts";
+import type { Words } from "../scenario/words.ts";
 import { nodeOf, type PaxosScene, sendCommand } from "../sync/paxos-verbs.ts";
-import type { PaxosStory } from "../sync/story.ts";
+import type { ScriptedPaxos } from "../sync/scripted.ts";
 
 /** `kv events` prints at most this many of the newest revisions. */
 const SHOWN_MAX = 50;
@@ -27,7 +27,7 @@ export const revisionVerbs: readonly Verb<PaxosScene>[] = [
     example: "kv txn --if-absent alice --put alice=7 --put bob=3",
     summary:
       "make each --put KEY=VALUE and --delete KEY in one revision, if each --if-value KEY=VALUE, --if-absent KEY and --expect-revision KEY=N holds",
-    run: ({ story }, words) => perform(story, words, "kv txn", txnOf(words)),
+    run: ({ scenario }, words) => perform(scenario, words, "kv txn", txnOf(words)),
   },
   {
     name: "kv events",
@@ -35,11 +35,11 @@ export const revisionVerbs: readonly Verb<PaxosScene>[] = [
     example: "kv events",
     summary: "list what each revision changed, as a watch of that node would report it",
     isReading: true,
-    run({ story }, words) {
-      const { id } = nodeOf(story, words);
-      const source = story.revisionsOf(id);
+    run({ scenario }, words) {
+      const { id } = nodeOf(scenario, words);
+      const source = scenario.revisionsOf(id);
       if (source !== null) return eventLines(source);
-      return [`${id} ${story.isUp(id) ? "has no revisions yet" : "is down"}`];
+      return [`${id} ${scenario.isUp(id) ? "has no revisions yet" : "is down"}`];
     },
   },
   {
@@ -48,11 +48,11 @@ export const revisionVerbs: readonly Verb<PaxosScene>[] = [
     example: "lease grant 1 ttl=5s",
     summary:
       "grant a lease, renew it, show its time and keys, or end it; the leader ends one that is not renewed, and deletes its keys",
-    run({ story }, words) {
+    run({ scenario }, words) {
       const what = words.text("action");
       const id = BigInt(words.count("id"));
       if (id === 0n) throw words.refuse("id is 0, expected 1 or more");
-      return perform(story, words, `lease ${what} ${id}`, leaseCommand(words, what, id));
+      return perform(scenario, words, `lease ${what} ${id}`, leaseCommand(words, what, id));
     },
   },
 ];
@@ -60,10 +60,10 @@ export const revisionVerbs: readonly Verb<PaxosScene>[] = [
 export const leaseEnded: Condition<PaxosScene> = {
   name: "ENDED",
   summary: "ENDED(1): there is a leader, and its store does not have that lease",
-  holds({ story }, id) {
+  holds({ scenario }, id) {
     if (!NUMBER.test(id)) throw new EngineError("PARSE", `ENDED(${id}): expected a lease's ID`);
-    const leader = story.leader();
-    const source = leader === null ? null : story.revisionsOf(leader);
+    const leader = scenario.leader();
+    const source = leader === null ? null : scenario.revisionsOf(leader);
     return source?.view.get(rowKeys.lease(BigInt(id))) === null;
   },
 };
@@ -107,11 +107,16 @@ function txnOf(words: Words): Operation {
   return { kind: "txn", compares, success, failure: [] };
 }
 
-function perform(story: PaxosStory, words: Words, name: string, command: KvCommand): string[] {
-  const { id, said } = nodeOf(story, words);
+function perform(
+  scenario: ScriptedPaxos,
+  words: Words,
+  name: string,
+  command: KvCommand,
+): string[] {
+  const { id, said } = nodeOf(scenario, words);
   const isWaiting = !words.flag("start");
   words.done();
-  return story.told(() => sendCommand(story, `${name}${said}`, id, command, isWaiting));
+  return scenario.told(() => sendCommand(scenario, `${name}${said}`, id, command, isWaiting));
 }
 
 function eventLines(source: Source): string[] {

@@ -16,17 +16,17 @@ import { fetchTransitions } from "../../log/merge/queue/fetch.ts";
 import { queueTransitions } from "../../log/merge/queue/state.ts";
 import { readEdge, rows } from "../../log/merge/records.ts";
 import { storageTransitions } from "../../log/merge/storage/state.ts";
-import { type Area, type AreaSpec, type Condition, defineArea } from "../story/area.ts";
-import { markNames } from "../story/mark-names.ts";
-import type { Words } from "../story/words.ts";
+import { type Area, type AreaSpec, type Condition, defineArea } from "../scenario/area.ts";
+import { markNames } from "../scenario/mark-names.ts";
+import type { Words } from "../scenario/words.ts";
 import { mergeFaultVerbs } from "./fault-verbs.ts";
 import { latchVerbs } from "./latch-verbs.ts";
 import { logVerbs } from "./log-verbs.ts";
 import { runPromotionSeed } from "./promotion-seed.ts";
 import { promotionVerbs } from "./promotion-verbs.ts";
 import { statusLine } from "./report.ts";
+import { ScriptedLog } from "./scripted.ts";
 import { runMergeSeed } from "./seed.ts";
-import { StoryCluster } from "./story.ts";
 import { type MergeScene, mergeVerbs } from "./verbs.ts";
 import { runWitnessSeed } from "./witness-seed.ts";
 import { witnessVerbs } from "./witness-verbs.ts";
@@ -119,33 +119,34 @@ const makeWorld =
     const isBare = words.oneOf("init", ["yes", "no"], "yes") === "no";
     words.oneOf("register", ["local"], "local"); // has no effect, but released scenarios may set it
     if (size > SIZE_MAX) throw words.refuse(`size is ${size}, at most ${SIZE_MAX}`);
-    const story = new StoryCluster(seed, shape);
+    const scenario = new ScriptedLog(seed, shape);
     if (isBare && size > 0) throw words.refuse("size= needs a first head");
-    if (isBare) story.beginBare();
-    else story.begin(size);
-    return { world: story.world, story };
+    if (isBare) scenario.beginBare();
+    else scenario.begin(size);
+    return { world: scenario.world, scenario };
   };
 
 export const mergeConditions: readonly Condition<MergeScene>[] = [
   {
     name: "signed",
     summary: "signed(100): a head of at least that size is final",
-    holds: ({ story }, size) => (story.signedSize ?? -1) >= Number(size),
+    holds: ({ scenario }, size) => (scenario.signedSize ?? -1) >= Number(size),
   },
   {
     name: "ordered",
     summary: "ordered(100): at least that many entries are sequenced",
-    holds: ({ story }, size) =>
-      readEdge(story.snapOf(story.primary), story.config(story.primary).log).size >= Number(size),
+    holds: ({ scenario }, size) =>
+      readEdge(scenario.snapOf(scenario.primary), scenario.config(scenario.primary).log).size >=
+      Number(size),
   },
   {
     name: "position",
     summary: "position(s1,100): a secondary's position has reached that size",
-    holds({ story }, argument) {
+    holds({ scenario }, argument) {
       const [secondary = "", size = "0"] = argument.split(",");
       const found = readPosition(
-        story.snapOf(story.primary),
-        story.config(story.primary),
+        scenario.snapOf(scenario.primary),
+        scenario.config(scenario.primary),
         secondary,
       );
       return found.kind === "ok" && found.value.size >= Number(size);
@@ -154,18 +155,18 @@ export const mergeConditions: readonly Condition<MergeScene>[] = [
   {
     name: "published",
     summary: "published(f,100): a frontend serves a head of at least that size",
-    holds({ story }, argument) {
+    holds({ scenario }, argument) {
       const [frontend = "", size = "0"] = argument.split(",");
       return (
-        (rows.published(story.snapOf(frontend as NodeId), story.config(story.primary).log)?.size ??
-          -1) >= Number(size)
+        (rows.published(scenario.snapOf(frontend as NodeId), scenario.config(scenario.primary).log)
+          ?.size ?? -1) >= Number(size)
       );
     },
   },
   {
     name: "ended",
     summary: "ended(dist): that step is not running: fetch.a, queue, backup.s1, dist",
-    holds: ({ story }, step) => story.world.running(story.primary, step) === null,
+    holds: ({ scenario }, step) => scenario.world.running(scenario.primary, step) === null,
   },
 ];
 
@@ -196,7 +197,7 @@ const spec = (
   makeWorld: makeWorld(roles),
   verbs: [...mergeVerbs, ...mergeFaultVerbs, ...latchVerbs, ...logVerbs],
   conditions: mergeConditions,
-  status: ({ story }) => [statusLine(story)],
+  status: ({ scenario }) => [statusLine(scenario)],
   marks: markNames(MARK_PREFIXES),
   isPlain: () => true,
   transitions: mergeTransitions,

@@ -10,12 +10,12 @@ import { BUNDLE_COUNT } from "../../log/format/entry.ts";
 import { logKeys } from "../../store/keys.ts";
 import { treeGet, treePut } from "../../store/tree.ts";
 import { encodeStored, payloadOf } from "../../store/value.ts";
-import type { Verb } from "../story/area.ts";
-import type { Words } from "../story/words.ts";
+import type { Verb } from "../scenario/area.ts";
+import type { Words } from "../scenario/words.ts";
 import { type DiskImage, fileOf, flipBit, setFile } from "../world/disk.ts";
 import { runNow } from "../world/steer.ts";
 import { statusLine, told } from "./report.ts";
-import type { Knobs } from "./story.ts";
+import type { Knobs } from "./scripted.ts";
 import { type MergeScene, member } from "./verbs.ts";
 
 /**
@@ -39,12 +39,12 @@ export const mergeFaultVerbs: readonly Verb<MergeScene>[] = [
     forms: ["NODE on", "NODE off"],
     example: "liar s1 on",
     summary: "make a secondary report wrong roots, or stop it from lying",
-    run({ story }, words) {
-      const id = member(story.shape.secondaries, words.text("node"), "secondary");
+    run({ scenario }, words) {
+      const id = member(scenario.shape.secondaries, words.text("node"), "secondary");
       const isOn = words.either("on", "off");
       words.done();
-      if (isOn) story.liars.add(id);
-      else story.liars.delete(id);
+      if (isOn) scenario.liars.add(id);
+      else scenario.liars.delete(id);
       return [`${id}: ${isOn ? "answers roots that it makes up" : "answers what it computes"}`];
     },
   },
@@ -53,13 +53,13 @@ export const mergeFaultVerbs: readonly Verb<MergeScene>[] = [
     forms: ["NODE low", "NODE enough"],
     example: "space a low",
     summary: "tell a node's storage role that disk space is low, or sufficient again",
-    run({ story }, words) {
-      const node = member(story.shape.storages, words.text("node"), "storage node");
+    run({ scenario }, words) {
+      const node = member(scenario.shape.storages, words.text("node"), "storage node");
       const low = words.either("low", "enough");
       words.done();
-      return told(story, () => {
-        story.world.request(node, { kind: "space", low });
-        runNow(story.world);
+      return told(scenario, () => {
+        scenario.world.request(node, { kind: "space", low });
+        runNow(scenario.world);
         return [];
       });
     },
@@ -99,22 +99,22 @@ export const mergeFaultVerbs: readonly Verb<MergeScene>[] = [
     example: "folder s1 wipe",
     summary:
       "restore or wipe a node's directory; the invariant checks remember what that disk attested, and stop expecting its data",
-    run({ story }, words) {
+    run({ scenario }, words) {
       const node = words.optional("node");
       const isWipe = words.flag("wipe");
-      const id = story.nodeIds.find((each) => each === node);
+      const id = scenario.nodeIds.find((each) => each === node);
       const name = words.key("restore");
       if (id === undefined || !(isWipe || name !== null)) return null;
       words.done();
-      story.world.savedFolder(id, name);
-      story.checkers.doubtful ||= !isWipe || id === story.primary;
-      story.checkers.diskReplaced(id);
+      scenario.world.savedFolder(id, name);
+      scenario.checkers.doubtful ||= !isWipe || id === scenario.primary;
+      scenario.checkers.diskReplaced(id);
       return null; // the general `folder` verb does the rest
     },
   },
 ];
 
-function knob({ story }: MergeScene, words: Words): string[] {
+function knob({ scenario }: MergeScene, words: Words): string[] {
   const knobs: Knobs = {};
   for (const key of ["quorum", "backupquorum"])
     if (words.has(key)) knobs.backupquorum = words.count(key, 0);
@@ -123,17 +123,17 @@ function knob({ story }: MergeScene, words: Words): string[] {
   if (words.has("epoch")) knobs.epoch = words.count("epoch", 1);
   if (words.has("cosign")) knobs.cosign = words.oneOf("cosign", ["prefer", "require"], "prefer");
   if (Object.keys(knobs).length === 0) throw words.refuse("no setting is given");
-  const named = words.rest().map((name) => member(story.nodesByRole, name, "node"));
-  const ids: readonly NodeId[] = named.length === 0 ? story.nodesByRole : named;
-  return told(story, () => {
-    const { trace } = story.world;
+  const named = words.rest().map((name) => member(scenario.nodesByRole, name, "node"));
+  const ids: readonly NodeId[] = named.length === 0 ? scenario.nodesByRole : named;
+  return told(scenario, () => {
+    const { trace } = scenario.world;
     trace.recording = false; // the restart is reported below
-    story.turn(ids, knobs);
-    runNow(story.world);
+    scenario.turn(ids, knobs);
+    runNow(scenario.world);
     trace.recording = true;
     const said = Object.entries(knobs).map(([name, value]) => `${name} = ${value}`);
     return [
-      `${ids.length === story.nodesByRole.length ? "all" : ids.join(" ")}: ${said.join(", ")}; ${statusLine(story)}`,
+      `${ids.length === scenario.nodesByRole.length ? "all" : ids.join(" ")}: ${said.join(", ")}; ${statusLine(scenario)}`,
     ];
   });
 }
@@ -142,18 +142,18 @@ type Damage = (disk: DiskImage, key: Uint8Array, bit: number) => DiskImage;
 
 /** Returns null if no log row is named, so that the general verb handles the call. */
 function damage(
-  { story }: MergeScene,
+  { scenario }: MergeScene,
   words: Words,
   change: Damage,
   done: string,
 ): string[] | null {
-  const node = member(story.nodesByRole, words.text("node"), "node");
-  const row = rowNamed(story.world.diskOf(node), story.config(node).log, words);
+  const node = member(scenario.nodesByRole, words.text("node"), "node");
+  const row = rowNamed(scenario.world.diskOf(node), scenario.config(node).log, words);
   if (row === null) return null;
   const bit = words.count("bit", BIT);
   words.done();
-  story.world.changeDisk(node, (disk) => change(disk, row.key, bit));
-  story.checkers.doubtful = true;
+  scenario.world.changeDisk(node, (disk) => change(disk, row.key, bit));
+  scenario.checkers.doubtful = true;
   return [`${node}: one bit of ${row.what} ${done}`];
 }
 
@@ -200,10 +200,10 @@ function forged(disk: DiskImage, key: Uint8Array, bit: number): DiskImage {
   };
 }
 
-function file({ story }: MergeScene, words: Words): string[] {
-  const node = member(story.nodesByRole, words.text("node"), "node");
+function file({ scenario }: MergeScene, words: Words): string[] {
+  const node = member(scenario.nodesByRole, words.text("node"), "node");
   const path = words.text("path");
-  const old = fileOf(story.world.diskOf(node), path);
+  const old = fileOf(scenario.world.diskOf(node), path);
   const [find, put, text] = [words.key("find"), words.key("put"), words.key("text")];
   const isCut = words.has("cut");
   const cut = words.count("cut", 0);
@@ -212,8 +212,8 @@ function file({ story }: MergeScene, words: Words): string[] {
   if (text === null && old === undefined)
     throw new EngineError("NOT_FOUND", `${node} has no ${path}`);
   const set = (bytes: Uint8Array | null): void => {
-    story.checkers.doubtful = true;
-    story.world.changeDisk(node, (disk) => setFile(disk, path, bytes));
+    scenario.checkers.doubtful = true;
+    scenario.world.changeDisk(node, (disk) => setFile(disk, path, bytes));
   };
   const before = old ?? new Uint8Array(0);
   if (isRemove) {

@@ -3,7 +3,7 @@
  */
 import { latchFile, readLatch } from "../../log/merge/files.ts";
 import { unlatching } from "../../operations/log/unlatch.ts";
-import type { Verb } from "../story/area.ts";
+import type { Verb } from "../scenario/area.ts";
 import { applyFlush } from "../world/disk.ts";
 import { type MergeScene, member } from "./verbs.ts";
 
@@ -13,22 +13,22 @@ export const latchVerbs: readonly Verb<MergeScene>[] = [
     forms: ["[WHY]"],
     example: 'latch "disk replaced, to be looked at"',
     summary: "show why the signer halted; with a reason, halt it by hand",
-    run({ story }, words) {
+    run({ scenario }, words) {
       const why = words.rest().join(" ");
-      const config = story.config(story.primary);
+      const config = scenario.config(scenario.primary);
       if (why !== "") {
-        story.checkers.doubtful = true;
+        scenario.checkers.doubtful = true;
         const file = latchFile(config, {
           code: "FAILED",
           detail: why,
-          timeMs: story.timeMs(story.primary),
+          timeMs: scenario.timeMs(scenario.primary),
         });
-        story.world.changeDisk(story.primary, (disk) => applyFlush(disk, file));
+        scenario.world.changeDisk(scenario.primary, (disk) => applyFlush(disk, file));
       }
-      const latch = readLatch(story.snapOf(story.primary), config);
-      if (latch.kind === "missing") return [`${story.primary}: nothing is latched`];
+      const latch = readLatch(scenario.snapOf(scenario.primary), config);
+      if (latch.kind === "missing") return [`${scenario.primary}: nothing is latched`];
       return [
-        `${story.primary}: latched, ${latch.kind === "ok" ? `${latch.value.code}: ${latch.value.detail}` : latch.why}`,
+        `${scenario.primary}: latched, ${latch.kind === "ok" ? `${latch.value.code}: ${latch.value.detail}` : latch.why}`,
       ];
     },
   },
@@ -38,16 +38,16 @@ export const latchVerbs: readonly Verb<MergeScene>[] = [
     example: "unlatch",
     summary:
       "clear the halt so that queue and dist run again, like `merge unlatch --yes`; a former primary is named by itself or by its directory",
-    run({ story }, words) {
+    run({ scenario }, words) {
       const name = words
         .optional("dir")
         ?.split("/")
         .findLast((part) => part !== "");
-      const id = member(story.nodesByRole, name ?? story.primary, "node");
+      const id = member(scenario.nodesByRole, name ?? scenario.primary, "node");
       words.done();
-      const config = story.config(id);
-      const rename = unlatching(story.snapOf(id), config).file;
-      story.world.changeDisk(id, (disk) => applyFlush(disk, rename));
+      const config = scenario.config(id);
+      const rename = unlatching(scenario.snapOf(id), config).file;
+      scenario.world.changeDisk(id, (disk) => applyFlush(disk, rename));
       return [`${id}: the latch is lifted`];
     },
   },

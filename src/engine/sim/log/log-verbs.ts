@@ -21,13 +21,13 @@ import { rows } from "../../log/merge/records.ts";
 import { mendLog } from "../../log/merge/repair/mend.ts";
 import { scrubLog } from "../../log/merge/repair/scrub.ts";
 import { logKeys } from "../../store/keys.ts";
-import type { Verb } from "../story/area.ts";
-import { reportError } from "../story/verbs.ts";
+import type { Verb } from "../scenario/area.ts";
+import { reportError } from "../scenario/verbs.ts";
 import type { DiskSnapshot } from "../world/disk.ts";
 import { DAEMON } from "../world/process.ts";
 import { runRepair } from "./repair.ts";
 import { shortened, told } from "./report.ts";
-import type { StoryCluster } from "./story.ts";
+import type { ScriptedLog } from "./scripted.ts";
 import { type MergeScene, member } from "./verbs.ts";
 
 const TAIL_COUNT = 10;
@@ -41,9 +41,9 @@ export const logVerbs: readonly Verb<MergeScene>[] = [
     example: "log checkpoint f",
     summary: "print the signed checkpoint of a node's head",
     isReading: true,
-    run({ story }, words) {
+    run({ scenario }, words) {
       const size = words.has("size") ? words.count("size") : null;
-      const { head } = headOf(story, words.optional("node"), size);
+      const { head } = headOf(scenario, words.optional("node"), size);
       return fromUtf8(head.note).trimEnd().split("\n");
     },
   },
@@ -54,11 +54,11 @@ export const logVerbs: readonly Verb<MergeScene>[] = [
     summary:
       "prove that an entry is in a published head, or that the head extends an older size; built from the tiles and checked offline",
     isReading: true,
-    run({ story }, words) {
+    run({ scenario }, words) {
       const node = words.key("node");
       const size = words.has("size") ? words.count("size", 0) : null;
       const against = words.has("against") ? words.count("against", 0) : null;
-      const found = headOf(story, node, size);
+      const found = headOf(scenario, node, size);
       const line =
         against === null
           ? inclusionLine(found, words.count("index"))
@@ -72,8 +72,8 @@ export const logVerbs: readonly Verb<MergeScene>[] = [
     example: "log tail",
     summary: "prove and print the last 10 signed entries, or up to 100 from an index",
     isReading: true,
-    run({ story }, words) {
-      const found = headOf(story, words.key("node"), null);
+    run({ scenario }, words) {
+      const found = headOf(scenario, words.key("node"), null);
       const { size } = found.head;
       const from = words.count("from", Math.max(0, size - TAIL_COUNT));
       const isText = words.flag("text");
@@ -95,10 +95,10 @@ export const logVerbs: readonly Verb<MergeScene>[] = [
     summary:
       "recompute everything from a node's disk: entries, tiles, root, signature and each published head (default: all nodes that keep the log)",
     isReading: true,
-    run({ story }, words) {
+    run({ scenario }, words) {
       const named = words.rest();
-      const ids = named.length > 0 ? named : keepersOf(story);
-      return ids.map((id) => `${id}: ${verdict(story, id)}`);
+      const ids = named.length > 0 ? named : keepersOf(scenario);
+      return ids.map((id) => `${id}: ${verdict(scenario, id)}`);
     },
   },
   {
@@ -107,15 +107,15 @@ export const logVerbs: readonly Verb<MergeScene>[] = [
     example: "log scrub f repair=yes",
     summary:
       "check every row of a node's log, or of each that runs; with repair=yes, mend the damage from the other nodes",
-    run({ story }, words) {
+    run({ scenario }, words) {
       const isRepairing = words.oneOf("repair", ["yes", "no"], "no") === "yes";
       const named = words.optional("node");
       words.done();
       const ids =
         named === null
-          ? keepersOf(story).filter((id) => story.world.running(id, DAEMON) !== null)
-          : [member(story.nodesByRole, named, "node")];
-      return told(story, () => ids.flatMap((id) => scrub(story, id, isRepairing)));
+          ? keepersOf(scenario).filter((id) => scenario.world.running(id, DAEMON) !== null)
+          : [member(scenario.nodesByRole, named, "node")];
+      return told(scenario, () => ids.flatMap((id) => scrub(scenario, id, isRepairing)));
     },
   },
   {
@@ -124,15 +124,15 @@ export const logVerbs: readonly Verb<MergeScene>[] = [
     example: "log find hello",
     summary: "find an entry by its text or leaf hash",
     isReading: true,
-    run({ story }, words) {
+    run({ scenario }, words) {
       const node = words.key("node");
       const text = words.text("text");
       const hash = text.length === 64 ? fromHex(text) : null;
       const leaf = hash ?? leafHash(utf8(text));
-      const id = node === null ? story.primary : member(story.nodesByRole, node, "node");
-      const { indexes, currentSize } = findEntries(story.snapOf(id), story.config(id), leaf);
+      const id = node === null ? scenario.primary : member(scenario.nodesByRole, node, "node");
+      const { indexes, currentSize } = findEntries(scenario.snapOf(id), scenario.config(id), leaf);
       const [index] = indexes;
-      const signed = story.signedSize ?? 0;
+      const signed = scenario.signedSize ?? 0;
       if (index === null || index === undefined)
         return [shortened(`${id}: leaf ${toHex(leaf)} is not in the order of ${currentSize}`)];
       return [
@@ -145,18 +145,18 @@ export const logVerbs: readonly Verb<MergeScene>[] = [
 ];
 
 /** The nodes that keep the log. */
-const keepersOf = ({ shape }: StoryCluster): NodeId[] => [
+const keepersOf = ({ shape }: ScriptedLog): NodeId[] => [
   ...new Set([shape.primary, ...shape.secondaries, ...shape.frontends]),
 ];
 
-function scrub(story: StoryCluster, id: NodeId, isRepairing: boolean): string[] {
-  if (story.world.running(id, DAEMON) === null)
+function scrub(scenario: ScriptedLog, id: NodeId, isRepairing: boolean): string[] {
+  if (scenario.world.running(id, DAEMON) === null)
     throw new EngineError("UNAVAILABLE", `${id} is down`);
-  return runRepair(story, id, function* (run, exclusively) {
+  return runRepair(scenario, id, function* (run, exclusively) {
     const { size, findings } = yield* scrubLog(run);
     if (findings.length === 0) return [`${id}: ${size} entries, no damage`];
     const found = findings.map(({ detail }) => `${id}: ${detail}`);
-    const damaged = (line: string): string => story.world.trace.report("STORE_CORRUPT", line);
+    const damaged = (line: string): string => scenario.world.trace.report("STORE_CORRUPT", line);
     if (!isRepairing) return found.map(damaged);
     if (findings.some(({ kind }) => kind === "structure"))
       return [...found, damaged(`${id}: cannot be repaired in place`)];
@@ -176,13 +176,13 @@ type Found = {
 };
 
 /** A node's head: published, else cosigned, else the register's; or the published head of exactly this size. */
-function headOf(story: StoryCluster, node: string | null, size: number | null): Found {
+function headOf(scenario: ScriptedLog, node: string | null, size: number | null): Found {
   const id =
     node === null
-      ? (story.shape.frontends[0] ?? story.primary)
-      : member(story.nodesByRole, node, "node");
-  const config = story.config(id);
-  const snap = story.snapOf(id);
+      ? (scenario.shape.frontends[0] ?? scenario.primary)
+      : member(scenario.nodesByRole, node, "node");
+  const config = scenario.config(id);
+  const snap = scenario.snapOf(id);
   const head = size === null ? lastHead(snap, config.log) : rows.head(snap, config.log, size);
   if (head === null)
     throw new EngineError(
@@ -238,10 +238,10 @@ function consistencyLine({ id, config, head, reader }: Found, oldSize: number): 
 
 // ------------------------------------------------------------------ the check
 
-function verdict(story: StoryCluster, node: string): string {
-  const id = member(story.nodesByRole, node, "node");
-  const config = story.config(id);
-  const snap = story.snapOf(id);
+function verdict(scenario: ScriptedLog, node: string): string {
+  const id = member(scenario.nodesByRole, node, "node");
+  const config = scenario.config(id);
+  const snap = scenario.snapOf(id);
   try {
     const head = lastHead(snap, config.log);
     if (head === null) return "no head yet";
@@ -249,7 +249,7 @@ function verdict(story: StoryCluster, node: string): string {
     return `${head.size} entries, ${heads === 1 ? "1 head" : `${heads} heads`}: everything derives`;
   } catch (error) {
     if (error instanceof EngineError)
-      return shortened(reportError(story.world, error.code, error.message));
+      return shortened(reportError(scenario.world, error.code, error.message));
     throw error;
   }
 }

@@ -10,11 +10,11 @@ import { readCurrentSize, readLatch, readPosition } from "../../log/merge/files.
 import { choose, formula } from "../../log/merge/publish/choose.ts";
 import { readEdge, rows } from "../../log/merge/records.ts";
 import { readCounters } from "../../log/merge/storage/state.ts";
-import { reportError } from "../story/verbs.ts";
+import { reportError } from "../scenario/verbs.ts";
 import type { LineKind } from "../world/causes.ts";
 import { DAEMON, labelOf } from "../world/process.ts";
 import { isNeverHidden, withMark } from "../world/trace.ts";
-import type { StoryCluster } from "./story.ts";
+import type { ScriptedLog } from "./scripted.ts";
 import type { MergeProcess } from "./world.ts";
 
 const MARKED = /^(.*?)\s+\[([\w.-]+)\]$/;
@@ -32,12 +32,12 @@ export const shortened = (text: string): string =>
  * The trace of `act`, then the lines that it returns. With `trace on` the whole trace, otherwise
  * only marks and endings.
  */
-export function told(story: StoryCluster, act: () => readonly string[]): string[] {
-  const { trace } = story.world;
+export function told(scenario: ScriptedLog, act: () => readonly string[]): string[] {
+  const { trace } = scenario.world;
   const before = trace.position;
   const lines = act();
   const isShown = (line: string, kind: LineKind): boolean =>
-    story.tracing || MARKED.test(line) || ENDINGS.includes(kind) || isNeverHidden(kind);
+    scenario.tracing || MARKED.test(line) || ENDINGS.includes(kind) || isNeverHidden(kind);
   return merged(trace.since(before, isShown), lines).map(shortened);
 }
 
@@ -81,7 +81,7 @@ function manyTimes(line: string, count: number): string {
 
 /** Lines about a step's process, whether or not it has ended. */
 export function stepLines(
-  { world }: StoryCluster,
+  { world }: ScriptedLog,
   process: MergeProcess,
   said: readonly string[],
 ): string[] {
@@ -139,12 +139,12 @@ function outcome(primary: NodeId, { step, target, counts, changed, error }: Step
 // ------------------------------------------------------------------ status
 
 /** Summarises the cluster, as in `a b p s1 f up, signed 90, epoch 1`. */
-export function statusLine(story: StoryCluster): string {
-  const { world } = story;
+export function statusLine(scenario: ScriptedLog): string {
+  const { world } = scenario;
   const isUp = (id: NodeId): boolean => world.running(id, DAEMON) !== null;
-  const up = story.nodesByRole.filter((id) => isUp(id) && !world.node(id).paused);
-  const paused = story.nodesByRole.filter((id) => isUp(id) && world.node(id).paused);
-  const down = story.nodesByRole.filter((id) => !isUp(id));
+  const up = scenario.nodesByRole.filter((id) => isUp(id) && !world.node(id).paused);
+  const paused = scenario.nodesByRole.filter((id) => isUp(id) && world.node(id).paused);
+  const down = scenario.nodesByRole.filter((id) => !isUp(id));
   const groups = [
     [up, "up"],
     [paused, "paused"],
@@ -155,23 +155,23 @@ export function statusLine(story: StoryCluster): string {
   );
   return [
     ...nodes,
-    `signed ${story.signedSize ?? "nothing"}`,
-    `epoch ${story.config(story.primary).epoch}`,
+    `signed ${scenario.signedSize ?? "nothing"}`,
+    `epoch ${scenario.config(scenario.primary).epoch}`,
   ].join(", ");
 }
 
 /** Files of the primary, then each copy and storage node from its own disk. */
-export function statusLines(story: StoryCluster): string[] {
-  const { primary, secondaries, frontends, storages } = story.shape;
-  const config = story.config(primary);
+export function statusLines(scenario: ScriptedLog): string[] {
+  const { primary, secondaries, frontends, storages } = scenario.shape;
+  const config = scenario.config(primary);
   const { log } = config;
-  const snap = story.snapOf(primary);
+  const snap = scenario.snapOf(primary);
   const current = readCurrentSize(snap, config);
   const latch = readLatch(snap, config);
   const stage = rows.stage(snap, log);
   const order = readEdge(snap, log).size;
   const lines = [
-    `${primary}: order ${order}, currentsize ${current.kind === "ok" ? current.value.size : current.kind}, signed ${story.signedSize ?? "nothing"}`,
+    `${primary}: order ${order}, currentsize ${current.kind === "ok" ? current.value.size : current.kind}, signed ${scenario.signedSize ?? "nothing"}`,
     ...(stage === null ? [] : [`${primary}: staged ${stage.size}`]),
     ...(latch.kind === "missing"
       ? []
@@ -181,16 +181,16 @@ export function statusLines(story: StoryCluster): string[] {
   ];
   for (const id of secondaries) {
     const position = readPosition(snap, config, id);
-    const { orderSize, storedSize, verifiedSize } = rows.copy(story.snapOf(id), log);
-    const cosigned = rows.cosigned(story.snapOf(id), log);
+    const { orderSize, storedSize, verifiedSize } = rows.copy(scenario.snapOf(id), log);
+    const cosigned = rows.cosigned(scenario.snapOf(id), log);
     lines.push(
       `${id}: position ${position.kind === "ok" ? position.value.size : position.kind}, order ${orderSize}, stored ${storedSize}, verified ${verifiedSize}, cosigned ${cosigned?.size ?? "nothing"}`,
     );
   }
   for (const id of frontends)
-    lines.push(`${id}: serves ${rows.published(story.snapOf(id), log)?.size ?? "nothing"}`);
+    lines.push(`${id}: serves ${rows.published(scenario.snapOf(id), log)?.size ?? "nothing"}`);
   for (const id of storages) {
-    const { nextSeq, settledSeq } = readCounters(story.snapOf(id), story.config(id));
+    const { nextSeq, settledSeq } = readCounters(scenario.snapOf(id), scenario.config(id));
     lines.push(`${id}: took ${nextSeq} entries, ${settledSeq} settled`);
   }
   return lines.map(shortened);
@@ -200,13 +200,13 @@ export function statusLines(story: StoryCluster): string[] {
  * `merge explain`: the effective formula with its numbers, the unused alternative, and who is being
  * waited for.
  */
-export function explainLines(story: StoryCluster, k: number): string[] {
-  const { primary } = story.shape;
-  const choice = choose(story.snapOf(primary), story.config(primary), k);
+export function explainLines(scenario: ScriptedLog, k: number): string[] {
+  const { primary } = scenario.shape;
+  const choice = choose(scenario.snapOf(primary), scenario.config(primary), k);
   const { standings, currentSize } = choice;
   const positions = standings.map(
     ({ secondary, size, timeMs }) =>
-      `position.${secondary} ${size}${ageText(story.timeMs(primary), timeMs)}`,
+      `position.${secondary} ${size}${ageText(scenario.timeMs(primary), timeMs)}`,
   );
   const worthless = standings.flatMap(({ secondary, why }) =>
     why === null ? [] : [`position.${secondary} counts for nothing: ${why}`],
@@ -232,7 +232,7 @@ export function explainLines(story: StoryCluster, k: number): string[] {
     ...worthless,
     `  effective       ${inForce.padEnd(width)}     ${k > standings.length ? "impossible" : `${choice.counted.length} secondaries verified it`}`,
     `  other reading   ${other.padEnd(width)}     without the primary in the list: one more copy than configured; not used`,
-    `signed ${story.signedSize ?? "nothing"}.${toSign}`,
+    `signed ${scenario.signedSize ?? "nothing"}.${toSign}`,
   ].map(shortened);
 }
 

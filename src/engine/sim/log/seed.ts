@@ -9,8 +9,8 @@ import { utf8 } from "../../base/bytes.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { nextBelow, nextChance, nextOf, type Prng, prng } from "../../base/prng.ts";
 import { roundOf, stepKey } from "../../operations/log/merge-loop.ts";
+import type { SeedOptions, SeedReport } from "../scenario/area.ts";
 import { endOneFault, replayOne, runSeed, type SeedPart } from "../seeds/seed-run.ts";
-import type { SeedOptions, SeedReport } from "../story/area.ts";
 import { formatOf, MergeRun } from "./run.ts";
 import type { MergeCluster, MergeShape } from "./world.ts";
 

@@ -11,17 +11,17 @@ import { leafHash } from "../../log/format/merkle.ts";
 import { certificatesOf } from "../../log/format/pem.ts";
 import { rows } from "../../log/merge/records.ts";
 import { stepKey } from "../../operations/log/merge-loop.ts";
-import type { Scene, Verb } from "../story/area.ts";
-import { reportError } from "../story/verbs.ts";
-import type { Words } from "../story/words.ts";
+import type { Scene, Verb } from "../scenario/area.ts";
+import { reportError } from "../scenario/verbs.ts";
+import type { Words } from "../scenario/words.ts";
 import { type ClientCall, DAEMON } from "../world/process.ts";
 import { runFor, runNow } from "../world/steer.ts";
 import { receiptOf } from "./adds.ts";
 import { explainLines, shortened, statusLines, stepLines, told } from "./report.ts";
-import type { StoryCluster } from "./story.ts";
+import type { ScriptedLog } from "./scripted.ts";
 import { type MergeProcess, type MergeReply, resultOf } from "./world.ts";
 
-export type MergeScene = Scene & { readonly story: StoryCluster };
+export type MergeScene = Scene & { readonly scenario: ScriptedLog };
 
 /** Maximum rounds per verb. A scenario that needs more repeats the verb. */
 const ROUNDS_MAX = 100;
@@ -40,7 +40,7 @@ export const mergeVerbs: readonly Verb<MergeScene>[] = [
     example: "add a count=60",
     summary:
       "add entries at a storage node, or with * at the first that runs: given texts, generated ones (from= repeats earlier ones), or the certificates in a PEM text",
-    run: ({ story }, words) => add(story, words),
+    run: ({ scenario }, words) => add(scenario, words),
   },
   {
     name: "round",
@@ -48,7 +48,7 @@ export const mergeVerbs: readonly Verb<MergeScene>[] = [
     example: "round adds=a:60,b:40 repeat=10 steps=fetch,queue,backup:s1",
     summary:
       "add entries, then run steps in order (default: all); with repeat=N, each add starts with N entries of the previous one",
-    run: ({ story }, words) => round(story, words),
+    run: ({ scenario }, words) => round(scenario, words),
   },
   {
     name: "merge fetch",
@@ -56,20 +56,20 @@ export const mergeVerbs: readonly Verb<MergeScene>[] = [
     example: "merge fetch storage=a",
     summary:
       "run all fetchers in parallel, then the queue handler; with storage=, only that fetcher",
-    run({ story }, words) {
+    run({ scenario }, words) {
       const storage = words.key("storage");
       const only =
         storage === null
-          ? story.roundSteps.slice(0, 2)
+          ? scenario.roundSteps.slice(0, 2)
           : [
               [
                 {
                   step: "fetch",
-                  storage: member(story.shape.storages, storage, "storage node"),
+                  storage: member(scenario.shape.storages, storage, "storage node"),
                 } as const,
               ],
             ];
-      return steps(story, words, only);
+      return steps(scenario, words, only);
     },
   },
   {
@@ -77,7 +77,7 @@ export const mergeVerbs: readonly Verb<MergeScene>[] = [
     forms: ["[start]"],
     example: "merge queue",
     summary: "run the queue handler: deduplicate, pull, order, commit",
-    run: ({ story }, words) => steps(story, words, [[{ step: "queue" }]]),
+    run: ({ scenario }, words) => steps(scenario, words, [[{ step: "queue" }]]),
   },
   {
     name: "merge backup",
@@ -85,7 +85,7 @@ export const mergeVerbs: readonly Verb<MergeScene>[] = [
     example: "merge backup s1",
     summary:
       "copy to all secondaries in parallel, or to one; with chunks=N, kill the step after N chunks of entries are stored",
-    run: ({ story }, words) => backup(story, words),
+    run: ({ scenario }, words) => backup(scenario, words),
   },
   {
     name: "merge dist",
@@ -93,7 +93,7 @@ export const mergeVerbs: readonly Verb<MergeScene>[] = [
     example: "merge dist",
     summary:
       "sign what the quorum verified, and publish it; with `start`, only start the step and advance it with `run`, `step` or `deliver`",
-    run: ({ story }, words) => steps(story, words, [[{ step: "dist" }]]),
+    run: ({ scenario }, words) => steps(scenario, words, [[{ step: "dist" }]]),
   },
   {
     name: "log init",
@@ -101,7 +101,7 @@ export const mergeVerbs: readonly Verb<MergeScene>[] = [
     example: "log init",
     summary:
       "sign the first head, of size 0; a world already has it unless it was created with init=no",
-    run: ({ story }, words) => steps(story, words, [[{ step: "init" }]]),
+    run: ({ scenario }, words) => steps(scenario, words, [[{ step: "init" }]]),
   },
   {
     name: "merge run",
@@ -109,7 +109,7 @@ export const mergeVerbs: readonly Verb<MergeScene>[] = [
     example: "merge run rounds=3 mode=parallel",
     summary:
       "run rounds of all steps and print what changed: in sequence, or in parallel with each idle step started every 50 ms",
-    run: ({ story }, words) => runRounds(story, words),
+    run: ({ scenario }, words) => runRounds(scenario, words),
   },
   {
     name: "merge status",
@@ -118,7 +118,7 @@ export const mergeVerbs: readonly Verb<MergeScene>[] = [
     summary:
       "show the sizes on every disk: order, currentsize, positions, signed and served heads, entries on storage nodes",
     isReading: true,
-    run: ({ story }) => statusLines(story),
+    run: ({ scenario }) => statusLines(scenario),
   },
   {
     name: "merge explain",
@@ -126,9 +126,9 @@ export const mergeVerbs: readonly Verb<MergeScene>[] = [
     example: "merge explain k=2",
     summary: "explain which size can be signed; with k=, for another backupquorum",
     isReading: true,
-    run({ story }, words) {
-      const k = words.count("k", story.config(story.primary).backupquorum);
-      return explainLines(story, k);
+    run({ scenario }, words) {
+      const k = words.count("k", scenario.config(scenario.primary).backupquorum);
+      return explainLines(scenario, k);
     },
   },
   {
@@ -136,21 +136,21 @@ export const mergeVerbs: readonly Verb<MergeScene>[] = [
     forms: ["on", "off"],
     example: "trace on",
     summary: "print every message, timer and flush, or only actions and marks",
-    run({ story }, words) {
+    run({ scenario }, words) {
       const isOn = words.either("on", "off");
       words.done();
-      story.tracing = isOn;
-      return [story.tracing ? "every message is shown" : "actions and marks are shown"];
+      scenario.tracing = isOn;
+      return [scenario.tracing ? "every message is shown" : "actions and marks are shown"];
     },
   },
 ];
 
 // ------------------------------------------------------------------ entries
 
-function add(story: StoryCluster, words: Words): string[] {
-  const { storages } = story.shape;
+function add(scenario: ScriptedLog, words: Words): string[] {
+  const { storages } = scenario.shape;
   const named = words.text("node");
-  const running = storages.find((id) => story.world.running(id, DAEMON) !== null) ?? storages[0];
+  const running = storages.find((id) => scenario.world.running(id, DAEMON) !== null) ?? storages[0];
   const storage = member(storages, named === "*" ? (running ?? named) : named, "storage node");
   const isStarted = words.oneOf("start", ["yes", "no"], "no") === "yes";
   const binary = (words.key("hex")?.split(",") ?? []).map((digits) => {
@@ -161,7 +161,7 @@ function add(story: StoryCluster, words: Words): string[] {
   const pem = words.key("pem");
   const isGenerated = words.has("count");
   const count = words.count("count", 0);
-  const from = words.count("from", story.nextEntry);
+  const from = words.count("from", scenario.nextEntry);
   const bytes = words.count("bytes", 0);
   const texts = [...words.rest(), words.key("text") ?? []].flat().map(utf8);
   if (count > ENTRIES_MAX) throw words.refuse(`count is ${count}, at most ${ENTRIES_MAX}`);
@@ -170,30 +170,31 @@ function add(story: StoryCluster, words: Words): string[] {
     ...texts,
     ...binary,
     ...certificates,
-    ...(isGenerated ? story.generate(count, from, bytes) : []),
+    ...(isGenerated ? scenario.generate(count, from, bytes) : []),
   ];
   if (entries.length === 0) throw words.refuse("no entry is given");
-  if (!isStarted) return told(story, () => addLines(story, story.add(storage, entries), entries));
-  return told(story, () => {
-    const call = story.add(storage, entries, 0);
-    story.world.trace.started.push(() =>
+  if (!isStarted)
+    return told(scenario, () => addLines(scenario, scenario.add(storage, entries), entries));
+  return told(scenario, () => {
+    const call = scenario.add(storage, entries, 0);
+    scenario.world.trace.started.push(() =>
       call.state === "waiting"
         ? null
-        : `log add at ${shortened(addLines(story, call, entries).join("; "))}`,
+        : `log add at ${shortened(addLines(scenario, call, entries).join("; "))}`,
     );
-    story.world.trace.sayAnswers();
+    scenario.world.trace.sayAnswers();
     return [];
   });
 }
 
 function addLines(
-  story: StoryCluster,
+  scenario: ScriptedLog,
   call: ClientCall<MergeReply>,
   entries: readonly Uint8Array[],
 ): string[] {
   const storage = call.node;
   const receipt = receiptOf(call);
-  if (receipt === null) return [unanswered(story, call)];
+  if (receipt === null) return [unanswered(scenario, call)];
   if (entries.length > 4) return [`${storage}: ${entries.length} receipts`];
   const lines = new TextDecoder().decode(receipt.lines).trimEnd().split("\n");
   return entries.map(
@@ -206,7 +207,7 @@ function addLines(
 }
 
 function unanswered(
-  { world }: StoryCluster,
+  { world }: ScriptedLog,
   { node: storage, state, body }: ClientCall<MergeReply>,
 ): string {
   if (state === "waiting")
@@ -219,33 +220,36 @@ function unanswered(
 }
 
 /** Runs one round. With `adds=a:60,b:40`, the second batch begins with the last `repeat` entries of the first. */
-function round(story: StoryCluster, words: Words): string[] {
+function round(scenario: ScriptedLog, words: Words): string[] {
   const adds = (words.key("adds") ?? "").split(",").filter((each) => each !== "");
   const repeat = words.count("repeat", 0);
   const names = words.key("steps");
   const batches = adds.map((text) => {
     const [, node = "", count = ""] = /^([a-z0-9-]+):(\d{1,6})$/.exec(text) ?? [];
     if (node === "") throw words.refuse(`adds=${text}: expected NODE:COUNT`);
-    return { storage: member(story.shape.storages, node, "storage node"), count: Number(count) };
+    return { storage: member(scenario.shape.storages, node, "storage node"), count: Number(count) };
   });
   const groups =
     names === null
-      ? story.roundSteps
-      : names.split(",").map((name) => stepsNamed(story, name, words));
+      ? scenario.roundSteps
+      : names.split(",").map((name) => stepsNamed(scenario, name, words));
   words.done();
   const added = batches.flatMap(({ storage, count }, i) => {
-    const entries = story.generate(count, Math.max(0, story.nextEntry - (i === 0 ? 0 : repeat)));
-    return told(story, () => addLines(story, story.add(storage, entries), entries));
+    const entries = scenario.generate(
+      count,
+      Math.max(0, scenario.nextEntry - (i === 0 ? 0 : repeat)),
+    );
+    return told(scenario, () => addLines(scenario, scenario.add(storage, entries), entries));
   });
-  return [...added, ...groups.flatMap((group) => runGroup(story, group))];
+  return [...added, ...groups.flatMap((group) => runGroup(scenario, group))];
 }
 
 // ------------------------------------------------------------------ steps
 
 /** Parses a step's name: `fetch`, `fetch:a`, `queue`, `backup`, `backup:s1` or `dist`. */
-function stepsNamed(story: StoryCluster, text: string, words: Words): readonly StepName[] {
+function stepsNamed(scenario: ScriptedLog, text: string, words: Words): readonly StepName[] {
   const [name = "", target] = text.split(":");
-  const { storages, secondaries } = story.shape;
+  const { storages, secondaries } = scenario.shape;
   if (name === "fetch")
     return (target === undefined ? storages : [member(storages, target, "storage node")]).map(
       (storage) => ({ step: "fetch", storage }),
@@ -261,44 +265,44 @@ function stepsNamed(story: StoryCluster, text: string, words: Words): readonly S
 }
 
 export function steps(
-  story: StoryCluster,
+  scenario: ScriptedLog,
   words: Words,
   groups: readonly (readonly StepName[])[],
 ): string[] {
   const isStart = words.flag("start");
   words.done();
-  if (!isStart) return groups.flatMap((group) => runGroup(story, group));
-  return told(story, () => {
-    const started = (groups[0] ?? []).map((step) => story.startStep(step));
-    runNow(story.world);
+  if (!isStart) return groups.flatMap((group) => runGroup(scenario, group));
+  return told(scenario, () => {
+    const started = (groups[0] ?? []).map((step) => scenario.startStep(step));
+    runNow(scenario.world);
     return started.map((process) => `${process.node} ${process.name}: started`);
   });
 }
 
-function runGroup(story: StoryCluster, group: readonly StepName[]): string[] {
-  return told(story, () => {
-    const before = story.world.trace.position;
-    const ended = story.runSteps(group);
-    const said = story.world.trace.since(before);
-    return ended.flatMap((process) => stepLines(story, process, said));
+function runGroup(scenario: ScriptedLog, group: readonly StepName[]): string[] {
+  return told(scenario, () => {
+    const before = scenario.world.trace.position;
+    const ended = scenario.runSteps(group);
+    const said = scenario.world.trace.since(before);
+    return ended.flatMap((process) => stepLines(scenario, process, said));
   });
 }
 
-function backup(story: StoryCluster, words: Words): string[] {
-  const { secondaries } = story.shape;
+function backup(scenario: ScriptedLog, words: Words): string[] {
+  const { secondaries } = scenario.shape;
   const named = words.has("chunks") ? words.text("node") : words.next(/^(?!start$).+$/);
   const targets = named === null ? secondaries : [member(secondaries, named, "secondary")];
   if (!words.has("chunks"))
-    return steps(story, words, [targets.map((secondary) => ({ step: "backup", secondary }))]);
+    return steps(scenario, words, [targets.map((secondary) => ({ step: "backup", secondary }))]);
   const chunks = words.count("chunks", 1);
   words.done();
-  return told(story, () => backupSome(story, targets[0] as NodeId, chunks));
+  return told(scenario, () => backupSome(scenario, targets[0] as NodeId, chunks));
 }
 
 /** An interrupted copy: kills the step once this many chunks of entries are acknowledged. */
-function backupSome(story: StoryCluster, secondary: NodeId, chunks: number): string[] {
-  const { world } = story;
-  const process = story.startStep({ step: "backup", secondary });
+function backupSome(scenario: ScriptedLog, secondary: NodeId, chunks: number): string[] {
+  const { world } = scenario;
+  const process = scenario.startStep({ step: "backup", secondary });
   let stored = 0;
   const outer = world.onBoundary;
   world.onBoundary = ({ node, kind, what, when }) => {
@@ -312,16 +316,16 @@ function backupSome(story: StoryCluster, secondary: NodeId, chunks: number): str
   )
     world.step();
   world.onBoundary = outer;
-  if (process.end !== null) return stepLines(story, process, []);
+  if (process.end !== null) return stepLines(scenario, process, []);
   world.kill(process);
   const { orderSize, storedSize, verifiedSize } = rows.copy(
-    story.snapOf(secondary),
-    story.config(secondary).log,
+    scenario.snapOf(secondary),
+    scenario.config(secondary).log,
   );
   return [`${secondary}: ${storedSize} of ${orderSize} stored, ${verifiedSize} verified`];
 }
 
-function runRounds(story: StoryCluster, words: Words): string[] {
+function runRounds(scenario: ScriptedLog, words: Words): string[] {
   const rounds = words.count("rounds", 1);
   const mode = words.oneOf("mode", ["sequence", "parallel"], "sequence");
   words.done();
@@ -331,10 +335,10 @@ function runRounds(story: StoryCluster, words: Words): string[] {
   for (let number = 1; number <= rounds; number++) {
     const changed =
       mode === "sequence"
-        ? story.roundSteps.flatMap((group) =>
-            told(story, () => changes(story, story.runSteps(group))),
+        ? scenario.roundSteps.flatMap((group) =>
+            told(scenario, () => changes(scenario, scenario.runSteps(group))),
           )
-        : sideBySide(story);
+        : sideBySide(scenario);
     lines.push(...changed.map((line) => `${number}: ${line}`));
   }
   return lines.length === 0 ? ["nothing changed"] : lines;
@@ -344,18 +348,18 @@ function runRounds(story: StoryCluster, words: Words): string[] {
  * Starts each step that is not running, lets one interval pass, and reports the steps that ended or
  * are still running.
  */
-function sideBySide(story: StoryCluster): string[] {
-  const { world, primary } = story;
-  return told(story, () => {
-    for (const step of story.roundSteps.flat())
-      if (world.running(primary, stepKey(step)) === null) story.startStep(step);
-    const running = story.steps().filter(({ node }) => node === primary);
-    runFor(world, story.config(primary).intervalMs);
-    return changes(story, running);
+function sideBySide(scenario: ScriptedLog): string[] {
+  const { world, primary } = scenario;
+  return told(scenario, () => {
+    for (const step of scenario.roundSteps.flat())
+      if (world.running(primary, stepKey(step)) === null) scenario.startStep(step);
+    const running = scenario.steps().filter(({ node }) => node === primary);
+    runFor(world, scenario.config(primary).intervalMs);
+    return changes(scenario, running);
   });
 }
 
-const changes = (story: StoryCluster, processes: readonly MergeProcess[]): string[] =>
+const changes = (scenario: ScriptedLog, processes: readonly MergeProcess[]): string[] =>
   processes
     .filter(
       (process) =>
@@ -363,7 +367,7 @@ const changes = (story: StoryCluster, processes: readonly MergeProcess[]): strin
         resultOf(process)?.changed !== false ||
         resultOf(process)?.error !== undefined,
     )
-    .flatMap((process) => stepLines(story, process, []));
+    .flatMap((process) => stepLines(scenario, process, []));
 
 /** The node with this name among `nodes`. */
 export function member(nodes: readonly NodeId[], name: string, what: string): NodeId {

@@ -4,8 +4,8 @@
  * published without the quorum (I10), and everything must be once the faults stop.
  */
 import { nextBelow, nextChance, nextOf, type Prng, prng } from "../../base/prng.ts";
+import type { SeedOptions, SeedReport } from "../scenario/area.ts";
 import { endOneFault, healNode, runSeed, type SeedPart } from "../seeds/seed-run.ts";
-import type { SeedOptions, SeedReport } from "../story/area.ts";
 import { drawShape, promotionPart } from "./promotion-seed.ts";
 import { MergeRun } from "./run.ts";
 import { CONDUCTS, type Witnesses } from "./witnesses.ts";

@@ -1,8 +1,8 @@
 /**
  * The verbs of `world witness`: how a witness answers, and which policy a member has.
  */
-import type { Verb } from "../story/area.ts";
-import type { Words } from "../story/words.ts";
+import type { Verb } from "../scenario/area.ts";
+import type { Words } from "../scenario/words.ts";
 import { type MergeScene, member } from "./verbs.ts";
 import { CONDUCTS, POLICIES, type Witnesses, witnessedBy } from "./witnesses.ts";
 
@@ -14,7 +14,7 @@ function choice<T extends string>(words: Words, choices: readonly T[]): T {
   return found;
 }
 
-const witnessesOf = ({ story }: MergeScene): Witnesses => story.witnesses as Witnesses;
+const witnessesOf = ({ scenario }: MergeScene): Witnesses => scenario.witnesses as Witnesses;
 
 export const witnessVerbs: readonly Verb<MergeScene>[] = [
   {
@@ -28,7 +28,7 @@ export const witnessVerbs: readonly Verb<MergeScene>[] = [
       const id = member(ids, words.text("node"), "witness");
       const conduct = choice(words, CONDUCTS);
       conducts.set(id, conduct);
-      return [`${id}: ${conduct}, has cosigned ${witnessedBy(scene.story.snapOf(id)).size}`];
+      return [`${id}: ${conduct}, has cosigned ${witnessedBy(scene.scenario.snapOf(id)).size}`];
     },
   },
   {
@@ -38,7 +38,7 @@ export const witnessVerbs: readonly Verb<MergeScene>[] = [
     summary: "give a member the witness policy, one with `quorum none`, or none at all",
     run(scene, words) {
       const witnesses = witnessesOf(scene);
-      const id = member(scene.story.nodesByRole, words.text("node"), "node");
+      const id = member(scene.scenario.nodesByRole, words.text("node"), "node");
       const policy = choice(words, POLICIES);
       witnesses.policies.set(id, policy);
       witnesses.isWaived ||= policy === "none";

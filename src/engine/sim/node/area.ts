@@ -11,7 +11,7 @@ import { mergeFaultVerbs } from "../log/fault-verbs.ts";
 import { latchVerbs } from "../log/latch-verbs.ts";
 import { logVerbs } from "../log/log-verbs.ts";
 import { promotionVerbs } from "../log/promotion-verbs.ts";
-import { StoryCluster } from "../log/story.ts";
+import { ScriptedLog } from "../log/scripted.ts";
 import { type MergeScene, mergeVerbs } from "../log/verbs.ts";
 import type { MergeShape } from "../log/world.ts";
 import { dataDiskVerbs } from "../operations/disk-verbs.ts";
@@ -25,7 +25,6 @@ import { Trial, trialVerbs } from "../rehearse/verbs.ts";
 import { BLOCK_BYTES, s3Conditions, s3Verbs } from "../s3/area.ts";
 import { SimulatedAudit } from "../s3/audit.ts";
 import { S3Scene } from "../s3/scene.ts";
-import { runSlowSeed } from "../slow/seed.ts";
 import {
   type Area,
   type AreaSpec,
@@ -33,10 +32,11 @@ import {
   defineArea,
   type Scene,
   type Verb,
-} from "../story/area.ts";
-import { markNames } from "../story/mark-names.ts";
-import { nodeAmong, type Words } from "../story/words.ts";
-import { placeInZones, ZONES_FORM, zonesOf } from "../story/zones.ts";
+} from "../scenario/area.ts";
+import { markNames } from "../scenario/mark-names.ts";
+import { nodeAmong, type Words } from "../scenario/words.ts";
+import { placeInZones, ZONES_FORM, zonesOf } from "../scenario/zones.ts";
+import { runSlowSeed } from "../slow/seed.ts";
 import {
   historyOf,
   profileNamed,
@@ -45,11 +45,11 @@ import {
   syncTransitions,
 } from "../sync/area.ts";
 import { type PaxosScene, paxosVerbs } from "../sync/paxos-verbs.ts";
-import { PaxosStory } from "../sync/story.ts";
+import { ScriptedPaxos } from "../sync/scripted.ts";
 import { syncVerbs } from "../sync/verbs.ts";
-import { STORY_LIMITS, volumeConditions, volumeVerbs } from "../volume/area.ts";
+import { SCENARIO_LIMITS, volumeConditions, volumeVerbs } from "../volume/area.ts";
 import { DRAFT_FORM, draftOf } from "../volume/operator-verbs.ts";
-import { type VolumeScene, VolumeStory } from "../volume/story.ts";
+import { ScriptedVolumes, type VolumeScene } from "../volume/scripted.ts";
 import { runAuditSeed } from "./audit-seed.ts";
 import { auditVerb } from "./audit-verb.ts";
 import { ALL_MESSAGES } from "./cluster.ts";
@@ -87,7 +87,7 @@ function makeWorld(words: Words): NodeScene {
   const volume = draftOf(words, "v", "64M", "applied");
   const primary = words.key("primary") ?? "a";
   const sync = profileNamed("default", 2_000, "full");
-  const paxos = new PaxosStory({
+  const paxos = new ScriptedPaxos({
     ...ALL_MESSAGES,
     seed,
     nodeCount,
@@ -100,11 +100,11 @@ function makeWorld(words: Words): NodeScene {
   words.done();
   world.trace.recording = false;
   const s3 = new S3Scene({ paxos, settings: { blockBytes: BLOCK_BYTES } });
-  const volumes = new VolumeStory({ paxos, limits: STORY_LIMITS });
+  const volumes = new ScriptedVolumes({ paxos, limits: SCENARIO_LIMITS });
   s3.cluster.begin();
   placeInZones(world, nodeIds, zones);
   volumes.create(volume);
-  const log = new StoryCluster(seed, shape, {
+  const log = new ScriptedLog(seed, shape, {
     paxos,
     checkers: paxos.clients.checkers,
   });
@@ -120,9 +120,9 @@ function makeWorld(words: Words): NodeScene {
     members: new Members(operations, auto, [paxos, log.checkers, s3.checkers]),
     operations,
     trial: new Trial(),
-    store: { world, story: paxos },
-    log: { world, story: log },
-    volumes: { world: volumes.cluster.world, story: volumes },
+    store: { world, scenario: paxos },
+    log: { world, scenario: log },
+    volumes: { world: volumes.cluster.world, scenario: volumes },
   };
 }
 
@@ -204,21 +204,21 @@ const trace: Verb<NodeScene> = {
   run({ store, log, s3 }, words) {
     const isOn = words.either("on", "off");
     words.done();
-    for (const part of [store.story, log.story, s3]) part.tracing = isOn;
+    for (const part of [store.scenario, log.scenario, s3]) part.tracing = isOn;
     return [isOn ? "every message is shown" : "marks and outcomes are shown"];
   },
 };
 
 function status({
   store,
-  log: { story: log },
-  volumes: { story: volumes },
+  log: { scenario: log },
+  volumes: { scenario: volumes },
   s3,
   operations,
 }: NodeScene): string[] {
   const open = s3.cluster.ids.filter((id) => s3.cluster.isGateOpen(id));
   return [
-    store.story.statusLine(),
+    store.scenario.statusLine(),
     `log: primary ${log.primary}, epoch ${log.epochOf(log.primary)}, signed ${log.signedSize}`,
     `s3: ${open.join(" ") || "no node"} serving`,
     ...[...volumes.volumes.values()].flatMap((volume) => volumes.volumeLines(volume)),
@@ -254,14 +254,14 @@ export const nodeSpec: AreaSpec<NodeScene> = {
   transitions: { ...syncTransitions, ...mergeTransitions },
   examples: syncExamples,
   marks: markNames(),
-  isPlain: ({ volumes: { story }, s3: { cluster }, auto, operations, trial }) =>
+  isPlain: ({ volumes: { scenario }, s3: { cluster }, auto, operations, trial }) =>
     trial.isAtRest &&
     auto.isAtRest &&
     operations.isAtRest &&
-    story.cluster.isAtRest &&
-    !story.isWaiting &&
+    scenario.cluster.isAtRest &&
+    !scenario.isWaiting &&
     cluster.ids.every((id) => cluster.nodeAt(id)?.isAtRest ?? true),
-  isWaiting: ({ volumes }) => volumes.story.isWaiting,
+  isWaiting: ({ volumes }) => volumes.scenario.isWaiting,
   verdict: ({ trial }) => trial.verdict,
   isRestless: true,
   show: "marks",

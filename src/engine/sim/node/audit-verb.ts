@@ -6,7 +6,7 @@ import { hashOf, openLeaf, parseRecord } from "../../s3/audit/record.ts";
 import { bucketNamed, outcomes } from "../s3/area.ts";
 import type { SimulatedAudit } from "../s3/audit.ts";
 import type { S3Scene } from "../s3/scene.ts";
-import type { Scene, Verb } from "../story/area.ts";
+import type { Scene, Verb } from "../scenario/area.ts";
 
 type AuditScene = Scene & { readonly s3: S3Scene; readonly audit: SimulatedAudit };
 

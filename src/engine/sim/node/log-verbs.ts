@@ -17,8 +17,8 @@ import { resultOf } from "../log/world.ts";
 import { adminNodeOf } from "../operations/admin-transport.ts";
 import { type OperatedScene, runCommand } from "../operations/verbs.ts";
 import type { Trial } from "../rehearse/verbs.ts";
-import type { Verb } from "../story/area.ts";
-import { nodeAmong, type Words } from "../story/words.ts";
+import type { Verb } from "../scenario/area.ts";
+import { nodeAmong, type Words } from "../scenario/words.ts";
 
 type LogScene = OperatedScene & {
   readonly log: MergeScene;
@@ -48,12 +48,12 @@ const PROMOTE_MS = 120_000;
 const ANY_KEY: KeyDelivery = { check: () => {}, deliver: () => atOnce(() => "00".repeat(32)) };
 
 function promote(scene: LogScene, words: Words): string[] {
-  const id = nodeAmong(scene.log.story.nodeIds, words.text("node"));
+  const id = nodeAmong(scene.log.scenario.nodeIds, words.text("node"));
   const backupquorum = words.has("quorum") ? words.count("quorum") : undefined;
   const isKeyGiven = words.key("key") !== null;
   // Earlier releases promoted here without a key, so the verb assumes one. Only its status matches the
   // real command.
-  const isKeyAssumed = !isKeyGiven && !scene.log.story.keyHolders.has(id);
+  const isKeyAssumed = !isKeyGiven && !scene.log.scenario.keyHolders.has(id);
   const key = isKeyGiven || isKeyAssumed ? ANY_KEY : null;
   function* command(deps: CommandDeps): Task<string[]> {
     if (isKeyAssumed) {
@@ -77,21 +77,21 @@ function explainBurn(scene: LogScene, words: Words): string[] | null {
   });
 }
 
-function giveUp({ log: { story } }: LogScene, words: Words): string[] {
+function giveUp({ log: { scenario } }: LogScene, words: Words): string[] {
   words.done();
   const lines: string[] = [];
   const giving = giveUpLost({
-    config: story.config(story.primary),
-    read: (work) => atOnce(() => work(story.snapOf(story.primary))),
+    config: scenario.config(scenario.primary),
+    read: (work) => atOnce(() => work(scenario.snapOf(scenario.primary))),
     confirm: (question) => atOnce(() => lines.push(...shortened(question).split("\n")) > 0),
     runSteps: (steps) =>
       atOnce(() => {
-        const ended = steps.flatMap((step) => story.runSteps([step]));
+        const ended = steps.flatMap((step) => scenario.runSteps([step]));
         const failure = ended
           .map((each) => resultOf(each)?.error)
           .find((each) => each !== undefined);
         if (failure !== undefined) throw new EngineError(errorCodeOf(failure.code), failure.detail);
-        lines.push(...ended.flatMap((each) => stepLines(story, each, [])).map(shortened));
+        lines.push(...ended.flatMap((each) => stepLines(scenario, each, [])).map(shortened));
       }),
   });
   spawn(giving).result();

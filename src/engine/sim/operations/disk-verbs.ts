@@ -7,8 +7,8 @@ import type { CommandDeps } from "../../operations/deps.ts";
 import { DRIVE_ACTIONS, isOwnDir } from "../host/drives.ts";
 import type { S3Scene } from "../s3/scene.ts";
 import { sealedIn } from "../s3/stored.ts";
-import type { Verb } from "../story/area.ts";
-import { nodeAmong } from "../story/words.ts";
+import type { Verb } from "../scenario/area.ts";
+import { nodeAmong } from "../scenario/words.ts";
 import { adminNodeOf } from "./admin-transport.ts";
 import { type OperatedScene, runCommand } from "./verbs.ts";
 
@@ -25,8 +25,8 @@ export const dataDiskVerbs: readonly Verb<OperatedScene & { readonly s3: S3Scene
     example: "data-disk b /mnt/disk1 list",
     summary: "change a node's [data] dirs, or the disk at one of them; / is its own directory",
     run({ store, operations, s3 }, words) {
-      const id = nodeAmong(store.story.nodeIds, words.text("node"));
-      const drives = store.story.world.drivesOf(id);
+      const id = nodeAmong(store.scenario.nodeIds, words.text("node"));
+      const drives = store.scenario.world.drivesOf(id);
       const dir = drives.dirOf(words.text("dir"));
       const action = DRIVE_ACTIONS.find((each) => words.flag(each));
       if (action === undefined) throw words.refuse(`expected ${DRIVE_ACTIONS.join(", ")}`);
@@ -54,7 +54,7 @@ export const dataDiskVerbs: readonly Verb<OperatedScene & { readonly s3: S3Scene
     example: "node use-disk b /mnt/disk1",
     summary: "use a data disk that was replaced, or that has failed",
     run(scene, words) {
-      const { world, nodeIds } = scene.store.story;
+      const { world, nodeIds } = scene.store.scenario;
       const id = nodeAmong(nodeIds, words.text("node"));
       const typed = words.text("dir");
       const dir = typed.startsWith("/") ? world.drivesOf(id).dirOf(typed) : typed;

@@ -2,7 +2,7 @@
  * How a world of whole nodes shows its real assessment: the end of `status`, and `doctor`.
  */
 import { reservedText, slowAdvice, slowLine } from "../../health/overview.ts";
-import type { Verb } from "../story/area.ts";
+import type { Verb } from "../scenario/area.ts";
 import { assessWorld, findingsOfWorld, NOT_SIMULATED } from "./assessment.ts";
 import type { Operations } from "./operations.ts";
 import type { OperatedScene } from "./verbs.ts";

@@ -5,9 +5,9 @@
 import type { NodeId } from "../../base/ids.ts";
 import { CHECK_DISKS_MS } from "../../operations/disks/disk-set.ts";
 import { attempt } from "../../operations/tasks.ts";
-import { traced, type Verb } from "../story/area.ts";
-import { reportError } from "../story/verbs.ts";
-import { nodeAmong, type Words } from "../story/words.ts";
+import { traced, type Verb } from "../scenario/area.ts";
+import { reportError } from "../scenario/verbs.ts";
+import { nodeAmong, type Words } from "../scenario/words.ts";
 import { runFor, runNow } from "../world/steer.ts";
 import { assessWorld } from "./assessment.ts";
 import type { MemberScene } from "./member-verbs.ts";
@@ -20,18 +20,18 @@ const WAIT_MS = 120_000;
 const POLL_MS = 250;
 
 /** `all` leaves out the nodes whose real disks the world lacks. */
-function nodesIn({ store: { story } }: MemberScene, words: Words): NodeId[] {
+function nodesIn({ store: { scenario } }: MemberScene, words: Words): NodeId[] {
   const names = [words.text("node"), ...words.rest()];
   words.done();
-  const isAll = names.join() === "all" && !story.nodeIds.some((id) => id === "all");
-  if (isAll) return story.nodeIds.filter((id) => !story.hasUnseenDisk(id));
+  const isAll = names.join() === "all" && !scenario.nodeIds.some((id) => id === "all");
+  if (isAll) return scenario.nodeIds.filter((id) => !scenario.hasUnseenDisk(id));
   // A member that was removed still has its machine.
-  return names.map((name) => nodeAmong(story.world.nodeIds(), name));
+  return names.map((name) => nodeAmong(scenario.world.nodeIds(), name));
 }
 
 function stop({ world, operations, store }: MemberScene, ids: readonly NodeId[]): string[] {
   return ids.map((id) => {
-    const node = store.story.nodeIds.includes(id) ? operations.nodeAt(id) : null;
+    const node = store.scenario.nodeIds.includes(id) ? operations.nodeAt(id) : null;
     const handover = node?.start("stop", attempt(operations.handOver(node)));
     if (handover) runFor(world, STOP_MS, () => handover.isDone || !node?.isAlive);
     world.crashNode(id, "all");
@@ -40,9 +40,9 @@ function stop({ world, operations, store }: MemberScene, ids: readonly NodeId[])
 }
 
 /** Returns the trace of the start. The verb fails if a real node would not run. */
-function start({ store: { story }, members }: MemberScene, ids: readonly NodeId[]): string[] {
-  const { world } = story;
-  const stopped = ids.filter((id) => !story.isUp(id));
+function start({ store: { scenario }, members }: MemberScene, ids: readonly NodeId[]): string[] {
+  const { world } = scenario;
+  const stopped = ids.filter((id) => !scenario.isUp(id));
   const lines = traced(world, () => {
     for (const id of ids) world.startNode(id);
     runNow(world);
@@ -60,7 +60,7 @@ function start({ store: { story }, members }: MemberScene, ids: readonly NodeId[
         "NOT_FOUND",
         `${id} does not start from settings, so an empty directory needs \`node replace ${id}\``,
       );
-    else if (!isEmpty && !story.isUp(id)) world.trace.report("FAILED", `${id} does not start`);
+    else if (!isEmpty && !scenario.isUp(id)) world.trace.report("FAILED", `${id} does not start`);
   }
   return lines;
 }
@@ -79,7 +79,7 @@ function emptyingText({ operations, store }: MemberScene): string | null {
       .nodeAt(id)
       ?.disks.status()
       .every(({ state, isStranded }) => state !== "emptying" && isStranded !== true);
-  const busy = store.story.nodeIds.find((id) => !isDone(id));
+  const busy = store.scenario.nodeIds.find((id) => !isDone(id));
   return busy === undefined ? null : `${busy} is down, or still emptying a disk`;
 }
 
@@ -142,11 +142,11 @@ export const machineVerbs: readonly Verb<MemberScene>[] = [
     forms: ["NODE"],
     example: "lose-disk c",
     summary: "replace a node's directory and data disks by empty ones, and leave the node down",
-    run({ store: { story }, members }, words) {
-      const id = nodeAmong(story.world.nodeIds(), words.text("node"));
+    run({ store: { scenario }, members }, words) {
+      const id = nodeAmong(scenario.world.nodeIds(), words.text("node"));
       words.done();
-      return story.told(() => {
-        if (story.nodeIds.includes(id)) members.loseAllDisks(id);
+      return scenario.told(() => {
+        if (scenario.nodeIds.includes(id)) members.loseAllDisks(id);
         return [`${id}: an empty disk`];
       });
     },

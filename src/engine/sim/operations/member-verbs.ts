@@ -6,8 +6,8 @@ import { changeRole, roleEditOf, rolesText } from "../../operations/members/log-
 import { keepMember, keptText } from "../../operations/members/remove.ts";
 import type { LogAutomation } from "../log/automation.ts";
 import type { Trial } from "../rehearse/verbs.ts";
-import type { Verb } from "../story/area.ts";
-import { nodeAmong } from "../story/words.ts";
+import type { Verb } from "../scenario/area.ts";
+import { nodeAmong } from "../scenario/words.ts";
 import type { Members } from "./members.ts";
 import { type OperatedScene, runCommand } from "./verbs.ts";
 

@@ -10,9 +10,9 @@ import { cancelDrain, cancelledText, drain, drainedText } from "../../operations
 import { finalizeCluster } from "../../operations/finalize.ts";
 import { attempt } from "../../operations/tasks.ts";
 import { setZone, zoneText } from "../../operations/zones.ts";
-import type { Scene, Verb } from "../story/area.ts";
-import { reportError } from "../story/verbs.ts";
-import { nodeAmong, type Words } from "../story/words.ts";
+import type { Scene, Verb } from "../scenario/area.ts";
+import { reportError } from "../scenario/verbs.ts";
+import { nodeAmong, type Words } from "../scenario/words.ts";
 import type { PaxosScene } from "../sync/paxos-verbs.ts";
 import { adminNodeOf } from "./admin-transport.ts";
 import { COMMAND_MS, type Operations } from "./operations.ts";
@@ -43,7 +43,7 @@ export function runCommand(
     });
     return [`${words.verb}: started`];
   }
-  return store.story.told(() => {
+  return store.scenario.told(() => {
     const command = operations.start(words.verb, task, timeoutMs);
     const lines = operations.finish(command, timeoutMs);
     return [...command.notes, ...lines];
@@ -57,7 +57,7 @@ export const operatorVerbs: readonly Verb<OperatedScene>[] = [
     example: "node drain b",
     summary: "wait until the others can do without a node, reserve it, and hand its duties over",
     run(scene, words) {
-      const node = adminNodeOf(nodeAmong(scene.store.story.nodeIds, words.text("node")));
+      const node = adminNodeOf(nodeAmong(scene.store.scenario.nodeIds, words.text("node")));
       const isCancel = words.flag("cancel");
       return runCommand(scene, words, function* (deps) {
         if (isCancel) return [cancelledText(yield* cancelDrain(deps, node))];

@@ -13,6 +13,7 @@ import { storedAccepted } from "../../paxos/records.ts";
 import { firstIn } from "../../paxos/trim.ts";
 import { decodeBatch } from "../../store/batch.ts";
 import { historyIn } from "../../store/versions.ts";
+import type { SeedOptions, SeedReport } from "../scenario/area.ts";
 import {
   endOneFault,
   healLinks,
@@ -22,7 +23,6 @@ import {
   type SeedPart,
   storesEqual,
 } from "../seeds/seed-run.ts";
-import type { SeedOptions, SeedReport } from "../story/area.ts";
 import { PERFECT_LINK } from "../world/network.ts";
 import { runFor } from "../world/steer.ts";
 import { PaxosCheckers } from "./checkers.ts";

@@ -5,7 +5,7 @@
 import type { ClusterImage } from "../../assembly/image.ts";
 import { mergeVerbs } from "../log/verbs.ts";
 import { nodeSpec } from "../node/area.ts";
-import { type Area, defineArea, type Verb } from "../story/area.ts";
+import { type Area, defineArea, type Verb } from "../scenario/area.ts";
 import { bytesOf } from "../volume/io-verbs.ts";
 import { watchAssumptions } from "./assumptions.ts";
 import { withCaveats } from "./caveats.ts";

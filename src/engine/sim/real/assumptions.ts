@@ -70,7 +70,7 @@ function noteTakeover(
   running: readonly NodeId[],
 ): void {
   const { takeoverRefusal } = paxos.world.setupOf(id);
-  if (takeoverRefusal === undefined && (running.includes(id) || log.story.needsWitnesses))
+  if (takeoverRefusal === undefined && (running.includes(id) || log.scenario.needsWitnesses))
     trial.assume(`whether node ${id} could take over the log`);
 }
 

@@ -4,7 +4,7 @@
  */
 import type { NodeId } from "../../base/ids.ts";
 import { historyIn } from "../../store/versions.ts";
-import type { Verb } from "../story/area.ts";
+import type { Verb } from "../scenario/area.ts";
 import { NEEDS_ACCEPT_LOSS } from "../volume/operator-verbs.ts";
 import { noteLossOf } from "./assumptions.ts";
 import type { RealScene } from "./scene.ts";

@@ -16,7 +16,7 @@ import { registerRecord } from "../../paxos/services/register.ts";
 import { logKeys, replicatedKeys } from "../../store/keys.ts";
 import { type RankedRows, treeOver } from "../../store/ranked.ts";
 import { encodeStored, openStored, wroteAtOf } from "../../store/value.ts";
-import { StoryCluster } from "../log/story.ts";
+import { ScriptedLog } from "../log/scripted.ts";
 import type { LogSettings, MergeIn, Replicas } from "../log/world.ts";
 import { DAEMON } from "../world/process.ts";
 import { witnessShapeOf } from "./faults.ts";
@@ -74,7 +74,7 @@ function withHeadsSigned(rows: RankedRows, config: MergeConfig, seed: Uint8Array
   };
 }
 
-export class RealLog extends StoryCluster {
+export class RealLog extends ScriptedLog {
   private readonly logSeed: Uint8Array;
 
   constructor(paxos: RealStore, nodes: readonly NodeImage[], seed: number) {

@@ -42,7 +42,7 @@ export function problemsAtRest(scene: RealScene, known: Known): string[] {
   }));
   const cannotSign = signingAtRest(scene, down, hasQuorum).reason;
   const statuses = allMaps(known.view).map((each) => {
-    const status = mapStatus(each, volumes.story.cluster.limits, null);
+    const status = mapStatus(each, volumes.scenario.cluster.limits, null);
     return each.mirrors.every(({ isClean }) => isClean) ? status : { ...status, state: "degraded" };
   });
   const owed = new Rows(known.view, known.version).page(prefixes.owed, prefixes.owed, COUNTED_MAX);
@@ -85,18 +85,18 @@ function troubleOf(paxos: RealStore, id: NodeId, known: Known): string | null {
 }
 
 function signingAtRest(
-  { log: { story } }: RealScene,
+  { log: { scenario } }: RealScene,
   down: readonly NodeId[],
   hasQuorum: boolean,
 ): Signing {
-  const { primary } = story.shape;
-  const config = story.config(primary);
-  const latch = readLatch(story.snapOf(primary), config);
+  const { primary } = scenario.shape;
+  const config = scenario.config(primary);
+  const latch = readLatch(scenario.snapOf(primary), config);
   return signingOf({
     ...config,
     down,
     hasQuorum,
-    needsInit: (story.register()?.head ?? null) === null,
+    needsInit: (scenario.register()?.head ?? null) === null,
     latch: latch.kind === "missing" ? null : latch.kind === "ok" ? latch.value.code : latch.why,
     isStalled: false,
   });
@@ -105,18 +105,18 @@ function signingAtRest(
 /** The log's work that is left. A world does it only on request, or with `auto on`. */
 export function logChores(scene: RealScene): string[] {
   const { paxos } = scene;
-  const { story } = scene.log;
-  const { primary, secondaries } = story.shape;
-  const { backupquorum, log } = story.config(primary);
-  const register = story.register();
-  const edge = readEdge(story.snapOf(primary), log);
+  const { scenario } = scene.log;
+  const { primary, secondaries } = scenario.shape;
+  const { backupquorum, log } = scenario.config(primary);
+  const register = scenario.register();
+  const edge = readEdge(scenario.snapOf(primary), log);
   const unsigned = Math.max(0, edge.size - (register?.head?.size ?? 0));
   const isAnyUp = paxos.nodeIds.some((id) => paxos.isUp(id));
   const down = paxos.nodeIds.filter((id) => isAnyUp && !paxos.isUp(id));
   const chores: string[] = [];
   if (unsigned > 0 && signingAtRest(scene, down, true).state === "ok") {
     const verifiers = secondaries.filter((id) => {
-      const { verifiedSize, verifiedRoot } = logRows.copy(story.snapOf(id), log);
+      const { verifiedSize, verifiedRoot } = logRows.copy(scenario.snapOf(id), log);
       return verifiedSize === edge.size && equalBytes(verifiedRoot, edgeRoot(edge));
     });
     const why =
@@ -127,10 +127,10 @@ export function logChores(scene: RealScene): string[] {
       `the log has ${counted(unsigned, "unsigned entry", "unsigned entries")}: ${why}\`merge run\` runs a round`,
     );
   }
-  const holdsKey = (id: NodeId): boolean => story.keyHolders.has(id);
+  const holdsKey = (id: NodeId): boolean => scenario.keyHolders.has(id);
   if (down.includes(primary) && secondaries.length > 0 && !secondaries.some(holdsKey))
     chores.push("no secondary holds log.key, which a real promotion needs");
-  const late = story.nodeIds.filter((id) => story.epochOf(id) < (register?.epoch ?? 0));
+  const late = scenario.nodeIds.filter((id) => scenario.epochOf(id) < (register?.epoch ?? 0));
   if (late.length > 0)
     chores.push(`the log is in epoch ${register?.epoch}; \`follow\` tells ${late.join(" ")}`);
   return chores;

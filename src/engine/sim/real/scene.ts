@@ -15,8 +15,8 @@ import { Operations } from "../operations/operations.ts";
 import { Trial } from "../rehearse/verbs.ts";
 import { SimulatedAudit } from "../s3/audit.ts";
 import { S3Scene } from "../s3/scene.ts";
-import { STORY_LIMITS } from "../volume/area.ts";
-import { VolumeStory } from "../volume/story.ts";
+import { SCENARIO_LIMITS } from "../volume/area.ts";
+import { ScriptedVolumes } from "../volume/scripted.ts";
 import { layFaults, startWorkingWitnesses, unreproducedIn } from "./faults.ts";
 import { RealLog } from "./log.ts";
 import { membersOf } from "./members.ts";
@@ -55,8 +55,8 @@ function sceneOf(
   const paxos = new RealStore(membersOf(nodes), nodes, seed);
   const { world, real } = paxos;
   const s3 = new S3Scene({ paxos, settings: real.newest.s3 });
-  const limits = { ...STORY_LIMITS, ...real.newest.volumes };
-  const volumes = new VolumeStory({ paxos, limits }, { isBooted: false });
+  const limits = { ...SCENARIO_LIMITS, ...real.newest.volumes };
+  const volumes = new ScriptedVolumes({ paxos, limits }, { isBooted: false });
   const log = new RealLog(paxos, nodes, seed);
   const operations = new Operations({ paxos, s3: s3.cluster, volumes: volumes.cluster, log });
   paxos.dropCheckers();
@@ -84,9 +84,9 @@ function sceneOf(
     members: new Members(operations, auto, []),
     operations,
     trial: new Trial(),
-    store: { world, story: paxos },
-    log: { world, story: log },
-    volumes: { world: volumes.cluster.world, story: volumes },
+    store: { world, scenario: paxos },
+    log: { world, scenario: log },
+    volumes: { world: volumes.cluster.world, scenario: volumes },
   };
 }
 

@@ -35,7 +35,7 @@ export function realStatus(scene: RealScene): string[] {
     ...(isAtRest ? problemsAtRest(scene, known).map(problemLine) : healthLines(operations)),
     ...[...diskProblems(paxos, unseen, known), ...logChores(scene)].map(problemLine),
     ...(backlogOf(new Rows(known.view, known.version)).auditBacklog > 0 ? [NO_RELAY] : []),
-    ...(paxos.world.eventCount === 0 ? faultLines(paxos, scene.log.story) : []),
+    ...(paxos.world.eventCount === 0 ? faultLines(paxos, scene.log.scenario) : []),
     ...unreproducedLines(scene.unreproduced),
     ...(isAllDown ? ["no node runs; `start all` or `start NODE…` starts them"] : []),
     ...(isStarting
@@ -44,19 +44,19 @@ export function realStatus(scene: RealScene): string[] {
   ];
 }
 
-function logLine({ log: { story } }: RealScene): string {
-  const { primary } = story.shape;
-  const head = story.register()?.head ?? null;
+function logLine({ log: { scenario } }: RealScene): string {
+  const { primary } = scenario.shape;
+  const head = scenario.register()?.head ?? null;
   const signed = head === null ? "nothing" : `${head.size}, root ${head.root.toHex()}`;
-  return `log: primary ${primary}, epoch ${story.epochOf(primary)}, signed ${signed}`;
+  return `log: primary ${primary}, epoch ${scenario.epochOf(primary)}, signed ${signed}`;
 }
 
-function volumeLines({ volumes: { story } }: RealScene, { view }: Known): string[] {
+function volumeLines({ volumes: { scenario } }: RealScene, { view }: Known): string[] {
   return allMaps(view).map((map) => {
-    const [running] = story.cluster.ownersOf(map.id);
+    const [running] = scenario.cluster.ownersOf(map.id);
     const { name, epoch, owner, mirrors } =
       running === undefined
-        ? mapStatus(map, story.cluster.limits, null)
+        ? mapStatus(map, scenario.cluster.limits, null)
         : ownerStatus(running.state);
     const states = mirrors.map((mirror) => `${mirror.node} ${mirror.state}`).join(", ");
     return `volume ${name}: epoch ${epoch}, owner ${owner || "none"}; ${states}`;

@@ -24,7 +24,7 @@ import { DEFAULT_LIMITS, SYNC_TIMING, type SyncConfig } from "../../sync/state.t
 import { ALL_MESSAGES } from "../node/cluster.ts";
 import { storeAtRest } from "../paxos/store-at-rest.ts";
 import type { SyncProfile } from "../paxos/world.ts";
-import { PaxosStory } from "../sync/story.ts";
+import { ScriptedPaxos } from "../sync/scripted.ts";
 import { applyFlush, type DiskImage } from "../world/disk.ts";
 import { layDisks } from "./disks.ts";
 import type { RealMember, RealMembers } from "./members.ts";
@@ -48,7 +48,7 @@ const ADDED = {
 /** The newest state that any store has. */
 export type Known = { readonly id: NodeId; readonly version: number; readonly view: View };
 
-export class RealStore extends PaxosStory {
+export class RealStore extends ScriptedPaxos {
   readonly real: RealMembers;
   /** Nodes whose backup has been recovered, or lost. */
   readonly unmarked = new Set<NodeId>();

@@ -8,8 +8,8 @@ import { atOnce, spawn } from "../../host/task.ts";
 import { concerns, mustBeNewest, type Surroundings } from "../../operations/recover.ts";
 import { Rows } from "../../s3/metadata/rows.ts";
 import { chunkName, chunkRow, keyParts, prefixes, rowKeys } from "../../s3/metadata/schema.ts";
-import type { Verb } from "../story/area.ts";
-import { nodeAmong, type Words } from "../story/words.ts";
+import type { Verb } from "../scenario/area.ts";
+import { nodeAmong, type Words } from "../scenario/words.ts";
 import { applyFlush } from "../world/disk.ts";
 import type { RealScene } from "./scene.ts";
 
@@ -28,9 +28,9 @@ function recover(scene: RealScene, words: Words): string[] {
     label: id,
     birth: paxos.birthOf(id),
     founders,
-    merge: log.story.config(id),
+    merge: log.scenario.config(id),
   };
-  const recovery = planRecovery(survivor, paxos.snapOf(id), log.story.timeMs(id), rewindsLog);
+  const recovery = planRecovery(survivor, paxos.snapOf(id), log.scenario.timeMs(id), rewindsLog);
   const { plan, logGap, batch, version } = recovery;
   spawn(mustBeNewest(recovery, surroundingsOf(scene, recovery))).result();
   paxos.world.changeDisk(id, (disk) =>

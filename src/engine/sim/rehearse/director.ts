@@ -11,11 +11,11 @@ import {
   printCalls,
   type Word,
   withoutComment,
-} from "../story/grammar.ts";
-import type { Outcome, ShouldStop } from "../story/stage.ts";
-import type { Timeline } from "../story/timeline.ts";
-import type { VerbInfo } from "../story/verb-info.ts";
-import { Words } from "../story/words.ts";
+} from "../scenario/grammar.ts";
+import type { Outcome, ShouldStop } from "../scenario/stage.ts";
+import type { Timeline } from "../scenario/timeline.ts";
+import type { VerbInfo } from "../scenario/verb-info.ts";
+import { Words } from "../scenario/words.ts";
 import { type Rehearsal, type Request, RUNS, rehearse } from "./rehearsal.ts";
 import { type Report, reportLines, reportOf } from "./report.ts";
 import { verdictLines } from "./verdict.ts";

@@ -8,11 +8,11 @@ import { replicatedKeys } from "../../store/keys.ts";
 import { historyIn } from "../../store/versions.ts";
 import { put } from "../paxos/clients.ts";
 import { type StoreAtRest, storeAtRest } from "../paxos/store-at-rest.ts";
-import type { PaxosStory } from "../sync/story.ts";
+import type { ScriptedPaxos } from "../sync/scripted.ts";
 import type { Attempt, Findings, Probe } from "./client.ts";
 
 /** The stores that may still decide what the cluster holds, newest first. With a leader, only its own does. */
-export function decidingStores(paxos: PaxosStory): StoreAtRest[] {
+export function decidingStores(paxos: ScriptedPaxos): StoreAtRest[] {
   for (const id of paxos.nodeIds) {
     const state = paxos.stateOf(id);
     if (state === null || !paxos.isSettledAt(id)) continue;
@@ -26,13 +26,13 @@ export function decidingStores(paxos: PaxosStory): StoreAtRest[] {
 
 export class KvProbe implements Probe {
   readonly service = "kv";
-  private readonly paxos: PaxosStory;
+  private readonly paxos: ScriptedPaxos;
   private readonly acknowledged: string[] = [];
   private writeCount = 0;
   private chosenVersion = 0;
   private lostVersionCount = 0;
 
-  constructor(paxos: PaxosStory) {
+  constructor(paxos: ScriptedPaxos) {
     this.paxos = paxos;
   }
 

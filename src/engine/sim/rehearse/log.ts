@@ -12,17 +12,17 @@ import { findEntries, publishedCount } from "../../log/merge/find.ts";
 import { readEdge } from "../../log/merge/records.ts";
 import { logKeys } from "../../store/keys.ts";
 import { receiptOf } from "../log/adds.ts";
-import type { StoryCluster } from "../log/story.ts";
+import type { ScriptedLog } from "../log/scripted.ts";
 import type { Attempt, Findings, Probe } from "./client.ts";
 
 const HASH_BYTES = 32;
 
 export class ReceiptProbe implements Probe {
   readonly service: string = "log receipts";
-  protected readonly log: StoryCluster;
+  protected readonly log: ScriptedLog;
   private readonly acknowledged: Uint8Array[] = [];
 
-  constructor(log: StoryCluster) {
+  constructor(log: ScriptedLog) {
     this.log = log;
   }
 

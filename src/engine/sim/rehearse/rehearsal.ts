@@ -5,9 +5,9 @@
 import { EngineError, type ErrorCode } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
 import { nextBelow, nextOf, prng } from "../../base/prng.ts";
-import { type Call, parseCalls, printCalls } from "../story/grammar.ts";
-import type { ShouldStop, Stage } from "../story/stage.ts";
-import type { Timeline } from "../story/timeline.ts";
+import { type Call, parseCalls, printCalls } from "../scenario/grammar.ts";
+import type { ShouldStop, Stage } from "../scenario/stage.ts";
+import type { Timeline } from "../scenario/timeline.ts";
 import { FAULT_KINDS } from "./fault.ts";
 import type { Verdict } from "./verdict.ts";
 

@@ -3,8 +3,8 @@
  * never that a plan is safe.
  */
 import { counted } from "../../base/text.ts";
-import { printCalls } from "../story/grammar.ts";
-import { errorLine } from "../story/verbs.ts";
+import { printCalls } from "../scenario/grammar.ts";
+import { errorLine } from "../scenario/verbs.ts";
 import type { Refusal, Rehearsal, Run } from "./rehearsal.ts";
 import {
   type Assumption,

@@ -5,8 +5,8 @@
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { nextOf, prng } from "../../base/prng.ts";
-import type { Scene, Verb } from "../story/area.ts";
-import { nodeAmong, type Words } from "../story/words.ts";
+import type { Scene, Verb } from "../scenario/area.ts";
+import { nodeAmong, type Words } from "../scenario/words.ts";
 import { runFor } from "../world/steer.ts";
 import { FAULT_KINDS, FAULTS } from "./fault.ts";
 import { type Assumption, type Verdict, verdictLines } from "./verdict.ts";
@@ -56,7 +56,7 @@ function fault({ store, operations, trial }: TrialScene, words: Words): string[]
   const { operator } = operations;
   trial.faultCount++;
   operator.after(afterMs, `fault: the ${kind} of ${id} begins`, () => {
-    const end = FAULTS[kind](store.story, id);
+    const end = FAULTS[kind](store.scenario, id);
     operator.after(forMs, `fault: the ${kind} of ${id} ends`, () => {
       trial.faultCount--;
       end();
@@ -71,10 +71,10 @@ export const trialVerbs: readonly Verb<TrialScene>[] = [
     forms: ["NUMBER"],
     example: "schedule 7",
     summary: "go on with other random choices, and with delays that vary from message to message",
-    run({ store: { story } }, words) {
+    run({ store: { scenario } }, words) {
       const number = words.count("number", undefined, 2 ** 32 - 1);
       words.done();
-      const { rng, network } = story.world;
+      const { rng, network } = scenario.world;
       Object.assign(rng, prng(number));
       const delayMs = nextOf(rng, DELAYS_MS);
       network.faults = { ...network.faults, delayMs: [1, delayMs] };

@@ -4,12 +4,12 @@
 import type { NodeId } from "../../base/ids.ts";
 import { cleanNodes, wasActivated } from "../../volume/map.ts";
 import { BLOCK_BYTES, DATA, DATA_BLOCKS_MAX, type VolumeMap } from "../../wire/volume-messages.ts";
-import type { PaxosStory } from "../sync/story.ts";
+import type { ScriptedPaxos } from "../sync/scripted.ts";
 import { AttachedClient } from "../volume/attached.ts";
 import { ClientHistory } from "../volume/client-history.ts";
 import { type Io, type IoRequest, sectorsOf } from "../volume/connection.ts";
 import { valuesIn } from "../volume/history.ts";
-import { SETTLE_MS, type StoryVolume, type VolumeStory } from "../volume/story.ts";
+import { type ScenarioVolume, type ScriptedVolumes, SETTLE_MS } from "../volume/scripted.ts";
 import { runFor } from "../world/steer.ts";
 import type { Attempt, Findings, Probe } from "./client.ts";
 
@@ -18,9 +18,9 @@ const FIRST_VALUE = 0x5200_0001;
 
 export class VolumeProbe implements Probe {
   readonly service: string;
-  private readonly volume: StoryVolume;
-  private readonly story: VolumeStory;
-  private readonly paxos: PaxosStory;
+  private readonly volume: ScenarioVolume;
+  private readonly scenario: ScriptedVolumes;
+  private readonly paxos: ScriptedPaxos;
   /** The ledger judges the reads, so this history reports nothing. */
   private readonly history = new ClientHistory(() => {});
   private connection: AttachedClient | null = null;
@@ -32,9 +32,9 @@ export class VolumeProbe implements Probe {
   /** The number of the newest acknowledged write to each block. */
   private readonly acknowledged = new Map<number, number>();
 
-  constructor(story: VolumeStory, paxos: PaxosStory, volume: StoryVolume) {
+  constructor(scenario: ScriptedVolumes, paxos: ScriptedPaxos, volume: ScenarioVolume) {
     this.service = `volume ${volume.map.name}`;
-    this.story = story;
+    this.scenario = scenario;
     this.paxos = paxos;
     this.volume = volume;
     this.map = volume.map;
@@ -45,7 +45,7 @@ export class VolumeProbe implements Probe {
   }
 
   write(via: NodeId): Attempt {
-    if (!this.story.cluster.isUp(via)) return () => "failed";
+    if (!this.scenario.cluster.isUp(via)) return () => "failed";
     const number = this.writeCount++;
     const blockCount = this.volume.map.sizeBytes / BLOCK_BYTES;
     const block = blockCount - 1 - (number % blockCount);
@@ -84,7 +84,7 @@ export class VolumeProbe implements Probe {
   }
 
   get isServed(): boolean {
-    return this.story.cluster.activeOwner(this.map.id)?.state.isServing() === true;
+    return this.scenario.cluster.activeOwner(this.map.id)?.state.isServing() === true;
   }
 
   close(): void {
@@ -94,7 +94,7 @@ export class VolumeProbe implements Probe {
 
   /** Updates the map and detects a recovery, which alone starts an epoch on mirrors that were all stale. */
   followMap(): void {
-    const [old, map] = [this.map, this.story.mapOf(this.volume)];
+    const [old, map] = [this.map, this.scenario.mapOf(this.volume)];
     if (map.version <= old.version) return;
     this.map = map;
     const isForced = map.history.some(({ epoch, from }) => epoch > old.epoch && from.epoch === 0);
@@ -119,7 +119,7 @@ export class VolumeProbe implements Probe {
 
   /** Whether a clean mirror still exists. A recreated mirror has files, but another incarnation. */
   private hasCleanCopy({ name, mirrors }: VolumeMap): boolean {
-    const { cluster } = this.story;
+    const { cluster } = this.scenario;
     return mirrors.some(({ node, isClean, incarnation }) => {
       const id = cluster.nodeIds.find((each) => each === node);
       if (!isClean || id === undefined) return false;
@@ -140,7 +140,7 @@ export class VolumeProbe implements Probe {
 
   /** Reads blocks through the owner's node. Returns null if the volume does not answer. */
   private read(first: number, count: number): Uint8Array | null {
-    const { cluster } = this.story;
+    const { cluster } = this.scenario;
     const via = cluster.activeOwner(this.volume.map.id)?.state.host.self;
     if (via === undefined) return null;
     const io = this.submit(via, { kind: "read", range: { first, count } });
@@ -149,16 +149,16 @@ export class VolumeProbe implements Probe {
   }
 
   private submit(via: NodeId, request: IoRequest): Io {
-    const { connection, story, history } = this;
+    const { connection, scenario, history } = this;
     if (connection?.isAlive === true && connection.node === via && !connection.hasFailed)
       return connection.submit(request);
     this.close();
-    const map = story.mapOf(this.volume);
+    const map = scenario.mapOf(this.volume);
     this.connection = new AttachedClient({
       id: "workload",
       // An exclusive volume takes writes only from the host that holds it.
       host: map.exclusive?.holder || undefined,
-      cluster: story.cluster,
+      cluster: scenario.cluster,
       history,
       map,
       node: via,

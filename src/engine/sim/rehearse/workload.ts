@@ -10,7 +10,7 @@ import { assessWorld } from "../operations/assessment.ts";
 import type { Operations } from "../operations/operations.ts";
 import type { S3Scene } from "../s3/scene.ts";
 import type { PaxosScene } from "../sync/paxos-verbs.ts";
-import type { StoryVolume, VolumeScene } from "../volume/story.ts";
+import type { ScenarioVolume, VolumeScene } from "../volume/scripted.ts";
 import { runFor } from "../world/steer.ts";
 import { Client, type Probe, TICK_MS } from "./client.ts";
 import { KvProbe } from "./kv.ts";
@@ -49,10 +49,10 @@ export class Workload {
     const { store, log, s3 } = services;
     this.services = services;
     this.firstViolation = store.world.violations.length;
-    this.kv = new KvProbe(store.story);
-    this.signing = new SigningProbe(log.story);
-    const logProbes = this.hasLog ? [new ReceiptProbe(log.story), this.signing] : [];
-    for (const probe of [this.kv, ...logProbes, new S3Probe(s3, store.story)]) this.add(probe);
+    this.kv = new KvProbe(store.scenario);
+    this.signing = new SigningProbe(log.scenario);
+    const logProbes = this.hasLog ? [new ReceiptProbe(log.scenario), this.signing] : [];
+    for (const probe of [this.kv, ...logProbes, new S3Probe(s3, store.scenario)]) this.add(probe);
   }
 
   /** Starts the clients, and waits until each has been served once. Returns their services. */
@@ -88,7 +88,7 @@ export class Workload {
     this.reviveForVolumes();
     const findings = this.clients.map(({ probe }) => probe.check());
     this.stop();
-    const idleCount = this.services.volumes.story.volumes.size - this.volumes.size;
+    const idleCount = this.services.volumes.scenario.volumes.size - this.volumes.size;
     return {
       outages,
       assumptions,
@@ -107,7 +107,9 @@ export class Workload {
   /** What may have gone wrong without any client noticing. */
   private unobserved(): string[] {
     const { store, volumes, operations } = this.services;
-    const idle = [...volumes.story.volumes.values()].filter(({ map }) => !this.volumes.has(map.id));
+    const idle = [...volumes.scenario.volumes.values()].filter(
+      ({ map }) => !this.volumes.has(map.id),
+    );
     const quorums = idle.length === 0 ? [] : assessWorld(operations).quorums;
     return [
       ...(store.world.trace.started.length > 0 ? ["the end of a step that was only started"] : []),
@@ -118,11 +120,11 @@ export class Workload {
   }
 
   private get hasLog(): boolean {
-    return (this.services.log.story.register()?.head ?? null) !== null;
+    return (this.services.log.scenario.register()?.head ?? null) !== null;
   }
 
   private add(probe: Probe): void {
-    const { world, nodeIds } = this.services.store.story;
+    const { world, nodeIds } = this.services.store.scenario;
     this.clients.push(new Client(probe, world.trace, nextBelow(world.rng, nodeIds.length)));
   }
 
@@ -138,7 +140,7 @@ export class Workload {
 
   /** A volume that the plan deletes loses its client, and one that it creates gets one. */
   private followVolumes(): void {
-    const volumes = [...this.services.volumes.story.volumes.values()];
+    const volumes = [...this.services.volumes.scenario.volumes.values()];
     for (const [id, probe] of this.volumes) {
       if (volumes.some(({ map }) => map.id === id)) continue;
       probe.close();
@@ -148,7 +150,11 @@ export class Workload {
     if (this.volumes.size === Math.min(volumes.length, VOLUME_CLIENTS_MAX)) return;
     for (const volume of mostExposedFirst(volumes)) {
       if (this.volumes.has(volume.map.id) || this.volumes.size === VOLUME_CLIENTS_MAX) continue;
-      const probe = new VolumeProbe(this.services.volumes.story, this.services.store.story, volume);
+      const probe = new VolumeProbe(
+        this.services.volumes.scenario,
+        this.services.store.scenario,
+        volume,
+      );
       this.volumes.set(volume.map.id, probe);
       this.add(probe);
     }
@@ -168,7 +174,7 @@ export class Workload {
     const hasOwners = (): boolean => this.volumes.values().every(({ isServed }) => isServed);
     if (hasOwners()) return;
     store.world.network.heal();
-    store.story.reviveNodes();
+    store.scenario.reviveNodes();
     runFor(store.world, WARM_UP_MS, hasOwners);
   }
 }
@@ -177,8 +183,8 @@ const isServed = ({ servedMs, probe }: Client, sinceMs: number, checksAll = fals
   servedMs >= sinceMs && probe.isReadable?.(checksAll) !== false;
 
 /** One volume of each placement comes before any second one, and fewer clean mirrors come first. */
-function mostExposedFirst(volumes: readonly StoryVolume[]): StoryVolume[] {
-  const cleanOf = ({ map }: StoryVolume): string[] =>
+function mostExposedFirst(volumes: readonly ScenarioVolume[]): ScenarioVolume[] {
+  const cleanOf = ({ map }: ScenarioVolume): string[] =>
     map.mirrors.filter(({ isClean }) => isClean).map(({ node }) => node);
   const sorted = volumes.toSorted((a, b) => cleanOf(a).length - cleanOf(b).length);
   const alike = [...Map.groupBy(sorted, (each) => `${cleanOf(each)}/${each.map.writeQuorum}`)];

@@ -19,10 +19,10 @@ import {
   prefixes,
 } from "../../s3/metadata/schema.ts";
 import { MEMBERS_COUNT_MAX } from "../../wire/paxos-messages.ts";
-import { type Area, type Condition, defineArea, type Verb } from "../story/area.ts";
-import { markNames } from "../story/mark-names.ts";
-import { nodeAmong, type Words } from "../story/words.ts";
-import { placeInZones, ZONES_FORM, zonesOf } from "../story/zones.ts";
+import { type Area, type Condition, defineArea, type Verb } from "../scenario/area.ts";
+import { markNames } from "../scenario/mark-names.ts";
+import { nodeAmong, type Words } from "../scenario/words.ts";
+import { placeInZones, ZONES_FORM, zonesOf } from "../scenario/zones.ts";
 import { foldMarks, isNeverHidden } from "../world/trace.ts";
 import type { S3Clients } from "./clients.ts";
 import { BUCKET, bucketOf } from "./cluster.ts";

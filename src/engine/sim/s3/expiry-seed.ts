@@ -21,8 +21,8 @@ import {
   stampId,
   stampText,
 } from "../../s3/metadata/schema.ts";
+import type { SeedOptions, SeedReport } from "../scenario/area.ts";
 import { healLinks, healNode, runSeed, type SeedPart } from "../seeds/seed-run.ts";
-import type { SeedOptions, SeedReport } from "../story/area.ts";
 import { runFor } from "../world/steer.ts";
 import { NO_ATTRIBUTES } from "./clients.ts";
 import type { Asked } from "./replies.ts";

@@ -7,7 +7,7 @@ import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { BrokenInvariant } from "../../base/invariant.ts";
 import { nextBelow, nextOf, type Prng } from "../../base/prng.ts";
-import type { SeedOptions, SeedReport } from "../story/area.ts";
+import type { SeedOptions, SeedReport } from "../scenario/area.ts";
 import { diffDisks } from "../world/disk.ts";
 import { PERFECT_LINK } from "../world/network.ts";
 import { doActions } from "../world/tape.ts";

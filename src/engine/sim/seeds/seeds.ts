@@ -4,11 +4,11 @@
  * reproduces it. The caller supplies the time.
  */
 import { EngineError } from "../../base/errors.ts";
-import type { Area, SeedBounds, SeedOptions, SeedReport } from "../story/area.ts";
-import { breakOf } from "../story/breaks.ts";
-import { parseCalls } from "../story/grammar.ts";
-import { queueLines } from "../story/verbs.ts";
-import { Words } from "../story/words.ts";
+import type { Area, SeedBounds, SeedOptions, SeedReport } from "../scenario/area.ts";
+import { breakOf } from "../scenario/breaks.ts";
+import { parseCalls } from "../scenario/grammar.ts";
+import { queueLines } from "../scenario/verbs.ts";
+import { Words } from "../scenario/words.ts";
 import type { AnyWorld } from "../world/any-world.ts";
 
 /** The seeds in `[from, to)`. */

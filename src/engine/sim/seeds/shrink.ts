@@ -4,7 +4,7 @@
  * one command line that reproduces the failure. The same seed always shrinks to the same actions.
  */
 import { EngineError } from "../../base/errors.ts";
-import type { Area, SeedBounds, SeedReport } from "../story/area.ts";
+import type { Area, SeedBounds, SeedReport } from "../scenario/area.ts";
 import { Tape } from "../world/tape.ts";
 import { seedToViolation } from "./seeds.ts";
 

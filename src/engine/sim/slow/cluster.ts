@@ -6,7 +6,7 @@ import type { NodeId } from "../../base/ids.ts";
 import { nextBelow, type Prng } from "../../base/prng.ts";
 import { VOLUME_LIMITS } from "../../volume/host.ts";
 import { LogAutomation } from "../log/automation.ts";
-import { StoryCluster } from "../log/story.ts";
+import { ScriptedLog } from "../log/scripted.ts";
 import { ALL_MESSAGES, logRoles } from "../node/cluster.ts";
 import { Operations } from "../operations/operations.ts";
 import type { Probe } from "../rehearse/client.ts";
@@ -16,8 +16,8 @@ import { S3Probe } from "../rehearse/s3.ts";
 import { VolumeProbe } from "../rehearse/volume.ts";
 import { S3Scene } from "../s3/scene.ts";
 import { profileNamed } from "../sync/area.ts";
-import { PaxosStory } from "../sync/story.ts";
-import { type StoryVolume, VolumeStory } from "../volume/story.ts";
+import { ScriptedPaxos } from "../sync/scripted.ts";
+import { type ScenarioVolume, ScriptedVolumes } from "../volume/scripted.ts";
 
 const NODE_IDS = ["a", "b", "c"] as NodeId[];
 const VOLUME_BYTES = 64 * 1_024 * 1_024;
@@ -28,18 +28,18 @@ function rotated(rng: Prng): NodeId[] {
 }
 
 export class SlowCluster {
-  readonly paxos: PaxosStory;
-  readonly world: PaxosStory["world"];
+  readonly paxos: ScriptedPaxos;
+  readonly world: ScriptedPaxos["world"];
   readonly s3: S3Scene;
-  readonly volumes: VolumeStory;
-  readonly volume: StoryVolume;
-  readonly log: StoryCluster;
+  readonly volumes: ScriptedVolumes;
+  readonly volume: ScenarioVolume;
+  readonly log: ScriptedLog;
   /** There is one probe for each service. */
   readonly probes: readonly Probe[];
 
   constructor(seed: number, rng: Prng, answer = seed % 2 === 0 ? "window" : "applied") {
     const shape = { ...logRoles(rotated(rng)), failover: "auto" } as const;
-    const paxos = new PaxosStory({
+    const paxos = new ScriptedPaxos({
       ...ALL_MESSAGES,
       seed,
       nodeCount: NODE_IDS.length,
@@ -50,7 +50,7 @@ export class SlowCluster {
     this.world = paxos.world;
     this.world.trace.recording = false;
     this.s3 = new S3Scene({ paxos, settings: {} });
-    this.volumes = new VolumeStory({ paxos, limits: VOLUME_LIMITS });
+    this.volumes = new ScriptedVolumes({ paxos, limits: VOLUME_LIMITS });
     this.s3.cluster.begin();
     this.volume = this.volumes.create({
       name: "v",
@@ -58,7 +58,7 @@ export class SlowCluster {
       answer,
       on: rotated(rng),
     });
-    this.log = new StoryCluster(seed, shape, { paxos, checkers: paxos.clients.checkers });
+    this.log = new ScriptedLog(seed, shape, { paxos, checkers: paxos.clients.checkers });
     this.log.begin(0);
     this.world.trace.recording = false;
     const services = { paxos, s3: this.s3.cluster, volumes: this.volumes.cluster, log: this.log };

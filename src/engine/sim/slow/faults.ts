@@ -5,7 +5,7 @@
 import type { NodeId } from "../../base/ids.ts";
 import { nextOf, type Prng } from "../../base/prng.ts";
 import { roundOf, stepKey } from "../../operations/log/merge-loop.ts";
-import { routesOf } from "../story/slow-verb.ts";
+import { routesOf } from "../scenario/slow-verb.ts";
 import type { AnyWorld } from "../world/any-world.ts";
 import type { LinkFaults, Network } from "../world/network.ts";
 import type { SlowCluster } from "./cluster.ts";

@@ -16,16 +16,16 @@ import {
   defineArea,
   type SeedOptions,
   type SeedReport,
-} from "../story/area.ts";
-import { markNames } from "../story/mark-names.ts";
-import { didYouMean, type Words } from "../story/words.ts";
+} from "../scenario/area.ts";
+import { markNames } from "../scenario/mark-names.ts";
+import { didYouMean, type Words } from "../scenario/words.ts";
 import { type PaxosScene, paxosVerbs } from "./paxos-verbs.ts";
+import { type Laggards, ScriptedPaxos } from "./scripted.ts";
 import { runSyncSeed } from "./seed.ts";
-import { type Laggards, PaxosStory } from "./story.ts";
 import { syncVerbs } from "./verbs.ts";
 
 /** Scenarios use a sync window so small that a small store fills it. */
-const STORY_LIMITS: Limits = { ...DEFAULT_LIMITS, windowChunks: 8 };
+const SCENARIO_LIMITS: Limits = { ...DEFAULT_LIMITS, windowChunks: 8 };
 
 /** Longer histories are built by a scenario's own writes. */
 const LAST_MAX = 10_000;
@@ -49,7 +49,7 @@ function makeWorld(words: Words): PaxosScene {
   const profile = words.oneOf("profile", ["none", "seed", "default"], usualProfile);
   const chunkKeys = words.count("chunk-keys", 2_000);
   const mode = words.oneOf("mode", ["full", "delta"], "full");
-  const story = new PaxosStory({
+  const scenario = new ScriptedPaxos({
     seed,
     nodeCount,
     spareCount,
@@ -57,8 +57,8 @@ function makeWorld(words: Words): PaxosScene {
     timing: { trimWaitMs, collectMs },
     ...(profile === "none" ? {} : { sync: profileNamed(profile, chunkKeys, mode) }),
   });
-  story.begin(last, laggards);
-  return { world: story.world, story };
+  scenario.begin(last, laggards);
+  return { world: scenario.world, scenario };
 }
 
 type History = {
@@ -107,7 +107,7 @@ export function profileNamed(
 ): SyncProfile {
   const isSeed = name === "seed";
   return {
-    limits: { ...(isSeed ? SEED_LIMITS : STORY_LIMITS), chunkKeys },
+    limits: { ...(isSeed ? SEED_LIMITS : SCENARIO_LIMITS), chunkKeys },
     timing: SYNC_TIMING,
     isResuming: !isSeed,
     holdsAll: isSeed,
@@ -129,43 +129,43 @@ export const syncConditions: readonly Condition<PaxosScene>[] = [
   {
     name: "LEADING",
     summary: "LEADING(a): the node leads, is settled, and holds leases of a majority",
-    holds: ({ story }, node) => story.isSettledAt(node as NodeId),
+    holds: ({ scenario }, node) => scenario.isSettledAt(node as NodeId),
   },
   {
     name: "PHASE",
     summary: "PHASE(a,following): the node is in this phase",
-    holds({ story }, argument) {
+    holds({ scenario }, argument) {
       const [node = "", phase = ""] = argument.split(",");
       checkPhase(paxosTransitions, phase);
-      return story.stateOf(node as NodeId)?.phase === phase;
+      return scenario.stateOf(node as NodeId)?.phase === phase;
     },
   },
   {
     name: "APPLIED",
     summary: "APPLIED(b,12): the node's store has at least that version",
-    holds({ story }, argument) {
+    holds({ scenario }, argument) {
       const [node = "", version = "0"] = argument.split(",");
-      return (story.stateOf(node as NodeId)?.applied ?? 0) >= Number(version);
+      return (scenario.stateOf(node as NodeId)?.applied ?? 0) >= Number(version);
     },
   },
   {
     name: "SYNC",
     summary:
       "SYNC(c,copying): the node's requester is in this phase: probing, requested, clearing, copying, replaying, verifying, joined",
-    holds({ story }, argument) {
+    holds({ scenario }, argument) {
       const [node = "", phase = ""] = argument.split(",");
       checkPhase(requesterTransitions, phase);
-      return story.syncOf(node as NodeId)?.requester.phase === phase;
+      return scenario.syncOf(node as NodeId)?.requester.phase === phase;
     },
   },
   {
     name: "PROVIDES",
     summary:
       "PROVIDES(b,draining): a transfer of the node is in this phase: holding, streaming, draining",
-    holds({ story }, argument) {
+    holds({ scenario }, argument) {
       const [node = "", phase = ""] = argument.split(",");
       checkPhase(providerTransitions, phase);
-      return [...(story.syncOf(node as NodeId)?.transfers.values() ?? [])].some(
+      return [...(scenario.syncOf(node as NodeId)?.transfers.values() ?? [])].some(
         (transfer) => transfer.phase === phase,
       );
     },
@@ -173,16 +173,16 @@ export const syncConditions: readonly Condition<PaxosScene>[] = [
   {
     name: "CHUNK",
     summary: "CHUNK(c,4): the node has that chunk, or a later one, on its disk",
-    holds({ story }, argument) {
+    holds({ scenario }, argument) {
       const [node = "", number = "1"] = argument.split(",");
-      return (story.syncOf(node as NodeId)?.requester.durable?.number ?? 0) >= Number(number);
+      return (scenario.syncOf(node as NodeId)?.requester.durable?.number ?? 0) >= Number(number);
     },
   },
   leaseEnded,
   {
     name: "ANSWERED",
     summary: "ANSWERED: no client is waiting",
-    holds: ({ story }) => story.clients.openCount === 0,
+    holds: ({ scenario }) => scenario.clients.openCount === 0,
   },
 ];
 
@@ -235,7 +235,7 @@ export const syncArea: Area = defineArea<PaxosScene>({
   makeWorld,
   verbs: [...paxosVerbs, ...revisionVerbs, ...syncVerbs],
   conditions: syncConditions,
-  status: ({ story }) => [story.statusLine()],
+  status: ({ scenario }) => [scenario.statusLine()],
   transitions: syncTransitions,
   examples: syncExamples,
   marks: markNames(["paxos", "sync", "hold"]),

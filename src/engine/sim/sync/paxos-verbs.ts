@@ -14,13 +14,13 @@ import { historyIn } from "../../store/versions.ts";
 import type { Request, RequestOf } from "../../wire/messages.ts";
 import { put } from "../paxos/clients.ts";
 import type { PaxosCall } from "../paxos/world.ts";
-import type { Scene, Verb } from "../story/area.ts";
-import type { Words } from "../story/words.ts";
+import type { Scene, Verb } from "../scenario/area.ts";
+import type { Words } from "../scenario/words.ts";
 import { diffDisks } from "../world/disk.ts";
 import { runNow } from "../world/steer.ts";
-import { answerText, type PaxosStory } from "./story.ts";
+import { answerText, type ScriptedPaxos } from "./scripted.ts";
 
-export type PaxosScene = Scene & { readonly story: PaxosStory };
+export type PaxosScene = Scene & { readonly scenario: ScriptedPaxos };
 
 const WRITES_MAX = 10_000;
 /** The largest rank or limit on the wire. */
@@ -36,7 +36,7 @@ export const paxosVerbs: readonly Verb<PaxosScene>[] = [
     example: "kv put k v",
     summary:
       "write a key, at the leader or another node; with `start`, do not wait: `run` prints the answer",
-    run({ story }, words) {
+    run({ scenario }, words) {
       const [condition = null, ...more] = [words.key("if"), ...versionOptions(words, "if")].filter(
         (each) => each !== null,
       );
@@ -48,7 +48,7 @@ export const paxosVerbs: readonly Verb<PaxosScene>[] = [
         throw words.refuse(
           `ttl is ${ttlSeconds}s, expected ${TTL_SECONDS_MIN}s to ${TTL_SECONDS_MAX}s`,
         );
-      return putKey(story, words, "kv put", expected, condition, ttlSeconds);
+      return putKey(scenario, words, "kv put", expected, condition, ttlSeconds);
     },
   },
   {
@@ -61,14 +61,14 @@ export const paxosVerbs: readonly Verb<PaxosScene>[] = [
     example: "kv cas lock held --expect-absent",
     summary:
       "compare and swap; an expected value is read first, and then the write requires the version that was read",
-    run({ story }, words) {
+    run({ scenario }, words) {
       const expected = words.optionValue("expect");
       const conditions = versionOptions(words, "expect").filter((each) => each !== null);
       if (conditions.length !== (expected === null ? 1 : 0))
         throw words.refuse(
           "expected exactly one of --expect, --expect-version and --expect-absent",
         );
-      return putKey(story, words, "kv cas", expected, conditions[0] ?? null);
+      return putKey(scenario, words, "kv cas", expected, conditions[0] ?? null);
     },
   },
   {
@@ -76,9 +76,9 @@ export const paxosVerbs: readonly Verb<PaxosScene>[] = [
     forms: ["KEY [at=NODE] [local] [min=VERSION] [start]"],
     example: "kv get k at=b",
     summary: "read a key: linearizable, or with `local` from the node's own state",
-    run({ story }, words) {
+    run({ scenario }, words) {
       const key = words.text("key");
-      const at = nodeOf(story, words);
+      const at = nodeOf(scenario, words);
       const local = words.flag("local");
       const body: RequestOf<"kv.read"> = {
         kind: "kv.read",
@@ -87,10 +87,10 @@ export const paxosVerbs: readonly Verb<PaxosScene>[] = [
         minVersion: words.count("min", 0),
       };
       return ask(
-        story,
+        scenario,
         words,
         `kv get ${key}${at.said}${local ? " local" : ""}`,
-        (id) => story.clients.ask(id, body),
+        (id) => scenario.clients.ask(id, body),
         at.id,
       );
     },
@@ -100,16 +100,16 @@ export const paxosVerbs: readonly Verb<PaxosScene>[] = [
     forms: ["KEY [at=NODE] [if=VERSION|*] [start]"],
     example: "kv delete k",
     summary: "delete a key",
-    run({ story }, words) {
+    run({ scenario }, words) {
       const key = words.text("key");
-      const at = nodeOf(story, words);
+      const at = nodeOf(scenario, words);
       const { ifMatch } = conditionOf(words, words.key("if"));
       const body: RequestOf<"kv.delete"> = { kind: "kv.delete", key: utf8(key), ifMatch };
       return ask(
-        story,
+        scenario,
         words,
         `kv delete ${key}${at.said}`,
-        (id) => story.clients.ask(id, body),
+        (id) => scenario.clients.ask(id, body),
         at.id,
       );
     },
@@ -119,8 +119,8 @@ export const paxosVerbs: readonly Verb<PaxosScene>[] = [
     forms: ["[PREFIX] [at=NODE] [after=KEY] [limit=N] [local=yes|no]", "PREFIX [start]"],
     example: "kv scan k limit=10",
     summary: "list the keys with a prefix, as of one version",
-    run({ story }, words) {
-      const at = nodeOf(story, words);
+    run({ scenario }, words) {
+      const at = nodeOf(scenario, words);
       const after = words.key("after");
       const limit = words.count("limit", 0, U32_MAX);
       const prefix = words.optional("prefix") ?? "";
@@ -134,10 +134,10 @@ export const paxosVerbs: readonly Verb<PaxosScene>[] = [
         minVersion: 0,
       };
       return ask(
-        story,
+        scenario,
         words,
         `kv list${prefix === "" ? "" : ` ${prefix}`}${at.said}`,
-        (id) => story.request(id, body),
+        (id) => scenario.request(id, body),
         at.id,
       );
     },
@@ -148,20 +148,20 @@ export const paxosVerbs: readonly Verb<PaxosScene>[] = [
     example: "register expect=none next=0",
     summary:
       "show the signer's register in the service `log`, or swap its head on behalf of the node at=",
-    run: ({ story }, words) => register(story, words),
+    run: ({ scenario }, words) => register(scenario, words),
   },
   {
     name: "trim",
     forms: ["[at=NODE]"],
     example: "trim",
     summary: "trim old versions now, as far as possible; the node at= must be the leader",
-    run({ story }, words) {
-      const { id, said } = nodeOf(story, words);
+    run({ scenario }, words) {
+      const { id, said } = nodeOf(scenario, words);
       return ask(
-        story,
+        scenario,
         words,
         `trim${said}`,
-        (node) => story.request(node, { kind: "paxos.trim" }),
+        (node) => scenario.request(node, { kind: "paxos.trim" }),
         id,
       );
     },
@@ -172,10 +172,10 @@ export const paxosVerbs: readonly Verb<PaxosScene>[] = [
     example: "drain",
     summary:
       "hand the leadership to another member as before a planned stop, and rank last for 60 s; it checks nothing",
-    run({ story }, words) {
-      const { id, said } = nodeOf(story, words);
+    run({ scenario }, words) {
+      const { id, said } = nodeOf(scenario, words);
       const body: Request = { kind: "paxos.step-aside", forMs: 60_000 };
-      return ask(story, words, `drain${said}`, (node) => story.request(node, body), id);
+      return ask(scenario, words, `drain${said}`, (node) => scenario.request(node, body), id);
     },
   },
   {
@@ -185,10 +185,10 @@ export const paxosVerbs: readonly Verb<PaxosScene>[] = [
     summary:
       "show the versions that a node's store keeps, and each service's remaining change history",
     isReading: true,
-    run({ story }, words) {
+    run({ scenario }, words) {
       const node = words.node("node");
-      if (!story.nodeIds.includes(node)) throw unknown(story, node);
-      return historyLines(story, node);
+      if (!scenario.nodeIds.includes(node)) throw unknown(scenario, node);
+      return historyLines(scenario, node);
     },
   },
   {
@@ -196,13 +196,13 @@ export const paxosVerbs: readonly Verb<PaxosScene>[] = [
     forms: ["[at=NODE]"],
     example: "members",
     summary: "list the voting members in the cluster map",
-    run({ story }, words) {
-      const { id, said } = nodeOf(story, words);
+    run({ scenario }, words) {
+      const { id, said } = nodeOf(scenario, words);
       return ask(
-        story,
+        scenario,
         words,
         `members${said}`,
-        (node) => story.request(node, { kind: "cluster.read" }),
+        (node) => scenario.request(node, { kind: "cluster.read" }),
         id,
       );
     },
@@ -213,24 +213,24 @@ export const paxosVerbs: readonly Verb<PaxosScene>[] = [
     example: "member replace c",
     summary:
       "change the members; an added node joins once it has the store, and a replaced member votes with its current disk",
-    run({ story }, words) {
+    run({ scenario }, words) {
       const what = words.text("change");
-      const { id, said } = nodeOf(story, words);
+      const { id, said } = nodeOf(scenario, words);
       const node = words.node("node");
-      if (!story.nodeIds.includes(node)) throw unknown(story, node);
-      const rank = words.count("rank", story.nodeIds.indexOf(node), U32_MAX);
+      if (!scenario.nodeIds.includes(node)) throw unknown(scenario, node);
+      const rank = words.count("rank", scenario.nodeIds.indexOf(node), U32_MAX);
       const body: Request = {
         kind: "cluster.change",
         what,
         id: node,
         rank,
-        birth: story.birthOf(node),
+        birth: scenario.birthOf(node),
       };
       return ask(
-        story,
+        scenario,
         words,
         `member ${what} ${node}${said}`,
-        (to) => story.request(to, body),
+        (to) => scenario.request(to, body),
         id,
       );
     },
@@ -240,13 +240,13 @@ export const paxosVerbs: readonly Verb<PaxosScene>[] = [
     forms: ["NODE"],
     example: "boot b",
     summary: "request a boot number for a node that has started",
-    run({ story }, words) {
+    run({ scenario }, words) {
       const node = words.node("node");
       return ask(
-        story,
+        scenario,
         words,
         `boot ${node}`,
-        (to) => story.request(to, { kind: "cluster.boot", id: node }),
+        (to) => scenario.request(to, { kind: "cluster.boot", id: node }),
         node,
       );
     },
@@ -256,13 +256,13 @@ export const paxosVerbs: readonly Verb<PaxosScene>[] = [
     forms: ["NODE"],
     example: "lose-disk c",
     summary: "replace a node's disk by an empty one with a new disk ID, and leave the node down",
-    run({ story }, words) {
+    run({ scenario }, words) {
       const node = words.node("node");
       words.done();
-      if (!story.nodeIds.includes(node)) throw unknown(story, node);
-      return story.told(() => {
-        story.diskReplaced(node);
-        story.loseDisk(node);
+      if (!scenario.nodeIds.includes(node)) throw unknown(scenario, node);
+      return scenario.told(() => {
+        scenario.diskReplaced(node);
+        scenario.loseDisk(node);
         return [`${node}: an empty disk`];
       });
     },
@@ -273,19 +273,19 @@ export const paxosVerbs: readonly Verb<PaxosScene>[] = [
     example: "folder c wipe",
     summary:
       "restore an older copy of a node's directory, or wipe it and give it a new disk ID; the node restarts",
-    run({ story }, words) {
+    run({ scenario }, words) {
       const name = words.key("restore");
       const node = words.node("node");
       if (name === null && !words.flag("wipe")) return null;
       words.done();
-      story.world.savedFolder(node, name); // fail before the node is stopped
-      return story.told(() => {
-        story.diskReplaced(node);
-        if (story.isUp(node)) story.world.crashNode(node);
-        if (name === null) story.loseDisk(node);
-        else story.world.restoreFolder(node, name);
-        story.world.startNode(node);
-        runNow(story.world);
+      scenario.world.savedFolder(node, name); // fail before the node is stopped
+      return scenario.told(() => {
+        scenario.diskReplaced(node);
+        if (scenario.isUp(node)) scenario.world.crashNode(node);
+        if (name === null) scenario.loseDisk(node);
+        else scenario.world.restoreFolder(node, name);
+        scenario.world.startNode(node);
+        runNow(scenario.world);
         return [];
       });
     },
@@ -295,20 +295,20 @@ export const paxosVerbs: readonly Verb<PaxosScene>[] = [
     forms: ["COUNT [at=NODE] [burst]"],
     example: "write 20",
     summary: "make COUNT generated writes, one after another or all at once",
-    run: ({ story }, words) => writeMany(story, words),
+    run: ({ scenario }, words) => writeMany(scenario, words),
   },
   {
     name: "answers",
     forms: [""],
     example: "answers",
     summary: "print the results of requests made with `start`; pending ones stay on the list",
-    run({ story }, words) {
+    run({ scenario }, words) {
       words.done();
-      const lines = story.asked.map(({ text, call }) =>
-        call.state === "waiting" ? `${text}: no answer yet` : answerText(story, text, call),
+      const lines = scenario.asked.map(({ text, call }) =>
+        call.state === "waiting" ? `${text}: no answer yet` : answerText(scenario, text, call),
       );
-      const open = story.asked.filter(({ call }) => call.state === "waiting");
-      story.asked.splice(0, story.asked.length, ...open);
+      const open = scenario.asked.filter(({ call }) => call.state === "waiting");
+      scenario.asked.splice(0, scenario.asked.length, ...open);
       return lines.length === 0 ? ["nobody waits"] : lines;
     },
   },
@@ -318,12 +318,12 @@ export const paxosVerbs: readonly Verb<PaxosScene>[] = [
     example: "paxos status",
     summary: "show each member's phase, epoch, promise, versions and leases",
     isReading: true,
-    run({ story }, words) {
+    run({ scenario }, words) {
       const only = words.optionalNode("node");
-      if (only !== null && !story.nodeIds.includes(only)) throw unknown(story, only);
-      return story.nodeIds
+      if (only !== null && !scenario.nodeIds.includes(only)) throw unknown(scenario, only);
+      return scenario.nodeIds
         .filter((id) => only === null || id === only)
-        .map((id) => story.nodeLine(id));
+        .map((id) => scenario.nodeLine(id));
     },
   },
   {
@@ -332,9 +332,9 @@ export const paxosVerbs: readonly Verb<PaxosScene>[] = [
     example: "diff all",
     summary: "compare the replicated stores of all nodes",
     isReading: true,
-    run({ story }, words) {
+    run({ scenario }, words) {
       if (!words.flag("all")) return null;
-      return [diffAll(story)];
+      return [diffAll(scenario)];
     },
   },
   {
@@ -342,30 +342,33 @@ export const paxosVerbs: readonly Verb<PaxosScene>[] = [
     forms: ["on", "off"],
     example: "trace on",
     summary: "print every message, timer and flush, or only actions and marks",
-    run({ story }, words) {
+    run({ scenario }, words) {
       const isOn = words.either("on", "off");
       words.done();
-      story.tracing = isOn;
-      return [story.tracing ? "every message is shown" : "actions and marks are shown"];
+      scenario.tracing = isOn;
+      return [scenario.tracing ? "every message is shown" : "actions and marks are shown"];
     },
   },
 ];
 
 export function nodeOf(
-  story: PaxosStory,
+  scenario: ScriptedPaxos,
   words: Words,
 ): { readonly id: NodeId; readonly said: string } {
   const named = words.key("at");
   const id = (named ??
-    story.leader() ??
-    story.nodeIds.find((each) => story.isUp(each)) ??
-    story.nodeIds[0]) as NodeId;
-  if (!story.nodeIds.includes(id)) throw unknown(story, id);
+    scenario.leader() ??
+    scenario.nodeIds.find((each) => scenario.isUp(each)) ??
+    scenario.nodeIds[0]) as NodeId;
+  if (!scenario.nodeIds.includes(id)) throw unknown(scenario, id);
   return { id, said: named === null ? "" : ` at ${id}` };
 }
 
-const unknown = (story: PaxosStory, id: string): EngineError =>
-  new EngineError("UNKNOWN_NODE", `unknown node ${id}; the nodes are ${story.nodeIds.join(", ")}`);
+const unknown = (scenario: ScriptedPaxos, id: string): EngineError =>
+  new EngineError(
+    "UNKNOWN_NODE",
+    `unknown node ${id}; the nodes are ${scenario.nodeIds.join(", ")}`,
+  );
 
 /** Parses a write's condition: that the key has a given version, has any version, or is absent. */
 function conditionOf(
@@ -385,7 +388,7 @@ const versionOptions = (words: Words, name: string): (string | null)[] => [
 ];
 
 function putKey(
-  story: PaxosStory,
+  scenario: ScriptedPaxos,
   words: Words,
   name: string,
   expected: string | null,
@@ -393,37 +396,38 @@ function putKey(
   ttlSeconds: number | null = null,
 ): string[] {
   const [key, value] = [words.text("key"), words.text("value")];
-  const { id, said } = nodeOf(story, words);
+  const { id, said } = nodeOf(scenario, words);
   const isWaiting = !words.flag("start");
   words.done();
   const text = `${name} ${key}${said}`;
   const write = (condition: string | null): string[] => {
     const body = put(key, utf8(value), conditionOf(words, condition));
-    if (ttlSeconds === null) return outcome(story, text, story.clients.ask(id, body), isWaiting);
+    if (ttlSeconds === null)
+      return outcome(scenario, text, scenario.clients.ask(id, body), isWaiting);
     // The lease ID is too high for any verb to name, and unique to this request.
-    const lease = 2n ** 62n + BigInt(story.world.eventCount + story.asked.length);
+    const lease = 2n ** 62n + BigInt(scenario.world.eventCount + scenario.asked.length);
     const command = { ...body, kind: "put-for", id: lease, ttlSeconds } as const;
-    return sendCommand(story, text, id, command, isWaiting);
+    return sendCommand(scenario, text, id, command, isWaiting);
   };
-  return story.told(() => {
+  return scenario.told(() => {
     if (expected === null) return write(version);
-    const read = story.wait(
-      story.clients.ask(id, { kind: "kv.read", key: utf8(key), local: false, minVersion: 0 }),
+    const read = scenario.wait(
+      scenario.clients.ask(id, { kind: "kv.read", key: utf8(key), local: false, minVersion: 0 }),
     );
     const { body } = read;
-    if (body?.kind !== "kv.value") return [answerText(story, text, read)];
+    if (body?.kind !== "kv.value") return [answerText(scenario, text, read)];
     const { value } = body;
     if (value !== null && equalBytes(value, utf8(expected))) return write(String(body.version));
     const why =
       value === null
         ? "there is no such key"
         : `it is ${fromUtf8(value)} at version ${body.version}`;
-    return [story.world.trace.report("KV_CONDITION", `${text}: refused, ${why}`)];
+    return [scenario.world.trace.report("KV_CONDITION", `${text}: refused, ${why}`)];
   });
 }
 
 function ask(
-  story: PaxosStory,
+  scenario: ScriptedPaxos,
   words: Words,
   text: string,
   send: (id: NodeId) => PaxosCall,
@@ -431,77 +435,77 @@ function ask(
 ): string[] {
   const isWaiting = !words.flag("start");
   words.done();
-  return story.told(() => outcome(story, text, send(id), isWaiting));
+  return scenario.told(() => outcome(scenario, text, send(id), isWaiting));
 }
 
 /** As on a real cluster, the first command enables revisions in the store. */
 export function sendCommand(
-  story: PaxosStory,
+  scenario: ScriptedPaxos,
   text: string,
   id: NodeId,
   command: KvCommand,
   isWaiting: boolean,
 ): string[] {
-  if (!story.hasRevisions) {
-    const call = story.wait(
-      story.request(id, { kind: "kv.upgrade", readers: story.nodeIds, format: null }),
+  if (!scenario.hasRevisions) {
+    const call = scenario.wait(
+      scenario.request(id, { kind: "kv.upgrade", readers: scenario.nodeIds, format: null }),
     );
-    if (call.body?.kind !== "kv.done") return [answerText(story, text, call)];
-    story.hasRevisions = true;
+    if (call.body?.kind !== "kv.done") return [answerText(scenario, text, call)];
+    scenario.hasRevisions = true;
   }
-  return outcome(story, text, story.request(id, requestOf(command)), isWaiting);
+  return outcome(scenario, text, scenario.request(id, requestOf(command)), isWaiting);
 }
 
 export function outcome(
-  story: PaxosStory,
+  scenario: ScriptedPaxos,
   text: string,
   call: PaxosCall,
   isWaiting: boolean,
 ): string[] {
-  if (isWaiting) return [answerText(story, text, story.wait(call))];
-  story.asked.push({ text, call });
-  story.world.trace.started.push(() =>
-    call.state === "waiting" ? null : answerText(story, text, call),
+  if (isWaiting) return [answerText(scenario, text, scenario.wait(call))];
+  scenario.asked.push({ text, call });
+  scenario.world.trace.started.push(() =>
+    call.state === "waiting" ? null : answerText(scenario, text, call),
   );
-  story.world.trace.sayAnswers();
-  runNow(story.world);
+  scenario.world.trace.sayAnswers();
+  runNow(scenario.world);
   return [];
 }
 
-function writeMany(story: PaxosStory, words: Words): string[] {
+function writeMany(scenario: ScriptedPaxos, words: Words): string[] {
   const count = words.count("count");
-  const { id } = nodeOf(story, words);
+  const { id } = nodeOf(scenario, words);
   const isBurst = words.flag("burst");
   words.done();
   if (count < 1 || count > WRITES_MAX)
     throw words.refuse(`count is ${count}, expected 1 to ${WRITES_MAX}`);
-  return story.told(() => {
+  return scenario.told(() => {
     const calls: PaxosCall[] = [];
     for (let i = 0; i < count; i++) {
-      const call = story.put(id);
-      calls.push(isBurst ? call : story.wait(call));
+      const call = scenario.put(id);
+      calls.push(isBurst ? call : scenario.wait(call));
     }
     const written = calls
-      .map((call) => story.wait(call))
+      .map((call) => scenario.wait(call))
       .flatMap(({ body }) => (body?.kind === "kv.written" ? [body.version] : []));
     const versions = new Set(written).size;
     const line = `${written.length} of ${count} written in ${versions} versions${versions === 0 ? "" : `, ${Math.min(...written)} to ${Math.max(...written)}`}`;
-    return [story.world.trace.report(written.length < count ? "UNAVAILABLE" : null, line)];
+    return [scenario.world.trace.report(written.length < count ? "UNAVAILABLE" : null, line)];
   });
 }
 
-function register(story: PaxosStory, words: Words): string[] {
-  const { id, said } = nodeOf(story, words);
+function register(scenario: ScriptedPaxos, words: Words): string[] {
+  const { id, said } = nodeOf(scenario, words);
   const [expect, next] = [words.key("expect"), words.key("next")];
   words.done();
-  const { log } = story;
+  const { log } = scenario;
   const root = (size: number): Uint8Array => new Uint8Array(32).fill(size % 251);
   if (expect === null || next === null)
-    return story.told(() => [
+    return scenario.told(() => [
       answerText(
-        story,
+        scenario,
         `register${said}`,
-        story.wait(story.request(id, { kind: "register.read", log, epoch: 1 })),
+        scenario.wait(scenario.request(id, { kind: "register.read", log, epoch: 1 })),
       ),
     ]);
   const [size, before] = [
@@ -510,11 +514,11 @@ function register(story: PaxosStory, words: Words): string[] {
   ];
   const head = { epoch: 1, size, root: root(size), note: utf8(`size ${size}`), timeMs: 0 };
   const body: Request = { kind: "register.swap", log, epoch: 1, expect: before, next: head };
-  return story.told(() => [
+  return scenario.told(() => [
     answerText(
-      story,
+      scenario,
       `register ${expect} to ${next}${said}`,
-      story.wait(story.request(id, body, "a" as NodeId)),
+      scenario.wait(scenario.request(id, body, "a" as NodeId)),
     ),
   ]);
 }
@@ -522,8 +526,8 @@ function register(story: PaxosStory, words: Words): string[] {
 /** Every service that ever wrote something. */
 const SERVICES: readonly string[] = ["cluster", "kv", "log"];
 
-function historyLines(story: PaxosStory, node: NodeId): string[] {
-  const snap = story.snapOf(node);
+function historyLines(scenario: ScriptedPaxos, node: NodeId): string[] {
+  const snap = scenario.snapOf(node);
   const { first, last } = historyIn(snap);
   const lines = SERVICES.flatMap((service) => {
     const rows = [
@@ -541,16 +545,16 @@ function historyLines(story: PaxosStory, node: NodeId): string[] {
   return [`${node}: versions ${first} to ${last}`, ...lines];
 }
 
-function diffAll(story: PaxosStory): string {
-  const [one, ...others] = story.nodeIds;
+function diffAll(scenario: ScriptedPaxos): string {
+  const [one, ...others] = scenario.nodeIds;
   let count = 0;
   for (const other of others)
     count += diffDisks(
-      story.world.diskOf(one as NodeId),
-      story.world.diskOf(other),
+      scenario.world.diskOf(one as NodeId),
+      scenario.world.diskOf(other),
       "replicated",
       1_000,
     ).length;
-  const line = `${story.nodeIds.map((id) => `${id} at ${story.appliedOf(id)}`).join(", ")}: ${count} differences`;
-  return story.world.trace.report(count > 0 ? "DIFFERENCES" : null, line);
+  const line = `${scenario.nodeIds.map((id) => `${id} at ${scenario.appliedOf(id)}`).join(", ")}: ${count} differences`;
+  return scenario.world.trace.report(count > 0 ? "DIFFERENCES" : null, line);
 }

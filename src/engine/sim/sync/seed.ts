@@ -14,6 +14,7 @@ import { drawTogether, PaxosClients, put, remove } from "../paxos/clients.ts";
 import { stuckWrite, takenForOldCopy } from "../paxos/liveness.ts";
 import { MemberMoves } from "../paxos/member-moves.ts";
 import { lagCountOf, PaxosCluster, type PaxosWorldOptions } from "../paxos/world.ts";
+import type { SeedOptions, SeedReport } from "../scenario/area.ts";
 import {
   drawClockRates,
   endOneFault,
@@ -23,7 +24,6 @@ import {
   type SeedPart,
   storesEqual,
 } from "../seeds/seed-run.ts";
-import type { SeedOptions, SeedReport } from "../story/area.ts";
 import { runFor } from "../world/steer.ts";
 import { DiskSwap } from "./disk-swap.ts";
 import { SyncFaults } from "./faults.ts";

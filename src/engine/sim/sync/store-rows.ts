@@ -4,25 +4,25 @@
 import { concatBytes, utf8 } from "../../base/bytes.ts";
 import { keyOwner } from "../../store/keys.ts";
 import { keyText } from "../../store/value.ts";
-import { nodeAmong, type Words } from "../story/words.ts";
+import { nodeAmong, type Words } from "../scenario/words.ts";
 import { DB_NAMES } from "../world/disk.ts";
-import type { PaxosStory } from "./story.ts";
+import type { ScriptedPaxos } from "./scripted.ts";
 
 const ROWS_SHOWN = 100;
 const ROWS_MAX = 10_000;
 /** A prefix followed by these bytes sorts after every key with that prefix. */
 const HIGHEST = new Uint8Array(2_048).fill(0xff);
 
-export function storeRows(story: PaxosStory, words: Words): string[] {
+export function storeRows(scenario: ScriptedPaxos, words: Words): string[] {
   const name = words.next(/./) ?? "replicated";
   const db = DB_NAMES.find((each) => each === name);
   if (db === undefined)
     throw words.refuse(`${name}: expected one of ${DB_NAMES.join(", ")}; --node names the node`);
-  const node = nodeAmong(story.nodeIds, words.key("at") ?? story.nodeIds[0] ?? "");
+  const node = nodeAmong(scenario.nodeIds, words.key("at") ?? scenario.nodeIds[0] ?? "");
   const prefix = utf8(words.key("prefix") ?? "");
   const limit = words.count("limit", ROWS_SHOWN, ROWS_MAX);
   words.done();
-  const rows = story
+  const rows = scenario
     .snapOf(node)
     .range(db, prefix, concatBytes(prefix, HIGHEST), { limit: limit + 1 });
   const lines = Array.from(

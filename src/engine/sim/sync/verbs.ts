@@ -17,16 +17,16 @@ import { syncRows } from "../../sync/records.ts";
 import type { SyncState } from "../../sync/state.ts";
 import { explain, type SyncStatus, statusOf } from "../../sync/status.ts";
 import { keyName } from "../paxos/world.ts";
-import type { Verb } from "../story/area.ts";
+import type { Verb } from "../scenario/area.ts";
 import { runNow } from "../world/steer.ts";
 import type { PaxosScene } from "./paxos-verbs.ts";
+import type { ScriptedPaxos } from "./scripted.ts";
 import { storeRows } from "./store-rows.ts";
-import type { PaxosStory } from "./story.ts";
 
-function syncAt(story: PaxosStory, id: NodeId): SyncState {
-  const state = story.syncOf(id);
+function syncAt(scenario: ScriptedPaxos, id: NodeId): SyncState {
+  const state = scenario.syncOf(id);
   if (state !== null) return state;
-  if (!story.isUp(id)) throw new EngineError("UNAVAILABLE", `${id} is down`);
+  if (!scenario.isUp(id)) throw new EngineError("UNAVAILABLE", `${id} is down`);
   throw new EngineError(
     "UNAVAILABLE",
     "this world has no synchronisation: make it with profile=default, or profile=seed",
@@ -40,7 +40,7 @@ export const syncVerbs: readonly Verb<PaxosScene>[] = [
     example: "sync status",
     summary: "show each node's transfers and holds, and what blocks trimming",
     isReading: true,
-    run: ({ story }) => story.nodeIds.flatMap((id) => statusLines(story, id)),
+    run: ({ scenario }) => scenario.nodeIds.flatMap((id) => statusLines(scenario, id)),
   },
   {
     name: "sync explain",
@@ -49,10 +49,12 @@ export const syncVerbs: readonly Verb<PaxosScene>[] = [
     summary:
       "explain why a node is or is not syncing, what it waits for, and its choice of provider",
     isReading: true,
-    run({ story }, words) {
+    run({ scenario }, words) {
       const named = words.optionalNode("node");
-      return (named === null ? story.nodeIds.filter((id) => story.isUp(id)) : [named]).flatMap(
-        (id) => explain(syncAt(story, id), historyIn(story.snapOf(id)), story.monotonicMs(id)),
+      return (
+        named === null ? scenario.nodeIds.filter((id) => scenario.isUp(id)) : [named]
+      ).flatMap((id) =>
+        explain(syncAt(scenario, id), historyIn(scenario.snapOf(id)), scenario.monotonicMs(id)),
       );
     },
   },
@@ -63,14 +65,14 @@ export const syncVerbs: readonly Verb<PaxosScene>[] = [
     summary:
       "show the sync state on a node's disk, even if it is down: flag, floor, cursor and accepted versions",
     isReading: true,
-    run({ story }, words) {
+    run({ scenario }, words) {
       const id = words.node("node");
-      if (!story.nodeIds.includes(id))
+      if (!scenario.nodeIds.includes(id))
         throw new EngineError(
           "UNKNOWN_NODE",
-          `unknown node ${id}; the nodes are ${story.nodeIds.join(", ")}`,
+          `unknown node ${id}; the nodes are ${scenario.nodeIds.join(", ")}`,
         );
-      return [diskLine(id, story.snapOf(id))];
+      return [diskLine(id, scenario.snapOf(id))];
     },
   },
   {
@@ -80,7 +82,7 @@ export const syncVerbs: readonly Verb<PaxosScene>[] = [
     summary:
       "list the rows on a node's disk, also in the middle of a sync or after a crash; the flag is in the database local",
     isReading: true,
-    run: ({ story }, words) => storeRows(story, words),
+    run: ({ scenario }, words) => storeRows(scenario, words),
   },
   {
     name: "sync force",
@@ -88,13 +90,13 @@ export const syncVerbs: readonly Verb<PaxosScene>[] = [
     example: "sync force c",
     summary:
       "force a node to resynchronise its store; it is cleared only once enough others have all that it had",
-    run({ story }, words) {
+    run({ scenario }, words) {
       const id = words.node("node");
       words.done();
-      syncAt(story, id);
-      return story.told(() => {
-        story.world.request(id, { kind: "sync.force" });
-        runNow(story.world);
+      syncAt(scenario, id);
+      return scenario.told(() => {
+        scenario.world.request(id, { kind: "sync.force" });
+        runNow(scenario.world);
         return [`${id}: told to have its store replaced`];
       });
     },
@@ -105,10 +107,10 @@ export const syncVerbs: readonly Verb<PaxosScene>[] = [
     example: "sync spoil c k3",
     summary:
       "silently change the value of a kv key, with a valid checksum, so that only comparing stores detects it",
-    run({ story }, words) {
+    run({ scenario }, words) {
       const [id, key] = [words.node("node"), words.text("key")];
       words.done();
-      return [spoil(story, id, key)];
+      return [spoil(scenario, id, key)];
     },
   },
 ];
@@ -117,23 +119,23 @@ export const syncVerbs: readonly Verb<PaxosScene>[] = [
  * Writes a wrong row with a valid checksum. Only a comparison with the provider's store can detect
  * it.
  */
-function spoil(story: PaxosStory, id: NodeId, name: string): string {
+function spoil(scenario: ScriptedPaxos, id: NodeId, name: string): string {
   const row: Op = { op: "put", key: replicatedKeys.kv(utf8(name)), value: utf8("of nobody") };
-  story.world.changeDisk(id, (disk) => ({
+  scenario.world.changeDisk(id, (disk) => ({
     ...disk,
     dbs: { ...disk.dbs, replicated: applyBatch(disk.dbs.replicated, [row], 1) },
   }));
   // A failed verification is expected from now on.
-  if (story.watched !== null) story.watched.damaged = true;
+  if (scenario.watched !== null) scenario.watched.damaged = true;
   return `${id}: ${name} is another value, with a right checksum`;
 }
 
-function statusLines(story: PaxosStory, id: NodeId): string[] {
-  const state = story.syncOf(id);
-  if (state === null) return [`${id}: ${story.isUp(id) ? "without synchronisation" : "down"}`];
+function statusLines(scenario: ScriptedPaxos, id: NodeId): string[] {
+  const state = scenario.syncOf(id);
+  if (state === null) return [`${id}: ${scenario.isUp(id) ? "without synchronisation" : "down"}`];
   const { phase, provider, synchronizing, floor, copy, provides, holds, rate, heldFrom } = statusOf(
     state,
-    story.monotonicMs(id),
+    scenario.monotonicMs(id),
   );
   const copied =
     copy === null

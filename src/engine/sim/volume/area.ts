@@ -5,22 +5,22 @@
 import { VOLUME_LIMITS, type VolumeLimits } from "../../volume/host.ts";
 import { isUntidy, treeOf } from "../../volume/layers/tree.ts";
 import { NODES_MAX } from "../paxos/world.ts";
-import { type Area, type Condition, defineArea } from "../story/area.ts";
-import { markNames } from "../story/mark-names.ts";
-import { nodeAmong, type Words } from "../story/words.ts";
-import { placeInZones, ZONES_FORM, zonesOf } from "../story/zones.ts";
+import { type Area, type Condition, defineArea } from "../scenario/area.ts";
+import { markNames } from "../scenario/mark-names.ts";
+import { nodeAmong, type Words } from "../scenario/words.ts";
+import { placeInZones, ZONES_FORM, zonesOf } from "../scenario/zones.ts";
 import { clientVerbs } from "./client-verbs.ts";
 import { bytesOf, ioVerbs } from "./io-verbs.ts";
 import { mirrorVerb } from "./mirror-verb.ts";
 import { DRAFT_FORM, draftOf, operatorVerbs } from "./operator-verbs.ts";
+import { ScriptedVolumes, type VolumeScene } from "./scripted.ts";
 import { runAttachSeed, runSnapshotSeed, runVolumeSeed } from "./seed.ts";
 import { snapshotVerbs } from "./snapshot-verbs.ts";
-import { type VolumeScene, VolumeStory } from "./story.ts";
 import { txnVerbs } from "./txn-verbs.ts";
 
 const MIB = 1_024 * 1_024;
 /** The real timeouts, with a journal that is small enough to keep in memory. */
-export const STORY_LIMITS: VolumeLimits = {
+export const SCENARIO_LIMITS: VolumeLimits = {
   ...VOLUME_LIMITS,
   batchMs: 1,
   segmentBytes: MIB,
@@ -45,54 +45,55 @@ function makeWorld(words: Words): VolumeScene {
   if (draft === null) words.key("answer"); // a fixture always has it
   const zones = zonesOf(words, nodeCount);
   words.done();
-  const limits = { ...STORY_LIMITS, windowBytes };
-  const story = new VolumeStory({ seed, nodeCount, recording: true, limits });
-  placeInZones(story.cluster.world, story.cluster.nodeIds, zones);
-  if (draft !== null) story.create(draft);
-  return { world: story.cluster.world, story };
+  const limits = { ...SCENARIO_LIMITS, windowBytes };
+  const scenario = new ScriptedVolumes({ seed, nodeCount, recording: true, limits });
+  placeInZones(scenario.cluster.world, scenario.cluster.nodeIds, zones);
+  if (draft !== null) scenario.create(draft);
+  return { world: scenario.cluster.world, scenario };
 }
 
 export const volumeConditions: readonly Condition<VolumeScene>[] = [
   {
     name: "SERVING",
     summary: "SERVING or SERVING(v): the newest owner could answer a flush",
-    holds: ({ story }, name) =>
-      story.cluster.ownersOf(story.volume(name || null).map.id)[0]?.state.isServing() === true,
+    holds: ({ scenario }, name) =>
+      scenario.cluster.ownersOf(scenario.volume(name || null).map.id)[0]?.state.isServing() ===
+      true,
   },
   {
     name: "OWNER",
     summary: "OWNER(b) or OWNER(b,v): the node owns the newest active epoch",
-    holds({ story }, argument) {
+    holds({ scenario }, argument) {
       const [node = "", name = null] = argument.split(",");
-      const id = nodeAmong(story.cluster.nodeIds, node);
-      return story.cluster.activeOwner(story.volume(name).map.id)?.state.host.self === id;
+      const id = nodeAmong(scenario.cluster.nodeIds, node);
+      return scenario.cluster.activeOwner(scenario.volume(name).map.id)?.state.host.self === id;
     },
   },
   {
     name: "STALE",
     summary: "STALE(c) or STALE(c,v): the committed map calls this mirror stale",
-    holds({ story }, argument) {
+    holds({ scenario }, argument) {
       const [node = "", name = null] = argument.split(",");
-      const id = nodeAmong(story.cluster.nodeIds, node);
-      const owner = story.cluster.activeOwner(story.volume(name).map.id);
+      const id = nodeAmong(scenario.cluster.nodeIds, node);
+      const owner = scenario.cluster.activeOwner(scenario.volume(name).map.id);
       return owner?.state.peerOf(id)?.isClean === false;
     },
   },
   {
     name: "WHOLE",
     summary: "WHOLE or WHOLE(v): every mirror is clean and attached, and the window is empty",
-    holds: ({ story }, name) => story.cluster.isWhole(story.volume(name || null).map.id),
+    holds: ({ scenario }, name) => scenario.cluster.isWhole(scenario.volume(name || null).map.id),
   },
   {
     name: "MERGED",
     summary:
       "MERGED or MERGED(v): the layers of deleted snapshots are merged, and their space is free",
-    holds: ({ story }, name) => !isUntidy(treeOf(story.mapOf(story.volume(name || null)))),
+    holds: ({ scenario }, name) => !isUntidy(treeOf(scenario.mapOf(scenario.volume(name || null)))),
   },
   {
     name: "ANSWERED",
     summary: "ANSWERED: no client waits",
-    holds: ({ story }) => !story.isWaiting,
+    holds: ({ scenario }) => !scenario.isWaiting,
   },
 ];
 
@@ -114,7 +115,7 @@ export const volumeArea: Area = defineArea<VolumeScene>({
   makeWorld,
   verbs: volumeVerbs,
   conditions: volumeConditions,
-  status: ({ story }) => story.statusLines(),
+  status: ({ scenario }) => scenario.statusLines(),
   examples: {
     run: "run 5s until=WHOLE",
     deliver: "deliver volume.write a→b",
@@ -128,8 +129,8 @@ export const volumeArea: Area = defineArea<VolumeScene>({
     break: "break message volume.write a→b",
   },
   marks: markNames(["volume", "paxos"]),
-  isPlain: ({ story }) => story.cluster.isAtRest && !story.isWaiting,
-  isWaiting: ({ story }) => story.isWaiting,
+  isPlain: ({ scenario }) => scenario.cluster.isAtRest && !scenario.isWaiting,
+  isWaiting: ({ scenario }) => scenario.isWaiting,
   fixtureDefaults: { answer: "applied" },
   isRestless: true,
   show: "volume",

@@ -11,21 +11,31 @@ import { ANSWER_MODES } from "../../volume/map.ts";
 import type { VolumeNode } from "../../volume/node.ts";
 import { editVolume } from "../../volume/operator.ts";
 import type { VolumeStatus } from "../../volume/status.ts";
-import type { Verb } from "../story/area.ts";
-import { nodeAmong, type Words } from "../story/words.ts";
+import type { Verb } from "../scenario/area.ts";
+import { nodeAmong, type Words } from "../scenario/words.ts";
 import { runFor } from "../world/steer.ts";
 import { bytesOf } from "./io-verbs.ts";
-import { SETTLE_MS, type StoryVolume, type VolumeScene, type VolumeStory } from "./story.ts";
+import {
+  type ScenarioVolume,
+  type ScriptedVolumes,
+  SETTLE_MS,
+  type VolumeScene,
+} from "./scripted.ts";
 
-function edit(story: VolumeStory, words: Words, volume: StoryVolume, change: Edit): string[] {
+function edit(
+  scenario: ScriptedVolumes,
+  words: Words,
+  volume: ScenarioVolume,
+  change: Edit,
+): string[] {
   const { name } = volume.map;
-  return story.operate(
+  return scenario.operate(
     words.endsWithStart(),
     "node" in change
       ? `volume mirror ${change.kind} ${name} ${change.node}`
       : `volume ${change.kind} ${name}`,
     (node) => editVolume(node, name, change, SETTLE_MS),
-    () => story.volumeLines(volume),
+    () => scenario.volumeLines(volume),
   );
 }
 
@@ -34,18 +44,18 @@ const mirrorVerb = (kind: "add" | "remove", summary: string): Verb<VolumeScene> 
   forms: ["VOLUME NODE [start]"],
   example: `volume ${kind}-mirror v c`,
   summary,
-  run({ story }, words) {
-    const volume = story.volume(words.text("volume"));
-    const node = nodeAmong(story.cluster.nodeIds, words.text("node"));
-    return edit(story, words, volume, { kind, node, keepsQuorum: false });
+  run({ scenario }, words) {
+    const volume = scenario.volume(words.text("volume"));
+    const node = nodeAmong(scenario.cluster.nodeIds, words.text("node"));
+    return edit(scenario, words, volume, { kind, node, keepsQuorum: false });
   },
 });
 
-function moveMirror({ story }: VolumeScene, words: Words): string[] {
+function moveMirror({ scenario }: VolumeScene, words: Words): string[] {
   const isResumed = words.option("resume");
-  const volume = story.volume(words.text("volume"));
-  const from = nodeAmong(story.cluster.nodeIds, words.text("from"));
-  const to = nodeAmong(story.cluster.nodeIds, words.text("to"));
+  const volume = scenario.volume(words.text("volume"));
+  const from = nodeAmong(scenario.cluster.nodeIds, words.text("from"));
+  const to = nodeAmong(scenario.cluster.nodeIds, words.text("to"));
   const { name } = volume.map;
   function* move(node: VolumeNode): Task {
     const { host } = node;
@@ -65,7 +75,7 @@ function moveMirror({ story }: VolumeScene, words: Words): string[] {
     yield* editVolume(node, name, { kind: "remove", node: from, keepsQuorum: true }, SETTLE_MS);
   }
   const label = `volume mirror move ${name} ${from} ${to}`;
-  return story.operate(words.endsWithStart(), label, move, () => story.volumeLines(volume));
+  return scenario.operate(words.endsWithStart(), label, move, () => scenario.volumeLines(volume));
 }
 
 export const clientVerbs: readonly Verb<VolumeScene>[] = [
@@ -74,15 +84,15 @@ export const clientVerbs: readonly Verb<VolumeScene>[] = [
     forms: ["VOLUME [client=1] [silent]"],
     example: "hangup v client=1",
     summary: "a client gives up its connection; with silent, its close never reaches the node",
-    run({ story }, words) {
-      const volume = story.volume(words.text("volume"));
+    run({ scenario }, words) {
+      const volume = scenario.volume(words.text("volume"));
       const name = words.key("client") ?? "1";
       const how = words.flag("silent") ? "silent" : "closed";
       words.done();
       const client = volume.clients.get(name);
       if (client?.isAlive !== true)
         throw new EngineError("NOT_FOUND", `client ${name} is not attached to ${volume.map.name}`);
-      return story.shown(() => {
+      return scenario.shown(() => {
         client.giveUp(how);
         return [`client ${name}: gives up its connection to ${client.node}`];
       });
@@ -93,16 +103,16 @@ export const clientVerbs: readonly Verb<VolumeScene>[] = [
     forms: ["[VOLUME]"],
     example: "handover v",
     summary: "the owner gives the volume to another clean mirror, as it does before it stops",
-    run({ story }, words) {
-      const { cluster } = story;
-      const volume = story.volume(words.optional("volume"));
+    run({ scenario }, words) {
+      const { cluster } = scenario;
+      const volume = scenario.volume(words.optional("volume"));
       words.done();
-      const before = story.ownerOf(volume);
+      const before = scenario.ownerOf(volume);
       const { id } = volume.map;
-      return story.shown(() => {
+      return scenario.shown(() => {
         cluster.act(before.state.host.self, (node) => node.handOver(id));
         runFor(cluster.world, SETTLE_MS, () => (cluster.activeOwner(id) ?? before) !== before);
-        return story.volumeLines(volume);
+        return scenario.volumeLines(volume);
       });
     },
   },
@@ -113,8 +123,8 @@ export const clientVerbs: readonly Verb<VolumeScene>[] = [
     ],
     example: "volume set v answer=applied",
     summary: "change the answer mode or the write quorum, or who may write",
-    run({ story }, words) {
-      const volume = story.volume(words.text("volume"));
+    run({ scenario }, words) {
+      const volume = scenario.volume(words.text("volume"));
       const answer = words.has("answer")
         ? words.oneOf("answer", ANSWER_MODES, "window")
         : undefined;
@@ -122,7 +132,7 @@ export const clientVerbs: readonly Verb<VolumeScene>[] = [
       const writeQuorum = words.has("write-quorum") ? words.count("write-quorum") : undefined;
       const admit = words.key("admit") ?? undefined;
       const heir = words.key("hand-to")?.replace(/^none$/, "");
-      return edit(story, words, volume, {
+      return edit(scenario, words, volume, {
         kind: "set",
         answer,
         writeQuorum,
@@ -137,14 +147,14 @@ export const clientVerbs: readonly Verb<VolumeScene>[] = [
     forms: ["VOLUME [start]"],
     example: "volume detach v",
     summary: "cut off the host that writes to an exclusive volume; each client is a host",
-    run({ story }, words) {
-      const volume = story.volume(words.text("volume"));
-      const host = story.ownerOf(volume).state.map.exclusive?.holder;
+    run({ scenario }, words) {
+      const volume = scenario.volume(words.text("volume"));
+      const host = scenario.ownerOf(volume).state.map.exclusive?.holder;
       if (host === "") {
         words.endsWithStart();
         return [`no host writes to ${volume.map.name}`];
       }
-      return edit(story, words, volume, { kind: "detach", host: host ?? "" });
+      return edit(scenario, words, volume, { kind: "detach", host: host ?? "" });
     },
   },
   {
@@ -152,10 +162,10 @@ export const clientVerbs: readonly Verb<VolumeScene>[] = [
     forms: ["VOLUME size=SIZE [start]"],
     example: "volume resize v size=128M",
     summary: "make a volume larger; a client connects again with its next request",
-    run({ story }, words) {
-      const volume = story.volume(words.text("volume"));
+    run({ scenario }, words) {
+      const volume = scenario.volume(words.text("volume"));
       const sizeBytes = bytesOf(words, "the size", words.text("size"));
-      return edit(story, words, volume, { kind: "resize", sizeBytes });
+      return edit(scenario, words, volume, { kind: "resize", sizeBytes });
     },
   },
   {

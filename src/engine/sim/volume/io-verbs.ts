@@ -14,12 +14,12 @@ import {
   ZERO,
 } from "../../wire/volume-messages.ts";
 import { SECTOR_BYTES } from "../host/files.ts";
-import type { Verb } from "../story/area.ts";
-import { nodeAmong, type Words } from "../story/words.ts";
+import type { Verb } from "../scenario/area.ts";
+import { nodeAmong, type Words } from "../scenario/words.ts";
 import { readMirror } from "./audit.ts";
 import { sectorsOf } from "./connection.ts";
 import type { Sectors } from "./history.ts";
-import type { Asker, VolumeScene, VolumeStory } from "./story.ts";
+import type { Asker, ScriptedVolumes, VolumeScene } from "./scripted.ts";
 
 const KIND_NAMES = ["hole", "data", "zero", "unknown"];
 
@@ -61,7 +61,7 @@ function writtenSectors(words: Words, map: VolumeMap): Sectors {
   return { from: at / SECTOR_BYTES, to: (at + bytes) / SECTOR_BYTES };
 }
 
-function clientOf({ cluster }: VolumeStory, words: Words): Omit<Asker, "label"> {
+function clientOf({ cluster }: ScriptedVolumes, words: Words): Omit<Asker, "label"> {
   const via = words.key("via");
   const client = words.key("client") ?? "1";
   return { client, via: via === null ? null : nodeAmong(cluster.nodeIds, via) };
@@ -88,13 +88,13 @@ function emptyingVerb(name: string, content: number, summary: string): Verb<Volu
     forms: ["VOLUME [at=0] [count=1] [fua] [client=1] [via=NODE]"],
     example: `${name} v at=4096 count=2`,
     summary,
-    run({ story }, words) {
-      const volume = story.volume(words.text("volume"));
+    run({ scenario }, words) {
+      const volume = scenario.volume(words.text("volume"));
       const range = rangeOf(words, volume.map, DATA_BLOCKS_MAX);
       const request = { content, sectors: sectorsOf(range), value: 0, isFua: words.flag("fua") };
-      const asker = { ...clientOf(story, words), label: `${name} ${rangeText(range)}` };
+      const asker = { ...clientOf(scenario, words), label: `${name} ${rangeText(range)}` };
       words.done();
-      return story.ask(volume, asker, { kind: "write", ...request }, () => "ok");
+      return scenario.ask(volume, asker, { kind: "write", ...request }, () => "ok");
     },
   };
 }
@@ -109,8 +109,8 @@ export const ioVerbs: readonly Verb<VolumeScene>[] = [
     example: "write v at=4096 fill=aa count=2",
     summary:
       "fill blocks of 4 KiB, or sectors of 512 bytes, with one byte; fua waits until they are durable",
-    run({ story }, words) {
-      const volume = story.volume(words.text("volume"));
+    run({ scenario }, words) {
+      const volume = scenario.volume(words.text("volume"));
       const sectors = writtenSectors(words, volume.map);
       const fill = words.key("fill") ?? "aa";
       if (!/^[0-9a-f]{2}$/.test(fill))
@@ -118,9 +118,9 @@ export const ioVerbs: readonly Verb<VolumeScene>[] = [
       const value = Number.parseInt(fill.repeat(4), 16);
       const request = { content: DATA, sectors, value, isFua: words.flag("fua") };
       const label = `write [${sectors.from * SECTOR_BYTES}, ${sectors.to * SECTOR_BYTES})`;
-      const asker = { ...clientOf(story, words), label };
+      const asker = { ...clientOf(scenario, words), label };
       words.done();
-      return story.ask(volume, asker, { kind: "write", ...request }, () => "ok");
+      return scenario.ask(volume, asker, { kind: "write", ...request }, () => "ok");
     },
   },
   emptyingVerb("zero", ZERO, "write zeros without sending data"),
@@ -130,20 +130,20 @@ export const ioVerbs: readonly Verb<VolumeScene>[] = [
     forms: ["VOLUME [at=0] [count=1] [client=1] [via=NODE]", "VOLUME [at=0] [count=1] from=NODE"],
     example: "read v at=4096 count=2",
     summary: "read blocks through the owner; with from=, exactly what one mirror holds",
-    run({ story }, words) {
-      const volume = story.volume(words.text("volume"));
+    run({ scenario }, words) {
+      const volume = scenario.volume(words.text("volume"));
       const { map } = volume;
       const range = rangeOf(words, map, DATA_BLOCKS_MAX);
       const from = words.key("from");
-      const asker = { ...clientOf(story, words), label: `read ${rangeText(range)}` };
+      const asker = { ...clientOf(scenario, words), label: `read ${rangeText(range)}` };
       words.done();
       if (from === null)
-        return story.ask(volume, asker, { kind: "read", range }, ({ data }) =>
+        return scenario.ask(volume, asker, { kind: "read", range }, ({ data }) =>
           contentText(data ?? new Uint8Array(0)),
         );
-      const mirror = mirrorAmong(story.mapOf(volume), from);
-      return story.shown(() => {
-        const data = readMirror(story.cluster, map, mirror, range);
+      const mirror = mirrorAmong(scenario.mapOf(volume), from);
+      return scenario.shown(() => {
+        const data = readMirror(scenario.cluster, map, mirror, range);
         return [`${asker.label} from ${mirror}: ${data === null ? "EIO" : contentText(data)}`];
       });
     },
@@ -153,12 +153,12 @@ export const ioVerbs: readonly Verb<VolumeScene>[] = [
     forms: ["VOLUME [at=0] [count=1] [client=1] [via=NODE]"],
     example: "map v count=4",
     summary: "block status: which blocks hold data, zeros or a hole",
-    run({ story }, words) {
-      const volume = story.volume(words.text("volume"));
+    run({ scenario }, words) {
+      const volume = scenario.volume(words.text("volume"));
       const range = rangeOf(words, volume.map, DATA_BLOCKS_MAX);
-      const asker = { ...clientOf(story, words), label: `map ${rangeText(range)}` };
+      const asker = { ...clientOf(scenario, words), label: `map ${rangeText(range)}` };
       words.done();
-      return story.ask(volume, asker, { kind: "extents", range }, ({ extents = [] }) =>
+      return scenario.ask(volume, asker, { kind: "extents", range }, ({ extents = [] }) =>
         extentsText(extents),
       );
     },
@@ -168,11 +168,11 @@ export const ioVerbs: readonly Verb<VolumeScene>[] = [
     forms: ["VOLUME [client=1] [via=NODE]"],
     example: "flush v",
     summary: "wait until every answered write is durable on a write quorum of mirrors",
-    run({ story }, words) {
-      const volume = story.volume(words.text("volume"));
-      const asker = { ...clientOf(story, words), label: "flush" };
+    run({ scenario }, words) {
+      const volume = scenario.volume(words.text("volume"));
+      const asker = { ...clientOf(scenario, words), label: "flush" };
       words.done();
-      return story.ask(volume, asker, { kind: "flush" }, () => "ok");
+      return scenario.ask(volume, asker, { kind: "flush" }, () => "ok");
     },
   },
 ];

@@ -4,21 +4,21 @@
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import type { FilesCopy, SimFiles } from "../host/files.ts";
-import type { Verb } from "../story/area.ts";
-import { nodeAmong, type Words } from "../story/words.ts";
+import type { Verb } from "../scenario/area.ts";
+import { nodeAmong, type Words } from "../scenario/words.ts";
 import { runNow } from "../world/steer.ts";
 import { bytesOf } from "./io-verbs.ts";
 import { rot } from "./rot.ts";
-import type { VolumeScene, VolumeStory } from "./story.ts";
+import type { ScriptedVolumes, VolumeScene } from "./scripted.ts";
 
 /** Reads its arguments, and returns the function that acts. */
-type Action = (story: VolumeStory, id: NodeId, words: Words) => () => string | null;
+type Action = (scenario: ScriptedVolumes, id: NodeId, words: Words) => () => string | null;
 
 /** The first of the node's disks that has mirrors, or else its own directory. */
-const mirrorFilesOf = ({ world }: VolumeStory["cluster"], id: NodeId): SimFiles =>
+const mirrorFilesOf = ({ world }: ScriptedVolumes["cluster"], id: NodeId): SimFiles =>
   world.allFilesOf(id).find((files) => files.list("").length > 0) ?? world.filesOf(id);
 
-function replaceFiles({ cluster }: VolumeStory, id: NodeId, copy: FilesCopy): void {
+function replaceFiles({ cluster }: ScriptedVolumes, id: NodeId, copy: FilesCopy): void {
   if (cluster.isUp(id))
     throw new EngineError("NODE_RUNNING", `${id} is running; \`mirror ${id} kill\` stops it`);
   mirrorFilesOf(cluster, id).restore(copy);
@@ -92,14 +92,15 @@ const actions: Readonly<Record<string, Action>> = {
       if (world.node(id).paused) world.resumeNode(id);
       return `${id}: its faults have ended`;
     },
-  rot(story, id, words) {
+  rot(scenario, id, words) {
     const offset = bytesOf(words, "the offset", words.text("offset"));
-    const { name, sizeBytes } = story.volume(words.key("volume")).map;
+    const { name, sizeBytes } = scenario.volume(words.key("volume")).map;
     if (offset >= sizeBytes)
       throw words.refuse(`${offset} is outside ${name}, which has ${sizeBytes} bytes`);
     return () => {
-      const node = story.cluster.nodeOf(id);
-      const file = node === null ? null : rot(node, mirrorFilesOf(story.cluster, id), name, offset);
+      const node = scenario.cluster.nodeOf(id);
+      const file =
+        node === null ? null : rot(node, mirrorFilesOf(scenario.cluster, id), name, offset);
       if (file !== null) return `${id}: flipped a bit of byte ${offset} in ${file}`;
       throw new EngineError(
         "NOT_FOUND",
@@ -113,15 +114,15 @@ const actions: Readonly<Record<string, Action>> = {
       saved.set(id, mirrorFilesOf(cluster, id).copy());
       return `${id}: saved a copy of its mirrors`;
     },
-  restore: (story, id) => () => {
-    const copy = story.saved.get(id);
+  restore: (scenario, id) => () => {
+    const copy = scenario.saved.get(id);
     if (copy === undefined)
       throw new EngineError("NOT_FOUND", `${id} has no copy; \`mirror ${id} save\` makes one`);
-    replaceFiles(story, id, copy);
+    replaceFiles(scenario, id, copy);
     return `${id}: its mirrors are the saved copy again`;
   },
-  wipe: (story, id) => () => {
-    replaceFiles(story, id, new Map());
+  wipe: (scenario, id) => () => {
+    replaceFiles(scenario, id, new Map());
     return `${id}: its mirrors are gone`;
   },
 };
@@ -139,14 +140,14 @@ export const mirrorVerb: Verb<VolumeScene> = {
   example: "mirror c kill",
   summary:
     "inject a fault on one node; kill keeps unsynced writes, unlike `crash`; room sets the free space above the reserve; slow sets the time of an fsync; resume ends pause, cut, lose-acks, full, room and slow",
-  run({ story }, words) {
-    const id = nodeAmong(story.cluster.nodeIds, words.text("node"));
+  run({ scenario }, words) {
+    const id = nodeAmong(scenario.cluster.nodeIds, words.text("node"));
     const name = words.text("fault");
     const action = Object.hasOwn(actions, name) ? actions[name] : undefined;
     if (action === undefined)
       throw words.refuse(`unknown fault ${name}: expected ${Object.keys(actions).join(", ")}`);
-    const act = action(story, id, words);
+    const act = action(scenario, id, words);
     words.done();
-    return story.shown(() => [act() ?? []].flat());
+    return scenario.shown(() => [act() ?? []].flat());
   },
 };

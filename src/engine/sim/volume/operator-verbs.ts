@@ -12,12 +12,17 @@ import type { VolumeNode } from "../../volume/node.ts";
 import { createVolume, deleteVolume, recoverVolume } from "../../volume/operator.ts";
 import { blocksIn, type Range, rangeText } from "../../volume/runs.ts";
 import { BLOCK_BYTES, type VolumeMap } from "../../wire/volume-messages.ts";
-import type { Verb } from "../story/area.ts";
-import { nodeAmong, type Words } from "../story/words.ts";
+import type { Verb } from "../scenario/area.ts";
+import { nodeAmong, type Words } from "../scenario/words.ts";
 import { runFor } from "../world/steer.ts";
 import type { Trace } from "../world/trace.ts";
 import { bytesOf, mirrorAmong } from "./io-verbs.ts";
-import { SETTLE_MS, type StoryVolume, type VolumeScene, type VolumeStory } from "./story.ts";
+import {
+  type ScenarioVolume,
+  type ScriptedVolumes,
+  SETTLE_MS,
+  type VolumeScene,
+} from "./scripted.ts";
 
 export const DRAFT_FORM = "[mirrors=3] [write-quorum=2] [answer=window|applied|durable]";
 
@@ -72,20 +77,24 @@ function* compare(node: VolumeNode, map: VolumeMap, how: Comparing, trace: Trace
   return trace.report(code, `${mirrors}: ${counts.join(", ")}`);
 }
 
-function compared(story: VolumeStory, volume: StoryVolume, how: Comparing): string[] {
-  const { self } = story.ownerOf(volume).state.host;
-  return story.shown(() => [
-    story.cluster.finish(self, SETTLE_MS, (node) =>
-      compare(node, volume.map, how, story.cluster.world.trace),
+function compared(scenario: ScriptedVolumes, volume: ScenarioVolume, how: Comparing): string[] {
+  const { self } = scenario.ownerOf(volume).state.host;
+  return scenario.shown(() => [
+    scenario.cluster.finish(self, SETTLE_MS, (node) =>
+      compare(node, volume.map, how, scenario.cluster.world.trace),
     ),
   ]);
 }
 
 /** Lets time pass until the condition holds or `SETTLE_MS` is over, and shows the volume. */
-function awaited(story: VolumeStory, volume: StoryVolume, isMet: () => boolean): string[] {
-  return story.shown(() => {
-    runFor(story.cluster.world, SETTLE_MS, isMet);
-    return story.volumeLines(volume);
+function awaited(
+  scenario: ScriptedVolumes,
+  volume: ScenarioVolume,
+  isMet: () => boolean,
+): string[] {
+  return scenario.shown(() => {
+    runFor(scenario.cluster.world, SETTLE_MS, isMet);
+    return scenario.volumeLines(volume);
   });
 }
 
@@ -95,10 +104,10 @@ export const operatorVerbs: readonly Verb<VolumeScene>[] = [
     forms: [`NAME [size=64M] ${PLACED_FORM}`],
     example: "volume create w size=16M answer=durable",
     summary: "create a volume and wait for its first owner",
-    run({ story }, words) {
+    run({ scenario }, words) {
       const draft = placedDraftOf(words, words.key("size") ?? "64M");
-      if (words.isEmpty) return story.shown(() => story.volumeLines(story.create(draft)));
-      return story.operate(words.endsWithStart(), `volume create ${draft.name}`, (node) =>
+      if (words.isEmpty) return scenario.shown(() => scenario.volumeLines(scenario.create(draft)));
+      return scenario.operate(words.endsWithStart(), `volume create ${draft.name}`, (node) =>
         createVolume(node, draft, SETTLE_MS),
       );
     },
@@ -108,16 +117,16 @@ export const operatorVerbs: readonly Verb<VolumeScene>[] = [
     forms: [`VOLUME SNAPSHOT NAME ${PLACED_FORM}`],
     example: "volume clone v:monday w",
     summary: "create a volume that starts as a snapshot of another; its reads are not checked",
-    run({ story }, words) {
-      const { name } = story.volume(words.text("volume")).map;
+    run({ scenario }, words) {
+      const { name } = scenario.volume(words.text("volume")).map;
       const asked = { name, snapshot: words.text("snapshot"), timeoutMs: SETTLE_MS };
       // The snapshot decides the size.
       const draft = placedDraftOf(words, "0");
-      return story.operate(
+      return scenario.operate(
         words.endsWithStart(),
         `volume clone ${name}:${asked.snapshot} ${draft.name}`,
         (node) => cloneSnapshot({ node, ...asked }, draft),
-        () => story.volumeLines(story.volume(draft.name)),
+        () => scenario.volumeLines(scenario.volume(draft.name)),
       );
     },
   },
@@ -126,12 +135,16 @@ export const operatorVerbs: readonly Verb<VolumeScene>[] = [
     forms: ["VOLUME [start]"],
     example: "volume flatten v",
     summary: "copy what a clone still reads from its snapshot",
-    run({ story }, words) {
-      const { name } = story.volume(words.text("volume")).map;
-      return story.operate(words.endsWithStart(), `volume flatten ${name}`, function* (node): Task {
-        for (let isFlat = false; !isFlat; )
-          ({ isFlat } = yield* flattenVolume({ node, name, timeoutMs: SETTLE_MS }));
-      });
+    run({ scenario }, words) {
+      const { name } = scenario.volume(words.text("volume")).map;
+      return scenario.operate(
+        words.endsWithStart(),
+        `volume flatten ${name}`,
+        function* (node): Task {
+          for (let isFlat = false; !isFlat; )
+            ({ isFlat } = yield* flattenVolume({ node, name, timeoutMs: SETTLE_MS }));
+        },
+      );
     },
   },
   {
@@ -139,20 +152,20 @@ export const operatorVerbs: readonly Verb<VolumeScene>[] = [
     forms: ["VOLUME [--snapshots] [start]"],
     example: "volume delete v --snapshots",
     summary: "delete a volume and all its data",
-    run({ story }, words) {
+    run({ scenario }, words) {
       const withSnapshots = words.option("snapshots");
-      const { map } = story.volume(words.text("volume"));
+      const { map } = scenario.volume(words.text("volume"));
       function* remove(node: VolumeNode): Task {
         try {
           yield* deleteVolume(node, map.name, SETTLE_MS, withSnapshots);
         } catch (error) {
           // An earlier request has deleted the volume, and its answer was lost.
-          if (error instanceof EngineError && error.code === "NOT_FOUND") story.forget(map);
+          if (error instanceof EngineError && error.code === "NOT_FOUND") scenario.forget(map);
           throw error;
         }
-        story.forget(map);
+        scenario.forget(map);
       }
-      return story.operate(words.endsWithStart(), `volume delete ${map.name}`, remove);
+      return scenario.operate(words.endsWithStart(), `volume delete ${map.name}`, remove);
     },
   },
   {
@@ -161,11 +174,11 @@ export const operatorVerbs: readonly Verb<VolumeScene>[] = [
     example: "volume status v",
     summary: "show a volume and its mirrors, as its newest owner sees them",
     isReading: true,
-    run({ story }, words) {
+    run({ scenario }, words) {
       const name = words.optional("volume");
-      const volumes = name === null ? [...story.volumes.values()] : [story.volume(name)];
+      const volumes = name === null ? [...scenario.volumes.values()] : [scenario.volume(name)];
       if (volumes.length === 0) return ["no volumes"];
-      return volumes.flatMap((volume) => story.volumeLines(volume));
+      return volumes.flatMap((volume) => scenario.volumeLines(volume));
     },
   },
   {
@@ -173,15 +186,15 @@ export const operatorVerbs: readonly Verb<VolumeScene>[] = [
     forms: ["NODE [volume=NAME]"],
     example: "owner b",
     summary: "make a node claim the next epoch, and wait until it serves clients",
-    run({ story }, words) {
-      const { cluster } = story;
+    run({ scenario }, words) {
+      const { cluster } = scenario;
       const id = nodeAmong(cluster.nodeIds, words.text("node"));
-      const volume = story.volume(words.key("volume"));
+      const volume = scenario.volume(words.key("volume"));
       words.done();
       if (!cluster.isUp(id)) throw new EngineError("UNAVAILABLE", `${id} is down`);
       const { id: volumeId } = volume.map;
       cluster.act(id, (node) => node.refresh(() => cluster.claim(id, volumeId)));
-      return awaited(story, volume, () => cluster.activeOwner(volumeId)?.state.host.self === id);
+      return awaited(scenario, volume, () => cluster.activeOwner(volumeId)?.state.host.self === id);
     },
   },
   {
@@ -189,19 +202,19 @@ export const operatorVerbs: readonly Verb<VolumeScene>[] = [
     forms: ["[VOLUME] [mirror=NODE]", "VOLUME [start]"],
     example: "resync v",
     summary: "retry the stale mirrors now, and wait up to 10 s until every mirror is clean",
-    run({ story }, words) {
-      const { cluster } = story;
-      const volume = story.volume(words.optional("volume"));
+    run({ scenario }, words) {
+      const { cluster } = scenario;
+      const volume = scenario.volume(words.optional("volume"));
       const named = words.key("mirror");
-      const mirror = named === null ? null : mirrorAmong(story.mapOf(volume), named);
+      const mirror = named === null ? null : mirrorAmong(scenario.mapOf(volume), named);
       const { name, id } = volume.map;
-      return story.operate(
+      return scenario.operate(
         words.endsWithStart(),
         `volume resync ${name}`,
         (node) => commandOwner(node, name, { kind: "resync", mirror }, SETTLE_MS),
         () => {
           runFor(cluster.world, SETTLE_MS, () => cluster.isWhole(id));
-          return story.volumeLines(volume);
+          return scenario.volumeLines(volume);
         },
       );
     },
@@ -211,12 +224,12 @@ export const operatorVerbs: readonly Verb<VolumeScene>[] = [
     forms: ["VOLUME NODE NODE"],
     example: "diff v a b",
     summary: "compare the data of two mirrors",
-    run({ story }, words) {
+    run({ scenario }, words) {
       const [name = "", ...nodes] = words.rest();
       if (nodes.length !== 2) return null;
-      const volume = story.volume(name);
-      const mirrors = nodes.map((node) => mirrorAmong(story.mapOf(volume), node));
-      return compared(story, volume, { mirrors, repairs: false });
+      const volume = scenario.volume(name);
+      const mirrors = nodes.map((node) => mirrorAmong(scenario.mapOf(volume), node));
+      return compared(scenario, volume, { mirrors, repairs: false });
     },
   },
   {
@@ -224,15 +237,15 @@ export const operatorVerbs: readonly Verb<VolumeScene>[] = [
     forms: ["VOLUME|* [repair]"],
     example: "verify v repair",
     summary: "compare the data of all clean mirrors; repair rewrites the damaged copies",
-    run({ story }, words) {
+    run({ scenario }, words) {
       const name = words.text("volume");
       const how = { mirrors: null, repairs: words.flag("repair") };
       words.done();
-      if (name !== "*") return compared(story, story.volume(name), how);
-      return [...story.volumes].flatMap(([each, volume]) =>
-        story.cluster.activeOwner(volume.map.id) === undefined
+      if (name !== "*") return compared(scenario, scenario.volume(name), how);
+      return [...scenario.volumes].flatMap(([each, volume]) =>
+        scenario.cluster.activeOwner(volume.map.id) === undefined
           ? `volume ${each}: left out, since it has no owner`
-          : [`volume ${each}:`, ...compared(story, volume, how)],
+          : [`volume ${each}:`, ...compared(scenario, volume, how)],
       );
     },
   },
@@ -242,17 +255,17 @@ export const operatorVerbs: readonly Verb<VolumeScene>[] = [
     example: "recover v",
     summary:
       "restart a suspended volume from the best mirror that answers; flushed writes may be lost",
-    run({ story }, words) {
+    run({ scenario }, words) {
       if (!words.option("accept-loss"))
-        story.cluster.world.trace.report("USAGE", NEEDS_ACCEPT_LOSS);
-      const volume = story.volume(words.text("volume"));
+        scenario.cluster.world.trace.report("USAGE", NEEDS_ACCEPT_LOSS);
+      const volume = scenario.volume(words.text("volume"));
       const { name } = volume.map;
       function* recover(node: VolumeNode): Task {
         yield* recoverVolume(node, name, SETTLE_MS);
         volume.history.acceptLoss();
       }
-      return story.operate(words.endsWithStart(), `volume recover ${name}`, recover, () =>
-        story.volumeLines(volume),
+      return scenario.operate(words.endsWithStart(), `volume recover ${name}`, recover, () =>
+        scenario.volumeLines(volume),
       );
     },
   },

@@ -16,22 +16,27 @@ import type { VolumeNode } from "../../volume/node.ts";
 import { blocksIn, rangeText } from "../../volume/runs.ts";
 import type { Layer } from "../../wire/volume-layers.ts";
 import { BLOCK_BYTES, DATA, DATA_BLOCKS_MAX } from "../../wire/volume-messages.ts";
-import type { Verb } from "../story/area.ts";
-import type { Words } from "../story/words.ts";
+import type { Verb } from "../scenario/area.ts";
+import type { Words } from "../scenario/words.ts";
 import { contentText, rangeOf } from "./io-verbs.ts";
-import { SETTLE_MS, type StoryVolume, type VolumeScene, type VolumeStory } from "./story.ts";
+import {
+  type ScenarioVolume,
+  type ScriptedVolumes,
+  SETTLE_MS,
+  type VolumeScene,
+} from "./scripted.ts";
 
 const TRANSACTION_MARK = /\[volume\.(admitted|applied|released)\]$/;
 /** `layers` looks at the first 64 MiB. */
 const SHOWN_BLOCKS = 16_384;
 
-type Which = { readonly volume: StoryVolume; readonly asked: Omit<Asking, "node"> };
+type Which = { readonly volume: ScenarioVolume; readonly asked: Omit<Asking, "node"> };
 
 /** A new snapshot without a name is named after the time. */
-function named(story: VolumeStory, words: Words, isNew = false): Which {
-  const volume = story.volume(words.text("volume"));
+function named(scenario: ScriptedVolumes, words: Words, isNew = false): Which {
+  const volume = scenario.volume(words.text("volume"));
   const snapshot =
-    isNew && words.isEmpty ? `at-${story.cluster.world.nowMs}ms` : words.text("snapshot");
+    isNew && words.isEmpty ? `at-${scenario.cluster.world.nowMs}ms` : words.text("snapshot");
   return { volume, asked: { name: volume.map.name, snapshot, timeoutMs: SETTLE_MS } };
 }
 
@@ -45,8 +50,8 @@ function commandVerb(
     forms: ["VOLUME NAME [start]"],
     example: `snapshot ${name} v monday`,
     summary,
-    run({ story }, words) {
-      const { volume, asked } = named(story, words, command === takeSnapshot);
+    run({ scenario }, words) {
+      const { volume, asked } = named(scenario, words, command === takeSnapshot);
       const isStarted = words.endsWithStart();
       if (command === rollBack) {
         for (const client of volume.clients.values()) client.giveUp("closed");
@@ -54,7 +59,7 @@ function commandVerb(
         volume.history.acceptLoss();
       }
       const label = `snapshot ${name} ${asked.name}:${asked.snapshot}`;
-      const lines = story.operate(isStarted, label, (node) => command({ node, ...asked }));
+      const lines = scenario.operate(isStarted, label, (node) => command({ node, ...asked }));
       return lines.filter((line) => !TRANSACTION_MARK.test(line));
     },
   };
@@ -67,8 +72,8 @@ export const snapshotVerbs: readonly Verb<VolumeScene>[] = [
     forms: ["VOLUME NAME [at=0] [count=1]"],
     example: "snapshot read v monday count=2",
     summary: "read blocks of a snapshot",
-    run({ story }, words) {
-      const { volume: which, asked } = named(story, words);
+    run({ scenario }, words) {
+      const { volume: which, asked } = named(scenario, words);
       const range = rangeOf(words, which.map, DATA_BLOCKS_MAX);
       words.done();
       const data = new Uint8Array(range.count * BLOCK_BYTES);
@@ -77,7 +82,7 @@ export const snapshotVerbs: readonly Verb<VolumeScene>[] = [
         const [{ id: volume }, { id: snapshot }] = yield* findSnapshot({ node, ...asked });
         return yield* readSnapshot(node, { volume, snapshot, range }, data, 0);
       }
-      return story.operate(false, label, read, (isRead) => [
+      return scenario.operate(false, label, read, (isRead) => [
         `${label}: ${isRead ? contentText(data) : "EIO"}`,
       ]);
     },
@@ -88,8 +93,8 @@ export const snapshotVerbs: readonly Verb<VolumeScene>[] = [
     example: "snapshot list v",
     summary: "list the snapshots of a volume, oldest first",
     isReading: true,
-    run({ story }, words) {
-      const map = story.mapOf(story.volume(words.text("volume")));
+    run({ scenario }, words) {
+      const map = scenario.mapOf(scenario.volume(words.text("volume")));
       const lines = readySnapshots(map).map(
         ({ name, sizeBytes }) => `${map.name}:${name}, ${sizeText(sizeBytes)}`,
       );
@@ -103,10 +108,10 @@ export const snapshotVerbs: readonly Verb<VolumeScene>[] = [
     forms: ["[VOLUME]"],
     example: "layers v",
     summary: "list the layers of a volume, newest first, with the blocks of data that each holds",
-    run({ story }, words) {
-      const volume = story.volume(words.optional("volume"));
+    run({ scenario }, words) {
+      const volume = scenario.volume(words.optional("volume"));
       words.done();
-      const { state, views } = story.ownerOf(volume);
+      const { state, views } = scenario.ownerOf(volume);
       const tree = treeOf(state.map);
       const range = { first: 0, count: Math.min(SHOWN_BLOCKS, state.map.sizeBytes / BLOCK_BYTES) };
       const nameOf = ({ id }: Layer): string =>
@@ -114,7 +119,7 @@ export const snapshotVerbs: readonly Verb<VolumeScene>[] = [
           ? state.map.name
           : (tree.snapshots.find(({ layer }) => layer === id)?.name ?? `layer ${id}`);
       return tree.layers.toReversed().map((layer) => {
-        const pieces = story.cluster.finish(state.host.self, SETTLE_MS, () =>
+        const pieces = scenario.cluster.finish(state.host.self, SETTLE_MS, () =>
           views.locate([layer], range),
         );
         const blocks = blocksIn((pieces ?? []).filter(({ kind }) => kind === DATA));

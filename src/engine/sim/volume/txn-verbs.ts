@@ -12,19 +12,19 @@ import type { Txn } from "../../volume/owner/window.ts";
 import { rangeText } from "../../volume/runs.ts";
 import { compareStamps, type Stamp, stampText } from "../../volume/stamp.ts";
 import { txnStatus } from "../../volume/status.ts";
-import type { Verb } from "../story/area.ts";
-import { eventsAbout } from "../story/why.ts";
-import type { Words } from "../story/words.ts";
+import type { Verb } from "../scenario/area.ts";
+import { eventsAbout } from "../scenario/why.ts";
+import type { Words } from "../scenario/words.ts";
 import { runFor } from "../world/steer.ts";
 import type { Copies } from "./gate.ts";
 import { mirrorAmong } from "./io-verbs.ts";
-import type { StoryVolume, VolumeScene, VolumeStory } from "./story.ts";
+import type { ScenarioVolume, ScriptedVolumes, VolumeScene } from "./scripted.ts";
 
 /** The time for a copy to arrive and for its ack to return. */
 const ROUND_TRIP_MS = 5;
 
 type Named = {
-  readonly volume: StoryVolume;
+  readonly volume: ScenarioVolume;
   readonly stamp: Stamp;
   readonly id: string;
   /** The transaction's copies for the mirror named after `on`, or else for every mirror. */
@@ -32,13 +32,13 @@ type Named = {
 };
 
 /** Reads all arguments of `ID [on NODE] [volume=NAME]`. Null if the first is not an id. */
-function named(story: VolumeStory, words: Words, takesMirror = true): Named | null {
+function named(scenario: ScriptedVolumes, words: Words, takesMirror = true): Named | null {
   const id = words.next(/^\d{1,9}\.\d{1,9}$/);
   if (id === null) return null;
   const [epoch = 0, seq = 0] = id.split(".").map(Number);
   const stamp = { epoch, seq };
-  const volume = story.volume(words.key("volume"));
-  const map = story.mapOf(volume);
+  const volume = scenario.volume(words.key("volume"));
+  const map = scenario.mapOf(volume);
   const nodes =
     takesMirror && words.flag("on")
       ? [mirrorAmong(map, words.text("mirror"))]
@@ -59,10 +59,14 @@ function inWindow({ state }: Owner, stamp: Stamp): Txn {
   throw new EngineError("NOT_FOUND", `${stampText(stamp)} is not in the window, which ${holds}`);
 }
 
-function txnLine(story: VolumeStory, state: OwnerState, txn: Txn): string {
+function txnLine(scenario: ScriptedVolumes, state: OwnerState, txn: Txn): string {
   const { id, kind, client, copies, tries, answered } = txnStatus(state, txn);
   const copyText = ({ node }: Peer): string => {
-    const held = story.cluster.gate.heldCount({ volume: state.map.id, to: node, stamp: txn.run });
+    const held = scenario.cluster.gate.heldCount({
+      volume: state.map.id,
+      to: node,
+      stamp: txn.run,
+    });
     const times = tries[node] === undefined ? "" : ` (${tries[node]} tries)`;
     return `${node} ${copies[node]}${times}${held === null ? "" : ", held"}`;
   };
@@ -99,9 +103,9 @@ function reasons(state: OwnerState, { run, isAnswered }: Txn): string[] {
   ];
 }
 
-function afterRoundTrip(story: VolumeStory): string[] {
-  return story.shown(() => {
-    runFor(story.cluster.world, ROUND_TRIP_MS);
+function afterRoundTrip(scenario: ScriptedVolumes): string[] {
+  return scenario.shown(() => {
+    runFor(scenario.cluster.world, ROUND_TRIP_MS);
     return [];
   });
 }
@@ -113,12 +117,12 @@ export const txnVerbs: readonly Verb<VolumeScene>[] = [
     example: "txns v",
     summary: "the transactions in the owner's window, and the state of each copy",
     isReading: true,
-    run({ story }, words) {
-      const { state } = story.ownerOf(story.volume(words.optional("volume")));
+    run({ scenario }, words) {
+      const { state } = scenario.ownerOf(scenario.volume(words.optional("volume")));
       const txns = state.window.all();
       return txns.length === 0
         ? ["the window is empty"]
-        : txns.map((txn) => txnLine(story, state, txn));
+        : txns.map((txn) => txnLine(scenario, state, txn));
     },
   },
   {
@@ -128,13 +132,13 @@ export const txnVerbs: readonly Verb<VolumeScene>[] = [
     summary:
       "explain what a transaction in the window waits for, or list what happened to an earlier one",
     isReading: true,
-    run({ story }, words) {
-      const txn = named(story, words, false);
+    run({ scenario }, words) {
+      const txn = named(scenario, words, false);
       if (txn === null) return null;
-      const owner = story.ownerOf(txn.volume);
+      const owner = scenario.ownerOf(txn.volume);
       const { epoch, window } = owner.state;
       const hasLeft = compareStamps(txn.stamp, { epoch, seq: window.released }) <= 0;
-      const past = hasLeft ? eventsAbout(story.cluster.world.trace.causes, txn.id) : [];
+      const past = hasLeft ? eventsAbout(scenario.cluster.world.trace.causes, txn.id) : [];
       if (past.length > 0)
         return [`${txn.id}: it has left the window, after these events`, ...past];
       return reasons(owner.state, inWindow(owner, txn.stamp)).map((line) => `${txn.id}: ${line}`);
@@ -145,10 +149,10 @@ export const txnVerbs: readonly Verb<VolumeScene>[] = [
     forms: ["ID [on NODE] [volume=NAME]"],
     example: "hold 1.1 on b",
     summary: "keep every copy of a transaction from reaching a mirror, or all mirrors",
-    run({ story }, words) {
-      const txn = named(story, words);
+    run({ scenario }, words) {
+      const txn = named(scenario, words);
       if (txn === null) return null;
-      for (const copies of txn.copies) story.cluster.gate.add("hold", copies);
+      for (const copies of txn.copies) scenario.cluster.gate.add("hold", copies);
       return [`holding ${txn.id} on ${mirrorsOf(txn.copies)}`];
     },
   },
@@ -157,10 +161,10 @@ export const txnVerbs: readonly Verb<VolumeScene>[] = [
     forms: ["ID [on NODE] [volume=NAME]"],
     example: "release 1.1 on b",
     summary: "end the hold of a transaction, and deliver the copies that were held",
-    run({ story }, words) {
-      const txn = named(story, words);
+    run({ scenario }, words) {
+      const txn = named(scenario, words);
       if (txn === null) return null;
-      const { cluster } = story;
+      const { cluster } = scenario;
       const held = txn.copies.filter((copies) => cluster.gate.heldCount(copies) !== null);
       if (held.length === 0)
         throw new EngineError("NOT_FOUND", `${txn.id} is not held on ${mirrorsOf(txn.copies)}`);
@@ -173,7 +177,7 @@ export const txnVerbs: readonly Verb<VolumeScene>[] = [
             causes.current = causes.add(line, command);
             node.receive(from, message);
           });
-      return [`released ${txn.id} on ${mirrorsOf(held)}`, ...afterRoundTrip(story)];
+      return [`released ${txn.id} on ${mirrorsOf(held)}`, ...afterRoundTrip(scenario)];
     },
   },
   {
@@ -181,10 +185,10 @@ export const txnVerbs: readonly Verb<VolumeScene>[] = [
     forms: ["ID [on NODE] [volume=NAME]"],
     example: "drop 1.1 on b",
     summary: "lose the held copies of a transaction and end the hold, or else lose its next copy",
-    run({ story }, words) {
-      const txn = named(story, words);
+    run({ scenario }, words) {
+      const txn = named(scenario, words);
       if (txn === null) return null;
-      const { gate } = story.cluster;
+      const { gate } = scenario.cluster;
       return txn.copies.map((copies) => {
         if (gate.endHold(copies).length > 0) return `dropped ${txn.id} on its way to ${copies.to}`;
         gate.add("drop", copies);
@@ -197,10 +201,10 @@ export const txnVerbs: readonly Verb<VolumeScene>[] = [
     forms: ["ID [on NODE] [volume=NAME]"],
     example: "corrupt 1.1 on b",
     summary: "flip a bit in the data of a transaction's next copy",
-    run({ story }, words) {
-      const txn = named(story, words);
+    run({ scenario }, words) {
+      const txn = named(scenario, words);
       if (txn === null) return null;
-      for (const copies of txn.copies) story.cluster.gate.add("corrupt", copies);
+      for (const copies of txn.copies) scenario.cluster.gate.add("corrupt", copies);
       return [`the next copy of ${txn.id} to ${mirrorsOf(txn.copies)} will have a flipped bit`];
     },
   },
@@ -209,11 +213,11 @@ export const txnVerbs: readonly Verb<VolumeScene>[] = [
     forms: ["ID [on NODE] [volume=NAME]"],
     example: "resend 1.1 on b",
     summary: "make the owner send a transaction again now; this copy is not held",
-    run({ story }, words) {
-      const txn = named(story, words);
+    run({ scenario }, words) {
+      const txn = named(scenario, words);
       if (txn === null) return null;
-      const { cluster } = story;
-      const owner = story.ownerOf(txn.volume);
+      const { cluster } = scenario;
+      const owner = scenario.ownerOf(txn.volume);
       const { state } = owner;
       const { seq } = inWindow(owner, txn.stamp).run;
       const attached = txn.copies.filter(({ to }) => state.peerOf(to)?.isStreaming === true);
@@ -230,7 +234,7 @@ export const txnVerbs: readonly Verb<VolumeScene>[] = [
           owner.replicator.resend(peer, [seq]);
         }
       });
-      return afterRoundTrip(story);
+      return afterRoundTrip(scenario);
     },
   },
 ];

@@ -11,13 +11,13 @@ export type Word = { readonly key: string | null; readonly value: string };
 /** A verb with its words; the first has no key. */
 export type Call = readonly Word[];
 
-export type StoryLine =
+export type ScenarioLine =
   | { readonly kind: "comment"; readonly text: string }
   | { readonly kind: "verbs"; readonly text: string; readonly calls: readonly Call[] };
 export type Stanza = {
   /** The number of the stanza's first line in the file, starting at 1. */
   readonly lineNumber: number;
-  readonly lines: readonly StoryLine[];
+  readonly lines: readonly ScenarioLine[];
   /** The expected or actual answer. No line is empty. */
   readonly answer: readonly string[];
 };
@@ -47,7 +47,7 @@ export function parseStory(text: string): Stanza[] {
 export class StanzaReader {
   private lineNumber = 0;
   private firstLine = 0;
-  private lines: StoryLine[] = [];
+  private lines: ScenarioLine[] = [];
   /** The raw lines so far of an unfinished call. */
   private begun: string[] = [];
   private begunLine = 0;
@@ -101,7 +101,7 @@ export class StanzaReader {
   }
 }
 
-export function printStory(stanzas: readonly Stanza[]): string {
+export function printScenario(stanzas: readonly Stanza[]): string {
   return stanzas.map(printStanza).join("\n");
 }
 
@@ -140,7 +140,7 @@ const isEscape = (line: string, at: number): boolean =>
 export const isComment = (line: string): boolean => line.trimStart().startsWith("#");
 
 /** Parses one line, or all lines of a continued call including the comments between them. */
-export function parseLine(text: string, lineNumber = 1): StoryLine {
+export function parseLine(text: string, lineNumber = 1): ScenarioLine {
   if (isComment(text)) return { kind: "comment", text };
   const lines = text.split("\n").filter((line) => !isComment(line));
   const code = lines.map((line) => withoutComment(line).replace(/\\$/, ""));

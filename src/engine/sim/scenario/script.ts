@@ -17,7 +17,7 @@ import {
   linesIn,
   parseCalls,
   parseStory,
-  printStory,
+  printScenario,
   type Stanza,
 } from "./grammar.ts";
 import { helpOn, isVerb, type Offered, whatIsWrong } from "./help.ts";
@@ -55,7 +55,7 @@ export type Host = {
 const UNWATCHED: Watch = { stop: null, shouldStop: () => false, [Symbol.dispose]: () => {} };
 
 /** The verbs that act on the session and not on its world. */
-const storyVerbs: readonly VerbInfo[] = [
+const scenarioVerbs: readonly VerbInfo[] = [
   {
     name: "world",
     forms: ["AREA key=value…", "off"],
@@ -90,7 +90,7 @@ const storyVerbs: readonly VerbInfo[] = [
 ];
 
 /** One world and what was done to it. */
-export class Story {
+export class Scenario {
   /** The statuses of the verbs that failed in the last answer, in order. */
   failures: Failure[] = [];
   private readonly areas: readonly Area[];
@@ -126,7 +126,9 @@ export class Story {
   /** Replaces the session by a scenario's. It is unchanged after an error or an interruption. */
   private load(path: string, watch: Watch): readonly string[] {
     const stanzas = parseScenario(path, this.filesFor("load").read(path));
-    const loaded = new Story(this.areas, { keepsCheckpoints: this.host.keepsCheckpoints === true });
+    const loaded = new Scenario(this.areas, {
+      keepsCheckpoints: this.host.keepsCheckpoints === true,
+    });
     const differing: number[] = [];
     for (const stanza of stanzas) {
       const answer = loaded.replay(callsOf([stanza]), watch);
@@ -162,7 +164,7 @@ export class Story {
       this.director = new Director(timeline, {
         prepared: (call) => this.prepared(call),
         whatIsWrong: (call) =>
-          storyVerbs.some(({ name }) => name === call[0]?.value)
+          scenarioVerbs.some(({ name }) => name === call[0]?.value)
             ? `${call[0]?.value} acts on the session, and cannot be a step of a plan`
             : whatIsWrong(this.offered, call),
       });
@@ -183,7 +185,7 @@ export class Story {
 
   /** Every verb that can be called now. */
   verbs(): readonly VerbInfo[] {
-    const general = [...storyVerbs, ...generalVerbs].map((verb) => ({
+    const general = [...scenarioVerbs, ...generalVerbs].map((verb) => ({
       ...verb,
       example: this.area?.examples?.[verb.name] ?? verb.example,
     }));
@@ -269,14 +271,14 @@ export class Story {
     const isForced = words.flag("force");
     words.done();
     const files = this.filesFor("save");
-    const fresh = new Story(this.areas);
+    const fresh = new Scenario(this.areas);
     const stanzas: Stanza[] = [];
     for (const call of calls) {
       const answer = fresh.replay([call], watch);
       if (answer === null) return [`interrupted; ${path} is not written`];
       stanzas.push(savedStanza(call, answer, fresh.failures.splice(0).map(failureLine)));
     }
-    const text = `# A session saved from \`cairn repl\`.\n${printStory(stanzas)}`;
+    const text = `# A session saved from \`cairn repl\`.\n${printScenario(stanzas)}`;
     if (!isForced && !this.mayReplace(path, text))
       throw new EngineError(
         "NOT_ALLOWED",
@@ -358,9 +360,9 @@ function parseScenario(path: string, text: string): Stanza[] {
 
 /** The scenario with its actual answers: what `--rewrite` writes and a pipe prints. */
 export function runScript(text: string, areas: readonly Area[]): string {
-  const story = new Story(areas);
-  return printStory(
-    parseStory(text).map((stanza) => ({ ...stanza, answer: story.answerStanza(stanza) })),
+  const scenario = new Scenario(areas);
+  return printScenario(
+    parseStory(text).map((stanza) => ({ ...stanza, answer: scenario.answerStanza(stanza) })),
   );
 }
 
@@ -378,18 +380,18 @@ export type ScriptResult = {
  * none does. `what` uses the syntax of the verb `break`.
  */
 export function runToBreak(text: string, areas: readonly Area[], what: string): string | null {
-  const story = new Story(areas);
+  const scenario = new Scenario(areas);
   const [set = []] = parseCalls(`break ${what}`);
   const played: Stanza[] = [];
   for (const stanza of parseStory(text)) {
     const answer: string[] = [];
     for (const call of callsOf([stanza])) {
-      const said = story.answer([call]);
+      const said = scenario.answer([call]);
       answer.push(...said);
-      if (call[0]?.value === "world") setBreak(story, what, set);
+      if (call[0]?.value === "world") setBreak(scenario, what, set);
       if (!said.some((line) => line.startsWith("break: "))) continue;
-      answer.push(...story.answer([[{ key: null, value: "queue" }]]));
-      return printStory([...played, { ...stanza, answer }]);
+      answer.push(...scenario.answer([[{ key: null, value: "queue" }]]));
+      return printScenario([...played, { ...stanza, answer }]);
     }
     played.push({ ...stanza, answer });
   }
@@ -402,25 +404,25 @@ const callsOf = (stanzas: readonly Stanza[]): readonly Call[] =>
   );
 
 /** Rejects an invalid breakpoint, which would never be hit. */
-function setBreak(story: Story, what: string, call: Call): void {
-  story.answer([call]);
-  const detail = story.failures[0]?.message.replace(/^break: /, "");
+function setBreak(scenario: Scenario, what: string, call: Call): void {
+  scenario.answer([call]);
+  const detail = scenario.failures[0]?.message.replace(/^break: /, "");
   if (detail !== undefined)
     throw new EngineError("BAD_OPTION", `--break ${JSON.stringify(what)}: ${detail}`);
 }
 
 /** Runs a scenario and compares each answer with the one that is written. */
 export function checkScript(name: string, text: string, areas: readonly Area[]): ScriptResult {
-  const story = new Story(areas);
+  const scenario = new Scenario(areas);
   const stanzas = parseStory(text);
   const differences: string[] = [];
   const answered = stanzas.map((stanza): Stanza => {
-    const answer = story.answerStanza(stanza);
+    const answer = scenario.answerStanza(stanza);
     if (answer.join("\n") !== stanza.answer.join("\n"))
       differences.push(...difference(name, stanza, answer));
     return { ...stanza, answer };
   });
-  return { transcript: printStory(answered), differences };
+  return { transcript: printScenario(answered), differences };
 }
 
 function difference(name: string, stanza: Stanza, answer: readonly string[]): string[] {

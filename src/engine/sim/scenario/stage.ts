@@ -12,7 +12,7 @@ import { Breaks, breakVerb } from "./breaks.ts";
 import { startsWithName, verbCalls } from "./commands.ts";
 import { type DiagramFiles, diagramVerb } from "./diagram.ts";
 import { type Call, printCalls } from "./grammar.ts";
-import { errorLine, reportError, type StoryScene, worldVerbs } from "./verbs.ts";
+import { errorLine, reportError, type ScenarioScene, worldVerbs } from "./verbs.ts";
 import { COMMAND_PREFIX, focusAfter, whyVerbs } from "./why.ts";
 import { Words } from "./words.ts";
 
@@ -32,7 +32,7 @@ export type Outcome = {
 const STOP_AFTER = "stop-after";
 const EVENTS_PER_POLL = 16;
 
-export const generalVerbs: readonly Verb<StoryScene & DiagramFiles>[] = [
+export const generalVerbs: readonly Verb<ScenarioScene & DiagramFiles>[] = [
   breakVerb,
   ...worldVerbs,
   ...whyVerbs,
@@ -44,7 +44,7 @@ class Stopped extends Error {}
 
 export class Stage {
   readonly area: Area;
-  readonly scene: StoryScene;
+  readonly scene: ScenarioScene;
 
   /** `words` are those after `world AREA`. */
   constructor(area: Area, words: Call) {

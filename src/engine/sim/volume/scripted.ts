@@ -12,7 +12,7 @@ import type { Owner } from "../../volume/owner/owner.ts";
 import { type MirrorStatus, ownerStatus } from "../../volume/status.ts";
 import type { VolumeMap } from "../../wire/volume-messages.ts";
 import type { FilesCopy } from "../host/files.ts";
-import { reportError } from "../story/verbs.ts";
+import { reportError } from "../scenario/verbs.ts";
 import { DAEMON } from "../world/process.ts";
 import { runFor } from "../world/steer.ts";
 import { isNeverHidden, type LineFilter, withMark } from "../world/trace.ts";
@@ -22,9 +22,12 @@ import { ClientHistory } from "./client-history.ts";
 import { type ClusterOptions, VolumeCluster } from "./cluster.ts";
 import type { IoRequest, Outcome } from "./connection.ts";
 
-export type VolumeScene = { readonly world: VolumeCluster["world"]; readonly story: VolumeStory };
+export type VolumeScene = {
+  readonly world: VolumeCluster["world"];
+  readonly scenario: ScriptedVolumes;
+};
 
-export type StoryVolume = {
+export type ScenarioVolume = {
   /** The volume's map as it was created, but with its current size. */
   readonly map: VolumeMap;
   readonly history: ClientHistory;
@@ -45,9 +48,9 @@ const ANSWER_MS = 100;
 export const SETTLE_MS = 10_000;
 const VOLUME_MARK = /\[volume\.[\w-]+\]$/;
 
-export class VolumeStory {
+export class ScriptedVolumes {
   readonly cluster: VolumeCluster;
-  private readonly known = new Map<string, StoryVolume>();
+  private readonly known = new Map<string, ScenarioVolume>();
   /** The IDs of deleted volumes, which a node that is cut off may still list. */
   private readonly deleted = new Set<number>();
   /** What `mirror NODE save` kept. */
@@ -69,7 +72,7 @@ export class VolumeStory {
    * All volumes, including those that only the nodes know. Reads of those are not checked: their writes
    * are unknown.
    */
-  get volumes(): ReadonlyMap<string, StoryVolume> {
+  get volumes(): ReadonlyMap<string, ScenarioVolume> {
     for (const map of this.catalog()) {
       const { name, id, sizeBytes } = map;
       const volume = this.known.get(name);
@@ -123,7 +126,7 @@ export class VolumeStory {
   }
 
   /** Creates a volume and waits for its first owner. */
-  create(draft: VolumeDraft): StoryVolume {
+  create(draft: VolumeDraft): ScenarioVolume {
     const { cluster } = this;
     const { world } = cluster;
     const map = cluster.create(draft);
@@ -137,7 +140,7 @@ export class VolumeStory {
   }
 
   /** Finds a volume by name, or else the oldest. Throws NOT_FOUND. */
-  volume(name: string | null): StoryVolume {
+  volume(name: string | null): ScenarioVolume {
     const names = [...this.volumes.keys()];
     const found = this.volumes.get(name ?? names[0] ?? "");
     if (found !== undefined) return found;
@@ -150,7 +153,7 @@ export class VolumeStory {
   }
 
   /** The volume's active owner. Throws VOLUME_SUSPENDED if it has none. */
-  ownerOf({ map }: StoryVolume): Owner {
+  ownerOf({ map }: ScenarioVolume): Owner {
     const owner = this.cluster.activeOwner(map.id);
     if (owner !== undefined) return owner;
     throw new EngineError(
@@ -169,7 +172,7 @@ export class VolumeStory {
 
   /** Sends a request on the client's connection, or on a new one if that has ended. */
   ask(
-    volume: StoryVolume,
+    volume: ScenarioVolume,
     { client, via, label }: Asker,
     request: IoRequest,
     describe: (outcome: Outcome) => string,
@@ -228,7 +231,7 @@ export class VolumeStory {
   }
 
   /** The volume's status as its newest owner sees it. */
-  volumeLines(volume: StoryVolume): string[] {
+  volumeLines(volume: ScenarioVolume): string[] {
     const { map } = volume;
     const [newest] = this.cluster.ownersOf(map.id);
     if (newest === undefined && this.isUnused(volume))
@@ -247,20 +250,20 @@ export class VolumeStory {
   }
 
   /** The volume's map according to its newest owner, or else to the nodes. */
-  mapOf({ map }: StoryVolume): VolumeMap {
+  mapOf({ map }: ScenarioVolume): VolumeMap {
     const owned = this.cluster.ownersOf(map.id)[0]?.state.map;
     return owned ?? this.catalog().find(({ id }) => id === map.id) ?? map;
   }
 
   /** A volume gets its first owner when a client comes. */
-  private isUnused({ map }: StoryVolume): boolean {
+  private isUnused({ map }: ScenarioVolume): boolean {
     return (
       this.cluster.ownersOf(map.id).length === 0 &&
       this.catalog().find(({ id }) => id === map.id)?.epoch === 0
     );
   }
 
-  private connect(volume: StoryVolume, id: string, via: NodeId | null): AttachedClient {
+  private connect(volume: ScenarioVolume, id: string, via: NodeId | null): AttachedClient {
     const { cluster } = this;
     const { map, history } = volume;
     const node =

@@ -15,7 +15,7 @@ import type { Answer } from "../../wire/messages.ts";
 import { PaxosCheckers } from "../paxos/checkers.ts";
 import { PaxosClients, put } from "../paxos/clients.ts";
 import { type PaxosCall, PaxosCluster, type PaxosWorldOptions } from "../paxos/world.ts";
-import { reportError } from "../story/verbs.ts";
+import { reportError } from "../scenario/verbs.ts";
 import { runFor } from "../world/steer.ts";
 import { foldMarks, isNeverHidden } from "../world/trace.ts";
 import type { SyncCheckers } from "./checkers.ts";
@@ -39,7 +39,7 @@ const ORDINARY = /\[(paxos|sync|hold)\.(late-[a-z-]+|unheard)\]$/;
 export type Laggards = { readonly ids: readonly NodeId[]; readonly at: number };
 export type Asked = { readonly text: string; readonly call: PaxosCall };
 
-export class PaxosStory extends PaxosCluster {
+export class ScriptedPaxos extends PaxosCluster {
   readonly clients: PaxosClients;
   /** Whether verbs print every message, timer and flush, or only actions and marks. */
   tracing = false;
@@ -240,7 +240,7 @@ export class PaxosStory extends PaxosCluster {
 
 /** Formats a client's response as one line. Anything but success makes the current verb fail. */
 export function answerText(
-  { world }: PaxosStory,
+  { world }: ScriptedPaxos,
   text: string,
   { state, body }: PaxosCall,
 ): string {

@@ -26,14 +26,14 @@ import { MESSAGE, messagesBefore } from "./why.ts";
 import { nodeAmong, type Words } from "./words.ts";
 
 /** What the world verbs act on: the open simulation and its breakpoints. */
-export type StoryScene = Scene & { readonly open: OpenScene; readonly breaks: Breaks };
+export type ScenarioScene = Scene & { readonly open: OpenScene; readonly breaks: Breaks };
 
 const KEEPS = ["none", "torn", "all", "random"] as const;
 const DIFFERENCES_SHOWN_MAX = 8;
 /** A bare `run` waits this long for an answer, which is longer than any timeout of a request. */
 const ANSWER_MS_MAX = 60_000;
 
-export const worldVerbs: readonly Verb<StoryScene>[] = [
+export const worldVerbs: readonly Verb<ScenarioScene>[] = [
   {
     name: "status",
     forms: [""],
@@ -259,7 +259,7 @@ export const reportError = (
   detail: string,
 ): string => errorLine(code, trace.report(errorCodeOf(code), detail));
 
-function run({ world, open, breaks }: StoryScene, words: Words): readonly string[] {
+function run({ world, open, breaks }: ScenarioScene, words: Words): readonly string[] {
   const forMs = words.duration();
   const until = words.key("until");
   const isChosen = words.has("show");

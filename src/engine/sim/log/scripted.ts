@@ -48,7 +48,7 @@ const GROW_COUNT = 4_096;
 /** The storage role's cleanup timer repeats forever. */
 const PERIODIC_TIMER = /\.keep$/;
 
-export class StoryCluster extends MergeCluster {
+export class ScriptedLog extends MergeCluster {
   readonly checkers: MergeCheckers;
   /** Secondaries that report false roots. */
   readonly liars = new Set<NodeId>();
