@@ -30,7 +30,7 @@ import {
   type Model,
   originsOf,
   relearnVolumes,
-  type Scene,
+  type Simulation,
   WRITES,
   writeBlocksOf,
 } from "./model.ts";
@@ -86,7 +86,7 @@ class ModelRun {
     {
       await using cluster = this.cluster;
       await cluster.start();
-      await furnish(this.scene(rng), nextChance(rng, 0.3));
+      await furnish(this.sim(rng), nextChance(rng, 0.3));
       await this.writeSome();
       await this.takeCopy();
       for (let round = 0; round < ROUNDS; round++) {
@@ -99,13 +99,13 @@ class ModelRun {
     await this.check();
   }
 
-  private scene(rng: Prng): Scene {
+  private sim(rng: Prng): Simulation {
     return { cluster: this.cluster, model: this.model, rng, fresh: () => ++this.counter };
   }
 
   private async write(seed: number): Promise<void> {
     const rng = prng(seed);
-    const done = await nextOf(rng, WRITES)(this.scene(rng));
+    const done = await nextOf(rng, WRITES)(this.sim(rng));
     if (done !== null) this.scenario.push(done);
     for (const { writes } of this.copies) writes.push(seed);
   }
@@ -149,7 +149,7 @@ class ModelRun {
     for (const seed of lost.slice(0, 12)) await this.write(seed);
     // A stamp that is only equal to the last backup's would prove nothing anyway.
     for (const name of Object.keys(this.model.volumes).sort())
-      this.scenario.push(await writeBlocksOf(this.scene(rng), name));
+      this.scenario.push(await writeBlocksOf(this.sim(rng), name));
     await this.backUp();
   }
 

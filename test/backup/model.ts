@@ -34,7 +34,7 @@ export type Model = {
   readonly volumes: Record<string, Volume>;
   log: { readonly size: number; readonly head: string } | null;
 };
-export type Scene = {
+export type Simulation = {
   readonly cluster: InnerCluster;
   readonly model: Model;
   readonly rng: Prng;
@@ -42,10 +42,10 @@ export type Scene = {
   fresh(): number;
 };
 /** Returns what it did, or null if the model has nothing to do it to. */
-export type Write = (scene: Scene) => Promise<string | null>;
+export type Write = (sim: Simulation) => Promise<string | null>;
 
 const hashOf = (text: string): string => `${text.length} bytes ${Bun.hash(text).toString(36)}`;
-const textOf = ({ fresh }: Scene, size: number): string => "".padEnd(size, `${fresh()} `);
+const textOf = ({ fresh }: Simulation, size: number): string => "".padEnd(size, `${fresh()} `);
 const anyOf = <T>(rng: Prng, list: readonly T[]): T | null =>
   list.length === 0 ? null : nextOf(rng, list);
 const volumesOf = ({ volumes }: Model): [string, Volume][] =>
@@ -59,26 +59,26 @@ const snapshotsOf = (model: Model) =>
 export const originsOf = (model: Model): string[] =>
   volumesOf(model).flatMap(([, { origin }]) => origin ?? []);
 
-export async function furnish(scene: Scene, hasLog: boolean): Promise<void> {
-  const { cluster, model } = scene;
+export async function furnish(sim: Simulation, hasLog: boolean): Promise<void> {
+  const { cluster, model } = sim;
   for (const bucket of BUCKETS) await cluster.s3({ method: "PUT", path: `/${bucket}` });
   const body = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
   await cluster.s3({ method: "PUT", path: "/versioned?versioning", body });
-  await createVolume(scene, "v0");
+  await createVolume(sim, "v0");
   if (!hasLog) return;
   await cluster.beginLog();
   model.log = { size: 0, head: await cluster.sign(0) };
 }
 
-const writeKey: Write = async (scene) => {
-  const { cluster, model, rng } = scene;
+const writeKey: Write = async (sim) => {
+  const { cluster, model, rng } = sim;
   const key = nextOf(rng, KEYS);
   if (nextChance(rng, 0.3) && key in model.keys) {
     await cluster.admin("DELETE", `/kv/${key}`);
     delete model.keys[key];
     return `delete ${key}`;
   }
-  const value = textOf(scene, nextOf(rng, [10, 5_000]));
+  const value = textOf(sim, nextOf(rng, [10, 5_000]));
   await cluster.admin("PUT", `/kv/${key}`, value);
   model.keys[key] = hashOf(value);
   return `put ${key}`;
@@ -93,23 +93,23 @@ function addVersion({ objects }: Model, path: string, version: string): void {
 const encryptionBy = (rng: Prng): Record<string, string> =>
   nextChance(rng, 0.3) ? { "x-amz-server-side-encryption": "AES256" } : {};
 
-const putObject: Write = async (scene) => {
-  const { cluster, model, rng } = scene;
+const putObject: Write = async (sim) => {
+  const { cluster, model, rng } = sim;
   const path = nextOf(rng, OBJECTS);
-  const body = textOf(scene, nextChance(rng, 0.03) ? MIB + 9_000 : nextOf(rng, OBJECT_SIZES));
+  const body = textOf(sim, nextChance(rng, 0.03) ? MIB + 9_000 : nextOf(rng, OBJECT_SIZES));
   await cluster.s3({ method: "PUT", path, body, headers: encryptionBy(rng) });
   addVersion(model, path, hashOf(body));
   return `put ${path} of ${body.length}`;
 };
 
-const uploadObject: Write = async (scene) => {
-  const { cluster, model, rng } = scene;
+const uploadObject: Write = async (sim) => {
+  const { cluster, model, rng } = sim;
   const path = nextOf(rng, OBJECTS);
   const headers = encryptionBy(rng);
   const begun = await cluster.s3({ method: "POST", path: `${path}?uploads`, headers });
   const upload = `${path}?uploadId=${/<UploadId>(.*?)</.exec(begun.text)?.[1]}`;
   const sizes = nextChance(rng, 0.05) ? [5 * MIB, 9_000] : [9_000];
-  const bodies = sizes.map((size) => textOf(scene, size));
+  const bodies = sizes.map((size) => textOf(sim, size));
   let parts = "";
   for (const [at, body] of bodies.entries()) {
     const part = await cluster.s3({ method: "PUT", path: `${upload}&partNumber=${at + 1}`, body });
@@ -139,8 +139,14 @@ const copyOrDeleteObject: Write = async ({ cluster, model, rng }) => {
 };
 
 /** A fill of 0 trims. */
-async function fillBlocks(scene: Scene, name: string, first: number, count: number, fill: number) {
-  using disk = await scene.cluster.attach(name);
+async function fillBlocks(
+  sim: Simulation,
+  name: string,
+  first: number,
+  count: number,
+  fill: number,
+) {
+  using disk = await sim.cluster.attach(name);
   const offset = first * BLOCK;
   const length = count * BLOCK;
   if (fill === 0) await disk.ask({ type: CMD.trim, offset, length });
@@ -149,41 +155,41 @@ async function fillBlocks(scene: Scene, name: string, first: number, count: numb
   // A rollback is refused until the node has seen the client leave.
   disk.wire.endWriting?.();
   await disk.closed;
-  scene.model.volumes[name]?.blocks.fill(fill, first, first + count);
+  sim.model.volumes[name]?.blocks.fill(fill, first, first + count);
 }
 
-export async function writeBlocksOf(scene: Scene, name: string): Promise<string> {
-  const { rng } = scene;
+export async function writeBlocksOf(sim: Simulation, name: string): Promise<string> {
+  const { rng } = sim;
   const count = nextOf(rng, [1, 2, 5]);
   const first = FIRST_BLOCK + nextBelow(rng, VOLUME_BLOCKS - FIRST_BLOCK - count + 1);
   const isTrim = nextChance(rng, 0.25);
-  await fillBlocks(scene, name, first, count, isTrim ? 0 : scene.fresh());
+  await fillBlocks(sim, name, first, count, isTrim ? 0 : sim.fresh());
   return `${isTrim ? "trim" : "write"} ${name} ${first}+${count}`;
 }
 
-const writeBlocks: Write = async (scene) => {
-  const [name] = anyOf(scene.rng, volumesOf(scene.model)) ?? [];
-  return name === undefined ? null : writeBlocksOf(scene, name);
+const writeBlocks: Write = async (sim) => {
+  const [name] = anyOf(sim.rng, volumesOf(sim.model)) ?? [];
+  return name === undefined ? null : writeBlocksOf(sim, name);
 };
 
 /** Most get much data at once, because a backup adds layers only while they are smaller than the first. */
-async function createVolume(scene: Scene, name: string): Promise<void> {
+async function createVolume(sim: Simulation, name: string): Promise<void> {
   const size = String(VOLUME_BLOCKS * BLOCK);
-  await scene.cluster.run("volume", "create", name, "--size", size, "--reuse-name");
+  await sim.cluster.run("volume", "create", name, "--size", size, "--reuse-name");
   const blocks = new Array<number>(VOLUME_BLOCKS).fill(0);
-  scene.model.volumes[name] = { birth: scene.fresh(), blocks, snapshots: {}, origin: null };
-  if (nextChance(scene.rng, 0.9)) await fillBlocks(scene, name, FIRST_BLOCK, 48, scene.fresh());
+  sim.model.volumes[name] = { birth: sim.fresh(), blocks, snapshots: {}, origin: null };
+  if (nextChance(sim.rng, 0.9)) await fillBlocks(sim, name, FIRST_BLOCK, 48, sim.fresh());
 }
 
-const replaceVolume: Write = async (scene) => {
-  const { cluster, model, rng } = scene;
+const replaceVolume: Write = async (sim) => {
+  const { cluster, model, rng } = sim;
   const name = nextOf(rng, VOLUMES);
   if (originsOf(model).some((origin) => origin.startsWith(`${name}:`))) return null;
   const existed = name in model.volumes;
   if (existed) await cluster.run("volume", "delete", name, "--snapshots");
   delete model.volumes[name];
   if (existed && nextChance(rng, 0.3)) return `delete ${name}`;
-  await createVolume(scene, name);
+  await createVolume(sim, name);
   return `${existed ? "recreate" : "create"} ${name}`;
 };
 
@@ -275,7 +281,7 @@ async function blocksIn(cluster: InnerCluster, name: string): Promise<Blocks> {
 }
 
 /** A recovery may lose writes and snapshots, so afterwards the model takes the cluster's word. */
-export async function relearnVolumes({ cluster, model }: Omit<Scene, "rng" | "fresh">) {
+export async function relearnVolumes({ cluster, model }: Omit<Simulation, "rng" | "fresh">) {
   for (const [name, volume] of volumesOf(model)) {
     volume.blocks = await blocksIn(cluster, name);
     volume.snapshots = {};

@@ -7,7 +7,7 @@ import { RecentTimes } from "../../src/engine/base/recent-times.ts";
 import { slowParts } from "../../src/engine/health/slow-parts.ts";
 import { metricsText } from "../../src/engine/http/metrics.ts";
 import { overviewMetrics } from "../../src/engine/node/overview/metrics.ts";
-import type { NodeScene } from "../../src/engine/sim/node/area.ts";
+import type { NodeSim } from "../../src/engine/sim/node/area.ts";
 import { assessWorld } from "../../src/engine/sim/operations/assessment.ts";
 import { simulatedMetrics } from "../../src/engine/sim/operations/reports.ts";
 import { parseCalls } from "../../src/engine/sim/scenario/grammar.ts";
@@ -30,7 +30,7 @@ function session(line: string) {
   const type = (text: string): void =>
     expect(scenario.answer(parseCalls(text)).join("\n")).not.toContain("error[");
   type(`world node; volume delete v; ${line}`);
-  const { operations } = scenario.open!.memory as NodeScene;
+  const { operations } = scenario.open!.memory as NodeSim;
   return {
     type,
     node: (id: string) => operations.nodeAt(nodeId(id))!,

@@ -9,7 +9,7 @@ import { Node } from "./etcd/node.ts";
 const WANTS = { wantsPuts: true, wantsDeletes: true, wantsPrev: true };
 const ALL = { ...EVERY_KEY, ...WANTS, id: 0n, wantsProgress: false, wantsFragments: false };
 
-function scene(format: number) {
+function sim(format: number) {
   const { bench, store } = new Node(format);
   const { watches } = store;
   /** With one row, a watch gets one page. */
@@ -37,7 +37,7 @@ function scene(format: number) {
 }
 
 test.each([2, 3])("a watch gets what was compacted just now, in format %d", (format) => {
-  const { bench, advance, watch, compact, sweepAfter } = scene(format);
+  const { bench, advance, watch, compact, sweepAfter } = sim(format);
   const live = watch();
   for (const command of [put("a", "1"), put("b", "2"), put("a", "3"), remove("a")])
     bench.run(command);
@@ -56,7 +56,7 @@ test.each([2, 3])("a watch gets what was compacted just now, in format %d", (for
 });
 
 test("compacted events stay for as long as a watch reads them, and no longer", async () => {
-  const { bench, store, advance, watch, compact, sweepAfter } = scene(3);
+  const { bench, store, advance, watch, compact, sweepAfter } = sim(3);
   fill(bench, 1_500);
   const got = watch();
   advance();
@@ -80,7 +80,7 @@ test("compacted events stay for as long as a watch reads them, and no longer", a
 
 test.each([2, 3])("a watch is canceled once its events are erased, in format %d", (format) => {
   for (const cause of ["time", "excess", "full disk"]) {
-    const { bench, advance, watch, compact, sweepAfter } = scene(format);
+    const { bench, advance, watch, compact, sweepAfter } = sim(format);
     const got = watch();
     for (const key of ["a", "b", "c"]) bench.run(put(key));
     const compacted = compact();
@@ -92,7 +92,7 @@ test.each([2, 3])("a watch is canceled once its events are erased, in format %d"
 });
 
 test.each([2, 3])("a watch is canceled if a full disk kept no value, in format %d", (format) => {
-  const { bench, advance, watch } = scene(format);
+  const { bench, advance, watch } = sim(format);
   const got = watch();
   bench.term.isTight = true;
   for (const value of ["1", "2"]) bench.run(put("a", value));

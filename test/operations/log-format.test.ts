@@ -10,7 +10,7 @@ import { Finalizer } from "../../src/engine/operations/finalize.ts";
 import { FINALIZE_OPS, PUT_FINALIZED } from "../../src/engine/paxos/finalized.ts";
 import { emptyLayer, lay } from "../../src/engine/paxos/services/layer.ts";
 import { overlaid } from "../../src/engine/paxos/services/view.ts";
-import type { NodeScene } from "../../src/engine/sim/node/area.ts";
+import type { NodeSim } from "../../src/engine/sim/node/area.ts";
 import { parseCalls } from "../../src/engine/sim/scenario/grammar.ts";
 import { Scenario } from "../../src/engine/sim/scenario/script.ts";
 import { applyFlush, DiskSnapshot, emptyDisk, flipBit } from "../../src/engine/sim/world/disk.ts";
@@ -26,10 +26,10 @@ function session(line: string) {
   const type = (text: string): void =>
     expect(scenario.answer(parseCalls(text)).join("\n")).not.toContain("error[");
   type(line);
-  const scene = scenario.open!.memory as NodeScene;
-  const snapOf = (id: string): Snapshot => new DiskSnapshot(scene.world.diskOf(nodeId(id)), id);
+  const sim = scenario.open!.memory as NodeSim;
+  const snapOf = (id: string): Snapshot => new DiskSnapshot(sim.world.diskOf(nodeId(id)), id);
   const raised = (): string => [..."abc"].filter((id) => hasBundleFormat(snapOf(id))).join("");
-  return { type, scene, snapOf, raised };
+  return { type, sim, snapOf, raised };
 }
 
 test("every log takes format 2 after `node finalize`, and so does a replaced node's", () => {
@@ -50,13 +50,13 @@ test("the format waits for a store that stops 0.5.0", () => {
 });
 
 test("a damaged row of the format still counts, and is mended in place", () => {
-  const { type, scene, snapOf, raised } = session(`${NODES}; node finalize; run 1s; auto off`);
-  scene.world.changeDisk(nodeId("c"), (disk) => flipBit(disk, "log", LOG_FORMAT_KEY, 20));
+  const { type, sim, snapOf, raised } = session(`${NODES}; node finalize; run 1s; auto off`);
+  sim.world.changeDisk(nodeId("c"), (disk) => flipBit(disk, "log", LOG_FORMAT_KEY, 20));
   expect(() => snapOf("c").get("log", LOG_FORMAT_KEY)).toThrow("checksum");
   expect(raised()).toBe("abc");
   type("log scrub c repair=yes");
   expect(snapOf("c").get("log", LOG_FORMAT_KEY)).toEqual(Uint8Array.of(2));
-  expect(scene.operations.services.log.setAsideLogs.size).toBe(0);
+  expect(sim.operations.services.log.setAsideLogs.size).toBe(0);
 });
 
 test("a failed read of an absent row raises no format", () => {
@@ -75,9 +75,9 @@ test("a rebuild keeps either format", () => {
 });
 
 test("a founding ends only under this release, and once every member tells that it runs it", () => {
-  const { type, scene } = session(NODES);
+  const { type, sim } = session(NODES);
   const proposals = (rows: typeof FINALIZE_OPS): string[] => {
-    const node = scene.operations.nodeAt(nodeId("a"))!;
+    const node = sim.operations.nodeAt(nodeId("a"))!;
     const layer = emptyLayer();
     lay(layer, 1, rows);
     const view = overlaid({ get: () => null, range: () => [] }, layer);

@@ -4,7 +4,7 @@ import { nodeId } from "../../src/engine/base/ids.ts";
 import { Future } from "../../src/engine/host/task.ts";
 import type { LogStatus, MergeStatus } from "../../src/engine/log/api/status.ts";
 import { UseWatch } from "../../src/engine/operations/log/use-watch.ts";
-import type { NodeScene } from "../../src/engine/sim/node/area.ts";
+import type { NodeSim } from "../../src/engine/sim/node/area.ts";
 import { assessWorld } from "../../src/engine/sim/operations/assessment.ts";
 import { parseCalls } from "../../src/engine/sim/scenario/grammar.ts";
 import { Scenario } from "../../src/engine/sim/scenario/script.ts";
@@ -17,7 +17,7 @@ function restingWorld(settings = "") {
   const type = (text: string): void =>
     expect(scenario.answer(parseCalls(text)).join("\n")).not.toContain("error[");
   type(`world node storage=b,c ${settings}; volume delete v; auto on; run 2s`);
-  const { operations, world } = scenario.open!.memory as NodeScene;
+  const { operations, world } = scenario.open!.memory as NodeSim;
   const { log } = operations.services;
   let startCount = 0;
   world.onStart.push(() => startCount++);

@@ -54,7 +54,7 @@ test("a member without a vote keeps its mirror while it is down", async () => {
   await createCluster(dir, { nodeCount: hosts.length, knobs: {}, hosts });
   const session = new RealSession(dir);
   session.must("start all; run 3s");
-  const { paxos } = session.scene;
+  const { paxos } = session.sim;
   const id = nodeId("d");
   const ask = (body: Parameters<typeof paxos.request>[1]) =>
     paxos.wait(paxos.request(nodeId("a"), body));

@@ -68,7 +68,7 @@ test("a secondary takes over from a lost primary, and no real key signs", async 
   session.must("merge promote b quorum=1; run 1s; follow");
   session.say("merge run rounds=3"); // its steps for a fail
   expect(session.must("status")).toMatch(/log: primary b, epoch 2, signed 2,/);
-  const { note } = session.scene.log.scenario.register()!.head!;
+  const { note } = session.sim.log.scenario.register()!.head!;
   const { origin, logPublicKey } = (await loadSettings(cluster.path("a"))).merge;
   expect(() => openCheckpoint(note, { origin, publicKey: logPublicKey })).toThrow("no signature");
   session.must("node replace a; run 5s; follow; merge run rounds=2; run 10s");
@@ -155,7 +155,7 @@ test("a file that changes after it was opened is not read", () => {
   utimesSync(join(copy, "merge", "currentsize"), 1, 1);
   expect(session.say("cat a merge/currentsize")).toContain("has changed since it was opened");
   utimesSync(join(copy, "small", "data.mdb"), 1, 1);
-  const { small } = session.scene.paxos.world.diskOf(nodeId("a")).dbs;
+  const { small } = session.sim.paxos.world.diskOf(nodeId("a")).dbs;
   expect(() => [...treeIterate(small)]).toThrow("has changed since it was opened");
 });
 

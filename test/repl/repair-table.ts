@@ -72,7 +72,7 @@ async function sameState(
   when: string,
 ): Promise<State | null> {
   world.must(SETTLE);
-  const { overview } = assessWorld(world.scene.operations);
+  const { overview } = assessWorld(world.sim.operations);
   const via = cluster.ids.find((id) => cluster.isRunning(id));
   expect([when, overview.nodes.length > 0]).toEqual([when, via !== undefined]);
   if (via === undefined) return null;

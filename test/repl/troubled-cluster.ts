@@ -8,7 +8,7 @@ import { writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { nodeId } from "../../src/engine/base/ids.ts";
 import { createCluster } from "../../src/engine/node/directory/cluster-folder.ts";
-import type { RealScene } from "../../src/engine/sim/real/scene.ts";
+import type { RealSim } from "../../src/engine/sim/real/simulation.ts";
 import { parseCalls } from "../../src/engine/sim/scenario/grammar.ts";
 import { Scenario } from "../../src/engine/sim/scenario/script.ts";
 import { readMirror } from "../../src/engine/sim/volume/audit.ts";
@@ -186,8 +186,8 @@ export class RealSession {
     this.greeting = this.say(realWorldLine(words));
   }
 
-  get scene(): RealScene {
-    return this.scenario.open?.memory as RealScene;
+  get sim(): RealSim {
+    return this.scenario.open?.memory as RealSim;
   }
 
   say(line: string): string {
@@ -203,7 +203,7 @@ export class RealSession {
 
   /** From this node's own store and mirror. */
   outcome(id: string): Outcome {
-    const { scenario } = this.scene.volumes;
+    const { scenario } = this.sim.volumes;
     const range = { first: 0, count: BLOCK_COUNT };
     const blocks = readMirror(scenario.cluster, scenario.volume("disk").map, nodeId(id), range);
     const valueAt = (key: string): string =>

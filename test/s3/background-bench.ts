@@ -3,14 +3,14 @@ import { expect } from "bun:test";
 import type { NodeId } from "../../src/engine/base/ids.ts";
 import type { S3Settings } from "../../src/engine/s3/chunks/deps.ts";
 import { outcomeOf } from "../../src/engine/sim/s3/replies.ts";
-import { S3Scene } from "../../src/engine/sim/s3/scene.ts";
+import { S3Sim } from "../../src/engine/sim/s3/simulation.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
 
 export const [A, B, C, D] = ["a", "b", "c", "d"] as [NodeId, NodeId, NodeId, NodeId];
 /** With blocks of 1,000 bytes, such an object is a file. */
 export const FILE_BYTES = 1_500;
 
-export class Background extends S3Scene {
+export class Background extends S3Sim {
   constructor(nodeCount = 3, settings: Partial<S3Settings> = {}, isQueued = true) {
     super({ seed: 1, nodeCount, settings: { blockBytes: 1_000, ...settings } });
     this.cluster.begin();

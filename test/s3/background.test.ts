@@ -2,27 +2,27 @@
 import { expect, test } from "bun:test";
 import type { NodeId } from "../../src/engine/base/ids.ts";
 import type { S3Settings } from "../../src/engine/s3/chunks/deps.ts";
-import { S3Scene } from "../../src/engine/sim/s3/scene.ts";
+import { S3Sim } from "../../src/engine/sim/s3/simulation.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
 
 const [A, D] = ["a", "d"] as [NodeId, NodeId];
 
-function begun(nodeCount: number, settings: Partial<S3Settings>): S3Scene {
-  const scene = new S3Scene({ seed: 1, nodeCount, settings });
-  scene.cluster.begin();
-  return scene;
+function begun(nodeCount: number, settings: Partial<S3Settings>): S3Sim {
+  const sim = new S3Sim({ seed: 1, nodeCount, settings });
+  sim.cluster.begin();
+  return sim;
 }
 
 test("a lost chunk is still known after a power cut, until its object is deleted", () => {
-  const scene = begun(3, { blockBytes: 1_000 });
-  const { cluster, clients, checkers, world } = scene;
+  const sim = begun(3, { blockBytes: 1_000 });
+  const { cluster, clients, checkers, world } = sim;
   const known = (isLost: boolean) =>
     cluster.ids.map((id) => cluster.nodeAt(id)?.table.repairer.failures(isLost).length);
-  scene.wait([clients.put(A, "x", 2_500)]);
+  sim.wait([clients.put(A, "x", 2_500)]);
   runFor(world, 1_000);
   const [chunk = ""] = cluster.chunksAt(A).ids();
   for (const id of cluster.ids) checkers.harm(id, chunk, 1);
-  scene.wait(cluster.ids.map((id) => scene.scrub(id)));
+  sim.wait(cluster.ids.map((id) => sim.scrub(id)));
   expect(known(true)).toEqual([1, 1, 1]);
 
   for (const id of cluster.ids) world.crashNode(id, "none");
@@ -32,7 +32,7 @@ test("a lost chunk is still known after a power cut, until its object is deleted
   runFor(world, 10_000);
   expect(known(true)).toEqual([1, 1, 1]);
 
-  scene.wait([clients.remove(A, "x")]);
+  sim.wait([clients.remove(A, "x")]);
   runFor(world, 5_000);
   expect(known(true)).toEqual([0, 0, 0]);
   expect(cluster.nodeAt(A)?.lane.chunks.markedDamaged()).toEqual([]);
@@ -40,11 +40,11 @@ test("a lost chunk is still known after a power cut, until its object is deleted
 
 /** The times at which a node that missed all writes takes over chunks of 128 KiB. */
 function takenAtMs(rebalanceBytesPerSecond: number): number[] {
-  const scene = begun(4, { rebalanceBytesPerSecond });
-  const { cluster, clients, world } = scene;
+  const sim = begun(4, { rebalanceBytesPerSecond });
+  const { cluster, clients, world } = sim;
   world.crashNode(D);
   runFor(world, 20_000);
-  for (let at = 0; at < 8; at++) scene.wait([clients.put(A, `k${at}`, 128 * 1_024)]);
+  for (let at = 0; at < 8; at++) sim.wait([clients.put(A, `k${at}`, 128 * 1_024)]);
   world.startNode(D);
   const times: number[] = [];
   runFor(world, 60_000, () => {

@@ -9,7 +9,7 @@ import { chunkIdOf } from "../../src/engine/s3/metadata/schema.ts";
 import { SimFiles } from "../../src/engine/sim/host/files.ts";
 import { smallKeysIn } from "../../src/engine/sim/s3/node.ts";
 import { outcomeOf } from "../../src/engine/sim/s3/replies.ts";
-import { S3Scene } from "../../src/engine/sim/s3/scene.ts";
+import { S3Sim } from "../../src/engine/sim/s3/simulation.ts";
 import { DAEMON } from "../../src/engine/sim/world/process.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
 
@@ -22,8 +22,8 @@ const idsOn = (files: SimFiles): string[] =>
 /** The node c has its own folder and one more disk. */
 function bench(nodeCount = 3) {
   const settings = { blockBytes: 1_000, rebalanceBytesPerSecond: 0 };
-  const scene = new S3Scene({ seed: 1, nodeCount, settings });
-  const { cluster, world, clients } = scene;
+  const sim = new S3Sim({ seed: 1, nodeCount, settings });
+  const { cluster, world, clients } = sim;
   cluster.begin();
   const node = cluster.nodeAt(C)!;
   const [own, more] = [node.files, new SimFiles()];
@@ -58,7 +58,7 @@ function bench(nodeCount = 3) {
   };
   const put = (key: string): void => {
     const request = clients.put(A, key, 2_500);
-    scene.wait([request]);
+    sim.wait([request]);
     expect(outcomeOf(request)).toStartWith("200");
   };
   const fill = (): void => {
@@ -66,14 +66,14 @@ function bench(nodeCount = 3) {
     runFor(world, 5_000);
   };
   const holding = (): number =>
-    scene.checkers.chunks.filter(({ holders }) => holders.includes(C)).length;
+    sim.checkers.chunks.filter(({ holders }) => holders.includes(C)).length;
   const isAllOnOwn = (): boolean =>
-    scene.checkers.chunks.every((chunk) => chunksAt(C).isIntact(chunk));
+    sim.checkers.chunks.every((chunk) => chunksAt(C).isIntact(chunk));
   const until = (holds: () => boolean): void => expect(runFor(world, 90_000, holds)).toBe("met");
   const settle = (): void => finish(node.table.settler.run());
   const detach = (): void => act(() => set([ownUse]));
   return {
-    scene,
+    sim,
     node,
     own,
     more,
@@ -90,30 +90,30 @@ function bench(nodeCount = 3) {
 }
 
 test("small chunks go to the data disks once the rows have format 5, and the earlier ones move there", () => {
-  const { scene, node, own, more, attach, settle } = bench();
+  const { sim, node, own, more, attach, settle } = bench();
   const putSmall = (prefix: string): void => {
-    scene.wait(Array.from({ length: COUNT }, (_, at) => scene.clients.put(A, prefix + at, 500)));
-    runFor(scene.world, 1_000);
+    sim.wait(Array.from({ length: COUNT }, (_, at) => sim.clients.put(A, prefix + at, 500)));
+    runFor(sim.world, 1_000);
   };
   const fileCount = (): number => idsOn(own).length + idsOn(more).length;
   attach();
   putSmall("early");
   settle();
   expect(fileCount()).toBe(0);
-  scene.useQueue();
-  runFor(scene.world, 1_000);
+  sim.useQueue();
+  runFor(sim.world, 1_000);
   putSmall("late");
   expect([fileCount(), idsOn(more).length > 0]).toEqual([COUNT, true]);
   settle();
-  expect([fileCount(), smallKeysIn(scene.cluster.snapOf(C), new Uint8Array(1))]).toEqual([
+  expect([fileCount(), smallKeysIn(sim.cluster.snapOf(C), new Uint8Array(1))]).toEqual([
     2 * COUNT,
     [],
   ]);
-  const get = scene.clients.get(C, "early0");
-  scene.wait([get]);
+  const get = sim.clients.get(C, "early0");
+  sim.wait([get]);
   expect([outcomeOf(get)?.slice(0, 3), node.table.store.suspects.size]).toEqual(["200", 0]);
-  scene.world.crashNode(C, "none");
-  expect(scene.world.violations).toEqual([]);
+  sim.world.crashNode(C, "none");
+  expect(sim.world.violations).toEqual([]);
 });
 
 test("chunks spread over the disks, and pass over one that is full", () => {
@@ -128,24 +128,22 @@ test("chunks spread over the disks, and pass over one that is full", () => {
 });
 
 test("the chunks of a lost disk are made again on the other, and its return leaves one intact copy of each", () => {
-  const { scene, own, more, attach, detach, fill, isAllOnOwn, until, settle } = bench();
+  const { sim, own, more, attach, detach, fill, isAllOnOwn, until, settle } = bench();
   attach();
   fill();
   const twice = idsOn(more);
   detach();
   until(isAllOnOwn);
-  runFor(scene.world, 1_000);
+  runFor(sim.world, 1_000);
   for (const [at, id] of twice.entries()) (at % 2 === 0 ? own : more).flip(chunkPath(id), 1_500);
   attach();
   settle();
   expect(idsOn(own).length + idsOn(more).length).toBe(COUNT);
-  expect(scene.checkers.chunks.every((chunk) => scene.cluster.chunksAt(C).isIntact(chunk))).toBe(
-    true,
-  );
+  expect(sim.checkers.chunks.every((chunk) => sim.cluster.chunksAt(C).isIntact(chunk))).toBe(true);
 });
 
 test("a disk that is being emptied takes no chunk, and gives up its own only for durable copies", () => {
-  const { scene, own, more, attach, fill, put, isAllOnOwn, settle } = bench();
+  const { sim, own, more, attach, fill, put, isAllOnOwn, settle } = bench();
   attach();
   fill();
   const before = idsOn(more);
@@ -155,14 +153,14 @@ test("a disk that is being emptied takes no chunk, and gives up its own only for
   settle();
   expect(idsOn(more)).toEqual(before);
   own.leaveFree(null);
-  runFor(scene.world, 30_000);
+  runFor(sim.world, 30_000);
   settle();
-  scene.world.crashNode(C, "none");
-  expect([idsOn(more), isAllOnOwn(), scene.world.violations]).toEqual([[], true, []]);
+  sim.world.crashNode(C, "none");
+  expect([idsOn(more), isAllOnOwn(), sim.world.violations]).toEqual([[], true, []]);
 });
 
 test("a chunk is no duplicate of one on a lost disk, of one that is gone, or of itself", () => {
-  const { scene, node, own, more, attach, detach, act, fill, settle } = bench();
+  const { sim, node, own, more, attach, detach, act, fill, settle } = bench();
   attach();
   fill();
   const { chunks } = node.lane;
@@ -173,7 +171,7 @@ test("a chunk is no duplicate of one on a lost disk, of one that is gone, or of 
   const kept = chunks.holdersOf(id).find(({ disk }) => disk.files === more)!.chunks;
   const expectSpared = (): void => {
     act(() => spawn(chunks.removeDuplicates(id, kept)));
-    runFor(scene.world, 5);
+    runFor(sim.world, 5);
     expect(idsOn(own)).toContain(id);
   };
   more.remove(chunkPath(id));
@@ -187,17 +185,17 @@ test("a chunk is no duplicate of one on a lost disk, of one that is gone, or of 
 });
 
 test("an upload that began before its disk was to be emptied is moved when it has ended", () => {
-  const { scene, node, own, more, attach, act, settle } = bench();
+  const { sim, node, own, more, attach, act, settle } = bench();
   attach();
   own.leaveFree(0);
-  runFor(scene.world, 1);
+  runFor(sim.world, 1);
   const id = chunkIdOf(9, 1);
   const draft = node.lane.chunks.stage(id);
   expect(draft.chunks.deps.files).toBe(more);
   own.leaveFree(null);
   attach(true);
   const settleLater = (): void => {
-    runFor(scene.world, 30_000);
+    runFor(sim.world, 30_000);
     settle();
   };
   settleLater();
@@ -208,13 +206,13 @@ test("an upload that began before its disk was to be emptied is moved when it ha
 });
 
 test("a failed sync ends the writes on its disk with a refusal, and the node goes on", () => {
-  const { scene, node, own, more, attach, act, fill, holding, isAllOnOwn, until } = bench();
+  const { sim, node, own, more, attach, act, fill, holding, isAllOnOwn, until } = bench();
   attach();
   own.leaveFree(0);
   more.failsNextSync = true;
   const sealed: Future<void>[] = [];
   act(() => sealed.push(spawn(node.lane.chunks.stage(chunkIdOf(9, 1)).seal(0, new Uint8Array(9)))));
-  runFor(scene.world, 1_000);
+  runFor(sim.world, 1_000);
   expect(() => sealed[0]?.result()).toThrow("the disk is out of use");
   own.leaveFree(null);
   fill();
@@ -222,7 +220,7 @@ test("a failed sync ends the writes on its disk with a refusal, and the node goe
 });
 
 test("a node without room for the chunks of its lost disk has another node take its place", () => {
-  const { scene, own, attach, detach, fill, holding, until } = bench(4);
+  const { sim, own, attach, detach, fill, holding, until } = bench(4);
   attach();
   fill();
   const kept = idsOn(own).length;
@@ -230,8 +228,8 @@ test("a node without room for the chunks of its lost disk has another node take 
   own.leaveFree(0);
   detach();
   until(() => holding() === kept);
-  expect(scene.checkers.chunks.map(({ holders }) => holders.length)).toEqual(Array(COUNT).fill(3));
-  expect(scene.world.violations).toEqual([]);
+  expect(sim.checkers.chunks.map(({ holders }) => holders.length)).toEqual(Array(COUNT).fill(3));
+  expect(sim.world.violations).toEqual([]);
 });
 
 test("a node says that it is refilling from the loss of a disk until its last copy is back", () => {
@@ -258,12 +256,12 @@ test("a node is also refilling while it fetches copies that went without a chang
 });
 
 test("a small chunk keeps its row while no disk takes its file", () => {
-  const { scene, own, more, attach, settle } = bench();
-  const rowCount = (): number => smallKeysIn(scene.cluster.snapOf(C), new Uint8Array(1)).length;
-  scene.wait([scene.clients.put(A, "small", 500)]);
+  const { sim, own, more, attach, settle } = bench();
+  const rowCount = (): number => smallKeysIn(sim.cluster.snapOf(C), new Uint8Array(1)).length;
+  sim.wait([sim.clients.put(A, "small", 500)]);
   attach();
-  scene.useQueue();
-  runFor(scene.world, 1_000);
+  sim.useQueue();
+  runFor(sim.world, 1_000);
   for (const files of [own, more]) files.space = () => ({ freeBytes: 0, totalBytes: 2 ** 40 });
   settle();
   expect([rowCount(), idsOn(own), idsOn(more)]).toEqual([1, [], []]);

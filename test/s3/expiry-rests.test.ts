@@ -35,11 +35,11 @@ test.each([
 });
 
 test("the leader leaves a resting bucket alone, until its rules change or an operator asks", () => {
-  const scene = new Background();
-  const leader = scene.at(A).table.deps.leader()!;
-  const { table } = scene.at(leader);
+  const sim = new Background();
+  const leader = sim.at(A).table.deps.leader()!;
+  const { table } = sim.at(leader);
   table.expiryRests = new ExpiryRests(60_000);
-  const run = (work) => scene.wait([scene.clients.operate(leader, "expire", work)]);
+  const run = (work) => sim.wait([sim.clients.operate(leader, "expire", work)]);
   const bucketId = table.deps.read(bucketOf).id;
   const setRule = (id: string): void =>
     run(function* () {
@@ -56,15 +56,15 @@ test("the leader leaves a resting bucket alone, until its rules change or an ope
     });
     return isThere(key);
   };
-  scene.fill("small", 5, 10);
-  scene.fill("first", 1);
+  sim.fill("small", 5, 10);
+  sim.fill("first", 1);
   setRule("one");
   expect(outlastsRound("first0")).toBe(false);
-  scene.fill("second", 1);
+  sim.fill("second", 1);
   expect(outlastsRound("second0")).toBe(true);
   setRule("other");
   expect(outlastsRound("second0")).toBe(false);
-  scene.fill("third", 1);
-  scene.wait([scene.expire(leader)]);
+  sim.fill("third", 1);
+  sim.wait([sim.expire(leader)]);
   expect([isThere("third0"), isThere("small0")]).toEqual([false, true]);
 });

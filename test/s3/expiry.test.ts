@@ -9,7 +9,7 @@ import { DAY_MS } from "../../src/engine/s3/metadata/lifecycle.ts";
 import { listVersions } from "../../src/engine/s3/metadata/listing.ts";
 import { bucketOf } from "../../src/engine/sim/s3/cluster.ts";
 import { outcomeOf } from "../../src/engine/sim/s3/replies.ts";
-import { S3Scene } from "../../src/engine/sim/s3/scene.ts";
+import { S3Sim } from "../../src/engine/sim/s3/simulation.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
 import { type Answer, type Request, refused } from "../../src/engine/wire/messages.ts";
 import { PLAIN } from "./master.ts";
@@ -30,7 +30,7 @@ const NO_ACTION = {
 };
 
 /** `a` is the leader, and the bucket has versions. */
-class Bucket extends S3Scene {
+class Bucket extends S3Sim {
   readonly named: { by: string; bucket: string; bucketId: number };
   readonly createdMs: number;
 

@@ -15,7 +15,7 @@ import {
   prefixes,
 } from "../../src/engine/s3/metadata/schema.ts";
 import { bucketOf } from "../../src/engine/sim/s3/cluster.ts";
-import { S3Scene } from "../../src/engine/sim/s3/scene.ts";
+import { S3Sim } from "../../src/engine/sim/s3/simulation.ts";
 import { list, Reader, struct } from "../../src/engine/wire/codec.ts";
 import { record } from "../../src/engine/wire/record.ts";
 import { Master, PLAIN } from "./master.ts";
@@ -90,15 +90,15 @@ test("an upload is not completed with a part that was replaced since the gateway
 });
 
 test("expiry removes all that a large aborted upload leaves, and no part of an open upload", () => {
-  const scene = new S3Scene({ seed: 1, nodeCount: 1, settings: {} });
-  const { cluster, clients } = scene;
+  const sim = new S3Sim({ seed: 1, nodeCount: 1, settings: {} });
+  const { cluster, clients } = sim;
   const node = "a" as NodeId;
   cluster.begin();
-  scene.wait([clients.begin(node, "open"), clients.begin(node, "large")]);
-  scene.wait([clients.part(node, "open", 1, 5)]);
+  sim.wait([clients.begin(node, "open"), clients.begin(node, "large")]);
+  sim.wait([clients.part(node, "open", 1, 5)]);
   const bucketId = bucketOf(cluster.rowsAt(node)!).id;
   const named = { ...PLAIN, bucketId, key: "large", upload: clients.uploads.get("large")! };
-  scene.wait(
+  sim.wait(
     Array.from({ length: 2 * FREED_COUNT_MAX + 1 }, (_, at) =>
       clients.operate(node, "part", function* (table) {
         return (yield* table.commit({ kind: "part", ...named, number: at + 1 })).error;
@@ -109,8 +109,8 @@ test("expiry removes all that a large aborted upload leaves, and no part of an o
     [prefixes.part, prefixes.dropped, prefixes.manifest].map(
       (prefix) => [...cluster.rowsAt(node)!.scan(prefix)].length,
     );
-  scene.wait([clients.abort(node, "large")]);
+  sim.wait([clients.abort(node, "large")]);
   expect(counts()).toEqual([FREED_COUNT_MAX + 2, 1, 1]);
-  scene.wait([scene.expire(node)]);
+  sim.wait([sim.expire(node)]);
   expect(counts()).toEqual([1, 0, 0]);
 });

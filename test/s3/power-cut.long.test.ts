@@ -5,7 +5,7 @@ import { makeBlock } from "../../src/engine/s3/chunks/blocks.ts";
 import { SYNC_EVERY_BLOCKS } from "../../src/engine/s3/chunks/storage/chunks.ts";
 import { chunkIdOf } from "../../src/engine/s3/metadata/schema.ts";
 import { outcomeOf } from "../../src/engine/sim/s3/replies.ts";
-import { S3Scene } from "../../src/engine/sim/s3/scene.ts";
+import { S3Sim } from "../../src/engine/sim/s3/simulation.ts";
 import { DAEMON, type Keep } from "../../src/engine/sim/world/process.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
 import { onlyComputes } from "../only-computes.ts";
@@ -16,40 +16,40 @@ onlyComputes();
 const BLOCK_BYTES = 3_000;
 const [B, C] = ["b", "c"] as [NodeId, NodeId];
 
-function begin(seed = 1): S3Scene {
+function begin(seed = 1): S3Sim {
   const settings = { blockBytes: BLOCK_BYTES };
-  const scene = new S3Scene({ seed, nodeCount: 3, flushMs: [3, 3], settings });
-  scene.cluster.begin();
-  scene.wait([scene.clients.put(B, "first", 1)]); // commits the gateway's boot
-  return scene;
+  const sim = new S3Sim({ seed, nodeCount: 3, flushMs: [3, 3], settings });
+  sim.cluster.begin();
+  sim.wait([sim.clients.put(B, "first", 1)]); // commits the gateway's boot
+  return sim;
 }
 
-function startAll({ world, cluster }: S3Scene): void {
+function startAll({ world, cluster }: S3Sim): void {
   for (const id of cluster.ids) world.startNode(id);
   expect(runFor(world, 30_000, () => cluster.ids.every((id) => cluster.isGateOpen(id)))).toBe(
     "met",
   );
 }
 
-function cutAll(scene: S3Scene, keep: Keep): void {
-  for (const id of scene.cluster.ids) scene.world.crashNode(id, keep);
-  runFor(scene.world, 100); // blocks in flight find nobody
-  startAll(scene);
+function cutAll(sim: S3Sim, keep: Keep): void {
+  for (const id of sim.cluster.ids) sim.world.crashNode(id, keep);
+  runFor(sim.world, 100); // blocks in flight find nobody
+  startAll(sim);
 }
 
 /** Runs `fault` after the first, the second… event of one PUT, and at last after its answer. */
-function atEveryStep(size: number, fault: (scene: S3Scene) => void): void {
+function atEveryStep(size: number, fault: (sim: S3Sim) => void): void {
   let count = 0;
   for (let isAnswered = false; !isAnswered; count++) {
-    const scene = begin(count);
-    const { world, cluster, clients } = scene;
+    const sim = begin(count);
+    const { world, cluster, clients } = sim;
     const put = clients.put(B, "x", size);
     for (let step = 0; step < count && put.outcome === null; step++) world.step();
     isAnswered = put.outcome !== null;
     if (isAnswered) expect(put.outcome).toStartWith("200");
-    fault(scene);
+    fault(sim);
     const get = clients.get(C, "x");
-    scene.wait([get]);
+    sim.wait([get]);
     expect(world.violations).toEqual([]);
     expect(outcomeOf(get)).toMatch(isAnswered ? /^200/ : /^(200|404)/);
     for (const node of cluster.ids) {
@@ -68,52 +68,52 @@ describe.each([
 ])("a %s chunk", (_, size) => {
   test.each(["none", "torn", "all"] as const)(
     "is whole or absent after a power cut at any step, and whole once acknowledged (unsynced data kept: %s)",
-    (keep) => atEveryStep(size, (scene) => cutAll(scene, keep)),
+    (keep) => atEveryStep(size, (sim) => cutAll(sim, keep)),
   );
 
   test("is not acknowledged by a node whose disk hangs", () => {
-    const scene = begin();
-    scene.world.pauseDisk(C);
-    scene.wait([scene.clients.put(B, "x", size)]);
-    expect(scene.checkers.chunks.at(-1)?.holders.toSorted().join()).toBe("a,b");
+    const sim = begin();
+    sim.world.pauseDisk(C);
+    sim.wait([sim.clients.put(B, "x", size)]);
+    expect(sim.checkers.chunks.at(-1)?.holders.toSorted().join()).toBe("a,b");
   });
 
   test("that a killed process left behind is durable before its node is listed", () =>
-    atEveryStep(size, (scene) => {
-      const { world, checkers } = scene;
+    atEveryStep(size, (sim) => {
+      const { world, checkers } = sim;
       world.killByName(C, DAEMON);
       runFor(world, 1_000);
-      startAll(scene);
-      scene.wait([scene.scrub(C)]);
+      startAll(sim);
+      sim.wait([sim.scrub(C)]);
       expect(checkers.chunks.map(({ holders }) => holders.length)).toEqual([3, 3]);
-      cutAll(scene, "none");
+      cutAll(sim, "none");
     }));
 });
 
 test("a failed fsync stops the node before it acknowledges, and its copy is written again", () => {
-  const scene = begin();
-  const { world, cluster, clients, checkers } = scene;
+  const sim = begin();
+  const { world, cluster, clients, checkers } = sim;
   const daemon = world.running(C, DAEMON);
   cluster.chunksAt(C).disks[0].failsNextSync = true;
-  scene.wait([clients.put(B, "x", 2 * BLOCK_BYTES)]);
+  sim.wait([clients.put(B, "x", 2 * BLOCK_BYTES)]);
   expect(daemon?.end).toMatchObject({ kind: "halted", code: "STORE_SYNC_FAILED" });
   expect(checkers.chunks.at(-1)?.holders.toSorted().join()).toBe("a,b");
-  startAll(scene);
-  scene.wait([scene.scrub(C)]);
-  cutAll(scene, "none");
+  startAll(sim);
+  sim.wait([sim.scrub(C)]);
+  cutAll(sim, "none");
   expect([world.violations, checkers.checkClean()]).toEqual([[], null]);
 });
 
 test("a long chunk is synced as it grows", () => {
-  const scene = begin();
+  const sim = begin();
   const [id, data] = [chunkIdOf(1, 1), new Uint8Array(BLOCK_BYTES)];
-  const writing = scene.clients.operate(C, "write", function* () {
-    const draft = scene.cluster.nodeAt(C)!.lane.chunks.stage(id);
+  const writing = sim.clients.operate(C, "write", function* () {
+    const draft = sim.cluster.nodeAt(C)!.lane.chunks.stage(id);
     for (let index = 0; index < SYNC_EVERY_BLOCKS; index++)
       yield* draft.write(index, makeBlock(id, index, [data], data.length));
     return "written";
   });
-  scene.wait([writing]);
-  const stored = scene.cluster.chunksAt(C);
+  sim.wait([writing]);
+  const stored = sim.cluster.chunksAt(C);
   expect(stored.drafts().map((name) => stored.disks[0].isUnsynced(`tmp/${name}`))).toEqual([false]);
 });

@@ -111,109 +111,109 @@ test("the stored row of an opened bucket reads as it was written", () => {
 });
 
 test("three nodes apply the same settings at once, and a repeat or a shorter list changes nothing", () => {
-  const scene = new Started();
+  const sim = new Started();
   const buckets = "one,two:public:cors,three:versioned:audited";
-  expect(scene.start([A, B, C], buckets, KEY)).toEqual([]);
-  expect(["one", "two", "three"].map((name) => scene.traitsOf(name))).toEqual([
+  expect(sim.start([A, B, C], buckets, KEY)).toEqual([]);
+  expect(["one", "two", "three"].map((name) => sim.traitsOf(name))).toEqual([
     [],
     ["public", "cors"],
     ["versioned", "audited"],
   ]);
-  expect(scene.key()).toMatchObject({ ...KEY, grants: [{ bucket: "*", rights: "rwldakb" }] });
-  const version = scene.rows(changedAt);
-  expect([scene.start([A, B, C], buckets, KEY), scene.start([B], "one")]).toEqual([[], []]);
-  expect(scene.rows(changedAt)).toBe(version);
+  expect(sim.key()).toMatchObject({ ...KEY, grants: [{ bucket: "*", rights: "rwldakb" }] });
+  const version = sim.rows(changedAt);
+  expect([sim.start([A, B, C], buckets, KEY), sim.start([B], "one")]).toEqual([[], []]);
+  expect(sim.rows(changedAt)).toBe(version);
 });
 
 test("a restart neither opens what an operator has closed, nor replaces an operator's rules", () => {
-  const scene = new Started();
-  scene.start([A], "site:public:versioned,own", KEY);
-  scene.commit({ kind: "configure", name: "policy", json: null }, "site");
-  scene.commit({ kind: "set-bucket", versioning: "Suspended", isPublic: null }, "site");
-  scene.commit({ kind: "configure", name: "cors", json: "[]" }, "own");
-  scene.commit({ kind: "update-key", accessKey: "app", grants: ["site:r"], name: null });
+  const sim = new Started();
+  sim.start([A], "site:public:versioned,own", KEY);
+  sim.commit({ kind: "configure", name: "policy", json: null }, "site");
+  sim.commit({ kind: "set-bucket", versioning: "Suspended", isPublic: null }, "site");
+  sim.commit({ kind: "configure", name: "cors", json: "[]" }, "own");
+  sim.commit({ kind: "update-key", accessKey: "app", grants: ["site:r"], name: null });
   for (const own of ["own:cors", "own"]) {
-    expect(scene.start([B], `site:public:versioned,${own}`, KEY)).toEqual([]);
-    expect(scene.rows((rows) => settingOf(rows, bucketIn(rows, "own").id, "cors"))).toEqual([]);
+    expect(sim.start([B], `site:public:versioned,${own}`, KEY)).toEqual([]);
+    expect(sim.rows((rows) => settingOf(rows, bucketIn(rows, "own").id, "cors"))).toEqual([]);
   }
-  expect([scene.traitsOf("site"), scene.key().grants]).toMatchObject([[], [{ rights: "r" }]]);
-  scene.commit(
+  expect([sim.traitsOf("site"), sim.key().grants]).toMatchObject([[], [{ rights: "r" }]]);
+  sim.commit(
     { kind: "configure", name: "publicAccessBlock", json: '["BlockPublicPolicy"]' },
     "own",
   );
-  scene.start([B], "own:public");
-  expect(scene.traitsOf("own")).not.toContain("public");
+  sim.start([B], "own:public");
+  expect(sim.traitsOf("own")).not.toContain("public");
 });
 
 test("a bucket that takes the place of a listed one, as from a backup, is not opened", () => {
-  const scene = new Started();
-  scene.start([A], "site:public");
-  scene.commit({ kind: "delete-bucket" }, "site");
+  const sim = new Started();
+  sim.start([A], "site:public");
+  sim.commit({ kind: "delete-bucket" }, "site");
   const plain = { isPublic: false, settings: null, lock: null };
-  scene.commit({ kind: "create-bucket", by: "", bucket: "site", ...plain });
-  expect([scene.start([B], "site:public"), scene.traitsOf("site")]).toEqual([[], []]);
+  sim.commit({ kind: "create-bucket", by: "", bucket: "site", ...plain });
+  expect([sim.start([B], "site:public"), sim.traitsOf("site")]).toEqual([[], []]);
 });
 
 test("a new secret replaces the old one, and a revoked key stays revoked", () => {
-  const scene = new Started();
-  scene.start([A], "one", KEY);
-  const signingKey = () => scene.keyring.signingKeyOf(scene.key(), "20300101/us-east-1/s3");
+  const sim = new Started();
+  sim.start([A], "one", KEY);
+  const signingKey = () => sim.keyring.signingKeyOf(sim.key(), "20300101/us-east-1/s3");
   const before = signingKey();
-  expect(scene.rows(formatOf)).toBeLessThan(5);
-  expect(scene.start([A, B], "", { ...KEY, secretKey: "second-secret" })).toEqual([]);
-  expect([scene.key().secretKey, scene.rows(formatOf)]).toEqual(["second-secret", 5]);
+  expect(sim.rows(formatOf)).toBeLessThan(5);
+  expect(sim.start([A, B], "", { ...KEY, secretKey: "second-secret" })).toEqual([]);
+  expect([sim.key().secretKey, sim.rows(formatOf)]).toEqual(["second-secret", 5]);
   expect(signingKey()).not.toEqual(before);
-  scene.commit({ kind: "revoke-key", accessKey: "app" });
-  expect([scene.start([C], "", KEY), scene.key()]).toEqual([[], null]);
-  expect(scene.told.at(-1)).toContain("was revoked");
+  sim.commit({ kind: "revoke-key", accessKey: "app" });
+  expect([sim.start([C], "", KEY), sim.key()]).toEqual([[], null]);
+  expect(sim.told.at(-1)).toContain("was revoked");
 });
 
 test("a bucket is opened only once every member is known to read what the cluster then remembers", () => {
-  const scene = new Started();
-  scene.start([A], "one");
-  scene.world.crashNode(C, "none");
-  expect(scene.start([A], "two:public", null, 2)).toEqual([A]);
-  expect(scene.start([A], "one:public", null, 2)).toEqual([A]);
-  expect([scene.buckets().includes("two"), scene.traitsOf("one")]).toEqual([false, []]);
+  const sim = new Started();
+  sim.start([A], "one");
+  sim.world.crashNode(C, "none");
+  expect(sim.start([A], "two:public", null, 2)).toEqual([A]);
+  expect(sim.start([A], "one:public", null, 2)).toEqual([A]);
+  expect([sim.buckets().includes("two"), sim.traitsOf("one")]).toEqual([false, []]);
 });
 
 test("whatever came before, a bucket is as open as the last settings say", () => {
   for (let seed = 1; seed <= 4; seed++) {
-    const [rng, scene] = [prng(seed), new Started()];
+    const [rng, sim] = [prng(seed), new Started()];
     for (let round = 0; round < 8; round++) {
       const traits = ["public", "cors"].filter(() => nextChance(rng, 0.5));
       const nodes = nextBelow(rng, 2) === 0 ? [A, B, C] : [nextOf(rng, [A, B, C])];
-      expect(scene.start(nodes, ["site", ...traits].join(":"))).toEqual([]);
-      expect([seed, round, scene.traitsOf("site")]).toEqual([seed, round, traits]);
+      expect(sim.start(nodes, ["site", ...traits].join(":"))).toEqual([]);
+      expect([seed, round, sim.traitsOf("site")]).toEqual([seed, round, traits]);
     }
   }
 });
 
 test("access that the settings no longer name is reported until it is ended or adopted", () => {
-  const scene = new Started();
-  scene.start([A], "site:public:cors");
-  for (const accessKey of ["app", "next"]) scene.start([A], "", { ...KEY, accessKey });
-  expect(scene.advice(["site:public:cors", "app"], ["", "next"])).toEqual([]);
-  expect(scene.advice([""], [""])).toEqual([
+  const sim = new Started();
+  sim.start([A], "site:public:cors");
+  for (const accessKey of ["app", "next"]) sim.start([A], "", { ...KEY, accessKey });
+  expect(sim.advice(["site:public:cors", "app"], ["", "next"])).toEqual([]);
+  expect(sim.advice([""], [""])).toEqual([
     "key revoke app",
     "key revoke next",
     "bucket policy site --delete",
     "bucket cors site --delete",
   ]);
-  scene.commit({ kind: "revoke-key", accessKey: "app" });
-  scene.commit({ kind: "update-key", accessKey: "next", grants: null, name: "mine" });
-  scene.commit({ kind: "configure", name: "policy", json: null }, "site");
-  scene.commit({ kind: "configure", name: "cors", json: "[]" }, "site");
-  expect(scene.advice([""])).toEqual([]);
+  sim.commit({ kind: "revoke-key", accessKey: "app" });
+  sim.commit({ kind: "update-key", accessKey: "next", grants: null, name: "mine" });
+  sim.commit({ kind: "configure", name: "policy", json: null }, "site");
+  sim.commit({ kind: "configure", name: "cors", json: "[]" }, "site");
+  expect(sim.advice([""])).toEqual([]);
 });
 
 test("a key without a name, as 0.5.0 made it, is reported if it was replaced or is the sample", () => {
-  const scene = new Started();
+  const sim = new Started();
   for (const accessKey of ["developer", "CK0123456789ABCDEF01", "app", "next", "later"])
-    scene.start([A], "", { ...KEY, accessKey });
-  expect(scene.rows(formatOf)).toBeLessThan(4);
-  expect(scene.advice(["", "next"])).toEqual(["key revoke app", "key revoke developer"]);
-  expect(scene.advice([""])).toEqual(["key revoke developer"]);
+    sim.start([A], "", { ...KEY, accessKey });
+  expect(sim.rows(formatOf)).toBeLessThan(4);
+  expect(sim.advice(["", "next"])).toEqual(["key revoke app", "key revoke developer"]);
+  expect(sim.advice([""])).toEqual(["key revoke developer"]);
 });
 
 test("under `server`, a new root user ends the former one, who can return", () => {

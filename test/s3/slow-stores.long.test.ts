@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { atOnce, Future, spawn } from "../../src/engine/host/task.ts";
 import { ALL_MESSAGES } from "../../src/engine/sim/node/cluster.ts";
 import type { Asked } from "../../src/engine/sim/s3/replies.ts";
-import { S3Scene } from "../../src/engine/sim/s3/scene.ts";
+import { S3Sim } from "../../src/engine/sim/s3/simulation.ts";
 import { ScriptedPaxos } from "../../src/engine/sim/sync/scripted.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
 import { onlyComputes } from "../only-computes.ts";
@@ -17,7 +17,7 @@ const THIN = { mbitPerSecond: 20 };
 
 function cluster() {
   const paxos = new ScriptedPaxos({ ...ALL_MESSAGES, seed: 1, nodeCount: 3 });
-  const s3 = new S3Scene({ paxos, settings: {} });
+  const s3 = new S3Sim({ paxos, settings: {} });
   const { world } = paxos;
   const { clients } = s3;
   s3.cluster.begin();

@@ -6,7 +6,7 @@ import { DEFAULT_SETTINGS, type S3Deps } from "../../src/engine/s3/chunks/deps.t
 import { homesAmong, Placement } from "../../src/engine/s3/chunks/placement.ts";
 import { chunkIdOf } from "../../src/engine/s3/metadata/schema.ts";
 import { outcomeOf } from "../../src/engine/sim/s3/replies.ts";
-import { S3Scene } from "../../src/engine/sim/s3/scene.ts";
+import { S3Sim } from "../../src/engine/sim/s3/simulation.ts";
 import { placing } from "../../src/engine/sim/seeds/zones.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
 
@@ -93,12 +93,12 @@ test("moves that are decided at the same time never leave a chunk in one zone", 
 });
 
 function begun(nodeCount: number) {
-  const scene = new S3Scene({ seed: 1, nodeCount, settings: { blockBytes: 1_000 } });
-  const { cluster, clients, world, checkers } = scene;
+  const sim = new S3Sim({ seed: 1, nodeCount, settings: { blockBytes: 1_000 } });
+  const { cluster, clients, world, checkers } = sim;
   cluster.begin();
   let count = 0;
   return {
-    scene,
+    sim,
     name(zones: string): void {
       cluster.run(A, function* ({ deps }) {
         yield* deps.ask(placing(cluster.ids, zones));
@@ -111,29 +111,29 @@ function begun(nodeCount: number) {
 }
 
 test("a write waits for the only store in another zone while that is slow, and not once it is down", () => {
-  const { scene, name, put, holders } = begun(3);
-  const { world } = scene;
+  const { sim, name, put, holders } = begun(3);
+  const { world } = sim;
   name("xxy");
   world.pauseNode(C);
   const slow = put();
   runFor(world, 3_000);
   expect(outcomeOf(slow)).toBeNull();
   world.resumeNode(C);
-  scene.wait([slow]);
+  sim.wait([slow]);
   expect(holders()).toEqual(["abc"]);
   world.crashNode(C);
-  scene.wait([put()]);
+  sim.wait([put()]);
   expect(holders()).toEqual(["abc", "ab"]);
 });
 
 test("a write that misses the other zone is refused while a store answers there, and taken once none does", () => {
   for (const lost of [[D], [D, nodeId("e")]]) {
-    const { scene, name, put, holders } = begun(5);
+    const { sim, name, put, holders } = begun(5);
     name("xxxyy");
-    for (const id of lost) scene.world.crashNode(id);
+    for (const id of lost) sim.world.crashNode(id);
     const statuses = (): Set<unknown> => {
       const puts = Array.from({ length: 12 }, put);
-      scene.wait(puts);
+      sim.wait(puts);
       return new Set(puts.map((each) => outcomeOf(each)?.slice(0, 3)));
     };
     expect(statuses()).toEqual(new Set(["200", "503"]));
@@ -143,14 +143,14 @@ test("a write that misses the other zone is refused while a store answers there,
 });
 
 test("existing chunks are counted by the zone that alone has them, and then spread", () => {
-  const { scene, name, put, holders } = begun(5);
-  const { cluster, world } = scene;
+  const { sim, name, put, holders } = begun(5);
+  const { cluster, world } = sim;
   const confined = () => cluster.nodeAt(A)?.table.rebalancer.lastSurvey?.confined.get("x") ?? 0;
-  scene.wait(Array.from({ length: 30 }, put));
+  sim.wait(Array.from({ length: 30 }, put));
   const inX = holders().filter((each) => each === "abc").length;
   expect(inX).toBeGreaterThan(0);
   world.pauseNode(nodeId("e"));
-  scene.wait([scene.scrub(D)]);
+  sim.wait([sim.scrub(D)]);
   name("xxxyz");
   runFor(world, 3_000);
   expect(confined()).toBeGreaterThanOrEqual(inX);

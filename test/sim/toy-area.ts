@@ -5,9 +5,9 @@ import { runFor } from "../../src/engine/sim/world/steer.ts";
 import { type ChatterWorld, chatterWorld, countOnDisk } from "./chatter.ts";
 import { settle } from "./settle.ts";
 
-type ToyScene = { readonly world: ChatterWorld; readonly ids: readonly NodeId[] };
+type ToySim = { readonly world: ChatterWorld; readonly ids: readonly NodeId[] };
 
-export const toyArea: Area = defineArea<ToyScene>({
+export const toyArea: Area = defineArea<ToySim>({
   name: "toy",
   summary: "nodes that tell each other how often they have spoken",
   example: "world toy nodes=a,b",

@@ -14,8 +14,8 @@ const [A, B, C, D] = ["a", "b", "c", "d"].map(nodeId) as [
 ];
 const limits = { chunkBytes: 1 << 20, chunkKeys: 6, windowChunks: 1, windowBytes: 8 << 20 };
 
-export type Scene = SyncCluster;
-function scene(options: Options, begin: Parameters<SyncCluster["begin"]>[0] = {}): Scene {
+export type Simulation = SyncCluster;
+function sim(options: Options, begin: Parameters<SyncCluster["begin"]>[0] = {}): Simulation {
   const cluster = new SyncCluster({ keys: 30, limits, ...options });
   cluster.begin(begin);
   return cluster;
@@ -23,13 +23,14 @@ function scene(options: Options, begin: Parameters<SyncCluster["begin"]>[0] = {}
 
 export const marks = ({ world }: SyncCluster, name: string): number =>
   world.trace.marks.get(name) ?? 0;
-const copied = (cluster: Scene, count: number): boolean =>
+const copied = (cluster: Simulation, count: number): boolean =>
   cluster.runUntil(() => (cluster.state(C).requester.durable?.number ?? 0) >= count, 60_000);
-const whole = (cluster: Scene): void => void cluster.runUntil(() => cluster.isWhole(), 400_000);
+const whole = (cluster: Simulation): void =>
+  void cluster.runUntil(() => cluster.isWhole(), 400_000);
 
 /** Provider and, after a copy that was cut short, another one with a newer snapshot: keys were put and erased in between. */
-export function resumed(): Scene {
-  const cluster = scene({ nodes: 5 });
+export function resumed(): Simulation {
+  const cluster = sim({ nodes: 5 });
   cluster.start("c");
   copied(cluster, 4);
   cluster.restarts = false;
@@ -42,18 +43,18 @@ export function resumed(): Scene {
 }
 
 /** The whole way, with writes and trims beside it. */
-function plain(options: Options = {}): Scene {
-  const cluster = scene({ writeMs: 3, link: { delayMs: [1, 4] }, flushMs: [0, 9], ...options });
+function plain(options: Options = {}): Simulation {
+  const cluster = sim({ writeMs: 3, link: { delayMs: [1, 4] }, flushMs: [0, 9], ...options });
   cluster.start("c");
   cluster.runUntil(() => cluster.isJoined(C), 120_000);
   return cluster;
 }
 
-export const stories: Readonly<Record<string, { readonly sees: string; run(): Scene }>> = {
+export const stories: Readonly<Record<string, { readonly sees: string; run(): Simulation }>> = {
   "sync.flag-after-clear": {
     sees: "I8",
     run() {
-      const cluster = scene({});
+      const cluster = sim({});
       cluster.world.crashAt({ node: C, kind: "commit", when: "after", nth: 1 });
       cluster.start("c");
       whole(cluster);
@@ -66,7 +67,7 @@ export const stories: Readonly<Record<string, { readonly sees: string; run(): Sc
     sees: "I12",
     // a forced sync of a node that had more than the best ranked provider
     run() {
-      const cluster = scene({ nodes: 5 }, { laggard: null });
+      const cluster = sim({ nodes: 5 }, { laggard: null });
       cluster.lagging.add(A);
       cluster.elect(B);
       for (let n = 0; n < 5; n++) cluster.put(n);
@@ -80,7 +81,7 @@ export const stories: Readonly<Record<string, { readonly sees: string; run(): Sc
   "sync.no-hold": {
     sees: "I7",
     run() {
-      const cluster = scene({});
+      const cluster = sim({});
       cluster.runUntil(() => false, 61_000); // the new leader's wait
       cluster.start("c");
       copied(cluster, 2);
@@ -93,7 +94,7 @@ export const stories: Readonly<Record<string, { readonly sees: string; run(): Sc
   "sync.hold-never-ends": {
     sees: "I7",
     run() {
-      const cluster = scene({ nodes: 5 });
+      const cluster = sim({ nodes: 5 });
       cluster.start("c");
       copied(cluster, 2);
       cluster.restarts = false;
@@ -106,7 +107,7 @@ export const stories: Readonly<Record<string, { readonly sees: string; run(): Sc
     sees: "I7",
     // a deposed leader that has not heard of its successor, and a provider that has not either
     run() {
-      const cluster = scene({ nodes: 5 });
+      const cluster = sim({ nodes: 5 });
       cluster.elect(D);
       cluster.beliefs.set(A, { epoch: 2, leader: A, isSettled: true, hasLeases: false });
       cluster.beliefs.set(B, { epoch: 2, leader: A });
@@ -124,7 +125,7 @@ export const stories: Readonly<Record<string, { readonly sees: string; run(): Sc
     sees: "broken",
     // the provider has not applied the trim that the leader speaks of
     run() {
-      const cluster = scene({});
+      const cluster = sim({});
       cluster.runUntil(() => false, 61_000);
       cluster.lagging.add(B);
       for (let n = 0; n < 8; n++) cluster.put(n);
@@ -139,7 +140,7 @@ export const stories: Readonly<Record<string, { readonly sees: string; run(): Sc
   "sync.new-leader-trims": {
     sees: "I7",
     run() {
-      const cluster = scene({ nodes: 5 });
+      const cluster = sim({ nodes: 5 });
       cluster.start("c");
       copied(cluster, 2);
       cluster.world.network.hold({ kind: "hold.req", from: "b", to: "d" });
@@ -162,7 +163,7 @@ export const stories: Readonly<Record<string, { readonly sees: string; run(): Sc
     sees: "I",
     // a chunk of a transfer that was given up arrives while the next one stands at the same key, after that key changed
     run() {
-      const cluster = scene({ isResuming: false });
+      const cluster = sim({ isResuming: false });
       const { network, courier } = cluster.world;
       const chunks = { kind: "sync.chunk", from: "*", to: "c" };
       network.hold(chunks);
@@ -185,7 +186,7 @@ export const stories: Readonly<Record<string, { readonly sees: string; run(): Sc
     sees: "I8",
     // a row that was damaged before its checksum was made
     run() {
-      const cluster = scene({});
+      const cluster = sim({});
       cluster.start("c");
       copied(cluster, 3);
       cluster.checkers.damaged = true;
@@ -203,7 +204,7 @@ export const stories: Readonly<Record<string, { readonly sees: string; run(): Sc
   "sync.provide-flagged": {
     sees: "I8",
     run() {
-      const cluster = scene({});
+      const cluster = sim({});
       cluster.start("c");
       copied(cluster, 2);
       cluster.beliefs.set(C, { leader: A });

@@ -3,7 +3,7 @@ import { describe, expect, test } from "bun:test";
 import { nodeId } from "../../src/engine/base/ids.ts";
 import { importSwitched, switchOn } from "../mutants/switched.ts";
 import { syncMutants } from "../mutants/table/sync.ts";
-import { marks, resumed, type Scene, stories } from "./mutant-scenarios.ts";
+import { marks, resumed, type Simulation, stories } from "./mutant-scenarios.ts";
 
 const switched = await importSwitched<{ stories: typeof stories }>(
   "test/sync/mutant-scenarios.ts",
@@ -30,13 +30,13 @@ describe("planted bugs", () => {
 
   test("the scenarios reach the cases that they test", () => {
     expect(marks(resumed(), "sync.resumed")).toBeGreaterThan(0);
-    const wrong = stories["sync.flag-off-unverified"]?.run() as Scene;
+    const wrong = stories["sync.flag-off-unverified"]?.run() as Simulation;
     expect(marks(wrong, "sync.mismatch")).toBeGreaterThan(0);
     expect(
-      marks(stories["sync.first-compared-early"]?.run() as Scene, "sync.first-later"),
+      marks(stories["sync.first-compared-early"]?.run() as Simulation, "sync.first-later"),
     ).toBeGreaterThan(0);
     expect(
-      marks(stories["sync.old-chunk-applied"]?.run() as Scene, "sync.foreign-chunk"),
+      marks(stories["sync.old-chunk-applied"]?.run() as Simulation, "sync.foreign-chunk"),
     ).toBeGreaterThan(0);
   });
 

@@ -12,7 +12,7 @@ import {
   versionIdOf,
 } from "../../../src/engine/s3/metadata/schema.ts";
 import { outcomeOf } from "../../../src/engine/sim/s3/replies.ts";
-import { S3Scene } from "../../../src/engine/sim/s3/scene.ts";
+import { S3Sim } from "../../../src/engine/sim/s3/simulation.ts";
 import { runFor } from "../../../src/engine/sim/world/steer.ts";
 import { DELETE, PLAIN } from "../master.ts";
 
@@ -31,7 +31,7 @@ const EXPIRES_ALL = {
 };
 
 /** Two versions of `k`, each retained for five days, under a rule that expires them after one. */
-class Vault extends S3Scene {
+class Vault extends S3Sim {
   private readonly named = { by: "", bucket: "vault", bucketId: 0 };
 
   constructor(nodeCount: number) {

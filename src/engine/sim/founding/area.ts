@@ -9,17 +9,17 @@ import { type Area, defineArea, traced, type Verb } from "../scenario/area.ts";
 import { markNames } from "../scenario/mark-names.ts";
 import { nodeAmong, type Words } from "../scenario/words.ts";
 import { profileNamed, syncConditions, syncExamples } from "../sync/area.ts";
-import { type PaxosScene, paxosVerbs } from "../sync/paxos-verbs.ts";
+import { type PaxosSim, paxosVerbs } from "../sync/paxos-verbs.ts";
 import { runNow } from "../world/steer.ts";
 import { FoundingCluster } from "./cluster.ts";
 import { runFoundingSeed } from "./seed.ts";
 
-type FoundingScene = PaxosScene & { readonly scenario: FoundingCluster };
+type FoundingSim = PaxosSim & { readonly scenario: FoundingCluster };
 
 const CHUNK_KEYS = 2_000;
 const PAXOS_VERBS = "kv put,kv get,write,answers,members,paxos status,diff,trace".split(",");
 
-function makeWorld(words: Words): FoundingScene {
+function makeWorld(words: Words): FoundingSim {
   const nodeCount = words.count("nodes", 3);
   const spareCount = words.count("spares", 0);
   const seed = words.count("seed", 1);
@@ -33,12 +33,12 @@ function makeWorld(words: Words): FoundingScene {
   return { world: scenario.world, scenario };
 }
 
-const nodeIn = ({ scenario }: FoundingScene, name: string): NodeId =>
+const nodeIn = ({ scenario }: FoundingSim, name: string): NodeId =>
   nodeAmong(scenario.nodeIds, name);
 
-function loseDisk(scene: FoundingScene, name: string): string[] {
-  const { scenario } = scene;
-  const id = nodeIn(scene, name);
+function loseDisk(sim: FoundingSim, name: string): string[] {
+  const { scenario } = sim;
+  const id = nodeIn(sim, name);
   if (scenario.isLastDisk(id))
     throw new EngineError("USAGE", `no other founder has a config: begin a new world instead`);
   return scenario.told(() => {
@@ -48,7 +48,7 @@ function loseDisk(scene: FoundingScene, name: string): string[] {
   });
 }
 
-const foundingVerbs: readonly Verb<FoundingScene>[] = [
+const foundingVerbs: readonly Verb<FoundingSim>[] = [
   {
     name: "disks",
     forms: [""],
@@ -63,10 +63,10 @@ const foundingVerbs: readonly Verb<FoundingScene>[] = [
     example: "lose-disk c",
     summary:
       "replace a node's disk by an empty one, or by a new copy of its prepared directory, and leave the node down",
-    run(scene, words) {
+    run(sim, words) {
       const name = words.text("node");
       words.done();
-      return loseDisk(scene, name);
+      return loseDisk(sim, name);
     },
   },
   {
@@ -74,12 +74,12 @@ const foundingVerbs: readonly Verb<FoundingScene>[] = [
     forms: ["NODE wipe"],
     example: "folder c wipe",
     summary: "the same as `lose-disk`, and then start the node",
-    run(scene, words) {
+    run(sim, words) {
       const name = words.text("node");
       if (!words.flag("wipe")) return null;
       words.done();
-      const lines = loseDisk(scene, name);
-      return [...lines, ...traced(scene.world, () => scene.world.startNode(name as NodeId))];
+      const lines = loseDisk(sim, name);
+      return [...lines, ...traced(sim.world, () => sim.world.startNode(name as NodeId))];
     },
   },
   {
@@ -88,9 +88,9 @@ const foundingVerbs: readonly Verb<FoundingScene>[] = [
     example: "twin b",
     summary:
       "start an empty node with the same name at the address x; with `listed`, its own --peers have that address",
-    run(scene, words) {
-      const { scenario } = scene;
-      const id = nodeIn(scene, words.text("node"));
+    run(sim, words) {
+      const { scenario } = sim;
+      const id = nodeIn(sim, words.text("node"));
       const listsItself = words.flag("listed");
       words.done();
       if (!scenario.hasAddress(id))
@@ -104,7 +104,7 @@ const foundingVerbs: readonly Verb<FoundingScene>[] = [
   },
 ];
 
-export const foundingArea: Area = defineArea<FoundingScene>({
+export const foundingArea: Area = defineArea<FoundingSim>({
   name: "founding",
   summary: "Empty nodes that found a cluster, join it and replace lost disks",
   example: "world founding nodes=3",
@@ -117,12 +117,12 @@ export const foundingArea: Area = defineArea<FoundingScene>({
       name: "CONFIGURED",
       summary:
         "CONFIGURED(a): the node has founded the cluster or was admitted, and has its config",
-      holds: (scene, name) => scene.scenario.dirOf(nodeIn(scene, name)).config !== null,
+      holds: (sim, name) => sim.scenario.dirOf(nodeIn(sim, name)).config !== null,
     },
     {
       name: "VOTING",
       summary: "VOTING(c): the node has a store, whose map names its disk",
-      holds: (scene, name) => scene.scenario.votes(nodeIn(scene, name)),
+      holds: (sim, name) => sim.scenario.votes(nodeIn(sim, name)),
     },
     ...syncConditions.filter(({ name }) => name === "LEADING" || name === "ANSWERED"),
   ],

@@ -13,14 +13,14 @@ import { changesAt, entryAt, type Source } from "../../kv/stored.ts";
 import { KV_KEY_BYTES_MAX } from "../../wire/paxos-messages.ts";
 import type { Condition, Verb } from "../scenario/area.ts";
 import type { Words } from "../scenario/words.ts";
-import { nodeOf, type PaxosScene, sendCommand } from "../sync/paxos-verbs.ts";
+import { nodeOf, type PaxosSim, sendCommand } from "../sync/paxos-verbs.ts";
 import type { ScriptedPaxos } from "../sync/scripted.ts";
 
 /** `kv events` prints at most this many of the newest revisions. */
 const SHOWN_MAX = 50;
 const NUMBER = /^\d{1,15}$/;
 
-export const revisionVerbs: readonly Verb<PaxosScene>[] = [
+export const revisionVerbs: readonly Verb<PaxosSim>[] = [
   {
     name: "kv txn",
     forms: ["--OPTION TEXT… [lease=ID] [at=NODE] [start]"],
@@ -57,7 +57,7 @@ export const revisionVerbs: readonly Verb<PaxosScene>[] = [
   },
 ];
 
-export const leaseEnded: Condition<PaxosScene> = {
+export const leaseEnded: Condition<PaxosSim> = {
   name: "ENDED",
   summary: "ENDED(1): there is a leader, and its store does not have that lease",
   holds({ scenario }, id) {

@@ -27,7 +27,7 @@ import { promotionVerbs } from "./promotion-verbs.ts";
 import { statusLine } from "./report.ts";
 import { ScriptedLog } from "./scripted.ts";
 import { runMergeSeed } from "./seed.ts";
-import { type MergeScene, mergeVerbs } from "./verbs.ts";
+import { type MergeSim, mergeVerbs } from "./verbs.ts";
 import { runWitnessSeed } from "./witness-seed.ts";
 import { witnessVerbs } from "./witness-verbs.ts";
 import type { WitnessShape } from "./witnesses.ts";
@@ -112,7 +112,7 @@ export function shapeOf(words: Words, absent: Roles): MergeShape {
 
 const makeWorld =
   (absent: Roles) =>
-  (words: Words): MergeScene => {
+  (words: Words): MergeSim => {
     const shape = shapeOf(words, absent);
     const size = words.count("size", 0);
     const seed = words.count("seed", 1);
@@ -126,7 +126,7 @@ const makeWorld =
     return { world: scenario.world, scenario };
   };
 
-export const mergeConditions: readonly Condition<MergeScene>[] = [
+export const mergeConditions: readonly Condition<MergeSim>[] = [
   {
     name: "signed",
     summary: "signed(100): a head of at least that size is final",
@@ -186,7 +186,7 @@ const spec = (
   summary: string,
   roles: Roles,
   example: string,
-): AreaSpec<MergeScene> => ({
+): AreaSpec<MergeSim> => ({
   name,
   summary,
   example,
@@ -218,7 +218,7 @@ export const logArea: Area = defineArea(
   spec("log", "the log on a single node that has every role", logRoles, "world log size=300"),
 );
 
-const promotable = (base: AreaSpec<MergeScene>): AreaSpec<MergeScene> => ({
+const promotable = (base: AreaSpec<MergeSim>): AreaSpec<MergeSim> => ({
   ...base,
   verbs: [...base.verbs, ...promotionVerbs],
   marks: markNames([...MARK_PREFIXES, "promote"]),

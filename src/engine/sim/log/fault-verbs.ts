@@ -16,7 +16,7 @@ import { type DiskImage, fileOf, flipBit, setFile } from "../world/disk.ts";
 import { runNow } from "../world/steer.ts";
 import { statusLine, told } from "./report.ts";
 import type { Knobs } from "./scripted.ts";
-import { type MergeScene, member } from "./verbs.ts";
+import { type MergeSim, member } from "./verbs.ts";
 
 /**
  * The default bit to flip: past the format and length bytes, where damage would be obvious, and within
@@ -24,7 +24,7 @@ import { type MergeScene, member } from "./verbs.ts";
  */
 const BIT = 24;
 
-export const mergeFaultVerbs: readonly Verb<MergeScene>[] = [
+export const mergeFaultVerbs: readonly Verb<MergeSim>[] = [
   {
     name: "knob",
     forms: [
@@ -32,7 +32,7 @@ export const mergeFaultVerbs: readonly Verb<MergeScene>[] = [
     ],
     example: "knob quorum=2",
     summary: "change settings on some or all nodes, which then restart",
-    run: (scene, words) => knob(scene, words),
+    run: (sim, words) => knob(sim, words),
   },
   {
     name: "liar",
@@ -70,15 +70,15 @@ export const mergeFaultVerbs: readonly Verb<MergeScene>[] = [
     example: "flip f entry=7",
     summary:
       "flip one bit in the row of an entry, a tile, or a storage node's entries from a sequence number on; the checksum detects it",
-    run: (scene, words) =>
-      damage(scene, words, (disk, key, bit) => flipBit(disk, "log", key, bit), "flipped"),
+    run: (sim, words) =>
+      damage(sim, words, (disk, key, bit) => flipBit(disk, "log", key, bit), "flipped"),
   },
   {
     name: "forge",
     forms: ["NODE entry=INDEX [bit=N]", "NODE tile=L/N [bit=N]", "NODE seq=FIRST [bit=N]"],
     example: "forge p entry=7",
     summary: "like flip, but with a matching checksum, so only hashing detects it",
-    run: (scene, words) => damage(scene, words, forged, "forged"),
+    run: (sim, words) => damage(sim, words, forged, "forged"),
   },
   {
     name: "file",
@@ -91,7 +91,7 @@ export const mergeFaultVerbs: readonly Verb<MergeScene>[] = [
     example: "file p merge/queue.a cut=10",
     summary:
       "damage a file: truncate it, replace text in it, overwrite it with one line, or remove it",
-    run: (scene, words) => file(scene, words),
+    run: (sim, words) => file(sim, words),
   },
   {
     name: "folder",
@@ -114,7 +114,7 @@ export const mergeFaultVerbs: readonly Verb<MergeScene>[] = [
   },
 ];
 
-function knob({ scenario }: MergeScene, words: Words): string[] {
+function knob({ scenario }: MergeSim, words: Words): string[] {
   const knobs: Knobs = {};
   for (const key of ["quorum", "backupquorum"])
     if (words.has(key)) knobs.backupquorum = words.count(key, 0);
@@ -142,7 +142,7 @@ type Damage = (disk: DiskImage, key: Uint8Array, bit: number) => DiskImage;
 
 /** Returns null if no log row is named, so that the general verb handles the call. */
 function damage(
-  { scenario }: MergeScene,
+  { scenario }: MergeSim,
   words: Words,
   change: Damage,
   done: string,
@@ -200,7 +200,7 @@ function forged(disk: DiskImage, key: Uint8Array, bit: number): DiskImage {
   };
 }
 
-function file({ scenario }: MergeScene, words: Words): string[] {
+function file({ scenario }: MergeSim, words: Words): string[] {
   const node = member(scenario.nodesByRole, words.text("node"), "node");
   const path = words.text("path");
   const old = fileOf(scenario.world.diskOf(node), path);

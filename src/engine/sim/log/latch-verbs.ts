@@ -5,9 +5,9 @@ import { latchFile, readLatch } from "../../log/merge/files.ts";
 import { unlatching } from "../../operations/log/unlatch.ts";
 import type { Verb } from "../scenario/area.ts";
 import { applyFlush } from "../world/disk.ts";
-import { type MergeScene, member } from "./verbs.ts";
+import { type MergeSim, member } from "./verbs.ts";
 
-export const latchVerbs: readonly Verb<MergeScene>[] = [
+export const latchVerbs: readonly Verb<MergeSim>[] = [
   {
     name: "latch",
     forms: ["[WHY]"],

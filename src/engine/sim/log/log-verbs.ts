@@ -28,13 +28,13 @@ import { DAEMON } from "../world/process.ts";
 import { runRepair } from "./repair.ts";
 import { shortened, told } from "./report.ts";
 import type { ScriptedLog } from "./scripted.ts";
-import { type MergeScene, member } from "./verbs.ts";
+import { type MergeSim, member } from "./verbs.ts";
 
 const TAIL_COUNT = 10;
 const TAIL_COUNT_MAX = 100;
 const CHUNK_BYTES = 8 * 1_024 * 1_024;
 
-export const logVerbs: readonly Verb<MergeScene>[] = [
+export const logVerbs: readonly Verb<MergeSim>[] = [
   {
     name: "log checkpoint",
     forms: ["[NODE] [size=N]"],

@@ -3,9 +3,9 @@
  */
 import type { Verb } from "../scenario/area.ts";
 import { DAEMON } from "../world/process.ts";
-import { type MergeScene, member, steps } from "./verbs.ts";
+import { type MergeSim, member, steps } from "./verbs.ts";
 
-export const promotionVerbs: readonly Verb<MergeScene>[] = [
+export const promotionVerbs: readonly Verb<MergeSim>[] = [
   {
     name: "merge promote",
     forms: ["NODE [quorum=N] [start]"],

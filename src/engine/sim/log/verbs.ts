@@ -11,7 +11,7 @@ import { leafHash } from "../../log/format/merkle.ts";
 import { certificatesOf } from "../../log/format/pem.ts";
 import { rows } from "../../log/merge/records.ts";
 import { stepKey } from "../../operations/log/merge-loop.ts";
-import type { Scene, Verb } from "../scenario/area.ts";
+import type { Simulation, Verb } from "../scenario/area.ts";
 import { reportError } from "../scenario/verbs.ts";
 import type { Words } from "../scenario/words.ts";
 import { type ClientCall, DAEMON } from "../world/process.ts";
@@ -21,13 +21,13 @@ import { explainLines, shortened, statusLines, stepLines, told } from "./report.
 import type { ScriptedLog } from "./scripted.ts";
 import { type MergeProcess, type MergeReply, resultOf } from "./world.ts";
 
-export type MergeScene = Scene & { readonly scenario: ScriptedLog };
+export type MergeSim = Simulation & { readonly scenario: ScriptedLog };
 
 /** Maximum rounds per verb. A scenario that needs more repeats the verb. */
 const ROUNDS_MAX = 100;
 const ENTRIES_MAX = 100_000;
 
-export const mergeVerbs: readonly Verb<MergeScene>[] = [
+export const mergeVerbs: readonly Verb<MergeSim>[] = [
   {
     name: "add",
     forms: [

@@ -3,7 +3,7 @@
  */
 import type { Verb } from "../scenario/area.ts";
 import type { Words } from "../scenario/words.ts";
-import { type MergeScene, member } from "./verbs.ts";
+import { type MergeSim, member } from "./verbs.ts";
 import { CONDUCTS, POLICIES, type Witnesses, witnessedBy } from "./witnesses.ts";
 
 function choice<T extends string>(words: Words, choices: readonly T[]): T {
@@ -14,21 +14,21 @@ function choice<T extends string>(words: Words, choices: readonly T[]): T {
   return found;
 }
 
-const witnessesOf = ({ scenario }: MergeScene): Witnesses => scenario.witnesses as Witnesses;
+const witnessesOf = ({ scenario }: MergeSim): Witnesses => scenario.witnesses as Witnesses;
 
-export const witnessVerbs: readonly Verb<MergeScene>[] = [
+export const witnessVerbs: readonly Verb<MergeSim>[] = [
   {
     name: "witness",
     forms: CONDUCTS.map((conduct) => `NODE ${conduct}`),
     example: "witness w1 garbled",
     summary:
       "let a witness answer correctly, repeat its previous answer now and then, or sign with a wrong key",
-    run(scene, words) {
-      const { ids, conducts } = witnessesOf(scene);
+    run(sim, words) {
+      const { ids, conducts } = witnessesOf(sim);
       const id = member(ids, words.text("node"), "witness");
       const conduct = choice(words, CONDUCTS);
       conducts.set(id, conduct);
-      return [`${id}: ${conduct}, has cosigned ${witnessedBy(scene.scenario.snapOf(id)).size}`];
+      return [`${id}: ${conduct}, has cosigned ${witnessedBy(sim.scenario.snapOf(id)).size}`];
     },
   },
   {
@@ -36,9 +36,9 @@ export const witnessVerbs: readonly Verb<MergeScene>[] = [
     forms: POLICIES.map((policy) => `NODE ${policy}`),
     example: "policy b unset",
     summary: "give a member the witness policy, one with `quorum none`, or none at all",
-    run(scene, words) {
-      const witnesses = witnessesOf(scene);
-      const id = member(scene.scenario.nodesByRole, words.text("node"), "node");
+    run(sim, words) {
+      const witnesses = witnessesOf(sim);
+      const id = member(sim.scenario.nodesByRole, words.text("node"), "node");
       const policy = choice(words, POLICIES);
       witnesses.policies.set(id, policy);
       witnesses.isWaived ||= policy === "none";

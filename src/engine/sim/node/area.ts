@@ -12,7 +12,7 @@ import { latchVerbs } from "../log/latch-verbs.ts";
 import { logVerbs } from "../log/log-verbs.ts";
 import { promotionVerbs } from "../log/promotion-verbs.ts";
 import { ScriptedLog } from "../log/scripted.ts";
-import { type MergeScene, mergeVerbs } from "../log/verbs.ts";
+import { type MergeSim, mergeVerbs } from "../log/verbs.ts";
 import type { MergeShape } from "../log/world.ts";
 import { dataDiskVerbs } from "../operations/disk-verbs.ts";
 import { doctorVerb, healthLines } from "../operations/health-verbs.ts";
@@ -24,13 +24,13 @@ import { operatorVerbs } from "../operations/verbs.ts";
 import { Trial, trialVerbs } from "../rehearse/verbs.ts";
 import { BLOCK_BYTES, s3Conditions, s3Verbs } from "../s3/area.ts";
 import { SimulatedAudit } from "../s3/audit.ts";
-import { S3Scene } from "../s3/scene.ts";
+import { S3Sim } from "../s3/simulation.ts";
 import {
   type Area,
   type AreaSpec,
   type Condition,
   defineArea,
-  type Scene,
+  type Simulation,
   type Verb,
 } from "../scenario/area.ts";
 import { markNames } from "../scenario/mark-names.ts";
@@ -44,23 +44,23 @@ import {
   syncExamples,
   syncTransitions,
 } from "../sync/area.ts";
-import { type PaxosScene, paxosVerbs } from "../sync/paxos-verbs.ts";
+import { type PaxosSim, paxosVerbs } from "../sync/paxos-verbs.ts";
 import { ScriptedPaxos } from "../sync/scripted.ts";
 import { syncVerbs } from "../sync/verbs.ts";
 import { SCENARIO_LIMITS, volumeConditions, volumeVerbs } from "../volume/area.ts";
 import { DRAFT_FORM, draftOf } from "../volume/operator-verbs.ts";
-import { ScriptedVolumes, type VolumeScene } from "../volume/scripted.ts";
+import { ScriptedVolumes, type VolumeSim } from "../volume/scripted.ts";
 import { runAuditSeed } from "./audit-seed.ts";
 import { auditVerb } from "./audit-verb.ts";
 import { ALL_MESSAGES } from "./cluster.ts";
 import { wholeNodeLogVerbs } from "./log-verbs.ts";
 import { runNodeSeed } from "./seed.ts";
 
-export type NodeScene = Scene & {
-  readonly store: PaxosScene;
-  readonly log: MergeScene;
-  readonly volumes: VolumeScene;
-  readonly s3: S3Scene;
+export type NodeSim = Simulation & {
+  readonly store: PaxosSim;
+  readonly log: MergeSim;
+  readonly volumes: VolumeSim;
+  readonly s3: S3Sim;
   readonly audit: SimulatedAudit;
   readonly auto: LogAutomation;
   readonly operations: Operations;
@@ -76,7 +76,7 @@ const LEFT_OUT = ["member", "folder", "register", "log init"];
 /** These verbs are replaced: `trace` and `ANSWERED` cover all services, and whole nodes run the real commands. */
 const REPLACED = ["trace", "ANSWERED", "log scrub", "lose-disk"];
 
-function makeWorld(words: Words): NodeScene {
+function makeWorld(words: Words): NodeSim {
   const { min, max } = NODE_COUNTS;
   const nodeCount = words.count("nodes", min);
   const seed = words.count("seed", 1);
@@ -99,7 +99,7 @@ function makeWorld(words: Words): NodeScene {
   const shape = logShapeOf(words, nodeIds, primary);
   words.done();
   world.trace.recording = false;
-  const s3 = new S3Scene({ paxos, settings: { blockBytes: BLOCK_BYTES } });
+  const s3 = new S3Sim({ paxos, settings: { blockBytes: BLOCK_BYTES } });
   const volumes = new ScriptedVolumes({ paxos, limits: SCENARIO_LIMITS });
   s3.cluster.begin();
   placeInZones(world, nodeIds, zones);
@@ -146,19 +146,19 @@ const isTaken = ({ name }: { name: string }): boolean =>
 
 const verbsOf = <Name extends PartName>(
   part: Name,
-  verbs: readonly Verb<NodeScene[Name]>[],
-): Verb<NodeScene>[] =>
+  verbs: readonly Verb<NodeSim[Name]>[],
+): Verb<NodeSim>[] =>
   verbs.filter(isTaken).map((verb) => ({
     ...verb,
     service: SERVICE_OF[part],
-    run: (scene, words) => verb.run(scene[part], words),
+    run: (sim, words) => verb.run(sim[part], words),
   }));
 
 const conditionsOf = <Name extends PartName>(
   part: Name,
-  conditions: readonly Condition<NodeScene[Name]>[],
-): Condition<NodeScene>[] =>
-  conditions.map((each) => ({ ...each, holds: (scene, text) => each.holds(scene[part], text) }));
+  conditions: readonly Condition<NodeSim[Name]>[],
+): Condition<NodeSim>[] =>
+  conditions.map((each) => ({ ...each, holds: (sim, text) => each.holds(sim[part], text) }));
 
 /** The store's verbs get other names where the volume uses the same ones: `write` and `trim`. */
 const storeVerbs = paxosVerbs.map((verb) =>
@@ -189,13 +189,13 @@ const conditions = [
   ...conditionsOf("s3", s3Conditions),
 ];
 
-const answered: Condition<NodeScene> = {
+const answered: Condition<NodeSim> = {
   name: "ANSWERED",
   summary: "ANSWERED: no client waits",
-  holds: (scene) => conditions.every((each) => each.name !== "ANSWERED" || each.holds(scene, "")),
+  holds: (sim) => conditions.every((each) => each.name !== "ANSWERED" || each.holds(sim, "")),
 };
 
-const trace: Verb<NodeScene> = {
+const trace: Verb<NodeSim> = {
   name: "trace",
   forms: ["on|off"],
   example: "trace on",
@@ -215,7 +215,7 @@ function status({
   volumes: { scenario: volumes },
   s3,
   operations,
-}: NodeScene): string[] {
+}: NodeSim): string[] {
   const open = s3.cluster.ids.filter((id) => s3.cluster.isGateOpen(id));
   return [
     store.scenario.statusLine(),
@@ -226,7 +226,7 @@ function status({
   ];
 }
 
-export const nodeSpec: AreaSpec<NodeScene> = {
+export const nodeSpec: AreaSpec<NodeSim> = {
   name: "node",
   summary: "whole nodes: the store, the log, a volume and S3 together",
   example: "world node nodes=3 keep=10",

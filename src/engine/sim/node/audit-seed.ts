@@ -14,8 +14,8 @@ import { PaxosCluster } from "../paxos/world.ts";
 import { SimulatedAudit } from "../s3/audit.ts";
 import { inBucket, NO_ATTRIBUTES } from "../s3/clients.ts";
 import { outcomeOf } from "../s3/replies.ts";
-import { S3Scene } from "../s3/scene.ts";
 import { drawSettings, s3Part } from "../s3/seed.ts";
+import { S3Sim } from "../s3/simulation.ts";
 import type { SeedOptions, SeedReport } from "../scenario/area.ts";
 import { runSeed, type SeedPart } from "../seeds/seed-run.ts";
 import { drawMembers, SyncPart } from "../sync/seed.ts";
@@ -51,7 +51,7 @@ export function runAuditSeed(seed: number, how: SeedOptions = {}): SeedReport {
 function auditParts(seed: number, rng: Prng, paxos: PaxosCluster): SeedPart {
   const { world, nodeIds } = paxos;
   const { checkers } = new SyncPart({ seed, rng, cluster: paxos, isAlone: false });
-  const s3 = new S3Scene({ paxos, settings: drawSettings(rng) });
+  const s3 = new S3Sim({ paxos, settings: drawSettings(rng) });
   const table = s3Part(s3, rng);
   const log = new MergeRun({
     seed,
@@ -108,7 +108,7 @@ function auditParts(seed: number, rng: Prng, paxos: PaxosCluster): SeedPart {
 }
 
 /** An empty object that the next expiry pass deletes. The clients' checkers do not know it. */
-function putExpired({ clients }: S3Scene, via: NodeId, key: string): void {
+function putExpired({ clients }: S3Sim, via: NodeId, key: string): void {
   const data = { etag: "empty", chunk: null, digests: [{ size: 0, sha256: hashOf(utf8("")) }] };
   const conditions = { ifMatch: null, ifNoneMatch: null };
   clients.operate(via, `put ${key}`, function* (node) {

@@ -5,14 +5,14 @@ import { EngineError } from "../../base/errors.ts";
 import { hashOf, openLeaf, parseRecord } from "../../s3/audit/record.ts";
 import { bucketNamed, outcomes } from "../s3/area.ts";
 import type { SimulatedAudit } from "../s3/audit.ts";
-import type { S3Scene } from "../s3/scene.ts";
-import type { Scene, Verb } from "../scenario/area.ts";
+import type { S3Sim } from "../s3/simulation.ts";
+import type { Simulation, Verb } from "../scenario/area.ts";
 
-type AuditScene = Scene & { readonly s3: S3Scene; readonly audit: SimulatedAudit };
+type AuditSim = Simulation & { readonly s3: S3Sim; readonly audit: SimulatedAudit };
 
 const short = (hash: string): string => `${hash.slice(0, 8)}…`;
 
-function recordLines({ s3: { cluster }, audit }: AuditScene, bucket: string): string[] {
+function recordLines({ s3: { cluster }, audit }: AuditSim, bucket: string): string[] {
   const rows = cluster.rowsAt(cluster.newest());
   const lines = (rows === null ? [] : audit.records(rows, bucket)).flatMap((text) => {
     const record = parseRecord(text);
@@ -27,7 +27,7 @@ function recordLines({ s3: { cluster }, audit }: AuditScene, bucket: string): st
   ];
 }
 
-function leafLines({ s3: { cluster }, audit }: AuditScene): string[] {
+function leafLines({ s3: { cluster }, audit }: AuditSim): string[] {
   const node = cluster.newest();
   const lines = audit.entries(node, cluster.snapOf(node)).flatMap((entry, index) => {
     const leaf = openLeaf(entry);
@@ -38,15 +38,15 @@ function leafLines({ s3: { cluster }, audit }: AuditScene): string[] {
   return lines.length === 0 ? [`${node} has published no leaf`] : lines;
 }
 
-export const auditVerb: Verb<AuditScene> = {
+export const auditVerb: Verb<AuditSim> = {
   name: "audit",
   service: "s3",
   forms: ["on|records|leaves|check [start] [bucket=docs]"],
   example: "audit on",
   summary:
     "make a bucket audited, show its records or their leaves in the log, or check one against the other",
-  run(scene, words) {
-    const { s3, audit } = scene;
+  run(sim, words) {
+    const { s3, audit } = sim;
     const step = words.text("step");
     const bucket = bucketNamed(s3, words.key("bucket"));
     const isStarted = words.endsWithStart();
@@ -57,8 +57,8 @@ export const auditVerb: Verb<AuditScene> = {
         "NOT_FOUND",
         `${bucket} is not audited; try \`s3 bucket audit ${bucket}\``,
       );
-    if (step === "records") return recordLines(scene, bucket);
-    if (step === "leaves") return leafLines(scene);
+    if (step === "records") return recordLines(sim, bucket);
+    if (step === "leaves") return leafLines(sim);
     const asked = audit[step === "on" ? "begin" : "check"](s3.cluster.newest(), bucket);
     return outcomes(s3, [asked], isStarted).map((line) =>
       line.replace(/ yet$/, "$&; `run 2s` sends the leaves, and `round` puts them in the log"),

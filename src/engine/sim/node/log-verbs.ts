@@ -12,32 +12,32 @@ import { scrubCodeOf, scrubLines, scrubLogs, scrubModeOf } from "../../operation
 import { askMerge, primaryIn } from "../../operations/log/view.ts";
 import type { LogAutomation } from "../log/automation.ts";
 import { shortened, stepLines } from "../log/report.ts";
-import type { MergeScene } from "../log/verbs.ts";
+import type { MergeSim } from "../log/verbs.ts";
 import { resultOf } from "../log/world.ts";
 import { adminNodeOf } from "../operations/admin-transport.ts";
-import { type OperatedScene, runCommand } from "../operations/verbs.ts";
+import { type OperatedSim, runCommand } from "../operations/verbs.ts";
 import type { Trial } from "../rehearse/verbs.ts";
 import type { Verb } from "../scenario/area.ts";
 import { nodeAmong, type Words } from "../scenario/words.ts";
 
-type LogScene = OperatedScene & {
-  readonly log: MergeScene;
+type LogSim = OperatedSim & {
+  readonly log: MergeSim;
   readonly auto: LogAutomation;
   readonly trial: Trial;
 };
 
-function scrub(scene: LogScene, words: Words): string[] {
-  const { paxos } = scene.operations.services;
+function scrub(sim: LogSim, words: Words): string[] {
+  const { paxos } = sim.operations.services;
   const isYes = (key: string): boolean => words.oneOf(key, ["yes", "no"], "no") === "yes";
   const options = { repair: isYes("repair"), rebuild: isYes("rebuild") };
   const name = words.key("node") ?? words.next(/^(?!start$).+$/) ?? undefined;
   const id = name === undefined ? null : nodeAmong(paxos.nodeIds, name);
   const mode = scrubModeOf(name, options);
   if (id !== null && !paxos.isUp(id)) throw new EngineError("UNAVAILABLE", `${id} is down`);
-  return runCommand(scene, words, function* (deps) {
+  return runCommand(sim, words, function* (deps) {
     const rows = (yield* scrubLogs(deps, id && adminNodeOf(id), mode)) ?? [];
     const lines = rows.flatMap(scrubLines);
-    scene.world.trace.report(scrubCodeOf(rows), lines.join("; "));
+    sim.world.trace.report(scrubCodeOf(rows), lines.join("; "));
     return lines;
   });
 }
@@ -47,37 +47,37 @@ const PROMOTE_MS = 120_000;
 /** A world reads no key file, and accepts any key as the log's. */
 const ANY_KEY: KeyDelivery = { check: () => {}, deliver: () => atOnce(() => "00".repeat(32)) };
 
-function promote(scene: LogScene, words: Words): string[] {
-  const id = nodeAmong(scene.log.scenario.nodeIds, words.text("node"));
+function promote(sim: LogSim, words: Words): string[] {
+  const id = nodeAmong(sim.log.scenario.nodeIds, words.text("node"));
   const backupquorum = words.has("quorum") ? words.count("quorum") : undefined;
   const isKeyGiven = words.key("key") !== null;
   // Earlier releases promoted here without a key, so the verb assumes one. Only its status matches the
   // real command.
-  const isKeyAssumed = !isKeyGiven && !scene.log.scenario.keyHolders.has(id);
+  const isKeyAssumed = !isKeyGiven && !sim.log.scenario.keyHolders.has(id);
   const key = isKeyGiven || isKeyAssumed ? ANY_KEY : null;
   function* command(deps: CommandDeps): Task<string[]> {
     if (isKeyAssumed) {
       const caveat = `${id} has no log.key: the real command needs --key, which is assumed here`;
-      deps.terminal.note(scene.world.trace.report("NOT_FOUND", caveat));
+      deps.terminal.note(sim.world.trace.report("NOT_FOUND", caveat));
     }
-    if (isKeyGiven) scene.trial.gaps.push("whether the file of --key holds the log's key");
+    if (isKeyGiven) sim.trial.gaps.push("whether the file of --key holds the log's key");
     const done = yield* promoteLog(deps, { node: adminNodeOf(id), backupquorum, key });
     return done === null ? [] : [promotionText(done)];
   }
-  return runCommand(scene, words, command, PROMOTE_MS);
+  return runCommand(sim, words, command, PROMOTE_MS);
 }
 
-function explainBurn(scene: LogScene, words: Words): string[] | null {
+function explainBurn(sim: LogSim, words: Words): string[] | null {
   const names = words.key("burn");
   if (names === null) return null;
-  return runCommand(scene, words, function* (deps) {
+  return runCommand(sim, words, function* (deps) {
     const view = yield* askMerge(deps);
     const burned = burn(view, primaryIn(view), burnedNodes(names, view));
     return burnText(burned, view.primary ?? "primary").split("\n");
   });
 }
 
-function giveUp({ log: { scenario } }: LogScene, words: Words): string[] {
+function giveUp({ log: { scenario } }: LogSim, words: Words): string[] {
   words.done();
   const lines: string[] = [];
   const giving = giveUpLost({
@@ -98,7 +98,7 @@ function giveUp({ log: { scenario } }: LogScene, words: Words): string[] {
   return lines;
 }
 
-export const wholeNodeLogVerbs: readonly Verb<LogScene>[] = [
+export const wholeNodeLogVerbs: readonly Verb<LogSim>[] = [
   {
     name: "auto",
     service: "log",

@@ -16,8 +16,8 @@ import { Members } from "../operations/members.ts";
 import { Operations } from "../operations/operations.ts";
 import { OperatorPart } from "../operations/seed-part.ts";
 import { PaxosCluster } from "../paxos/world.ts";
-import { S3Scene } from "../s3/scene.ts";
 import { drawSettings, s3Part } from "../s3/seed.ts";
+import { S3Sim } from "../s3/simulation.ts";
 import type { SeedOptions, SeedReport } from "../scenario/area.ts";
 import { drawClockRates, healNode, runSeed, type SeedPart } from "../seeds/seed-run.ts";
 import { drawMembers, SyncPart } from "../sync/seed.ts";
@@ -66,7 +66,7 @@ export function runNodeSeed(seed: number, how: SeedOptions = {}): SeedReport {
 function allParts(seed: number, rng: Prng, paxos: PaxosCluster): SeedPart {
   const { world, nodeIds } = paxos;
   const store = new SyncPart({ seed, rng, cluster: paxos, isAlone: false });
-  const s3 = new S3Scene({ paxos, settings: drawSettings(rng) });
+  const s3 = new S3Sim({ paxos, settings: drawSettings(rng) });
   const volumes = new VolumeCluster({
     paxos,
     limits: drawLimits(rng),

@@ -5,12 +5,12 @@ import { EngineError } from "../../base/errors.ts";
 import type { Task } from "../../host/task.ts";
 import type { CommandDeps } from "../../operations/deps.ts";
 import { DRIVE_ACTIONS, isOwnDir } from "../host/drives.ts";
-import type { S3Scene } from "../s3/scene.ts";
+import type { S3Sim } from "../s3/simulation.ts";
 import { sealedIn } from "../s3/stored.ts";
 import type { Verb } from "../scenario/area.ts";
 import { nodeAmong } from "../scenario/words.ts";
 import { adminNodeOf } from "./admin-transport.ts";
-import { type OperatedScene, runCommand } from "./verbs.ts";
+import { type OperatedSim, runCommand } from "./verbs.ts";
 
 export function* useDisk(deps: CommandDeps, id: string, dir: string): Task<string[]> {
   const asked = { body: { dir } };
@@ -18,7 +18,7 @@ export function* useDisk(deps: CommandDeps, id: string, dir: string): Task<strin
   return [`${id} uses ${disk.dir}`];
 }
 
-export const dataDiskVerbs: readonly Verb<OperatedScene & { readonly s3: S3Scene }>[] = [
+export const dataDiskVerbs: readonly Verb<OperatedSim & { readonly s3: S3Sim }>[] = [
   {
     name: "data-disk",
     forms: [`NODE DIR ${DRIVE_ACTIONS.join("|")}`],
@@ -53,12 +53,12 @@ export const dataDiskVerbs: readonly Verb<OperatedScene & { readonly s3: S3Scene
     forms: ["NODE DIR [timeout=10s] [start]"],
     example: "node use-disk b /mnt/disk1",
     summary: "use a data disk that was replaced, or that has failed",
-    run(scene, words) {
-      const { world, nodeIds } = scene.store.scenario;
+    run(sim, words) {
+      const { world, nodeIds } = sim.store.scenario;
       const id = nodeAmong(nodeIds, words.text("node"));
       const typed = words.text("dir");
       const dir = typed.startsWith("/") ? world.drivesOf(id).dirOf(typed) : typed;
-      return runCommand(scene, words, (deps) => useDisk(deps, id, dir));
+      return runCommand(sim, words, (deps) => useDisk(deps, id, dir));
     },
   },
 ];

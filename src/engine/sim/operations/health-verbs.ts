@@ -5,7 +5,7 @@ import { reservedText, slowAdvice, slowLine } from "../../health/overview.ts";
 import type { Verb } from "../scenario/area.ts";
 import { assessWorld, findingsOfWorld, NOT_SIMULATED } from "./assessment.ts";
 import type { Operations } from "./operations.ts";
-import type { OperatedScene } from "./verbs.ts";
+import type { OperatedSim } from "./verbs.ts";
 
 export const problemLine = (text: string): string => `problem: ${text}`;
 
@@ -27,7 +27,7 @@ export function healthLines(operations: Operations): string[] {
   ];
 }
 
-export const doctorVerb: Verb<OperatedScene> = {
+export const doctorVerb: Verb<OperatedSim> = {
   name: "doctor",
   forms: [""],
   example: "doctor",

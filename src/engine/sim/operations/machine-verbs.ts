@@ -10,7 +10,7 @@ import { reportError } from "../scenario/verbs.ts";
 import { nodeAmong, type Words } from "../scenario/words.ts";
 import { runFor, runNow } from "../world/steer.ts";
 import { assessWorld } from "./assessment.ts";
-import type { MemberScene } from "./member-verbs.ts";
+import type { MemberSim } from "./member-verbs.ts";
 
 /** A supervisor kills a node that has not stopped within this time. */
 const STOP_MS = 30_000;
@@ -20,7 +20,7 @@ const WAIT_MS = 120_000;
 const POLL_MS = 250;
 
 /** `all` leaves out the nodes whose real disks the world lacks. */
-function nodesIn({ store: { scenario } }: MemberScene, words: Words): NodeId[] {
+function nodesIn({ store: { scenario } }: MemberSim, words: Words): NodeId[] {
   const names = [words.text("node"), ...words.rest()];
   words.done();
   const isAll = names.join() === "all" && !scenario.nodeIds.some((id) => id === "all");
@@ -29,7 +29,7 @@ function nodesIn({ store: { scenario } }: MemberScene, words: Words): NodeId[] {
   return names.map((name) => nodeAmong(scenario.world.nodeIds(), name));
 }
 
-function stop({ world, operations, store }: MemberScene, ids: readonly NodeId[]): string[] {
+function stop({ world, operations, store }: MemberSim, ids: readonly NodeId[]): string[] {
   return ids.map((id) => {
     const node = store.scenario.nodeIds.includes(id) ? operations.nodeAt(id) : null;
     const handover = node?.start("stop", attempt(operations.handOver(node)));
@@ -40,7 +40,7 @@ function stop({ world, operations, store }: MemberScene, ids: readonly NodeId[])
 }
 
 /** Returns the trace of the start. The verb fails if a real node would not run. */
-function start({ store: { scenario }, members }: MemberScene, ids: readonly NodeId[]): string[] {
+function start({ store: { scenario }, members }: MemberSim, ids: readonly NodeId[]): string[] {
   const { world } = scenario;
   const stopped = ids.filter((id) => !scenario.isUp(id));
   const lines = traced(world, () => {
@@ -68,12 +68,12 @@ function start({ store: { scenario }, members }: MemberScene, ids: readonly Node
 const briefly = (lines: readonly string[]): string[] =>
   lines.filter((line) => /: (starts|halts|exits|cannot start)/.test(line));
 
-function unhealthyText({ operations }: MemberScene): string | null {
+function unhealthyText({ operations }: MemberSim): string | null {
   const { state, problems } = assessWorld(operations).overview;
   return state === "healthy" ? null : `the cluster is ${state}: ${problems.join("; ")}`;
 }
 
-function emptyingText({ operations, store }: MemberScene): string | null {
+function emptyingText({ operations, store }: MemberSim): string | null {
   const isDone = (id: NodeId): boolean | undefined =>
     operations
       .nodeAt(id)
@@ -83,8 +83,8 @@ function emptyingText({ operations, store }: MemberScene): string | null {
   return busy === undefined ? null : `${busy} is down, or still emptying a disk`;
 }
 
-function wait(scene: MemberScene, words: Words): string[] {
-  const { world, trial } = scene;
+function wait(sim: MemberSim, words: Words): string[] {
+  const { world, trial } = sim;
   words.flag("until");
   const isForHealth = words.either("healthy", "emptied");
   const timeoutMs = words.ms("timeout", WAIT_MS);
@@ -93,7 +93,7 @@ function wait(scene: MemberScene, words: Words): string[] {
   const obstacleIn = isForHealth ? unhealthyText : emptyingText;
   // A node must first notice that its list of disks has changed.
   if (!isForHealth) runFor(world, 2 * CHECK_DISKS_MS);
-  for (let obstacle = obstacleIn(scene); obstacle !== null; obstacle = obstacleIn(scene)) {
+  for (let obstacle = obstacleIn(sim); obstacle !== null; obstacle = obstacleIn(sim)) {
     if (world.nowMs - startMs >= timeoutMs)
       return [reportError(world, "TIMEOUT", `after ${timeoutMs} ms, ${obstacle}`)];
     runFor(world, POLL_MS);
@@ -105,16 +105,16 @@ function wait(scene: MemberScene, words: Words): string[] {
 
 const NODES_FORMS = ["NODE…", "all"];
 
-export const machineVerbs: readonly Verb<MemberScene>[] = [
+export const machineVerbs: readonly Verb<MemberSim>[] = [
   {
     name: "start",
     forms: NODES_FORMS,
     example: "start all",
     summary: "start nodes; one that starts from settings rejoins by itself after `lose-disk`",
-    run(scene, words) {
+    run(sim, words) {
       const isAll = words.peek("node") === "all";
-      const ids = nodesIn(scene, words);
-      const lines = start(scene, ids);
+      const ids = nodesIn(sim, words);
+      const lines = start(sim, ids);
       return isAll || ids.length > 1 ? briefly(lines) : lines;
     },
   },
@@ -123,18 +123,18 @@ export const machineVerbs: readonly Verb<MemberScene>[] = [
     forms: NODES_FORMS,
     example: "stop b",
     summary: "stop nodes as SIGTERM does: each hands its duties over first",
-    run: (scene, words) => stop(scene, nodesIn(scene, words)),
+    run: (sim, words) => stop(sim, nodesIn(sim, words)),
   },
   {
     name: "restart",
     forms: NODES_FORMS,
     example: "restart b",
     summary: "stop nodes, and start them again",
-    run(scene, words) {
-      const ids = nodesIn(scene, words);
-      const stopped = stop(scene, ids);
-      runFor(scene.world, RESTART_MS);
-      return [...stopped, ...briefly(start(scene, ids))];
+    run(sim, words) {
+      const ids = nodesIn(sim, words);
+      const stopped = stop(sim, ids);
+      runFor(sim.world, RESTART_MS);
+      return [...stopped, ...briefly(start(sim, ids))];
     },
   },
   {

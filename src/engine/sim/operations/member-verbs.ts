@@ -9,25 +9,25 @@ import type { Trial } from "../rehearse/verbs.ts";
 import type { Verb } from "../scenario/area.ts";
 import { nodeAmong } from "../scenario/words.ts";
 import type { Members } from "./members.ts";
-import { type OperatedScene, runCommand } from "./verbs.ts";
+import { type OperatedSim, runCommand } from "./verbs.ts";
 
-export type MemberScene = OperatedScene & {
+export type MemberSim = OperatedSim & {
   readonly auto: LogAutomation;
   readonly members: Members;
   readonly trial: Trial;
 };
 
-export const memberVerbs: readonly Verb<MemberScene>[] = [
+export const memberVerbs: readonly Verb<MemberSim>[] = [
   {
     name: "node add",
     forms: ["NODE [--no-vote] [timeout=10s] [start]"],
     example: "node add d",
     summary: "invite a new member, and start it on a machine of its own",
-    run(scene, words) {
+    run(sim, words) {
       const votes = !words.option("no-vote");
       const id = words.node("node");
-      return runCommand(scene, words, function* (deps) {
-        yield* scene.members.add(deps, id, votes);
+      return runCommand(sim, words, function* (deps) {
+        yield* sim.members.add(deps, id, votes);
         return [
           `${id} is invited and runs, and ${votes ? "votes" : "serves"} once it has the store`,
         ];
@@ -40,17 +40,17 @@ export const memberVerbs: readonly Verb<MemberScene>[] = [
     example: "node remove c",
     summary:
       "move a member's roles and data to the others, remove it, stop it and delete its directory",
-    run(scene, words) {
+    run(sim, words) {
       const acceptsLoss = words.option("accept-loss");
       const lowerQuorums = words.option("lower-quorums");
       const isCancel = words.option("cancel");
       const id = words.node("node");
-      return runCommand(scene, words, function* (deps) {
+      return runCommand(sim, words, function* (deps) {
         if (isCancel) {
           yield* keepMember(deps, id);
           return [keptText(id)];
         }
-        yield* scene.members.remove(deps, { id, acceptsLoss, lowerQuorums });
+        yield* sim.members.remove(deps, { id, acceptsLoss, lowerQuorums });
         return [`${id} is no longer a member; it is stopped, and its directory is deleted`];
       });
     },
@@ -60,12 +60,12 @@ export const memberVerbs: readonly Verb<MemberScene>[] = [
     forms: ["NODE add|remove ROLE [--lower-quorums] [timeout=10s] [start]"],
     example: "node role c remove storage",
     summary: "give a member the role secondary, storage or frontend in the log, or take it away",
-    run(scene, words) {
+    run(sim, words) {
       const lowerQuorums = words.option("lower-quorums");
       const id = words.text("node");
       const edit = roleEditOf(words.text("action"), words.text("role"));
-      return runCommand(scene, words, function* (deps) {
-        return [rolesText(yield* scene.auto.during(changeRole(deps, id, edit, lowerQuorums)))];
+      return runCommand(sim, words, function* (deps) {
+        return [rolesText(yield* sim.auto.during(changeRole(deps, id, edit, lowerQuorums)))];
       });
     },
   },
@@ -74,16 +74,15 @@ export const memberVerbs: readonly Verb<MemberScene>[] = [
     forms: ["NODE [--dir DIR] [timeout=10s] [start]"],
     example: "node replace c",
     summary: "give a stopped member an empty disk in place of what it has, and start it",
-    run(scene, words) {
-      const { paxos, log } = scene.operations.services;
+    run(sim, words) {
+      const { paxos, log } = sim.operations.services;
       words.optionValue("dir");
       const id = nodeAmong(paxos.nodeIds, words.text("node"));
-      return runCommand(scene, words, function* (deps) {
-        yield* scene.members.replace(deps, id);
+      return runCommand(sim, words, function* (deps) {
+        yield* sim.members.replace(deps, id);
         const signs = `${id} fetches the log and signs again; the real command first needs your saved log.key in its directory`;
         const caveats = log.register()?.primary === id ? [signs] : [];
-        if (caveats.length > 0)
-          scene.trial.assume(`a saved log.key for ${id}, which signs the log`);
+        if (caveats.length > 0) sim.trial.assume(`a saved log.key for ${id}, which signs the log`);
         return [`${id} runs with an empty disk, and votes once it has the store`, ...caveats];
       });
     },

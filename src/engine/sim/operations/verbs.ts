@@ -10,21 +10,24 @@ import { cancelDrain, cancelledText, drain, drainedText } from "../../operations
 import { finalizeCluster } from "../../operations/finalize.ts";
 import { attempt } from "../../operations/tasks.ts";
 import { setZone, zoneText } from "../../operations/zones.ts";
-import type { Scene, Verb } from "../scenario/area.ts";
+import type { Simulation, Verb } from "../scenario/area.ts";
 import { reportError } from "../scenario/verbs.ts";
 import { nodeAmong, type Words } from "../scenario/words.ts";
-import type { PaxosScene } from "../sync/paxos-verbs.ts";
+import type { PaxosSim } from "../sync/paxos-verbs.ts";
 import { adminNodeOf } from "./admin-transport.ts";
 import { COMMAND_MS, type Operations } from "./operations.ts";
 
-export type OperatedScene = Scene & { readonly store: PaxosScene; readonly operations: Operations };
+export type OperatedSim = Simulation & {
+  readonly store: PaxosSim;
+  readonly operations: Operations;
+};
 
 /**
  * Runs a command to its end. Returns the marks on the way, its notes, and the lines of its result. With
  * `start`, the command goes on while time passes, and its last line becomes a line of the trace.
  */
 export function runCommand(
-  { store, operations, world }: OperatedScene,
+  { store, operations, world }: OperatedSim,
   words: Words,
   task: (deps: CommandDeps) => Task<readonly string[]>,
   usualTimeoutMs = COMMAND_MS,
@@ -50,16 +53,16 @@ export function runCommand(
   });
 }
 
-export const operatorVerbs: readonly Verb<OperatedScene>[] = [
+export const operatorVerbs: readonly Verb<OperatedSim>[] = [
   {
     name: "node drain",
     forms: ["NODE [cancel] [timeout=10s] [start]"],
     example: "node drain b",
     summary: "wait until the others can do without a node, reserve it, and hand its duties over",
-    run(scene, words) {
-      const node = adminNodeOf(nodeAmong(scene.store.scenario.nodeIds, words.text("node")));
+    run(sim, words) {
+      const node = adminNodeOf(nodeAmong(sim.store.scenario.nodeIds, words.text("node")));
       const isCancel = words.flag("cancel");
-      return runCommand(scene, words, function* (deps) {
+      return runCommand(sim, words, function* (deps) {
         if (isCancel) return [cancelledText(yield* cancelDrain(deps, node))];
         return [drainedText(yield* drain(deps, node))];
       });
@@ -70,10 +73,10 @@ export const operatorVerbs: readonly Verb<OperatedScene>[] = [
     forms: ["NODE ZONE [timeout=10s] [start]", "NODE clear=yes [timeout=10s] [start]"],
     example: "node zone b rack-2",
     summary: "say which rack or site a member is in",
-    run(scene, words) {
+    run(sim, words) {
       const id = words.text("node");
       const zone = words.oneOf("clear", ["yes", "no"], "no") === "yes" ? "" : words.text("zone");
-      return runCommand(scene, words, function* (deps) {
+      return runCommand(sim, words, function* (deps) {
         yield* setZone(deps, id, zone);
         return [zoneText(id, zone)];
       });
@@ -84,8 +87,8 @@ export const operatorVerbs: readonly Verb<OperatedScene>[] = [
     forms: ["[timeout=10s]"],
     example: "node finalize",
     summary: "end an upgrade: use the new formats, and give up the earlier release",
-    run: (scene, words) =>
-      runCommand(scene, words, function* (deps) {
+    run: (sim, words) =>
+      runCommand(sim, words, function* (deps) {
         const result = yield* finalizeCluster(deps);
         return [
           result?.wasFinalized ? "the cluster is already finalized" : "the upgrade is finalized",

@@ -9,7 +9,7 @@ import { type Area, defineArea, type Verb } from "../scenario/area.ts";
 import { bytesOf } from "../volume/io-verbs.ts";
 import { watchAssumptions } from "./assumptions.ts";
 import { withCaveats } from "./caveats.ts";
-import { type RealScene, realSceneOf, WRITTEN_BYTES_MAX } from "./scene.ts";
+import { type RealSim, realSimOf, WRITTEN_BYTES_MAX } from "./simulation.ts";
 import { realStatus } from "./status.ts";
 import { realVerbs } from "./verbs.ts";
 
@@ -19,11 +19,11 @@ const LEFT_OUT = /^(audit|chunks)\b/;
 /** The area `node` leaves out `log init`, but a real cluster may need it. */
 const borrowedVerbs = mergeVerbs
   .filter(({ name }) => name === "log init")
-  .map((verb): Verb<RealScene> => ({ ...verb, run: ({ log }, words) => verb.run(log, words) }));
+  .map((verb): Verb<RealSim> => ({ ...verb, run: ({ log }, words) => verb.run(log, words) }));
 
 export function realArea(openImage: (paths: readonly string[]) => ClusterImage): Area {
   const { runSeed: _, nodeCounts: __, ...shared } = nodeSpec;
-  return defineArea<RealScene>({
+  return defineArea<RealSim>({
     ...shared,
     name: "real",
     summary:
@@ -36,9 +36,9 @@ export function realArea(openImage: (paths: readonly string[]) => ClusterImage):
       const paths = [words.text("from"), ...words.rest()];
       words.done();
       const image = openImage(paths);
-      const scene = realSceneOf(image, seed, bytesMax);
-      watchAssumptions(scene, image);
-      return scene;
+      const sim = realSimOf(image, seed, bytesMax);
+      watchAssumptions(sim, image);
+      return sim;
     },
     verbs: [
       ...realVerbs,

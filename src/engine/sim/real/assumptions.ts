@@ -8,13 +8,13 @@ import { counted } from "../../base/text.ts";
 import { historyIn } from "../../store/versions.ts";
 import { DAEMON } from "../world/process.ts";
 import { unreproducedLines } from "./faults.ts";
-import type { RealScene } from "./scene.ts";
+import type { RealSim } from "./simulation.ts";
 
 export function watchAssumptions(
-  scene: RealScene,
+  sim: RealSim,
   { nodes, advice, hasSlowPart = false }: ClusterImage,
 ): void {
-  const { paxos, trial, unreproduced } = scene;
+  const { paxos, trial, unreproduced } = sim;
   const { world } = paxos;
   trial.hasSlowPart = hasSlowPart;
   const problems = unreproduced?.filter((gist) => !advice.includes(gist)) ?? null;
@@ -31,19 +31,19 @@ export function watchAssumptions(
 
   const running = nodes.filter(({ wasRunning }) => wasRunning).map(({ id }) => id);
   world.beforeStart.push((id) => {
-    if (paxos.nodeIds.includes(id)) noteStart(scene, id, running);
+    if (paxos.nodeIds.includes(id)) noteStart(sim, id, running);
     return null;
   });
   world.onStart.push(({ name, node }) => {
-    if (name === "promote") noteTakeover(scene, node, running);
+    if (name === "promote") noteTakeover(sim, node, running);
   });
   world.onEnd.push(({ name, node }) => {
-    if (name === DAEMON && trial.faultCount === 0) noteLossOf(scene, `node ${node}`, node);
+    if (name === DAEMON && trial.faultCount === 0) noteLossOf(sim, `node ${node}`, node);
   });
 }
 
 function noteStart(
-  { paxos, trial, members, operations }: RealScene,
+  { paxos, trial, members, operations }: RealSim,
   id: NodeId,
   running: readonly NodeId[],
 ): void {
@@ -65,7 +65,7 @@ function noteStart(
 
 /** Records what a takeover assumes. A stopped node's files show everything but whether it reaches the witnesses. */
 function noteTakeover(
-  { paxos, trial, log }: RealScene,
+  { paxos, trial, log }: RealSim,
   id: NodeId,
   running: readonly NodeId[],
 ): void {
@@ -78,7 +78,7 @@ function noteTakeover(
  * Records that a loss assumes earlier copies have finished, since a world copies much faster than real
  * machines. Copies on the node `spared` do not count.
  */
-export function noteLossOf({ trial }: RealScene, part: string, spared: NodeId | null): void {
+export function noteLossOf({ trial }: RealSim, part: string, spared: NodeId | null): void {
   for (const [other, node] of trial.filling)
     if (other !== part && node !== spared)
       trial.assume(`how soon ${other} has caught up: add \`wait healthy\` before ${part} goes`);

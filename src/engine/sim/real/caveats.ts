@@ -7,10 +7,10 @@ import { historyIn } from "../../store/versions.ts";
 import type { Verb } from "../scenario/area.ts";
 import { NEEDS_ACCEPT_LOSS } from "../volume/operator-verbs.ts";
 import { noteLossOf } from "./assumptions.ts";
-import type { RealScene } from "./scene.ts";
+import type { RealSim } from "./simulation.ts";
 
 /** A hook that runs after its verb, and returns further lines of output. */
-type Caveat = (scene: RealScene, call: Called) => readonly string[];
+type Caveat = (sim: RealSim, call: Called) => readonly string[];
 
 type Called = {
   /** The verb's positional arguments and options. */
@@ -38,15 +38,15 @@ const needsRoom: Caveat = ({ paxos, trial }, { words }) => {
   return ["disks are large here, so the real members may lack room for the data"];
 };
 
-const discardsStore: Caveat = (scene, { words, id, hadStore }) => {
-  noteLossOf(scene, `node ${id}`, id);
+const discardsStore: Caveat = (sim, { words, id, hadStore }) => {
+  noteLossOf(sim, `node ${id}`, id);
   if (!hadStore || words.includes("--dir")) return [];
   const text = `the real command refuses an intact store: first move the directory of ${id} aside, as \`lose-disk ${id}\` does`;
-  return [scene.world.trace.report("NODE_EXISTS", text)];
+  return [sim.world.trace.report("NODE_EXISTS", text)];
 };
 
-const changesDataDisk: Caveat = (scene, { words: [, typed = "", action], id }) => {
-  const { paxos, trial } = scene;
+const changesDataDisk: Caveat = (sim, { words: [, typed = "", action], id }) => {
+  const { paxos, trial } = sim;
   const { disks, knowsDisks } = paxos.memberOf(id);
   const drives = paxos.world.drivesOf(id);
   const dir = drives.dirOf(typed);
@@ -60,7 +60,7 @@ const changesDataDisk: Caveat = (scene, { words: [, typed = "", action], id }) =
   if (trial.emptying.has(`${id} ${dir}`))
     trial.assume(`how soon ${part} has been emptied: add \`wait emptied\``);
   if (!drives.config.dirs.includes(dir)) return [];
-  noteLossOf(scene, part, null);
+  noteLossOf(sim, part, null);
   trial.filling.set(part, id);
   return [];
 };
@@ -74,8 +74,8 @@ const CAVEATS: Readonly<Record<string, Caveat>> = {
   "node remove": needsRoom,
   "volume add-mirror": needsRoom,
   "data-disk": changesDataDisk,
-  "lose-disk": (scene, { id }) => {
-    noteLossOf(scene, `node ${id}`, id);
+  "lose-disk": (sim, { id }) => {
+    noteLossOf(sim, `node ${id}`, id);
     return [];
   },
   // The real command waits until the others can do without the node.
@@ -92,19 +92,19 @@ const CAVEATS: Readonly<Record<string, Caveat>> = {
   recover: (_, { words }) => (words.includes("--accept-loss") ? [] : [NEEDS_ACCEPT_LOSS]),
 };
 
-export function withCaveats(verb: Verb<RealScene>): Verb<RealScene> {
+export function withCaveats(verb: Verb<RealSim>): Verb<RealSim> {
   const caveatOf = CAVEATS[verb.name];
   if (caveatOf === undefined) return verb;
   return {
     ...verb,
-    run(scene, given) {
-      const { paxos } = scene;
+    run(sim, given) {
+      const { paxos } = sim;
       const words = given.peekAll();
       const id = words[0] as NodeId;
       const hadStore =
         paxos.nodeIds.includes(id) && !paxos.isCopying(id) && historyIn(paxos.snapOf(id)).last > 0;
-      const lines = verb.run(scene, given);
-      return lines && [...lines, ...caveatOf(scene, { words, id, hadStore })];
+      const lines = verb.run(sim, given);
+      return lines && [...lines, ...caveatOf(sim, { words, id, hadStore })];
     },
   };
 }

@@ -22,12 +22,12 @@ import { historyIn } from "../../store/versions.ts";
 import { allMaps } from "../../volume/service.ts";
 import { mapStatus } from "../../volume/status.ts";
 import { NOT_RUNNING } from "../operations/assessment.ts";
-import type { RealScene } from "./scene.ts";
+import type { RealSim } from "./simulation.ts";
 import type { Known, RealStore } from "./store.ts";
 
 /** The problems of the services, if no node runs or none has taken a step. */
-export function problemsAtRest(scene: RealScene, known: Known): string[] {
-  const { paxos, volumes } = scene;
+export function problemsAtRest(sim: RealSim, known: Known): string[] {
+  const { paxos, volumes } = sim;
   const up = paxos.nodeIds.filter((id) => paxos.isUp(id));
   // With every node down, what counts is whether they could serve once they are started.
   const down = up.length === 0 ? [] : paxos.nodeIds.filter((id) => !up.includes(id));
@@ -40,7 +40,7 @@ export function problemsAtRest(scene: RealScene, known: Known): string[] {
     id,
     clock: { aheadMs: paxos.world.node(id).clockSkewMs, errorMs: 0 },
   }));
-  const cannotSign = signingAtRest(scene, down, hasQuorum).reason;
+  const cannotSign = signingAtRest(sim, down, hasQuorum).reason;
   const statuses = allMaps(known.view).map((each) => {
     const status = mapStatus(each, volumes.scenario.cluster.limits, null);
     return each.mirrors.every(({ isClean }) => isClean) ? status : { ...status, state: "degraded" };
@@ -85,7 +85,7 @@ function troubleOf(paxos: RealStore, id: NodeId, known: Known): string | null {
 }
 
 function signingAtRest(
-  { log: { scenario } }: RealScene,
+  { log: { scenario } }: RealSim,
   down: readonly NodeId[],
   hasQuorum: boolean,
 ): Signing {
@@ -103,9 +103,9 @@ function signingAtRest(
 }
 
 /** The log's work that is left. A world does it only on request, or with `auto on`. */
-export function logChores(scene: RealScene): string[] {
-  const { paxos } = scene;
-  const { scenario } = scene.log;
+export function logChores(sim: RealSim): string[] {
+  const { paxos } = sim;
+  const { scenario } = sim.log;
   const { primary, secondaries } = scenario.shape;
   const { backupquorum, log } = scenario.config(primary);
   const register = scenario.register();
@@ -114,7 +114,7 @@ export function logChores(scene: RealScene): string[] {
   const isAnyUp = paxos.nodeIds.some((id) => paxos.isUp(id));
   const down = paxos.nodeIds.filter((id) => isAnyUp && !paxos.isUp(id));
   const chores: string[] = [];
-  if (unsigned > 0 && signingAtRest(scene, down, true).state === "ok") {
+  if (unsigned > 0 && signingAtRest(sim, down, true).state === "ok") {
     const verifiers = secondaries.filter((id) => {
       const { verifiedSize, verifiedRoot } = logRows.copy(scenario.snapOf(id), log);
       return verifiedSize === edge.size && equalBytes(verifiedRoot, edgeRoot(edge));

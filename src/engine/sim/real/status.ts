@@ -13,14 +13,14 @@ import { mapStatus, ownerStatus } from "../../volume/status.ts";
 import { healthLines, problemLine } from "../operations/health-verbs.ts";
 import { faultLines, unreproducedLines } from "./faults.ts";
 import { diskProblems, logChores, problemsAtRest } from "./on-disk.ts";
-import type { RealScene } from "./scene.ts";
+import type { RealSim } from "./simulation.ts";
 import type { Known } from "./store.ts";
 
 const NO_RELAY =
   "this world does not carry the changes of audited buckets into the log, as real nodes do";
 
-export function realStatus(scene: RealScene): string[] {
-  const { paxos, operations } = scene;
+export function realStatus(sim: RealSim): string[] {
+  const { paxos, operations } = sim;
   const known = paxos.known();
   const isAllDown = !paxos.nodeIds.some((id) => paxos.isUp(id));
   // The nodes of a capture are up from the start, but nothing has happened to them yet.
@@ -29,14 +29,14 @@ export function realStatus(scene: RealScene): string[] {
   const unseen = paxos.nodeIds.filter((id) => isAtRest || !paxos.isUp(id));
   return [
     paxos.statusLine(),
-    logLine(scene),
-    ...volumeLines(scene, known),
-    s3Line(scene, known),
-    ...(isAtRest ? problemsAtRest(scene, known).map(problemLine) : healthLines(operations)),
-    ...[...diskProblems(paxos, unseen, known), ...logChores(scene)].map(problemLine),
+    logLine(sim),
+    ...volumeLines(sim, known),
+    s3Line(sim, known),
+    ...(isAtRest ? problemsAtRest(sim, known).map(problemLine) : healthLines(operations)),
+    ...[...diskProblems(paxos, unseen, known), ...logChores(sim)].map(problemLine),
     ...(backlogOf(new Rows(known.view, known.version)).auditBacklog > 0 ? [NO_RELAY] : []),
-    ...(paxos.world.eventCount === 0 ? faultLines(paxos, scene.log.scenario) : []),
-    ...unreproducedLines(scene.unreproduced),
+    ...(paxos.world.eventCount === 0 ? faultLines(paxos, sim.log.scenario) : []),
+    ...unreproducedLines(sim.unreproduced),
     ...(isAllDown ? ["no node runs; `start all` or `start NODE…` starts them"] : []),
     ...(isStarting
       ? ["the nodes that were running are starting; `run 3s` lets them elect a leader"]
@@ -44,14 +44,14 @@ export function realStatus(scene: RealScene): string[] {
   ];
 }
 
-function logLine({ log: { scenario } }: RealScene): string {
+function logLine({ log: { scenario } }: RealSim): string {
   const { primary } = scenario.shape;
   const head = scenario.register()?.head ?? null;
   const signed = head === null ? "nothing" : `${head.size}, root ${head.root.toHex()}`;
   return `log: primary ${primary}, epoch ${scenario.epochOf(primary)}, signed ${signed}`;
 }
 
-function volumeLines({ volumes: { scenario } }: RealScene, { view }: Known): string[] {
+function volumeLines({ volumes: { scenario } }: RealSim, { view }: Known): string[] {
   return allMaps(view).map((map) => {
     const [running] = scenario.cluster.ownersOf(map.id);
     const { name, epoch, owner, mirrors } =
@@ -63,7 +63,7 @@ function volumeLines({ volumes: { scenario } }: RealScene, { view }: Known): str
   });
 }
 
-function s3Line({ s3: { cluster } }: RealScene, { view, version }: Known): string {
+function s3Line({ s3: { cluster } }: RealSim, { view, version }: Known): string {
   const buckets = new Rows(view, version).page(prefixes.bucket, prefixes.bucket, COUNTED_MAX);
   const open = cluster.ids.filter((id) => cluster.isGateOpen(id));
   return `s3: ${counted(buckets.length, "bucket")}, ${open.join(" ") || "no node"} serving`;

@@ -11,12 +11,12 @@ import { chunkName, chunkRow, keyParts, prefixes, rowKeys } from "../../s3/metad
 import type { Verb } from "../scenario/area.ts";
 import { nodeAmong, type Words } from "../scenario/words.ts";
 import { applyFlush } from "../world/disk.ts";
-import type { RealScene } from "./scene.ts";
+import type { RealSim } from "./simulation.ts";
 
 const CHUNKS_SHOWN_MAX = 20;
 
-function recover(scene: RealScene, words: Words): string[] {
-  const { paxos, log } = scene;
+function recover(sim: RealSim, words: Words): string[] {
+  const { paxos, log } = sim;
   const rewindsLog = words.option("rewind-log");
   words.option("yes");
   const id = nodeAmong(paxos.nodeIds, words.text("node"));
@@ -32,7 +32,7 @@ function recover(scene: RealScene, words: Words): string[] {
   };
   const recovery = planRecovery(survivor, paxos.snapOf(id), log.scenario.timeMs(id), rewindsLog);
   const { plan, logGap, batch, version } = recovery;
-  spawn(mustBeNewest(recovery, surroundingsOf(scene, recovery))).result();
+  spawn(mustBeNewest(recovery, surroundingsOf(sim, recovery))).result();
   paxos.world.changeDisk(id, (disk) =>
     applyFlush(disk, { change: "commit", db: "replicated", batch }),
   );
@@ -50,7 +50,7 @@ function recover(scene: RealScene, words: Words): string[] {
 }
 
 /** The operator of a world reaches every directory, and every daemon that is not paused. */
-function surroundingsOf({ paxos, operations }: RealScene, recovery: PlannedRecovery): Surroundings {
+function surroundingsOf({ paxos, operations }: RealSim, recovery: PlannedRecovery): Surroundings {
   const others = paxos.nodeIds.filter((id) => concerns(recovery, id));
   return {
     isBackup: paxos.isBackup(recovery.plan.id),
@@ -67,7 +67,7 @@ function surroundingsOf({ paxos, operations }: RealScene, recovery: PlannedRecov
   };
 }
 
-function chunkLines({ paxos }: RealScene): string[] {
+function chunkLines({ paxos }: RealSim): string[] {
   const { view, version } = paxos.known();
   const rows = new Rows(view, version);
   const owed = rows.page(prefixes.owed, prefixes.owed, CHUNKS_SHOWN_MAX + 1);
@@ -80,7 +80,7 @@ function chunkLines({ paxos }: RealScene): string[] {
   return lines.length === 0 ? ["no chunk has too few copies"] : lines;
 }
 
-export const realVerbs: readonly Verb<RealScene>[] = [
+export const realVerbs: readonly Verb<RealSim>[] = [
   {
     name: "node recover",
     forms: ["NODE [--rewind-log]"],

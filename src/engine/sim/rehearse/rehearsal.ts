@@ -139,10 +139,7 @@ function playRun(stage: Stage, number: number, request: Request, stops: ShouldSt
       };
     }
     // The verdict lists the violations that the checkers have found.
-    if (
-      failure === null ||
-      (failure.code === "VIOLATION" && stage.scene.world.violations.length > 0)
-    )
+    if (failure === null || (failure.code === "VIOLATION" && stage.sim.world.violations.length > 0))
       continue;
     if (!(isOfPlan || wasWaiting) || BAD_INPUT.includes(failure.code))
       throw new EngineError(failure.code, failure.message);
@@ -154,7 +151,7 @@ function playRun(stage: Stage, number: number, request: Request, stops: ShouldSt
 }
 
 function stepsOf(
-  { scene }: Stage,
+  { sim }: Stage,
   number: number,
   { plan, hasFault }: Request,
 ): { steps: Step[]; fault: string | null } {
@@ -163,7 +160,7 @@ function stepsOf(
   const pause = (): Step[] => added(`run ${drawMs(PAUSE_MS)}ms show=none`);
   const groups = plan.map((call) => [...pause(), { call, isOfPlan: true }]);
   const fault = hasFault
-    ? `fault ${nextOf(rng, FAULT_KINDS)} ${nextOf(rng, scene.world.nodeIds())} after=${drawMs(PAUSE_MS)}ms for=${drawMs(FAULT_MS)}ms`
+    ? `fault ${nextOf(rng, FAULT_KINDS)} ${nextOf(rng, sim.world.nodeIds())} after=${drawMs(PAUSE_MS)}ms for=${drawMs(FAULT_MS)}ms`
     : null;
   if (fault !== null) groups.splice(nextBelow(rng, groups.length + 1), 0, added(fault));
   const opening = added(`break off; schedule ${number}; auto on; workload on`);

@@ -15,7 +15,7 @@ import {
   rowKeys,
 } from "../../s3/metadata/schema.ts";
 import { outcomeOf } from "../s3/replies.ts";
-import type { S3Scene } from "../s3/scene.ts";
+import type { S3Sim } from "../s3/simulation.ts";
 import type { ScriptedPaxos } from "../sync/scripted.ts";
 import type { Attempt, Findings, Probe } from "./client.ts";
 import { decidingStores } from "./kv.ts";
@@ -28,11 +28,11 @@ const SAMPLED_CHUNKS = 1_000;
 
 export class S3Probe implements Probe {
   readonly service = "s3";
-  private readonly s3: S3Scene;
+  private readonly s3: S3Sim;
   private readonly paxos: ScriptedPaxos;
   private readonly acknowledged: string[] = [];
 
-  constructor(s3: S3Scene, paxos: ScriptedPaxos) {
+  constructor(s3: S3Sim, paxos: ScriptedPaxos) {
     this.s3 = s3;
     this.paxos = paxos;
   }

@@ -5,7 +5,7 @@
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { nextOf, prng } from "../../base/prng.ts";
-import type { Scene, Verb } from "../scenario/area.ts";
+import type { Simulation, Verb } from "../scenario/area.ts";
 import { nodeAmong, type Words } from "../scenario/words.ts";
 import { runFor } from "../world/steer.ts";
 import { FAULT_KINDS, FAULTS } from "./fault.ts";
@@ -40,13 +40,13 @@ export class Trial {
   }
 }
 
-type TrialScene = Scene & Services & { readonly trial: Trial };
+type TrialSim = Simulation & Services & { readonly trial: Trial };
 
 /** The choices for a link's longest delay, from one rack to a busy network. */
 const DELAYS_MS = [1, 2, 3, 8];
 const FAULT_MS = 5_000;
 
-function fault({ store, operations, trial }: TrialScene, words: Words): string[] {
+function fault({ store, operations, trial }: TrialSim, words: Words): string[] {
   const name = words.text("kind");
   const kind = FAULT_KINDS.find((each) => each === name);
   if (kind === undefined) throw words.refuse(`${name}: expected ${FAULT_KINDS.join(", ")}`);
@@ -65,7 +65,7 @@ function fault({ store, operations, trial }: TrialScene, words: Words): string[]
   return [`${id}: a ${kind} begins in ${afterMs} ms, and lasts ${forMs} ms`];
 }
 
-export const trialVerbs: readonly Verb<TrialScene>[] = [
+export const trialVerbs: readonly Verb<TrialSim>[] = [
   {
     name: "schedule",
     forms: ["NUMBER"],
@@ -86,12 +86,12 @@ export const trialVerbs: readonly Verb<TrialScene>[] = [
     forms: ["on|off"],
     example: "workload on",
     summary: "start or stop clients that write to every service while time passes",
-    run(scene, words) {
+    run(sim, words) {
       const isOn = words.either("on", "off");
       words.done();
-      const { trial } = scene;
+      const { trial } = sim;
       trial.workload?.stop();
-      trial.workload = isOn ? new Workload(scene) : null;
+      trial.workload = isOn ? new Workload(sim) : null;
       const services = trial.workload?.begin();
       return [
         services === undefined ? "no client writes" : `clients write to ${services.join(", ")}`,

@@ -5,12 +5,12 @@
  */
 import { nextBelow } from "../../base/prng.ts";
 import { counted } from "../../base/text.ts";
-import type { MergeScene } from "../log/verbs.ts";
+import type { MergeSim } from "../log/verbs.ts";
 import { assessWorld } from "../operations/assessment.ts";
 import type { Operations } from "../operations/operations.ts";
-import type { S3Scene } from "../s3/scene.ts";
-import type { PaxosScene } from "../sync/paxos-verbs.ts";
-import type { ScenarioVolume, VolumeScene } from "../volume/scripted.ts";
+import type { S3Sim } from "../s3/simulation.ts";
+import type { PaxosSim } from "../sync/paxos-verbs.ts";
+import type { ScenarioVolume, VolumeSim } from "../volume/scripted.ts";
 import { runFor } from "../world/steer.ts";
 import { Client, type Probe, TICK_MS } from "./client.ts";
 import { KvProbe } from "./kv.ts";
@@ -20,10 +20,10 @@ import type { Assumption, Verdict } from "./verdict.ts";
 import { VolumeProbe } from "./volume.ts";
 
 export type Services = {
-  readonly store: PaxosScene;
-  readonly log: MergeScene;
-  readonly volumes: VolumeScene;
-  readonly s3: S3Scene;
+  readonly store: PaxosSim;
+  readonly log: MergeSim;
+  readonly volumes: VolumeSim;
+  readonly s3: S3Sim;
   readonly operations: Operations;
 };
 

@@ -28,17 +28,17 @@ import type { S3Clients } from "./clients.ts";
 import { BUCKET, bucketOf } from "./cluster.ts";
 import { runExpirySeed } from "./expiry-seed.ts";
 import { type Asked, failureCodeOf, outcomeOf } from "./replies.ts";
-import { S3Scene } from "./scene.ts";
 import { runS3Seed } from "./seed.ts";
+import { S3Sim } from "./simulation.ts";
 
 export const BLOCK_BYTES = 1_000;
 const OBJECT_BYTES_MAX = 1_000_000;
 const LOAD_COUNT_MAX = 1_000;
 
-function makeWorld(words: Words): S3Scene {
+function makeWorld(words: Words): S3Sim {
   const nodeCount = words.count("nodes", 3, MEMBERS_COUNT_MAX);
   if (nodeCount === 0) throw words.refuse(`nodes is 0, expected 1 to ${MEMBERS_COUNT_MAX}`);
-  const scene = new S3Scene({
+  const sim = new S3Sim({
     seed: words.count("seed", 1),
     nodeCount,
     settings: {
@@ -48,13 +48,13 @@ function makeWorld(words: Words): S3Scene {
       goneAfterMs: words.ms("gone-after", DEFAULT_SETTINGS.goneAfterMs),
     },
   });
-  scene.cluster.begin();
-  placeInZones(scene.world, scene.cluster.ids, zonesOf(words, nodeCount));
-  scene.world.trace.recording = true;
-  return scene;
+  sim.cluster.begin();
+  placeInZones(sim.world, sim.cluster.ids, zonesOf(words, nodeCount));
+  sim.world.trace.recording = true;
+  return sim;
 }
 
-function status({ cluster }: S3Scene): string[] {
+function status({ cluster }: S3Sim): string[] {
   const stateOf = (id: NodeId): string => {
     const node = cluster.nodeAt(id);
     if (node === null) return "down";
@@ -72,21 +72,21 @@ function status({ cluster }: S3Scene): string[] {
 const lineOf = (asked: Asked): string => `${asked.text}: ${outcomeOf(asked) ?? "waiting"}`;
 
 /** What happens during `act`: everything with `trace on`, and otherwise the marks of S3. */
-function told(scene: S3Scene, act: () => readonly string[]): string[] {
-  const { trace } = scene.world;
+function told(sim: S3Sim, act: () => readonly string[]): string[] {
+  const { trace } = sim.world;
   const before = trace.position;
   using marks = trace.follow(
     (line, kind) => / \[table\.[a-z-]+\]$/.test(line) || isNeverHidden(kind),
   );
   const lines = act();
-  return [...(scene.tracing ? trace.since(before) : foldMarks(marks.lines)), ...lines];
+  return [...(sim.tracing ? trace.since(before) : foldMarks(marks.lines)), ...lines];
 }
 
 /** Waits for the requests and returns their outcomes. With `isStarted`, a later verb prints them instead. */
-export function outcomes(scene: S3Scene, asked: readonly Asked[], isStarted: boolean): string[] {
-  const { trace } = scene.world;
+export function outcomes(sim: S3Sim, asked: readonly Asked[], isStarted: boolean): string[] {
+  const { trace } = sim.world;
   const ended = (each: Asked): string => trace.report(failureCodeOf(each), lineOf(each));
-  if (!isStarted) scene.wait(asked);
+  if (!isStarted) sim.wait(asked);
   return asked.map((each) => {
     if (!isStarted || outcomeOf(each) !== null) return ended(each);
     trace.started.push(() => (outcomeOf(each) === null ? null : ended(each)));
@@ -95,31 +95,30 @@ export function outcomes(scene: S3Scene, asked: readonly Asked[], isStarted: boo
 }
 
 /** Reads `via=` and `start`, then sends the request. `via=*` is a node that serves. */
-function request(scene: S3Scene, words: Words, send: (via: NodeId) => Asked): string[] {
-  const { cluster } = scene;
+function request(sim: S3Sim, words: Words, send: (via: NodeId) => Asked): string[] {
+  const { cluster } = sim;
   const inTurn = [...cluster.ids.slice(1), ...cluster.ids];
   const named = words.key("via");
   const chosen = named === "*" ? inTurn.find((id) => cluster.isGateOpen(id)) : named;
   const via = nodeAmong(cluster.ids, chosen ?? inTurn[0] ?? "");
   const isStarted = words.endsWithStart();
-  return told(scene, () => outcomes(scene, [send(via)], isStarted));
+  return told(sim, () => outcomes(sim, [send(via)], isStarted));
 }
 
 /** The bucket that the user named. By default it is `docs`, or else the first. Throws NOT_FOUND. */
-export function bucketNamed(scene: S3Scene, named: string | null): string {
-  const buckets = scene.buckets();
+export function bucketNamed(sim: S3Sim, named: string | null): string {
+  const buckets = sim.buckets();
   const bucket = named ?? (buckets.includes(BUCKET) ? BUCKET : (buckets[0] ?? BUCKET));
   // If no node can list the buckets, the request is sent and fails as it would for any bucket.
-  if (buckets.includes(bucket) || scene.cluster.rowsAt(scene.cluster.newest()) === null)
-    return bucket;
+  if (buckets.includes(bucket) || sim.cluster.rowsAt(sim.cluster.newest()) === null) return bucket;
   throw new EngineError(
     "NOT_FOUND",
     `no bucket ${bucket}: ${buckets.length === 0 ? "`s3 bucket create` makes one" : `there are ${buckets.join(", ")}`}`,
   );
 }
 
-const clientsIn = (scene: S3Scene, words: Words): S3Clients =>
-  scene.clientsOf(bucketNamed(scene, words.key("bucket")));
+const clientsIn = (sim: S3Sim, words: Words): S3Clients =>
+  sim.clientsOf(bucketNamed(sim, words.key("bucket")));
 
 function keyIn(words: Words): string {
   const key = words.text("key");
@@ -128,18 +127,18 @@ function keyIn(words: Words): string {
   return key;
 }
 
-function bucket(scene: S3Scene, words: Words): string[] {
+function bucket(sim: S3Sim, words: Words): string[] {
   const action = words.text("action");
-  if (action === "list") return request(scene, words, (via) => scene.clients.listBuckets(via));
+  if (action === "list") return request(sim, words, (via) => sim.clients.listBuckets(via));
   if (action !== "create" && action !== "delete")
     throw words.refuse(`${action}: expected create, list or delete`);
   const name = words.text("name");
   if (!isBucketName(name))
     throw words.refuse(`${name}: a name has 3 to 63 lower-case letters, digits, dots and hyphens`);
   const isPublic = action === "create" && words.flag("public");
-  if (action === "delete") bucketNamed(scene, name);
-  return request(scene, words, (via) => {
-    const clients = scene.clientsOf(name);
+  if (action === "delete") bucketNamed(sim, name);
+  return request(sim, words, (via) => {
+    const clients = sim.clientsOf(name);
     return action === "create" ? clients.createBucket(via, isPublic) : clients.deleteBucket(via);
   });
 }
@@ -147,14 +146,14 @@ function bucket(scene: S3Scene, words: Words): string[] {
 const sizeIn = (words: Words): number => words.count("bytes", undefined, OBJECT_BYTES_MAX);
 
 /** The named node, or all that run. */
-function nodesIn({ cluster }: S3Scene, words: Words): readonly NodeId[] {
+function nodesIn({ cluster }: S3Sim, words: Words): readonly NodeId[] {
   const name = words.key("node") ?? words.next(/^(?!start$)/);
   return name === null
     ? cluster.ids.filter((id) => cluster.nodeAt(id))
     : [nodeAmong(cluster.ids, name)];
 }
 
-function firstChunkOf({ cluster }: S3Scene, bucket: string, key: string): ChunkId {
+function firstChunkOf({ cluster }: S3Sim, bucket: string, key: string): ChunkId {
   const rows = cluster.rowsAt(cluster.newest());
   const version = rows && findVersion(rows, bucketOf(rows, bucket), key, null)?.version;
   const id = version ? (version.chunk ?? partsOf(rows, version)?.at(0)?.chunk) : null;
@@ -162,7 +161,7 @@ function firstChunkOf({ cluster }: S3Scene, bucket: string, key: string): ChunkI
   return id;
 }
 
-function chunkLines({ cluster, checkers }: S3Scene): string[] {
+function chunkLines({ cluster, checkers }: S3Sim): string[] {
   const stored = cluster.ids.map((node) => ({
     node,
     chunks: new Set(cluster.chunksAt(node).ids()),
@@ -184,30 +183,30 @@ function chunkLines({ cluster, checkers }: S3Scene): string[] {
   return lines.length === 0 ? ["no chunks"] : lines;
 }
 
-function upload(scene: S3Scene, words: Words): string[] {
-  const clients = clientsIn(scene, words);
+function upload(sim: S3Sim, words: Words): string[] {
+  const clients = clientsIn(sim, words);
   const [key, step] = [keyIn(words), words.text("step")];
   if (step === "begin" || step === "complete" || step === "abort")
-    return request(scene, words, (via) => clients[step](via, key));
+    return request(sim, words, (via) => clients[step](via, key));
   if (step !== "part") throw words.refuse(`${step}: expected begin, part, complete or abort`);
   const [number, size] = [words.count("number", undefined, 8), sizeIn(words)];
-  return request(scene, words, (via) => clients.part(via, key, number, size));
+  return request(sim, words, (via) => clients.part(via, key, number, size));
 }
 
 /** Each client tries the nodes in turn, from its own first choice, until one takes the connection. */
-function load(scene: S3Scene, count: number, size: number): string[] {
-  const { cluster } = scene;
-  const clients = scene.clientsOf(bucketNamed(scene, null));
+function load(sim: S3Sim, count: number, size: number): string[] {
+  const { cluster } = sim;
+  const clients = sim.clientsOf(bucketNamed(sim, null));
   const { ids } = cluster;
   const listening = (from: number): NodeId =>
     [...ids, ...ids].slice(from % ids.length).find((id) => cluster.nodeAt(id)?.isServing) ??
     (ids[0] as NodeId);
   const phase = (verb: string, send: (at: number) => Asked): string => {
     const asked = Array.from({ length: count }, (_, at) => send(at));
-    scene.wait(asked);
+    sim.wait(asked);
     const codes = asked.flatMap((each) => failureCodeOf(each) ?? []);
     const line = `${count - codes.length} of ${count} ${verb} succeeded`;
-    return scene.world.trace.report(codes[0] ?? null, line);
+    return sim.world.trace.report(codes[0] ?? null, line);
   };
   return [
     phase("PUTs", (at) => clients.put(listening(at), `load/${at}`, size)),
@@ -215,7 +214,7 @@ function load(scene: S3Scene, count: number, size: number): string[] {
   ];
 }
 
-function traffic({ cluster, clients }: S3Scene): string[] {
+function traffic({ cluster, clients }: S3Sim): string[] {
   const leader = cluster.leader();
   const line = (name: string, ids: readonly NodeId[]): string => {
     const sum = (of: (id: NodeId) => number | undefined): number =>
@@ -230,18 +229,18 @@ function traffic({ cluster, clients }: S3Scene): string[] {
   ];
 }
 
-export const s3Verbs: readonly Verb<S3Scene>[] = [
+export const s3Verbs: readonly Verb<S3Sim>[] = [
   {
     name: "put",
     forms: ["KEY BYTES [if-none-match] [start] [via=b] [cut=BYTES] [bucket=docs]"],
     example: "put x 2500 via=b",
     summary:
       "PUT an object in blocks of 1,000 bytes; cut= hangs up after so many bytes, which leaves garbage if they were all; start does not wait",
-    run(scene, words) {
+    run(sim, words) {
       const [key, size, isOnce] = [keyIn(words), sizeIn(words), words.flag("if-none-match")];
       const cut = words.has("cut") ? words.count("cut", 0, size) : null;
-      const clients = clientsIn(scene, words);
-      return request(scene, words, (via) => clients.put(via, key, size, { cut, isOnce }));
+      const clients = clientsIn(sim, words);
+      return request(sim, words, (via) => clients.put(via, key, size, { cut, isOnce }));
     },
   },
   {
@@ -249,10 +248,10 @@ export const s3Verbs: readonly Verb<S3Scene>[] = [
     forms: ["KEY [local] [start] [via=b] [bucket=docs]"],
     example: "get x via=c",
     summary: "GET an object and compare its bytes; local does not ask the leader",
-    run(scene, words) {
+    run(sim, words) {
       const [key, isLocal] = [keyIn(words), words.flag("local")];
-      const clients = clientsIn(scene, words);
-      return request(scene, words, (via) => clients.get(via, key, isLocal));
+      const clients = clientsIn(sim, words);
+      return request(sim, words, (via) => clients.get(via, key, isLocal));
     },
   },
   {
@@ -260,10 +259,10 @@ export const s3Verbs: readonly Verb<S3Scene>[] = [
     forms: ["KEY [start] [via=b] [bucket=docs]"],
     example: "head x",
     summary: "show an object's ETag and size, and whether it is encrypted",
-    run(scene, words) {
+    run(sim, words) {
       const key = keyIn(words);
-      const clients = clientsIn(scene, words);
-      return request(scene, words, (via) => clients.head(via, key));
+      const clients = clientsIn(sim, words);
+      return request(sim, words, (via) => clients.head(via, key));
     },
   },
   {
@@ -271,11 +270,11 @@ export const s3Verbs: readonly Verb<S3Scene>[] = [
     forms: ["[prefix=TEXT] [start] [via=b] [bucket=NAME]"],
     example: "du bucket=docs",
     summary: "count the objects, old versions and parts of each bucket, or of one",
-    run(scene, words) {
+    run(sim, words) {
       const named = words.key("bucket");
-      const buckets = named === null ? scene.buckets() : [bucketNamed(scene, named)];
+      const buckets = named === null ? sim.buckets() : [bucketNamed(sim, named)];
       const prefix = words.key("prefix") ?? "";
-      return request(scene, words, (via) => scene.usage(via, buckets, prefix));
+      return request(sim, words, (via) => sim.usage(via, buckets, prefix));
     },
   },
   {
@@ -283,10 +282,10 @@ export const s3Verbs: readonly Verb<S3Scene>[] = [
     forms: ["KEY [start] [via=b] [bucket=docs]"],
     example: "rm x",
     summary: "DELETE an object",
-    run(scene, words) {
+    run(sim, words) {
       const key = keyIn(words);
-      const clients = clientsIn(scene, words);
-      return request(scene, words, (via) => clients.remove(via, key));
+      const clients = clientsIn(sim, words);
+      return request(sim, words, (via) => clients.remove(via, key));
     },
   },
   {
@@ -294,11 +293,11 @@ export const s3Verbs: readonly Verb<S3Scene>[] = [
     forms: ["SOURCE KEY [start] [via=b] [bucket=docs] [from=BUCKET]"],
     example: "copy x y",
     summary: "copy an object, which shares the chunks of its source",
-    run(scene, words) {
+    run(sim, words) {
       const [from, key] = [keyIn(words), keyIn(words)];
-      const clients = clientsIn(scene, words);
-      const origin = scene.clientsOf(bucketNamed(scene, words.key("from") ?? clients.bucket));
-      return request(scene, words, (via) => clients.copy(via, from, key, null, origin));
+      const clients = clientsIn(sim, words);
+      const origin = sim.clientsOf(bucketNamed(sim, words.key("from") ?? clients.bucket));
+      return request(sim, words, (via) => clients.copy(via, from, key, null, origin));
     },
   },
   {
@@ -306,11 +305,11 @@ export const s3Verbs: readonly Verb<S3Scene>[] = [
     forms: ["[prefix=TEXT] [delimiter=TEXT] [start] [via=b] [bucket=docs]"],
     example: "objects prefix=x",
     summary: "list the first 50 objects of a bucket, or of those with a prefix",
-    run(scene, words) {
+    run(sim, words) {
       const prefix = words.key("prefix") ?? "";
       const delimiter = words.key("delimiter") ?? "";
-      const clients = clientsIn(scene, words);
-      return request(scene, words, (via) => clients.list(via, prefix, delimiter));
+      const clients = clientsIn(sim, words);
+      return request(sim, words, (via) => clients.list(via, prefix, delimiter));
     },
   },
   {
@@ -330,13 +329,13 @@ export const s3Verbs: readonly Verb<S3Scene>[] = [
     example: "s3 status",
     summary: "show the leader, each node's gateway, and the chunks that lack copies",
     isReading: true,
-    run(scene) {
-      const rows = scene.cluster.rowsAt(scene.cluster.newest());
-      if (rows === null) return status(scene);
+    run(sim) {
+      const rows = sim.cluster.rowsAt(sim.cluster.newest());
+      if (rows === null) return status(sim);
       const owed = counted([...rows.scan(prefixes.owed)].length, "chunk");
       return [
-        ...status(scene),
-        `${counted(scene.buckets().length, "bucket")}; ${owed} with too few copies`,
+        ...status(sim),
+        `${counted(sim.buckets().length, "bucket")}; ${owed} with too few copies`,
       ];
     },
   },
@@ -355,13 +354,13 @@ export const s3Verbs: readonly Verb<S3Scene>[] = [
     forms: ["COUNT BYTES"],
     example: "load 20 4000",
     summary: "PUT so many objects at once, spread over the nodes that listen, then GET them",
-    run(scene, words) {
+    run(sim, words) {
       const [count, size] = [
         words.count("count", undefined, LOAD_COUNT_MAX),
         words.count("bytes", undefined, 10 * BLOCK_BYTES),
       ];
       words.done();
-      return load(scene, count, size);
+      return load(sim, count, size);
     },
   },
   {
@@ -397,17 +396,17 @@ export const s3Verbs: readonly Verb<S3Scene>[] = [
     example: "gc",
     summary:
       "expire uploads, raise commit floors, and delete garbage, by default without a grace period",
-    run(scene, words) {
-      const ids = nodesIn(scene, words);
+    run(sim, words) {
+      const ids = nodesIn(sim, words);
       const graceMs = words.ms("grace", 0);
       words.done();
       const everywhere = (send: (id: NodeId) => Asked): string[] =>
-        outcomes(scene, ids.map(send), false);
+        outcomes(sim, ids.map(send), false);
       const counts = new Map<NodeId | undefined, number>();
-      const expire = (id: NodeId): Asked => scene.expire(id, (count) => counts.set(id, count));
-      return told(scene, () => [
+      const expire = (id: NodeId): Asked => sim.expire(id, (count) => counts.set(id, count));
+      return told(sim, () => [
         ...everywhere(expire).filter((_, at) => counts.get(ids[at]) !== 0),
-        ...everywhere((id) => scene.collect(id, false, graceMs)),
+        ...everywhere((id) => sim.collect(id, false, graceMs)),
       ]);
     },
   },
@@ -416,13 +415,13 @@ export const s3Verbs: readonly Verb<S3Scene>[] = [
     forms: ["[NODE] [start]"],
     example: "scrub",
     summary: "read every copy of the objects, and repair what is damaged or lacking",
-    run(scene, words) {
-      const ids = nodesIn(scene, words);
+    run(sim, words) {
+      const ids = nodesIn(sim, words);
       const isStarted = words.endsWithStart();
-      return told(scene, () =>
+      return told(sim, () =>
         outcomes(
-          scene,
-          ids.map((id) => scene.scrub(id)),
+          sim,
+          ids.map((id) => sim.scrub(id)),
           isStarted,
         ),
       );
@@ -433,13 +432,13 @@ export const s3Verbs: readonly Verb<S3Scene>[] = [
     forms: ["KEY NODE [block=0] [bucket=docs]", "KEY NODE lose [bucket=docs]"],
     example: "damage x b block=1",
     summary: "flip a bit in a node's copy of an object's first chunk, or remove the copy",
-    run(scene, words) {
-      const [key, node] = [keyIn(words), nodeAmong(scene.cluster.ids, words.text("node"))];
+    run(sim, words) {
+      const [key, node] = [keyIn(words), nodeAmong(sim.cluster.ids, words.text("node"))];
       const index = words.flag("lose") ? null : words.count("block", 0);
-      const { bucket } = clientsIn(scene, words);
+      const { bucket } = clientsIn(sim, words);
       words.done();
-      const id = firstChunkOf(scene, bucket, key);
-      if (!scene.checkers.harm(node, id, index))
+      const id = firstChunkOf(sim, bucket, key);
+      if (!sim.checkers.harm(node, id, index))
         throw new EngineError("NOT_FOUND", `${node} has no such block of ${chunkName(id)}`);
       return [
         `${node}: ${chunkName(id)} ${index === null ? "is gone" : `has a flipped bit in block ${index}`}`,
@@ -466,22 +465,22 @@ export const s3Verbs: readonly Verb<S3Scene>[] = [
     forms: ["on|off"],
     example: "trace on",
     summary: "show every message of a request, or only its marks and outcome",
-    run(scene, words) {
+    run(sim, words) {
       const isOn = words.either("on", "off");
       words.done();
-      scene.tracing = isOn;
+      sim.tracing = isOn;
       return [isOn ? "every message is shown" : "marks and outcomes are shown"];
     },
   },
 ];
 
-const leads: Condition<S3Scene> = {
+const leads: Condition<S3Sim> = {
   name: "LEADER",
   summary: "LEADER(b): the node is the leader",
   holds: ({ cluster }, node) => cluster.leader() === nodeAmong(cluster.ids, node),
 };
 
-export const s3Conditions: readonly Condition<S3Scene>[] = [
+export const s3Conditions: readonly Condition<S3Sim>[] = [
   {
     name: "ANSWERED",
     summary: "ANSWERED: no client waits",
@@ -496,7 +495,7 @@ export const s3Conditions: readonly Condition<S3Scene>[] = [
   { ...leads, name: "MASTER", isHidden: true },
 ];
 
-export const s3Area: Area = defineArea<S3Scene>({
+export const s3Area: Area = defineArea<S3Sim>({
   name: "table",
   summary: "the S3 service: gateways, leader, chunk stores, garbage and repair",
   example: "world table nodes=4",

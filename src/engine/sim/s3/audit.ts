@@ -30,7 +30,7 @@ import { inBucket } from "./clients.ts";
 import { BUCKET, bucketOf } from "./cluster.ts";
 import type { NodeAudit } from "./node.ts";
 import { type Asked, failed } from "./replies.ts";
-import type { S3Scene } from "./scene.ts";
+import type { S3Sim } from "./simulation.ts";
 
 /** There is no cluster secret here, so the seed is stored as it is. */
 function keyOf(bucket: string): { id: string; sealedSeed: Uint8Array; saltKey: string } {
@@ -67,17 +67,17 @@ function* hashVersion(table: S3Node, { version, parts, inline }: Located): Task<
 }
 
 export class SimulatedAudit implements NodeAudit {
-  private readonly scene: S3Scene;
+  private readonly sim: S3Sim;
   private readonly log: MergeCluster;
 
-  constructor(scene: S3Scene, log: MergeCluster) {
-    this.scene = scene;
+  constructor(sim: S3Sim, log: MergeCluster) {
+    this.sim = sim;
     this.log = log;
   }
 
   /** Begins a bucket's audit. No node runs a relay before the first call. */
   begin(via: NodeId, bucket = BUCKET): Asked {
-    const { cluster, clients } = this.scene;
+    const { cluster, clients } = this.sim;
     cluster.runAudit(this);
     return clients.operate(via, "audit on", function* (table) {
       const { error } = yield* table.commit({
@@ -121,7 +121,7 @@ export class SimulatedAudit implements NodeAudit {
 
   /** A bucket's audit state on the most up-to-date node, or null if it is not audited. */
   state(bucket = BUCKET): Audit | null {
-    const { cluster } = this.scene;
+    const { cluster } = this.sim;
     const rows = cluster.rowsAt(cluster.newest());
     return rows && auditOf(rows, bucketOf(rows, bucket).id);
   }
@@ -144,7 +144,7 @@ export class SimulatedAudit implements NodeAudit {
 
   /** Audits a bucket as `cairn s3 audit --deep` does. The outcome begins with `passes` if all is well. */
   check(via: NodeId, name = BUCKET): Asked {
-    const { cluster, clients } = this.scene;
+    const { cluster, clients } = this.sim;
     const findings = new Findings();
     const memory = noMemory(name, this.state(name)?.id ?? keyOf(name).id);
     const rules = { nowMs: () => Number.POSITIVE_INFINITY, allowsBypass: true };

@@ -26,7 +26,7 @@ import { healLinks, healNode, runSeed, type SeedPart } from "../seeds/seed-run.t
 import { runFor } from "../world/steer.ts";
 import { NO_ATTRIBUTES } from "./clients.ts";
 import type { Asked } from "./replies.ts";
-import { S3Scene } from "./scene.ts";
+import { S3Sim } from "./simulation.ts";
 
 const EVENTS_MAX = 4_000;
 const YEAR_MS = 365 * DAY_MS;
@@ -122,7 +122,7 @@ function mortalsIn(rows: Rows): Map<string, Mortal> {
 }
 
 class ExpiryRun implements SeedPart {
-  private readonly scene: S3Scene;
+  private readonly sim: S3Sim;
   private readonly rng: Prng;
   private readonly wrongNode: NodeId;
   private readonly weighted: readonly ((id: NodeId) => unknown)[];
@@ -133,10 +133,10 @@ class ExpiryRun implements SeedPart {
   private version = 0;
   private count = 0;
 
-  constructor(scene: S3Scene, rng: Prng) {
-    this.scene = scene;
+  constructor(sim: S3Sim, rng: Prng) {
+    this.sim = sim;
     this.rng = rng;
-    const { cluster, world } = scene;
+    const { cluster, world } = sim;
     this.wrongNode = nextOf(rng, cluster.ids);
     const table: readonly (readonly [number, (id: NodeId) => unknown])[] = [
       [4, (id) => this.put(id, "plain", `k${++this.count}`)],
@@ -145,7 +145,7 @@ class ExpiryRun implements SeedPart {
       [2, (id) => this.remove(id, "history", () => null)],
       [2, (id) => this.remove(id, "vault", (rows) => stampId(lockedIn(rows).at(-1) ?? 0))],
       [6, (id) => this.upload(id)],
-      [5, (id) => scene.expire(id)],
+      [5, (id) => sim.expire(id)],
       [3, () => this.setClock(nextOf(rng, [YEAR_MS, -YEAR_MS, 0]))],
       [1, (id) => world.crashNode(id)],
       [1, () => this.restart([this.wrongNode])],
@@ -161,23 +161,23 @@ class ExpiryRun implements SeedPart {
   }
 
   act(): void {
-    nextOf(this.rng, this.weighted)(nextOf(this.rng, this.scene.cluster.ids));
+    nextOf(this.rng, this.weighted)(nextOf(this.rng, this.sim.cluster.ids));
   }
 
   /** Without a majority of right clocks, a date may have been a year ahead. */
   recover(): string | null {
-    const { scene } = this;
+    const { sim } = this;
     this.setClock(0);
     for (const days of [380, 2]) {
       this.pass(days * DAY_MS);
-      scene.wait([scene.expire(this.wrongNode)]);
+      sim.wait([sim.expire(this.wrongNode)]);
     }
     const [left] = this.living.keys();
     return left === undefined ? null : `S-late the ${left} has not ended`;
   }
 
   private check(): string | null {
-    const { cluster, world } = this.scene;
+    const { cluster, world } = this.sim;
     const newest = cluster.newest();
     const rows = cluster.versionAt(newest) > this.version ? cluster.rowsAt(newest) : null;
     if (rows === null) return null;
@@ -197,22 +197,22 @@ class ExpiryRun implements SeedPart {
   }
 
   private createBuckets(): void {
-    const { scene } = this;
+    const { sim } = this;
     const rule = { mode: "COMPLIANCE", count: DAYS.retention, isYears: false } as const;
     for (const [bucket, rules] of Object.entries(RULES)) {
       const settings = [{ name: "lifecycle", json: JSON.stringify(rules) }];
       const lock = bucket === "vault" ? { rule } : null;
       const command = { by: "", bucket, isPublic: false, settings, lock };
-      scene.wait([this.send(this.wrongNode, () => ({ kind: "create-bucket", ...command }))]);
+      sim.wait([this.send(this.wrongNode, () => ({ kind: "create-bucket", ...command }))]);
     }
     const versioned = { kind: "set-bucket", versioning: "Enabled", isPublic: null } as const;
-    scene.wait([
+    sim.wait([
       this.send(this.wrongNode, (rows) => ({ ...versioned, ...inBucket(rows, "history") })),
     ]);
   }
 
   private send(id: NodeId, commandOf: (rows: Rows) => S3Command): Asked {
-    return this.scene.clients.operate(id, "write", function* (table) {
+    return this.sim.clients.operate(id, "write", function* (table) {
       return (yield* table.commit(table.deps.read(commandOf))).error || "200";
     });
   }
@@ -248,18 +248,18 @@ class ExpiryRun implements SeedPart {
   }
 
   private setClock(skewMs: number): void {
-    this.scene.world.skewClock(this.wrongNode, skewMs - this.skewMs);
+    this.sim.world.skewClock(this.wrongNode, skewMs - this.skewMs);
     this.skewMs = skewMs;
   }
 
   private restart(ids: readonly NodeId[]): void {
-    const { world } = this.scene;
+    const { world } = this.sim;
     for (const id of ids) world.crashNode(id);
     for (const id of ids) world.startNode(id);
   }
 
   private mend(): void {
-    const { world, cluster } = this.scene;
+    const { world, cluster } = this.sim;
     healLinks(world);
     for (const id of cluster.ids) {
       healNode(world, id);
@@ -269,7 +269,7 @@ class ExpiryRun implements SeedPart {
 
   /** Skips time. Pending commands are decided first, since none dated before the jump may be chosen after it. */
   private pass(ms: number): void {
-    const { world, cluster } = this.scene;
+    const { world, cluster } = this.sim;
     const settle = (): void => {
       this.restart(cluster.ids);
       runFor(world, READY_MS, () => cluster.ids.every((id) => cluster.isGateOpen(id)));
@@ -285,11 +285,11 @@ class ExpiryRun implements SeedPart {
 export function runExpirySeed(seed: number, how: SeedOptions = {}): SeedReport {
   const rng = prng(seed ^ 0x4578_7069);
   const drawnCount = nextOf(rng, [3, 3, 3, 4, 5]);
-  const scene = new S3Scene({
+  const sim = new S3Sim({
     seed,
     nodeCount: how.nodeCount ?? drawnCount,
     settings: { uploadExpiryMs: DAYS.idle * DAY_MS },
   });
-  const begin = (): SeedPart => new ExpiryRun(scene, rng);
-  return runSeed(scene.world, how, { seed, rng, events: EVENTS_MAX, driftMax: 50, begin });
+  const begin = (): SeedPart => new ExpiryRun(sim, rng);
+  return runSeed(sim.world, how, { seed, rng, events: EVENTS_MAX, driftMax: 50, begin });
 }

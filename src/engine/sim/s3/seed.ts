@@ -14,7 +14,7 @@ import { placing, zonesOfSeed } from "../seeds/zones.ts";
 import { DAEMON } from "../world/process.ts";
 import { runFor } from "../world/steer.ts";
 import { type Asked, outcomeOf } from "./replies.ts";
-import { S3Scene } from "./scene.ts";
+import { S3Sim } from "./simulation.ts";
 
 const EVENTS_MAX = 4_000;
 const BLOCK_BYTES = 16;
@@ -27,14 +27,14 @@ export function runS3Seed(seed: number, how: SeedOptions = {}): SeedReport {
   const rng = prng(seed ^ 0x5333_5333);
   const drawnCount = nextOf(rng, [3, 3, 4, 5]);
   const flushMs = [0, nextOf(rng, [1, 8, 40])] as const;
-  const scene = new S3Scene({
+  const sim = new S3Sim({
     seed,
     nodeCount: how.nodeCount ?? drawnCount,
     flushMs,
     keep: "random",
     settings: drawSettings(rng),
   });
-  const { world, cluster } = scene;
+  const { world, cluster } = sim;
   const faults = {
     delayMs: [1, nextOf(rng, [2, 10, 30])] as const,
     loss: nextOf(rng, [0, 0, 0.005]),
@@ -46,7 +46,7 @@ export function runS3Seed(seed: number, how: SeedOptions = {}): SeedReport {
     for (const to of cluster.ids) if (from !== to) world.network.setLink(from, to, faults);
   for (const id of cluster.ids) world.filesOf(id, "chunks").syncMs = flushMs;
   const begin = (): SeedPart => {
-    const part = s3Part(scene, rng);
+    const part = s3Part(sim, rng);
     const zones = zonesOfSeed(seed);
     if (zones !== null)
       cluster.run(cluster.newest(), function* ({ deps }) {
@@ -65,29 +65,29 @@ export const drawSettings = (rng: Prng): Partial<S3Settings> => ({
 });
 
 /** Starts the nodes and creates the bucket. */
-export function s3Part(scene: S3Scene, rng: Prng): SeedPart {
-  scene.cluster.begin();
+export function s3Part(sim: S3Sim, rng: Prng): SeedPart {
+  sim.cluster.begin();
   const laneMs = nextOf(rng, [0, 2, 40]);
-  if (laneMs > 0) scene.cluster.laneDelayMs = () => nextBelow(rng, laneMs + 1);
+  if (laneMs > 0) sim.cluster.laneDelayMs = () => nextBelow(rng, laneMs + 1);
   const isQueued = nextChance(rng, 0.7);
-  if (isQueued) scene.useQueue();
-  const actions = new Actions(scene, rng, isQueued ? 0.9 : 0.3);
-  return { act: () => actions.act(), recover: () => recover(scene, nextChance(rng, 0.5)) };
+  if (isQueued) sim.useQueue();
+  const actions = new Actions(sim, rng, isQueued ? 0.9 : 0.3);
+  return { act: () => actions.act(), recover: () => recover(sim, nextChance(rng, 0.5)) };
 }
 
 class Actions {
-  private readonly scene: S3Scene;
+  private readonly sim: S3Sim;
   private readonly rng: Prng;
   private readonly weighted: readonly ((id: NodeId, key: string) => unknown)[];
   /** The fraction of garbage collections that are periodic rounds, and not the operator's. */
   private readonly roundShare: number;
   private onceCount = 0;
 
-  constructor(scene: S3Scene, rng: Prng, roundShare: number) {
+  constructor(sim: S3Sim, rng: Prng, roundShare: number) {
     this.roundShare = roundShare;
-    this.scene = scene;
+    this.sim = sim;
     this.rng = rng;
-    const { clients, cluster, world } = scene;
+    const { clients, cluster, world } = sim;
     const size = (): number => nextBelow(rng, nextOf(rng, [2, 5, 14]) * BLOCK_BYTES);
     const table: readonly (readonly [number, (id: NodeId, key: string) => unknown])[] = [
       [10, (id, key) => clients.put(id, key, size())],
@@ -98,9 +98,9 @@ class Actions {
       [0.5, (id) => clients.count(id)],
       [2, () => this.race(size())],
       [5, (id) => this.upload(id, size())],
-      [3, (id) => scene.expire(id)],
+      [3, (id) => sim.expire(id)],
       [4, () => cluster.ids.map((id) => this.collect(id, nextChance(rng, 0.7)))],
-      [1, (id) => scene.scrub(id)],
+      [1, (id) => sim.scrub(id)],
       [2, () => this.harm()],
       [2, (id) => this.crash(id)],
       [4, (id) => this.mend(id)],
@@ -117,24 +117,23 @@ class Actions {
   }
 
   act(): void {
-    const { rng, scene } = this;
-    nextOf(rng, this.weighted)(nextOf(rng, scene.cluster.ids), nextOf(rng, KEYS));
+    const { rng, sim } = this;
+    nextOf(rng, this.weighted)(nextOf(rng, sim.cluster.ids), nextOf(rng, KEYS));
   }
 
   private collect(id: NodeId, isStale: boolean): Asked {
     const isRound = nextChance(this.rng, this.roundShare);
-    return isRound ? this.scene.round(id, isStale) : this.scene.collect(id, isStale);
+    return isRound ? this.sim.round(id, isStale) : this.sim.collect(id, isStale);
   }
 
   private race(size: number): void {
     const key = `once${++this.onceCount}`;
-    for (const id of this.scene.cluster.ids)
-      this.scene.clients.put(id, key, size, { isOnce: true });
+    for (const id of this.sim.cluster.ids) this.sim.clients.put(id, key, size, { isOnce: true });
   }
 
   private upload(id: NodeId, size: number): void {
     const { rng } = this;
-    const { clients, cluster } = this.scene;
+    const { clients, cluster } = this.sim;
     const key = "k1";
     const step = clients.uploads.has(key) ? nextBelow(rng, 8) : 0;
     if (step === 0) clients.begin(id, key);
@@ -148,7 +147,7 @@ class Actions {
   /** Damages at most one copy of a chunk, so that an intact one always remains. */
   private harm(): void {
     const { rng } = this;
-    const { checkers } = this.scene;
+    const { checkers } = this.sim;
     const chunks = checkers.chunks.filter((chunk) => !checkers.wasHarmed(chunk));
     if (chunks.length === 0) return;
     const { id, holders, size } = nextOf(rng, chunks);
@@ -157,18 +156,18 @@ class Actions {
   }
 
   private crash(id: NodeId): void {
-    const { cluster, world } = this.scene;
+    const { cluster, world } = this.sim;
     if (cluster.nodeAt(id) !== null && nextChance(this.rng, 0.3)) world.killByName(id, DAEMON);
     else world.crashNode(id);
     if (nextChance(this.rng, 0.6)) world.startNode(id);
   }
 
   private failSync(id: NodeId): void {
-    this.scene.world.filesOf(id, "chunks").failsNextSync = true;
+    this.sim.world.filesOf(id, "chunks").failsNextSync = true;
   }
 
   private mend(id: NodeId): void {
-    const { cluster, world } = this.scene;
+    const { cluster, world } = this.sim;
     const down = cluster.ids.find((each) => !cluster.nodeAt(each) || world.node(each).paused) ?? id;
     healNode(world, down);
     world.startNode(down);
@@ -179,44 +178,44 @@ class Actions {
 
   /** The next command of this node reaches the leader after its sender has given up and collected. */
   private delayCommand(id: NodeId, size: number): void {
-    const { scene, rng } = this;
-    const { world, cluster } = scene;
+    const { sim, rng } = this;
+    const { world, cluster } = sim;
     const match = { kind: "paxos.call", from: id, to: "*" };
     world.network.hold(match);
-    scene.clients.put(id, nextOf(rng, KEYS), size);
+    sim.clients.put(id, nextOf(rng, KEYS), size);
     runFor(world, 500, () => world.network.held.length > 0);
     const frames = world.network.release(match);
     if (frames.length > 0) {
       runFor(world, 5_500);
-      scene.wait([scene.expire(id)]);
-      scene.wait(cluster.ids.map((each) => this.collect(each, false)));
+      sim.wait([sim.expire(id)]);
+      sim.wait(cluster.ids.map((each) => this.collect(each, false)));
     }
     for (const frame of frames) world.courier.launch(frame, 1);
   }
 
   /** A holder dies, and this node's `placed` command is late: it collects before that arrives. */
   private delayRepair(id: NodeId): void {
-    const { scene, rng } = this;
-    const { world, cluster } = scene;
-    const chunk = scene.checkers.chunks.find(({ holders }) => !holders.includes(id));
+    const { sim, rng } = this;
+    const { world, cluster } = sim;
+    const chunk = sim.checkers.chunks.find(({ holders }) => !holders.includes(id));
     const victim = chunk?.holders.find((each) => each !== cluster.leader());
     if (victim === undefined || cluster.settings.goneAfterMs > 3_000) return;
-    scene.wait([scene.clients.put(id, "k2", 1)]);
+    sim.wait([sim.clients.put(id, "k2", 1)]);
     const match = { kind: "paxos.call", from: id, to: "*" };
     world.network.hold(match);
     world.crashNode(victim);
-    scene.scrub(id);
+    sim.scrub(id);
     runFor(world, 6_000, () => world.network.held.length > 0);
     const frames = world.network.release(match);
-    scene.wait([this.collect(id, nextChance(rng, 0.5))]);
+    sim.wait([this.collect(id, nextChance(rng, 0.5))]);
     for (const frame of frames) world.courier.launch(frame, 1);
     world.startNode(victim);
   }
 
   /** A node that is cut off from Paxos stores a chunk from a boot that it does not know, and collects garbage. */
   private collectBehind(id: NodeId, size: number): void {
-    const { scene } = this;
-    const { world, cluster } = scene;
+    const { sim } = this;
+    const { world, cluster } = sim;
     const leader = cluster.leader();
     const writer = cluster.ids.find((each) => each !== id && each !== leader);
     if (leader === null || writer === undefined) return;
@@ -224,14 +223,14 @@ class Actions {
     world.startNode(writer);
     runFor(world, 3_000, () => cluster.isGateOpen(writer));
     world.network.cut(leader, id);
-    scene.wait([scene.clients.put(writer, "k3", size)]);
+    sim.wait([sim.clients.put(writer, "k3", size)]);
     this.collect(id, true);
   }
 }
 
 /** Ends all faults. Returns what is wrong afterwards. With `byRounds`, the periodic collection must suffice. */
-function recover(scene: S3Scene, byRounds: boolean): string | null {
-  const { world, cluster } = scene;
+function recover(sim: S3Sim, byRounds: boolean): string | null {
+  const { world, cluster } = sim;
   const { ids } = cluster;
   healLinks(world);
   for (const id of ids) {
@@ -246,21 +245,21 @@ function recover(scene: S3Scene, byRounds: boolean): string | null {
   // Rebalancing follows a scrub, and a chunk that is moving has a partial or an extra copy.
   const { rebalanceBytesPerSecond } = cluster.settings;
   Object.assign(cluster.settings, { rebalanceBytesPerSecond: 0 });
-  const fault = tidy(scene, byRounds);
+  const fault = tidy(sim, byRounds);
   Object.assign(cluster.settings, { rebalanceBytesPerSecond });
   return fault;
 }
 
-function tidy(scene: S3Scene, byRounds: boolean): string | null {
-  const { cluster, clients, checkers } = scene;
+function tidy(sim: S3Sim, byRounds: boolean): string | null {
+  const { cluster, clients, checkers } = sim;
   const { ids } = cluster;
-  scene.wait(ids.map((id) => scene.scrub(id)));
-  scene.wait(ids.map((id) => scene.expire(id)));
-  scene.wait(ids.map((id) => (byRounds ? scene.round(id) : scene.collect(id))));
+  sim.wait(ids.map((id) => sim.scrub(id)));
+  sim.wait(ids.map((id) => sim.expire(id)));
+  sim.wait(ids.map((id) => (byRounds ? sim.round(id) : sim.collect(id))));
   const gets = [...clients.histories.keys()].map((key, at) =>
     clients.get(ids[at % ids.length] as NodeId, key),
   );
-  scene.wait(gets);
+  sim.wait(gets);
   const failed = gets.find((get) => !/^(200|404)/.test(outcomeOf(get) ?? ""));
   if (failed !== undefined) return `S-live ${failed.text}: ${outcomeOf(failed)}`;
   return checkers.checkClean() ?? (byRounds ? checkers.checkQueueIsEmpty() : null);

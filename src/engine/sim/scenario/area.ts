@@ -13,23 +13,23 @@ import type { Service, VerbInfo } from "./verb-info.ts";
 import { didYouMean, Words, withTexts } from "./words.ts";
 
 /** The state that verbs act on. Each area adds its own state beside the world. */
-export type Scene = { readonly world: AnyWorld };
+export type Simulation = { readonly world: AnyWorld };
 
-export type Verb<S extends Scene> = VerbInfo & {
+export type Verb<S extends Simulation> = VerbInfo & {
   /**
    * Returns the answer's lines, or null if the words do not match its forms and another verb of
    * that name should be tried.
    */
-  run(scene: S, words: Words): readonly string[] | null;
+  run(sim: S, words: Words): readonly string[] | null;
 };
 
 /** A condition for `until=NAME` or `until=NAME(argument)`. */
-export type Condition<S extends Scene> = {
+export type Condition<S extends Simulation> = {
   readonly name: string;
   readonly summary: string;
   /** An earlier spelling, which help and completion leave out. */
   readonly isHidden?: true;
-  holds(scene: S, argument: string): boolean;
+  holds(sim: S, argument: string): boolean;
 };
 
 export type SeedReport = {
@@ -54,7 +54,7 @@ export type SeedOptions = SeedBounds & {
   readonly tape?: Tape | undefined;
 };
 
-export type AreaSpec<S extends Scene> = {
+export type AreaSpec<S extends Simulation> = {
   readonly name: string;
   readonly summary: string;
   /** An example of the `world` line, such as `world merge storage=a primary=p`. */
@@ -67,7 +67,7 @@ export type AreaSpec<S extends Scene> = {
   readonly verbs: readonly Verb<S>[];
   readonly conditions: readonly Condition<S>[];
   /** What `world` and `status` answer. */
-  status(scene: S): readonly string[];
+  status(sim: S): readonly string[];
   /** The phases of the area's cores and what may follow each, for `help states`. */
   readonly transitions?: Readonly<Record<string, Readonly<Record<string, readonly string[]>>>>;
   /**
@@ -81,11 +81,11 @@ export type AreaSpec<S extends Scene> = {
    * Whether all state that can still change is reachable from the simulation through properties now,
    * with none in a closure or a generator. Only then is a checkpoint taken. Never, by default.
    */
-  isPlain?(scene: S): boolean;
+  isPlain?(sim: S): boolean;
   /** Whether a request waits for its answer. By default, only those that were sent with `start` count. */
-  isWaiting?(scene: S): boolean;
+  isWaiting?(sim: S): boolean;
   /** What the last `verdict` found, in an area that has this verb. */
-  verdict?(scene: S): Verdict | null;
+  verdict?(sim: S): Verdict | null;
   /** The keys for which a fixture file has the default of a real cluster, while a `world` line has a simpler one. */
   readonly fixtureDefaults?: Readonly<Record<string, string>>;
   /** The area's nodes always have something in flight, so a run needs an explicit end. */
@@ -98,7 +98,7 @@ export type AreaSpec<S extends Scene> = {
 };
 
 /** A created world, with its area's verbs bound to it. */
-export type OpenScene = Scene & {
+export type OpenSim = Simulation & {
   readonly isRestless: boolean;
   readonly show: string;
   readonly marks: readonly string[] | null;
@@ -116,7 +116,7 @@ export type OpenScene = Scene & {
 };
 
 export type Area = Pick<
-  AreaSpec<Scene>,
+  AreaSpec<Simulation>,
   | "name"
   | "summary"
   | "example"
@@ -129,41 +129,41 @@ export type Area = Pick<
   | "nodeCounts"
 > & {
   readonly verbs: readonly VerbInfo[];
-  readonly conditions: readonly Pick<Condition<Scene>, "name" | "summary">[];
-  open(call: Call): OpenScene;
+  readonly conditions: readonly Pick<Condition<Simulation>, "name" | "summary">[];
+  open(call: Call): OpenSim;
 };
 
-export function defineArea<S extends Scene>(spec: AreaSpec<S>): Area {
+export function defineArea<S extends Simulation>(spec: AreaSpec<S>): Area {
   return {
     ...spec,
     verbs: withCommands(spec.verbs.map((verb) => ({ service: spec.service, ...verb }))),
     conditions: spec.conditions.filter(({ isHidden }) => isHidden !== true),
     open(call) {
       const words = new Words(`world ${spec.name}`, call);
-      const scene = spec.makeWorld(words);
+      const sim = spec.makeWorld(words);
       words.done();
       return {
-        world: scene.world,
+        world: sim.world,
         isRestless: spec.isRestless ?? false,
         show: spec.show ?? "all",
         marks: spec.marks ?? null,
         conditionNames: spec.conditions.map(({ name }) => name),
-        memory: scene,
-        isPlain: () => spec.isPlain?.(scene) ?? false,
-        isWaiting: () => spec.isWaiting?.(scene) ?? scene.world.trace.started.length > 0,
-        verdict: () => spec.verdict?.(scene) ?? null,
-        status: () => spec.status(scene),
-        run: (name, words) => runVerb(spec.verbs, scene, name, words),
-        condition: (text) => conditionOf(spec.conditions, scene, text),
+        memory: sim,
+        isPlain: () => spec.isPlain?.(sim) ?? false,
+        isWaiting: () => spec.isWaiting?.(sim) ?? sim.world.trace.started.length > 0,
+        verdict: () => spec.verdict?.(sim) ?? null,
+        status: () => spec.status(sim),
+        run: (name, words) => runVerb(spec.verbs, sim, name, words),
+        condition: (text) => conditionOf(spec.conditions, sim, text),
       };
     },
   };
 }
 
 /** Runs the first verb of this name that takes these words; null where none does. */
-export function runVerb<S extends Scene>(
+export function runVerb<S extends Simulation>(
   verbs: readonly Verb<S>[],
-  scene: S,
+  sim: S,
   name: string,
   call: Call,
 ): readonly string[] | null {
@@ -172,7 +172,7 @@ export function runVerb<S extends Scene>(
     const given = withTexts(call, verb.forms, keysOf(verb));
     if (!knowsKeys(verb, given)) continue;
     const words = new Words(name, given);
-    const answer = verb.run(scene, words);
+    const answer = verb.run(sim, words);
     if (answer === null) continue;
     words.done();
     return answer;
@@ -190,9 +190,9 @@ export const keysOf = ({ forms }: Pick<VerbInfo, "forms">): string[] => [
 const knowsKeys = (verb: VerbInfo, call: Call): boolean =>
   call.every(({ key }) => key === null || keysOf(verb).includes(key));
 
-function conditionOf<S extends Scene>(
+function conditionOf<S extends Simulation>(
   conditions: readonly Condition<S>[],
-  scene: S,
+  sim: S,
   text: string,
 ): () => boolean {
   const [, name = text, argument = ""] = /^([\w.-]+)(?:\((.*)\))?$/.exec(text) ?? [];
@@ -203,7 +203,7 @@ function conditionOf<S extends Scene>(
       "PARSE",
       `unknown condition ${text}; choose from: ${names.join(", ") || "none"}${didYouMean(name, names)}`,
     );
-  return () => found.holds(scene, argument);
+  return () => found.holds(sim, argument);
 }
 
 export function areaNamed(name: string, known: readonly Area[]): Area {

@@ -13,7 +13,7 @@ import { type Tree, treeGet, treeIterate } from "../../store/tree.ts";
 import type { AnyWorld } from "../world/any-world.ts";
 import { DB_NAMES } from "../world/disk.ts";
 import { type FrameMatch, matches, matchText } from "../world/network.ts";
-import type { OpenScene, Scene, Verb } from "./area.ts";
+import type { OpenSim, Simulation, Verb } from "./area.ts";
 import { didYouMean, nodeAmong, type Words } from "./words.ts";
 
 type Break = {
@@ -44,11 +44,11 @@ export class Breaks {
   }
 }
 
-type BreakScene = Scene & { readonly open: OpenScene; readonly breaks: Breaks };
+type BreakSim = Simulation & { readonly open: OpenSim; readonly breaks: Breaks };
 
 const KEYWORDS = ["message", "mark", "commit", "list", "delete", "off"];
 
-export const breakVerb: Verb<BreakScene> = {
+export const breakVerb: Verb<BreakSim> = {
   name: "break",
   forms: [
     "COND",
@@ -62,8 +62,8 @@ export const breakVerb: Verb<BreakScene> = {
   example: "break message backup.verify p→s1",
   summary:
     "make `run` stop when a condition becomes true, before a message arrives, at a mark, or after a commit (of KEY or KEY*); list numbers the breakpoints, delete removes one, off all. Only `run` stops, so start clients first, as in `kv put k v start`",
-  run(scene, words) {
-    const { breaks } = scene;
+  run(sim, words) {
+    const { breaks } = sim;
     const first = words.next(/^(list|delete|off)$/) ?? (words.isEmpty ? "list" : null);
     if (first === "list") return breaks.lines();
     if (first === "off") {
@@ -72,7 +72,7 @@ export const breakVerb: Verb<BreakScene> = {
       return breaks.lines();
     }
     if (first === "delete") return [remove(breaks, words)];
-    const added = breakOf(scene.world, words, scene.open);
+    const added = breakOf(sim.world, words, sim.open);
     words.done();
     added.watch(); // reject an invalid condition now rather than at every run
     breaks.byNumber.set(++breaks.lastNumber, added);
@@ -94,7 +94,7 @@ function remove({ byNumber }: Breaks, words: Words): string {
 }
 
 /** The names that a breakpoint may use. */
-type Known = Pick<OpenScene, "marks" | "conditionNames" | "condition">;
+type Known = Pick<OpenSim, "marks" | "conditionNames" | "condition">;
 
 export function breakOf(world: AnyWorld, words: Words, open: Known): Break {
   const first = words.text("condition");

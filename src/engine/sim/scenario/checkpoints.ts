@@ -25,10 +25,10 @@ export class Checkpoints {
   /** Takes a checkpoint of the state after `position` commands, if one is due and possible. */
   offer(stage: Stage, position: number): void {
     const before = this.nearest(position);
-    const work = stage.scene.world.eventCount + position;
+    const work = stage.sim.world.eventCount + position;
     if (before !== undefined && work - before.work < SHARE * work) return;
     if (!stage.open.isPlain()) return;
-    const checkpoint = new Checkpoint(stage.scene, before?.checkpoint);
+    const checkpoint = new Checkpoint(stage.sim, before?.checkpoint);
     const at = this.kept.filter((each) => each.position <= position).length;
     this.kept.splice(at, 0, { stage, position, work, checkpoint });
     if (this.kept.length > KEPT_MAX) this.thin(at);

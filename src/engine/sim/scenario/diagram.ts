@@ -7,7 +7,7 @@ import { EngineError } from "../../base/errors.ts";
 import { REGISTER } from "../../base/ids.ts";
 import { type Causes, NO_CAUSE, type TracedEvent } from "../world/causes.ts";
 import { isNeverHidden } from "../world/trace.ts";
-import type { Scene, Verb } from "./area.ts";
+import type { Simulation, Verb } from "./area.ts";
 import { type Row, svgOf } from "./diagram-svg.ts";
 import { plainText, stampOf } from "./why.ts";
 
@@ -29,7 +29,7 @@ const MISSED = ["held", "lost", "cut", "corrupt", "dropped", "nobody there"];
 const FIRST_FIELD = /^([^=…]*?)(?: …)? \w+=[\w.-]+(?= \w+=)/;
 const NOTE = /^([^\s:]+)[^:]*: (.*?)(?: +\[([\w-]+\.[\w-]+)\])?$/;
 
-export const diagramVerb: Verb<Scene & DiagramFiles> = {
+export const diagramVerb: Verb<Simulation & DiagramFiles> = {
   name: "diagram",
   forms: ["[FILE.svg] [COUNT] [show=WHAT,…]"],
   example: "diagram 10",

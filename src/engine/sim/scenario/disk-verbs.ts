@@ -8,10 +8,10 @@ import type { NodeId } from "../../base/ids.ts";
 import type { AnyWorld } from "../world/any-world.ts";
 import { DB_NAMES, flipBit, flipFileBit } from "../world/disk.ts";
 import { runNow } from "../world/steer.ts";
-import { type Scene, traced, type Verb } from "./area.ts";
+import { type Simulation, traced, type Verb } from "./area.ts";
 import type { Words } from "./words.ts";
 
-export const diskVerbs: readonly Verb<Scene>[] = [
+export const diskVerbs: readonly Verb<Simulation>[] = [
   {
     name: "disk",
     forms: ["NODE full|store-full|free", "NODE pause|resume", "NODE fail|refuse [next=COUNT]"],

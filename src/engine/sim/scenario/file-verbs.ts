@@ -4,7 +4,7 @@
 import { fromUtf8 } from "../../base/bytes.ts";
 import { treeIterate } from "../../store/tree.ts";
 import { type DiskImage, fileOf } from "../world/disk.ts";
-import type { Scene, Verb } from "./area.ts";
+import type { Simulation, Verb } from "./area.ts";
 import { nodeAmong } from "./words.ts";
 
 const LINES_SHOWN_MAX = 20;
@@ -28,7 +28,7 @@ function linesOf(disk: DiskImage, path: string): string[] {
     : lines;
 }
 
-export const fileVerbs: readonly Verb<Scene>[] = [
+export const fileVerbs: readonly Verb<Simulation>[] = [
   {
     name: "ls",
     forms: ["[NODE] [FOLDER]"],

@@ -7,7 +7,7 @@ import { EngineError } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
 import { Director, rehearseVerb } from "../rehearse/director.ts";
 import type { Failure } from "../world/trace.ts";
-import type { Area, OpenScene } from "./area.ts";
+import type { Area, OpenSim } from "./area.ts";
 import { withFiles, withoutProgram } from "./commands.ts";
 import { completionsOf } from "./completion.ts";
 import { filePaths } from "./file-verbs.ts";
@@ -175,7 +175,7 @@ export class Scenario {
     return this.answer(callsOf([stanza]));
   }
 
-  get open(): OpenScene | null {
+  get open(): OpenSim | null {
     return this.timeline?.stage.open ?? null;
   }
 

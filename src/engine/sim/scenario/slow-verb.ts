@@ -5,10 +5,10 @@
 import type { NodeId } from "../../base/ids.ts";
 import { roundOf, stepKey } from "../../operations/log/merge-loop.ts";
 import type { AnyWorld } from "../world/any-world.ts";
-import type { Scene, Verb } from "./area.ts";
+import type { Simulation, Verb } from "./area.ts";
 import { nodeAmong, type Words } from "./words.ts";
 
-export const slowVerb: Verb<Scene> = {
+export const slowVerb: Verb<Simulation> = {
   name: "slow",
   forms: [
     "disk NODE|all 600ms",

@@ -7,12 +7,12 @@ import { EngineError } from "../../base/errors.ts";
 import { BrokenInvariant } from "../../base/invariant.ts";
 import { NO_CAUSE } from "../world/causes.ts";
 import type { Failure } from "../world/trace.ts";
-import { type Area, type OpenScene, runVerb, type Verb } from "./area.ts";
+import { type Area, type OpenSim, runVerb, type Verb } from "./area.ts";
 import { Breaks, breakVerb } from "./breaks.ts";
 import { startsWithName, verbCalls } from "./commands.ts";
 import { type DiagramFiles, diagramVerb } from "./diagram.ts";
 import { type Call, printCalls } from "./grammar.ts";
-import { errorLine, reportError, type ScenarioScene, worldVerbs } from "./verbs.ts";
+import { errorLine, reportError, type ScenarioSim, worldVerbs } from "./verbs.ts";
 import { COMMAND_PREFIX, focusAfter, whyVerbs } from "./why.ts";
 import { Words } from "./words.ts";
 
@@ -32,7 +32,7 @@ export type Outcome = {
 const STOP_AFTER = "stop-after";
 const EVENTS_PER_POLL = 16;
 
-export const generalVerbs: readonly Verb<ScenarioScene & DiagramFiles>[] = [
+export const generalVerbs: readonly Verb<ScenarioSim & DiagramFiles>[] = [
   breakVerb,
   ...worldVerbs,
   ...whyVerbs,
@@ -44,21 +44,21 @@ class Stopped extends Error {}
 
 export class Stage {
   readonly area: Area;
-  readonly scene: ScenarioScene;
+  readonly sim: ScenarioSim;
 
   /** `words` are those after `world AREA`. */
   constructor(area: Area, words: Call) {
     const open = area.open(words);
     this.area = area;
-    this.scene = { world: open.world, open, breaks: new Breaks() };
+    this.sim = { world: open.world, open, breaks: new Breaks() };
   }
 
-  get open(): OpenScene {
-    return this.scene.open;
+  get open(): OpenSim {
+    return this.sim.open;
   }
 
   perform(given: Call, shouldStop: ShouldStop, files: DiagramFiles["files"] = null): Outcome {
-    const { world } = this.scene;
+    const { world } = this.sim;
     const { causes } = world.trace;
     const call = given.filter(({ key }) => key !== STOP_AFTER);
     const limit = stopAfterOf(given);
@@ -113,7 +113,7 @@ export class Stage {
     } catch (error) {
       if (error instanceof Stopped) return { answer: [`interrupted ${where()}`], isFailed: false };
       const failure = failureOf(error);
-      this.scene.world.trace.failure = failure;
+      this.sim.world.trace.failure = failure;
       return { answer: [failureLine(failure)], isFailed: true };
     }
   }
@@ -136,7 +136,7 @@ export class Stage {
   private runVerb(call: Call, files: DiagramFiles["files"]): readonly string[] | null {
     const [first, second, ...rest] = call;
     const name = first?.value ?? "";
-    const { open } = this.scene;
+    const { open } = this.sim;
     const long =
       second === undefined || second.key !== null
         ? null
@@ -144,7 +144,7 @@ export class Stage {
     return (
       long ??
       open.run(name, call.slice(1)) ??
-      runVerb(generalVerbs, { ...this.scene, files }, name, call.slice(1))
+      runVerb(generalVerbs, { ...this.sim, files }, name, call.slice(1))
     );
   }
 

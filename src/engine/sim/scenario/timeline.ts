@@ -94,7 +94,7 @@ export class Timeline {
   aside<T>(work: (stage: Stage) => T, shouldStop: ShouldStop): T | null {
     const { stage } = this;
     if (this.checkpoints !== null && stage.open.isPlain()) {
-      const checkpoint = new Checkpoint(stage.scene);
+      const checkpoint = new Checkpoint(stage.sim);
       using _ = { [Symbol.dispose]: () => checkpoint.restore() };
       return work(stage);
     }

@@ -16,7 +16,7 @@ import { type Frame, type FrameMatch, matches, matchText } from "../world/networ
 import type { BoundaryKind, CrashPoint } from "../world/process.ts";
 import { type RunEnd, runFor, runNow, runUntil } from "../world/steer.ts";
 import { foldMarks, isNeverHidden, type LineFilter } from "../world/trace.ts";
-import { type OpenScene, type Scene, traced, type Verb } from "./area.ts";
+import { type OpenSim, type Simulation, traced, type Verb } from "./area.ts";
 import type { Breaks } from "./breaks.ts";
 import { PERIODIC_TIMER } from "./cause-of.ts";
 import { diskVerbs } from "./disk-verbs.ts";
@@ -26,14 +26,14 @@ import { MESSAGE, messagesBefore } from "./why.ts";
 import { nodeAmong, type Words } from "./words.ts";
 
 /** What the world verbs act on: the open simulation and its breakpoints. */
-export type ScenarioScene = Scene & { readonly open: OpenScene; readonly breaks: Breaks };
+export type ScenarioSim = Simulation & { readonly open: OpenSim; readonly breaks: Breaks };
 
 const KEEPS = ["none", "torn", "all", "random"] as const;
 const DIFFERENCES_SHOWN_MAX = 8;
 /** A bare `run` waits this long for an answer, which is longer than any timeout of a request. */
 const ANSWER_MS_MAX = 60_000;
 
-export const worldVerbs: readonly Verb<ScenarioScene>[] = [
+export const worldVerbs: readonly Verb<ScenarioSim>[] = [
   {
     name: "status",
     forms: [""],
@@ -70,14 +70,14 @@ export const worldVerbs: readonly Verb<ScenarioScene>[] = [
     example: "run 50ms until=signed(100)",
     summary:
       "advance time: for a duration, until a condition holds, or else until a breakpoint, until the started requests are answered, or until only periodic timers remain; it prints the answer of a started request, after the messages that led to it; show=sync,sync.chunk,commits selects marks, messages and commits to print",
-    run: (scene, words) => run(scene, words),
+    run: (sim, words) => run(sim, words),
   },
   {
     name: "continue",
     forms: ["[50ms] [until=COND] [show=all|marks|none|WHAT,…]"],
     example: "continue 50ms",
     summary: "go on after a breakpoint; the same as `run`",
-    run: (scene, words) => run(scene, words),
+    run: (sim, words) => run(sim, words),
   },
   {
     name: "deliver",
@@ -259,7 +259,7 @@ export const reportError = (
   detail: string,
 ): string => errorLine(code, trace.report(errorCodeOf(code), detail));
 
-function run({ world, open, breaks }: ScenarioScene, words: Words): readonly string[] {
+function run({ world, open, breaks }: ScenarioSim, words: Words): readonly string[] {
   const forMs = words.duration();
   const until = words.key("until");
   const isChosen = words.has("show");

@@ -5,7 +5,7 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import { type Causes, NO_CAUSE, type TracedEvent } from "../world/causes.ts";
-import type { Scene, Verb } from "./area.ts";
+import type { Simulation, Verb } from "./area.ts";
 import { causeOf, isPeriodic, tokensOf } from "./cause-of.ts";
 
 /** The prefix of an event that is a command of the user. */
@@ -24,7 +24,7 @@ const REMARK = / {2}\([^()]+\)$/;
 /** One event of a chain, which stands for `count` equal ones in a row. */
 type Link = { readonly event: TracedEvent; count: number; readonly isDirect: boolean };
 
-export const whyVerbs: readonly Verb<Scene>[] = [
+export const whyVerbs: readonly Verb<Simulation>[] = [
   {
     name: "why",
     forms: ["[EVENT]"],

@@ -14,7 +14,7 @@ import { KvProbe } from "../rehearse/kv.ts";
 import { SigningProbe } from "../rehearse/log.ts";
 import { S3Probe } from "../rehearse/s3.ts";
 import { VolumeProbe } from "../rehearse/volume.ts";
-import { S3Scene } from "../s3/scene.ts";
+import { S3Sim } from "../s3/simulation.ts";
 import { profileNamed } from "../sync/area.ts";
 import { ScriptedPaxos } from "../sync/scripted.ts";
 import { type ScenarioVolume, ScriptedVolumes } from "../volume/scripted.ts";
@@ -30,7 +30,7 @@ function rotated(rng: Prng): NodeId[] {
 export class SlowCluster {
   readonly paxos: ScriptedPaxos;
   readonly world: ScriptedPaxos["world"];
-  readonly s3: S3Scene;
+  readonly s3: S3Sim;
   readonly volumes: ScriptedVolumes;
   readonly volume: ScenarioVolume;
   readonly log: ScriptedLog;
@@ -49,7 +49,7 @@ export class SlowCluster {
     this.paxos = paxos;
     this.world = paxos.world;
     this.world.trace.recording = false;
-    this.s3 = new S3Scene({ paxos, settings: {} });
+    this.s3 = new S3Sim({ paxos, settings: {} });
     this.volumes = new ScriptedVolumes({ paxos, limits: VOLUME_LIMITS });
     this.s3.cluster.begin();
     this.volume = this.volumes.create({

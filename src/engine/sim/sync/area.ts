@@ -19,7 +19,7 @@ import {
 } from "../scenario/area.ts";
 import { markNames } from "../scenario/mark-names.ts";
 import { didYouMean, type Words } from "../scenario/words.ts";
-import { type PaxosScene, paxosVerbs } from "./paxos-verbs.ts";
+import { type PaxosSim, paxosVerbs } from "./paxos-verbs.ts";
 import { type Laggards, ScriptedPaxos } from "./scripted.ts";
 import { runSyncSeed } from "./seed.ts";
 import { syncVerbs } from "./verbs.ts";
@@ -33,7 +33,7 @@ const KEEP_COUNT = 500;
 /** With a laggard, a trim keeps this little by default, so that a short history leaves it behind. */
 const SHORT_KEEP_COUNT = 10;
 
-function makeWorld(words: Words): PaxosScene {
+function makeWorld(words: Words): PaxosSim {
   const nodeCount = words.count("nodes", 3);
   const seed = words.count("seed", 1);
   // With its own `keep=`, a scenario may be about a laggard that cannot sync.
@@ -125,7 +125,7 @@ function checkPhase(transitions: object, phase: string): void {
   );
 }
 
-export const syncConditions: readonly Condition<PaxosScene>[] = [
+export const syncConditions: readonly Condition<PaxosSim>[] = [
   {
     name: "LEADING",
     summary: "LEADING(a): the node leads, is settled, and holds leases of a majority",
@@ -224,7 +224,7 @@ export const syncExamples = {
   break: "break message paxos.begin a→b",
 };
 
-export const syncArea: Area = defineArea<PaxosScene>({
+export const syncArea: Area = defineArea<PaxosSim>({
   name: "sync",
   summary: "Paxos replicas: elections, leases, versions, trimming",
   example: "world sync nodes=3 seed=7",

@@ -14,19 +14,19 @@ import { historyIn } from "../../store/versions.ts";
 import type { Request, RequestOf } from "../../wire/messages.ts";
 import { put } from "../paxos/clients.ts";
 import type { PaxosCall } from "../paxos/world.ts";
-import type { Scene, Verb } from "../scenario/area.ts";
+import type { Simulation, Verb } from "../scenario/area.ts";
 import type { Words } from "../scenario/words.ts";
 import { diffDisks } from "../world/disk.ts";
 import { runNow } from "../world/steer.ts";
 import { answerText, type ScriptedPaxos } from "./scripted.ts";
 
-export type PaxosScene = Scene & { readonly scenario: ScriptedPaxos };
+export type PaxosSim = Simulation & { readonly scenario: ScriptedPaxos };
 
 const WRITES_MAX = 10_000;
 /** The largest rank or limit on the wire. */
 const U32_MAX = 0xffff_ffff;
 
-export const paxosVerbs: readonly Verb<PaxosScene>[] = [
+export const paxosVerbs: readonly Verb<PaxosSim>[] = [
   {
     name: "kv put",
     forms: [

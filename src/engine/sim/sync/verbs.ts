@@ -19,7 +19,7 @@ import { explain, type SyncStatus, statusOf } from "../../sync/status.ts";
 import { keyName } from "../paxos/world.ts";
 import type { Verb } from "../scenario/area.ts";
 import { runNow } from "../world/steer.ts";
-import type { PaxosScene } from "./paxos-verbs.ts";
+import type { PaxosSim } from "./paxos-verbs.ts";
 import type { ScriptedPaxos } from "./scripted.ts";
 import { storeRows } from "./store-rows.ts";
 
@@ -33,7 +33,7 @@ function syncAt(scenario: ScriptedPaxos, id: NodeId): SyncState {
   );
 }
 
-export const syncVerbs: readonly Verb<PaxosScene>[] = [
+export const syncVerbs: readonly Verb<PaxosSim>[] = [
   {
     name: "sync status",
     forms: [""],

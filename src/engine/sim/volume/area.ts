@@ -13,7 +13,7 @@ import { clientVerbs } from "./client-verbs.ts";
 import { bytesOf, ioVerbs } from "./io-verbs.ts";
 import { mirrorVerb } from "./mirror-verb.ts";
 import { DRAFT_FORM, draftOf, operatorVerbs } from "./operator-verbs.ts";
-import { ScriptedVolumes, type VolumeScene } from "./scripted.ts";
+import { ScriptedVolumes, type VolumeSim } from "./scripted.ts";
 import { runAttachSeed, runSnapshotSeed, runVolumeSeed } from "./seed.ts";
 import { snapshotVerbs } from "./snapshot-verbs.ts";
 import { txnVerbs } from "./txn-verbs.ts";
@@ -29,7 +29,7 @@ export const SCENARIO_LIMITS: VolumeLimits = {
 /** The window must hold the largest write. */
 const WINDOW_BYTES_MIN = 512 * 1_024;
 
-function makeWorld(words: Words): VolumeScene {
+function makeWorld(words: Words): VolumeSim {
   const nodeCount = words.count("nodes", 3);
   if (nodeCount < 1 || nodeCount > NODES_MAX)
     throw words.refuse(`nodes is ${nodeCount}, expected 1 to ${NODES_MAX}`);
@@ -52,7 +52,7 @@ function makeWorld(words: Words): VolumeScene {
   return { world: scenario.cluster.world, scenario };
 }
 
-export const volumeConditions: readonly Condition<VolumeScene>[] = [
+export const volumeConditions: readonly Condition<VolumeSim>[] = [
   {
     name: "SERVING",
     summary: "SERVING or SERVING(v): the newest owner could answer a flush",
@@ -106,7 +106,7 @@ export const volumeVerbs = [
   ...snapshotVerbs,
 ];
 
-export const volumeArea: Area = defineArea<VolumeScene>({
+export const volumeArea: Area = defineArea<VolumeSim>({
   name: "volume",
   summary: "mirrored block volumes: transactions, flushes, takeover, resync",
   example: "world volume nodes=3 volume=v:64M",

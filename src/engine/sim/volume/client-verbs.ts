@@ -19,7 +19,7 @@ import {
   type ScenarioVolume,
   type ScriptedVolumes,
   SETTLE_MS,
-  type VolumeScene,
+  type VolumeSim,
 } from "./scripted.ts";
 
 function edit(
@@ -39,7 +39,7 @@ function edit(
   );
 }
 
-const mirrorVerb = (kind: "add" | "remove", summary: string): Verb<VolumeScene> => ({
+const mirrorVerb = (kind: "add" | "remove", summary: string): Verb<VolumeSim> => ({
   name: `volume ${kind}-mirror`,
   forms: ["VOLUME NODE [start]"],
   example: `volume ${kind}-mirror v c`,
@@ -51,7 +51,7 @@ const mirrorVerb = (kind: "add" | "remove", summary: string): Verb<VolumeScene> 
   },
 });
 
-function moveMirror({ scenario }: VolumeScene, words: Words): string[] {
+function moveMirror({ scenario }: VolumeSim, words: Words): string[] {
   const isResumed = words.option("resume");
   const volume = scenario.volume(words.text("volume"));
   const from = nodeAmong(scenario.cluster.nodeIds, words.text("from"));
@@ -78,7 +78,7 @@ function moveMirror({ scenario }: VolumeScene, words: Words): string[] {
   return scenario.operate(words.endsWithStart(), label, move, () => scenario.volumeLines(volume));
 }
 
-export const clientVerbs: readonly Verb<VolumeScene>[] = [
+export const clientVerbs: readonly Verb<VolumeSim>[] = [
   {
     name: "hangup",
     forms: ["VOLUME [client=1] [silent]"],

@@ -19,7 +19,7 @@ import { nodeAmong, type Words } from "../scenario/words.ts";
 import { readMirror } from "./audit.ts";
 import { sectorsOf } from "./connection.ts";
 import type { Sectors } from "./history.ts";
-import type { Asker, ScriptedVolumes, VolumeScene } from "./scripted.ts";
+import type { Asker, ScriptedVolumes, VolumeSim } from "./scripted.ts";
 
 const KIND_NAMES = ["hole", "data", "zero", "unknown"];
 
@@ -82,7 +82,7 @@ export function contentText(data: Uint8Array): string {
 const extentsText = (extents: readonly Extent[]): string =>
   extents.map(({ kind, count }) => `${KIND_NAMES[kind]} x ${count * BLOCK_BYTES}`).join(", ");
 
-function emptyingVerb(name: string, content: number, summary: string): Verb<VolumeScene> {
+function emptyingVerb(name: string, content: number, summary: string): Verb<VolumeSim> {
   return {
     name,
     forms: ["VOLUME [at=0] [count=1] [fua] [client=1] [via=NODE]"],
@@ -99,7 +99,7 @@ function emptyingVerb(name: string, content: number, summary: string): Verb<Volu
   };
 }
 
-export const ioVerbs: readonly Verb<VolumeScene>[] = [
+export const ioVerbs: readonly Verb<VolumeSim>[] = [
   {
     name: "write",
     forms: [

@@ -9,7 +9,7 @@ import { nodeAmong, type Words } from "../scenario/words.ts";
 import { runNow } from "../world/steer.ts";
 import { bytesOf } from "./io-verbs.ts";
 import { rot } from "./rot.ts";
-import type { ScriptedVolumes, VolumeScene } from "./scripted.ts";
+import type { ScriptedVolumes, VolumeSim } from "./scripted.ts";
 
 /** Reads its arguments, and returns the function that acts. */
 type Action = (scenario: ScriptedVolumes, id: NodeId, words: Words) => () => string | null;
@@ -127,7 +127,7 @@ const actions: Readonly<Record<string, Action>> = {
   },
 };
 
-export const mirrorVerb: Verb<VolumeScene> = {
+export const mirrorVerb: Verb<VolumeSim> = {
   name: "mirror",
   forms: [
     "NODE kill|start",

@@ -21,7 +21,7 @@ import {
   type ScenarioVolume,
   type ScriptedVolumes,
   SETTLE_MS,
-  type VolumeScene,
+  type VolumeSim,
 } from "./scripted.ts";
 
 export const DRAFT_FORM = "[mirrors=3] [write-quorum=2] [answer=window|applied|durable]";
@@ -98,7 +98,7 @@ function awaited(
   });
 }
 
-export const operatorVerbs: readonly Verb<VolumeScene>[] = [
+export const operatorVerbs: readonly Verb<VolumeSim>[] = [
   {
     name: "volume create",
     forms: [`NAME [size=64M] ${PLACED_FORM}`],

@@ -22,7 +22,7 @@ import { ClientHistory } from "./client-history.ts";
 import { type ClusterOptions, VolumeCluster } from "./cluster.ts";
 import type { IoRequest, Outcome } from "./connection.ts";
 
-export type VolumeScene = {
+export type VolumeSim = {
   readonly world: VolumeCluster["world"];
   readonly scenario: ScriptedVolumes;
 };

@@ -23,7 +23,7 @@ import {
   type ScenarioVolume,
   type ScriptedVolumes,
   SETTLE_MS,
-  type VolumeScene,
+  type VolumeSim,
 } from "./scripted.ts";
 
 const TRANSACTION_MARK = /\[volume\.(admitted|applied|released)\]$/;
@@ -44,7 +44,7 @@ function commandVerb(
   name: string,
   summary: string,
   command: (asking: Asking) => Task<unknown>,
-): Verb<VolumeScene> {
+): Verb<VolumeSim> {
   return {
     name: `snapshot ${name}`,
     forms: ["VOLUME NAME [start]"],
@@ -65,7 +65,7 @@ function commandVerb(
   };
 }
 
-export const snapshotVerbs: readonly Verb<VolumeScene>[] = [
+export const snapshotVerbs: readonly Verb<VolumeSim>[] = [
   commandVerb("take", "freeze the layer that is being written, and start a new one", takeSnapshot),
   {
     name: "snapshot read",

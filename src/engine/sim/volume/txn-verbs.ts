@@ -18,7 +18,7 @@ import type { Words } from "../scenario/words.ts";
 import { runFor } from "../world/steer.ts";
 import type { Copies } from "./gate.ts";
 import { mirrorAmong } from "./io-verbs.ts";
-import type { ScenarioVolume, ScriptedVolumes, VolumeScene } from "./scripted.ts";
+import type { ScenarioVolume, ScriptedVolumes, VolumeSim } from "./scripted.ts";
 
 /** The time for a copy to arrive and for its ack to return. */
 const ROUND_TRIP_MS = 5;
@@ -110,7 +110,7 @@ function afterRoundTrip(scenario: ScriptedVolumes): string[] {
   });
 }
 
-export const txnVerbs: readonly Verb<VolumeScene>[] = [
+export const txnVerbs: readonly Verb<VolumeSim>[] = [
   {
     name: "txns",
     forms: ["[VOLUME]"],

@@ -20,7 +20,7 @@ const ANSWER_MS = 30_000;
 const UPGRADE_RETRY_MS = 100;
 const USAGE_NOUNS = { current: "object", older: "old version", parts: "part" };
 
-export class S3Scene {
+export class S3Sim {
   readonly cluster: S3Cluster;
   readonly world: S3Cluster["world"];
   /** The clients of the bucket `docs`, which also run the operator's commands. */

@@ -9,12 +9,12 @@ import { sizeText } from "../../base/text.ts";
 import { DATA_FOLDERS } from "../../host/disks.ts";
 import { reservationIn } from "../../paxos/reservation.ts";
 import { LogAutomation } from "../log/automation.ts";
-import type { NodeScene } from "../node/area.ts";
+import type { NodeSim } from "../node/area.ts";
 import { Members } from "../operations/members.ts";
 import { Operations } from "../operations/operations.ts";
 import { Trial } from "../rehearse/verbs.ts";
 import { SimulatedAudit } from "../s3/audit.ts";
-import { S3Scene } from "../s3/scene.ts";
+import { S3Sim } from "../s3/simulation.ts";
 import { SCENARIO_LIMITS } from "../volume/area.ts";
 import { ScriptedVolumes } from "../volume/scripted.ts";
 import { layFaults, startWorkingWitnesses, unreproducedIn } from "./faults.ts";
@@ -22,7 +22,7 @@ import { RealLog } from "./log.ts";
 import { membersOf } from "./members.ts";
 import { RealStore } from "./store.ts";
 
-export type RealScene = NodeScene & {
+export type RealSim = NodeSim & {
   readonly paxos: RealStore;
   readonly isMasked: ClusterImage["isMasked"];
   /** The findings of the real cluster that its world lacks. Null if the image cannot tell. */
@@ -34,27 +34,27 @@ export const WRITTEN_BYTES_MAX = 1_024 ** 3;
 const EVENTS_PER_COUNT = 256;
 
 /** Builds the simulation of a cluster from its image. Throws USAGE or STORE_CORRUPT. */
-export function realSceneOf(
+export function realSimOf(
   { nodes, findings, isMasked }: Omit<ClusterImage, keyof Disposable>,
   seed: number,
   bytesMax: number,
-): RealScene {
+): RealSim {
   const needsTrial = findings !== null && findings.length > 0;
   const unreproduced = needsTrial
-    ? unreproducedIn(sceneOf(nodes, seed, bytesMax), findings)
+    ? unreproducedIn(simOf(nodes, seed, bytesMax), findings)
     : findings;
-  const scene = sceneOf(nodes, seed, bytesMax);
-  return { ...scene, isMasked, unreproduced };
+  const sim = simOf(nodes, seed, bytesMax);
+  return { ...sim, isMasked, unreproduced };
 }
 
-function sceneOf(
+function simOf(
   nodes: readonly NodeImage[],
   seed: number,
   bytesMax: number,
-): Omit<RealScene, "isMasked" | "unreproduced"> {
+): Omit<RealSim, "isMasked" | "unreproduced"> {
   const paxos = new RealStore(membersOf(nodes), nodes, seed);
   const { world, real } = paxos;
-  const s3 = new S3Scene({ paxos, settings: real.newest.s3 });
+  const s3 = new S3Sim({ paxos, settings: real.newest.s3 });
   const limits = { ...SCENARIO_LIMITS, ...real.newest.volumes };
   const volumes = new ScriptedVolumes({ paxos, limits }, { isBooted: false });
   const log = new RealLog(paxos, nodes, seed);
