@@ -14,7 +14,7 @@ const specs = [
     ...base,
     name: "merge fetch",
     args: [],
-    options: [{ name: "storage", form: "string", means: "which" }],
+    options: [{ name: "storage", type: "string", means: "which" }],
   }),
   command({ ...base, name: "merge status", args: [], options: [] }),
   command({

@@ -19,12 +19,12 @@ const sample = command({
     { name: "rest", optional: true, many: true, means: "more" },
   ],
   options: [
-    { name: "storage", short: "s", form: "string", means: "which" },
-    { name: "count", form: "count", default: "3", means: "how many" },
+    { name: "storage", short: "s", type: "string", means: "which" },
+    { name: "count", type: "count", default: "3", means: "how many" },
     { name: "size", form: "size", default: "64K", means: "how large" },
-    { name: "old", form: "string", many: true, means: "several" },
+    { name: "old", type: "string", many: true, means: "several" },
     { name: "wait", form: ["sequenced", "signed"], means: "until" },
-    { name: "no-merge", form: "flag", means: "without" },
+    { name: "no-merge", type: "flag", means: "without" },
   ],
   errors: [],
   examples: [],
@@ -74,7 +74,7 @@ function refusal(...words: string[]): string {
 describe("every string option of every command keeps hostile values", () => {
   for (const spec of [...registry, sample])
     for (const option of [...spec.options, ...commonOptions].filter(
-      ({ form }) => form === "string",
+      ({ type }) => type === "string",
     ))
       test(`cairn ${spec.name} --${option.name}`, () => {
         const required = spec.args.filter((arg) => arg.optional !== true).map(() => "word");

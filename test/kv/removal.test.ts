@@ -219,7 +219,7 @@ test.each([
     return answers[0]!;
   };
   const streams = nodes.map((node) => {
-    node.form = form;
+    node.encoding = form;
     return node.stream("watch", ADMIN);
   });
   for (const stream of streams)

@@ -15,9 +15,9 @@ import {
 } from "../../src/engine/node/config/member-text.ts";
 import { readRunning, writeRunning } from "../../src/engine/node/config/running.ts";
 import {
-  choiceForm,
-  countForm,
-  listForm,
+  choiceSchema,
+  countSchema,
+  listSchema,
   TomlFile,
 } from "../../src/engine/node/config/toml-section.ts";
 import { createCluster, readCluster } from "../../src/engine/node/directory/cluster-folder.ts";
@@ -486,12 +486,12 @@ describe("forms", () => {
 
   test("an error does not point to the same key in another section", () => {
     const file = new TomlFile("t.toml", "[one]\nx = 1\n[two]\ny = 2\nx = 300\n");
-    file.root.table("one").take("x", countForm(0, 10));
-    expect(() => file.root.table("two").take("x", countForm(0, 10))).toThrow(
+    file.root.table("one").take("x", countSchema(0, 10));
+    expect(() => file.root.table("two").take("x", countSchema(0, 10))).toThrow(
       "t.toml:5: two.x is 300",
     );
     expect(() =>
-      new TomlFile("t.toml", "x = [1]").root.take("x", listForm(choiceForm("a"))),
+      new TomlFile("t.toml", "x = [1]").root.take("x", listSchema(choiceSchema("a"))),
     ).toThrow("t.toml:1: x is [1]: expected a list of: one of a");
   });
 });

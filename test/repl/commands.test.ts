@@ -78,7 +78,7 @@ describe("the registry", () => {
         const real = [...spec.options, ...commonOptions].find((each) =>
           [each.name, each.spelling].includes(option.slice(2)),
         );
-        const isSame = real !== undefined && (real.form === "flag") === (value === undefined);
+        const isSame = real !== undefined && (real.type === "flag") === (value === undefined);
         return isSame || own.includes(`${name} ${option}`) ? [] : `${name} ${form}`;
       });
     });

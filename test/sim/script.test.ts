@@ -303,7 +303,7 @@ describe("verbs of the world", () => {
 
 describe("help and completion come from the tables", () => {
   test("help world shows each area with its keys", () => {
-    const { summary, forms, example } = areas[0]!;
+    const { summary, usages: forms, example } = areas[0]!;
     expect(tell("help world")[0]?.slice(-3)).toEqual([
       `toy: ${summary}`,
       `  world toy ${forms[0]}`,

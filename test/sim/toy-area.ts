@@ -11,7 +11,7 @@ export const toyArea: Area = defineArea<ToySim>({
   name: "toy",
   summary: "nodes that tell each other how often they have spoken",
   example: "world toy nodes=a,b",
-  forms: ["nodes=a,b [seed=N]"],
+  usages: ["nodes=a,b [seed=N]"],
   makeWorld(words) {
     const ids = words.nodes("nodes", "a,b");
     const world = chatterWorld(ids, { recording: true, seed: words.count("seed", 1) });
@@ -57,7 +57,7 @@ export const toyArea: Area = defineArea<ToySim>({
   verbs: [
     {
       name: "ask",
-      forms: ["NODE"],
+      usages: ["NODE"],
       example: "ask a",
       summary: "a client asks a node what it has kept",
       run({ world }, words) {
@@ -69,7 +69,7 @@ export const toyArea: Area = defineArea<ToySim>({
     },
     {
       name: "toy shout",
-      forms: ["NODE [loud=yes|no]"],
+      usages: ["NODE [loud=yes|no]"],
       example: "toy shout a",
       summary: "two words that are one name",
       run: (_scene, words) => [
@@ -79,7 +79,7 @@ export const toyArea: Area = defineArea<ToySim>({
     },
     {
       name: "hold",
-      forms: ["1.1 on NODE"],
+      usages: ["1.1 on NODE"],
       example: "hold 1.1 on a",
       summary: "an area's own form of a verb of the world",
       run(_scene, words) {

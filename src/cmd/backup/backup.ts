@@ -34,24 +34,24 @@ const backupCreate = command({
     { ...fromOption, name: "to", means: `where to store it: ${TARGET_FORMS}` },
     {
       name: "existing",
-      form: "flag",
+      type: "flag",
       means: "fail if the target has no repository, instead of beginning one",
     },
     {
       name: "skip-volume",
-      form: "string",
+      type: "string",
       value: "NAME",
       many: true,
       means: "leave this volume out",
     },
     {
       name: "allow-same-cluster",
-      form: "flag",
+      type: "flag",
       means: "accept a target that is a bucket of this cluster",
     },
     {
       name: "full",
-      form: "flag",
+      type: "flag",
       means: "read everything again, and report what the repository had wrong",
     },
   ],

@@ -16,7 +16,7 @@ const PASSPHRASE_VARIABLE = "CAIRN_BACKUP_PASSPHRASE";
 
 export const fromOption = {
   name: "from",
-  form: "string",
+  type: "string",
   value: "TARGET",
   means: `where the backups are: ${TARGET_FORMS}`,
 } as const satisfies OptionSpec;

@@ -40,10 +40,10 @@ const merge = command({
   summary: "Benchmark the log, from submit until every frontend has published",
   args: [],
   options: [
-    { name: "entries", form: "count", value: "N", default: "100000", means: "entries per round" },
+    { name: "entries", type: "count", value: "N", default: "100000", means: "entries per round" },
     {
       name: "bytes",
-      form: "count",
+      type: "count",
       value: "N",
       default: "200",
       means: "bytes per entry, at least 8",
@@ -51,14 +51,14 @@ const merge = command({
     { ...roundsOption, default: "4" },
     {
       name: "k",
-      form: "count",
+      type: "count",
       value: "K",
       default: "2",
       means: "how many of the two secondaries must verify an entry before it is signed",
     },
     {
       name: "storagequorum",
-      form: "count",
+      type: "count",
       value: "N",
       default: "1",
       means:
@@ -66,26 +66,26 @@ const merge = command({
     },
     {
       name: "receipts",
-      form: ["batch", "entry"],
+      type: ["batch", "entry"],
       default: "batch",
       means: "ask for one receipt for each signed batch, or for each entry",
     },
     {
       name: "processes",
-      form: LAYOUTS,
+      type: LAYOUTS,
       default: DEFAULT_LAYOUT,
       means: "the merge loop's process layout, as in `merge run`",
     },
     {
       name: "warm-up",
-      form: "count",
+      type: "count",
       value: "N",
       default: String(WARM_UP_COUNT),
       means: "entries to publish before timing starts, on both sides",
     },
     {
       name: "beside",
-      form: "string",
+      type: "string",
       value: "CMD",
       means:
         "a program to compare with, in alternating rounds; it reads $BENCH_ENTRIES, $BENCH_WARM_UP, $BENCH_BYTES and $BENCH_COPIES",
@@ -293,30 +293,30 @@ const kv = command({
   options: [
     {
       name: "seconds",
-      form: "count",
+      type: "count",
       value: "N",
       default: "3",
       means: "how long to measure each of the four workloads, after a warm-up half as long",
     },
-    { name: "bytes", form: "count", value: "N", default: "256", means: "bytes per value" },
+    { name: "bytes", type: "count", value: "N", default: "256", means: "bytes per value" },
     { ...roundsOption, default: "4" },
     {
       name: "kills",
-      form: "count",
+      type: "count",
       value: "N",
       default: "0",
       means: "how many times to kill the leader in the last round",
     },
     {
       name: "via",
-      form: "string",
+      type: "string",
       value: "leader|spread",
       default: "leader",
       means: "send all requests to the leader, or spread clients over the nodes",
     },
     {
       name: "beside",
-      form: "string",
+      type: "string",
       value: "CMD",
       means:
         "a program that supplies the clients for both sides; it loads $BENCH_NODES, or its own store if that is empty",
@@ -337,23 +337,23 @@ const sync = command({
   options: [
     {
       name: "keys",
-      form: "count",
+      type: "count",
       value: "N",
       default: "200000",
       means: "number of values in the store",
     },
-    { name: "bytes", form: "count", value: "N", default: "1024", means: "bytes per value" },
+    { name: "bytes", type: "count", value: "N", default: "1024", means: "bytes per value" },
     { ...roundsOption, default: "1" },
     {
       name: "seconds",
-      form: "count",
+      type: "count",
       value: "N",
       default: "5",
       means: "how long to measure writes without a sync",
     },
     {
       name: "beside",
-      form: "string",
+      type: "string",
       value: "CMD",
       means:
         "a program to compare with, which copies its own store; it reads $BENCH_KEYS, $BENCH_BYTES and $BENCH_SECONDS",

@@ -23,7 +23,7 @@ export function waitsOf(valuesMs: readonly number[]): Waits {
 
 export const roundsOption = {
   name: "rounds",
-  form: "count",
+  type: "count",
   value: "N",
   means: "rounds, each on a fresh cluster",
 } as const;

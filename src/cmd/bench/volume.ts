@@ -30,14 +30,14 @@ export const benchVolume = command({
   options: [
     {
       name: "size",
-      form: "size",
+      type: "size",
       value: "SIZE",
       default: "512M",
       means: "the range that is read and written, in whole MiB",
     },
     {
       name: "seconds",
-      form: "count",
+      type: "count",
       value: "N",
       default: "3",
       means: "how long each workload runs",
@@ -45,19 +45,19 @@ export const benchVolume = command({
     { ...roundsOption, default: "1" },
     {
       name: "client",
-      form: ["fio", "builtin"],
+      type: ["fio", "builtin"],
       value: "NAME",
       means: "the load generator (default: fio if it is installed)",
     },
     {
       name: "uri",
-      form: "string",
+      type: "string",
       value: "URI",
       means: "measure only the rates of this NBD export instead; overwrites it",
     },
     {
       name: "beside",
-      form: "string",
+      type: "string",
       value: "CMD",
       means:
         "a program to compare with, in alternating rounds; it reads $BENCH_BYTES, $BENCH_SECONDS and $BENCH_CLIENT",

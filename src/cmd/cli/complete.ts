@@ -92,7 +92,7 @@ const optionAwaitingValue = (
   declared: readonly OptionSpec[],
 ): OptionSpec | undefined =>
   declared.find(
-    ({ name, short, form }) => form !== "flag" && (word === `--${name}` || word === `-${short}`),
+    ({ name, short, type }) => type !== "flag" && (word === `--${name}` || word === `-${short}`),
   );
 
 /** bash makes three words of `--wait=se`: option, `=`, value. */
@@ -120,7 +120,7 @@ function candidatesFor({ before, current, spec, declared, shown }: Cursor): Comp
   const open = optionAwaitingValue(before.at(-1), declared);
   if (open !== undefined) return valuesOf(command, open, "");
   const inline = declared.find(
-    ({ name, form }) => form !== "flag" && current.startsWith(`--${name}=`),
+    ({ name, type }) => type !== "flag" && current.startsWith(`--${name}=`),
   );
   if (inline !== undefined) return valuesOf(command, inline, `--${inline.name}=`);
   if (current.startsWith("-"))
@@ -148,11 +148,11 @@ function candidatesFor({ before, current, spec, declared, shown }: Cursor): Comp
   };
 }
 
-function valuesOf(command: string, { name, form, means }: OptionSpec, prefix: string): Completion {
-  if (form === "string")
+function valuesOf(command: string, { name, type, means }: OptionSpec, prefix: string): Completion {
+  if (type === "string")
     return { candidates: [], files: true, slot: { command, name, isOption: true, prefix } };
-  if (typeof form === "string") return { candidates: [], files: false };
-  return { candidates: form.map((word) => ({ value: prefix + word, means })), files: false };
+  if (typeof type === "string") return { candidates: [], files: false };
+  return { candidates: type.map((word) => ({ value: prefix + word, means })), files: false };
 }
 
 /** The words that continue a command's name, each once, with the summary where the name ends there. */

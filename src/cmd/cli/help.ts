@@ -152,14 +152,14 @@ const optionList = (options: readonly OptionSpec[]): string =>
   );
 
 /** Formats an option for the help: `--data DIR`, `-o, --out FILE`, `--wait sequenced|signed`, `--old CHECKPOINT …`. */
-export function optionUsage({ name, short, form, value, many }: OptionSpec): string {
+export function optionUsage({ name, short, type, value, many }: OptionSpec): string {
   const names = short === undefined ? `--${name}` : `-${short}, --${name}`;
-  if (form === "flag") return names;
+  if (type === "flag") return names;
   const shape =
     value ??
-    (typeof form === "string"
-      ? { string: "TEXT", count: "N", duration: "TIME", size: "SIZE" }[form]
-      : form.join("|"));
+    (typeof type === "string"
+      ? { string: "TEXT", count: "N", duration: "TIME", size: "SIZE" }[type]
+      : type.join("|"));
   return `${names} ${shape}${many === true ? " …" : ""}`;
 }
 

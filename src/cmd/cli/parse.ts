@@ -65,7 +65,7 @@ export function leadingOptions(words: readonly string[]): readonly string[] {
         word.startsWith(`--${each.name}=`),
     );
     if (option === undefined) break;
-    count += option.form === "flag" || word.includes("=") ? 1 : 2;
+    count += option.type === "flag" || word.includes("=") ? 1 : 2;
   }
   return words.slice(0, count);
 }
@@ -96,7 +96,7 @@ function readOptions(
   spec: CommandSpec,
 ): Raw {
   const config = Object.fromEntries(
-    declared.flatMap(({ name, spelling = name, short, form }) => {
+    declared.flatMap(({ name, spelling = name, short, type: form }) => {
       const type = form === "flag" ? ("boolean" as const) : ("string" as const);
       return [
         [spelling, { type, multiple: true }],
@@ -119,7 +119,7 @@ function readOptions(
     const option = declared.find(({ name, spelling }) => [name, spelling].includes(token.name));
     if (option === undefined) throw unknownOption(token.rawName, declared, spec);
     const given = values.get(option.name) ?? [];
-    if (given.length > 0 && option.many !== true && option.form !== "flag")
+    if (given.length > 0 && option.many !== true && option.type !== "flag")
       throw new EngineError(
         "BAD_OPTION",
         `${token.rawName} is given twice: ${JSON.stringify(given[0])} and ${JSON.stringify(token.value)}`,
@@ -143,9 +143,9 @@ function fromVariable(option: OptionSpec): (string | number | boolean)[] | undef
   const name = variableOf(option);
   const value = option.hasVariable === true ? process.env[name] : undefined;
   if (!value) return undefined;
-  if (option.form !== "flag") return [checkForm(option, name, value)];
+  if (option.type !== "flag") return [checkForm(option, name, value)];
   return ["1", "true"].includes(
-    String(checkForm({ ...option, form: ["1", "true", "0", "false"] }, name, value)),
+    String(checkForm({ ...option, type: ["1", "true", "0", "false"] }, name, value)),
   )
     ? [true]
     : undefined;
@@ -156,7 +156,7 @@ function settle(
   option: OptionSpec,
   given: (string | number | boolean)[] | undefined,
 ): OptionValues[string] {
-  if (option.form === "flag") return given !== undefined;
+  if (option.type === "flag") return given !== undefined;
   if (option.many === true) return (given ?? []).filter((each) => typeof each !== "boolean");
   return (
     given?.[0] ??
@@ -171,7 +171,7 @@ function readValue(
   token: { rawName: string; value: string | undefined; inlineValue: boolean | undefined },
 ): string | number | boolean {
   const { rawName, value, inlineValue } = token;
-  if (option.form === "flag") {
+  if (option.type === "flag") {
     if (value !== undefined)
       throw new EngineError(
         "BAD_OPTION",
@@ -193,18 +193,18 @@ function readValue(
 }
 
 function checkForm(option: OptionSpec, rawName: string, value: string): string | number {
-  const read = readForm(option.form, value);
+  const read = readForm(option.type, value);
   if (read === null)
     throw new EngineError(
       "BAD_OPTION",
       `${rawName} is ${JSON.stringify(value)}, expected ${formOf(option)}`,
     );
-  if (option.form === "duration" && read === 0 && option.mayBeZero !== true)
+  if (option.type === "duration" && read === 0 && option.mayBeZero !== true)
     throw new EngineError(
       "BAD_OPTION",
       `${rawName} is ${JSON.stringify(value)}, which would expire at once: expected ${formOf(option)}`,
     );
-  if (option.form === "duration" && Number(read) > TIMER_MS_MAX && option.isAge !== true)
+  if (option.type === "duration" && Number(read) > TIMER_MS_MAX && option.isAge !== true)
     throw new EngineError(
       "BAD_OPTION",
       `${rawName} is ${JSON.stringify(value)}, above the maximum of 596h`,
@@ -215,8 +215,8 @@ function checkForm(option: OptionSpec, rawName: string, value: string): string |
 /** The longest delay that a timer supports: 2^31 - 1. */
 const TIMER_MS_MAX = 2_147_483_647;
 
-function readForm(form: OptionSpec["form"], value: string): string | number | null {
-  switch (form) {
+function readForm(type: OptionSpec["type"], value: string): string | number | null {
+  switch (type) {
     case "count":
       return parseCount(value);
     case "duration":
@@ -227,12 +227,12 @@ function readForm(form: OptionSpec["form"], value: string): string | number | nu
     case "flag":
       return value;
     default:
-      return form.includes(value) ? value : null;
+      return type.includes(value) ? value : null;
   }
 }
 
-function formOf({ form }: OptionSpec): string {
-  switch (form) {
+function formOf({ type }: OptionSpec): string {
+  switch (type) {
     case "count":
       return "a whole number";
     case "duration":
@@ -243,7 +243,7 @@ function formOf({ form }: OptionSpec): string {
     case "flag":
       return "a string";
     default:
-      return `one of ${form.join(", ")}`;
+      return `one of ${type.join(", ")}`;
   }
 }
 

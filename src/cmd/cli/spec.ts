@@ -4,7 +4,7 @@
  * options and arguments. A spec file does nothing at import time, and imports engine modules that
  * load the store inside `run`.
  */
-export type OptionForm = "string" | "count" | "duration" | "size" | "flag" | readonly string[];
+export type OptionType = "string" | "count" | "duration" | "size" | "flag" | readonly string[];
 
 export type OptionSpec = {
   /** The option's name without leading dashes, such as `no-merge`. */
@@ -17,7 +17,7 @@ export type OptionSpec = {
    * The value's type, or a list of the allowed words. Durations are parsed to milliseconds, sizes
    * to bytes.
    */
-  readonly form: OptionForm;
+  readonly type: OptionType;
   /** The value's name in help: `DIR`. */
   readonly value?: string;
   /** The default value, as a user would type it. */
@@ -43,7 +43,7 @@ export type ArgSpec = {
   readonly means: string;
 };
 
-type Value<Form extends OptionForm> = Form extends "flag"
+type Value<Form extends OptionType> = Form extends "flag"
   ? boolean
   : Form extends "count" | "duration" | "size"
     ? number
@@ -51,12 +51,12 @@ type Value<Form extends OptionForm> = Form extends "flag"
       ? Word
       : string;
 type OptionValue<O extends OptionSpec> = O extends { many: true }
-  ? readonly Value<O["form"]>[]
-  : O["form"] extends "flag"
+  ? readonly Value<O["type"]>[]
+  : O["type"] extends "flag"
     ? boolean
     : O extends { default: string }
-      ? Value<O["form"]>
-      : Value<O["form"]> | undefined;
+      ? Value<O["type"]>
+      : Value<O["type"]> | undefined;
 type ArgValue<A extends ArgSpec> = A extends { many: true }
   ? readonly string[]
   : A extends { optional: true }
@@ -137,22 +137,22 @@ export function command<const O extends readonly OptionSpec[], const A extends r
 
 /** The options that every command accepts. */
 export const commonOptions: readonly OptionSpec[] = [
-  { name: "json", form: "flag", means: "print results and errors as JSON, one object per line" },
+  { name: "json", type: "flag", means: "print results and errors as JSON, one object per line" },
   {
     name: "cluster",
-    form: "string",
+    type: "string",
     value: "DIR|FILE|URL,…",
     means: "the cluster to use (default: CAIRN_CLUSTER, then the newest running `up`)",
   },
   {
     name: "timeout",
-    form: "duration",
+    type: "duration",
     value: "TIME",
     default: "10s",
     means: "give up after this long",
   },
-  { name: "yes", form: "flag", means: "do not ask for confirmation" },
-  { name: "help", short: "h", form: "flag", means: "show this help" },
+  { name: "yes", type: "flag", means: "do not ask for confirmation" },
+  { name: "help", short: "h", type: "flag", means: "show this help" },
 ];
 
 /** The common options of one command, without those that it overrides. */

@@ -55,13 +55,13 @@ export const demo = command({
   options: [
     {
       name: "pem",
-      form: "string",
+      type: "string",
       value: "FILE",
       means: "log the certificates in this file instead of this machine's CA certificates",
     },
     {
       name: "no-repl",
-      form: "flag",
+      type: "flag",
       means: "exit at the end instead of starting the REPL (on a terminal)",
     },
   ],

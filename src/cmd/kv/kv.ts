@@ -33,12 +33,12 @@ const errors = [
 const keyArg = { name: "key", means: "up to 1,000 bytes" } as const;
 const localOption = {
   name: "local",
-  form: "flag",
+  type: "flag",
   means: "read the local state of the first node that answers, which may be stale",
 } as const;
 const ifVersionOption = {
   name: "if-version",
-  form: "count",
+  type: "count",
   value: "V",
   means: "only if the key has this version, as shown by `kv get --json`",
 } as const;
@@ -113,11 +113,11 @@ const put = command({
   ],
   options: [
     ifVersionOption,
-    { name: "if-absent", form: "flag", means: "only if the key does not exist" },
-    { name: "if-value", form: "string", value: "VALUE", means: "only if the key has this value" },
+    { name: "if-absent", type: "flag", means: "only if the key does not exist" },
+    { name: "if-value", type: "string", value: "VALUE", means: "only if the key has this value" },
     {
       name: "ttl",
-      form: "duration",
+      type: "duration",
       value: "TIME",
       means: "delete the key after this time, at least 2s, unless it is written again",
     },
@@ -172,14 +172,14 @@ const cas = command({
     },
   ],
   options: [
-    { name: "expect", form: "string", value: "VALUE", means: "the value that the key must have" },
+    { name: "expect", type: "string", value: "VALUE", means: "the value that the key must have" },
     {
       name: "expect-version",
-      form: "count",
+      type: "count",
       value: "V",
       means: "the version that the key must have",
     },
-    { name: "expect-absent", form: "flag", means: "the key must not exist" },
+    { name: "expect-absent", type: "flag", means: "the key must not exist" },
   ],
   errors: [...errors, "KV_CONDITION", "HTTP_BODY_TOO_LARGE"],
   examples: [
@@ -270,7 +270,7 @@ const remove = command({
     ifVersionOption,
     {
       name: "prefix",
-      form: "flag",
+      type: "flag",
       means: "delete every key that begins with KEY, and print how many",
     },
   ],
@@ -323,15 +323,15 @@ const scan = command({
   options: [
     {
       name: "after",
-      form: "string",
+      type: "string",
       value: "KEY",
       means: "start after this key, written as an earlier scan printed it",
     },
-    { name: "limit", form: "count", value: "N", means: "list at most N keys (default: all)" },
-    { name: "keys-only", form: "flag", means: "print only the keys" },
+    { name: "limit", type: "count", value: "N", means: "list at most N keys (default: all)" },
+    { name: "keys-only", type: "flag", means: "print only the keys" },
     {
       name: "read-version",
-      form: "flag",
+      type: "flag",
       means: "first print the version at which the first page was read",
     },
     localOption,

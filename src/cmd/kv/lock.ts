@@ -186,14 +186,14 @@ export const lock = command({
   options: [
     {
       name: "ttl",
-      form: "duration",
+      type: "duration",
       value: "TIME",
       default: "10s",
       means: "how long the lock outlives a holder that dies",
     },
     {
       name: "wait",
-      form: "duration",
+      type: "duration",
       value: "TIME",
       mayBeZero: true,
       means: "give up if the lock is not free within this time (default: wait for ever)",

@@ -42,14 +42,14 @@ const create = command({
   options: [
     {
       name: "grant",
-      form: "string",
+      type: "string",
       many: true,
       value: "GRANT",
       means: "kv:KEY:RIGHTS or kv:PREFIX*:RIGHTS, where RIGHTS is r or rw",
     },
     {
       name: "certificate",
-      form: "flag",
+      type: "flag",
       means:
         "make no secret: on the etcd port, a client certificate with this common name has the grants",
     },
@@ -111,7 +111,7 @@ const rotate = command({
   details:
     "Both secrets work, with the same grants and leases, until --finish ends the former one. Before that, another rotation replaces the new secret.",
   args: [{ name: "name", means: "as `token list` shows it" }],
-  options: [{ name: "finish", form: "flag", means: "end the former secret and its watches" }],
+  options: [{ name: "finish", type: "flag", means: "end the former secret and its watches" }],
   errors: [...ETCD_ERRORS, "NOT_FOUND", "KV_CONDITION"],
   examples: ["cairn token rotate shop", "cairn token rotate shop --finish"],
   async run(ctx) {

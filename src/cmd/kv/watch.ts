@@ -33,11 +33,11 @@ export const kvWatch = command({
   options: [
     {
       name: "from",
-      form: "count",
+      type: "count",
       value: "V",
       means: "stream all changes after version V, which must exist (default: the current version)",
     },
-    { name: "limit", form: "count", value: "N", means: "exit after N changes" },
+    { name: "limit", type: "count", value: "N", means: "exit after N changes" },
   ],
   errors: ["SYNC_TRIMMED", "PAXOS_NO_QUORUM", "NOT_READY", "UNAVAILABLE", "TIMEOUT", "NOT_FOUND"],
   examples: ["cairn kv watch users/", "cairn kv watch --from 120 --limit 1 --json"],

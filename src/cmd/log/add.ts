@@ -40,31 +40,31 @@ export const logAdd = command({
   options: [
     {
       name: "lines",
-      form: "flag",
+      type: "flag",
       means: "add each line as an entry, without its LF or CRLF",
     },
-    { name: "pem", form: "flag", means: "add each certificate as an entry, in DER" },
+    { name: "pem", type: "flag", means: "add each certificate as an entry, in DER" },
     {
       name: "bundle",
-      form: "flag",
+      type: "flag",
       means: "read an entry bundle: each entry is preceded by a two-byte length",
     },
     {
       name: "wait",
-      form: ["sequenced", "signed"],
+      type: ["sequenced", "signed"],
       value: "sequenced|signed",
       means: "wait until each entry has its index, or its proof in a signed head",
     },
     {
       name: "proof-dir",
-      form: "string",
+      type: "string",
       value: "DIR",
       means: "write each entry's HASH.tlog-proof to DIR; implies waiting until signed",
     },
     logOption,
     {
       name: "timeout",
-      form: "duration",
+      type: "duration",
       value: "TIME",
       means: "give up on a batch after this long (default: 10s for its receipts, 1m for --wait)",
     },

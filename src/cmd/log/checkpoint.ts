@@ -16,7 +16,7 @@ export const logCheckpoint = command({
   options: [
     {
       name: "size",
-      form: "count",
+      type: "count",
       value: "N",
       means: "the head of this size instead of the newest",
     },

@@ -24,7 +24,7 @@ export const logDiff = command({
     { name: "to", optional: true, means: "the larger size (default: the signed size)" },
   ],
   options: [
-    { name: "text", form: "flag", means: "decode certificates, JSON and other text" },
+    { name: "text", type: "flag", means: "decode certificates, JSON and other text" },
     logOption,
   ],
   errors: [

@@ -28,7 +28,7 @@ const logInit = command({
     dirOption,
     {
       name: "wait",
-      form: "flag",
+      type: "flag",
       means: "ignored: init always waits",
     },
     logOption,

@@ -5,7 +5,7 @@ import type { OptionSpec } from "../cli/spec.ts";
 
 export const logOption = {
   name: "log",
-  form: "string",
+  type: "string",
   value: "NAME",
   default: "main",
   means: "the log; a cluster has only one",
@@ -13,7 +13,7 @@ export const logOption = {
 
 export const dirOption = {
   name: "dir",
-  form: "string",
+  type: "string",
   value: "DIR",
   means: "the primary's directory (default: found through the cluster)",
 } as const satisfies OptionSpec;

@@ -43,20 +43,20 @@ export const logProof = command({
   options: [
     {
       name: "size",
-      form: "count",
+      type: "count",
       value: "N",
       means: "use the published head of this size instead of the newest",
     },
     {
       name: "against",
-      form: "count",
+      type: "count",
       value: "N",
       means: "prove that the head extends the first N entries",
     },
     {
       name: "output",
       short: "o",
-      form: "string",
+      type: "string",
       value: "FILE",
       means: "write the proof to FILE instead of stdout",
     },

@@ -22,13 +22,13 @@ export const logPublish = command({
   options: [
     {
       name: "endpoint",
-      form: "string",
+      type: "string",
       value: "URL",
       means: "the S3 service (default: AWS_ENDPOINT_URL or S3_ENDPOINT)",
     },
     {
       name: "new-only",
-      form: "flag",
+      type: "flag",
       means: "do not compare the files that the target's checkpoint already covers",
     },
     logOption,

@@ -25,10 +25,10 @@ export const logScrub = command({
     "A node reads every row of its log and proves every entry and tile against the signed root. It repairs what it finds in any case; --repair waits for that. Exits with 7 if damage was found, or with --repair if damage remains, and with 6 if a node did not answer.",
   args: [{ name: "node", optional: true, means: "the node to scrub (default: all)" }],
   options: [
-    { name: "repair", form: "flag", means: "repair the damage from the other nodes" },
+    { name: "repair", type: "flag", means: "repair the damage from the other nodes" },
     {
       name: "rebuild",
-      form: "flag",
+      type: "flag",
       means: "replace the node's whole log with a copy from the others, even if some are down",
     },
     logOption,

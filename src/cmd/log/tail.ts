@@ -31,15 +31,15 @@ export const logTail = command({
   options: [
     {
       name: "from",
-      form: "count",
+      type: "count",
       value: "N",
       means: `start at this index (default: the last ${LAST_COUNT} entries)`,
     },
-    { name: "text", form: "flag", means: "decode certificates, JSON and other text" },
+    { name: "text", type: "flag", means: "decode certificates, JSON and other text" },
     {
       name: "follow",
       short: "f",
-      form: "flag",
+      type: "flag",
       means: "keep printing entries as they are signed, until interrupted",
     },
     logOption,

@@ -18,7 +18,7 @@ const NAME = /^(?!none$)[A-Za-z0-9][\w./:-]{0,199}$/;
 const NO_AUTHORITIES = { ca: null, clientCa: null, clientCaPorts: [], clientCertAuth: false };
 
 const text = <const Name extends string>(name: Name, value: string, means: string) =>
-  ({ name, form: "string", value, means }) as const;
+  ({ name, type: "string", value, means }) as const;
 const bad = (message: string): EngineError => new EngineError("BAD_OPTION", message);
 
 export const witnessRun = command({

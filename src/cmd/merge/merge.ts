@@ -22,12 +22,12 @@ import { mergePromote } from "./promote.ts";
 
 const waitOption = {
   name: "wait",
-  form: "flag",
+  type: "flag",
   means: "wait for another instance of the step instead of exiting with status 5",
 } as const satisfies OptionSpec;
 const warmOption = {
   name: "warm",
-  form: "flag",
+  type: "flag",
   means: "keep running, and run the step once for each line `go` on stdin",
 } as const satisfies OptionSpec;
 /**
@@ -35,7 +35,7 @@ const warmOption = {
  */
 const timeoutOption = {
   name: "timeout",
-  form: "duration",
+  type: "duration",
   value: "TIME",
   default: "10m",
   means: "stop each step after this long; the next run resumes from the files",
@@ -169,7 +169,7 @@ const fetch = command({
     ...stepOptions,
     {
       name: "storage",
-      form: "string",
+      type: "string",
       value: "NODE",
       means: "only append to this storage node's queue file",
     },
@@ -206,7 +206,7 @@ const backup = command({
   args: [],
   options: [
     ...stepOptions,
-    { name: "secondary", form: "string", value: "NODE", means: "only this secondary" },
+    { name: "secondary", type: "string", value: "NODE", means: "only this secondary" },
   ],
   errors: [
     ...stepErrors,
@@ -260,25 +260,25 @@ const run = command({
     logOption,
     {
       name: "processes",
-      form: LAYOUTS,
+      type: LAYOUTS,
       means:
         "a process for every step, or one for all of them (default: the setting merge.processes)",
     },
     {
       name: "sequential",
-      form: "flag",
+      type: "flag",
       means: "run the steps one after another, each as a one-shot process",
     },
     {
       name: "rounds",
-      form: "count",
+      type: "count",
       value: "N",
       means:
         "exit after N rounds (--sequential only); otherwise run until a signal or the end of stdin",
     },
     {
       name: "stdin",
-      form: "flag",
+      type: "flag",
       means:
         "for a parent process: exit when stdin closes; a line `ready NODE` reports new entries on a storage node",
     },

@@ -30,20 +30,20 @@ export const mergePromote = command({
   options: [
     {
       name: "key",
-      form: "string",
+      type: "string",
       value: "FILE",
       means: "the log's key, unless the node has a log.key",
     },
     {
       name: "backupquorum",
-      form: "count",
+      type: "count",
       value: "K",
       means: "how many secondaries must verify each checkpoint from now on",
     },
     logOption,
     {
       name: "timeout",
-      form: "duration",
+      type: "duration",
       value: "TIME",
       default: "2m",
       means: "stop waiting after this long; the node may still finish",

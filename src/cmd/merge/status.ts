@@ -48,7 +48,7 @@ export const mergeStatus = command({
     logOption,
     {
       name: "watch",
-      form: "flag",
+      type: "flag",
       means: "redraw on every change until interrupted; in a pipe, print one line per change",
     },
   ],
@@ -162,10 +162,10 @@ export const mergeExplain = command({
   args: [],
   options: [
     logOption,
-    { name: "k", form: "count", value: "N", means: "as if backupquorum were N" },
+    { name: "k", type: "count", value: "N", means: "as if backupquorum were N" },
     {
       name: "burn",
-      form: "string",
+      type: "string",
       value: "NODE,…",
       means:
         "show what would be lost with the disks of these nodes; `none` shows which disks it would take to lose signed entries",

@@ -28,20 +28,20 @@ export const nodeAdd = command({
   options: [
     {
       name: "dir",
-      form: "string",
+      type: "string",
       value: "DIR",
       means: "its directory (default: next to a local member's directory, or else ./NODE)",
     },
     {
       name: "host",
-      form: "string",
+      type: "string",
       value: "HOST",
       means:
         "the machine that it will run on, in a multi-machine cluster; move the directory there afterwards",
     },
     {
       name: "no-vote",
-      form: "flag",
+      type: "flag",
       means: "it serves clients and holds chunks and mirrors, but does not enlarge the quorum",
     },
   ],

@@ -47,7 +47,7 @@ export const nodeBackup = command({
   options: [
     {
       name: "to",
-      form: "string",
+      type: "string",
       value: "DIR",
       means: "the destination: a new or empty directory, or one with an interrupted backup",
     },

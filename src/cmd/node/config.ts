@@ -13,12 +13,12 @@ export const configShow = command({
   options: [
     {
       name: "dir",
-      form: "string",
+      type: "string",
       value: "DIR",
       means:
         "the node's directory (default: the one named by --cluster, then the current directory)",
     },
-    { name: "origin", form: "flag", means: "show where each setting came from" },
+    { name: "origin", type: "flag", means: "show where each setting came from" },
   ],
   errors: ["BAD_CONFIG", "NOT_FOUND", "IDENTITY_MODE", "MERGE_QUORUM_IMPOSSIBLE"],
   examples: ["cairn config show --dir ./cluster/a --origin"],

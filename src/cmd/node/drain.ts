@@ -18,7 +18,7 @@ export const nodeDrain = command({
   options: [
     {
       name: "cancel",
-      form: "flag",
+      type: "flag",
       means: "end the reservation of a node that will not be restarted",
     },
   ],

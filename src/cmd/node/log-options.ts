@@ -5,13 +5,13 @@ import { LEVELS, type Level } from "../../engine/node/events/event.ts";
 
 export const logLevelOption = {
   name: "log-level",
-  form: LEVELS,
+  type: LEVELS,
   means: "log events of this level and above (default: info)",
 } as const;
 
 export const logFormatOption = {
   name: "log-format",
-  form: ["text", "json"],
+  type: ["text", "json"],
   default: "text",
   means: "the format of the event log on stderr",
 } as const;

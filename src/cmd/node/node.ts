@@ -37,20 +37,20 @@ const nodeInit = command({
   options: [
     {
       name: "dir",
-      form: "string",
+      type: "string",
       value: "DIR",
       default: ".",
       means: "the node's directory; with --hosts, the parent of all node directories",
     },
     {
       name: "hosts",
-      form: "string",
+      type: "string",
       value: "HOST,…",
       means: "create a cluster with one node per host; the first orders and signs the log",
     },
     {
       name: "renew",
-      form: "flag",
+      type: "flag",
       means: "has no effect, since a prepared directory does not expire",
     },
   ],

@@ -33,7 +33,7 @@ export const nodeRecover = command({
   options: [
     {
       name: "rewind-log",
-      form: "flag",
+      type: "flag",
       means: "give up signed log entries that the survivor lacks; this forks the log",
     },
   ],

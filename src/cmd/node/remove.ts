@@ -23,11 +23,11 @@ export const nodeRemove = command({
   options: [
     {
       name: "accept-loss",
-      form: "flag",
+      type: "flag",
       means: "remove it even if it holds data that cannot be moved",
     },
     lowerQuorumsOption,
-    { name: "cancel", form: "flag", means: "keep a member whose removal was interrupted" },
+    { name: "cancel", type: "flag", means: "keep a member whose removal was interrupted" },
   ],
   errors: [
     "UNKNOWN_NODE",

@@ -36,14 +36,14 @@ export const nodeReplace = command({
   options: [
     {
       name: "dir",
-      form: "string",
+      type: "string",
       value: "DIR",
       means:
         "its directory (default: its previous one in the cluster's data directory, or else ./NODE)",
     },
     {
       name: "host",
-      form: "string",
+      type: "string",
       value: "HOST",
       means: "another machine for it to run on; move the directory there afterwards",
     },

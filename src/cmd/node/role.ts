@@ -9,7 +9,7 @@ import { command } from "../cli/spec.ts";
 
 export const lowerQuorumsOption = {
   name: "lower-quorums",
-  form: "flag",
+  type: "flag",
   means: "go ahead even if the log's backupquorum or storagequorum must be lowered",
 } as const;
 

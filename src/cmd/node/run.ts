@@ -14,7 +14,7 @@ import { presetsOf, startOptions, startSettingsOf, wantsConsole } from "./start-
 
 export const paranoidMaxOption = {
   name: "paranoid-max",
-  form: "size",
+  type: "size",
   value: "SIZE",
   default: "256M",
   means: "with --paranoid: refuse to start if the store is larger than this",
@@ -24,18 +24,18 @@ const runOptions = [
   ...startOptions,
   {
     name: "no-merge",
-    form: "flag",
+    type: "flag",
     hasVariable: true,
     means: "on the primary: do not run the merge loop",
   },
   {
     name: "no-lease-expiry",
-    form: "flag",
+    type: "flag",
     means: "for a restore, while no client can renew a lease: let none expire",
   },
   {
     name: "paranoid",
-    form: "flag",
+    type: "flag",
     hasVariable: true,
     means:
       "mirror the replicated store in memory, compare every read, and stop at the first difference",
@@ -43,7 +43,7 @@ const runOptions = [
   { ...paranoidMaxOption, hasVariable: true },
   { ...logLevelOption, hasVariable: true },
   { ...logFormatOption, hasVariable: true },
-  { name: "stdin", form: "flag", means: "for a parent process: stop when stdin closes" },
+  { name: "stdin", type: "flag", means: "for a parent process: stop when stdin closes" },
 ] as const;
 export type RunContext = Context<typeof runOptions>;
 

@@ -7,7 +7,7 @@ import { parseWords } from "../cli/parse.ts";
 import { command } from "../cli/spec.ts";
 import { nodeRun, type RunContext, runNode } from "./run.ts";
 
-const address = { form: "string", value: "[HOST]:PORT" } as const;
+const address = { type: "string", value: "[HOST]:PORT" } as const;
 
 export const server = command({
   name: "server",
@@ -22,11 +22,11 @@ export const server = command({
     {
       name: "certs-dir",
       short: "S",
-      form: "string",
+      type: "string",
       value: "DIR",
       means: "MinIO's folder, in which a certificate is refused",
     },
-    { name: "quiet", form: "flag", means: "log only warnings and errors" },
+    { name: "quiet", type: "flag", means: "log only warnings and errors" },
   ],
   errors: nodeRun.errors,
   examples: ["cairn server ./data --console-address :9001"],

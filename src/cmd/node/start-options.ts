@@ -19,7 +19,7 @@ import type { Presets } from "../../engine/s3/admin/presets.ts";
 import { type Context, variableOf } from "../cli/spec.ts";
 
 const text = <const Name extends string>(name: Name, value: string, means: string) =>
-  ({ name, form: "string", value, means, hasVariable: true }) as const;
+  ({ name, type: "string", value, means, hasVariable: true }) as const;
 
 const PORT_NAMES = [...PORTS, "console"] as const;
 
@@ -27,7 +27,7 @@ export const startOptions = [
   { ...text("dir", "DIR", "the node's directory"), default: "." },
   {
     name: "single",
-    form: "flag",
+    type: "flag",
     hasVariable: true,
     means: "be a cluster of one, which needs no peers and makes its own secret",
   },
@@ -44,7 +44,7 @@ export const startOptions = [
   ),
   {
     name: "no-vote",
-    form: "flag",
+    type: "flag",
     hasVariable: true,
     means: "join a running cluster without a vote",
   },
@@ -65,7 +65,7 @@ export const startOptions = [
   text("tls-client-ca", "FILE", "the authorities whose client certificates are required"),
   {
     name: "console",
-    form: "flag",
+    type: "flag",
     hasVariable: true,
     means: "serve the console on port 7107 (default: with --single)",
   },
@@ -86,7 +86,7 @@ export const startOptions = [
 ] as const;
 
 type Options = Context<typeof startOptions>["options"] & { readonly hasNoConsole?: boolean };
-type TextName = Extract<(typeof startOptions)[number], { form: "string" }>["name"];
+type TextName = Extract<(typeof startOptions)[number], { type: "string" }>["name"];
 /** The keys of one section that one option changes. An undefined value removes its key. */
 type Change = readonly [section: string, table: Table];
 

@@ -38,26 +38,26 @@ export const up = command({
   options: [
     {
       name: "nodes",
-      form: "count",
+      type: "count",
       value: "N",
       means: "number of nodes to create (default: 3); an existing cluster keeps its size",
     },
     {
       name: "data",
-      form: "string",
+      type: "string",
       value: "DIR",
       means:
         "the cluster's directory, created or resumed (default: a new one in the state directory)",
     },
     {
       name: "run",
-      form: "string",
+      type: "string",
       value: "CMD",
       means: "run a shell command against the cluster, then stop and exit with its status",
     },
     {
       name: "volume",
-      form: "string",
+      type: "string",
       value: "NAME=SIZE",
       many: true,
       means:
@@ -65,12 +65,12 @@ export const up = command({
     },
     {
       name: "no-merge",
-      form: "flag",
+      type: "flag",
       means: "start without the merge loop, to run its steps by hand",
     },
     {
       name: "paranoid",
-      form: "flag",
+      type: "flag",
       means: "make each node mirror its replicated store in memory and compare every read",
     },
     paranoidMaxOption,
@@ -79,25 +79,25 @@ export const up = command({
       means: "show the nodes' events of this level and above (default: info, or error with --run)",
     },
     logFormatOption,
-    { name: "restart", form: "flag", means: "restart a node if it dies" },
-    { name: "stdin", form: "flag", means: "for a parent process: stop when stdin closes" },
+    { name: "restart", type: "flag", means: "restart a node if it dies" },
+    { name: "stdin", type: "flag", means: "for a parent process: stop when stdin closes" },
     {
       name: "backupquorum",
-      form: "count",
+      type: "count",
       value: "K",
       means:
         "how many secondaries must verify an entry before it is signed (default: 1, or 0 without secondaries)",
     },
     {
       name: "storagequorum",
-      form: "count",
+      type: "count",
       value: "N",
       means:
         "how many storage nodes must store an entry before its receipt (default: 2, or 1 with one node)",
     },
     {
       name: "processes",
-      form: LAYOUTS,
+      type: LAYOUTS,
       means: "the merge loop's process layout in a new cluster: sets merge.processes",
     },
   ],

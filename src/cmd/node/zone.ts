@@ -17,7 +17,7 @@ export const nodeZone = command({
     { name: "node", means: "the member" },
     { name: "zone", optional: true, means: "the zone's name" },
   ],
-  options: [{ name: "clear", form: "flag", means: "take the member out of its zone" }],
+  options: [{ name: "clear", type: "flag", means: "take the member out of its zone" }],
   errors: [
     "UNKNOWN_NODE",
     "BAD_OPTION",

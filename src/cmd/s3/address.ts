@@ -14,14 +14,14 @@ export const S3_ERRORS = ["NOT_FOUND", "S3_DENIED", "UNAVAILABLE", "UNKNOWN_NODE
 export const objectArg = { name: "object", means: "BUCKET/KEY, with or without s3://" } as const;
 export const nodeOption = {
   name: "node",
-  form: "string",
+  type: "string",
   value: "ID",
   means: "send the request to this node (default: the first that serves)",
 } as const;
 
 export const endpointOption = {
   name: "endpoint",
-  form: "string",
+  type: "string",
   value: "URL",
   means: "an S3 address to use with CAIRN_S3_KEY, instead of asking the cluster",
 } as const;

@@ -129,7 +129,7 @@ export const s3Cp = command({
     {
       name: "if-absent",
       spelling: "if-none-match",
-      form: "flag",
+      type: "flag",
       means: "fail if the key already exists",
     },
     versionOption,

@@ -17,8 +17,8 @@ const SECRET_FILE_LIMIT: SizeLimit = { of: "a secret", bytesMax: 1_024 };
 const RAISES_FORMAT = "raises the S3 rows to format 4. After that, you cannot downgrade to 0.3.0.";
 
 const errors = ["NOT_READY", "UNAVAILABLE", "TIMEOUT", "PAXOS_NO_QUORUM"] as const;
-const grantOption = { name: "grant", form: "string", value: "GRANT", many: true } as const;
-const nameOption = { name: "name", form: "string", value: "TEXT" } as const;
+const grantOption = { name: "grant", type: "string", value: "GRANT", many: true } as const;
+const nameOption = { name: "name", type: "string", value: "TEXT" } as const;
 
 const grantsText = ({ grants }: { readonly grants: readonly string[] }): string =>
   grants.map(shown).join(" ");
@@ -51,19 +51,19 @@ export const keyCreate = command({
     { ...nameOption, means: "what the key is for, as `s3 key list` shows it" },
     {
       name: "access-key",
-      form: "string",
+      type: "string",
       value: "ID",
       means: "an existing access key to take over",
     },
     {
       name: "secret-key-file",
-      form: "string",
+      type: "string",
       value: "FILE",
       means: "the file that holds its secret",
     },
     {
       name: "secret-key",
-      form: "string",
+      type: "string",
       value: "SECRET",
       means: "its secret; other users of the machine can see a command's options",
     },

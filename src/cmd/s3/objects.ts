@@ -36,9 +36,9 @@ export const bucketCreate = command({
   summary: "Create a bucket",
   args: [bucketArg],
   options: [
-    { name: "public-read", form: "flag", means: "let anyone list and read it, without a key" },
-    { name: "audit", form: "flag", means: "commit every change to the log" },
-    { name: "lock", form: "flag", means: "turn on Object Lock and versioning, for good" },
+    { name: "public-read", type: "flag", means: "let anyone list and read it, without a key" },
+    { name: "audit", type: "flag", means: "commit every change to the log" },
+    { name: "lock", type: "flag", means: "turn on Object Lock and versioning, for good" },
     nodeOption,
   ],
   errors: [...S3_ERRORS, "S3_CONFLICT"],
@@ -141,8 +141,8 @@ export const s3Ls = command({
   summary: "List the objects of a bucket, or the buckets",
   args: [{ name: "prefix", optional: true, means: "BUCKET or BUCKET/PREFIX" }],
   options: [
-    { name: "delimiter", form: "string", value: "TEXT", means: "group keys, like folders" },
-    { name: "versions", form: "flag", means: "list all versions and delete markers" },
+    { name: "delimiter", type: "string", value: "TEXT", means: "group keys, like folders" },
+    { name: "versions", type: "flag", means: "list all versions and delete markers" },
     nodeOption,
   ],
   errors: S3_ERRORS,
@@ -232,7 +232,7 @@ export const s3Rm = command({
     { ...versionOption, means: "delete this version for good" },
     {
       name: "bypass-governance",
-      form: "flag",
+      type: "flag",
       means: "even if that version has a governance retention",
     },
     nodeOption,
@@ -268,8 +268,8 @@ export const s3Presign = command({
   summary: "Print a URL that lets anyone download or upload one object for a while",
   args: [objectArg],
   options: [
-    { name: "method", form: ["GET", "PUT"], default: "GET", means: "what the URL allows" },
-    { name: "expires", form: "duration", value: "TIME", default: "1h", means: "at most 7d" },
+    { name: "method", type: ["GET", "PUT"], default: "GET", means: "what the URL allows" },
+    { name: "expires", type: "duration", value: "TIME", default: "1h", means: "at most 7d" },
     nodeOption,
     endpointOption,
   ],

@@ -95,14 +95,14 @@ export const s3Gc = command({
     {
       name: "grace",
       mayBeZero: true,
-      form: "duration",
+      type: "duration",
       value: "TIME",
       means: "keep garbage that was first seen less than this ago (default: s3.gcGraceMs)",
     },
-    { name: "dry-run", form: "flag", means: "count what would be deleted, and delete nothing" },
+    { name: "dry-run", type: "flag", means: "count what would be deleted, and delete nothing" },
     {
       name: "release",
-      form: "flag",
+      type: "flag",
       means: "give up the HELD chunks: from now on they are garbage like any other",
     },
   ],

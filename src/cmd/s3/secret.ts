@@ -20,7 +20,7 @@ export const secretRotate = command({
   options: [
     {
       name: "accept-loss",
-      form: "flag",
+      type: "flag",
       means: "if no node has the secret any more, give up the keys and objects that it sealed",
     },
   ],

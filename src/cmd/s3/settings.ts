@@ -82,7 +82,7 @@ const settingCommand = ({ name, title, root, details }: Setting): CommandSpec =>
     details: `${details} A file replaces the whole setting. To show one that is not set is the error NOT_FOUND.`,
     args: [bucketArg, { name: "file", means: "the new setting, or - for stdin", optional: true }],
     options: [
-      { name: "delete", form: "flag", means: "remove the setting" },
+      { name: "delete", type: "flag", means: "remove the setting" },
       nodeOption,
       endpointOption,
     ],

@@ -33,7 +33,7 @@ const SIGNAL_WAIT_MS = 10;
 
 export const versionOption = {
   name: "version-id",
-  form: "string",
+  type: "string",
   value: "ID",
   means: "this version instead of the newest",
 } as const;
@@ -145,10 +145,10 @@ export const s3Put = command({
     {
       name: "if-absent",
       spelling: "if-none-match",
-      form: "flag",
+      type: "flag",
       means: "fail if the key already exists",
     },
-    { name: "content-type", form: "string", value: "TYPE", means: "the object's Content-Type" },
+    { name: "content-type", type: "string", value: "TYPE", means: "the object's Content-Type" },
     nodeOption,
   ],
   errors: [...S3_ERRORS, "S3_CONFLICT", "S3_QUOTA", "CHUNK_FULL"],

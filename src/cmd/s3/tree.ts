@@ -16,7 +16,7 @@ const PARALLEL_COUNT = 4;
 const FATAL_CODES = ["UNAVAILABLE", "S3_QUOTA", "CHUNK_FULL", "STORE_FULL", "TLS_UNTRUSTED"];
 
 export const recursiveOption = (means: string) =>
-  ({ name: "recursive", short: "r", form: "flag", means }) as const;
+  ({ name: "recursive", short: "r", type: "flag", means }) as const;
 
 export type Folder = { readonly bucket: string; readonly prefix: string };
 

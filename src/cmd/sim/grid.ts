@@ -30,17 +30,17 @@ export const simGrid = command({
   options: [
     {
       name: "scope",
-      form: SCOPES,
+      type: SCOPES,
       means: "crash only the affected node, or all nodes (default: each in turn)",
     },
-    { name: "from", form: "count", value: "A", default: "1", means: "the first boundary" },
+    { name: "from", type: "count", value: "A", default: "1", means: "the first boundary" },
     {
       name: "to",
-      form: "count",
+      type: "count",
       value: "B",
       means: "the last boundary (default: the last of the run)",
     },
-    { name: "every", form: "count", value: "N", default: "1", means: "only every Nth boundary" },
+    { name: "every", type: "count", value: "N", default: "1", means: "only every Nth boundary" },
   ],
   errors: ["VIOLATION", "NOT_FOUND", "BAD_OPTION"],
   examples: [

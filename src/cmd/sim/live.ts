@@ -30,7 +30,7 @@ export const withLive = (repl: CommandSpec, specs: () => readonly CommandSpec[])
   options: [
     {
       name: "live",
-      form: "flag",
+      type: "flag",
       means: "work on a running cluster instead, with the commands of the shell",
     },
     ...repl.options,

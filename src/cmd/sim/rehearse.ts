@@ -30,29 +30,29 @@ export const rehearse = command({
   options: [
     {
       name: "fixture",
-      form: "string",
+      type: "string",
       value: "NAME",
       means:
         "rehearse on a built-in cluster with all four services (node-three), or on a fixture file",
     },
     {
       name: "from",
-      form: "string",
+      type: "string",
       value: "DIR|FILE",
       many: true,
       means: "rehearse on a file of `debug capture`, or on the directories of stopped nodes",
     },
-    { name: "runs", form: "count", value: "N", default: "20", means: "how many schedules to try" },
+    { name: "runs", type: "count", value: "N", default: "20", means: "how many schedules to try" },
     {
       name: "faults",
-      form: ["0", "1"],
+      type: ["0", "1"],
       value: "0|1",
       default: "0",
       means: "with 1, each run has one more fault: a crash, cut links or a stalled disk",
     },
     {
       name: "max-outage",
-      form: "duration",
+      type: "duration",
       value: "TIME",
       means: "count a longer pause of any service as an outage (default: only one that stays down)",
     },

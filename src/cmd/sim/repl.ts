@@ -23,7 +23,7 @@ export function replOn(load: () => Promise<readonly Area[]>): CommandSpec {
     options: [
       {
         name: "from",
-        form: "string",
+        type: "string",
         value: "DIR|FILE",
         many: true,
         means:
@@ -31,13 +31,13 @@ export function replOn(load: () => Promise<readonly Area[]>): CommandSpec {
       },
       {
         name: "timeout",
-        form: "duration",
+        type: "duration",
         value: "TIME",
         means: "interrupt any command that takes longer (default: no limit)",
       },
       {
         name: "bail",
-        form: "flag",
+        type: "flag",
         means: "end a piped script at its first error, with the exit status of that error",
       },
     ],

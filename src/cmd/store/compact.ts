@@ -25,7 +25,7 @@ export const storeCompact = command({
   options: [
     {
       name: "timeout",
-      form: "duration",
+      type: "duration",
       value: "TIME",
       default: "10m",
       means: "stop waiting after this long; a running node still finishes",

@@ -42,7 +42,7 @@ export const storeDiff = command({
   options: [
     {
       name: "db",
-      form: DATABASES,
+      type: DATABASES,
       value: "DB",
       default: "replicated",
       means: "the database to compare; only `replicated` should be equal on all nodes",
@@ -50,16 +50,16 @@ export const storeDiff = command({
     prefixOption,
     {
       name: "limit",
-      form: "count",
+      type: "count",
       value: "N",
       default: LIST_COUNT,
       means: "list at most this many differences; all are counted",
     },
-    { name: "values", form: "flag", means: "show both values, as hex" },
+    { name: "values", type: "flag", means: "show both values, as hex" },
     liveOption,
     {
       name: "at",
-      form: "count",
+      type: "count",
       value: "V",
       means:
         "wait until both have version V, then compare at one version no older than V; named nodes are queried live",

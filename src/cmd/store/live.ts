@@ -33,7 +33,7 @@ const DIGEST_CHARS = 2 * DIGEST_BYTES;
 
 export const liveOption = {
   name: "live",
-  form: "flag",
+  type: "flag",
   means: "query named nodes over their admin ports instead of reading their directories",
 } as const satisfies OptionSpec;
 

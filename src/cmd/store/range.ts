@@ -9,7 +9,7 @@ import { parseKey, prefixRange } from "./key.ts";
 export const LIST_COUNT = "100";
 export const prefixOption = {
   name: "prefix",
-  form: "string",
+  type: "string",
   value: "KEY",
   means: "only keys with this prefix",
 } as const satisfies OptionSpec;

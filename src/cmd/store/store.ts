@@ -36,7 +36,7 @@ const VALUE_SHOWN_BYTES = 24;
 
 const nodeOption = {
   name: "node",
-  form: "string",
+  type: "string",
   value: "DIR|NODE",
   means: "a node's name or directory (default: the cluster's first node)",
 } as const satisfies OptionSpec;
@@ -98,7 +98,7 @@ const storeList = command({
     prefixOption,
     {
       name: "limit",
-      form: "count",
+      type: "count",
       value: "N",
       default: LIST_COUNT,
       means: "list at most this many keys",
@@ -193,7 +193,7 @@ const storeDigest = command({
   options: [
     {
       name: "db",
-      form: DATABASES,
+      type: DATABASES,
       value: "DB",
       means: "only this database; a live query supports only `replicated`",
     },

@@ -16,13 +16,13 @@ export const syncOffline = command({
   options: [
     {
       name: "mode",
-      form: ["resume", "full", "delta"],
+      type: ["resume", "full", "delta"],
       value: "MODE",
       default: "resume",
       means:
         "full clears and copies everything, delta copies only differences, resume continues an interrupted copy",
     },
-    { name: "dry-run", form: "flag", means: "print the plan without changing anything" },
+    { name: "dry-run", type: "flag", means: "print the plan without changing anything" },
   ],
   errors: [
     "NODE_RUNNING",

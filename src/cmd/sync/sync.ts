@@ -29,7 +29,7 @@ const status = command({
   options: [
     {
       name: "watch",
-      form: "flag",
+      type: "flag",
       means: "redraw every half second until interrupted; in a pipe, print only changes",
     },
   ],
@@ -83,7 +83,7 @@ const explain = command({
   options: [
     {
       name: "trim",
-      form: "flag",
+      type: "flag",
       means: "instead of a node, show who is holding back trimming and until when",
     },
   ],

@@ -44,19 +44,19 @@ const STOP_POLL_MS = 100;
 const options = [
   {
     name: "socket",
-    form: "string",
+    type: "string",
     value: "PATH",
     means: "serve NBD on this Unix socket, instead of setting up /dev/cairn/NAME",
   },
   {
     name: "nodes",
-    form: "string",
+    type: "string",
     value: "URL,…",
     means: "the nodes' NBD addresses, which need no token (default: ask the cluster)",
   },
   {
     name: "units",
-    form: "string",
+    type: "string",
     value: "DIR",
     means: "only print the systemd units that mount the volume at this directory",
   },

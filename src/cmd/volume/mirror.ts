@@ -95,7 +95,7 @@ const move = command({
     { name: "from", means: "the node that has the mirror" },
     { name: "to", means: "the node that gets it" },
   ],
-  options: [{ name: "resume", form: "flag", means: "go on with a move that was interrupted" }],
+  options: [{ name: "resume", type: "flag", means: "go on with a move that was interrupted" }],
   errors: [...ERRORS, "BAD_OPTION", "UNKNOWN_NODE", "TIMEOUT"],
   examples: ["cairn volume mirror move data c d"],
   async run(ctx) {

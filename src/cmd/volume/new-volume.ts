@@ -15,19 +15,19 @@ export const NAME_FORM = 'up to 64 lower-case letters, digits, ".", "_" and "-"'
 export const placementOptions = [
   {
     name: "mirrors",
-    form: "count",
+    type: "count",
     value: "N",
     means: "number of mirrors (default: 3, or every node of a smaller cluster)",
   },
   {
     name: "on",
-    form: "string",
+    type: "string",
     value: "NODE,…",
     means: "the nodes that hold the mirrors; the first is the first owner",
   },
   {
     name: "write-quorum",
-    form: "count",
+    type: "count",
     value: "W",
     means: "mirrors that must sync before a flush is answered (default: half, rounded up)",
   },
@@ -35,7 +35,7 @@ export const placementOptions = [
   exclusiveOption,
   {
     name: "reuse-name",
-    form: "flag",
+    type: "flag",
     means: "take the name of a volume that was deleted while a client may have been attached",
   },
 ] as const;

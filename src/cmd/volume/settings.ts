@@ -12,7 +12,7 @@ import { exclusiveText } from "./view.ts";
 
 export const answerOption = {
   name: "answer",
-  form: ANSWER_MODES,
+  type: ANSWER_MODES,
   value: "MODE",
   means:
     "answer a write when the owner has it in memory, when W mirrors have applied it, or when they have synced it",
@@ -20,7 +20,7 @@ export const answerOption = {
 
 export const exclusiveOption = {
   name: "exclusive",
-  form: "flag",
+  type: "flag",
   means: "let one client host write at a time; the others get a read-only export",
 } as const;
 
@@ -35,16 +35,16 @@ export const volumeSet = command({
     answerOption,
     {
       name: "write-quorum",
-      form: "count",
+      type: "count",
       value: "W",
       means: "mirrors that must sync before a flush is answered",
     },
     exclusiveOption,
-    { name: "shared", form: "flag", means: "let every client write, detached hosts too" },
-    { name: "admit", form: "string", value: "HOST", means: "let a detached host write again" },
+    { name: "shared", type: "flag", means: "let every client write, detached hosts too" },
+    { name: "admit", type: "string", value: "HOST", means: "let a detached host write again" },
     {
       name: "hand-to",
-      form: "string",
+      type: "string",
       value: "HOST",
       means:
         "let this address open the volume too, and write once the holder has left; none undoes that",

@@ -15,7 +15,7 @@ const RANGES_MAX = 1_000;
 const RANGES_SHOWN_MAX = 10;
 const deepOption = {
   name: "deep",
-  form: "flag",
+  type: "flag",
   means: "read every block and check it, instead of comparing stored checksums",
 } as const;
 
@@ -113,7 +113,7 @@ export const volumeVerify = command({
     deepOption,
     {
       name: "repair",
-      form: "flag",
+      type: "flag",
       means: "rewrite differing and damaged blocks from a good copy; implies --deep",
     },
   ],

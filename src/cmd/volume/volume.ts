@@ -48,7 +48,7 @@ const create = command({
     "The volume is thin: it takes disk space only as it is written. Every node serves it as nbd://HOST:PORT/NAME.",
   args: [{ name: "name", means: NAME_FORM }],
   options: [
-    { name: "size", form: "size", value: "SIZE", means: "its size, a multiple of 4K (required)" },
+    { name: "size", type: "size", value: "SIZE", means: "its size, a multiple of 4K (required)" },
     ...placementOptions,
   ],
   errors: [
@@ -137,7 +137,7 @@ const txns = command({
   options: [
     {
       name: "follow",
-      form: "flag",
+      type: "flag",
       means: "poll five times a second, and print the transactions that are new or have changed",
     },
   ],
@@ -171,7 +171,7 @@ const remove = command({
   details:
     "The space of a snapshot is given back in the background. A volume or snapshot that has a clone cannot be deleted.",
   args: [{ name: "name", means: "the volume, or VOLUME:SNAPSHOT" }],
-  options: [{ name: "snapshots", form: "flag", means: "delete the volume's snapshots with it" }],
+  options: [{ name: "snapshots", type: "flag", means: "delete the volume's snapshots with it" }],
   errors: [
     "NOT_FOUND",
     "NEEDS_ANSWER",
@@ -215,7 +215,7 @@ const resize = command({
   options: [
     {
       name: "size",
-      form: "size",
+      type: "size",
       value: "SIZE",
       means: "the new size, a multiple of 4K (required)",
     },
@@ -242,7 +242,7 @@ const recover = command({
   options: [
     {
       name: "accept-loss",
-      form: "flag",
+      type: "flag",
       means: "confirm that flushed writes may be lost (required)",
     },
   ],

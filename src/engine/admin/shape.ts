@@ -1,6 +1,6 @@
 /**
  * Describes the JSON of a request or an answer once, for the compiler and for a check at run time. A
- * shape is a `Form`, or an object of shapes. It names only the fields that someone reads, and an answer
+ * shape is a `JsonSchema`, or an object of shapes. It names only the fields that someone reads, and an answer
  * keeps its other fields.
  */
 
@@ -13,7 +13,7 @@ type Findings = {
 };
 type Check = (value: unknown, path: string, found: Findings) => void;
 
-class Form<ReadAs, SentAs = ReadAs> {
+class JsonSchema<ReadAs, SentAs = ReadAs> {
   declare readonly read: ReadAs;
   declare readonly sent: SentAs;
   readonly check: Check;
@@ -23,7 +23,7 @@ class Form<ReadAs, SentAs = ReadAs> {
   }
 }
 
-export type Shape = Form<unknown, unknown> | { readonly [field: string]: Shape };
+export type Shape = JsonSchema<unknown, unknown> | { readonly [field: string]: Shape };
 
 type MayLack<S> = S extends { readonly read: infer T }
   ? undefined extends T
@@ -33,7 +33,7 @@ type MayLack<S> = S extends { readonly read: infer T }
 
 /** The type of a value that has passed validation. A field that may be absent is optional. */
 export type Read<S> =
-  S extends Form<infer T, unknown>
+  S extends JsonSchema<infer T, unknown>
     ? T
     : { readonly [K in keyof S as MayLack<S[K]> extends true ? never : K]: Read<S[K]> } & {
         readonly [K in keyof S as MayLack<S[K]> extends true ? K : never]?: Read<S[K]>;
@@ -41,7 +41,7 @@ export type Read<S> =
 
 /** The type that this release sends. It requires every field, so that renaming one fails to compile. */
 export type Sent<S> =
-  S extends Form<unknown, infer T>
+  S extends JsonSchema<unknown, infer T>
     ? T
     : keyof S extends never
       ? object
@@ -56,7 +56,7 @@ function refuse(value: unknown, path: string, what: string, found: Findings): vo
 }
 
 function check(shape: Shape, value: unknown, path: string, found: Findings): void {
-  if (shape instanceof Form) shape.check(value, path, found);
+  if (shape instanceof JsonSchema) shape.check(value, path, found);
   else if (!isObject(value)) refuse(value, path, "an object", found);
   else
     for (const [name, field] of Object.entries(shape))
@@ -72,28 +72,31 @@ export function faultIn(shape: Shape, value: unknown): string | null {
   return found.fault;
 }
 
-const form = <T>(what: string, fits: (value: unknown) => boolean): Form<T> =>
-  new Form((value, path, found) => fits(value) || refuse(value, path, what, found));
+const schema = <T>(what: string, fits: (value: unknown) => boolean): JsonSchema<T> =>
+  new JsonSchema((value, path, found) => fits(value) || refuse(value, path, what, found));
 
 /** A string enum `T`. A later release may have more values, so any string passes. */
-export const word = <T extends string>(): Form<T> =>
-  form("a string", (value) => typeof value === "string");
+export const word = <T extends string>(): JsonSchema<T> =>
+  schema("a string", (value) => typeof value === "string");
 export const text = word<string>();
-export const flag = form<boolean>("true or false", (value) => typeof value === "boolean");
-export const number = form<number>("a number", Number.isFinite);
-export const integer = form<number>("a whole number", Number.isSafeInteger);
-export const count = form<number>(
+export const flag = schema<boolean>("true or false", (value) => typeof value === "boolean");
+export const number = schema<number>("a number", Number.isFinite);
+export const integer = schema<number>("a whole number", Number.isSafeInteger);
+export const count = schema<number>(
   "a whole number, 0 or more",
   (value) => Number.isSafeInteger(value) && Number(value) >= 0,
 );
-export const oneOf = <const T extends string>(...words: T[]): Form<T> =>
-  form(`one of ${words.join(", ")}`, (value) => words.some((each) => each === value));
+export const oneOf = <const T extends string>(...words: T[]): JsonSchema<T> =>
+  schema(`one of ${words.join(", ")}`, (value) => words.some((each) => each === value));
 
 /** An object whose schema depends on another field. The code that reads it validates it. */
-export const anyOf = <S>(): Form<object, Sent<S>> => new Form(form("an object", isObject).check);
+export const anyOf = <S>(): JsonSchema<object, Sent<S>> =>
+  new JsonSchema(schema("an object", isObject).check);
 
-export const list = <S extends Shape>(item: S): Form<readonly Read<S>[], readonly Sent<S>[]> =>
-  new Form((value, path, found) => {
+export const list = <S extends Shape>(
+  item: S,
+): JsonSchema<readonly Read<S>[], readonly Sent<S>[]> =>
+  new JsonSchema((value, path, found) => {
     if (!Array.isArray(value)) refuse(value, path, "a list", found);
     else for (const each of value) check(item, each, `${path}[]`, found);
   });
@@ -102,26 +105,26 @@ export const texts = list(text);
 /** An object whose keys are data, such as the names of nodes. */
 export const byName = <S extends Shape>(
   item: S,
-): Form<Readonly<Record<string, Read<S>>>, Readonly<Record<string, Sent<S>>>> =>
-  new Form((value, path, found) => {
+): JsonSchema<Readonly<Record<string, Read<S>>>, Readonly<Record<string, Sent<S>>>> =>
+  new JsonSchema((value, path, found) => {
     if (!isObject(value)) refuse(value, path, "an object", found);
     else for (const each of Object.values(value)) check(item, each, `${path}[]`, found);
   });
 
-export const orNull = <S extends Shape>(shape: S): Form<Read<S> | null, Sent<S> | null> =>
-  new Form((value, path, found) => value === null || check(shape, value, path, found));
+export const orNull = <S extends Shape>(shape: S): JsonSchema<Read<S> | null, Sent<S> | null> =>
+  new JsonSchema((value, path, found) => value === null || check(shape, value, path, found));
 
 export const optional = <S extends Shape>(
   shape: S,
-): Form<Read<S> | undefined, Sent<S> | undefined> =>
-  new Form((value, path, found) => value === undefined || check(shape, value, path, found));
+): JsonSchema<Read<S> | undefined, Sent<S> | undefined> =>
+  new JsonSchema((value, path, found) => value === undefined || check(shape, value, path, found));
 
 /** A field that older releases lack. An answer with any field of a release must have all of them. */
 export const since = <S extends Shape>(
   release: number,
   shape: S,
-): Form<Read<S> | undefined, Sent<S>> =>
-  new Form((value, path, found) => {
+): JsonSchema<Read<S> | undefined, Sent<S>> =>
+  new JsonSchema((value, path, found) => {
     if (value === undefined) return void found.absent.push({ path, release });
     found.release = Math.max(found.release, release);
     check(shape, value, path, found);

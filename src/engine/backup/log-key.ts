@@ -8,7 +8,7 @@ import { publicKeyOf } from "../base/ed25519.ts";
 import { EngineError } from "../base/errors.ts";
 import type { ClientCluster } from "../client/cluster.ts";
 import { signCheckpoint } from "../log/format/checkpoint.ts";
-import { LOG_KEY_FILE, originForm } from "../node/config/config.ts";
+import { LOG_KEY_FILE, originSchema } from "../node/config/config.ts";
 import { readSeedFile } from "../node/config/identity-file.ts";
 import { savedHead } from "./log.ts";
 import type { Manifest } from "./repository/manifest.ts";
@@ -38,10 +38,10 @@ export const seedOf = (
 
 /** Witnesses know a log by its origin, so a new key alone would not make it a new log. */
 export function mustBeNewOrigin(origin: string, saved: Manifest["log"]): void {
-  if (originForm.parse(origin) !== null && origin !== saved.origin) return;
+  if (originSchema.parse(origin) !== null && origin !== saved.origin) return;
   throw new EngineError(
     "BAD_OPTION",
-    `--new-log ${JSON.stringify(origin)}: expected ${originForm.what}, other than ${saved.origin}`,
+    `--new-log ${JSON.stringify(origin)}: expected ${originSchema.what}, other than ${saved.origin}`,
   );
 }
 

@@ -279,7 +279,7 @@ describe("a long read", () => {
     async (format, form) => {
       const { node } = filled(format);
       const { bench } = node;
-      node.form = form;
+      node.encoding = form;
       const { revision } = bench.source.state;
       for (const command of [put("k1", "new"), remove("k2", "k21"), put("k1", "newer")])
         bench.run(command);
@@ -317,7 +317,7 @@ describe("a long read", () => {
   test("of leases, and a delete's long answer, are whole in both forms", async () => {
     for (const form of ["protobuf", "json"] as const) {
       const { node } = filled();
-      node.form = form;
+      node.encoding = form;
       let steps = 0;
       const ids = Array.from({ length: 1_200 }, (_, at) => at + 1);
       for (const id of ids) node.bench.run({ kind: "grant", id: BigInt(id), ttlSeconds: 9 });
@@ -336,7 +336,7 @@ describe("a long read", () => {
     node.bench.run({ kind: "grant", id: -1n, ttlSeconds: 9 });
     fill(node.bench, 1_250, -1n);
     for (const form of ["protobuf", "json"] as const) {
-      node.form = form;
+      node.encoding = form;
       const { keys, ...rest } = await node.call("timeToLive", { ID: -1, keys: true });
       expect(keys.map(text)).toEqual(node.bench.rows("kv/key/"));
       expect(rest).toMatchObject({ ID: "-1", grantedTTL: "9" });

@@ -4,7 +4,7 @@ import { fromUtf8, joinBytes, utf8 } from "../../../src/engine/base/bytes.ts";
 import { type Credentials, tokenHash, tokenText } from "../../../src/engine/kv/etcd/access.ts";
 import { EtcdApi, type StreamName } from "../../../src/engine/kv/etcd/api.ts";
 import { toEtcdError } from "../../../src/engine/kv/etcd/errors.ts";
-import type { Form } from "../../../src/engine/kv/etcd/pieces.ts";
+import type { Encoding } from "../../../src/engine/kv/etcd/pieces.ts";
 import { METHODS, type MethodName } from "../../../src/engine/kv/etcd/proto.ts";
 import { RevisionStore } from "../../../src/engine/kv/etcd/store.ts";
 import { ETCD_LIMITS } from "../../../src/engine/kv/settings.ts";
@@ -26,9 +26,9 @@ export const turn = (): Promise<void> => new Promise((resolve) => setImmediate(r
 export const message = (name: MethodName, body: Json | string) =>
   METHODS[name].fromJson(typeof body === "string" ? body : JSON.stringify(body), false);
 
-function decoded(name: MethodName, parts: readonly Uint8Array[], form: Form): Json {
+function decoded(name: MethodName, parts: readonly Uint8Array[], encoding: Encoding): Json {
   const bytes = joinBytes(parts);
-  if (form === "json") return JSON.parse(fromUtf8(bytes));
+  if (encoding === "json") return JSON.parse(fromUtf8(bytes));
   expect(Buffer.from(bytes).readUInt32BE(1)).toBe(bytes.length - 5);
   return METHODS[name].toJson(METHODS[name].response.decode(bytes.subarray(5))) as Json;
 }
@@ -39,7 +39,7 @@ export class Node {
   canServe = true;
   isCutOff = false;
   isStopping = false;
-  form: Form = "protobuf";
+  encoding: Encoding = "protobuf";
   /** Answers in the leader's place. */
   instead: ((request: Request) => Promise<Answer>) | null = null;
   /** Runs after each step of a large read. */
@@ -104,10 +104,10 @@ export class Node {
     client = new AbortController(),
   ): Promise<Json> {
     try {
-      const response = await this.api.call(name, message(name, body), who, client, this.form);
+      const response = await this.api.call(name, message(name, body), who, client, this.encoding);
       const method = METHODS[name];
-      const { parts, rest } = method.encoded(response, this.form);
-      return decoded(name, [...parts, ...(await Array.fromAsync(rest ?? []))], this.form);
+      const { parts, rest } = method.encoded(response, this.encoding);
+      return decoded(name, [...parts, ...(await Array.fromAsync(rest ?? []))], this.encoding);
     } catch (error) {
       return { code: toEtcdError(error).grpc, message: toEtcdError(error).message };
     }
@@ -116,10 +116,10 @@ export class Node {
   stream(name: StreamName, who: Credentials) {
     const got: Json[] = [];
     const fail = (error: unknown): void => void got.push({ code: toEtcdError(error).grpc });
-    const { form } = this;
+    const { encoding } = this;
     const send = (response: object): void =>
-      void got.push(decoded(name, METHODS[name].encoded(response, form).parts, form));
-    const stream = this.api.stream(name, who, { form, send, fail, isFull: () => false });
+      void got.push(decoded(name, METHODS[name].encoded(response, encoding).parts, encoding));
+    const stream = this.api.stream(name, who, { encoding, send, fail, isFull: () => false });
     const ask = (...bodies: Json[]): Promise<void> =>
       stream.receive(bodies.map((body) => message(name, body))).catch(fail);
     return { got, ask };

@@ -65,7 +65,7 @@ export const bucketAudit = command({
   options: [
     {
       name: "restart",
-      form: "flag",
+      type: "flag",
       means:
         "begin again under a new ID, as after a restore that lost changes; needs the admin token",
     },

@@ -84,7 +84,7 @@ export const s3Proof = command({
     {
       name: "output",
       short: "o",
-      form: "string",
+      type: "string",
       value: "FILE",
       means: "where to write (default: stdout)",
     },
@@ -132,9 +132,9 @@ export const s3Verify = command({
     "Anyone who may add entries to the log can make a proof under another ID. Pass --id, --bucket and --key, or compare what is printed.",
   args: [{ name: "proof", means: "a file from `s3 proof`" }],
   options: [
-    { name: "object", form: "string", value: "PATH", means: "the object's bytes; - for stdin" },
-    { name: "bucket", form: "string", value: "NAME", means: "the bucket that it must be of" },
-    { name: "key", form: "string", value: "KEY", means: "the key that it must be of" },
+    { name: "object", type: "string", value: "PATH", means: "the object's bytes; - for stdin" },
+    { name: "bucket", type: "string", value: "NAME", means: "the bucket that it must be of" },
+    { name: "key", type: "string", value: "KEY", means: "the key that it must be of" },
     ...trustOptions,
     idOption,
   ],

@@ -13,10 +13,10 @@ import { logKey, readPolicy } from "../../log/verify-input.ts";
 import { httpUrl } from "../address.ts";
 
 export const trustOptions = [
-  { name: "vkey", form: "string", value: "VKEY", means: "the log's verifier key" },
+  { name: "vkey", type: "string", value: "VKEY", means: "the log's verifier key" },
   {
     name: "policy",
-    form: "string",
+    type: "string",
     value: "FILE",
     means: "a tlog-policy file: the log's key, and the witnesses that must have cosigned",
   },
@@ -26,14 +26,14 @@ export const liveLogOptions = [
   ...trustOptions,
   {
     name: "max-age",
-    form: "duration",
+    type: "duration",
     value: "TIME",
     isAge: true,
     means: "the policy's quorum must have cosigned within this time (default: 1d)",
   },
   {
     name: "log-url",
-    form: "string",
+    type: "string",
     value: "URL",
     means: "where the log is published (default: the cluster's frontends)",
   },

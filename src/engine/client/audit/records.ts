@@ -19,7 +19,7 @@ export const ADOPTION_ADVICE =
 
 export const idOption = {
   name: "id",
-  form: "string",
+  type: "string",
   value: "HEX",
   means: "the ID that the bucket's audit must have, as `s3 bucket audit` printed it",
 } as const;

@@ -8,7 +8,7 @@ import { unescape as unescapePath } from "node:querystring";
 import { getCACertificates } from "node:tls";
 import { EngineError } from "../../base/errors.ts";
 import {
-  endpointUrlForm,
+  endpointUrlSchema,
   type PublishTarget,
   type S3Access,
 } from "../../node/config/publish-config.ts";
@@ -136,8 +136,8 @@ function resolveAccess(
     fromEnvironment("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT", "S3_ENDPOINT");
   if (pattern === null) throw wrong("no endpoint; set AWS_ENDPOINT_URL");
   const endpoint = pattern.replace(BUCKET_MARK, bucket);
-  if (endpointUrlForm.parse(endpoint) === null)
-    throw wrong(`the endpoint must be ${endpointUrlForm.what}`);
+  if (endpointUrlSchema.parse(endpoint) === null)
+    throw wrong(`the endpoint must be ${endpointUrlSchema.what}`);
   const accessKey = access.accessKey ?? fromEnvironment("AWS_ACCESS_KEY_ID");
   const secretKey = access.secretKey ?? fromEnvironment("AWS_SECRET_ACCESS_KEY");
   if (accessKey === null || secretKey === null)

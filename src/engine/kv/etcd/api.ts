@@ -20,7 +20,7 @@ import { EVERY_KEY } from "./hash.ts";
 import { lock } from "./lock.ts";
 import { MAINTENANCE, noSnapshots } from "./maintenance.ts";
 import { CallCounts } from "./metrics.ts";
-import type { Form } from "./pieces.ts";
+import type { Encoding } from "./pieces.ts";
 import { type Int64, int64, type Message, type MethodName } from "./proto.ts";
 import { EtcdReads, postponedIn, type Reader } from "./reads.ts";
 import {
@@ -74,10 +74,10 @@ export class EtcdApi {
     request: Message,
     credentials: Credentials,
     client: Presence,
-    form: Form,
+    encoding: Encoding,
   ): Promise<object> {
     const { store } = this.deps;
-    const reader = { client, form };
+    const reader = { client, encoding };
     if (name === "health") return { status: this.deps.isReady() ? SERVING : NOT_SERVING };
     if (name === "authenticate") return this.authenticate(String(request["password"]));
     if (name === "snapshot") throw noSnapshots();
@@ -139,10 +139,10 @@ export class EtcdApi {
     this.streams.add(opened);
     const watches = store.watches.open({
       isFull: () => outlet.isFull(),
-      encode: (events) => encodeEvents(events, outlet.form),
+      encode: (events) => encodeEvents(events, outlet.encoding),
       send: (notice) => {
         if (this.isRevoked(opened)) return void outlet.fail(toEtcdError(denied()));
-        for (const each of watchResponses(notice, this.header(notice.revision), outlet.form))
+        for (const each of watchResponses(notice, this.header(notice.revision), outlet.encoding))
           outlet.send(each);
       },
     });

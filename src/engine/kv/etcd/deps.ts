@@ -8,7 +8,7 @@ import type { Metric } from "../../http/metrics.ts";
 import type { EtcdLimits } from "../settings.ts";
 import type { Credentials } from "./access.ts";
 import type { EtcdError } from "./errors.ts";
-import type { Form } from "./pieces.ts";
+import type { Encoding } from "./pieces.ts";
 import type { Int64, Message } from "./proto.ts";
 import type { Presence, RevisionStore } from "./store.ts";
 
@@ -46,7 +46,7 @@ export type ApiDeps = {
 
 /** Where the responses of a stream go. */
 export type Outlet = {
-  readonly form: Form;
+  readonly encoding: Encoding;
   /** Sends a response. A long one is passed already serialised, as an `Encoded`. */
   send(response: object): void;
   isFull(): boolean;
@@ -69,7 +69,7 @@ export type Api = {
     request: Message,
     credentials: Credentials,
     client: Presence,
-    form: Form,
+    encoding: Encoding,
   ): Promise<object>;
   stream(name: "watch", credentials: Credentials, outlet: Outlet, needsLeader: boolean): ApiStream;
   header(revision?: number): object;

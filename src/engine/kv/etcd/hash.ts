@@ -27,7 +27,7 @@ export const hashRead: LargeRead<{ readonly revision: number }, Hashed | Fault> 
     rangeAnswer.spansOf?.({
       range: rangeAt(revision),
       knownCount: undefined,
-      form: "protobuf",
+      encoding: "protobuf",
       header: {},
     }) ?? [],
   *run({ view }, { revision }) {

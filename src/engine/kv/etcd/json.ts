@@ -184,7 +184,7 @@ async function* streamLines(
     addPieces(isShort ? [joinBytes(pieces)] : pieces);
   };
   const isFull = (): boolean => isOver || bytes > UNSENT_BYTES_MAX;
-  const stream = api.stream(name, credentials, { form: "json", send, fail, isFull }, true);
+  const stream = api.stream(name, credentials, { encoding: "json", send, fail, isFull }, true);
   signal.addEventListener("abort", () => woken.abort());
   try {
     await stream.receive(requests).catch((error: unknown) => fail(toEtcdError(error)));

@@ -40,7 +40,7 @@ import { covers, keySpan, type Span } from "../spans.ts";
 import { type KeyState, rowsOf, type Source, valueAt } from "../stored.ts";
 import { type Caller, mayUse } from "../tokens.ts";
 import { wholeRange } from "../txn.ts";
-import { asField, COMMA, type Form, fieldBytes, framed, varintBytes } from "./pieces.ts";
+import { asField, COMMA, type Encoding, fieldBytes, framed, varintBytes } from "./pieces.ts";
 import { int64, METHODS, type Method } from "./proto.ts";
 import { FIELDS, innerHeader, type KeyValue, keyValueOf, responseOf } from "./responses.ts";
 
@@ -61,7 +61,7 @@ type Listing = { readonly length: number; encode(): Steps<void> };
 type Pieces = (Uint8Array | Listing)[];
 
 /** The state shared by all lists of one response. */
-type Answering = { readonly source: Source; readonly form: Form; keepableBytes: number };
+type Answering = { readonly source: Source; readonly encoding: Encoding; keepableBytes: number };
 
 type Lister<Item, Result> = {
   /** Finds the items, and yields the new ones every few milliseconds. */
@@ -97,14 +97,14 @@ function* measure<Item, Result>(
     let bytes = 0;
     for (const items of kept === null ? lister.find() : [kept]) {
       for (const part of lister.encode(items)) {
-        if (part !== undefined && bytes > 0 && answering.form === "json") yield COMMA.slice();
+        if (part !== undefined && bytes > 0 && answering.encoding === "json") yield COMMA.slice();
         bytes += part?.length ?? 0;
         yield part;
       }
       yield;
     }
     invariant(
-      answering.form === "json" || bytes === length,
+      answering.encoding === "json" || bytes === length,
       "a list is as long as it was measured",
     );
   }
@@ -146,7 +146,7 @@ export type Page = Omit<FoundRange, "heads"> & {
 };
 
 function keysOf(
-  { source, form }: Answering,
+  { source, encoding }: Answering,
   range: Range,
   finding: Finding,
   method: Method,
@@ -179,7 +179,7 @@ function keysOf(
       for (const group of inParts(heads, bytesOf, PARTS_PER_GROUP)) {
         const kvs = yield* keyValuesOf(source, group);
         for (const part of inParts(kvs, ({ key, value }) => key.length + value.length))
-          yield method.encodeItems(list, part, form);
+          yield method.encodeItems(list, part, encoding);
       }
     },
   };
@@ -211,7 +211,7 @@ function rowsAs<Item>(
   };
 }
 
-export type Asked = { readonly form: Form; readonly header: object };
+export type Asked = { readonly encoding: Encoding; readonly header: object };
 type Built<Result> = { readonly pieces: Pieces; readonly result: Result };
 
 /** Nothing is sent before `build` has returned, so a fault that it throws is the whole answer. */
@@ -226,12 +226,16 @@ function answer<Ask extends Asked, Result>(
     *run({ view }: FrozenState, ask) {
       const state = stateOf(view);
       invariant(state !== null, "the etcd API reads a store that has revisions");
-      const answering = { source: { view, state }, form: ask.form, keepableBytes: KEPT_BYTES_MAX };
+      const answering = {
+        source: { view, state },
+        encoding: ask.encoding,
+        keepableBytes: KEPT_BYTES_MAX,
+      };
       let built: Built<Result>;
       let pieces: Pieces;
       try {
         built = yield* build(answering, ask);
-        pieces = framed(built.pieces, ask.form);
+        pieces = framed(built.pieces, ask.encoding);
       } catch (error) {
         if (error instanceof KvFault) return error.fault;
         throw error;
@@ -261,13 +265,13 @@ export const rangeAnswer = answer(
     ...VALUE_ROWS,
     ...(range.revision === 0 ? [] : HISTORY_ROWS),
   ],
-  function* (answering, { range, knownCount, bytesMax = Infinity, header, form }) {
+  function* (answering, { range, knownCount, bytesMax = Infinity, header, encoding }) {
     const lister = keysOf(answering, range, { knownCount }, METHODS.range, "kvs");
     const { runs, result } = yield* measure(answering, lister);
     if ((runs[0]?.[0]?.length ?? 0) > bytesMax) throw new KvFault("too-large");
     const { revision, more, count } = result;
     const rest = { header: { ...header, revision }, more, count };
-    return { pieces: METHODS.range.withList("kvs", runs, rest, form), result };
+    return { pieces: METHODS.range.withList("kvs", runs, rest, encoding), result };
   },
 );
 
@@ -277,14 +281,14 @@ export const leasesAnswer = answer(
   "etcd.leases",
   ({ caller }: Asked & { readonly caller: string }) =>
     [rowKeys.leases, rowKeys.allLeased, rowKeys.token(caller)].map((prefix) => rowsUnder(prefix)),
-  function* (answering, { caller, header, form }) {
+  function* (answering, { caller, header, encoding }) {
     const lister = rowsAs(
       () => leasesOf(caller, answering.source.view),
       (id) => fieldBytes(numberBytes(id)),
-      (ids) => METHODS.leases.encodeItems("leases", ids.map(leaseItem), form),
+      (ids) => METHODS.leases.encodeItems("leases", ids.map(leaseItem), encoding),
     );
     const { runs } = yield* measure(answering, lister);
-    return { pieces: METHODS.leases.withList("leases", runs, { header }, form), result: null };
+    return { pieces: METHODS.leases.withList("leases", runs, { header }, encoding), result: null };
   },
 );
 
@@ -306,16 +310,16 @@ type LeaseAsk = Asked & { readonly id: bigint; readonly caller: Caller; readonly
 export const leaseKeysAnswer = answer(
   "etcd.lease-keys",
   ({ id }: LeaseAsk) => [rowsUnder(rowKeys.leased(id, NO_BYTES))],
-  function* (answering, { id, caller, times, header, form }) {
+  function* (answering, { id, caller, times, header, encoding }) {
     const method = METHODS.timeToLive;
     const lister = rowsAs(
       () => readableKeys(answering.source, id, caller),
       ({ length }) => fieldBytes(length),
-      (keys) => method.encodeItems("keys", keys, form),
+      (keys) => method.encodeItems("keys", keys, encoding),
     );
     const { runs } = yield* measure(answering, lister);
     const rest = { header, ID: int64(id), ...times };
-    return { pieces: method.withList("keys", runs, rest, form), result: null };
+    return { pieces: method.withList("keys", runs, rest, encoding), result: null };
   },
 );
 
@@ -336,7 +340,7 @@ function* deferredPieces(
   { revision, base, place }: Deferred,
   header: object,
 ): Steps<Pieces> {
-  const { form, source } = replay;
+  const { encoding, source } = replay;
   const isOld = operation.kind === "range" && operation.revision !== 0;
   const finding = { applied: !isOld && revision > base ? [...replay.written] : [] };
   const span = operation.kind === "put" ? keySpan(operation.key) : operation;
@@ -348,20 +352,25 @@ function* deferredPieces(
   if (operation.kind === "put") {
     const reading = findRange(range, source, new Meter(Infinity, Infinity), finding);
     const prevs = withValues(source, reading.next().value as FoundRange).entries;
-    return [method.encodeIn(responseOf({ kind: "put", revision, prevs }, header), form)];
+    return [method.encodeIn(responseOf({ kind: "put", revision, prevs }, header), encoding)];
   }
   if (operation.kind === "range") {
     const { runs, result } = yield* measure(replay, keysOf(replay, range, finding, method, "kvs"));
-    return method.withList("kvs", runs, { header, more: result.more, count: result.count }, form);
+    return method.withList(
+      "kvs",
+      runs,
+      { header, more: result.more, count: result.count },
+      encoding,
+    );
   }
   const rest = { header, deleted: replay.counts[place ?? -1] };
-  if (!operation.wantsPrev) return [method.encodeIn(rest, form)];
+  if (!operation.wantsPrev) return [method.encodeIn(rest, encoding)];
   const { runs, result } = yield* measure(
     replay,
     keysOf(replay, range, finding, method, "prev_kvs"),
   );
   invariant(result.count === rest.deleted, "a removal deletes the keys that were there before it");
-  return method.withList("prev_kvs", runs, rest, form);
+  return method.withList("prev_kvs", runs, rest, encoding);
 }
 
 function* resultPieces(
@@ -370,12 +379,12 @@ function* resultPieces(
   result: OperationResult,
   header: object,
 ): Steps<Pieces> {
-  const { form } = replay;
+  const { encoding } = replay;
   if (operation.kind !== "txn") {
     const pieces =
       result.kind === "deferred"
         ? yield* deferredPieces(replay, operation, result, header)
-        : [METHODS[operation.kind].encodeIn(responseOf(result, header), form)];
+        : [METHODS[operation.kind].encodeIn(responseOf(result, header), encoding)];
     if (operation.kind === "put") replay.written.push(keySpan(operation.key));
     if (operation.kind === "delete") replay.written.push(operation);
     return pieces;
@@ -387,13 +396,13 @@ function* resultPieces(
     const its = result.results[at] as OperationResult;
     const pieces = yield* resultPieces(replay, each, its, innerHeader(its));
     runs.push(
-      form === "json"
+      encoding === "json"
         ? [utf8(`{"${FIELDS[each.kind]}":`), ...pieces, utf8("}")]
         : asField(RESPONSES_FIELD, asField(OPERATION_FIELDS[each.kind], pieces)),
     );
     yield;
   }
-  return METHODS.txn.withList("responses", runs, { header, succeeded }, form);
+  return METHODS.txn.withList("responses", runs, { header, succeeded }, encoding);
 }
 
 /** The result of a write or a transaction that is long, or has deferred parts. */

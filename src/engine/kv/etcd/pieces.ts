@@ -5,7 +5,7 @@
 import { utf8 } from "../../base/bytes.ts";
 import { KvFault } from "../commands.ts";
 
-export type Form = "protobuf" | "json";
+export type Encoding = "protobuf" | "json";
 /** A piece of a response, with its encoded length. For JSON, the length may be that of the protobuf encoding. */
 export type Piece = { readonly length: number };
 
@@ -30,9 +30,12 @@ function lengthOf(pieces: readonly Piece[]): number {
   return bytes;
 }
 
-export function framed<P extends Piece>(pieces: readonly P[], form: Form): (P | Uint8Array)[] {
+export function framed<P extends Piece>(
+  pieces: readonly P[],
+  encoding: Encoding,
+): (P | Uint8Array)[] {
   const bytes = lengthOf(pieces);
-  if (form === "json") return [...pieces, NEWLINE];
+  if (encoding === "json") return [...pieces, NEWLINE];
   return [Uint8Array.of(0, bytes >>> 24, bytes >>> 16, bytes >>> 8, bytes), ...pieces];
 }
 

@@ -6,7 +6,7 @@ import protobuf from "protobufjs";
 import { fromJson, toJson } from "protobufjs/ext/protojson.js";
 import { utf8 } from "../../base/bytes.ts";
 import { EtcdError } from "./errors.ts";
-import { COMMA, Encoded, type Form, framed, type Piece } from "./pieces.ts";
+import { COMMA, Encoded, type Encoding, framed, type Piece } from "./pieces.ts";
 
 const MESSAGES = `syntax = "proto3";
 message Empty {}
@@ -171,16 +171,18 @@ export class Method {
   }
 
   /** Encodes a run of items for a repeated field of the response. */
-  encodeItems(list: string, items: readonly unknown[], form: Form): Uint8Array {
+  encodeItems(list: string, items: readonly unknown[], encoding: Encoding): Uint8Array {
     // Protobuf parses concatenated messages as one message, and joins their repeated fields.
-    if (form === "protobuf")
+    if (encoding === "protobuf")
       return this.response.encode({ [list]: items }, writer.reset()).finish();
     const json = this.toJson({ [list]: items }) as Message;
     return utf8(JSON.stringify(json[list]).slice(1, -1));
   }
 
-  encodeIn(response: object, form: Form): Uint8Array {
-    return form === "json" ? utf8(JSON.stringify(this.toJson(response))) : this.encode(response);
+  encodeIn(response: object, encoding: Encoding): Uint8Array {
+    return encoding === "json"
+      ? utf8(JSON.stringify(this.toJson(response)))
+      : this.encode(response);
   }
 
   /** A response whose list has these runs of encoded items. `rest` has its header and other fields. */
@@ -188,18 +190,18 @@ export class Method {
     list: string,
     runs: readonly (readonly P[])[],
     rest: object,
-    form: Form,
+    encoding: Encoding,
   ): (P | Uint8Array)[] {
-    const others = this.encodeIn(rest, form);
-    if (form === "protobuf" || runs.length === 0) return [...runs.flat(), others];
+    const others = this.encodeIn(rest, encoding);
+    if (encoding === "protobuf" || runs.length === 0) return [...runs.flat(), others];
     const items = runs.flatMap((run) => [COMMA, ...run]).slice(1);
     return [utf8(`{"${list}":[`), ...items, utf8("],"), others.subarray(1)];
   }
 
   /** Serialises a response for the wire, unless it is serialised already. */
-  encoded(response: object, form: Form): Encoded {
+  encoded(response: object, encoding: Encoding): Encoded {
     if (response instanceof Encoded) return response;
-    return new Encoded(framed([this.encodeIn(response, form)], form));
+    return new Encoded(framed([this.encodeIn(response, encoding)], encoding));
   }
 
   /** Decodes a whole protobuf response, for a caller within this process. */

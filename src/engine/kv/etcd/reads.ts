@@ -30,7 +30,7 @@ import {
   readableKeys,
   resultAnswer,
 } from "./long-answers.ts";
-import type { Encoded, Form } from "./pieces.ts";
+import type { Encoded, Encoding } from "./pieces.ts";
 import { int64 } from "./proto.ts";
 import { responseOf } from "./responses.ts";
 import type { Presence, RevisionStore } from "./store.ts";
@@ -38,7 +38,7 @@ import type { Presence, RevisionStore } from "./store.ts";
 const REST_COUNTS_MAX = 256;
 
 /** The client of a read, and the encoding that it needs for a long response. */
-export type Reader = { readonly client: Presence; readonly form: Form };
+export type Reader = { readonly client: Presence; readonly encoding: Encoding };
 
 const pageName = ({ revision, key, end }: Pick<Range, "revision" | "key" | "end">): string =>
   `${revision} ${toHex(key)} ${toHex(end)}`;
@@ -165,14 +165,14 @@ export class EtcdReads {
   private long<Ask extends Asked, Result>(
     read: LargeRead<Ask, Result | Fault>,
     ask: Omit<Ask, keyof Asked>,
-    { client, form }: Reader,
+    { client, encoding }: Reader,
     onEnd: (result: Result) => void = () => {},
   ): Promise<Encoded> {
     // The header is passed as strings, since the library's 64-bit integers are not plain data.
     const texts = Object.entries(this.headerOf()).map(([name, value]) => [name, String(value)]);
     return this.store.stream(
       read,
-      { ...ask, form, header: Object.fromEntries(texts) } as Ask,
+      { ...ask, encoding, header: Object.fromEntries(texts) } as Ask,
       client,
       (result) => {
         if (typeof result === "string") throw new KvFault(result as Fault);

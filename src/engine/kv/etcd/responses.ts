@@ -5,7 +5,7 @@ import { BrokenInvariant } from "../../base/invariant.ts";
 import type { Entry, OperationResult } from "../commands.ts";
 import type { WatchEvent } from "../watch-pages.ts";
 import type { Notice } from "../watches.ts";
-import { Encoded, type Form, framed } from "./pieces.ts";
+import { Encoded, type Encoding, framed } from "./pieces.ts";
 import { int64, METHODS, type Message } from "./proto.ts";
 
 export type KeyValue = Message & Pick<Entry, "key" | "value">;
@@ -58,17 +58,17 @@ const eventOf = ({ isDelete, entry, prev }: WatchEvent): Message => ({
   prev_kv: prev === null ? undefined : keyValue(prev),
 });
 
-export const encodeEvents = (events: readonly WatchEvent[], form: Form): Uint8Array =>
-  METHODS.watch.encodeItems("events", events.map(eventOf), form);
+export const encodeEvents = (events: readonly WatchEvent[], encoding: Encoding): Uint8Array =>
+  METHODS.watch.encodeItems("events", events.map(eventOf), encoding);
 
 /** Encodes a watch notification. It becomes several responses only if the watch allows fragments. */
-export function watchResponses(notice: Notice, header: object, form: Form): object[] {
+export function watchResponses(notice: Notice, header: object, encoding: Encoding): object[] {
   const { parts, mayFragment } = notice;
   const rest = { header, watch_id: int64(notice.id) };
   const holding = (some: readonly Uint8Array[], fragment: boolean): Encoded => {
     const items = some.map((part) => [part]);
-    const pieces = METHODS.watch.withList("events", items, { ...rest, fragment }, form);
-    return new Encoded(framed(pieces, form));
+    const pieces = METHODS.watch.withList("events", items, { ...rest, fragment }, encoding);
+    return new Encoded(framed(pieces, encoding));
   };
   if (parts !== undefined && mayFragment === true)
     return parts.map((part, at) => holding([part], at < parts.length - 1));

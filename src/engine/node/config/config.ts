@@ -29,15 +29,15 @@ import { readRunning } from "./running.ts";
 import { readS3, type S3Config } from "./s3-config.ts";
 import { readTls, readTokens, type TlsFiles, type Tokens } from "./security-config.ts";
 import {
-  choiceForm,
-  countForm,
-  type Form,
-  flagForm,
-  listForm,
+  choiceSchema,
+  countSchema,
+  flagSchema,
+  listSchema,
   type Setting,
   TomlFile,
+  type TomlSchema,
   type TomlSection,
-  textForm,
+  textSchema,
 } from "./toml-section.ts";
 import { readVolumes, type VolumeConfig } from "./volume-config.ts";
 
@@ -128,21 +128,21 @@ export type NodeConfig = Tokens & {
   readonly settings: readonly Setting[];
 };
 
-const nameForm: Form<NodeId> = {
+const nameSchema: TomlSchema<NodeId> = {
   what: `a node name, ${NODE_ID_PATTERN}`,
   parse: (value) =>
     typeof value === "string" && NODE_ID_PATTERN.test(value) ? nodeId(value) : null,
 };
-const hexForm = (bytes: number): Form<Uint8Array> => ({
+const hexSchema = (bytes: number): TomlSchema<Uint8Array> => ({
   what: `${bytes} bytes in lower-case hex`,
   parse: (value) =>
     typeof value === "string" && value.length === 2 * bytes ? fromHex(value) : null,
 });
-const endpointForm: Form<Endpoint> = {
+const endpointSchema: TomlSchema<Endpoint> = {
   what: "HOST:PORT",
   parse: (value) => (typeof value === "string" ? parseEndpoint(value) : null),
 };
-const keyForm: Form<Uint8Array> = {
+const keySchema: TomlSchema<Uint8Array> = {
   what: "a public key, ed25519: and base64",
   parse: (value) => {
     try {
@@ -186,20 +186,20 @@ export const loadSettings = async (dir: string): Promise<NodeSettings> =>
 
 function settingsIn(dir: string, file: TomlFile): NodeSettings {
   const cluster = file.root.table("cluster");
-  const clusterId = cluster.take("id", hexForm(32));
+  const clusterId = cluster.take("id", hexSchema(32));
   const origin = cluster.takeOr(
     "origin",
-    originForm,
+    originSchema,
     defaultOrigin(clusterId),
     "default: from cluster.id",
   );
-  const epoch = cluster.takeOr("epoch", countForm(1, Number.MAX_SAFE_INTEGER), 1);
-  const logPublicKey = cluster.take("logKey", keyForm);
+  const epoch = cluster.takeOr("epoch", countSchema(1, Number.MAX_SAFE_INTEGER), 1);
+  const logPublicKey = cluster.take("logKey", keySchema);
   const node = file.root.table("node");
-  const name = node.take("name", nameForm);
-  node.takeOr("pollUs", countForm(0, 2_000), 0); // has no effect, but released configurations may set it
-  const lanes = node.takeOr("lanes", countForm(1, LANES_MAX), defaultLanes());
-  const zone = node.maybe("zone", textForm(ZONE_FORM, ZONE_PATTERN));
+  const name = node.take("name", nameSchema);
+  node.takeOr("pollUs", countSchema(0, 2_000), 0); // has no effect, but released configurations may set it
+  const lanes = node.takeOr("lanes", countSchema(1, LANES_MAX), defaultLanes());
+  const zone = node.maybe("zone", textSchema(ZONE_FORM, ZONE_PATTERN));
   const tls = readTls(file.root.table("tls"), dir);
   const listening = readListen(file.root.table("listen"), tls, dir);
   const mergeSection = file.root.table("merge");
@@ -221,28 +221,28 @@ function settingsIn(dir: string, file: TomlFile): NodeSettings {
   const [primary] = withRole("primary");
   if (primary === undefined) return file.refuse(0, "no member has the role primary");
   const knobs = readKnobs(mergeSection, withRole("secondary"), withRole("storage"));
-  const mergeProcesses = mergeSection.takeOr("processes", choiceForm(...LAYOUTS), DEFAULT_LAYOUT);
-  const witnessFile = mergeSection.maybe("witnessPolicy", textForm("a path", /^[^\0]+$/));
-  const syncMode = syncSection.takeOr("mode", choiceForm("full", "delta"), "full");
+  const mergeProcesses = mergeSection.takeOr("processes", choiceSchema(...LAYOUTS), DEFAULT_LAYOUT);
+  const witnessFile = mergeSection.maybe("witnessPolicy", textSchema("a path", /^[^\0]+$/));
+  const syncMode = syncSection.takeOr("mode", choiceSchema("full", "delta"), "full");
   const storeSection = file.root.table("store");
   const historyBytes = storeSection.takeOr(
     "historyBytes",
-    countForm(0, Number.MAX_SAFE_INTEGER),
+    countSchema(0, Number.MAX_SAFE_INTEGER),
     HISTORY_BYTES,
   );
   const limitOf = (name: keyof EtcdLimits, least: number): number =>
-    storeSection.takeOr(name, countForm(least, ETCD_LIMITS_MAX[name]), ETCD_LIMITS[name]);
+    storeSection.takeOr(name, countSchema(least, ETCD_LIMITS_MAX[name]), ETCD_LIMITS[name]);
   const etcdLimits = {
     requestBytesMax: limitOf("requestBytesMax", 1_024),
     txnOpsMax: limitOf("txnOpsMax", 1),
     progressMs: limitOf("progressMs", 100),
   };
   const volumesSection = file.root.table("volumes");
-  const periodForm = countForm(1_000, 365 * 24 * HOUR_MS);
+  const periodSchema = countSchema(1_000, 365 * 24 * HOUR_MS);
   const scrubPeriodsMs = {
-    store: storeSection.takeOr("scrubPeriodMs", periodForm, ROWS_SCRUB_PERIOD_MS),
-    log: mergeSection.takeOr("scrubPeriodMs", periodForm, ROWS_SCRUB_PERIOD_MS),
-    volumes: volumesSection.takeOr("scrubPeriodMs", periodForm, SCRUB_PERIOD_MS),
+    store: storeSection.takeOr("scrubPeriodMs", periodSchema, ROWS_SCRUB_PERIOD_MS),
+    log: mergeSection.takeOr("scrubPeriodMs", periodSchema, ROWS_SCRUB_PERIOD_MS),
+    volumes: volumesSection.takeOr("scrubPeriodMs", periodSchema, SCRUB_PERIOD_MS),
   };
   storeSection.end();
   const s3 = readS3(s3Section);
@@ -307,12 +307,12 @@ export const defaultOrigin = (clusterId: Uint8Array): string =>
 export const logIdOf = (origin: string): LogId => sha256(utf8(origin)).slice(0, 8);
 
 /** C2SP: an origin has no plus sign and no white space, since vkeys and notes use both. */
-export const originForm = textForm(
+export const originSchema = textSchema(
   "an origin of up to 200 visible characters without +",
   /^[\x21-\x2a\x2c-\x7e]{1,200}$/,
 );
 
-const clientUrlForm: Form<string> = {
+const clientUrlSchema: TomlSchema<string> = {
   what: "a URL such as https://HOST:PORT, without a path",
   parse: (value) =>
     typeof value === "string" &&
@@ -328,16 +328,16 @@ function readListen(
   dir: string,
 ): Tokens & Pick<NodeConfig, "tokenFiles" | "listen" | "nbdAllowPlain" | "etcdUrl"> {
   const listen = {
-    peer: section.take("peer", endpointForm),
-    admin: section.take("admin", endpointForm),
-    log: section.take("log", endpointForm),
-    nbd: section.maybe("nbd", endpointForm),
-    s3: section.maybe("s3", endpointForm),
-    etcd: section.maybe("etcd", endpointForm),
-    console: section.maybe("console", endpointForm),
+    peer: section.take("peer", endpointSchema),
+    admin: section.take("admin", endpointSchema),
+    log: section.take("log", endpointSchema),
+    nbd: section.maybe("nbd", endpointSchema),
+    s3: section.maybe("s3", endpointSchema),
+    etcd: section.maybe("etcd", endpointSchema),
+    console: section.maybe("console", endpointSchema),
   };
   if (listen.console !== null && listen.s3 === null) section.refuse("console", "needs listen.s3");
-  const nbdAllowPlain = section.maybe("nbdAllowPlain", flagForm) === true;
+  const nbdAllowPlain = section.maybe("nbdAllowPlain", flagSchema) === true;
   if (listen.nbd !== null && !isLoopback(listen.nbd.host) && !nbdAllowPlain && tls === null)
     section.refuse(
       "nbd",
@@ -348,7 +348,7 @@ function readListen(
       "nbdAllowPlain",
       "would admit NBD clients without the certificate of tls.clientCa",
     );
-  const etcdUrl = section.maybe("etcdUrl", clientUrlForm);
+  const etcdUrl = section.maybe("etcdUrl", clientUrlSchema);
   if (etcdUrl !== null && listen.etcd === null) section.refuse("etcdUrl", "needs listen.etcd");
   const tokens = readTokens(section, dir);
   for (const port of ["admin", "etcd"] as const) {
@@ -365,14 +365,14 @@ function readListen(
 
 function readMember(section: TomlSection): Member {
   const member = {
-    name: section.take("name", nameForm),
-    roles: section.take("roles", listForm(choiceForm(...ROLES))),
-    peer: section.take("peer", endpointForm),
-    log: section.take("log", endpointForm),
-    admin: section.take("admin", endpointForm),
-    key: section.take("key", keyForm),
-    cosignerKey: section.take("cosignerKey", keyForm),
-    receiptKey: section.take("receiptKey", keyForm),
+    name: section.take("name", nameSchema),
+    roles: section.take("roles", listSchema(choiceSchema(...ROLES))),
+    peer: section.take("peer", endpointSchema),
+    log: section.take("log", endpointSchema),
+    admin: section.take("admin", endpointSchema),
+    key: section.take("key", keySchema),
+    cosignerKey: section.take("cosignerKey", keySchema),
+    receiptKey: section.take("receiptKey", keySchema),
     voter: readVoter(section),
   };
   if (member.roles.includes("primary") && member.roles.includes("secondary"))
@@ -385,8 +385,8 @@ function readMember(section: TomlSection): Member {
 }
 
 function readVoter(section: TomlSection): Member["voter"] {
-  const number = section.maybe("number", countForm(1, MEMBER_NUMBER_MAX));
-  return number === null ? null : { number, birth: section.take("birth", hexForm(BIRTH_BYTES)) };
+  const number = section.maybe("number", countSchema(1, MEMBER_NUMBER_MAX));
+  return number === null ? null : { number, birth: section.take("birth", hexSchema(BIRTH_BYTES)) };
 }
 
 /** Values that must be unique among members, as written in the file. */
@@ -434,24 +434,24 @@ function readKnobs(
   secondaries: readonly NodeId[],
   storages: readonly NodeId[],
 ): Knobs {
-  const duration = countForm(1, 365 * 24 * HOUR_MS);
+  const duration = countSchema(1, 365 * 24 * HOUR_MS);
   const merge: Knobs = {
     backupquorum: section.takeOr(
       "backupquorum",
-      countForm(0, MEMBERS_MAX),
+      countSchema(0, MEMBERS_MAX),
       Math.min(1, secondaries.length),
     ),
     storagequorum: section.takeOr(
       "storagequorum",
-      countForm(1, MEMBERS_MAX),
+      countSchema(1, MEMBERS_MAX),
       Math.min(2, storages.length),
     ),
     promiseMs: section.takeOr("promiseMs", duration, 60_000),
     intervalMs: section.takeOr("intervalMs", duration, 50),
-    cosign: section.takeOr("cosign", choiceForm("prefer", "require"), "prefer"),
+    cosign: section.takeOr("cosign", choiceSchema("prefer", "require"), "prefer"),
     cosignWaitMs: section.takeOr("cosignWaitMs", duration, 200),
     storageKeepMs: section.takeOr("storageKeepMs", duration, HOUR_MS),
-    failover: section.takeOr("failover", choiceForm("off", "auto"), "off"),
+    failover: section.takeOr("failover", choiceSchema("off", "auto"), "off"),
   };
   if (merge.backupquorum > secondaries.length)
     throw new EngineError(

@@ -4,12 +4,20 @@
 import { join, resolve } from "node:path";
 import { DATA_DIRS_MAX, DATA_FOLDERS, type DataConfig } from "../../host/disks.ts";
 import { checkedEdit } from "./checked-edit.ts";
-import { flagForm, headerIn, keyIn, listForm, type TomlSection, textForm } from "./toml-section.ts";
+import {
+  flagSchema,
+  headerIn,
+  keyIn,
+  listSchema,
+  type TomlSection,
+  textSchema,
+} from "./toml-section.ts";
 
 const isWithin = (path: string, dir: string): boolean => join(path, "/").startsWith(join(dir, "/"));
 
 export function readData(section: TomlSection, dir: string): DataConfig {
-  const listed = section.maybe("dirs", listForm(textForm("a path", /^[^\p{Cc}]{1,1000}$/u))) ?? [];
+  const listed =
+    section.maybe("dirs", listSchema(textSchema("a path", /^[^\p{Cc}]{1,1000}$/u))) ?? [];
   const dirs = listed.map((each) => resolve(dir, each));
   if (dirs.length > DATA_DIRS_MAX)
     section.refuse("dirs", `has ${dirs.length} directories: at most ${DATA_DIRS_MAX}`);
@@ -22,7 +30,7 @@ export function readData(section: TomlSection, dir: string): DataConfig {
     if (outer !== undefined && !dirs.slice(at + 1).includes(path))
       section.refuse("dirs", `has ${path}, which is part of ${outer}`);
   }
-  const useOwnDir = section.maybe("useOwnDir", flagForm) ?? true;
+  const useOwnDir = section.maybe("useOwnDir", flagSchema) ?? true;
   if (!useOwnDir && dirs.length === 0)
     section.refuse("useOwnDir", "is false, and data.dirs names no other directory");
   section.end();

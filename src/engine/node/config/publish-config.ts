@@ -3,7 +3,7 @@
  * `config.toml` (docs/configuration.md).
  */
 import { resolve } from "node:path";
-import { type Form, listForm, type TomlSection, textForm } from "./toml-section.ts";
+import { listSchema, type TomlSchema, type TomlSection, textSchema } from "./toml-section.ts";
 
 /** A directory or bucket to which the log is published. `name` is its text in the config. */
 export type PublishTarget = { readonly name: string } & (
@@ -34,7 +34,7 @@ export function parseTarget(name: string, base: string): PublishTarget | null {
   return { name, kind: "s3", bucket, prefix: path === "" ? "" : `${path.slice(1)}/` };
 }
 
-export const endpointUrlForm: Form<string> = {
+export const endpointUrlSchema: TomlSchema<string> = {
   what: "an http:// or https:// URL without credentials or a query",
   parse: (value) =>
     typeof value === "string" && /^https?:\/\/[^@?#\s]+$/.test(value) && URL.canParse(value)
@@ -44,16 +44,16 @@ export const endpointUrlForm: Form<string> = {
 };
 
 export function readPublish(dir: string, merge: TomlSection, section: TomlSection): PublishConfig {
-  const targetForm: Form<PublishTarget> = {
+  const targetSchema: TomlSchema<PublishTarget> = {
     what: TARGET_FORMS,
     parse: (value) => (typeof value === "string" ? parseTarget(value, dir) : null),
   };
-  const word = textForm("visible ASCII characters", /^[!-~]{1,1024}$/);
-  const targets = merge.maybe("publish", listForm(targetForm)) ?? [];
+  const word = textSchema("visible ASCII characters", /^[!-~]{1,1024}$/);
+  const targets = merge.maybe("publish", listSchema(targetSchema)) ?? [];
   if (new Set(targets.map(({ name }) => name)).size < targets.length)
     merge.refuse("publish", "lists a target twice");
   const s3 = {
-    endpoint: section.maybe("endpoint", endpointUrlForm),
+    endpoint: section.maybe("endpoint", endpointUrlSchema),
     region: section.maybe("region", word),
     accessKey: section.maybe("accessKey", word),
     secretKey: section.maybe("secretKey", { ...word, isSecret: true }),

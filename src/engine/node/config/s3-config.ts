@@ -5,7 +5,13 @@
 
 import { DEFAULT_SETTINGS, type S3Settings } from "../../s3/chunks/deps.ts";
 import { INLINE_BYTES_MAX } from "../../s3/metadata/schema.ts";
-import { choiceForm, countForm, flagForm, type TomlSection, textForm } from "./toml-section.ts";
+import {
+  choiceSchema,
+  countSchema,
+  flagSchema,
+  type TomlSection,
+  textSchema,
+} from "./toml-section.ts";
 
 const YEAR_MS = 365 * 86_400_000;
 
@@ -17,21 +23,21 @@ export type S3Config = S3Settings & {
 
 export function readS3(section: TomlSection): S3Config {
   const duration = (name: keyof S3Settings & `${string}Ms`, min: number): number =>
-    section.takeOr(name, countForm(min, YEAR_MS), DEFAULT_SETTINGS[name]);
+    section.takeOr(name, countSchema(min, YEAR_MS), DEFAULT_SETTINGS[name]);
   const config: S3Config = {
     blockBytes: DEFAULT_SETTINGS.blockBytes,
-    gateway: section.takeOr("gateway", choiceForm("all", "slaves-only"), "all"),
-    reads: section.takeOr("reads", choiceForm("linearizable", "local"), "linearizable"),
-    domain: section.maybe("domain", textForm("a lower-case host name", /^[a-z0-9.-]{1,190}$/)),
-    signatureV2: section.takeOr("signatureV2", flagForm, true),
+    gateway: section.takeOr("gateway", choiceSchema("all", "slaves-only"), "all"),
+    reads: section.takeOr("reads", choiceSchema("linearizable", "local"), "linearizable"),
+    domain: section.maybe("domain", textSchema("a lower-case host name", /^[a-z0-9.-]{1,190}$/)),
+    signatureV2: section.takeOr("signatureV2", flagSchema, true),
     inlineBytes: section.takeOr(
       "inlineBytes",
-      countForm(0, INLINE_BYTES_MAX),
+      countSchema(0, INLINE_BYTES_MAX),
       DEFAULT_SETTINGS.inlineBytes,
     ),
     rebalanceBytesPerSecond: section.takeOr(
       "rebalanceBytesPerSecond",
-      countForm(0, Number.MAX_SAFE_INTEGER),
+      countSchema(0, Number.MAX_SAFE_INTEGER),
       DEFAULT_SETTINGS.rebalanceBytesPerSecond,
     ),
     gcGraceMs: duration("gcGraceMs", 0),

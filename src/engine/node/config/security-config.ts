@@ -9,7 +9,13 @@ import { decodeText } from "../../base/text.ts";
 import type { AdminAccess } from "../../http/access.ts";
 import type { ClientPort } from "../os/descriptors.ts";
 import { type Endpoint, endpointText, isWildcard } from "../os/endpoint.ts";
-import { choiceForm, flagForm, listForm, type TomlSection, textForm } from "./toml-section.ts";
+import {
+  choiceSchema,
+  flagSchema,
+  listSchema,
+  type TomlSection,
+  textSchema,
+} from "./toml-section.ts";
 
 export type Tokens = {
   /** The token with full access. It is required if the admin port is not on loopback. */
@@ -46,10 +52,10 @@ export type TlsFiles = {
 };
 
 const tokenForm = {
-  ...textForm("16 to 256 visible characters", /^[\x21-\x7e]{16,256}$/),
+  ...textSchema("16 to 256 visible characters", /^[\x21-\x7e]{16,256}$/),
   isSecret: true,
 };
-const pathForm = textForm("the path of a PEM file", /^\P{Cc}{1,4096}$/u);
+const pathSchema = textSchema("the path of a PEM file", /^\P{Cc}{1,4096}$/u);
 
 export const OLD_NAMES = {
   adminToken: "oldAdminToken",
@@ -86,7 +92,7 @@ export function readTokens(listen: TomlSection, dir: string): Tokens & { tokenFi
   ) as Record<keyof Tokens, string | null>;
   const tokenFiles: string[] = [];
   for (const name of TOKEN_NAMES) {
-    const file = listen.maybe(`${name}File`, textForm("a path", /^\P{Cc}{1,4096}$/u));
+    const file = listen.maybe(`${name}File`, textSchema("a path", /^\P{Cc}{1,4096}$/u));
     if (file === null) continue;
     if ((tokens[name] ?? tokens[OLD_NAMES[name]]) !== null)
       listen.refuse(
@@ -147,14 +153,14 @@ export const tokenChanges = (tokens: Partial<Tokens>) =>
 /** Reads the `[tls]` section. Returns null if it is missing or empty. */
 export function readTls(section: TomlSection, dir: string): TlsFiles | null {
   const pathOf = (name: string): string | null => {
-    const path = section.maybe(name, pathForm);
+    const path = section.maybe(name, pathSchema);
     return path === null ? null : resolve(dir, path);
   };
   const [cert, key, ca] = [pathOf("cert"), pathOf("key"), pathOf("ca")];
   const [clientCert, clientKey] = [pathOf("clientCert"), pathOf("clientKey")];
   const clientCa = pathOf("clientCa");
-  const ports = section.maybe("clientCaPorts", listForm(choiceForm(...CLIENT_PORTS)));
-  const clientCertAuth = section.maybe("clientCertAuth", flagForm) ?? false;
+  const ports = section.maybe("clientCaPorts", listSchema(choiceSchema(...CLIENT_PORTS)));
+  const clientCertAuth = section.maybe("clientCertAuth", flagSchema) ?? false;
   section.end();
   if (clientCertAuth && (clientCa === null || ports?.includes("etcd") === false))
     section.refuse("clientCertAuth", "needs tls.clientCa for the etcd port");

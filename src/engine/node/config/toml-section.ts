@@ -15,33 +15,33 @@ const LINES_TRIED_MAX = 2_000;
 export type Setting = { readonly key: string; readonly value: string; readonly origin: string };
 
 /** The schema of a value. `parse` returns null if the value does not match. */
-export type Form<T> = {
+export type TomlSchema<T> = {
   readonly what: string;
   parse(value: unknown): T | null;
   /** Whether errors must omit the value, since they reach people who cannot read the file. */
   readonly isSecret?: boolean;
 };
 
-export const textForm = (what: string, pattern: RegExp): Form<string> => ({
+export const textSchema = (what: string, pattern: RegExp): TomlSchema<string> => ({
   what,
   parse: (value) => (typeof value === "string" && pattern.test(value) ? value : null),
 });
-export const countForm = (least: number, most: number): Form<number> => ({
+export const countSchema = (least: number, most: number): TomlSchema<number> => ({
   what: `a whole number from ${least} to ${most}`,
   parse: (value) =>
     typeof value === "number" && Number.isSafeInteger(value) && value >= least && value <= most
       ? value
       : null,
 });
-export const flagForm: Form<boolean> = {
+export const flagSchema: TomlSchema<boolean> = {
   what: "true or false",
   parse: (value) => (typeof value === "boolean" ? value : null),
 };
-export const choiceForm = <T extends string>(...choices: readonly T[]): Form<T> => ({
+export const choiceSchema = <T extends string>(...choices: readonly T[]): TomlSchema<T> => ({
   what: `one of ${choices.join(", ")}`,
   parse: (value) => choices.find((choice) => choice === value) ?? null,
 });
-export const listForm = <T>(item: Form<T>): Form<readonly T[]> => ({
+export const listSchema = <T>(item: TomlSchema<T>): TomlSchema<readonly T[]> => ({
   what: `a list of: ${item.what}`,
   parse(value) {
     if (!Array.isArray(value)) return null;
@@ -116,31 +116,32 @@ export class TomlSection {
   }
 
   /** The value of a required key. */
-  take<T>(key: string, form: Form<T>): T {
-    const value = this.maybe(key, form);
+  take<T>(key: string, schema: TomlSchema<T>): T {
+    const value = this.maybe(key, schema);
     return (
-      value ?? this.file.refuse(this.header, `${this.label(key)} is missing: expected ${form.what}`)
+      value ??
+      this.file.refuse(this.header, `${this.label(key)} is missing: expected ${schema.what}`)
     );
   }
 
   /** The value of a key, or the fallback; `why` is shown as the origin of the fallback. */
-  takeOr<T>(key: string, form: Form<T>, fallback: T, why = "default"): T {
-    const value = this.maybe(key, form);
+  takeOr<T>(key: string, schema: TomlSchema<T>, fallback: T, why = "default"): T {
+    const value = this.maybe(key, schema);
     if (value !== null) return value;
     this.file.settings.push({ key: this.label(key), value: JSON.stringify(fallback), origin: why });
     return fallback;
   }
 
-  maybe<T>(key: string, form: Form<T>): T | null {
+  maybe<T>(key: string, schema: TomlSchema<T>): T | null {
     if (!this.left.has(key)) return null;
     const raw = this.left.get(key);
     this.left.delete(key);
     const line = this.file.keyLine(this.header, key);
-    const value = form.parse(raw);
+    const value = schema.parse(raw);
     if (value === null)
       this.file.refuse(
         line,
-        `${this.label(key)} is ${form.isSecret === true ? '"…"' : JSON.stringify(raw)}: expected ${form.what}`,
+        `${this.label(key)} is ${schema.isSecret === true ? '"…"' : JSON.stringify(raw)}: expected ${schema.what}`,
       );
     this.file.settings.push({
       key: this.label(key),

@@ -2,7 +2,7 @@
  * The `[volumes]` section of `config.toml` (docs/configuration.md). Every setting is optional.
  */
 import { VOLUME_LIMITS, type VolumeLimits } from "../../volume/host.ts";
-import { choiceForm, countForm, type Form, type TomlSection } from "./toml-section.ts";
+import { choiceSchema, countSchema, type TomlSchema, type TomlSection } from "./toml-section.ts";
 
 export type VolumeConfig = Pick<
   VolumeLimits,
@@ -14,25 +14,25 @@ const RATE_MIN = 1_024 * 1_024;
 
 const YEAR_MS = 365 * 86_400_000;
 
-const rateForm = (zero: string): Form<number> => ({
+const rateSchema = (zero: string): TomlSchema<number> => ({
   what: `0 for ${zero}, or a whole number from ${RATE_MIN} on`,
-  parse: (value) => (value === 0 ? 0 : countForm(RATE_MIN, Number.MAX_SAFE_INTEGER).parse(value)),
+  parse: (value) => (value === 0 ? 0 : countSchema(RATE_MIN, Number.MAX_SAFE_INTEGER).parse(value)),
 });
 
 export function readVolumes(section: TomlSection): VolumeConfig {
   const config: VolumeConfig = {
     resyncBytesPerSecond: section.takeOr(
       "resyncBytesPerSecond",
-      rateForm("no limit"),
+      rateSchema("no limit"),
       VOLUME_LIMITS.resyncBytesPerSecond,
     ),
     spreadBytesPerSecond: section.takeOr(
       "spreadBytesPerSecond",
-      rateForm("no moves"),
+      rateSchema("no moves"),
       VOLUME_LIMITS.spreadBytesPerSecond,
     ),
-    replaceMs: section.takeOr("replaceMs", countForm(0, YEAR_MS), VOLUME_LIMITS.replaceMs),
-    onOutage: section.takeOr("onOutage", choiceForm("wait", "error"), VOLUME_LIMITS.onOutage),
+    replaceMs: section.takeOr("replaceMs", countSchema(0, YEAR_MS), VOLUME_LIMITS.replaceMs),
+    onOutage: section.takeOr("onOutage", choiceSchema("wait", "error"), VOLUME_LIMITS.onOutage),
   };
   section.end();
   return config;

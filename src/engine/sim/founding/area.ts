@@ -51,7 +51,7 @@ function loseDisk(sim: FoundingSim, name: string): string[] {
 const foundingVerbs: readonly Verb<FoundingSim>[] = [
   {
     name: "disks",
-    forms: [""],
+    usages: [""],
     example: "disks",
     summary: "show each node's disk ID, its cluster or proposal, and whether it votes",
     isReading: true,
@@ -59,7 +59,7 @@ const foundingVerbs: readonly Verb<FoundingSim>[] = [
   },
   {
     name: "lose-disk",
-    forms: ["NODE"],
+    usages: ["NODE"],
     example: "lose-disk c",
     summary:
       "replace a node's disk by an empty one, or by a new copy of its prepared directory, and leave the node down",
@@ -71,7 +71,7 @@ const foundingVerbs: readonly Verb<FoundingSim>[] = [
   },
   {
     name: "folder",
-    forms: ["NODE wipe"],
+    usages: ["NODE wipe"],
     example: "folder c wipe",
     summary: "the same as `lose-disk`, and then start the node",
     run(sim, words) {
@@ -84,7 +84,7 @@ const foundingVerbs: readonly Verb<FoundingSim>[] = [
   },
   {
     name: "twin",
-    forms: ["NODE [listed]"],
+    usages: ["NODE [listed]"],
     example: "twin b",
     summary:
       "start an empty node with the same name at the address x; with `listed`, its own --peers have that address",
@@ -108,7 +108,7 @@ export const foundingArea: Area = defineArea<FoundingSim>({
   name: "founding",
   summary: "Empty nodes that found a cluster, join it and replace lost disks",
   example: "world founding nodes=3",
-  forms: ["[nodes=3] [spares=0] [seed=1] [from=settings|init]"],
+  usages: ["[nodes=3] [spares=0] [seed=1] [from=settings|init]"],
   service: "kv",
   makeWorld,
   verbs: [...foundingVerbs, ...paxosVerbs.filter(({ name }) => PAXOS_VERBS.includes(name))],

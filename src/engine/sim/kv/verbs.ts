@@ -23,7 +23,7 @@ const NUMBER = /^\d{1,15}$/;
 export const revisionVerbs: readonly Verb<PaxosSim>[] = [
   {
     name: "kv txn",
-    forms: ["--OPTION TEXT… [lease=ID] [at=NODE] [start]"],
+    usages: ["--OPTION TEXT… [lease=ID] [at=NODE] [start]"],
     example: "kv txn --if-absent alice --put alice=7 --put bob=3",
     summary:
       "make each --put KEY=VALUE and --delete KEY in one revision, if each --if-value KEY=VALUE, --if-absent KEY and --expect-revision KEY=N holds",
@@ -31,7 +31,7 @@ export const revisionVerbs: readonly Verb<PaxosSim>[] = [
   },
   {
     name: "kv events",
-    forms: ["[at=NODE]"],
+    usages: ["[at=NODE]"],
     example: "kv events",
     summary: "list what each revision changed, as a watch of that node would report it",
     isReading: true,
@@ -44,7 +44,7 @@ export const revisionVerbs: readonly Verb<PaxosSim>[] = [
   },
   {
     name: "lease",
-    forms: ["grant ID [ttl=10s] [at=NODE] [start]", "renew|show|revoke ID [at=NODE] [start]"],
+    usages: ["grant ID [ttl=10s] [at=NODE] [start]", "renew|show|revoke ID [at=NODE] [start]"],
     example: "lease grant 1 ttl=5s",
     summary:
       "grant a lease, renew it, show its time and keys, or end it; the leader ends one that is not renewed, and deletes its keys",

@@ -190,7 +190,7 @@ const spec = (
   name,
   summary,
   example,
-  forms: [
+  usages: [
     `[storage=${roles.storage}] [primary=${roles.primary}] [secondaries=${roles.secondaries}] [frontends=${roles.frontends}] [quorum=1] [storagequorum=2] [size=0] [seed=1] [cosign=prefer|require] [init=yes|no] [large=N]${roles.isWitnessed === true ? " [witnesses=3] [needed=2]" : ""}`,
   ],
   service: "log",

@@ -27,7 +27,7 @@ const BIT = 24;
 export const mergeFaultVerbs: readonly Verb<MergeSim>[] = [
   {
     name: "knob",
-    forms: [
+    usages: [
       "[NODE…] [backupquorum=N] [quorum=N] [storagequorum=N] [cosign=prefer|require] [promise=MS] [epoch=N]",
     ],
     example: "knob quorum=2",
@@ -36,7 +36,7 @@ export const mergeFaultVerbs: readonly Verb<MergeSim>[] = [
   },
   {
     name: "liar",
-    forms: ["NODE on", "NODE off"],
+    usages: ["NODE on", "NODE off"],
     example: "liar s1 on",
     summary: "make a secondary report wrong roots, or stop it from lying",
     run({ scenario }, words) {
@@ -50,7 +50,7 @@ export const mergeFaultVerbs: readonly Verb<MergeSim>[] = [
   },
   {
     name: "space",
-    forms: ["NODE low", "NODE enough"],
+    usages: ["NODE low", "NODE enough"],
     example: "space a low",
     summary: "tell a node's storage role that disk space is low, or sufficient again",
     run({ scenario }, words) {
@@ -66,7 +66,7 @@ export const mergeFaultVerbs: readonly Verb<MergeSim>[] = [
   },
   {
     name: "flip",
-    forms: ["NODE entry=INDEX [bit=N]", "NODE tile=L/N [bit=N]", "NODE seq=FIRST [bit=N]"],
+    usages: ["NODE entry=INDEX [bit=N]", "NODE tile=L/N [bit=N]", "NODE seq=FIRST [bit=N]"],
     example: "flip f entry=7",
     summary:
       "flip one bit in the row of an entry, a tile, or a storage node's entries from a sequence number on; the checksum detects it",
@@ -75,14 +75,14 @@ export const mergeFaultVerbs: readonly Verb<MergeSim>[] = [
   },
   {
     name: "forge",
-    forms: ["NODE entry=INDEX [bit=N]", "NODE tile=L/N [bit=N]", "NODE seq=FIRST [bit=N]"],
+    usages: ["NODE entry=INDEX [bit=N]", "NODE tile=L/N [bit=N]", "NODE seq=FIRST [bit=N]"],
     example: "forge p entry=7",
     summary: "like flip, but with a matching checksum, so only hashing detects it",
     run: (sim, words) => damage(sim, words, forged, "forged"),
   },
   {
     name: "file",
-    forms: [
+    usages: [
       "NODE PATH cut=BYTES",
       "NODE PATH find=TEXT put=TEXT",
       "NODE PATH text=LINE",
@@ -95,7 +95,7 @@ export const mergeFaultVerbs: readonly Verb<MergeSim>[] = [
   },
   {
     name: "folder",
-    forms: ["NODE restore=NAME", "NODE wipe"],
+    usages: ["NODE restore=NAME", "NODE wipe"],
     example: "folder s1 wipe",
     summary:
       "restore or wipe a node's directory; the invariant checks remember what that disk attested, and stop expecting its data",

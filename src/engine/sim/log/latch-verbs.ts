@@ -10,7 +10,7 @@ import { type MergeSim, member } from "./verbs.ts";
 export const latchVerbs: readonly Verb<MergeSim>[] = [
   {
     name: "latch",
-    forms: ["[WHY]"],
+    usages: ["[WHY]"],
     example: 'latch "disk replaced, to be looked at"',
     summary: "show why the signer halted; with a reason, halt it by hand",
     run({ scenario }, words) {
@@ -34,7 +34,7 @@ export const latchVerbs: readonly Verb<MergeSim>[] = [
   },
   {
     name: "unlatch",
-    forms: ["[DIR]"],
+    usages: ["[DIR]"],
     example: "unlatch",
     summary:
       "clear the halt so that queue and dist run again, like `merge unlatch --yes`; a former primary is named by itself or by its directory",

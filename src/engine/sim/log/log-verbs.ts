@@ -37,7 +37,7 @@ const CHUNK_BYTES = 8 * 1_024 * 1_024;
 export const logVerbs: readonly Verb<MergeSim>[] = [
   {
     name: "log checkpoint",
-    forms: ["[NODE] [size=N]"],
+    usages: ["[NODE] [size=N]"],
     example: "log checkpoint f",
     summary: "print the signed checkpoint of a node's head",
     isReading: true,
@@ -49,7 +49,7 @@ export const logVerbs: readonly Verb<MergeSim>[] = [
   },
   {
     name: "log proof",
-    forms: ["INDEX [size=N] [node=NODE]", "against=OLD [size=N] [node=NODE]"],
+    usages: ["INDEX [size=N] [node=NODE]", "against=OLD [size=N] [node=NODE]"],
     example: "log proof 3 size=90",
     summary:
       "prove that an entry is in a published head, or that the head extends an older size; built from the tiles and checked offline",
@@ -68,7 +68,7 @@ export const logVerbs: readonly Verb<MergeSim>[] = [
   },
   {
     name: "log tail",
-    forms: ["[text] [from=N] [node=NODE]"],
+    usages: ["[text] [from=N] [node=NODE]"],
     example: "log tail",
     summary: "prove and print the last 10 signed entries, or up to 100 from an index",
     isReading: true,
@@ -90,7 +90,7 @@ export const logVerbs: readonly Verb<MergeSim>[] = [
   },
   {
     name: "log verify",
-    forms: ["[NODE…]"],
+    usages: ["[NODE…]"],
     example: "log verify p s1 f",
     summary:
       "recompute everything from a node's disk: entries, tiles, root, signature and each published head (default: all nodes that keep the log)",
@@ -103,7 +103,7 @@ export const logVerbs: readonly Verb<MergeSim>[] = [
   },
   {
     name: "log scrub",
-    forms: ["[NODE] [repair=yes]"],
+    usages: ["[NODE] [repair=yes]"],
     example: "log scrub f repair=yes",
     summary:
       "check every row of a node's log, or of each that runs; with repair=yes, mend the damage from the other nodes",
@@ -120,7 +120,7 @@ export const logVerbs: readonly Verb<MergeSim>[] = [
   },
   {
     name: "log find",
-    forms: ["TEXT [node=NODE]", "HASH [node=NODE]"],
+    usages: ["TEXT [node=NODE]", "HASH [node=NODE]"],
     example: "log find hello",
     summary: "find an entry by its text or leaf hash",
     isReading: true,

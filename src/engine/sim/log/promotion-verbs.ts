@@ -8,7 +8,7 @@ import { type MergeSim, member, steps } from "./verbs.ts";
 export const promotionVerbs: readonly Verb<MergeSim>[] = [
   {
     name: "merge promote",
-    forms: ["NODE [quorum=N] [start]"],
+    usages: ["NODE [quorum=N] [start]"],
     example: "merge promote b",
     summary:
       "let a secondary fetch the signed head and take the next epoch, without the checks of `log promote`; nodes change their roles only with `follow`",
@@ -20,7 +20,7 @@ export const promotionVerbs: readonly Verb<MergeSim>[] = [
   },
   {
     name: "follow",
-    forms: ["[NODE…]"],
+    usages: ["[NODE…]"],
     example: "follow",
     summary:
       "let some or all running nodes learn the newest epoch: each drops its unsigned entries and takes its new role",

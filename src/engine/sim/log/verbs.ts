@@ -30,7 +30,7 @@ const ENTRIES_MAX = 100_000;
 export const mergeVerbs: readonly Verb<MergeSim>[] = [
   {
     name: "add",
-    forms: [
+    usages: [
       "NODE TEXT…",
       "NODE count=N [from=N] [bytes=N] [start=yes]",
       "NODE pem=LINE|LINE|…",
@@ -44,7 +44,7 @@ export const mergeVerbs: readonly Verb<MergeSim>[] = [
   },
   {
     name: "round",
-    forms: ["[adds=a:60,b:40] [repeat=N] [steps=fetch,queue,backup:s1,dist]"],
+    usages: ["[adds=a:60,b:40] [repeat=N] [steps=fetch,queue,backup:s1,dist]"],
     example: "round adds=a:60,b:40 repeat=10 steps=fetch,queue,backup:s1",
     summary:
       "add entries, then run steps in order (default: all); with repeat=N, each add starts with N entries of the previous one",
@@ -52,7 +52,7 @@ export const mergeVerbs: readonly Verb<MergeSim>[] = [
   },
   {
     name: "merge fetch",
-    forms: ["[storage=NODE] [start]"],
+    usages: ["[storage=NODE] [start]"],
     example: "merge fetch storage=a",
     summary:
       "run all fetchers in parallel, then the queue handler; with storage=, only that fetcher",
@@ -74,14 +74,14 @@ export const mergeVerbs: readonly Verb<MergeSim>[] = [
   },
   {
     name: "merge queue",
-    forms: ["[start]"],
+    usages: ["[start]"],
     example: "merge queue",
     summary: "run the queue handler: deduplicate, pull, order, commit",
     run: ({ scenario }, words) => steps(scenario, words, [[{ step: "queue" }]]),
   },
   {
     name: "merge backup",
-    forms: ["[NODE] [chunks=N] [start]"],
+    usages: ["[NODE] [chunks=N] [start]"],
     example: "merge backup s1",
     summary:
       "copy to all secondaries in parallel, or to one; with chunks=N, kill the step after N chunks of entries are stored",
@@ -89,7 +89,7 @@ export const mergeVerbs: readonly Verb<MergeSim>[] = [
   },
   {
     name: "merge dist",
-    forms: ["[start]"],
+    usages: ["[start]"],
     example: "merge dist",
     summary:
       "sign what the quorum verified, and publish it; with `start`, only start the step and advance it with `run`, `step` or `deliver`",
@@ -97,7 +97,7 @@ export const mergeVerbs: readonly Verb<MergeSim>[] = [
   },
   {
     name: "log init",
-    forms: ["[start]"],
+    usages: ["[start]"],
     example: "log init",
     summary:
       "sign the first head, of size 0; a world already has it unless it was created with init=no",
@@ -105,7 +105,7 @@ export const mergeVerbs: readonly Verb<MergeSim>[] = [
   },
   {
     name: "merge run",
-    forms: ["[rounds=N] [mode=sequence|parallel]"],
+    usages: ["[rounds=N] [mode=sequence|parallel]"],
     example: "merge run rounds=3 mode=parallel",
     summary:
       "run rounds of all steps and print what changed: in sequence, or in parallel with each idle step started every 50 ms",
@@ -113,7 +113,7 @@ export const mergeVerbs: readonly Verb<MergeSim>[] = [
   },
   {
     name: "merge status",
-    forms: [""],
+    usages: [""],
     example: "merge status",
     summary:
       "show the sizes on every disk: order, currentsize, positions, signed and served heads, entries on storage nodes",
@@ -122,7 +122,7 @@ export const mergeVerbs: readonly Verb<MergeSim>[] = [
   },
   {
     name: "merge explain",
-    forms: ["[k=N]"],
+    usages: ["[k=N]"],
     example: "merge explain k=2",
     summary: "explain which size can be signed; with k=, for another backupquorum",
     isReading: true,
@@ -133,7 +133,7 @@ export const mergeVerbs: readonly Verb<MergeSim>[] = [
   },
   {
     name: "trace",
-    forms: ["on", "off"],
+    usages: ["on", "off"],
     example: "trace on",
     summary: "print every message, timer and flush, or only actions and marks",
     run({ scenario }, words) {

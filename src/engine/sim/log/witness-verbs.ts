@@ -19,7 +19,7 @@ const witnessesOf = ({ scenario }: MergeSim): Witnesses => scenario.witnesses as
 export const witnessVerbs: readonly Verb<MergeSim>[] = [
   {
     name: "witness",
-    forms: CONDUCTS.map((conduct) => `NODE ${conduct}`),
+    usages: CONDUCTS.map((conduct) => `NODE ${conduct}`),
     example: "witness w1 garbled",
     summary:
       "let a witness answer correctly, repeat its previous answer now and then, or sign with a wrong key",
@@ -33,7 +33,7 @@ export const witnessVerbs: readonly Verb<MergeSim>[] = [
   },
   {
     name: "policy",
-    forms: POLICIES.map((policy) => `NODE ${policy}`),
+    usages: POLICIES.map((policy) => `NODE ${policy}`),
     example: "policy b unset",
     summary: "give a member the witness policy, one with `quorum none`, or none at all",
     run(sim, words) {

@@ -197,7 +197,7 @@ const answered: Condition<NodeSim> = {
 
 const trace: Verb<NodeSim> = {
   name: "trace",
-  forms: ["on|off"],
+  usages: ["on|off"],
   example: "trace on",
   summary:
     "show every message during a verb of the store, the log or S3, or only its marks and outcome",
@@ -230,7 +230,7 @@ export const nodeSpec: AreaSpec<NodeSim> = {
   name: "node",
   summary: "whole nodes: the store, the log, a volume and S3 together",
   example: "world node nodes=3 keep=10",
-  forms: [
+  usages: [
     `[nodes=3] [seed=1] [last=1] [keep=500] [laggard=c] ${ZONES_FORM} [primary=a] [secondaries=b,c] [storage=a,b,c] [frontends=a,b,c] [quorum=1] [storagequorum=2] [cosign=prefer|require] [failover=off|auto] ${DRAFT_FORM}`,
   ],
   makeWorld,

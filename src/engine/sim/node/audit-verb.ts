@@ -41,7 +41,7 @@ function leafLines({ s3: { cluster }, audit }: AuditSim): string[] {
 export const auditVerb: Verb<AuditSim> = {
   name: "audit",
   service: "s3",
-  forms: ["on|records|leaves|check [start] [bucket=docs]"],
+  usages: ["on|records|leaves|check [start] [bucket=docs]"],
   example: "audit on",
   summary:
     "make a bucket audited, show its records or their leaves in the log, or check one against the other",

@@ -102,7 +102,7 @@ export const wholeNodeLogVerbs: readonly Verb<LogSim>[] = [
   {
     name: "auto",
     service: "log",
-    forms: ["on|off"],
+    usages: ["on|off"],
     example: "auto on",
     summary:
       "let the log do by itself what it does on real nodes, or leave each of its steps to a verb",
@@ -120,7 +120,7 @@ export const wholeNodeLogVerbs: readonly Verb<LogSim>[] = [
   {
     name: "log scrub",
     service: "log",
-    forms: ["[NODE] [repair=yes]", "NODE rebuild=yes"],
+    usages: ["[NODE] [repair=yes]", "NODE rebuild=yes"],
     example: "log scrub c repair=yes",
     summary:
       "have one node or all check their logs; a node repairs what it finds, repair=yes waits for that, and rebuild=yes fetches a whole new copy",
@@ -129,7 +129,7 @@ export const wholeNodeLogVerbs: readonly Verb<LogSim>[] = [
   {
     name: "log promote",
     service: "log",
-    forms: ["NODE [quorum=N] [key=FILE] [timeout=2m] [start]"],
+    usages: ["NODE [quorum=N] [key=FILE] [timeout=2m] [start]"],
     example: "log promote b",
     summary:
       "make a secondary the primary, and let the running nodes follow it; key= stands for the log's key, and no file is read",
@@ -138,7 +138,7 @@ export const wholeNodeLogVerbs: readonly Verb<LogSim>[] = [
   {
     name: "merge explain",
     service: "log",
-    forms: ["burn=NODE,…"],
+    usages: ["burn=NODE,…"],
     example: "merge explain burn=a,b",
     summary: "show what would be lost with the disks of these nodes",
     run: explainBurn,
@@ -146,7 +146,7 @@ export const wholeNodeLogVerbs: readonly Verb<LogSim>[] = [
   {
     name: "merge give-up",
     service: "log",
-    forms: [""],
+    usages: [""],
     example: "merge give-up",
     summary: "go on without the entries that no node can serve, and revoke their receipts",
     run: giveUp,

@@ -21,7 +21,7 @@ export function* useDisk(deps: CommandDeps, id: string, dir: string): Task<strin
 export const dataDiskVerbs: readonly Verb<OperatedSim & { readonly s3: S3Sim }>[] = [
   {
     name: "data-disk",
-    forms: [`NODE DIR ${DRIVE_ACTIONS.join("|")}`],
+    usages: [`NODE DIR ${DRIVE_ACTIONS.join("|")}`],
     example: "data-disk b /mnt/disk1 list",
     summary: "change a node's [data] dirs, or the disk at one of them; / is its own directory",
     run({ store, operations, s3 }, words) {
@@ -50,7 +50,7 @@ export const dataDiskVerbs: readonly Verb<OperatedSim & { readonly s3: S3Sim }>[
   },
   {
     name: "node use-disk",
-    forms: ["NODE DIR [timeout=10s] [start]"],
+    usages: ["NODE DIR [timeout=10s] [start]"],
     example: "node use-disk b /mnt/disk1",
     summary: "use a data disk that was replaced, or that has failed",
     run(sim, words) {

@@ -29,7 +29,7 @@ export function healthLines(operations: Operations): string[] {
 
 export const doctorVerb: Verb<OperatedSim> = {
   name: "doctor",
-  forms: [""],
+  usages: [""],
   example: "doctor",
   summary: "check the nodes, links, clocks and quorum margins, and say what to fix",
   isReading: true,

@@ -108,7 +108,7 @@ const NODES_FORMS = ["NODE…", "all"];
 export const machineVerbs: readonly Verb<MemberSim>[] = [
   {
     name: "start",
-    forms: NODES_FORMS,
+    usages: NODES_FORMS,
     example: "start all",
     summary: "start nodes; one that starts from settings rejoins by itself after `lose-disk`",
     run(sim, words) {
@@ -120,14 +120,14 @@ export const machineVerbs: readonly Verb<MemberSim>[] = [
   },
   {
     name: "stop",
-    forms: NODES_FORMS,
+    usages: NODES_FORMS,
     example: "stop b",
     summary: "stop nodes as SIGTERM does: each hands its duties over first",
     run: (sim, words) => stop(sim, nodesIn(sim, words)),
   },
   {
     name: "restart",
-    forms: NODES_FORMS,
+    usages: NODES_FORMS,
     example: "restart b",
     summary: "stop nodes, and start them again",
     run(sim, words) {
@@ -139,7 +139,7 @@ export const machineVerbs: readonly Verb<MemberSim>[] = [
   },
   {
     name: "lose-disk",
-    forms: ["NODE"],
+    usages: ["NODE"],
     example: "lose-disk c",
     summary: "replace a node's directory and data disks by empty ones, and leave the node down",
     run({ store: { scenario }, members }, words) {
@@ -153,7 +153,7 @@ export const machineVerbs: readonly Verb<MemberSim>[] = [
   },
   {
     name: "sleep",
-    forms: ["TIME"],
+    usages: ["TIME"],
     example: "sleep 5s",
     summary: "let time pass quietly; as in a shell, a number alone means seconds",
     run({ world }, words) {
@@ -169,7 +169,7 @@ export const machineVerbs: readonly Verb<MemberSim>[] = [
   },
   {
     name: "wait",
-    forms: ["[until] healthy|emptied [timeout=2m]"],
+    usages: ["[until] healthy|emptied [timeout=2m]"],
     example: "wait healthy",
     summary:
       "let time pass until `cairn status` would exit with 0, or would show no disk that is being emptied",

@@ -20,7 +20,7 @@ export type MemberSim = OperatedSim & {
 export const memberVerbs: readonly Verb<MemberSim>[] = [
   {
     name: "node add",
-    forms: ["NODE [--no-vote] [timeout=10s] [start]"],
+    usages: ["NODE [--no-vote] [timeout=10s] [start]"],
     example: "node add d",
     summary: "invite a new member, and start it on a machine of its own",
     run(sim, words) {
@@ -36,7 +36,7 @@ export const memberVerbs: readonly Verb<MemberSim>[] = [
   },
   {
     name: "node remove",
-    forms: ["NODE [--accept-loss] [--lower-quorums] [--cancel] [timeout=10s] [start]"],
+    usages: ["NODE [--accept-loss] [--lower-quorums] [--cancel] [timeout=10s] [start]"],
     example: "node remove c",
     summary:
       "move a member's roles and data to the others, remove it, stop it and delete its directory",
@@ -57,7 +57,7 @@ export const memberVerbs: readonly Verb<MemberSim>[] = [
   },
   {
     name: "node role",
-    forms: ["NODE add|remove ROLE [--lower-quorums] [timeout=10s] [start]"],
+    usages: ["NODE add|remove ROLE [--lower-quorums] [timeout=10s] [start]"],
     example: "node role c remove storage",
     summary: "give a member the role secondary, storage or frontend in the log, or take it away",
     run(sim, words) {
@@ -71,7 +71,7 @@ export const memberVerbs: readonly Verb<MemberSim>[] = [
   },
   {
     name: "node replace",
-    forms: ["NODE [--dir DIR] [timeout=10s] [start]"],
+    usages: ["NODE [--dir DIR] [timeout=10s] [start]"],
     example: "node replace c",
     summary: "give a stopped member an empty disk in place of what it has, and start it",
     run(sim, words) {

@@ -56,7 +56,7 @@ export function runCommand(
 export const operatorVerbs: readonly Verb<OperatedSim>[] = [
   {
     name: "node drain",
-    forms: ["NODE [cancel] [timeout=10s] [start]"],
+    usages: ["NODE [cancel] [timeout=10s] [start]"],
     example: "node drain b",
     summary: "wait until the others can do without a node, reserve it, and hand its duties over",
     run(sim, words) {
@@ -70,7 +70,7 @@ export const operatorVerbs: readonly Verb<OperatedSim>[] = [
   },
   {
     name: "node zone",
-    forms: ["NODE ZONE [timeout=10s] [start]", "NODE clear=yes [timeout=10s] [start]"],
+    usages: ["NODE ZONE [timeout=10s] [start]", "NODE clear=yes [timeout=10s] [start]"],
     example: "node zone b rack-2",
     summary: "say which rack or site a member is in",
     run(sim, words) {
@@ -84,7 +84,7 @@ export const operatorVerbs: readonly Verb<OperatedSim>[] = [
   },
   {
     name: "node finalize",
-    forms: ["[timeout=10s]"],
+    usages: ["[timeout=10s]"],
     example: "node finalize",
     summary: "end an upgrade: use the new formats, and give up the earlier release",
     run: (sim, words) =>

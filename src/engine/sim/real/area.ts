@@ -29,7 +29,7 @@ export function realArea(openImage: (paths: readonly string[]) => ClusterImage):
     summary:
       "a real cluster, from a capture or the directories of its stopped nodes; they are only read",
     example: "world real ./cluster",
-    forms: ["PATH… [seed=1] [memory=1G]", "from=PATH [seed=1] [memory=1G]"],
+    usages: ["PATH… [seed=1] [memory=1G]", "from=PATH [seed=1] [memory=1G]"],
     makeWorld(words) {
       const seed = words.count("seed", 1);
       const bytesMax = bytesOf(words, "memory", words.key("memory") ?? String(WRITTEN_BYTES_MAX));

@@ -83,14 +83,14 @@ function chunkLines({ paxos }: RealSim): string[] {
 export const realVerbs: readonly Verb<RealSim>[] = [
   {
     name: "node recover",
-    forms: ["NODE [--rewind-log]"],
+    usages: ["NODE [--rewind-log]"],
     example: "node recover a",
     summary: "go on from one stopped survivor after most disks are lost, as the command does",
     run: recover,
   },
   {
     name: "chunks",
-    forms: [""],
+    usages: [""],
     example: "chunks",
     summary: "show the chunks that have too few copies, and their holders",
     isReading: true,
@@ -98,7 +98,7 @@ export const realVerbs: readonly Verb<RealSim>[] = [
   },
   {
     name: "event-log",
-    forms: ["NODE"],
+    usages: ["NODE"],
     example: "event-log a",
     summary: "show the events that the real node had logged when it was captured",
     isReading: true,

@@ -22,7 +22,7 @@ import { verdictLines } from "./verdict.ts";
 
 export const rehearseVerb: VerbInfo = {
   name: "rehearse",
-  forms: [`"PLAN" [runs=${RUNS}] [faults=0|1] [max-outage=TIME]`, "open RUN"],
+  usages: [`"PLAN" [runs=${RUNS}] [faults=0|1] [max-outage=TIME]`, "open RUN"],
   example: 'rehearse "node drain b; crash b" runs=1',
   summary:
     "run a plan from the present state under many schedules, with clients on all services, and report refusals, outages and lost writes; faults=1 adds a crash, a cut or a stalled disk to each run; with max-outage, a longer pause is an outage; open replays one run here",

@@ -68,7 +68,7 @@ function fault({ store, operations, trial }: TrialSim, words: Words): string[] {
 export const trialVerbs: readonly Verb<TrialSim>[] = [
   {
     name: "schedule",
-    forms: ["NUMBER"],
+    usages: ["NUMBER"],
     example: "schedule 7",
     summary: "go on with other random choices, and with delays that vary from message to message",
     run({ store: { scenario } }, words) {
@@ -83,7 +83,7 @@ export const trialVerbs: readonly Verb<TrialSim>[] = [
   },
   {
     name: "workload",
-    forms: ["on|off"],
+    usages: ["on|off"],
     example: "workload on",
     summary: "start or stop clients that write to every service while time passes",
     run(sim, words) {
@@ -100,7 +100,7 @@ export const trialVerbs: readonly Verb<TrialSim>[] = [
   },
   {
     name: "fault",
-    forms: ["crash|cut|stall NODE [after=0ms] [for=5s]"],
+    usages: ["crash|cut|stall NODE [after=0ms] [for=5s]"],
     example: "fault cut c after=1s",
     summary:
       "crash a node, cut its links or stall its disk for a while; the fault begins and ends as time passes",
@@ -108,7 +108,7 @@ export const trialVerbs: readonly Verb<TrialSim>[] = [
   },
   {
     name: "verdict",
-    forms: [""],
+    usages: [""],
     example: "workload on; verdict",
     summary:
       "end the workload, show each service's longest outage, and look for every acknowledged write; it starts all nodes if a volume cannot be read otherwise",

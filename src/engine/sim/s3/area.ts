@@ -232,7 +232,7 @@ function traffic({ cluster, clients }: S3Sim): string[] {
 export const s3Verbs: readonly Verb<S3Sim>[] = [
   {
     name: "put",
-    forms: ["KEY BYTES [if-none-match] [start] [via=b] [cut=BYTES] [bucket=docs]"],
+    usages: ["KEY BYTES [if-none-match] [start] [via=b] [cut=BYTES] [bucket=docs]"],
     example: "put x 2500 via=b",
     summary:
       "PUT an object in blocks of 1,000 bytes; cut= hangs up after so many bytes, which leaves garbage if they were all; start does not wait",
@@ -245,7 +245,7 @@ export const s3Verbs: readonly Verb<S3Sim>[] = [
   },
   {
     name: "get",
-    forms: ["KEY [local] [start] [via=b] [bucket=docs]"],
+    usages: ["KEY [local] [start] [via=b] [bucket=docs]"],
     example: "get x via=c",
     summary: "GET an object and compare its bytes; local does not ask the leader",
     run(sim, words) {
@@ -256,7 +256,7 @@ export const s3Verbs: readonly Verb<S3Sim>[] = [
   },
   {
     name: "head",
-    forms: ["KEY [start] [via=b] [bucket=docs]"],
+    usages: ["KEY [start] [via=b] [bucket=docs]"],
     example: "head x",
     summary: "show an object's ETag and size, and whether it is encrypted",
     run(sim, words) {
@@ -267,7 +267,7 @@ export const s3Verbs: readonly Verb<S3Sim>[] = [
   },
   {
     name: "du",
-    forms: ["[prefix=TEXT] [start] [via=b] [bucket=NAME]"],
+    usages: ["[prefix=TEXT] [start] [via=b] [bucket=NAME]"],
     example: "du bucket=docs",
     summary: "count the objects, old versions and parts of each bucket, or of one",
     run(sim, words) {
@@ -279,7 +279,7 @@ export const s3Verbs: readonly Verb<S3Sim>[] = [
   },
   {
     name: "rm",
-    forms: ["KEY [start] [via=b] [bucket=docs]"],
+    usages: ["KEY [start] [via=b] [bucket=docs]"],
     example: "rm x",
     summary: "DELETE an object",
     run(sim, words) {
@@ -290,7 +290,7 @@ export const s3Verbs: readonly Verb<S3Sim>[] = [
   },
   {
     name: "copy",
-    forms: ["SOURCE KEY [start] [via=b] [bucket=docs] [from=BUCKET]"],
+    usages: ["SOURCE KEY [start] [via=b] [bucket=docs] [from=BUCKET]"],
     example: "copy x y",
     summary: "copy an object, which shares the chunks of its source",
     run(sim, words) {
@@ -302,7 +302,7 @@ export const s3Verbs: readonly Verb<S3Sim>[] = [
   },
   {
     name: "objects",
-    forms: ["[prefix=TEXT] [delimiter=TEXT] [start] [via=b] [bucket=docs]"],
+    usages: ["[prefix=TEXT] [delimiter=TEXT] [start] [via=b] [bucket=docs]"],
     example: "objects prefix=x",
     summary: "list the first 50 objects of a bucket, or of those with a prefix",
     run(sim, words) {
@@ -314,7 +314,7 @@ export const s3Verbs: readonly Verb<S3Sim>[] = [
   },
   {
     name: "bucket",
-    forms: [
+    usages: [
       "create NAME [public] [start] [via=b]",
       "delete NAME [start] [via=b]",
       "list [start] [via=b]",
@@ -325,7 +325,7 @@ export const s3Verbs: readonly Verb<S3Sim>[] = [
   },
   {
     name: "s3 status",
-    forms: [""],
+    usages: [""],
     example: "s3 status",
     summary: "show the leader, each node's gateway, and the chunks that lack copies",
     isReading: true,
@@ -341,7 +341,7 @@ export const s3Verbs: readonly Verb<S3Sim>[] = [
   },
   {
     name: "upload",
-    forms: [
+    usages: [
       "KEY begin|complete|abort [start] [via=b] [bucket=docs]",
       "KEY part NUMBER BYTES [start] [via=b] [bucket=docs]",
     ],
@@ -351,7 +351,7 @@ export const s3Verbs: readonly Verb<S3Sim>[] = [
   },
   {
     name: "load",
-    forms: ["COUNT BYTES"],
+    usages: ["COUNT BYTES"],
     example: "load 20 4000",
     summary: "PUT so many objects at once, spread over the nodes that listen, then GET them",
     run(sim, words) {
@@ -365,7 +365,7 @@ export const s3Verbs: readonly Verb<S3Sim>[] = [
   },
   {
     name: "clients",
-    forms: ["[COUNT]"],
+    usages: ["[COUNT]"],
     example: "clients 2",
     summary: "show the outcome of the last request, or of the last few",
     isReading: true,
@@ -376,7 +376,7 @@ export const s3Verbs: readonly Verb<S3Sim>[] = [
   },
   {
     name: "chunks",
-    forms: [""],
+    usages: [""],
     example: "chunks",
     summary: "show each chunk's listed holders, and the disks that really have it",
     isReading: true,
@@ -384,7 +384,7 @@ export const s3Verbs: readonly Verb<S3Sim>[] = [
   },
   {
     name: "traffic",
-    forms: [""],
+    usages: [""],
     example: "traffic",
     summary: "show the requests and object data that the leader and the followers have handled",
     isReading: true,
@@ -392,7 +392,7 @@ export const s3Verbs: readonly Verb<S3Sim>[] = [
   },
   {
     name: "gc",
-    forms: ["[NODE] [grace=0]"],
+    usages: ["[NODE] [grace=0]"],
     example: "gc",
     summary:
       "expire uploads, raise commit floors, and delete garbage, by default without a grace period",
@@ -412,7 +412,7 @@ export const s3Verbs: readonly Verb<S3Sim>[] = [
   },
   {
     name: "scrub",
-    forms: ["[NODE] [start]"],
+    usages: ["[NODE] [start]"],
     example: "scrub",
     summary: "read every copy of the objects, and repair what is damaged or lacking",
     run(sim, words) {
@@ -429,7 +429,7 @@ export const s3Verbs: readonly Verb<S3Sim>[] = [
   },
   {
     name: "damage",
-    forms: ["KEY NODE [block=0] [bucket=docs]", "KEY NODE lose [bucket=docs]"],
+    usages: ["KEY NODE [block=0] [bucket=docs]", "KEY NODE lose [bucket=docs]"],
     example: "damage x b block=1",
     summary: "flip a bit in a node's copy of an object's first chunk, or remove the copy",
     run(sim, words) {
@@ -447,7 +447,7 @@ export const s3Verbs: readonly Verb<S3Sim>[] = [
   },
   {
     name: "space",
-    forms: ["NODE full|free"],
+    usages: ["NODE full|free"],
     example: "space c full",
     summary: "leave a node's disk without room for chunks, while metadata still fits",
     run({ cluster }, words) {
@@ -462,7 +462,7 @@ export const s3Verbs: readonly Verb<S3Sim>[] = [
   },
   {
     name: "trace",
-    forms: ["on|off"],
+    usages: ["on|off"],
     example: "trace on",
     summary: "show every message of a request, or only its marks and outcome",
     run(sim, words) {
@@ -499,7 +499,7 @@ export const s3Area: Area = defineArea<S3Sim>({
   name: "table",
   summary: "the S3 service: gateways, leader, chunk stores, garbage and repair",
   example: "world table nodes=4",
-  forms: [
+  usages: [
     `[nodes=3] [seed=1] [gateway=all|slaves-only] [gone-after=600000] [inline=0] ${ZONES_FORM}`,
   ],
   service: "s3",

@@ -60,7 +60,7 @@ export type AreaSpec<S extends Simulation> = {
   /** An example of the `world` line, such as `world merge storage=a primary=p`. */
   readonly example: string;
   /** The syntax of the `world` line's keys, such as `storage=a,b primary=p …`. */
-  readonly forms: readonly string[];
+  readonly usages: readonly string[];
   /** The service that all of the area's verbs belong to, if there is one. */
   readonly service?: Service;
   makeWorld(words: Words): S;
@@ -121,7 +121,7 @@ export type Area = Pick<
   | "summary"
   | "example"
   | "examples"
-  | "forms"
+  | "usages"
   | "fixtureDefaults"
   | "transitions"
   | "marks"
@@ -169,7 +169,7 @@ export function runVerb<S extends Simulation>(
 ): readonly string[] | null {
   for (const verb of verbs) {
     if (verb.name !== name) continue;
-    const given = withTexts(call, verb.forms, keysOf(verb));
+    const given = withTexts(call, verb.usages, keysOf(verb));
     if (!knowsKeys(verb, given)) continue;
     const words = new Words(name, given);
     const answer = verb.run(sim, words);
@@ -181,9 +181,9 @@ export function runVerb<S extends Simulation>(
 }
 
 /** Keys that a verb's forms name. */
-export const keysOf = ({ forms }: Pick<VerbInfo, "forms">): string[] => [
+export const keysOf = ({ usages }: Pick<VerbInfo, "usages">): string[] => [
   ...new Set(
-    forms.flatMap((form) => [...form.matchAll(/([A-Za-z][\w.-]*)=/g)].map(([, key = ""]) => key)),
+    usages.flatMap((form) => [...form.matchAll(/([A-Za-z][\w.-]*)=/g)].map(([, key = ""]) => key)),
   ),
 ];
 

@@ -50,7 +50,7 @@ const KEYWORDS = ["message", "mark", "commit", "list", "delete", "off"];
 
 export const breakVerb: Verb<BreakSim> = {
   name: "break",
-  forms: [
+  usages: [
     "COND",
     "message KIND [b→a]",
     "mark NAME",

@@ -52,10 +52,12 @@ function rowsFor(
 /** Leaves out the options that stand for a key which only another world's verb has. */
 function withOptionsOf(row: Command, verbs: readonly VerbInfo[]): Command {
   if (row.options === undefined) return row;
-  const forms = verbs.flatMap(({ name, forms }) => (name === (row.verb ?? row.name) ? forms : []));
+  const usages = verbs.flatMap(({ name, usages }) =>
+    name === (row.verb ?? row.name) ? usages : [],
+  );
   const isKnown = ([, template]: [string, string]): boolean => {
     const key = /^[\w-]+=/.exec(template)?.[0];
-    return key === undefined || forms.some((form) => form.includes(key));
+    return key === undefined || usages.some((form) => form.includes(key));
   };
   return { ...row, options: Object.fromEntries(Object.entries(row.options).filter(isKnown)) };
 }
@@ -70,20 +72,20 @@ export function withCommands(verbs: readonly VerbInfo[]): VerbInfo[] {
   const commands = rows
     .filter(({ row, verb }) => row.name !== verb.name)
     .map(({ row, verb }): VerbInfo => {
-      const canStart = verb.forms.some((form) => form.includes("[start")) && row.name !== "scrub";
+      const canStart = verb.usages.some((form) => form.includes("[start")) && row.name !== "scrub";
       return {
         ...verb,
         name: row.name,
         standsFor: verb.name,
-        forms: [`${formOf(row)}${canStart ? " [start]" : ""}`.trim()],
+        usages: [`${formOf(row)}${canStart ? " [start]" : ""}`.trim()],
         example: `${row.name} ${row.example ?? ""}`.trim(),
         summary: `${row.summary ?? verb.summary}${row.leavesOut ? `, without ${row.leavesOut}` : ""}`,
       };
     });
   const own = verbs.map((verb) => {
     const { row } = rows.find((each) => each.verb === verb && each.row.name === verb.name) ?? {};
-    const isShown = row?.options === undefined || verb.forms.some((form) => form.includes("--"));
-    return isShown ? verb : { ...verb, forms: [...verb.forms, formOf(row)] };
+    const isShown = row?.options === undefined || verb.usages.some((form) => form.includes("--"));
+    return isShown ? verb : { ...verb, usages: [...verb.usages, formOf(row)] };
   });
   return [...commands, ...own];
 }

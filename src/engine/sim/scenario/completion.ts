@@ -42,7 +42,7 @@ function candidates(offered: Offered, words: readonly string[], typed: string): 
   if (first === "break" && second === "mark" && words.length === 3) return [...(area?.marks ?? [])];
   const named = verbs.filter(({ name }) => `${words.join(" ")} `.startsWith(`${name} `));
   if (typed.startsWith("-"))
-    return named.flatMap(({ forms }) => forms.join(" ").match(/--[a-z-]+/g) ?? []);
+    return named.flatMap(({ usages }) => usages.join(" ").match(/--[a-z-]+/g) ?? []);
   const choices = named.flatMap(choicesOf);
   if (typed.includes("=")) return [...choices, ...valuesOf(first, area)];
   if (first === "break" && words.length === 2) choices.push(...conditionTexts(area));
@@ -56,12 +56,12 @@ function candidates(offered: Offered, words: readonly string[], typed: string): 
   ];
 }
 
-const keyWords = (forms: readonly Pick<VerbInfo, "forms">[]): string[] =>
-  forms.flatMap((each) => keysOf(each).map((key) => `${key}=`));
+const keyWords = (usages: readonly Pick<VerbInfo, "usages">[]): string[] =>
+  usages.flatMap((each) => keysOf(each).map((key) => `${key}=`));
 
 /** Words that the forms spell out: `on`, and for a key with a choice `keep=torn`. */
-function choicesOf({ forms }: VerbInfo): string[] {
-  const tokens = forms.flatMap((form) => form.replaceAll(/[[\]]/g, "").split(" "));
+function choicesOf({ usages }: VerbInfo): string[] {
+  const tokens = usages.flatMap((form) => form.replaceAll(/[[\]]/g, "").split(" "));
   return tokens.flatMap((token) => {
     const [, key = "", values = ""] = /^([\w.-]+=)?(.*)$/.exec(token) ?? [];
     const words = values.split("|").filter((word) => /^[a-z][a-z-]*$/.test(word));
@@ -70,8 +70,10 @@ function choicesOf({ forms }: VerbInfo): string[] {
 }
 
 /** Whether the next argument is a message kind, as in `drop KIND …` or `break message KIND …`. */
-const wantsKind = ({ forms }: VerbInfo, words: readonly string[]): boolean =>
-  forms.some((form) => form.replace("[", "").startsWith([...words.slice(1, -1), "KIND"].join(" ")));
+const wantsKind = ({ usages }: VerbInfo, words: readonly string[]): boolean =>
+  usages.some((form) =>
+    form.replace("[", "").startsWith([...words.slice(1, -1), "KIND"].join(" ")),
+  );
 
 /** Values that no form spells out: conditions, and points to crash at. */
 function valuesOf(verb: string, area: Area | null): string[] {

@@ -31,7 +31,7 @@ const NOTE = /^([^\s:]+)[^:]*: (.*?)(?: +\[([\w-]+\.[\w-]+)\])?$/;
 
 export const diagramVerb: Verb<Simulation & DiagramFiles> = {
   name: "diagram",
-  forms: ["[FILE.svg] [COUNT] [show=WHAT,…]"],
+  usages: ["[FILE.svg] [COUNT] [show=WHAT,…]"],
   example: "diagram 10",
   summary:
     "draw the last 20 messages as a sequence diagram, or write it as a picture; show=paxos.begin,sync selects messages and marks by name",

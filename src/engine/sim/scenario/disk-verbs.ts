@@ -14,7 +14,7 @@ import type { Words } from "./words.ts";
 export const diskVerbs: readonly Verb<Simulation>[] = [
   {
     name: "disk",
-    forms: ["NODE full|store-full|free", "NODE pause|resume", "NODE fail|refuse [next=COUNT]"],
+    usages: ["NODE full|store-full|free", "NODE pause|resume", "NODE fail|refuse [next=COUNT]"],
     example: "disk a fail",
     summary:
       "inject a disk fault: full until freed, paused until resumed, failing the next flushes, or refusing the next writes for lack of space",
@@ -22,14 +22,14 @@ export const diskVerbs: readonly Verb<Simulation>[] = [
   },
   {
     name: "flip",
-    forms: ["NODE db=NAME key=HEX [bit=N]", "NODE file=PATH [bit=N]"],
+    usages: ["NODE db=NAME key=HEX [bit=N]", "NODE file=PATH [bit=N]"],
     example: "flip s1 file=merge/queue.a bit=90",
     summary: "flip one bit of a stored value or a file, without telling the node",
     run: ({ world }, words) => flip(world, words),
   },
   {
     name: "folder",
-    forms: ["NODE save=NAME", "NODE restore=NAME", "NODE wipe"],
+    usages: ["NODE save=NAME", "NODE restore=NAME", "NODE wipe"],
     example: "folder a save=old",
     summary:
       "save a node's directory, restore a saved one, or wipe it; restore and wipe restart the node",
@@ -37,7 +37,7 @@ export const diskVerbs: readonly Verb<Simulation>[] = [
   },
   {
     name: "clock",
-    forms: ["NODE 5s", "NODE back 5s"],
+    usages: ["NODE 5s", "NODE back 5s"],
     example: "clock a back 5s",
     summary: "set a node's wall clock forward or back",
     run({ world }, words) {

@@ -31,7 +31,7 @@ function linesOf(disk: DiskImage, path: string): string[] {
 export const fileVerbs: readonly Verb<Simulation>[] = [
   {
     name: "ls",
-    forms: ["[NODE] [FOLDER]"],
+    usages: ["[NODE] [FOLDER]"],
     example: "ls a merge",
     summary:
       "list the merge's files in a node's directory, or in those of all nodes, with their sizes",
@@ -61,7 +61,7 @@ export const fileVerbs: readonly Verb<Simulation>[] = [
   },
   {
     name: "cat",
-    forms: ["NODE FILE"],
+    usages: ["NODE FILE"],
     example: "cat a merge/currentsize",
     summary:
       "print a file, at most 20 lines; its folder may be left out, and position.* prints several",

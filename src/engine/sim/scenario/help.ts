@@ -263,9 +263,9 @@ const verbHelp = (verbs: readonly VerbInfo[], topic: string): string[] =>
       : [summaryLine(verb)],
   );
 
-const areaHelp = ({ name, summary, forms, example }: Area): string[] => [
+const areaHelp = ({ name, summary, usages, example }: Area): string[] => [
   `${name}: ${summary}`,
-  ...forms.map((form) => `  world ${name} ${form}`),
+  ...usages.map((form) => `  world ${name} ${form}`),
   `  example: ${example}`,
 ];
 
@@ -289,8 +289,8 @@ function wordHelp({ verbs, areas, nodes }: Offered, topic: string): string[] {
   const word = topic.replace(/=.*/, "=");
   const worlds = areas.map((area) => ({ ...area, name: `world ${area.name}` }));
   const uses = [...verbs, ...worlds].flatMap((verb) => {
-    const forms = verb.forms.filter((form) => form.split(/[ [\]|]|(?<==)/).includes(word));
-    const lines = usages({ ...verb, forms }).map((usage) => `  ${usage}`);
+    const forms = verb.usages.filter((form) => form.split(/[ [\]|]|(?<==)/).includes(word));
+    const lines = usages({ ...verb, usages: forms }).map((usage) => `  ${usage}`);
     return forms.length === 0 ? [] : [`${verb.name}: ${verb.summary}`, ...lines];
   });
   const isArgument = uses.length > 0 && word !== "";
@@ -302,8 +302,8 @@ const named = (verbs: readonly VerbInfo[], topic: string): VerbInfo[] =>
 
 const firstWord = ({ name }: Pick<VerbInfo, "name">): string => name.replace(/ .*/, "");
 
-const usages = ({ name, forms }: Pick<VerbInfo, "name" | "forms">): string[] =>
-  forms.map((form) => `${name} ${form}`.trim());
+const usages = ({ name, usages }: Pick<VerbInfo, "name" | "usages">): string[] =>
+  usages.map((form) => `${name} ${form}`.trim());
 
 const summaryLine = ({ name, summary }: Pick<VerbInfo, "name" | "summary">): string =>
   `${name.padEnd(16)} ${summary}`;

@@ -58,7 +58,7 @@ const UNWATCHED: Watch = { stop: null, shouldStop: () => false, [Symbol.dispose]
 const scenarioVerbs: readonly VerbInfo[] = [
   {
     name: "world",
-    forms: ["AREA key=value…", "off"],
+    usages: ["AREA key=value…", "off"],
     example: "world merge storage=a primary=p",
     summary: "create the world (must be the first verb); `world off` discards it",
   },
@@ -66,7 +66,7 @@ const scenarioVerbs: readonly VerbInfo[] = [
   rehearseVerb,
   {
     name: "save",
-    forms: ["FILE [force]"],
+    usages: ["FILE [force]"],
     example: "save session.txt",
     summary:
       "write the commands so far and their output as a scenario, for `load` or `cairn sim run`; `force` replaces a file that holds something else",
@@ -74,14 +74,14 @@ const scenarioVerbs: readonly VerbInfo[] = [
   },
   {
     name: "load",
-    forms: ["FILE"],
+    usages: ["FILE"],
     example: "load session.txt",
     summary:
       "replace this session by a scenario, played to its end; `undo` and `goto` go back in it",
   },
   {
     name: "help",
-    forms: ["[TOPIC]"],
+    usages: ["[TOPIC]"],
     example: "help run",
     summary:
       "list the verbs, or explain a verb, a group, a kind of world or any word that Tab offers",

@@ -10,7 +10,7 @@ import { nodeAmong, type Words } from "./words.ts";
 
 export const slowVerb: Verb<Simulation> = {
   name: "slow",
-  forms: [
+  usages: [
     "disk NODE|all 600ms",
     "cpu NODE|all percent=10",
     "link b→a|NODE|all mbit=20",

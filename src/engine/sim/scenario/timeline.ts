@@ -17,33 +17,33 @@ import { Words } from "./words.ts";
 export const timelineVerbs: readonly VerbInfo[] = [
   {
     name: "story",
-    forms: [""],
+    usages: [""],
     example: "story",
     summary: "print the verbs so far that changed something, as a scenario to replay",
     isReading: true,
   },
   {
     name: "commands",
-    forms: [""],
+    usages: [""],
     example: "commands",
     summary: "list the commands that changed something, with their numbers for `goto`",
     isReading: true,
   },
   {
     name: "undo",
-    forms: ["[COUNT]"],
+    usages: ["[COUNT]"],
     example: "undo",
     summary: "take back the last command that changed something, or the last COUNT",
   },
   {
     name: "redo",
-    forms: ["[COUNT]"],
+    usages: ["[COUNT]"],
     example: "redo",
     summary: "repeat the next command that was taken back, or the next COUNT",
   },
   {
     name: "goto",
-    forms: ["NUMBER"],
+    usages: ["NUMBER"],
     example: "goto 1",
     summary: "go back or forward to the state after a command of `commands`; `world` is number 1",
   },

@@ -13,7 +13,7 @@ export type VerbInfo = {
    * Each form without the verb's name: `[50ms] [until=COND]`. The allowed keys are parsed from
    * these.
    */
-  readonly forms: readonly string[];
+  readonly usages: readonly string[];
   readonly example: string;
   readonly summary: string;
   /** The verb changes nothing and lets no time pass, so `undo` does not count it. */

@@ -36,7 +36,7 @@ const ANSWER_MS_MAX = 60_000;
 export const worldVerbs: readonly Verb<ScenarioSim>[] = [
   {
     name: "status",
-    forms: [""],
+    usages: [""],
     example: "status",
     summary: "show the current state of the cluster",
     isReading: true,
@@ -44,7 +44,7 @@ export const worldVerbs: readonly Verb<ScenarioSim>[] = [
   },
   {
     name: "queue",
-    forms: ["[all]"],
+    usages: ["[all]"],
     example: "queue",
     summary:
       "show the time, numbered messages in flight or held, armed timers, and pending holds, drops and crashes; all adds the periodic timers",
@@ -53,7 +53,7 @@ export const worldVerbs: readonly Verb<ScenarioSim>[] = [
   },
   {
     name: "step",
-    forms: ["[COUNT]"],
+    usages: ["[COUNT]"],
     example: "step 3",
     summary: "run the next event, or the next COUNT",
     run({ world }, words) {
@@ -66,7 +66,7 @@ export const worldVerbs: readonly Verb<ScenarioSim>[] = [
   },
   {
     name: "run",
-    forms: ["[50ms] [until=COND] [show=all|marks|none|WHAT,…]"],
+    usages: ["[50ms] [until=COND] [show=all|marks|none|WHAT,…]"],
     example: "run 50ms until=signed(100)",
     summary:
       "advance time: for a duration, until a condition holds, or else until a breakpoint, until the started requests are answered, or until only periodic timers remain; it prints the answer of a started request, after the messages that led to it; show=sync,sync.chunk,commits selects marks, messages and commits to print",
@@ -74,14 +74,14 @@ export const worldVerbs: readonly Verb<ScenarioSim>[] = [
   },
   {
     name: "continue",
-    forms: ["[50ms] [until=COND] [show=all|marks|none|WHAT,…]"],
+    usages: ["[50ms] [until=COND] [show=all|marks|none|WHAT,…]"],
     example: "continue 50ms",
     summary: "go on after a breakpoint; the same as `run`",
     run: (sim, words) => run(sim, words),
   },
   {
     name: "deliver",
-    forms: ["KIND b→a", "NUMBER"],
+    usages: ["KIND b→a", "NUMBER"],
     example: "deliver copy.where p→s1",
     summary:
       "deliver the oldest matching message, in flight or held, now; or one by its number in `queue`",
@@ -96,7 +96,7 @@ export const worldVerbs: readonly Verb<ScenarioSim>[] = [
   },
   {
     name: "drop",
-    forms: ["KIND b→a [next=COUNT]", "NUMBER"],
+    usages: ["KIND b→a [next=COUNT]", "NUMBER"],
     example: "drop backup.verified s1→p",
     summary:
       "drop the oldest matching message, in flight or held; with next=N, the next N that are sent",
@@ -117,7 +117,7 @@ export const worldVerbs: readonly Verb<ScenarioSim>[] = [
   },
   {
     name: "dup",
-    forms: ["KIND b→a", "NUMBER"],
+    usages: ["KIND b→a", "NUMBER"],
     example: "dup storage.list p→a",
     summary:
       "deliver a duplicate of the oldest matching message in flight, or else of the last one delivered",
@@ -132,7 +132,7 @@ export const worldVerbs: readonly Verb<ScenarioSim>[] = [
   },
   {
     name: "delay",
-    forms: ["KIND b→a 50ms", "NUMBER 50ms", "b→a 50ms"],
+    usages: ["KIND b→a 50ms", "NUMBER 50ms", "b→a 50ms"],
     example: "delay a→b 50ms",
     summary:
       "delay the oldest matching message; with only a route, every later message on that link",
@@ -140,7 +140,7 @@ export const worldVerbs: readonly Verb<ScenarioSim>[] = [
   },
   {
     name: "hold",
-    forms: ["[KIND] [b→a]"],
+    usages: ["[KIND] [b→a]"],
     example: "hold backup.verified s1→p",
     summary: "hold back matching messages until they are released",
     run({ world }, words) {
@@ -154,7 +154,7 @@ export const worldVerbs: readonly Verb<ScenarioSim>[] = [
   },
   {
     name: "release",
-    forms: ["[KIND] [b→a]"],
+    usages: ["[KIND] [b→a]"],
     example: "release backup.verified s1→p",
     summary: "send the matching held messages and stop holding them",
     run({ world }, words) {
@@ -167,14 +167,14 @@ export const worldVerbs: readonly Verb<ScenarioSim>[] = [
   },
   {
     name: "partition",
-    forms: ["b→a", "a,b c [d …]", "a,b | c [| d …]"],
+    usages: ["b→a", "a,b c [d …]", "a,b | c [| d …]"],
     example: "partition a b",
     summary: "cut one direction of a link, or all links between groups of nodes",
     run: ({ world }, words) => partition(world, words),
   },
   {
     name: "heal",
-    forms: ["[b→a]"],
+    usages: ["[b→a]"],
     example: "heal",
     summary:
       "repair one direction of a link, or remove every cut, delay and drop, including pending ones",
@@ -188,7 +188,7 @@ export const worldVerbs: readonly Verb<ScenarioSim>[] = [
   },
   {
     name: "crash",
-    forms: [
+    usages: [
       "NODE [NODE …] [process=NAME] [keep=none|torn|all|random]",
       "NODE at=KIND[:WHAT] [when=before|after] [nth=N] [process=NAME] [keep=none|torn|all|random]",
       "off",
@@ -200,7 +200,7 @@ export const worldVerbs: readonly Verb<ScenarioSim>[] = [
   },
   {
     name: "start",
-    forms: ["NODE"],
+    usages: ["NODE"],
     example: "start a",
     summary: "start a node from the state on its disk",
     run({ world }, words) {
@@ -214,7 +214,7 @@ export const worldVerbs: readonly Verb<ScenarioSim>[] = [
   },
   {
     name: "pause",
-    forms: ["NODE"],
+    usages: ["NODE"],
     example: "pause b",
     summary: "freeze a node, as SIGSTOP does",
     run({ world }, words) {
@@ -226,7 +226,7 @@ export const worldVerbs: readonly Verb<ScenarioSim>[] = [
   },
   {
     name: "resume",
-    forms: ["NODE"],
+    usages: ["NODE"],
     example: "resume b",
     summary: "resume a paused node",
     run({ world }, words) {
@@ -238,7 +238,7 @@ export const worldVerbs: readonly Verb<ScenarioSim>[] = [
   },
   {
     name: "diff",
-    forms: ["NODE NODE [db=NAME]"],
+    usages: ["NODE NODE [db=NAME]"],
     example: "diff p s1 db=log",
     summary: "list the keys whose values differ between two nodes' disks",
     isReading: true,

@@ -27,7 +27,7 @@ type Link = { readonly event: TracedEvent; count: number; readonly isDirect: boo
 export const whyVerbs: readonly Verb<Simulation>[] = [
   {
     name: "why",
-    forms: ["[EVENT]"],
+    usages: ["[EVENT]"],
     example: "why",
     summary:
       "show the chain of causes of the last event shown, or of one that `events` or `diagram` numbers",
@@ -44,7 +44,7 @@ export const whyVerbs: readonly Verb<Simulation>[] = [
   },
   {
     name: "events",
-    forms: ["[COUNT] [with=TEXT]"],
+    usages: ["[COUNT] [with=TEXT]"],
     example: "events 5",
     summary: "list the last 20 events, or those that contain TEXT, with their numbers for `why`",
     isReading: true,

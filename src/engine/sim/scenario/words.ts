@@ -277,9 +277,9 @@ const FREE_TEXT = /^\[?(KEY|VALUE|TEXT|PREFIX|WHY)…?\]?$/;
  * Turns `a=b` into a plain word where the verb takes any text and has no key `a`. A misspelt key
  * stays a key, so that it is refused rather than stored.
  */
-export function withTexts(call: Call, forms: readonly string[], keys: readonly string[]): Call {
+export function withTexts(call: Call, usages: readonly string[], keys: readonly string[]): Call {
   const takesText = (place: number): boolean =>
-    forms.some((form) => {
+    usages.some((form) => {
       const slots = form.split(" ");
       const repeated = slots.slice(0, place).find((slot) => slot.endsWith("…"));
       return FREE_TEXT.test(repeated ?? slots[place] ?? "");

@@ -228,7 +228,7 @@ export const syncArea: Area = defineArea<PaxosSim>({
   name: "sync",
   summary: "Paxos replicas: elections, leases, versions, trimming",
   example: "world sync nodes=3 seed=7",
-  forms: [
+  usages: [
     "[nodes=3] [spares=0] [seed=1] [last=1] [keep=500] [laggard=c,d(1)] [trim-wait=60000] [collect-wait=1000] [profile=none|seed|default] [chunk-keys=2000] [mode=full|delta]",
   ],
   service: "kv",

@@ -29,7 +29,7 @@ const U32_MAX = 0xffff_ffff;
 export const paxosVerbs: readonly Verb<PaxosSim>[] = [
   {
     name: "kv put",
-    forms: [
+    usages: [
       "KEY VALUE [at=NODE] [if=VERSION|*|absent] [ttl=TIME] [start]",
       "KEY VALUE --if-absent|--if-version VERSION|--if-value VALUE [--ttl TIME] [at=NODE] [start]",
     ],
@@ -53,7 +53,7 @@ export const paxosVerbs: readonly Verb<PaxosSim>[] = [
   },
   {
     name: "kv cas",
-    forms: [
+    usages: [
       "KEY VALUE --expect VALUE [at=NODE] [start]",
       "KEY VALUE --expect-absent|--expect-version VERSION [at=NODE] [start]",
       "KEY VALUE expect=VALUE [at=NODE] [start]",
@@ -73,7 +73,7 @@ export const paxosVerbs: readonly Verb<PaxosSim>[] = [
   },
   {
     name: "kv get",
-    forms: ["KEY [at=NODE] [local] [min=VERSION] [start]"],
+    usages: ["KEY [at=NODE] [local] [min=VERSION] [start]"],
     example: "kv get k at=b",
     summary: "read a key: linearizable, or with `local` from the node's own state",
     run({ scenario }, words) {
@@ -97,7 +97,7 @@ export const paxosVerbs: readonly Verb<PaxosSim>[] = [
   },
   {
     name: "kv delete",
-    forms: ["KEY [at=NODE] [if=VERSION|*] [start]"],
+    usages: ["KEY [at=NODE] [if=VERSION|*] [start]"],
     example: "kv delete k",
     summary: "delete a key",
     run({ scenario }, words) {
@@ -116,7 +116,7 @@ export const paxosVerbs: readonly Verb<PaxosSim>[] = [
   },
   {
     name: "kv scan",
-    forms: ["[PREFIX] [at=NODE] [after=KEY] [limit=N] [local=yes|no]", "PREFIX [start]"],
+    usages: ["[PREFIX] [at=NODE] [after=KEY] [limit=N] [local=yes|no]", "PREFIX [start]"],
     example: "kv scan k limit=10",
     summary: "list the keys with a prefix, as of one version",
     run({ scenario }, words) {
@@ -144,7 +144,7 @@ export const paxosVerbs: readonly Verb<PaxosSim>[] = [
   },
   {
     name: "register",
-    forms: ["[at=NODE]", "expect=SIZE|none next=SIZE [at=NODE]"],
+    usages: ["[at=NODE]", "expect=SIZE|none next=SIZE [at=NODE]"],
     example: "register expect=none next=0",
     summary:
       "show the signer's register in the service `log`, or swap its head on behalf of the node at=",
@@ -152,7 +152,7 @@ export const paxosVerbs: readonly Verb<PaxosSim>[] = [
   },
   {
     name: "trim",
-    forms: ["[at=NODE]"],
+    usages: ["[at=NODE]"],
     example: "trim",
     summary: "trim old versions now, as far as possible; the node at= must be the leader",
     run({ scenario }, words) {
@@ -168,7 +168,7 @@ export const paxosVerbs: readonly Verb<PaxosSim>[] = [
   },
   {
     name: "drain",
-    forms: ["[at=NODE] [start]"],
+    usages: ["[at=NODE] [start]"],
     example: "drain",
     summary:
       "hand the leadership to another member as before a planned stop, and rank last for 60 s; it checks nothing",
@@ -180,7 +180,7 @@ export const paxosVerbs: readonly Verb<PaxosSim>[] = [
   },
   {
     name: "history",
-    forms: ["NODE"],
+    usages: ["NODE"],
     example: "history a",
     summary:
       "show the versions that a node's store keeps, and each service's remaining change history",
@@ -193,7 +193,7 @@ export const paxosVerbs: readonly Verb<PaxosSim>[] = [
   },
   {
     name: "members",
-    forms: ["[at=NODE]"],
+    usages: ["[at=NODE]"],
     example: "members",
     summary: "list the voting members in the cluster map",
     run({ scenario }, words) {
@@ -209,7 +209,7 @@ export const paxosVerbs: readonly Verb<PaxosSim>[] = [
   },
   {
     name: "member",
-    forms: ["add|join|remove|replace NODE [rank=N] [at=NODE] [start]"],
+    usages: ["add|join|remove|replace NODE [rank=N] [at=NODE] [start]"],
     example: "member replace c",
     summary:
       "change the members; an added node joins once it has the store, and a replaced member votes with its current disk",
@@ -237,7 +237,7 @@ export const paxosVerbs: readonly Verb<PaxosSim>[] = [
   },
   {
     name: "boot",
-    forms: ["NODE"],
+    usages: ["NODE"],
     example: "boot b",
     summary: "request a boot number for a node that has started",
     run({ scenario }, words) {
@@ -253,7 +253,7 @@ export const paxosVerbs: readonly Verb<PaxosSim>[] = [
   },
   {
     name: "lose-disk",
-    forms: ["NODE"],
+    usages: ["NODE"],
     example: "lose-disk c",
     summary: "replace a node's disk by an empty one with a new disk ID, and leave the node down",
     run({ scenario }, words) {
@@ -269,7 +269,7 @@ export const paxosVerbs: readonly Verb<PaxosSim>[] = [
   },
   {
     name: "folder",
-    forms: ["NODE restore=NAME", "NODE wipe"],
+    usages: ["NODE restore=NAME", "NODE wipe"],
     example: "folder c wipe",
     summary:
       "restore an older copy of a node's directory, or wipe it and give it a new disk ID; the node restarts",
@@ -292,14 +292,14 @@ export const paxosVerbs: readonly Verb<PaxosSim>[] = [
   },
   {
     name: "write",
-    forms: ["COUNT [at=NODE] [burst]"],
+    usages: ["COUNT [at=NODE] [burst]"],
     example: "write 20",
     summary: "make COUNT generated writes, one after another or all at once",
     run: ({ scenario }, words) => writeMany(scenario, words),
   },
   {
     name: "answers",
-    forms: [""],
+    usages: [""],
     example: "answers",
     summary: "print the results of requests made with `start`; pending ones stay on the list",
     run({ scenario }, words) {
@@ -314,7 +314,7 @@ export const paxosVerbs: readonly Verb<PaxosSim>[] = [
   },
   {
     name: "paxos status",
-    forms: ["[NODE]"],
+    usages: ["[NODE]"],
     example: "paxos status",
     summary: "show each member's phase, epoch, promise, versions and leases",
     isReading: true,
@@ -328,7 +328,7 @@ export const paxosVerbs: readonly Verb<PaxosSim>[] = [
   },
   {
     name: "diff",
-    forms: ["all"],
+    usages: ["all"],
     example: "diff all",
     summary: "compare the replicated stores of all nodes",
     isReading: true,
@@ -339,7 +339,7 @@ export const paxosVerbs: readonly Verb<PaxosSim>[] = [
   },
   {
     name: "trace",
-    forms: ["on", "off"],
+    usages: ["on", "off"],
     example: "trace on",
     summary: "print every message, timer and flush, or only actions and marks",
     run({ scenario }, words) {

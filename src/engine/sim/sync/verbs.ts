@@ -36,7 +36,7 @@ function syncAt(scenario: ScriptedPaxos, id: NodeId): SyncState {
 export const syncVerbs: readonly Verb<PaxosSim>[] = [
   {
     name: "sync status",
-    forms: [""],
+    usages: [""],
     example: "sync status",
     summary: "show each node's transfers and holds, and what blocks trimming",
     isReading: true,
@@ -44,7 +44,7 @@ export const syncVerbs: readonly Verb<PaxosSim>[] = [
   },
   {
     name: "sync explain",
-    forms: ["[NODE]"],
+    usages: ["[NODE]"],
     example: "sync explain c",
     summary:
       "explain why a node is or is not syncing, what it waits for, and its choice of provider",
@@ -60,7 +60,7 @@ export const syncVerbs: readonly Verb<PaxosSim>[] = [
   },
   {
     name: "sync disk",
-    forms: ["NODE"],
+    usages: ["NODE"],
     example: "sync disk c",
     summary:
       "show the sync state on a node's disk, even if it is down: flag, floor, cursor and accepted versions",
@@ -77,7 +77,7 @@ export const syncVerbs: readonly Verb<PaxosSim>[] = [
   },
   {
     name: "store list",
-    forms: ["[DB] [at=NODE] [prefix=KEY] [limit=100]"],
+    usages: ["[DB] [at=NODE] [prefix=KEY] [limit=100]"],
     example: "store list local",
     summary:
       "list the rows on a node's disk, also in the middle of a sync or after a crash; the flag is in the database local",
@@ -86,7 +86,7 @@ export const syncVerbs: readonly Verb<PaxosSim>[] = [
   },
   {
     name: "sync force",
-    forms: ["NODE"],
+    usages: ["NODE"],
     example: "sync force c",
     summary:
       "force a node to resynchronise its store; it is cleared only once enough others have all that it had",
@@ -103,7 +103,7 @@ export const syncVerbs: readonly Verb<PaxosSim>[] = [
   },
   {
     name: "sync spoil",
-    forms: ["NODE KEY"],
+    usages: ["NODE KEY"],
     example: "sync spoil c k3",
     summary:
       "silently change the value of a kv key, with a valid checksum, so that only comparing stores detects it",

@@ -110,7 +110,7 @@ export const volumeArea: Area = defineArea<VolumeSim>({
   name: "volume",
   summary: "mirrored block volumes: transactions, flushes, takeover, resync",
   example: "world volume nodes=3 volume=v:64M",
-  forms: [`[nodes=3] [seed=1] [volume=v:64M|none] ${DRAFT_FORM} [window=64M] ${ZONES_FORM}`],
+  usages: [`[nodes=3] [seed=1] [volume=v:64M|none] ${DRAFT_FORM} [window=64M] ${ZONES_FORM}`],
   service: "volume",
   makeWorld,
   verbs: volumeVerbs,

@@ -41,7 +41,7 @@ function edit(
 
 const mirrorVerb = (kind: "add" | "remove", summary: string): Verb<VolumeSim> => ({
   name: `volume ${kind}-mirror`,
-  forms: ["VOLUME NODE [start]"],
+  usages: ["VOLUME NODE [start]"],
   example: `volume ${kind}-mirror v c`,
   summary,
   run({ scenario }, words) {
@@ -81,7 +81,7 @@ function moveMirror({ scenario }: VolumeSim, words: Words): string[] {
 export const clientVerbs: readonly Verb<VolumeSim>[] = [
   {
     name: "hangup",
-    forms: ["VOLUME [client=1] [silent]"],
+    usages: ["VOLUME [client=1] [silent]"],
     example: "hangup v client=1",
     summary: "a client gives up its connection; with silent, its close never reaches the node",
     run({ scenario }, words) {
@@ -100,7 +100,7 @@ export const clientVerbs: readonly Verb<VolumeSim>[] = [
   },
   {
     name: "handover",
-    forms: ["[VOLUME]"],
+    usages: ["[VOLUME]"],
     example: "handover v",
     summary: "the owner gives the volume to another clean mirror, as it does before it stops",
     run({ scenario }, words) {
@@ -118,7 +118,7 @@ export const clientVerbs: readonly Verb<VolumeSim>[] = [
   },
   {
     name: "volume set",
-    forms: [
+    usages: [
       "VOLUME [answer=window|applied|durable] [write-quorum=2] [exclusive|shared] [admit=HOST] [hand-to=HOST] [start]",
     ],
     example: "volume set v answer=applied",
@@ -144,7 +144,7 @@ export const clientVerbs: readonly Verb<VolumeSim>[] = [
   },
   {
     name: "volume detach",
-    forms: ["VOLUME [start]"],
+    usages: ["VOLUME [start]"],
     example: "volume detach v",
     summary: "cut off the host that writes to an exclusive volume; each client is a host",
     run({ scenario }, words) {
@@ -159,7 +159,7 @@ export const clientVerbs: readonly Verb<VolumeSim>[] = [
   },
   {
     name: "volume resize",
-    forms: ["VOLUME size=SIZE [start]"],
+    usages: ["VOLUME size=SIZE [start]"],
     example: "volume resize v size=128M",
     summary: "make a volume larger; a client connects again with its next request",
     run({ scenario }, words) {
@@ -170,7 +170,7 @@ export const clientVerbs: readonly Verb<VolumeSim>[] = [
   },
   {
     name: "volume move-mirror",
-    forms: ["VOLUME FROM TO [--resume] [start]"],
+    usages: ["VOLUME FROM TO [--resume] [start]"],
     example: "volume move-mirror v c a --resume",
     summary: "add a mirror, wait until it is clean, and remove the old one",
     run: moveMirror,

@@ -85,7 +85,7 @@ const extentsText = (extents: readonly Extent[]): string =>
 function emptyingVerb(name: string, content: number, summary: string): Verb<VolumeSim> {
   return {
     name,
-    forms: ["VOLUME [at=0] [count=1] [fua] [client=1] [via=NODE]"],
+    usages: ["VOLUME [at=0] [count=1] [fua] [client=1] [via=NODE]"],
     example: `${name} v at=4096 count=2`,
     summary,
     run({ scenario }, words) {
@@ -102,7 +102,7 @@ function emptyingVerb(name: string, content: number, summary: string): Verb<Volu
 export const ioVerbs: readonly Verb<VolumeSim>[] = [
   {
     name: "write",
-    forms: [
+    usages: [
       "VOLUME [at=0] [fill=aa] [count=1] [fua] [client=1] [via=NODE]",
       "VOLUME [at=0] [fill=aa] bytes=512 [fua] [client=1] [via=NODE]",
     ],
@@ -127,7 +127,7 @@ export const ioVerbs: readonly Verb<VolumeSim>[] = [
   emptyingVerb("trim", HOLE, "discard blocks, which then read as zeros"),
   {
     name: "read",
-    forms: ["VOLUME [at=0] [count=1] [client=1] [via=NODE]", "VOLUME [at=0] [count=1] from=NODE"],
+    usages: ["VOLUME [at=0] [count=1] [client=1] [via=NODE]", "VOLUME [at=0] [count=1] from=NODE"],
     example: "read v at=4096 count=2",
     summary: "read blocks through the owner; with from=, exactly what one mirror holds",
     run({ scenario }, words) {
@@ -150,7 +150,7 @@ export const ioVerbs: readonly Verb<VolumeSim>[] = [
   },
   {
     name: "map",
-    forms: ["VOLUME [at=0] [count=1] [client=1] [via=NODE]"],
+    usages: ["VOLUME [at=0] [count=1] [client=1] [via=NODE]"],
     example: "map v count=4",
     summary: "block status: which blocks hold data, zeros or a hole",
     run({ scenario }, words) {
@@ -165,7 +165,7 @@ export const ioVerbs: readonly Verb<VolumeSim>[] = [
   },
   {
     name: "flush",
-    forms: ["VOLUME [client=1] [via=NODE]"],
+    usages: ["VOLUME [client=1] [via=NODE]"],
     example: "flush v",
     summary: "wait until every answered write is durable on a write quorum of mirrors",
     run({ scenario }, words) {

@@ -129,7 +129,7 @@ const actions: Readonly<Record<string, Action>> = {
 
 export const mirrorVerb: Verb<VolumeSim> = {
   name: "mirror",
-  forms: [
+  usages: [
     "NODE kill|start",
     "NODE pause|cut|lose-acks|full|resume",
     "NODE room 1M",

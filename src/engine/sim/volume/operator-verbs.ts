@@ -101,7 +101,7 @@ function awaited(
 export const operatorVerbs: readonly Verb<VolumeSim>[] = [
   {
     name: "volume create",
-    forms: [`NAME [size=64M] ${PLACED_FORM}`],
+    usages: [`NAME [size=64M] ${PLACED_FORM}`],
     example: "volume create w size=16M answer=durable",
     summary: "create a volume and wait for its first owner",
     run({ scenario }, words) {
@@ -114,7 +114,7 @@ export const operatorVerbs: readonly Verb<VolumeSim>[] = [
   },
   {
     name: "volume clone",
-    forms: [`VOLUME SNAPSHOT NAME ${PLACED_FORM}`],
+    usages: [`VOLUME SNAPSHOT NAME ${PLACED_FORM}`],
     example: "volume clone v:monday w",
     summary: "create a volume that starts as a snapshot of another; its reads are not checked",
     run({ scenario }, words) {
@@ -132,7 +132,7 @@ export const operatorVerbs: readonly Verb<VolumeSim>[] = [
   },
   {
     name: "volume flatten",
-    forms: ["VOLUME [start]"],
+    usages: ["VOLUME [start]"],
     example: "volume flatten v",
     summary: "copy what a clone still reads from its snapshot",
     run({ scenario }, words) {
@@ -149,7 +149,7 @@ export const operatorVerbs: readonly Verb<VolumeSim>[] = [
   },
   {
     name: "volume delete",
-    forms: ["VOLUME [--snapshots] [start]"],
+    usages: ["VOLUME [--snapshots] [start]"],
     example: "volume delete v --snapshots",
     summary: "delete a volume and all its data",
     run({ scenario }, words) {
@@ -170,7 +170,7 @@ export const operatorVerbs: readonly Verb<VolumeSim>[] = [
   },
   {
     name: "volume status",
-    forms: ["[VOLUME]"],
+    usages: ["[VOLUME]"],
     example: "volume status v",
     summary: "show a volume and its mirrors, as its newest owner sees them",
     isReading: true,
@@ -183,7 +183,7 @@ export const operatorVerbs: readonly Verb<VolumeSim>[] = [
   },
   {
     name: "owner",
-    forms: ["NODE [volume=NAME]"],
+    usages: ["NODE [volume=NAME]"],
     example: "owner b",
     summary: "make a node claim the next epoch, and wait until it serves clients",
     run({ scenario }, words) {
@@ -199,7 +199,7 @@ export const operatorVerbs: readonly Verb<VolumeSim>[] = [
   },
   {
     name: "resync",
-    forms: ["[VOLUME] [mirror=NODE]", "VOLUME [start]"],
+    usages: ["[VOLUME] [mirror=NODE]", "VOLUME [start]"],
     example: "resync v",
     summary: "retry the stale mirrors now, and wait up to 10 s until every mirror is clean",
     run({ scenario }, words) {
@@ -221,7 +221,7 @@ export const operatorVerbs: readonly Verb<VolumeSim>[] = [
   },
   {
     name: "diff",
-    forms: ["VOLUME NODE NODE"],
+    usages: ["VOLUME NODE NODE"],
     example: "diff v a b",
     summary: "compare the data of two mirrors",
     run({ scenario }, words) {
@@ -234,7 +234,7 @@ export const operatorVerbs: readonly Verb<VolumeSim>[] = [
   },
   {
     name: "verify",
-    forms: ["VOLUME|* [repair]"],
+    usages: ["VOLUME|* [repair]"],
     example: "verify v repair",
     summary: "compare the data of all clean mirrors; repair rewrites the damaged copies",
     run({ scenario }, words) {
@@ -251,7 +251,7 @@ export const operatorVerbs: readonly Verb<VolumeSim>[] = [
   },
   {
     name: "recover",
-    forms: ["VOLUME [start]"],
+    usages: ["VOLUME [start]"],
     example: "recover v",
     summary:
       "restart a suspended volume from the best mirror that answers; flushed writes may be lost",

@@ -47,7 +47,7 @@ function commandVerb(
 ): Verb<VolumeSim> {
   return {
     name: `snapshot ${name}`,
-    forms: ["VOLUME NAME [start]"],
+    usages: ["VOLUME NAME [start]"],
     example: `snapshot ${name} v monday`,
     summary,
     run({ scenario }, words) {
@@ -69,7 +69,7 @@ export const snapshotVerbs: readonly Verb<VolumeSim>[] = [
   commandVerb("take", "freeze the layer that is being written, and start a new one", takeSnapshot),
   {
     name: "snapshot read",
-    forms: ["VOLUME NAME [at=0] [count=1]"],
+    usages: ["VOLUME NAME [at=0] [count=1]"],
     example: "snapshot read v monday count=2",
     summary: "read blocks of a snapshot",
     run({ scenario }, words) {
@@ -89,7 +89,7 @@ export const snapshotVerbs: readonly Verb<VolumeSim>[] = [
   },
   {
     name: "snapshot list",
-    forms: ["VOLUME"],
+    usages: ["VOLUME"],
     example: "snapshot list v",
     summary: "list the snapshots of a volume, oldest first",
     isReading: true,
@@ -105,7 +105,7 @@ export const snapshotVerbs: readonly Verb<VolumeSim>[] = [
   commandVerb("delete", "delete a snapshot; the owner then merges its layer", deleteSnapshot),
   {
     name: "layers",
-    forms: ["[VOLUME]"],
+    usages: ["[VOLUME]"],
     example: "layers v",
     summary: "list the layers of a volume, newest first, with the blocks of data that each holds",
     run({ scenario }, words) {

@@ -113,7 +113,7 @@ function afterRoundTrip(scenario: ScriptedVolumes): string[] {
 export const txnVerbs: readonly Verb<VolumeSim>[] = [
   {
     name: "txns",
-    forms: ["[VOLUME]"],
+    usages: ["[VOLUME]"],
     example: "txns v",
     summary: "the transactions in the owner's window, and the state of each copy",
     isReading: true,
@@ -127,7 +127,7 @@ export const txnVerbs: readonly Verb<VolumeSim>[] = [
   },
   {
     name: "why",
-    forms: ["ID [volume=NAME]"],
+    usages: ["ID [volume=NAME]"],
     example: "why 1.1",
     summary:
       "explain what a transaction in the window waits for, or list what happened to an earlier one",
@@ -146,7 +146,7 @@ export const txnVerbs: readonly Verb<VolumeSim>[] = [
   },
   {
     name: "hold",
-    forms: ["ID [on NODE] [volume=NAME]"],
+    usages: ["ID [on NODE] [volume=NAME]"],
     example: "hold 1.1 on b",
     summary: "keep every copy of a transaction from reaching a mirror, or all mirrors",
     run({ scenario }, words) {
@@ -158,7 +158,7 @@ export const txnVerbs: readonly Verb<VolumeSim>[] = [
   },
   {
     name: "release",
-    forms: ["ID [on NODE] [volume=NAME]"],
+    usages: ["ID [on NODE] [volume=NAME]"],
     example: "release 1.1 on b",
     summary: "end the hold of a transaction, and deliver the copies that were held",
     run({ scenario }, words) {
@@ -182,7 +182,7 @@ export const txnVerbs: readonly Verb<VolumeSim>[] = [
   },
   {
     name: "drop",
-    forms: ["ID [on NODE] [volume=NAME]"],
+    usages: ["ID [on NODE] [volume=NAME]"],
     example: "drop 1.1 on b",
     summary: "lose the held copies of a transaction and end the hold, or else lose its next copy",
     run({ scenario }, words) {
@@ -198,7 +198,7 @@ export const txnVerbs: readonly Verb<VolumeSim>[] = [
   },
   {
     name: "corrupt",
-    forms: ["ID [on NODE] [volume=NAME]"],
+    usages: ["ID [on NODE] [volume=NAME]"],
     example: "corrupt 1.1 on b",
     summary: "flip a bit in the data of a transaction's next copy",
     run({ scenario }, words) {
@@ -210,7 +210,7 @@ export const txnVerbs: readonly Verb<VolumeSim>[] = [
   },
   {
     name: "resend",
-    forms: ["ID [on NODE] [volume=NAME]"],
+    usages: ["ID [on NODE] [volume=NAME]"],
     example: "resend 1.1 on b",
     summary: "make the owner send a transaction again now; this copy is not held",
     run({ scenario }, words) {

@@ -35,7 +35,7 @@ type FormPosition = { readonly buffered: Uint8Array; readonly offset: number };
 /** The first delimiter has no line break before it, so one is supplied. */
 const START: FormPosition = { buffered: CRLF, offset: 0 };
 
-export class Form {
+export class MultipartForm {
   /** The form's fields, by lower-case name. */
   readonly fields = new Map<string, string>();
   filename = "";
@@ -129,7 +129,7 @@ export class Form {
 }
 
 /** The file of a form whose fields have been read. */
-export function fileOf(form: Form, checks: FileChecks): Source {
+export function fileOf(form: MultipartForm, checks: FileChecks): Source {
   const { min, max, checksum } = checks;
   return {
     algorithm: checksum?.algorithm ?? null,

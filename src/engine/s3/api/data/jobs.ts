@@ -9,7 +9,7 @@ import type { Mover } from "../../chunks/transfer/mover.ts";
 import type { Span } from "../../chunks/transfer/reader.ts";
 import type { NewChunk } from "../../chunks/transfer/writer.ts";
 import type { Digest } from "../../metadata/schema.ts";
-import { Form, fileOf } from "../body/form.ts";
+import { fileOf, MultipartForm } from "../body/form.ts";
 import { digestInto, Payload, type Source } from "../body/payload.ts";
 import { S3Error } from "../errors.ts";
 import type { S3Request } from "../request.ts";
@@ -49,7 +49,7 @@ function sourceOf(path: DataPath, client: Client, plan: SourcePlan): Source {
   const request = { headers: plan.headers, read: (offset: number) => client.read(offset) };
   return plan.kind === "body"
     ? new Payload(request, plan.options)
-    : fileOf(new Form(request, plan), plan.checks);
+    : fileOf(new MultipartForm(request, plan), plan.checks);
 }
 
 /** Wraps the data of a copy as a source, which fails once the client has disconnected. */

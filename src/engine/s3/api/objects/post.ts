@@ -13,7 +13,7 @@ import type { AccessKey } from "../auth/keys.ts";
 import { signatureV2 } from "../auth/sigv2.ts";
 import { ALGORITHM, hmacHex, isSameSignature, parseAmzTime } from "../auth/sigv4.ts";
 import { checksumHeaders, checksumIn } from "../body/checksums.ts";
-import { Form, fileOf } from "../body/form.ts";
+import { fileOf, MultipartForm } from "../body/form.ts";
 import { leaf, parseXml, xmlResponse } from "../body/xml.ts";
 import { ANONYMOUS, BODY_BYTES_MAX, type Call } from "../call.ts";
 import { S3Error } from "../errors.ts";
@@ -132,7 +132,7 @@ function headersOf(fields: Fields): Map<string, string> {
 
 export async function postObject(call: Call): Promise<S3Response> {
   const { bucketName: bucket } = call;
-  const form = new Form(call.request);
+  const form = new MultipartForm(call.request);
   await form.readFields();
   const { fields } = form;
   const key = checkKey(required(fields, "key").replaceAll(/\$\{filename\}/g, () => form.filename));
