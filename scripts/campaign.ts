@@ -68,7 +68,7 @@ type Outcome = {
 };
 type Campaign = {
   readonly name: string;
-  readonly means: string;
+  readonly description: string;
   run(words: readonly string[]): Promise<Outcome>;
 };
 type Row = Readonly<Record<string, unknown>>;
@@ -76,7 +76,7 @@ type Row = Readonly<Record<string, unknown>>;
 const campaigns: readonly Campaign[] = [
   {
     name: "tests",
-    means: "the tests that are too slow for CI, with the tools that CI installs",
+    description: "the tests that are too slow for CI, with the tools that CI installs",
     async run() {
       const child = Bun.spawn([".ci/run", "campaign"], { stdio: ["ignore", "inherit", "inherit"] });
       return { isOk: (await child.exited) === 0, says: [] };
@@ -84,7 +84,7 @@ const campaigns: readonly Campaign[] = [
   },
   {
     name: "turns",
-    means: `requests at their limits hold no main thread for more than ${TURN_MS_MAX} ms`,
+    description: `requests at their limits hold no main thread for more than ${TURN_MS_MAX} ms`,
     async run() {
       const child = Bun.spawn(["bun", "scripts/run-tests.ts", "--tier", "campaign", "limits/"], {
         env: { ...process.env, TURN_MS_MAX: String(TURN_MS_MAX) },
@@ -95,22 +95,22 @@ const campaigns: readonly Campaign[] = [
   },
   {
     name: "merge-seeds",
-    means: `${SEEDS} seeds of the merge (or: merge-seeds N|A..B)`,
+    description: `${SEEDS} seeds of the merge (or: merge-seeds N|A..B)`,
     run: ([seeds]) => runSeeds("merge", seeds ?? String(SEEDS)),
   },
   {
     name: "merge-grid",
-    means: "a crash at every boundary of a merge, of the node and of the cluster",
+    description: "a crash at every boundary of a merge, of the node and of the cluster",
     run: mergeGrid,
   },
   {
     name: "merge-kill",
-    means: `${KILLS} kill -9 of real processes under load, in each process layout (or: merge-kill COUNT SEED LAYOUT)`,
+    description: `${KILLS} kill -9 of real processes under load, in each process layout (or: merge-kill COUNT SEED LAYOUT)`,
     run: mergeKill,
   },
   {
     name: "leader-restart",
-    means: "20 planned restarts of the leader under load (or: leader-restart COUNT)",
+    description: "20 planned restarts of the leader under load (or: leader-restart COUNT)",
     async run([count = "20"]) {
       const pausesMs = (await runLeaderRestarts(Number(count))).sort((a, b) => a - b);
       const [medianMs = 0, longestMs = 0] = [pausesMs[pausesMs.length >> 1], pausesMs.at(-1)];
@@ -120,7 +120,7 @@ const campaigns: readonly Campaign[] = [
   },
   {
     name: "upgrade",
-    means:
+    description:
       "the manual's rolling upgrade under load, there and back and there, and its finalizing: upgrade EARLIER-BINARY",
     async run([earlier]) {
       if (earlier === undefined)
@@ -130,17 +130,17 @@ const campaigns: readonly Campaign[] = [
   },
   {
     name: "promotion-seeds",
-    means: "1000 seeds of promotion (or: promotion-seeds N|A..B)",
+    description: "1000 seeds of promotion (or: promotion-seeds N|A..B)",
     run: ([seeds]) => runSeeds("promotion", seeds ?? "1000"),
   },
   {
     name: "witness-seeds",
-    means: "1000 seeds of outside witnesses (or: witness-seeds N|A..B)",
+    description: "1000 seeds of outside witnesses (or: witness-seeds N|A..B)",
     run: ([seeds]) => runSeeds("witness", seeds ?? "1000"),
   },
   {
     name: "promotion-kill",
-    means:
+    description:
       "20 promotions of real nodes under load, with kill -9, and a failover (or: promotion-kill COUNT)",
     run: ([count]) =>
       outcomeOf(
@@ -151,57 +151,58 @@ const campaigns: readonly Campaign[] = [
   },
   {
     name: "sync-seeds",
-    means: `${SYNC_SEEDS} seeds of the replicated store (or: sync-seeds N|A..B)`,
+    description: `${SYNC_SEEDS} seeds of the replicated store (or: sync-seeds N|A..B)`,
     run: ([seeds]) => runSeeds("sync", seeds ?? String(SYNC_SEEDS)),
   },
   {
     name: "founding-seeds",
-    means: "1000 seeds of founding a cluster and replacing its disks (or: founding-seeds N|A..B)",
+    description:
+      "1000 seeds of founding a cluster and replacing its disks (or: founding-seeds N|A..B)",
     run: ([seeds]) => runSeeds("founding", seeds ?? "1000"),
   },
   {
     name: "slow-seeds",
-    means: "1000 seeds in which a slow or stuck part stays (or: slow-seeds N|A..B)",
+    description: "1000 seeds in which a slow or stuck part stays (or: slow-seeds N|A..B)",
     run: ([seeds]) => runSeeds("slow", seeds ?? "1000"),
   },
   {
     name: "expiry-seeds",
-    means: "1000 seeds of S3's expiry with one wrong clock (or: expiry-seeds N|A..B)",
+    description: "1000 seeds of S3's expiry with one wrong clock (or: expiry-seeds N|A..B)",
     run: ([seeds]) => runSeeds("expiry", seeds ?? "1000"),
   },
   {
     name: "audit-seeds",
-    means: "1000 seeds of an audited bucket (or: audit-seeds N|A..B)",
+    description: "1000 seeds of an audited bucket (or: audit-seeds N|A..B)",
     run: ([seeds]) => runSeeds("audit", seeds ?? "1000"),
   },
   {
     name: "audit-speed",
-    means: "PUTs to an audited and a plain bucket, and the times of proofs and audits",
+    description: "PUTs to an audited and a plain bucket, and the times of proofs and audits",
     run: () => outcomeOf(auditSpeed()),
   },
   {
     name: "snapshot-seeds",
-    means: "1000 seeds of snapshots and clones (or: snapshot-seeds N|A..B)",
+    description: "1000 seeds of snapshots and clones (or: snapshot-seeds N|A..B)",
     run: ([seeds]) => runSeeds("snapshot", seeds ?? "1000"),
   },
   {
     name: "attach-seeds",
-    means: "1000 seeds with a client of volume attach (or: attach-seeds N|A..B)",
+    description: "1000 seeds with a client of volume attach (or: attach-seeds N|A..B)",
     run: ([seeds]) => runSeeds("attach", seeds ?? "1000"),
   },
   {
     name: "node-seeds",
-    means: "1000 seeds of whole nodes with every service (or: node-seeds N|A..B)",
+    description: "1000 seeds of whole nodes with every service (or: node-seeds N|A..B)",
     run: ([seeds]) => runSeeds("node", seeds ?? "1000"),
   },
   {
     name: "sync-kill",
-    means: `${SYNC_KILLS} kill -9 at the steps of a synchronisation (or: sync-kill COUNT SEED)`,
+    description: `${SYNC_KILLS} kill -9 at the steps of a synchronisation (or: sync-kill COUNT SEED)`,
     run: syncKill,
   },
   {
     name: "flips",
-    means: `${FLIPS} flipped bits in the store, log and journal of a stopped node, and a quarter as many in its mirror (or: flips COUNT SEED PART)`,
+    description: `${FLIPS} flipped bits in the store, log and journal of a stopped node, and a quarter as many in its mirror (or: flips COUNT SEED PART)`,
     run: ([count, seed, part]) =>
       flipCampaign(BINARY, {
         count: Number(count ?? FLIPS),
@@ -211,12 +212,12 @@ const campaigns: readonly Campaign[] = [
   },
   {
     name: "sync-trim",
-    means: `an hour of virtual time, and ${TRIM_MINUTES} minutes of real processes (or: sync-trim MINUTES), with nodes away in turn`,
+    description: `an hour of virtual time, and ${TRIM_MINUTES} minutes of real processes (or: sync-trim MINUTES), with nodes away in turn`,
     run: syncTrim,
   },
   {
     name: "s3-scale",
-    means:
+    description:
       "what a restart, a return and an idle hour touch with 100,000 and a million objects (or: s3-scale COUNT MINUTES)",
     run: ([count = "1000000", minutes = "60"]) => runScale(Number(count), Number(minutes)),
   },
@@ -225,42 +226,43 @@ const campaigns: readonly Campaign[] = [
   ...labCampaigns(outcomeOf),
   {
     name: "arm64",
-    means:
+    description:
       "a linux-arm64 node under QEMU serves KV, S3, NBD and the log; needs qemu-user and libstdc++6-arm64-cross",
     run: () => outcomeOf(runArm64()),
   },
   {
     name: "s3-load",
-    means:
+    description:
       "60 s of PUTs and GETs from 48 clients, which must cause no election (or: s3-load SECONDS)",
     run: s3Load,
   },
   {
     name: "rehearsals",
-    means:
+    description:
       "30 drawn plans, rehearsed and then done on real nodes (or: rehearsals COUNT [FIRST-SEED])",
     run: ([count, first]) => plansCampaign(Number(count ?? 30), Number(first ?? 1)),
   },
   {
     name: "repl-travel",
-    means: "100 random sessions of each kind, with checkpoints and without (or: repl-travel COUNT)",
+    description:
+      "100 random sessions of each kind, with checkpoints and without (or: repl-travel COUNT)",
     run: async ([count]) => travelCampaign(Number(count ?? 100)),
   },
   {
     name: "repl-undo",
-    means: "the CPU time of undo after 20, 200 and 2,000 commands (or: repl-undo COUNT…)",
+    description: "the CPU time of undo after 20, 200 and 2,000 commands (or: repl-undo COUNT…)",
     run: async (counts) =>
       undoCampaign(counts.length === 0 ? [20, 200, 2_000] : counts.map(Number)),
   },
   {
     name: "lanes",
-    means:
+    description:
       "the CPU time of requests, and the main threads' share ([LOADS=PATTERN] lanes [ROUNDS] [BINARY])",
     run: ([rounds, ...others]) => outcomeOf(runLanes(Number(rounds ?? 8), others)),
   },
   {
     name: "s3-speed",
-    means:
+    description:
       "PUT and GET rates, flushes, memory and KV latency in alternating rounds (s3-speed [ROUNDS] [BINARY] [minio])",
     run: ([rounds, ...others]) =>
       outcomeOf(
@@ -271,30 +273,31 @@ const campaigns: readonly Campaign[] = [
   },
   {
     name: "publish-minio",
-    means: "a log of 70,000 entries published to MinIO and verified, which wants Go and minio",
+    description:
+      "a log of 70,000 entries published to MinIO and verified, which wants Go and minio",
     run: runMinio,
   },
   {
     name: "merge-bench",
-    means:
+    description:
       "three rounds of 500,000 entries beside Tessera, which wants Go (or: merge-bench --entries N …)",
     run: (options) => mergeBench(options),
   },
   {
     name: "sync-bench",
-    means:
+    description:
       "a node copies 200,000 values while clients write, five rounds (or: sync-bench --rounds N …)",
     run: syncBench,
   },
   {
     name: "kv-bench",
-    means:
+    description:
       "puts and reads of the replicated store beside etcd, which wants Go (or: kv-bench --lean --rounds N …)",
     run: kvBench,
   },
   {
     name: "compare",
-    means:
+    description:
       "the main loads beside Tessera, etcd, qemu and MinIO; writes the table and chart of docs/performance.md (compare [ROUNDS])",
     run: ([rounds = "3"]) => besideEtcd((etcd) => outcomeOf(compare(etcd, rounds))),
   },
@@ -304,7 +307,8 @@ const campaigns: readonly Campaign[] = [
 const [name = "list", ...words] = process.argv.slice(2);
 const campaign = campaigns.find((each) => each.name === name);
 if (name === "list")
-  for (const each of campaigns) process.stdout.write(`${each.name.padEnd(15)} ${each.means}\n`);
+  for (const each of campaigns)
+    process.stdout.write(`${each.name.padEnd(15)} ${each.description}\n`);
 else if (campaign === undefined) {
   process.stderr.write(`no campaign is called ${name}: \`npm run campaign -- list\` names them\n`);
   process.exitCode = 2;

@@ -52,7 +52,7 @@ function indexPage(groups: ReadonlyMap<string, readonly CommandSpec[]>): string 
     "## Exit status",
     table(
       ["Status", "Meaning"],
-      EXIT_STATUS.map(([status, means]) => [String(status), means]),
+      EXIT_STATUS.map(([status, description]) => [String(status), description]),
     ),
   );
 }
@@ -67,7 +67,7 @@ function groupPage(group: string, members: readonly CommandSpec[]): string {
 
 function commandSection(spec: CommandSpec): string[] {
   const rows = [
-    ...spec.args.map((arg) => [code(argUsage(arg)), prose(arg.means)]),
+    ...spec.args.map((arg) => [code(argUsage(arg)), prose(arg.description)]),
     ...spec.options.map(optionRow),
   ];
   return [
@@ -82,12 +82,12 @@ function commandSection(spec: CommandSpec): string[] {
 }
 
 function errorPage(): string {
-  const rows = Object.entries(errorTable).map(([name, { exit, http, retryable, means }]) => [
+  const rows = Object.entries(errorTable).map(([name, { exit, http, retryable, description }]) => [
     code(name),
     String(exit),
     String(http),
     retryable ? "yes" : "",
-    prose(means),
+    prose(description),
   ]);
   return page(
     "Errors",

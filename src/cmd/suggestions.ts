@@ -17,7 +17,10 @@ export async function suggest(slot: Slot, cluster: string | undefined): Promise<
   const { command, name, isOption } = slot;
   if (command === "explain" && name === "code") {
     const rows = Object.entries(errorTable);
-    return { candidates: rows.map(([value, { means }]) => ({ value, means })), files: false };
+    return {
+      candidates: rows.map(([value, { description }]) => ({ value, description })),
+      files: false,
+    };
   }
   if (command === "completion" && name === "shell") return offer(SHELLS, "shell", false);
   if (command === "repl" && name === "fixture")
@@ -25,7 +28,7 @@ export async function suggest(slot: Slot, cluster: string | undefined): Promise<
   if (command === "tour" && name === "name") {
     const tours = (await import("../repl/tours.ts")).allTours();
     return {
-      candidates: tours.map((tour) => ({ value: tour.name, means: tour.title })),
+      candidates: tours.map((tour) => ({ value: tour.name, description: tour.title })),
       files: false,
     };
   }
@@ -35,8 +38,8 @@ export async function suggest(slot: Slot, cluster: string | undefined): Promise<
   return null;
 }
 
-const offer = (values: readonly string[], means: string, files: boolean): Completion => ({
-  candidates: values.map((value) => ({ value, means })),
+const offer = (values: readonly string[], description: string, files: boolean): Completion => ({
+  candidates: values.map((value) => ({ value, description })),
   files,
 });
 

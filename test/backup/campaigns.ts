@@ -18,7 +18,11 @@ import { runBackupSpeed } from "./speed-run.ts";
 import { loseAndRestore } from "./whole-run.ts";
 
 type Outcome = { readonly isOk: boolean; readonly says: readonly string[] };
-type Campaign = { name: string; means: string; run(words: readonly string[]): Promise<Outcome> };
+type Campaign = {
+  name: string;
+  description: string;
+  run(words: readonly string[]): Promise<Outcome>;
+};
 
 const RESTORED = "five nodes were restored as three, with every key, entry, object and block";
 
@@ -69,35 +73,35 @@ export const backupCampaigns = (
 ): Campaign[] => [
   {
     name: "backup-model",
-    means:
+    description:
       "200 seeds of writes, recoveries, reverts and prunes, after which every backup is restored (or: backup-model FIRST LAST)",
     run: ([first, last = first ?? "200"]) => runModelSeeds(Number(first ?? 1), Number(last)),
   },
   {
     name: "backup-s3",
-    means:
+    description:
       "five nodes backed up under load to another Cairn, and restored as three (or, with minio: backup-s3 minio)",
     run: ([target]) => outcomeOf(target === "minio" ? toMinio() : toCairn()),
   },
   {
     name: "backup-locked",
-    means:
+    description:
       "create, prune, verify and restore with a MinIO bucket under Object Lock, each through 60 s of 503 (or: backup-locked SECONDS)",
     run: ([seconds = "60"]) => outcomeOf(toLockedBucket(Number(seconds))),
   },
   {
     name: "backup-killed",
-    means: "the nodes delete the snapshot of a backup that was killed",
+    description: "the nodes delete the snapshot of a backup that was killed",
     run: () => outcomeOf(killedBackup()),
   },
   {
     name: "backup-memory",
-    means: "the memory of two backups of a million objects (or: backup-memory COUNT)",
+    description: "the memory of two backups of a million objects (or: backup-memory COUNT)",
     run: ([count = "1000000"]) => runBackupMemory(Number(count)),
   },
   {
     name: "backup-speed",
-    means:
+    description:
       "full and incremental backups and a restore of 2 GiB beside restic (or: backup-speed MIB ROUNDS)",
     run: ([mebibytes = "2048", rounds = "3"]) => runBackupSpeed(Number(mebibytes), Number(rounds)),
   },

@@ -14,14 +14,14 @@ const specs = [
     ...base,
     name: "merge fetch",
     args: [],
-    options: [{ name: "storage", type: "string", means: "which" }],
+    options: [{ name: "storage", type: "string", description: "which" }],
   }),
   command({ ...base, name: "merge status", args: [], options: [] }),
   command({
     ...base,
     name: "log add",
-    args: [{ name: "file", many: true, means: "entries" }],
-    options: [{ name: "wait", short: "w", form: ["sequenced", "signed"], means: "until" }],
+    args: [{ name: "file", many: true, description: "entries" }],
+    options: [{ name: "wait", short: "w", form: ["sequenced", "signed"], description: "until" }],
   }),
   command({ ...base, name: "complete", hidden: true, args: [], options: [] }),
 ];

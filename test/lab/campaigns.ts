@@ -9,7 +9,11 @@ import { must } from "./lab.ts";
 import { type LabOptions, runInLab } from "./run-in-lab.ts";
 
 type Outcome = { readonly isOk: boolean; readonly says: readonly string[] };
-type Campaign = { name: string; means: string; run(words: readonly string[]): Promise<Outcome> };
+type Campaign = {
+  name: string;
+  description: string;
+  run(words: readonly string[]): Promise<Outcome>;
+};
 
 /** By default garbage stays for an hour, in which it could not be told from a leak. */
 const SOAK_SETTINGS = [
@@ -51,7 +55,7 @@ export function labCampaigns(
   return [
     {
       name: "bounds",
-      means:
+      description:
         "service, failover and store sync at each bound of slow parts, in a lab (or: bounds NAME…)",
       async run(names) {
         if (!names.every((name) => bounds.includes(name)))
@@ -67,7 +71,7 @@ export function labCampaigns(
     },
     {
       name: "soak",
-      means: "an hour of checked load on all services, in a lab (or: soak MINUTES)",
+      description: "an hour of checked load on all services, in a lab (or: soak MINUTES)",
       async run([minutes = "60"]) {
         if (!/^[1-9]\d*$/.test(minutes))
           return { isOk: false, says: [`${minutes} is not a number of minutes`] };
@@ -76,7 +80,7 @@ export function labCampaigns(
     },
     {
       name: "lab-upgrade",
-      means: "a rolling upgrade under checked load, in a lab: lab-upgrade EARLIER-BINARY",
+      description: "a rolling upgrade under checked load, in a lab: lab-upgrade EARLIER-BINARY",
       async run([binary]) {
         if (binary === undefined)
           return { isOk: false, says: ["name the earlier release's binary"] };
@@ -85,7 +89,7 @@ export function labCampaigns(
     },
     {
       name: "lab-postgres",
-      means:
+      description:
         "PostgreSQL on volume attach through restarts, a replaced node and a new authority, in a lab; needs what volume-postgres needs (or: lab-postgres BINARY)",
       run([binary]) {
         const options = { binary, settings: CLIENT_CERTIFICATES };
@@ -96,20 +100,20 @@ export function labCampaigns(
     },
     {
       name: "long-links",
-      means:
+      description:
         "how well transfers fill a long link, in a lab (or: long-links put|refill|resync|sync|thin…)",
       run: (names) =>
         outcomeOf(runInLab(join(import.meta.dir, "long-links-run.ts"), names).then(() => [])),
     },
     {
       name: "slow-figures",
-      means:
+      description:
         "failovers, large puts and a busy machine beside etcd, in a lab (or: slow-figures NAME…)",
       run: (names) => outcomeOf(runBesideEtcd(names)),
     },
     {
       name: "lab",
-      means:
+      description:
         "a bash or TypeScript file of yours, beside three machines with TLS: [CAIRN=BINARY] lab SCRIPT [ARGUMENT…]",
       async run([script, ...words]) {
         if (script === undefined) return { isOk: false, says: ["name the script"] };

@@ -31,28 +31,28 @@ const backupCreate = command({
     "Saves keys, the log and its key, objects, volumes and settings. Only what the target lacks is stored.\nThe passphrase comes from CAIRN_BACKUP_PASSPHRASE or a prompt. An s3: target takes its endpoint and key from AWS_ENDPOINT_URL, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.",
   args: [],
   options: [
-    { ...fromOption, name: "to", means: `where to store it: ${TARGET_FORMS}` },
+    { ...fromOption, name: "to", description: `where to store it: ${TARGET_FORMS}` },
     {
       name: "existing",
       type: "flag",
-      means: "fail if the target has no repository, instead of beginning one",
+      description: "fail if the target has no repository, instead of beginning one",
     },
     {
       name: "skip-volume",
       type: "string",
       value: "NAME",
       many: true,
-      means: "leave this volume out",
+      description: "leave this volume out",
     },
     {
       name: "allow-same-cluster",
       type: "flag",
-      means: "accept a target that is a bucket of this cluster",
+      description: "accept a target that is a bucket of this cluster",
     },
     {
       name: "full",
       type: "flag",
-      means: "read everything again, and report what the repository had wrong",
+      description: "read everything again, and report what the repository had wrong",
     },
   ],
   errors: [

@@ -18,7 +18,7 @@ export const fromOption = {
   name: "from",
   type: "string",
   value: "TARGET",
-  means: `where the backups are: ${TARGET_FORMS}`,
+  description: `where the backups are: ${TARGET_FORMS}`,
 } as const satisfies OptionSpec;
 
 export const TARGET_ERRORS = [

@@ -10,28 +10,33 @@ import { fromOption, openRepository, TARGET_ERRORS, targetIn } from "./options.t
 
 const options = [
   fromOption,
-  { name: "keep", type: "count", value: "N", means: "keep the N newest backups" },
+  { name: "keep", type: "count", value: "N", description: "keep the N newest backups" },
   {
     name: "keep-daily",
     type: "count",
     value: "N",
-    means: "keep the newest backup of each of the last N days that have one",
+    description: "keep the newest backup of each of the last N days that have one",
   },
-  { name: "keep-weekly", type: "count", value: "N", means: "the same for weeks, from Monday" },
-  { name: "keep-monthly", type: "count", value: "N", means: "the same for months" },
+  {
+    name: "keep-weekly",
+    type: "count",
+    value: "N",
+    description: "the same for weeks, from Monday",
+  },
+  { name: "keep-monthly", type: "count", value: "N", description: "the same for months" },
   {
     name: "drop",
     type: "string",
     value: "KIND:NAME",
     many: true,
-    means: "let the last copy of volume:NAME, bucket:NAME or store:keys go",
+    description: "let the last copy of volume:NAME, bucket:NAME or store:keys go",
   },
   {
     name: "drop-deleted",
     type: "flag",
-    means: "let the last copy of every deleted volume and bucket go",
+    description: "let the last copy of every deleted volume and bucket go",
   },
-  { name: "dry-run", type: "flag", means: "check and show the plan, but remove nothing" },
+  { name: "dry-run", type: "flag", description: "check and show the plan, but remove nothing" },
 ] as const;
 
 export const backupPrune = command({

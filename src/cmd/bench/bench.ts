@@ -40,13 +40,19 @@ const merge = command({
   summary: "Benchmark the log, from submit until every frontend has published",
   args: [],
   options: [
-    { name: "entries", type: "count", value: "N", default: "100000", means: "entries per round" },
+    {
+      name: "entries",
+      type: "count",
+      value: "N",
+      default: "100000",
+      description: "entries per round",
+    },
     {
       name: "bytes",
       type: "count",
       value: "N",
       default: "200",
-      means: "bytes per entry, at least 8",
+      description: "bytes per entry, at least 8",
     },
     { ...roundsOption, default: "4" },
     {
@@ -54,40 +60,40 @@ const merge = command({
       type: "count",
       value: "K",
       default: "2",
-      means: "how many of the two secondaries must verify an entry before it is signed",
+      description: "how many of the two secondaries must verify an entry before it is signed",
     },
     {
       name: "storagequorum",
       type: "count",
       value: "N",
       default: "1",
-      means:
+      description:
         "how many storage nodes must store an entry before its receipt; the compared program uses one",
     },
     {
       name: "receipts",
       type: ["batch", "entry"],
       default: "batch",
-      means: "ask for one receipt for each signed batch, or for each entry",
+      description: "ask for one receipt for each signed batch, or for each entry",
     },
     {
       name: "processes",
       type: LAYOUTS,
       default: DEFAULT_LAYOUT,
-      means: "the merge loop's process layout, as in `merge run`",
+      description: "the merge loop's process layout, as in `merge run`",
     },
     {
       name: "warm-up",
       type: "count",
       value: "N",
       default: String(WARM_UP_COUNT),
-      means: "entries to publish before timing starts, on both sides",
+      description: "entries to publish before timing starts, on both sides",
     },
     {
       name: "beside",
       type: "string",
       value: "CMD",
-      means:
+      description:
         "a program to compare with, in alternating rounds; it reads $BENCH_ENTRIES, $BENCH_WARM_UP, $BENCH_BYTES and $BENCH_COPIES",
     },
   ],
@@ -296,29 +302,29 @@ const kv = command({
       type: "count",
       value: "N",
       default: "3",
-      means: "how long to measure each of the four workloads, after a warm-up half as long",
+      description: "how long to measure each of the four workloads, after a warm-up half as long",
     },
-    { name: "bytes", type: "count", value: "N", default: "256", means: "bytes per value" },
+    { name: "bytes", type: "count", value: "N", default: "256", description: "bytes per value" },
     { ...roundsOption, default: "4" },
     {
       name: "kills",
       type: "count",
       value: "N",
       default: "0",
-      means: "how many times to kill the leader in the last round",
+      description: "how many times to kill the leader in the last round",
     },
     {
       name: "via",
       type: "string",
       value: "leader|spread",
       default: "leader",
-      means: "send all requests to the leader, or spread clients over the nodes",
+      description: "send all requests to the leader, or spread clients over the nodes",
     },
     {
       name: "beside",
       type: "string",
       value: "CMD",
-      means:
+      description:
         "a program that supplies the clients for both sides; it loads $BENCH_NODES, or its own store if that is empty",
     },
   ],
@@ -340,22 +346,22 @@ const sync = command({
       type: "count",
       value: "N",
       default: "200000",
-      means: "number of values in the store",
+      description: "number of values in the store",
     },
-    { name: "bytes", type: "count", value: "N", default: "1024", means: "bytes per value" },
+    { name: "bytes", type: "count", value: "N", default: "1024", description: "bytes per value" },
     { ...roundsOption, default: "1" },
     {
       name: "seconds",
       type: "count",
       value: "N",
       default: "5",
-      means: "how long to measure writes without a sync",
+      description: "how long to measure writes without a sync",
     },
     {
       name: "beside",
       type: "string",
       value: "CMD",
-      means:
+      description:
         "a program to compare with, which copies its own store; it reads $BENCH_KEYS, $BENCH_BYTES and $BENCH_SECONDS",
     },
   ],

@@ -25,5 +25,5 @@ export const roundsOption = {
   name: "rounds",
   type: "count",
   value: "N",
-  means: "rounds, each on a fresh cluster",
+  description: "rounds, each on a fresh cluster",
 } as const;

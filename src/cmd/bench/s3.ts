@@ -211,27 +211,39 @@ export const s3Bench = command({
   summary: "Measure PUT, GET and LIST on a private three-node cluster",
   args: [],
   options: [
-    { name: "sizes", type: "string", value: "LIST", default: "4K,1M,64M", means: "object sizes" },
+    {
+      name: "sizes",
+      type: "string",
+      value: "LIST",
+      default: "4K,1M,64M",
+      description: "object sizes",
+    },
     {
       name: "keys",
       type: "string",
       value: "LIST",
       default: "10000",
-      means: "numbers of keys in the bucket at which LIST is measured",
+      description: "numbers of keys in the bucket at which LIST is measured",
     },
-    { name: "clients", type: "count", value: "N", default: "16", means: "concurrent requests" },
+    {
+      name: "clients",
+      type: "count",
+      value: "N",
+      default: "16",
+      description: "concurrent requests",
+    },
     {
       name: "time",
       type: "duration",
       value: "TIME",
       default: "4s",
-      means: "duration of each load",
+      description: "duration of each load",
     },
     {
       name: "peer",
       type: "string",
       value: "URL,…",
-      means:
+      description:
         "also measure this S3 service, with the keys in AWS_*; it is left with a bench- bucket",
     },
   ],

@@ -33,33 +33,33 @@ export const benchVolume = command({
       type: "size",
       value: "SIZE",
       default: "512M",
-      means: "the range that is read and written, in whole MiB",
+      description: "the range that is read and written, in whole MiB",
     },
     {
       name: "seconds",
       type: "count",
       value: "N",
       default: "3",
-      means: "how long each workload runs",
+      description: "how long each workload runs",
     },
     { ...roundsOption, default: "1" },
     {
       name: "client",
       type: ["fio", "builtin"],
       value: "NAME",
-      means: "the load generator (default: fio if it is installed)",
+      description: "the load generator (default: fio if it is installed)",
     },
     {
       name: "uri",
       type: "string",
       value: "URI",
-      means: "measure only the rates of this NBD export instead; overwrites it",
+      description: "measure only the rates of this NBD export instead; overwrites it",
     },
     {
       name: "beside",
       type: "string",
       value: "CMD",
-      means:
+      description:
         "a program to compare with, in alternating rounds; it reads $BENCH_BYTES, $BENCH_SECONDS and $BENCH_CLIENT",
     },
   ],

@@ -12,7 +12,7 @@ import {
   type OptionSpec,
 } from "./spec.ts";
 
-export type Candidate = { readonly value: string; readonly means: string };
+export type Candidate = { readonly value: string; readonly description: string };
 export type Completion = {
   readonly candidates: readonly Candidate[];
   /** File names are also valid. */
@@ -125,14 +125,14 @@ function candidatesFor({ before, current, spec, declared, shown }: Cursor): Comp
   if (inline !== undefined) return valuesOf(command, inline, `--${inline.name}=`);
   if (current.startsWith("-"))
     return {
-      candidates: declared.map(({ name, means }) => ({ value: `--${name}`, means })),
+      candidates: declared.map(({ name, description }) => ({ value: `--${name}`, description })),
       files: false,
     };
   const help = before[0] === "help";
   const next = nextWords(help ? before.slice(1) : before, shown);
   if (before.length === 0)
     return {
-      candidates: [...next, { value: "help", means: "Show help on a command" }],
+      candidates: [...next, { value: "help", description: "Show help on a command" }],
       files: false,
     };
   if (spec === undefined || next.length > 0) return { candidates: next, files: false };
@@ -148,11 +148,15 @@ function candidatesFor({ before, current, spec, declared, shown }: Cursor): Comp
   };
 }
 
-function valuesOf(command: string, { name, type, means }: OptionSpec, prefix: string): Completion {
+function valuesOf(
+  command: string,
+  { name, type, description }: OptionSpec,
+  prefix: string,
+): Completion {
   if (type === "string")
     return { candidates: [], files: true, slot: { command, name, isOption: true, prefix } };
   if (typeof type === "string") return { candidates: [], files: false };
-  return { candidates: type.map((word) => ({ value: prefix + word, means })), files: false };
+  return { candidates: type.map((word) => ({ value: prefix + word, description })), files: false };
 }
 
 /** The words that continue a command's name, each once, with the summary where the name ends there. */
@@ -165,7 +169,7 @@ function nextWords(before: readonly string[], shown: readonly CommandSpec[]): Ca
     if (words.length === before.length + 1) found.set(word, summary);
     else if (!found.has(word)) found.set(word, `${word} commands`);
   }
-  return [...found].map(([value, means]) => ({ value, means }));
+  return [...found].map(([value, description]) => ({ value, description }));
 }
 
 /** The command that the shells call. The registry is passed in: this command is part of it. */
@@ -182,7 +186,7 @@ export const completeCommand = (
         name: "words",
         optional: true,
         many: true,
-        means: "the words typed so far, after --; the last one is to be completed",
+        description: "the words typed so far, after --; the last one is to be completed",
       },
     ],
     options: [],
@@ -195,7 +199,9 @@ export const completeCommand = (
         suggest,
         ctx.cluster,
       );
-      const lines = candidates.map(({ value, means }) => `${value}\t${means}\n`).join("");
+      const lines = candidates
+        .map(({ value, description }) => `${value}\t${description}\n`)
+        .join("");
       await ctx.answer({ candidates, files }, `${lines}:${files ? 0 : 4}\n`);
     },
   });

@@ -68,7 +68,7 @@ export const SHELLS: readonly string[] = [...SCRIPTS.keys()];
 export const completion = command({
   name: "completion",
   summary: "Print the completion script for a shell",
-  args: [{ name: "shell", means: "bash, zsh or fish" }],
+  args: [{ name: "shell", description: "bash, zsh or fish" }],
   options: [],
   errors: ["USAGE"],
   examples: [

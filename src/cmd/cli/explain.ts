@@ -11,14 +11,14 @@ const entries = Object.keys(errorTable).filter(isErrorCode);
 const rowOf = (code: ErrorCode): object => ({ code, ...errorTable[code] });
 
 function textOf(code: ErrorCode): string {
-  const { exit, http, s3, retryable, means, hint } = errorTable[code];
+  const { exit, http, s3, retryable, description, hint } = errorTable[code];
   const head = [
     `exit ${exit}`,
     `HTTP ${http}`,
     ...(s3 === null ? [] : [`S3 ${s3}`]),
     retryable ? "retryable" : "not retryable",
   ];
-  return `${code}: ${means}\n  ${head.join(", ")}\n  hint: ${hint}`;
+  return `${code}: ${description}\n  ${head.join(", ")}\n  hint: ${hint}`;
 }
 
 export const explain = command({
@@ -28,7 +28,7 @@ export const explain = command({
     {
       name: "code",
       optional: true,
-      means: "an error code such as STORE_FULL (default: list all)",
+      description: "an error code such as STORE_FULL (default: list all)",
     },
   ],
   options: [],
@@ -37,7 +37,11 @@ export const explain = command({
   async run(ctx) {
     const { code: typed } = ctx.args;
     if (typed === undefined) {
-      const rows = entries.map((code) => [code, errorTable[code].exit, errorTable[code].means]);
+      const rows = entries.map((code) => [
+        code,
+        errorTable[code].exit,
+        errorTable[code].description,
+      ]);
       return ctx.answer(entries.map(rowOf), formatTable([["CODE", "EXIT", "MEANS"], ...rows]));
     }
     const code = typed.toUpperCase();

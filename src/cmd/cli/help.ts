@@ -120,10 +120,10 @@ function groupLine(start: string, members: readonly CommandSpec[]): string {
 
 function commandHelp(spec: CommandSpec): string {
   const usage = `Usage: cairn ${commandUsage(spec)} [options]`;
-  const args = spec.args.map((arg) => [argUsage(arg), arg.means]);
+  const args = spec.args.map((arg) => [argUsage(arg), arg.description]);
   const codes = spec.errors
     .filter(isErrorCode)
-    .map((code) => [code, `exit ${errorTable[code].exit}`, errorTable[code].means]);
+    .map((code) => [code, `exit ${errorTable[code].exit}`, errorTable[code].description]);
   const parts = [
     `${spec.summary}.`,
     spec.details ?? null,
@@ -164,7 +164,9 @@ export function optionUsage({ name, short, type, value, many }: OptionSpec): str
 }
 
 export const optionMeaning = (option: OptionSpec): string =>
-  option.default === undefined ? option.means : `${option.means} (default ${option.default})`;
+  option.default === undefined
+    ? option.description
+    : `${option.description} (default ${option.default})`;
 
 /** Formats a command with its arguments, such as `log proof [entry]`. */
 export const commandUsage = (spec: CommandSpec): string =>

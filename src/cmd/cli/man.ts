@@ -40,9 +40,9 @@ export function manPage(specs: readonly CommandSpec[]): string {
     ".SH COMMANDS",
     ...specs.filter((spec) => spec.hidden !== true).flatMap(commandSection),
     '.SH "EXIT STATUS"',
-    ...EXIT_STATUS.flatMap(([status, means]) => item(String(status), means)),
+    ...EXIT_STATUS.flatMap(([status, description]) => item(String(status), description)),
     ".SH ENVIRONMENT",
-    ...ENVIRONMENT.flatMap(([name, means]) => item(name, means)),
+    ...ENVIRONMENT.flatMap(([name, description]) => item(name, description)),
     "",
   ].join("\n");
 }
@@ -52,7 +52,7 @@ function commandSection(spec: CommandSpec): string[] {
     `.SS "cairn ${escaped(commandUsage(spec))}"`,
     escaped(`${spec.summary}.`),
     ...(spec.details === undefined ? [] : [".PP", escaped(spec.details)]),
-    ...spec.args.flatMap((arg) => item(argUsage(arg), arg.means)),
+    ...spec.args.flatMap((arg) => item(argUsage(arg), arg.description)),
     ...spec.options.flatMap(optionItem),
     ...spec.examples.flatMap((example) => [".PP", escaped(`$ ${example}`)]),
   ];

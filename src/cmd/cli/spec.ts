@@ -30,7 +30,7 @@ export type OptionSpec = {
   readonly mayBeZero?: true;
   /** A duration that sets no timer, and so has no maximum. */
   readonly isAge?: true;
-  readonly means: string;
+  readonly description: string;
 };
 
 export const variableOf = ({ name }: Pick<OptionSpec, "name">): string =>
@@ -40,7 +40,7 @@ export type ArgSpec = {
   readonly name: string;
   readonly optional?: true;
   readonly many?: true;
-  readonly means: string;
+  readonly description: string;
 };
 
 type Value<Form extends OptionType> = Form extends "flag"
@@ -137,22 +137,26 @@ export function command<const O extends readonly OptionSpec[], const A extends r
 
 /** The options that every command accepts. */
 export const commonOptions: readonly OptionSpec[] = [
-  { name: "json", type: "flag", means: "print results and errors as JSON, one object per line" },
+  {
+    name: "json",
+    type: "flag",
+    description: "print results and errors as JSON, one object per line",
+  },
   {
     name: "cluster",
     type: "string",
     value: "DIR|FILE|URL,…",
-    means: "the cluster to use (default: CAIRN_CLUSTER, then the newest running `up`)",
+    description: "the cluster to use (default: CAIRN_CLUSTER, then the newest running `up`)",
   },
   {
     name: "timeout",
     type: "duration",
     value: "TIME",
     default: "10s",
-    means: "give up after this long",
+    description: "give up after this long",
   },
-  { name: "yes", type: "flag", means: "do not ask for confirmation" },
-  { name: "help", short: "h", type: "flag", means: "show this help" },
+  { name: "yes", type: "flag", description: "do not ask for confirmation" },
+  { name: "help", short: "h", type: "flag", description: "show this help" },
 ];
 
 /** The common options of one command, without those that it overrides. */

@@ -57,12 +57,12 @@ export const demo = command({
       name: "pem",
       type: "string",
       value: "FILE",
-      means: "log the certificates in this file instead of this machine's CA certificates",
+      description: "log the certificates in this file instead of this machine's CA certificates",
     },
     {
       name: "no-repl",
       type: "flag",
-      means: "exit at the end instead of starting the REPL (on a terminal)",
+      description: "exit at the end instead of starting the REPL (on a terminal)",
     },
   ],
   errors: [

@@ -30,17 +30,17 @@ const errors = [
   "TIMEOUT",
   "NOT_FOUND",
 ] as const;
-const keyArg = { name: "key", means: "up to 1,000 bytes" } as const;
+const keyArg = { name: "key", description: "up to 1,000 bytes" } as const;
 const localOption = {
   name: "local",
   type: "flag",
-  means: "read the local state of the first node that answers, which may be stale",
+  description: "read the local state of the first node that answers, which may be stale",
 } as const;
 const ifVersionOption = {
   name: "if-version",
   type: "count",
   value: "V",
-  means: "only if the key has this version, as shown by `kv get --json`",
+  description: "only if the key has this version, as shown by `kv get --json`",
 } as const;
 
 type Asked = Pick<Context, "cluster" | "timeoutMs">;
@@ -108,18 +108,23 @@ const put = command({
     {
       name: "value",
       optional: true,
-      means: "the value, up to 1 MiB (default: read stdin)",
+      description: "the value, up to 1 MiB (default: read stdin)",
     },
   ],
   options: [
     ifVersionOption,
-    { name: "if-absent", type: "flag", means: "only if the key does not exist" },
-    { name: "if-value", type: "string", value: "VALUE", means: "only if the key has this value" },
+    { name: "if-absent", type: "flag", description: "only if the key does not exist" },
+    {
+      name: "if-value",
+      type: "string",
+      value: "VALUE",
+      description: "only if the key has this value",
+    },
     {
       name: "ttl",
       type: "duration",
       value: "TIME",
-      means: "delete the key after this time, at least 2s, unless it is written again",
+      description: "delete the key after this time, at least 2s, unless it is written again",
     },
   ],
   errors: [...errors, "KV_CONDITION", "HTTP_BODY_TOO_LARGE"],
@@ -168,18 +173,23 @@ const cas = command({
     {
       name: "value",
       optional: true,
-      means: "the new value, up to 1 MiB (default: read stdin)",
+      description: "the new value, up to 1 MiB (default: read stdin)",
     },
   ],
   options: [
-    { name: "expect", type: "string", value: "VALUE", means: "the value that the key must have" },
+    {
+      name: "expect",
+      type: "string",
+      value: "VALUE",
+      description: "the value that the key must have",
+    },
     {
       name: "expect-version",
       type: "count",
       value: "V",
-      means: "the version that the key must have",
+      description: "the version that the key must have",
     },
-    { name: "expect-absent", type: "flag", means: "the key must not exist" },
+    { name: "expect-absent", type: "flag", description: "the key must not exist" },
   ],
   errors: [...errors, "KV_CONDITION", "HTTP_BODY_TOO_LARGE"],
   examples: [
@@ -271,7 +281,7 @@ const remove = command({
     {
       name: "prefix",
       type: "flag",
-      means: "delete every key that begins with KEY, and print how many",
+      description: "delete every key that begins with KEY, and print how many",
     },
   ],
   errors: [...errors, "KV_CONDITION", "NEEDS_ANSWER"],
@@ -319,20 +329,20 @@ const scan = command({
   spellings: ["kv scan"],
   summary: "List keys with their versions and values, in key order",
   details: `${CELLS_TOLD}\n--timeout applies to each page of ${PAGE_COUNT} keys, so a long scan may take longer.\n${WATCH_TOLD}`,
-  args: [{ name: "prefix", optional: true, means: "only keys with this prefix" }],
+  args: [{ name: "prefix", optional: true, description: "only keys with this prefix" }],
   options: [
     {
       name: "after",
       type: "string",
       value: "KEY",
-      means: "start after this key, written as an earlier scan printed it",
+      description: "start after this key, written as an earlier scan printed it",
     },
-    { name: "limit", type: "count", value: "N", means: "list at most N keys (default: all)" },
-    { name: "keys-only", type: "flag", means: "print only the keys" },
+    { name: "limit", type: "count", value: "N", description: "list at most N keys (default: all)" },
+    { name: "keys-only", type: "flag", description: "print only the keys" },
     {
       name: "read-version",
       type: "flag",
-      means: "first print the version at which the first page was read",
+      description: "first print the version at which the first page was read",
     },
     localOption,
   ],

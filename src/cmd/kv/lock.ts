@@ -180,8 +180,8 @@ export const lock = command({
   details: `The command gets CAIRN_FENCE, a number that is higher for each later holder. The exit status is the command's. If the lock cannot be renewed, the command gets SIGTERM and then SIGKILL before the lock can pass on. So does everything that it started, also when the command itself has ended.\n${UPGRADE_TOLD}`,
   finishesUnread: true,
   args: [
-    { name: "name", means: "the lock, whose keys have the prefix NAME/" },
-    { name: "command", many: true, means: "the program and its arguments, after --" },
+    { name: "name", description: "the lock, whose keys have the prefix NAME/" },
+    { name: "command", many: true, description: "the program and its arguments, after --" },
   ],
   options: [
     {
@@ -189,14 +189,14 @@ export const lock = command({
       type: "duration",
       value: "TIME",
       default: "10s",
-      means: "how long the lock outlives a holder that dies",
+      description: "how long the lock outlives a holder that dies",
     },
     {
       name: "wait",
       type: "duration",
       value: "TIME",
       mayBeZero: true,
-      means: "give up if the lock is not free within this time (default: wait for ever)",
+      description: "give up if the lock is not free within this time (default: wait for ever)",
     },
   ],
   errors: [...ETCD_ERRORS, "KV_LOCK_LOST", "NOT_FOUND", "BAD_OPTION"],

@@ -35,7 +35,7 @@ const create = command({
     {
       name: "name",
       optional: true,
-      means:
+      description:
         "letters, digits, dots and dashes, or any common name of a certificate (default: a random name)",
     },
   ],
@@ -45,12 +45,12 @@ const create = command({
       type: "string",
       many: true,
       value: "GRANT",
-      means: "kv:KEY:RIGHTS or kv:PREFIX*:RIGHTS, where RIGHTS is r or rw",
+      description: "kv:KEY:RIGHTS or kv:PREFIX*:RIGHTS, where RIGHTS is r or rw",
     },
     {
       name: "certificate",
       type: "flag",
-      means:
+      description:
         "make no secret: on the etcd port, a client certificate with this common name has the grants",
     },
   ],
@@ -94,7 +94,7 @@ const revoke = command({
   name: "token delete",
   spellings: ["token revoke"],
   summary: "Revoke a token, and end its watches",
-  args: [{ name: "name", means: "as `token list` shows it" }],
+  args: [{ name: "name", description: "as `token list` shows it" }],
   options: [],
   errors: [...ETCD_ERRORS, "NOT_FOUND"],
   examples: ["cairn token delete shop"],
@@ -110,8 +110,8 @@ const rotate = command({
   summary: "Give a token a new secret, and print it once",
   details:
     "Both secrets work, with the same grants and leases, until --finish ends the former one. Before that, another rotation replaces the new secret.",
-  args: [{ name: "name", means: "as `token list` shows it" }],
-  options: [{ name: "finish", type: "flag", means: "end the former secret and its watches" }],
+  args: [{ name: "name", description: "as `token list` shows it" }],
+  options: [{ name: "finish", type: "flag", description: "end the former secret and its watches" }],
   errors: [...ETCD_ERRORS, "NOT_FOUND", "KV_CONDITION"],
   examples: ["cairn token rotate shop", "cairn token rotate shop --finish"],
   async run(ctx) {

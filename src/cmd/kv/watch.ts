@@ -29,15 +29,16 @@ export const kvWatch = command({
   name: "kv watch",
   summary: "Stream changes to keys until interrupted",
   details: `${CELLS_TOLD}\n--timeout is how long to keep trying while no node answers. The wait for a change has no limit.\nTo continue from a scan, pass the version from \`kv list --read-version\` to --from.`,
-  args: [{ name: "prefix", optional: true, means: "only keys with this prefix" }],
+  args: [{ name: "prefix", optional: true, description: "only keys with this prefix" }],
   options: [
     {
       name: "from",
       type: "count",
       value: "V",
-      means: "stream all changes after version V, which must exist (default: the current version)",
+      description:
+        "stream all changes after version V, which must exist (default: the current version)",
     },
-    { name: "limit", type: "count", value: "N", means: "exit after N changes" },
+    { name: "limit", type: "count", value: "N", description: "exit after N changes" },
   ],
   errors: ["SYNC_TRIMMED", "PAXOS_NO_QUORUM", "NOT_READY", "UNAVAILABLE", "TIMEOUT", "NOT_FOUND"],
   examples: ["cairn kv watch users/", "cairn kv watch --from 120 --limit 1 --json"],

@@ -36,37 +36,38 @@ export const logAdd = command({
   name: "log add",
   finishesUnread: true,
   summary: "Add entries to the log and print their receipts",
-  args: [{ name: "file", many: true, means: "files, or - for stdin; each is one entry" }],
+  args: [{ name: "file", many: true, description: "files, or - for stdin; each is one entry" }],
   options: [
     {
       name: "lines",
       type: "flag",
-      means: "add each line as an entry, without its LF or CRLF",
+      description: "add each line as an entry, without its LF or CRLF",
     },
-    { name: "pem", type: "flag", means: "add each certificate as an entry, in DER" },
+    { name: "pem", type: "flag", description: "add each certificate as an entry, in DER" },
     {
       name: "bundle",
       type: "flag",
-      means: "read an entry bundle: each entry is preceded by a two-byte length",
+      description: "read an entry bundle: each entry is preceded by a two-byte length",
     },
     {
       name: "wait",
       type: ["sequenced", "signed"],
       value: "sequenced|signed",
-      means: "wait until each entry has its index, or its proof in a signed head",
+      description: "wait until each entry has its index, or its proof in a signed head",
     },
     {
       name: "proof-dir",
       type: "string",
       value: "DIR",
-      means: "write each entry's HASH.tlog-proof to DIR; implies waiting until signed",
+      description: "write each entry's HASH.tlog-proof to DIR; implies waiting until signed",
     },
     logOption,
     {
       name: "timeout",
       type: "duration",
       value: "TIME",
-      means: "give up on a batch after this long (default: 10s for its receipts, 1m for --wait)",
+      description:
+        "give up on a batch after this long (default: 10s for its receipts, 1m for --wait)",
     },
   ],
   errors: [

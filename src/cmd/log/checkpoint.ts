@@ -18,7 +18,7 @@ export const logCheckpoint = command({
       name: "size",
       type: "count",
       value: "N",
-      means: "the head of this size instead of the newest",
+      description: "the head of this size instead of the newest",
     },
     logOption,
   ],

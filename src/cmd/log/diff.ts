@@ -20,11 +20,11 @@ export const logDiff = command({
   name: "log diff",
   summary: "Print the entries between two log sizes and prove their consistency",
   args: [
-    { name: "from", means: "the smaller size" },
-    { name: "to", optional: true, means: "the larger size (default: the signed size)" },
+    { name: "from", description: "the smaller size" },
+    { name: "to", optional: true, description: "the larger size (default: the signed size)" },
   ],
   options: [
-    { name: "text", type: "flag", means: "decode certificates, JSON and other text" },
+    { name: "text", type: "flag", description: "decode certificates, JSON and other text" },
     logOption,
   ],
   errors: [

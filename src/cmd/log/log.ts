@@ -29,7 +29,7 @@ const logInit = command({
     {
       name: "wait",
       type: "flag",
-      means: "ignored: init always waits",
+      description: "ignored: init always waits",
     },
     logOption,
   ],

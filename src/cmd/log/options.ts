@@ -8,12 +8,12 @@ export const logOption = {
   type: "string",
   value: "NAME",
   default: "main",
-  means: "the log; a cluster has only one",
+  description: "the log; a cluster has only one",
 } as const satisfies OptionSpec;
 
 export const dirOption = {
   name: "dir",
   type: "string",
   value: "DIR",
-  means: "the primary's directory (default: found through the cluster)",
+  description: "the primary's directory (default: found through the cluster)",
 } as const satisfies OptionSpec;

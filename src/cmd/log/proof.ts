@@ -37,7 +37,7 @@ export const logProof = command({
     {
       name: "entry",
       optional: true,
-      means: "an index, a leaf hash in hex, or the file that was added",
+      description: "an index, a leaf hash in hex, or the file that was added",
     },
   ],
   options: [
@@ -45,20 +45,20 @@ export const logProof = command({
       name: "size",
       type: "count",
       value: "N",
-      means: "use the published head of this size instead of the newest",
+      description: "use the published head of this size instead of the newest",
     },
     {
       name: "against",
       type: "count",
       value: "N",
-      means: "prove that the head extends the first N entries",
+      description: "prove that the head extends the first N entries",
     },
     {
       name: "output",
       short: "o",
       type: "string",
       value: "FILE",
-      means: "write the proof to FILE instead of stdout",
+      description: "write the proof to FILE instead of stdout",
     },
     logOption,
   ],

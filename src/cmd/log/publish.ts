@@ -18,18 +18,18 @@ export const logPublish = command({
   summary: "Copy the log to a directory or an S3 bucket, as static files",
   details:
     "S3 needs AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and takes AWS_REGION and AWS_SESSION_TOKEN.\n--timeout applies to each file. To keep a target current, list it in `[merge] publish`.",
-  args: [{ name: "target", means: TARGET_FORMS }],
+  args: [{ name: "target", description: TARGET_FORMS }],
   options: [
     {
       name: "endpoint",
       type: "string",
       value: "URL",
-      means: "the S3 service (default: AWS_ENDPOINT_URL or S3_ENDPOINT)",
+      description: "the S3 service (default: AWS_ENDPOINT_URL or S3_ENDPOINT)",
     },
     {
       name: "new-only",
       type: "flag",
-      means: "do not compare the files that the target's checkpoint already covers",
+      description: "do not compare the files that the target's checkpoint already covers",
     },
     logOption,
   ],

@@ -23,13 +23,14 @@ export const logScrub = command({
   summary: "Check each node's copy of the log for damage, and repair it",
   details:
     "A node reads every row of its log and proves every entry and tile against the signed root. It repairs what it finds in any case; --repair waits for that. Exits with 7 if damage was found, or with --repair if damage remains, and with 6 if a node did not answer.",
-  args: [{ name: "node", optional: true, means: "the node to scrub (default: all)" }],
+  args: [{ name: "node", optional: true, description: "the node to scrub (default: all)" }],
   options: [
-    { name: "repair", type: "flag", means: "repair the damage from the other nodes" },
+    { name: "repair", type: "flag", description: "repair the damage from the other nodes" },
     {
       name: "rebuild",
       type: "flag",
-      means: "replace the node's whole log with a copy from the others, even if some are down",
+      description:
+        "replace the node's whole log with a copy from the others, even if some are down",
     },
     logOption,
   ],

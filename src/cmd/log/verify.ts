@@ -48,41 +48,47 @@ const options = [
     name: "vkey",
     type: "string",
     value: "VKEY",
-    means: "the log's verifier key (default: from the directory, cluster or policy)",
+    description: "the log's verifier key (default: from the directory, cluster or policy)",
   },
-  { name: "entry", type: "string", value: "FILE", means: "for a proof: the entry that it proves" },
-  { name: "hash", type: "string", value: "HEX", means: "for a proof: the entry's leaf hash" },
+  {
+    name: "entry",
+    type: "string",
+    value: "FILE",
+    description: "for a proof: the entry that it proves",
+  },
+  { name: "hash", type: "string", value: "HEX", description: "for a proof: the entry's leaf hash" },
   {
     name: "policy",
     type: "string",
     value: "FILE",
-    means: "a tlog-policy file: the logs to trust, and the quorum that must have cosigned the head",
+    description:
+      "a tlog-policy file: the logs to trust, and the quorum that must have cosigned the head",
   },
   {
     name: "cosigner",
     type: "string",
     value: "VKEY",
     many: true,
-    means: "a witness key that must have cosigned the head",
+    description: "a witness key that must have cosigned the head",
   },
   {
     name: "old",
     type: "string",
     value: "CHECKPOINT",
     many: true,
-    means: "a file with an older head, which the log must extend",
+    description: "a file with an older head, which the log must extend",
   },
   {
     name: "size",
     type: "count",
     value: "N",
-    means: "verify up to the head of this size instead of the newest",
+    description: "verify up to the head of this size instead of the newest",
   },
   logOption,
 ] as const;
 type VerifyContext = Context<
   typeof options,
-  readonly [{ name: "target"; optional: true; means: "" }]
+  readonly [{ name: "target"; optional: true; description: "" }]
 >;
 
 export const logVerify = command({
@@ -93,7 +99,7 @@ export const logVerify = command({
     {
       name: "target",
       optional: true,
-      means:
+      description:
         "a .tlog-proof, a log directory, a node's directory, or a URL (default: every node of the cluster)",
     },
   ],

@@ -17,8 +17,8 @@ import { logKey } from "./verify-input.ts";
 const NAME = /^(?!none$)[A-Za-z0-9][\w./:-]{0,199}$/;
 const NO_AUTHORITIES = { ca: null, clientCa: null, clientCaPorts: [], clientCertAuth: false };
 
-const text = <const Name extends string>(name: Name, value: string, means: string) =>
-  ({ name, type: "string", value, means }) as const;
+const text = <const Name extends string>(name: Name, value: string, description: string) =>
+  ({ name, type: "string", value, description }) as const;
 const bad = (message: string): EngineError => new EngineError("BAD_OPTION", message);
 
 export const witnessRun = command({

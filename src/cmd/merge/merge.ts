@@ -23,12 +23,12 @@ import { mergePromote } from "./promote.ts";
 const waitOption = {
   name: "wait",
   type: "flag",
-  means: "wait for another instance of the step instead of exiting with status 5",
+  description: "wait for another instance of the step instead of exiting with status 5",
 } as const satisfies OptionSpec;
 const warmOption = {
   name: "warm",
   type: "flag",
-  means: "keep running, and run the step once for each line `go` on stdin",
+  description: "keep running, and run the step once for each line `go` on stdin",
 } as const satisfies OptionSpec;
 /**
  * Overrides the common option, because a step may need more than ten seconds after a long pause.
@@ -38,7 +38,7 @@ const timeoutOption = {
   type: "duration",
   value: "TIME",
   default: "10m",
-  means: "stop each step after this long; the next run resumes from the files",
+  description: "stop each step after this long; the next run resumes from the files",
 } as const satisfies OptionSpec;
 const stepOptions = [dirOption, logOption, waitOption, warmOption, timeoutOption] as const;
 
@@ -171,7 +171,7 @@ const fetch = command({
       name: "storage",
       type: "string",
       value: "NODE",
-      means: "only append to this storage node's queue file",
+      description: "only append to this storage node's queue file",
     },
   ],
   errors: stepErrors,
@@ -206,7 +206,7 @@ const backup = command({
   args: [],
   options: [
     ...stepOptions,
-    { name: "secondary", type: "string", value: "NODE", means: "only this secondary" },
+    { name: "secondary", type: "string", value: "NODE", description: "only this secondary" },
   ],
   errors: [
     ...stepErrors,
@@ -261,25 +261,25 @@ const run = command({
     {
       name: "processes",
       type: LAYOUTS,
-      means:
+      description:
         "a process for every step, or one for all of them (default: the setting merge.processes)",
     },
     {
       name: "sequential",
       type: "flag",
-      means: "run the steps one after another, each as a one-shot process",
+      description: "run the steps one after another, each as a one-shot process",
     },
     {
       name: "rounds",
       type: "count",
       value: "N",
-      means:
+      description:
         "exit after N rounds (--sequential only); otherwise run until a signal or the end of stdin",
     },
     {
       name: "stdin",
       type: "flag",
-      means:
+      description:
         "for a parent process: exit when stdin closes; a line `ready NODE` reports new entries on a storage node",
     },
   ],

@@ -26,19 +26,19 @@ export const mergePromote = command({
   summary: "Make a secondary the primary of the log",
   details:
     "The old primary can no longer sign, whether it is running or not, and becomes a secondary. No node stops. A majority of the members must be running. Every signed entry stays, and entries that only have a receipt are ordered again.",
-  args: [{ name: "node", means: "the secondary to promote" }],
+  args: [{ name: "node", description: "the secondary to promote" }],
   options: [
     {
       name: "key",
       type: "string",
       value: "FILE",
-      means: "the log's key, unless the node has a log.key",
+      description: "the log's key, unless the node has a log.key",
     },
     {
       name: "backupquorum",
       type: "count",
       value: "K",
-      means: "how many secondaries must verify each checkpoint from now on",
+      description: "how many secondaries must verify each checkpoint from now on",
     },
     logOption,
     {
@@ -46,7 +46,7 @@ export const mergePromote = command({
       type: "duration",
       value: "TIME",
       default: "2m",
-      means: "stop waiting after this long; the node may still finish",
+      description: "stop waiting after this long; the node may still finish",
     },
   ],
   errors: [

@@ -49,7 +49,7 @@ export const mergeStatus = command({
     {
       name: "watch",
       type: "flag",
-      means: "redraw on every change until interrupted; in a pipe, print one line per change",
+      description: "redraw on every change until interrupted; in a pipe, print one line per change",
     },
   ],
   errors: ["UNAVAILABLE", "NOT_FOUND"],
@@ -162,12 +162,12 @@ export const mergeExplain = command({
   args: [],
   options: [
     logOption,
-    { name: "k", type: "count", value: "N", means: "as if backupquorum were N" },
+    { name: "k", type: "count", value: "N", description: "as if backupquorum were N" },
     {
       name: "burn",
       type: "string",
       value: "NODE,…",
-      means:
+      description:
         "show what would be lost with the disks of these nodes; `none` shows which disks it would take to lose signed entries",
     },
   ],

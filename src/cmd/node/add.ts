@@ -24,25 +24,26 @@ export const nodeAdd = command({
   summary: "Add a member to a running cluster and create its directory",
   details:
     "The new member serves the log. If it votes, it also becomes a secondary or a storage node where the cluster could not lose one. It takes over its share of the S3 chunks in the background.",
-  args: [{ name: "node", means: "the new node's name, which must be unused" }],
+  args: [{ name: "node", description: "the new node's name, which must be unused" }],
   options: [
     {
       name: "dir",
       type: "string",
       value: "DIR",
-      means: "its directory (default: next to a local member's directory, or else ./NODE)",
+      description: "its directory (default: next to a local member's directory, or else ./NODE)",
     },
     {
       name: "host",
       type: "string",
       value: "HOST",
-      means:
+      description:
         "the machine that it will run on, in a multi-machine cluster; move the directory there afterwards",
     },
     {
       name: "no-vote",
       type: "flag",
-      means: "it serves clients and holds chunks and mirrors, but does not enlarge the quorum",
+      description:
+        "it serves clients and holds chunks and mirrors, but does not enlarge the quorum",
     },
   ],
   errors: [

@@ -40,7 +40,7 @@ export const nodeBackup = command({
   args: [
     {
       name: "node",
-      means:
+      description:
         "the node or its directory; back up the log's primary, which has its key and every signed entry",
     },
   ],
@@ -49,7 +49,7 @@ export const nodeBackup = command({
       name: "to",
       type: "string",
       value: "DIR",
-      means: "the destination: a new or empty directory, or one with an interrupted backup",
+      description: "the destination: a new or empty directory, or one with an interrupted backup",
     },
   ],
   errors: [

@@ -15,10 +15,10 @@ export const configShow = command({
       name: "dir",
       type: "string",
       value: "DIR",
-      means:
+      description:
         "the node's directory (default: the one named by --cluster, then the current directory)",
     },
-    { name: "origin", type: "flag", means: "show where each setting came from" },
+    { name: "origin", type: "flag", description: "show where each setting came from" },
   ],
   errors: ["BAD_CONFIG", "NOT_FOUND", "IDENTITY_MODE", "MERGE_QUORUM_IMPOSSIBLE"],
   examples: ["cairn config show --dir ./cluster/a --origin"],

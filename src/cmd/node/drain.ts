@@ -14,12 +14,12 @@ export const nodeDrain = command({
   summary: "Prepare a node for a stop, and wait until the others can do without it",
   details:
     "Exits with 0 once every service and every volume would keep its quorum without the node, and its settings would let it start again. Until then it reports what it waits for, and exits with 6 at the timeout.\nThe node hands over the leadership, its volumes and, with automatic failover, the log. It keeps serving, and avoids the leadership for ten minutes.\nThe node is reserved until it has restarted and serves, or is removed or replaced. Meanwhile a drain of another node waits.",
-  args: [{ name: "node", means: "the node that is to be stopped" }],
+  args: [{ name: "node", description: "the node that is to be stopped" }],
   options: [
     {
       name: "cancel",
       type: "flag",
-      means: "end the reservation of a node that will not be restarted",
+      description: "end the reservation of a node that will not be restarted",
     },
   ],
   errors: ["UNKNOWN_NODE", "TIMEOUT", "NOT_ALLOWED", "NOT_FOUND", "PAXOS_NO_QUORUM", "UNAVAILABLE"],

@@ -6,14 +6,14 @@ import { LEVELS, type Level } from "../../engine/node/events/event.ts";
 export const logLevelOption = {
   name: "log-level",
   type: LEVELS,
-  means: "log events of this level and above (default: info)",
+  description: "log events of this level and above (default: info)",
 } as const;
 
 export const logFormatOption = {
   name: "log-format",
   type: ["text", "json"],
   default: "text",
-  means: "the format of the event log on stderr",
+  description: "the format of the event log on stderr",
 } as const;
 
 export const logLevelOf = (given: Level | undefined, usual: Level = "info"): Level =>

@@ -16,7 +16,9 @@ export const nodeProbe = command({
   details:
     "Asks `/health` of the node whose directory or address is --cluster. Exits with 0 if the node serves, also while others are down, and with 6 if it does not.",
   args: [],
-  options: [{ name: "readyz", type: "flag", means: "ask `/readyz`, as a rolling update should" }],
+  options: [
+    { name: "readyz", type: "flag", description: "ask `/readyz`, as a rolling update should" },
+  ],
   errors: ["NOT_READY", "UNAVAILABLE", "TIMEOUT", "TLS_UNTRUSTED", "NOT_FOUND", "BAD_OPTION"],
   examples: ["cairn node probe --cluster /var/lib/cairn", "cairn node probe --cluster alpha:7102"],
   async run(ctx) {

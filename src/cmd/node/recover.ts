@@ -29,12 +29,12 @@ export const nodeRecover = command({
   summary: "Restart a cluster from one survivor or a backup, after most disks are lost",
   details:
     "The survivor must be stopped. Writes that only the other nodes held are lost.\nVersion numbers jump to a value taken from the clock, so that none is reused. Earlier history is dropped, so watchers must scan again. S3 objects whose data has no copy on this node stay listed but cannot be read.",
-  args: [{ name: "node", means: "the survivor with the newest data" }],
+  args: [{ name: "node", description: "the survivor with the newest data" }],
   options: [
     {
       name: "rewind-log",
       type: "flag",
-      means: "give up signed log entries that the survivor lacks; this forks the log",
+      description: "give up signed log entries that the survivor lacks; this forks the log",
     },
   ],
   errors: [

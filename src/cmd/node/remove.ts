@@ -19,15 +19,15 @@ export const nodeRemove = command({
   summary: "Move a member's data to the other members, and remove it permanently",
   details:
     "It hands the member's roles in the log to other members where they would be lacking, and moves its S3 chunks and volume mirrors. It refuses to drop the last copy of anything. --timeout limits the time without progress. If it is interrupted, run it again, or with --cancel.",
-  args: [{ name: "node", means: "the member; it may be running, stopped or lost" }],
+  args: [{ name: "node", description: "the member; it may be running, stopped or lost" }],
   options: [
     {
       name: "accept-loss",
       type: "flag",
-      means: "remove it even if it holds data that cannot be moved",
+      description: "remove it even if it holds data that cannot be moved",
     },
     lowerQuorumsOption,
-    { name: "cancel", type: "flag", means: "keep a member whose removal was interrupted" },
+    { name: "cancel", type: "flag", description: "keep a member whose removal was interrupted" },
   ],
   errors: [
     "UNKNOWN_NODE",

@@ -32,20 +32,20 @@ export const nodeReplace = command({
   summary: "Rebuild a member whose disk is lost, with an empty store",
   details:
     "A config that is lost is derived from another member's, and listens as that one does. The node copies its S3 chunks back from the other nodes after it has started. Run `cairn s3 scrub` before you replace another node: it waits for that.",
-  args: [{ name: "node", means: "the member; its process must be stopped" }],
+  args: [{ name: "node", description: "the member; its process must be stopped" }],
   options: [
     {
       name: "dir",
       type: "string",
       value: "DIR",
-      means:
+      description:
         "its directory (default: its previous one in the cluster's data directory, or else ./NODE)",
     },
     {
       name: "host",
       type: "string",
       value: "HOST",
-      means: "another machine for it to run on; move the directory there afterwards",
+      description: "another machine for it to run on; move the directory there afterwards",
     },
   ],
   errors: [

@@ -10,7 +10,7 @@ import { command } from "../cli/spec.ts";
 export const lowerQuorumsOption = {
   name: "lower-quorums",
   type: "flag",
-  means: "go ahead even if the log's backupquorum or storagequorum must be lowered",
+  description: "go ahead even if the log's backupquorum or storagequorum must be lowered",
 } as const;
 
 export const nodeRole = command({
@@ -19,9 +19,9 @@ export const nodeRole = command({
   details:
     "Before a running node loses a role, the command waits until its entries are signed, or until enough other secondaries have the log. --timeout limits the time without progress. `log promote` changes the primary.",
   args: [
-    { name: "node", means: "the member" },
-    { name: "action", means: "add or remove" },
-    { name: "role", means: "secondary, storage or frontend" },
+    { name: "node", description: "the member" },
+    { name: "action", description: "add or remove" },
+    { name: "role", description: "secondary, storage or frontend" },
   ],
   options: [lowerQuorumsOption],
   errors: [

@@ -17,7 +17,7 @@ export const paranoidMaxOption = {
   type: "size",
   value: "SIZE",
   default: "256M",
-  means: "with --paranoid: refuse to start if the store is larger than this",
+  description: "with --paranoid: refuse to start if the store is larger than this",
 } as const;
 
 const runOptions = [
@@ -26,24 +26,24 @@ const runOptions = [
     name: "no-merge",
     type: "flag",
     hasVariable: true,
-    means: "on the primary: do not run the merge loop",
+    description: "on the primary: do not run the merge loop",
   },
   {
     name: "no-lease-expiry",
     type: "flag",
-    means: "for a restore, while no client can renew a lease: let none expire",
+    description: "for a restore, while no client can renew a lease: let none expire",
   },
   {
     name: "paranoid",
     type: "flag",
     hasVariable: true,
-    means:
+    description:
       "mirror the replicated store in memory, compare every read, and stop at the first difference",
   },
   { ...paranoidMaxOption, hasVariable: true },
   { ...logLevelOption, hasVariable: true },
   { ...logFormatOption, hasVariable: true },
-  { name: "stdin", type: "flag", means: "for a parent process: stop when stdin closes" },
+  { name: "stdin", type: "flag", description: "for a parent process: stop when stdin closes" },
 ] as const;
 export type RunContext = Context<typeof runOptions>;
 

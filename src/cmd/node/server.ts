@@ -15,18 +15,24 @@ export const server = command({
   summary: "Run a single node from MinIO's command line and variables",
   details:
     "Needs MINIO_ROOT_USER and MINIO_ROOT_PASSWORD. Only S3 and the console listen beyond loopback. docs/reference/server.md lists the other variables.",
-  args: [{ name: "dir", many: true, means: "one directory, whose empty folders become buckets" }],
+  args: [
+    { name: "dir", many: true, description: "one directory, whose empty folders become buckets" },
+  ],
   options: [
-    { name: "address", ...address, means: "where S3 listens (default: :9000)" },
-    { name: "console-address", ...address, means: "the console (default: the port after S3's)" },
+    { name: "address", ...address, description: "where S3 listens (default: :9000)" },
+    {
+      name: "console-address",
+      ...address,
+      description: "the console (default: the port after S3's)",
+    },
     {
       name: "certs-dir",
       short: "S",
       type: "string",
       value: "DIR",
-      means: "MinIO's folder, in which a certificate is refused",
+      description: "MinIO's folder, in which a certificate is refused",
     },
-    { name: "quiet", type: "flag", means: "log only warnings and errors" },
+    { name: "quiet", type: "flag", description: "log only warnings and errors" },
   ],
   errors: nodeRun.errors,
   examples: ["cairn server ./data --console-address :9001"],

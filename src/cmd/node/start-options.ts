@@ -18,8 +18,8 @@ import {
 import type { Presets } from "../../engine/s3/admin/presets.ts";
 import { type Context, variableOf } from "../cli/spec.ts";
 
-const text = <const Name extends string>(name: Name, value: string, means: string) =>
-  ({ name, type: "string", value, means, hasVariable: true }) as const;
+const text = <const Name extends string>(name: Name, value: string, description: string) =>
+  ({ name, type: "string", value, description, hasVariable: true }) as const;
 
 const PORT_NAMES = [...PORTS, "console"] as const;
 
@@ -29,7 +29,7 @@ export const startOptions = [
     name: "single",
     type: "flag",
     hasVariable: true,
-    means: "be a cluster of one, which needs no peers and makes its own secret",
+    description: "be a cluster of one, which needs no peers and makes its own secret",
   },
   text("name", "NAME", "which of the peers this node is"),
   text(
@@ -46,7 +46,7 @@ export const startOptions = [
     name: "no-vote",
     type: "flag",
     hasVariable: true,
-    means: "join a running cluster without a vote",
+    description: "join a running cluster without a vote",
   },
   text("listen", "HOST", "the address on which the node listens (default: all)"),
   ...PORT_NAMES.map((port) => text(`${port}-port`, "[HOST:]PORT", `sets listen.${port}`)),
@@ -67,7 +67,7 @@ export const startOptions = [
     name: "console",
     type: "flag",
     hasVariable: true,
-    means: "serve the console on port 7107 (default: with --single)",
+    description: "serve the console on port 7107 (default: with --single)",
   },
   text("s3-domain", "DOMAIN", "host names below this domain name a bucket"),
   text("s3-access-key", "ID", "an access key with all rights, which the node creates"),

@@ -22,18 +22,24 @@ export const nodeUnit = command({
     "Run it on the node's machine: the unit holds the paths of this binary and of --dir.\nFor a start from settings, put the variables of `node run` into the file of --env-file. The node then replaces itself if its directory is lost. The directory may be empty, but must belong to the user.",
   args: [],
   options: [
-    { name: "dir", type: "string", value: "DIR", default: ".", means: "the node's directory" },
+    {
+      name: "dir",
+      type: "string",
+      value: "DIR",
+      default: ".",
+      description: "the node's directory",
+    },
     {
       name: "user",
       type: "string",
       value: "USER",
-      means: "the user that the node runs as (default: the directory's owner)",
+      description: "the user that the node runs as (default: the directory's owner)",
     },
     {
       name: "env-file",
       type: "string",
       value: "FILE",
-      means: "a file of variables such as CAIRN_PEERS, which systemd reads at each start",
+      description: "a file of variables such as CAIRN_PEERS, which systemd reads at each start",
     },
   ],
   errors: ["BAD_OPTION"],

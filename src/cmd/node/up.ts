@@ -40,65 +40,66 @@ export const up = command({
       name: "nodes",
       type: "count",
       value: "N",
-      means: "number of nodes to create (default: 3); an existing cluster keeps its size",
+      description: "number of nodes to create (default: 3); an existing cluster keeps its size",
     },
     {
       name: "data",
       type: "string",
       value: "DIR",
-      means:
+      description:
         "the cluster's directory, created or resumed (default: a new one in the state directory)",
     },
     {
       name: "run",
       type: "string",
       value: "CMD",
-      means: "run a shell command against the cluster, then stop and exit with its status",
+      description: "run a shell command against the cluster, then stop and exit with its status",
     },
     {
       name: "volume",
       type: "string",
       value: "NAME=SIZE",
       many: true,
-      means:
+      description:
         "create this volume if it is missing (default: vol0=1G in a cluster that never had one)",
     },
     {
       name: "no-merge",
       type: "flag",
-      means: "start without the merge loop, to run its steps by hand",
+      description: "start without the merge loop, to run its steps by hand",
     },
     {
       name: "paranoid",
       type: "flag",
-      means: "make each node mirror its replicated store in memory and compare every read",
+      description: "make each node mirror its replicated store in memory and compare every read",
     },
     paranoidMaxOption,
     {
       ...logLevelOption,
-      means: "show the nodes' events of this level and above (default: info, or error with --run)",
+      description:
+        "show the nodes' events of this level and above (default: info, or error with --run)",
     },
     logFormatOption,
-    { name: "restart", type: "flag", means: "restart a node if it dies" },
-    { name: "stdin", type: "flag", means: "for a parent process: stop when stdin closes" },
+    { name: "restart", type: "flag", description: "restart a node if it dies" },
+    { name: "stdin", type: "flag", description: "for a parent process: stop when stdin closes" },
     {
       name: "backupquorum",
       type: "count",
       value: "K",
-      means:
+      description:
         "how many secondaries must verify an entry before it is signed (default: 1, or 0 without secondaries)",
     },
     {
       name: "storagequorum",
       type: "count",
       value: "N",
-      means:
+      description:
         "how many storage nodes must store an entry before its receipt (default: 2, or 1 with one node)",
     },
     {
       name: "processes",
       type: LAYOUTS,
-      means: "the merge loop's process layout in a new cluster: sets merge.processes",
+      description: "the merge loop's process layout in a new cluster: sets merge.processes",
     },
   ],
   errors: [

@@ -13,8 +13,8 @@ export const nodeUseDisk = command({
   details:
     "A node never fills a directory that has lost its mark, since its disk may only be unmounted. This command marks what is there now, and tries a failed disk again. It deletes no data, and takes no disk of another node.\nTo add or empty a disk, edit [data] dirs in the node's config.toml.",
   args: [
-    { name: "node", means: "the node that has the disk" },
-    { name: "dir", means: "the directory on that node, as `cairn status` shows it" },
+    { name: "node", description: "the node that has the disk" },
+    { name: "dir", description: "the directory on that node, as `cairn status` shows it" },
   ],
   options: [],
   errors: ["UNKNOWN_NODE", "NOT_FOUND", "NOT_ALLOWED"],

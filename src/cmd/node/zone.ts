@@ -14,10 +14,10 @@ export const nodeZone = command({
   details:
     "Copies then spread over the zones, and existing data moves at a limited rate. The zone holds until this command or a changed `[node] zone` sets another.\nThe first use of zones needs every member to answer. After it, you cannot downgrade to 0.3.0.",
   args: [
-    { name: "node", means: "the member" },
-    { name: "zone", optional: true, means: "the zone's name" },
+    { name: "node", description: "the member" },
+    { name: "zone", optional: true, description: "the zone's name" },
   ],
-  options: [{ name: "clear", type: "flag", means: "take the member out of its zone" }],
+  options: [{ name: "clear", type: "flag", description: "take the member out of its zone" }],
   errors: [
     "UNKNOWN_NODE",
     "BAD_OPTION",

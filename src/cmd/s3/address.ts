@@ -11,19 +11,22 @@ import { type Credentials, isAccessKey, REGION } from "../../engine/s3/api/auth/
 import type { Context } from "../cli/spec.ts";
 
 export const S3_ERRORS = ["NOT_FOUND", "S3_DENIED", "UNAVAILABLE", "UNKNOWN_NODE"] as const;
-export const objectArg = { name: "object", means: "BUCKET/KEY, with or without s3://" } as const;
+export const objectArg = {
+  name: "object",
+  description: "BUCKET/KEY, with or without s3://",
+} as const;
 export const nodeOption = {
   name: "node",
   type: "string",
   value: "ID",
-  means: "send the request to this node (default: the first that serves)",
+  description: "send the request to this node (default: the first that serves)",
 } as const;
 
 export const endpointOption = {
   name: "endpoint",
   type: "string",
   value: "URL",
-  means: "an S3 address to use with CAIRN_S3_KEY, instead of asking the cluster",
+  description: "an S3 address to use with CAIRN_S3_KEY, instead of asking the cluster",
 } as const;
 
 type Asked = Pick<Context, "cluster" | "timeoutMs"> & {

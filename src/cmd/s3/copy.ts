@@ -121,8 +121,8 @@ export const s3Cp = command({
   details:
     "A copy keeps the metadata, tags and encryption of its source, but not its ACL. For local files, use `s3 put` and `s3 get`.",
   args: [
-    { name: "source", means: "BUCKET/KEY, with or without s3://" },
-    { name: "target", means: "BUCKET/KEY; BUCKET or BUCKET/PREFIX/ keeps the source's name" },
+    { name: "source", description: "BUCKET/KEY, with or without s3://" },
+    { name: "target", description: "BUCKET/KEY; BUCKET or BUCKET/PREFIX/ keeps the source's name" },
   ],
   options: [
     recursiveOption("copy every object below the source prefix"),
@@ -130,7 +130,7 @@ export const s3Cp = command({
       name: "if-absent",
       spelling: "if-none-match",
       type: "flag",
-      means: "fail if the key already exists",
+      description: "fail if the key already exists",
     },
     versionOption,
     nodeOption,

@@ -28,7 +28,7 @@ const EXPIRES_MS_MAX = 7 * 86_400_000;
 const SIZE_WIDTH = 12;
 const bucketArg = {
   name: "bucket",
-  means: "3 to 63 lower-case letters, digits, dots, dashes",
+  description: "3 to 63 lower-case letters, digits, dots, dashes",
 } as const;
 
 export const bucketCreate = command({
@@ -36,9 +36,13 @@ export const bucketCreate = command({
   summary: "Create a bucket",
   args: [bucketArg],
   options: [
-    { name: "public-read", type: "flag", means: "let anyone list and read it, without a key" },
-    { name: "audit", type: "flag", means: "commit every change to the log" },
-    { name: "lock", type: "flag", means: "turn on Object Lock and versioning, for good" },
+    {
+      name: "public-read",
+      type: "flag",
+      description: "let anyone list and read it, without a key",
+    },
+    { name: "audit", type: "flag", description: "commit every change to the log" },
+    { name: "lock", type: "flag", description: "turn on Object Lock and versioning, for good" },
     nodeOption,
   ],
   errors: [...S3_ERRORS, "S3_CONFLICT"],
@@ -139,10 +143,10 @@ export const s3Ls = command({
   name: "s3 list",
   spellings: ["s3 ls"],
   summary: "List the objects of a bucket, or the buckets",
-  args: [{ name: "prefix", optional: true, means: "BUCKET or BUCKET/PREFIX" }],
+  args: [{ name: "prefix", optional: true, description: "BUCKET or BUCKET/PREFIX" }],
   options: [
-    { name: "delimiter", type: "string", value: "TEXT", means: "group keys, like folders" },
-    { name: "versions", type: "flag", means: "list all versions and delete markers" },
+    { name: "delimiter", type: "string", value: "TEXT", description: "group keys, like folders" },
+    { name: "versions", type: "flag", description: "list all versions and delete markers" },
     nodeOption,
   ],
   errors: S3_ERRORS,
@@ -229,11 +233,11 @@ export const s3Rm = command({
   args: [{ ...objectArg, many: true }],
   options: [
     recursiveOption("delete every object below BUCKET[/PREFIX], after a confirmation"),
-    { ...versionOption, means: "delete this version for good" },
+    { ...versionOption, description: "delete this version for good" },
     {
       name: "bypass-governance",
       type: "flag",
-      means: "even if that version has a governance retention",
+      description: "even if that version has a governance retention",
     },
     nodeOption,
   ],
@@ -268,8 +272,8 @@ export const s3Presign = command({
   summary: "Print a URL that lets anyone download or upload one object for a while",
   args: [objectArg],
   options: [
-    { name: "method", type: ["GET", "PUT"], default: "GET", means: "what the URL allows" },
-    { name: "expires", type: "duration", value: "TIME", default: "1h", means: "at most 7d" },
+    { name: "method", type: ["GET", "PUT"], default: "GET", description: "what the URL allows" },
+    { name: "expires", type: "duration", value: "TIME", default: "1h", description: "at most 7d" },
     nodeOption,
     endpointOption,
   ],

@@ -21,7 +21,8 @@ export const secretRotate = command({
     {
       name: "accept-loss",
       type: "flag",
-      means: "if no node has the secret any more, give up the keys and objects that it sealed",
+      description:
+        "if no node has the secret any more, give up the keys and objects that it sealed",
     },
   ],
   errors: [

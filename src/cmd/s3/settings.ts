@@ -15,7 +15,7 @@ import { type CommandSpec, command } from "../cli/spec.ts";
 import { bucketPath, clientOf, endpointOption, nodeOption, S3_ERRORS, shown } from "./address.ts";
 
 const SETTING_LIMIT: SizeLimit = { of: "a bucket's setting", bytesMax: 1_024 * 1_024 };
-const bucketArg = { name: "bucket", means: "the bucket's name" } as const;
+const bucketArg = { name: "bucket", description: "the bucket's name" } as const;
 
 function parsedJson(text: string, from: string): unknown {
   try {
@@ -80,9 +80,12 @@ const settingCommand = ({ name, title, root, details }: Setting): CommandSpec =>
     name: `s3 bucket ${name}`,
     summary: `Show, set or delete a bucket's ${title}`,
     details: `${details} A file replaces the whole setting. To show one that is not set is the error NOT_FOUND.`,
-    args: [bucketArg, { name: "file", means: "the new setting, or - for stdin", optional: true }],
+    args: [
+      bucketArg,
+      { name: "file", description: "the new setting, or - for stdin", optional: true },
+    ],
     options: [
-      { name: "delete", type: "flag", means: "remove the setting" },
+      { name: "delete", type: "flag", description: "remove the setting" },
       nodeOption,
       endpointOption,
     ],
@@ -145,7 +148,7 @@ export const bucketVersioning = command({
   name: "s3 bucket versioning",
   summary: "Show, enable or suspend a bucket's versioning",
   details: "A new bucket's versioning is off. Suspending it keeps the versions that exist.",
-  args: [bucketArg, { name: "state", means: "enabled or suspended", optional: true }],
+  args: [bucketArg, { name: "state", description: "enabled or suspended", optional: true }],
   options: [nodeOption, endpointOption],
   errors: [...S3_ERRORS, "S3_CONFLICT"],
   examples: ["cairn s3 bucket versioning docs", "cairn s3 bucket versioning docs enabled"],

@@ -35,7 +35,7 @@ export const versionOption = {
   name: "version-id",
   type: "string",
   value: "ID",
-  means: "this version instead of the newest",
+  description: "this version instead of the newest",
 } as const;
 
 export const versionQuery = (id: string | undefined): Record<string, string> =>
@@ -139,16 +139,21 @@ async function putFile(
 export const s3Put = command({
   name: "s3 put",
   summary: "Upload a file or stdin as an object",
-  args: [{ name: "file", means: "the file to upload, or - for stdin" }, objectArg],
+  args: [{ name: "file", description: "the file to upload, or - for stdin" }, objectArg],
   options: [
     recursiveOption("upload the regular files of a directory below BUCKET[/PREFIX]"),
     {
       name: "if-absent",
       spelling: "if-none-match",
       type: "flag",
-      means: "fail if the key already exists",
+      description: "fail if the key already exists",
     },
-    { name: "content-type", type: "string", value: "TYPE", means: "the object's Content-Type" },
+    {
+      name: "content-type",
+      type: "string",
+      value: "TYPE",
+      description: "the object's Content-Type",
+    },
     nodeOption,
   ],
   errors: [...S3_ERRORS, "S3_CONFLICT", "S3_QUOTA", "CHUNK_FULL"],
@@ -237,7 +242,10 @@ export const s3Get = command({
   summary: "Download an object to a file or stdout",
   details:
     "With --recursive, nothing is written outside the directory. A key that has an empty, `.` or `..` segment, or whose path crosses a symbolic link, fails, and the others are still downloaded.",
-  args: [objectArg, { name: "file", optional: true, means: "where to write (default: stdout)" }],
+  args: [
+    objectArg,
+    { name: "file", optional: true, description: "where to write (default: stdout)" },
+  ],
   options: [
     recursiveOption("download every object below BUCKET[/PREFIX] into a directory"),
     versionOption,

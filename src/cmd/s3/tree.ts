@@ -15,8 +15,8 @@ const PARALLEL_COUNT = 4;
 /** After these errors, the remaining objects would fail too. */
 const FATAL_CODES = ["UNAVAILABLE", "S3_QUOTA", "CHUNK_FULL", "STORE_FULL", "TLS_UNTRUSTED"];
 
-export const recursiveOption = (means: string) =>
-  ({ name: "recursive", short: "r", type: "flag", means }) as const;
+export const recursiveOption = (description: string) =>
+  ({ name: "recursive", short: "r", type: "flag", description }) as const;
 
 export type Folder = { readonly bucket: string; readonly prefix: string };
 

@@ -65,7 +65,11 @@ export const s3Du = command({
   details:
     "PARTS belong to unfinished uploads. Sizes are those that clients see: a copy counts in full although it shares its data, and the copies on other nodes do not count. The quota is always that of the whole bucket.",
   args: [
-    { name: "path", means: "BUCKET or BUCKET/PREFIX (default: every bucket)", optional: true },
+    {
+      name: "path",
+      description: "BUCKET or BUCKET/PREFIX (default: every bucket)",
+      optional: true,
+    },
   ],
   options: [],
   errors: [...BUSY, "NOT_FOUND"],
@@ -97,8 +101,8 @@ export const bucketQuota = command({
   details:
     "The quota limits the TOTAL of `cairn s3 du`. A write that would exceed it gets 403 QuotaExceeded. Reads and deletes always work, and nothing is deleted if the bucket already holds more.",
   args: [
-    { name: "bucket", means: "the bucket's name" },
-    { name: "size", means: "such as 500M or 2T, or none to remove the quota" },
+    { name: "bucket", description: "the bucket's name" },
+    { name: "size", description: "such as 500M or 2T, or none to remove the quota" },
   ],
   options: [],
   errors: [...BUSY, "NOT_FOUND", "PAXOS_OUTCOME_UNKNOWN"],

@@ -23,7 +23,7 @@ export const capture = command({
   details:
     "The file has no secret, value or content, and no name of a key, bucket or object. It has the names of nodes, volumes and snapshots, addresses, sizes, times and the newest events. It needs no quorum. A node that is down, or whose certificate is not trusted, is read from its directory, if that is on this machine. A running node of an older release is left out.",
   args: [],
-  options: [{ name: "to", type: "string", value: "FILE", means: "the file to write" }],
+  options: [{ name: "to", type: "string", value: "FILE", description: "the file to write" }],
   errors: ["UNAVAILABLE", "NOT_READY", "NOT_ALLOWED", "NOT_FOUND", "STORE_FULL", "NEEDS_ANSWER"],
   examples: ["cairn capture --to trouble.capture"],
   async run(ctx) {
@@ -52,8 +52,8 @@ export const capturePart = command({
   summary: "Print one part of a capture of a node's directory, masked with the key on stdin",
   hidden: true,
   args: [
-    { name: "dir", means: "the node's directory" },
-    { name: "part", means: "store or data" },
+    { name: "dir", description: "the node's directory" },
+    { name: "part", description: "store or data" },
   ],
   options: [],
   errors: [],

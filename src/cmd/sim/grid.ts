@@ -26,21 +26,27 @@ type CellLine = GridCell & { readonly event: "cell"; readonly reproduce: string 
 export const simGrid = command({
   name: "sim grid",
   summary: "Crash a simulated merge at every effect and flush, and check recovery",
-  args: [{ name: "area", means: "the subsystem to crash: merge" }],
+  args: [{ name: "area", description: "the subsystem to crash: merge" }],
   options: [
     {
       name: "scope",
       type: SCOPES,
-      means: "crash only the affected node, or all nodes (default: each in turn)",
+      description: "crash only the affected node, or all nodes (default: each in turn)",
     },
-    { name: "from", type: "count", value: "A", default: "1", means: "the first boundary" },
+    { name: "from", type: "count", value: "A", default: "1", description: "the first boundary" },
     {
       name: "to",
       type: "count",
       value: "B",
-      means: "the last boundary (default: the last of the run)",
+      description: "the last boundary (default: the last of the run)",
     },
-    { name: "every", type: "count", value: "N", default: "1", means: "only every Nth boundary" },
+    {
+      name: "every",
+      type: "count",
+      value: "N",
+      default: "1",
+      description: "only every Nth boundary",
+    },
   ],
   errors: ["VIOLATION", "NOT_FOUND", "BAD_OPTION"],
   examples: [

@@ -31,7 +31,7 @@ export const withLive = (repl: CommandSpec, specs: () => readonly CommandSpec[])
     {
       name: "live",
       type: "flag",
-      means: "work on a running cluster instead, with the commands of the shell",
+      description: "work on a running cluster instead, with the commands of the shell",
     },
     ...repl.options,
   ],

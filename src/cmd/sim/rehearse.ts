@@ -24,7 +24,7 @@ export const rehearse = command({
   args: [
     {
       name: "plan",
-      means: "verbs of the REPL with `; ` between them, a file of such lines, or - for stdin",
+      description: "verbs of the REPL with `; ` between them, a file of such lines, or - for stdin",
     },
   ],
   options: [
@@ -32,7 +32,7 @@ export const rehearse = command({
       name: "fixture",
       type: "string",
       value: "NAME",
-      means:
+      description:
         "rehearse on a built-in cluster with all four services (node-three), or on a fixture file",
     },
     {
@@ -40,21 +40,28 @@ export const rehearse = command({
       type: "string",
       value: "DIR|FILE",
       many: true,
-      means: "rehearse on a file of `debug capture`, or on the directories of stopped nodes",
+      description: "rehearse on a file of `debug capture`, or on the directories of stopped nodes",
     },
-    { name: "runs", type: "count", value: "N", default: "20", means: "how many schedules to try" },
+    {
+      name: "runs",
+      type: "count",
+      value: "N",
+      default: "20",
+      description: "how many schedules to try",
+    },
     {
       name: "faults",
       type: ["0", "1"],
       value: "0|1",
       default: "0",
-      means: "with 1, each run has one more fault: a crash, cut links or a stalled disk",
+      description: "with 1, each run has one more fault: a crash, cut links or a stalled disk",
     },
     {
       name: "max-outage",
       type: "duration",
       value: "TIME",
-      means: "count a longer pause of any service as an outage (default: only one that stays down)",
+      description:
+        "count a longer pause of any service as an outage (default: only one that stays down)",
     },
   ],
   errors: ["PARSE", "BAD_OPTION", "NOT_FOUND", "UNKNOWN_NODE", "UNAVAILABLE", "CAPTURE_DAMAGED"],

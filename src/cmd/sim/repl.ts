@@ -16,7 +16,7 @@ export function replOn(load: () => Promise<readonly Area[]>): CommandSpec {
       {
         name: "fixture",
         optional: true,
-        means:
+        description:
           "a built-in cluster (merge-lone, merge-three, merge-wide, node-three, paxos-three, promotion-three, sync-behind, table-four, volume-three), a fixture file, or a scenario to play and continue; without one, the REPL offers these",
       },
     ],
@@ -26,19 +26,19 @@ export function replOn(load: () => Promise<readonly Area[]>): CommandSpec {
         type: "string",
         value: "DIR|FILE",
         many: true,
-        means:
+        description:
           "simulate a real cluster: the directory of a stopped node, a folder of such directories as `cairn up` makes, or a file of `debug capture`; it is only read",
       },
       {
         name: "timeout",
         type: "duration",
         value: "TIME",
-        means: "interrupt any command that takes longer (default: no limit)",
+        description: "interrupt any command that takes longer (default: no limit)",
       },
       {
         name: "bail",
         type: "flag",
-        means: "end a piped script at its first error, with the exit status of that error",
+        description: "end a piped script at its first error, with the exit status of that error",
       },
     ],
     errors: [

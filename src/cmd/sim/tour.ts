@@ -10,7 +10,9 @@ export const tour = command({
   summary: "Take a guided tour of a protocol on a simulated cluster",
   details:
     "On a terminal, a tour explains each step and runs it when you press Enter. You can type any REPL verb in between. In a pipe, or with --json, it plays to the end.",
-  args: [{ name: "name", optional: true, means: "the tour's name; without one, list the tours" }],
+  args: [
+    { name: "name", optional: true, description: "the tour's name; without one, list the tours" },
+  ],
   options: [],
   errors: ["NOT_FOUND"],
   examples: ["cairn tour", "cairn tour paxos-write", "cairn tour leader-dies > story.txt"],

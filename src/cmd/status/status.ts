@@ -24,7 +24,9 @@ export const status = command({
   details:
     "Exits with 0 if the cluster is healthy, 8 if it is degraded, and 6 if it has no quorum or no node answers.",
   args: [],
-  options: [{ name: "watch", type: "flag", means: "keep the screen up to date until Ctrl-C" }],
+  options: [
+    { name: "watch", type: "flag", description: "keep the screen up to date until Ctrl-C" },
+  ],
   errors: ["UNAVAILABLE", "NOT_ALLOWED", "NOT_FOUND"],
   examples: ["cairn status", "cairn status --watch", "cairn status --json"],
   async run(ctx) {

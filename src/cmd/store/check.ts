@@ -49,7 +49,7 @@ export const storeCheck = command({
     {
       name: "dir",
       optional: true,
-      means:
+      description:
         "a node's name or directory, or a cluster's directory (default: every node of the cluster)",
     },
   ],

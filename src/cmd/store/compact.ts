@@ -21,14 +21,14 @@ export const storeCompact = command({
   summary: "Give the disk space of deleted data back",
   details:
     "Rewrites the node's store and its file of small S3 objects, which needs free space for their live rows. The node may be running or stopped, and an interruption loses nothing.\nA running node keeps answering, but writes to the file wait until it is rewritten. Compact one node at a time. Deleted values stay in the history until 500 more versions are written and trimmed.",
-  args: [{ name: "node", means: "the node, its directory, or the URL of its admin port" }],
+  args: [{ name: "node", description: "the node, its directory, or the URL of its admin port" }],
   options: [
     {
       name: "timeout",
       type: "duration",
       value: "TIME",
       default: "10m",
-      means: "stop waiting after this long; a running node still finishes",
+      description: "stop waiting after this long; a running node still finishes",
     },
   ],
   errors: [

@@ -36,8 +36,8 @@ export const storeDiff = command({
   finishesUnread: true,
   summary: "List the keys in which two stores differ; exit 8 if there are any",
   args: [
-    { name: "a", means: sideMeans },
-    { name: "b", means: "another" },
+    { name: "a", description: sideMeans },
+    { name: "b", description: "another" },
   ],
   options: [
     {
@@ -45,7 +45,7 @@ export const storeDiff = command({
       type: DATABASES,
       value: "DB",
       default: "replicated",
-      means: "the database to compare; only `replicated` should be equal on all nodes",
+      description: "the database to compare; only `replicated` should be equal on all nodes",
     },
     prefixOption,
     {
@@ -53,15 +53,15 @@ export const storeDiff = command({
       type: "count",
       value: "N",
       default: LIST_COUNT,
-      means: "list at most this many differences; all are counted",
+      description: "list at most this many differences; all are counted",
     },
-    { name: "values", type: "flag", means: "show both values, as hex" },
+    { name: "values", type: "flag", description: "show both values, as hex" },
     liveOption,
     {
       name: "at",
       type: "count",
       value: "V",
-      means:
+      description:
         "wait until both have version V, then compare at one version no older than V; named nodes are queried live",
     },
   ],

@@ -34,7 +34,7 @@ const DIGEST_CHARS = 2 * DIGEST_BYTES;
 export const liveOption = {
   name: "live",
   type: "flag",
-  means: "query named nodes over their admin ports instead of reading their directories",
+  description: "query named nodes over their admin ports instead of reading their directories",
 } as const satisfies OptionSpec;
 
 /** The node to query live, given by URL or by name; null if a directory should be read. */

@@ -11,7 +11,7 @@ export const prefixOption = {
   name: "prefix",
   type: "string",
   value: "KEY",
-  means: "only keys with this prefix",
+  description: "only keys with this prefix",
 } as const satisfies OptionSpec;
 
 /** The key range for a prefix, which is a readable key or the start of one. */

@@ -38,9 +38,9 @@ const nodeOption = {
   name: "node",
   type: "string",
   value: "DIR|NODE",
-  means: "a node's name or directory (default: the cluster's first node)",
+  description: "a node's name or directory (default: the cluster's first node)",
 } as const satisfies OptionSpec;
-const dbArg = { name: "db", means: DATABASES.join(", ") } as const;
+const dbArg = { name: "db", description: DATABASES.join(", ") } as const;
 
 async function oneFolder(node: string | undefined, cluster: string | undefined): Promise<string> {
   if (node !== undefined) return nodeFolder(node, cluster);
@@ -58,7 +58,10 @@ const shortHex = (value: Uint8Array): string =>
 const storeGet = command({
   name: "store get",
   summary: "Print one value of a node's store, as hex",
-  args: [dbArg, { name: "key", means: "the key as `store list` prints it, or 0x and hex digits" }],
+  args: [
+    dbArg,
+    { name: "key", description: "the key as `store list` prints it, or 0x and hex digits" },
+  ],
   options: [nodeOption],
   errors: ["NOT_FOUND", "UNKNOWN_NODE", "STORE_CORRUPT", "STORE_TRUNCATED"],
   examples: [
@@ -101,7 +104,7 @@ const storeList = command({
       type: "count",
       value: "N",
       default: LIST_COUNT,
-      means: "list at most this many keys",
+      description: "list at most this many keys",
     },
   ],
   errors: ["NOT_FOUND", "UNKNOWN_NODE", "STORE_CORRUPT", "STORE_TRUNCATED"],
@@ -186,7 +189,7 @@ const storeDigest = command({
     {
       name: "dir",
       optional: true,
-      means:
+      description:
         "a node's name, directory or http://HOST:PORT, or a cluster's directory (default: every node of the cluster)",
     },
   ],
@@ -195,7 +198,7 @@ const storeDigest = command({
       name: "db",
       type: DATABASES,
       value: "DB",
-      means: "only this database; a live query supports only `replicated`",
+      description: "only this database; a live query supports only `replicated`",
     },
     liveOption,
   ],

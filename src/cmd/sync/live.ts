@@ -12,7 +12,7 @@ import { asFailure, askNode } from "../../engine/node/http/ask-node.ts";
 import type { Fields } from "../../engine/node/http/http-answer.ts";
 import { command } from "../cli/spec.ts";
 
-const nodeArg = { name: "node", means: "the node's name" } as const;
+const nodeArg = { name: "node", description: "the node's name" } as const;
 
 export const syncTrace = command({
   name: "sync trace",
@@ -26,17 +26,22 @@ export const syncTrace = command({
       type: TRACE_WHATS,
       value: "WHAT",
       many: true,
-      means: "only these kinds of event; may be repeated",
+      description: "only these kinds of event; may be repeated",
     },
     {
       name: "kind",
       type: "string",
       value: "KIND",
-      means: "only messages whose kind has this prefix, such as `hold.` or `paxos.lease`",
+      description: "only messages whose kind has this prefix, such as `hold.` or `paxos.lease`",
     },
-    { name: "peer", type: "string", value: "NODE", means: "only messages from or to this node" },
-    { name: "all", type: "flag", means: "include events that concern only Paxos" },
-    { name: "limit", type: "count", value: "N", means: "exit after N lines" },
+    {
+      name: "peer",
+      type: "string",
+      value: "NODE",
+      description: "only messages from or to this node",
+    },
+    { name: "all", type: "flag", description: "include events that concern only Paxos" },
+    { name: "limit", type: "count", value: "N", description: "exit after N lines" },
   ],
   errors: ["UNAVAILABLE", "TIMEOUT", "NOT_READY", "NOT_FOUND", "UNKNOWN_NODE", "LOG_BUSY"],
   examples: ["cairn sync trace c", "cairn sync trace a --what message --kind hold. --json"],

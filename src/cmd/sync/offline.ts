@@ -10,8 +10,11 @@ export const syncOffline = command({
   name: "sync offline",
   summary: "Replace a stopped node's store with a verified copy of another's",
   args: [
-    { name: "from", means: "the node or directory to copy from; it may be running" },
-    { name: "to", means: "the node or directory whose store is replaced; it must be stopped" },
+    { name: "from", description: "the node or directory to copy from; it may be running" },
+    {
+      name: "to",
+      description: "the node or directory whose store is replaced; it must be stopped",
+    },
   ],
   options: [
     {
@@ -19,10 +22,10 @@ export const syncOffline = command({
       type: ["resume", "full", "delta"],
       value: "MODE",
       default: "resume",
-      means:
+      description:
         "full clears and copies everything, delta copies only differences, resume continues an interrupted copy",
     },
-    { name: "dry-run", type: "flag", means: "print the plan without changing anything" },
+    { name: "dry-run", type: "flag", description: "print the plan without changing anything" },
   ],
   errors: [
     "NODE_RUNNING",

@@ -30,7 +30,7 @@ const status = command({
     {
       name: "watch",
       type: "flag",
-      means: "redraw every half second until interrupted; in a pipe, print only changes",
+      description: "redraw every half second until interrupted; in a pipe, print only changes",
     },
   ],
   errors: ["UNAVAILABLE", "NOT_FOUND"],
@@ -79,12 +79,12 @@ const statusTable = (answers: readonly NodeAnswer[]): string =>
 const explain = command({
   name: "sync explain",
   summary: "Explain a node's sync and choice of provider, or what blocks trimming",
-  args: [{ name: "node", optional: true, means: "the node's name" }],
+  args: [{ name: "node", optional: true, description: "the node's name" }],
   options: [
     {
       name: "trim",
       type: "flag",
-      means: "instead of a node, show who is holding back trimming and until when",
+      description: "instead of a node, show who is holding back trimming and until when",
     },
   ],
   errors: ["UNAVAILABLE", "NOT_FOUND", "UNKNOWN_NODE", "PAXOS_NO_QUORUM"],

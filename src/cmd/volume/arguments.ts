@@ -6,7 +6,7 @@ import { resolveCluster } from "../../engine/client/cluster.ts";
 import { VolumeClient } from "../../engine/client/volume.ts";
 import type { Context } from "../cli/spec.ts";
 
-export const nameArg = { name: "name", means: "the volume" } as const;
+export const nameArg = { name: "name", description: "the volume" } as const;
 
 export const clientOf = async ({
   cluster,

@@ -46,19 +46,19 @@ const options = [
     name: "socket",
     type: "string",
     value: "PATH",
-    means: "serve NBD on this Unix socket, instead of setting up /dev/cairn/NAME",
+    description: "serve NBD on this Unix socket, instead of setting up /dev/cairn/NAME",
   },
   {
     name: "nodes",
     type: "string",
     value: "URL,…",
-    means: "the nodes' NBD addresses, which need no token (default: ask the cluster)",
+    description: "the nodes' NBD addresses, which need no token (default: ask the cluster)",
   },
   {
     name: "units",
     type: "string",
     value: "DIR",
-    means: "only print the systemd units that mount the volume at this directory",
+    description: "only print the systemd units that mount the volume at this directory",
   },
 ] as const;
 type Asked = Context<typeof options, readonly [typeof nameArg]>;

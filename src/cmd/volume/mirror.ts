@@ -47,7 +47,7 @@ const add = command({
   name: "volume mirror add",
   summary: "Add a mirror to a volume",
   details: `Waits until the mirror is clean; --timeout limits the time without progress. ${QUORUM_RULE}`,
-  args: [nameArg, { name: "node", means: "the node that gets the mirror" }],
+  args: [nameArg, { name: "node", description: "the node that gets the mirror" }],
   options: [],
   errors: [...ERRORS, "UNKNOWN_NODE", "TIMEOUT"],
   examples: ["cairn volume mirror add data d"],
@@ -75,7 +75,7 @@ const remove = command({
   spellings: ["volume mirror delete"],
   summary: "Remove a mirror from a volume",
   details: `Refused unless a write quorum of clean mirrors stays. The node deletes the mirror's files once all that stay are clean. ${QUORUM_RULE}`,
-  args: [nameArg, { name: "node", means: "the node that has the mirror" }],
+  args: [nameArg, { name: "node", description: "the node that has the mirror" }],
   options: [],
   errors: ERRORS,
   examples: ["cairn volume mirror remove data d"],
@@ -92,10 +92,12 @@ const move = command({
     "Adds the new mirror, waits until it is clean, and then removes the old one. --timeout limits the time without progress.",
   args: [
     nameArg,
-    { name: "from", means: "the node that has the mirror" },
-    { name: "to", means: "the node that gets it" },
+    { name: "from", description: "the node that has the mirror" },
+    { name: "to", description: "the node that gets it" },
   ],
-  options: [{ name: "resume", type: "flag", means: "go on with a move that was interrupted" }],
+  options: [
+    { name: "resume", type: "flag", description: "go on with a move that was interrupted" },
+  ],
   errors: [...ERRORS, "BAD_OPTION", "UNKNOWN_NODE", "TIMEOUT"],
   examples: ["cairn volume mirror move data c d"],
   async run(ctx) {

@@ -17,26 +17,26 @@ export const placementOptions = [
     name: "mirrors",
     type: "count",
     value: "N",
-    means: "number of mirrors (default: 3, or every node of a smaller cluster)",
+    description: "number of mirrors (default: 3, or every node of a smaller cluster)",
   },
   {
     name: "on",
     type: "string",
     value: "NODE,…",
-    means: "the nodes that hold the mirrors; the first is the first owner",
+    description: "the nodes that hold the mirrors; the first is the first owner",
   },
   {
     name: "write-quorum",
     type: "count",
     value: "W",
-    means: "mirrors that must sync before a flush is answered (default: half, rounded up)",
+    description: "mirrors that must sync before a flush is answered (default: half, rounded up)",
   },
   { ...answerOption, default: DEFAULT_ANSWER },
   exclusiveOption,
   {
     name: "reuse-name",
     type: "flag",
-    means: "take the name of a volume that was deleted while a client may have been attached",
+    description: "take the name of a volume that was deleted while a client may have been attached",
   },
 ] as const;
 

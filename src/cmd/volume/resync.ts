@@ -27,10 +27,10 @@ export const volumeResync = command({
   summary: "Resync stale mirrors now, and wait for them",
   details:
     "A mirror that returns is resynced without this command. With --wait it prints the figures of each mirror's last resync, and --timeout limits the time without progress.",
-  args: [{ name: "name", means: "the volume" }],
+  args: [{ name: "name", description: "the volume" }],
   options: [
-    { name: "mirror", type: "string", value: "NODE", means: "only the mirror on this node" },
-    { name: "wait", type: "flag", means: "wait until the mirrors are clean" },
+    { name: "mirror", type: "string", value: "NODE", description: "only the mirror on this node" },
+    { name: "wait", type: "flag", description: "wait until the mirrors are clean" },
   ],
   errors: ["NOT_FOUND", "VOLUME_SUSPENDED", "TIMEOUT"],
   examples: [

@@ -14,14 +14,14 @@ export const answerOption = {
   name: "answer",
   type: ANSWER_MODES,
   value: "MODE",
-  means:
+  description:
     "answer a write when the owner has it in memory, when W mirrors have applied it, or when they have synced it",
 } as const;
 
 export const exclusiveOption = {
   name: "exclusive",
   type: "flag",
-  means: "let one client host write at a time; the others get a read-only export",
+  description: "let one client host write at a time; the others get a read-only export",
 } as const;
 
 const EDIT_ERRORS = ["NOT_FOUND", "UNAVAILABLE", "VOLUME_SUSPENDED", "PAXOS_NO_QUORUM"];
@@ -37,16 +37,21 @@ export const volumeSet = command({
       name: "write-quorum",
       type: "count",
       value: "W",
-      means: "mirrors that must sync before a flush is answered",
+      description: "mirrors that must sync before a flush is answered",
     },
     exclusiveOption,
-    { name: "shared", type: "flag", means: "let every client write, detached hosts too" },
-    { name: "admit", type: "string", value: "HOST", means: "let a detached host write again" },
+    { name: "shared", type: "flag", description: "let every client write, detached hosts too" },
+    {
+      name: "admit",
+      type: "string",
+      value: "HOST",
+      description: "let a detached host write again",
+    },
     {
       name: "hand-to",
       type: "string",
       value: "HOST",
-      means:
+      description:
         "let this address open the volume too, and write once the holder has left; none undoes that",
     },
   ],

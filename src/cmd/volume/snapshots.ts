@@ -11,7 +11,7 @@ import { clientOf, nameArg } from "./arguments.ts";
 import { draftOf, NAME_FORM, placementOptions, reportCreated } from "./new-volume.ts";
 import { sizeOrDash } from "./view.ts";
 
-const snapshotArg = { name: "snapshot", means: "VOLUME:SNAPSHOT" } as const;
+const snapshotArg = { name: "snapshot", description: "VOLUME:SNAPSHOT" } as const;
 
 /** Parses `VOLUME:SNAPSHOT`. Throws USAGE or NOT_FOUND. */
 function parsed(text: string): { readonly name: string; readonly snapshot: string } {
@@ -74,8 +74,8 @@ const create = command({
   details:
     "The snapshot has every write that was answered before the command, and is as consistent as the volume after a crash. Every node serves it read-only as nbd://HOST:PORT/VOLUME:SNAPSHOT.",
   args: [
-    { name: "name", means: "the volume, or VOLUME:SNAPSHOT" },
-    { name: "snapshot", optional: true, means: NAME_FORM },
+    { name: "name", description: "the volume, or VOLUME:SNAPSHOT" },
+    { name: "snapshot", optional: true, description: NAME_FORM },
   ],
   options: [],
   errors: [
@@ -154,7 +154,7 @@ const clone = command({
   summary: "Create a volume that starts as a snapshot of another",
   details:
     "The clone is usable at once, and takes space only for what is written to it. It reads everything else from the snapshot, which cannot be deleted until the clone is deleted or flattened.",
-  args: [snapshotArg, { name: "name", means: `the new volume: ${NAME_FORM}` }],
+  args: [snapshotArg, { name: "name", description: `the new volume: ${NAME_FORM}` }],
   options: placementOptions,
   errors: [
     "NOT_FOUND",

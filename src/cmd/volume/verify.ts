@@ -16,7 +16,7 @@ const RANGES_SHOWN_MAX = 10;
 const deepOption = {
   name: "deep",
   type: "flag",
-  means: "read every block and check it, instead of comparing stored checksums",
+  description: "read every block and check it, instead of comparing stored checksums",
 } as const;
 
 export type Comparison = {
@@ -114,7 +114,7 @@ export const volumeVerify = command({
     {
       name: "repair",
       type: "flag",
-      means: "rewrite differing and damaged blocks from a good copy; implies --deep",
+      description: "rewrite differing and damaged blocks from a good copy; implies --deep",
     },
   ],
   errors: ["NOT_FOUND", "VOLUME_SUSPENDED", "VOLUME_BLOCK_LOST", "UNAVAILABLE"],
@@ -140,8 +140,8 @@ export const volumeDiff = command({
   finishesUnread: true,
   args: [
     nameArg,
-    { name: "left", means: "a node with a mirror" },
-    { name: "right", means: "another one" },
+    { name: "left", description: "a node with a mirror" },
+    { name: "right", description: "another one" },
   ],
   options: [deepOption],
   errors: ["BAD_OPTION", "NOT_FOUND", "VOLUME_SUSPENDED", "UNAVAILABLE"],

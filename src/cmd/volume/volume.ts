@@ -46,9 +46,14 @@ const create = command({
   summary: "Create a mirrored block volume",
   details:
     "The volume is thin: it takes disk space only as it is written. Every node serves it as nbd://HOST:PORT/NAME.",
-  args: [{ name: "name", means: NAME_FORM }],
+  args: [{ name: "name", description: NAME_FORM }],
   options: [
-    { name: "size", type: "size", value: "SIZE", means: "its size, a multiple of 4K (required)" },
+    {
+      name: "size",
+      type: "size",
+      value: "SIZE",
+      description: "its size, a multiple of 4K (required)",
+    },
     ...placementOptions,
   ],
   errors: [
@@ -138,7 +143,8 @@ const txns = command({
     {
       name: "follow",
       type: "flag",
-      means: "poll five times a second, and print the transactions that are new or have changed",
+      description:
+        "poll five times a second, and print the transactions that are new or have changed",
     },
   ],
   errors: ["NOT_FOUND", "VOLUME_SUSPENDED"],
@@ -170,8 +176,10 @@ const remove = command({
   summary: "Delete a volume and all its data, or one snapshot",
   details:
     "The space of a snapshot is given back in the background. A volume or snapshot that has a clone cannot be deleted.",
-  args: [{ name: "name", means: "the volume, or VOLUME:SNAPSHOT" }],
-  options: [{ name: "snapshots", type: "flag", means: "delete the volume's snapshots with it" }],
+  args: [{ name: "name", description: "the volume, or VOLUME:SNAPSHOT" }],
+  options: [
+    { name: "snapshots", type: "flag", description: "delete the volume's snapshots with it" },
+  ],
   errors: [
     "NOT_FOUND",
     "NEEDS_ANSWER",
@@ -217,7 +225,7 @@ const resize = command({
       name: "size",
       type: "size",
       value: "SIZE",
-      means: "the new size, a multiple of 4K (required)",
+      description: "the new size, a multiple of 4K (required)",
     },
   ],
   errors: ["NOT_FOUND", "BAD_OPTION", "VOLUME_CONFLICT", "VOLUME_SUSPENDED", "UNAVAILABLE"],
@@ -243,7 +251,7 @@ const recover = command({
     {
       name: "accept-loss",
       type: "flag",
-      means: "confirm that flushed writes may be lost (required)",
+      description: "confirm that flushed writes may be lost (required)",
     },
   ],
   errors: ["NOT_FOUND", "VOLUME_NOT_SUSPENDED", "NEEDS_ANSWER", "VOLUME_SOURCE_MISSING"],

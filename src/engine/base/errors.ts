@@ -1,6 +1,6 @@
 /**
  * The error table. The command line, the REPL, HTTP responses, `cairn explain` and the docs all
- * print from it. `means` and `hint` are fixed for each code. The message, written where the error
+ * print from it. `description` and `hint` are fixed for each code. The message, written where the error
  * is thrown, names the object and the two values that disagree.
  */
 export type ErrorRow = {
@@ -12,7 +12,7 @@ export type ErrorRow = {
   readonly s3: string | null;
   /** Whether the same call may succeed if it is retried later. */
   readonly retryable: boolean;
-  readonly means: string;
+  readonly description: string;
   readonly hint: string;
 };
 
@@ -20,9 +20,9 @@ const row = (
   exit: number,
   http: number,
   retryable: boolean,
-  means: string,
+  description: string,
   hint: string,
-): ErrorRow => ({ exit, http, s3: null, retryable, means, hint });
+): ErrorRow => ({ exit, http, s3: null, retryable, description, hint });
 
 export const errorTable = {
   // 1: failed

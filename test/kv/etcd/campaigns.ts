@@ -11,7 +11,11 @@ import { runBesideEarlier, runBesideEtcd } from "./speed-run.ts";
 import { runVault } from "./vault-run.ts";
 
 type Outcome = { readonly isOk: boolean; readonly says: readonly string[] };
-type Campaign = { name: string; means: string; run(words: readonly string[]): Promise<Outcome> };
+type Campaign = {
+  name: string;
+  description: string;
+  run(words: readonly string[]): Promise<Outcome>;
+};
 
 async function runRecipes(): Promise<Outcome> {
   const go = "cd test/interop/etcd && go run ./recipes $ETCDCTL_ENDPOINTS";
@@ -28,7 +32,7 @@ export const etcdCampaigns = (
 ): Campaign[] => [
   {
     name: "etcd-kubernetes",
-    means:
+    description:
       "kube-apiserver with 10,000 Pods and 1,000 Secrets moves from etcd to three nodes, whose leader is then killed (etcd-kubernetes [PROGRAM] [PODS])",
     run: ([program = "kube-apiserver", pods]) =>
       besideEtcd((peer) =>
@@ -37,12 +41,12 @@ export const etcdCampaigns = (
   },
   {
     name: "etcd-vault",
-    means: "Vault makes 200,000 leases, and is started again (etcd-vault [PROGRAM] [LEASES])",
+    description: "Vault makes 200,000 leases, and is started again (etcd-vault [PROGRAM] [LEASES])",
     run: ([program = "vault", count]) => runVault(program, null, Number(count ?? 200_000)),
   },
   {
     name: "etcd-vault-move",
-    means: "the same, with leases that are imported from etcd, which wants Go",
+    description: "the same, with leases that are imported from etcd, which wants Go",
     run: ([program = "vault", count]) =>
       besideEtcd((peer) =>
         runVault(program, join(dirname(peer), "etcd"), Number(count ?? 200_000)),
@@ -50,30 +54,32 @@ export const etcdCampaigns = (
   },
   {
     name: "etcd-lists",
-    means: "eight clients list 200 MB each at once, which wants Go",
+    description: "eight clients list 200 MB each at once, which wants Go",
     run: runLists,
   },
   {
     name: "etcd-sizes",
-    means:
+    description:
       "the CPU time of a large range, a wide delete and puts beside idle watchers, beside etcd's (etcd-sizes [ROUNDS])",
     run: ([rounds]) =>
       besideEtcd((peer) => outcomeOf(runSizes(join(dirname(peer), "etcd"), Number(rounds ?? 3)))),
   },
   {
     name: "etcd-patroni",
-    means: "Patroni fails a PostgreSQL primary over; wants patroni, initdb and psql on the path",
+    description:
+      "Patroni fails a PostgreSQL primary over; wants patroni, initdb and psql on the path",
     run: () => outcomeOf(runPatroni()),
   },
   {
     name: "etcd-history",
-    means:
+    description:
       "transactions, watches and locks through 40 kills, pauses and partitions, which wants Go (etcd-history [FAULTS])",
     run: ([count]) => outcomeOf(runHistory(Number(count ?? 40))),
   },
   {
     name: "etcd-seeds",
-    means: "1000 seeds of transactions and leases through simulated faults (etcd-seeds [N|A..B])",
+    description:
+      "1000 seeds of transactions and leases through simulated faults (etcd-seeds [N|A..B])",
     async run([seeds = "1000"]) {
       const [last = 0, first] = seeds.split("..").map(Number).reverse();
       return runRevisionSeeds(last, first);
@@ -81,13 +87,13 @@ export const etcdCampaigns = (
   },
   {
     name: "etcd-recipes",
-    means:
+    description:
       "the locks, elections and transactions of etcd's Go client on three nodes, which wants Go",
     run: runRecipes,
   },
   {
     name: "etcd-differential",
-    means:
+    description:
       "the same seeded requests to etcd and to Cairn, which wants Go (etcd-differential [SEEDS] [REQUESTS] [EARLIER-BINARY])",
     run: ([seeds, count, earlier]) =>
       besideEtcd((peer) =>
@@ -101,7 +107,7 @@ export const etcdCampaigns = (
   },
   {
     name: "etcd-speed",
-    means:
+    description:
       "puts, reads and 1,000 watchers beside etcd, by etcd's Go client (etcd-speed [ROUNDS] [SECONDS])",
     run: ([rounds, seconds]) =>
       besideEtcd((peer) =>
@@ -110,7 +116,7 @@ export const etcdCampaigns = (
   },
   {
     name: "kv-earlier",
-    means:
+    description:
       "puts on /kv/ beside an earlier release, without and with revisions (kv-earlier BINARY [ROUNDS] [SECONDS])",
     run: ([earlier = "cairn", rounds, seconds]) =>
       besideEtcd((peer) =>

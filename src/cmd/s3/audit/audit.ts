@@ -38,26 +38,26 @@ export const s3Audit = command({
   summary: "Check that a bucket is exactly what its records in the log say",
   details:
     "It names every difference, and lists what was added, replaced or deleted since the audit that wrote --state. The exit status is 0 if it passed, 7 if it found tampering, and usually 6 if it could not finish. With --endpoint and --log-url it needs no cluster, only a CAIRN_S3_KEY that may list the bucket, and read it for --deep. Without the witnesses of a --policy, it cannot notice that the whole cluster was put back to a copy from after the last audit.",
-  args: [{ name: "bucket", means: "an audited bucket" }],
+  args: [{ name: "bucket", description: "an audited bucket" }],
   options: [
     ...liveLogOptions,
     {
       name: "state",
       type: "string",
       value: "FILE",
-      means: "go on from the last audit, and save this one if it passes",
+      description: "go on from the last audit, and save this one if it passes",
     },
     {
       name: "accept",
       type: "string",
       value: "CODE",
-      means: "accept the findings of the report that gave this code, and save the state",
+      description: "accept the findings of the report that gave this code, and save the state",
     },
-    { name: "deep", type: "flag", means: "also read and hash every object" },
+    { name: "deep", type: "flag", description: "also read and hash every object" },
     {
       name: "allow-bypass",
       type: "flag",
-      means: "accept a governance retention that was ended before its date",
+      description: "accept a governance retention that was ended before its date",
     },
     idOption,
     endpointOption,

@@ -61,12 +61,12 @@ export const bucketAudit = command({
   summary: "Commit every change of a bucket to the log from now on",
   details:
     "The objects that the bucket has are read and recorded first. That goes on if the command is interrupted. It cannot be turned off. On an audited bucket, the command only prints the ID.",
-  args: [{ name: "bucket", means: "the bucket's name" }],
+  args: [{ name: "bucket", description: "the bucket's name" }],
   options: [
     {
       name: "restart",
       type: "flag",
-      means:
+      description:
         "begin again under a new ID, as after a restore that lost changes; needs the admin token",
     },
     nodeOption,

@@ -34,7 +34,9 @@ export const s3History = command({
   summary: "Show who changed what in an audited bucket, and when",
   details:
     "It checks that the records form one chain, and then that the log has exactly these. Rely on the output only if the exit status is 0. Without --vkey or --policy it takes the log's key from the cluster, and with only --endpoint it checks the chain alone.",
-  args: [{ name: "target", means: "BUCKET, BUCKET/KEY, or BUCKET/PREFIX/ with a final slash" }],
+  args: [
+    { name: "target", description: "BUCKET, BUCKET/KEY, or BUCKET/PREFIX/ with a final slash" },
+  ],
   options: [...liveLogOptions, idOption, endpointOption, nodeOption],
   errors: [...S3_ERRORS, ...LIVE_LOG_ERRORS],
   examples: ["cairn s3 history docs", "cairn s3 history docs/readme --json"],

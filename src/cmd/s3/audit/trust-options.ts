@@ -13,12 +13,12 @@ import { logKey, readPolicy } from "../../log/verify-input.ts";
 import { httpUrl } from "../address.ts";
 
 export const trustOptions = [
-  { name: "vkey", type: "string", value: "VKEY", means: "the log's verifier key" },
+  { name: "vkey", type: "string", value: "VKEY", description: "the log's verifier key" },
   {
     name: "policy",
     type: "string",
     value: "FILE",
-    means: "a tlog-policy file: the log's key, and the witnesses that must have cosigned",
+    description: "a tlog-policy file: the log's key, and the witnesses that must have cosigned",
   },
 ] as const;
 
@@ -29,13 +29,13 @@ export const liveLogOptions = [
     type: "duration",
     value: "TIME",
     isAge: true,
-    means: "the policy's quorum must have cosigned within this time (default: 1d)",
+    description: "the policy's quorum must have cosigned within this time (default: 1d)",
   },
   {
     name: "log-url",
     type: "string",
     value: "URL",
-    means: "where the log is published (default: the cluster's frontends)",
+    description: "where the log is published (default: the cluster's frontends)",
   },
 ] as const;
 

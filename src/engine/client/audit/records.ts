@@ -21,7 +21,7 @@ export const idOption = {
   name: "id",
   type: "string",
   value: "HEX",
-  means: "the ID that the bucket's audit must have, as `s3 bucket audit` printed it",
+  description: "the ID that the bucket's audit must have, as `s3 bucket audit` printed it",
 } as const;
 
 export function givenId(text: string | undefined): string | undefined {

@@ -22,14 +22,14 @@ const STRING_OR_COMMENT =
 export function checkedEdit(text: string, edited: string, change: (root: Table) => void): string {
   const wanted = parseToml(FILE, text) as Table;
   change(wanted);
-  if (means(edited, wanted)) return edited;
+  if (parsesTo(edited, wanted)) return edited;
   const comments = (text.match(STRING_OR_COMMENT) ?? []).filter((each) => each.startsWith("#"));
   const rewritten = [...comments, Bun.TOML.stringify(wanted)].join("\n");
-  if (means(rewritten, wanted)) return rewritten;
+  if (parsesTo(rewritten, wanted)) return rewritten;
   throw new EngineError("BAD_CONFIG", `${FILE} cannot be edited safely: make the change by hand`);
 }
 
-function means(text: string, wanted: Table): boolean {
+function parsesTo(text: string, wanted: Table): boolean {
   try {
     return Bun.deepEquals(Bun.TOML.parse(text), wanted);
   } catch {

@@ -403,6 +403,6 @@ function startFailure(node: ClusterNode, said: NodeError | null, child: Child): 
     return new EngineError(said.code, `${how}: ${said.message}`);
   const why = isFault(child.signalCode)
     ? `a damaged page in its store can cause this; try cairn store check ${node.dir}`
-    : `${errorTable.FAILED.means}; see ${node.dir}`;
+    : `${errorTable.FAILED.description}; see ${node.dir}`;
   return new EngineError("FAILED", `${how}: ${why}`);
 }
