@@ -6,7 +6,7 @@ import { AttachedClient } from "../../src/engine/sim/volume/attached.ts";
 import { sectorsOf } from "../../src/engine/sim/volume/connection.ts";
 import { ScriptedVolumes } from "../../src/engine/sim/volume/scripted.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
-import { heirOf } from "../../src/engine/volume/access.ts";
+import { successorOf } from "../../src/engine/volume/access.ts";
 import type { Edit } from "../../src/engine/volume/edits.ts";
 import { VOLUME_LIMITS } from "../../src/engine/volume/host.ts";
 import { editVolume } from "../../src/engine/volume/operator.ts";
@@ -167,7 +167,7 @@ test("an heir that has died while it waited writes nothing, although its close w
     cluster.finish(a, 10_000, (node) => editVolume(node, "v", { kind: "set", ...change }, 10_000));
   write(0);
   runFor(world, 1_000);
-  const heir = new AttachedClient({
+  const successor = new AttachedClient({
     id: "2",
     cluster,
     history,
@@ -175,7 +175,7 @@ test("an heir that has died while it waited writes nothing, although its close w
     node: b,
     keepsAnswered: () => false,
   });
-  heir.submit({
+  successor.submit({
     kind: "write",
     content: DATA,
     sectors: { from: 0, to: 8 },
@@ -187,7 +187,7 @@ test("an heir that has died while it waited writes nothing, although its close w
   const { newest } = state.window;
   client.giveUp("closed");
   runFor(world, 400);
-  heir.giveUp("closed");
+  successor.giveUp("closed");
   runFor(world, 2_000);
   expect([state.window.newest, state.map.exclusive?.holder]).toEqual([newest, ""]);
 });
@@ -219,9 +219,9 @@ test("an heir writes only once the holder has left, and not after it was detache
   edit({ kind: "set", heir: "host-2" });
   write(0);
   runFor(world, 1_000);
-  expect(heirOf(cluster.activeOwner(map.id)!.state.map.exclusive!)).toBe("host-2");
+  expect(successorOf(cluster.activeOwner(map.id)!.state.map.exclusive!)).toBe("host-2");
   edit({ kind: "detach", host: "host-2" });
-  expect(heirOf(cluster.activeOwner(map.id)!.state.map.exclusive!)).toBe("");
+  expect(successorOf(cluster.activeOwner(map.id)!.state.map.exclusive!)).toBe("");
   expect(() => edit({ kind: "set", heir: "host-2" })).toThrow("admit it first");
   expect(writeAs("2").outcome).toEqual({ error: "EPERM" });
   edit({ kind: "set", heir: "host-3" });

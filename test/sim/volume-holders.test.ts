@@ -119,16 +119,16 @@ test("detaching bars the ID and the address until the host is admitted", () => {
   expect(barred[0]?.write()).toBe("ok");
 });
 
-test.each(["one", "two"])("an attachment at %s inherits once the holder has left", (heir) => {
+test.each(["one", "two"])("an attachment at %s inherits once the holder has left", (successor) => {
   const { join, edit, access } = exclusiveVolume();
   join(tag(1), "one").write();
-  edit({ kind: "set", heir });
-  const next = join(tag(2), heir);
+  edit({ kind: "set", heir: successor });
+  const next = join(tag(2), successor);
   const holder = join(tag(1, 1, 2), "alpha");
   expect([next.write(), holder.write()]).toEqual(["waits", "ok"]);
   holder.close();
   expect([next.write(), join(tag(1, 1, 3), "one").write()]).toEqual(["ok", "EPERM"]);
-  expect(shownAccess(access())).toEqual({ holder: heir, detached: [], heir: undefined });
+  expect(shownAccess(access())).toEqual({ holder: successor, detached: [], heir: undefined });
 });
 
 test("an owner of 0.5.0 is told the host that each attachment counts as", () => {

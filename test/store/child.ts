@@ -220,8 +220,8 @@ const roles: Record<string, () => Promise<void>> = {
   },
   async lock() {
     await lockFile(dir, { busy: "NODE_RUNNING" });
-    const heir = Bun.spawn(["sleep", "30"], { stdout: "ignore" }); // would keep the lock if it inherited the file
-    say({ locked: true, child: heir.pid });
+    const successor = Bun.spawn(["sleep", "30"], { stdout: "ignore" }); // would keep the lock if it inherited the file
+    say({ locked: true, child: successor.pid });
     await Bun.sleep(30_000);
   },
 };

@@ -47,11 +47,11 @@ test("an owner that gets SIGTERM hands its volume over before it exits", async (
   const { cluster } = subject;
   const { owner } = await cluster.whole("disk");
   await cluster.signal(owner, "SIGTERM");
-  const [, heir = ""] =
+  const [, successor = ""] =
     /volume=disk detail="hands the volume over to (\w)/.exec(cluster.output(owner)) ?? [];
   // On a busy machine the third node may win the epoch instead.
   const others = expect.stringMatching(new RegExp(`^[^${owner}]$`));
-  expect(await cluster.status("disk", heir)).toMatchObject({ owner: others, reason: null });
+  expect(await cluster.status("disk", successor)).toMatchObject({ owner: others, reason: null });
 });
 
 test("SIGKILL of every node: the connection closes, and every flushed write is there", async () => {

@@ -59,10 +59,10 @@ export const volumeSet = command({
   examples: ["cairn volume set vol0 --answer durable", "cairn volume set vol0 --exclusive"],
   async run(ctx) {
     const { answer, exclusive, shared, admit, "write-quorum": writeQuorum } = ctx.options;
-    const heir = ctx.options["hand-to"]?.replace(/^none$/, "");
+    const successor = ctx.options["hand-to"]?.replace(/^none$/, "");
     if (exclusive && shared)
       throw new EngineError("USAGE", "volume set: give --exclusive or --shared, not both");
-    if ((answer ?? admit ?? heir ?? writeQuorum) === undefined && !exclusive && !shared)
+    if ((answer ?? admit ?? successor ?? writeQuorum) === undefined && !exclusive && !shared)
       throw new EngineError(
         "USAGE",
         "volume set: give --answer, --write-quorum, --exclusive, --shared, --admit or --hand-to",
@@ -70,7 +70,7 @@ export const volumeSet = command({
     const settings = {
       answer,
       admit,
-      heir,
+      heir: successor,
       writeQuorum,
       exclusive: exclusive || shared ? exclusive : undefined,
     };
@@ -79,11 +79,11 @@ export const volumeSet = command({
       name: ctx.args.name,
       body: settings,
     });
-    if (heir && heir !== status.exclusive?.heir && heir !== status.exclusive?.holder)
+    if (successor && successor !== status.exclusive?.heir && successor !== status.exclusive?.holder)
       throw new EngineError("VOLUME_CONFLICT", "--hand-to needs 0.5.0 or later on every node");
-    if (heir && isIP(heir) === 0)
+    if (successor && isIP(successor) === 0)
       ctx.note(
-        `${heir} is no IP address, so it can only match a client on the loopback of that node`,
+        `${successor} is no IP address, so it can only match a client on the loopback of that node`,
       );
     const access = status.exclusive == null ? "shared" : exclusiveText(status.exclusive);
     await ctx.answer(

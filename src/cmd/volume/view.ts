@@ -32,9 +32,9 @@ export function listText(volumes: readonly VolumeAnswer[]): string {
 export const exclusiveText = ({
   holder,
   detached,
-  heir,
+  heir: successor,
 }: NonNullable<VolumeAnswer["exclusive"]>): string =>
-  `exclusive: ${holder || "no host"} writes${heir ? `, and ${heir} is next` : ""}${detached.length === 0 ? "" : `; detached: ${detached.join(", ")}`}`;
+  `exclusive: ${holder || "no host"} writes${successor ? `, and ${successor} is next` : ""}${detached.length === 0 ? "" : `; detached: ${detached.join(", ")}`}`;
 
 export function statusText(status: VolumeAnswer): string {
   const { name, state, reason, window, clients, counters } = status;

@@ -6,7 +6,7 @@ import { utf8 } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { lastOf, promised, spawn, type Task } from "../host/task.ts";
 import { bytesAnswer, jsonAnswer, splitTarget } from "../http/types.ts";
-import { HEIR_BYTES_MAX } from "../volume/access.ts";
+import { SUCCESSOR_BYTES_MAX } from "../volume/access.ts";
 import { commandOwner } from "../volume/asking.ts";
 import type { CompareResult, OwnerCommand } from "../volume/commands.ts";
 import type { Edit } from "../volume/edits.ts";
@@ -137,10 +137,10 @@ export function volumeTasks(node: VolumeNode, data: Uint8Array = new Uint8Array(
     "POST /volumes/:name/resync": (call) =>
       ofOwner<VolumeStatus>(call, { kind: "resync", mirror: call.body.mirror ?? null }),
     "POST /volumes/:name/set": (call) => {
-      const { answer, writeQuorum, exclusive, admit, heir } = call.body;
-      if (utf8(heir ?? "").length > HEIR_BYTES_MAX)
-        throw new EngineError("BAD_OPTION", `a host has at most ${HEIR_BYTES_MAX} bytes`);
-      return edit(call, { kind: "set", answer, writeQuorum, exclusive, admit, heir });
+      const { answer, writeQuorum, exclusive, admit, heir: successor } = call.body;
+      if (utf8(successor ?? "").length > SUCCESSOR_BYTES_MAX)
+        throw new EngineError("BAD_OPTION", `a host has at most ${SUCCESSOR_BYTES_MAX} bytes`);
+      return edit(call, { kind: "set", answer, writeQuorum, exclusive, admit, heir: successor });
     },
     "POST /volumes/:name/detach": (call) => {
       if (HOST.test(call.body.host)) return edit(call, { kind: "detach", host: call.body.host });

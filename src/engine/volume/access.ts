@@ -8,7 +8,7 @@ import { utf8 } from "../base/bytes.ts";
 import { type Access, DETACHED_MAX } from "../wire/volume-messages.ts";
 import { type Attachment, attachmentOf } from "./owner/generations.ts";
 
-export const HEIR_BYTES_MAX = 120;
+export const SUCCESSOR_BYTES_MAX = 120;
 const BOUND_HOST_BYTES_MAX = 100;
 const SIGN = ">";
 const isSigned = (entry: string): boolean => entry.startsWith(SIGN);
@@ -19,7 +19,7 @@ export type Caller = { readonly id: string; readonly host: string };
 type Binding = Attachment & { readonly formerRun: string; readonly host: string };
 
 /** The successor that waits for an exclusive volume, or empty if there is none. */
-export const heirOf = ({ detached }: Access): string =>
+export const successorOf = ({ detached }: Access): string =>
   detached.find(isSigned)?.slice(SIGN.length) ?? "";
 
 export const detachedOf = ({ detached }: Access): string[] =>
@@ -38,17 +38,21 @@ export const holdingAttachment = (access: Access): Binding | undefined =>
   bindingsOf(access).find(({ host }) => host === access.holder);
 
 /** Sets the successor, which is stored first even if it is empty. A full list evicts the oldest bindings. */
-export function withHeir(access: Access, heir: string, bindings = bindingsOf(access)): Access {
+export function withSuccessor(
+  access: Access,
+  successor: string,
+  bindings = bindingsOf(access),
+): Access {
   const hosts = detachedOf(access);
   const entries = bindings
     .slice(Math.max(0, hosts.length + 1 + bindings.length - DETACHED_MAX))
     .map(({ id, run, formerRun, host }) => [id, run, formerRun, host].join(" "));
-  const signed = heir === "" && entries.length === 0 ? [] : [heir, ...entries];
+  const signed = successor === "" && entries.length === 0 ? [] : [successor, ...entries];
   return { ...access, detached: [...hosts, ...signed.map((entry) => SIGN + entry)] };
 }
 
 /** Drops the bindings that have ended or no longer fit. */
-export const tidied = (access: Access): Access => withHeir(access, heirOf(access));
+export const tidied = (access: Access): Access => withSuccessor(access, successorOf(access));
 
 /** Returns the host that a connection counts as. Another attachment at the holder's address is a different host. */
 export function hostIn(access: Access | undefined, { id, host }: Caller): string {
@@ -67,7 +71,7 @@ export function admits(access: Access | undefined, caller: Caller): boolean {
   const host = hostIn(access, caller);
   if (access === undefined || access.holder === host) return true;
   if (access.detached.includes(host)) return false;
-  return access.holder === "" || heirOf(access) === caller.host;
+  return access.holder === "" || successorOf(access) === caller.host;
 }
 
 /** Renames the caller to the alias of its machine under which the map bars or admits it. */
@@ -76,21 +80,26 @@ export function asKnownTo(access: Access, caller: Caller, aliases: readonly stri
   const holds = (each: Caller): boolean => hostIn(access, each) === access.holder;
   if (holds(caller)) return caller;
   const barred = all.find(({ host }) => access.detached.includes(host));
-  return barred ?? all.find(holds) ?? all.find(({ host }) => host === heirOf(access)) ?? caller;
+  return (
+    barred ?? all.find(holds) ?? all.find(({ host }) => host === successorOf(access)) ?? caller
+  );
 }
 
 /** Returns the access to commit before the caller writes: `access` itself if nothing changes or it may not write. */
 export function takenBy(access: Access, caller: Caller): Access {
   const host = hostIn(access, caller);
   if (access.holder === "" && admits(access, caller)) {
-    const heir = heirOf(access) === host ? "" : heirOf(access);
-    return takenBy({ ...withHeir(access, heir), holder: host }, caller);
+    const successor = successorOf(access) === host ? "" : successorOf(access);
+    return takenBy({ ...withSuccessor(access, successor), holder: host }, caller);
   }
   const attachment = attachmentOf(caller.id);
   const formerRun = holdingAttachment(access)?.run ?? "";
   if (access.holder !== host || attachment === null || attachment.run === formerRun) return access;
   const others = bindingsOf(access).filter((each) => each.host !== host);
-  const bound = withHeir(access, heirOf(access), [...others, { ...attachment, formerRun, host }]);
+  const bound = withSuccessor(access, successorOf(access), [
+    ...others,
+    { ...attachment, formerRun, host },
+  ]);
   const fits = utf8(host).length <= BOUND_HOST_BYTES_MAX && holdingAttachment(bound) !== undefined;
   return fits ? bound : access;
 }
@@ -98,5 +107,5 @@ export function takenBy(access: Access, caller: Caller): Access {
 export type ShownAccess = Access & { readonly heir: string | undefined };
 
 export function shownAccess(access: Access): ShownAccess {
-  return { ...access, detached: detachedOf(access), heir: heirOf(access) || undefined };
+  return { ...access, detached: detachedOf(access), heir: successorOf(access) || undefined };
 }

@@ -4,7 +4,7 @@
  */
 import { EngineError } from "../base/errors.ts";
 import { type Access, DETACHED_MAX, MIRRORS_MAX, type VolumeMap } from "../wire/volume-messages.ts";
-import { heirOf, holdingAttachment, tidied, withHeir } from "./access.ts";
+import { holdingAttachment, successorOf, tidied, withSuccessor } from "./access.ts";
 import { changed, treeOf } from "./layers/tree.ts";
 import {
   checkAnswerMode,
@@ -112,13 +112,13 @@ function handedTo(map: VolumeMap, host: string | undefined): VolumeMap {
     );
   // Another attachment may have the address of one that holds the volume.
   const isHolder = host === access.holder && holdingAttachment(access) === undefined;
-  return withAccess(map, withHeir(access, isHolder ? "" : host));
+  return withAccess(map, withSuccessor(access, isHolder ? "" : host));
 }
 
 function withoutHost(map: VolumeMap, host: string): VolumeMap {
   const before = accessOf(map);
   if (before.detached.includes(host)) return map;
-  const { holder, detached } = heirOf(before) === host ? withHeir(before, "") : before;
+  const { holder, detached } = successorOf(before) === host ? withSuccessor(before, "") : before;
   return withAccess(
     map,
     tidied({ holder: holder === host ? "" : holder, detached: [...detached, host] }),

@@ -44,10 +44,10 @@ export function* handOver(
   const steps: Task[] = [];
   for (const owner of owners) {
     const ranked = byOwners(clean(owner), maps, presences);
-    const heir = ranked.find((each) => presences.get(each) === "current") ?? ranked[0];
-    if (heir === undefined) continue;
-    maps = maps.map((map) => (map.id === owner.state.map.id ? { ...map, owner: heir } : map));
-    steps.push(passTo(node, owner, heir, drainMs));
+    const successor = ranked.find((each) => presences.get(each) === "current") ?? ranked[0];
+    if (successor === undefined) continue;
+    maps = maps.map((map) => (map.id === owner.state.map.id ? { ...map, owner: successor } : map));
+    steps.push(passTo(node, owner, successor, drainMs));
   }
   yield* allOf(steps);
 }
@@ -70,18 +70,18 @@ export function* drain(owner: Owner, untilMs: number): Task {
     yield* sleep(host, POLL_MS, "handover");
 }
 
-function* passTo(node: HandoverNode, owner: Owner, heir: NodeId, drainMs: number): Task {
+function* passTo(node: HandoverNode, owner: Owner, successor: NodeId, drainMs: number): Task {
   const { host } = node;
   const { map, epoch } = owner.state;
   yield* drain(owner, host.monotonicMs() + drainMs);
   if (node.owners.get(map.id) !== owner) return;
-  host.mark("volume.handover", `${map.name}: hands the volume over to ${heir}`);
+  host.mark("volume.handover", `${map.name}: hands the volume over to ${successor}`);
   node.resign(map.id);
   const untilMs = host.monotonicMs() + host.limits.leaseMs;
   // An older release is not asked: it campaigns by itself once the lease is given up.
-  if (node.releases.of(heir) === "current") {
+  if (node.releases.of(successor) === "current") {
     const call = { kind: "volume.handover", volume: map.id } as const;
-    const reply = yield* node.calls.reply(heir, call, host.limits.leaseMs);
+    const reply = yield* node.calls.reply(successor, call, host.limits.leaseMs);
     if (reply.kind !== "volume.done") return;
   }
   // This node's mirror, and its vote in Paxos, may be needed until the new epoch is active.

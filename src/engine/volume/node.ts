@@ -386,12 +386,12 @@ export class VolumeNode {
   private onHandover(from: NodeId, { call, volume }: Message<"volume.handover">): void {
     this.refresh(() => {
       const watch = this.watches.get(volume);
-      const isHeir =
+      const isSuccessor =
         !this.isStopping && watch !== undefined && cleanNodes(watch.map).includes(this.host.self);
-      if (isHeir) watch.inherit(from);
+      if (isSuccessor) watch.inherit(from);
       this.host.send(
         from,
-        isHeir ? { kind: "volume.done", call } : failed(call, "it cannot own the volume"),
+        isSuccessor ? { kind: "volume.done", call } : failed(call, "it cannot own the volume"),
       );
     });
   }

@@ -102,7 +102,7 @@ export const attachMutants: readonly Mutant[] = [
   ]),
   described("alias-not-detached", "a member is one host", ["«barred» ?? all", "undefined"]),
   described("alias-does-not-hold", "a member is one host", ["all.find(holds)", "undefined"]),
-  described("alias-is-no-heir", "a member is one host", ["host === heirOf(access)", "false"]),
+  described("alias-is-no-heir", "a member is one host", ["host === successorOf(access)", "false"]),
   decided("slow-node-dialled-again", "behind one address", [
     "(shown ?? node) === this.last.server",
     "false",
@@ -194,5 +194,8 @@ export const attachMutants: readonly Mutant[] = [
     "else if («this.holds(caller)»)",
     "true",
   ]),
-  simulated("detached-heir-stays", "an heir writes only", ["heirOf(before) === host", "false"]),
+  simulated("detached-heir-stays", "an heir writes only", [
+    "successorOf(before) === host",
+    "false",
+  ]),
 ];

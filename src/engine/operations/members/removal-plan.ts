@@ -103,8 +103,8 @@ export function* planRemoval(
   const loss = lastCopiesText(id, isRead ? null : census, left);
   if (loss !== null && !acceptsLoss)
     throw new EngineError("NODE_HAS_DATA", `${id} stays a member: ${loss}`);
-  const heirs = staying.filter((each) => !before.includes(each));
-  const roles = { layout, member, obstacle, staying, heirs, lowered };
+  const successors = staying.filter((each) => !before.includes(each));
+  const roles = { layout, member, obstacle, staying, heirs: successors, lowered };
   const data = { candidates, census, moved, left, loss };
   return { ...asked, all, others, members, isRunning, ...roles, ...data };
 }
@@ -119,15 +119,26 @@ function inherited(
   const after = [...staying];
   for (const [at, member] of staying.entries()) {
     const lacking = lackingRoles(after, layout).filter((role) => leaving.roles.includes(role));
-    const heir = plusRoles(member, lacking);
-    if (member.votes && running.includes(member.id) && heir.roles.length > member.roles.length)
-      after[at] = heir;
+    const successor = plusRoles(member, lacking);
+    if (member.votes && running.includes(member.id) && successor.roles.length > member.roles.length)
+      after[at] = successor;
   }
   return after;
 }
 
 export function planText(removal: Removal): string {
-  const { id, members, member, obstacle, heirs, lowered, census, moved, left, loss } = removal;
+  const {
+    id,
+    members,
+    member,
+    obstacle,
+    heirs: successors,
+    lowered,
+    census,
+    moved,
+    left,
+    loss,
+  } = removal;
   const rest = votersIn(members).filter((each) => each.id !== id);
   const wanted = majorityAmong(rest.length);
   const spare = rest.length - wanted;
@@ -135,7 +146,9 @@ export function planText(removal: Removal): string {
   const sentences = [
     `${id} will be removed permanently, and its disk can never rejoin.`,
     `A majority is then ${wanted} of ${namesOf(rest)}: ${spare === 0 ? "none" : spare} may be down.`,
-    ...heirs.map((heir) => `${heir.id} will have the roles ${heir.roles.join(", ")}.`),
+    ...successors.map(
+      (successor) => `${successor.id} will have the roles ${successor.roles.join(", ")}.`,
+    ),
     logText(removal),
     lowered.length > 0 && `This lowers ${lowered.join(" and ")}.`,
     isMoving &&

@@ -58,16 +58,16 @@ export function* removeMember(
 
 /** Passes the member's roles to its successors, and stops placing data on it. Returns false if that is impossible. */
 function* markLeaving(removal: Removal): Task<boolean> {
-  const { id, others, member, heirs, obstacle, lowerQuorums } = removal;
+  const { id, others, member, heirs: successors, obstacle, lowerQuorums } = removal;
   if (member === null || obstacle !== null) return false;
-  for (const heir of heirs)
+  for (const successor of successors)
     yield* amend(others, {
-      id: heir.id,
-      roles: recorded(heir.roles),
-      ...(heir.roles.includes("storage") && { refusesEntries: false }),
+      id: successor.id,
+      roles: recorded(successor.roles),
+      ...(successor.roles.includes("storage") && { refusesEntries: false }),
       mayBeDown: id,
     });
-  yield* untilApplied(others, heirs);
+  yield* untilApplied(others, successors);
   yield* amend(others, { id, isLeaving: true, refusesEntries: true, lowerQuorums, mayBeDown: id });
   return true;
 }

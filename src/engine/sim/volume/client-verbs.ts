@@ -131,14 +131,14 @@ export const clientVerbs: readonly Verb<VolumeSim>[] = [
       const exclusive = words.flag("exclusive") || (words.flag("shared") ? false : undefined);
       const writeQuorum = words.has("write-quorum") ? words.count("write-quorum") : undefined;
       const admit = words.key("admit") ?? undefined;
-      const heir = words.key("hand-to")?.replace(/^none$/, "");
+      const successor = words.key("hand-to")?.replace(/^none$/, "");
       return edit(scenario, words, volume, {
         kind: "set",
         answer,
         writeQuorum,
         exclusive,
         admit,
-        heir,
+        heir: successor,
       });
     },
   },

@@ -142,9 +142,9 @@ export class Sequences {
       if (cluster.isUp(id)) cluster.kill(id);
       cluster.world.startNode(id);
     }
-    const heir = nextOf(rng, others);
+    const successor = nextOf(rng, others);
     for (let tries = 0; tries < 8 && this.owner === before; tries++) {
-      if (cluster.ownersOf(map.id)[0] === before) cluster.claim(heir, map.id);
+      if (cluster.ownersOf(map.id)[0] === before) cluster.claim(successor, map.id);
       this.workUntil(() => this.owner !== before, WAIT_MS / 4);
     }
   }
