@@ -40,14 +40,17 @@ class Side {
   }
 
   /** Sends a request whose `path` is relative to the bucket, and returns the response body. */
-  async send(ask: S3Ask): Promise<Uint8Array> {
+  async send(request: S3Ask): Promise<Uint8Array> {
     this.signal.throwIfAborted();
     const gateway = this.gateways[this.turn++ % this.gateways.length];
     if (gateway === undefined) throw new EngineError("BAD_OPTION", "--peer names no URL");
-    const { target, headers } = gateway.client.sign({ ...ask, path: this.bucket + ask.path });
-    const what = `${this.who}: ${ask.method} ${gateway.url}${target}`;
+    const { target, headers } = gateway.client.sign({
+      ...request,
+      path: this.bucket + request.path,
+    });
+    const what = `${this.who}: ${request.method} ${gateway.url}${target}`;
     try {
-      const init = { method: ask.method, headers, body: ask.body ?? null };
+      const init = { method: request.method, headers, body: request.body ?? null };
       const response = await fetch(gateway.url + target, init);
       if (response.ok) return await response.bytes();
       throw new Error(`HTTP ${response.status} ${JSON.stringify(await response.text())}`);

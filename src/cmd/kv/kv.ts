@@ -50,12 +50,12 @@ type Ask = Parameters<typeof askKv>[1];
 async function ttlQuery({ cluster, timeoutMs }: Asked, seconds: number): Promise<string> {
   if (seconds < TTL_SECONDS_MIN)
     throw new EngineError("USAGE", `--ttl is ${seconds}s: expected at least ${TTL_SECONDS_MIN}s`);
-  const asking = { timeoutMs, mayRepeat: true };
-  await askEtcd(await resolveCluster(cluster), "maintenance/status", {}, asking);
+  const options = { timeoutMs, mayRepeat: true };
+  await askEtcd(await resolveCluster(cluster), "maintenance/status", {}, options);
   return `?ttl=${seconds}`;
 }
 
-async function ask({ cluster, timeoutMs }: Asked, what: Ask): Promise<KvReply> {
+async function request({ cluster, timeoutMs }: Asked, what: Ask): Promise<KvReply> {
   return askKv(await resolveCluster(cluster), what, timeoutMs);
 }
 
@@ -79,7 +79,7 @@ const get = command({
   examples: ["cairn kv get motd", "cairn kv get motd --json"],
   async run(ctx) {
     const { key } = ctx.args;
-    const reply = await ask(ctx, {
+    const reply = await request(ctx, {
       method: "GET",
       path: `${pathOf(key)}${ctx.options.local ? "?consistency=local" : ""}`,
     });
@@ -154,8 +154,8 @@ async function write(ctx: Asked & Pick<Context, "answer" | "note">, wanted: Writ
   const path = pathOf(key);
   const body = await inputOf(wanted.value, ctx.note);
   const query = ttl === undefined ? "" : await ttlQuery(ctx, Math.ceil(ttl / 1_000));
-  const put = (headers: Record<string, string>, asked: Asked = ctx): Promise<KvReply> =>
-    ask(asked, { method: "PUT", path: path + query, headers, body });
+  const put = (headers: Record<string, string>, params: Asked = ctx): Promise<KvReply> =>
+    request(params, { method: "PUT", path: path + query, headers, body });
   const reply = await (expect === undefined
     ? put(conditions)
     : swap(ctx, { key, path, expect, put }));
@@ -211,7 +211,7 @@ type Swap = {
   readonly key: string;
   readonly path: string;
   readonly expect: string;
-  put(headers: Record<string, string>, asked: Asked): Promise<KvReply>;
+  put(headers: Record<string, string>, request: Asked): Promise<KvReply>;
 };
 
 /**
@@ -226,7 +226,7 @@ async function swap(
   const untilMs = performance.now() + timeoutMs;
   const left = (): Asked => ({ cluster, timeoutMs: Math.max(1, untilMs - performance.now()) });
   for (;;) {
-    const now = await ask(left(), { method: "GET", path });
+    const now = await request(left(), { method: "GET", path });
     if (now.status === 404)
       throw new EngineError("KV_CONDITION", `there is no key ${JSON.stringify(key)}`);
     const version = now.header("x-cairn-version") ?? 0;
@@ -291,7 +291,7 @@ const remove = command({
     if (ctx.options.prefix && ctx.options["if-version"] !== undefined)
       throw new EngineError("USAGE", "--prefix and --if-version are mutually exclusive");
     if (ctx.options.prefix) return deletePrefix(ctx, key);
-    const reply = await ask(ctx, {
+    const reply = await request(ctx, {
       method: "DELETE",
       path: pathOf(key),
       headers: matching(ctx.options["if-version"]),
@@ -360,7 +360,7 @@ const scan = command({
     let headers: Record<string, string> = {};
     let mustTell = ctx.options["read-version"];
     for (let left = limit; ; ) {
-      const { body, hasMore, header } = await ask(ctx, {
+      const { body, hasMore, header } = await request(ctx, {
         method: "GET",
         path: `?${query}${behind}&limit=${Math.min(left, PAGE_COUNT)}`,
         headers,

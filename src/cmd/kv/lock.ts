@@ -55,20 +55,20 @@ class Contender {
   }
 
   async enter(): Promise<void> {
-    const { cluster, asking } = this;
+    const { cluster, asking: options } = this;
     const granted = await askEtcd(
       cluster,
       "lease/grant",
       { TTL: Math.ceil(this.ttlMs / 1_000) },
-      asking,
+      options,
     );
     const lease = String(granted["ID"]);
     const key = concatBytes(this.prefix, utf8(BigInt(lease).toString(16))).toBase64();
     [this.lease, this.key] = [lease, key];
     // Renew at once, so that the TTL is counted from a request whose earliest send time is known.
-    await this.renew(performance.now() + asking.timeoutMs, false);
+    await this.renew(performance.now() + options.timeoutMs, false);
     const success = [{ request_put: { key, lease } }, { request_range: { key } }];
-    const answer = await askEtcd(cluster, "kv/txn", { success }, asking);
+    const answer = await askEtcd(cluster, "kv/txn", { success }, options);
     const [own] = listIn(fieldsOf(listIn(answer, "responses")[1]?.["response_range"]), "kvs");
     this.fence = Number(own?.["create_revision"]);
   }

@@ -18,13 +18,13 @@ import { formatTable } from "../cli/table.ts";
 const ask = async <R extends JsonRoute>(
   { cluster, timeoutMs }: Pick<Context, "cluster" | "timeoutMs">,
   route: R,
-  asked: Asked<R>,
+  request: Asked<R>,
 ): Promise<AnswerTo<R>> =>
   askInTurn(await resolveCluster(cluster), {
     timeoutMs,
     tryNext: passingFor(route),
     ifOlder: "UNAVAILABLE",
-    ask: (node, leftMs) => askNode(node, route, leftMs, asked),
+    ask: (node, leftMs) => askNode(node, route, leftMs, request),
   });
 
 const create = command({

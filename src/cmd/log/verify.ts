@@ -223,17 +223,17 @@ async function verifyLogs(ctx: VerifyContext, target: string | undefined): Promi
   const old = await Promise.all(
     options.old.map(async (file) => ({ file, note: await readCheckpoint(file) })),
   );
-  const asked = {
+  const request = {
     given: options.vkey === undefined ? null : logKey(options.vkey),
     old,
     cosigners: options.cosigner.map(cosignerKey),
     ...(policy === undefined ? {} : { policy }),
   };
   const targets = await targetsOf(ctx, target);
-  await eachCopy(ctx, targets, async (open) => verifyTarget(ctx, await open(), asked));
+  await eachCopy(ctx, targets, async (open) => verifyTarget(ctx, await open(), request));
 }
 
-async function verifyTarget(ctx: VerifyContext, target: Target, asked: Asked): Promise<void> {
+async function verifyTarget(ctx: VerifyContext, target: Target, request: Asked): Promise<void> {
   const startedMs = performance.now();
   let notedMs = startedMs;
   const onProgress = (done: number, size: number): void => {
@@ -242,11 +242,11 @@ async function verifyTarget(ctx: VerifyContext, target: Target, asked: Asked): P
     ctx.note(`${target.name}: ${done} of ${size} entries`);
   };
   try {
-    const { newest, vkey } = await awaitOlder(ctx, target, asked);
+    const { newest, vkey } = await awaitOlder(ctx, target, request);
     const { note } = await headOfSize(target.source, { newest, vkey, size: ctx.options.size });
-    const old = asked.old.map((each) => each.note);
+    const old = request.old.map((each) => each.note);
     const report = await verifyLog(target.source, {
-      ...asked,
+      ...request,
       vkey,
       checkpoint: note,
       old,
@@ -266,20 +266,20 @@ async function verifyTarget(ctx: VerifyContext, target: Target, asked: Asked): P
 }
 
 /** A server may lag, so it gets until the timeout to show a checkpoint as large as the older ones. */
-async function awaitOlder(ctx: VerifyContext, target: Target, asked: Asked): Promise<Newest> {
+async function awaitOlder(ctx: VerifyContext, target: Target, request: Asked): Promise<Newest> {
   const sizeOfOlder = (vkey: LogKey): number =>
     Math.max(
       0,
-      ...asked.old.map(
-        ({ file, note }) => inFile(file, () => verifyOlder(note, { ...asked, vkey })).size,
+      ...request.old.map(
+        ({ file, note }) => inFile(file, () => verifyOlder(note, { ...request, vkey })).size,
       ),
     );
-  let found = await newestOf(target, asked);
+  let found = await newestOf(target, request);
   const sizeMin = sizeOfOlder(found.vkey);
   const sizeOf = ({ newest, vkey }: Newest): number => verifyCheckpoint(newest, vkey).size;
   if (!isUrl(target.name) || sizeOf(found) >= sizeMin) return found;
   return withRetries(retryPolicyOf(ctx), async () => {
-    found = await newestOf(target, asked);
+    found = await newestOf(target, request);
     if (sizeOf(found) >= sizeMin) return found;
     const message = `checkpoint of size ${sizeOf(found)}, one of size ${sizeMin} was seen before`;
     throw new EngineError("LOG_BEHIND", message);

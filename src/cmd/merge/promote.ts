@@ -73,8 +73,8 @@ export const mergePromote = command({
     mustBeMain(ctx.options.log, cluster.name);
     const node = namedNode(cluster, ctx.args.node);
     const key = seed && deliveryOf(seed, node);
-    const asked = { node, backupquorum: ctx.options.backupquorum, key };
-    const done = await operate(ctx, cluster, (deps) => promoteLog(deps, asked));
+    const request = { node, backupquorum: ctx.options.backupquorum, key };
+    const done = await operate(ctx, cluster, (deps) => promoteLog(deps, request));
     if (done !== null) await ctx.answer(done, promotionText(done));
   },
 });

@@ -56,9 +56,9 @@ export const nodeRemove = command({
     }
     const answers = await askStatuses(cluster, ctx.timeoutMs, ctx.note);
     const { "accept-loss": acceptsLoss, "lower-quorums": lowerQuorums } = ctx.options;
-    const asked = { id, acceptsLoss, lowerQuorums };
+    const request = { id, acceptsLoss, lowerQuorums };
     const removed = await operate(ctx, cluster, (deps) =>
-      removeMember({ ...deps, progress: () => progress(ctx.note) }, answers, asked),
+      removeMember({ ...deps, progress: () => progress(ctx.note) }, answers, request),
     );
     if (removed === null) return;
     const { putClusterNode } = await import("../../engine/node/directory/cluster-folder.ts");

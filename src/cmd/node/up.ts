@@ -368,16 +368,16 @@ async function mustBeWhole({ nodes }: Cluster): Promise<void> {
  * The settings of an existing log are changed in config.toml. A command line that disagrees is an
  * error.
  */
-async function checkSettings(cluster: Cluster, asked: Settings): Promise<void> {
+async function checkSettings(cluster: Cluster, request: Settings): Promise<void> {
   const { loadNode } = await import("../../engine/node/config/config.ts");
   for (const { id, dir } of cluster.nodes) {
     const node = await loadNode(dir);
     const merge = { ...node.merge, processes: node.mergeProcesses };
     for (const knob of ["backupquorum", "storagequorum", "processes"] as const)
-      if (asked[knob] !== undefined && asked[knob] !== merge[knob])
+      if (request[knob] !== undefined && request[knob] !== merge[knob])
         throw new EngineError(
           "BAD_OPTION",
-          `--${knob} ${asked[knob]}: node ${id} has ${merge[knob]}; change [merge] ${knob} in ${dir}/config.toml`,
+          `--${knob} ${request[knob]}: node ${id} has ${merge[knob]}; change [merge] ${knob} in ${dir}/config.toml`,
         );
   }
 }

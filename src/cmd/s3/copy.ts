@@ -55,8 +55,12 @@ export async function copyInParts(
   partBytes: number,
 ): Promise<string> {
   const { source, path, versionId, head } = plan;
-  const ask = { method: "GET", path: source, query: { tagging: "", ...versionQuery(versionId) } };
-  const tags = tagsIn(await client.xml(ask, "Tagging"));
+  const request = {
+    method: "GET",
+    path: source,
+    query: { tagging: "", ...versionQuery(versionId) },
+  };
+  const tags = tagsIn(await client.xml(request, "Tagging"));
   const headers = {
     ...Object.fromEntries(
       Object.entries(head).flatMap(([name, value]) =>
@@ -101,8 +105,8 @@ async function copy(
   const headers = head[ENCRYPTION] === undefined ? {} : { [ENCRYPTION]: String(head[ENCRYPTION]) };
   const conditions = ctx.options["if-absent"] ? { "if-none-match": "*" } : {};
   const plan = { ...named, head, headers, conditions, signal: ctx.signal };
-  const ask = copyAsk(plan, Math.min(size, BODY_BYTES_MAX), { ...headers, ...conditions });
-  const etag = await client.xml(ask, "CopyObjectResult").then(
+  const request = copyAsk(plan, Math.min(size, BODY_BYTES_MAX), { ...headers, ...conditions });
+  const etag = await client.xml(request, "CopyObjectResult").then(
     (result) => result.required("ETag"),
     (error) => {
       if (!isRefusedAs(error, "rewrite-too-large")) throw error;

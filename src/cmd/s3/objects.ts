@@ -211,8 +211,8 @@ async function deleteFolder(
   for await (const names of pagesIn(client, folder)) {
     const objects = names.map((name) => element("Object", leaf("Key", prefix + name)));
     const body = element("Delete", ...objects);
-    const ask = { method: "POST", path: bucket, query: { delete: "" }, body };
-    const result = await client.xml(ask, "DeleteResult");
+    const request = { method: "POST", path: bucket, query: { delete: "" }, body };
+    const result = await client.xml(request, "DeleteResult");
     const pathOf = (each: XmlElement): string => `${bucket}/${each.required("Key")}`;
     for (const path of result.all("Deleted").map(pathOf))
       await ctx.answer({ object: path, deleted: true }, `deleted ${shown(path)}`);

@@ -163,9 +163,9 @@ export const bucketVersioning = command({
       await client.headersOf(
         putOf(bucket, "versioning", xmlOf(VERSIONING_ROOT, { Status: wanted })),
       );
-    const ask = { method: "GET", path: bucket, query: { versioning: "" } };
+    const request = { method: "GET", path: bucket, query: { versioning: "" } };
     const status =
-      wanted ?? documentIn(await client.bytes(ask), VERSIONING_ROOT, bucket).text("Status");
+      wanted ?? documentIn(await client.bytes(request), VERSIONING_ROOT, bucket).text("Status");
     const versioning = status?.toLowerCase() || "off";
     await ctx.answer({ bucket, versioning }, `${bucket}: versioning ${versioning}`);
   },

@@ -88,8 +88,8 @@ async function upload(
   const first: Uint8Array = (await parts.next()).value;
   const second = await parts.next();
   if (second.done === true) {
-    const ask = { method: "PUT", path, headers: { ...headers, ...conditions }, body: first };
-    return { etag: (await client.headersOf(ask)).etag ?? "", size: first.length };
+    const request = { method: "PUT", path, headers: { ...headers, ...conditions }, body: first };
+    return { etag: (await client.headersOf(request)).etag ?? "", size: first.length };
   }
   async function* all(): AsyncGenerator<Uint8Array> {
     yield* [first, second.value];

@@ -86,7 +86,7 @@ export const storeDiff = command({
     const db = databaseNamed(ctx.options.db);
     if (at !== undefined && db !== "replicated")
       throw new EngineError("USAGE", `--at: ${db} has no versions`);
-    const asked: Asked = {
+    const request: Asked = {
       cluster: ctx.cluster,
       timeoutMs: ctx.timeoutMs,
       db,
@@ -97,7 +97,7 @@ export const storeDiff = command({
       at: at ?? 0,
       isAtOne: at !== undefined,
     };
-    await withSides(ctx.args, asked, ctx.note, async (a, b) => {
+    await withSides(ctx.args, request, ctx.note, async (a, b) => {
       const common = at === undefined ? null : await commonOf(a, b, at);
       const found = { count: 0, left: 0, rows: 0, a: 0, b: 0 };
       const tell = longWork(ctx.note);
@@ -148,13 +148,13 @@ type Asked = Pick<AnyContext, "cluster" | "timeoutMs"> & {
 
 function withSides(
   given: { readonly a: string; readonly b: string },
-  asked: Asked,
+  request: Asked,
   note: Note,
   work: (a: Side, b: Side) => Promise<void>,
 ): Promise<void> {
-  return withSide(given.a, asked, (a) =>
-    withSide(given.b, asked, async (b) => {
-      const version = asked.isAtOne ? Math.max(a.last ?? 0, b.last ?? 0) : 0;
+  return withSide(given.a, request, (a) =>
+    withSide(given.b, request, async (b) => {
+      const version = request.isAtOne ? Math.max(a.last ?? 0, b.last ?? 0) : 0;
       const sides = [await brought(a, version, note), await brought(b, version, note)] as const;
       try {
         await work(...sides);
@@ -167,21 +167,21 @@ function withSides(
 
 async function withSide(
   given: string,
-  asked: Asked,
+  request: Asked,
   work: (side: Side) => Promise<void>,
 ): Promise<void> {
-  const node = await namedLive(given, asked);
+  const node = await namedLive(given, request);
   if (node !== null) {
-    mustBeReplicated(asked.db, given);
-    const side = await liveSide(node, asked);
+    mustBeReplicated(request.db, given);
+    const side = await liveSide(node, request);
     try {
       return await work(side);
     } finally {
       side.close();
     }
   }
-  const dir = await nodeFolder(given, asked.cluster);
-  await withDatabase(dir, asked.db, (database) => work(folderSide(dir, database, asked)));
+  const dir = await nodeFolder(given, request.cluster);
+  await withDatabase(dir, request.db, (database) => work(folderSide(dir, database, request)));
 }
 
 // ------------------------------------------------------------------ one version for both

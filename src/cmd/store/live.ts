@@ -98,8 +98,8 @@ export async function liveSide(node: ClientNode, options: LiveOptions, of?: stri
   async function below({ level, nodes }: NodeSet): Promise<DigestSet> {
     const found: { nodes: number[]; digests: string[] } = { nodes: [], digests: [] };
     for (let from = 0; from < nodes.length; from += ASKED_NODES_MAX) {
-      const asked = nodesText({ level, nodes: nodes.slice(from, from + ASKED_NODES_MAX) });
-      const query = { tree, level, nodes: asked };
+      const requested = nodesText({ level, nodes: nodes.slice(from, from + ASKED_NODES_MAX) });
+      const query = { tree, level, nodes: requested };
       const said = digestsOf(node, await askNode(node, "GET /store/digests", timeoutMs, { query }));
       for (const each of said.nodes) found.nodes.push(each);
       for (const each of said.digests) found.digests.push(each);
@@ -108,10 +108,10 @@ export async function liveSide(node: ClientNode, options: LiveOptions, of?: stri
   }
   async function* rows({ level, nodes: wanted }: NodeSet): AsyncGenerator<SideRow> {
     for (let from = 0; from < wanted.length; from += ASKED_NODES_MAX) {
-      const asked = nodesText({ level, nodes: wanted.slice(from, from + ASKED_NODES_MAX) });
+      const requested = nodesText({ level, nodes: wanted.slice(from, from + ASKED_NODES_MAX) });
       yield* rowsOf(
         node,
-        { query: { tree, level, nodes: asked, values: Number(hasValues) } },
+        { query: { tree, level, nodes: requested, values: Number(hasValues) } },
         timeoutMs,
       );
     }
@@ -144,11 +144,11 @@ export async function liveDigest(
 
 async function* rowsOf(
   node: ClientNode,
-  asked: Asked<"GET /store/rows">,
+  request: Asked<"GET /store/rows">,
   timeoutMs: number,
 ): AsyncGenerator<SideRow> {
   let count = 0;
-  for await (const line of streamLines(node, "GET /store/rows", asked, {
+  for await (const line of streamLines(node, "GET /store/rows", request, {
     timeoutMs,
     signal: NEVER,
   })) {

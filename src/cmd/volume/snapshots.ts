@@ -110,8 +110,8 @@ const list = command({
   async run(ctx) {
     const client = await clientOf(ctx);
     if (await tookOfVerb(ctx, client, "list", ctx.args.name)) return;
-    const asked = { name: ctx.args.name, query: { space: "true" } };
-    const { snapshots, isFreeing } = await client.ask("GET /volumes/:name/snapshots", asked);
+    const request = { name: ctx.args.name, query: { space: "true" } };
+    const { snapshots, isFreeing } = await client.ask("GET /volumes/:name/snapshots", request);
     const rows = snapshots.map(({ name, takenAt, sizeBytes, heldBytes, clones }) => [
       name,
       takenAt.replace(/\.\d+/, ""),

@@ -105,7 +105,7 @@ export function* answerVolumes(node: VolumeNode): Task<{ volumes: VolumeStatus[]
 }
 
 export function volumeTasks(node: VolumeNode, data: Uint8Array = new Uint8Array(0)): LaneHandlers {
-  const run = <T>(call: Named, task: (asking: Asking) => Task<T>): Task<T> => {
+  const run = <T>(call: Named, task: (options: Asking) => Task<T>): Task<T> => {
     const timeoutMs = volumeCallMs(call);
     return task({ node, name: call.name, snapshot: call.snapshot, timeoutMs });
   };
@@ -174,13 +174,13 @@ export function volumeTasks(node: VolumeNode, data: Uint8Array = new Uint8Array(
       const restore = call.query.get("restore");
       return jsonAnswer(
         200,
-        yield* run(call, (asking) => writeBytes(asking, offset, data, restore)),
+        yield* run(call, (options) => writeBytes(options, offset, data, restore)),
       );
     },
     "POST /volumes/:name/finish-restore": (call) =>
-      run(call, (asking) => finishRestore(asking, call.body.restore)),
+      run(call, (options) => finishRestore(options, call.body.restore)),
     "GET /volumes/:name/snapshots": (call) =>
-      run(call, (asking) => listSnapshots(asking, call.query.get("space") === "true")),
+      run(call, (options) => listSnapshots(options, call.query.get("space") === "true")),
     "POST /volumes/:name/flatten": (call) => run(call, flattenVolume),
     *"POST /volumes/:name/snapshots"(call) {
       yield* run(call, mustBeFinished);
@@ -189,14 +189,14 @@ export function volumeTasks(node: VolumeNode, data: Uint8Array = new Uint8Array(
     "DELETE /volumes/:name/snapshots/:snapshot": (call) => run(call, deleteSnapshot),
     "POST /volumes/:name/snapshots/:snapshot/rollback": (call) => run(call, rollBack),
     "POST /volumes/:name/snapshots/:snapshot/clone": (call) =>
-      run(call, (asking) => cloneSnapshot(asking, draftOf(call.body)) as Task<VolumeStatus>),
+      run(call, (options) => cloneSnapshot(options, draftOf(call.body)) as Task<VolumeStatus>),
     "GET /volumes/:name/snapshots/:snapshot/changes": (call) =>
-      run(call, (asking) =>
-        changedRanges(asking, bytesIn(call.query, "offset"), call.query.get("since")),
+      run(call, (options) =>
+        changedRanges(options, bytesIn(call.query, "offset"), call.query.get("since")),
       ),
     *"GET /volumes/:name/snapshots/:snapshot/data"(call) {
       const [offset, length] = [bytesIn(call.query, "offset"), bytesIn(call.query, "length")];
-      return bytesAnswer(yield* run(call, (asking) => readBytes(asking, offset, length)));
+      return bytesAnswer(yield* run(call, (options) => readBytes(options, offset, length)));
     },
   };
 }

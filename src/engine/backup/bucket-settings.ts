@@ -57,10 +57,10 @@ export type BucketCopy = Destination & {
 const put = (
   { gateway, name }: BucketCopy,
   setting: string,
-  ask: Pick<S3Ask, "body" | "headers">,
+  request: Pick<S3Ask, "body" | "headers">,
 ) =>
   gateway.run((client) =>
-    client.headersOf({ ...ask, method: "PUT", path: name, query: { [setting]: "" } }),
+    client.headersOf({ ...request, method: "PUT", path: name, query: { [setting]: "" } }),
   );
 
 export const setVersioning = (copy: BucketCopy, status: string) =>
@@ -109,9 +109,9 @@ export async function createLike(
 }
 
 async function isUnfinished({ gateway, name }: BucketCopy, id: string): Promise<boolean> {
-  const ask = { method: "GET", path: name, query: { tagging: "" } } as const;
+  const request = { method: "GET", path: name, query: { tagging: "" } } as const;
   try {
-    const tagging = await gateway.run((client) => client.xml(ask, "Tagging"));
+    const tagging = await gateway.run((client) => client.xml(request, "Tagging"));
     const tags = tagging.all("TagSet").flatMap((set) => set.all("Tag"));
     return tags.some((tag) => tag.text("Key") === UNFINISHED_TAG && tag.text("Value") === id);
   } catch (error) {

@@ -180,9 +180,9 @@ async function save(
 
 function readSpans(source: Source, spans: readonly Span[], length: number): Promise<Uint8Array> {
   const texts = spans.map(({ id, size, from, to }) => `${id}:${size}:${from}:${to}`);
-  const asked = { body: { spans: texts } };
+  const request = { body: { spans: texts } };
   return source.onAny((node) =>
-    bytesFrom(node, streamNode(node, "POST /backup/chunks", source.timeoutMs, asked), length),
+    bytesFrom(node, streamNode(node, "POST /backup/chunks", source.timeoutMs, request), length),
   );
 }
 

@@ -50,9 +50,9 @@ export async function planLog(ctx: Restoring, manifest: Manifest): Promise<LogPl
   let published =
     from === undefined ? undefined : await openPublishedLog(sourceAt(ctx, from), vkey);
   const note = published && published.head.size >= log.size ? published.note : log.checkpoint;
-  const asking = { waitMs: ctx.timeoutMs, trust: trustIn(vkey, savedPolicy(ctx, manifest)) };
+  const options = { waitMs: ctx.timeoutMs, trust: trustIn(vkey, savedPolicy(ctx, manifest)) };
   const isAsked = note !== null && ctx.options["new-log"] === undefined;
-  const testimonies = isAsked ? await askWitnesses(asking, trustIn(vkey).open(note)) : [];
+  const testimonies = isAsked ? await askWitnesses(options, trustIn(vkey).open(note)) : [];
   for (const later of [given, ...testimonies.map(({ checkpoint }) => checkpoint)])
     published = await published?.extendedTo(later);
   await published?.mustAgreeWith(savedHead(log), "the backup");

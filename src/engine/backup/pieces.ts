@@ -45,15 +45,15 @@ export async function* readPieces(
   pieces: Iterable<Piece> | AsyncIterable<Piece>,
   width?: number,
 ): AsyncGenerator<{ readonly piece: Piece; readonly data: Uint8Array }> {
-  const asked: Piece[] = [];
+  const requests: Piece[] = [];
   async function* ids(): AsyncGenerator<BlobId> {
     for await (const piece of pieces) {
-      asked.push(piece);
+      requests.push(piece);
       yield piece.blob;
     }
   }
   for await (const data of blobs.read(ids(), width)) {
-    const piece = asked.shift();
+    const piece = requests.shift();
     invariant(piece !== undefined, "every blob that is read was asked for");
     if (data.length !== piece.to - piece.from)
       throw new EngineError("BACKUP_DAMAGED", `a piece of chunk ${piece.id} has the wrong length`);

@@ -192,9 +192,9 @@ async function fill(
   const advance = progress(`volume ${saved.name}`);
   let usual: ClientNode | null = null;
   const write = async ({ offset, data, position }: Placed): Promise<VolumePosition> => {
-    const asked = { name: saved.name, query: { offset, restore }, body: data };
+    const request = { name: saved.name, query: { offset, restore }, body: data };
     const ask = async (node: ClientNode): Promise<void> => {
-      for await (const _ of streamNode(node, "PUT /volumes/:name/data", timeoutMs, asked));
+      for await (const _ of streamNode(node, "PUT /volumes/:name/data", timeoutMs, request));
       usual = node;
     };
     const askAny = () => askInTurn(cluster, { timeoutMs, ask, tryNext: PASSING });

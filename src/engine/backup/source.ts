@@ -78,8 +78,8 @@ export class Source implements AsyncDisposable {
   }
 
   /** Sends a request to all usable nodes, and returns the successful responses. */
-  async askAll<R extends ToAll>(route: R, asked: Asked<R>): Promise<AnswerTo<R>[]> {
-    return (await this.ask(this.usable, route, asked)).flatMap(({ value }) =>
+  async askAll<R extends ToAll>(route: R, request: Asked<R>): Promise<AnswerTo<R>[]> {
+    return (await this.ask(this.usable, route, request)).flatMap(({ value }) =>
       value ? [value] : [],
     );
   }
@@ -119,9 +119,9 @@ export class Source implements AsyncDisposable {
   private ask<R extends ToAll>(
     nodes: readonly ClientNode[],
     route: R,
-    asked: Asked<R>,
+    request: Asked<R>,
   ): Promise<NodeAnswer<AnswerTo<R>>[]> {
     const withinMs = Math.max(ASK_MS, Math.ceil(this.timeoutMs / 3));
-    return askEach(nodes, (node) => askNode(node, route, withinMs, asked));
+    return askEach(nodes, (node) => askNode(node, route, withinMs, request));
   }
 }

@@ -139,8 +139,8 @@ function take(source: Source, { name: volume }: VolumeMap): Promise<Snapshot | "
   const { timeoutMs } = source;
   return source.onAny(async (node) => {
     const name = backupSnapshotName(source.holdId, node.id);
-    const asked = { name: volume, body: { name } };
-    const taken = await askNode(node, "POST /volumes/:name/snapshots", timeoutMs, asked).catch(
+    const request = { name: volume, body: { name } };
+    const taken = await askNode(node, "POST /volumes/:name/snapshots", timeoutMs, request).catch(
       async (error: unknown) => {
         if (!hasCode(error, "VOLUME_EXISTS") && !hasCode(error, "NOT_FOUND")) throw error;
         // An earlier attempt has succeeded after all, or the volume or the new snapshot is gone.
@@ -230,9 +230,9 @@ class VolumeSaver {
   private async *pages(since: string | null): AsyncGenerator<ChangedRanges> {
     const { source, snapshot } = this;
     for (let offset = 0; offset < snapshot.sizeBytes; this.advance(0)) {
-      const asked = { ...snapshot.names, query: { offset, since: since ?? undefined } };
+      const request = { ...snapshot.names, query: { offset, since: since ?? undefined } };
       const page = await source.onAny((node) =>
-        askNode(node, "GET /volumes/:name/snapshots/:snapshot/changes", source.timeoutMs, asked),
+        askNode(node, "GET /volumes/:name/snapshots/:snapshot/changes", source.timeoutMs, request),
       );
       yield page;
       offset = page.next;
@@ -247,11 +247,11 @@ class VolumeSaver {
     const { source, blobs, snapshot, advance } = this;
     const read = async ({ offset, bytes: length }: Range): Promise<Extent> => {
       const route = "GET /volumes/:name/snapshots/:snapshot/data";
-      const asked = { ...snapshot.names, query: { offset, length } };
+      const request = { ...snapshot.names, query: { offset, length } };
       return {
         offset,
         data: await source.onAny((node) =>
-          bytesFrom(node, streamNode(node, route, source.timeoutMs, asked), length),
+          bytesFrom(node, streamNode(node, route, source.timeoutMs, request), length),
         ),
       };
     };

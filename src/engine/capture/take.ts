@@ -124,10 +124,10 @@ async function takeNodes(cluster: ClientCluster, taking: Taking, write: Write): 
   const key = randomBytes(KEY_BYTES).toHex();
   // A signal that is already aborted would fire no event.
   signal.throwIfAborted();
-  const asked = askEach(cluster.nodes, (node) => askNode(node, "GET /events", timeoutMs), note);
+  const pending = askEach(cluster.nodes, (node) => askNode(node, "GET /events", timeoutMs), note);
   const surveyed = surveyOf(cluster, Math.min(timeoutMs, SURVEY_MS));
   const aborted = once(signal, "abort").then(() => Promise.reject(signal.reason));
-  const [answers, survey] = await Promise.race([Promise.all([asked, surveyed]), aborted]);
+  const [answers, survey] = await Promise.race([Promise.all([pending, surveyed]), aborted]);
   // If no node is trusted, the cause is more likely the caller's certificate authority.
   if (answers.every(({ error }) => isUntrusted(error))) mustHaveAnswered(answers);
   const sources = answers.map(({ node, value, error }, index) => {
@@ -189,12 +189,12 @@ class Source {
   constructor(
     node: ClientNode,
     events: readonly string[] | null,
-    asking: Asking,
+    options: Asking,
     write: Source["write"],
   ) {
     this.node = node;
     this.events = events ?? [];
-    this.asking = asking;
+    this.asking = options;
     this.write = write;
     this.result = { id: node.id, state: events === null ? "down" : "running", problems: [] };
   }

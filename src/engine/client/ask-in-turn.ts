@@ -13,9 +13,9 @@ export const askCluster = <R extends JsonRoute>(
   cluster: ClientCluster,
   route: R,
   timeoutMs: number,
-  ...asked: AskedIf<R>
+  ...conditions: AskedIf<R>
 ): Promise<AnswerTo<R>> =>
-  promised(askAny({ ...ADMIN_PORTS, cluster, timeoutMs }, route, ...asked));
+  promised(askAny({ ...ADMIN_PORTS, cluster, timeoutMs }, route, ...conditions));
 
 /** Returns the first answer from any node. When time runs out, throws the last round's error. */
 export const askInTurn = <T>(

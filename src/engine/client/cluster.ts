@@ -188,8 +188,8 @@ export async function logAddresses(
 /**
  * Splits a timeout between nodes that are asked in turn, so that all are tried even if some hang.
  */
-export const shareMs = (timeoutMs: number, asked: readonly unknown[]): number =>
-  Math.ceil(timeoutMs / Math.max(1, asked.length));
+export const shareMs = (timeoutMs: number, requests: readonly unknown[]): number =>
+  Math.ceil(timeoutMs / Math.max(1, requests.length));
 
 /** The headers for adding entries at `address`. A token given for TLS is never sent without it. */
 export function submitterOf(

@@ -62,8 +62,8 @@ async function pagesOf(source: EtcdSource): Promise<{ pages: Page[]; revision: n
   const pages: Page[] = [];
   let revision = 0;
   for (let key: Uint8Array = ZERO, more = true; more; ) {
-    const asked = { key, range_end: ZERO, revision, keys_only: true, limit: KEYS_PAGE_COUNT };
-    const answer = await source.call("range", asked);
+    const request = { key, range_end: ZERO, revision, keys_only: true, limit: KEYS_PAGE_COUNT };
+    const answer = await source.call("range", request);
     revision ||= numberOf((answer["header"] as Message | null)?.["revision"]);
     const keys = listIn(answer, "kvs").map((row) => entryOf(row).key);
     for (let at = 0; at < keys.length; at += PAGE_COUNT) {

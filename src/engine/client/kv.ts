@@ -105,11 +105,15 @@ function mustBeText(what: string, text: string): void {
 }
 
 /** Sends a KV request, and returns a 200, 204 or 404. Throws the node's error, UNAVAILABLE or TIMEOUT. */
-export const askKv = (cluster: ClientCluster, ask: KvAsk, timeoutMs: number): Promise<KvReply> =>
+export const askKv = (
+  cluster: ClientCluster,
+  request: KvAsk,
+  timeoutMs: number,
+): Promise<KvReply> =>
   askInTurn(cluster, {
     timeoutMs,
     tryNext: NOT_DONE,
-    ask: (node, leftMs) => askOne(node, ask, leftMs),
+    ask: (node, leftMs) => askOne(node, request, leftMs),
   });
 
 async function askOne(
@@ -117,8 +121,8 @@ async function askOne(
   { method, path, headers = {}, body }: KvAsk,
   timeoutMs: number,
 ): Promise<KvReply> {
-  const asked = { rest: path, headers, body, bytesMax: ANSWER_BYTES_MAX };
-  const answer = await exchange(node, `${method} /kv/*`, timeoutMs, asked);
+  const request = { rest: path, headers, body, bytesMax: ANSWER_BYTES_MAX };
+  const answer = await exchange(node, `${method} /kv/*`, timeoutMs, request);
   const isFromStore = answer.headers.has("x-cairn-read-version");
   if (answer.status >= 300 && !(answer.status === 404 && isFromStore))
     throw refusalIn(node, method !== "GET", answer);

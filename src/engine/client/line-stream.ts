@@ -35,12 +35,12 @@ type LinesOf = {
 export async function* streamLines<R extends Route>(
   node: ClientNode,
   route: R,
-  asked: Asked<R>,
+  request: Asked<R>,
   { timeoutMs, silenceMs = SILENCE_MS, signal }: LinesOf,
 ): AsyncGenerator<LineOf<R>> {
   const spec: RouteSpec = ROUTES[route];
   try {
-    const pieces = streamNode(node, route, timeoutMs, asked, { signal, silenceMs });
+    const pieces = streamNode(node, route, timeoutMs, request, { signal, silenceMs });
     for await (const line of linesOf(node, pieces)) {
       const value = parseObject(line);
       const told = toldError(value);

@@ -123,8 +123,8 @@ export class NbdLink implements Link {
       else if (data === null) done(null);
       else done(null, { epoch: readU32be(data, 0), seq: readU64be(data, 4) ?? 0 });
     };
-    const asked = askedFor(operation, answered);
-    this.session?.send(data === null ? asked : { ...asked, data });
+    const request = askedFor(operation, answered);
+    this.session?.send(data === null ? request : { ...request, data });
   }
 
   /** Closes the connection. Unless `isOrderly`, it sends a reset, which discards what the node has not read. */

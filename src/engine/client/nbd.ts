@@ -53,7 +53,7 @@ export class NbdClient implements Disposable {
     this.fail("the connection was closed");
   }
 
-  private request(asked: Omit<Asked, "done">): Promise<void> {
+  private request(request: Omit<Asked, "done">): Promise<void> {
     if (this.failure !== null) return Promise.reject(this.failure);
     const { promise, resolve, reject } = Promise.withResolvers<void>();
     this.rejections.add(reject);
@@ -65,7 +65,7 @@ export class NbdClient implements Disposable {
           new EngineError("FAILED", `${this.link.node}: the request failed with error ${errno}`),
         );
     };
-    this.link.session?.send({ ...asked, done });
+    this.link.session?.send({ ...request, done });
     return promise;
   }
 

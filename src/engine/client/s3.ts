@@ -82,22 +82,23 @@ export class S3Client {
   }
 
   /** The URL and headers of a signed request. */
-  sign(ask: S3Ask): { readonly target: string; readonly headers: Record<string, string> } {
+  sign(request: S3Ask): { readonly target: string; readonly headers: Record<string, string> } {
     const signer = this.signer();
     const payloadHash =
-      ask.payloadHash ?? (ask.body === undefined ? EMPTY_SHA256 : Bun.SHA256.hash(ask.body, "hex"));
+      request.payloadHash ??
+      (request.body === undefined ? EMPTY_SHA256 : Bun.SHA256.hash(request.body, "hex"));
     const own = { host: this.host, "x-amz-content-sha256": payloadHash, "x-amz-date": signer.time };
-    const headers = { ...ask.headers, ...own };
+    const headers = { ...request.headers, ...own };
     const signedHeaders = Object.keys(headers).sort();
-    const { target, signature } = signed(signer, ask, { headers, signedHeaders, payloadHash });
+    const { target, signature } = signed(signer, request, { headers, signedHeaders, payloadHash });
     const authorization = `${ALGORITHM} Credential=${this.access.accessKey}/${signer.scope}, SignedHeaders=${signedHeaders.join(";")}, Signature=${signature}`;
     return { target, headers: { ...headers, authorization } };
   }
 
-  presign(ask: Pick<S3Ask, "method" | "path" | "query">, seconds: number): string {
+  presign(request: Pick<S3Ask, "method" | "path" | "query">, seconds: number): string {
     const signer = this.signer();
     const query = {
-      ...ask.query,
+      ...request.query,
       "X-Amz-Algorithm": ALGORITHM,
       "X-Amz-Credential": `${this.access.accessKey}/${signer.scope}`,
       "X-Amz-Date": signer.time,
@@ -106,29 +107,31 @@ export class S3Client {
     };
     const { target, signature } = signed(
       signer,
-      { ...ask, query },
+      { ...request, query },
       { headers: { host: this.host }, signedHeaders: ["host"], payloadHash: UNSIGNED_PAYLOAD },
     );
     return `${this.access.url}${target}&X-Amz-Signature=${signature}`;
   }
 
   /** Resolves when the head of a successful response has arrived. Throws the server's error. */
-  async send(ask: S3Ask): Promise<IncomingMessage> {
-    const { stream } = ask;
-    const { target, headers } = this.sign(stream ? { ...ask, payloadHash: UNSIGNED_PAYLOAD } : ask);
-    const body = typeof ask.body === "string" ? utf8(ask.body) : ask.body;
+  async send(params: S3Ask): Promise<IncomingMessage> {
+    const { stream } = params;
+    const { target, headers } = this.sign(
+      stream ? { ...params, payloadHash: UNSIGNED_PAYLOAD } : params,
+    );
+    const body = typeof params.body === "string" ? utf8(params.body) : params.body;
     const length = { "content-length": String((stream ?? body)?.length ?? 0) };
     const { url } = this.access;
     const relayed = this.relayPath === "" ? {} : { ...relayHeaders(url), [HOST_HEADER]: this.host };
     const path = this.relayPath + target;
-    const options = { method: ask.method, path, headers: { ...headers, ...length, ...relayed } };
+    const options = { method: params.method, path, headers: { ...headers, ...length, ...relayed } };
     const tls = url.startsWith("https:") ? await clientTlsFor(url) : null;
     const response = await new Promise<IncomingMessage>((resolve, reject) => {
       const sent =
         tls === null
           ? request(url, options, resolve)
           : requestTls(url, { ...options, ...tls }, resolve);
-      const idleMs = Math.min(this.idleMs + (ask.workMs ?? 0), TIMER_MS_MAX);
+      const idleMs = Math.min(this.idleMs + (params.workMs ?? 0), TIMER_MS_MAX);
       sent.setTimeout(idleMs, () => sent.destroy(new Error(`silent for ${idleMs} ms`)));
       sent.on("error", (cause) => reject(untrusted(url, cause) ?? this.broken(cause)));
       if (stream === undefined) return void sent.end(body);
@@ -144,7 +147,7 @@ export class S3Client {
     });
     const status = response.statusCode ?? 0;
     if (status < 300) return response;
-    throw refusal(ask, response, await this.document(response, "Error").catch(() => null));
+    throw refusal(params, response, await this.document(response, "Error").catch(() => null));
   }
 
   /** Streams a response's body. Throws UNAVAILABLE if it is cut short. */
@@ -157,21 +160,21 @@ export class S3Client {
   }
 
   /** Sends a request, discards the response's body, and returns its headers. */
-  async headersOf(ask: S3Ask): Promise<IncomingMessage["headers"]> {
-    return (await this.send(ask)).resume().headers;
+  async headersOf(request: S3Ask): Promise<IncomingMessage["headers"]> {
+    return (await this.send(request)).resume().headers;
   }
 
   /** Sends a request and parses the XML. A long copy or completion may report an error with status 200. */
-  async xml(ask: S3Ask, root: string): Promise<XmlElement> {
-    const response = await this.send(ask);
+  async xml(request: S3Ask, root: string): Promise<XmlElement> {
+    const response = await this.send(request);
     const found = await this.document(response, root, "Error");
-    if (found.name === "Error") throw refusal(ask, response, found);
+    if (found.name === "Error") throw refusal(request, response, found);
     return found;
   }
 
   /** Sends a request and returns the whole body, whose size is limited. */
-  async bytes(ask: S3Ask): Promise<Uint8Array> {
-    return this.whole(await this.send(ask));
+  async bytes(request: S3Ask): Promise<Uint8Array> {
+    return this.whole(await this.send(request));
   }
 
   private async document(response: IncomingMessage, ...roots: string[]): Promise<XmlElement> {
@@ -222,12 +225,12 @@ function refusal({ path }: S3Ask, response: IncomingMessage, error: XmlElement |
 
 function signed(
   signer: Signer,
-  ask: S3Ask,
+  request: S3Ask,
   covered: Pick<Signed, "signedHeaders" | "payloadHash"> & { headers: Record<string, string> },
 ): { readonly target: string; readonly signature: string } {
-  const [path, query] = [`/${encodePath(ask.path)}`, Object.entries(ask.query ?? {})];
+  const [path, query] = [`/${encodePath(request.path)}`, Object.entries(request.query ?? {})];
   const headers = new Map(Object.entries(covered.headers));
-  const canonical = canonicalRequest({ ...covered, method: ask.method, path, query, headers });
+  const canonical = canonicalRequest({ ...covered, method: request.method, path, query, headers });
   return {
     target: query.length === 0 ? path : `${path}?${canonicalQuery(query)}`,
     signature: hmacHex(signer.key, stringToSign(signer, canonical)),

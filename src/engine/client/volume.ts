@@ -31,10 +31,10 @@ export class VolumeClient {
   }
 
   /** Sends a request, skipping nodes of older releases. Throws NOT_FOUND for an invalid volume name. */
-  async ask<R extends JsonRoute>(route: R, asked: Asked<R>): Promise<AnswerTo<R>> {
-    const { name } = asked as { readonly name?: string };
+  async ask<R extends JsonRoute>(route: R, request: Asked<R>): Promise<AnswerTo<R>> {
+    const { name } = request as { readonly name?: string };
     if (name !== undefined && !VOLUME_NAME.test(name))
       throw new EngineError("NOT_FOUND", `no volume named ${JSON.stringify(name)}`);
-    return await promised(askVolumes(this.deps, route, asked));
+    return await promised(askVolumes(this.deps, route, request));
   }
 }

@@ -85,54 +85,54 @@ export type Finding = {
 
 /** Finds the keys of a range, and pauses whenever `meter` is spent. Throws a KvFault. */
 export function* findRange(
-  ask: Range,
+  request: Range,
   source: Source,
   meter: Meter,
-  { knownCount, applied = [], found = new Matches(ask) }: Finding = {},
+  { knownCount, applied = [], found = new Matches(request) }: Finding = {},
 ): Reading<FoundRange> {
   const { view, state } = source;
   const { revision } = state;
-  const at = ask.revision === 0 ? revision : ask.revision;
+  const at = request.revision === 0 ? revision : request.revision;
   if (at > revision) throw new KvFault("future-revision");
   if (at < state.compacted) throw new KvFault("compacted");
   const add = (head: KeyState): void => {
-    const needsValue = ask.target === "value" && head.value === null && !ask.countOnly;
+    const needsValue = request.target === "value" && head.value === null && !request.countOnly;
     if (needsValue) meter.spend(0, head.valueBytes);
     found.add(needsValue ? { ...head, value: withValue(source, head).value } : head);
   };
   // A read below a bulk delete's revision must still see the keys whose rows are not erased yet.
   const hidesRemoved = state.removal !== null && (at === revision || at >= state.removal.revision);
-  const isSingle = ask.end.length === 0;
+  const isSingle = request.end.length === 0;
   let current: KeyState | null = null;
   if (isSingle) {
-    const row = view.get(replicatedKeys.kv(ask.key));
+    const row = view.get(replicatedKeys.kv(request.key));
     meter.spend(1, row?.value.length ?? 0);
-    if (row !== null && !(hidesRemoved && isRemoved(source, ask.key, row)))
-      current = headOf(source, ask.key, row);
+    if (row !== null && !(hidesRemoved && isRemoved(source, request.key, row)))
+      current = headOf(source, request.key, row);
     if (at === revision || (current !== null && current.modRevision <= at)) {
       if (current !== null) add(current);
       return found.result(revision);
     }
   }
-  const names = namesOf(ask);
+  const names = namesOf(request);
   if (names.from >= names.to) return found.result(revision);
 
   const undone =
-    at === revision ? [] : yield* metered(firstChanges(ask, source, at, applied), meter);
+    at === revision ? [] : yield* metered(firstChanges(request, source, at, applied), meter);
   let undoneCount = 0;
   const addUndone = (): void => {
     const { key, before } = undone[undoneCount++] as Change;
     if (before === null) return;
     meter.spend(1, 0);
     if (found.isFull) return void found.count++;
-    const needsValue = !ask.keysOnly || ask.target === "value";
+    const needsValue = !request.keysOnly || request.target === "value";
     const value = needsValue ? view.get(valueKey(state, before.modRevision, key))?.value : NO_BYTES;
     if (value === undefined) throw missing(at);
     meter.spend(0, value.length);
     add({ ...before, key, value, valueBytes: value.length });
   };
   const isOver = (): boolean => knownCount !== undefined && found.isFull;
-  const { from, end } = rowsOf(ask);
+  const { from, end } = rowsOf(request);
   for (const row of isSingle ? [] : view.range(from, end)) {
     if (meter.isSpent) yield;
     const key = userKeyOf(row.key);
@@ -191,10 +191,10 @@ export class Matches {
   private listedCount = 0;
   private bytes = 0;
 
-  constructor(ask: Range) {
-    this.ask = ask;
-    this.isInOrder = ask.target === "key" && ask.order !== "descend";
-    this.isFirstKeys = this.isInOrder || (ask.order === "none" && ask.filter === null);
+  constructor(request: Range) {
+    this.ask = request;
+    this.isInOrder = request.target === "key" && request.order !== "descend";
+    this.isFirstKeys = this.isInOrder || (request.order === "none" && request.filter === null);
   }
 
   /** No higher key can be part of the answer. */

@@ -181,17 +181,17 @@ function answer(draft: Draft, command: Command): Answer {
   if (body.kind === "kv.put" || body.kind === "kv.delete") return plain(draft, command, body);
   if (body.kind === "kv.upgrade") return raise(draft, body);
   if (body.kind !== "kv.command") return done(unchanged(draft));
-  let asked: KvCommand;
+  let request: KvCommand;
   try {
-    asked = commands.decode(body.body);
+    request = commands.decode(body.body);
   } catch (error) {
     if (!(error instanceof EngineError)) throw error;
     return refused("USAGE", `a command of ${command.from} is malformed: ${error.message}`);
   }
-  if (asked.kind !== "put-for") return done(perform(draft, asked, body.caller));
-  const { id, ttlSeconds } = asked;
+  if (request.kind !== "put-for") return done(perform(draft, request, body.caller));
+  const { id, ttlSeconds } = request;
   mustBeGrantable(draft, id);
-  const outcome = plain(draft, command, { ...asked, kind: "kv.put" }, id);
+  const outcome = plain(draft, command, { ...request, kind: "kv.put" }, id);
   if (outcome.kind === "kv.written") grant(draft, id, ttlSeconds, body.caller, true);
   return outcome;
 }

@@ -42,10 +42,10 @@ export type KeyState = Meta & {
 const KEYS_END = endOf(replicatedKeys.kv(NO_BYTES));
 
 /** The rows of the newest state that a range scans. */
-export function rowsOf(ask: Span): RowSpan {
+export function rowsOf(request: Span): RowSpan {
   return {
-    from: replicatedKeys.kv(ask.key),
-    end: isEndless(ask) ? KEYS_END : replicatedKeys.kv(endOfSpan(ask)),
+    from: replicatedKeys.kv(request.key),
+    end: isEndless(request) ? KEYS_END : replicatedKeys.kv(endOfSpan(request)),
   };
 }
 

@@ -167,8 +167,8 @@ function mustFit(meter: Meter): void {
 }
 
 /** Finds a range without pausing, as the leader's step must. Returns null if it exceeds the budget. */
-function findAtOnce(ask: Range, source: Source, meter: Meter): FoundRange | null {
-  const step = findRange(ask, source, meter).next();
+function findAtOnce(request: Range, source: Source, meter: Meter): FoundRange | null {
+  const step = findRange(request, source, meter).next();
   return step.done === true ? step.value : null;
 }
 

@@ -160,31 +160,31 @@ export class Watches {
     for (const { watches } of this.streams) yield* largeValues(watches);
   }
 
-  create(stream: WatchStream, asked: WatchRequest, revision: number): void {
-    const { from, to } = namesOf(asked);
+  create(stream: WatchStream, request: WatchRequest, revision: number): void {
+    const { from, to } = namesOf(request);
     const isTaken = (id: bigint): boolean => largeGet(stream.watches, id) !== undefined;
     if (from >= to) return void refuse(stream, "mvcc: watcher range is empty", revision);
-    if (asked.id !== 0n && isTaken(asked.id))
+    if (request.id !== 0n && isTaken(request.id))
       return void refuse(stream, "mvcc: duplicate watch ID provided on the WatchStream", revision);
     if (this.count >= WATCH_COUNT_MAX)
       return void refuse(stream, `this node already has ${WATCH_COUNT_MAX} watches`, revision);
-    while (asked.id === 0n && isTaken(stream.nextId)) stream.nextId++;
-    const id = asked.id === 0n ? stream.nextId++ : asked.id;
+    while (request.id === 0n && isTaken(stream.nextId)) stream.nextId++;
+    const id = request.id === 0n ? stream.nextId++ : request.id;
     const watch: Watch = {
       stream,
       id,
       from,
       to,
-      fromRevision: asked.fromRevision,
-      wantsPuts: asked.wantsPuts,
-      wantsDeletes: asked.wantsDeletes,
-      wantsPrev: asked.wantsPrev,
-      wantsProgress: asked.wantsProgress,
-      wantsFragments: asked.wantsFragments,
-      next: asked.fromRevision === 0 ? revision + 1 : asked.fromRevision,
+      fromRevision: request.fromRevision,
+      wantsPuts: request.wantsPuts,
+      wantsDeletes: request.wantsDeletes,
+      wantsPrev: request.wantsPrev,
+      wantsProgress: request.wantsProgress,
+      wantsFragments: request.wantsFragments,
+      next: request.fromRevision === 0 ? revision + 1 : request.fromRevision,
       part: 0,
       index: 0,
-      since: asked.fromRevision === 0 ? 0 : null,
+      since: request.fromRevision === 0 ? 0 : null,
       isQuiet: true,
       chain: null,
       before: null,

@@ -17,8 +17,8 @@ export const REAL_CLOCK: Clock = {
 
 export const ADMIN_PORTS: AdminDeps = {
   ...REAL_CLOCK,
-  *admin(node, route, timeoutMs, ...asked) {
-    const reply = yield* futureOf(exchange(node, route, timeoutMs, ...asked));
+  *admin(node, route, timeoutMs, ...conditions) {
+    const reply = yield* futureOf(exchange(node, route, timeoutMs, ...conditions));
     return adminAnswerIn(node, route, reply);
   },
 };

@@ -45,12 +45,12 @@ export type InTurn<Node, T> = {
 export const askAny = <R extends JsonRoute>(
   deps: Omit<CommandDeps, "terminal"> & { readonly ifOlder?: ErrorCode },
   route: R,
-  ...asked: AskedIf<R>
+  ...conditions: AskedIf<R>
 ): Task<AnswerTo<R>> =>
   tryInTurn(deps, deps.cluster, {
     ...deps,
     tryNext: passingFor(route),
-    ask: (node, leftMs) => deps.admin(node, route, leftMs, ...asked) as Task<AnswerTo<R>>,
+    ask: (node, leftMs) => deps.admin(node, route, leftMs, ...conditions) as Task<AnswerTo<R>>,
   });
 
 /** Returns the first answer from any node. When time runs out, throws the last round's error. */

@@ -22,7 +22,7 @@ export type AdminDeps = Clock & {
     node: AdminNode,
     route: R,
     timeoutMs: number,
-    ...asked: AskedIf<R>
+    ...conditions: AskedIf<R>
   ): Task<AdminAnswer<R>>;
 };
 

@@ -26,9 +26,9 @@ export const isFilled = ({ mirrors }: VolumeAnswer, node: string): boolean =>
 export const askVolumes = <R extends JsonRoute>(
   deps: Omit<CommandDeps, "terminal">,
   route: R,
-  asked: Asked<R>,
+  request: Asked<R>,
 ): Task<AnswerTo<R>> =>
-  askAny({ ...deps, ifOlder: "UNAVAILABLE" }, route, ...([asked] as AskedIf<R>));
+  askAny({ ...deps, ifOlder: "UNAVAILABLE" }, route, ...([request] as AskedIf<R>));
 
 /** Waits for a mirror's resync. Throws TIMEOUT after `timeoutMs` without progress. */
 export function* untilResynced(

@@ -209,19 +209,19 @@ function hasRoom(ctx: StepContext, id: number, from: NodeId, entry: Entry): bool
 }
 
 /**
- * Writes the entry, then answers the leader's request. `asked` is null if this member is the
+ * Writes the entry, then answers the leader's request. `requested` is null if this member is the
  * leader.
  */
-export function accept(ctx: StepContext, entry: Entry, asked: number | null): void {
+export function accept(ctx: StepContext, entry: Entry, requested: number | null): void {
   const { state, out } = ctx;
   const { version, ballot } = entry;
   const { cluster, epoch, birth } = scopeOf(state);
   const reply: PaxosEffect | null =
-    asked === null
+    requested === null
       ? null
       : {
           kind: "answer",
-          id: asked,
+          id: requested,
           body: { kind: "paxos.accept", cluster, epoch, birth, ballot, version },
         };
   const known = state.accepted.get(entry.version);
@@ -237,7 +237,7 @@ export function accept(ctx: StepContext, entry: Entry, asked: number | null): vo
     compareBallots(entry.ballot, state.storedPromise) > 0
       ? [putVote(state), putAccepted(entry)]
       : [putAccepted(entry)];
-  writeVote(ctx, { kind: "accept", version, ballot, asked }, rows);
+  writeVote(ctx, { kind: "accept", version, ballot, asked: requested }, rows);
   if (reply !== null) out.push(reply);
 }
 

@@ -153,15 +153,15 @@ export function onCall(
     isForwarded: true,
     deadlineMs: monotonicMs + state.config.timing.requestMs,
   };
-  const asked = unlessFailed(() => requests.decode(body));
-  const service = asked === null ? null : serviceOf(services, asked);
-  if (asked === null || service === null || service.keysOf(asked).length === 0)
+  const request = unlessFailed(() => requests.decode(body));
+  const service = request === null ? null : serviceOf(services, request);
+  if (request === null || service === null || service.keysOf(request).length === 0)
     return respond(ctx, call, refused("USAGE", `a call of ${from} is no command of a service`), 0);
   admit(ctx, {
     ...call,
     queuedUntilMs: monotonicMs + QUEUED_MS_MAX,
     from: from as NodeId,
-    body: asked,
+    body: request,
   });
 }
 

@@ -106,14 +106,14 @@ export class Founder {
    * Decides the next step. The round must have begun after the previous call, and include every listed
    * node, this one too. After `found` there is no further call, so the proposal stays.
    */
-  next(asked: Round): FoundingStep {
-    const own = asked.get(this.name);
+  next(request: Round): FoundingStep {
+    const own = request.get(this.name);
     if (own?.kind === "member" || (own?.kind === "empty" && own.birth !== this.birth))
       return {
         kind: "fail",
         reason: `another node, called ${own.name}, runs at the address of ${this.name}`,
       };
-    const round = new Map(asked).set(this.name, this.report());
+    const round = new Map(request).set(this.name, this.report());
     const mistakes = mistakesIn(round, this.terms);
     const clusters = clustersIn(round);
     const [largest] = clusters;

@@ -75,8 +75,8 @@ export function endHandover(ctx: StepContext): void {
   ctx.out.push({ kind: "disarm", timer: HANDOVER_TIMER });
 }
 
-const hasOpenRequests = ({ queue, forwards, reads, due, asked }: PaxosState): boolean =>
-  queue.length + forwards.size + reads.length + due.length > 0 || asked !== null;
+const hasOpenRequests = ({ queue, forwards, reads, due, asked: request }: PaxosState): boolean =>
+  queue.length + forwards.size + reads.length + due.length > 0 || request !== null;
 
 /** Lists the possible successors, best first. Bystanders rank lower, since they lack the newest versions. */
 function successorsOf(state: PaxosState, leading: Leading, monotonicMs: number): Member[] {

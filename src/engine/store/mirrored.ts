@@ -61,14 +61,15 @@ export function mirrorEnvironment<Name extends string>(
             },
           ],
     );
-    for (const { mirror, ask } of mine) mirror.pending.push(ask);
+    for (const { mirror, ask: request } of mine) mirror.pending.push(request);
     try {
       await real.commit(batches, wroteAt, copied);
     } catch (error) {
-      for (const { mirror, ask } of mine) mirror.pending.splice(mirror.pending.indexOf(ask), 1);
+      for (const { mirror, ask: request } of mine)
+        mirror.pending.splice(mirror.pending.indexOf(request), 1);
       throw error;
     }
-    for (const { name, mirror, ask } of mine) settle(real.stores[name], mirror, ask);
+    for (const { name, mirror, ask: request } of mine) settle(real.stores[name], mirror, request);
   };
   const snapshotOf = (name: Name, snapshot: StoreSnapshot): StoreSnapshot => {
     const mirror = mirrors.get(name);
@@ -120,15 +121,15 @@ function loadMirror(store: Store, bytesMax: number): Mirror {
 }
 
 /** A commit is durable: applies it to the mirror, then reads its keys back from both. */
-function settle(store: Store, mirror: Mirror, ask: Mirror["pending"][number]): void {
-  mirror.root = applyBatch(mirror.root, ask.batch, ask.wroteAt);
-  mirror.pending.splice(mirror.pending.indexOf(ask), 1);
-  mirror.digests.touch(ask.batch);
+function settle(store: Store, mirror: Mirror, request: Mirror["pending"][number]): void {
+  mirror.root = applyBatch(mirror.root, request.batch, request.wroteAt);
+  mirror.pending.splice(mirror.pending.indexOf(request), 1);
+  mirror.digests.touch(request.batch);
   mirror.commitCount++;
   const real = store.snapshot();
   try {
     const both = new MirroredSnapshot(store.name, real, candidates(mirror));
-    for (const op of ask.batch) {
+    for (const op of request.batch) {
       if (op.op !== "delRange") both.wroteAt(op.key);
       else for (const _ of both.stored(op.key, op.end));
     }

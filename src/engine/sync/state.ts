@@ -526,9 +526,14 @@ export const factsOf = ({ deps, monotonicMs }: StepContext): PaxosFacts => deps.
 /** Limit on remembered unanswered requests: far more than all transfers have in flight. */
 const ASKED_MAX = 4_096;
 
-export function send({ state, out }: StepContext, to: NodeId, body: Request, asked: Asked): number {
+export function send(
+  { state, out }: StepContext,
+  to: NodeId,
+  body: Request,
+  request: Asked,
+): number {
   const requestId = ++state.lastRequestId;
-  state.asked.set(requestId, asked);
+  state.asked.set(requestId, request);
   if (state.asked.size > ASKED_MAX)
     for (const oldest of state.asked.keys().take(1)) state.asked.delete(oldest); // it will never be answered
   out.push({ kind: "send", to, requestId, body });

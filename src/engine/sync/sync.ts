@@ -239,13 +239,13 @@ function endedBy(ctx: StepContext, reason: string, avoidMs: number): void {
 }
 
 function onAnswer(ctx: StepContext, from: NodeId, requestId: number, body: Answer): void {
-  const { asked } = ctx.state;
-  const about = asked.get(requestId);
+  const { asked: requested } = ctx.state;
+  const about = requested.get(requestId);
   if (about === undefined) {
     mark(ctx, "sync.late-answer");
     return;
   }
-  asked.delete(requestId);
+  requested.delete(requestId);
   if ("transfer" in about) {
     onTransferAnswer(ctx, about, requestId, body);
     return;

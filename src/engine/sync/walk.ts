@@ -159,9 +159,9 @@ function equalNode(own: DigestNode, far: FarNode): DigestNode | null {
 
 /** Applies a RANGE_DIGESTS reply to the walk. Throws FRAME_CORRUPT if it is inconsistent. */
 export function takeDigests(walk: Walk, { level, groups }: AnswerOf<"sync.range-digests">): void {
-  const { asked } = walk;
-  if (groups.length === 0 || groups.length > Math.max(1, asked.length))
-    throw wrong(`${groups.length} groups for ${asked.length} nodes`);
+  const { asked: requested } = walk;
+  if (groups.length === 0 || groups.length > Math.max(1, requested.length))
+    throw wrong(`${groups.length} groups for ${requested.length} nodes`);
   if (walk.root === null) {
     const [only, ...more] = groups[0]?.nodes ?? [];
     if (only === undefined || more.length > 0) throw wrong("a tree has one root");
@@ -170,8 +170,8 @@ export function takeDigests(walk: Walk, { level, groups }: AnswerOf<"sync.range-
     return;
   }
   walk.asked = [];
-  for (const node of asked.slice(groups.length).reverse()) walk.stack.push(node);
-  const answered = asked.slice(0, groups.length);
+  for (const node of requested.slice(groups.length).reverse()) walk.stack.push(node);
+  const answered = requested.slice(0, groups.length);
   if (answered[0]?.level === 0) {
     walk.batch = newBatch(
       answered.map((node, at) => runOf(node, groups[at]?.items ?? new Uint8Array(0))),

@@ -17,14 +17,14 @@ const ASK_MS = 500;
 const recordOf = (volume: number, node: string): string => `${volume}@${node}`;
 
 /** Returns whether the name is retired, or null without an answer. */
-function* ask({ host }: Asker, request: Request): Task<boolean | null> {
+function* params({ host }: Asker, request: Request): Task<boolean | null> {
   const answer = yield* host.ask(request, ASK_MS);
   return answer.kind === "volume.name" ? answer.isRetired : null;
 }
 
 /** Whether a name is retired. Without a Paxos quorum it goes by this node's replica, and is null if that cannot be read. */
 export function* lookUpName(node: Asker, name: string, local: boolean): Task<boolean | null> {
-  const found = yield* ask(node, { kind: "volume.name-req", local, name });
+  const found = yield* params(node, { kind: "volume.name-req", local, name });
   return found ?? (local ? null : yield* lookUpName(node, name, true));
 }
 
@@ -60,7 +60,7 @@ export function* hasAttachments(node: Asker, volume: number): Task<boolean> {
 /** Clears the members' client records of a deleted volume. Best effort is enough: they are never read again. */
 export function* clearAttachments(node: Asker, volume: number): Task {
   const clear = (member: string): Task<unknown> =>
-    ask(node, { kind: "volume.retire", name: recordOf(volume, member), isRetired: false });
+    params(node, { kind: "volume.retire", name: recordOf(volume, member), isRetired: false });
   yield* allOf(node.host.members().map(clear));
 }
 
@@ -124,7 +124,7 @@ export class Attachments {
       const isRetired = clients.count > 0 || clients.wasCut;
       if (clients.recorded === isRetired) return;
       const isUnread = clients.recorded === "unread";
-      const found = yield* ask(
+      const found = yield* params(
         this,
         isUnread
           ? { kind: "volume.name-req", local: false, name }

@@ -41,9 +41,9 @@ function* hasMark({ node, timeoutMs }: Asking, name: string): Task<boolean> {
   return (yield* askPaxos(node, request, "volume.name", timeoutMs)).isRetired;
 }
 
-export function* beginRestore(asking: Asking, map: VolumeMap, restore: string): Task {
-  yield* setMark(asking, sourceMark(map, restore), true);
-  yield* setMark(asking, VOLUME_MARK + map.id, true);
+export function* beginRestore(options: Asking, map: VolumeMap, restore: string): Task {
+  yield* setMark(options, sourceMark(map, restore), true);
+  yield* setMark(options, VOLUME_MARK + map.id, true);
 }
 
 /**
@@ -82,10 +82,10 @@ export class CompleteVolumes {
 }
 
 /** Whether this restore created the volume, and has not ended. */
-export function* isRestoring(asking: Asking, map: VolumeMap, restore: string): Task<boolean> {
+export function* isRestoring(options: Asking, map: VolumeMap, restore: string): Task<boolean> {
   return (
-    (yield* hasMark(asking, sourceMark(map, restore))) &&
-    (yield* hasMark(asking, VOLUME_MARK + map.id))
+    (yield* hasMark(options, sourceMark(map, restore))) &&
+    (yield* hasMark(options, VOLUME_MARK + map.id))
   );
 }
 

@@ -29,7 +29,7 @@ export const auditMutants: readonly Mutant[] = [
   {
     name: "audit.cursor-moves-before-publication",
     area: "audit",
-    edits: [["this.flight.splice(0, «count»)", "asked.length"]],
+    edits: [["this.flight.splice(0, «count»)", "requests.length"]],
   },
   byTest("begins-twice", "begins once", [TRAIL, "(state?.id ?? null) !== replaces", "false"]),
   byTest("backlog-unbounded", "backlog is full", [

@@ -152,7 +152,7 @@ export const kvMutants: readonly Mutant[] = [
   {
     name: "kv.watch-unchecked",
     test: [API, "reaches only its keys"],
-    edits: [['mayUse(caller, asked, "read")', "true"]],
+    edits: [['mayUse(caller, request, "read")', "true"]],
   },
   {
     name: "kv.anyone-compacts",

@@ -98,7 +98,7 @@ export const mergeMutants: readonly Mutant[] = [
     area: "merge",
     edits: [
       ["rolledBack(state, head, published)", "null"],
-      ["!equalBytes(mine, proving.root)", '$& && asked.body.kind !== "dist.publish"'],
+      ["!equalBytes(mine, proving.root)", '$& && request.body.kind !== "dist.publish"'],
     ],
   },
   {

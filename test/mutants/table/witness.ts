@@ -25,7 +25,7 @@ export const witnessMutants: readonly Mutant[] = [
   {
     name: "witness.old-cosignatures-published",
     test: [CORE, "after a long stop"],
-    edits: [["asked.some(isDue)", "false"]],
+    edits: [["requests.some(isDue)", "false"]],
   },
   {
     name: "witness.idle-log-unflagged",
@@ -50,7 +50,7 @@ export const witnessMutants: readonly Mutant[] = [
   {
     name: "witness.retries-unbounded",
     test: [CORE, "a bounded number of times"],
-    edits: [["asked.requestCount < REQUEST_COUNT_MAX", "true"]],
+    edits: [["request.requestCount < REQUEST_COUNT_MAX", "true"]],
   },
   {
     name: "witness.full-disk-hangs",

@@ -80,21 +80,21 @@ export const s3Audit = command({
       );
     if (acceptCode !== undefined && (file === undefined || !/^[0-9a-f]{32}$/.test(acceptCode)))
       throw new EngineError("BAD_OPTION", "--accept needs --state, and the code of a report");
-    const asked = { saved, isDeep, acceptCode, file };
+    const request = { saved, isDeep, acceptCode, file };
     const allowsBypass = ctx.options["allow-bypass"];
-    const plan = { ...asked, ...retryPolicyOf(ctx), bucket, trust, wantedId, allowsBypass };
+    const plan = { ...request, ...retryPolicyOf(ctx), bucket, trust, wantedId, allowsBypass };
     const report = await Promise.all([clientOf(ctx), logOf(ctx, ctx.options["log-url"])])
       .then(([client, log]) => auditBucket({ ...plan, client, log }))
       .catch(unfinished);
     const failure = failureOf(report);
     if (failure !== null) {
-      if (!ctx.json) await printed(ctx, textOf(report, asked)).catch(() => false);
+      if (!ctx.json) await printed(ctx, textOf(report, request)).catch(() => false);
       const moreCount = report.verdict === "tampered" ? report.findings.length - 1 : 0;
       const more = moreCount === 0 ? "" : ` (and ${counted(moreCount, "more finding")})`;
       const error = new EngineError(failure.code, failure.message + more);
-      throw new ErrorWithFacts(error, factsOf(report, asked));
+      throw new ErrorWithFacts(error, factsOf(report, request));
     }
-    const text = ctx.json ? JSON.stringify(factsOf(report, asked)) : textOf(report, asked);
+    const text = ctx.json ? JSON.stringify(factsOf(report, request)) : textOf(report, request);
     const isOut = await printed(ctx, text);
     if (file === undefined) return;
     if (isOut) await writeState(file, report.saved);

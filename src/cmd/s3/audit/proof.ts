@@ -39,8 +39,8 @@ export async function fetchProof(
   versionId?: string,
 ): Promise<string> {
   const query = { "cairn-proof": "", ...versionQuery(versionId) };
-  const ask = { method: "GET", path, query, workMs: HELD_MS };
-  return lenientText(await withRetries({ waitMs: timeoutMs }, () => client.bytes(ask)));
+  const request = { method: "GET", path, query, workMs: HELD_MS };
+  return lenientText(await withRetries({ waitMs: timeoutMs }, () => client.bytes(request)));
 }
 
 /** Throws unless the proof is for the requested object. */
@@ -52,9 +52,9 @@ function mustBeAbout(
     throw new EngineError("S3_PROOF", `its audit has the ID ${id}, not ${wanted.id}`);
   for (const name of ["bucket", "key", "version"] as const) {
     const found = record[name] ?? "";
-    const asked = wanted[name] ?? found;
-    if (found !== asked)
-      throw new EngineError("S3_PROOF", `its ${name} is ${shown(found)}, not ${shown(asked)}`);
+    const requested = wanted[name] ?? found;
+    if (found !== requested)
+      throw new EngineError("S3_PROOF", `its ${name} is ${shown(found)}, not ${shown(requested)}`);
   }
 }
 

@@ -26,9 +26,9 @@ function newCountOf({ saved: { first, count } }: AuditReport, { saved }: Asked):
   return Math.max(0, count - Math.max(first, saved?.count ?? 0));
 }
 
-export function factsOf(report: AuditReport, asked: Asked): object {
+export function factsOf(report: AuditReport, request: Asked): object {
   const { verdict, saved, log, hashed, skipped, findings, acceptCode, acceptedCount } = report;
-  const isFirst = asked.saved === null;
+  const isFirst = request.saved === null;
   const changes = report.changes.filter((each) => !isAdded(each));
   return {
     ok: verdict === "passed",
@@ -37,7 +37,7 @@ export function factsOf(report: AuditReport, asked: Asked): object {
     auditId: saved.id,
     isFirst,
     records: saved.count - saved.first,
-    newRecords: newCountOf(report, asked),
+    newRecords: newCountOf(report, request),
     versions: saved.versions.length,
     hashed,
     skipped,
@@ -56,7 +56,7 @@ export function factsOf(report: AuditReport, asked: Asked): object {
   };
 }
 
-function verdictLine(report: AuditReport, asked: Asked): string {
+function verdictLine(report: AuditReport, request: Asked): string {
   const { verdict, saved, findings, hashed, skipped } = report;
   const { bucket } = saved;
   if (verdict === "unfinished") return `the audit of ${bucket} could not finish`;
@@ -67,12 +67,12 @@ function verdictLine(report: AuditReport, asked: Asked): string {
   if (verdict === "tampered")
     return `${bucket} was tampered with or has lost data: ${counted(findings.length, "finding")} (${totals.join(", ")})`;
   const isExact = findings.length + report.acceptedCount === 0;
-  const fresh = asked.saved === null ? "" : ` (${newCountOf(report, asked)} new)`;
+  const fresh = request.saved === null ? "" : ` (${newCountOf(report, request)} new)`;
   const unread = skipped === 0 ? "" : `, ${skipped} under a customer key or replaced meanwhile`;
   return (
     `${bucket} matches the log${isExact ? "" : ", but for what you have accepted"}: ` +
     `${counted(saved.count - saved.first, "record")}${fresh}, ${counted(saved.versions.length, "version")}, ` +
-    (asked.isDeep ? `${hashed} hashed${unread}` : "bytes not read")
+    (request.isDeep ? `${hashed} hashed${unread}` : "bytes not read")
   );
 }
 
@@ -83,7 +83,7 @@ function idLine({ saved: { id, first } }: AuditReport, { saved, file }: Asked): 
   return `audit ${id}; this is a first audit, since ${why}${since}`;
 }
 
-function evidenceLines({ log, saved }: AuditReport, asked: Asked): string[] {
+function evidenceLines({ log, saved }: AuditReport, request: Asked): string[] {
   if (log === null) return [];
   const { cosignedMs, cosigned, doubt } = log.head;
   const unasked = uncheckedLines(log.witnesses);
@@ -95,7 +95,7 @@ function evidenceLines({ log, saved }: AuditReport, asked: Asked): string[] {
   if (doubt !== null) return unasked;
   return [
     `the newest record was written ${ageText(saved.timeMs, Date.now())}, by the cluster's own clock`,
-    `no witnesses: this audit cannot see whether changes ${asked.saved === null ? "" : "since the last one "}were rolled back, or whether others are shown another log`,
+    `no witnesses: this audit cannot see whether changes ${request.saved === null ? "" : "since the last one "}were rolled back, or whether others are shown another log`,
     ...unasked,
   ];
 }
@@ -118,9 +118,9 @@ function changeLines({ changes }: AuditReport, { saved }: Asked): string[] {
 
 function adviceLines(
   { verdict, findings, acceptCode, saved }: AuditReport,
-  asked: Asked,
+  request: Asked,
 ): string[] {
-  const { file } = asked;
+  const { file } = request;
   if (file === undefined) return [];
   if (verdict === "passed")
     return findings.length === 0
@@ -131,24 +131,24 @@ function adviceLines(
   const stays = `${shown(file)} is left as it was`;
   if (acceptCode === null) return [stays];
   const changed =
-    asked.acceptCode === undefined ? "" : "--accept names other findings than these; ";
+    request.acceptCode === undefined ? "" : "--accept names other findings than these; ";
   return [
     `${changed}${stays}; once all this is explained, run the same command with --accept ${acceptCode}`,
   ];
 }
 
-export function textOf(report: AuditReport, asked: Asked): string {
+export function textOf(report: AuditReport, request: Asked): string {
   const { findings, obstacles, acceptedCount } = report;
   return [
-    verdictLine(report, asked),
+    verdictLine(report, request),
     ...findings
       .toSorted(byKey)
       .map(({ kind, message }) => `${kind.padEnd(9)}  ${escapeLine(message)}`),
     ...obstacles.map(({ message }) => `could not finish: ${escapeLine(message)}`),
-    idLine(report, asked),
-    ...evidenceLines(report, asked),
+    idLine(report, request),
+    ...evidenceLines(report, request),
     ...(acceptedCount === 0 ? [] : [`still there: ${counted(acceptedCount, "accepted finding")}`]),
-    ...changeLines(report, asked),
-    ...adviceLines(report, asked),
+    ...changeLines(report, request),
+    ...adviceLines(report, request),
   ].join("\n  ");
 }

@@ -24,7 +24,7 @@ export type Pack = {
 };
 export type BlobLocation = { readonly pack: Pack; readonly from: number; readonly to: number };
 
-const asked = new Uint8Array(ID_BYTES);
+const requested = new Uint8Array(ID_BYTES);
 
 export class BlobIndex {
   readonly packs: Pack[] = [];
@@ -48,8 +48,8 @@ export class BlobIndex {
   add(id: BlobId, length: number, isDoubtful = false): void {
     const pack = this.packs.at(-1);
     invariant(pack !== undefined, "a blob is added to a pack that has begun");
-    asked.setFromHex(id);
-    const entry = this.table.add(asked, isDoubtful);
+    requested.setFromHex(id);
+    const entry = this.table.add(requested, isDoubtful);
     writeU32be(entry, PACK_AT, this.packs.length - 1);
     writeU32be(entry, FROM_AT, pack.size);
     writeU32be(entry, LENGTH_AT, length);
@@ -59,8 +59,8 @@ export class BlobIndex {
 
   /** The blob's entry, or -1. */
   find(id: BlobId): number {
-    asked.setFromHex(id);
-    return this.table.find(asked);
+    requested.setFromHex(id);
+    return this.table.find(requested);
   }
 
   idAt(entry: number): BlobId {

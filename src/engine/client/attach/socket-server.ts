@@ -118,8 +118,8 @@ export class SocketServer {
       ...{ name, sizeBytes, isReadOnly },
       description: "Cairn volume",
     });
-    function* find(asked: string): Task<Export | Refusal> {
-      if (asked !== "" && asked !== name)
+    function* find(requested: string): Task<Export | Refusal> {
+      if (requested !== "" && requested !== name)
         return { refused: `this socket serves only ${name}`, isTemporary: false };
       const outcome =
         granted ??

@@ -44,9 +44,9 @@ const refusalIn = ({ status, body }: { status: number; body: Uint8Array }): Refu
     { status },
   );
 
-export function askWitnesses(asking: Asking, head: Evidence): Promise<Testimony[]> {
-  const links = new WitnessLinks(Math.min(asking.waitMs, ANSWER_MS_MAX));
-  const { trust, post = links.post.bind(links), get = links.get.bind(links) } = asking;
+export function askWitnesses(options: Asking, head: Evidence): Promise<Testimony[]> {
+  const links = new WitnessLinks(Math.min(options.waitMs, ANSWER_MS_MAX));
+  const { trust, post = links.post.bind(links), get = links.get.bind(links) } = options;
   const { size, origin } = head;
   const body = addCheckpointBody(size, new Uint8Array(0), head.note);
   const offer = async (url: string): Promise<{ size: number; objects: boolean }> => {
@@ -64,7 +64,7 @@ export function askWitnesses(asking: Asking, head: Evidence): Promise<Testimony[
     throw new EngineError("LOG_SIGNATURE", "it gave the checkpoint of another log");
   };
   const attempt = <T>(ask: () => Promise<T>): Promise<T | EngineError> =>
-    withRetries(asking, ask).catch((error: unknown) => {
+    withRetries(options, ask).catch((error: unknown) => {
       if (error instanceof EngineError) return error;
       throw error;
     });

@@ -21,17 +21,17 @@ export type ListPage = { readonly readVersion: number; readonly more: boolean };
 
 /** Reads a small page of a listing. Returns null if it exceeds the meter's budget. */
 export function shortList(
-  ask: ListAsk,
+  request: ListAsk,
   view: View,
   version: number,
   meter: Meter,
 ): Gathered<ListPage> | null {
   // The previous page was full, so this page probably is too.
-  if (ask.after !== null && ask.limit > SHORT_ROWS) return null;
-  const limit = Math.min(ask.limit, SHORT_ROWS);
-  const { rows, more } = scan({ ...ask, limit }, plainView(view), version, meter.bytes);
+  if (request.after !== null && request.limit > SHORT_ROWS) return null;
+  const limit = Math.min(request.limit, SHORT_ROWS);
+  const { rows, more } = scan({ ...request, limit }, plainView(view), version, meter.bytes);
   for (const { key, value } of rows) meter.spend(1, key.length + value.length);
-  if (meter.isSpent || (more && rows.length < ask.limit)) return null;
+  if (meter.isSpent || (more && rows.length < request.limit)) return null;
   return { parts: [linesOf(rows)], result: { readVersion: version, more } };
 }
 
@@ -41,8 +41,8 @@ export const listRead: LargeRead<ListAsk, ListPage> = {
     [replicatedKeys.kv(prefix), FORMAT_KEY, rowKeys.state, rowKeys.values, rowKeys.metas].map(
       rowsUnder,
     ),
-  *run({ view, version }, ask) {
-    const { rows, more } = scan(ask, plainView(view), version);
+  *run({ view, version }, request) {
+    const { rows, more } = scan(request, plainView(view), version);
     for (const part of inParts(rows, ({ key, value }) => key.length + value.length, PART_TIMES))
       yield linesOf(part);
     return { readVersion: version, more };

@@ -40,7 +40,7 @@ export type KvAccess = {
   readonly caller: Caller;
   revisions(): {
     readonly deps: { turn(): Promise<void> };
-    list(ask: ListAsk, client: Pick<HttpRequest, "signal">): Promise<Gathered<ListPage>>;
+    list(request: ListAsk, client: Pick<HttpRequest, "signal">): Promise<Gathered<ListPage>>;
     isCurrent(caller: Caller): boolean;
     putFor(put: RequestOf<"kv.put">, ttlSeconds: number, caller: string): Promise<Answer>;
   };
@@ -117,14 +117,14 @@ async function read(
   return { ...missing, headers: { ...missing.headers, ...seenAt(readVersion) } };
 }
 
-async function put(request: HttpRequest, key: Uint8Array, ask: Put): Promise<HttpAnswer> {
+async function put(request: HttpRequest, key: Uint8Array, params: Put): Promise<HttpAnswer> {
   const versions = matchOf(request.header("if-match"));
   const ifNoneMatch = isNoneMatch(request.header("if-none-match"));
   if (versions !== null && ifNoneMatch)
     throw new EngineError("USAGE", "If-Match and If-None-Match are mutually exclusive");
   const value = await request.body(KV_VALUE_BYTES_MAX, "HTTP_BODY_TOO_LARGE");
   const answer = await writeIfAmong(versions, (ifMatch) =>
-    ask({ kind: "kv.put", key, value, ifMatch, ifNoneMatch }),
+    params({ kind: "kv.put", key, value, ifMatch, ifNoneMatch }),
   );
   if (answer.kind === "kv.conflict") return conflict(request, key, answer);
   const { version } = mustBe(answer, "kv.written");

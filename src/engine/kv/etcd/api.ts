@@ -277,10 +277,10 @@ export class EtcdApi {
     const revision = store.atNewest(({ state }) => state.revision);
     const [create, cancel] = [request["create_request"], request["cancel_request"]];
     if (create != null) {
-      const asked = watchOf(create as Message);
-      if (asked.fromRevision < 0)
+      const request = watchOf(create as Message);
+      if (request.fromRevision < 0)
         refuse(stream, toEtcdError(new KvFault("compacted")).message, revision);
-      else if (mayUse(caller, asked, "read")) watches.create(stream, asked, revision);
+      else if (mayUse(caller, request, "read")) watches.create(stream, request, revision);
       else refuse(stream, toEtcdError(denied()).message, revision);
     } else if (cancel != null)
       watches.cancel(stream, bigOf((cancel as Message)["watch_id"]), revision);

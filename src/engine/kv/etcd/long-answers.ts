@@ -410,11 +410,11 @@ export const resultAnswer = answer(
   "etcd.result",
   ({ spans }: ResultAsk) =>
     spans.length === 0 ? [] : [...spans.map(rowsOf), ...VALUE_ROWS, ...HISTORY_ROWS],
-  function* (answering, ask) {
-    const result = results.decode(ask.result) as OperationResult;
-    const replay = { ...answering, counts: ask.counts, written: [] };
-    const header = { ...ask.header, revision: result.revision };
-    const operation = commands.decode(ask.request) as Operation;
+  function* (answering, request) {
+    const result = results.decode(request.result) as OperationResult;
+    const replay = { ...answering, counts: request.counts, written: [] };
+    const header = { ...request.header, revision: result.revision };
+    const operation = commands.decode(request.request) as Operation;
     return { pieces: yield* resultPieces(replay, operation, result, header), result: null };
   },
 );

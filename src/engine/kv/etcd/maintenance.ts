@@ -69,16 +69,16 @@ function alarm(api: Api, { request }: Asked): object {
 async function hashKv(api: Api, { request, caller, client }: Asked): Promise<object> {
   mustBeAdministrator(caller);
   const { store } = api.deps;
-  const asked = Math.max(0, numberOf(request["revision"]));
+  const requested = Math.max(0, numberOf(request["revision"]));
   await store.catchUp();
-  const { result } = await store.gathered(hashRead, { revision: asked }, client);
+  const { result } = await store.gathered(hashRead, { revision: requested }, client);
   if (typeof result === "string") throw new KvFault(result);
   const { hash, revision, compacted } = result;
   return {
     header: api.header(revision),
     hash,
     compact_revision: compacted || -1,
-    hash_revision: asked || revision,
+    hash_revision: requested || revision,
   };
 }
 

@@ -164,7 +164,7 @@ export class EtcdReads {
 
   private long<Ask extends Asked, Result>(
     read: LargeRead<Ask, Result | Fault>,
-    ask: Omit<Ask, keyof Asked>,
+    request: Omit<Ask, keyof Asked>,
     { client, encoding }: Reader,
     onEnd: (result: Result) => void = () => {},
   ): Promise<Encoded> {
@@ -172,7 +172,7 @@ export class EtcdReads {
     const texts = Object.entries(this.headerOf()).map(([name, value]) => [name, String(value)]);
     return this.store.stream(
       read,
-      { ...ask, encoding, header: Object.fromEntries(texts) } as Ask,
+      { ...request, encoding, header: Object.fromEntries(texts) } as Ask,
       client,
       (result) => {
         if (typeof result === "string") throw new KvFault(result as Fault);
@@ -182,13 +182,14 @@ export class EtcdReads {
   }
 
   /** Caches the count of remaining keys that each page reports. Recounting for every page would be quadratic. */
-  private noteRest(ask: Range, { more, last, revision, count, listedCount }: Page): void {
-    const isInKeyOrder = ask.target === "key" && ask.order !== "descend" && ask.filter === null;
+  private noteRest(request: Range, { more, last, revision, count, listedCount }: Page): void {
+    const isInKeyOrder =
+      request.target === "key" && request.order !== "descend" && request.filter === null;
     if (!more || !isInKeyOrder) return;
     const next = {
       key: justBehind(last),
-      end: ask.end,
-      revision: ask.revision || revision,
+      end: request.end,
+      revision: request.revision || revision,
     };
     this.restCounts.set(pageName(next), count - listedCount);
     const [oldest = ""] = this.restCounts.keys();

@@ -229,14 +229,14 @@ export class RevisionStore {
   }
 
   /** A page of `GET /kv/`. */
-  async list(ask: ListAsk, client: Presence): Promise<Gathered<ListPage>> {
+  async list(request: ListAsk, client: Presence): Promise<Gathered<ListPage>> {
     const short = await this.short((meter) =>
       // A scan cannot pause among the rows that a removal has yet to erase.
       this.state()?.removal != null
         ? null
-        : this.deps.chosen((view, version) => shortList(ask, view, version, meter)),
+        : this.deps.chosen((view, version) => shortList(request, view, version, meter)),
     );
-    return short ?? this.gathered(listRead, ask, client);
+    return short ?? this.gathered(listRead, request, client);
   }
 
   /** The URL of a member's etcd port; empty if it has none, and null if it has not announced one yet. */

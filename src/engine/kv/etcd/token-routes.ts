@@ -90,8 +90,8 @@ export async function listTokens(
 }
 
 /** Revokes a token by name. May throw a KvFault. */
-export async function revokeToken(store: RevisionStore, asked: string): Promise<object> {
-  const name = storedName(asked);
+export async function revokeToken(store: RevisionStore, requested: string): Promise<object> {
+  const name = storedName(requested);
   await store.catchUp();
   if (store.state() === null) throw new EngineError("NOT_FOUND", "no token has that name");
   await store.command({ kind: "revoke-token", name });
@@ -101,12 +101,12 @@ export async function revokeToken(store: RevisionStore, asked: string): Promise<
 /** Creates a token. `secret` is 32 random bytes, or null for a certificate. May throw a KvFault. */
 export async function createToken(
   store: RevisionStore,
-  asked: string,
+  requested: string,
   grantTexts: readonly string[],
   secret: Uint8Array | null,
 ): Promise<TokenRow & { readonly token: string | null }> {
-  if (secret !== null) checkName(asked);
-  const name = storedName(asked);
+  if (secret !== null) checkName(requested);
+  const name = storedName(requested);
   const grants = grantTexts.map(parseGrant);
   if (grants.length === 0 || grants.length > GRANT_COUNT_MAX)
     throw new EngineError("USAGE", `${grants.length} grants: expected 1 to ${GRANT_COUNT_MAX}`);
@@ -120,10 +120,10 @@ export async function createToken(
 /** Rotates a token. `secret` is 32 random bytes, or null to revoke the old secret. May throw a KvFault. */
 export async function rotateToken(
   store: RevisionStore,
-  asked: string,
+  requested: string,
   secret: Uint8Array | null,
 ): Promise<{ readonly name: string; readonly token: string | null }> {
-  const name = storedName(asked);
+  const name = storedName(requested);
   await store.mustHaveNewestFormat();
   const token = secret === null ? null : tokenText(name, secret);
   await store.command({

@@ -175,12 +175,12 @@ async function walkLeaves(walk: Walk, onProgress: VerifyOptions["onProgress"]): 
   const { size } = walk.head;
   const bundles = Math.ceil(size / TILE_WIDTH);
   const inFlight: Promise<Leaves>[] = [];
-  let asked = 0;
+  let requested = 0;
   let bytesMax = 1; // largest bundle seen so far
   for (let n = 0; n < bundles; n++) {
     const ahead = Math.min(AHEAD_COUNT_MAX, 2 + n, 1 + Math.floor(AHEAD_BYTES_MAX / bytesMax));
-    for (; asked < bundles && asked < n + ahead; asked++)
-      inFlight.push(silenced(readLeaves(walk, asked)));
+    for (; requested < bundles && requested < n + ahead; requested++)
+      inFlight.push(silenced(readLeaves(walk, requested)));
     const leaves = await (inFlight.shift() as Promise<Leaves>);
     bytesMax = Math.max(bytesMax, leaves.bundle.length);
     await checkLeaves(walk, n, leaves);

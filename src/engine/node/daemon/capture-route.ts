@@ -47,7 +47,7 @@ export async function* readPart(
   }
 }
 
-export function captureRoute(dir: string): (asked: Asked, signal: AbortSignal) => HttpAnswer {
+export function captureRoute(dir: string): (request: Asked, signal: AbortSignal) => HttpAnswer {
   let childCount = 0;
   async function* counted(pieces: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
     childCount++;
@@ -57,11 +57,11 @@ export function captureRoute(dir: string): (asked: Asked, signal: AbortSignal) =
       childCount--;
     }
   }
-  return (asked, signal) => {
-    if (!/^[0-9a-f]{64}$/.test(asked.key))
+  return (request, signal) => {
+    if (!/^[0-9a-f]{64}$/.test(request.key))
       throw new EngineError("USAGE", '"key" must be 64 hex digits');
     if (childCount >= CHILDREN_MAX)
       throw new EngineError("NOT_READY", "other captures of this node are being made");
-    return { ...bytesAnswer(new Uint8Array(0)), stream: counted(readPart(dir, asked, signal)) };
+    return { ...bytesAnswer(new Uint8Array(0)), stream: counted(readPart(dir, request, signal)) };
   };
 }

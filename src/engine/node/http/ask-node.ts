@@ -55,9 +55,9 @@ export async function askNode<R extends JsonRoute>(
   node: AdminNode,
   route: R,
   timeoutMs: number,
-  ...asked: AskedIf<R>
+  ...conditions: AskedIf<R>
 ): Promise<AnswerTo<R>> {
-  const reply = await exchange(node, route, timeoutMs, ...asked);
+  const reply = await exchange(node, route, timeoutMs, ...conditions);
   return answerIn(node, route, reply, ROUTES[route].answer) as AnswerTo<R>;
 }
 
@@ -66,9 +66,9 @@ export async function exchange<R extends Route>(
   node: AdminNode,
   route: R,
   timeoutMs: number,
-  ...[asked]: AskedIf<R>
+  ...[request]: AskedIf<R>
 ): Promise<Reply> {
-  const parts = (asked ?? {}) as Parts;
+  const parts = (request ?? {}) as Parts;
   const spec: RouteSpec = ROUTES[route];
   try {
     const response = await send(node, route, parts, timeoutMs, {
@@ -98,14 +98,14 @@ export async function* streamNode<R extends Route>(
   node: AdminNode,
   route: R,
   timeoutMs: number,
-  asked: Asked<R>,
+  request: Asked<R>,
   following?: Following,
 ): AsyncGenerator<Uint8Array> {
   const late = new AbortController();
   const silence = new Silence(timeoutMs, () => late.abort());
   const signal = following ? AbortSignal.any([following.signal, late.signal]) : late.signal;
   try {
-    const response = await send(node, route, asked as Parts, following ? null : timeoutMs, {
+    const response = await send(node, route, request as Parts, following ? null : timeoutMs, {
       signal,
     });
     const { ok, status, headers } = response;

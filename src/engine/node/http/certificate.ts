@@ -43,14 +43,14 @@ export async function readCertificate(files: TlsFiles): Promise<Certificate> {
       "BAD_CONFIG",
       `the other nodes would refuse ${files.clientCert}, which ${isForClients ? "tls.clientCa did not sign" : "is not for clients"}: set tls.clientCert and tls.clientKey`,
     );
-  const asking = {
+  const options = {
     ...pem,
     ca: pemOf(clientCa),
     allowPartialTrustChain: true,
     requestCert: true,
     rejectUnauthorized: true,
   };
-  return { ...certificate, mutual: { ...certificate, pem: asking } };
+  return { ...certificate, mutual: { ...certificate, pem: options } };
 }
 
 /** Why clients that connect to these hosts would reject the certificate. */

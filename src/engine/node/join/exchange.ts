@@ -76,16 +76,20 @@ export async function answerJoin(
   for (const key of keysOf(node)) {
     const opened = unseal(key, "request", sealed);
     if (opened === null) continue;
-    const asked = parseObject(opened) ?? {};
+    const request = parseObject(opened) ?? {};
     let answer: object;
     try {
       answer =
-        faultIn(entry, asked) === null ? await handlers.enter(asked as Entry) : handlers.hello();
+        faultIn(entry, request) === null
+          ? await handlers.enter(request as Entry)
+          : handlers.hello();
     } catch (error) {
       if (!(error instanceof EngineError)) throw error;
       answer = { error: { code: error.code, message: error.message } };
     }
-    return bytesAnswer(seal(key, `answer ${asked["nonce"]}`, utf8(JSON.stringify(answer)), random));
+    return bytesAnswer(
+      seal(key, `answer ${request["nonce"]}`, utf8(JSON.stringify(answer)), random),
+    );
   }
   const refusal = errorAnswer("NOT_ALLOWED", "the request is not sealed with this node's secret");
   return { ...refusal, headers: { ...refusal.headers, [JOIN_HEADER]: "refused" } };
@@ -106,14 +110,14 @@ export function unheardKindOf(cause: unknown): Unheard["kind"] {
 async function exchange(
   node: Joiner,
   { admin }: Pick<Peer, "admin">,
-  asked: object,
+  request: object,
   signal: AbortSignal,
 ): Promise<{ fields: Fields } | { unheard: Unheard }> {
   const url = urlOf(node, admin);
   const nonce = random(16).toHex();
   try {
     for (const key of keysOf(node)) {
-      const body = seal(key, "request", utf8(JSON.stringify({ ...asked, nonce })), random);
+      const body = seal(key, "request", utf8(JSON.stringify({ ...request, nonce })), random);
       const response = await fetchNode(`${url}${JOIN_PATH}`, {
         method: "POST",
         body: body as Uint8Array<ArrayBuffer>,
@@ -169,13 +173,13 @@ export async function askRound(
 export async function askEntry(
   node: Joiner,
   peer: Peer,
-  asked: Entry,
+  request: Entry,
   signal: AbortSignal,
 ): Promise<Welcome | EngineError> {
   const answer = await exchange(
     node,
     peer,
-    asked,
+    request,
     AbortSignal.any([signal, AbortSignal.timeout(ENTER_MS)]),
   );
   if ("unheard" in answer)

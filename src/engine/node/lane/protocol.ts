@@ -55,7 +55,7 @@ export type ReadsOfLane = {
   begin(
     id: number,
     name: string,
-    ask: unknown,
+    request: unknown,
     location: SnapshotLocation,
     unapplied: Unapplied,
   ): Promise<ReadStep>;

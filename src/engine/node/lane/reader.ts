@@ -56,7 +56,7 @@ export function serveReads(main: Pipe<ReadsOfMain>, turnMs = TURN_MS): void {
     }
   };
   main.serve<ReadsOfLane>({
-    async begin(id, name, ask, location, unapplied) {
+    async begin(id, name, request, location, unapplied) {
       if (!known.has(name))
         for (const each of (await MODULES[name.split(".")[0] ?? ""]?.())?.READS ?? [])
           known.set(each.name, each);
@@ -66,7 +66,7 @@ export function serveReads(main: Pipe<ReadsOfMain>, turnMs = TURN_MS): void {
         const stored = new BorrowedSnapshot(location, ({ message }) =>
           main.tell("damaged", message),
         );
-        open.set(id, { stored, steps: read.run(frozenState(stored, unapplied), ask as never) });
+        open.set(id, { stored, steps: read.run(frozenState(stored, unapplied), request as never) });
       });
     },
     next: (id) => stepped(id),

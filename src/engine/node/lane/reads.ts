@@ -71,14 +71,14 @@ export class LaneReads {
 
   private async *inLane<Result>(
     name: string,
-    ask: unknown,
+    request: unknown,
     location: SnapshotLocation,
     unapplied: Unapplied,
   ): AsyncGenerator<Uint8Array | undefined, Result, undefined> {
     const reader = this.leastBusy();
     const { pipe, steps } = reader;
     const id = ++this.lastId;
-    let call = (): Future<ReadStep> => pipe.call("begin", id, name, ask, location, unapplied);
+    let call = (): Future<ReadStep> => pipe.call("begin", id, name, request, location, unapplied);
     reader.count++;
     try {
       for (; ; call = () => pipe.call("next", id)) {

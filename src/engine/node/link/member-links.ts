@@ -119,24 +119,24 @@ export class MemberLinks {
   }
 
   private answered(wireId: number, body: Answer): void {
-    const asked = this.asked.get(wireId);
-    if (asked === undefined) return;
+    const request = this.asked.get(wireId);
+    if (request === undefined) return;
     this.asked.delete(wireId);
-    for (const links of this.transports) links.heard(asked.to);
-    asked.run.message(asked.to, asked.requestId, body);
+    for (const links of this.transports) links.heard(request.to);
+    request.run.message(request.to, request.requestId, body);
   }
 
   /** Open requests to this peer will not be answered. */
   private lost(peer: NodeId): void {
     const lost = peer === this.self ? [peer, REGISTER] : [peer];
-    for (const [wireId, asked] of this.asked)
-      if (lost.includes(asked.to)) this.asked.delete(wireId);
+    for (const [wireId, request] of this.asked)
+      if (lost.includes(request.to)) this.asked.delete(wireId);
     for (const run of [...this.runs]) for (const each of lost) run.lost(each);
   }
 
   /** Drops a run together with its unanswered requests. */
   private forget(run: Hooks): void {
     this.runs.delete(run);
-    for (const [wireId, asked] of this.asked) if (asked.run === run) this.asked.delete(wireId);
+    for (const [wireId, request] of this.asked) if (request.run === run) this.asked.delete(wireId);
   }
 }

@@ -97,7 +97,7 @@ export class WitnessLinks {
     return lackingFor(quorum, new Set(reached.map(({ vkey }) => vkey))) === null;
   }
 
-  private async send(url: string, asked: { method: string; body?: Uint8Array }): Promise<Reply> {
+  private async send(url: string, params: { method: string; body?: Uint8Array }): Promise<Reply> {
     const answered = (status: number, body: Uint8Array): Reply => ({ status, body });
     const request = new AbortController();
     const timer = setTimeout(() => request.abort(), this.timeoutMs);
@@ -108,7 +108,7 @@ export class WitnessLinks {
         headers,
         body: parts,
       } = await fetch(url, {
-        ...asked,
+        ...params,
         redirect: "manual",
         decompress: false,
         headers: { "accept-encoding": "identity" },

@@ -72,8 +72,8 @@ class RecentSnapshot implements Snapshot, Disposable {
     return this.snap.wroteAt(db, key);
   }
 
-  range(...asked: Parameters<Snapshot["range"]>): ReturnType<Snapshot["range"]> {
-    return this.snap.range(...asked);
+  range(...request: Parameters<Snapshot["range"]>): ReturnType<Snapshot["range"]> {
+    return this.snap.range(...request);
   }
 
   fileSize(file: string): number | null {

@@ -44,11 +44,11 @@ export class MemberProbe {
       probed.isInFlight = true;
       probed.askedMs = monotonicMs;
       probed.unansweredMs ??= monotonicMs;
-      const asked = { what: PIECE.summary, level: 0, from: 0, to: 0 };
+      const request = { what: PIECE.summary, level: 0, from: 0, to: 0 };
       this.transport.send(member, ++this.requestId, {
         kind: "copy.read",
         ...scope(config),
-        ...asked,
+        ...request,
       });
     }
     return probed.unansweredMs !== null && monotonicMs - probed.unansweredMs >= EVERY_MS;

@@ -43,9 +43,9 @@ export const promotionText = (done: Promotion): string =>
     : `${done.primary} is the primary already, in epoch ${done.epoch}`;
 
 /** Promotes a node to the log's primary. Returns null if the operator declines. */
-export function* promoteLog(deps: CommandDeps, asked: PromotionAsked): Task<Promotion | null> {
+export function* promoteLog(deps: CommandDeps, request: PromotionAsked): Task<Promotion | null> {
   const { cluster, terminal, timeoutMs } = deps;
-  const { node, key } = asked;
+  const { node, key } = request;
   const answers = yield* statusesOf(deps, cluster.nodes, Math.min(timeoutMs, STATUS_MS));
   const own = answers.find((each) => each.node.admin === node.admin);
   if (own?.error) throw own.error;
@@ -56,7 +56,7 @@ export function* promoteLog(deps: CommandDeps, asked: PromotionAsked): Task<Prom
       `${node.id} cannot be promoted now: its log is not open, or it runs an older release`,
     );
   const { epoch, primary, backupquorum: before } = log;
-  const backupquorum = asked.backupquorum ?? before;
+  const backupquorum = request.backupquorum ?? before;
   if (primary === node.id && backupquorum === before)
     return { primary, epoch, backupquorum, changed: false };
   mustAllFollow(answers);
@@ -69,7 +69,7 @@ export function* promoteLog(deps: CommandDeps, asked: PromotionAsked): Task<Prom
   const { nodes, merge, epoch: newestEpoch } = viewOf(answers);
   const targets = merge?.publish?.map(({ target }) => target) ?? [];
   const plan = { id: node.id, primary, epoch, backupquorum, nodes, targets };
-  mustBePossible(plan, asked.backupquorum !== undefined, newestEpoch ?? epoch);
+  mustBePossible(plan, request.backupquorum !== undefined, newestEpoch ?? epoch);
   key?.check();
   if (!(yield* terminal.confirm(planText(plan)))) return null;
 

@@ -51,9 +51,9 @@ export type Removal = RemovalRequest & {
 export function* planRemoval(
   deps: Waiter,
   answers: readonly StatusAnswer[],
-  asked: RemovalRequest,
+  request: RemovalRequest,
 ): Task<Removal> {
-  const { id, acceptsLoss, lowerQuorums } = asked;
+  const { id, acceptsLoss, lowerQuorums } = request;
   const nodes = answers.map(({ node, value }) => ({ ...node, id: value?.id ?? node.id }));
   const all = { ...deps, cluster: { ...deps.cluster, nodes } };
   const configured = answers.flatMap(({ value }) => value?.members ?? []);
@@ -106,7 +106,7 @@ export function* planRemoval(
   const successors = staying.filter((each) => !before.includes(each));
   const roles = { layout, member, obstacle, staying, heirs: successors, lowered };
   const data = { candidates, census, moved, left, loss };
-  return { ...asked, all, others, members, isRunning, ...roles, ...data };
+  return { ...request, all, others, members, isRunning, ...roles, ...data };
 }
 
 /** Gives the leaving member's roles to running voters, for as long as the cluster lacks them. */

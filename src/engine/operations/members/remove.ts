@@ -31,10 +31,10 @@ export const keepMember = (deps: Waiter, id: string): Task<{ readonly version: n
 export function* removeMember(
   deps: CommandDeps & Waiter,
   answers: readonly StatusAnswer[],
-  asked: RemovalRequest,
+  request: RemovalRequest,
 ): Task<Removed | null> {
-  const { id, lowerQuorums } = asked;
-  const removal = yield* planRemoval(deps, answers, asked);
+  const { id, lowerQuorums } = request;
+  const removal = yield* planRemoval(deps, answers, request);
   const { others, members } = removal;
   if (!(yield* deps.terminal.confirm(planText(removal)))) return null;
   yield* mustBeAsPlanned(others, members, id);

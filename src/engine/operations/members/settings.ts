@@ -86,36 +86,36 @@ export function* answerLayout(parts: SettingsParts, mayBeDown: string | null): T
 
 export function* answerAmend(
   parts: SettingsParts,
-  asked: BodyOf<"POST /members/amend">,
+  request: BodyOf<"POST /members/amend">,
 ): Task<AnswerTo<"POST /members/amend">> {
-  const id = nodeId(asked.id);
+  const id = nodeId(request.id);
   const map = yield* newestMap(parts);
-  const obstacle = yield* formatObstacle(parts, asked.mayBeDown ?? null);
+  const obstacle = yield* formatObstacle(parts, request.mayBeDown ?? null);
   if (obstacle !== null) throw new EngineError("NOT_READY", obstacle);
   const config = parts.config();
   const members = membersOf(map, config.members);
   const member = members.find((each) => each.id === id);
-  if (member !== undefined && asked.votes !== undefined)
+  if (member !== undefined && request.votes !== undefined)
     throw new EngineError("NODE_EXISTS", `${id} is already a member, so its vote cannot change`);
-  if (member === undefined && (asked.isLeaving ?? asked.refusesEntries) !== undefined)
+  if (member === undefined && (request.isLeaving ?? request.refusesEntries) !== undefined)
     throw new EngineError("UNKNOWN_NODE", `${id} is not a member`);
-  if (asked.isLeaving === true && member?.roles.includes("primary") === true)
+  if (request.isLeaving === true && member?.roles.includes("primary") === true)
     throw new EngineError("MERGE_PRIMARY_STAYS", `${id} orders and signs the log`);
   const known = settingsOf(map, id);
   const settings: MemberSettings = {
     id,
-    votes: asked.votes ?? known.votes,
-    roles: asked.roles === undefined ? known.roles : [...new Set(asked.roles)],
-    isLeaving: asked.isLeaving ?? known.isLeaving,
-    refusesEntries: asked.refusesEntries ?? known.refusesEntries,
+    votes: request.votes ?? known.votes,
+    roles: request.roles === undefined ? known.roles : [...new Set(request.roles)],
+    isLeaving: request.isLeaving ?? known.isLeaving,
+    refusesEntries: request.refusesEntries ?? known.refusesEntries,
   };
   const others = map.settings?.filter((each) => each.id !== id) ?? [];
   const next = membersOf({ ...map, settings: [...others, settings] }, config.members);
   const stays = ({ isLeaving }: MemberRoles): boolean => !isLeaving;
   const [before, after] = [members.filter(stays), next.filter(stays)];
-  checkRoleChange({ before, after, quorums: config, mayLower: asked.lowerQuorums === true });
+  checkRoleChange({ before, after, quorums: config, mayLower: request.lowerQuorums === true });
   // No version check is needed for a node that has not joined, since its settings affect no other node.
-  const ifVersion = asked.ifVersion ?? (member === undefined ? null : map.version);
+  const ifVersion = request.ifVersion ?? (member === undefined ? null : map.version);
   const answer = yield* parts.ask({ kind: "cluster.amend", ...settings, ifVersion });
   return { version: mustBe(answer, "cluster.is").version };
 }

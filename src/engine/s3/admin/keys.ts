@@ -104,13 +104,13 @@ export function* listKeys(admin: S3Admin): Task<{ readonly keys: readonly Listed
 
 export function* createKey(
   { table, keyring, view }: S3Admin,
-  asked: Given<Credentials & Described> & Pick<Described, "grants">,
+  request: Given<Credentials & Described> & Pick<Described, "grants">,
 ): Task<Credentials & Described> {
-  checkDescription(asked);
-  const credentials = credentialsIn(asked) ?? credentialsOf(view.random(KEY_RANDOM_BYTES));
+  checkDescription(request);
+  const credentials = credentialsIn(request) ?? credentialsOf(view.random(KEY_RANDOM_BYTES));
   const { accessKey } = credentials;
-  const grants = [...asked.grants];
-  const name = asked.name || null;
+  const grants = [...request.grants];
+  const name = request.name || null;
   const taken = new EngineError(
     "S3_CONFLICT",
     `the access key ${accessKey} exists already, or was revoked`,
@@ -125,10 +125,10 @@ export function* createKey(
 
 export function* updateKey(
   { table, keyring }: S3Admin,
-  asked: Given<Described> & Pick<Described, "accessKey">,
+  request: Given<Described> & Pick<Described, "accessKey">,
 ): Task<Described> {
-  const { accessKey, grants, name = null } = asked;
-  checkDescription(asked);
+  const { accessKey, grants, name = null } = request;
+  checkDescription(request);
   if (grants === undefined && name === null) throw usage("give the key new grants or a new name");
   if (accessKey === keyring.root.accessKey) throw usage("the root key cannot be changed");
   const read = (): ReturnType<typeof keyRow.decode> => {

@@ -125,8 +125,8 @@ export class S3Admin {
     return { url, accessKey, secretKey, region: REGION, timeMs: Math.floor(deps.timeMs()) };
   }
 
-  restartAudit(asked: Parameters<typeof restartAudit>[2]): ReturnType<typeof restartAudit> {
-    return restartAudit(this.table, { keyring: this.keyring, random: this.view.random }, asked);
+  restartAudit(request: Parameters<typeof restartAudit>[2]): ReturnType<typeof restartAudit> {
+    return restartAudit(this.table, { keyring: this.keyring, random: this.view.random }, request);
   }
 
   startJob(request: JobRequest): JobStatus {

@@ -99,15 +99,15 @@ export class Relay {
   private *confirm(): Task {
     const { deps, log } = this;
     while (this.flight.length > 0) {
-      const asked = this.flight.slice(0, LEAF_COUNT_MAX);
-      const { count } = yield* log.find(asked.map(({ hash }) => hash));
+      const requests = this.flight.slice(0, LEAF_COUNT_MAX);
+      const { count } = yield* log.find(requests.map(({ hash }) => hash));
       for (const { bucketId, seq } of this.flight.splice(0, count)) {
         const next = this.published.get(bucketId) ?? 0;
         invariant(seq >= next, "audit: the leaves of a bucket are confirmed in order");
         this.published.set(bucketId, seq + 1);
       }
       if (count > 0) this.progressMs = deps.monotonicMs();
-      if (count < asked.length) break;
+      if (count < requests.length) break;
     }
     if (this.flight.length === 0 || deps.monotonicMs() - this.progressMs < STALL_MS) return;
     deps.mark(

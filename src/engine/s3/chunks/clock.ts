@@ -192,9 +192,9 @@ export class AgreedClock {
     const enough = new Future<void>();
     let waitingCount = voters.length;
     for (const voter of voters) {
-      const asked = spawn(this.askVoter(voter, round, areAllAble));
-      asked.onDone(() => {
-        asked.result();
+      const pending = spawn(this.askVoter(voter, round, areAllAble));
+      pending.onDone(() => {
+        pending.result();
         if (--waitingCount === 0 || (isClose(round, "wallMs") && isClose(round, "steadyMs")))
           enough.resolve();
       });

@@ -125,11 +125,11 @@ export type Consistency = "local" | "linearizable";
 /** Waits until this replica is fresh enough for an S3 request. */
 export function* freshFor(
   deps: S3Deps,
-  asked: { readonly isRead: boolean; readonly mode: Consistency; readonly minVersion: number },
+  request: { readonly isRead: boolean; readonly mode: Consistency; readonly minVersion: number },
 ): Task {
   // A write is never admitted on older metadata, which could lack a Deny of the policy.
-  const isLocal = asked.isRead && asked.mode === "local";
-  if (!isLocal || asked.minVersion > 0) yield* catchUp(deps, isLocal, asked.minVersion);
+  const isLocal = request.isRead && request.mode === "local";
+  if (!isLocal || request.minVersion > 0) yield* catchUp(deps, isLocal, request.minVersion);
 }
 
 const unexpected = (answer: Answer): EngineError =>

@@ -107,9 +107,9 @@ export class JoinProcess extends SimHost<JoinRequest> {
     this.tasks.run(this.run());
   }
 
-  protected serve(asked: Asked<JoinRequest>): boolean {
-    this.tasks.run(this.answerTo(asked), (body) =>
-      this.emit({ kind: "answer", id: asked.id, body: body as Answer }),
+  protected serve(request: Asked<JoinRequest>): boolean {
+    this.tasks.run(this.answerTo(request), (body) =>
+      this.emit({ kind: "answer", id: request.id, body: body as Answer }),
     );
     return true;
   }

@@ -85,7 +85,7 @@ export abstract class SimHost<Extra = never>
   /** Starts the service, in the first step. */
   protected abstract start(): void;
   /** Handles a request, or returns false if it is for the inner core. */
-  protected abstract serve(asked: Asked<Request | Extra>): boolean;
+  protected abstract serve(request: Asked<Request | Extra>): boolean;
   /** The link to a peer is down. Calls to it have failed already. */
   protected lost(_peer: NodeId): void {}
 
@@ -149,8 +149,8 @@ export abstract class SimHost<Extra = never>
     return this.request(CLIENT, new Unanswered(timeoutMs), late, (id) =>
       this.timer(0, "ask", () => {
         const { timeMs, monotonicMs } = this.now.event;
-        const asked = { id, from: CLIENT, body, timeoutMs };
-        this.stepInner({ kind: "request", ...asked, timeMs, monotonicMs });
+        const request = { id, from: CLIENT, body, timeoutMs };
+        this.stepInner({ kind: "request", ...request, timeMs, monotonicMs });
       }),
     );
   }

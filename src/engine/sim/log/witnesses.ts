@@ -68,9 +68,9 @@ export class Witnesses {
     this.policy = parsePolicy(
       `${lines.join("")}group g ${needed} ${this.ids.join(" ")}\nquorum g\n`,
     );
-    const asked = witnessPolicyOf(this.policy, log);
-    const witnesses = asked.witnesses.map((each) => ({ ...each, peer: nodeId(each.name) }));
-    this.asked = { ...asked, witnesses };
+    const request = witnessPolicyOf(this.policy, log);
+    const witnesses = request.witnesses.map((each) => ({ ...each, peer: nodeId(each.name) }));
+    this.asked = { ...request, witnesses };
   }
 
   /** The witness policy for a member's config. */

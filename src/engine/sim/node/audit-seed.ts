@@ -100,9 +100,11 @@ function auditParts(seed: number, rng: Prng, paxos: PaxosCluster): SeedPart {
         for (const group of log.cluster.roundSteps) log.cluster.runSteps(group);
       }
       if (!isDone()) return "A-audit the relay does not finish after the faults have ended";
-      const asked = audit.check(first);
-      s3.wait([asked]);
-      return outcomeOf(asked)?.startsWith("passes") === true ? null : `A-audit ${outcomeOf(asked)}`;
+      const request = audit.check(first);
+      s3.wait([request]);
+      return outcomeOf(request)?.startsWith("passes") === true
+        ? null
+        : `A-audit ${outcomeOf(request)}`;
     },
   };
 }

@@ -59,8 +59,8 @@ export const auditVerb: Verb<AuditSim> = {
       );
     if (step === "records") return recordLines(sim, bucket);
     if (step === "leaves") return leafLines(sim);
-    const asked = audit[step === "on" ? "begin" : "check"](s3.cluster.newest(), bucket);
-    return outcomes(s3, [asked], isStarted).map((line) =>
+    const request = audit[step === "on" ? "begin" : "check"](s3.cluster.newest(), bucket);
+    return outcomes(s3, [request], isStarted).map((line) =>
       line.replace(/ yet$/, "$&; `run 2s` sends the leaves, and `round` puts them in the log"),
     );
   },

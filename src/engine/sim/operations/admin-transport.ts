@@ -66,8 +66,8 @@ export class AdminTransport<Node extends Machine> {
 
   portsOf(from: Machine): AdminDeps {
     const { timer, monotonicMs, timeMs } = from;
-    const admin: AdminDeps["admin"] = (node, route, timeoutMs, ...[asked]) =>
-      this.call(from, node, route, { ...(asked as Parts | undefined), timeoutMs });
+    const admin: AdminDeps["admin"] = (node, route, timeoutMs, ...[request]) =>
+      this.call(from, node, route, { ...(request as Parts | undefined), timeoutMs });
     return { timer, monotonicMs, timeMs, admin };
   }
 

@@ -13,8 +13,8 @@ import { adminNodeOf } from "./admin-transport.ts";
 import { type OperatedSim, runCommand } from "./verbs.ts";
 
 export function* useDisk(deps: CommandDeps, id: string, dir: string): Task<string[]> {
-  const asked = { body: { dir } };
-  const disk = yield* deps.admin(adminNodeOf(id), "POST /disks/use", deps.timeoutMs, asked);
+  const request = { body: { dir } };
+  const disk = yield* deps.admin(adminNodeOf(id), "POST /disks/use", deps.timeoutMs, request);
   return [`${id} uses ${disk.dir}`];
 }
 

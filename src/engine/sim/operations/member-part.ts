@@ -62,8 +62,8 @@ function* change(parts: Parts, deps: CommandDeps, id: NodeId): Task<string | nul
   if (nextChance(rng, 0.5) && !(yield* repeat(() => members.add(deps, "new" as NodeId, true))))
     return "O-live no node is added";
   if (nextChance(rng, 0.5)) operations.operator.world.crashNode(id);
-  const asked = { id, acceptsLoss: false, lowerQuorums: false };
-  if (!(yield* repeat(() => members.remove(deps, asked))))
+  const request = { id, acceptsLoss: false, lowerQuorums: false };
+  if (!(yield* repeat(() => members.remove(deps, request))))
     return (yield* repeat(() => keepMember(deps, id))) ? null : `O-live ${id} is not kept`;
   for (const { name, mirrors } of volumeMapsOf(operations)) {
     if (!mirrors.some(({ node, isClean }) => isClean && node !== id))

@@ -138,13 +138,13 @@ export class Members {
   }
 
   /** Runs `node remove`, stops the node and deletes its directory. */
-  *remove(deps: CommandDeps, asked: RemovalRequest & { readonly id: NodeId }): Task {
+  *remove(deps: CommandDeps, request: RemovalRequest & { readonly id: NodeId }): Task {
     const { paxos, log } = this.services;
     const answers = yield* statusesOf(deps, deps.cluster.nodes, deps.timeoutMs);
-    const removed = yield* this.auto.during(removeMember(deps, answers, asked));
-    if (removed === null || !paxos.nodeIds.includes(asked.id)) return;
-    this.deleteDirectory(asked.id);
-    for (const ids of [paxos.nodeIds, log.nodeIds]) ids.splice(ids.indexOf(asked.id), 1);
+    const removed = yield* this.auto.during(removeMember(deps, answers, request));
+    if (removed === null || !paxos.nodeIds.includes(request.id)) return;
+    this.deleteDirectory(request.id);
+    for (const ids of [paxos.nodeIds, log.nodeIds]) ids.splice(ids.indexOf(request.id), 1);
   }
 
   deleteDirectory(id: NodeId): void {

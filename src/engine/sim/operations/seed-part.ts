@@ -95,10 +95,10 @@ export class OperatorPart implements SeedPart {
 
   private isBack(id: NodeId): boolean {
     const { operations } = this;
-    const asked = this.start(function* (deps) {
+    const request = this.start(function* (deps) {
       return yield* deps.admin(adminNodeOf(id), "GET /readyz", HEALED_MS);
     });
-    const answer = operations.finish(asked);
+    const answer = operations.finish(request);
     const isReady = "ready" in answer && answer.ready === true;
     return isReady && operations.nodeAt(id)?.reservations.status() === null;
   }

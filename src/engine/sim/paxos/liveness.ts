@@ -26,9 +26,9 @@ export function stuckWrite(
     let call: PaxosCall | null = null;
     while (world.nowMs < endMs && !isBroken()) {
       call = clients.ask(id, put("live", clients.nextValue()));
-      const asked = call;
-      runFor(world, endMs - world.nowMs, () => asked.state !== "waiting" || isBroken());
-      if (asked.body?.kind === "kv.written") break;
+      const request = call;
+      runFor(world, endMs - world.nowMs, () => request.state !== "waiting" || isBroken());
+      if (request.body?.kind === "kv.written") break;
       runFor(world, AGAIN_MS);
     }
     if (isBroken()) return null;

@@ -75,9 +75,9 @@ export function rehearse(
   const { plan, runCount } = request;
   const base = timeline.done;
   mustBeRehearsable(timeline.stage, request);
-  const play = (number: number, asked: Request, name: string): Run | null => {
+  const play = (number: number, request: Request, name: string): Run | null => {
     const stops: ShouldStop = (progress) => shouldStop(() => `${name}: ${progress()}`);
-    return timeline.aside((stage) => playRun(stage, number, asked, stops), stops);
+    return timeline.aside((stage) => playRun(stage, number, request, stops), stops);
   };
   const stepless = { ...request, plan: [], hasFault: false };
   const runs: Run[] = [];

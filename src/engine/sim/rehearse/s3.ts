@@ -52,9 +52,9 @@ export class S3Probe implements Probe {
     const key = String(world.nowMs);
     const { inlineBytes, blockBytes } = cluster.settings;
     const keptBytes = Math.max(inlineBytes, Math.min(blockBytes, SMALL_BYTES_MAX));
-    const asked = clients.put(via, key, keptBytes + EXTRA_BYTES);
+    const request = clients.put(via, key, keptBytes + EXTRA_BYTES);
     return () => {
-      if (outcomeOf(asked) === null) return "waiting";
+      if (outcomeOf(request) === null) return "waiting";
       if ((clients.histories.get(key)?.stamp ?? 0) === 0) return "failed";
       this.acknowledged.push(key);
       return "acknowledged";

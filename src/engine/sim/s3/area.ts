@@ -69,7 +69,7 @@ function status({ cluster }: S3Sim): string[] {
   return [`leader ${cluster.leader() ?? "none"}; ${groups.join("; ")}`];
 }
 
-const lineOf = (asked: Asked): string => `${asked.text}: ${outcomeOf(asked) ?? "waiting"}`;
+const lineOf = (request: Asked): string => `${request.text}: ${outcomeOf(request) ?? "waiting"}`;
 
 /** What happens during `act`: everything with `trace on`, and otherwise the marks of S3. */
 function told(sim: S3Sim, act: () => readonly string[]): string[] {
@@ -83,11 +83,11 @@ function told(sim: S3Sim, act: () => readonly string[]): string[] {
 }
 
 /** Waits for the requests and returns their outcomes. With `isStarted`, a later verb prints them instead. */
-export function outcomes(sim: S3Sim, asked: readonly Asked[], isStarted: boolean): string[] {
+export function outcomes(sim: S3Sim, requests: readonly Asked[], isStarted: boolean): string[] {
   const { trace } = sim.world;
   const ended = (each: Asked): string => trace.report(failureCodeOf(each), lineOf(each));
-  if (!isStarted) sim.wait(asked);
-  return asked.map((each) => {
+  if (!isStarted) sim.wait(requests);
+  return requests.map((each) => {
     if (!isStarted || outcomeOf(each) !== null) return ended(each);
     trace.started.push(() => (outcomeOf(each) === null ? null : ended(each)));
     return lineOf(each);
@@ -202,9 +202,9 @@ function load(sim: S3Sim, count: number, size: number): string[] {
     [...ids, ...ids].slice(from % ids.length).find((id) => cluster.nodeAt(id)?.isServing) ??
     (ids[0] as NodeId);
   const phase = (verb: string, send: (at: number) => Asked): string => {
-    const asked = Array.from({ length: count }, (_, at) => send(at));
-    sim.wait(asked);
-    const codes = asked.flatMap((each) => failureCodeOf(each) ?? []);
+    const requests = Array.from({ length: count }, (_, at) => send(at));
+    sim.wait(requests);
+    const codes = requests.flatMap((each) => failureCodeOf(each) ?? []);
     const line = `${count - codes.length} of ${count} ${verb} succeeded`;
     return sim.world.trace.report(codes[0] ?? null, line);
   };
@@ -484,7 +484,7 @@ export const s3Conditions: readonly Condition<S3Sim>[] = [
   {
     name: "ANSWERED",
     summary: "ANSWERED: no client waits",
-    holds: ({ clients }) => clients.asked.every((asked) => outcomeOf(asked) !== null),
+    holds: ({ clients }) => clients.asked.every((request) => outcomeOf(request) !== null),
   },
   {
     name: "OPEN",

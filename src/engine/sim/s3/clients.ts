@@ -297,18 +297,19 @@ export class S3Clients {
   /** Starts any work on a node. Engine errors become the outcome. */
   operate(via: NodeId, text: string, work: (table: S3Node) => Task<S3Reply>): Asked {
     const { cluster } = this;
-    const asked: Asked = { text: `${text} at ${via}`, call: null, outcome: null };
-    this.asked.push(asked);
-    if (cluster.nodeAt(via) === null) return Object.assign(asked, { outcome: CONNECTION_REFUSED });
-    asked.call = cluster.run(via, function* (table) {
+    const request: Asked = { text: `${text} at ${via}`, call: null, outcome: null };
+    this.asked.push(request);
+    if (cluster.nodeAt(via) === null)
+      return Object.assign(request, { outcome: CONNECTION_REFUSED });
+    request.call = cluster.run(via, function* (table) {
       try {
-        asked.outcome = yield* work(table);
+        request.outcome = yield* work(table);
       } catch (error) {
         if (!(error instanceof EngineError)) throw error;
-        asked.outcome = answerToError(error);
+        request.outcome = answerToError(error);
       }
     });
-    return asked;
+    return request;
   }
 
   /** In output, the bucket `docs` is left out. */

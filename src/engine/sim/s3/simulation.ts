@@ -55,8 +55,8 @@ export class S3Sim {
     return rows === null ? [] : bucketsIn(rows);
   }
 
-  wait(asked: readonly Asked[]): void {
-    runFor(this.world, ANSWER_MS, () => asked.every((each) => outcomeOf(each) !== null));
+  wait(requests: readonly Asked[]): void {
+    runFor(this.world, ANSWER_MS, () => requests.every((each) => outcomeOf(each) !== null));
   }
 
   /** Runs the expiry pass on a node and raises its commit floor. */

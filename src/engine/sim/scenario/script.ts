@@ -333,10 +333,10 @@ export class Scenario {
   }
 
   /** If the name is that of a core, the message names the area that runs it. */
-  private noSuchArea(asked: string): string {
-    const home = this.areas.find(({ transitions }) => Object.hasOwn(transitions ?? {}, asked));
-    const where = home === undefined ? "" : `; ${asked} runs in \`world ${home.name}\``;
-    return `world ${asked}: expected one of ${this.areas.map(({ name }) => name).join(", ")}${where}; \`help world\` shows their keys`;
+  private noSuchArea(requested: string): string {
+    const home = this.areas.find(({ transitions }) => Object.hasOwn(transitions ?? {}, requested));
+    const where = home === undefined ? "" : `; ${requested} runs in \`world ${home.name}\``;
+    return `world ${requested}: expected one of ${this.areas.map(({ name }) => name).join(", ")}${where}; \`help world\` shows their keys`;
   }
 }
 

@@ -69,8 +69,8 @@ function sendWrites({ volumes: { cluster }, volume }: SlowCluster, node: NodeId)
 function sendUploads({ s3: { clients } }: SlowCluster, via: NodeId): Attempt[] {
   return Array.from({ length: UPLOAD_COUNT }, (_, at) => {
     const key = `large/${at}`;
-    const asked = clients.put(via, key, UPLOAD_BYTES);
-    return () => stateOf(outcomeOf(asked) !== null, (clients.histories.get(key)?.stamp ?? 0) > 0);
+    const request = clients.put(via, key, UPLOAD_BYTES);
+    return () => stateOf(outcomeOf(request) !== null, (clients.histories.get(key)?.stamp ?? 0) > 0);
   });
 }
 

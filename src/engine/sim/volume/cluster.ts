@@ -217,9 +217,9 @@ export class VolumeCluster {
         if (before === undefined || node.owners.has(volume)) return;
         const next = { version: before.version + 1, epoch: before.epoch + 1 };
         const map = { ...before, ...next, owner: id, session: host.random() };
-        const asked = host.ask({ kind: "volume.swap", map }, CREATE_MS);
-        asked.onDone(() => {
-          const answer = asked.result();
+        const pending = host.ask({ kind: "volume.swap", map }, CREATE_MS);
+        pending.onDone(() => {
+          const answer = pending.result();
           if (answer.kind !== "volume.map") return;
           const isWon = answer.map?.session === map.session;
           if (isWon) host.mark("volume.claimed", `${map.name}: claims epoch ${map.epoch}`);

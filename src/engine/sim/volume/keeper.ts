@@ -321,8 +321,8 @@ const askingOf = (
   timeoutMs = COMMAND_MS,
 ): Asking => ({ node, name: map.name, snapshot, timeoutMs });
 
-function* flattening(asking: Asking): Task {
-  while (!(yield* flattenVolume(asking)).isFlat);
+function* flattening(options: Asking): Task {
+  while (!(yield* flattenVolume(options)).isFlat);
 }
 
 function run(task: Task<unknown>): void {

@@ -119,13 +119,13 @@ export const operatorVerbs: readonly Verb<VolumeSim>[] = [
     summary: "create a volume that starts as a snapshot of another; its reads are not checked",
     run({ scenario }, words) {
       const { name } = scenario.volume(words.text("volume")).map;
-      const asked = { name, snapshot: words.text("snapshot"), timeoutMs: SETTLE_MS };
+      const request = { name, snapshot: words.text("snapshot"), timeoutMs: SETTLE_MS };
       // The snapshot decides the size.
       const draft = placedDraftOf(words, "0");
       return scenario.operate(
         words.endsWithStart(),
-        `volume clone ${name}:${asked.snapshot} ${draft.name}`,
-        (node) => cloneSnapshot({ node, ...asked }, draft),
+        `volume clone ${name}:${request.snapshot} ${draft.name}`,
+        (node) => cloneSnapshot({ node, ...request }, draft),
         () => scenario.volumeLines(scenario.volume(draft.name)),
       );
     },

@@ -65,11 +65,11 @@ export class RemoteAddresses {
   /** Queries the admin ports, of which the user gave the first node's. Returns whether a member answered. */
   refresh(roster: Roster): boolean {
     const { cluster, members, others } = this;
-    const asked = roster.admins(cluster.nodeIds.slice(0, 1)).map((each) => this.serverAt(each));
+    const requested = roster.admins(cluster.nodeIds.slice(0, 1)).map((each) => this.serverAt(each));
     const running = members.filter(({ node }) => cluster.isUp(node));
-    const isAnswered = asked.some((each) => running.includes(each));
+    const isAnswered = requested.some((each) => running.includes(each));
     const reports = isAnswered ? running.map((each) => reportOf(each, members, others.length)) : [];
-    roster.learn([...asked.flatMap(({ report }) => report ?? []), ...reports]);
+    roster.learn([...requested.flatMap(({ report }) => report ?? []), ...reports]);
     return isAnswered;
   }
 }

@@ -147,10 +147,10 @@ export class Remotes {
   private command(node: VolumeNode): Task<unknown> {
     const { rng, map } = this.options;
     const count = ++this.commandCount;
-    const asking = { node, name: CLONE, snapshot: `s${count}`, timeoutMs: COMMAND_MS };
+    const options = { node, name: CLONE, snapshot: `s${count}`, timeoutMs: COMMAND_MS };
     const sizeBytes = map.sizeBytes + count * BLOCK_BYTES;
     const growing = editVolume(node, CLONE, { kind: "resize", sizeBytes }, COMMAND_MS);
-    return nextOf<Task<unknown>>(rng, [takeSnapshot(asking), flattenVolume(asking), growing]);
+    return nextOf<Task<unknown>>(rng, [takeSnapshot(options), flattenVolume(options), growing]);
   }
 
   /** Creates the clone. Its origin is marked as by `volume recover`, so that flattening starts a branch. */
@@ -162,12 +162,12 @@ export class Remotes {
     const owner = cluster.activeOwner(id)?.state;
     if (owner === undefined) throw new BrokenInvariant("L1 a new volume gets no owner");
     return cluster.finish(owner.host.self, ANSWERS_MS, function* (node): Task<VolumeMap> {
-      const asking = { node, name: ORIGIN, snapshot: "base", timeoutMs: ANSWERS_MS };
-      yield* takeSnapshot(asking);
+      const options = { node, name: ORIGIN, snapshot: "base", timeoutMs: ANSWERS_MS };
+      yield* takeSnapshot(options);
       yield* idleMap(owner);
       const tree = treeOf(owner.map);
       yield* swapMap(owner, { tree: changed(tree, { snapshots: recovered(tree) }) });
-      yield* cloneSnapshot(asking, draft);
+      yield* cloneSnapshot(options, draft);
       const clone = node.maps().find(({ name }) => name === CLONE);
       if (clone === undefined) throw new BrokenInvariant("L1 a new clone is not listed");
       return clone;

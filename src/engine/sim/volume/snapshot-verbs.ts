@@ -43,7 +43,7 @@ function named(scenario: ScriptedVolumes, words: Words, isNew = false): Which {
 function commandVerb(
   name: string,
   summary: string,
-  command: (asking: Asking) => Task<unknown>,
+  command: (options: Asking) => Task<unknown>,
 ): Verb<VolumeSim> {
   return {
     name: `snapshot ${name}`,
@@ -51,15 +51,15 @@ function commandVerb(
     example: `snapshot ${name} v monday`,
     summary,
     run({ scenario }, words) {
-      const { volume, asked } = named(scenario, words, command === takeSnapshot);
+      const { volume, asked: request } = named(scenario, words, command === takeSnapshot);
       const isStarted = words.endsWithStart();
       if (command === rollBack) {
         for (const client of volume.clients.values()) client.giveUp("closed");
         volume.clients.clear();
         volume.history.acceptLoss();
       }
-      const label = `snapshot ${name} ${asked.name}:${asked.snapshot}`;
-      const lines = scenario.operate(isStarted, label, (node) => command({ node, ...asked }));
+      const label = `snapshot ${name} ${request.name}:${request.snapshot}`;
+      const lines = scenario.operate(isStarted, label, (node) => command({ node, ...request }));
       return lines.filter((line) => !TRANSACTION_MARK.test(line));
     },
   };
@@ -73,13 +73,13 @@ export const snapshotVerbs: readonly Verb<VolumeSim>[] = [
     example: "snapshot read v monday count=2",
     summary: "read blocks of a snapshot",
     run({ scenario }, words) {
-      const { volume: which, asked } = named(scenario, words);
+      const { volume: which, asked: request } = named(scenario, words);
       const range = rangeOf(words, which.map, DATA_BLOCKS_MAX);
       words.done();
       const data = new Uint8Array(range.count * BLOCK_BYTES);
-      const label = `read ${rangeText(range)} of ${asked.snapshot}`;
+      const label = `read ${rangeText(range)} of ${request.snapshot}`;
       function* read(node: VolumeNode): Task<boolean> {
-        const [{ id: volume }, { id: snapshot }] = yield* findSnapshot({ node, ...asked });
+        const [{ id: volume }, { id: snapshot }] = yield* findSnapshot({ node, ...request });
         return yield* readSnapshot(node, { volume, snapshot, range }, data, 0);
       }
       return scenario.operate(false, label, read, (isRead) => [

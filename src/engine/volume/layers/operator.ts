@@ -99,8 +99,8 @@ export function* findSnapshot({ node, name, snapshot }: Asking): Task<[VolumeMap
 }
 
 /** Takes a snapshot. Throws BAD_OPTION, NOT_FOUND, VOLUME_EXISTS, VOLUME_CONFLICT, VOLUME_SUSPENDED, UNAVAILABLE. */
-export function* takeSnapshot(asking: Asking): Task<SnapshotStatus> {
-  const { node, name, snapshot, timeoutMs } = asking;
+export function* takeSnapshot(options: Asking): Task<SnapshotStatus> {
+  const { node, name, snapshot, timeoutMs } = options;
   if (!VOLUME_NAME.test(snapshot))
     throw new EngineError(
       "BAD_OPTION",
@@ -110,7 +110,7 @@ export function* takeSnapshot(asking: Asking): Task<SnapshotStatus> {
   yield* checkLayersKnown(node, "a snapshot");
   const command = { kind: "snapshot", id: node.host.random(), name: snapshot } as const;
   yield* commandOwner(node, name, command, timeoutMs);
-  return statusOf(node, ...(yield* findSnapshot(asking)));
+  return statusOf(node, ...(yield* findSnapshot(options)));
 }
 
 /** Lists snapshots. `countsSpace` adds their space, newest first, for as long as the timeout allows. */
@@ -138,26 +138,26 @@ export function* listSnapshots(
   return { snapshots, isFreeing: isUntidy(treeOf(map)) };
 }
 
-export function* deleteSnapshot(asking: Asking): Task<object> {
-  const { node, name, snapshot, timeoutMs } = asking;
-  const [, { id }] = yield* findSnapshot(asking);
+export function* deleteSnapshot(options: Asking): Task<object> {
+  const { node, name, snapshot, timeoutMs } = options;
+  const [, { id }] = yield* findSnapshot(options);
   yield* commandOwner(node, name, { kind: "forget", id }, timeoutMs);
   return { volume: name, name: snapshot, deleted: true };
 }
 
-export function* rollBack(asking: Asking): Task<object> {
-  const { node, name, snapshot, timeoutMs } = asking;
-  const [, { id }] = yield* findSnapshot(asking);
+export function* rollBack(options: Asking): Task<object> {
+  const { node, name, snapshot, timeoutMs } = options;
+  const [, { id }] = yield* findSnapshot(options);
   yield* commandOwner(node, name, { kind: "rollback", id, branch: node.host.random() }, timeoutMs);
   return { volume: name, name: snapshot, rolledBack: true };
 }
 
 export function* cloneSnapshot(
-  asking: Asking,
+  options: Asking,
   draft: Omit<VolumeDraft, "sizeBytes"> & { readonly reusesName?: boolean },
 ): Task<object> {
-  const { node, timeoutMs } = asking;
-  const [map, { id, name, sizeBytes }] = yield* findSnapshot(asking);
+  const { node, timeoutMs } = options;
+  const [map, { id, name, sizeBytes }] = yield* findSnapshot(options);
   let ancestors = 0;
   for (let each: VolumeMap | undefined = map; each !== undefined; ancestors++)
     each = node.mapOf(each.tree?.origin?.volume ?? 0);

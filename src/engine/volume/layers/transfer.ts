@@ -58,39 +58,39 @@ const unreadable = ({ name, snapshot }: Asking, offset: number): EngineError =>
   );
 
 /** Looks up a snapshot locally, or else through Paxos. If it was deleted since, the owner refuses the read. */
-function* known(asking: Asking): Task<{ volume: number; found: Snapshot }> {
-  const { node, name, snapshot } = asking;
+function* known(options: Asking): Task<{ volume: number; found: Snapshot }> {
+  const { node, name, snapshot } = options;
   const map = node.maps().find((each) => each.name === name);
   const found = map && readySnapshots(map).find((each) => each.name === snapshot);
-  const [{ id }, sure] = map && found ? [map, found] : yield* findSnapshot(asking);
+  const [{ id }, sure] = map && found ? [map, found] : yield* findSnapshot(options);
   return { volume: id, found: sure };
 }
 
-export function* readBytes(asking: Asking, offset: number, bytes: number): Task<Uint8Array> {
+export function* readBytes(options: Asking, offset: number, bytes: number): Task<Uint8Array> {
   if (bytes > TRANSFER_BYTES_MAX)
     throw new EngineError("BAD_OPTION", `at most ${TRANSFER_BYTES_MAX} bytes are read at once`);
-  const { volume, found } = yield* known(asking);
+  const { volume, found } = yield* known(options);
   const data = new Uint8Array(bytes);
   // Smaller pieces let heartbeats pass on a thin link.
-  const isLocal = asking.node.mapOf(volume)?.owner === asking.node.host.self;
+  const isLocal = options.node.mapOf(volume)?.owner === options.node.host.self;
   const blocksMax = isLocal ? DATA_BLOCKS_MAX : WRITE_BLOCKS_MAX;
   const reads = piecesOf(offset, bytes, found.sizeBytes, blocksMax).map((range) => {
     const at = range.first * BLOCK_BYTES - offset;
-    return readSnapshot(asking.node, { volume, snapshot: found.id, range }, data, at);
+    return readSnapshot(options.node, { volume, snapshot: found.id, range }, data, at);
   });
   if (!(yield* allOf(reads)).includes(false)) return data;
-  yield* findSnapshot(asking);
-  throw unreadable(asking, offset);
+  yield* findSnapshot(options);
+  throw unreadable(options, offset);
 }
 
 /** Returns the ranges changed since `mark`, or all ranges with data unless the snapshot provably descends from it. */
 export function* changedRanges(
-  asking: Asking,
+  options: Asking,
   offset: number,
   mark: string | null,
 ): Task<ChangedRanges> {
-  const { node } = asking;
-  const [map, found] = yield* findSnapshot(asking);
+  const { node } = options;
+  const [map, found] = yield* findSnapshot(options);
   const { id: snapshot, sizeBytes } = found;
   piecesOf(offset, 0, sizeBytes, 1);
   const since = mark === null ? null : momentOf(mark, node, map, found);
@@ -104,7 +104,7 @@ export function* changedRanges(
   ) {
     const range = { first: next / BLOCK_BYTES, count: (sizeBytes - next) / BLOCK_BYTES };
     const extents = yield* askExtents(node, { volume: map.id, snapshot, range }, since);
-    if (extents === null) throw unreadable(asking, next);
+    if (extents === null) throw unreadable(options, next);
     for (const { kind, count } of extents) {
       const [bytes, last] = [count * BLOCK_BYTES, ranges.at(-1)];
       if (since === null ? kind === DATA || kind === UNKNOWN : kind === CHANGED) {
@@ -119,15 +119,15 @@ export function* changedRanges(
 
 /** Writes data as a separate client, and flushes. With `restore`, it writes only while that restore is unfinished. */
 export function* writeBytes(
-  asking: Asking,
+  options: Asking,
   offset: number,
   data: Uint8Array,
   restore: string | null = null,
 ): Task<object> {
-  const { node, name, timeoutMs } = asking;
+  const { node, name, timeoutMs } = options;
   const { host } = node;
   const map = yield* findMap(node, name);
-  if (restore !== null && !(yield* isRestoring(asking, map, restore))) throw notRestoring(name);
+  if (restore !== null && !(yield* isRestoring(options, map, restore))) throw notRestoring(name);
   const pieces = piecesOf(offset, data.length, map.sizeBytes, WRITE_BLOCKS_MAX);
   const gateway = node.gatewayOf(map);
   const connection = gateway.join("admin port", "admin");

@@ -31,7 +31,7 @@ export function blockStatus(
 ): void {
   const contexts: MetaContext[] = (terms.changeContexts ?? []).map((name, at) => ({
     id: ALLOCATION.id + 1 + at,
-    extents: (asked, answer) => (changes ? changes(name, asked, answer) : answer(null)),
+    extents: (request, answer) => (changes ? changes(name, request, answer) : answer(null)),
     flagsOf: (kind) => kind,
   }));
   if (terms.hasContext)

@@ -105,16 +105,16 @@ export class ClientSession {
   }
 
   /** Sends a request. The requests of one event-loop iteration share a socket write. */
-  send(asked: Asked): void {
+  send(request: Asked): void {
     const { header, output } = this;
-    const { type, flags = 0, offset, length, data } = asked;
+    const { type, flags = 0, offset, length, data } = request;
     writeU32be(header, 0, REQUEST_MAGIC);
     writeU16be(header, 4, flags);
     writeU16be(header, 6, type);
     writeU64be(header, 8, ++this.lastCookie);
     writeU64be(header, 16, offset);
     writeU32be(header, 24, length);
-    this.open.set(this.lastCookie, asked);
+    this.open.set(this.lastCookie, request);
     output.reply(header);
     if (type === COMMAND.write && data !== undefined) output.reply(data);
     if (this.isFlushPlanned) return;
@@ -151,13 +151,14 @@ export class ClientSession {
     if (input.bytes < SIMPLE_BYTES) return false;
     input.take(SIMPLE_BYTES, header, 0);
     const [errno, cookie] = [readU32be(header, 4), readU64be(header, 8) ?? 0];
-    const asked = readU32be(header, 0) === SIMPLE_REPLY_MAGIC ? this.open.get(cookie) : undefined;
+    const request = readU32be(header, 0) === SIMPLE_REPLY_MAGIC ? this.open.get(cookie) : undefined;
     this.open.delete(cookie);
-    if (asked === undefined) this.options.ended(broken("it answered a request that was not sent"));
-    else if (errno === 0 && asked.type !== COMMAND.write && asked.data !== undefined)
-      this.reading = { asked, at: 0 };
-    else asked.done(errno);
-    return asked !== undefined;
+    if (request === undefined)
+      this.options.ended(broken("it answered a request that was not sent"));
+    else if (errno === 0 && request.type !== COMMAND.write && request.data !== undefined)
+      this.reading = { asked: request, at: 0 };
+    else request.done(errno);
+    return request !== undefined;
   }
 
   /** Performs the handshake. Returns why it failed, or null once the export is open. */

@@ -122,17 +122,17 @@ export class Reads {
         this.repair(damaged, good);
         return [...good, ...last.runs];
       }
-      const asked = yield* this.ask(
+      const request = yield* this.ask(
         (peer) => peer.applied >= seq && isLeft(peer),
         (link) => ({ kind: "volume.read", volume: owner.map.id, link, ranges: wanted }),
         { replyBytes: blocksIn(wanted) * BLOCK_BYTES, prefersLocal },
       );
-      if (asked?.reply.kind !== "volume.data") return null;
+      if (request?.reply.kind !== "volume.data") return null;
       const bad: Run[] = [];
-      for (const run of asked.reply.runs)
+      for (const run of request.reply.runs)
         if (run.kind !== UNKNOWN && sumsMatch(owner.map.id, run)) good.push(run);
         else bad.push({ ...run, kind: UNKNOWN, body: run.body.subarray(0, 0) });
-      if (bad.length > 0) damaged.push({ peer: asked.peer, link: asked.peer.link, runs: bad });
+      if (bad.length > 0) damaged.push({ peer: request.peer, link: request.peer.link, runs: bad });
       wanted = bad.map(({ first, count }) => ({ first, count }));
     }
     this.repair(damaged, good);
@@ -140,13 +140,13 @@ export class Reads {
   }
 
   /** The kinds of the blocks from the range's start on. Does not check the lease. */
-  *extents(asked: Range): Task<readonly Extent[] | null> {
+  *extents(request: Range): Task<readonly Extent[] | null> {
     const { window, map } = this.owner;
-    const newer = window.all().flatMap(({ run }) => (overlaps(run, asked) ? [run] : []));
+    const newer = window.all().flatMap(({ run }) => (overlaps(run, request) ? [run] : []));
     const range =
       newer.length === 0
-        ? asked
-        : { first: asked.first, count: Math.min(asked.count, 4 * EMPTY_BLOCKS_MAX) };
+        ? request
+        : { first: request.first, count: Math.min(request.count, 4 * EMPTY_BLOCKS_MAX) };
     const answer = yield* this.ask(
       () => true,
       (link) => ({ kind: "volume.extents", volume: map.id, link, ...range }),

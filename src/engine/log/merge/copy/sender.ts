@@ -124,20 +124,20 @@ export function onAnswer(
   ctx: SendContext,
   snap: Snapshot,
 ): SendEffect[] {
-  const asked = sender.inFlight.get(requestId);
-  if (asked === undefined) return [{ kind: "mark", name: "copy.late-answer" }];
+  const request = sender.inFlight.get(requestId);
+  if (request === undefined) return [{ kind: "mark", name: "copy.late-answer" }];
   sender.inFlight.delete(requestId);
   if (body.kind === "refused") return onRefused(sender, body, ctx);
-  switch (asked.what) {
+  switch (request.what) {
     case "where":
       return body.kind === "copy.at" ? onAt(sender, body, ctx, snap) : wrongKind(sender, body);
     case "order":
       if (body.kind !== "copy.ordered") return wrongKind(sender, body);
-      sender.orderAcked = Math.max(sender.orderAcked, asked.to);
+      sender.orderAcked = Math.max(sender.orderAcked, request.to);
       return progress(sender, ctx, snap);
     case "entries":
       if (body.kind !== "copy.stored") return wrongKind(sender, body);
-      sender.entriesAcked = Math.max(sender.entriesAcked, asked.to);
+      sender.entriesAcked = Math.max(sender.entriesAcked, request.to);
       return progress(sender, ctx, snap);
     case "last":
       sender.result = body;

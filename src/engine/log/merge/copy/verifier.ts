@@ -237,9 +237,9 @@ function conclude(
   mine: Uint8Array,
   snap: Snapshot,
 ): ReceiverEffect[] {
-  const { asked } = proving;
+  const { asked: request } = proving;
   if (!equalBytes(mine, proving.root)) {
-    const text = `size ${proving.size}: ${state.config.self} computes root ${toHex(mine)}, ${asked.from} says ${toHex(proving.root)}`;
+    const text = `size ${proving.size}: ${state.config.self} computes root ${toHex(mine)}, ${request.from} says ${toHex(proving.root)}`;
     return finish(state, [
       { kind: "mark", name: "copy.root-mismatch", text },
       answer(
@@ -249,10 +249,10 @@ function conclude(
     ]);
   }
   const effects =
-    asked.body.kind === "backup.verify"
-      ? verified(state, asked, asked.body, snap)
-      : asked.body.kind === "dist.publish"
-        ? serve(state, asked, asked.body, snap)
+    request.body.kind === "backup.verify"
+      ? verified(state, request, request.body, snap)
+      : request.body.kind === "dist.publish"
+        ? serve(state, request, request.body, snap)
         : [];
   return finish(state, effects);
 }

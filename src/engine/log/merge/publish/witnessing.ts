@@ -74,7 +74,7 @@ export function beginWitnessing(
   const ofMembers = Object.entries(config.cosignerKeys).map(([id, publicKey]) =>
     cosignatureIn(lines, body, { name: cosignerName(config.origin, id), type: 4, publicKey }),
   );
-  const asked = policy.witnesses.map((witness): Asked => {
+  const requests = policy.witnesses.map((witness): Asked => {
     const { name, vkey } = witness;
     const record = file.witnesses.find((each) => each.name === name);
     return {
@@ -86,7 +86,7 @@ export function beginWitnessing(
     };
   });
   const base = kept.length === 0 ? null : signed + ofMembers.join("");
-  return { policy, head, timeMs: 0, asked, base, isTimeUp: false, outcome: null };
+  return { policy, head, timeMs: 0, asked: requests, base, isTimeUp: false, outcome: null };
 }
 
 /** How far the time of a cosignature is ahead of `timeMs`. */
@@ -119,19 +119,19 @@ export function askWitnesses(
   ];
 }
 
-function ask(run: Run, { head }: Witnessing, asked: Asked, snap: Snapshot): WitnessEffect {
-  const { witness, record } = asked;
+function ask(run: Run, { head }: Witnessing, request: Asked, snap: Snapshot): WitnessEffect {
+  const { witness, record } = request;
   const { size } = head;
   // An old size of 0 makes a witness that is ahead report its size.
   const oldSize = record.size !== null && record.size <= size ? record.size : 0;
   const proof = new LogReader(snap, run.config.log).consistency(oldSize, size);
   const body = addCheckpointBody(oldSize, proof, fromUtf8(head.note));
-  asked.requestId = ++run.lastRequestId;
-  asked.requestCount++;
+  request.requestId = ++run.lastRequestId;
+  request.requestCount++;
   return {
     kind: "send",
     to: witness.peer,
-    requestId: asked.requestId,
+    requestId: request.requestId,
     body: { kind: "witness.add", url: witness.url, oldSize, size, body },
   };
 }
@@ -143,37 +143,37 @@ export function onWitness(
   snap: Snapshot,
   timeMs: number,
 ): WitnessEffect[] {
-  const asked = own.asked.find((each) => each.requestId === requestId);
-  if (asked === undefined) return [{ kind: "mark", name: "sign.late-answer" }];
-  asked.requestId = null;
+  const request = own.asked.find((each) => each.requestId === requestId);
+  if (request === undefined) return [{ kind: "mark", name: "sign.late-answer" }];
+  request.requestId = null;
   const { head } = own;
   const { origin, log } = run.config;
   const size = Math.min(body.size, head.size);
   const isEarlier = size < head.size;
   const root = isEarlier ? new LogReader(snap, log).rootAt(size) : head.root;
-  const verdict = verdictOf(body, checkpointBody({ origin, size, root }), asked.witness.vkey);
-  const mayAsk = asked.requestCount < REQUEST_COUNT_MAX;
-  const again = (): WitnessEffect[] => (mayAsk ? [ask(run, own, asked, snap)] : []);
+  const verdict = verdictOf(body, checkpointBody({ origin, size, root }), request.witness.vkey);
+  const mayAsk = request.requestCount < REQUEST_COUNT_MAX;
+  const again = (): WitnessEffect[] => (mayAsk ? [ask(run, own, request, snap)] : []);
   if (verdict.kind === "cosigned") {
-    asked.record = { ...asked.record, size, error: null, timeMs };
+    request.record = { ...request.record, size, error: null, timeMs };
     if (isEarlier) return again();
-    asked.line = verdict.line;
+    request.line = verdict.line;
     const leadMs = leadMsOf(verdict.line, timeMs);
     if (isTimelyLead(leadMs)) return [];
     const how = `${spanText(Math.abs(leadMs))} ${leadMs > 0 ? "ahead of" : "behind"}`;
-    return [fail(asked, `its clock is ${how} the primary's`, timeMs)];
+    return [fail(request, `its clock is ${how} the primary's`, timeMs)];
   }
   if (verdict.kind === "failed")
-    return [fail(asked, verdict.why, timeMs), ...(isEarlier ? again() : [])];
-  asked.record = { ...asked.record, size: verdict.size };
+    return [fail(request, verdict.why, timeMs), ...(isEarlier ? again() : [])];
+  request.record = { ...request.record, size: verdict.size };
   if (verdict.size > head.size)
-    return [fail(asked, `it has cosigned size ${verdict.size}, more than this log has`, timeMs)];
-  return mayAsk ? again() : [fail(asked, "the size that it reports keeps changing", timeMs)];
+    return [fail(request, `it has cosigned size ${verdict.size}, more than this log has`, timeMs)];
+  return mayAsk ? again() : [fail(request, "the size that it reports keeps changing", timeMs)];
 }
 
-function fail(asked: Asked, error: string, timeMs: number): WitnessEffect {
-  asked.record = { ...asked.record, error, timeMs };
-  return { kind: "mark", name: "sign.witness-failed", text: `${asked.witness.name}: ${error}` };
+function fail(request: Asked, error: string, timeMs: number): WitnessEffect {
+  request.record = { ...request.record, error, timeMs };
+  return { kind: "mark", name: "sign.witness-failed", text: `${request.witness.name}: ${error}` };
 }
 
 /** Ends the wait for witnesses. If the run is still undecided, silent ones count as failed. */
@@ -187,32 +187,36 @@ export const NO_ANSWER = "no answer in time";
 
 /** Returns the note to publish, the reason why this run publishes none, or null while undecided. */
 export function decide(own: Witnessing): string | Failure | null {
-  const { policy, asked, base, isTimeUp, outcome } = own;
+  const { policy, asked: requests, base, isTimeUp, outcome } = own;
   if (base === null || outcome !== null) return null;
   const short = lacking(own, ({ line }) => line !== null);
-  if (short !== null && !isTimeUp && asked.some(({ requestId }) => requestId !== null)) return null;
+  if (short !== null && !isTimeUp && requests.some(({ requestId }) => requestId !== null))
+    return null;
   // If timestamps are stale, after a long stop or with a wrong clock, wait for the requests in flight.
   const isTimely = ({ line }: Asked): boolean =>
     line !== null && isTimelyLead(leadMsOf(line, own.timeMs));
   const isDue = ({ requestId, record }: Asked): boolean =>
     requestId !== null && record.error === null;
-  if (!isTimeUp && asked.some(isDue) && lacking(own, isTimely) !== null) return null;
+  if (!isTimeUp && requests.some(isDue) && lacking(own, isTimely) !== null) return null;
   const withheld: Failure | null =
     policy.problem !== null
       ? { code: "BAD_CONFIG", detail: policy.problem }
       : short === null
         ? null
         : { code: "UNAVAILABLE", detail: `too few witnesses have cosigned; missing: ${short}` };
-  const content = asked.filter(({ line, record }) => line !== null && record.error === null);
+  const content = requests.filter(({ line, record }) => line !== null && record.error === null);
   own.outcome = { withheld, count: content.length };
   return withheld ?? noteOf(own);
 }
 
-const lacking = ({ policy, asked }: Witnessing, counts: (each: Asked) => boolean): string | null =>
-  lackingFor(policy.quorum, new Set(asked.filter(counts).map(({ witness }) => witness.vkey)));
+const lacking = (
+  { policy, asked: requests }: Witnessing,
+  counts: (each: Asked) => boolean,
+): string | null =>
+  lackingFor(policy.quorum, new Set(requests.filter(counts).map(({ witness }) => witness.vkey)));
 
-const noteOf = ({ base, asked }: Witnessing): string =>
-  base === null ? "" : base + asked.map(({ line }) => line).join("");
+const noteOf = ({ base, asked: requests }: Witnessing): string =>
+  base === null ? "" : base + requests.map(({ line }) => line).join("");
 
 /** The `witnesses` file for the next run, with any cosignatures that came too late to publish. */
 export const fileOf = (own: Witnessing): WitnessFile => ({

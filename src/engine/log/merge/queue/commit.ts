@@ -213,12 +213,12 @@ function stillHeld(
   const old = source.cursor?.held ?? NO_HELD;
   const holding: Holding = { seqs: [], hashes: [] };
   if (old.seqs.length === 0) return holding;
-  const asked = batch.held.filter((line) => line.source === at);
+  const requests = batch.held.filter((line) => line.source === at);
   const isGone = (line: HeldLine): boolean =>
     line.candidate === -1 ||
     batch.chunk[line.candidate] !== -1 ||
     isGivenUp(state, batch, line, effects);
-  const gone = new Set(asked.filter(isGone).map((line) => line.seq));
+  const gone = new Set(requests.filter(isGone).map((line) => line.seq));
   old.seqs.forEach((seq, i) => {
     if (!gone.has(seq)) hold(holding, seq, old.hashes, i);
   });

@@ -209,13 +209,13 @@ function passOn(
 /** Returns the hashes and offsets of the received entries, or null if the reply is inconsistent. */
 export function openBundle(
   { bundle, served, absent }: AnswerOf<"storage.entries">,
-  asked: number,
+  requested: number,
 ): { hashes: Uint8Array; offsets: Uint32Array } | null {
   try {
     const offsets = bundleOffsets(bundle);
     const isWhole =
       served > 0 &&
-      served <= asked &&
+      served <= requested &&
       offsets.length - 1 === served - absent.length &&
       absent.every((i, at) => i < served && i > (absent[at - 1] ?? -1));
     return isWhole ? { hashes: leafHashesAt(bundle, offsets), offsets } : null;

@@ -51,9 +51,9 @@ export function* survey(run: RepairRun): Task<Survey> {
       ? null
       : yield* sources.summary(peer);
   }
-  const asked = peers.map((peer) => spawn(summaryOf(peer)));
-  yield* lastOf(asked);
-  const summaries = asked.map((each) => each.result());
+  const pending = peers.map((peer) => spawn(summaryOf(peer)));
+  yield* lastOf(pending);
+  const summaries = pending.map((each) => each.result());
   const copies = new Map<NodeId, Summary>();
   for (const [i, peer] of peers.entries()) {
     const summary = summaries[i];

@@ -148,9 +148,9 @@ export class Sources {
 
   private *piece(
     peer: NodeId,
-    asked: { what: number; level?: number; from: number; to: number },
+    request: { what: number; level?: number; from: number; to: number },
   ): Task<Uint8Array | null> {
-    const body: Request = { kind: "copy.read", ...scope(this.run.config), level: 0, ...asked };
+    const body: Request = { kind: "copy.read", ...scope(this.run.config), level: 0, ...request };
     const answer = yield* this.ask(peer, body);
     return answer?.kind === "copy.piece" ? answer.bytes : null;
   }

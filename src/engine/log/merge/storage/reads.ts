@@ -33,11 +33,11 @@ import type { StorageState } from "./state.ts";
 /** Serves `storage.list` with entries `[nextSeq − n, nextSeq)`. `lastSeq` and `oldestPendingSeq` are exclusive too. */
 export function readList(
   state: StorageState,
-  ask: Pick<RequestOf<"storage.list">, "fromSeq" | "limit">,
+  request: Pick<RequestOf<"storage.list">, "fromSeq" | "limit">,
   snap: Snapshot,
 ): AnswerOf<"storage.listed"> {
-  const from = Math.max(ask.fromSeq, state.forgottenSeq);
-  const to = Math.min(state.storedSeq, from + Math.min(ask.limit, LIST_COUNT_MAX));
+  const from = Math.max(request.fromSeq, state.forgottenSeq);
+  const to = Math.min(state.storedSeq, from + Math.min(request.limit, LIST_COUNT_MAX));
   const count = Math.max(0, to - from);
   const hashes = new Uint8Array(count * 32);
   const bytes: number[] = [];
@@ -72,17 +72,17 @@ export function readList(
 /** The entries for the first requested hashes, up to 1 MiB. The caller requests the rest again. */
 export function readEntries(
   state: StorageState,
-  ask: RequestOf<"storage.get">,
+  request: RequestOf<"storage.get">,
   snap: Snapshot,
 ): AnswerOf<"storage.entries"> {
-  const count = ask.hashes.length / 32;
+  const count = request.hashes.length / 32;
   const walk = new LotWalk(state, snap);
   const runs: Run[] = [];
   const absent: number[] = [];
   let bytes = 0;
   let served = 0;
   for (; served < count; served++) {
-    const seq = walk.find(ask.hashes, served * 32);
+    const seq = walk.find(request.hashes, served * 32);
     if (seq < 0) {
       absent.push(served);
       continue;

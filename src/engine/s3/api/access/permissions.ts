@@ -97,10 +97,10 @@ export class Permissions {
    * Checks that the caller may make an object public. It could then read anonymously, which evades a
    * Deny that names the caller, though not a Deny for everyone.
    */
-  requireMayPublish(ask: Omit<Ask, "action">): void {
-    this.require({ action: "PutObjectAcl", ...ask, right: "r" });
+  requireMayPublish(request: Omit<Ask, "action">): void {
+    this.require({ action: "PutObjectAcl", ...request, right: "r" });
     const own = this.policy.filter(({ principals }) => !principals.includes("*"));
-    if (this.effectOf({ action: "GetObject", ...ask }, own) === "deny")
+    if (this.effectOf({ action: "GetObject", ...request }, own) === "deny")
       throw new S3Error("AccessDenied");
   }
 

@@ -95,8 +95,8 @@ export function corsHeaders(call: Call): Record<string, string> | null {
   const origin = headers.get("origin");
   if (origin === undefined) return null;
   const method = headers.get("access-control-request-method") ?? request.method;
-  const asked = (headers.get("access-control-request-headers") ?? "").toLowerCase();
-  const names = asked.split(",").flatMap((name) => name.trim() || []);
+  const requested = (headers.get("access-control-request-headers") ?? "").toLowerCase();
+  const names = requested.split(",").flatMap((name) => name.trim() || []);
   const own = rulesOf(call);
   const rule = (own ?? defaultRules(call)).find(
     (each) =>

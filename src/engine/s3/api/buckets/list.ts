@@ -74,9 +74,9 @@ class Listing {
   /** Caches the last formatted time, since adjacent entries were often written in the same second. */
   private lastTime = { second: -1, text: "" };
 
-  constructor(ask: PageAsk) {
-    const { given } = ask;
-    this.ask = ask;
+  constructor(request: PageAsk) {
+    const { given } = request;
+    this.ask = request;
     this.hasOwner = !given.has("list-type") || given.get("fetch-owner") === "true";
     this.isEncoded = given.has("encoding-type");
   }
@@ -138,8 +138,8 @@ const objectXml = (listing: Listing, { key, row }: ListedObject): string =>
   `<Contents>${listing.object(key, decodeHead(row.value))}${listing.hasOwner ? OWNER_XML : ""}</Contents>`;
 
 function objectsXml(listing: Listing, page: WrittenPage<ListedObject>): string {
-  const { ask } = listing;
-  const { given, query } = ask;
+  const { ask: request } = listing;
+  const { given, query } = request;
   const isV2 = given.has("list-type");
   const next = page.next?.marker;
   const paging = isV2
@@ -158,7 +158,7 @@ function objectsXml(listing: Listing, page: WrittenPage<ListedObject>): string {
       ];
   return xmlDocument(
     "ListBucketResult",
-    leaf("Name", ask.bucketName),
+    leaf("Name", request.bucketName),
     leaf("MaxKeys", query.countMax),
     ...paging,
     listing.frame(page, isV2),
@@ -188,13 +188,13 @@ function versionXml(listing: Listing, { key, head, isLatest }: ListedVersion): s
 }
 
 function versionsXml(listing: Listing, page: WrittenPage<ListedVersion>): string {
-  const { ask } = listing;
+  const { ask: request } = listing;
   return xmlDocument(
     "ListVersionsResult",
-    leaf("Name", ask.bucketName),
-    leaf("MaxKeys", ask.query.countMax),
-    listing.key("KeyMarker", ask.query.marker),
-    leaf("VersionIdMarker", ask.given.get("version-id-marker") ?? ""),
+    leaf("Name", request.bucketName),
+    leaf("MaxKeys", request.query.countMax),
+    listing.key("KeyMarker", request.query.marker),
+    leaf("VersionIdMarker", request.given.get("version-id-marker") ?? ""),
     listing.key("NextKeyMarker", page.next?.marker),
     leaf("NextVersionIdMarker", page.next?.entry && versionIdOf(page.next.entry.head)),
     listing.frame(page),
@@ -218,13 +218,13 @@ const listedUploadXml = (listing: Listing, { key, id, upload }: ListedUpload, ro
   );
 
 function uploadsXml(listing: Listing, page: WrittenPage<ListedUpload>, rows: Rows): string {
-  const { ask } = listing;
+  const { ask: request } = listing;
   return xmlDocument(
     "ListMultipartUploadsResult",
-    leaf("Bucket", ask.bucketName),
-    leaf("MaxUploads", ask.query.countMax),
-    listing.key("KeyMarker", ask.query.marker),
-    leaf("UploadIdMarker", ask.given.get("upload-id-marker") ?? ""),
+    leaf("Bucket", request.bucketName),
+    leaf("MaxUploads", request.query.countMax),
+    listing.key("KeyMarker", request.query.marker),
+    leaf("UploadIdMarker", request.given.get("upload-id-marker") ?? ""),
     listing.key("NextKeyMarker", page.next?.marker),
     leaf("NextUploadIdMarker", page.next?.entry && uploadIdOf(rows, page.next.entry.id)),
     listing.frame(page),
@@ -278,9 +278,9 @@ function write(listing: Listing, page: Page<Keyed>, rows: Rows): Written {
   return { entries, prefixes, count };
 }
 
-function documentOf(ask: PageAsk, page: Page<Keyed>, rows: Rows): string {
-  const listing = new Listing(ask);
-  return KINDS[ask.kind].document(
+function documentOf(request: PageAsk, page: Page<Keyed>, rows: Rows): string {
+  const listing = new Listing(request);
+  return KINDS[request.kind].document(
     listing,
     { ...write(listing, page, rows), next: page.next },
     rows,
@@ -288,17 +288,17 @@ function documentOf(ask: PageAsk, page: Page<Keyed>, rows: Rows): string {
 }
 
 /** Starts a page on the main thread. Returns the whole document, or the request with which a lane finishes it. */
-function beginPage(ask: PageAsk, rows: Rows, budget: ListBudget): string | PageAsk {
-  if (budget.isSpent) return ask;
-  const { query } = ask;
-  const { list, stampOf } = KINDS[ask.kind];
+function beginPage(request: PageAsk, rows: Rows, budget: ListBudget): string | PageAsk {
+  if (budget.isSpent) return request;
+  const { query } = request;
+  const { list, stampOf } = KINDS[request.kind];
   const page = list(rows, { ...query, costMax: PAGE_COST_MAX });
   budget.spend(page.cost);
   const countMax = query.countMax - page.entries.length - page.prefixes.length;
-  if (page.next === null || countMax === 0) return documentOf(ask, page, rows);
+  if (page.next === null || countMax === 0) return documentOf(request, page, rows);
   const { marker, entry } = page.next;
   const rest = { ...query, marker, stampMarker: entry && stampOf(entry), countMax };
-  return { ...ask, begun: { written: write(new Listing(ask), page, rows), rest } };
+  return { ...request, begun: { written: write(new Listing(request), page, rows), rest } };
 }
 
 const pageRead: LargeRead<PageAsk, Uint8Array> = {
@@ -310,9 +310,15 @@ const pageRead: LargeRead<PageAsk, Uint8Array> = {
       rowKeys.upgraded(),
     ),
   // biome-ignore lint/correctness/useYield: a page is one step
-  *run({ view, version }, ask) {
+  *run({ view, version }, request) {
     const rows = new Rows(view, version);
-    return utf8(documentOf(ask, KINDS[ask.kind].list(rows, ask.begun?.rest ?? ask.query), rows));
+    return utf8(
+      documentOf(
+        request,
+        KINDS[request.kind].list(rows, request.begun?.rest ?? request.query),
+        rows,
+      ),
+    );
   },
 };
 
@@ -324,8 +330,8 @@ function respond(
   kind: PageAsk["kind"],
   query: Query,
 ): S3Response | Promise<S3Response> {
-  const ask = { kind, bucketName: call.bucketName, given: call.query, query, begun: null };
-  const begun = call.read((rows) => beginPage(ask, rows, call.services.listBudget));
+  const request = { kind, bucketName: call.bucketName, given: call.query, query, begun: null };
+  const begun = call.read((rows) => beginPage(request, rows, call.services.listBudget));
   if (typeof begun === "string") return documentResponse(begun);
   return gather(call.services.large(pageRead, begun)).then(({ result }) =>
     documentResponse(result),

@@ -138,7 +138,7 @@ function copyObject(call: Call): Promise<S3Response> {
   const sealer = sealerFor(call);
   const hasNewHeaders = replaces(call, "x-amz-metadata-directive");
   const hasNewTags = replaces(call, "x-amz-tagging-directive");
-  const asked = headers.get("x-amz-checksum-algorithm");
+  const requested = headers.get("x-amz-checksum-algorithm");
   const conditions = writeConditions(call);
   return fromSource(call, sealer, async (original) => {
     const { version, named, dataKey: oldKey } = original;
@@ -146,10 +146,12 @@ function copyObject(call: Call): Promise<S3Response> {
     const isTarget =
       named.bucket === call.bucketName && named.key === key && named.versionId === null;
     const isChanged =
-      hasNewHeaders || headers.has("x-amz-storage-class") || (asked ?? sealer ?? oldKey) !== null;
+      hasNewHeaders ||
+      headers.has("x-amz-storage-class") ||
+      (requested ?? sealer ?? oldKey) !== null;
     if (isTarget && !isChanged)
       throw new S3Error("InvalidRequest", "A copy of an object onto itself must change something.");
-    const name = asked ?? version.checksum?.algorithm;
+    const name = requested ?? version.checksum?.algorithm;
     const algorithm: Algorithm | null = name === undefined ? null : parseAlgorithm(name);
     const put = {
       kind: "put",
@@ -166,7 +168,7 @@ function copyObject(call: Call): Promise<S3Response> {
     const isComposite = version.checksum !== null && typeOf(version.checksum) === "COMPOSITE";
     const isShared =
       isUpgraded &&
-      !(isComposite && asked !== undefined) &&
+      !(isComposite && requested !== undefined) &&
       oldKey?.sealer.isCustomer === sealer?.isCustomer &&
       (algorithm ?? undefined) === version.checksum?.algorithm;
     const source = isUpgraded ? { ...named, isShared, keepsTags } : null;

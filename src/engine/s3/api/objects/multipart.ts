@@ -84,10 +84,10 @@ export async function createUpload(call: Call): Promise<S3Response> {
     throw new S3Error("InvalidRequest", "The checksum type does not suit the checksum algorithm.");
   const { random } = call.services;
   const sealer = sealerFor(call);
-  const asked = writeConditions(call);
+  const conditions = writeConditions(call);
   const upload = {
     ...attributesIn(call),
-    conditions: (asked.ifMatch ?? asked.ifNoneMatch) === null ? null : asked,
+    conditions: (conditions.ifMatch ?? conditions.ifNoneMatch) === null ? null : conditions,
     algorithm: algorithm ?? "",
     isFullObject,
     encryption: encryptionOf(newDataKey(sealer, random), random),

@@ -167,13 +167,13 @@ export async function getObject(call: Call): Promise<S3Response> {
     throw new S3Error("InvalidRequest", "Range and partNumber cannot be used together.");
   const ifRange = call.headers.get("if-range");
   const isSame = [undefined, headers["etag"], headers["last-modified"]].includes(ifRange);
-  const asked =
+  const request =
     number === null
       ? rangeIn(isSame ? call.headers.get("range") : undefined, version.size)
       : partRange(opened, number);
-  const range = asked ?? { from: 0, to: version.size };
+  const range = request ?? { from: 0, to: version.size };
   const length = range.to - range.from;
-  const isPartial = asked !== null && length > 0;
+  const isPartial = request !== null && length > 0;
   headers["content-length"] = String(length);
   if (isPartial) headers["content-range"] = `bytes ${range.from}-${range.to - 1}/${version.size}`;
   if (number !== null && parts !== null) headers["x-amz-mp-parts-count"] = String(parts.length);
@@ -214,8 +214,8 @@ export function getObjectAttributes(call: Call): S3Response {
   if (!wanted.every((name) => Object.hasOwn(attributes, name)))
     throw new S3Error("InvalidArgument", "x-amz-object-attributes names an unknown attribute.");
   call.responseHeaders["last-modified"] = new Date(version.modifiedMs).toUTCString();
-  const asked = Object.entries(attributes).filter(([name]) => wanted.includes(name));
-  return xmlResponse("GetObjectAttributesResponse", ...asked.map(([, xml]) => xml()));
+  const requests = Object.entries(attributes).filter(([name]) => wanted.includes(name));
+  return xmlResponse("GetObjectAttributesResponse", ...requests.map(([, xml]) => xml()));
 }
 
 function partsXml({ headers }: Call, { parts }: Located): string {

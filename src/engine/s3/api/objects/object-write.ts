@@ -183,15 +183,15 @@ async function deleteAll(
 export async function deleteObjects(call: Call): Promise<S3Response> {
   const { items: objects, isQuiet } = await listIn(call, "Delete");
   const permissions = new Permissions(call);
-  const asked = await inSlices(
+  const conditions = await inSlices(
     call,
     objects,
     (slice) => slice.map((object) => ({ object, item: deletionIn(permissions, object) })),
     (object) => object["Key"],
   );
-  const items = asked.flatMap(({ item }) => (item instanceof S3Error ? [] : [item]));
+  const items = conditions.flatMap(({ item }) => (item instanceof S3Error ? [] : [item]));
   const results = (await deleteAll(call, permissions, items)).values();
-  const lineOf = ({ object, item }: (typeof asked)[number]): string => {
+  const lineOf = ({ object, item }: (typeof conditions)[number]): string => {
     const named = leaf("Key", object["Key"]) + leaf("VersionId", object["VersionId"]);
     const result = item instanceof S3Error ? undefined : results.next().value;
     if (result?.error !== "") {
@@ -203,7 +203,7 @@ export async function deleteObjects(call: Call): Promise<S3Response> {
   };
   const lines = await inSlices(
     call,
-    asked,
+    conditions,
     (slice) => [utf8(slice.map(lineOf).join(""))],
     ({ object }) => object["Key"],
   );
