@@ -47,21 +47,21 @@ export class Guide implements Dialogue {
     }
     if (/^(tour|help (tour|next))\b/.test(typed)) return [...TOUR_HELP, ...this.announcement()];
     const wasOnTrack = this.isOnTrack();
-    const said = this.session.answer(calls);
-    if (typed === "help") return [...said, ...TOUR_HELP];
+    const printed = this.session.answer(calls);
+    if (typed === "help") return [...printed, ...TOUR_HELP];
     return wasOnTrack && !this.isOnTrack()
-      ? [...said, "(Enter takes back your changes and resumes the tour. `tour off` keeps them.)"]
-      : said;
+      ? [...printed, "(Enter takes back your changes and resumes the tour. `tour off` keeps them.)"]
+      : printed;
   }
 
   enter(): Line[] {
     const step = this.tour.steps[this.next];
     if (step === undefined) return [];
     const notes = this.isOnTrack() ? [] : [this.rewind()];
-    const said = this.session.answer(step.calls);
+    const printed = this.session.answer(step.calls);
     this.next++;
     this.expected = this.scenario();
-    return [...notes, ...said, ...this.announcement()];
+    return [...notes, ...printed, ...this.announcement()];
   }
 
   completions(words: readonly string[]): readonly string[] {

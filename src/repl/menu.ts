@@ -34,8 +34,8 @@ export function withFixtures(session: Session, fixtures: readonly Fixture[]): Se
       if (fixture === undefined) return session.answer(calls);
       if (typed.startsWith("help "))
         return [fixture.about, `  ${fixture.worldLine}`, ...suggestionLines(fixture)];
-      const said = session.answer(parseCalls(fixture.worldLine));
-      return session.failures().length > 0 ? said : [...said, ...suggestionLines(fixture)];
+      const printed = session.answer(parseCalls(fixture.worldLine));
+      return session.failures().length > 0 ? printed : [...printed, ...suggestionLines(fixture)];
     },
     completions(words) {
       const verbs = session.completions(words);

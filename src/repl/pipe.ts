@@ -40,10 +40,10 @@ export async function* answerPipe(
       line.kind === "verbs" ? { text: line.text, calls: beforeExit(line.calls) } : [],
     );
     const calls = lines.flatMap((line) => line.calls);
-    const told = { ...stanza, answer: await session.answer(calls, lines) };
-    const text = `${isFirst ? "" : "\n"}${printStanza(told)}`;
+    const answered = { ...stanza, answer: await session.answer(calls, lines) };
+    const text = `${isFirst ? "" : "\n"}${printStanza(answered)}`;
     isFirst = false;
-    return { ...told, text, expected: stanza.answer };
+    return { ...answered, text, expected: stanza.answer };
   };
   // A pipe may go on for ever, so the limit applies to each stanza.
   let stanzaBytes = 0;

@@ -31,7 +31,7 @@ class Bench {
         this.links.push(new FakeLink(this, node, generation, hooks));
         return this.links.at(-1)!;
       },
-      tell() {},
+      notify() {},
     });
     this.join();
   }

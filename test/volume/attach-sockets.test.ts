@@ -106,7 +106,7 @@ test("a client's death is noticed while its socket is full", async () => {
       queueMicrotask(opened);
       return { node, sizeBytes: 1 << 30, isReadOnly: false, lineage: null, send() {}, close() {} };
     },
-    tell() {},
+    notify() {},
   });
   const server = stack.adopt(new SocketServer("v", failover), (each) => each.shutDown());
   await server.listen(join(folder, "s"));

@@ -11,7 +11,7 @@ import type { Context } from "../cli/spec.ts";
 const COLLECT_BYTES = 24 * 1_024 * 1_024;
 
 export function progressOf({ note, signal }: Pick<Context, "note" | "signal">): Progress {
-  const tell = longWork(note);
+  const showProgress = longWork(note);
   return (part, totalBytes) => {
     let [doneBytes, garbageBytes] = [0, 0];
     const total = totalBytes === undefined ? "" : ` of ${sizeText(totalBytes)}`;
@@ -21,7 +21,7 @@ export function progressOf({ note, signal }: Pick<Context, "note" | "signal">): 
       if (garbageBytes >= COLLECT_BYTES) Bun.gc(true);
       garbageBytes %= COLLECT_BYTES;
       doneBytes += bytes;
-      tell(() => `${part}: ${sizeText(doneBytes)}${total}`);
+      showProgress(() => `${part}: ${sizeText(doneBytes)}${total}`);
     };
   };
 }

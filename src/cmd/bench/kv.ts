@@ -42,18 +42,18 @@ export async function benchKv(ctx: KvContext): Promise<void> {
   for (let round = 1; round <= rounds; round++) {
     // Kills change the leader, so they come after all measurements.
     const kills = round === rounds ? settings.kills : 0;
-    const tell = async (who: string, side: Side): Promise<void> =>
+    const notify = async (who: string, side: Side): Promise<void> =>
       ctx.answer(
         { event: "round", round, who, settings: { ...settings, rounds }, ...side },
         `${round} ${who.padEnd(6)} ${sideText(side)}`,
       );
     ctx.note(`round ${round} of ${rounds}: our cluster`);
     ours.push(await ownSide(ctx, kills));
-    await tell("cairn", ours.at(-1) as Side);
+    await notify("cairn", ours.at(-1) as Side);
     if (beside === undefined) continue;
     ctx.note(`round ${round} of ${rounds}: the other program's`);
     theirs.push(await runProgram(ctx, beside, { BENCH_NODES: "", BENCH_KILLS: String(kills) }));
-    await tell("peer", theirs.at(-1) as Side);
+    await notify("peer", theirs.at(-1) as Side);
   }
   const total = totals(ours, theirs);
   await ctx.answer(

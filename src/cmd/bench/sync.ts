@@ -186,11 +186,11 @@ async function fill(
 async function put(url: string, body: Uint8Array<ArrayBuffer>, signal: AbortSignal): Promise<void> {
   signal.throwIfAborted();
   const answer = await fetch(url, { method: "PUT", body, signal: AbortSignal.timeout(REQUEST_MS) });
-  const said = await answer.text();
+  const reply = await answer.text();
   if (!answer.ok)
     throw new EngineError(
       "UNAVAILABLE",
-      `PUT ${url} answered ${answer.status}: ${said.slice(0, 300)}`,
+      `PUT ${url} answered ${answer.status}: ${reply.slice(0, 300)}`,
     );
 }
 

@@ -136,10 +136,10 @@ function unlessClosed(error: unknown): void {
   if (!(error instanceof PipeClosed)) throw error;
 }
 
-async function heard(said: Promise<void>): Promise<void> {
+async function heard(printing: Promise<void>): Promise<void> {
   const late = Promise.withResolvers<void>();
   const timer = setTimeout(late.resolve, LAST_WORDS_MS);
-  await Promise.race([said, late.promise]);
+  await Promise.race([printing, late.promise]);
   clearTimeout(timer); // it would keep the process alive
 }
 

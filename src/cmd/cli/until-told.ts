@@ -23,12 +23,12 @@ export const inputEnd = (): Promise<null> =>
 
 /** The work's result, or null if the signal aborts first. The work is then abandoned. */
 export async function untilTold<T>(work: Promise<T>, signal: AbortSignal): Promise<T | null> {
-  const told = Promise.withResolvers<null>();
-  const end = (): void => told.resolve(null);
+  const stopRequested = Promise.withResolvers<null>();
+  const end = (): void => stopRequested.resolve(null);
   signal.addEventListener("abort", end, { once: true });
   if (signal.aborted) end();
   try {
-    return await Promise.race([work, told.promise]);
+    return await Promise.race([work, stopRequested.promise]);
   } finally {
     signal.removeEventListener("abort", end); // a watch calls this many times
   }

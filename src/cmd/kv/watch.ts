@@ -80,7 +80,7 @@ export async function* changes(
   cluster: ClientCluster,
   { prefix, from, timeoutMs, silenceMs, signal, note }: Watch,
 ): AsyncGenerator<Fields> {
-  const told = new Told(from);
+  const printed = new Told(from);
   const refusing = new Set<string>();
   let last = new EngineError("UNAVAILABLE", `${cluster.name}: the cluster has no nodes`);
   /** When the nodes started failing. The time taken to notice a silence is not counted. */
@@ -89,14 +89,14 @@ export async function* changes(
     const { nodes } = cluster;
     const node = nodes[at % nodes.length];
     if (node === undefined) throw last;
-    const rest = `?prefix=${encodeKey(prefix)}&watch=${told.upTo}`;
+    const rest = `?prefix=${encodeKey(prefix)}&watch=${printed.upTo}`;
     try {
-      told.begin();
+      printed.begin();
       const following = { timeoutMs: Math.ceil(timeoutMs / nodes.length), silenceMs, signal };
       for await (const line of streamLines(node, "GET /kv/*", { rest }, following)) {
         failingMs = null;
         refusing.clear();
-        if (told.isNew(line)) yield line;
+        if (printed.isNew(line)) yield line;
       }
       last = new EngineError("UNAVAILABLE", `${node.id} at ${node.admin}: the connection was lost`);
     } catch (error) {
@@ -109,7 +109,7 @@ export async function* changes(
     if (signal.aborted) return;
     failingMs ??= performance.now();
     if (performance.now() - failingMs > timeoutMs) throw last;
-    note(`${last.message}; resuming after version ${told.upTo} on another node`);
+    note(`${last.message}; resuming after version ${printed.upTo} on another node`);
     await Bun.sleep(AGAIN_MS);
   }
 }

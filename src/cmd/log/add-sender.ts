@@ -217,11 +217,11 @@ class LineChecker {
         ? value
         : (value["receipt"] as Readonly<Record<string, unknown>> | undefined);
     const hash = toHex(leaf);
-    const told = receipt?.["leafHash"];
-    if (receipt === undefined || told !== hash)
+    const reportedHash = receipt?.["leafHash"];
+    if (receipt === undefined || reportedHash !== hash)
       throw new EngineError(
         "LOG_ENTRY_MISMATCH",
-        `${address}: the receipt is for ${String(told)}, the entry hashes to ${hash}`,
+        `${address}: the receipt is for ${String(reportedHash)}, the entry hashes to ${hash}`,
       );
     this.checkReceipt(receipt, entry);
     if (until !== "signed") return { text, value, hash, proof: null };

@@ -22,7 +22,7 @@ type Opened = ReceiptSigner & { readonly note: string; readonly text: string };
 
 export async function openReceiptCheck(
   { cluster }: Pick<LogAccess, "cluster">,
-  tell: (text: string) => void,
+  notify: (text: string) => void,
 ): Promise<ReceiptCheck> {
   const keys = await knownKeys(cluster).catch((error: unknown) => {
     if (error instanceof EngineError) return null; // another user's directory: no key is known
@@ -40,7 +40,9 @@ export async function openReceiptCheck(
       return;
     }
     strangers.add(storage);
-    tell(`receipts from ${storage} are not verified: their key is not in the local node's config`);
+    notify(
+      `receipts from ${storage} are not verified: their key is not in the local node's config`,
+    );
   };
 }
 

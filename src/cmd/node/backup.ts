@@ -98,9 +98,9 @@ export const nodeBackup = command({
     if (!(await isWhole(ctx, to, copied)))
       return ctx.note(`interrupted: ${to} is not a usable backup; the next run starts over`);
     const { copyChunkFiles } = await import("../../engine/node/s3/chunk-backup.ts");
-    const tell = longWork(ctx.note);
+    const showProgress = longWork(ctx.note);
     const absent = await copyChunkFiles(node, to, (count) =>
-      tell(() => `${count} S3 chunk files copied`),
+      showProgress(() => `${count} S3 chunk files copied`),
     );
     const secrets = await finishBackup(node, to, mark, secret);
     await mark.release();
@@ -223,14 +223,14 @@ async function copyAll(
   const { openDisk } = await import("../../engine/node/store/disk.ts");
   const { readEdge } = await import("../../engine/log/merge/records.ts");
   const { historyIn } = await import("../../engine/store/versions.ts");
-  const tell = longWork(note);
+  const showProgress = longWork(note);
   let [rows, bytes] = [0, 0];
   const disk = await openDisk(to);
   try {
     for (const { db, snapshot } of databases)
       rows += await copyRows(disk, db, snapshot, (more) => {
         bytes += more;
-        tell(() => `${sizeText(bytes)} copied, now copying ${db}`);
+        showProgress(() => `${sizeText(bytes)} copied, now copying ${db}`);
       });
     using snap = disk.snapshot();
     return {

@@ -121,8 +121,8 @@ export const nodeReplace = command({
       commitReplacement(deps, planned, disk, roles),
     );
     // The nodes then check these keys against their stores. New addresses come only from the store.
-    const told = { id, ...keys, isDecided: true };
-    const deaf = host === undefined ? await tellKeys(others, told, ctx.timeoutMs) : [];
+    const reported = { id, ...keys, isDecided: true };
+    const deaf = host === undefined ? await tellKeys(others, reported, ctx.timeoutMs) : [];
     await done(deaf.flatMap((each) => each.dir ?? []));
     if (host !== undefined) for (const sibling of siblings) await putClusterNode(sibling, id, null); // `cairn up` no longer runs it
     if (lacksLog)
@@ -174,8 +174,8 @@ async function tellKeys(
   body: BodyOf<"POST /members/keys">,
   timeoutMs: number,
 ): Promise<(ClientNode & { readonly error: EngineError })[]> {
-  const told = await askEach(nodes, (node) =>
+  const reported = await askEach(nodes, (node) =>
     askNode(node, "POST /members/keys", timeoutMs, { body }),
   );
-  return told.flatMap(({ node, error }) => (error === null ? [] : { ...node, error }));
+  return reported.flatMap(({ node, error }) => (error === null ? [] : { ...node, error }));
 }

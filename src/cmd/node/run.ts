@@ -112,10 +112,10 @@ export async function runNode(
     const node = await prepareNode(settings, events, signal);
     if (node === null) return;
     secrets.push(...ALL_TOKEN_NAMES.map((name) => node[name]));
-    let told: Promise<void> | undefined;
-    const tell = (ready: ReadyLine): Promise<void> => {
-      told ??= ctx.answer(ready, JSON.stringify(ready));
-      return told;
+    let announced: Promise<void> | undefined;
+    const notify = (ready: ReadyLine): Promise<void> => {
+      announced ??= ctx.answer(ready, JSON.stringify(ready));
+      return announced;
     };
     const daemon = await startRepairing(() => loadNode(node.dir), {
       signal,
@@ -131,9 +131,9 @@ export async function runNode(
       version: versionLine,
       note: events.note,
       events,
-      onWait: (ready) => void tell(ready).catch(() => {}),
+      onWait: (ready) => void notify(ready).catch(() => {}),
     }).catch((error: unknown) => {
-      if (told === undefined || !signal.aborted) throw error;
+      if (announced === undefined || !signal.aborted) throw error;
       return null; // it was stopped while it waited for the other nodes
     });
     if (daemon === null) return;
@@ -142,7 +142,7 @@ export async function runNode(
     const { s3, console } = daemon.ready;
     if (console !== null) events.info("console started", { console, s3: s3 ?? "" });
     try {
-      await tell(daemon.ready);
+      await notify(daemon.ready);
       const checked = settings.peers && watchPeers(node, settings.peers, events, signal);
       const stopped = aborted(signal);
       await Promise.race([daemon.ended, stopped, Promise.all([checked, stopped])]);

@@ -130,7 +130,10 @@ export const up = command({
     };
     const note = (text: string): void => ctx.note(ownLine(log, "info", text));
     const volumes = parseVolumes(ctx.options.volume);
-    const told = Promise.race([aborted(ctx.signal), ...(ctx.options.stdin ? [inputEnd()] : [])]);
+    const stopRequested = Promise.race([
+      aborted(ctx.signal),
+      ...(ctx.options.stdin ? [inputEnd()] : []),
+    ]);
     const dir = await dataFolder(ctx.options);
     await using closers = new AsyncDisposableStack();
     // Reading stdin keeps the process alive.
@@ -152,9 +155,10 @@ export const up = command({
       note: ctx.note,
     });
     closers.defer(() => processes.stop());
-    const nodes = await Promise.race([processes.start(), told]);
+    const nodes = await Promise.race([processes.start(), stopRequested]);
     if (nodes === null) return; // told to stop before it was ready
-    if ((await Promise.race([createFirstVolumes(dir, volumes, note), told])) === null) return;
+    if ((await Promise.race([createFirstVolumes(dir, volumes, note), stopRequested])) === null)
+      return;
     closers.defer(
       await registerCluster(dir, { isForCommand: ctx.options.run !== undefined }).catch(
         (cause: unknown) => {
@@ -186,7 +190,7 @@ export const up = command({
     }
     const awake = setInterval(() => {}, AWAKE_MS);
     closers.defer(() => clearInterval(awake));
-    await told;
+    await stopRequested;
   },
 });
 

@@ -42,9 +42,9 @@ export const versionQuery = (id: string | undefined): Record<string, string> =>
   id === undefined ? {} : { versionId: id };
 
 function progressOf({ note }: Pick<Context, "note">, total: number | null): (done: number) => void {
-  const [tell, startMs] = [longWork(note), performance.now()];
+  const [notify, startMs] = [longWork(note), performance.now()];
   return (done) =>
-    tell(() => {
+    notify(() => {
       const rate = sizeText(Math.round((done * 1_000) / (performance.now() - startMs)));
       const share = total ? ` of ${sizeText(total)} (${Math.floor((100 * done) / total)} %)` : "";
       return `${sizeText(done)}${share}, ${rate}/s`;

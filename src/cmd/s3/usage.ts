@@ -29,7 +29,7 @@ async function usageOf(
   cluster: ClientCluster,
   { bucket, key: prefix }: ReturnType<typeof splitPath>,
 ) {
-  const tell = longWork(note);
+  const showProgress = longWork(note);
   const sum = {
     objects: 0,
     objectBytes: 0,
@@ -52,7 +52,7 @@ async function usageOf(
     const bytes = sum.objectBytes + sum.oldVersionBytes + sum.partBytes;
     if (next === null) return { bucket, prefix, ...sum, bytes, quotaBytes };
     from = next;
-    tell(() => `${bucket}: ${sizeText(bytes)} so far`);
+    showProgress(() => `${bucket}: ${sizeText(bytes)} so far`);
   }
 }
 
@@ -113,14 +113,14 @@ export const bucketQuota = command({
     if (quotaBytes === null && size !== "none")
       throw new EngineError("USAGE", `${shown(size)}: expected a size such as 500M or 2T, or none`);
     const cluster = await resolveCluster(ctx.cluster);
-    const tell = longWork(ctx.note);
+    const showProgress = longWork(ctx.note);
     for (;;) {
       const body = { bucket, quotaBytes };
       const { isSet, usedBytes } = await askCluster(cluster, "POST /s3/quota", ctx.timeoutMs, {
         body,
       });
       if (!isSet) {
-        tell(() => `${bucket}: ${sizeText(usedBytes)} counted so far`);
+        showProgress(() => `${bucket}: ${sizeText(usedBytes)} counted so far`);
         continue;
       }
       const text =

@@ -53,11 +53,11 @@ export async function runJobs(
       const from = starts[at] as number;
       const part = { from, to: Math.min(from + each, range.to) };
       let untold = part.to - from;
-      const tell = (): void => {
+      const notify = (): void => {
         if (untold-- > 0) onProgress(++done);
       };
-      reports[at] = await runJob(part, job, tell);
-      while (untold > 0) tell(); // a job's last messages may arrive after its exit, or never
+      reports[at] = await runJob(part, job, notify);
+      while (untold > 0) notify(); // a job's last messages may arrive after its exit, or never
     }
   };
   await Promise.all(Array.from({ length: availableParallelism() }, worker));

@@ -57,8 +57,8 @@ async function overviewOf(cluster: ClientCluster, timeoutMs: number): Promise<Ov
   const answered = nodes.filter((_, at) => gathered.reports[at]?.error === null);
   for (const node of answered) {
     // A node of release 0.1.0 has no such route.
-    const told = await askNode(node, "GET /overview", timeoutMs).catch(asFailure);
-    if (!(told instanceof EngineError)) return told;
+    const overview = await askNode(node, "GET /overview", timeoutMs).catch(asFailure);
+    if (!(overview instanceof EngineError)) return overview;
   }
   return own;
 }

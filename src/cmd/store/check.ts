@@ -59,7 +59,7 @@ export const storeCheck = command({
   async run(ctx) {
     const { dir } = ctx.args;
     if (process.env[JOB] !== undefined && dir !== undefined)
-      return checkFolder(dir, (told) => ctx.answer(told, ""));
+      return checkFolder(dir, (report) => ctx.answer(report, ""));
     const folders = await nodeFolders(dir, ctx);
     if (folders.some((each) => mirrorsIn(each) !== null))
       ctx.note("volumes are not checked here; use `cairn volume verify NAME --deep`");
@@ -85,11 +85,11 @@ export async function checkApart(
   });
   let reads = "";
   for await (const line of createInterface({ input: Readable.fromWeb(child.stdout) })) {
-    const told = JSON.parse(line) as Told;
-    if (told.error !== undefined) throw new EngineError(told.error.code, told.error.message);
-    if (told.reads !== undefined) reads = ` ${told.reads}`;
-    if (told.note !== undefined) ctx.note(told.note);
-    if (told.value !== undefined) await ctx.answer(told.value, told.text ?? "");
+    const report = JSON.parse(line) as Told;
+    if (report.error !== undefined) throw new EngineError(report.error.code, report.error.message);
+    if (report.reads !== undefined) reads = ` ${report.reads}`;
+    if (report.note !== undefined) ctx.note(report.note);
+    if (report.value !== undefined) await ctx.answer(report.value, report.text ?? "");
   }
   await child.exited;
   if (child.signalCode !== null && !signal.aborted)
@@ -99,7 +99,7 @@ export async function checkApart(
     );
 }
 
-async function checkFolder(dir: string, tell: (told: Told) => Promise<void>): Promise<void> {
+async function checkFolder(dir: string, notify: (report: Told) => Promise<void>): Promise<void> {
   const { auditDataFile } = await import("../../engine/store/lmdb/audit.ts");
   await withDatabases(dir, DATABASES, async (databases) => {
     const inodes = new Map(
@@ -118,7 +118,7 @@ async function checkFolder(dir: string, tell: (told: Told) => Promise<void>): Pr
     let first: EngineError | null = null;
     for (const database of databases) {
       const { db, file } = database;
-      await tell({ reads: db });
+      await notify({ reads: db });
       const { rows, bytes, damaged, errors } = checkDatabase(database);
       if (damaged === 0 && db !== "accepts" && !audited.has(file)) audit(file);
       audited.add(file);
@@ -126,19 +126,19 @@ async function checkFolder(dir: string, tell: (told: Told) => Promise<void>): Pr
       first ??= errors[0] ?? null;
       const value = { ok: damaged === 0, dir, db, rows, bytes };
       if (damaged === 0)
-        await tell({
+        await notify({
           value,
           text: `${dir} ${db}: ${rows} rows, ${bytes} bytes, every checksum right`,
         });
       else
-        await tell({
+        await notify({
           value: { ...value, damaged, errors: errors.map(({ message }) => message) },
           text: damageText(dir, db, { rows, damaged, errors }),
         });
     }
     const local = databases.find(({ db }) => db === "local");
     if (first === null && local?.snapshot.peek(localKeys.synchronizing()) !== undefined)
-      await tell({
+      await notify({
         note: `${dir}: a store sync is unfinished, so \`replicated\` is incomplete`,
       });
     mustBeWhole(dir, databases);

@@ -100,8 +100,8 @@ export const storeDiff = command({
     await withSides(ctx.args, request, ctx.note, async (a, b) => {
       const common = at === undefined ? null : await commonOf(a, b, at);
       const found = { count: 0, left: 0, rows: 0, a: 0, b: 0 };
-      const tell = longWork(ctx.note);
-      for await (const each of differences(a, b, common, found, tell)) {
+      const showProgress = longWork(ctx.note);
+      for await (const each of differences(a, b, common, found, showProgress)) {
         if (found.count++ >= limit) continue;
         await ctx.answer(
           differenceRow(db, each, values),
@@ -255,9 +255,9 @@ async function* differences(
   b: Side,
   common: Common | null,
   seen: Seen,
-  tell: Tell,
+  showProgress: Tell,
 ): AsyncGenerator<Difference> {
-  const heard = (): void => tell(() => `${seen.rows} rows compared`);
+  const heard = (): void => showProgress(() => `${seen.rows} rows compared`);
   const passed = (rowCount: number): void => {
     seen.rows += rowCount;
     seen.a += rowCount;
@@ -270,7 +270,7 @@ async function* differences(
     a.folder.found(seen.a);
     b.folder.found(seen.b);
   } else {
-    const [nodesOfA, nodesOfB] = await unequalNodes(a, b, seen, tell);
+    const [nodesOfA, nodesOfB] = await unequalNodes(a, b, seen, showProgress);
     yield* sideBySide(a.rows(nodesOfA), b.rows(nodesOfB), common, seen, heard);
   }
 }
@@ -320,10 +320,11 @@ async function unequalNodes(
   a: Side,
   b: Side,
   seen: Seen,
-  tell: Tell,
+  showProgress: Tell,
 ): Promise<readonly [NodeSet, NodeSet]> {
   const timer = setInterval(
-    () => tell(() => `rows read: ${a.readCount()} of ${a.name}, ${b.readCount()} of ${b.name}`),
+    () =>
+      showProgress(() => `rows read: ${a.readCount()} of ${a.name}, ${b.readCount()} of ${b.name}`),
     LOOK_MS,
   );
   try {

@@ -100,9 +100,12 @@ export async function liveSide(node: ClientNode, options: LiveOptions, of?: stri
     for (let from = 0; from < nodes.length; from += ASKED_NODES_MAX) {
       const requested = nodesText({ level, nodes: nodes.slice(from, from + ASKED_NODES_MAX) });
       const query = { tree, level, nodes: requested };
-      const said = digestsOf(node, await askNode(node, "GET /store/digests", timeoutMs, { query }));
-      for (const each of said.nodes) found.nodes.push(each);
-      for (const each of said.digests) found.digests.push(each);
+      const reply = digestsOf(
+        node,
+        await askNode(node, "GET /store/digests", timeoutMs, { query }),
+      );
+      for (const each of reply.nodes) found.nodes.push(each);
+      for (const each of reply.digests) found.digests.push(each);
     }
     return { level: level - 1, ...found };
   }

@@ -95,7 +95,7 @@ function failoverOf(
 ): Failover {
   const { name } = ctx.args;
   const client = thisAttachment(resolve(ctx.options.socket ?? socketPath(name)));
-  const told = new Set<string>();
+  const printed = new Set<string>();
   return new Failover({
     limits: VOLUME_LIMITS,
     bufferPool,
@@ -108,14 +108,14 @@ function failoverOf(
           ...hooks,
           ended(why) {
             const text = `${name}: ${node}: ${why.refused}`;
-            if (!told.has(text)) ctx.note(text);
-            told.add(text);
+            if (!printed.has(text)) ctx.note(text);
+            printed.add(text);
             hooks.ended(why);
           },
         },
       ),
-    tell(event, text) {
-      if (event === "resumed") told.clear();
+    notify(event, text) {
+      if (event === "resumed") printed.clear();
       if (event === "failed") failures.push(text);
       ctx.note(`${name}: ${text}`);
     },

@@ -19,10 +19,10 @@ export const volumeFlatten = command({
     const client = await clientOf(ctx);
     using shown = progress(ctx.note);
     for (;;) {
-      const said = await client.ask("POST /volumes/:name/flatten", { name });
-      if (said.isFlat)
+      const reply = await client.ask("POST /volumes/:name/flatten", { name });
+      if (reply.isFlat)
         return ctx.answer({ name, flattened: true }, `${name} needs no other volume`);
-      shown.show(`flattening ${name}`, said.doneBytes, said.sizeBytes);
+      shown.show(`flattening ${name}`, reply.doneBytes, reply.sizeBytes);
     }
   },
 });

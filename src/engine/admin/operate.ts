@@ -22,10 +22,10 @@ export type Operator = {
   /** Forces a full sync, which replaces this node's store with a copy of another's. */
   force(): Promise<Answer>;
   /**
-   * Reloads the members' keys from the config, after writing `told` into it. Returns the members
+   * Reloads the members' keys from the config, after writing `keys` into it. Returns the members
    * whose keys changed.
    */
-  takeKeys(told: MemberKeys | null, isDecided: boolean): Promise<readonly string[]>;
+  takeKeys(keys: MemberKeys | null, isDecided: boolean): Promise<readonly string[]>;
   /** Throws if this node's config cannot accept the new member. */
   checkAdded(member: NewMember): Promise<void>;
   /** Throws if the member cannot be given these addresses. */
@@ -75,7 +75,7 @@ export const operateHandlers = (
     const check = (id: string, mayLower: boolean) => taskOf(checkRemoved(id, mayLower));
     return promised(answerRemove((request) => taskOf(ask(request)), check, call.body));
   },
-  "POST /members/keys": (call) => tell(open(call), call.body),
+  "POST /members/keys": (call) => notify(open(call), call.body),
   "POST /paxos/trim": async (call) => {
     const answer = await open(call).ask({ kind: "paxos.trim" });
     const { kind: _, ...trimmed } = mustBe(answer, "paxos.trimmed");
@@ -155,15 +155,15 @@ export function* answerRemove(
   const id = nodeId(body.id);
   mustBe(yield* ask({ kind: "cluster.read" }), "cluster.is"); // the check needs the newest map
   const isKnown = yield* checkRemoved(id, body.lowerQuorums === true);
-  const said = yield* ask({
+  const reply = yield* ask({
     kind: "cluster.change",
     what: "remove",
     id,
     rank: 0,
     birth: new Uint8Array(BIRTH_BYTES),
   });
-  if (!isKnown || said.kind !== "refused" || said.code !== "UNKNOWN_NODE")
-    mustBe(said, "cluster.is");
+  if (!isKnown || reply.kind !== "refused" || reply.code !== "UNKNOWN_NODE")
+    mustBe(reply, "cluster.is");
   return shownMap(yield* ask({ kind: "cluster.forget", id }));
 }
 
@@ -172,12 +172,12 @@ export function* answerRemove(
  * to reload the config. With `"isDecided": true` the keys belong to a replacement, and the
  * cluster's latest decision overrides them.
  */
-async function tell({ takeKeys }: Operator, body: BodyOf<"POST /members/keys">): Promise<object> {
+async function notify({ takeKeys }: Operator, body: BodyOf<"POST /members/keys">): Promise<object> {
   const { id, isDecided = false } = body;
   if (id === undefined)
     mustLack(body, ["key", "cosignerKey", "receiptKey"], 'a request without "id"');
-  const told = id === undefined ? null : { id, ...publicKeyTexts(publicKeys(body)) };
-  return { changed: await takeKeys(told, isDecided) };
+  const keys = id === undefined ? null : { id, ...publicKeyTexts(publicKeys(body)) };
+  return { changed: await takeKeys(keys, isDecided) };
 }
 
 function publicKeys(body: Texts<keyof PublicKeys<string>>): PublicKeys<Uint8Array> {

@@ -138,7 +138,7 @@ export class StoreTrees {
         );
       if (of === null && !this.held.has(name)) this.held.set(name, tree);
       yield scanLine({ first, last });
-      const levels = yield* told(digestLevelsOf(pinned.rows, { from, to }, seed), pinned);
+      const levels = yield* reported(digestLevelsOf(pinned.rows, { from, to }, seed), pinned);
       if (this.trees.has(name))
         throw new EngineError("USAGE", `the tree name ${name} is already in use`);
       const open = Object.assign(tree, { levels });
@@ -233,7 +233,7 @@ function* storedBelow(
 }
 
 /** Runs a scan, one step per turn of the event loop, with occasional progress lines. */
-async function* told<T>(
+async function* reported<T>(
   steps: Generator<number, T>,
   { stepped }: Pinned,
 ): AsyncGenerator<Uint8Array, T> {

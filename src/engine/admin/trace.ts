@@ -45,9 +45,9 @@ export async function answerTrace(request: HttpRequest, tracer: Tracer): Promise
   };
 }
 
-async function* lines(told: AsyncIterable<object>): AsyncGenerator<Uint8Array> {
+async function* lines(events: AsyncIterable<object>): AsyncGenerator<Uint8Array> {
   try {
-    for await (const line of told) yield jsonLine(line);
+    for await (const line of events) yield jsonLine(line);
   } catch (error) {
     if (!(error instanceof EngineError)) throw error;
     yield errorLine(error);

@@ -157,7 +157,7 @@ class Member {
     if (part !== PAXOS) this.stepPart(SYNC, own, snap, out);
     // A peer that is catching up through Paxos keeps its draining transfer alive.
     if (event.kind === "request" && event.body.kind === "paxos.recent-req")
-      this.tell({ kind: "sync.recent-asked", peer: event.from }, event, snap, out);
+      this.notify({ kind: "sync.recent-asked", peer: event.from }, event, snap, out);
     // If more requests follow at once, the last of them passes on the changes.
     if (event.kind !== "request" || event.more !== true) this.carry(event, snap, out);
     return inOrder(out);
@@ -184,7 +184,7 @@ class Member {
     state.storeBytes = this.options.views.stat().liveBytes;
   }
 
-  private tell(
+  private notify(
     body: SyncCall,
     { timeMs, monotonicMs }: MemberEvent,
     snap: Snapshot,
@@ -246,7 +246,7 @@ class Member {
     if (!isSame(now, this.told) || replica.state.applied !== this.toldApplied) {
       this.told = now;
       this.toldApplied = replica.state.applied;
-      this.tell({ kind: "sync.facts" }, event, snap, out);
+      this.notify({ kind: "sync.facts" }, event, snap, out);
     }
     replica.hold(heldFrom(sync, event.monotonicMs));
   }

@@ -13,7 +13,7 @@ import { HOLD_MS } from "../node/daemon/backup-routes.ts";
 import { askNode } from "../node/http/ask-node.ts";
 import { random } from "../node/os/random.ts";
 import type { Asked } from "../operations/admin-calls.ts";
-import { MAYBE_DONE, told } from "../operations/ask-in-turn.ts";
+import { MAYBE_DONE, reported } from "../operations/ask-in-turn.ts";
 
 const RENEW_MS = HOLD_MS / 6;
 /** The timeout of a short request. A running node answers within milliseconds. */
@@ -51,7 +51,7 @@ export class Source implements AsyncDisposable {
   static async open({ cluster, timeoutMs, note }: SourceOptions): Promise<Source> {
     const source = new Source(await wholeCluster(cluster), timeoutMs);
     const failed = await source.hold();
-    if (source.usable.length === 0) throw told(failed, source.cluster.name);
+    if (source.usable.length === 0) throw reported(failed, source.cluster.name);
     for (const { message } of failed) note(`going on without a node: ${message}`);
     source.timer = setInterval(() => void source.hold(), RENEW_MS).unref();
     return source;
@@ -71,7 +71,7 @@ export class Source implements AsyncDisposable {
       }
       untilMs = Math.min(untilMs, performance.now() + this.timeoutMs);
       if (this.usable.length > 0 && failed.length < this.cluster.nodes.length) continue;
-      if (performance.now() >= untilMs) throw told(failed.slice(-1), this.cluster.name);
+      if (performance.now() >= untilMs) throw reported(failed.slice(-1), this.cluster.name);
       await Bun.sleep(AGAIN_MS);
       if (this.usable.length === 0) failed.push(...(await this.hold()));
     }

@@ -220,7 +220,7 @@ class Source {
       }
       result.state = "absent";
       await this.begin();
-      await this.tell("its state is left out", error.code, isOlder ? OLDER : error.message);
+      await this.notify("its state is left out", error.code, isOlder ? OLDER : error.message);
     }
   }
 
@@ -235,7 +235,7 @@ class Source {
     result.problems = [];
     await this.write({ kind: "node", id: result.id, wasRunning, events });
     if (wasRunning && distrust !== null)
-      await this.tell("its report and its events are left out", distrust.code, distrust.message);
+      await this.notify("its report and its events are left out", distrust.code, distrust.message);
   }
 
   private async copy(part: CapturePart): Promise<void> {
@@ -245,7 +245,8 @@ class Source {
         if (content.kind === "end") return;
         if (content.kind === "settings")
           this.merge = (parseSettings(content.json) as ImageSettings).merge;
-        if (content.kind === "problem") await this.tell(content.what, content.code, content.detail);
+        if (content.kind === "problem")
+          await this.notify(content.what, content.code, content.detail);
         else await this.write(content);
       }
     throw new EngineError(
@@ -273,7 +274,7 @@ class Source {
   }
 
   /** Reports a problem. The detail is shown to the user, but not stored in the capture. */
-  private tell(what: string, code: string, detail: string): Promise<void> {
+  private notify(what: string, code: string, detail: string): Promise<void> {
     this.result.problems.push(`${what} (${detail || code})`);
     return this.write({ kind: "problem", what, code, detail: "" });
   }

@@ -56,9 +56,14 @@ async function searchOnce({ nodes, isPartial }: ClientCluster, askMs: number): P
   let skewed: Gateway | null = null;
   for (const each of nodes) {
     try {
-      const { url, timeMs, node: told, ...access } = await askNode(each, "GET /s3/access", askMs);
+      const {
+        url,
+        timeMs,
+        node: reported,
+        ...access
+      } = await askNode(each, "GET /s3/access", askMs);
       if (url === null) throw await whyNotServing(each, askMs);
-      const callee = isPartial === true ? told : undefined;
+      const callee = isPartial === true ? reported : undefined;
       const gateway: Gateway = {
         ...access,
         url: callee ? await wayTo(each, callee, "s3", url) : url,

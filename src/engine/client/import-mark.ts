@@ -21,15 +21,15 @@ export function markImport(
     timeoutMs,
     tryNext: MAYBE_DONE,
     async ask(node, leftMs) {
-      const said = await askNode(node, "POST /unfinished/import", leftMs, { body }).catch(
+      const reply = await askNode(node, "POST /unfinished/import", leftMs, { body }).catch(
         asFailure,
       );
-      if (!(said instanceof EngineError)) return said.wasUnfinished;
+      if (!(reply instanceof EngineError)) return reply.wasUnfinished;
       // An earlier release refuses an application's token for a route that it does not know.
-      if (!(said instanceof OlderRelease) && said.code !== "NOT_ALLOWED") throw said;
+      if (!(reply instanceof OlderRelease) && reply.code !== "NOT_ALLOWED") throw reply;
       const wereAllAsked = unable.has(node.id) || unable.add(node.id).size === cluster.nodes.length;
       if (wereAllAsked && !body.hasEnded) return null;
-      throw new EngineError("UNAVAILABLE", said.message);
+      throw new EngineError("UNAVAILABLE", reply.message);
     },
   });
 }

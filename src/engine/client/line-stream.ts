@@ -43,8 +43,8 @@ export async function* streamLines<R extends Route>(
     const pieces = streamNode(node, route, timeoutMs, request, { signal, silenceMs });
     for await (const line of linesOf(node, pieces)) {
       const value = parseObject(line);
-      const told = toldError(value);
-      if (told !== null) throw told;
+      const reported = toldError(value);
+      if (reported !== null) throw reported;
       const fault = value === null ? "it is not a JSON object" : faultIn(spec.line ?? {}, value);
       if (fault !== null)
         throw new EngineError(

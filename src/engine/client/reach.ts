@@ -51,9 +51,9 @@ export async function usableUrl(
   inner: string,
 ): Promise<string | null> {
   const outer = inner.replace(/(?<=\/\/)(?:\[.*?\]|[^:/]*)/, new URL(teller.admin).hostname);
-  const told = isWildcard(URL.parse(inner)?.hostname ?? "") ? outer : inner;
-  if (fingerprint === undefined) return told;
-  const probes = [...new Set([told, outer])].map(async (url) => {
+  const advertised = isWildcard(URL.parse(inner)?.hostname ?? "") ? outer : inner;
+  if (fingerprint === undefined) return advertised;
+  const probes = [...new Set([advertised, outer])].map(async (url) => {
     const found = await fingerprintAt(url, USABLE_MS);
     return found !== null && clusterPartOf(found) === clusterPartOf(fingerprint) ? url : null;
   });

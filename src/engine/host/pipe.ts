@@ -54,7 +54,7 @@ export class Pipe<Far extends Functions> {
   }
 
   /** Calls a function at the other end without waiting for a reply. The function must not fail. */
-  tell<Name extends keyof Far & string>(name: Name, ...args: Parameters<Far[Name]>): void {
+  notify<Name extends keyof Far & string>(name: Name, ...args: Parameters<Far[Name]>): void {
     if (this.end === null) this.post(["call", 0, name, args]);
   }
 

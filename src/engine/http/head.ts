@@ -74,9 +74,9 @@ export function parseHead(
   const minor = line[line.length - 1] === "0" ? 0 : 1;
   const method = line.slice(0, line.indexOf(" "));
   const target = line.slice(method.length + 1, -" HTTP/1.1".length);
-  const said = end < 0 ? "" : text.slice(end);
+  const lines = end < 0 ? "" : text.slice(end);
   const fields =
-    said === before?.text && minor === before.minor ? before : parseFields(said, minor, rules);
+    lines === before?.text && minor === before.minor ? before : parseFields(lines, minor, rules);
   return typeof fields === "number"
     ? fields
     : { method, target: target[0] === "/" ? target : target.replace(ORIGIN, "/"), fields };

@@ -103,7 +103,7 @@ function coversKeys(grants: readonly Span[], view: View, id: bigint): boolean {
   return grants.length > 0;
 }
 
-function said(draft: Draft, lease: Lease | null, leftSeconds = lease?.ttlSeconds ?? 0) {
+function reply(draft: Draft, lease: Lease | null, leftSeconds = lease?.ttlSeconds ?? 0) {
   const { revision } = draft.state;
   const ttlSeconds = lease?.ttlSeconds ?? 0;
   return { kind: "lease", revision, ttlSeconds, leftSeconds, keys: [] } as const;
@@ -132,7 +132,7 @@ export function grant(
   draft.put(rowKeys.lease(id), leaseRow.encode(lease));
   draft.state = { ...state, leaseCount: state.leaseCount + 1 };
   restart(draft, id, lease);
-  return said(draft, lease);
+  return reply(draft, lease);
 }
 
 export function renew(draft: Draft, ids: readonly bigint[], caller: string): KvResult {
@@ -149,7 +149,7 @@ export function renew(draft: Draft, ids: readonly bigint[], caller: string): KvR
 export function timeToLive(draft: Draft, id: bigint, wantsKeys: boolean, caller: string): KvResult {
   // As in etcd, any caller may read a lease's remaining TTL.
   const lease = liveLease(draft, id, wantsKeys ? caller : "", "read");
-  if (lease === null) return said(draft, null);
+  if (lease === null) return reply(draft, null);
   const deadlineMs = deadlineOf(clockOf(draft).deadlines, id) ?? restart(draft, id, lease);
   const keys: Uint8Array[] = [];
   const meter = new Meter(TOUCHED_COUNT_MAX, LISTED_BYTES_MAX);
@@ -159,7 +159,7 @@ export function timeToLive(draft: Draft, id: bigint, wantsKeys: boolean, caller:
     keys.push(key);
   }
   const leftSeconds = Math.max(0, Math.floor((deadlineMs - draft.term.monotonicMs) / 1_000));
-  return { ...said(draft, lease, leftSeconds), keys };
+  return { ...reply(draft, lease, leftSeconds), keys };
 }
 
 export function revoke(draft: Draft, id: bigint, caller: string): KvResult {

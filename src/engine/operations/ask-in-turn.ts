@@ -84,23 +84,23 @@ export function* tryInTurn<Node extends AdminNode, T>(
     const isHopeless =
       failed.every(({ code }) => code === "TLS_UNTRUSTED") ||
       (!isAdmitted && failed.some(({ code }) => code === "NOT_ALLOWED"));
-    if (isHopeless || leftMs() < AGAIN_MS + ROUND_MS_MIN) throw told(failed, name);
+    if (isHopeless || leftMs() < AGAIN_MS + ROUND_MS_MIN) throw reported(failed, name);
     yield* sleep(deps, AGAIN_MS, "again");
   }
 }
 
 /** Probes a node. Returns null if it responds and knows the token, even if it is not ready. */
 function* givesSign(deps: AdminDeps, node: AdminNode, withinMs: number): Task<EngineError | null> {
-  const said = yield* attempt(deps.admin(node, "GET /health", withinMs));
+  const reply = yield* attempt(deps.admin(node, "GET /health", withinMs));
   const silent = ["UNAVAILABLE", "TIMEOUT", "TLS_UNTRUSTED", "NOT_ALLOWED"];
-  return said instanceof EngineError && silent.includes(said.code) ? said : null;
+  return reply instanceof EngineError && silent.includes(reply.code) ? reply : null;
 }
 
 /**
  * Prefers the error of a node that responded, which says more than a failed connection. Otherwise
  * lists all the errors.
  */
-export function told(failed: readonly EngineError[], name: string): EngineError {
+export function reported(failed: readonly EngineError[], name: string): EngineError {
   const knows = failed.findLast(({ code }) => code !== "UNAVAILABLE" && code !== "TIMEOUT");
   const last = failed.at(-1);
   if (knows !== undefined || last === undefined)

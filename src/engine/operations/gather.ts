@@ -141,11 +141,15 @@ function* fromAny<T>(
 /** A node's S3 counts, or null if one is missing, as when it has just stopped being ready. */
 function* s3CountsOf({ source, release }: Ready): Task<S3Counts | null> {
   const before = { auditBacklog: 0, auditWaitsSinceMs: null, isGcHeld: false };
-  const told = { ...(release < 3 && before), ...(yield* source.read("GET /s3/status")) };
-  const { buckets, uploads, underReplicated, auditBacklog, auditWaitsSinceMs, isGcHeld } = told;
+  const s3Status = { ...(release < 3 && before), ...(yield* source.read("GET /s3/status")) };
+  const { buckets, uploads, underReplicated, auditBacklog, auditWaitsSinceMs, isGcHeld } = s3Status;
   const counts = { buckets, uploads, underReplicated, auditBacklog, auditWaitsSinceMs, isGcHeld };
   if (Object.values(counts).includes(undefined)) return null;
-  return { ...counts, confined: told.confined ?? null, audited: told.audited ?? null } as S3Counts;
+  return {
+    ...counts,
+    confined: s3Status.confined ?? null,
+    audited: s3Status.audited ?? null,
+  } as S3Counts;
 }
 
 function* surveyNode(clock: WallClock, source: Source): Task<Surveyed> {

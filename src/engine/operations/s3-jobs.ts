@@ -24,7 +24,7 @@ export function runJob<Name extends JobName>(
 ): Task<Ran<JobReport<Name>>[]> {
   const { cluster, timeoutMs } = deps;
   function* run(node: AdminNode): Task<JobReport<Name>> {
-    const tell = occasionally(deps);
+    const showProgress = occasionally(deps);
     let state = yield* deps.admin(node, "POST /s3/job", timeoutMs, { body });
     for (; state.name === body.name; state = yield* deps.admin(node, "GET /s3/job", timeoutMs)) {
       const report = mustFit(
@@ -34,7 +34,7 @@ export function runJob<Name extends JobName>(
         state.report,
       ) as JobReport<Name>;
       if (state.isDone) return report;
-      tell(() => `${node.id}: ${progress(report)}`);
+      showProgress(() => `${node.id}: ${progress(report)}`);
       yield* sleep(deps, POLL_MS, "job");
     }
     throw new EngineError("LOG_BUSY", `${node.id} has begun another job`);

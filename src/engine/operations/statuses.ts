@@ -20,10 +20,10 @@ export function* statusesOf(
   timeoutMs: number,
 ): Task<StatusAnswer[]> {
   function* answerOf(node: AdminNode): Task<StatusAnswer> {
-    const said = yield* attempt(deps.admin(node, "GET /status", timeoutMs));
-    return said instanceof EngineError
-      ? { node, value: null, error: said }
-      : { node, value: said, error: null };
+    const reply = yield* attempt(deps.admin(node, "GET /status", timeoutMs));
+    return reply instanceof EngineError
+      ? { node, value: null, error: reply }
+      : { node, value: reply, error: null };
   }
   return withNames(yield* together(nodes.map(answerOf)));
 }

@@ -125,12 +125,18 @@ function sendLease(ctx: StepContext, leading: Leading, to: NodeId): number {
   const { state, monotonicMs } = ctx;
   const { leaseMs } = state.config.timing;
   const { ballot } = leading;
-  const told = {
+  const announcement = {
     ...chosenFor(ctx, leading, to),
     first: state.first,
     commitP99Us: commitP99Us(leading, monotonicMs),
   };
-  return send(ctx, to, { kind: "paxos.lease", ...scopeOf(state), ballot, leaseMs, ...told });
+  return send(ctx, to, {
+    kind: "paxos.lease",
+    ...scopeOf(state),
+    ballot,
+    leaseMs,
+    ...announcement,
+  });
 }
 
 /**

@@ -59,6 +59,7 @@ import {
   BYSTANDER_TIMER,
   beginBehind,
   choose,
+  notify,
   onAccept,
   onBeginAnswered,
   onBeginRefused,
@@ -67,7 +68,6 @@ import {
   onTrim,
   pump,
   TELL_TIMER,
-  tell,
 } from "./proposer.ts";
 import { isSettled, leaseHolds, leasesHold, othersOf } from "./queries.ts";
 import { load, loadVotes } from "./records.ts";
@@ -161,7 +161,7 @@ function goOn(ctx: StepContext): void {
     forward(ctx, state.leader);
   pumpReads(ctx);
   moveAhead(ctx, from);
-  tell(ctx);
+  notify(ctx);
   if (state.handover !== null) advanceHandover(ctx, state.handover);
   apply(ctx);
 }

@@ -558,7 +558,7 @@ function isChosen({ state }: StepContext, leading: Leading, entry: Entry): boole
  * Sends COMMIT to followers, unless a BEGIN or LEASE has carried it: at once if a follower's client is
  * waiting, otherwise after a short timer.
  */
-export function tell(ctx: StepContext): void {
+export function notify(ctx: StepContext): void {
   const { state } = ctx;
   const { leading } = state;
   if (leading === null) return;

@@ -47,8 +47,8 @@ function roomOf({ roomBytes, unappliedBytes, accepted }: PaxosState): number {
 export const firstOrRoom = (state: PaxosState): number =>
   state.roomBytes < TOLD_BYTES ? ROOM_TOLD_FROM + Math.max(0, roomOf(state)) : state.first;
 
-export function hearRoom({ rooms }: PaxosState, member: number, told: number): void {
-  if (told >= ROOM_TOLD_FROM) rooms.set(member, told - ROOM_TOLD_FROM);
+export function hearRoom({ rooms }: PaxosState, member: number, reportedBytes: number): void {
+  if (reportedBytes >= ROOM_TOLD_FROM) rooms.set(member, reportedBytes - ROOM_TOLD_FROM);
   else rooms.delete(member);
 }
 

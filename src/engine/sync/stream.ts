@@ -313,7 +313,7 @@ export function onVerifyScan(ctx: StepContext, transfer: Transfer): void {
       : children.flatMap(({ end, digest: below }) =>
           end === null ? [] : [{ end, digest: below }],
         );
-  const said = {
+  const fields = {
     kind: "sync.verify",
     ...scopeOf(ctx),
     transfer: transfer.id,
@@ -321,7 +321,7 @@ export function onVerifyScan(ctx: StepContext, transfer: Transfer): void {
     root: digest,
     top,
   } as const;
-  for (const id of transfer.asks.splice(0)) answer(ctx, id, said);
+  for (const id of transfer.asks.splice(0)) answer(ctx, id, fields);
 }
 
 /** Closes a transfer that its requester has abandoned or replaced. */

@@ -188,11 +188,11 @@ export function takeDigests(walk: Walk, { level, groups }: AnswerOf<"sync.range-
 
 function childrenOf(
   parent: FarNode,
-  said: AnswerOf<"sync.range-digests">["groups"][number]["nodes"],
+  remoteNodes: AnswerOf<"sync.range-digests">["groups"][number]["nodes"],
 ): FarNode[] {
   let { after } = parent;
   const children: FarNode[] = [];
-  for (const { end, digest } of said) {
+  for (const { end, digest } of remoteNodes) {
     if (after !== null && compareBytes(end, after) <= 0)
       throw wrong("the children of a node do not ascend");
     children.push({ level: parent.level - 1, after, end: end.slice(), digest });

@@ -28,15 +28,15 @@ export function* commandOwner(
   for (;;) {
     const map = node.maps().find((each) => each.name === name) ?? (yield* findMap(node, name));
     node.wake(map);
-    const said = yield* askOwner(
+    const reply = yield* askOwner(
       node,
       map,
       command,
       Math.max(QUICK_MS, untilMs - host.monotonicMs()),
     );
-    if (typeof said !== "string") return said;
+    if (typeof reply !== "string") return reply;
     if (host.monotonicMs() + QUICK_MS >= untilMs)
-      throw new EngineError("VOLUME_SUSPENDED", `${name}: ${said}`);
+      throw new EngineError("VOLUME_SUSPENDED", `${name}: ${reply}`);
     yield* sleep(host, RETRY_MS, "command");
     yield* until((done) => node.refresh(done));
   }
@@ -77,11 +77,11 @@ export function* askOwner(
   const call = { kind: "volume.command", volume: map.id, json: JSON.stringify(command) } as const;
   const reply = yield* calls.reply(map.owner as NodeId, call, timeoutMs);
   if (reply.kind !== "volume.result") return noOwnerReason(map, reasonOf(reply));
-  const said = JSON.parse(reply.json) as { value?: object; code?: string; message?: string }; // made by a member
-  if (said.code === "VOLUME_SUSPENDED") return said.message ?? "";
-  if (said.value === undefined)
-    throw new EngineError(errorCodeOf(said.code ?? ""), said.message ?? "");
-  return said.value;
+  const response = JSON.parse(reply.json) as { value?: object; code?: string; message?: string }; // made by a member
+  if (response.code === "VOLUME_SUSPENDED") return response.message ?? "";
+  if (response.value === undefined)
+    throw new EngineError(errorCodeOf(response.code ?? ""), response.message ?? "");
+  return response.value;
 }
 
 export const noOwnerReason = (map: VolumeMap, why: string): string =>

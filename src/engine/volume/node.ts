@@ -120,7 +120,7 @@ export class VolumeNode {
     return state === undefined ? NO_STAMP : { epoch: state.epoch, seq: state.window.newest };
   }
 
-  tell(to: NodeId, message: VolumeMessage): void {
+  notify(to: NodeId, message: VolumeMessage): void {
     if (to === this.host.self) this.receive(to, message);
     else this.host.send(to, message);
   }
@@ -357,7 +357,7 @@ export class VolumeNode {
     const gateway = this.gateways.get(volume);
     if (gateway !== undefined) gateway.uplink.receive(from, message);
     else if (message.kind === "volume.opened")
-      this.tell(from, { kind: "volume.closed", volume, stream, isByOwner: false });
+      this.notify(from, { kind: "volume.closed", volume, stream, isByOwner: false });
   }
 
   private toOwner(from: NodeId, message: GatewayMessage): void {
@@ -365,7 +365,7 @@ export class VolumeNode {
     const owner = this.owners.get(volume);
     if (owner !== undefined) owner.gateways.receive(from, message);
     else if ("number" in message)
-      this.tell(from, { kind: "volume.closed", volume, stream: message.stream, isByOwner: true });
+      this.notify(from, { kind: "volume.closed", volume, stream: message.stream, isByOwner: true });
   }
 
   private toMirror(from: NodeId, message: MirrorMessage): void {

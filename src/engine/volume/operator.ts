@@ -162,11 +162,11 @@ function* namesInUse(node: VolumeNode, map: VolumeMap): Task<string[]> {
   let isHeld = yield* hasAttachments(node, map.id);
   for (; isHeld && node.host.monotonicMs() < untilMs; isHeld = yield* hasAttachments(node, map.id))
     yield* sleep(node.host, RETRY_MS, "command");
-  const said = isHeld
+  const reply = isHeld
     ? null
     : yield* askOwner(node, map, { kind: "status", countsDirty: false }, QUICK_MS);
   // The newest client may not be recorded yet.
-  isHeld ||= typeof said === "object" && (said as VolumeStatus).clients.length > 0;
+  isHeld ||= typeof reply === "object" && (reply as VolumeStatus).clients.length > 0;
   return [...(isHeld ? [map.name] : []), ...(node.maps()[0]?.id === map.id ? [""] : [])];
 }
 
@@ -204,12 +204,12 @@ export function* editVolume(
       if (presence === "old")
         checkUpgraded(node, new Map([[map.owner, presence]]), `a change of ${name}`);
       const leftMs = Math.max(QUICK_MS, untilMs - host.monotonicMs());
-      const said =
+      const reply =
         presence === "down"
           ? "its owner does not answer"
           : yield* askOwner(node, map, { kind: "edit", edit }, leftMs);
-      if (typeof said !== "string") return said as VolumeStatus;
-      why = said;
+      if (typeof reply !== "string") return reply as VolumeStatus;
+      why = reply;
     }
     if (host.monotonicMs() + QUICK_MS >= untilMs)
       throw new EngineError("VOLUME_SUSPENDED", `${name}: ${why}`);
@@ -252,9 +252,9 @@ export function* listVolumes(node: VolumeNode): Task<VolumeStatus[]> {
     return unused.map((map) => unusedStatus(map, node.host.limits, facts));
   }
   function* statusOf(map: VolumeMap): Task<VolumeStatus[]> {
-    const said = yield* askOwner(node, map, { kind: "status", countsDirty: false }, QUICK_MS);
+    const reply = yield* askOwner(node, map, { kind: "status", countsDirty: false }, QUICK_MS);
     return [
-      typeof said === "string" ? mapStatus(map, node.host.limits, said) : (said as VolumeStatus),
+      typeof reply === "string" ? mapStatus(map, node.host.limits, reply) : (reply as VolumeStatus),
     ];
   }
   const maps = node.maps();
@@ -273,9 +273,9 @@ export function* volumeStatus(
   for (;;) {
     const map = yield* findMap(node, name);
     node.wake(map);
-    const said = yield* askOwner(node, map, { kind: "status", countsDirty: true }, QUICK_MS);
+    const reply = yield* askOwner(node, map, { kind: "status", countsDirty: true }, QUICK_MS);
     const status =
-      typeof said === "string" ? mapStatus(map, host.limits, said) : (said as VolumeStatus);
+      typeof reply === "string" ? mapStatus(map, host.limits, reply) : (reply as VolumeStatus);
     if (status.state !== "suspended" || host.monotonicMs() >= untilMs) return status;
     yield* sleep(host, RETRY_MS, "status");
   }

@@ -32,10 +32,10 @@ type Probed = {
   readonly mayUpgrade: boolean;
 };
 
-export const probeReply = ({ call }: Message<"volume.command">, said: Probed): VolumeMessage => ({
+export const probeReply = ({ call }: Message<"volume.command">, reply: Probed): VolumeMessage => ({
   kind: "volume.result",
   call,
-  json: JSON.stringify({ ...said, level: LEVEL }),
+  json: JSON.stringify({ ...reply, level: LEVEL }),
 });
 
 export class Releases {
@@ -76,8 +76,8 @@ export class Releases {
   /** Whether a member that is down can read what came after release 0.2.0. */
   wasCurrent(node: string): boolean {
     if (this.hasHeardOfUpgrade) return true;
-    const said = this.lastSaid.get(node);
-    return said === undefined ? this.host.wasFinalized() : said === "current";
+    const reply = this.lastSaid.get(node);
+    return reply === undefined ? this.host.wasFinalized() : reply === "current";
   }
 
   /** Whether the node is known to take a link from each lane. If that is not known yet, it is asked. */
@@ -113,11 +113,11 @@ export class Releases {
     if (reply.kind === "volume.result") {
       this.known.set(node, "current");
       this.lastSaid.set(node, "current");
-      const said = JSON.parse(reply.json) as Probed & { level?: number }; // made by a member
-      this.levels.set(node, said.level ?? 0);
-      this.freeBytes.set(node, said.freeBytes);
-      this.hasHeardOfUpgrade ||= said.mayUpgrade;
-      return said.isStopping ? "stopping" : "current";
+      const response = JSON.parse(reply.json) as Probed & { level?: number }; // made by a member
+      this.levels.set(node, response.level ?? 0);
+      this.freeBytes.set(node, response.freeBytes);
+      this.hasHeardOfUpgrade ||= response.mayUpgrade;
+      return response.isStopping ? "stopping" : "current";
     }
     if (!isOld) return "down";
     this.known.set(node, "old");

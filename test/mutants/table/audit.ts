@@ -110,14 +110,14 @@ export const auditMutants: readonly Mutant[] = [
     "true",
   ]),
   reported("marker-date-believed", "dated by the voters", ["timeMs !== previousMs", "true"]),
-  reported("witness-not-heard", "whether the audit is stale", ["(told ?? 0) <= size", "true"]),
+  reported("witness-not-heard", "whether the audit is stale", ["(reported ?? 0) <= size", "true"]),
   {
     name: "audit.witness-root-not-compared",
     test: ["s3/audit/acts", "a rollback passes only"],
     edits: [["equalBytes(root, checkpoint.root)", "true"]],
   },
   reported("outdated-witness-checkpoint-counts", "forged or outdated", [
-    "checkpoint.size < (told.size ?? 0)",
+    "checkpoint.size < (reported.size ?? 0)",
     "false",
   ]),
   reported("proxy-404-is-loss", "404 is no loss", ["Boolean(error.answer.s3Code)", "true"]),

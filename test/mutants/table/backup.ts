@@ -34,7 +34,7 @@ export const backupMutants: readonly Mutant[] = [
   {
     name: "backup.down-member-counts-as-upgraded",
     test: ["volume/releases", "a member that is down"],
-    edits: [['said === "current"', "true"]],
+    edits: [['reply === "current"', "true"]],
   },
   {
     name: "backup.has-history",

@@ -68,7 +68,7 @@ export const laneMutants: readonly Mutant[] = [
   {
     name: "lanes.damage-unreported",
     test: [READS, "is reported to the main thread"],
-    edits: [['main.tell("damaged", message)', "undefined"]],
+    edits: [['main.notify("damaged", message)', "undefined"]],
   },
   {
     name: "lanes.reads-starve-compaction",

@@ -58,9 +58,9 @@ type Asked = Pick<Context, "note"> & {
   };
 };
 
-export async function trustOf({ options, note: tell }: Asked): Promise<Trust> {
+export async function trustOf({ options, note: notify }: Asked): Promise<Trust> {
   const given = options.vkey === undefined ? null : logKey(options.vkey);
-  const policy = await readPolicy(options.policy, tell);
+  const policy = await readPolicy(options.policy, notify);
   if (given === null && policy === undefined)
     throw new EngineError("USAGE", "pass the log's key with --vkey, or a --policy that lists it");
   if (options["max-age"] !== undefined && !policy?.quorum)

@@ -24,10 +24,10 @@ async function run(tool: string, ...words: string[]): Promise<string | null> {
   const path = Bun.which(tool, { PATH: TOOL_PATH });
   if (path === null) return `${tool} is not installed`;
   const child = Bun.spawn([path, ...words], { stdin: "ignore", stdout: "ignore", stderr: "pipe" });
-  const [said, status] = await Promise.all([new Response(child.stderr).text(), child.exited]);
+  const [stderr, status] = await Promise.all([new Response(child.stderr).text(), child.exited]);
   return status === 0
     ? null
-    : said.trim().replaceAll("\n", "; ") || `${tool} exited with ${status}`;
+    : stderr.trim().replaceAll("\n", "; ") || `${tool} exited with ${status}`;
 }
 
 /** Prepares this machine for NBD devices. Throws VOLUME_DEVICE, naming what it lacks. */

@@ -51,9 +51,10 @@ export function askWitnesses(options: Asking, head: Evidence): Promise<Testimony
   const body = addCheckpointBody(size, new Uint8Array(0), head.note);
   const offer = async (url: string): Promise<{ size: number; objects: boolean }> => {
     const reply = await post({ url, oldSize: size, size, body });
-    const told = reply.status === 409 ? sizeIn(lenientText(reply.body)) : null;
-    const objects = reply.status === 422 || told === size;
-    if (reply.status === 200 || objects || told !== null) return { size: told ?? size, objects };
+    const reported = reply.status === 409 ? sizeIn(lenientText(reply.body)) : null;
+    const objects = reply.status === 422 || reported === size;
+    if (reply.status === 200 || objects || reported !== null)
+      return { size: reported ?? size, objects };
     throw refusalIn(reply);
   };
   const fetchCheckpoint = async (url: string): Promise<Checkpoint> => {
@@ -69,24 +70,25 @@ export function askWitnesses(options: Asking, head: Evidence): Promise<Testimony
       throw error;
     });
   const hear = async (url: string): Promise<Omit<Testimony, "name" | "vkey">> => {
-    const said = await attempt(() => offer(url));
-    const told =
-      said instanceof EngineError
-        ? { size: null, objects: false, problem: said.message }
-        : { ...said, problem: null };
-    const isSilent = said instanceof Refused && said.answer.status === 0;
-    if (isSilent || told.objects || told.size === 0) return { ...told, checkpoint: null };
-    if (told.size === size) return { ...told, checkpoint: head };
+    const reply = await attempt(() => offer(url));
+    const reported =
+      reply instanceof EngineError
+        ? { size: null, objects: false, problem: reply.message }
+        : { ...reply, problem: null };
+    const isSilent = reply instanceof Refused && reply.answer.status === 0;
+    if (isSilent || reported.objects || reported.size === 0)
+      return { ...reported, checkpoint: null };
+    if (reported.size === size) return { ...reported, checkpoint: head };
     const checkpoint = await attempt(() => fetchCheckpoint(url));
     if (checkpoint instanceof EngineError)
-      return { ...told, checkpoint: null, problem: told.problem ?? checkpoint.message };
-    if (checkpoint.size < (told.size ?? 0))
+      return { ...reported, checkpoint: null, problem: reported.problem ?? checkpoint.message };
+    if (checkpoint.size < (reported.size ?? 0))
       return {
-        ...told,
+        ...reported,
         checkpoint,
         problem: `it gave an older checkpoint, of ${checkpoint.size} entries`,
       };
-    return { ...told, checkpoint, size: checkpoint.size, problem: null };
+    return { ...reported, checkpoint, size: checkpoint.size, problem: null };
   };
   return Promise.all(
     trust.witnesses.map(async ({ name, url, vkey }) => ({
@@ -129,11 +131,11 @@ export async function compareRoots(
 
 /** Returns an error if a witness knows more than this checkpoint, and otherwise null. */
 export function doubtFrom(reports: readonly WitnessReport[], size: number): EngineError | null {
-  for (const { name, size: told, objects } of reports) {
-    if (!objects && (told ?? 0) <= size) continue;
+  for (const { name, size: reported, objects } of reports) {
+    if (!objects && (reported ?? 0) <= size) continue;
     const says = objects
-      ? `another history of ${told} entries`
-      : `${told} entries, and the checkpoint has ${size}`;
+      ? `another history of ${reported} entries`
+      : `${reported} entries, and the checkpoint has ${size}`;
     return new EngineError("LOG_BEHIND", `the witness ${name} says that it has cosigned ${says}`);
   }
   return null;

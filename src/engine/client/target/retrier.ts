@@ -75,7 +75,7 @@ export class Retrier {
         const effort = `${counted(tries, "try", "tries")} in ${Math.round(spentMs / 1_000)} s`;
         throw new EngineError(error.code, `${error.message} (${effort})`, { cause: error });
       }
-      this.tell(error, leftMs);
+      this.notify(error, leftMs);
       const usualMs = Math.min(WAIT_MS_MAX, FIRST_WAIT_MS * 2 ** (tries - 1));
       const jitterMs = (Math.random() * usualMs) / 2;
       await clock.pause(Math.min(leftMs, Math.max(setback.waitMs, usualMs / 2) + jitterMs), signal);
@@ -84,7 +84,7 @@ export class Retrier {
     }
   }
 
-  private tell({ message }: EngineError, leftMs: number): void {
+  private notify({ message }: EngineError, leftMs: number): void {
     const nowMs = this.clock.nowMs();
     if (nowMs - this.notedMs < NOTE_EVERY_MS) return;
     this.notedMs = nowMs;

@@ -175,10 +175,10 @@ export function pageBehind(store: AppliedStore, watch: Watch, first = 0): Told {
   const { changes, upTo, more } = store.read((snap) =>
     changesAfter(snap, watch, (rows, version) => linesOf(rows, version, watch.prefix, shared)),
   );
-  const told = { ...watch, upTo, more, pieces: piecesOf(changes, upTo) };
+  const notice = { ...watch, upTo, more, pieces: piecesOf(changes, upTo) };
   // An empty page is not cached: the next read may find more.
-  if (upTo > watch.after) shared.pages = [told, ...shared.pages.slice(0, LATELY_MAX - 1)];
-  return told;
+  if (upTo > watch.after) shared.pages = [notice, ...shared.pages.slice(0, LATELY_MAX - 1)];
+  return notice;
 }
 
 /** The lines of a version; includes at least those that match the prefix. */

@@ -87,11 +87,11 @@ export function observe(api: Api, credentials: Credentials, outlet: Outlet): Api
   let isBegun = false;
   const follow = async (request: Message): Promise<void> => {
     const queue = queueOf(request);
-    for (let next = 0, told = 0; !closed.signal.aborted; ) {
+    for (let next = 0, reported = 0; !closed.signal.aborted; ) {
       const { header, revision, kv } = await firstIn(request, next, delegate);
-      if (kv !== undefined && (next > 0 || numberOf(kv["mod_revision"]) !== told))
+      if (kv !== undefined && (next > 0 || numberOf(kv["mod_revision"]) !== reported))
         outlet.send({ header, kv });
-      told = numberOf(kv?.["mod_revision"]);
+      reported = numberOf(kv?.["mod_revision"]);
       while (outlet.isFull() && !closed.signal.aborted)
         await new Promise<void>((resolve) => {
           wake = resolve;

@@ -51,14 +51,14 @@ export function verdictOf(answer: WitnessAnswer, checkpoint: string, vkey: Vkey)
   return { kind: "failed", why: refusal(status, quoted(text)) };
 }
 
-function refusal(status: number, said: string): string {
-  if (status === 0) return said;
+function refusal(status: number, reply: string): string {
+  if (status === 0) return reply;
   if (status === 200) return "its answer has no valid cosignature by the policy's key";
   if (status >= 300 && status < 400)
-    return `HTTP ${status}: redirects are not followed${said === "" ? "" : `; this one is to ${said}`}`;
+    return `HTTP ${status}: redirects are not followed${reply === "" ? "" : `; this one is to ${reply}`}`;
   const hint =
     status === 403 || status === 404 ? "check the URL, and that it knows this log's key: " : "";
-  return `${hint}HTTP ${status} ${said}`.trimEnd();
+  return `${hint}HTTP ${status} ${reply}`.trimEnd();
 }
 
 /** The start of the first line, in printable ASCII. */

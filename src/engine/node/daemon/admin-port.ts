@@ -336,8 +336,8 @@ function operatorOf(parts: AdminParts, replica: Replica, disk: Disk, ask: AskRep
   return {
     ask,
     force: () => mustBeClearable(disk, () => parts.isClosing).then(() => replica.force()),
-    takeKeys: async (told, isDecided) => {
-      const changed = await parts.members.takeKeys(told, isDecided);
+    takeKeys: async (reported, isDecided) => {
+      const changed = await parts.members.takeKeys(reported, isDecided);
       return changed;
     },
     checkAdded: (member) => config.checkAdded(member),

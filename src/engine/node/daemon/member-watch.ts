@@ -51,9 +51,9 @@ export class MemberWatch {
   }
 
   /** Like `LiveConfig.takeKeys`. `isDecided` says whether the keys come from a decision or from an operator. */
-  async takeKeys(told: MemberKeys | null, isDecided: boolean): Promise<readonly NodeId[]> {
-    const changed = await this.relink(this.parts.config.takeKeys(told));
-    if (told !== null) this.decided?.told(told.id, isDecided);
+  async takeKeys(keys: MemberKeys | null, isDecided: boolean): Promise<readonly NodeId[]> {
+    const changed = await this.relink(this.parts.config.takeKeys(keys));
+    if (keys !== null) this.decided?.told(keys.id, isDecided);
     return changed;
   }
 

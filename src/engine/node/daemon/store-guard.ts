@@ -97,8 +97,8 @@ export class StoreGuard {
     const { node, events } = this.parts;
     const why = "after a failed write or a damaged row";
     let rows = 0;
-    const tell = (): void => events.note(`checking every row ${why}: ${rows} so far`);
-    const timer = setInterval(tell, PROGRESS_EVERY_MS);
+    const showProgress = (): void => events.note(`checking every row ${why}: ${rows} so far`);
+    const timer = setInterval(showProgress, PROGRESS_EVERY_MS);
     try {
       const checked = await recheck(node.dir, disk, (count) => {
         rows = count;

@@ -192,14 +192,16 @@ export function adminAnswerIn<R extends AdminRoute>(
 /** The error that a reply stands for. A proxy sends 502 to 504 when it has lost its node. */
 export function refusalIn(node: AdminNode, mayHaveActed: boolean, reply: Reply): EngineError {
   const { status, headers, body } = reply;
-  const told = toldError(parseObject(body));
-  if (told === null)
+  const reported = toldError(parseObject(body));
+  if (reported === null)
     return status >= 502 && status <= 504
       ? brokenOff(node, mayHaveActed, `HTTP ${status}`)
       : new EngineError("FAILED", `${where(node)}: HTTP ${status}`);
-  return headers.has(UNKNOWN_HEADER) || OLD_REFUSAL.test(told.message)
-    ? new OlderRelease(told.code, `${node.id} runs an older release; upgrade it`, { cause: told })
-    : told;
+  return headers.has(UNKNOWN_HEADER) || OLD_REFUSAL.test(reported.message)
+    ? new OlderRelease(reported.code, `${node.id} runs an older release; upgrade it`, {
+        cause: reported,
+      })
+    : reported;
 }
 
 /** The error for a connection that was refused or has broken. */

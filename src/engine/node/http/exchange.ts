@@ -165,12 +165,12 @@ export class Exchange implements HttpRequest {
     this.gone?.abort();
   }
 
-  private stopReading(tell: (reading: NonNullable<Exchange["reading"]>) => void): void {
+  private stopReading(notify: (reading: NonNullable<Exchange["reading"]>) => void): void {
     const { reading } = this;
     if (reading === null) return;
     this.reading = null;
     this.connection.expect(this.host.limits.answerMs);
-    tell(reading);
+    notify(reading);
   }
 }
 

@@ -130,9 +130,9 @@ async function exchange(
       if (response.headers.has(JOIN_HEADER)) continue;
       const fields = parseObject(unseal(key, `answer ${nonce}`, bytes) ?? new Uint8Array(0));
       if (fields !== null) return { fields };
-      const said = toldError(parseObject(bytes))?.message ?? `HTTP ${response.status}`;
-      if (response.status >= 500) return unheard("silent", `at ${url} says: ${said}`);
-      const why = response.status === 403 ? "it runs an earlier release" : said;
+      const reason = toldError(parseObject(bytes))?.message ?? `HTTP ${response.status}`;
+      if (response.status >= 500) return unheard("silent", `at ${url} says: ${reason}`);
+      const why = response.status === 403 ? "it runs an earlier release" : reason;
       return unheard("refused", `at ${url} admits no nodes: ${why}`);
     }
     return unheard("refused", `at ${url} has another secret`);

@@ -45,9 +45,10 @@ export function signFirstHead(parts: Parts): () => Promise<void> {
         env: mergeEnvironment(),
         signal,
       });
-      const [said] = (await child.stderr.text()).split("\n");
+      const [firstError] = (await child.stderr.text()).split("\n");
       if ((await child.exited) === 0) return events.info("first checkpoint signed", {});
-      if (!signal.aborted) events.warn("first checkpoint not signed yet", { reason: said ?? "" });
+      if (!signal.aborted)
+        events.warn("first checkpoint not signed yet", { reason: firstError ?? "" });
       await pause(RETRY_MS, signal);
     }
   };

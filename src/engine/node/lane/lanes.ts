@@ -65,7 +65,7 @@ export class Lane {
   /** Stops the worker. Resolves when its thread has ended, so that nothing uses the node's files any more. */
   close(): Promise<void> {
     this.isClosing = true;
-    this.pipe.tell("close");
+    this.pipe.notify("close");
     return this.ended.promise;
   }
 }
@@ -83,7 +83,7 @@ export class Lanes {
     this.hooks = hooks;
     hooks.dataDisks.listen(() => {
       for (const { pipe, number } of this.running.values())
-        pipe.tell("setDisks", this.disksOf(number));
+        pipe.notify("setDisks", this.disksOf(number));
     });
   }
 
@@ -103,7 +103,7 @@ export class Lanes {
   /** Notifies all workers that members have changed in the config. */
   relink(changed: readonly NodeId[]): void {
     for (const { pipe } of this.running.values())
-      pipe.tell("setMembers", this.node.members, changed);
+      pipe.notify("setMembers", this.node.members, changed);
   }
 
   async close(): Promise<void> {

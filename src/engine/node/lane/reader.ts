@@ -64,7 +64,7 @@ export function serveReads(main: Pipe<ReadsOfMain>, turnMs = TURN_MS): void {
       invariant(read !== undefined, `a lane knows the read ${name}`);
       return stepped(id, () => {
         const stored = new BorrowedSnapshot(location, ({ message }) =>
-          main.tell("damaged", message),
+          main.notify("damaged", message),
         );
         open.set(id, { stored, steps: read.run(frozenState(stored, unapplied), request as never) });
       });

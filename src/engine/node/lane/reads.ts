@@ -94,7 +94,7 @@ export class LaneReads {
           yield* step.parts.length === 0 ? [undefined] : step.parts;
           isWanted = true;
         } finally {
-          if (!isWanted) pipe.tell("drop", id);
+          if (!isWanted) pipe.notify("drop", id);
         }
       }
     } finally {

@@ -29,11 +29,11 @@ let allowed = allowedOf(config.members);
 const hosting: LaneHostOptions & { config: LaneConfig } = {
   config,
   disks: new LaneDisks(start.duty, start.disks, (...failure) =>
-    main.tell("diskFailed", ...failure),
+    main.notify("diskFailed", ...failure),
   ),
   request: (_, body, timeoutMs) => promised(main.call("ask", body, timeoutMs)),
-  mark: (name, text) => main.tell("mark", name, text),
-  halt: ({ code, message }) => main.tell("halt", code, message),
+  mark: (name, text) => main.notify("mark", name, text),
+  halt: ({ code, message }) => main.notify("halt", code, message),
 };
 const volumes = ofVolumes && new ofVolumes.VolumeLane(channel.pipe("volumes"), hosting);
 const s3 = ofChunks && new ofChunks.S3Lane(channel, hosting, start.number);

@@ -27,7 +27,7 @@ type Child = Bun.Subprocess<"pipe", "pipe", "pipe">;
 type Started = {
   readonly child: Child;
   readonly output: AsyncIterator<string>;
-  readonly said: Promise<string>;
+  readonly lastError: Promise<string>;
 };
 
 /** A reusable process for one merge step. It starts on demand, and again after it has died, hung or idled out. */
@@ -87,7 +87,7 @@ function start(words: readonly string[]): Started {
     stderr: "pipe",
     env: mergeEnvironment(),
   });
-  return { child, output: lines(child.stdout), said: lastLine(child.stderr) };
+  return { child, output: lines(child.stdout), lastError: lastLine(child.stderr) };
 }
 
 async function stop(child: Child): Promise<void> {
@@ -99,7 +99,10 @@ async function stop(child: Child): Promise<void> {
   clearTimeout(killer);
 }
 
-async function nextOutcome({ child, output, said }: Started, hungMs: number): Promise<Outcome> {
+async function nextOutcome(
+  { child, output, lastError }: Started,
+  hungMs: number,
+): Promise<Outcome> {
   let hung = "";
   const killer = setTimeout(() => {
     hung = `gave no result in ${hungMs} ms and was killed`;
@@ -112,7 +115,7 @@ async function nextOutcome({ child, output, said }: Started, hungMs: number): Pr
     }
     await child.exited;
     const status = `ended with status ${child.exitCode ?? child.signalCode}`;
-    return { trouble: hung || (await said) || status };
+    return { trouble: hung || (await lastError) || status };
   } finally {
     clearTimeout(killer);
   }

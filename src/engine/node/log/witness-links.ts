@@ -121,9 +121,9 @@ export class WitnessLinks {
       return answered(status, isRedirect ? utf8(headers.get("location") ?? "") : text);
     } catch (cause) {
       const why = cause instanceof EngineError ? cause.message : fetchReason(cause);
-      const said = answered(0, utf8(request.signal.aborted ? NO_ANSWER : why));
+      const reply = answered(0, utf8(request.signal.aborted ? NO_ANSWER : why));
       request.abort(); // ends an answer that is too long
-      return said;
+      return reply;
     } finally {
       clearTimeout(timer);
       this.inFlight.delete(request);

@@ -90,12 +90,12 @@ export class ReplicaTrace implements Tracer {
     const timeMs = event.timeMs;
     const before = phasesOf(core);
     if (event.kind === "request") this.remember(event.id, event.from);
-    this.tell(timeMs, eventLine(event));
+    this.notify(timeMs, eventLine(event));
     const effects = step();
     for (const [part, to] of changed(before, phasesOf(core)))
-      this.tell(timeMs, { what: "state", part, from: before.get(part) ?? "-", to });
+      this.notify(timeMs, { what: "state", part, from: before.get(part) ?? "-", to });
     for (const effect of effects)
-      this.tell(timeMs, effect.kind === "answer" ? this.answerLine(effect) : effectLine(effect));
+      this.notify(timeMs, effect.kind === "answer" ? this.answerLine(effect) : effectLine(effect));
     return effects;
   }
 
@@ -117,7 +117,7 @@ export class ReplicaTrace implements Tracer {
     };
   }
 
-  private tell(timeMs: number, line: Line | null): void {
+  private notify(timeMs: number, line: Line | null): void {
     if (line === null) return;
     for (const follower of this.followers) {
       if (!wanted(line, follower.filter)) continue;

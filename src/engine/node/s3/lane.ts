@@ -162,8 +162,8 @@ export class S3Lane {
     const id = ++this.lastRequest;
     const head: PackedRequestHead = [method, target, address, tlsVersion, [...headers], isConsole];
     this.open.set(id, open);
-    request.onGone = () => this.open.has(id) && this.main.tell("gone", id);
-    this.main.tell("request", id, JSON.stringify(head), request.peekArrived());
+    request.onGone = () => this.open.has(id) && this.main.notify("gone", id);
+    this.main.notify("request", id, JSON.stringify(head), request.peekArrived());
     return open.response.promise;
   }
 
@@ -177,7 +177,7 @@ export class S3Lane {
     const end = this.path.transfers.begin();
     const close = (): void => {
       end();
-      this.main.tell("ended", id);
+      this.main.notify("ended", id);
     };
     try {
       const read = openSpans(this.path, plan);
@@ -206,7 +206,7 @@ export class S3Lane {
   }
 
   private failed(error: unknown): void {
-    if (error instanceof EngineError) this.main.tell("failed", error.message, false);
-    else this.main.tell("failed", String(error instanceof Error ? error.stack : error), true);
+    if (error instanceof EngineError) this.main.notify("failed", error.message, false);
+    else this.main.notify("failed", String(error instanceof Error ? error.stack : error), true);
   }
 }

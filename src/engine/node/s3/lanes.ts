@@ -81,7 +81,7 @@ export class S3Lanes implements LaneJobs {
   /** Closes the chunk stores. No block is acknowledged afterwards. */
   closeChunks(): void {
     this.mayStartMore = false;
-    for (const { pipe } of this.joined) pipe.tell("closeChunks");
+    for (const { pipe } of this.joined) pipe.notify("closeChunks");
   }
 
   /** Closes all client connections. Requests in progress get `graceMs` to finish. */
@@ -180,7 +180,7 @@ class JoinedLane {
     const traffic = new Float64Array(new SharedArrayBuffer(2 * Float64Array.BYTES_PER_ELEMENT));
     const pipe = this.lane.channel.pipe<ChunksOfLane>("chunks");
     pipe.serve(main);
-    this.pipe.tell("openChunks", traffic);
+    this.pipe.notify("openChunks", traffic);
     return { pipe, traffic };
   }
 
@@ -201,7 +201,7 @@ class JoinedLane {
         isSecure: tlsVersion !== null,
         tlsVersion,
         isGone: () => open.isGone,
-        sendAhead: (head, text) => pipe.tell("sendAhead", id, head, text),
+        sendAhead: (head, text) => pipe.notify("sendAhead", id, head, text),
         read: async (offset) =>
           arrived === null
             ? resultOf(await promised(pipe.call("read", id, offset)))
@@ -219,6 +219,6 @@ class JoinedLane {
     invariant(response !== null, "a request that has a lane gets its response");
     if (response.download !== undefined) return;
     this.open.delete(id);
-    pipe.tell("respond", id, textOf(response), response.body);
+    pipe.notify("respond", id, textOf(response), response.body);
   }
 }

@@ -53,7 +53,7 @@ export const mustRecheck = (dir: string): boolean => existsSync(join(dir, MARK_F
 export async function recheck(
   dir: string,
   disk: Pick<Disk, "snapshot">,
-  tell: (rows: number) => void,
+  showProgress: (rows: number) => void,
 ): Promise<number | null> {
   if (!mustRecheck(dir)) return null;
   let rows = 0;
@@ -61,7 +61,7 @@ export async function recheck(
     for (let from: Uint8Array | null = Uint8Array.of(0); from !== null; await Bun.sleep(0)) {
       const page = readPage(disk, db, from, PAGE);
       rows += page.count;
-      tell(rows);
+      showProgress(rows);
       from = page.next;
     }
   rmSync(join(dir, MARK_FILE), { force: true });

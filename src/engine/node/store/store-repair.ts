@@ -28,11 +28,11 @@ export const damagedFile = (dir: string): string => join(dir, "store", "damaged.
 export async function storeFault(
   dir: string,
   reach: Reach,
-  tell: (pages: number) => void = () => {},
+  showProgress: (pages: number) => void = () => {},
 ): Promise<EngineError | null> {
   try {
     for (const pages of auditInSteps(storeFile(dir), DATABASES, reach)) {
-      tell(pages);
+      showProgress(pages);
       await Bun.sleep(0);
     }
     return null;

@@ -166,28 +166,28 @@ export class ClusterProcesses {
     });
     this.children.add(child);
     void child.exited.then(() => this.children.delete(child));
-    const { ready: starting, said } = listenTo(child, (line) => {
+    const { ready: starting, reported } = listenTo(child, (line) => {
       const shown = nodeLine(this.options.log, node.id, line);
       if (shown !== null) this.options.note(shown);
     });
     const ready = await starting;
     if (ready === null) {
       await endChild(child);
-      throw startFailure(node, await said, child);
+      throw startFailure(node, await reported, child);
     }
     this.running.set(node.id, ready);
-    this.watchers.push(this.watch(node, child, said, delayMs));
+    this.watchers.push(this.watch(node, child, reported, delayMs));
   }
 
   private async watch(
     node: ClusterNode,
     child: Child,
-    said: Promise<NodeError | null>,
+    reported: Promise<NodeError | null>,
     delayMs: number,
   ): Promise<void> {
     const startedMs = performance.now();
     await child.exited;
-    const last = await said;
+    const last = await reported;
     this.running.delete(node.id);
     this.ends.set(node.id, startFailure(node, last, child));
     if (this.isStopping) return;
@@ -289,11 +289,11 @@ async function missingOf(url: string, token: string | null): Promise<string | nu
  */
 export function readyDeadline(): (missing: string) => number {
   let untilMs = performance.now() + READY_MS;
-  const said = new Set<string>();
+  const reported = new Set<string>();
   return (missing) => {
     const copy = copyIn(missing);
-    if (copy !== null && !said.has(copy)) {
-      said.add(copy);
+    if (copy !== null && !reported.has(copy)) {
+      reported.add(copy);
       untilMs = performance.now() + READY_MS;
     }
     return untilMs;
@@ -351,13 +351,13 @@ async function endChild(child: Child): Promise<void> {
 type NodeError = { readonly code: string; readonly message: string };
 
 /**
- * `ready` is the node's ready line; null if it exited or was silent for too long. `said` is the error that
+ * `ready` is the node's ready line; null if it exited or was silent for too long. `reported` is the error that
  * it printed as JSON, once its output has ended. The lines of its stderr are forwarded.
  */
 export function listenTo(
   { stdout, stderr }: Pick<Child, "stdout" | "stderr">,
   note: (line: string) => void,
-): { readonly ready: Promise<ReadyLine | null>; readonly said: Promise<NodeError | null> } {
+): { readonly ready: Promise<ReadyLine | null>; readonly reported: Promise<NodeError | null> } {
   const { promise: ready, resolve } = Promise.withResolvers<ReadyLine | null>();
   const silence = new Silence(READY_MS, () => resolve(null));
   const forward = async (): Promise<void> => {
@@ -367,8 +367,8 @@ export function listenTo(
     }
   };
   const ended = readStdout(stdout, resolve).finally(() => resolve(null));
-  const said = Promise.all([ended, forward()]).then(([error]) => error);
-  return { ready: ready.finally(() => silence.end()), said };
+  const reported = Promise.all([ended, forward()]).then(([error]) => error);
+  return { ready: ready.finally(() => silence.end()), reported };
 }
 
 /** Reads a node's ready line and final error from its stdout. Only the first call of `found` counts. */
@@ -397,10 +397,10 @@ function parseLine(line: string): { readonly event?: string; readonly error?: No
 const isFault = (signal: unknown): boolean => signal === "SIGSEGV" || signal === "SIGBUS";
 
 /** Rethrows the node's error as ours, so that a code such as NODE_RUNNING keeps its exit status. */
-function startFailure(node: ClusterNode, said: NodeError | null, child: Child): EngineError {
+function startFailure(node: ClusterNode, reported: NodeError | null, child: Child): EngineError {
   const how = `node ${node.id} did not start (${child.exitCode ?? child.signalCode})`;
-  if (said !== null && isErrorCode(said.code))
-    return new EngineError(said.code, `${how}: ${said.message}`);
+  if (reported !== null && isErrorCode(reported.code))
+    return new EngineError(reported.code, `${how}: ${reported.message}`);
   const why = isFault(child.signalCode)
     ? `a damaged page in its store can cause this; try cairn store check ${node.dir}`
     : `${errorTable.FAILED.description}; see ${node.dir}`;

@@ -154,17 +154,17 @@ class OpenVolumes {
       dial: (to, hooks) => openStream(addressOf(to), first, hooks),
       receive: (from, message) => this.host.isOver || this.node.receive(from, message),
       lost: (peer) => {
-        if (lane.count > 1) main.tell("lost", peer);
+        if (lane.count > 1) main.notify("lost", peer);
         this.node.lost(peer);
       },
       delegates: (to, message) => {
         if (lane.number === 0 || releases?.takesLaneLinks(to) === true) return false;
-        main.tell("send", to, message);
+        main.notify("send", to, message);
         return true;
       },
       takesBeats: (peer) => this.node.releases.of(peer) === "current",
     });
-    const pass: NodeVolumeHost["pass"] = (...words) => main.tell("pass", ...words);
+    const pass: NodeVolumeHost["pass"] = (...words) => main.notify("pass", ...words);
     this.host = new NodeVolumeHost({ ...options, halt }, this.links, { counter, lane, pass });
     this.node = new VolumeNode(this.host);
     releases = this.node.releases;

@@ -150,14 +150,14 @@ export class Volumes {
 
   setLayout(layout: MemberLayout): void {
     this.layout = layout;
-    for (const { pipe } of this.opened.values()) pipe.tell("setLayout", layout);
+    for (const { pipe } of this.opened.values()) pipe.notify("setLayout", layout);
   }
 
   /** Tells the lanes once the store says that the cluster was finalized. */
   followFinalized(formatOf: () => number): void {
     if (this.isFinalized || formatOf() === 0) return;
     this.isFinalized = true;
-    for (const { pipe } of this.opened.values()) pipe.tell("setFinalized");
+    for (const { pipe } of this.opened.values()) pipe.notify("setFinalized");
   }
 
   async handOver(): Promise<void> {
@@ -168,7 +168,7 @@ export class Volumes {
     this.isClosing = true;
     // A lane that has failed has nothing to stop.
     await this.askAll((pipe) => orLate(pipe.call("stop"), STOP_MS).catch(() => {}));
-    for (const { pipe } of this.opened.values()) pipe.tell("end");
+    for (const { pipe } of this.opened.values()) pipe.notify("end");
     this.port?.stop();
     this.endMapWatch();
   }
@@ -192,16 +192,16 @@ export class Volumes {
       isLeft: (hold, taker) => this.isLeft(hold, taker),
       pass: (number, from, message) => {
         for (const each of number === null ? others() : [this.at(number)])
-          each?.pipe.tell("takePassed", from, message);
+          each?.pipe.notify("takePassed", from, message);
       },
-      send: (to, message) => this.first.pipe.tell("send", to, message),
+      send: (to, message) => this.first.pipe.notify("send", to, message),
       lost(peer) {
-        for (const { pipe } of others()) pipe.tell("lost", peer);
+        for (const { pipe } of others()) pipe.notify("lost", peer);
       },
     });
-    opened.pipe.tell("open", this.mapCounter, lane.number, this.tallies);
-    if (this.layout !== null) opened.pipe.tell("setLayout", this.layout);
-    if (this.isFinalized) opened.pipe.tell("setFinalized");
+    opened.pipe.notify("open", this.mapCounter, lane.number, this.tallies);
+    if (this.layout !== null) opened.pipe.notify("setLayout", this.layout);
+    if (this.isFinalized) opened.pipe.notify("setFinalized");
     this.opened.set(lane.number, opened);
     return opened;
   }
@@ -223,7 +223,7 @@ export class Volumes {
   private watchMaps(): void {
     const counter = this.readMapCounter();
     if (counter !== this.mapCounter)
-      for (const { pipe } of this.opened.values()) pipe.tell("setMapCounter", counter);
+      for (const { pipe } of this.opened.values()) pipe.notify("setMapCounter", counter);
     this.mapCounter = counter;
   }
 

@@ -200,21 +200,21 @@ export class DiskSet {
 
   /** Notifies the workers of changes, and completes once they are saved in `disks.json`. */
   private review(): Future<void> {
-    const { told } = this;
+    const { told: reported } = this;
     if (this.isStopped) return this.saving;
     for (const disk of this.disks) this.log(disk);
     this.forget();
     const [chunks = "", volumes = ""] = DATA_FOLDERS.map((each) =>
       JSON.stringify(this.inUse(each)),
     );
-    const isFirst = told.chunks === "";
-    const hasChanged = chunks !== told.chunks || volumes !== told.volumes;
-    if (!isFirst && chunks !== told.chunks) this.chunkChanges++;
-    Object.assign(told, { chunks, volumes });
+    const isFirst = reported.chunks === "";
+    const hasChanged = chunks !== reported.chunks || volumes !== reported.volumes;
+    if (!isFirst && chunks !== reported.chunks) this.chunkChanges++;
+    Object.assign(reported, { chunks, volumes });
     if (hasChanged) for (const changed of this.listeners) changed();
     const known = this.disks.flatMap((disk) => disk.record ?? []);
-    if (JSON.stringify(known) === told.known) return this.saving;
-    told.known = JSON.stringify(known);
+    if (JSON.stringify(known) === reported.known) return this.saving;
+    reported.known = JSON.stringify(known);
     this.saving = spawn(this.saveAfter(this.saving, known));
     return this.saving;
   }

@@ -34,7 +34,9 @@ export type NewcomerDeps<Said extends Report, Welcome> = FirstStartDeps & {
 };
 
 const reachIn = (round: Round): Round<Reach> =>
-  new Map([...round].map(([name, said]) => [name, "detail" in said ? said.kind : "answers"]));
+  new Map(
+    [...round].map(([name, reasons]) => [name, "detail" in reasons ? reasons.kind : "answers"]),
+  );
 
 export class Newcomer<Said extends Report, Welcome> {
   readonly founder: Founder;
@@ -111,8 +113,10 @@ export class Newcomer<Said extends Report, Welcome> {
   private *objection(round: Round, callers: readonly string[] | null): Task<Waiting | null> {
     const { name, birth } = this.founder.report();
     // A node need not reach itself, as before its own name resolves.
-    const isFounder = ([id, said]: [string, Report]): boolean =>
-      said.kind === "empty" ? id !== name || said.birth === birth : id === name && "detail" in said;
+    const isFounder = ([id, reasons]: [string, Report]): boolean =>
+      reasons.kind === "empty"
+        ? id !== name || reasons.birth === birth
+        : id === name && "detail" in reasons;
     if (this.mayFound || ![...round].every(isFounder)) return null;
     const signs = { callers, markedDisk: yield* findMarkedDisk(this.deps) };
     const objection = objectionTo(signs, "add that member to --peers, or stop it");
@@ -139,7 +143,11 @@ export class Newcomer<Said extends Report, Welcome> {
     const [first] = refusals;
     if (first !== undefined && refusals.every(({ code }) => FINAL_CODES.includes(code)))
       throw first;
-    const said = [...new Set(refusals.map(({ message }) => message))].join("; ");
-    return { kind: "wait", reason: `the members have not admitted it: ${said}`, isMistake: false };
+    const reasons = [...new Set(refusals.map(({ message }) => message))].join("; ");
+    return {
+      kind: "wait",
+      reason: `the members have not admitted it: ${reasons}`,
+      isMistake: false,
+    };
   }
 }

@@ -131,16 +131,16 @@ export class PreparedStart {
       yield* deps.setLife("reborn");
       deps.mark("founding.reborn", `takes the new birth ${deps.birth().toHex()}`);
     }
-    const said: string[] = [];
+    const reasons: string[] = [];
     for (const member of members) {
       const answer = yield* this.renewThrough(member);
       if (answer.kind === "cluster.is") {
         deps.mark("founding.admitted", `is admitted by ${member}`);
         return null;
       }
-      said.push(`${member}: ${answer.kind === "refused" ? answer.text : answer.kind}`);
+      reasons.push(`${member}: ${answer.kind === "refused" ? answer.text : answer.kind}`);
     }
-    const why = said.length === 0 ? "none of them is reached" : said.join("; ");
+    const why = reasons.length === 0 ? "none of them is reached" : reasons.join("; ");
     return {
       kind: "wait",
       reason: `a majority of the other members must admit this disk: ${why}`,

@@ -70,13 +70,13 @@ type Missing = () => Task<string | null>;
 
 function* until(deps: Waiter, missing: Missing): Task {
   const { timeoutMs } = deps;
-  const tell = occasionally(deps);
+  const showProgress = occasionally(deps);
   let [untilMs, last] = [0, ""];
   for (let what = yield* missing(); what !== null; what = yield* missing()) {
     if (what !== last) [untilMs, last] = [deps.monotonicMs() + timeoutMs, what];
     if (deps.monotonicMs() >= untilMs)
       throw new EngineError("TIMEOUT", `no progress for ${timeoutMs} ms: ${what}`);
-    tell(() => `waiting: ${last}`);
+    showProgress(() => `waiting: ${last}`);
     yield* sleep(deps, POLL_MS, "roles");
   }
 }

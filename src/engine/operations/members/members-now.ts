@@ -10,7 +10,7 @@ import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import type { Task } from "../../host/task.ts";
 import type { Member } from "../../paxos/cluster-map.ts";
-import { MAYBE_DONE, told } from "../ask-in-turn.ts";
+import { MAYBE_DONE, reported } from "../ask-in-turn.ts";
 import type { CommandDeps } from "../deps.ts";
 import { attempt } from "../tasks.ts";
 
@@ -33,7 +33,7 @@ export function* membersNow(deps: Omit<CommandDeps, "terminal">): Task<readonly 
         ...(map.nonVoters ?? []).map((each) => ({ ...each, votes: false as const })),
       ];
   }
-  const cause = told(failed, name);
+  const cause = reported(failed, name);
   if (!MAYBE_DONE.includes(cause.code)) throw cause;
   throw new EngineError(
     cause.code,

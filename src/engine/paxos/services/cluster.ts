@@ -92,7 +92,7 @@ export const clusterService: Service = {
     if (body.kind === "cluster.reserve") return reserve(body, map, view);
     return forget(body.id, map, view);
   },
-  read: (_, view) => said(mapOf(view)),
+  read: (_, view) => mapAnswer(mapOf(view)),
   nameOf: behind("cluster/"),
 };
 
@@ -159,7 +159,7 @@ function mapOf(view: View): ClusterMap {
   return decodeMap(found.value);
 }
 
-const said = ({ version, members }: ClusterMap): Answer => ({
+const mapAnswer = ({ version, members }: ClusterMap): Answer => ({
   kind: "cluster.is",
   version,
   members,
@@ -181,7 +181,7 @@ function reserve({ id, run }: RequestOf<"cluster.reserve">, map: ClusterMap, vie
   if (member === null) return { ops: [], outcome: notMember(id, map) };
   const held = reservationIn(view, map);
   if (held !== null) return { ops: [], outcome: refused("NODE_CHANGED", `${held.id} is reserved`) };
-  return { ops: [putReservation(view, member, run)], outcome: said(map) };
+  return { ops: [putReservation(view, member, run)], outcome: mapAnswer(map) };
 }
 
 function place(
@@ -207,13 +207,13 @@ function place(
     places = [...places.filter((each) => each.id !== id), next];
   }
   const next = { ...map, version, places };
-  return { ops: [putMap(next), raiseFormat(view, ZONES_FORMAT)], outcome: said(next) };
+  return { ops: [putMap(next), raiseFormat(view, ZONES_FORMAT)], outcome: mapAnswer(next) };
 }
 
 /** The second step of a removal. It does nothing if the name was invited again since the first. */
 function forget(id: string, map: ClusterMap, view: View): Effected {
   const isBack = anyMemberOf(map, id) !== null || view.get(replicatedKeys.invitation(id)) !== null;
-  return { ops: isBack ? [] : [putAddress(id, null)], outcome: said(map) };
+  return { ops: isBack ? [] : [putAddress(id, null)], outcome: mapAnswer(map) };
 }
 
 function invite(body: Invite, map: ClusterMap, view: View, version: number): Effected {
@@ -273,7 +273,7 @@ function amend(
   const unused = others.find(({ id }) => anyMemberOf(map, id) === null);
   const kept = others.filter((each) => others.length < SETTINGS_COUNT_MAX || each !== unused);
   const next = { ...map, version, settings: [...kept, settings] };
-  return { ops: [putMap(next), raiseFormat(view, SETTINGS_FORMAT)], outcome: said(next) };
+  return { ops: [putMap(next), raiseFormat(view, SETTINGS_FORMAT)], outcome: mapAnswer(next) };
 }
 
 /** The nodes that may still become members. */
@@ -293,7 +293,7 @@ const MEMBERS_CHANGED = refused("NOT_READY", "the members have just changed");
 /** Finalizes an upgrade. The new format locks out earlier releases, whatever the other services have written. */
 function finalize(readers: readonly string[], map: ClusterMap, view: View): Effected {
   if (!areAll(readers, map, view)) return { ops: [], outcome: MEMBERS_CHANGED };
-  return { ops: [PUT_FINALIZED, raiseFormat(view, RELEASE_FORMAT)], outcome: said(map) };
+  return { ops: [PUT_FINALIZED, raiseFormat(view, RELEASE_FORMAT)], outcome: mapAnswer(map) };
 }
 
 /**
@@ -400,26 +400,26 @@ function change(body: Change, map: ClusterMap, view: View, version: number): Eff
   if (what === "cancel") {
     const row = view.get(key);
     const isMeant = row !== null && equalBytes(invitationRow.decode(row.value).birth, birth);
-    return { ops: isMeant ? [{ op: "del", key }] : [], outcome: said(map) };
+    return { ops: isMeant ? [{ op: "del", key }] : [], outcome: mapAnswer(map) };
   }
   // Removing a node that has not joined yet cancels its invitation.
   if (what === "remove" && anyMemberOf(map, id) === null && view.get(key) !== null)
-    return { ops: [{ op: "del", key }], outcome: said(map) };
+    return { ops: [{ op: "del", key }], outcome: mapAnswer(map) };
   const next = changed(body, map, version);
   if ("kind" in next) return { ops: [], outcome: next };
   if (what === "add")
     return {
       ops: [{ op: "put", key, value: invitationRow.encode({ rank, birth }) }],
-      outcome: said(map),
+      outcome: mapAnswer(map),
     };
-  if (what !== "join") return { ops: [putMap(next)], outcome: said(next) };
+  if (what !== "join") return { ops: [putMap(next)], outcome: mapAnswer(next) };
   const found = view.get(key);
   if (found === null || !equalBytes(invitationRow.decode(found.value).birth, birth))
     return {
       ops: [],
       outcome: refused("NOT_ALLOWED", `${id} was not added with disk ID ${birth.toHex()}`),
     };
-  return { ops: [putMap(next), { op: "del", key }], outcome: said(next) };
+  return { ops: [putMap(next), { op: "del", key }], outcome: mapAnswer(next) };
 }
 
 function changed(

@@ -66,16 +66,20 @@ export function parseBuckets(text: string): PresetBucket[] {
 }
 
 /** Creates the configured key and buckets. Throws an EngineError if work remains, and may then be run again. */
-export function* applyPresets(admin: S3Admin, { key, buckets, server }: Presets, tell: Tell): Task {
+export function* applyPresets(
+  admin: S3Admin,
+  { key, buckets, server }: Presets,
+  notify: Tell,
+): Task {
   yield* catchUp(admin.table.deps);
   if (key !== null && server !== undefined) {
-    yield* applyFolders(admin, server.folders, tell);
-    yield* applyRootUser(admin, key, tell);
+    yield* applyFolders(admin, server.folders, notify);
+    yield* applyRootUser(admin, key, notify);
   } else if (key !== null) {
-    yield* applyKey(admin, key, tell);
+    yield* applyKey(admin, key, notify);
     yield* nameKey(admin, key.accessKey);
   }
-  for (const bucket of buckets) yield* applyBucket(admin, bucket, tell);
+  for (const bucket of buckets) yield* applyBucket(admin, bucket, notify);
 }
 
 function* commit(admin: S3Admin, command: S3Command): Task {
@@ -84,7 +88,7 @@ function* commit(admin: S3Admin, command: S3Command): Task {
 }
 
 /** Creates or updates the configured key. It keeps any grants that an operator has set since. */
-function* applyKey(admin: S3Admin, key: Credentials & { name?: string }, tell: Tell): Task {
+function* applyKey(admin: S3Admin, key: Credentials & { name?: string }, notify: Tell): Task {
   const { table, keyring, view } = admin;
   const { accessKey, secretKey } = key;
   const rowKey = rowKeys.accessKey(accessKey);
@@ -92,13 +96,13 @@ function* applyKey(admin: S3Admin, key: Credentials & { name?: string }, tell: T
   const hasSecret = (): boolean =>
     table.deps.read((rows) => keyring.find(rows, accessKey))?.secretKey === secretKey;
   if (row?.isRevoked === true)
-    return tell("warn", "the key of the settings was revoked: choose another access key", {
+    return notify("warn", "the key of the settings was revoked: choose another access key", {
       accessKey,
     });
   if (row === null) {
     if (hasSecret()) return; // It is the root key.
     yield* createKey(admin, { ...key, grants: [ALL_RIGHTS] });
-    return tell("info", "access key created", { accessKey });
+    return notify("info", "access key created", { accessKey });
   }
   if (!keyring.isUnreadable(accessKey, row) && hasSecret()) return;
   // An older node would go on accepting the secret that it has read.
@@ -107,24 +111,24 @@ function* applyKey(admin: S3Admin, key: Credentials & { name?: string }, tell: T
   yield* commit(admin, { kind: "reseal", items });
   yield* catchUp(table.deps);
   if (!hasSecret()) throw new EngineError("S3_CONFLICT", `${accessKey} has just changed`);
-  tell("warn", "access key has the new secret of the settings", { accessKey });
+  notify("warn", "access key has the new secret of the settings", { accessKey });
 }
 
 /**
  * Creates a bucket per folder at the first start. That start lasts until its key exists, so a crash
  * loses no bucket.
  */
-function* applyFolders(admin: S3Admin, folders: readonly string[], tell: Tell): Task {
+function* applyFolders(admin: S3Admin, folders: readonly string[], notify: Tell): Task {
   const isFirstStart = (yield* listKeys(admin)).keys.every(({ isRoot }) => isRoot);
   for (const name of folders)
-    if (isFirstStart) yield* applyBucket(admin, { name, traits: [] }, tell);
+    if (isFirstStart) yield* applyBucket(admin, { name, traits: [] }, notify);
     else if (admin.table.deps.read((rows) => bucketIn(rows, name)) === null)
-      tell("warn", "only a first start makes a bucket of a folder", { folder: name });
+      notify("warn", "only a first start makes a bucket of a folder", { folder: name });
 }
 
 /** Sets the root user. A former one gets an unknown secret, since a revoked key could never be used again. */
-function* applyRootUser(admin: S3Admin, root: Credentials, tell: Tell): Task {
-  yield* applyKey(admin, { ...root, name: PRESET_KEY_NAME }, tell);
+function* applyRootUser(admin: S3Admin, root: Credentials, notify: Tell): Task {
+  yield* applyKey(admin, { ...root, name: PRESET_KEY_NAME }, notify);
   for (const { accessKey, name, isRevoked, isRoot } of (yield* listKeys(admin)).keys) {
     if (isRevoked || isRoot) continue;
     const update = { kind: "update-key", accessKey } as const;
@@ -134,7 +138,7 @@ function* applyRootUser(admin: S3Admin, root: Credentials, tell: Tell): Task {
     const secretKey = admin.view.random(KEY_RANDOM_BYTES).toHex();
     yield* applyKey(admin, { accessKey, secretKey }, () => {});
     yield* commit(admin, { ...update, grants: [], name: FORMER_ROOT_NAME });
-    tell("warn", "the former root user no longer works", { accessKey });
+    notify("warn", "the former root user no longer works", { accessKey });
   }
 }
 
@@ -171,7 +175,7 @@ export const settingFor = (
     ? { name: "policy", json: JSON.stringify(publicPolicy(bucket)) }
     : { name: "cors", json: JSON.stringify(OPEN_CORS) };
 
-function* applyBucket(admin: S3Admin, { name, traits }: PresetBucket, tell: Tell): Task {
+function* applyBucket(admin: S3Admin, { name, traits }: PresetBucket, notify: Tell): Task {
   const { deps } = admin.table;
   const wanted = OPENINGS.filter((opening) => traits.includes(opening));
   const before = deps.read((rows) => rows.get(rowKeys.preset(name), presetRow))?.openings ?? [];
@@ -189,7 +193,7 @@ function* applyBucket(admin: S3Admin, { name, traits }: PresetBucket, tell: Tell
       settings,
       lock: null,
     });
-    tell("info", "bucket created", { bucket: name });
+    notify("info", "bucket created", { bucket: name });
     yield* catchUp(deps);
   }
   const bucket = deps.read((rows) => bucketIn(rows, name));
@@ -213,11 +217,11 @@ function* applyBucket(admin: S3Admin, { name, traits }: PresetBucket, tell: Tell
     const { name: setting, json } = settingFor(opening, name);
     const isWanted = wanted.includes(opening);
     if (deps.read((rows) => hasOwnRules(rows, bucket, setting, json)))
-      tell("warn", "bucket keeps its own rules", { bucket: name, setting });
+      notify("warn", "bucket keeps its own rules", { bucket: name, setting });
     else {
       const rules = { name: setting, json: isWanted ? json : null };
       yield* commit(admin, { kind: "configure", ...inBucket, ...rules });
-      tell("info", isWanted ? "bucket opened" : "bucket closed", { bucket: name, setting });
+      notify("info", isWanted ? "bucket opened" : "bucket closed", { bucket: name, setting });
     }
   }
   yield* commit(admin, { kind: "preset", name, openings: wanted });

@@ -114,8 +114,8 @@ const REFUSALS: ReadonlyMap<string, readonly [S3Code, string]> = new Map(
 
 /** The error for a code that the leader returned. */
 export function refusalOf(code: string): S3Error {
-  const told = REFUSALS.get(code);
-  if (told !== undefined) return new S3Error(...told);
+  const refusal = REFUSALS.get(code);
+  if (refusal !== undefined) return new S3Error(...refusal);
   return new S3Error(Object.hasOwn(CODES, code) ? (code as S3Code) : "InternalError");
 }
 

@@ -88,7 +88,7 @@ export class ChunkLane {
       *sourcesOf(id) {
         return yield* main.call("sourcesOf", id);
       },
-      failed: (node) => main.tell("failed", node),
+      failed: (node) => main.notify("failed", node),
     };
     this.mover = new Mover(deps, router, deps.laneCount);
     main.serve(this.functions());

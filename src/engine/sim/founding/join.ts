@@ -162,10 +162,10 @@ export class JoinProcess extends SimHost<JoinRequest> {
   }
 
   private *askHello(address: NodeId): Task<Report> {
-    const said = yield* this.askNode(address, { kind: "join.hello" }, HELLO_MS);
-    if (said instanceof EngineError || said.kind !== "join.report")
+    const reply = yield* this.askNode(address, { kind: "join.hello" }, HELLO_MS);
+    if (reply instanceof EngineError || reply.kind !== "join.report")
       return { kind: "silent", detail: "does not answer" };
-    return said.report;
+    return reply.report;
   }
 
   private firstStartDeps(): FirstStartDeps {
@@ -228,11 +228,11 @@ export class JoinProcess extends SimHost<JoinRequest> {
     const { name, peers, dir } = this.machine;
     const address = peers.get(name) as NodeId;
     const entry: Entry = { kind: "join.enter", name, address, birth: dir.birth.toHex() };
-    const said = yield* this.askNode(member, entry, ENTER_MS);
-    if (said instanceof EngineError) return said;
-    if (said.kind === "refused") return refusalError(said);
-    invariant(said.kind === "join.welcome", "a member welcomes or refuses");
-    return said.config;
+    const reply = yield* this.askNode(member, entry, ENTER_MS);
+    if (reply instanceof EngineError) return reply;
+    if (reply.kind === "refused") return refusalError(reply);
+    invariant(reply.kind === "join.welcome", "a member welcomes or refuses");
+    return reply.config;
   }
 
   private found(round: Round, own: Report): Config {

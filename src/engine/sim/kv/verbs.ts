@@ -113,10 +113,10 @@ function perform(
   name: string,
   command: KvCommand,
 ): string[] {
-  const { id, said } = nodeOf(scenario, words);
+  const { id, suffix: reply } = nodeOf(scenario, words);
   const isWaiting = !words.flag("start");
   words.done();
-  return scenario.told(() => sendCommand(scenario, `${name}${said}`, id, command, isWaiting));
+  return scenario.told(() => sendCommand(scenario, `${name}${reply}`, id, command, isWaiting));
 }
 
 function eventLines(source: Source): string[] {

@@ -14,7 +14,7 @@ import type { Verb } from "../scenario/area.ts";
 import type { Words } from "../scenario/words.ts";
 import { type DiskImage, fileOf, flipBit, setFile } from "../world/disk.ts";
 import { runNow } from "../world/steer.ts";
-import { statusLine, told } from "./report.ts";
+import { reported, statusLine } from "./report.ts";
 import type { Knobs } from "./scripted.ts";
 import { type MergeSim, member } from "./verbs.ts";
 
@@ -57,7 +57,7 @@ export const mergeFaultVerbs: readonly Verb<MergeSim>[] = [
       const node = member(scenario.shape.storages, words.text("node"), "storage node");
       const low = words.either("low", "enough");
       words.done();
-      return told(scenario, () => {
+      return reported(scenario, () => {
         scenario.world.request(node, { kind: "space", low });
         runNow(scenario.world);
         return [];
@@ -125,15 +125,15 @@ function knob({ scenario }: MergeSim, words: Words): string[] {
   if (Object.keys(knobs).length === 0) throw words.refuse("no setting is given");
   const named = words.rest().map((name) => member(scenario.nodesByRole, name, "node"));
   const ids: readonly NodeId[] = named.length === 0 ? scenario.nodesByRole : named;
-  return told(scenario, () => {
+  return reported(scenario, () => {
     const { trace } = scenario.world;
     trace.recording = false; // the restart is reported below
     scenario.turn(ids, knobs);
     runNow(scenario.world);
     trace.recording = true;
-    const said = Object.entries(knobs).map(([name, value]) => `${name} = ${value}`);
+    const settings = Object.entries(knobs).map(([name, value]) => `${name} = ${value}`);
     return [
-      `${ids.length === scenario.nodesByRole.length ? "all" : ids.join(" ")}: ${said.join(", ")}; ${statusLine(scenario)}`,
+      `${ids.length === scenario.nodesByRole.length ? "all" : ids.join(" ")}: ${settings.join(", ")}; ${statusLine(scenario)}`,
     ];
   });
 }

@@ -26,7 +26,7 @@ import { reportError } from "../scenario/verbs.ts";
 import type { DiskSnapshot } from "../world/disk.ts";
 import { DAEMON } from "../world/process.ts";
 import { runRepair } from "./repair.ts";
-import { shortened, told } from "./report.ts";
+import { reported, shortened } from "./report.ts";
 import type { ScriptedLog } from "./scripted.ts";
 import { type MergeSim, member } from "./verbs.ts";
 
@@ -115,7 +115,7 @@ export const logVerbs: readonly Verb<MergeSim>[] = [
         named === null
           ? keepersOf(scenario).filter((id) => scenario.world.running(id, DAEMON) !== null)
           : [member(scenario.nodesByRole, named, "node")];
-      return told(scenario, () => ids.flatMap((id) => scrub(scenario, id, isRepairing)));
+      return reported(scenario, () => ids.flatMap((id) => scrub(scenario, id, isRepairing)));
     },
   },
   {

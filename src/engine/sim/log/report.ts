@@ -32,7 +32,7 @@ export const shortened = (text: string): string =>
  * The trace of `act`, then the lines that it returns. With `trace on` the whole trace, otherwise
  * only marks and endings.
  */
-export function told(scenario: ScriptedLog, act: () => readonly string[]): string[] {
+export function reported(scenario: ScriptedLog, act: () => readonly string[]): string[] {
   const { trace } = scenario.world;
   const before = trace.position;
   const lines = act();
@@ -45,8 +45,8 @@ export function told(scenario: ScriptedLog, act: () => readonly string[]): strin
  * Merges a marked trace line into an answer line that repeats it, and collapses duplicate lines
  * with a count.
  */
-function merged(said: readonly string[], lines: readonly string[]): string[] {
-  const left = [...said];
+function merged(traced: readonly string[], lines: readonly string[]): string[] {
+  const left = [...traced];
   const own = lines.map((line) => {
     const at = left.findLastIndex((each) => repeats(each, line));
     const mark = at < 0 ? undefined : MARKED.exec(left.splice(at, 1)[0] ?? "")?.[2];
@@ -56,8 +56,8 @@ function merged(said: readonly string[], lines: readonly string[]): string[] {
 }
 
 /** Whether an answer line contains the text or the error of a marked trace line. */
-function repeats(said: string, line: string): boolean {
-  const text = MARKED.exec(said)?.[1];
+function repeats(traced: string, line: string): boolean {
+  const text = MARKED.exec(traced)?.[1];
   if (text === undefined) return false;
   const words = text.slice(text.indexOf(": ") + 2);
   const detail = words.replace(/^([A-Z_]+|gate shut|latched: [A-Z_]+): /, "");
@@ -83,7 +83,7 @@ function manyTimes(line: string, count: number): string {
 export function stepLines(
   { world }: ScriptedLog,
   process: MergeProcess,
-  said: readonly string[],
+  traced: readonly string[],
 ): string[] {
   const label = labelOf(process);
   if (process.end === null) return [`${label}: still at work`];
@@ -92,7 +92,7 @@ export function stepLines(
     return []; // The trace shows how it ended.
   }
   const result = process.end.body as StepResult;
-  const marked = said.filter((line) => MARKED.test(line));
+  const marked = traced.filter((line) => MARKED.test(line));
   const notes = result.notes.filter(
     (note) =>
       !marked.some((line) => line.includes(note)) &&

@@ -17,7 +17,7 @@ import type { Words } from "../scenario/words.ts";
 import { type ClientCall, DAEMON } from "../world/process.ts";
 import { runFor, runNow } from "../world/steer.ts";
 import { receiptOf } from "./adds.ts";
-import { explainLines, shortened, statusLines, stepLines, told } from "./report.ts";
+import { explainLines, reported, shortened, statusLines, stepLines } from "./report.ts";
 import type { ScriptedLog } from "./scripted.ts";
 import { type MergeProcess, type MergeReply, resultOf } from "./world.ts";
 
@@ -174,8 +174,8 @@ function add(scenario: ScriptedLog, words: Words): string[] {
   ];
   if (entries.length === 0) throw words.refuse("no entry is given");
   if (!isStarted)
-    return told(scenario, () => addLines(scenario, scenario.add(storage, entries), entries));
-  return told(scenario, () => {
+    return reported(scenario, () => addLines(scenario, scenario.add(storage, entries), entries));
+  return reported(scenario, () => {
     const call = scenario.add(storage, entries, 0);
     scenario.world.trace.started.push(() =>
       call.state === "waiting"
@@ -239,7 +239,7 @@ function round(scenario: ScriptedLog, words: Words): string[] {
       count,
       Math.max(0, scenario.nextEntry - (i === 0 ? 0 : repeat)),
     );
-    return told(scenario, () => addLines(scenario, scenario.add(storage, entries), entries));
+    return reported(scenario, () => addLines(scenario, scenario.add(storage, entries), entries));
   });
   return [...added, ...groups.flatMap((group) => runGroup(scenario, group))];
 }
@@ -272,7 +272,7 @@ export function steps(
   const isStart = words.flag("start");
   words.done();
   if (!isStart) return groups.flatMap((group) => runGroup(scenario, group));
-  return told(scenario, () => {
+  return reported(scenario, () => {
     const started = (groups[0] ?? []).map((step) => scenario.startStep(step));
     runNow(scenario.world);
     return started.map((process) => `${process.node} ${process.name}: started`);
@@ -280,11 +280,11 @@ export function steps(
 }
 
 function runGroup(scenario: ScriptedLog, group: readonly StepName[]): string[] {
-  return told(scenario, () => {
+  return reported(scenario, () => {
     const before = scenario.world.trace.position;
     const ended = scenario.runSteps(group);
-    const said = scenario.world.trace.since(before);
-    return ended.flatMap((process) => stepLines(scenario, process, said));
+    const traced = scenario.world.trace.since(before);
+    return ended.flatMap((process) => stepLines(scenario, process, traced));
   });
 }
 
@@ -296,7 +296,7 @@ function backup(scenario: ScriptedLog, words: Words): string[] {
     return steps(scenario, words, [targets.map((secondary) => ({ step: "backup", secondary }))]);
   const chunks = words.count("chunks", 1);
   words.done();
-  return told(scenario, () => backupSome(scenario, targets[0] as NodeId, chunks));
+  return reported(scenario, () => backupSome(scenario, targets[0] as NodeId, chunks));
 }
 
 /** An interrupted copy: kills the step once this many chunks of entries are acknowledged. */
@@ -336,7 +336,7 @@ function runRounds(scenario: ScriptedLog, words: Words): string[] {
     const changed =
       mode === "sequence"
         ? scenario.roundSteps.flatMap((group) =>
-            told(scenario, () => changes(scenario, scenario.runSteps(group))),
+            reported(scenario, () => changes(scenario, scenario.runSteps(group))),
           )
         : sideBySide(scenario);
     lines.push(...changed.map((line) => `${number}: ${line}`));
@@ -350,7 +350,7 @@ function runRounds(scenario: ScriptedLog, words: Words): string[] {
  */
 function sideBySide(scenario: ScriptedLog): string[] {
   const { world, primary } = scenario;
-  return told(scenario, () => {
+  return reported(scenario, () => {
     for (const step of scenario.roundSteps.flat())
       if (world.running(primary, stepKey(step)) === null) scenario.startStep(step);
     const running = scenario.steps().filter(({ node }) => node === primary);

@@ -72,7 +72,7 @@ function status({ cluster }: S3Sim): string[] {
 const lineOf = (request: Asked): string => `${request.text}: ${outcomeOf(request) ?? "waiting"}`;
 
 /** What happens during `act`: everything with `trace on`, and otherwise the marks of S3. */
-function told(sim: S3Sim, act: () => readonly string[]): string[] {
+function reported(sim: S3Sim, act: () => readonly string[]): string[] {
   const { trace } = sim.world;
   const before = trace.position;
   using marks = trace.follow(
@@ -102,7 +102,7 @@ function request(sim: S3Sim, words: Words, send: (via: NodeId) => Asked): string
   const chosen = named === "*" ? inTurn.find((id) => cluster.isGateOpen(id)) : named;
   const via = nodeAmong(cluster.ids, chosen ?? inTurn[0] ?? "");
   const isStarted = words.endsWithStart();
-  return told(sim, () => outcomes(sim, [send(via)], isStarted));
+  return reported(sim, () => outcomes(sim, [send(via)], isStarted));
 }
 
 /** The bucket that the user named. By default it is `docs`, or else the first. Throws NOT_FOUND. */
@@ -404,7 +404,7 @@ export const s3Verbs: readonly Verb<S3Sim>[] = [
         outcomes(sim, ids.map(send), false);
       const counts = new Map<NodeId | undefined, number>();
       const expire = (id: NodeId): Asked => sim.expire(id, (count) => counts.set(id, count));
-      return told(sim, () => [
+      return reported(sim, () => [
         ...everywhere(expire).filter((_, at) => counts.get(ids[at]) !== 0),
         ...everywhere((id) => sim.collect(id, false, graceMs)),
       ]);
@@ -418,7 +418,7 @@ export const s3Verbs: readonly Verb<S3Sim>[] = [
     run(sim, words) {
       const ids = nodesIn(sim, words);
       const isStarted = words.endsWithStart();
-      return told(sim, () =>
+      return reported(sim, () =>
         outcomes(
           sim,
           ids.map((id) => sim.scrub(id)),

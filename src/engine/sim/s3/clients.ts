@@ -321,8 +321,8 @@ export class S3Clients {
   private read(via: NodeId, text: string, itemsIn: (rows: Rows) => string[] | null): Asked {
     const answer = ({ deps }: S3Node): Task<S3Reply> => {
       const items = deps.read(itemsIn)?.join(", ");
-      const said = items === undefined ? NO_SUCH_KEY : `200 ${escapeLine(items) || "nothing"}`;
-      return until((done) => done(said));
+      const reply = items === undefined ? NO_SUCH_KEY : `200 ${escapeLine(items) || "nothing"}`;
+      return until((done) => done(reply));
     };
     return this.request(via, text, answer, "linearizable");
   }

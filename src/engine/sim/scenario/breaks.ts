@@ -105,7 +105,7 @@ export function breakOf(world: AnyWorld, words: Words, open: Known): Break {
   if (keyword !== null && !open.conditionNames.includes(first))
     throw words.refuse(`unknown word ${first}; did you mean ${keyword}?`);
   const holds = open.condition(first);
-  return { text: first, watch: () => told(first, turned(holds)) };
+  return { text: first, watch: () => describeHit(first, turned(holds)) };
 }
 
 function knownMark(world: AnyWorld, words: Words, { marks }: Known): string {
@@ -119,7 +119,7 @@ function knownMark(world: AnyWorld, words: Words, { marks }: Known): string {
   );
 }
 
-const told =
+const describeHit =
   (text: string, isMet: () => boolean): (() => string | null) =>
   () =>
     isMet() ? text : null;
@@ -160,7 +160,7 @@ function onMark(world: AnyWorld, name: string): Break {
     text,
     watch() {
       const before = count();
-      return told(text, () => count() > before);
+      return describeHit(text, () => count() > before);
     },
   };
 }
@@ -175,7 +175,7 @@ function onCommit(world: AnyWorld, words: Words): Break {
       `db=${wanted}: expected one of ${DB_NAMES.join(", ")}${didYouMean(wanted ?? "", DB_NAMES)}`,
     );
   const text = `commit ${node}${wanted === null ? "" : ` db=${wanted}`}${key === null ? "" : ` key=${key}`}`;
-  return { text, watch: () => told(text, changed(world, node, dbs, key)) };
+  return { text, watch: () => describeHit(text, changed(world, node, dbs, key)) };
 }
 
 /** Detects a change to one of the databases; with a key or `KEY*`, only to that key or prefix. */

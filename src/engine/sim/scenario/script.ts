@@ -386,10 +386,10 @@ export function runToBreak(text: string, areas: readonly Area[], what: string): 
   for (const stanza of parseStory(text)) {
     const answer: string[] = [];
     for (const call of callsOf([stanza])) {
-      const said = scenario.answer([call]);
-      answer.push(...said);
+      const printed = scenario.answer([call]);
+      answer.push(...printed);
       if (call[0]?.value === "world") setBreak(scenario, what, set);
-      if (!said.some((line) => line.startsWith("break: "))) continue;
+      if (!printed.some((line) => line.startsWith("break: "))) continue;
       answer.push(...scenario.answer([[{ key: null, value: "queue" }]]));
       return printScenario([...played, { ...stanza, answer }]);
     }

@@ -293,12 +293,12 @@ function run({ world, open, breaks }: ScenarioSim, words: Words): readonly strin
   const limitMs = awaitsAnswer && open.isRestless ? ANSWER_MS_MAX : forMs;
   const end: RunEnd = limitMs === null ? runUntil(world, stops) : runFor(world, limitMs, stops);
   const lines = [...shown].sort(([left], [right]) => left - right).map(([, line]) => line);
-  const said =
+  const printed =
     show === "all" ? world.trace.since(before) : show === "marks" ? lines : foldMarks(lines);
-  const told = [...said, ...met.map((text) => `break: ${text}`)];
-  if (met.length > 0 || (until !== null && isMet())) return told;
+  const output = [...printed, ...met.map((text) => `break: ${text}`)];
+  if (met.length > 0 || (until !== null && isMet())) return output;
   if (awaitsAnswer && end === "time")
-    return [...told, reportError(world, "TIMEOUT", `no answer in ${ANSWER_MS_MAX} ms`)];
+    return [...output, reportError(world, "TIMEOUT", `no answer in ${ANSWER_MS_MAX} ms`)];
   const busy = `still busy after ${world.nowMs - beforeMs} ms of virtual time`;
   if (until !== null) {
     const why =
@@ -307,9 +307,9 @@ function run({ world, open, breaks }: ScenarioSim, words: Words): readonly strin
         : end === "time"
           ? `${forMs} ms have passed`
           : "nothing is left to happen";
-    return [...told, reportError(world, "TIMEOUT", `${until} does not hold: ${why}`)];
+    return [...output, reportError(world, "TIMEOUT", `${until} does not hold: ${why}`)];
   }
-  return end === "bound" ? [...told, reportError(world, "TIMEOUT", busy)] : told;
+  return end === "bound" ? [...output, reportError(world, "TIMEOUT", busy)] : output;
 }
 
 const MARK = / \[([\w-]+)\.([\w-]+)\]$/;

@@ -89,7 +89,7 @@ export const paxosVerbs: readonly Verb<PaxosSim>[] = [
       return ask(
         scenario,
         words,
-        `kv get ${key}${at.said}${local ? " local" : ""}`,
+        `kv get ${key}${at.suffix}${local ? " local" : ""}`,
         (id) => scenario.clients.ask(id, body),
         at.id,
       );
@@ -108,7 +108,7 @@ export const paxosVerbs: readonly Verb<PaxosSim>[] = [
       return ask(
         scenario,
         words,
-        `kv delete ${key}${at.said}`,
+        `kv delete ${key}${at.suffix}`,
         (id) => scenario.clients.ask(id, body),
         at.id,
       );
@@ -136,7 +136,7 @@ export const paxosVerbs: readonly Verb<PaxosSim>[] = [
       return ask(
         scenario,
         words,
-        `kv list${prefix === "" ? "" : ` ${prefix}`}${at.said}`,
+        `kv list${prefix === "" ? "" : ` ${prefix}`}${at.suffix}`,
         (id) => scenario.request(id, body),
         at.id,
       );
@@ -156,11 +156,11 @@ export const paxosVerbs: readonly Verb<PaxosSim>[] = [
     example: "trim",
     summary: "trim old versions now, as far as possible; the node at= must be the leader",
     run({ scenario }, words) {
-      const { id, said } = nodeOf(scenario, words);
+      const { id, suffix } = nodeOf(scenario, words);
       return ask(
         scenario,
         words,
-        `trim${said}`,
+        `trim${suffix}`,
         (node) => scenario.request(node, { kind: "paxos.trim" }),
         id,
       );
@@ -173,9 +173,9 @@ export const paxosVerbs: readonly Verb<PaxosSim>[] = [
     summary:
       "hand the leadership to another member as before a planned stop, and rank last for 60 s; it checks nothing",
     run({ scenario }, words) {
-      const { id, said } = nodeOf(scenario, words);
+      const { id, suffix } = nodeOf(scenario, words);
       const body: Request = { kind: "paxos.step-aside", forMs: 60_000 };
-      return ask(scenario, words, `drain${said}`, (node) => scenario.request(node, body), id);
+      return ask(scenario, words, `drain${suffix}`, (node) => scenario.request(node, body), id);
     },
   },
   {
@@ -197,11 +197,11 @@ export const paxosVerbs: readonly Verb<PaxosSim>[] = [
     example: "members",
     summary: "list the voting members in the cluster map",
     run({ scenario }, words) {
-      const { id, said } = nodeOf(scenario, words);
+      const { id, suffix } = nodeOf(scenario, words);
       return ask(
         scenario,
         words,
-        `members${said}`,
+        `members${suffix}`,
         (node) => scenario.request(node, { kind: "cluster.read" }),
         id,
       );
@@ -215,7 +215,7 @@ export const paxosVerbs: readonly Verb<PaxosSim>[] = [
       "change the members; an added node joins once it has the store, and a replaced member votes with its current disk",
     run({ scenario }, words) {
       const what = words.text("change");
-      const { id, said } = nodeOf(scenario, words);
+      const { id, suffix } = nodeOf(scenario, words);
       const node = words.node("node");
       if (!scenario.nodeIds.includes(node)) throw unknown(scenario, node);
       const rank = words.count("rank", scenario.nodeIds.indexOf(node), U32_MAX);
@@ -229,7 +229,7 @@ export const paxosVerbs: readonly Verb<PaxosSim>[] = [
       return ask(
         scenario,
         words,
-        `member ${what} ${node}${said}`,
+        `member ${what} ${node}${suffix}`,
         (to) => scenario.request(to, body),
         id,
       );
@@ -354,14 +354,14 @@ export const paxosVerbs: readonly Verb<PaxosSim>[] = [
 export function nodeOf(
   scenario: ScriptedPaxos,
   words: Words,
-): { readonly id: NodeId; readonly said: string } {
+): { readonly id: NodeId; readonly suffix: string } {
   const named = words.key("at");
   const id = (named ??
     scenario.leader() ??
     scenario.nodeIds.find((each) => scenario.isUp(each)) ??
     scenario.nodeIds[0]) as NodeId;
   if (!scenario.nodeIds.includes(id)) throw unknown(scenario, id);
-  return { id, said: named === null ? "" : ` at ${id}` };
+  return { id, suffix: named === null ? "" : ` at ${id}` };
 }
 
 const unknown = (scenario: ScriptedPaxos, id: string): EngineError =>
@@ -396,10 +396,10 @@ function putKey(
   ttlSeconds: number | null = null,
 ): string[] {
   const [key, value] = [words.text("key"), words.text("value")];
-  const { id, said } = nodeOf(scenario, words);
+  const { id, suffix } = nodeOf(scenario, words);
   const isWaiting = !words.flag("start");
   words.done();
-  const text = `${name} ${key}${said}`;
+  const text = `${name} ${key}${suffix}`;
   const write = (condition: string | null): string[] => {
     const body = put(key, utf8(value), conditionOf(words, condition));
     if (ttlSeconds === null)
@@ -495,7 +495,7 @@ function writeMany(scenario: ScriptedPaxos, words: Words): string[] {
 }
 
 function register(scenario: ScriptedPaxos, words: Words): string[] {
-  const { id, said } = nodeOf(scenario, words);
+  const { id, suffix } = nodeOf(scenario, words);
   const [expect, next] = [words.key("expect"), words.key("next")];
   words.done();
   const { log } = scenario;
@@ -504,7 +504,7 @@ function register(scenario: ScriptedPaxos, words: Words): string[] {
     return scenario.told(() => [
       answerText(
         scenario,
-        `register${said}`,
+        `register${suffix}`,
         scenario.wait(scenario.request(id, { kind: "register.read", log, epoch: 1 })),
       ),
     ]);
@@ -517,7 +517,7 @@ function register(scenario: ScriptedPaxos, words: Words): string[] {
   return scenario.told(() => [
     answerText(
       scenario,
-      `register ${expect} to ${next}${said}`,
+      `register ${expect} to ${next}${suffix}`,
       scenario.wait(scenario.request(id, body, "a" as NodeId)),
     ),
   ]);

@@ -46,15 +46,15 @@ export class Gate {
     this.mute.clear();
   }
 
-  /** Applies the rules to a message. `tell` gets a remark: `dropped` for all of it, or `1.2 dropped` for a part. */
+  /** Applies the rules to a message. `notify` gets a remark: `dropped` for all of it, or `1.2 dropped` for a part. */
   screen(
     from: NodeId,
     to: NodeId,
     message: VolumeMessage,
-    tell: (fate: string) => void,
+    notify: (fate: string) => void,
   ): VolumeMessage | null {
     if (message.kind === "volume.ack" && this.mute.has(from)) {
-      tell("lost");
+      notify("lost");
       return null;
     }
     if (message.kind !== "volume.write" || this.rules.length === 0) return message;
@@ -72,8 +72,8 @@ export class Gate {
       return [];
     });
     if (taken.length > 0 && runs.length === 0)
-      tell(taken.some(({ fate }) => fate === "held") ? "held" : "dropped");
-    else if (taken.length > 0) tell(taken.map(({ id, fate }) => `${id} ${fate}`).join(", "));
+      notify(taken.some(({ fate }) => fate === "held") ? "held" : "dropped");
+    else if (taken.length > 0) notify(taken.map(({ id, fate }) => `${id} ${fate}`).join(", "));
     return { ...message, runs };
   }
 

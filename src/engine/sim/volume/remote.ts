@@ -129,7 +129,7 @@ export class RemoteClient {
       roster,
       dial: (address, generation, hooks) =>
         this.dial(address, attachmentTag({ id, run }, generation), hooks),
-      tell: (_event, text) => cluster.world.trace.say(`attach ${id}: ${text}`),
+      notify: (_event, text) => cluster.world.trace.say(`attach ${id}: ${text}`),
     });
   }
 

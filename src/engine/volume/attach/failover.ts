@@ -32,7 +32,7 @@ const REPLACED = "the volume was restored, rolled back or created again";
 export type FailoverDeps = Dialer & {
   readonly limits: VolumeLimits;
   readonly bufferPool: BufferPool;
-  tell(event: "resumed" | "moves" | "failed", text: string): void;
+  notify(event: "resumed" | "moves" | "failed", text: string): void;
 };
 
 export type Granted = Offer & { readonly connection: Connection };
@@ -180,7 +180,7 @@ export class Failover implements ConnectionHooks, FinderHooks {
       this.giveUp(REPLACED);
       return;
     }
-    if (!isSame) this.deps.tell("moves", `${REPLACED}; new clients get it as it is now`);
+    if (!isSame) this.deps.notify("moves", `${REPLACED}; new clients get it as it is now`);
     this.identity = identity ?? this.identity;
     this.offer ??= { sizeBytes: link.sizeBytes, isReadOnly: link.isReadOnly };
     if (link.sizeBytes >= this.offer.sizeBytes) this.check(link, () => this.replay(link));
@@ -275,7 +275,7 @@ export class Failover implements ConnectionHooks, FinderHooks {
     const { requests } = this;
     requests.reopenAll();
     const writes = this.openWrites();
-    this.deps.tell(
+    this.deps.notify(
       "resumed",
       `uses ${link.node}${link.isReadOnly ? ", read-only since this host may not write" : ""}; writes sent again: ${writes.length}`,
     );
@@ -398,7 +398,7 @@ export class Failover implements ConnectionHooks, FinderHooks {
     const isSilent = this.silentMs >= this.timeoutMs;
     if (isSilent) this.bePatient(2 * this.timeoutMs);
     const silence = `it has not answered for ${Math.round(this.silentMs / 1_000)} s`;
-    this.deps.tell("moves", `leaves ${link.node}: ${isSilent ? silence : why}`);
+    this.deps.notify("moves", `leaves ${link.node}: ${isSilent ? silence : why}`);
     this.unlink(isOrderly);
     this.finder.avoid(link.node);
   }
@@ -420,7 +420,7 @@ export class Failover implements ConnectionHooks, FinderHooks {
   private giveUp(why: string): void {
     const { requests } = this;
     this.failure = why;
-    this.deps.tell("failed", `${why}; its clients now get EIO`);
+    this.deps.notify("failed", `${why}; its clients now get EIO`);
     this.unlink(false);
     this.finder.stop();
     this.forgetAnswered();

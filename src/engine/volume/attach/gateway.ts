@@ -356,10 +356,10 @@ export class Gateway implements ConnectionHooks, UplinkHooks {
   private loseWrites(): void {
     this.forgetAnswered();
     const writers = [...this.connections.values()].filter(({ hasWritten }) => hasWritten);
-    const told = writers.map(({ id }) => id).join(", ") || "none";
+    const writerIds = writers.map(({ id }) => id).join(", ") || "none";
     this.mark(
       "volume.client-failed",
-      `answered writes are lost; clients that now get errors: ${told}`,
+      `answered writes are lost; clients that now get errors: ${writerIds}`,
     );
     for (const connection of writers) this.failConnection(connection, "EIO");
   }

@@ -24,7 +24,7 @@ export type GatewayNode = {
   readonly kept: { bytes: number };
   mapOf(volume: number): VolumeMap | undefined;
   /** Sends like `host.send`, but a message to this node itself is handled at once. */
-  tell(to: NodeId, message: VolumeMessage): void;
+  notify(to: NodeId, message: VolumeMessage): void;
   localDisk(volume: number, stream: number, client: number): Disk | null;
   /** The newest transaction of the owner on this node, if there is one. */
   localNewest(volume: number): Stamp;
@@ -72,7 +72,7 @@ export class Uplink {
   }
 
   send(message: VolumeMessage): void {
-    this.node.tell(this.owner, message);
+    this.node.notify(this.owner, message);
   }
 
   ping(): void {
@@ -196,7 +196,7 @@ export class Uplink {
     const { stream, epoch } = opened;
     if (stream === this.stream?.id) return;
     if (this.stream !== null || opened.attempt !== this.attempt || epoch < this.epoch) {
-      this.node.tell(from, { kind: "volume.closed", volume, stream, isByOwner: false });
+      this.node.notify(from, { kind: "volume.closed", volume, stream, isByOwner: false });
       return;
     }
     [this.owner, this.epoch] = [from, epoch];

@@ -60,9 +60,9 @@ function statusOf(node: VolumeNode, map: VolumeMap, snapshot: Snapshot): Snapsho
 function* unstoredSnapshots(node: VolumeNode, map: VolumeMap): Task<Snapshot[] | string> {
   if (treeOf(map).snapshots.length < SNAPSHOTS_MAX) return [];
   try {
-    const said = yield* askOwner(node, map, { kind: "backup-snapshots" }, QUICK_MS);
-    if (typeof said === "string") return said;
-    const { snapshots } = said as { snapshots: Snapshot[] }; // made by a member
+    const reply = yield* askOwner(node, map, { kind: "backup-snapshots" }, QUICK_MS);
+    if (typeof reply === "string") return reply;
+    const { snapshots } = reply as { snapshots: Snapshot[] }; // made by a member
     return snapshots.filter(({ id }) => snapshotOf(map, id) === undefined);
   } catch (error) {
     if (isNotFound(error)) return []; // the owner runs an earlier release
@@ -125,10 +125,10 @@ export function* listSnapshots(
     let blocks = 0;
     for (let first = 0; first * BLOCK_BYTES < sizeBytes; ) {
       if (!countsSpace || host.monotonicMs() >= untilMs) return null;
-      const said = yield* askOwner(node, map, { kind: "held", id, first }, QUICK_MS);
-      if (typeof said === "string") return null;
-      blocks += (said as Held).blocks;
-      first = (said as Held).next;
+      const reply = yield* askOwner(node, map, { kind: "held", id, first }, QUICK_MS);
+      if (typeof reply === "string") return null;
+      blocks += (reply as Held).blocks;
+      first = (reply as Held).next;
     }
     return blocks * BLOCK_BYTES;
   }
@@ -181,9 +181,9 @@ export function* flattenVolume({
   const { sizeBytes } = map;
   if (treeOf(map).origin === null) return { isFlat: true, doneBytes: sizeBytes, sizeBytes };
   try {
-    const said = (yield* commandOwner(node, name, { kind: "flatten" }, timeoutMs)) as Flattened; // made by a member
-    if (said.isFlat) node.announce();
-    return said;
+    const reply = (yield* commandOwner(node, name, { kind: "flatten" }, timeoutMs)) as Flattened; // made by a member
+    if (reply.isFlat) node.announce();
+    return reply;
   } catch (error) {
     if (!isNotFound(error)) throw error;
     const { owner } = yield* findMap(node, name);

@@ -76,8 +76,8 @@ export function* askExtents(
   while (host.monotonicMs() < untilMs) {
     const reply = yield* callOwner(node, volume, { kind: "volume.command", volume, json });
     if (reply?.kind !== "volume.result") break;
-    const said = JSON.parse(reply.json) as { value?: { extents: Extent[] }; code?: string }; // made by a member
-    if (said.code !== "VOLUME_SUSPENDED") return said.value?.extents ?? null;
+    const response = JSON.parse(reply.json) as { value?: { extents: Extent[] }; code?: string }; // made by a member
+    if (response.code !== "VOLUME_SUSPENDED") return response.value?.extents ?? null;
     yield* sleep(host, host.limits.tickMs, "snapshot");
   }
   return null;

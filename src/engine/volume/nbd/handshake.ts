@@ -300,11 +300,11 @@ export class Handshake<E extends Export> {
   }
 
   private moves(found: E, option: number, data: Uint8Array): boolean {
-    const { wantsZeroes, isStructured, chosen, tag, told } = this;
+    const { wantsZeroes, isStructured, chosen, tag, told: reported } = this;
     const progress = (): Progress => {
       const rest = this.input.next(this.input.bytes) as Uint8Array;
       const input = concatBytes(utf8(OPTION_MAGIC), u32be(option), u32be(data.length), data, rest);
-      return { wantsZeroes, isStructured, chosen, tag, told, input };
+      return { wantsZeroes, isStructured, chosen, tag, told: reported, input };
     };
     this.hasMoved = this.hooks.moves?.(found, progress) === true;
     return this.hasMoved;

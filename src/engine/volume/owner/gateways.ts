@@ -174,7 +174,7 @@ export class Gateways {
     const known = this.known.get(node) ?? this.add(node, isLate);
     const { attempt } = message;
     if (known.opened?.attempt === attempt) {
-      this.owner.node.tell(node, known.opened);
+      this.owner.node.notify(node, known.opened);
       return;
     }
     this.resumingCount++;
@@ -193,7 +193,7 @@ export class Gateways {
       isSuperseded: isSuperseded(message, known.wasAway, written),
       replaysFrom: replaysFrom(written),
     };
-    this.owner.node.tell(node, known.opened);
+    this.owner.node.notify(node, known.opened);
   }
 
   private add(node: NodeId, wasAway: boolean): Known {
@@ -399,18 +399,18 @@ export class Gateways {
       data,
       extents,
     } as const;
-    this.owner.node.tell(known.node, message);
+    this.owner.node.notify(known.node, message);
   }
 
   private send(
     known: Known | undefined,
     message: (head: ReturnType<Stream<GatewaySays>["next"]>) => VolumeMessage,
   ): void {
-    if (known?.stream != null) this.owner.node.tell(known.node, message(known.stream.next()));
+    if (known?.stream != null) this.owner.node.notify(known.node, message(known.stream.next()));
   }
 
   private closed(node: NodeId, stream: number): void {
     const volume = this.owner.map.id;
-    this.owner.node.tell(node, { kind: "volume.closed", volume, stream, isByOwner: true });
+    this.owner.node.notify(node, { kind: "volume.closed", volume, stream, isByOwner: true });
   }
 }

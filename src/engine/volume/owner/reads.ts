@@ -191,12 +191,12 @@ export class Reads {
       peer.pending++;
       peer.pendingBytes += replyBytes;
       const reply = yield* until<Reply>((done) =>
-        owner.node.calls.ask(peer.node, call(link), CALL_MS, (said) => {
+        owner.node.calls.ask(peer.node, call(link), CALL_MS, (reply) => {
           peer.pending--;
           peer.pendingBytes -= replyBytes;
-          if (said.kind === "volume.data")
+          if (reply.kind === "volume.data")
             recordAck(peer.readWindow, replyBytes, host.monotonicMs());
-          done(said);
+          done(reply);
         }),
       );
       peer.reads++;

@@ -28,7 +28,7 @@ export type OwnerNode = {
   maps(): VolumeMap[];
   mapOf(volume: number): VolumeMap | undefined;
   /** Sends like `host.send`, but a message to this node itself is handled at once. */
-  tell(to: NodeId, message: VolumeMessage): void;
+  notify(to: NodeId, message: VolumeMessage): void;
   /** Starts to give the volume to another clean mirror. */
   handOver(id: number, drainMs?: number): void;
   /** Takes a map that Paxos returned; null if the volume is gone. May close the owner. */

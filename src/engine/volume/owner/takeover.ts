@@ -101,14 +101,14 @@ function answersOf({ peers, map, isForced }: OwnerState): Witness[] {
 function* withTrails(owner: OwnerState, answers: readonly Witness[]): Task<readonly Witness[]> {
   const areRecorded = answers.every((each) => compareStamps(each.report.top, each.recorded) <= 0);
   if (owner.isForced || answers.length < 2 || areRecorded) return answers;
-  function* told(each: Witness): Task<Witness[]> {
+  function* reported(each: Witness): Task<Witness[]> {
     const { peer, report } = each;
     const trail = trails.get(report) ?? (yield* askTrail(owner, peer, report, 0));
     if (trail === null) return [];
     trails.set(report, trail);
     return [{ ...each, trail }];
   }
-  return (yield* owner.tasks.all(answers.map(told))).flat();
+  return (yield* owner.tasks.all(answers.map(reported))).flat();
 }
 
 /** Compares block tables where that is needed, and drops the mirrors that do not answer. */

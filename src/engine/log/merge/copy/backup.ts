@@ -272,14 +272,14 @@ function onVerified(state: BackupState, sender: Sender, timeMs: number): BackupE
     result.size !== sender.size ||
     !equalBytes(result.root, root)
   ) {
-    const said =
+    const description =
       result?.kind === "backup.verified"
         ? `root ${toHex(result.root)} for ${result.size}`
         : `${result?.kind}`;
     return [
       done(state, {
         code: "LOG_ROOT_MISMATCH",
-        detail: `${sender.peer} answers ${said}; asked for root ${toHex(root)} of ${sender.size}`,
+        detail: `${sender.peer} answers ${description}; asked for root ${toHex(root)} of ${sender.size}`,
       }),
     ];
   }

@@ -177,10 +177,10 @@ function read(state: PromoteState): PromoteEffect[] {
   return ask(state, REGISTER, { kind: "register.read", ...scope(state.config) });
 }
 
-function onRegister(state: PromoteState, said: Said, snap: Snapshot): PromoteEffect[] {
+function onRegister(state: PromoteState, reply: Said, snap: Snapshot): PromoteEffect[] {
   const { config, backupquorum } = state;
-  const { epoch, primary } = said;
-  state.head = said.head ?? state.head;
+  const { epoch, primary } = reply;
+  state.head = reply.head ?? state.head;
   if (epoch === config.epoch + 1 && primary === config.self)
     return [
       { kind: "mark", name: "promote.done", text: `${primary} is the primary of epoch ${epoch}` },

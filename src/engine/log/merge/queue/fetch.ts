@@ -405,12 +405,12 @@ function onAnswer(
   const disarm: FetchEffect = { kind: "disarm", timer: ASK_TIMER };
   if (body.kind === "storage.listed")
     return [disarm, ...onListed(state, body, snap), ...advance(state)];
-  const told =
+  const notices =
     body.kind === "refused"
       ? { code: body.code, detail: body.text }
       : { code: "FRAME_CORRUPT", detail: `${from} answered storage.list with ${body.kind}` };
-  state.failure = told;
-  return [disarm, { kind: "mark", name: "fetch.refused", text: told.detail }, ...advance(state)];
+  state.failure = notices;
+  return [disarm, { kind: "mark", name: "fetch.refused", text: notices.detail }, ...advance(state)];
 }
 
 function onListed(

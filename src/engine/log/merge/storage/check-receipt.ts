@@ -116,9 +116,9 @@ function receiptFields(fields: Readonly<Record<string, unknown>>): Fields {
 
 const textOf = (line: Uint8Array): string => utf8TextOf(line) ?? "bytes that are not UTF-8";
 
-function mustBe(what: string, told: unknown, wanted: unknown): void {
-  if (told !== wanted)
-    throw malformed(`${what} is ${JSON.stringify(told)}, expected ${JSON.stringify(wanted)}`);
+function mustBe(what: string, claimed: unknown, wanted: unknown): void {
+  if (claimed !== wanted)
+    throw malformed(`${what} is ${JSON.stringify(claimed)}, expected ${JSON.stringify(wanted)}`);
 }
 
 const malformed = (what: string): EngineError =>
