@@ -49,7 +49,7 @@ async function runPart(
   const scrub = words.filter((word) => !word.startsWith("--")).join(" ");
   const tagged = (row: object): object => ({ scrub, ...row });
   let status = 0;
-  ctx.note(`${scrub}:`);
+  ctx.logLine(`${scrub}:`);
   try {
     await call.spec.run({
       ...ctx,

@@ -29,7 +29,7 @@ export type LiveCommands = {
   help(topic: string): string;
   completions(words: readonly string[]): readonly string[];
   /** Tells the user something that is not part of a command's output. */
-  note(text: string): void;
+  logLine(text: string): void;
   /** Throws an EngineError if the words are not a valid command. */
   run(words: readonly string[]): Promise<LiveOutcome>;
 };
@@ -76,7 +76,7 @@ export class LiveSession {
       return;
     }
     if (syntax !== null)
-      this.commands.note(`${syntax.text} is taken as text: this prompt is not a shell`);
+      this.commands.logLine(`${syntax.text} is taken as text: this prompt is not a shell`);
     for (const call of calls) {
       const words = call.map(({ key, value }) => (key === null ? value : `${key}=${value}`));
       const { lines, status } = await this.run(words).catch(failure);

@@ -80,12 +80,12 @@ type Options = Parameters<typeof planLog>[0]["options"];
 
 export async function planned(manifest: Manifest, options: Options) {
   const notes: string[] = [];
-  const note = (text: string): void => void notes.push(text);
+  const logLine = (text: string): void => void notes.push(text);
   const { signal } = new AbortController();
   return {
-    ...(await planLog({ timeoutMs: 60_000, note, signal, options }, manifest)),
+    ...(await planLog({ timeoutMs: 60_000, logLine, signal, options }, manifest)),
     notes,
-    note,
+    logLine,
   };
 }
 

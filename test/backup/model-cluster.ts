@@ -36,7 +36,7 @@ export async function command<Answer>(...words: string[]): Promise<Answer> {
       answer = value;
     },
     answerBytes: async () => {},
-    note: quiet,
+    logLine: quiet,
     confirm: async () => true,
     exitWith: (status) => {
       if (status !== 0) throw new Error(`${words.join(" ")} exits with ${status}`);
@@ -71,7 +71,7 @@ export class InnerCluster implements AsyncDisposable {
       const config = await loadNode(node.dir);
       // Another seed may have taken a port while this node was down.
       const tryStart = () =>
-        startDaemon(config, { merge: false, version: "model", note: quiet }).then(
+        startDaemon(config, { merge: false, version: "model", logLine: quiet }).then(
           (daemon) => void this.daemons.set(node.id, daemon),
           (error: EngineError) => (error.code === "CANNOT_LISTEN" ? error : Promise.reject(error)),
         );

@@ -247,7 +247,7 @@ function canGoBack(name: string, now: Model, then: Model): boolean {
 
 /** Does what `backup restore` does, but writes the volumes to a node in this process, which is much cheaper. */
 async function restoreInside(from: string, number: number, restored: InnerCluster): Promise<void> {
-  const how = { timeoutMs: TIMEOUT_MS, note: quiet, progress: () => quiet };
+  const how = { timeoutMs: TIMEOUT_MS, logLine: quiet, progress: () => quiet };
   const target = await targetIn({ ...how, options: { from } }, "from");
   await using repository = await openRepository(target, "read");
   const backup = await repository.openBackup(number);

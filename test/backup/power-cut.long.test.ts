@@ -118,7 +118,7 @@ test("a power cut in a prune from between two backups leaves no gap that counts 
 test("a file system that cannot sync a directory is used with one warning, and a failed sync is an error", async () => {
   const disk = new VolatileDisk();
   const notes: string[] = [];
-  const targetOptions = { timeoutMs: 1, note: (text: string) => notes.push(text) };
+  const targetOptions = { timeoutMs: 1, logLine: (text: string) => notes.push(text) };
   const target = new DirTarget({ name: "dir", path: "/mnt" }, BACKUP_FILES, targetOptions, disk);
   disk.folderSyncError = "EINVAL";
   await saveBlobs(await Repository.withKeys(target, keys, "create"), FIRST);

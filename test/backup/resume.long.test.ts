@@ -66,7 +66,7 @@ class Run {
   readonly notes: string[] = [];
   readonly timeoutMs = 60_000;
   readonly progress: Progress;
-  readonly note = (text: string): void => void this.notes.push(text);
+  readonly logLine = (text: string): void => void this.notes.push(text);
 
   constructor(stopsIn = "", afterBytes = 0) {
     this.progress =

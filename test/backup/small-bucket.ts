@@ -55,7 +55,7 @@ export class SmallBucket implements AsyncDisposable {
       {
         timeoutMs: 60_000,
         retrying: { clock },
-        note: (text) => this.notes.push(text),
+        logLine: (text) => this.notes.push(text),
         ...targetOptions,
       },
       { endpoint, region: "us-east-1", accessKey: "key", secretKey: "secret" },

@@ -90,8 +90,8 @@ test("a backup goes on without a volume that is deleted, and starts one again th
     await ask(`${name}/data?offset=0`, { method: "PUT", body });
   }
   const notes: string[] = [];
-  const note = (text: string): void => void notes.push(text);
-  await using source = await Source.open({ cluster: live.bench.data, timeoutMs: 30_000, note });
+  const logLine = (text: string): void => void notes.push(text);
+  await using source = await Source.open({ cluster: live.bench.data, timeoutMs: 30_000, logLine });
   const keys = new Keys(new Uint8Array(32));
   await using stored = await Repository.withKeys(new MemoryTarget(), keys, "create");
   const blobs = await stored.openBlobs();
@@ -103,9 +103,9 @@ test("a backup goes on without a volume that is deleted, and starts one again th
   await must(live, "volume", "delete", "doomed", "--yes");
   const [taken] = await snapshotsOf("robbed");
   expect((await ask(`robbed/snapshots/${taken}`, { method: "DELETE" })).status).toBe(200);
-  expect(await saveVolumes(blobs, { previous: [], recheck: null, progress, note })).toMatchObject([
-    { name: "robbed", layers: [{ bytes: BLOCK }] },
-  ]);
+  expect(
+    await saveVolumes(blobs, { previous: [], recheck: null, progress, logLine }),
+  ).toMatchObject([{ name: "robbed", layers: [{ bytes: BLOCK }] }]);
   expect(notes).toEqual([
     "the volume doomed was deleted meanwhile, and is not in this backup",
     "the volume early was deleted meanwhile, and is not in this backup",

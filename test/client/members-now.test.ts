@@ -74,7 +74,7 @@ async function confirmedLate(
     cluster,
     timeoutMs: 10_000,
     confirm,
-    note: () => {},
+    logLine: () => {},
     answer: async () => {},
   };
   const error = await spec.run(ctx as AnyContext).catch((thrown: unknown) => thrown);

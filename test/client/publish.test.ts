@@ -26,7 +26,7 @@ const publish = (target: Target, files: Files, isNewOnly = false): Promise<Copie
     source: { read: async (path) => files.get(path) ?? null },
     vkey: LOG_KEY.vkey,
     isNewOnly,
-    note: (text) => expect.unreachable(text),
+    logLine: (text) => expect.unreachable(text),
   });
 
 const filesIn = (dir: string): Files =>

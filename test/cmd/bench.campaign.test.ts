@@ -28,7 +28,7 @@ const round = (
     warmUp: 500,
     singles: 2,
     signal: new AbortController().signal,
-    note: () => {},
+    logLine: () => {},
     beforeCheck,
   });
 
@@ -140,7 +140,7 @@ async function kvRows(options: Partial<KvOptions>): Promise<Record<string, unkno
   await benchKv({
     options: { ...kvOptions, ...options },
     signal: new AbortController().signal,
-    note: () => {},
+    logLine: () => {},
     answer: async (row) => {
       rows.push(row as Record<string, unknown>);
     },
@@ -202,7 +202,7 @@ test(
     await benchSync({
       options: { keys: 300, bytes: 1_024, rounds: 1, seconds: 1, beside: undefined },
       signal: new AbortController().signal,
-      note: () => {},
+      logLine: () => {},
       answer: async (row) => {
         rows.push(row as Record<string, unknown>);
       },

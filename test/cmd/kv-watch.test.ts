@@ -33,7 +33,7 @@ test("a watch moves on from a node that sent events and then hangs, even after t
     timeoutMs: TIMEOUT_MS,
     silenceMs: SILENCE_MS,
     signal: new AbortController().signal,
-    note: (text: string) => notes.push(text),
+    logLine: (text: string) => notes.push(text),
   };
   const told: unknown[] = [];
   for await (const { version } of changes(clusterOf(hung, next), watch)) {
@@ -57,7 +57,7 @@ test("a node that hangs from the start has its share of the timeout, not all of 
     from: 5,
     timeoutMs: 1_000,
     signal: new AbortController().signal,
-    note: (text: string) => notes.push(text),
+    logLine: (text: string) => notes.push(text),
   };
   for await (const { version } of changes(clusterOf(hung, next), watch)) {
     expect(version).toBe(6);
@@ -75,7 +75,7 @@ test("after a proxy's 502, a watch or a read goes on, and a write has an unknown
   );
   const cluster = clusterOf(proxy, next);
   const { signal } = new AbortController();
-  const watch = { prefix: new Uint8Array(0), from: 5, timeoutMs: TIMEOUT_MS, signal, note() {} };
+  const watch = { prefix: new Uint8Array(0), from: 5, timeoutMs: TIMEOUT_MS, signal, logLine() {} };
   const watching = changes(cluster, watch);
   expect((await watching.next()).value).toEqual(change(6));
   await watching.return(undefined);

@@ -15,7 +15,7 @@ await runWords(words, [
     ...base,
     name: "check",
     async run(ctx) {
-      ctx.note("looking");
+      ctx.logLine("looking");
       await ctx.answer({ equal: false }, "differs");
       ctx.exitWith(8);
     },

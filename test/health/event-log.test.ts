@@ -71,7 +71,7 @@ test("repeats are held back for each subject, and counted when the window ends",
 
 test("a flood of different events is bounded too", () => {
   const { events, lines } = open();
-  for (let n = 0; n < 10_000; n++) events.note(`request ${n} failed`);
+  for (let n = 0; n < 10_000; n++) events.logLine(`request ${n} failed`);
   events.flush();
   expect(lines).toHaveLength(256 + REPEATS_MAX + 1);
   expect(events.recent()).toHaveLength(100);

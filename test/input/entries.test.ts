@@ -43,7 +43,7 @@ describe("--lines", () => {
     async function* bytes(): AsyncGenerator<Uint8Array> {
       for (const byte of utf16le("\ufeff😀\n")) yield Uint8Array.of(byte);
     }
-    const parts = await Array.fromAsync(withoutMark({ name: "f", bytes: bytes(), note() {} }));
+    const parts = await Array.fromAsync(withoutMark({ name: "f", bytes: bytes(), logLine() {} }));
     expect(Buffer.concat(parts).toString()).toBe("😀\n");
   });
 

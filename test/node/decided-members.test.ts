@@ -68,7 +68,7 @@ async function rolesOfD(
     const watch = watchDecidedMembers(disk, config.node, {
       isWhole: () => true,
       take: (edit) => config.take(edit),
-      note: (text) => trouble?.push(text),
+      logLine: (text) => trouble?.push(text),
     });
     if (trouble !== null) {
       await eventually(() => trouble.length, Boolean);
@@ -139,7 +139,7 @@ test("a member that returns after a recovery is invited at its old address, and 
   const watch = watchDecidedMembers(disk, config.node, {
     isWhole: () => true,
     take: (edit) => config.take(edit),
-    note: said.resolve,
+    logLine: said.resolve,
   });
   expect(await said.promise).toStartWith("b has a new identity");
   expect((await loadNode(config.node.dir)).members[1]?.key).toEqual(key(7));

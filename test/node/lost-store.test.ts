@@ -23,12 +23,12 @@ beforeEach(async () => {
 afterEach(() => rm(folder, { recursive: true, force: true }));
 
 const run = async (): Promise<void> => {
-  const daemon = await startDaemon(node, { merge: false, version: "test", note: () => {} });
+  const daemon = await startDaemon(node, { merge: false, version: "test", logLine: () => {} });
   await daemon.close();
 };
 
 test("a new node runs, and so does its first step", async () => {
-  const daemon = await startDaemon(node, { merge: false, version: "test", note: () => {} });
+  const daemon = await startDaemon(node, { merge: false, version: "test", logLine: () => {} });
   try {
     const health = async (): Promise<number> =>
       (await fetch(`${daemon.ready.admin}/health`)).status;

@@ -39,7 +39,7 @@ class MadeUpCluster {
     cluster: { name: "made up", nodes: NODES },
     timeoutMs: TIMEOUT_MS,
     terminal: {
-      note: (text: string) => this.notes.push(text),
+      logLine: (text: string) => this.notes.push(text),
       isCancelled: () => this.isInterrupted,
     },
     monotonicMs: () => this.nowMs,

@@ -85,7 +85,7 @@ const backupCreate = command({
             "NOT_FOUND",
             `${text}: check the target and that its disk is mounted, or leave out --existing to begin one`,
           );
-        ctx.note(`${text}: beginning a new one, with a new key`);
+        ctx.logLine(`${text}: beginning a new one, with a new key`);
         isNewRepository = true;
       });
       const options = {
@@ -94,7 +94,7 @@ const backupCreate = command({
         localSeeds,
         isFull: ctx.options.full,
         progress: progressOf(ctx),
-        note: ctx.note,
+        logLine: ctx.logLine,
       };
       const { number, manifest, writtenBytes, checked } = await createBackup(
         source,
@@ -118,8 +118,8 @@ const backupList = command({
   examples: ["cairn backup list --from dir:/mnt/backup"],
   async run(ctx) {
     const { damageIn } = await import("../../engine/backup/repository/repository.ts");
-    const { options, timeoutMs, note } = ctx;
-    const target = await targetIn({ options, timeoutMs, note }, "from");
+    const { options, timeoutMs, logLine } = ctx;
+    const target = await targetIn({ options, timeoutMs, logLine }, "from");
     const repository = await openRepository(target, null);
     const [rows, faults] = [[] as ReturnType<typeof summaryOf>[], [] as string[]];
     for (const number of repository.numbers)
@@ -199,7 +199,7 @@ const backupPassphrase = command({
         { changed },
         `${target.name} ${changed ? "now" : "already"} has the new passphrase`,
       );
-      ctx.note(
+      ctx.logLine(
         "replace your copies of the file `key`: an earlier one, also an old version in a bucket, still opens every backup with the old passphrase",
       );
     }),

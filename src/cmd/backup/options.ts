@@ -33,14 +33,14 @@ export const TARGET_ERRORS = [
   "STORE_FORMAT",
 ];
 
-type TargetContext<Name extends string> = Pick<Context, "timeoutMs" | "note"> & {
+type TargetContext<Name extends string> = Pick<Context, "timeoutMs" | "logLine"> & {
   readonly options: Readonly<Record<Name, string | undefined>>;
   /** A command that passes its signal must run in `untilStopped`. */
   readonly signal?: AbortSignal;
 };
 
 export async function targetIn<Name extends string>(
-  { options, timeoutMs, note, signal }: TargetContext<Name>,
+  { options, timeoutMs, logLine, signal }: TargetContext<Name>,
   option: Name,
 ): Promise<Target> {
   const name = options[option];
@@ -59,7 +59,7 @@ export async function targetIn<Name extends string>(
     );
   const { openTarget } = await import("../../engine/client/target/open-target.ts");
   const { BACKUP_FILES } = await import("../../engine/backup/repository/repository.ts");
-  return openTarget(target, BACKUP_FILES, { timeoutMs, note, signal, retrying: {} });
+  return openTarget(target, BACKUP_FILES, { timeoutMs, logLine, signal, retrying: {} });
 }
 
 /** Drops root's rights for those of the repository's owner. Read all files that need root before this. */
@@ -109,7 +109,7 @@ export async function passphrase(isNew: boolean, variable = PASSPHRASE_VARIABLE)
 
 /** Runs `work`, which cleans up after itself if a signal stops it. The signal then decides the exit status. */
 export async function untilStopped(
-  ctx: Pick<Context, "signal" | "note">,
+  ctx: Pick<Context, "signal" | "logLine">,
   work: () => Promise<void>,
 ): Promise<void> {
   const { signal } = ctx;
@@ -117,7 +117,7 @@ export async function untilStopped(
     await work();
   } catch (error) {
     if (!signal.aborted) throw error;
-    ctx.note("interrupted");
+    ctx.logLine("interrupted");
   }
 }
 

@@ -10,8 +10,8 @@ import type { Context } from "../cli/spec.ts";
 /** Garbage is collected after this many bytes. The runtime would let hundreds of megabytes pile up first. */
 const COLLECT_BYTES = 24 * 1_024 * 1_024;
 
-export function progressOf({ note, signal }: Pick<Context, "note" | "signal">): Progress {
-  const showProgress = longWork(note);
+export function progressOf({ logLine, signal }: Pick<Context, "logLine" | "signal">): Progress {
+  const showProgress = longWork(logLine);
   return (part, totalBytes) => {
     let [doneBytes, garbageBytes] = [0, 0];
     const total = totalBytes === undefined ? "" : ` of ${sizeText(totalBytes)}`;

@@ -57,10 +57,10 @@ export const backupPrune = command({
     const { planPrune, prune } = await import("../../engine/backup/repository/prune.ts");
     const { judge } = await import("../../engine/backup/repository/retention.ts");
     const policy = policyIn(ctx);
-    const { options, timeoutMs, note } = ctx;
+    const { options, timeoutMs, logLine } = ctx;
     const dryRun = options["dry-run"];
     // A prune is safe to interrupt at any step, so a signal simply ends the process.
-    const target = await targetIn({ options, timeoutMs, note }, "from");
+    const target = await targetIn({ options, timeoutMs, logLine }, "from");
     await using repository = await openRepository(target, dryRun ? "read" : "prune");
     const blobs = await repository.openBlobs();
     const nowMs = Math.min(Date.now(), repository.lock?.takenMs ?? Date.now());
@@ -70,7 +70,7 @@ export const backupPrune = command({
     const lastCopies = verdicts.flatMap(({ number, lastCopies }) =>
       lastCopies.map((of) => ({ backup: number, of })),
     );
-    for (const text of verdicts.flatMap(notesOn)) note(text);
+    for (const text of verdicts.flatMap(notesOn)) logLine(text);
     const share = `${removed.length} of the ${verdicts.length} backups in ${target.name}`;
     const question = `This removes ${share}: ${removed.join(", ")}.`;
     if (!dryRun && removed.length > 0 && !(await ctx.confirm(question))) return;
@@ -81,7 +81,7 @@ export const backupPrune = command({
         { ...result, freedBytes: 0, retainedBytes: 0 },
         `${tableOf(verdicts)}\nwould remove ${share}, and about ${sizeText(plan.unneededBytes)}`,
       );
-    const { freedBytes, retainedBytes } = await prune(plan, note);
+    const { freedBytes, retainedBytes } = await prune(plan, logLine);
     const retained = `; the bucket keeps ${sizeText(retainedBytes)} as old versions until a lifecycle rule deletes them`;
     await ctx.answer(
       { ...result, freedBytes, retainedBytes },

@@ -184,9 +184,9 @@ async function restoreAll(ctx: Restoring): Promise<void> {
   becomeOwnerOf(dir, process.execPath);
   await using repository = await openToRestore(await targetIn(ctx, "from"));
   const backup = await repository.openBackup(ctx.options.backup);
-  const { timeoutMs, note } = ctx;
+  const { timeoutMs, logLine } = ctx;
   const { manifest } = backup;
-  const newest = manifest.log.seed === undefined ? await repository.newestIntact(note) : null;
+  const newest = manifest.log.seed === undefined ? await repository.newestIntact(logLine) : null;
   if (newOrigin !== undefined) mustBeNewOrigin(newOrigin, manifest.log);
   const log =
     newOrigin === undefined ? logWithKey(backup, { given, newest, allowsNew }) : manifest.log;
@@ -201,7 +201,7 @@ async function restoreAll(ctx: Restoring): Promise<void> {
       published,
       newOrigin,
       timeoutMs,
-      note,
+      logLine,
       progress: progressOf(ctx),
     },
   );
@@ -214,20 +214,20 @@ async function restoreAll(ctx: Restoring): Promise<void> {
     `restored backup ${backup.number} of ${summary.time.slice(0, 19)}Z: ${summaryText(summary)}\n${formatTable([["NODE", "HOST", "FOLDER"], ...nodes.map(Object.values)])}`,
   );
   if (log.key !== manifest.log.key)
-    note(`warning: the log has a new key; its clients and witnesses need ${vkey}`);
-  note(
+    logLine(`warning: the log has a new key; its clients and witnesses need ${vkey}`);
+  logLine(
     newOrigin === undefined
       ? outlook
       : `the log is a new one, and needs new targets for publishing and for backups; its clients, auditors, witnesses and their policy need ${vkey}`,
   );
   if (await published?.hasGrown())
-    note(
+    logLine(
       "warning: the published copy has grown meanwhile; stop the old cluster, and restore again",
     );
   for (const { bucket, auditId } of restartedAudits)
-    note(`the audit of ${bucket} begins again with the ID ${auditId}; tell its auditors`);
-  note(`the old settings are in ${OLD_CONFIG_FILE}, for comparison`);
-  note(
+    logLine(`the audit of ${bucket} begins again with the ID ${auditId}; tell its auditors`);
+  logLine(`the old settings are in ${OLD_CONFIG_FILE}, for comparison`);
+  logLine(
     (placed ?? hosts) === undefined
       ? `start it with: cairn up --data ${shellWord(dir)}`
       : "move each directory to its machine and run `cairn node run --dir DIR` there",
@@ -257,7 +257,7 @@ async function restoreOne(ctx: Restoring, only: string): Promise<void> {
     name: ctx.options.as ?? name,
     timeoutMs: ctx.timeoutMs,
     progress: progressOf(ctx),
-    note: ctx.note,
+    logLine: ctx.logLine,
   };
   await using repository = await openToRestore(target);
   const backup = await repository.openBackup(ctx.options.backup);

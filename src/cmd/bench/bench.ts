@@ -110,7 +110,7 @@ type Options = Readonly<
   Pick<MergeSettings, "processes" | "receipts"> & { readonly beside: string | undefined };
 
 async function benchMerge(
-  ctx: Pick<Context, "signal" | "note" | "answer" | "exitWith"> & { readonly options: Options },
+  ctx: Pick<Context, "signal" | "logLine" | "answer" | "exitWith"> & { readonly options: Options },
 ): Promise<void> {
   const { entries, bytes, rounds, k, storagequorum, "warm-up": warmUp, beside } = ctx.options;
   await checkOptions({ entries, bytes, k, storagequorum }, rounds);
@@ -133,7 +133,7 @@ async function benchMerge(
     const result: MergeRound = await runMergeRound({
       ...settings,
       signal: ctx.signal,
-      note: ctx.note,
+      logLine: ctx.logLine,
     });
     await ctx.answer(
       { event: "round", round, who: "cairn", settings, ...result },

@@ -29,7 +29,7 @@ export type KvOptions = Readonly<Record<"seconds" | "bytes" | "rounds" | "kills"
  * each kill.
  */
 type Side = KvNumbers & { readonly peer: string; readonly killedMs: readonly number[] };
-type KvContext = Pick<Context, "signal" | "note" | "answer"> & { readonly options: KvOptions };
+type KvContext = Pick<Context, "signal" | "logLine" | "answer"> & { readonly options: KvOptions };
 
 export async function benchKv(ctx: KvContext): Promise<void> {
   const { rounds, beside, ...settings } = ctx.options;
@@ -47,11 +47,11 @@ export async function benchKv(ctx: KvContext): Promise<void> {
         { event: "round", round, who, settings: { ...settings, rounds }, ...side },
         `${round} ${who.padEnd(6)} ${sideText(side)}`,
       );
-    ctx.note(`round ${round} of ${rounds}: our cluster`);
+    ctx.logLine(`round ${round} of ${rounds}: our cluster`);
     ours.push(await ownSide(ctx, kills));
     await notify("cairn", ours.at(-1) as Side);
     if (beside === undefined) continue;
-    ctx.note(`round ${round} of ${rounds}: the other program's`);
+    ctx.logLine(`round ${round} of ${rounds}: the other program's`);
     theirs.push(await runProgram(ctx, beside, { BENCH_NODES: "", BENCH_KILLS: String(kills) }));
     await notify("peer", theirs.at(-1) as Side);
   }
@@ -78,7 +78,7 @@ async function ownSide(ctx: KvContext, kills: number): Promise<Side> {
   const killedMs: number[] = [];
   while (killedMs.length < kills) {
     killedMs.push(await killLeader(cluster, ctx.signal));
-    ctx.note(
+    ctx.logLine(
       `leader killed ${killedMs.length} of ${kills}: writes back after ${killedMs.at(-1)} ms`,
     );
   }

@@ -39,7 +39,7 @@ export type MergeSettings = {
 export type MergeBench = MergeSettings & {
   readonly signal: AbortSignal;
   /** Prints one progress line. */
-  readonly note: (text: string) => void;
+  readonly logLine: (text: string) => void;
   /** Called after the cluster stops and before its disks are verified. */
   readonly beforeCheck?: (nodes: readonly BenchNode[]) => Promise<void>;
 };
@@ -110,7 +110,7 @@ export async function runMergeRound(bench: MergeBench): Promise<MergeRound> {
   const measured = await measure(bench, cluster, watch, { ...load, from: bench.warmUp, to: end });
   const loadAfter = loadavg()[0] ?? 0;
   const singles = await timeSingles({ ...load, from: end }, bench.singles);
-  bench.note("fsck of a frontend, then of each disk");
+  bench.logLine("fsck of a frontend, then of each disk");
   const fsck = await checkAll(bench, cluster);
   if (Object.values(fsck).some((verdict) => verdict !== "ok")) return { verified: false, fsck };
   return {
@@ -151,7 +151,7 @@ async function measure(
     const { cpuMicrosPerEntry } = costs(before, watch.byPart(), entries);
     const { part, bytes: peakMemoryBytes } = watch.peakSinceLast();
     tenths.push({ entries, seconds: hundredths(sinceSeconds), cpuMicrosPerEntry, peakMemoryBytes });
-    bench.note(
+    bench.logLine(
       `${entries} published after ${sinceSeconds.toFixed(1)} s, ${cpuMicrosPerEntry} µs CPU an entry, largest process ${part} with ${sizeText(peakMemoryBytes)}`,
     );
   });

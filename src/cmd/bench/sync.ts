@@ -19,7 +19,9 @@ import { leaderOf } from "./kv-load.ts";
 export type SyncOptions = Readonly<Record<"keys" | "bytes" | "rounds" | "seconds", number>> & {
   readonly beside: string | undefined;
 };
-type SyncContext = Pick<Context, "signal" | "note" | "answer"> & { readonly options: SyncOptions };
+type SyncContext = Pick<Context, "signal" | "logLine" | "answer"> & {
+  readonly options: SyncOptions;
+};
 
 export type SyncRound = {
   readonly seconds: number;
@@ -52,7 +54,7 @@ export async function benchSync(ctx: SyncContext): Promise<void> {
   const done: SyncRound[] = [];
   const theirs: PeerRound[] = [];
   for (let round = 1; round <= rounds; round++) {
-    ctx.note(`round ${round} of ${rounds}: ${keys} values of ${bytes} bytes are written`);
+    ctx.logLine(`round ${round} of ${rounds}: ${keys} values of ${bytes} bytes are written`);
     const result = await oneRound(ctx);
     done.push(result);
     await ctx.answer(
@@ -60,7 +62,7 @@ export async function benchSync(ctx: SyncContext): Promise<void> {
       `${round} cairn  ${roundText(result)}`,
     );
     if (beside === undefined) continue;
-    ctx.note(`round ${round} of ${rounds}: the other program's`);
+    ctx.logLine(`round ${round} of ${rounds}: the other program's`);
     const peer = await runPeer(beside, settings, ctx.signal);
     theirs.push(peer);
     await ctx.answer(

@@ -113,7 +113,10 @@ async function mirrorDeath(
     await child.stdin.end();
     await child.exited;
   });
-  const [mirror] = await awaitResync(volumes, name, victim.id, { timeoutMs: WAIT_MS, note() {} });
+  const [mirror] = await awaitResync(volumes, name, victim.id, {
+    timeoutMs: WAIT_MS,
+    logLine() {},
+  });
   return {
     mirrorStallMs: Math.round(longestMs),
     changedBytes: changed.size * BLOCK_BYTES,

@@ -86,7 +86,7 @@ export const benchVolume = command({
 const ratesText = (rates: Rates): string => ROWS.map((row) => `${row} ${rates[row]}/s`).join(", ");
 
 async function compare(
-  ctx: Pick<Context, "answer" | "note">,
+  ctx: Pick<Context, "answer" | "logLine">,
   load: Omit<Load, "uri">,
   rounds: number,
   beside: string | undefined,

@@ -6,17 +6,17 @@ import { occasionally } from "../../engine/operations/waiting.ts";
 import type { Context } from "./spec.ts";
 
 export const longWork = (
-  note: (text: string) => void,
+  logLine: (text: string) => void,
   silentMs?: number,
 ): ((text: () => string) => void) =>
-  occasionally({ monotonicMs: () => performance.now(), terminal: { note } }, silentMs);
+  occasionally({ monotonicMs: () => performance.now(), terminal: { logLine } }, silentMs);
 
 /** The retry policy of a check that makes many requests, any of which may be rejected temporarily. */
 export const retryPolicyOf = ({
   timeoutMs,
-  note,
-}: Pick<Context, "timeoutMs" | "note">): RetryPolicy => ({
+  logLine,
+}: Pick<Context, "timeoutMs" | "logLine">): RetryPolicy => ({
   waitMs: timeoutMs,
   triesMin: LONG_RUN_TRIES,
-  progress: longWork(note),
+  progress: longWork(logLine),
 });

@@ -7,12 +7,12 @@ import type { AdminCluster, CommandDeps, Terminal } from "../../engine/operation
 import type { Context } from "./spec.ts";
 
 export function operate<T>(
-  ctx: Pick<Context, "note" | "confirm" | "signal" | "timeoutMs">,
+  ctx: Pick<Context, "logLine" | "confirm" | "signal" | "timeoutMs">,
   cluster: AdminCluster,
   task: (deps: CommandDeps) => Task<T>,
 ): Promise<T> {
   const terminal: Terminal = {
-    note: (text) => ctx.note(text),
+    logLine: (text) => ctx.logLine(text),
     *confirm(plan) {
       return yield* futureOf(ctx.confirm(plan));
     },

@@ -89,7 +89,7 @@ async function runCommand(
       return spec.finishesUnread === true ? written.catch(unlessClosed) : written;
     },
     answerBytes: (value) => stdout.write(value),
-    note: (text) => {
+    logLine: (text) => {
       // A closed stderr is no reason to stop the work.
       lastNote = stderr.write(withLf(text)).catch(() => {});
     },

@@ -84,7 +84,7 @@ export type Context<O extends readonly OptionSpec[] = [], A extends readonly Arg
   /** Prints exactly these bytes to stdout. */
   answerBytes(value: Uint8Array): Promise<void>;
   /** Prints anything other than the result to stderr. */
-  note(text: string): void;
+  logLine(text: string): void;
   /**
    * Shows the plan and asks for confirmation, unless --yes was given. Throws NEEDS_ANSWER if it
    * cannot prompt. Returns false, and sets the exit status, if the user declines.

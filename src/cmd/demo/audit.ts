@@ -50,7 +50,11 @@ export async function showAudit(show: Stage, number: number, writer: string): Pr
   const client = new S3Client(await findGateway(cluster.client, writer, WAIT_MS), WAIT_MS);
   show.act(`${number}  swap an object behind the cluster's back, and audit its bucket`);
   await client.headersOf({ method: "PUT", path: BUCKET });
-  const { id: wantedId } = await beginAudit({ note: show.say, timeoutMs: WAIT_MS }, client, BUCKET);
+  const { id: wantedId } = await beginAudit(
+    { logLine: show.say, timeoutMs: WAIT_MS },
+    client,
+    BUCKET,
+  );
   await client.headersOf({ method: "PUT", path, body });
   const logIndex = openObjectProof(await fetchProof(client, path, WAIT_MS)).proof.index;
   const log = urlSource(nodeOf(cluster.nodes, writer).log, WAIT_MS, signal);

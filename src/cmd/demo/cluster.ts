@@ -41,7 +41,7 @@ export type DemoCluster = {
 /** Starts the cluster and registers its cleanup with `closers`. Returns null if the signal aborted first. */
 export async function startDemoCluster(
   closers: AsyncDisposableStack,
-  note: (text: string) => void,
+  logLine: (text: string) => void,
   signal: AbortSignal,
 ): Promise<DemoCluster | null> {
   const { createCluster } = await import("../../engine/node/directory/cluster-folder.ts");
@@ -51,13 +51,13 @@ export async function startDemoCluster(
   closers.defer(() => rm(dir, { recursive: true, force: true }));
   const cluster = await createCluster(dir, { nodeCount: NODES, knobs: { processes: "separate" } });
   const { addServicePorts } = await import("../../engine/node/directory/service-ports.ts");
-  await addServicePorts(cluster, note);
+  await addServicePorts(cluster, logLine);
   const start = (): Promise<readonly ReadyLine[]> => {
     const processes = new ClusterProcesses(cluster, {
       merge: true,
       restart: false,
       log: { level: "error", format: "text" },
-      note,
+      logLine,
     });
     const starting = processes.start();
     closers.defer(() => stopAll(processes, starting));

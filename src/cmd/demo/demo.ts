@@ -94,7 +94,7 @@ export const demo = command({
       process.stdout.isTTY !== true
     )
       return;
-    ctx.note(
+    ctx.logLine(
       "\nNow the same protocol by hand, on a simulated cluster. For guided tours, run `cairn tour`.",
     );
     signal.addEventListener("abort", () => process.stdin.destroy(), { once: true });

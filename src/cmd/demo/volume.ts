@@ -37,7 +37,7 @@ export async function showVolume(
   const { cluster } = stage;
   const volumes = new VolumeClient(cluster.client, WAIT_MS);
   const uri = `${nodeOf(cluster.nodes, cluster.keys.primary).nbd}/${NAME}`;
-  const withRetries = { timeoutMs: WAIT_MS, note() {} };
+  const withRetries = { timeoutMs: WAIT_MS, logLine() {} };
   stage.act(
     `${number}  write to a volume on three mirrors over NBD, and kill -9 ${victim} in between`,
   );

@@ -49,7 +49,7 @@ export const doctor = command({
   errors: ["NOT_FOUND"],
   examples: ["cairn doctor", "cairn doctor --cluster https://alpha:7102 --json"],
   async run(ctx) {
-    const { unsure, ...report } = await examine(ctx.cluster, ctx.timeoutMs, ctx.note);
+    const { unsure, ...report } = await examine(ctx.cluster, ctx.timeoutMs, ctx.logLine);
     if (!report.ok) ctx.exitWith(FOUND_PROBLEMS);
     await ctx.answer(report, reportText(report, unsure));
   },
@@ -59,7 +59,7 @@ export const doctor = command({
 async function examine(
   given: string | undefined,
   timeoutMs: number,
-  note: (text: string) => void,
+  logLine: (text: string) => void,
 ): Promise<Report & { readonly unsure: readonly string[] }> {
   const { surveyOf } = await import("../../engine/client/health.ts");
   const { checksOf, findingsIn, successorsOf } = await import("../../engine/health/findings.ts");
@@ -88,7 +88,7 @@ async function examine(
     };
   }
   const { health } = surveyed;
-  for (const text of unevenVotes(health.overview)) note(text);
+  for (const text of unevenVotes(health.overview)) logLine(text);
   const checks = checksOf(surveyed);
   const findings = findingsIn(checks);
   const unknown = [

@@ -50,7 +50,7 @@ async function tlsOf(paths: Paths): Promise<Record<string, string>> {
 }
 
 export async function importFromEtcd(
-  ctx: Pick<Context, "cluster" | "timeoutMs" | "answer" | "note">,
+  ctx: Pick<Context, "cluster" | "timeoutMs" | "answer" | "logLine">,
   text: string,
   paths: Paths,
 ): Promise<void> {
@@ -60,14 +60,14 @@ export async function importFromEtcd(
   const cluster = await resolveCluster(ctx.cluster);
   using source = new EtcdSource({ url, tls, timeoutMs });
   const done = await importEtcd(source, cluster, timeoutMs);
-  ctx.note(
+  ctx.logLine(
     `copied revision ${done.sourceRevision} with ${done.leases} leases; the store is at revision ${done.revision}`,
   );
-  if (done.expired > 0) ctx.note(`keys left out because their lease has ended: ${done.expired}`);
+  if (done.expired > 0) ctx.logLine(`keys left out because their lease has ended: ${done.expired}`);
   const { header } = await source.call("range", { key: Uint8Array.of(0), count_only: true });
   const newest = Number((header as { revision?: unknown } | null)?.revision);
   if (newest > done.sourceRevision)
-    ctx.note(
+    ctx.logLine(
       `etcd has been written to since, up to revision ${newest}, and those writes are not copied`,
     );
   await ctx.answer(done, String(done.imported));

@@ -148,11 +148,14 @@ type Write = {
   readonly ttl?: number | undefined;
 };
 
-async function write(ctx: Asked & Pick<Context, "answer" | "note">, wanted: Write): Promise<void> {
+async function write(
+  ctx: Asked & Pick<Context, "answer" | "logLine">,
+  wanted: Write,
+): Promise<void> {
   const { key, expect, ttl } = wanted;
   const conditions = wanted.isAbsent ? { "if-none-match": "*" } : matching(wanted.version);
   const path = pathOf(key);
-  const body = await inputOf(wanted.value, ctx.note);
+  const body = await inputOf(wanted.value, ctx.logLine);
   const query = ttl === undefined ? "" : await ttlQuery(ctx, Math.ceil(ttl / 1_000));
   const put = (headers: Record<string, string>, params: Asked = ctx): Promise<KvReply> =>
     request(params, { method: "PUT", path: path + query, headers, body });
@@ -250,10 +253,10 @@ async function swap(
 
 async function inputOf(
   given: string | undefined,
-  note: (text: string) => void,
+  logLine: (text: string) => void,
 ): Promise<Uint8Array<ArrayBuffer>> {
   if (given !== undefined) return bytesOf("the value", given);
-  if (isatty(0)) note("type the value, and end it with Ctrl-D");
+  if (isatty(0)) logLine("type the value, and end it with Ctrl-D");
   const parts: Uint8Array[] = [];
   let bytes = 0;
   for await (const part of Bun.stdin.stream()) {
@@ -386,7 +389,7 @@ const scan = command({
       if (left === 0) break;
       behind = `&after=${encodeKey(keyOf(last))}`;
     }
-    ctx.note(`more keys remain (--limit is ${limit}); pass the last key to --after to continue`);
+    ctx.logLine(`more keys remain (--limit is ${limit}); pass the last key to --after to continue`);
   },
 });
 

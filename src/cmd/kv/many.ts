@@ -191,7 +191,7 @@ export const kvExport = command({
       leased += rows.length - lasting.length;
       await print(lasting.map(({ key, value }) => ({ key: bytesIn(key), value: bytesIn(value) })));
     }
-    if (leased > 0) ctx.note(`keys left out because they have a lease: ${leased}`);
+    if (leased > 0) ctx.logLine(`keys left out because they have a lease: ${leased}`);
   },
 });
 

@@ -49,7 +49,13 @@ export const kvWatch = command({
     using cluster = await followCluster(ctx.cluster);
     const from = ctx.options.from ?? (await newestVersion(cluster, ctx.timeoutMs));
     let count = 0;
-    const watch = { prefix, from, timeoutMs: ctx.timeoutMs, signal: ctx.signal, note: ctx.note };
+    const watch = {
+      prefix,
+      from,
+      timeoutMs: ctx.timeoutMs,
+      signal: ctx.signal,
+      logLine: ctx.logLine,
+    };
     for await (const change of changes(cluster, watch)) {
       await ctx.answer(change, changeText(change));
       if (++count >= limit) return;
@@ -72,13 +78,13 @@ type Watch = {
    */
   readonly silenceMs?: number;
   readonly signal: AbortSignal;
-  note(text: string): void;
+  logLine(text: string): void;
 };
 
 /** Streams from one node until it fails, then from the next, without repeating changes. */
 export async function* changes(
   cluster: ClientCluster,
-  { prefix, from, timeoutMs, silenceMs, signal, note }: Watch,
+  { prefix, from, timeoutMs, silenceMs, signal, logLine }: Watch,
 ): AsyncGenerator<Fields> {
   const printed = new Told(from);
   const refusing = new Set<string>();
@@ -109,7 +115,7 @@ export async function* changes(
     if (signal.aborted) return;
     failingMs ??= performance.now();
     if (performance.now() - failingMs > timeoutMs) throw last;
-    note(`${last.message}; resuming after version ${printed.upTo} on another node`);
+    logLine(`${last.message}; resuming after version ${printed.upTo} on another node`);
     await Bun.sleep(AGAIN_MS);
   }
 }

@@ -103,7 +103,7 @@ export const logAdd = command({
       access,
       until,
       timeout ?? MERGE_MS,
-      await openReceiptCheck(access, ctx.note),
+      await openReceiptCheck(access, ctx.logLine),
     );
     const startedMs = performance.now();
     let notedMs = startedMs;
@@ -112,7 +112,7 @@ export const logAdd = command({
       const nowMs = performance.now();
       if (receipts > 0 && nowMs - notedMs >= PROGRESS_MS) {
         notedMs = nowMs; // only when more has arrived: after the last batch the command ends
-        ctx.note(
+        ctx.logLine(
           `${countedEntries(receipts)} kept, ${Math.round((receipts * 1_000) / (nowMs - startedMs))}/s`,
         );
       }
@@ -129,7 +129,7 @@ export const logAdd = command({
       }
     };
     const failure = await sendAll(
-      batches(readEntries(ctx.args.file, form, ctx.note)),
+      batches(readEntries(ctx.args.file, form, ctx.logLine)),
       sender,
       show,
     );

@@ -61,7 +61,7 @@ export const logDiff = command({
       );
       at = end;
     }
-    ctx.note(
+    ctx.logLine(
       `${countedEntries(to - from)}: size ${from} root ${toHex(oldRoot)}, size ${to} root ${toHex(newRoot)}`,
     );
   },

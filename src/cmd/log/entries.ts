@@ -43,16 +43,16 @@ const QUIET_MS = 100;
 const COLLECT_MS = 1_000;
 
 /**
- * Yields null when lines arrive slowly, so that the caller sends what it has. `note` is called for
+ * Yields null when lines arrive slowly, so that the caller sends what it has. `logLine` is called for
  * anything that is skipped, converted, empty or odd.
  */
 export async function* readEntries(
   files: readonly string[],
   form: EntryForm,
-  note: (text: string) => void,
+  logLine: (text: string) => void,
 ): AsyncGenerator<Uint8Array | null> {
   for (const file of files) {
-    const input = { name: file === "-" ? "stdin" : file, bytes: bytesOf(file), note };
+    const input = { name: file === "-" ? "stdin" : file, bytes: bytesOf(file), logLine };
     const remarks = new Remarks(input);
     try {
       yield* readers[form](input, remarks);
@@ -75,12 +75,12 @@ class Remarks {
   add(kind: string, place: string, text: string): void {
     const count = (this.counts.get(kind) ?? 0) + 1;
     this.counts.set(kind, count);
-    if (count <= REMARKS_MAX) this.input.note(`${this.input.name} ${place}: ${text}`);
+    if (count <= REMARKS_MAX) this.input.logLine(`${this.input.name} ${place}: ${text}`);
   }
 
   end(): void {
     for (const [kind, count] of this.counts)
-      if (count > REMARKS_MAX) this.input.note(`${this.input.name}: ${count} ${kind} in all`);
+      if (count > REMARKS_MAX) this.input.logLine(`${this.input.name}: ${count} ${kind} in all`);
   }
 }
 
@@ -98,7 +98,7 @@ const readers: Readonly<
   bundle: readBundle,
 };
 
-async function* readWhole({ name, bytes, note }: Input): AsyncGenerator<Uint8Array> {
+async function* readWhole({ name, bytes, logLine }: Input): AsyncGenerator<Uint8Array> {
   const entry = await wholeEntry(name, bytes);
   // A closed stdin reads as empty, which is more likely a mistake than an entry.
   if (entry.length === 0 && name === "stdin")
@@ -106,12 +106,12 @@ async function* readWhole({ name, bytes, note }: Input): AsyncGenerator<Uint8Arr
       "USAGE",
       "stdin is closed or empty; to add an empty entry, use an empty file",
     );
-  if (entry.length === 0) note(`${name}: the file is empty, and is taken as an empty entry`);
+  if (entry.length === 0) logLine(`${name}: the file is empty, and is taken as an empty entry`);
   yield entry;
 }
 
 async function* readLines(input: Input, remarks: Remarks): AsyncGenerator<Uint8Array | null> {
-  const { name, note } = input;
+  const { name, logLine } = input;
   let number = 1;
   let rest: Uint8Array = new Uint8Array(0);
   const where = (): string => `${name} line ${number}`;
@@ -156,7 +156,7 @@ async function* readLines(input: Input, remarks: Remarks): AsyncGenerator<Uint8A
       `${name}: its lines end in CR; convert them to LF or CRLF`,
     );
   if (rest.length > 0) yield entryOf(rest, true);
-  else if (number === 1) note(`${name}: ${NO_ENTRIES}`);
+  else if (number === 1) logLine(`${name}: ${NO_ENTRIES}`);
 }
 
 const withoutCr = (line: Uint8Array): Uint8Array =>
@@ -181,7 +181,7 @@ async function* readPem({ name, bytes }: Input, remarks: Remarks): AsyncGenerato
 }
 
 async function* readBundle(
-  { name, bytes, note }: Input,
+  { name, bytes, logLine }: Input,
   remarks: Remarks,
 ): AsyncGenerator<Uint8Array> {
   let offset = 0; // of the record that `rest` begins with
@@ -203,7 +203,7 @@ async function* readBundle(
       "LOG_ENCODING",
       `${name}: the entry at byte ${offset} is truncated, only ${rest.length} bytes remain`,
     );
-  if (offset === 0) note(`${name}: ${NO_ENTRIES}`);
+  if (offset === 0) logLine(`${name}: ${NO_ENTRIES}`);
 }
 
 /** The end of the record at `at`; infinite if its length has not arrived yet. */

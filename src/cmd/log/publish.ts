@@ -61,7 +61,7 @@ export const logPublish = command({
     const target = openTarget(
       where,
       PUBLISHED_FILES,
-      { timeoutMs: ctx.timeoutMs, note: ctx.note },
+      { timeoutMs: ctx.timeoutMs, logLine: ctx.logLine },
       { endpoint },
     );
     using cluster = await followCluster(ctx.cluster);
@@ -73,11 +73,11 @@ export const logPublish = command({
       source: newestSource(access),
       vkey: access.vkey,
       isNewOnly: ctx.options["new-only"],
-      note: ctx.note,
+      logLine: ctx.logLine,
       onProgress: (count) => {
         if (performance.now() - notedMs < PROGRESS_MS) return;
         notedMs = performance.now();
-        ctx.note(`${target.name}: ${written(count)}`);
+        ctx.logLine(`${target.name}: ${written(count)}`);
       },
     });
     const { origin, size, root } = checkpoint;

@@ -21,7 +21,7 @@ export type Input = {
   readonly name: string;
   readonly bytes: AsyncIterable<Uint8Array>;
   /** Prints to stderr. */
-  note(text: string): void;
+  logLine(text: string): void;
 };
 
 /** The input without its byte order mark, and converted to UTF-8 if the mark says UTF-16. */
@@ -53,12 +53,12 @@ async function* withWholeStart(parts: AsyncIterable<Uint8Array>): AsyncGenerator
   if (start !== null) yield start;
 }
 
-function encodingOf({ name, note }: Input, start: Uint8Array): ByteOrderMark {
+function encodingOf({ name, logLine }: Input, start: Uint8Array): ByteOrderMark {
   const mark = byteOrderMarkOf(start);
   if (mark === undefined) mustNotBeWide(name, start);
   else if (mark.encoding.startsWith("UTF-32")) throw unreadable(name, `is ${mark.encoding}`);
-  else if (mark.encoding === "UTF-8") note(`${name}: skipped the byte order mark`);
-  else note(`${name}: converting from ${mark.encoding} to UTF-8`);
+  else if (mark.encoding === "UTF-8") logLine(`${name}: skipped the byte order mark`);
+  else logLine(`${name}: converting from ${mark.encoding} to UTF-8`);
   return mark ?? { encoding: "UTF-8", bytes: [] };
 }
 

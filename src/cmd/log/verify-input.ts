@@ -17,16 +17,16 @@ import { readLogFile } from "./entries.ts";
 const PROOF_LIMIT: SizeLimit = { of: "a proof", bytesMax: 512 * 1_024 };
 const CHECKPOINT_LIMIT: SizeLimit = { of: "a checkpoint", bytesMax: NOTE_BYTES_MAX };
 
-/** Reads a witness policy. `note` is called for each key that cannot be used. */
+/** Reads a witness policy. `logLine` is called for each key that cannot be used. */
 export async function readPolicy(
   file: string | undefined,
-  note: (text: string) => void,
+  logLine: (text: string) => void,
 ): Promise<Policy | undefined> {
   if (file === undefined) return undefined;
   const text = policyText(await readLogFile(file, POLICY_LIMIT));
   const policy = inFile(file, () => parsePolicy(text));
   for (const { name, type } of policy.skipped)
-    note(`${file}: skipped the key of ${name}: signature type ${type} is not supported`);
+    logLine(`${file}: skipped the key of ${name}: signature type ${type} is not supported`);
   return policy;
 }
 

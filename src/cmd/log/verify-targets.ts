@@ -29,7 +29,7 @@ const TILE_LIMIT: SizeLimit = {
   code: "LOG_ENCODING",
 };
 
-type Asked = Pick<Context, "cluster" | "timeoutMs" | "note"> & {
+type Asked = Pick<Context, "cluster" | "timeoutMs" | "logLine"> & {
   readonly options: { readonly log: string };
 };
 
@@ -56,7 +56,7 @@ export async function targetsOf(
     return [
       ...addresses.map(
         (address) => async () =>
-          addressTarget({ note: ctx.note, timeoutMs }, address, vkey, cosigners),
+          addressTarget({ logLine: ctx.logLine, timeoutMs }, address, vkey, cosigners),
       ),
       ...unread,
     ];
@@ -97,7 +97,7 @@ async function ownCluster(ctx: Asked, address: string): Promise<ClientCluster | 
 }
 
 function addressTarget(
-  ctx: Pick<Asked, "timeoutMs" | "note">,
+  ctx: Pick<Asked, "timeoutMs" | "logLine">,
   address: string,
   vkey: Vkey | null,
   cosigners: readonly Vkey[],

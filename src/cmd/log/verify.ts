@@ -145,7 +145,7 @@ async function verifyProof(ctx: VerifyContext, file: string): Promise<void> {
       "--old and --size apply only to a whole log, not to a proof",
     );
   const leaf = await leafOf(options);
-  const policy = await readPolicy(options.policy, ctx.note);
+  const policy = await readPolicy(options.policy, ctx.logLine);
   const proof = await readProof(file);
   const vkey = await proofKey(ctx, proof.checkpoint, policy);
   const checkpoint = inFile(file, () => openProof(proof, { vkey, leaf }));
@@ -203,7 +203,7 @@ async function proofKey(
       "USAGE",
       `no key is known for ${origin}: pass --vkey, or a --policy that lists the log`,
     );
-  ctx.note(`with the key of ${cluster.name}`);
+  ctx.logLine(`with the key of ${cluster.name}`);
   return logKey(cluster.vkey);
 }
 
@@ -219,7 +219,7 @@ type Asked = {
 /** Verifies every copy even if an earlier one fails, and reports each failure. */
 async function verifyLogs(ctx: VerifyContext, target: string | undefined): Promise<void> {
   const { options } = ctx;
-  const policy = await readPolicy(options.policy, ctx.note);
+  const policy = await readPolicy(options.policy, ctx.logLine);
   const old = await Promise.all(
     options.old.map(async (file) => ({ file, note: await readCheckpoint(file) })),
   );
@@ -239,7 +239,7 @@ async function verifyTarget(ctx: VerifyContext, target: Target, request: Asked):
   const onProgress = (done: number, size: number): void => {
     if (performance.now() - notedMs < PROGRESS_MS) return;
     notedMs = performance.now();
-    ctx.note(`${target.name}: ${done} of ${size} entries`);
+    ctx.logLine(`${target.name}: ${done} of ${size} entries`);
   };
   try {
     const { newest, vkey } = await awaitOlder(ctx, target, request);

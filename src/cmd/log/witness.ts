@@ -75,7 +75,7 @@ export const witnessRun = command({
     await makeDurableFolder(dir, 0o700).catch((cause) => Promise.reject(fileError(dir, cause)));
     becomeOwnerOf(dir);
     const { serveWitness } = await import("../../engine/node/log/witness-server.ts");
-    const options = { dir, name, logs, listen, certificate, note: ctx.note };
+    const options = { dir, name, logs, listen, certificate, logLine: ctx.logLine };
     await serveWitness(options, async ({ name, vkey }, port) => {
       const stopped = aborted(ctx.signal);
       const at =

@@ -44,7 +44,7 @@ const stepOptions = [dirOption, logOption, waitOption, warmOption, timeoutOption
 
 type StepContext = Pick<
   Context<typeof stepOptions>,
-  "options" | "json" | "cluster" | "timeoutMs" | "signal" | "answer" | "note" | "exitWith"
+  "options" | "json" | "cluster" | "timeoutMs" | "signal" | "answer" | "logLine" | "exitWith"
 >;
 
 type DirContext = Pick<StepContext, "cluster"> & {
@@ -247,7 +247,7 @@ const dist = command({
     await runSteps(ctx, () => [[{ step: "dist" }]]);
     if (ctx.options.warm || ctx.signal.aborted) return; // the loop has its own publisher
     const { publishOnce } = await import("../../engine/client/publish/publisher.ts");
-    await publishOnce(await openPrimary(ctx), ctx.note, ctx.signal);
+    await publishOnce(await openPrimary(ctx), ctx.logLine, ctx.signal);
   },
 });
 
@@ -301,7 +301,7 @@ const run = command({
     const { LoopTrouble } = await import("../../engine/node/log/loop-trouble.ts");
     const troubles = new LoopTrouble();
     const say = (text: string | null): void => {
-      if (text !== null) ctx.note(text);
+      if (text !== null) ctx.logLine(text);
     };
     using parent = ctx.options.stdin ? hintsOfStdin() : null;
     const signal = parent === null ? ctx.signal : AbortSignal.any([ctx.signal, parent.ended]);
@@ -323,14 +323,14 @@ const run = command({
           printed = printed.then(() => ctx.answer(result, resultText(result)));
       },
       onTrouble: (step: { readonly key: string }, text: string) =>
-        ctx.note(`merge ${step.key}: ${text}`),
+        ctx.logLine(`merge ${step.key}: ${text}`),
       onLong: (step: { readonly key: string }) => say(troubles.lasts(step.key, performance.now())),
     };
     const { publishOnce, startPublisher } = await import(
       "../../engine/client/publish/publisher.ts"
     );
     {
-      await using _publisher = startPublisher(node, ctx.note);
+      await using _publisher = startPublisher(node, ctx.logLine);
       if (!sequential) await runParallel(options);
       for (
         let round = 0;
@@ -341,7 +341,7 @@ const run = command({
       await printed;
     }
     if (sequential && rounds !== undefined && failure !== null) throw failure;
-    if (rounds !== undefined && !signal.aborted) await publishOnce(node, ctx.note, signal);
+    if (rounds !== undefined && !signal.aborted) await publishOnce(node, ctx.logLine, signal);
   },
 });
 

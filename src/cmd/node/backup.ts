@@ -93,12 +93,12 @@ export const nodeBackup = command({
         to,
         databases.reduce((bytes, each) => bytes + each.liveBytes(), 0),
       );
-      return { mark, copied: await copyAll(node, to, databases, ctx.note) };
+      return { mark, copied: await copyAll(node, to, databases, ctx.logLine) };
     });
     if (!(await isWhole(ctx, to, copied)))
-      return ctx.note(`interrupted: ${to} is not a usable backup; the next run starts over`);
+      return ctx.logLine(`interrupted: ${to} is not a usable backup; the next run starts over`);
     const { copyChunkFiles } = await import("../../engine/node/s3/chunk-backup.ts");
-    const showProgress = longWork(ctx.note);
+    const showProgress = longWork(ctx.logLine);
     const absent = await copyChunkFiles(node, to, (count) =>
       showProgress(() => `${count} S3 chunk files copied`),
     );
@@ -111,7 +111,7 @@ export const nodeBackup = command({
     await ctx.answer({ id, dir: node.dir, to, ...copied, ms, secrets }, text);
     const { primary } = node.merge;
     if (primary !== id)
-      ctx.note(
+      ctx.logLine(
         `${primary} is the log's primary: back it up too. A log cannot sign again from a copy that lacks its key or its newest signed entries`,
       );
     const { volumes, chunks, chunkBytes } = copied.leftOut;
@@ -121,7 +121,7 @@ export const nodeBackup = command({
       ...absent.map((dir) => `the chunks on the missing disk ${dir}`),
     ];
     if (parts.length > 0)
-      ctx.note(
+      ctx.logLine(
         `not in this copy: ${parts.join("; ")}. \`cairn backup create\` saves the whole cluster`,
       );
   },
@@ -133,7 +133,7 @@ export const nodeBackup = command({
  */
 async function atOneMoment<T>(
   node: NodeConfig,
-  ctx: Pick<Context, "timeoutMs" | "note">,
+  ctx: Pick<Context, "timeoutMs" | "logLine">,
   work: (databases: readonly OpenDatabase[]) => Promise<T>,
 ): Promise<T> {
   const { isLocked } = await import("../../engine/node/os/lock.ts");
@@ -168,7 +168,7 @@ async function atOneMoment<T>(
  */
 async function versionNow(
   { dir, self }: NodeConfig,
-  { timeoutMs, note }: Pick<Context, "timeoutMs" | "note">,
+  { timeoutMs, logLine }: Pick<Context, "timeoutMs" | "logLine">,
 ): Promise<number> {
   const cluster = await resolveCluster(dir);
   try {
@@ -180,7 +180,7 @@ async function versionNow(
     return reply.header("x-cairn-read-version") ?? 0;
   } catch (error) {
     if (!(error instanceof EngineError)) throw error;
-    note(
+    logLine(
       `${self.name} is running but cannot confirm the latest version (${error.code}): the backup has its local data, and other nodes may have more`,
     );
     return 0;
@@ -217,13 +217,13 @@ async function copyAll(
   node: NodeConfig,
   to: string,
   databases: readonly OpenDatabase[],
-  note: (text: string) => void,
+  logLine: (text: string) => void,
 ): Promise<Copied> {
   const { copyRows, leftOutOf } = await import("../../engine/node/directory/backup.ts");
   const { openDisk } = await import("../../engine/node/store/disk.ts");
   const { readEdge } = await import("../../engine/log/merge/records.ts");
   const { historyIn } = await import("../../engine/store/versions.ts");
-  const showProgress = longWork(note);
+  const showProgress = longWork(logLine);
   let [rows, bytes] = [0, 0];
   const disk = await openDisk(to);
   try {
@@ -247,7 +247,7 @@ async function copyAll(
 
 /** Verifies the copy as `store check` does. Returns false if interrupted. */
 async function isWhole(
-  { note, signal }: Pick<Context, "note" | "signal">,
+  { logLine, signal }: Pick<Context, "logLine" | "signal">,
   to: string,
   copied: Copied,
 ): Promise<boolean> {
@@ -255,7 +255,7 @@ async function isWhole(
   const answer = async (value: object): Promise<void> => {
     rows += (value as { readonly rows: number }).rows;
   };
-  await checkApart({ answer, note, signal }, to);
+  await checkApart({ answer, logLine, signal }, to);
   if (signal.aborted) return false;
   if (rows !== copied.rows)
     throw new EngineError(

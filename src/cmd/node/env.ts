@@ -78,7 +78,8 @@ export const env = command({
     const usable = async (name: string, url: Text, teller = node): Promise<Text> => {
       if (url == null || cluster.isPartial !== true) return url;
       const found = await usableUrl(teller, status.fingerprint, url);
-      if (found === null) ctx.note(`${name} leaves out ${url}, which cannot be reached from here`);
+      if (found === null)
+        ctx.logLine(`${name} leaves out ${url}, which cannot be reached from here`);
       return found;
     };
     const [log, nbd, s3, ...etcd] = await Promise.all([

@@ -89,7 +89,7 @@ async function renew(
 }
 
 async function initCluster(
-  ctx: Pick<Context, "answer" | "note">,
+  ctx: Pick<Context, "answer" | "logLine">,
   dir: string,
   text: string,
 ): Promise<void> {
@@ -115,10 +115,10 @@ async function initCluster(
     { nodes: rows, log: { origin, vkey } },
     formatTable([["NODE", "HOST", "FOLDER"], ...rows.map((row) => [row.id, row.host, row.dir])]),
   );
-  ctx.note(
+  ctx.logLine(
     "move each directory to its machine and run `cairn node run --dir DIR` there; once all are running, run `cairn log init --cluster DIR` on the first",
   );
-  ctx.note(
+  ctx.logLine(
     `keep a copy of ${join(rows[0]?.dir ?? dir, "log.key")} in a safe place: nothing else can sign the log`,
   );
 }
@@ -134,7 +134,7 @@ const nodeStatus = command({
   examples: ["cairn node list", "cairn node list --json"],
   async run(ctx) {
     const cluster = await resolveCluster(ctx.cluster);
-    const answers = await askStatuses(cluster, ctx.timeoutMs, ctx.note);
+    const answers = await askStatuses(cluster, ctx.timeoutMs, ctx.logLine);
     const rows = answers.map(({ node, value, error }) =>
       error === null
         ? value
@@ -147,7 +147,8 @@ const nodeStatus = command({
     ]);
     await ctx.answer(rows, text);
     for (const { node, value } of answers) {
-      for (const { detail } of value?.missing ?? []) ctx.note(`${node.id} is not ready: ${detail}`);
+      for (const { detail } of value?.missing ?? [])
+        ctx.logLine(`${node.id} is not ready: ${detail}`);
       if (value?.ready) tellVoteless(ctx, node.id, value);
     }
     mustHaveAnswered(answers);

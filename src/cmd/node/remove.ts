@@ -54,11 +54,11 @@ export const nodeRemove = command({
       const { version } = await operate(ctx, cluster, (deps) => keepMember(deps, id));
       return ctx.answer({ id, version }, keptText(id));
     }
-    const answers = await askStatuses(cluster, ctx.timeoutMs, ctx.note);
+    const answers = await askStatuses(cluster, ctx.timeoutMs, ctx.logLine);
     const { "accept-loss": acceptsLoss, "lower-quorums": lowerQuorums } = ctx.options;
     const request = { id, acceptsLoss, lowerQuorums };
     const removed = await operate(ctx, cluster, (deps) =>
-      removeMember({ ...deps, progress: () => progress(ctx.note) }, answers, request),
+      removeMember({ ...deps, progress: () => progress(ctx.logLine) }, answers, request),
     );
     if (removed === null) return;
     const { putClusterNode } = await import("../../engine/node/directory/cluster-folder.ts");

@@ -126,19 +126,19 @@ export const nodeReplace = command({
     await done(deaf.flatMap((each) => each.dir ?? []));
     if (host !== undefined) for (const sibling of siblings) await putClusterNode(sibling, id, null); // `cairn up` no longer runs it
     if (lacksLog)
-      ctx.note(
+      ctx.logLine(
         `${id} signs the log but has no copy of it: once started, it fetches one from the other nodes`,
       );
     for (const { id: other, error } of areKeysKnown
       ? []
       : deaf.filter((each) => mayBeMember(each.id, members)))
-      ctx.note(
+      ctx.logLine(
         `${other} has not received the new keys of ${id}: ${error.message}. It gets them from the cluster when it is back, and cannot talk to ${id} until then. If only these two nodes are left, copy the [[member]] of ${id} from the new config.toml into that of ${other}`,
       );
     const votes = member === null ? "once it has the store" : `from version ${version} on`;
     const [nbd, s3] = [node.listen.nbd, node.listen.s3].map((at) => at && endpointText(at));
     if (isNewIdentity)
-      ctx.note(`${id} listens for NBD on ${nbd ?? "no port"}, and for S3 on ${s3 ?? "no port"}`);
+      ctx.logLine(`${id} listens for NBD on ${nbd ?? "no port"}, and for S3 on ${s3 ?? "no port"}`);
     const where = host === undefined ? "" : `move ${dir} to ${host}, and there `;
     const text = `${id} ${member?.votes === false ? "serves" : "votes"} with its new disk ${votes}; ${where}start it: ${startCommand(dir)}`;
     await ctx.answer(

@@ -100,7 +100,7 @@ export async function runNode(
     becomeOwnerOf(given.dir, process.execPath);
     const secrets: (string | null)[] = [];
     const events = new EventLog({
-      write: ctx.note,
+      write: ctx.logLine,
       level: logLevelOf(ctx.options["log-level"]),
       format: ctx.options["log-format"],
       secrets,
@@ -129,7 +129,7 @@ export async function runNode(
       leavesZone: "zone" in (settings.values["node"] ?? {}),
       paranoidBytesMax: ctx.options.paranoid ? ctx.options["paranoid-max"] : undefined,
       version: versionLine,
-      note: events.note,
+      logLine: events.logLine,
       events,
       onWait: (ready) => void notify(ready).catch(() => {}),
     }).catch((error: unknown) => {

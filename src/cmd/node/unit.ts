@@ -62,9 +62,12 @@ export const nodeUnit = command({
     const variables = parseEnv(text ?? "");
     if (namedFolder("CAIRN_DIR", variables["CAIRN_DIR"] || dir) !== dir)
       throw new EngineError("BAD_OPTION", `${envFile} has another CAIRN_DIR than --dir ${dir}`);
-    if (!existsSync(dir)) ctx.note(`${dir} does not exist yet; create it, and give it to the user`);
+    if (!existsSync(dir))
+      ctx.logLine(`${dir} does not exist yet; create it, and give it to the user`);
     else if (!existsSync(join(dir, "config.toml")) && envFile === null)
-      ctx.note(`${dir} has no config.toml yet; the service needs one, or settings in --env-file`);
+      ctx.logLine(
+        `${dir} has no config.toml yet; the service needs one, or settings in --env-file`,
+      );
     const { loadSettings } = await import("../../engine/node/config/config.ts");
     // An unreadable config is ignored here. The node reports it when it starts.
     const configured = (await loadSettings(dir).catch(() => null))?.data.dirs ?? [];

@@ -128,7 +128,7 @@ export const up = command({
       level: logLevelOf(ctx.options["log-level"], ctx.options.run === undefined ? "info" : "error"),
       format: ctx.options["log-format"],
     };
-    const note = (text: string): void => ctx.note(ownLine(log, "info", text));
+    const logLine = (text: string): void => ctx.logLine(ownLine(log, "info", text));
     const volumes = parseVolumes(ctx.options.volume);
     const stopRequested = Promise.race([
       aborted(ctx.signal),
@@ -143,7 +143,7 @@ export const up = command({
     closers.defer(() => lock.release());
     const cluster = await openCluster(dir, ctx.options);
     const { addServicePorts } = await import("../../engine/node/directory/service-ports.ts");
-    await addServicePorts(cluster, note);
+    await addServicePorts(cluster, logLine);
     const { consolePorts } = await import("../../engine/node/up/console-ports.ts");
     const s3 = await rootKeyOf(cluster);
     const processes = new ClusterProcesses(cluster, {
@@ -152,18 +152,18 @@ export const up = command({
       restart: ctx.options.restart,
       consolePorts: await consolePorts(cluster),
       log,
-      note: ctx.note,
+      logLine: ctx.logLine,
     });
     closers.defer(() => processes.stop());
     const nodes = await Promise.race([processes.start(), stopRequested]);
     if (nodes === null) return; // told to stop before it was ready
-    if ((await Promise.race([createFirstVolumes(dir, volumes, note), stopRequested])) === null)
+    if ((await Promise.race([createFirstVolumes(dir, volumes, logLine), stopRequested])) === null)
       return;
     closers.defer(
       await registerCluster(dir, { isForCommand: ctx.options.run !== undefined }).catch(
         (cause: unknown) => {
           if (ctx.options.data === undefined) throw cause;
-          note(
+          logLine(
             `other commands need --cluster ${dir}: ${cause instanceof Error ? cause.message : cause}`,
           ); // a service user has no home
           return () => {};
@@ -182,11 +182,11 @@ export const up = command({
     if (process.stdout.isTTY && !ctx.json) await ctx.answer(ready, summaryOf(dir, ready));
     else {
       await ctx.answer(ready, JSON.stringify(ready));
-      note(
+      logLine(
         `${nodes.length} nodes are running in ${dir} until Ctrl-C; in another shell, try: cairn status, cairn kv put motd hello, cairn log add FILE`,
       );
-      note(`the status page is at ${nodes[0]?.admin}/ui/`);
-      if (nodes[0]?.console) note(`the console is at ${nodes[0].console}/`);
+      logLine(`the status page is at ${nodes[0]?.admin}/ui/`);
+      if (nodes[0]?.console) logLine(`the console is at ${nodes[0].console}/`);
     }
     const awake = setInterval(() => {}, AWAKE_MS);
     closers.defer(() => clearInterval(awake));

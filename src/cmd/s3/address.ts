@@ -60,12 +60,13 @@ export async function clientOf({ cluster, timeoutMs, options }: Asked): Promise<
 }
 
 /** Opens a client for presigned URLs. Other programs use those, so they cannot go through a relay. */
-export async function presignerOf(ctx: Asked & Pick<Context, "note">): Promise<S3Client> {
+export async function presignerOf(ctx: Asked & Pick<Context, "logLine">): Promise<S3Client> {
   const { cluster, timeoutMs, options } = ctx;
   if (options.endpoint !== undefined) return clientOf(ctx);
   const gateway = await findGateway(await wholeCluster(cluster), options.node, timeoutMs);
   const usable = await gateway.usableUrl();
-  if (usable === null) ctx.note(`${gateway.innerUrl} cannot be reached from here; see --endpoint`);
+  if (usable === null)
+    ctx.logLine(`${gateway.innerUrl} cannot be reached from here; see --endpoint`);
   return new S3Client({ ...gateway, url: usable ?? gateway.innerUrl, ...givenKey() }, timeoutMs);
 }
 

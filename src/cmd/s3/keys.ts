@@ -101,7 +101,7 @@ export const keyCreate = command({
       key,
       `AWS_ACCESS_KEY_ID=${key.accessKey}\nAWS_SECRET_ACCESS_KEY=${key.secretKey}`,
     );
-    ctx.note(`grants: ${grantsText({ grants })}; the secret is not shown again`);
+    ctx.logLine(`grants: ${grantsText({ grants })}; the secret is not shown again`);
   },
 });
 
@@ -163,7 +163,7 @@ export const keyRevoke = command({
     });
     await ctx.answer(revoked, `revoked ${accessKey}`);
     if (revoked.isRoot === true)
-      ctx.note(
+      ctx.logLine(
         "that was the root key, which the s3 commands use: `cairn secret rotate` makes a new one",
       );
   },

@@ -61,7 +61,7 @@ export const bucketCreate = command({
     await client.headersOf({ method: "PUT", path: bucket, headers, body });
     if (!ctx.options.audit) return ctx.answer({ bucket, created: true }, `created ${bucket}`);
     const { id } = await beginAudit(ctx, client, bucket).catch((error: unknown) => {
-      ctx.note(`${bucket} exists but is not audited; run \`cairn s3 bucket audit ${bucket}\``);
+      ctx.logLine(`${bucket} exists but is not audited; run \`cairn s3 bucket audit ${bucket}\``);
       throw error;
     });
     await ctx.answer(
@@ -202,7 +202,7 @@ export const s3Head = command({
 
 /** Returns how many objects could not be deleted. */
 async function deleteFolder(
-  ctx: Pick<Context, "answer" | "note">,
+  ctx: Pick<Context, "answer" | "logLine">,
   client: S3Client,
   folder: Folder,
 ): Promise<number> {
@@ -217,7 +217,7 @@ async function deleteFolder(
     for (const path of result.all("Deleted").map(pathOf))
       await ctx.answer({ object: path, deleted: true }, `deleted ${shown(path)}`);
     for (const each of result.all("Error")) {
-      ctx.note(`failed: ${shown(pathOf(each))}: ${each.text("Code")}`);
+      ctx.logLine(`failed: ${shown(pathOf(each))}: ${each.text("Code")}`);
       failedCount++;
     }
   }

@@ -32,7 +32,7 @@ export const s3Status = command({
     const answers = await askEach(
       cluster.nodes,
       (node) => askNode(node, "GET /s3/status", ctx.timeoutMs),
-      ctx.note,
+      ctx.logLine,
     );
     const columns = [
       "version",
@@ -135,7 +135,7 @@ export const s3Gc = command({
         total.versions += result.versions;
         total.uploads += result.uploads;
       }
-      if (total.versions + total.uploads > 0) ctx.note(text(total));
+      if (total.versions + total.uploads > 0) ctx.logLine(text(total));
       failures = ran.filter(({ result }) => result instanceof EngineError);
     }
     const ran = await operate(ctx, cluster, (deps) =>
@@ -149,7 +149,7 @@ export const s3Gc = command({
     const isHeld = ran.some(({ result }) => "live" in result && result.held?.chunks);
     const header = ["LIVE", "PENDING", "WAITING", isDryRun ? "WOULD DELETE" : "DELETED"];
     if (isHeld)
-      ctx.note(
+      ctx.logLine(
         "the store was restored, and the HELD chunks may belong to a newer one; once you have given that up, run `cairn s3 gc --release`",
       );
     await answerJobs(ctx, ran, isHeld ? [...header, "HELD"] : header, (report) => {
@@ -190,7 +190,7 @@ export const s3Scrub = command({
       ),
     );
     const reports = ran.flatMap(({ result }) => (result instanceof EngineError ? [] : result));
-    for (const line of lostLines(reports)) ctx.note(line);
+    for (const line of lostLines(reports)) ctx.logLine(line);
     await answerJobs(ctx, ran, ["CHUNKS", "DAMAGED", "REPAIRED", "COPIED", "FAILED"], (report) => [
       tallyText(report),
       report.damaged,
@@ -199,7 +199,7 @@ export const s3Scrub = command({
       report.failed,
     ]);
     if (!reports.some(({ failed }) => failed > 0)) return;
-    ctx.note("some copies could not be made: no intact source was reachable, or a disk is full");
+    ctx.logLine("some copies could not be made: no intact source was reachable, or a disk is full");
     ctx.exitWith(errorTable.CHUNK_UNREADABLE.exit);
   },
 });

@@ -53,9 +53,9 @@ export const secretRotate = command({
         ] as const,
     });
     const { rootKey, oldRootKeys } = rotated;
-    ctx.note(`the secret is replaced, and the root key is now ${rootKey}`);
+    ctx.logLine(`the secret is replaced, and the root key is now ${rootKey}`);
     for (const oldRootKey of oldRootKeys)
-      ctx.note(
+      ctx.logLine(
         `an old root key still works, and its secret yields it: once its users have another, run \`cairn s3 key delete ${oldRootKey}\``,
       );
     const text = ({ keys, objects }: ResealReport): string =>
@@ -65,7 +65,7 @@ export const secretRotate = command({
     );
     for (const { result } of ran) {
       if (result instanceof EngineError) {
-        ctx.note(
+        ctx.logLine(
           "everything stays readable, but some of it with the old secret too: run this again",
         );
         throw result;

@@ -41,8 +41,11 @@ export const versionOption = {
 export const versionQuery = (id: string | undefined): Record<string, string> =>
   id === undefined ? {} : { versionId: id };
 
-function progressOf({ note }: Pick<Context, "note">, total: number | null): (done: number) => void {
-  const [notify, startMs] = [longWork(note), performance.now()];
+function progressOf(
+  { logLine }: Pick<Context, "logLine">,
+  total: number | null,
+): (done: number) => void {
+  const [notify, startMs] = [longWork(logLine), performance.now()];
   return (done) =>
     notify(() => {
       const rate = sizeText(Math.round((done * 1_000) / (performance.now() - startMs)));
@@ -105,7 +108,7 @@ async function upload(
   return { etag, size };
 }
 
-type Output = Pick<Context, "answer" | "answerBytes" | "note" | "signal">;
+type Output = Pick<Context, "answer" | "answerBytes" | "logLine" | "signal">;
 
 async function putFile(
   ctx: Output,
@@ -176,7 +179,7 @@ export const s3Put = command({
     const folder = folderOf(object);
     const client = await clientOf(ctx);
     await client.headersOf({ method: "HEAD", path: folder.bucket });
-    await forEachName(ctx, filesIn(file, ctx.note), (name) =>
+    await forEachName(ctx, filesIn(file, ctx.logLine), (name) =>
       putFile(ctx, client, `${file}/${name}`, { path: pathIn(folder, name), headers, conditions }),
     );
   },

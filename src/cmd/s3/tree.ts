@@ -63,7 +63,7 @@ export async function* namesIn(client: S3Client, folder: Folder): AsyncGenerator
 /** The regular files, relative to `dir`. Symbolic links are not followed. */
 export async function* filesIn(
   dir: string,
-  note: Context["note"],
+  logLine: Context["logLine"],
   inner = "",
 ): AsyncGenerator<string> {
   const path = join(dir, inner);
@@ -72,9 +72,9 @@ export async function* filesIn(
   );
   for (const entry of entries.sort((a, b) => (a.name < b.name ? -1 : 1))) {
     const name = inner + entry.name;
-    if (entry.isDirectory()) yield* filesIn(dir, note, `${name}/`);
+    if (entry.isDirectory()) yield* filesIn(dir, logLine, `${name}/`);
     else if (entry.isFile()) yield name;
-    else note(`skipped ${shown(join(dir, name))}: not a regular file`);
+    else logLine(`skipped ${shown(join(dir, name))}: not a regular file`);
   }
 }
 
@@ -104,7 +104,7 @@ export async function placeIn(dir: string, name: string): Promise<string> {
 
 /** Runs `work` for each name. It reports each failure at once, and throws FAILED at the end if any failed. */
 export async function forEachName(
-  { note, signal }: Pick<Context, "note" | "signal">,
+  { logLine, signal }: Pick<Context, "logLine" | "signal">,
   names: AsyncGenerator<string>,
   work: (name: string) => Promise<void>,
 ): Promise<void> {
@@ -120,7 +120,7 @@ export async function forEachName(
         if (signal.aborted) return;
         if (!(error instanceof EngineError) || FATAL_CODES.includes(error.code)) throw error;
         failedCount++;
-        note(`failed: ${error.message.replace(/[\p{Cc}\p{Bidi_Control}]/gu, "?")}`);
+        logLine(`failed: ${error.message.replace(/[\p{Cc}\p{Bidi_Control}]/gu, "?")}`);
       }
     }
   };

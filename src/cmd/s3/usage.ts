@@ -25,11 +25,11 @@ async function bucketsOf(cluster: ClientCluster, timeoutMs: number): Promise<str
 }
 
 async function usageOf(
-  { timeoutMs, note }: Pick<Context, "timeoutMs" | "note">,
+  { timeoutMs, logLine }: Pick<Context, "timeoutMs" | "logLine">,
   cluster: ClientCluster,
   { bucket, key: prefix }: ReturnType<typeof splitPath>,
 ) {
-  const showProgress = longWork(note);
+  const showProgress = longWork(logLine);
   const sum = {
     objects: 0,
     objectBytes: 0,
@@ -113,7 +113,7 @@ export const bucketQuota = command({
     if (quotaBytes === null && size !== "none")
       throw new EngineError("USAGE", `${shown(size)}: expected a size such as 500M or 2T, or none`);
     const cluster = await resolveCluster(ctx.cluster);
-    const showProgress = longWork(ctx.note);
+    const showProgress = longWork(ctx.logLine);
     for (;;) {
       const body = { bucket, quotaBytes };
       const { isSet, usedBytes } = await askCluster(cluster, "POST /s3/quota", ctx.timeoutMs, {

@@ -38,7 +38,7 @@ export const capture = command({
     if (found?.isFile() === false) throw new EngineError("USAGE", `--to ${to} is not a plain file`);
     if (found !== null && !(await ctx.confirm(`${to} exists, and will be replaced.`))) return;
     const taken = await takeCapture(cluster, resolve(to), ctx);
-    if (taken === null) return ctx.note(`interrupted: nothing was written to ${to}`);
+    if (taken === null) return ctx.logLine(`interrupted: nothing was written to ${to}`);
     const lines = taken.nodes.map(
       ({ id, state, problems }) => `${id}: ${[STATE_TEXTS[state], ...problems].join("; ")}`,
     );

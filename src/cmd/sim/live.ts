@@ -46,7 +46,7 @@ async function runLive(ctx: AnyContext, registry: readonly CommandSpec[]): Promi
   const { LiveSession } = await import("../../repl/live.ts");
   const { isOnTerminal, pathsLike, print, repl } = await import("../../repl/repl.ts");
   const cluster = await resolveCluster(ctx.cluster);
-  const answers = await askStatuses(cluster, ctx.timeoutMs || CONNECT_MS, ctx.note);
+  const answers = await askStatuses(cluster, ctx.timeoutMs || CONNECT_MS, ctx.logLine);
   mustHaveAnswered(answers);
   const nodes = cluster.nodes.map(({ id }) => id);
   // Everything at this prompt is for debugging, so commands need no `debug` prefix.
@@ -69,7 +69,7 @@ async function runLive(ctx: AnyContext, registry: readonly CommandSpec[]): Promi
       if (slot?.name === "node") return nodes.filter((id) => id.startsWith(typed));
       return slot?.name === "file" ? pathsLike(typed) : candidates.map(({ value }) => value);
     },
-    note: ctx.note,
+    logLine: ctx.logLine,
     run: (words) => runCommand(target, words),
   };
   const session = new LiveSession(commands, ctx.options["bail"] === true && !target.isOnTerminal);
@@ -97,7 +97,7 @@ async function runLive(ctx: AnyContext, registry: readonly CommandSpec[]): Promi
   for await (const { lines, answer, text } of answerPipe(process.stdin, session)) {
     ctx.exitWith(session.status);
     await ctx.answer({ lines: lines.map((line) => line.text), answer }, text);
-    if (session.hasBailed) return ctx.note("the script ends at its first error");
+    if (session.hasBailed) return ctx.logLine("the script ends at its first error");
   }
 }
 

@@ -85,7 +85,7 @@ export const rehearse = command({
     const plan = await planText(ctx.args.plan);
     const isLive = fixture === undefined && from.length === 0;
     const image = isLive ? await liveImage(ctx.cluster, ctx) : undefined;
-    if (image === null) return ctx.note("interrupted: nothing was rehearsed");
+    if (image === null) return ctx.logLine("interrupted: nothing was rehearsed");
 
     const known = image === undefined ? areas : [realArea(() => image)];
     const scenario = new Scenario(known, { ...replHost(), keepsCheckpoints: true });
@@ -111,7 +111,7 @@ export const rehearse = command({
     const start = isLive
       ? "cairn debug capture --to FILE, then cairn repl --from FILE"
       : `cairn repl ${source.map(shellWord).join(" ")}`;
-    ctx.note(
+    ctx.logLine(
       `To look into a run: ${start}; there, \`rehearse\` the plan, and \`rehearse open RUN\``,
     );
   },
@@ -139,7 +139,7 @@ async function liveImage(name: string | undefined, taking: Taking): Promise<Clus
     const path = join(folder, "capture");
     const taken = await takeCapture(cluster, path, taking);
     for (const { id, problems } of taken?.nodes ?? [])
-      for (const problem of problems) taking.note(`${id}: ${problem}`);
+      for (const problem of problems) taking.logLine(`${id}: ${problem}`);
     return taken && readCapture(path);
   } finally {
     await rm(folder, { recursive: true, force: true });

@@ -95,7 +95,7 @@ export function replOn(load: () => Promise<readonly Area[]>): CommandSpec {
         if (failure !== undefined) ctx.exitWith(errorTable[failure.code].exit);
         await ctx.answer({ lines: lines.map((line) => line.text), answer }, text);
         if (bail && failure !== undefined)
-          return ctx.note(`the script ends at ${failureLine(failure)}`);
+          return ctx.logLine(`the script ends at ${failureLine(failure)}`);
       }
     },
   });

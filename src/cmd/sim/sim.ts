@@ -176,7 +176,7 @@ function mustTakeNodes({ name, nodeCounts }: Area, count: number): void {
 
 type Answering = {
   answer(value: object, text: string): Promise<void>;
-  note(text: string): void;
+  logLine(text: string): void;
   exitWith(status: number): void;
   readonly signal: AbortSignal;
 };
@@ -236,7 +236,7 @@ async function shrink(ctx: Answering, { area, ...wanted }: SeedRun): Promise<voi
   const { printActions, shrinkSeed } = await import("../../engine/sim/seeds/shrink.ts");
   const { reproduceSeed } = await import("../../engine/sim/seeds/seeds.ts");
   const between = async (left: number, tries: number): Promise<void> => {
-    ctx.note(`${left} actions, ${tries} tries`);
+    ctx.logLine(`${left} actions, ${tries} tries`);
     await turn();
     ctx.signal.throwIfAborted();
   };
@@ -316,7 +316,7 @@ async function runRange(
   const range = parseSeeds(seeds);
   const count = range.to - range.from;
   const progress = (done: number): void => {
-    if (done % TOLD_SEEDS === 0 || done === count) ctx.note(`${done} of ${count} seeds`);
+    if (done % TOLD_SEEDS === 0 || done === count) ctx.logLine(`${done} of ${count} seeds`);
   };
   const between = (): Promise<void> => {
     tellSeed();

@@ -25,7 +25,7 @@ export const tour = command({
         steps: steps.length,
       }));
       await ctx.answer(rows, formatTable(rows.map(({ name, title }) => [name, title])));
-      if (!ctx.json) ctx.note(`\nStart with: cairn tour ${rows[0]?.name}`);
+      if (!ctx.json) ctx.logLine(`\nStart with: cairn tour ${rows[0]?.name}`);
       return;
     }
     const chosen = tourNamed(ctx.args.name);

@@ -62,7 +62,7 @@ export const storeCheck = command({
       return checkFolder(dir, (report) => ctx.answer(report, ""));
     const folders = await nodeFolders(dir, ctx);
     if (folders.some((each) => mirrorsIn(each) !== null))
-      ctx.note("volumes are not checked here; use `cairn volume verify NAME --deep`");
+      ctx.logLine("volumes are not checked here; use `cairn volume verify NAME --deep`");
     await eachCopy(ctx, folders, (each) => checkApart(ctx, each));
   },
 });
@@ -71,7 +71,7 @@ export const storeCheck = command({
  * Checks one directory in a child process and prints a result per database. Returns early on abort.
  */
 export async function checkApart(
-  ctx: Pick<Context, "answer" | "note" | "signal">,
+  ctx: Pick<Context, "answer" | "logLine" | "signal">,
   dir: string,
 ): Promise<void> {
   const { signal } = ctx;
@@ -88,7 +88,7 @@ export async function checkApart(
     const report = JSON.parse(line) as Told;
     if (report.error !== undefined) throw new EngineError(report.error.code, report.error.message);
     if (report.reads !== undefined) reads = ` ${report.reads}`;
-    if (report.note !== undefined) ctx.note(report.note);
+    if (report.note !== undefined) ctx.logLine(report.note);
     if (report.value !== undefined) await ctx.answer(report.value, report.text ?? "");
   }
   await child.exited;

@@ -97,10 +97,10 @@ export const storeDiff = command({
       at: at ?? 0,
       isAtOne: at !== undefined,
     };
-    await withSides(ctx.args, request, ctx.note, async (a, b) => {
+    await withSides(ctx.args, request, ctx.logLine, async (a, b) => {
       const common = at === undefined ? null : await commonOf(a, b, at);
       const found = { count: 0, left: 0, rows: 0, a: 0, b: 0 };
-      const showProgress = longWork(ctx.note);
+      const showProgress = longWork(ctx.logLine);
       for await (const each of differences(a, b, common, found, showProgress)) {
         if (found.count++ >= limit) continue;
         await ctx.answer(
@@ -109,9 +109,10 @@ export const storeDiff = command({
         );
       }
       if (found.count > limit)
-        ctx.note(`${found.count - limit} more are not listed: --limit is ${limit}`);
+        ctx.logLine(`${found.count - limit} more are not listed: --limit is ${limit}`);
       const where = common === null ? "" : ` at version ${common.version}`;
-      if (found.left > 0) ctx.note(`${found.left} keys were written after it and are not compared`);
+      if (found.left > 0)
+        ctx.logLine(`${found.left} keys were written after it and are not compared`);
       if (found.count > 0)
         throw new EngineError(
           "DIFFERENCES",
@@ -149,13 +150,16 @@ type Asked = Pick<AnyContext, "cluster" | "timeoutMs"> & {
 function withSides(
   given: { readonly a: string; readonly b: string },
   request: Asked,
-  note: Note,
+  logLine: LineLogger,
   work: (a: Side, b: Side) => Promise<void>,
 ): Promise<void> {
   return withSide(given.a, request, (a) =>
     withSide(given.b, request, async (b) => {
       const version = request.isAtOne ? Math.max(a.last ?? 0, b.last ?? 0) : 0;
-      const sides = [await brought(a, version, note), await brought(b, version, note)] as const;
+      const sides = [
+        await brought(a, version, logLine),
+        await brought(b, version, logLine),
+      ] as const;
       try {
         await work(...sides);
       } finally {
@@ -186,7 +190,7 @@ async function withSide(
 
 // ------------------------------------------------------------------ one version for both
 
-type Note = AnyContext["note"];
+type LineLogger = AnyContext["logLine"];
 /**
  * Errors which mean that the node does not reach that version, has trimmed the versions between, or has
  * no memory for them. Its earlier snapshot is still valid.
@@ -200,7 +204,7 @@ const NOT_BROUGHT: readonly string[] = [
 ];
 
 /** Brings a side that is behind forward to this version, if possible. */
-async function brought(side: Side, version: number, note: Note): Promise<Side> {
+async function brought(side: Side, version: number, logLine: LineLogger): Promise<Side> {
   if (side.broughtTo === null || (side.last ?? 0) >= version) return side;
   try {
     const later = await side.broughtTo(version);
@@ -208,7 +212,7 @@ async function brought(side: Side, version: number, note: Note): Promise<Side> {
     return later;
   } catch (error) {
     if (!(error instanceof EngineError) || !NOT_BROUGHT.includes(error.code)) throw error;
-    note(`${side.name} stays at version ${side.last}: ${error.message}`);
+    logLine(`${side.name} stays at version ${side.last}: ${error.message}`);
     return side;
   }
 }

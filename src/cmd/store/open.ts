@@ -229,19 +229,19 @@ export async function nodeFolder(given: string, cluster: string | undefined): Pr
  */
 export async function nodeFolders(
   given: string | undefined,
-  { cluster, note }: Pick<AnyContext, "cluster" | "note">,
+  { cluster, logLine }: Pick<AnyContext, "cluster" | "logLine">,
 ): Promise<readonly string[]> {
   if (given !== undefined) {
     const dir = await nodeFolder(given, cluster);
     if (!existsSync(join(dir, "cluster.json"))) return [dir];
-    return foldersOf(dir, note);
+    return foldersOf(dir, logLine);
   }
-  return foldersOf(cluster, note);
+  return foldersOf(cluster, logLine);
 }
 
 async function foldersOf(
   cluster: string | undefined,
-  note: AnyContext["note"],
+  logLine: AnyContext["logLine"],
 ): Promise<readonly string[]> {
   const { nodes, name } = await resolveCluster(cluster);
   const dirs = nodes.flatMap(({ dir }) => dir ?? []);
@@ -249,6 +249,6 @@ async function foldersOf(
     throw new EngineError("NOT_FOUND", `${name}: no node directory was found; pass one`);
   const others = nodes.filter(({ dir }) => dir === null).map(({ id }) => id);
   if (others.length > 0)
-    note(`${others.join(", ")}: skipped, their directories are not on this machine`);
+    logLine(`${others.join(", ")}: skipped, their directories are not on this machine`);
   return dirs;
 }

@@ -44,7 +44,7 @@ const dbArg = { name: "db", description: DATABASES.join(", ") } as const;
 
 async function oneFolder(node: string | undefined, cluster: string | undefined): Promise<string> {
   if (node !== undefined) return nodeFolder(node, cluster);
-  const [first] = await nodeFolders(undefined, { cluster, note: () => {} });
+  const [first] = await nodeFolders(undefined, { cluster, logLine: () => {} });
   return first ?? "";
 }
 
@@ -140,7 +140,7 @@ const storeList = command({
               ]),
             ]),
       );
-      if (found.length > limit) ctx.note(`more keys remain (--limit is ${limit})`);
+      if (found.length > limit) ctx.logLine(`more keys remain (--limit is ${limit})`);
     });
   },
 });

@@ -55,7 +55,7 @@ export const syncTrace = command({
     let count = -1;
     for await (const line of streamLines(node, "GET /sync/trace", { query }, ctx)) {
       if (count < 0) {
-        ctx.note(`tracing ${node.id}`);
+        ctx.logLine(`tracing ${node.id}`);
         count = 0;
       }
       if (line["what"] === "alive") continue;
@@ -145,7 +145,7 @@ export const syncForce = command({
         );
       }
       const mark = String(line["mark"]);
-      if (mark.startsWith("sync.") && line["text"] !== undefined) ctx.note(String(line["text"]));
+      if (mark.startsWith("sync.") && line["text"] !== undefined) ctx.logLine(String(line["text"]));
       if (ENDS[mark] === false)
         throw new EngineError("SYNC_REFUSED", `${node.id}: ${line["text"]}`);
       if (ENDS[mark] === true) {

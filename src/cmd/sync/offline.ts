@@ -68,9 +68,9 @@ export const syncOffline = command({
     if (ctx.options["dry-run"]) return ctx.answer({ dryRun: true, ...plan }, text);
     if (!(await ctx.confirm(text))) return;
     // Read the signal only now, so that a signal at the prompt ends the command.
-    const done = await sync.run(ctx.note, ctx.signal);
+    const done = await sync.run(ctx.logLine, ctx.signal);
     if (done === null)
-      return ctx.note(
+      return ctx.logLine(
         "interrupted: the data copied so far is kept, and the next run resumes from there",
       );
     await ctx.answer(

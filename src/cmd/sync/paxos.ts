@@ -25,7 +25,11 @@ const status = command({
   errors: ["UNAVAILABLE", "NOT_FOUND"],
   examples: ["cairn kv status", "cairn kv status --json"],
   async run(ctx) {
-    const answers = await askStatuses(await resolveCluster(ctx.cluster), ctx.timeoutMs, ctx.note);
+    const answers = await askStatuses(
+      await resolveCluster(ctx.cluster),
+      ctx.timeoutMs,
+      ctx.logLine,
+    );
     const rows = answers.map(({ node, value, error }) =>
       error === null
         ? { id: value.id, ...value.paxos, error: null }
@@ -63,13 +67,13 @@ const status = command({
 
 /** Warns about a node that does not vote. It still reports ready, since all works until another member fails. */
 export function tellVoteless(
-  { note }: Pick<Context, "note">,
+  { logLine }: Pick<Context, "logLine">,
   id: string,
   status: NodeStatus | null,
 ): void {
   const why = status?.paxos?.voteless;
   if (why != null)
-    note(
+    logLine(
       `the vote of ${id} is not counted: ${why}; stop it, then run \`cairn node replace ${id}\`, or \`cairn node add ${id}\` if it was removed`,
     );
 }

@@ -38,7 +38,7 @@ const status = command({
   async run(ctx) {
     const cluster = await resolveCluster(ctx.cluster);
     if (!ctx.options.watch) {
-      const answers = await askStatuses(cluster, ctx.timeoutMs, ctx.note);
+      const answers = await askStatuses(cluster, ctx.timeoutMs, ctx.logLine);
       await ctx.answer(statusRows(answers), statusTable(answers));
       return mustHaveAnswered(answers);
     }

@@ -65,13 +65,13 @@ type Asked = Context<typeof options, readonly [typeof nameArg]>;
 
 /** Returns a list of the cluster's nodes that is kept up to date. */
 async function watchNodes(ctx: Asked, until: AbortSignal): Promise<Roster> {
-  if (ctx.options.nodes !== undefined) return givenRoster(ctx.options.nodes, ctx.note);
+  if (ctx.options.nodes !== undefined) return givenRoster(ctx.options.nodes, ctx.logLine);
   const addresses = new NodeAddresses(ctx.cluster);
   await addresses.refresh();
   const { roster } = addresses;
-  if (roster.addresses().length === 0) ctx.note(`waiting for the cluster: ${addresses.reason}`);
+  if (roster.addresses().length === 0) ctx.logLine(`waiting for the cluster: ${addresses.reason}`);
   for (const id of roster.closed())
-    ctx.note(`${id} offers no NBD to this machine, and cannot take over`);
+    ctx.logLine(`${id} offers no NBD to this machine, and cannot take over`);
   const watch = async (): Promise<void> => {
     while (!until.aborted) {
       await pause(addresses.silent.length > 0 ? ASK_SOON_MS : ASK_AGAIN_MS, until);
@@ -108,7 +108,7 @@ function failoverOf(
           ...hooks,
           ended(why) {
             const text = `${name}: ${node}: ${why.refused}`;
-            if (!printed.has(text)) ctx.note(text);
+            if (!printed.has(text)) ctx.logLine(text);
             printed.add(text);
             hooks.ended(why);
           },
@@ -117,7 +117,7 @@ function failoverOf(
     notify(event, text) {
       if (event === "resumed") printed.clear();
       if (event === "failed") failures.push(text);
-      ctx.note(`${name}: ${text}`);
+      ctx.logLine(`${name}: ${text}`);
     },
   });
 }
@@ -142,7 +142,7 @@ async function waitUntil(
 ): Promise<void> {
   for (let count = 1; !(await isMet()); count++) {
     if (count * STOP_POLL_MS === 1_000)
-      ctx.note(`${text}; a second signal stops at once, and loses writes`);
+      ctx.logLine(`${text}; a second signal stops at once, and loses writes`);
     await sleep(STOP_POLL_MS);
   }
 }

@@ -30,7 +30,7 @@ export function parseVolumes(texts: readonly string[]): VolumeDraft[] {
 export async function createFirstVolumes(
   dir: string,
   drafts: readonly VolumeDraft[],
-  note: (text: string) => void,
+  logLine: (text: string) => void,
 ): Promise<void> {
   const client = new VolumeClient(await resolveCluster(dir), CREATE_MS);
   for (const draft of drafts.length > 0 ? drafts : [DEFAULT_VOLUME]) {
@@ -39,13 +39,13 @@ export async function createFirstVolumes(
     } catch (error) {
       if (!(error instanceof EngineError)) throw error;
       if (error.code !== "VOLUME_EXISTS")
-        note(`cannot create the volume ${draft.name}: ${error.message}`);
+        logLine(`cannot create the volume ${draft.name}: ${error.message}`);
       else if (
         (await client.list()).some(
           ({ name, sizeBytes }) => name === draft.name && sizeBytes !== draft.sizeBytes,
         )
       )
-        note(`the volume ${draft.name} exists with another size, and keeps it`);
+        logLine(`the volume ${draft.name} exists with another size, and keeps it`);
     }
   }
 }

@@ -17,7 +17,7 @@ export const volumeFlatten = command({
   async run(ctx) {
     const { name } = ctx.args;
     const client = await clientOf(ctx);
-    using shown = progress(ctx.note);
+    using shown = progress(ctx.logLine);
     for (;;) {
       const reply = await client.ask("POST /volumes/:name/flatten", { name });
       if (reply.isFlat)

@@ -59,7 +59,7 @@ const add = command({
     const counts = [cleanCount(status, node), status.mirrors.length - 1];
     const isDefault = counts.map(defaultQuorum).includes(status.writeQuorum);
     if (!isFilled(status, node)) {
-      ctx.note(`copying ${name} to ${node}; if this is interrupted, run it again`);
+      ctx.logLine(`copying ${name} to ${node}; if this is interrupted, run it again`);
       await awaitResync(client, name, node, ctx);
       status = await client.status(name);
     }
@@ -108,7 +108,7 @@ const move = command({
     const nodes = before.mirrors.map(({ id }) => id);
     checkMove({ name, from, to }, nodes, ctx.options.resume);
     const moved = await operate(ctx, client.cluster, (deps) =>
-      moveMirror({ ...deps, progress: () => progress(ctx.note) }, { name, from, to }),
+      moveMirror({ ...deps, progress: () => progress(ctx.logLine) }, { name, from, to }),
     );
     await report(ctx, moved);
   },

@@ -64,7 +64,7 @@ export const draftOf = (
 });
 
 export async function reportCreated(
-  ctx: Pick<Context, "answer" | "note">,
+  ctx: Pick<Context, "answer" | "logLine">,
   status: VolumeAnswer,
 ): Promise<void> {
   const nodes = status.mirrors.map(({ id }) => id).join(", ");
@@ -72,7 +72,8 @@ export async function reportCreated(
     status,
     `created ${status.name}: ${sizeText(status.sizeBytes)}, mirrors on ${nodes}, write quorum ${status.writeQuorum}`,
   );
-  if (status.answer === "window") ctx.note(WINDOW_RISK);
+  if (status.answer === "window") ctx.logLine(WINDOW_RISK);
   const down = status.mirrors.filter(({ reason }) => reason !== null).map(({ id }) => id);
-  if (down.length > 0) ctx.note(`${down.join(", ")} did not answer, so the volume starts degraded`);
+  if (down.length > 0)
+    ctx.logLine(`${down.join(", ")} did not answer, so the volume starts degraded`);
 }

@@ -16,9 +16,9 @@ export function awaitResync(
   { deps }: VolumeClient,
   name: string,
   mirror: string | undefined,
-  { timeoutMs, note }: { timeoutMs: number; note: (text: string) => void },
+  { timeoutMs, logLine }: { timeoutMs: number; logLine: (text: string) => void },
 ): Promise<Mirror[]> {
-  const waiter = { ...deps, terminal: { note }, progress: () => progress(note) };
+  const waiter = { ...deps, terminal: { logLine }, progress: () => progress(logLine) };
   return promised(untilResynced(waiter, name, mirror, timeoutMs));
 }
 

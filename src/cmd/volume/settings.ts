@@ -82,7 +82,7 @@ export const volumeSet = command({
     if (successor && successor !== status.exclusive?.heir && successor !== status.exclusive?.holder)
       throw new EngineError("VOLUME_CONFLICT", "--hand-to needs 0.5.0 or later on every node");
     if (successor && isIP(successor) === 0)
-      ctx.note(
+      ctx.logLine(
         `${successor} is no IP address, so it can only match a client on the loopback of that node`,
       );
     const access = status.exclusive == null ? "shared" : exclusiveText(status.exclusive);
@@ -90,7 +90,7 @@ export const volumeSet = command({
       status,
       `${status.name}: answer mode ${status.answer}, write quorum ${status.writeQuorum}; ${access}`,
     );
-    if (answer === "window") ctx.note(WINDOW_RISK);
+    if (answer === "window") ctx.logLine(WINDOW_RISK);
   },
 });
 

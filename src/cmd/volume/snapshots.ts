@@ -123,7 +123,7 @@ const list = command({
       snapshots,
       formatTable([["NAME", "TAKEN", "SIZE", "HELD", "CLONES"], ...rows]),
     );
-    if (isFreeing) ctx.note("the space of deleted snapshots is still being given back");
+    if (isFreeing) ctx.logLine("the space of deleted snapshots is still being given back");
   },
 });
 

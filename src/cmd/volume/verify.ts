@@ -41,7 +41,7 @@ export async function compareMirrors(
   client: VolumeClient,
   name: string,
   how: How,
-  note: (text: string) => void,
+  logLine: (text: string) => void,
 ): Promise<Comparison> {
   const { sizeBytes } = await client.status(name);
   const total: Comparison = {
@@ -53,7 +53,7 @@ export async function compareMirrors(
     mirrors: [],
     skipped: [],
   };
-  using shown = progress(note);
+  using shown = progress(logLine);
   for (let [first, end] = [0, total.blocks]; first < end; ) {
     const done = Math.min(sizeBytes, (first % AREA_BLOCKS) * BLOCK_BYTES);
     shown.show(`comparing ${name}`, done, sizeBytes);
@@ -123,7 +123,7 @@ export const volumeVerify = command({
     const { name } = ctx.args;
     const { deep, repair } = ctx.options;
     const client = new VolumeClient(await resolveCluster(ctx.cluster), ctx.timeoutMs);
-    const found = await compareMirrors(client, name, { deep: deep || repair, repair }, ctx.note);
+    const found = await compareMirrors(client, name, { deep: deep || repair, repair }, ctx.logLine);
     await report(ctx, name, found);
     if (repair && found.lost > 0)
       throw new EngineError(
@@ -156,7 +156,7 @@ export const volumeDiff = command({
         client,
         name,
         { deep: ctx.options.deep, mirrors: [left, right] },
-        ctx.note,
+        ctx.logLine,
       ),
     );
   },

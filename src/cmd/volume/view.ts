@@ -65,9 +65,9 @@ export function statusText(status: VolumeAnswer): string {
 }
 
 /** Shows progress as one redrawn line on a terminal, and otherwise as a line on stderr every few seconds. */
-export function progress(note: (text: string) => void): Progress {
+export function progress(logLine: (text: string) => void): Progress {
   const block = new LiveBlock(process.stderr);
-  const now = longWork(note);
+  const now = longWork(logLine);
   return {
     show(what, doneBytes, totalBytes) {
       const percent =

@@ -210,7 +210,7 @@ const remove = command({
     const done = await client.ask("DELETE /volumes/:name", { name, query });
     await ctx.answer(done, `deleted ${name}`);
     if (done.retired?.includes(name) === true)
-      ctx.note(`a client may still try to reconnect, so a new ${name} needs --reuse-name`);
+      ctx.logLine(`a client may still try to reconnect, so a new ${name} needs --reuse-name`);
   },
 });
 
@@ -237,7 +237,8 @@ const resize = command({
     const client = await clientOf(ctx);
     const after = await client.ask("POST /volumes/:name/resize", { name, body: { sizeBytes } });
     await ctx.answer(after, `${name} has ${sizeText(after.sizeBytes)}`);
-    if (after.clients.length > 0) ctx.note("its clients see the new size when they connect again");
+    if (after.clients.length > 0)
+      ctx.logLine("its clients see the new size when they connect again");
   },
 });
 

@@ -151,7 +151,7 @@ export async function finishLike({ bucket, read }: SavedBucket, copy: BucketCopy
     const headers = { [UNKNOWN_KEYS_HEADER]: "true" };
     const unknown = (await put(copy, "policy", { body: policy, headers }))[UNKNOWN_KEYS_HEADER];
     if (unknown !== undefined)
-      copy.note(`the policy of ${name} names access keys that this cluster lacks: ${unknown}`);
+      copy.logLine(`the policy of ${name} names access keys that this cluster lacks: ${unknown}`);
   }
   // The public access block is restored last, because it has kept the bucket private until now.
   await restore("publicAccessBlock");

@@ -33,7 +33,7 @@ export type CreateOptions = {
   /** Keys of the log from the nodes' directories, for when its primary is down. */
   readonly localSeeds?: readonly string[];
   readonly progress: Progress;
-  note(text: string): void;
+  logLine(text: string): void;
 };
 
 export type Created = {
@@ -53,16 +53,16 @@ export async function createBackup(
   options: CreateOptions,
 ): Promise<Created> {
   const startMs = performance.now();
-  const previous = await repository.newestIntact(options.note);
+  const previous = await repository.newestIntact(options.logLine);
   const isOlder = previous !== null && previous.objects.chunks === undefined;
-  if (isOlder) options.note("an older release made the last backup, so this one is a full one");
+  if (isOlder) options.logLine("an older release made the last backup, so this one is a full one");
   const recheck = options.isFull || isOlder ? new Recheck() : null;
   // Verification marks damaged packs, so that their blobs are stored again.
   const faults = options.isFull ? (await verify(repository, options.progress)).faults : [];
-  for (const fault of faults) options.note(`warning: ${fault}`);
+  for (const fault of faults) options.logLine(`warning: ${fault}`);
   const blobs = await repository.openBlobs();
   for (const path of blobs.damaged)
-    options.note(`${path} is damaged, but not needed: a prune removes it`);
+    options.logLine(`${path} is damaged, but not needed: a prune removes it`);
   let manifest: Manifest;
   try {
     manifest = await save(source, { repository, blobs, previous, recheck }, options);
@@ -77,7 +77,7 @@ export async function createBackup(
     body: { ageMs: Math.round(performance.now() - startMs) },
   });
   const warning = recheck?.warning();
-  if (warning) options.note(warning);
+  if (warning) options.logLine(warning);
   const checked = recheck && { wrongPieces: recheck.wrongCount, damagedFiles: faults.length };
   return { number, manifest, writtenBytes: blobs.writtenBytes + bytes, checked };
 }
@@ -92,7 +92,7 @@ type Into = {
 async function save(
   source: Source,
   { repository, blobs, previous, recheck }: Into,
-  { skipped: unwanted, allowsSameCluster, localSeeds = [], progress, note }: CreateOptions,
+  { skipped: unwanted, allowsSameCluster, localSeeds = [], progress, logLine }: CreateOptions,
 ): Promise<Manifest> {
   const [{ keys, target }, cluster, time] = [
     repository,
@@ -108,7 +108,7 @@ async function save(
       `${target.name} holds the backups of ${previous.log.origin}, not of ${origin}; each cluster needs a place of its own`,
     );
   if (previous !== null && previous.cluster !== cluster)
-    note(
+    logLine(
       `the last backup is of cluster ${previous.cluster.slice(0, 8)}, and this one of ${cluster.slice(0, 8)}, which has the same log: restore and prune will count it as the newest`,
     );
   const seed = seedOf(key, [
@@ -117,7 +117,9 @@ async function save(
     ...localSeeds,
   ]);
   if (seed === undefined)
-    note(`warning: no node that has log.key answers, so this backup lacks it; ${WITHOUT_LOG_KEY}`);
+    logLine(
+      `warning: no node that has log.key answers, so this backup lacks it; ${WITHOUT_LOG_KEY}`,
+    );
 
   const rows = await saveRows(source, blobs, progress("keys and metadata"), (object) => {
     // If this command's lock is among the cluster's objects, the target is the cluster itself, at any
@@ -132,7 +134,7 @@ async function save(
   if (unknown !== undefined)
     throw new EngineError("NOT_FOUND", `--skip-volume: no volume named ${JSON.stringify(unknown)}`);
   for (const { text } of Object.values(unfinishedProblems(rows.unfinished)).flat())
-    note(`warning: ${text}; this backup does not count as a copy of that`);
+    logLine(`warning: ${text}; this backup does not count as a copy of that`);
   const skipped = [...new Set([...unwanted, ...rows.unfinished.volumes])];
   const saveVolumes = await takeSnapshots(
     source,
@@ -154,7 +156,7 @@ async function save(
     previous: previous?.cluster === cluster ? previous.volumes : [],
     recheck,
     progress,
-    note,
+    logLine,
   });
   // The log is saved last, so that it has every entry that a saved key or object can refer to.
   const log = await saveLog(

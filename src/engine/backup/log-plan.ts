@@ -26,7 +26,7 @@ const REFUSAL_ADVICE =
   "to keep that witness, restore with --log-from and a copy that has all it has cosigned, or with --new-log";
 
 type Restoring = TargetOptions & {
-  note(text: string): void;
+  logLine(text: string): void;
   readonly options: Partial<Record<"log-from" | "new-log" | "checkpoint", string | undefined>>;
 };
 
@@ -60,7 +60,9 @@ export async function planLog(ctx: Restoring, manifest: Manifest): Promise<LogPl
   const size = Math.max(log.size, published?.head.size ?? 0);
   const isCurrent = published?.head.size === size;
   if (published !== undefined && !isCurrent)
-    ctx.note(`warning: the published copy has size ${published.head.size}, less than the backup`);
+    ctx.logLine(
+      `warning: the published copy has size ${published.head.size}, less than the backup`,
+    );
 
   let isDoubted = false;
   for (const each of testimonies) {
@@ -68,9 +70,9 @@ export async function planLog(ctx: Restoring, manifest: Manifest): Promise<LogPl
     const compared = published?.mustAgreeWith(each.checkpoint, `the witness ${each.name} knows`);
     const doubt = (await compared?.catch((error: Error) => error)) ?? doubtFrom([each], size);
     isDoubted ||= doubt !== null;
-    if (doubt !== null) ctx.note(`warning: ${doubt.message}; ${REFUSAL_ADVICE}`);
+    if (doubt !== null) ctx.logLine(`warning: ${doubt.message}; ${REFUSAL_ADVICE}`);
     else if (each.size === null)
-      ctx.note(`warning: the witness ${each.name} could not be asked: ${each.problem}`);
+      ctx.logLine(`warning: the witness ${each.name} could not be asked: ${each.problem}`);
   }
 
   const lostEntries = given && Math.max(0, given.size - size);
@@ -102,13 +104,13 @@ const readNote = (path: string): Promise<Uint8Array> =>
   });
 
 /** Parses the saved witness policy. It was saved unchecked, and a broken one must not stop a restore. */
-function savedPolicy({ note }: Restoring, { witnessPolicy }: Manifest): Policy | undefined {
+function savedPolicy({ logLine }: Restoring, { witnessPolicy }: Manifest): Policy | undefined {
   if (witnessPolicy === undefined) return undefined;
   try {
     return parsePolicy(policyText(Uint8Array.fromBase64(witnessPolicy)));
   } catch (error) {
     if (!(error instanceof EngineError)) throw error;
-    note(`warning: no witness was asked, because the saved policy is invalid: ${error.message}`);
+    logLine(`warning: no witness was asked, because the saved policy is invalid: ${error.message}`);
     return undefined;
   }
 }

@@ -52,7 +52,7 @@ export async function runPrivately(
       keepsLeases: true,
       restart: false,
       log: { level: "error", format: "text" },
-      note: () => {},
+      logLine: () => {},
     },
   );
   await processes.start({ needsLog: false });

@@ -66,7 +66,7 @@ export async function restoreBucket(
   name: string,
   into: Destination & { readonly name: string },
 ): Promise<number> {
-  const { cluster, timeoutMs, progress, note } = into;
+  const { cluster, timeoutMs, progress, logLine } = into;
   if (!isBucketName(into.name))
     throw new EngineError("BAD_OPTION", `${JSON.stringify(into.name)} is not a valid bucket name`);
   const saved = await openSavedBucket(backup, name, progress);
@@ -77,7 +77,7 @@ export async function restoreBucket(
   };
   const id = Bun.SHA256.hash(JSON.stringify([backup.manifest, name]), "hex");
   const isResumed = await createLike(saved, copy, id);
-  if (isResumed) note(`going on with the unfinished restore of ${into.name}`);
+  if (isResumed) logLine(`going on with the unfinished restore of ${into.name}`);
   const advance = progress("objects");
   const writer = new VersionWriter(backup, saved, { ...copy, isResumed }, advance);
   try {
@@ -93,15 +93,17 @@ export async function restoreBucket(
     }
     await finishLike(saved, copy);
   } catch (error) {
-    note(`the bucket ${into.name} is incomplete: run the same command again to go on`);
+    logLine(`the bucket ${into.name} is incomplete: run the same command again to go on`);
     throw error;
   }
   if (!copy.keepsAccess)
-    note(
+    logLine(
       `${into.name} has another name, so it gets no ACLs, and of a policy only what that denies`,
     );
   if (saved.read((rows) => rows.has(rowKeys.audit(saved.bucket.id))))
-    note(`${name} was audited, and this copy is not: run \`cairn s3 bucket audit ${into.name}\``);
+    logLine(
+      `${name} was audited, and this copy is not: run \`cairn s3 bucket audit ${into.name}\``,
+    );
   const { count, leftOut } = writer;
   if (leftOut.count === 0) return count;
   throw new EngineError(

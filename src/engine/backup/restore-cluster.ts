@@ -96,7 +96,7 @@ export type RestoreOptions = {
   readonly newOrigin?: string | undefined;
   readonly timeoutMs: number;
   readonly progress: Progress;
-  note(text: string): void;
+  logLine(text: string): void;
 };
 
 type Journal = RestoreJournal<{
@@ -143,7 +143,7 @@ export async function restoreCluster(
   });
   const built = async (): Promise<string[]> =>
     (await readdir(work)).filter((name) => name !== LOCK_FILE);
-  const { nodeCount, hosts, placed, newOrigin, note } = options;
+  const { nodeCount, hosts, placed, newOrigin, logLine } = options;
   const publishedRoot = options.published?.head.root.toHex();
   const what = {
     manifest: backup.manifest,
@@ -160,7 +160,7 @@ export async function restoreCluster(
     await mustBeFree(dir);
     if (journal.isEmpty)
       for (const name of await built()) await rm(join(work, name), { recursive: true });
-    else note(`going on with the unfinished restore of backup ${backup.number}`);
+    else logLine(`going on with the unfinished restore of backup ${backup.number}`);
     const restored = await build(backup, { work, journal }, options);
     await journal.withdraw();
     await markDisks(restored);
@@ -176,7 +176,7 @@ export async function restoreCluster(
       ? new EngineError("STORE_FULL", `${dir}: the disk is full`, { cause })
       : cause;
     isKept = !journal.isEmpty && !(error instanceof EngineError && FINAL.includes(error.code));
-    if (isKept) note(`run the same command again to go on, or delete ${work}`);
+    if (isKept) logLine(`run the same command again to go on, or delete ${work}`);
     throw error;
   } finally {
     if (!isKept) await rm(work, { recursive: true, force: true });
@@ -221,11 +221,11 @@ async function build(
   const { origin } = first.merge;
   const cluster = { dir: work, id: first.clusterId, origin, vkey, nodes: created.nodes };
   if (manifest.volumes.length > 0) await fillVolumes(backup, cluster, journal, options);
-  for (const text of carried.notes) options.note(text);
+  for (const text of carried.notes) options.logLine(text);
   for (const name of manifest.skipped)
-    options.note(`the volume ${name} was left out of this backup`);
+    options.logLine(`the volume ${name} was left out of this backup`);
   const { kv, s3 } = unfinishedProblems((await savedContents(backup.blobs, manifest)).unfinished);
-  for (const { text } of [...kv, ...s3]) options.note(`warning: in this backup, ${text}`);
+  for (const { text } of [...kv, ...s3]) options.logLine(`warning: in this backup, ${text}`);
   return { ...cluster, version, restartedAudits: journal.step("audits").position ?? [] };
 }
 
@@ -266,7 +266,7 @@ async function fillDisks(
   { blobs, manifest }: OpenBackup,
   nodes: readonly NodeConfig[],
   { work, journal }: Building,
-  { progress, note, published, newOrigin }: RestoreOptions,
+  { progress, logLine, published, newOrigin }: RestoreOptions,
 ): Promise<number> {
   await using closers = new AsyncDisposableStack();
   const opened = [];
@@ -308,7 +308,7 @@ async function fillDisks(
   };
   const { batch, version, isFromClock } = leap();
   if (!isFromClock)
-    note(
+    logLine(
       `the new version numbers cannot be taken from this machine's clock (${new Date().toISOString()}), so another restore of this backup would reuse them`,
     );
   // This write is not idempotent, so a restore that is interrupted here must start over.

@@ -33,7 +33,7 @@ export type Destination = {
   readonly cluster: ClientCluster;
   readonly timeoutMs: number;
   readonly progress: Progress;
-  note(text: string): void;
+  logLine(text: string): void;
 };
 
 type Into = Destination & {
@@ -67,7 +67,7 @@ async function withMark(
   const older = statuses.filter(({ knowsUnfinished }) => knowsUnfinished !== true);
   const isMixed = older.length > 0;
   if (isMixed)
-    into.note(`warning: nodes of an earlier release serve ${saved.name} before it is complete`);
+    into.logLine(`warning: nodes of an earlier release serve ${saved.name} before it is complete`);
   // A leader of release 0.2.0 cannot store the marker.
   if (isMixed && (older.length === statuses.length || older.some((each) => releaseOf(each) < 3)))
     return { ...into, isMixed };
@@ -116,7 +116,7 @@ export async function restoreVolumeBeside(
       `a client may have written to the unfinished volume ${name}: delete it`,
     );
   else await create(client, saved, into);
-  if (before !== undefined) into.note(`going on with the unfinished restore of ${name}`);
+  if (before !== undefined) into.logLine(`going on with the unfinished restore of ${name}`);
   const { restore } = into;
   await rm(path, { force: true }).catch(() => {});
   try {
@@ -142,13 +142,13 @@ export async function restoreVolumeBeside(
       return true;
     };
     if (await keep().catch(() => false))
-      into.note(
+      into.logLine(
         `the volume ${name} is incomplete: run the same command again to go on, or delete it`,
       );
     else
       await client
         .ask("DELETE /volumes/:name", { name })
-        .catch(() => into.note(`the volume ${name} is incomplete: delete it`));
+        .catch(() => into.logLine(`the volume ${name} is incomplete: delete it`));
     throw error;
   }
   if (restore === undefined) return;
@@ -178,7 +178,7 @@ async function create(client: VolumeClient, saved: SavedVolume, into: Into): Pro
     },
   });
   if (mirrors < saved.mirrors)
-    into.note(
+    into.logLine(
       `the volume ${name} had ${saved.mirrors} mirrors, and has ${mirrors} in this smaller cluster`,
     );
 }

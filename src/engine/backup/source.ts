@@ -28,7 +28,7 @@ type SourceOptions = {
   /** The value of `--cluster`. */
   readonly cluster: string | undefined;
   readonly timeoutMs: number;
-  readonly note: (text: string) => void;
+  readonly logLine: (text: string) => void;
 };
 
 export class Source implements AsyncDisposable {
@@ -48,11 +48,11 @@ export class Source implements AsyncDisposable {
     this.timeoutMs = timeoutMs;
   }
 
-  static async open({ cluster, timeoutMs, note }: SourceOptions): Promise<Source> {
+  static async open({ cluster, timeoutMs, logLine }: SourceOptions): Promise<Source> {
     const source = new Source(await wholeCluster(cluster), timeoutMs);
     const failed = await source.hold();
     if (source.usable.length === 0) throw reported(failed, source.cluster.name);
-    for (const { message } of failed) note(`going on without a node: ${message}`);
+    for (const { message } of failed) logLine(`going on without a node: ${message}`);
     source.timer = setInterval(() => void source.hold(), RENEW_MS).unref();
     return source;
   }

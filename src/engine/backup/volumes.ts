@@ -48,7 +48,7 @@ export type VolumeOptions = {
   /** Set for a full backup, which reads each volume whole and compares it with its saved layers. */
   readonly recheck: Recheck | null;
   readonly progress: Progress;
-  note(text: string): void;
+  logLine(text: string): void;
 };
 
 /** `unused`: the volume has no data yet, and needs no snapshot. `deleted`: it is gone. */
@@ -73,7 +73,8 @@ export async function takeSnapshots(
     for (const { map, taken } of all) {
       const volume = await saveVolume({ source, blobs, options }, map, taken).catch(about(map));
       if (volume !== null) saved.push(volume);
-      else options.note(`the volume ${map.name} was deleted meanwhile, and is not in this backup`);
+      else
+        options.logLine(`the volume ${map.name} was deleted meanwhile, and is not in this backup`);
     }
     return saved;
   };
@@ -118,7 +119,7 @@ async function saveVolume(
       if (!hasCode(error, "NOT_FOUND") || attempt === ATTEMPTS_MAX) throw error;
     }
     taken = await take(source, map);
-    if (taken !== "deleted") options.note(`the volume ${name} is saved from a later snapshot`);
+    if (taken !== "deleted") options.logLine(`the volume ${name} is saved from a later snapshot`);
   }
   return null;
 }

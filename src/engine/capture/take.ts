@@ -49,7 +49,7 @@ export type CapturedNode = {
 export type Taking = {
   readonly timeoutMs: number;
   readonly signal: AbortSignal;
-  note(text: string): void;
+  logLine(text: string): void;
 };
 type Taken = {
   readonly nodes: readonly CapturedNode[];
@@ -102,7 +102,7 @@ export async function takeCapture(
   try {
     let taken = await takeFromStart();
     for (let tries = 1; taken.isTorn && tries < TRIES_MAX; tries++) taken = await takeFromStart();
-    if (taken.isTorn) taking.note(TORN);
+    if (taken.isTorn) taking.logLine(TORN);
     await append(frameOf(0, { kind: "end" }));
     await file.sync().catch(failed);
     signal.throwIfAborted();
@@ -117,14 +117,18 @@ export async function takeCapture(
 }
 
 async function takeNodes(cluster: ClientCluster, taking: Taking, write: Write): Promise<Taken> {
-  const { timeoutMs, note } = taking;
+  const { timeoutMs, logLine } = taking;
   const ended = new AbortController();
   using _ = { [Symbol.dispose]: () => ended.abort() };
   const signal = AbortSignal.any([taking.signal, ended.signal]);
   const key = randomBytes(KEY_BYTES).toHex();
   // A signal that is already aborted would fire no event.
   signal.throwIfAborted();
-  const pending = askEach(cluster.nodes, (node) => askNode(node, "GET /events", timeoutMs), note);
+  const pending = askEach(
+    cluster.nodes,
+    (node) => askNode(node, "GET /events", timeoutMs),
+    logLine,
+  );
   const surveyed = surveyOf(cluster, Math.min(timeoutMs, SURVEY_MS));
   const aborted = once(signal, "abort").then(() => Promise.reject(signal.reason));
   const [answers, survey] = await Promise.race([Promise.all([pending, surveyed]), aborted]);

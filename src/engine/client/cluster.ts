@@ -109,17 +109,17 @@ export function namedNode({ nodes }: ClientCluster, name: string): ClientNode {
 const LATE_MS = 2_000;
 
 /**
- * Asks every node and returns the answers in node order; a silent node yields an error. `note` reports
+ * Asks every node and returns the answers in node order; a silent node yields an error. `logLine` reports
  * the nodes that are late.
  */
 export async function askEach<T>(
   nodes: readonly ClientNode[],
   ask: (node: ClientNode) => Promise<T>,
-  note?: (text: string) => void,
+  logLine?: (text: string) => void,
 ): Promise<NodeAnswer<T>[]> {
   const silent = new Set(nodes.map(({ id }) => id));
   const late =
-    note && setTimeout(() => note(`no answer yet from ${[...silent].join(", ")}`), LATE_MS);
+    logLine && setTimeout(() => logLine(`no answer yet from ${[...silent].join(", ")}`), LATE_MS);
   const answerOf = (node: ClientNode): Promise<NodeAnswer<T>> =>
     ask(node)
       .then(
@@ -133,9 +133,9 @@ export async function askEach<T>(
 export async function askStatuses(
   { nodes }: ClientCluster,
   timeoutMs: number,
-  note?: (text: string) => void,
+  logLine?: (text: string) => void,
 ): Promise<NodeAnswer[]> {
-  const answers = await askEach(nodes, (node) => askNode(node, "GET /status", timeoutMs), note);
+  const answers = await askEach(nodes, (node) => askNode(node, "GET /status", timeoutMs), logLine);
   return withNames(answers);
 }
 

@@ -20,7 +20,7 @@ export type NoteRows = {
 
 export type NoteDeps = { readonly notes: NoteRows; monotonicMs(): number };
 
-export class Note<T> {
+export class SavedState<T> {
   private readonly deps: NoteDeps;
   private readonly key: Uint8Array;
   private readonly codec: RecordCodec<T>;

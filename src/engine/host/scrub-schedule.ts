@@ -4,7 +4,7 @@
  */
 import { bytes, nullable, u53 } from "../wire/codec.ts";
 import { record } from "../wire/record.ts";
-import { Note, type NoteDeps } from "./note.ts";
+import { type NoteDeps, SavedState } from "./note.ts";
 import type { Task } from "./task.ts";
 
 export const SCRUB_PERIOD_MS = 7 * 86_400_000;
@@ -23,20 +23,20 @@ export type ScheduleDeps = NoteDeps & { timeMs(): number };
 
 export class ScrubSchedule {
   private readonly deps: ScheduleDeps;
-  private readonly note: Note<ReturnType<typeof scheduleRow.decode>>;
+  private readonly saved: SavedState<ReturnType<typeof scheduleRow.decode>>;
   private readonly periodMs: number;
 
   /** A scrub begins `periodMs` after the last one began. */
   constructor(deps: ScheduleDeps, name: string, periodMs: number) {
     const blank = { beganMs: null, endedMs: null, position: null };
     this.deps = deps;
-    this.note = new Note(deps, `scrub/${name}`, scheduleRow, blank);
+    this.saved = new SavedState(deps, `scrub/${name}`, scheduleRow, blank);
     this.periodMs = periodMs;
   }
 
   /** The date at which the last complete scrub ended. */
   get endedMs(): number | null {
-    return this.note.value.endedMs;
+    return this.saved.value.endedMs;
   }
 
   get ageMs(): number | null {
@@ -45,17 +45,17 @@ export class ScrubSchedule {
 
   /** Whether the node has ever had anything of this kind to scrub. */
   get hasData(): boolean {
-    return this.note.value.beganMs !== null;
+    return this.saved.value.beganMs !== null;
   }
 
   /** The cursor of an unfinished scrub, which is empty when the scrub starts. */
   get position(): Uint8Array | null {
-    return this.note.value.position;
+    return this.saved.value.position;
   }
 
   /** Whether a scrub should run. This is also true for data that the schedule has not seen yet. */
   get isDue(): boolean {
-    const { beganMs, endedMs, position } = this.note.value;
+    const { beganMs, endedMs, position } = this.saved.value;
     if (position !== null || beganMs === null) return true;
     const restMs = endedMs === null ? Math.min(FIRST_MS, this.periodMs) : this.periodMs;
     return Math.abs(this.nowMs() - beganMs) >= restMs;
@@ -65,28 +65,28 @@ export class ScrubSchedule {
   *due(): Task<Uint8Array | null> {
     if (!this.isDue) return null;
     if (this.hasData) return this.position ?? (yield* this.begin());
-    yield* this.note.save({ beganMs: this.nowMs() });
+    yield* this.saved.save({ beganMs: this.nowMs() });
     return null;
   }
 
   /** Begins a scrub now, in place of an unfinished one. */
   *begin(): Task<Uint8Array> {
-    yield* this.note.save({ beganMs: this.nowMs(), position: new Uint8Array(0) });
+    yield* this.saved.save({ beganMs: this.nowMs(), position: new Uint8Array(0) });
     return new Uint8Array(0);
   }
 
   *reached(position: Uint8Array): Task {
-    yield* this.note.advance({ position });
+    yield* this.saved.advance({ position });
   }
 
   /** `beganMs` is given for a scrub that did not come from `due`, such as the operator's. */
-  *finish(beganMs = this.note.value.beganMs): Task {
-    yield* this.note.save({ beganMs, endedMs: this.nowMs(), position: null });
+  *finish(beganMs = this.saved.value.beganMs): Task {
+    yield* this.saved.save({ beganMs, endedMs: this.nowMs(), position: null });
   }
 
   /** Ends an incomplete scrub without recording it as finished. */
   *giveUp(): Task {
-    yield* this.note.save({ position: null });
+    yield* this.saved.save({ position: null });
   }
 
   nowMs(): number {

@@ -128,7 +128,7 @@ class NodeDaemon implements Daemon, AdminParts {
   readonly members: MemberWatch;
   private readonly stalls: StallWatch;
   readonly dataDisks: DataDisks;
-  readonly damage = new DamageRegistry((text, level) => this.events.note(text, level));
+  readonly damage = new DamageRegistry((text, level) => this.events.logLine(text, level));
   private ports: Record<"peer" | "admin" | "log", number>;
   firstStart: WaitReport | null = null;
   callers: Callers | null = null;
@@ -161,13 +161,13 @@ class NodeDaemon implements Daemon, AdminParts {
       admin: node.listen.admin.port,
       log: node.listen.log.port,
     };
-    this.events = options.events ?? new EventLog({ write: options.note });
+    this.events = options.events ?? new EventLog({ write: options.logLine });
     this.marks = new Marks(this.events);
     this.members = new MemberWatch({
       config: this.config,
       listed: options.listed,
       events: this.events,
-      note: options.note,
+      logLine: options.logLine,
       cutLinks: (members) => this.cutLinks(members),
     });
     this.stalls = new StallWatch(this.events);
@@ -187,7 +187,7 @@ class NodeDaemon implements Daemon, AdminParts {
       health: () => this.health(),
       log: () => this.logPort,
       mark: (name, text) => this.mark(name, text),
-      note: options.note,
+      logLine: options.logLine,
       halt: (error) => this.lifecycle.stopWith(error),
     });
   }
@@ -313,7 +313,7 @@ class NodeDaemon implements Daemon, AdminParts {
     await announce(node.dir, running, {
       begin: () => options.merge && !this.isClosing && this.startMerge(core),
       isClosing: () => this.isClosing,
-      note: options.note,
+      logLine: options.logLine,
       onClose: (closer) => this.lifecycle.defer(closer),
       fail,
     });

@@ -7,19 +7,19 @@
 import type { Damage } from "../http/health.ts";
 import type { Metric } from "../http/metrics.ts";
 import { DAMAGE_PARTS, damagedMetric } from "../operations/report.ts";
-import type { Note } from "./events/event-log.ts";
+import type { LineLogger } from "./events/event-log.ts";
 
 export type DamagePart = Damage["part"];
 export type DamageReport = Omit<Damage, "foundAt">;
 
 export class DamageRegistry {
-  private readonly note: Note;
+  private readonly logLine: LineLogger;
   /** The current report for each component, so the list is bounded however many rows are damaged. */
   private readonly current = new Map<DamagePart, Damage>();
   private readonly foundCounts = new Map<DamagePart, number>();
 
-  constructor(note: Note) {
-    this.note = note;
+  constructor(logLine: LineLogger) {
+    this.logLine = logLine;
   }
 
   /**
@@ -34,12 +34,12 @@ export class DamageRegistry {
     if (before?.isRepairing === isRepairing && before.repair === repair) return;
     const source = part === "journal" ? "memory" : "the other nodes";
     const next = isRepairing ? `repairing it from ${source}` : `run \`${repair}\``;
-    this.note(`the ${part} is damaged: ${detail}; ${next}`, "error");
+    this.logLine(`the ${part} is damaged: ${detail}; ${next}`, "error");
   }
 
   /** Does nothing if the part has no report. */
   clear(part: DamagePart): void {
-    if (this.current.delete(part)) this.note(`the ${part} is repaired`, "info");
+    if (this.current.delete(part)) this.logLine(`the ${part} is repaired`, "info");
   }
 
   has(part: DamagePart): boolean {

@@ -34,7 +34,7 @@ export type AdminCluster<Node extends AdminNode = AdminNode> = {
 
 export type Terminal = {
   /** Prints anything other than the result. */
-  note(text: string): void;
+  logLine(text: string): void;
   /** Shows the plan, and returns whether the operator agrees. Throws NEEDS_ANSWER. */
   confirm(plan: string): Task<boolean>;
   /**

@@ -62,24 +62,25 @@ export function* drain(deps: CommandDeps, node: AdminNode): Task<Drained> {
     const before = yield* wait.untilSpare();
     const isDown = before.overview.nodes.some((each) => each.id === id && each.state === "down");
     if (!isDown && !(yield* askToHandOver(deps, node)))
-      terminal.note(
+      terminal.logLine(
         `${id} runs an older release, which hands nothing over: clients will see a pause`,
       );
     // The log's roles may have changed.
     after = yield* wait.untilSpare();
   } catch (error) {
-    if ((yield* attempt(reserver.undo())) instanceof EngineError) terminal.note(reservedText(id));
+    if ((yield* attempt(reserver.undo())) instanceof EngineError)
+      terminal.logLine(reservedText(id));
     throw error;
   }
   const { leader, log } = after.overview;
   invariant(leader !== null, "a drain passes only in a cluster that has a leader");
   if (!reserver.isHeld)
-    terminal.note(
+    terminal.logLine(
       `the leader runs an older release, so ${id} is not reserved: drain no other node until it is back`,
     );
   const isPrimary = log?.primary === id;
   if (isPrimary)
-    terminal.note(
+    terminal.logLine(
       `${id} is the log's primary: while it is down, entries get receipts but are not signed`,
     );
   return { id, leader, isPrimary, isReserved: reserver.isHeld };
@@ -120,7 +121,7 @@ class SpareWait {
       const text = [...reasons.slice(0, REASONS_MAX), ...more].join("; ");
       if (deps.monotonicMs() >= this.untilMs || deps.terminal.isCancelled())
         throw new EngineError("TIMEOUT", `${id} cannot be stopped yet: ${text}`);
-      if (text !== this.noted) deps.terminal.note(escapeLine(`waiting: ${text}`));
+      if (text !== this.noted) deps.terminal.logLine(escapeLine(`waiting: ${text}`));
       this.noted = text;
     }
   }

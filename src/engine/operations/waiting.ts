@@ -14,7 +14,7 @@ export type Progress = Disposable & {
 
 /** The dependencies of a command that never prompts the operator. */
 export type Waiter = Omit<CommandDeps, "terminal"> & {
-  readonly terminal: Pick<Terminal, "note">;
+  readonly terminal: Pick<Terminal, "logLine">;
   /** Shows how far a copy is, until it is disposed of. */
   progress?(): Progress;
 };
@@ -35,6 +35,6 @@ export function occasionally(
     const nowMs = monotonicMs();
     if (nowMs < nextMs) return;
     nextMs = nowMs + silentMs;
-    terminal.note(text());
+    terminal.logLine(text());
   };
 }

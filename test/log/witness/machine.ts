@@ -43,7 +43,7 @@ export class Machine {
         this.key = seed;
       },
       timeMs: () => this.timeMs,
-      note: (text: string) => void this.notes.push(text),
+      logLine: (text: string) => void this.notes.push(text),
     };
     return spawn(openWitness(ports, name));
   }

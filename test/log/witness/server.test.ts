@@ -15,7 +15,7 @@ function serve(
   during: (url: string, name: string) => Promise<unknown>,
 ): Promise<void> {
   const listen = { host: "127.0.0.1", port: 0 };
-  const options = { dir, logs: [LOG], note() {}, name: undefined, listen, certificate: null };
+  const options = { dir, logs: [LOG], logLine() {}, name: undefined, listen, certificate: null };
   return serveWitness(options, ({ name }, port) => during(`http://127.0.0.1:${port}`, name));
 }
 

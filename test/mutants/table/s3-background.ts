@@ -68,7 +68,7 @@ export const backgroundMutants: readonly Mutant[] = [
   ]),
   tested("sample-lacks-newest", WALK, "looks at a sample", ["oldest.length < WHOLE_COUNT", "true"]),
   tested("refill-begins-again", WALK, "a refill tells", [
-    "yield* note.advance({ pass: { ...pass, from: batch[0].id } });",
+    "yield* saved.advance({ pass: { ...pass, from: batch[0].id } });",
     ";",
   ]),
   tested("refilled-part-not-sampled", WALK, "a refill begins again", ["id < pass.from", "false"]),

@@ -284,7 +284,7 @@ test("beginning an audit outlasts an election, and no other error", async () => 
     const state = fromUtf8((await Array.fromAsync(await send(ask)))[0]);
     return [utf8(state.replace("ready", fault))] as never;
   };
-  const begin = () => beginAudit({ note() {}, timeoutMs: 60_000 }, client, "docs");
+  const begin = () => beginAudit({ logLine() {}, timeoutMs: 60_000 }, client, "docs");
   expect([(await begin()).id, askedCount]).toEqual([AUDIT_ID, 4]);
   expect(await verdictOf(begin())).toStartWith("S3_DENIED");
 });

@@ -98,6 +98,6 @@ export const s3Audit = command({
     const isOut = await printed(ctx, text);
     if (file === undefined) return;
     if (isOut) await writeState(file, report.saved);
-    else ctx.note(`nobody read the report, so ${file} is left as it was`);
+    else ctx.logLine(`nobody read the report, so ${file} is left as it was`);
   },
 });

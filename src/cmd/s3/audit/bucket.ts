@@ -20,7 +20,7 @@ const PROGRESS_MS = 2_000;
 
 /** Returns once every object of the bucket has a record. The leader goes on if the command ends. */
 export async function beginAudit(
-  ctx: Pick<Context, "note" | "timeoutMs">,
+  ctx: Pick<Context, "logLine" | "timeoutMs">,
   client: S3Client,
   bucket: string,
 ): Promise<AuditState> {
@@ -37,7 +37,7 @@ export async function beginAudit(
       state.count === notedCount
         ? `${bucket}: the next object is large or cannot be read; ${ADOPTION_ADVICE}`
         : `${bucket}: hashing its objects; records so far: ${state.count - state.first}`;
-    if (text !== noted) ctx.note(text);
+    if (text !== noted) ctx.logLine(text);
     [notedMs, noted, notedCount] = [performance.now(), text, state.count];
   }
   return state;

@@ -51,7 +51,7 @@ export const s3History = command({
     const openLog = async (): Promise<TrustedLog | null> => {
       if (trust !== null) return { log: await logOf(ctx, url), trust, ...retryPolicy };
       if (endpoint !== undefined && ctx.cluster === undefined) {
-        ctx.note("not checked against the log: pass --log-url, and --vkey or --policy");
+        ctx.logLine("not checked against the log: pass --log-url, and --vkey or --policy");
         return null;
       }
       const access = await clusterLog(ctx);
@@ -64,14 +64,14 @@ export const s3History = command({
       wantedId,
       openLog,
       onWitnesses(reports) {
-        for (const line of uncheckedLines(reports)) ctx.note(line);
+        for (const line of uncheckedLines(reports)) ctx.logLine(line);
       },
       async onRecord(record) {
         if (isWanted(record)) await ctx.answer(record, historyLine(record));
       },
     });
     if (first > 0)
-      ctx.note(
+      ctx.logLine(
         `the audit began again at record ${first}; earlier ones are not checked against the log`,
       );
   },

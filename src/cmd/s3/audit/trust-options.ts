@@ -50,7 +50,7 @@ export const LIVE_LOG_ERRORS = [
   "TIMEOUT",
 ] as const;
 
-type Asked = Pick<Context, "note"> & {
+type Asked = Pick<Context, "logLine"> & {
   readonly options: {
     readonly vkey: string | undefined;
     readonly policy: string | undefined;
@@ -58,7 +58,7 @@ type Asked = Pick<Context, "note"> & {
   };
 };
 
-export async function trustOf({ options, note: notify }: Asked): Promise<Trust> {
+export async function trustOf({ options, logLine: notify }: Asked): Promise<Trust> {
   const given = options.vkey === undefined ? null : logKey(options.vkey);
   const policy = await readPolicy(options.policy, notify);
   if (given === null && policy === undefined)

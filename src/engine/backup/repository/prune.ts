@@ -117,10 +117,10 @@ async function checkedPlan(
 }
 
 /** Carries out a plan. If it fails, the error names the backups that were already removed. */
-export async function prune(plan: PrunePlan, note: (text: string) => void): Promise<Pruned> {
+export async function prune(plan: PrunePlan, logLine: (text: string) => void): Promise<Pruned> {
   const gone: number[] = [];
   try {
-    return await carryOut(plan, gone, note);
+    return await carryOut(plan, gone, logLine);
   } catch (cause) {
     if (!(cause instanceof EngineError) || gone.length === 0) throw cause;
     const text = `the prune failed after it had removed the backups ${gone.join(", ")}`;
@@ -131,7 +131,7 @@ export async function prune(plan: PrunePlan, note: (text: string) => void): Prom
 async function carryOut(
   { repository, blobs, doomed, usedIn, unused, sparse }: PrunePlan,
   gone: number[],
-  note: (text: string) => void,
+  logLine: (text: string) => void,
 ): Promise<Pruned> {
   const { target, lock, numbers } = repository;
   invariant(lock?.purpose === "prune", "a prune holds the lock to prune");
@@ -178,11 +178,11 @@ async function carryOut(
   for (const number of gaps)
     if (marks.delete(repository.prunedPath(number))) continue;
     else if (!(await mark(number)))
-      note(
+      logLine(
         `${target.name} is too full to mark backup ${number} as pruned: verify reports it as missing until the next prune`,
       );
     else if (!doomed.includes(number))
-      note(`warning: backup ${number} was missing, and now counts as pruned`);
+      logLine(`warning: backup ${number} was missing, and now counts as pruned`);
   for (const path of marks) if (PRUNED_PATH.test(path)) await remove(path);
 
   try {
@@ -197,7 +197,7 @@ async function carryOut(
   } catch (error) {
     await blobs.abandon();
     if (!isFull(error)) throw error;
-    note(`${target.name} is still too full to rewrite the packs that are partly used`);
+    logLine(`${target.name} is still too full to rewrite the packs that are partly used`);
   }
   return {
     freedBytes: Math.max(0, bytes.freed - blobs.writtenBytes),

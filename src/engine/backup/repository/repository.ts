@@ -118,13 +118,13 @@ export class Repository implements AsyncDisposable {
     throw new EngineError("BACKUP_DAMAGED", `${this.target.name}: ${path} is ${fault}`);
   }
 
-  /** Finds the newest intact manifest. `note` is called for each damaged one that is skipped. */
-  async newestIntact(note: (text: string) => void): Promise<Manifest | null> {
+  /** Finds the newest intact manifest. `logLine` is called for each damaged one that is skipped. */
+  async newestIntact(logLine: (text: string) => void): Promise<Manifest | null> {
     for (const number of this.numbers.toReversed())
       try {
         return await this.manifest(number);
       } catch (error) {
-        note(damageIn(error).message);
+        logLine(damageIn(error).message);
       }
     return null;
   }

@@ -57,12 +57,12 @@ async function reportOf(node: ClientNode, status: NodeStatus, isPartial: boolean
 }
 
 /** Parses `URL,…`. An address may name its cluster after a `#`. Throws BAD_OPTION. */
-export async function givenRoster(list: string, note?: (text: string) => void): Promise<Roster> {
+export async function givenRoster(list: string, logLine?: (text: string) => void): Promise<Roster> {
   const urls = list.split(",").map(parseNbdUri);
   // A wildcard only warns: units of 0.5.0 may have one, and their volume must still mount after an
   // upgrade.
   for (const { host } of urls.filter(({ hostname }) => isWildcard(hostname)))
-    note?.(`${host} leads only to this machine: name each node's own address in --nodes`);
+    logLine?.(`${host} leads only to this machine: name each node's own address in --nodes`);
   const [named, other] = new Set(urls.flatMap(({ hash }) => hash.slice(1) || []));
   if (other !== undefined)
     throw new EngineError("BAD_OPTION", `--nodes names two clusters, ${named} and ${other}`);

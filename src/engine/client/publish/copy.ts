@@ -50,7 +50,7 @@ export type CopyOptions = {
   readonly vkey: Vkey;
   /** Trust the files that the target's checkpoint covers, instead of comparing them. */
   readonly isNewOnly: boolean;
-  note(text: string): void;
+  logLine(text: string): void;
   onProgress?(files: number): void;
 };
 
@@ -108,7 +108,7 @@ async function copyOnce(target: Target, options: CopyOptions): Promise<Copied | 
   for (const folder of completedPartials(old?.size ?? 0, checkpoint.size))
     await removePartials(target, folder).catch((cause: unknown) => {
       if (!(cause instanceof EngineError)) throw cause;
-      options.note(`old partial tiles were not removed: ${cause.message}`);
+      options.logLine(`old partial tiles were not removed: ${cause.message}`);
     });
   return { checkpoint, previousSize: old?.size ?? null, files };
 }

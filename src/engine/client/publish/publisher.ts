@@ -24,12 +24,12 @@ const RETRY_MS_MAX = 15_000;
 /** The timeout for one file, which may be as large as 16 MiB. */
 const REQUEST_MS = 30_000;
 
-type Note = (text: string) => void;
+type LineLogger = (text: string) => void;
 
 /** Publishes in the background until it is closed. */
-export function startPublisher(node: NodeConfig, note: Note): AsyncDisposable {
+export function startPublisher(node: NodeConfig, logLine: LineLogger): AsyncDisposable {
   const stop = new AbortController();
-  const running = new Publisher(node, note, stop.signal).keepCurrent();
+  const running = new Publisher(node, logLine, stop.signal).keepCurrent();
   return {
     [Symbol.asyncDispose]: () => {
       stop.abort();
@@ -39,12 +39,15 @@ export function startPublisher(node: NodeConfig, note: Note): AsyncDisposable {
 }
 
 /** Tries each target once and throws the first failure. Does nothing while a loop publishes. */
-export const publishOnce = (node: NodeConfig, note: Note, signal: AbortSignal): Promise<void> =>
-  new Publisher(node, note, signal).once();
+export const publishOnce = (
+  node: NodeConfig,
+  logLine: LineLogger,
+  signal: AbortSignal,
+): Promise<void> => new Publisher(node, logLine, signal).once();
 
 class Publisher {
   private readonly node: NodeConfig;
-  private readonly note: Note;
+  private readonly logLine: LineLogger;
   private readonly signal: AbortSignal;
   private readonly file: string;
   private readonly states = new Map<string, PublishState>();
@@ -53,9 +56,9 @@ class Publisher {
   private log: LogAccess | null = null;
   private saved: Promise<void> = Promise.resolve();
 
-  constructor(node: NodeConfig, note: Note, signal: AbortSignal) {
+  constructor(node: NodeConfig, logLine: LineLogger, signal: AbortSignal) {
     this.node = node;
-    this.note = note;
+    this.logLine = logLine;
     this.signal = signal;
     this.file = join(node.dir, node.merge.folder, PUBLISH_FILE);
     for (const { name } of node.publish.targets)
@@ -83,7 +86,7 @@ class Publisher {
     const failures = await Promise.all(targets.map((target) => this.attempt(target)));
     for (const { target, size, error } of this.states.values())
       if (error === null)
-        this.note(
+        this.logLine(
           `${target}: ${size === null ? "no frontend has a head to publish" : `size ${size}`}`,
         );
     const failure = failures.find((each) => each !== null);
@@ -107,9 +110,9 @@ class Publisher {
       const nowMs = performance.now();
       // The daemon turns lines of these two forms into events.
       if (failure !== null && failedMs === null)
-        this.note(`merge publish: ${failure.code}: ${failure.message}`);
+        this.logLine(`merge publish: ${failure.code}: ${failure.message}`);
       if (failure === null && failedMs !== null)
-        this.note(`merge publish: recovered after ${Math.round((nowMs - failedMs) / 1_000)} s`);
+        this.logLine(`merge publish: recovered after ${Math.round((nowMs - failedMs) / 1_000)} s`);
       failedMs = failure === null ? null : (failedMs ?? nowMs);
       waitMs = failure === null ? POLL_MS : Math.min(RETRY_MS_MAX, 2 * waitMs);
     }
@@ -117,7 +120,7 @@ class Publisher {
 
   /** Publishes to one target once. Returns the error, or null. */
   private async attempt(where: PublishTarget): Promise<EngineError | null> {
-    const { node, note, signal } = this;
+    const { node, logLine, signal } = this;
     const state = this.states.get(where.name) as PublishState; // set for every target
     try {
       const access = await this.openLog();
@@ -142,7 +145,7 @@ class Publisher {
         source,
         vkey: access.vkey,
         isNewOnly: true,
-        note: (text) => note(`merge publish: ${text}`),
+        logLine: (text) => logLine(`merge publish: ${text}`),
       });
       this.copied.set(where.name, newest.note.toBase64());
       await this.update({ ...state, size: checkpoint.size, error: null });

@@ -157,7 +157,7 @@ export class DirTarget implements Target {
       if (!CANNOT_SYNC.includes(codeOf(error))) throw error;
       if (this.hasWarned || !path.startsWith(this.root)) return;
       this.hasWarned = true;
-      this.targetOptions.note?.(
+      this.targetOptions.logLine?.(
         `warning: the file system of ${this.name} cannot sync a directory, so a power cut may lose the newest files`,
       );
     });

@@ -28,7 +28,7 @@ export type Repeatable<Answer> = {
 };
 
 export class Retrier {
-  private readonly note: TargetOptions["note"];
+  private readonly logLine: TargetOptions["logLine"];
   private readonly clock: NonNullable<Retrying["clock"]>;
   private readonly signal: AbortSignal;
   private hasAnswered = false;
@@ -38,8 +38,8 @@ export class Retrier {
   private stretch = 1;
   private notedMs = Number.NEGATIVE_INFINITY;
 
-  constructor({ retrying, note, signal = new AbortController().signal }: TargetOptions) {
-    this.note = note;
+  constructor({ retrying, logLine, signal = new AbortController().signal }: TargetOptions) {
+    this.logLine = logLine;
     this.clock = retrying?.clock ?? REAL_CLOCK;
     this.signal = signal;
   }
@@ -89,6 +89,6 @@ export class Retrier {
     if (nowMs - this.notedMs < NOTE_EVERY_MS) return;
     this.notedMs = nowMs;
     const left = counted(Math.ceil(leftMs / 60_000), "minute");
-    this.note?.(`trying again${this.hasAnswered ? ` for up to ${left}` : ""}: ${message}`);
+    this.logLine?.(`trying again${this.hasAnswered ? ` for up to ${left}` : ""}: ${message}`);
   }
 }

@@ -38,7 +38,7 @@ export type TargetOptions = {
   /** Enables retries. By default each request to a bucket is sent once. */
   readonly retrying?: Retrying;
   /** Notifies the user of a retry, or of a directory that cannot be synced. */
-  readonly note?: (text: string) => void;
+  readonly logLine?: (text: string) => void;
 };
 
 export type Retrying = {

@@ -38,7 +38,7 @@ export type NoteSignature = {
   readonly signature: Uint8Array;
 };
 /** `body` is the signed text with its last LF, without the empty line. */
-export type Note = { readonly body: string; readonly signatures: readonly NoteSignature[] };
+export type SignedNote = { readonly body: string; readonly signatures: readonly NoteSignature[] };
 
 /**
  * A key name is not empty and has no Unicode white space or plus sign (both are field separators),
@@ -133,7 +133,7 @@ export function signNote(body: string, signer: NoteSigner): string {
 }
 
 /** Parses a note without verifying it. Throws LOG_ENCODING. */
-export function parseNote(text: string): Note {
+export function parseNote(text: string): SignedNote {
   if (text.length > NOTE_BYTES_MAX)
     throw malformed(`note of ${text.length} characters, at most ${NOTE_BYTES_MAX}`);
   if (!text.isWellFormed() || CONTROL.test(text))
@@ -163,7 +163,7 @@ export function parseSignatureLine(line: string): NoteSignature {
 }
 
 /** The signatures that claim to be by this key. */
-export function signaturesOf(note: Note, vkey: Vkey): readonly NoteSignature[] {
+export function signaturesOf(note: SignedNote, vkey: Vkey): readonly NoteSignature[] {
   const keyId = keyIdOf(vkey.name, vkey.type, vkey.publicKey);
   return note.signatures.filter((each) => each.name === vkey.name && equalBytes(each.keyId, keyId));
 }
@@ -188,7 +188,7 @@ export function verifyNote(text: string, vkey: Vkey): string {
   return note.body;
 }
 
-export function unsignedError(note: Note, { name, type, publicKey }: Vkey): EngineError {
+export function unsignedError(note: SignedNote, { name, type, publicKey }: Vkey): EngineError {
   const others = note.signatures.map((each) => `${each.name}+${toHex(each.keyId)}`).join(", ");
   return new EngineError(
     "LOG_SIGNATURE",

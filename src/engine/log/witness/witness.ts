@@ -34,7 +34,7 @@ export type WitnessDeps = {
   /** Creates the key file, whole and durable. */
   storeKey(seed: Uint8Array): void;
   timeMs(): number;
-  note(text: string): void;
+  logLine(text: string): void;
 };
 export type WitnessReply = { readonly status: number; readonly text: string };
 
@@ -52,7 +52,7 @@ export function* openWitness(deps: WitnessDeps, name: string | undefined): Task<
     state = { vkey, logs: {} };
     yield* writeState(files, state);
     deps.storeKey(seed);
-    deps.note(`created a new key in ${dir}/${KEY_FILE}`);
+    deps.logLine(`created a new key in ${dir}/${KEY_FILE}`);
   }
   const lost = (what: string): EngineError =>
     new EngineError("WITNESS_STATE_LOST", `${dir}/${what}`);
@@ -138,7 +138,7 @@ export class Witness {
   }
 
   private warn(subject: string, text: string): void {
-    if (this.warnings.get(subject) !== text) this.deps.note(`warning: ${escapeLine(text)}`);
+    if (this.warnings.get(subject) !== text) this.deps.logLine(`warning: ${escapeLine(text)}`);
     this.warnings.set(subject, text);
   }
 }

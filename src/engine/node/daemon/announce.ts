@@ -12,7 +12,7 @@ export type AnnounceHooks = {
   isClosing(): boolean;
   /** Registers something to do when the node stops. */
   onClose(closer: () => Promise<void>): void;
-  note(text: string): void;
+  logLine(text: string): void;
   /** Called if a retried write fails for a reason other than a full disk. */
   fail(error: unknown): void;
 };
@@ -45,6 +45,6 @@ export async function announce(dir: string, running: Running, hooks: AnnounceHoo
     return removeRunning(dir);
   });
   if (full === null) return hooks.begin();
-  hooks.note(`${full.message}; it will be written once there is space`);
+  hooks.logLine(`${full.message}; it will be written once there is space`);
   later();
 }

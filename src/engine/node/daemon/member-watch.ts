@@ -7,7 +7,7 @@ import type { MemberKeys } from "../../admin/operate.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { peerListCheck } from "../../operations/join/peer-list.ts";
 import type { EditConfig, LiveConfig } from "../config/live-config.ts";
-import type { EventLog, Note } from "../events/event-log.ts";
+import type { EventLog, LineLogger } from "../events/event-log.ts";
 import { MemberMoves } from "../join/member-moves.ts";
 import type { Peer } from "../join/settings.ts";
 import { type DecidedMembers, watchDecidedMembers } from "../replica/decided-members.ts";
@@ -18,7 +18,7 @@ type Parts = {
   readonly config: LiveConfig;
   readonly listed: readonly Peer[] | undefined;
   readonly events: EventLog;
-  readonly note: Note;
+  readonly logLine: LineLogger;
   cutLinks(members: readonly NodeId[]): void;
 };
 
@@ -36,11 +36,11 @@ export class MemberWatch {
 
   /** Starts following membership changes, once the peer port is open. Returns a function that stops it. */
   follow(disk: Disk, replica: Replica): () => Promise<void> {
-    const { config, listed = [], events, note } = this.parts;
+    const { config, listed = [], events, logLine } = this.parts;
     const { node } = config;
     const isWhole = (): boolean => !replica.sync().synchronizing;
     const take = (edit: EditConfig): Promise<unknown> => this.relink(config.take(edit));
-    const decided = watchDecidedMembers(disk, node, { isWhole, take, note });
+    const decided = watchDecidedMembers(disk, node, { isWhole, take, logLine });
     const moves = new MemberMoves({ node, listed, events, take });
     [this.decided, this.moves] = [decided, moves];
     moves.look();

@@ -5,7 +5,7 @@
 import type { NodeId } from "../../base/ids.ts";
 import type { Presets } from "../../s3/admin/presets.ts";
 import type { MinioMode } from "../../s3/api/call.ts";
-import type { EventLog, Note } from "../events/event-log.ts";
+import type { EventLog, LineLogger } from "../events/event-log.ts";
 import type { Peer } from "../join/settings.ts";
 import type { Endpoint } from "../os/endpoint.ts";
 import type { Starting } from "./next-start.ts";
@@ -26,8 +26,8 @@ export type DaemonOptions = {
   /** The release version that `/status` shows. */
   readonly version: string;
   /** Logs a plain sentence. */
-  readonly note: Note;
-  /** The event log. By default, events are written to `note`. */
+  readonly logLine: LineLogger;
+  /** The event log. By default, events are written to `logLine`. */
   readonly events?: EventLog;
   /** Ends a start that is waiting for other nodes. */
   readonly signal?: AbortSignal;

@@ -97,13 +97,14 @@ export class StoreGuard {
     const { node, events } = this.parts;
     const why = "after a failed write or a damaged row";
     let rows = 0;
-    const showProgress = (): void => events.note(`checking every row ${why}: ${rows} so far`);
+    const showProgress = (): void => events.logLine(`checking every row ${why}: ${rows} so far`);
     const timer = setInterval(showProgress, PROGRESS_EVERY_MS);
     try {
       const checked = await recheck(node.dir, disk, (count) => {
         rows = count;
       });
-      if (checked !== null) events.note(`checked ${checked} rows ${why}: every checksum is right`);
+      if (checked !== null)
+        events.logLine(`checked ${checked} rows ${why}: every checksum is right`);
     } finally {
       clearInterval(timer);
     }

@@ -22,7 +22,7 @@ import {
 /** Gives every stopped node of the cluster the service ports that it lacks. */
 export async function addServicePorts(
   { nodes }: Cluster,
-  note: (text: string) => void,
+  logLine: (text: string) => void,
 ): Promise<void> {
   for (const { id, dir } of nodes) {
     if ((await readRunning(dir)) !== null) continue; // a running node is its config's only writer
@@ -30,7 +30,7 @@ export async function addServicePorts(
     const text = await readText(path, CONFIG_LIMIT);
     const next = await withServicePorts(dir, text);
     if (next === null)
-      note(`node ${id} lacks a port for NBD, S3 or etcd: CAIRN_PORTS has no free ports`);
+      logLine(`node ${id} lacks a port for NBD, S3 or etcd: CAIRN_PORTS has no free ports`);
     else if (next !== text) await rewriteFile(path, next);
   }
 }

@@ -25,7 +25,7 @@ export type EventLogOptions = {
   readonly secrets?: readonly (string | null)[];
 };
 
-export type Note = (text: string, level?: Exclude<Level, "debug">) => void;
+export type LineLogger = (text: string, level?: Exclude<Level, "debug">) => void;
 
 type Window = { count: number; last: LoggedEvent; readonly timer: Timer };
 
@@ -60,7 +60,7 @@ export class EventLog {
   }
 
   /** Logs a plain sentence. */
-  readonly note: Note = (text, level = "warn") => this.log(level, text, {});
+  readonly logLine: LineLogger = (text, level = "warn") => this.log(level, text, {});
 
   log(level: Exclude<Level, "debug">, message: string, fields: EventFields): void {
     const event = this.eventOf(level, message, fields);

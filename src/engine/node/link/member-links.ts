@@ -54,7 +54,7 @@ export class MemberLinks {
     { readonly run: Hooks; readonly to: NodeId; readonly requestId: number }
   >();
 
-  constructor(node: NodeConfig, note: (peer: NodeId, reason: EngineError) => void) {
+  constructor(node: NodeConfig, logLine: (peer: NodeId, reason: EngineError) => void) {
     this.self = node.self.name;
     const addressOf = addressesOf(node);
     const open: OpenPeer = (to, on) =>
@@ -63,13 +63,13 @@ export class MemberLinks {
       if (reason.code === "PEER_UNKNOWN" || reason.code === "HANDSHAKE_FAILED")
         this.refusals.set(peer, reason);
       else this.refusals.delete(peer);
-      note(peer, reason);
+      logLine(peer, reason);
     };
     const options: PeersOptions = {
       open,
       message: (_from, wireId, body) => this.answered(wireId, body),
       lost: (peer) => this.lost(peer),
-      note: noted,
+      logLine: noted,
     };
     this.byPurpose = {
       general: openPeers(options),

@@ -35,7 +35,7 @@ export type PeersOptions = {
   readonly message: (from: NodeId, requestId: number, body: Answer) => void;
   readonly lost: (peer: NodeId) => void;
   /** Reports why a link was lost, for logging. */
-  readonly note?: (peer: NodeId, reason: EngineError) => void;
+  readonly logLine?: (peer: NodeId, reason: EngineError) => void;
 };
 
 export function openPeers(options: PeersOptions): PeerTransport {
@@ -52,7 +52,7 @@ export function openPeers(options: PeersOptions): PeerTransport {
         lost,
       }),
     lost: (to, reason) => {
-      options.note?.(to, reason);
+      options.logLine?.(to, reason);
       options.lost(to);
     },
     ready: (to) => {

@@ -38,7 +38,7 @@ const LIMITS: HttpLimits = {
 const GRACE_MS = 1_000;
 const TEXT = "text/plain; charset=utf-8";
 
-export type WitnessOptions = Pick<WitnessDeps, "dir" | "logs" | "note"> & {
+export type WitnessOptions = Pick<WitnessDeps, "dir" | "logs" | "logLine"> & {
   readonly name: string | undefined;
   readonly listen: Endpoint;
   readonly certificate: Certificate | null;

@@ -32,7 +32,7 @@ import { withKeys, withMember, withoutMember, withRoles } from "../config/member
 import { withReachableQuorums } from "../config/term-text.ts";
 import { putClusterNode } from "../directory/cluster-folder.ts";
 import { describeFailure } from "../driver.ts";
-import type { Note } from "../events/event-log.ts";
+import type { LineLogger } from "../events/event-log.ts";
 import { repeatEvery } from "../os/beat.ts";
 import { endpointText } from "../os/endpoint.ts";
 import type { Disk } from "../store/disk.ts";
@@ -44,7 +44,7 @@ export type DecidedHooks = {
   /** Whether the store is complete. During a sync it is not, and cannot be trusted. */
   isWhole(): boolean;
   take(edit: EditConfig): Promise<unknown>;
-  readonly note: Note;
+  readonly logLine: LineLogger;
 };
 
 export type DecidedMembers = {
@@ -73,7 +73,7 @@ export function watchDecidedMembers(
     if (!hooks.isWhole()) return;
     const { map, isMember, taken, removed } = read(disk, (snap) => decidedIn(snap, node));
     if (wasMember && !isMember)
-      hooks.note(`${node.self.name} is no longer a member of the cluster: stop it`);
+      hooks.logLine(`${node.self.name} is no longer a member of the cluster: stop it`);
     wasMember = isMember;
     const failures: unknown[] = [];
     /**
@@ -94,7 +94,7 @@ export function watchDecidedMembers(
     if (!isNew && passed.has(member.key)) return;
     await hooks.take(edit);
     passed.add(member.key);
-    hooks.note(
+    hooks.logLine(
       isNew
         ? `${member.id} was added to the cluster and to config.toml`
         : `${member.id} has a new identity: its keys were updated in config.toml`,
@@ -111,7 +111,7 @@ export function watchDecidedMembers(
       return withReachableQuorums(edited);
     });
     for (const { id, roles } of changed)
-      hooks.note(`the roles of ${id} are now: ${roles.join(", ") || "none"}`, "info");
+      hooks.logLine(`the roles of ${id} are now: ${roles.join(", ") || "none"}`, "info");
   };
   const dropMember = async (id: NodeId, mayLower: boolean): Promise<void> => {
     const looks = (farewells.get(id) ?? 0) + 1;
@@ -124,7 +124,7 @@ export function watchDecidedMembers(
       mayLower ? withReachableQuorums(withoutMember(text, id)) : withoutMember(text, id),
     );
     farewells.delete(id);
-    hooks.note(`${id} was removed from the cluster and from config.toml`, "info");
+    hooks.logLine(`${id} was removed from the cluster and from config.toml`, "info");
   };
   let isPolling = false;
   let trouble = ""; // reported once, not every second
@@ -139,7 +139,7 @@ export function watchDecidedMembers(
       const detail =
         error instanceof Error && "code" in error ? error.message : describeFailure(error).detail;
       if (detail !== trouble)
-        hooks.note(`could not apply the cluster's membership change: ${detail}`);
+        hooks.logLine(`could not apply the cluster's membership change: ${detail}`);
       trouble = detail;
     }
     isPolling = false;

@@ -69,7 +69,7 @@ export type S3Hooks = {
   /** Returns access to the log, or null until the log is open. */
   log(): LogPort | null;
   mark(name: string, text?: string): void;
-  note(text: string): void;
+  logLine(text: string): void;
   halt(error: EngineError): void;
 };
 
@@ -91,7 +91,7 @@ export class S3Host {
   constructor(node: NodeConfig, hooks: S3Hooks) {
     this.node = node;
     this.hooks = hooks;
-    this.secret = new ClusterSecret(node, random, (text) => hooks.note(text));
+    this.secret = new ClusterSecret(node, random, (text) => hooks.logLine(text));
     this.gateway = new Gateway({
       ...node.s3,
       minio: hooks.minio,
@@ -347,7 +347,7 @@ export class S3Host {
 
   private failed(error: unknown): void {
     if (error instanceof EngineError) this.hooks.mark("table.request-failed", error.message);
-    else this.hooks.note(`S3: ${JSON.stringify(error instanceof Error ? error.stack : error)}`);
+    else this.hooks.logLine(`S3: ${JSON.stringify(error instanceof Error ? error.stack : error)}`);
   }
 
   /** The leader upgrades the rows of a cluster that uses S3 as soon as every member reads them. */

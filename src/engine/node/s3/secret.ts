@@ -39,7 +39,7 @@ export class ClusterSecret implements SecretView {
   lacking = "no member has been asked yet";
   private readonly node: NodeConfig;
   private readonly random: Random;
-  private readonly note: (text: string) => void;
+  private readonly logLine: (text: string) => void;
   private table: S3Node | null = null;
   /** The keys derived from this node's newest secret, whether or not that is the cluster's. */
   private held: Keyring | null = null;
@@ -49,10 +49,10 @@ export class ClusterSecret implements SecretView {
   private seenVersion = -1;
   private counted: { readonly by: Keyring; readonly unreadable: number } | null = null;
 
-  constructor(node: NodeConfig, random: Random, note: (text: string) => void) {
+  constructor(node: NodeConfig, random: Random, logLine: (text: string) => void) {
     this.node = node;
     this.random = random;
-    this.note = note;
+    this.logLine = logLine;
   }
 
   load(): void {
@@ -184,7 +184,7 @@ export class ClusterSecret implements SecretView {
 
   private async store({ id, secret, older }: Keyring): Promise<void> {
     const aside = await replaceSecret(this.node.dir, secret, older);
-    if (aside !== null) this.note(`cluster.secret was not this cluster's, and is now ${aside}`);
+    if (aside !== null) this.logLine(`cluster.secret was not this cluster's, and is now ${aside}`);
     this.storedId = id;
   }
 

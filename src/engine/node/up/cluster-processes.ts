@@ -51,7 +51,7 @@ export type ClusterOptions = {
   readonly consolePorts?: readonly number[];
   readonly log: UpLog;
   /** Prints one log line. */
-  readonly note: (text: string) => void;
+  readonly logLine: (text: string) => void;
 };
 
 type Child = Bun.Subprocess<"pipe", "pipe", "pipe">;
@@ -109,7 +109,7 @@ export class ClusterProcesses {
   }
 
   private warn(text: string): void {
-    this.options.note(ownLine(this.options.log, "warn", text));
+    this.options.logLine(ownLine(this.options.log, "warn", text));
   }
 
   private async startAll(needsLog: boolean): Promise<void> {
@@ -168,7 +168,7 @@ export class ClusterProcesses {
     void child.exited.then(() => this.children.delete(child));
     const { ready: starting, reported } = listenTo(child, (line) => {
       const shown = nodeLine(this.options.log, node.id, line);
-      if (shown !== null) this.options.note(shown);
+      if (shown !== null) this.options.logLine(shown);
     });
     const ready = await starting;
     if (ready === null) {
@@ -356,14 +356,14 @@ type NodeError = { readonly code: string; readonly message: string };
  */
 export function listenTo(
   { stdout, stderr }: Pick<Child, "stdout" | "stderr">,
-  note: (line: string) => void,
+  logLine: (line: string) => void,
 ): { readonly ready: Promise<ReadyLine | null>; readonly reported: Promise<NodeError | null> } {
   const { promise: ready, resolve } = Promise.withResolvers<ReadyLine | null>();
   const silence = new Silence(READY_MS, () => resolve(null));
   const forward = async (): Promise<void> => {
     for await (const line of lines(stderr)) {
       silence.heard();
-      if (line !== "") note(line);
+      if (line !== "") logLine(line);
     }
   };
   const ended = readStdout(stdout, resolve).finally(() => resolve(null));

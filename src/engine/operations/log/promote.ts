@@ -77,7 +77,9 @@ export function* promoteLog(deps: CommandDeps, request: PromotionAsked): Task<Pr
   const done = yield* deps.admin(node, "POST /log/promote", timeoutMs, { body });
   const behind = yield* untilFollowed(deps, nodes, epoch);
   if (behind.length > 0)
-    terminal.note(`not yet following the new primary: ${behind.join(", ")}; their output says why`);
+    terminal.logLine(
+      `not yet following the new primary: ${behind.join(", ")}; their output says why`,
+    );
   return { primary: node.id, backupquorum, ...done, was: primary, changed: true };
 }
 

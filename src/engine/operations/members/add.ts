@@ -51,7 +51,7 @@ export function* addMember<Made extends Directory>(
   // The roles are committed before the invitation, so that the node cannot join without them.
   if (obstacle === null) yield* amend(deps, { id, votes, roles });
   else if (lacking.length > 0)
-    deps.terminal.note(
+    deps.terminal.logLine(
       `${id} does not get the roles ${lacking.join(", ")}, which the cluster lacks: ${obstacle}. Use \`cairn node role ${id} add ROLE\` later`,
     );
   const disk = { birth: made.birth.toHex(), ...made.member };

@@ -206,6 +206,6 @@ export function* changeRole(
   };
   const { version } = yield* amend(deps, change);
   yield* untilApplied(deps, [changed]);
-  if (lowered.length > 0) deps.terminal.note(`lowered ${lowered.join(" and ")}`);
+  if (lowered.length > 0) deps.terminal.logLine(`lowered ${lowered.join(" and ")}`);
   return { id, roles: changed.roles, version };
 }

@@ -122,7 +122,7 @@ export function* moveMirrors(others: Waiter, id: string, candidates: readonly st
         ? mirrorTarget(volume, volumes, candidates, neighboursOf)
         : undefined;
       if (to === undefined) continue;
-      others.terminal.note(`moving the mirror of ${volume.name} from ${id} to ${to}`);
+      others.terminal.logLine(`moving the mirror of ${volume.name} from ${id} to ${to}`);
       volumes[at] = yield* moveMirror(others, { name: volume.name, from: id, to });
       isMoved = true;
     }

@@ -50,7 +50,9 @@ export function* removeMember(
     // A listed node that is unknown to the cluster was removed by an earlier run.
     const isGone = error instanceof EngineError && error.code === "UNKNOWN_NODE";
     if (isMarked && !isGone && (yield* attempt(keepMember(others, id))) instanceof EngineError)
-      deps.terminal.note(`${id} may still be marked as leaving: run this again, or with --cancel`);
+      deps.terminal.logLine(
+        `${id} may still be marked as leaving: run this again, or with --cancel`,
+      );
     if (!isGone || !deps.cluster.nodes.some((node) => node.id === id)) throw error;
   }
   return { version, isChecked: isMarked || removal.census?.chunks === 0 };
@@ -79,7 +81,7 @@ function* handOver(removal: Removal): Task {
   const refuse = (why: string | null): void => {
     if (why === null) return;
     if (!acceptsLoss) throw new EngineError("NODE_HAS_DATA", `${id} stays a member: ${why}`);
-    terminal.note(`going ahead, although ${why}`);
+    terminal.logLine(`going ahead, although ${why}`);
   };
   function* insist(work: Task): Task {
     const failure = yield* attempt(work);
@@ -88,7 +90,7 @@ function* handOver(removal: Removal): Task {
     refuse(failure.message);
   }
   if (census !== null && census.short > 0)
-    terminal.note(`copying ${chunksText(census.short, census.shortBytes)} to the other members`);
+    terminal.logLine(`copying ${chunksText(census.short, census.shortBytes)} to the other members`);
   refuse(yield* moveChunks(others, removal));
   if (isRunning) {
     yield* insist(moveMirrors(others, id, removal.candidates));
@@ -104,5 +106,5 @@ function* handOver(removal: Removal): Task {
   if (!isRunning || node === undefined) return;
   const answer = yield* attempt(askToHandOver(all, node));
   if (answer instanceof EngineError)
-    terminal.note(`${id} handed nothing over, so clients may see a pause: ${answer.message}`);
+    terminal.logLine(`${id} handed nothing over, so clients may see a pause: ${answer.message}`);
 }

@@ -58,7 +58,7 @@ function promote(sim: LogSim, words: Words): string[] {
   function* command(deps: CommandDeps): Task<string[]> {
     if (isKeyAssumed) {
       const caveat = `${id} has no log.key: the real command needs --key, which is assumed here`;
-      deps.terminal.note(sim.world.trace.report("NOT_FOUND", caveat));
+      deps.terminal.logLine(sim.world.trace.report("NOT_FOUND", caveat));
     }
     if (isKeyGiven) sim.trial.gaps.push("whether the file of --key holds the log's key");
     const done = yield* promoteLog(deps, { node: adminNodeOf(id), backupquorum, key });

@@ -36,12 +36,12 @@ export class Command<T> implements Terminal {
     this.ended = start(this);
   }
 
-  note(text: string): void {
+  logLine(text: string): void {
     this.notes.push(text);
   }
 
   *confirm(plan: string): Task<boolean> {
-    this.note(plan);
+    this.logLine(plan);
     return yield* new Future<boolean>().resolve(true);
   }
 

@@ -13,7 +13,7 @@
 import { EngineError } from "../../../base/errors.ts";
 import { invariant } from "../../../base/invariant.ts";
 import { sleep } from "../../../host/host.ts";
-import { Note } from "../../../host/note.ts";
+import { SavedState } from "../../../host/note.ts";
 import type { Task } from "../../../host/task.ts";
 import { nullable, struct, text, u53 } from "../../../wire/codec.ts";
 import { record } from "../../../wire/record.ts";
@@ -95,7 +95,7 @@ export class Collector {
   private readonly repairer: Repairer;
   private readonly store: ChunkStore;
   private readonly queue: GarbageQueue;
-  private readonly note: Note<CollectorRow>; // the state that survives a restart
+  private readonly saved: SavedState<CollectorRow>; // the state that survives a restart
   /** The `sinceMs` of stored chunks that are not live. */
   private readonly watched = new Map<ChunkId, number | null>();
   private diskChanges = 0; // `ports.diskChanges()` at the last round
@@ -111,12 +111,12 @@ export class Collector {
     this.store = store;
     this.queue = new GarbageQueue(deps, store);
     const blank = { basis: "", sweep: null, stored: NONE, held: NONE };
-    this.note = new Note<CollectorRow>(deps, "s3/collector", collectorRow, blank);
+    this.saved = new SavedState<CollectorRow>(deps, "s3/collector", collectorRow, blank);
   }
 
   /** The size of all copies. It is exact after a sweep, but each restart loses the last minutes' count. */
   get storedBytes(): number {
-    return this.note.value.stored.bytes;
+    return this.saved.value.stored.bytes;
   }
 
   /** Keeps the chunks that are not yet known to be garbage, until `forMs` after the last call. */
@@ -153,10 +153,10 @@ export class Collector {
 
   /** Watches the new chunks that are not live. */
   *watchSealed(): Task {
-    const { deps, note } = this;
+    const { deps, saved } = this;
     const sealed = yield* this.store.takeSealed();
     const bytes = sealed.reduce((sum, each) => sum + each.bytes, 0);
-    note.set({ stored: plus(note.value.stored, { chunks: sealed.length, bytes }) });
+    saved.set({ stored: plus(saved.value.stored, { chunks: sealed.length, bytes }) });
     for (const { id } of sealed) this.watch({ id, sinceMs: null });
     for (let at = 0; at < sealed.length; at += PAGE_ROWS) {
       if (at > 0) yield* sleep(deps, 1, "collect");
@@ -169,7 +169,7 @@ export class Collector {
 
   /** Makes the next round begin with a sweep. */
   *sweepSoon(): Task {
-    yield* this.note.save({ basis: "" });
+    yield* this.saved.save({ basis: "" });
   }
 
   /** A sweep at full speed, for the operator. */
@@ -183,12 +183,12 @@ export class Collector {
       yield* repairer.lock.hold(collect(ids));
       yield* sleep(deps, 1, "collect");
     });
-    if (!options.isDryRun) this.note.set({ stored: keptIn(report), held: { ...report.held } });
+    if (!options.isDryRun) this.saved.set({ stored: keptIn(report), held: { ...report.held } });
   }
 
   /** Runs one periodic collection: a sweep if one is due, then the watched chunks, then the queue. */
   *round(report: CollectReport, options: CollectOptions): Task {
-    const { deps, note } = this;
+    const { deps, saved } = this;
     this.wantsFence = false;
     yield* this.discardDrafts();
     yield* this.watchSealed();
@@ -201,21 +201,21 @@ export class Collector {
       yield* sleep(deps, 1, "collect");
     }
     if (isQueued) yield* this.queue.drain((chunks) => this.collectQueued(chunks, report, options));
-    report.held = { ...note.value.held };
-    report.live = plus(note.value.stored, keptIn({ ...report, live: NONE }), -1);
-    yield* note.save();
+    report.held = { ...saved.value.held };
+    report.live = plus(saved.value.stored, keptIn({ ...report, live: NONE }), -1);
+    yield* saved.save();
   }
 
   /** Starts or resumes a sweep. In a format without the queue of garbage, each round sweeps. */
   private *sweepIfDue(deleted: Tally, options: CollectOptions, isQueued: boolean): Task {
-    const { deps, note, repairer } = this;
+    const { deps, saved, repairer } = this;
     const changes = deps.diskChanges();
     const basis = digestOf([disksText(deps), this.heldBelow(), isQueued]);
-    const isNew = changes !== this.diskChanges || basis !== note.value.basis || this.queue.hasGap;
-    if (isNew || (!isQueued && note.value.sweep === null))
-      yield* note.save({ basis, sweep: { from: "", stored: NONE, held: NONE } });
+    const isNew = changes !== this.diskChanges || basis !== saved.value.basis || this.queue.hasGap;
+    if (isNew || (!isQueued && saved.value.sweep === null))
+      yield* saved.save({ basis, sweep: { from: "", stored: NONE, held: NONE } });
     this.diskChanges = changes;
-    const { sweep } = note.value;
+    const { sweep } = saved.value;
     if (sweep === null) return;
     const found = { ...emptyCollect(), deleted };
     const counted = () => ({
@@ -226,11 +226,11 @@ export class Collector {
       this.collectWatching(ids, found, options);
     let isComplete = true;
     yield* this.store.eachPage(sweep.from, function* ({ ids, position }) {
-      if (position !== null) yield* note.advance({ sweep: { from: position, ...counted() } });
+      if (position !== null) yield* saved.advance({ sweep: { from: position, ...counted() } });
       if (!(yield* repairer.lock.hold(collect(ids)))) isComplete = false;
       yield* sleep(deps, SWEEP_PAUSE_MS, "collect");
     });
-    yield* note.save({ sweep: null, ...counted(), ...(isComplete ? {} : { basis: "" }) });
+    yield* saved.save({ sweep: null, ...counted(), ...(isComplete ? {} : { basis: "" }) });
   }
 
   private *discardDrafts(): Task {
@@ -278,7 +278,7 @@ export class Collector {
     report: CollectReport,
     options: CollectOptions,
   ): Task<T[]> {
-    const { deps, store, note } = this;
+    const { deps, store, saved } = this;
     const others: (T & { readonly state: ChunkState })[] = [];
     deps.read((rows) => {
       for (const each of candidates) {
@@ -310,7 +310,7 @@ export class Collector {
       report[fate].chunks++;
       report[fate].bytes += bytes;
       if (isDeleted) {
-        note.set({ stored: plus(note.value.stored, { chunks: 1, bytes }, -1) });
+        saved.set({ stored: plus(saved.value.stored, { chunks: 1, bytes }, -1) });
         deps.mark("table.collected", `${state} chunk ${chunkName(id)} is deleted`);
       } else if (fate !== "held")
         kept.push({ ...each, sinceMs: fate === "pending" ? null : sinceMs });

@@ -5,7 +5,7 @@
  * One that a reader or the scrubber finds missing begins the check too.
  */
 
-import { Note } from "../../../host/note.ts";
+import { SavedState } from "../../../host/note.ts";
 import { eachOf, type Task } from "../../../host/task.ts";
 import { flag, nullable, struct, text } from "../../../wire/codec.ts";
 import { record } from "../../../wire/record.ts";
@@ -63,7 +63,7 @@ export class CopyCheck {
   /** Whether this node has looked for its missing copies since its start, and fetched what it could. */
   hasChecked = false;
   private readonly parts: Parts;
-  private readonly note: Note<CheckRow>;
+  private readonly saved: SavedState<CheckRow>;
   private readonly landmarks: Landmarks;
   private running: Running | null = null;
   /** The disk change counter at the start of the latest check, and of the latest complete check. */
@@ -81,7 +81,11 @@ export class CopyCheck {
   constructor(parts: Parts) {
     this.parts = parts;
     this.landmarks = new Landmarks(parts.deps, parts.store);
-    this.note = new Note(parts.deps, "s3/check", checkRow, { disks: "", members: "", pass: null });
+    this.saved = new SavedState(parts.deps, "s3/check", checkRow, {
+      disks: "",
+      members: "",
+      pass: null,
+    });
     parts.repairer.onMissing = (chunk) => {
       this.hasSeenLoss ||= this.isPassed(chunk);
     };
@@ -108,7 +112,7 @@ export class CopyCheck {
 
   *run(): Task {
     yield* this.beginIfDue();
-    const { pass } = this.note.value;
+    const { pass } = this.saved.value;
     if (pass?.looksAtDisks !== true) this.hasChecked = true;
     if (pass === null) return yield* this.landmarks.renew();
     const { deps } = this.parts;
@@ -117,7 +121,7 @@ export class CopyCheck {
     const running: Running = { report, sinceMs: deps.monotonicMs(), passedCount: 0, counts: null };
     this.running = running;
     yield* eachOf([this.count(running, pass.from), this.walk(running, pass)], 2, (task) => task);
-    yield* this.note.save({ pass: null });
+    yield* this.saved.save({ pass: null });
     this.running = null;
     this.changes.checked = this.changes.begun;
     this.hasChecked = true;
@@ -142,7 +146,7 @@ export class CopyCheck {
     const { deps, repairer } = this.parts;
     const isSampleDue = deps.monotonicMs() - this.sampledMs >= SAMPLE_MS;
     if (isSampleDue) yield* catchUp(deps);
-    const was = this.note.value;
+    const was = this.saved.value;
     const changes = deps.diskChanges();
     const disks = disksText(deps);
     const gone = this.goneText();
@@ -160,7 +164,7 @@ export class CopyCheck {
         from: FIRST_CHUNK,
         looksAtDisks: looksAtDisks || was.pass?.looksAtDisks === true,
       };
-      yield* this.note.save({ disks, members, pass });
+      yield* this.saved.save({ disks, members, pass });
     }
     if (areDisksNew && was.disks !== "")
       this.late = { floors: deps.read(floorsIn), dueMs: deps.monotonicMs() + RETRY_MS };
@@ -171,7 +175,7 @@ export class CopyCheck {
 
   /** Whether this chunk is outside the remaining range of any running disk check. */
   private isPassed({ id }: Chunk): boolean {
-    const { pass } = this.note.value;
+    const { pass } = this.saved.value;
     return pass?.looksAtDisks !== true || id < pass.from;
   }
 
@@ -185,13 +189,13 @@ export class CopyCheck {
   }
 
   private *walk(running: Running, pass: NonNullable<CheckRow["pass"]>): Task {
-    const { note } = this;
+    const { saved } = this;
     const { deps, repairer } = this.parts;
     const depth = pass.looksAtDisks ? { reads: false } : null;
     yield* scanChunks(
       deps,
       function* (batch) {
-        yield* note.advance({ pass: { ...pass, from: batch[0].id } });
+        yield* saved.advance({ pass: { ...pass, from: batch[0].id } });
         yield* repairer.visit(batch, running.report, depth);
         running.passedCount += batch.length;
       },

@@ -3,7 +3,7 @@
  * chunks and each disk. They join the sample that a restart checks, which could otherwise miss a
  * location.
  */
-import { Note } from "../../../host/note.ts";
+import { SavedState } from "../../../host/note.ts";
 import type { Task } from "../../../host/task.ts";
 import { list, struct, text } from "../../../wire/codec.ts";
 import { record } from "../../../wire/record.ts";
@@ -27,18 +27,18 @@ type LandmarksRow = ReturnType<typeof landmarksRow.decode>;
 export class Landmarks {
   private readonly deps: S3Deps;
   private readonly store: ChunkStore;
-  private readonly note: Note<LandmarksRow>;
+  private readonly saved: SavedState<LandmarksRow>;
   private isNeeded = false; // there have been too many chunks for the sample to have them all
   private renewed = { facts: "", restsUntilMs: 0 };
 
   constructor(deps: S3Deps, store: ChunkStore) {
     this.deps = deps;
     this.store = store;
-    this.note = new Note<LandmarksRow>(deps, "s3/landmarks", landmarksRow, { places: [] });
+    this.saved = new SavedState<LandmarksRow>(deps, "s3/landmarks", landmarksRow, { places: [] });
   }
 
   chunks(): Chunk[] {
-    return this.note.value.places.flatMap(({ ids }) => this.ownAmong(ids));
+    return this.saved.value.places.flatMap(({ ids }) => this.ownAmong(ids));
   }
 
   /** Picks new canaries for each location that has none, or has lost half of them to deletes. */
@@ -52,7 +52,7 @@ export class Landmarks {
     const places: LandmarksRow["places"][number][] = [];
     for (const disk of disks.slice(0, PLACE_COUNT_MAX)) {
       const name = digestOf(disk);
-      const { ids = [] } = this.note.value.places.find((each) => each.name === name) ?? {};
+      const { ids = [] } = this.saved.value.places.find((each) => each.name === name) ?? {};
       const areEnough = 2 * this.ownAmong(ids).length > ids.length;
       places.push({ name, ids: areEnough ? ids : yield* this.find(disk) });
     }
@@ -60,7 +60,7 @@ export class Landmarks {
       facts,
       restsUntilMs: deps.monotonicMs() + REST_FACTOR * (deps.monotonicMs() - startMs),
     };
-    if (places.length > 0) yield* this.note.save({ places });
+    if (places.length > 0) yield* this.saved.save({ places });
   }
 
   /**

@@ -8,7 +8,7 @@ import { EngineError } from "../../../base/errors.ts";
 import type { NodeId } from "../../../base/ids.ts";
 import { hasZones, placeOf, zoneCount } from "../../../base/zones.ts";
 import { sleep } from "../../../host/host.ts";
-import { Note } from "../../../host/note.ts";
+import { SavedState } from "../../../host/note.ts";
 import type { Task } from "../../../host/task.ts";
 import { flag, nullable, struct, text } from "../../../wire/codec.ts";
 import { record } from "../../../wire/record.ts";
@@ -55,12 +55,12 @@ export class Rebalancer {
   /** The newest survey, or null without zones. `facts` are all that its result depends on. */
   lastSurvey: (ZoneSurvey & { layout: string; facts: string; dueMs: number }) | null = null;
   private readonly parts: Parts;
-  private readonly note: Note<BalanceRow>;
+  private readonly saved: SavedState<BalanceRow>;
   private rest = { untilMs: 0, nextMs: RETRY_MS, layout: "" }; // the backoff between passes
 
   constructor(parts: Parts) {
     this.parts = parts;
-    this.note = new Note<BalanceRow>(parts.deps, "s3/balance", balanceRow, {
+    this.saved = new SavedState<BalanceRow>(parts.deps, "s3/balance", balanceRow, {
       layout: "",
       pass: null,
     });
@@ -73,7 +73,7 @@ export class Rebalancer {
   }
 
   *balanceSoon(): Task {
-    yield* this.note.save({ layout: "" });
+    yield* this.saved.save({ layout: "" });
   }
 
   *survey(): Task {
@@ -97,21 +97,21 @@ export class Rebalancer {
 
   /** Runs when the layout has changed, when a survey asks for it, and after each scheduled scrub. */
   *run(): Task {
-    const { note, rest } = this;
+    const { saved, rest } = this;
     const { deps, placement } = this.parts;
     const layout = this.layout();
     if (placement.staying().length <= COPY_COUNT) return;
     if (!this.mayMove() || (layout === rest.layout && deps.monotonicMs() < rest.untilMs)) return;
-    const isWanted = this.lastSurvey?.isWanted === true && note.value.pass === null;
-    if (layout !== note.value.layout || isWanted) {
+    const isWanted = this.lastSurvey?.isWanted === true && saved.value.pass === null;
+    if (layout !== saved.value.layout || isWanted) {
       if (this.lastSurvey !== null) this.lastSurvey.isWanted = false;
-      yield* note.save({ layout, pass: { from: FIRST_CHUNK, hasMissed: false } });
+      yield* saved.save({ layout, pass: { from: FIRST_CHUNK, hasMissed: false } });
     }
-    if (note.value.pass === null) return;
+    if (saved.value.pass === null) return;
     yield* catchUp(deps);
-    yield* scanChunks(deps, (batch) => this.takeShareOf(batch), note.value.pass.from);
-    const hasMissed = note.value.pass?.hasMissed === true;
-    yield* note.save({ pass: null, ...(hasMissed ? { layout: "" } : {}) });
+    yield* scanChunks(deps, (batch) => this.takeShareOf(batch), saved.value.pass.from);
+    const hasMissed = saved.value.pass?.hasMissed === true;
+    yield* saved.save({ pass: null, ...(hasMissed ? { layout: "" } : {}) });
     const restMs = hasMissed && layout === rest.layout ? rest.nextMs : RETRY_MS;
     this.rest = {
       layout,
@@ -132,10 +132,10 @@ export class Rebalancer {
 
   /** Moves to this node the chunks that belong on it. Throws UNAVAILABLE if none may move; the pass resumes later. */
   private *takeShareOf(chunks: readonly [Chunk, ...Chunk[]]): Task {
-    const { note } = this;
+    const { saved } = this;
     const { deps, placement, repairer } = this.parts;
-    const pass = { from: chunks[0].id, hasMissed: note.value.pass?.hasMissed === true };
-    yield* note.advance({ pass });
+    const pass = { from: chunks[0].id, hasMissed: saved.value.pass?.hasMissed === true };
+    yield* saved.advance({ pass });
     // Under-replicated chunks are left to the repairer, which runs at full speed.
     const belongsHere = ({ id, holders }: Chunk): boolean =>
       holders.length >= COPY_COUNT &&
@@ -151,7 +151,7 @@ export class Rebalancer {
       if (!this.mayMove())
         throw new EngineError("UNAVAILABLE", "chunks move only while all answer and there is room");
       if (!(yield* repairer.takeOver(batch, emptyRepair())))
-        note.set({ pass: { ...pass, hasMissed: true } });
+        saved.set({ pass: { ...pass, hasMissed: true } });
       const seconds = batch.reduce((sum, chunk) => sum + costOf(chunk), 0) / rate;
       yield* sleep(deps, Math.ceil(1_000 * seconds), "rebalance");
     }

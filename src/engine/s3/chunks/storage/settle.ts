@@ -5,7 +5,7 @@
 import { EngineError } from "../../../base/errors.ts";
 import type { NodeId } from "../../../base/ids.ts";
 import { sleep } from "../../../host/host.ts";
-import { Note } from "../../../host/note.ts";
+import { SavedState } from "../../../host/note.ts";
 import { eachOf, type Lock, type Task } from "../../../host/task.ts";
 import { text } from "../../../wire/codec.ts";
 import { record } from "../../../wire/record.ts";
@@ -27,7 +27,7 @@ export class Settler {
   private readonly store: ChunkStore;
   /** The repairer's lock, which keeps the collector from racing a copy. */
   private readonly lock: Lock;
-  private readonly note: Note<{ disks: string }>;
+  private readonly saved: SavedState<{ disks: string }>;
   /** The count of disk changes at the last pass, and when that ended. */
   private tried: { readonly changes: number; readonly atMs: number } | null = null;
   private rowsTriedMs = -RETRY_MS;
@@ -36,11 +36,11 @@ export class Settler {
     this.deps = deps;
     this.store = store;
     this.lock = lock;
-    this.note = new Note(deps, "s3/settled", settledRow, { disks: "" });
+    this.saved = new SavedState(deps, "s3/settled", settledRow, { disks: "" });
   }
 
   *settleSoon(): Task {
-    if (this.deps.chunkDisks().length > 1) yield* this.note.save({ disks: "" });
+    if (this.deps.chunkDisks().length > 1) yield* this.saved.save({ disks: "" });
   }
 
   *run(): Task {
@@ -53,14 +53,14 @@ export class Settler {
 
   /** Runs after the disks have changed, until a repeated pass finds nothing to do. */
   private *settleFiles(): Task {
-    const { deps, note, tried } = this;
+    const { deps, saved, tried } = this;
     const changes = deps.diskChanges();
     const disks = disksText(deps);
     const isRepeated = changes === tried?.changes;
     if (changes === 0 && deps.chunkDisks().length <= 1) return;
-    if (disks === note.value.disks && changes === (tried?.changes ?? 0)) return;
+    if (disks === saved.value.disks && changes === (tried?.changes ?? 0)) return;
     if (isRepeated && deps.monotonicMs() - tried.atMs < RETRY_MS) return;
-    yield* note.save({ disks: "" });
+    yield* saved.save({ disks: "" });
     // An upload can still end on a disk that is being emptied.
     let isDone = !(yield* this.store.lane.call("isEmptying"));
     const move = (ids: readonly ChunkId[]): Task =>
@@ -70,7 +70,7 @@ export class Settler {
       return move(ids);
     });
     this.tried = { changes, atMs: deps.monotonicMs() };
-    if (isDone && isRepeated) yield* note.save({ disks });
+    if (isDone && isRepeated) yield* saved.save({ disks });
   }
 
   private *moveRows(): Task {
