@@ -14,7 +14,7 @@ import { initialQueue, stepQueue } from "../src/engine/log/merge/queue/queue.ts"
 import { rows } from "../src/engine/log/merge/records.ts";
 import { areas } from "../src/engine/sim/areas.ts";
 import { runMergeSeed } from "../src/engine/sim/log/seed.ts";
-import { parseStory } from "../src/engine/sim/scenario/grammar.ts";
+import { parseScenario } from "../src/engine/sim/scenario/grammar.ts";
 import { Scenario } from "../src/engine/sim/scenario/script.ts";
 import { applyFlush, setFile } from "../src/engine/sim/world/disk.ts";
 import { CoreBench, newDisk } from "./log/merge/core-bench.ts";
@@ -124,7 +124,7 @@ function marksOfStories(): ReadonlyMap<string, string> {
     ...new Bun.Glob("fixtures/scenarios/{merge,log,promotion,witness}/*.txt").scanSync(root),
   ].sort()) {
     const scenario = new Scenario(areas);
-    for (const stanza of parseStory(read(file))) scenario.answerStanza(stanza);
+    for (const stanza of parseScenario(read(file))) scenario.answerStanza(stanza);
     for (const name of scenario.open?.world.trace.marks.keys() ?? [])
       if (!met.has(name)) met.set(name, file);
   }

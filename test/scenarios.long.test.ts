@@ -6,7 +6,7 @@ import { expect, test } from "bun:test";
 import { readFileSync, writeFileSync } from "node:fs";
 import { basename, dirname, join } from "node:path";
 import { areas } from "../src/engine/sim/areas.ts";
-import { parseStory } from "../src/engine/sim/scenario/grammar.ts";
+import { parseScenario } from "../src/engine/sim/scenario/grammar.ts";
 import { checkScript, titleOf } from "../src/engine/sim/scenario/script.ts";
 import { answerPipe } from "../src/repl/pipe.ts";
 import { simulatedSession } from "../src/repl/session.ts";
@@ -52,7 +52,8 @@ test("every scenario has a title and begins with the world of its folder's area"
   const wrong = stories.filter((path) => {
     const text = readFileSync(join(root, path), "utf8");
     const [first] =
-      parseStory(text)[0]?.lines.flatMap((line) => (line.kind === "verbs" ? line.calls : [])) ?? [];
+      parseScenario(text)[0]?.lines.flatMap((line) => (line.kind === "verbs" ? line.calls : [])) ??
+      [];
     return (
       titleOf(text) === null ||
       first?.[0]?.value !== "world" ||

@@ -4,7 +4,7 @@
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { areas } from "../../src/engine/sim/areas.ts";
-import { parseCalls, parseStory } from "../../src/engine/sim/scenario/grammar.ts";
+import { parseCalls, parseScenario } from "../../src/engine/sim/scenario/grammar.ts";
 import { Scenario } from "../../src/engine/sim/scenario/script.ts";
 import { ROOT, scenariosIn } from "./pages.ts";
 
@@ -18,7 +18,7 @@ export function readmeDiagram(): string {
   };
   const scenario = new Scenario(areas, { files: { isFile: () => false, read: () => "", write } });
   const [example = ""] = scenariosIn(readFileSync(join(ROOT, "README.md"), "utf8"));
-  for (const stanza of parseStory(example)) scenario.answerStanza(stanza);
+  for (const stanza of parseScenario(example)) scenario.answerStanza(stanza);
   const show = SHOWN.map((name) => `volume.${name}`).join();
   const answer = scenario.answer(parseCalls(`diagram ${DIAGRAM_PATH} 30 show=${show}`));
   if (picture === "") throw new Error(`the README's example draws nothing: ${answer.join(" ")}`);

@@ -19,7 +19,7 @@ import storeSync from "../../fixtures/tours/store-sync.txt";
 import volumeResend from "../../fixtures/tours/volume-resend.txt";
 import { EngineError } from "../engine/base/errors.ts";
 import { nearest } from "../engine/base/nearest.ts";
-import { type Call, parseStory } from "../engine/sim/scenario/grammar.ts";
+import { type Call, parseScenario } from "../engine/sim/scenario/grammar.ts";
 
 export type TourStep = {
   readonly explanation: readonly string[];
@@ -75,7 +75,7 @@ export function tourNamed(wanted: string): Tour {
 
 function tourOf(name: string, text: string): Tour {
   const [heading = "", , ...body] = text.split("\n");
-  const stanzas = parseStory(body.join("\n")).map(({ lines }): TourStep => {
+  const stanzas = parseScenario(body.join("\n")).map(({ lines }): TourStep => {
     const verbs = lines.filter((line) => line.kind === "verbs");
     return {
       explanation: lines.flatMap((line) => (line.kind === "comment" ? [line.text.slice(2)] : [])),

@@ -21,7 +21,7 @@ const specs = [
     ...base,
     name: "log add",
     args: [{ name: "file", many: true, description: "entries" }],
-    options: [{ name: "wait", short: "w", form: ["sequenced", "signed"], description: "until" }],
+    options: [{ name: "wait", short: "w", type: ["sequenced", "signed"], description: "until" }],
   }),
   command({ ...base, name: "complete", hidden: true, args: [], options: [] }),
 ];

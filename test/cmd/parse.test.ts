@@ -21,9 +21,9 @@ const sample = command({
   options: [
     { name: "storage", short: "s", type: "string", description: "which" },
     { name: "count", type: "count", default: "3", description: "how many" },
-    { name: "size", form: "size", default: "64K", description: "how large" },
+    { name: "size", type: "size", default: "64K", description: "how large" },
     { name: "old", type: "string", many: true, description: "several" },
-    { name: "wait", form: ["sequenced", "signed"], description: "until" },
+    { name: "wait", type: ["sequenced", "signed"], description: "until" },
     { name: "no-merge", type: "flag", description: "without" },
   ],
   errors: [],

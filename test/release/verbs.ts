@@ -5,7 +5,7 @@ import { checkExample } from "../../scripts/docs/example.ts";
 import { commandsIn, readPages, scenariosIn, wordsOf } from "../../scripts/docs/pages.ts";
 import { parseWords } from "../../src/cmd/cli/parse.ts";
 import { registry } from "../../src/cmd/registry.ts";
-import { parseStory } from "../../src/engine/sim/scenario/grammar.ts";
+import { parseScenario } from "../../src/engine/sim/scenario/grammar.ts";
 
 /**
  * Simulated traces may change between releases. These scenarios wait for one outcome of a race, and
@@ -35,8 +35,8 @@ function refusalOf(line: string): string[] {
 
 function newErrorsOf(path: string, text: string): string[] {
   const codeOf = (line: string) => /^error\[\w+\]/.exec(line)?.[0];
-  const now = parseStory(checkExample(path, text).transcript);
-  return parseStory(text).flatMap(({ answer, lineNumber }, at) =>
+  const now = parseScenario(checkExample(path, text).transcript);
+  return parseScenario(text).flatMap(({ answer, lineNumber }, at) =>
     now[at]!.answer.filter(
       (line) => codeOf(line) !== undefined && !answer.map(codeOf).includes(codeOf(line)),
     ).map((line) => `${path}:${lineNumber}: ${line}`),

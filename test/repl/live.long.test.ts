@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { writeFile } from "node:fs/promises";
 import { dirname, join } from "node:path";
-import { parseStory } from "../../src/engine/sim/scenario/grammar.ts";
+import { parseScenario } from "../../src/engine/sim/scenario/grammar.ts";
 import { cairn, emptyFolder, shell } from "../cli/run-cairn.ts";
 import { liveCluster } from "../cluster/cluster.ts";
 import { openScreen } from "./screen.ts";
@@ -40,7 +40,7 @@ test("in a pipe, it runs the commands of every service and refuses faults", asyn
       folder: folder.path,
     },
   );
-  expect(parseStory(stdout).map(({ answer }) => answer.join("\n"))).toEqual(
+  expect(parseScenario(stdout).map(({ answer }) => answer.join("\n"))).toEqual(
     steps.map(([, wanted]) => expect.stringContaining(wanted)),
   );
   expect(status).toBe(3);

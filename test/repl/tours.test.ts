@@ -5,7 +5,7 @@ import { mkdtemp, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { keysOf } from "../../src/engine/sim/scenario/area.ts";
-import { parseCalls, parseStory } from "../../src/engine/sim/scenario/grammar.ts";
+import { parseCalls, parseScenario } from "../../src/engine/sim/scenario/grammar.ts";
 import { checkScript } from "../../src/engine/sim/scenario/script.ts";
 import { areas } from "../../src/repl/areas.ts";
 import { builtInFixtures, readFixture } from "../../src/repl/fixtures.ts";
@@ -56,7 +56,7 @@ describe("tours", () => {
     const tour = tourNamed("leader-dies");
     const guide = new Guide(tour, newSession());
     const typed = ["world merge", "crash b; run 2s", "undo", "status", "world off", "break off"];
-    for (const [at, { answer }] of parseStory(tour.text).slice(0, -1).entries()) {
+    for (const [at, { answer }] of parseScenario(tour.text).slice(0, -1).entries()) {
       guide.answer(parseCalls(typed[at] ?? "help"));
       expect(guide.enter().join("\n")).toContain(answer.join("\n"));
     }

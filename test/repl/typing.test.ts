@@ -1,14 +1,14 @@
 /** What people type and save: the REPL accepts it, and help explains every word that Tab offers. */
 import { describe, expect, test } from "bun:test";
 import { areas } from "../../src/engine/sim/areas.ts";
-import { parseCalls, parseStory } from "../../src/engine/sim/scenario/grammar.ts";
+import { parseCalls, parseScenario } from "../../src/engine/sim/scenario/grammar.ts";
 import { checkScript, Scenario } from "../../src/engine/sim/scenario/script.ts";
 
 /** The output of the last line. */
 function last(...lines: string[]): string[] {
   const scenario = new Scenario(areas);
   return (
-    parseStory(lines.join("\n\n"))
+    parseScenario(lines.join("\n\n"))
       .map((stanza) => scenario.answerStanza(stanza))
       .at(-1) ?? []
   );

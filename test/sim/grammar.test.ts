@@ -4,7 +4,7 @@ import fc from "fast-check";
 import {
   type Call,
   parseCalls,
-  parseStory,
+  parseScenario,
   printCalls,
   printScenario,
   type Stanza,
@@ -79,8 +79,8 @@ describe("round trips", () => {
     fc.assert(
       fc.property(scenario, (each) => {
         const text = printScenario(each);
-        expect(parseStory(text)).toEqual(each);
-        expect(printScenario(parseStory(text))).toBe(text);
+        expect(parseScenario(text)).toEqual(each);
+        expect(printScenario(parseScenario(text))).toBe(text);
       }),
       { numRuns: 500 },
     );
@@ -105,15 +105,15 @@ describe("reading", () => {
 
   test("a call goes on after `;` or `\\` at the end of a line, with comments between, and is printed as it came", () => {
     const text = "  # indented\nkv put k v;\n  # why\n  kv get \\\n  k\n----\nx\n";
-    const [stanza] = parseStory(text);
+    const [stanza] = parseScenario(text);
     expect(
       stanza?.lines.map((line) => (line.kind === "verbs" ? printCalls(line.calls) : line.kind)),
     ).toEqual(["comment", "kv put k v; kv get k"]);
-    expect(printScenario(parseStory(text))).toBe(text);
+    expect(printScenario(parseScenario(text))).toBe(text);
   });
 
   test("verbs without a separator end at an empty line, and nothing after the separator is a verb", () => {
-    const read = parseStory("run\n# why\nstep\n\n\nstatus\n----\nrun\n# no comment\n");
+    const read = parseScenario("run\n# why\nstep\n\n\nstatus\n----\nrun\n# no comment\n");
     expect(
       read.map(({ lines, answer, lineNumber }) => [
         lineNumber,
@@ -133,7 +133,7 @@ describe("reading", () => {
     ["run;\n", "line 1: a verb is missing beside `;`"],
     ["until=x run\n", "line 1: until=x: a verb comes first"],
   ])("%j is refused", (text, message) => {
-    expect(() => parseStory(text)).toThrow(message);
+    expect(() => parseScenario(text)).toThrow(message);
   });
 
   test("an endless step is refused, since a pipe could fill the memory with it", () => {

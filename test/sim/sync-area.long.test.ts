@@ -4,7 +4,7 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { areas } from "../../src/engine/sim/areas.ts";
 import { runPaxosSeed } from "../../src/engine/sim/paxos/seed.ts";
-import { parseCalls, parseStory } from "../../src/engine/sim/scenario/grammar.ts";
+import { parseCalls, parseScenario } from "../../src/engine/sim/scenario/grammar.ts";
 import { Scenario } from "../../src/engine/sim/scenario/script.ts";
 import { reproduceSeed, seedToBreak } from "../../src/engine/sim/seeds/seeds.ts";
 import { syncArea } from "../../src/engine/sim/sync/area.ts";
@@ -193,7 +193,7 @@ function marksOfStories(folder: string): ReadonlySet<string> {
   const met = new Set<string>();
   for (const file of new Bun.Glob(`fixtures/scenarios/${folder}/*.txt`).scanSync(root)) {
     const scenario = new Scenario(areas);
-    for (const stanza of parseStory(readFileSync(join(root, file), "utf8")))
+    for (const stanza of parseScenario(readFileSync(join(root, file), "utf8")))
       scenario.answerStanza(stanza);
     for (const name of scenario.open?.world.trace.marks.keys() ?? []) met.add(name);
   }

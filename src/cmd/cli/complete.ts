@@ -202,6 +202,7 @@ export const completeCommand = (
       const lines = candidates
         .map(({ value, description }) => `${value}\t${description}\n`)
         .join("");
-      await ctx.answer({ candidates, files }, `${lines}:${files ? 0 : 4}\n`);
+      const rows = candidates.map(({ value, description }) => ({ value, means: description }));
+      await ctx.answer({ candidates: rows, files }, `${lines}:${files ? 0 : 4}\n`);
     },
   });

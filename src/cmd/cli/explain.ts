@@ -8,7 +8,10 @@ import { formatTable } from "./table.ts";
 
 const entries = Object.keys(errorTable).filter(isErrorCode);
 
-const rowOf = (code: ErrorCode): object => ({ code, ...errorTable[code] });
+function rowOf(code: ErrorCode): object {
+  const { description, hint, ...statuses } = errorTable[code];
+  return { code, ...statuses, means: description, hint };
+}
 
 function textOf(code: ErrorCode): string {
   const { exit, http, s3, retryable, description, hint } = errorTable[code];

@@ -62,7 +62,7 @@ export class Delegate {
       else if (response["canceled"] === true) reject(tooBusy());
     };
     const leave = (): void => reject(etcdError("unavailable", "request cancelled"));
-    const outlet = { form: "protobuf", send, fail: reject, isFull: () => false } as const;
+    const outlet = { encoding: "protobuf", send, fail: reject, isFull: () => false } as const;
     const stream = this.api.stream("watch", this.credentials, outlet, true);
     signal.addEventListener("abort", leave);
     if (signal.aborted) leave();

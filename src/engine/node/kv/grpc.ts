@@ -196,7 +196,7 @@ class Call {
     };
     if (isStream(name)) {
       const outlet = {
-        form: "protobuf" as const,
+        encoding: "protobuf" as const,
         send: (response: object) => this.send(METHODS[name].encoded(response, "protobuf").parts),
         fail: (error: EtcdError) => this.fail(error),
         isFull: () => this.isFull,

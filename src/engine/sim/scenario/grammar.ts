@@ -32,7 +32,7 @@ const STANZA_LINES_MAX = 200_000;
 /** The lines of a file, whichever line ends it has. */
 export const linesIn = (text: string): string[] => text.split(/\r\n|\n|\r/);
 
-export function parseStory(text: string): Stanza[] {
+export function parseScenario(text: string): Stanza[] {
   const stanzas: Stanza[] = [];
   const reader = new StanzaReader();
   for (const line of linesIn(text)) {

@@ -16,7 +16,7 @@ import {
   type Call,
   linesIn,
   parseCalls,
-  parseStory,
+  parseScenario,
   printScenario,
   type Stanza,
 } from "./grammar.ts";
@@ -125,7 +125,7 @@ export class Scenario {
 
   /** Replaces the session by a scenario's. It is unchanged after an error or an interruption. */
   private load(path: string, watch: Watch): readonly string[] {
-    const stanzas = parseScenario(path, this.filesFor("load").read(path));
+    const stanzas = parseScenarioFile(path, this.filesFor("load").read(path));
     const loaded = new Scenario(this.areas, {
       keepsCheckpoints: this.host.keepsCheckpoints === true,
     });
@@ -349,9 +349,9 @@ function pathOf(verb: string, call: Call): string {
   return path;
 }
 
-function parseScenario(path: string, text: string): Stanza[] {
+function parseScenarioFile(path: string, text: string): Stanza[] {
   try {
-    return parseStory(text);
+    return parseScenario(text);
   } catch (cause) {
     if (!(cause instanceof EngineError)) throw cause;
     throw new EngineError(cause.code, `${path}: ${cause.message}`, { cause });
@@ -362,7 +362,7 @@ function parseScenario(path: string, text: string): Stanza[] {
 export function runScript(text: string, areas: readonly Area[]): string {
   const scenario = new Scenario(areas);
   return printScenario(
-    parseStory(text).map((stanza) => ({ ...stanza, answer: scenario.answerStanza(stanza) })),
+    parseScenario(text).map((stanza) => ({ ...stanza, answer: scenario.answerStanza(stanza) })),
   );
 }
 
@@ -383,7 +383,7 @@ export function runToBreak(text: string, areas: readonly Area[], what: string): 
   const scenario = new Scenario(areas);
   const [set = []] = parseCalls(`break ${what}`);
   const played: Stanza[] = [];
-  for (const stanza of parseStory(text)) {
+  for (const stanza of parseScenario(text)) {
     const answer: string[] = [];
     for (const call of callsOf([stanza])) {
       const printed = scenario.answer([call]);
@@ -414,7 +414,7 @@ function setBreak(scenario: Scenario, what: string, call: Call): void {
 /** Runs a scenario and compares each answer with the one that is written. */
 export function checkScript(name: string, text: string, areas: readonly Area[]): ScriptResult {
   const scenario = new Scenario(areas);
-  const stanzas = parseStory(text);
+  const stanzas = parseScenario(text);
   const differences: string[] = [];
   const answered = stanzas.map((stanza): Stanza => {
     const answer = scenario.answerStanza(stanza);
