@@ -101,7 +101,8 @@ const backupCreate = command({
         repository,
         options,
       );
-      const [summary, ms] = [summaryOf(number, manifest), Math.round(performance.now() - startMs)];
+      const summary = summaryOf(number, manifest);
+      const ms = Math.round(performance.now() - startMs);
       await ctx.answer(
         { ...summary, writtenBytes, ms, checked, isNewRepository },
         `backup ${number} is in ${target.name}: ${summaryText(summary)}; wrote ${sizeText(writtenBytes)} in ${(ms / 1_000).toFixed(1)} s`,
@@ -121,7 +122,8 @@ const backupList = command({
     const { options, timeoutMs, logLine } = ctx;
     const target = await targetIn({ options, timeoutMs, logLine }, "from");
     const repository = await openRepository(target, null);
-    const [rows, faults] = [[] as ReturnType<typeof summaryOf>[], [] as string[]];
+    const rows = [] as ReturnType<typeof summaryOf>[];
+    const faults = [] as string[];
     for (const number of repository.numbers)
       await repository.manifest(number).then(
         (manifest) => rows.push(summaryOf(number, manifest)),

@@ -62,7 +62,8 @@ class Side {
 
 async function measure(ms: number, clients: number, work: () => Promise<void>): Promise<Figures> {
   const run = async (forMs: number): Promise<Figures> => {
-    const [startMs, waits] = [performance.now(), [] as number[]];
+    const startMs = performance.now();
+    const waits = [] as number[];
     const client = async (): Promise<void> => {
       do {
         const sinceMs = performance.now();
@@ -83,7 +84,8 @@ type Settings = { readonly ms: number; readonly clients: number };
 async function* objectLoads(side: Side, bytes: number, settings: Settings): AsyncGenerator<Row> {
   const body = new Uint8Array(bytes);
   for (let at = 0; at < bytes; at += 65_536) crypto.getRandomValues(body.subarray(at, at + 65_536));
-  const [payloadHash, sum] = [Bun.SHA256.hash(body, "hex"), Bun.hash.xxHash3(body)];
+  const payloadHash = Bun.SHA256.hash(body, "hex");
+  const sum = Bun.hash.xxHash3(body);
   const clients = Math.max(1, Math.min(settings.clients, Math.floor(IN_FLIGHT_BYTES_MAX / bytes)));
   const row = (verb: string, figures: Figures): Row => ({
     load: `${verb} ${formatSize(bytes)}, ${clients} clients`,

@@ -111,11 +111,9 @@ function statFields(pid: number): string[] | null {
 }
 
 function readProcess(pid: number): Seen | null {
-  const [fields, words, status] = [
-    statFields(pid),
-    readText(pid, "cmdline"),
-    readText(pid, "status"),
-  ];
+  const fields = statFields(pid);
+  const words = readText(pid, "cmdline");
+  const status = readText(pid, "status");
   if (fields === null || words === null || words === "" || status === null) return null; // it ended just now
   const peakBytes = numberBehind(status, "VmHWM:") * 1_024;
   return {

@@ -81,13 +81,13 @@ async function mirrorDeath(
   using client = await NbdClient.connect(owner.nbd);
   const data = random(BLOCK_BYTES);
   const changed = new Set<number>();
-  let [longestMs, isDead, isOver] = [0, false, false];
+  let longestMs = 0;
+  let isDead = false;
+  let isOver = false;
   const lane = async (): Promise<void> => {
     while (!isOver) {
-      const [block, startMs] = [
-        Math.floor((Math.random() * client.sizeBytes) / BLOCK_BYTES),
-        performance.now(),
-      ];
+      const block = Math.floor((Math.random() * client.sizeBytes) / BLOCK_BYTES);
+      const startMs = performance.now();
       await client.write(block * BLOCK_BYTES, data);
       if (!isDead) continue;
       changed.add(block);

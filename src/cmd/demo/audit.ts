@@ -46,7 +46,9 @@ export async function swapChunk(
 
 export async function showAudit(show: Stage, number: number, writer: string): Promise<AuditShown> {
   const { cluster, signal } = show;
-  const [path, body, forged] = [`${BUCKET}/${KEY}`, ledgerOf(1_000), ledgerOf(9_000)];
+  const path = `${BUCKET}/${KEY}`;
+  const body = ledgerOf(1_000);
+  const forged = ledgerOf(9_000);
   const client = new S3Client(await findGateway(cluster.client, writer, WAIT_MS), WAIT_MS);
   show.act(`${number}  swap an object behind the cluster's back, and audit its bucket`);
   await client.headersOf({ method: "PUT", path: BUCKET });

@@ -70,7 +70,8 @@ export async function showSync(stage: Stage, victim: NodeId): Promise<SyncReport
 async function writePast(stage: Stage, others: ClientCluster, last: number): Promise<Gap> {
   const { signal } = stage;
   const deadline = performance.now() + TRIM_MS;
-  let [written, isOver] = [0, false];
+  let written = 0;
+  let isOver = false;
   const lane = async (): Promise<void> => {
     while (!isOver && !signal.aborted) {
       const body = random(VALUE_BYTES);
@@ -120,7 +121,9 @@ async function awaitSync(
   others: ClientCluster,
 ): Promise<Pick<SyncReport, "from" | "bytes" | "afterMs">> {
   const startMs = performance.now();
-  let [phase, from, bytes] = ["", "", 0];
+  let phase = "";
+  let from = "";
+  let bytes = 0;
   for (;;) {
     const status = await askNode(node, "GET /status", ASK_MS).catch(() => null);
     if (status?.sync?.synchronizing) {

@@ -226,7 +226,8 @@ function rowsIn(input: Uint8Array, name: string): Map<string, string> {
     const line = input.subarray(from, found < 0 ? input.length : found);
     from += line.length + 1;
     if (line.every((byte) => byte <= 0x20)) continue;
-    const [row, where] = [parseObject(line), `${name}, line ${number}`];
+    const row = parseObject(line);
+    const where = `${name}, line ${number}`;
     if (!isUtf8(line))
       throw new EngineError("USAGE", `${where}: it is not UTF-8; convert the file`);
     if (row === null)
@@ -246,7 +247,8 @@ function* batchesOf(rows: ReadonlyMap<string, string>): Generator<object[]> {
     bytes += key.length + value.length;
     if (batch.length < TXN_COUNT && bytes < TXN_BYTES) continue;
     yield batch;
-    [batch, bytes] = [[], 0];
+    batch = [];
+    bytes = 0;
   }
   if (batch.length > 0) yield batch;
 }

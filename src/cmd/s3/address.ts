@@ -53,7 +53,8 @@ export async function clientOf({ cluster, timeoutMs, options }: Asked): Promise<
     const access = await findGateway(await wholeCluster(cluster), options.node, timeoutMs);
     return new S3Client({ ...access, ...givenKey() }, timeoutMs);
   }
-  const [{ origin: url }, key] = [httpUrl("--endpoint", options.endpoint), givenKey()];
+  const { origin: url } = httpUrl("--endpoint", options.endpoint);
+  const key = givenKey();
   if (key === null)
     throw new EngineError("USAGE", "--endpoint needs CAIRN_S3_KEY=ACCESSKEY:SECRETKEY");
   return new S3Client({ url, region: REGION, ...key }, timeoutMs);

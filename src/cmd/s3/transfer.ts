@@ -45,7 +45,8 @@ function progressOf(
   { logLine }: Pick<Context, "logLine">,
   total: number | null,
 ): (done: number) => void {
-  const [notify, startMs] = [longWork(logLine), performance.now()];
+  const notify = longWork(logLine);
+  const startMs = performance.now();
   return (done) =>
     notify(() => {
       const rate = sizeText(Math.round((done * 1_000) / (performance.now() - startMs)));
@@ -60,14 +61,16 @@ async function* partsOf(
   partBytes: number,
   signal: AbortSignal,
 ): AsyncGenerator<Uint8Array> {
-  let [held, length] = [[] as Uint8Array[], 0];
+  let held = [] as Uint8Array[];
+  let length = 0;
   try {
     const source =
       file === "-" ? process.stdin : createReadStream(file, { highWaterMark: 1 << 20 });
     for await (const piece of source as AsyncIterable<Uint8Array>) {
       if (length >= partBytes) {
         yield joinBytes(held);
-        [held, length] = [[], 0];
+        held = [];
+        length = 0;
       }
       held.push(piece);
       length += piece.length;

@@ -109,7 +109,8 @@ export const bucketQuota = command({
   examples: ["cairn s3 bucket quota docs 10G", "cairn s3 bucket quota docs none"],
   async run(ctx) {
     const { size } = ctx.args;
-    const [bucket, quotaBytes] = [bucketPath(ctx.args.bucket), parseSize(size)];
+    const bucket = bucketPath(ctx.args.bucket);
+    const quotaBytes = parseSize(size);
     if (quotaBytes === null && size !== "none")
       throw new EngineError("USAGE", `${shown(size)}: expected a size such as 500M or 2T, or none`);
     const cluster = await resolveCluster(ctx.cluster);

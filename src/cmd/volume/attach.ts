@@ -246,11 +246,9 @@ export const volumeAttach = command({
     // Ignore SIGHUP: a mount or a virtual machine outlives the terminal that started this command.
     process.on("SIGHUP", () => {});
     if (socket === undefined) await prepareDevices();
-    const [failures, bufferPool, over] = [
-      [] as string[],
-      new BufferPool(false),
-      new AbortController(),
-    ];
+    const failures = [] as string[];
+    const bufferPool = new BufferPool(false);
+    const over = new AbortController();
     {
       await using stack = new AsyncDisposableStack();
       stack.defer(() => over.abort());

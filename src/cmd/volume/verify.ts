@@ -62,11 +62,9 @@ export async function compareMirrors(
       body: { ...how, first },
     });
     for (const range of region.differing) {
-      const [offset, bytes, last] = [
-        (range.first % AREA_BLOCKS) * BLOCK_BYTES,
-        range.count * BLOCK_BYTES,
-        total.ranges.at(-1),
-      ];
+      const offset = (range.first % AREA_BLOCKS) * BLOCK_BYTES;
+      const bytes = range.count * BLOCK_BYTES;
+      const last = total.ranges.at(-1);
       total.differ += range.count;
       if (last !== undefined && last.offset + last.bytes === offset) last.bytes += bytes;
       else if (total.ranges.length < RANGES_MAX) total.ranges.push({ offset, bytes });

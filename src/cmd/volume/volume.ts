@@ -71,7 +71,8 @@ const create = command({
     "cairn volume create vm1 --size 40G --on b,c,a --exclusive",
   ],
   async run(ctx) {
-    const [{ name }, { size: sizeBytes }] = [ctx.args, ctx.options];
+    const { name } = ctx.args;
+    const { size: sizeBytes } = ctx.options;
     if (sizeBytes === undefined)
       throw new EngineError("USAGE", "volume create: --size is required, as in --size 1G");
     checkNameAndSize({ name, sizeBytes });
@@ -231,7 +232,8 @@ const resize = command({
   errors: ["NOT_FOUND", "BAD_OPTION", "VOLUME_CONFLICT", "VOLUME_SUSPENDED", "UNAVAILABLE"],
   examples: ["cairn volume resize vol0 --size 20G"],
   async run(ctx) {
-    const [{ name }, { size: sizeBytes }] = [ctx.args, ctx.options];
+    const { name } = ctx.args;
+    const { size: sizeBytes } = ctx.options;
     if (sizeBytes === undefined)
       throw new EngineError("USAGE", "volume resize: --size is required, as in --size 20G");
     const client = await clientOf(ctx);

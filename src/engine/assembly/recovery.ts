@@ -127,7 +127,8 @@ export function planRecovery(
     { op: "put", key: rowKeys.gcHold(), value: gcHoldRow.encode({ version }) },
   ]);
   for (const other of leaving) draft.decide((version) => removal(draft.view, id, other, version));
-  const [batch, version] = [opsOf(draft.layer), historyOf(draft.rows).last];
+  const batch = opsOf(draft.layer);
+  const version = historyOf(draft.rows).last;
   const plan = { id, last, accepted: entries.map((each) => each.version), leaving };
   return {
     plan,

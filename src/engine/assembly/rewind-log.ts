@@ -47,7 +47,8 @@ const withoutCosignatures = (note: string): Uint8Array =>
 
 /** Puts the survivor's newest checkpoint into the register. Throws NOT_FOUND if it has none. */
 export function rewindOp(snap: Snapshot, store: Reads, config: MergeConfig): Op {
-  const [register, held] = [registerIn(store, config), heldHead(snap, config)];
+  const register = registerIn(store, config);
+  const held = heldHead(snap, config);
   if (register === null || held === null)
     throw new EngineError(
       "NOT_FOUND",

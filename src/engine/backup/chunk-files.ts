@@ -69,7 +69,8 @@ export async function restoreChunks(
     return open(path, constants.O_WRONLY | constants.O_CREAT, 0o600);
   };
   const write = async ({ piece, data }: { piece: Piece; data: Uint8Array }): Promise<number> => {
-    const [blocks, first] = [blocksOf(piece, data), piece.from / blockBytes];
+    const blocks = blocksOf(piece, data);
+    const first = piece.from / blockBytes;
     const { length } = data;
     freeBuffer(data);
     if (piece.size <= SMALL_BYTES_MAX) {

@@ -94,11 +94,9 @@ async function save(
   { repository, blobs, previous, recheck }: Into,
   { skipped: unwanted, allowsSameCluster, localSeeds = [], progress, logLine }: CreateOptions,
 ): Promise<Manifest> {
-  const [{ keys, target }, cluster, time] = [
-    repository,
-    source.clusterId,
-    new Date().toISOString(),
-  ];
+  const { keys, target } = repository;
+  const cluster = source.clusterId;
+  const time = new Date().toISOString();
   const before = await secretsOf(source);
   const [{ origin, logKey: key, config }] = before;
   // A repository holds only one cluster's backups, since a prune would mix up those of two.

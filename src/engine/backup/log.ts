@@ -141,7 +141,8 @@ export async function restoreLog(
   let edge = storedEdge();
   const append = (bundles: readonly Uint8Array[]): Op[] => {
     using snap = disk.snapshot();
-    const [entries, { size }] = [joinBundles(bundles), edge];
+    const entries = joinBundles(bundles);
+    const { size } = edge;
     const hashes = leafHashes(entries);
     const tiles = tileOps(snap, log, edge, hashes);
     edge = tiles.edge;

@@ -121,7 +121,8 @@ function* keysOf({ read, bucket }: SavedBucket): Generator<string> {
     row = read((rows) => rows.first(older, endOf(rowKeys.olderOf(bucket.id, key))));
   }
   for (let row = read((rows) => rows.first(current)); row !== null; ) {
-    const [key, next] = [keyParts.currentKey(row.key), after(row.key)];
+    const key = keyParts.currentKey(row.key);
+    const next = after(row.key);
     if (read((rows) => rows.first(rowKeys.olderOf(bucket.id, key))) === null) yield key;
     row = read((rows) => rows.first(current, next));
   }

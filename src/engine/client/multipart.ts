@@ -22,7 +22,8 @@ export async function uploadInParts<Part>(
 ): Promise<string> {
   const begin = { method: "POST", path, query: { uploads: "" }, headers };
   const uploadId = (await client.xml(begin, "InitiateMultipartUploadResult")).required("UploadId");
-  let [count, listed] = [0, ""];
+  let count = 0;
+  let listed = "";
   try {
     for await (const part of parts) {
       signal.throwIfAborted();

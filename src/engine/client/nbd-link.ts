@@ -46,10 +46,8 @@ function askedFor(operation: Sendable, done: Asked["done"]): Asked {
     return { type: COMMAND.read, offset, length, data: target.subarray(at, at + length), done };
   }
   const { kind, first, count, keepHead, keepTail, body } = operation.write;
-  const [offset, length] = [
-    first * BLOCK_BYTES + keepHead,
-    count * BLOCK_BYTES - keepHead - keepTail,
-  ];
+  const offset = first * BLOCK_BYTES + keepHead;
+  const length = count * BLOCK_BYTES - keepHead - keepTail;
   const flags = kind === ZERO ? COMMAND_FLAG.noHole : 0;
   if (kind !== DATA) return { type: COMMAND.writeZeroes, flags, offset, length, done };
   const at = dataOffset(operation.write, 0) + keepHead;
@@ -174,7 +172,8 @@ export class NbdLink implements Link {
     };
     this.limit(objection === undefined ? HANDSHAKE_MS : FINGERPRINT_MS);
     const transport = new ClientSocket(socket);
-    [this.socket, this.transport] = [socket, transport];
+    this.socket = socket;
+    this.transport = transport;
     this.session = new ClientSession({
       ...wanted,
       transport,

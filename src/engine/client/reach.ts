@@ -63,7 +63,8 @@ export async function usableUrl(
 
 /** Requests a port's fingerprint, without credentials. Returns null if none arrives in time. */
 export async function fingerprintAt(address: string, withinMs: number): Promise<string | null> {
-  const [url, signal] = [URL.parse(address), AbortSignal.timeout(withinMs)];
+  const url = URL.parse(address);
+  const signal = AbortSignal.timeout(withinMs);
   if (url === null) return null;
   if (url.protocol.startsWith("nbd")) return nbdFingerprint(url, signal).catch(() => null);
   const answer = await fetchNode(`${url.origin}${FINGERPRINT_PATH}`, {

@@ -228,7 +228,8 @@ function signed(
   request: S3Ask,
   covered: Pick<Signed, "signedHeaders" | "payloadHash"> & { headers: Record<string, string> },
 ): { readonly target: string; readonly signature: string } {
-  const [path, query] = [`/${encodePath(request.path)}`, Object.entries(request.query ?? {})];
+  const path = `/${encodePath(request.path)}`;
+  const query = Object.entries(request.query ?? {});
   const headers = new Map(Object.entries(covered.headers));
   const canonical = canonicalRequest({ ...covered, method: request.method, path, query, headers });
   return {

@@ -34,7 +34,9 @@ function viewOf({ view, bucket, prefix = "", key, version }: Place): JSX.Element
 }
 
 function Console(): JSX.Element {
-  const [user, hash, shown] = [session.use(), address.use(), dialog.use()];
+  const user = session.use();
+  const hash = address.use();
+  const shown = dialog.use();
   const place: Place = Object.fromEntries(new URLSearchParams(hash.slice(1)));
   const tab = TABS.find(([view]) => view === place.view) ?? TABS[0];
   document.title = user === null ? "Cairn" : `${place.bucket ?? tab[1]} · Cairn`;

@@ -89,7 +89,8 @@ export function sweep(draft: Draft, keepBytes: number): KvResult {
   const erased: Uint8Array[] = [];
   if (draft.opsLeft < draft.term.opsMax / 2) throw WAITS;
   const rowsMax = Math.min(SWEEP_ROWS, draft.opsLeft);
-  let [bytes, more] = [0, false];
+  let bytes = 0;
+  let more = false;
   let next = state.removal?.revision ?? state.revision;
   const events = draft.view.range(rowKeys.event(state.swept), rowKeys.event(next));
   // A deferred result is read at the revision before that of its request.

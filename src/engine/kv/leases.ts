@@ -225,7 +225,8 @@ export function expire(draft: Draft): KvResult {
   const { deadlines, doubtful } = clock;
   const { monotonicMs } = draft.term;
   load(draft, clock);
-  const [opCount, { bytes }] = [draft.ops.length, draft.meter];
+  const opCount = draft.ops.length;
+  const { bytes } = draft.meter;
   let more = clock.unread !== null;
   for (const ids of [dueAt(deadlines, monotonicMs), doubtful])
     for (const id of ids) {
@@ -265,7 +266,8 @@ function load(draft: Draft, clock: Clock): void {
       clock.unread = key;
       return;
     }
-    const [id, lease] = [leaseIdIn(key), leaseRow.decode(value)];
+    const id = leaseIdIn(key);
+    const lease = leaseRow.decode(value);
     if (deadlineOf(clock.deadlines, id) === undefined) restart(draft, id, lease);
     if (lease.isEnding || lease.isOfKey !== null) clock.doubtful.add(id);
   }
@@ -278,7 +280,8 @@ export function* leasesOf(caller: string, view: View): Generator<bigint | null> 
   const isReadable = (id: bigint): boolean =>
     leasedKeys({ view }, id).some(() => true) && coversKeys(grants, view, id);
   for (const { key, value } of view.range(rowKeys.leases, LEASES_END)) {
-    const [id, { owner, isEnding }] = [leaseIdIn(key), leaseRow.decode(value)];
+    const id = leaseIdIn(key);
+    const { owner, isEnding } = leaseRow.decode(value);
     yield !isEnding && (caller === "" || caller === owner || isReadable(id)) ? id : null;
   }
 }

@@ -38,7 +38,8 @@ export function* untilResynced(
   timeoutMs = deps.timeoutMs,
 ): Task<Mirror[]> {
   using shown = deps.progress?.();
-  let [untilMs, lastSign] = [0, ""];
+  let untilMs = 0;
+  let lastSign = "";
   let leastBytes = Number.POSITIVE_INFINITY;
   for (;;) {
     const status = yield* askVolumes(deps, "POST /volumes/:name/resync", {
@@ -53,7 +54,10 @@ export function* untilResynced(
     // A resumed resync also advances by skipping what the mirror has.
     leastBytes = Math.min(leastBytes, running?.changedBytes || leastBytes);
     const sign = `${status.counters.resyncBytes} ${leastBytes}`;
-    if (sign !== lastSign) [untilMs, lastSign] = [deps.monotonicMs() + timeoutMs, sign];
+    if (sign !== lastSign) {
+      untilMs = deps.monotonicMs() + timeoutMs;
+      lastSign = sign;
+    }
     const why =
       behind === undefined
         ? status.reason

@@ -445,7 +445,8 @@ export function forward(ctx: StepContext, leader: NodeId): void {
       refuse(ctx, command.id, "not-leader", "a call came to a member that leads no more");
     else if (count >= window || bytes >= FORWARD_BYTES_MAX) later.push(command);
     else {
-      const [number, body] = [state.lastRequestId + 1, requests.encode(command.body)];
+      const number = state.lastRequestId + 1;
+      const body = requests.encode(command.body);
       const call = { ballot: state.leaderBallot, run: state.run, number, from: command.from, body };
       state.forwards.set(send(ctx, leader, { kind: "paxos.call", ...scopeOf(state), ...call }), {
         command,

@@ -180,7 +180,8 @@ class MirroredSnapshot implements StoreSnapshot {
     return this.get(key);
   }
   row(key: Uint8Array): StoredRow | undefined {
-    const [value, wroteAt] = [this.get(key), this.wroteAt(key)];
+    const value = this.get(key);
+    const wroteAt = this.wroteAt(key);
     return value === undefined || wroteAt === undefined ? undefined : { value, wroteAt };
   }
   wroteAt(key: Uint8Array): number | undefined {

@@ -126,7 +126,8 @@ export function* deleteVolume(
   withSnapshots = false,
 ): Task<{ name: string; deleted: true; retired: string[] }> {
   const map = yield* findMap(node, name);
-  const [clones, { snapshots }] = [clonesOf(node.maps(), map.id), treeOf(map)];
+  const clones = clonesOf(node.maps(), map.id);
+  const { snapshots } = treeOf(map);
   if (clones.length > 0)
     throw new EngineError(
       "VOLUME_CONFLICT",

@@ -142,7 +142,8 @@ export type VolumeMap = Infer<typeof mapFields> & {
 export const formatOf = ({ tree, exclusive }: VolumeMap): number =>
   tree !== undefined ? 3 : exclusive !== undefined ? 2 : 1;
 
-const [plainMap, access] = [struct(mapFields), struct(accessFields)];
+const plainMap = struct(mapFields);
+const access = struct(accessFields);
 const anyAccess = nullable(access);
 /** A map begins with its format, or in format 1 with a zero byte of its id. */
 export const volumeMapField: Field<VolumeMap> = {
@@ -156,7 +157,8 @@ export const volumeMapField: Field<VolumeMap> = {
   },
   read(from, what) {
     if (from.peek() !== 2 && from.peek() !== 3) return plainMap.read(from, what);
-    const [format, plain] = [from.u8(what), plainMap.read(from, what)];
+    const format = from.u8(what);
+    const plain = plainMap.read(from, what);
     if (format === 2) return { ...plain, exclusive: access.read(from, what) };
     const exclusive = anyAccess.read(from, what) ?? undefined;
     return { ...plain, exclusive, tree: treeField.read(from, what) };

@@ -67,11 +67,9 @@ export const s3Audit = command({
   examples: ["cairn s3 audit docs --vkey 'example.org/log+…' --state docs.audit --deep"],
   async run(ctx) {
     const { state: file, deep: isDeep, accept: acceptCode } = ctx.options;
-    const [bucket, wantedId, trust] = [
-      bucketPath(ctx.args.bucket),
-      givenId(ctx.options.id),
-      await trustOf(ctx),
-    ];
+    const bucket = bucketPath(ctx.args.bucket);
+    const wantedId = givenId(ctx.options.id);
+    const trust = await trustOf(ctx);
     const saved = file === undefined ? null : await readState(file);
     if (saved !== null && (saved.bucket !== bucket || saved.id !== (wantedId ?? saved.id)))
       throw new EngineError(

@@ -28,7 +28,9 @@ export async function beginAudit(
     (await withRetries({ waitMs: ctx.timeoutMs }, () => askAudit(client, bucket, {}, method)))
       .state;
   let state = await ask("PUT");
-  let [notedMs, noted, notedCount] = [performance.now(), "", -1];
+  let notedMs = performance.now();
+  let noted = "";
+  let notedCount = -1;
   while (state.phase === "adopting") {
     await sleep(POLL_MS);
     state = await ask("GET");

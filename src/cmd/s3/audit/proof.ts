@@ -146,7 +146,9 @@ export const s3Verify = command({
   errors: ["S3_PROOF", "LOG_SIGNATURE", "LOG_PROOF", "LOG_ENCODING", "NOT_FOUND"],
   examples: ["cairn s3 verify readme.proof --object README.md --vkey 'example.org/log+…'"],
   async run(ctx) {
-    const [file, { object }, wantedId] = [ctx.args.proof, ctx.options, givenId(ctx.options.id)];
+    const file = ctx.args.proof;
+    const { object } = ctx.options;
+    const wantedId = givenId(ctx.options.id);
     if (object === undefined)
       throw new EngineError("USAGE", "pass the object's bytes with --object PATH");
     const trust = await trustOf(ctx);

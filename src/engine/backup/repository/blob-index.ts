@@ -69,7 +69,8 @@ export class BlobIndex {
 
   placeAt(entry: number): BlobLocation {
     const bytes = this.table.entries.at(entry);
-    const [pack, from] = [this.packs[readU32be(bytes, PACK_AT)], readU32be(bytes, FROM_AT)];
+    const pack = this.packs[readU32be(bytes, PACK_AT)];
+    const from = readU32be(bytes, FROM_AT);
     invariant(pack !== undefined, "an entry of the index has its pack");
     return { pack, from, to: from + readU32be(bytes, LENGTH_AT) };
   }

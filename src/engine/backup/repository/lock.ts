@@ -119,7 +119,10 @@ export class RepositoryLock implements AsyncDisposable {
 
   renew(): Promise<void> {
     const renewed = this.renewing.then(async () => {
-      const [{ target }, old, next, nowMs] = [this, this.path, this.newPath(), Date.now()];
+      const { target } = this;
+      const old = this.path;
+      const next = this.newPath();
+      const nowMs = Date.now();
       if (this.seenBackups !== null) return this.tryToWrite(this.seenBackups);
       await target.write(next, []);
       try {
@@ -129,7 +132,8 @@ export class RepositoryLock implements AsyncDisposable {
         await target.remove(next).catch(() => {});
         throw error;
       }
-      [this.path, this.renewedMs] = [next, nowMs];
+      this.path = next;
+      this.renewedMs = nowMs;
       await target.remove(old);
     });
     this.renewing = renewed.catch(() => {});

@@ -55,8 +55,10 @@ export async function verify(repository: Repository, progress: Progress): Promis
     for (const entry of pack === undefined ? [] : entriesOf(pack)) {
       const { from, to } = index.placeAt(entry);
       const data = file && keys.open(index.idAt(entry), file.subarray(from, to));
-      if (data === null) [isBad[entry], isIntact] = [1, false];
-      else freeBuffer(data);
+      if (data === null) {
+        isBad[entry] = 1;
+        isIntact = false;
+      } else freeBuffer(data);
     }
     if (!isIntact)
       faults.add(`${target.name}: ${path} is ${file === null ? "missing" : "damaged"}`);

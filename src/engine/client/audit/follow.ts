@@ -163,7 +163,8 @@ export class Follower {
   async awaitLeaves(trusted: TrustedLog, scanned: Evidence): Promise<Evidence> {
     const { chain, claimedCount } = this;
     const { clock = REAL_CLOCK } = trusted;
-    const [{ count }, untilMs] = [chain, clock.nowMs() + trusted.waitMs];
+    const { count } = chain;
+    const untilMs = clock.nowMs() + trusted.waitMs;
     let newest = scanned;
     for (let isLate = false; chain.loggedCount < count; isLate = clock.nowMs() >= untilMs) {
       const waitMs = Math.max(0, untilMs - clock.nowMs());

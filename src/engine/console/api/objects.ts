@@ -25,7 +25,8 @@ export type Listing = {
 const nameIn = (xml: XmlElement, name: string): string => decodeURIComponent(xml.text(name) ?? "");
 
 function entryIn(xml: XmlElement): Entry {
-  const [isFolder, size] = [xml.name === "CommonPrefixes", xml.text("Size")];
+  const isFolder = xml.name === "CommonPrefixes";
+  const size = xml.text("Size");
   return {
     key: nameIn(xml, isFolder ? "Prefix" : "Key"),
     kind: isFolder ? "folder" : size === null ? "marker" : "object",

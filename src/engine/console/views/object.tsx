@@ -31,7 +31,8 @@ export function ObjectView(props: {
   const { bucket, name: key, version } = props;
   const ask: Ask = { path: `${bucket}/${key}`, query: version ? { versionId: version } : {} };
   const loaded = useLoad(() => askS3({ ...ask, method: "HEAD" }).catch(unlessMissing));
-  const [head, folder] = [loaded.value, folderOf(key)];
+  const head = loaded.value;
+  const folder = folderOf(key);
   const entry = { key, kind: "object", modified: null, versionId: null, isLatest: true } as const;
   return (
     <>

@@ -138,7 +138,9 @@ async function* piecesOf(
 /** Splits a stream's body into its concatenated JSON objects. Malformed ones are left to the parser. */
 function objectsIn(body: string): string[] {
   const texts: string[] = [];
-  let [from, depth, isQuoted] = [0, 0, false];
+  let from = 0;
+  let depth = 0;
+  let isQuoted = false;
   for (let at = 0; at < body.length; at++) {
     const char = body[at];
     if (char === '"') isQuoted = !isQuoted;
@@ -163,7 +165,9 @@ async function* streamLines(
   pause: Pause,
 ): AsyncGenerator<Uint8Array> {
   const unsent: Uint8Array[] = [];
-  let [bytes, isOver, woken] = [0, false, new AbortController()];
+  let bytes = 0;
+  let isOver = false;
+  let woken = new AbortController();
   const addPieces = (pieces: readonly Uint8Array[]): void => {
     if (isOver) return;
     for (const piece of pieces) {
@@ -191,7 +195,8 @@ async function* streamLines(
     while (!signal.aborted && (unsent.length > 0 || !isOver)) {
       woken = new AbortController();
       if (unsent.length === 0) await pause(ALIVE_MS, woken.signal);
-      const [lines, wasFull] = [unsent.splice(0), isFull()];
+      const lines = unsent.splice(0);
+      const wasFull = isFull();
       bytes = 0;
       if (wasFull) stream.resume();
       // Some clients assume that each HTTP chunk holds exactly one object.

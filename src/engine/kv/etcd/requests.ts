@@ -89,7 +89,9 @@ export function rangeOf(message: Message): { readonly kind: "range" } & Range {
 }
 
 export function putOf(message: Message): Operation {
-  const [{ key }, value, lease] = [spanOf(message), valueIn(message), bigOf(message["lease"])];
+  const { key } = spanOf(message);
+  const value = valueIn(message);
+  const lease = bigOf(message["lease"]);
   const [keepsValue, keepsLease] = [message["ignore_value"], message["ignore_lease"]];
   if (keepsValue === true && value.length > 0) throw invalid("value is provided");
   if (keepsLease === true && lease !== 0n) throw invalid("lease is provided");

@@ -131,7 +131,8 @@ function openSource(
  * read further. Duplicates are taken once. Returns the number of records.
  */
 function fill(records: Uint8Array, sources: readonly Source[]): number {
-  const [view, words] = [viewOf(records), wordsOf(records)];
+  const view = viewOf(records);
+  const words = wordsOf(records);
   const room = records.length / RECORD_BYTES;
   let count = 0;
   while (count < room) {

@@ -115,7 +115,8 @@ export class Witness {
       if (error instanceof EngineError) this.warn(STATE_FILE, `cannot cosign: ${error.message}`);
       throw error;
     }
-    [this.logs, this.isSynced] = [logs, true];
+    this.logs = logs;
+    this.isSynced = true;
     this.warnings.delete(STATE_FILE);
     return { status: 200, text: line };
   }

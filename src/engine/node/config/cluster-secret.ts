@@ -30,7 +30,8 @@ export async function replaceSecret(
   secret: Uint8Array,
   older: readonly Uint8Array[],
 ): Promise<string | null> {
-  const [path, found] = [join(dir, SECRET_FILE), readSecret(dir)];
+  const path = join(dir, SECRET_FILE);
+  const found = readSecret(dir);
   const isUnknown = found !== null && ![secret, ...older].some((each) => equalBytes(each, found));
   const aside = isUnknown ? `${path}.${secretIdOf(found)}` : null;
   if (found !== null && aside !== null) await writeSecret(aside, found);

@@ -42,7 +42,8 @@ export class MemberWatch {
     const take = (edit: EditConfig): Promise<unknown> => this.relink(config.take(edit));
     const decided = watchDecidedMembers(disk, node, { isWhole, take, logLine });
     const moves = new MemberMoves({ node, listed, events, take });
-    [this.decided, this.moves] = [decided, moves];
+    this.decided = decided;
+    this.moves = moves;
     moves.look();
     return () => {
       decided.close();

@@ -25,7 +25,9 @@ const SOCKET_TYPE = 0x2 | 0x800 | 0x8_0000;
 export function reportToSupervisor(health: () => Health): () => void {
   const send = openNotifier(process.env["NOTIFY_SOCKET"]);
   if (send === null) return () => {};
-  let [sent, isStarted, busyMs] = ["", false, performance.now()];
+  let sent = "";
+  let isStarted = false;
+  let busyMs = performance.now();
   const look = (): void => {
     const { ready, missing } = health();
     if (missing.some(({ step }) => OWN_STEPS.includes(step))) busyMs = performance.now();

@@ -298,7 +298,8 @@ class Call {
     if (end > PREFIX_BYTES + this.api.deps.limits.requestBytesMax)
       return void this.fail(tooLarge());
     if (end > bytes.length) {
-      [this.inbox, this.wantedBytes] = [[bytes], end];
+      this.inbox = [bytes];
+      this.wantedBytes = end;
       return void this.next();
     }
     let messages: Uint8Array[];

@@ -272,7 +272,8 @@ export class EtcdHost {
   private async maintain(): Promise<void> {
     const { node, replica, keepsLeases } = this.parts;
     const { store, closed } = this;
-    const [self, url] = [node.self.name, etcdUrlOf(node) ?? ""];
+    const self = node.self.name;
+    const url = etcdUrlOf(node) ?? "";
     for (let hasMore = false; !closed.signal.aborted; ) {
       if (!hasMore) await nextRound(MAINTAIN_MS, closed.signal);
       hasMore = false;

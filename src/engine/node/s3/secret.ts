@@ -109,7 +109,8 @@ export class ClusterSecret implements SecretView {
     await promised(table.upgrader.require());
     await promised(catchUp(table.deps));
     const silent = this.isWrong() ? await this.search(table) : [];
-    const [old, replaces] = [this.keyring(), this.row?.id ?? null];
+    const old = this.keyring();
+    const replaces = this.row?.id ?? null;
     if (old === null && (replaces === null || !acceptsLoss))
       throw new EngineError("NOT_READY", `${node.self.name} does not have the cluster's secret`);
     if (old === null && silent.length > 0)
@@ -144,7 +145,8 @@ export class ClusterSecret implements SecretView {
         if (rows.version === this.seenVersion) return;
         const row = rows.get(rowKeys.secret(), secretRow);
         const isNew = row?.id !== this.row?.id;
-        [this.row, this.seenVersion] = [row, rows.version];
+        this.row = row;
+        this.seenVersion = rows.version;
         if (row === null || !isNew) return;
         this.take([this.held?.secret ?? null, secretFor(row, this.node.self.name, this.node.seed)]);
       });

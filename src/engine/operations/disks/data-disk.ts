@@ -215,7 +215,8 @@ export class NodeDisk {
   }
 
   private *examine(isAccepted: boolean): Task {
-    const [{ deps }, { place }] = [this.owner, this];
+    const { deps } = this.owner;
+    const { place } = this;
     if (this.phase.name === "emptied") return;
     const before = { id: this.seenId, device: this.observed?.device };
     const observed = yield* this.counted(deps.look(place, this.known !== null));
@@ -248,7 +249,8 @@ export class NodeDisk {
   }
 
   private *enter(isApart: boolean): Task {
-    const [{ deps }, { place }] = [this.owner, this];
+    const { deps } = this.owner;
+    const { place } = this;
     for (const draft of isApart ? yield* this.counted(deps.draftsIn(place)) : [])
       yield* this.counted(deps.removeDraft(place, draft));
     // A second name for the same disk may have been checked side by side with this one.

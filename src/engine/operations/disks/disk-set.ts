@@ -128,7 +128,8 @@ export class DiskSet {
 
   /** See `NodeDisk.accept`. Throws NOT_FOUND, and NOT_ALLOWED if the disk stays out of use. */
   *accept(dir: string): Task<DiskOverview> {
-    const [{ nodeDir }, { node }] = [this.deps, this.deps.names];
+    const { nodeDir } = this.deps;
+    const { node } = this.deps.names;
     const disks = this.shown().filter(({ phase }) => phase.name !== "emptied");
     const disk = disks.find(({ place }) => place.dir === resolve(nodeDir, dir));
     if (disk === undefined)

@@ -71,9 +71,13 @@ type Missing = () => Task<string | null>;
 function* until(deps: Waiter, missing: Missing): Task {
   const { timeoutMs } = deps;
   const showProgress = occasionally(deps);
-  let [untilMs, last] = [0, ""];
+  let untilMs = 0;
+  let last = "";
   for (let what = yield* missing(); what !== null; what = yield* missing()) {
-    if (what !== last) [untilMs, last] = [deps.monotonicMs() + timeoutMs, what];
+    if (what !== last) {
+      untilMs = deps.monotonicMs() + timeoutMs;
+      last = what;
+    }
     if (deps.monotonicMs() >= untilMs)
       throw new EngineError("TIMEOUT", `no progress for ${timeoutMs} ms: ${what}`);
     showProgress(() => `waiting: ${last}`);

@@ -111,7 +111,8 @@ export class Auditor extends Chain {
   catchUp(): void {
     const { earlier, known } = this;
     if (earlier === null) return;
-    [this.earlier, this.checkedFrom] = [null, this.first];
+    this.earlier = null;
+    this.checkedFrom = this.first;
     this.changes = earlier.isContinued ? [...earlier.changes] : [];
     const unseen = new Set(known.all());
     for (const before of earlier.versions) {

@@ -129,7 +129,10 @@ export class Chain {
     const { id, first: from, awaited } = this;
     if (from >= this.checkedFrom) this.closed.set(id, { from, to: seq, awaited });
     this.closed.delete(prev);
-    [this.id, this.head, this.first, this.awaited] = [prev, prev, seq, new Map()];
+    this.id = prev;
+    this.head = prev;
+    this.first = seq;
+    this.awaited = new Map();
   }
 
   protected report(kind: FindingKind, message: string, { key, version }: About = {}): void {
@@ -138,6 +141,7 @@ export class Chain {
 
   private passTo(to: number): void {
     this.gaps.push({ from: this.count, to });
-    [this.count, this.head] = [to, ""];
+    this.count = to;
+    this.head = "";
   }
 }

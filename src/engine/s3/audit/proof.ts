@@ -32,7 +32,8 @@ export function openObjectProof(text: string): ObjectProof {
   const [header, recordLine = "", ...rest] = text.slice(0, Math.max(0, gap)).split("\n");
   if (header !== HEADER) throw wrong(`not the proof of an object, which begins with ${HEADER}`);
   const entry = utf8(rest.pop() ?? "");
-  const [record, leaf] = [parseRecord(recordLine), openLeaf(entry)];
+  const record = parseRecord(recordLine);
+  const leaf = openLeaf(entry);
   if (record === null) throw wrong("its record is not valid");
   if (leaf === null) throw wrong("its leaf is not signed by the key that it names");
   if (leaf.hash !== hashOf(recordLine) || leaf.seq !== record.seq)

@@ -77,7 +77,8 @@ function pageOf<Entry extends ListedObject>(
         continue;
       }
       if (isNew) prefixes.push(common);
-      [skipped, isDone] = [common, false];
+      skipped = common;
+      isDone = false;
       break;
     }
   }

@@ -80,7 +80,9 @@ export function countMore(rows: Rows, bucket: number): void {
 export function countedOn(rows: Rows, bucket: number, prefix: string, before: Usage): Usage {
   const from = before.countedTo;
   if (from === null) return before;
-  let [usage, readCount, countedTo] = [before, 0, null as Uint8Array | null];
+  let usage = before;
+  let readCount = 0;
+  let countedTo = null as Uint8Array | null;
   for (const [kind, { key, value }] of countedRows(rows, bucket, prefix, from)) {
     if (readCount++ >= COUNT_ROWS_MAX) {
       countedTo = key;

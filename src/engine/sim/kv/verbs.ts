@@ -87,7 +87,8 @@ function txnOf(words: Words): Operation {
     const text = words.next(/./) ?? "";
     const isPair = option !== "--delete" && !isAbsence;
     const at = isPair ? text.indexOf("=") : text.length;
-    const [key, rest] = [utf8(text.slice(0, at)), text.slice(at + 1)];
+    const key = utf8(text.slice(0, at));
+    const rest = text.slice(at + 1);
     if (at < 1 || key.length > KV_KEY_BYTES_MAX)
       throw words.refuse(`${option} ${text}: expected ${isPair ? "KEY=VALUE" : "KEY"}`);
     const equal = { ...keySpan(key), relation: "=", number: 0n, value: NO_BYTES } as const;

@@ -142,7 +142,8 @@ export class LogAutomation {
   }
 
   private hasTakenRole({ self, services: { paxos } }: RunningNode): boolean {
-    const [snap, config] = [paxos.snapOf(self), this.cluster.config(self)];
+    const snap = paxos.snapOf(self);
+    const config = this.cluster.config(self);
     const isKnown = !paxos.isCopying(self) && rows.register(snap, config.log) !== null;
     return isKnown && termToFollow(snap, config) === null && !lacksWholeLog(snap, config);
   }

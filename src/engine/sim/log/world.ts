@@ -208,7 +208,8 @@ export class MergeCluster {
 
   /** Gives the log to a new machine. Its config is a copy of the sibling's. */
   addMachine(id: NodeId, sibling: NodeId): void {
-    const [term, settings] = [this.terms.get(sibling), this.replicas?.settings?.get(sibling)];
+    const term = this.terms.get(sibling);
+    const settings = this.replicas?.settings?.get(sibling);
     if (term !== undefined) this.terms.set(id, term);
     if (settings !== undefined) this.replicas?.settings?.set(id, settings);
     Object.assign(this.common.cosignerKeys, { [id]: publicKeyOf(this.secret(id, "cosigner")) });
@@ -377,7 +378,8 @@ export class MergeCluster {
 
   private *changingRole<T>(id: NodeId, work: Task<T>): Task<T> {
     this.stopLog(id);
-    const [before, epoch] = [this.world.diskOf(id), this.config(id).epoch];
+    const before = this.world.diskOf(id);
+    const epoch = this.config(id).epoch;
     try {
       const result = yield* work;
       this.onFollow?.(id, before, epoch);

@@ -72,7 +72,8 @@ function auditParts(seed: number, rng: Prng, paxos: PaxosCluster): SeedPart {
   if (nextChance(rng, 0.5)) s3.wait([audit.begin(first)]);
   return {
     act() {
-      const [roll, id] = [nextBelow(rng, 100), nextOf(rng, nodeIds)];
+      const roll = nextBelow(rng, 100);
+      const id = nextOf(rng, nodeIds);
       const state = audit.state();
       if (roll < 65) table.act();
       else if (roll < 85) promotion.act();

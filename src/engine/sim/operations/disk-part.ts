@@ -57,7 +57,9 @@ export function diskPart(operations: Operations, checkers: S3Checkers, rng: Prng
   }
   return {
     act() {
-      const [id, dir, action] = [nextOf(rng, ids), nextOf(rng, DIRS), nextOf(rng, ACTIONS)];
+      const id = nextOf(rng, ids);
+      const dir = nextOf(rng, DIRS);
+      const action = nextOf(rng, ACTIONS);
       const drive = world.drivesOf(id).byDir.get(dir) as Drive;
       // A node cannot notice a missing disk that it has never marked, or has already emptied.
       const isKnown = world.drivesOf(id).known.some((each) => each.dir === dir);

@@ -169,7 +169,8 @@ export class Operations {
   }
 
   private arm(id: NodeId, name: string): void {
-    const [node, chore] = [this.nodeAt(id), this.chores.get(name)];
+    const node = this.nodeAt(id);
+    const chore = this.chores.get(name);
     if (node === null || chore === undefined) return;
     node.timer(chore.everyMs, name, () => {
       const ended = node.start(name, attempt(chore.work(node)));

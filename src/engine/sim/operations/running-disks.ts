@@ -87,10 +87,8 @@ export class RunningDisks extends DiskSet {
       const follow = (): void => this.follow(services[folder], folder);
       if (!services[folder].isStarted) follow();
       this.listen(() => {
-        const [daemon, timer] = [
-          world.running(self, DAEMON),
-          services[folder].plan("disks", follow),
-        ];
+        const daemon = world.running(self, DAEMON);
+        const timer = services[folder].plan("disks", follow);
         if (daemon !== null)
           world.inject(daemon, { kind: "timer", timer }, "a change of its disks");
       });

@@ -97,7 +97,8 @@ export class RunningNode extends Machine implements NodeParts {
       read: (work) => work(paxos.snapOf(this.self)),
       refusalOf: () => undefined,
     });
-    const [s3, volumes] = [services.s3.nodeAt(this.self), services.volumes.daemons.get(this.self)];
+    const s3 = services.s3.nodeAt(this.self);
+    const volumes = services.volumes.daemons.get(this.self);
     invariant(s3 !== null && volumes !== undefined, "a whole node has S3 and volumes");
     this.s3 = s3;
     this.monitor = new Monitor({

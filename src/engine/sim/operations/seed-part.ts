@@ -59,7 +59,8 @@ export class OperatorPart implements SeedPart {
 
   act(): void {
     const { rng, world, drained } = this;
-    const [roll, id] = [nextBelow(rng, 100), nextOf(rng, this.nodeIds)];
+    const roll = nextBelow(rng, 100);
+    const id = nextOf(rng, this.nodeIds);
     if (roll < 25) this.startDrain(id, nextBelow(rng, DRAIN_MS_MAX));
     else if (roll < 35) this.drainInCalm(id);
     else if (roll < 50)

@@ -328,7 +328,8 @@ export class PaxosCheckers {
       return `I3 epoch ${state.epoch} is led by ${id} and by ${other}`;
     this.leaders.set(state.epoch, id);
     for (let version = state.last + 1; version <= this.acknowledged; version++) {
-      const [entry, known] = [state.accepted.get(version), this.chosen[version]];
+      const entry = state.accepted.get(version);
+      const known = this.chosen[version];
       // A node in the collect phase that missed a newer leader only believes that it leads.
       if (known !== undefined && compareBallots(known.ballot, leading.ballot) >= 0) continue;
       if (entry === undefined || known === undefined || !equalBytes(entry.hash, known.hash))

@@ -23,7 +23,8 @@ export function layDisks(
   const [own, further] = [disks.slice(0, DATA_FOLDERS.length), disks.slice(DATA_FOLDERS.length)];
   drives.config = { dirs: further.filter(isListed).map(pathOf), useOwnDir: own.every(isListed) };
   for (const disk of disks.filter(({ isSeparate }) => isSeparate)) {
-    const [drive, { dir: id, state }] = [drives.plug(pathOf(disk)), disk];
+    const drive = drives.plug(pathOf(disk));
+    const { dir: id, state } = disk;
     const dir = own.includes(disk) ? id : pathOf(disk);
     const owner = { cluster: paxos.log.toHex(), node: state === "foreign" ? "unknown" : node };
     drives.known = [...drives.known, { dir, id, isMounted: true }];

@@ -15,7 +15,8 @@ function crash(paxos: PaxosCluster, id: NodeId): () => void {
   const { world } = paxos;
   if (!paxos.isUp(id)) return () => {};
   world.crashNode(id, "random");
-  const [{ crashCount }, birth] = [world.node(id), paxos.birthOf(id)];
+  const { crashCount } = world.node(id);
+  const birth = paxos.birthOf(id);
   return () => {
     const isUntouched =
       world.node(id).crashCount === crashCount && equalBytes(paxos.birthOf(id), birth);

@@ -107,7 +107,8 @@ export class SigningProbe extends ReceiptProbe {
     const { losses, unchecked } = super.check();
     if (signed === null) return { losses, unchecked };
     const holds = (id: NodeId): boolean => {
-      const [snap, config] = [log.snapOf(id), log.config(id)];
+      const snap = log.snapOf(id);
+      const config = log.config(id);
       return (
         readEdge(snap, config.log).size >= signed.size &&
         equalBytes(new LogReader(snap, config.log).rootAt(signed.size), signed.root)

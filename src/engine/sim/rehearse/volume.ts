@@ -79,7 +79,8 @@ export class VolumeProbe implements Probe {
     const { map } = this;
     if (!wasActivated(map) || this.hasCleanCopy(map))
       return { losses: [], unchecked: [`${service}, which cannot be read`] };
-    const [count, why] = [cleanNodes(map).length, "no other has all its data"];
+    const count = cleanNodes(map).length;
+    const why = "no other has all its data";
     return { losses: [{ service, noun: "clean mirror", count, why }], unchecked: [] };
   }
 

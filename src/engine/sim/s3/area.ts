@@ -237,7 +237,9 @@ export const s3Verbs: readonly Verb<S3Sim>[] = [
     summary:
       "PUT an object in blocks of 1,000 bytes; cut= hangs up after so many bytes, which leaves garbage if they were all; start does not wait",
     run(sim, words) {
-      const [key, size, isOnce] = [keyIn(words), sizeIn(words), words.flag("if-none-match")];
+      const key = keyIn(words);
+      const size = sizeIn(words);
+      const isOnce = words.flag("if-none-match");
       const cut = words.has("cut") ? words.count("cut", 0, size) : null;
       const clients = clientsIn(sim, words);
       return request(sim, words, (via) => clients.put(via, key, size, { cut, isOnce }));
@@ -249,7 +251,8 @@ export const s3Verbs: readonly Verb<S3Sim>[] = [
     example: "get x via=c",
     summary: "GET an object and compare its bytes; local does not ask the leader",
     run(sim, words) {
-      const [key, isLocal] = [keyIn(words), words.flag("local")];
+      const key = keyIn(words);
+      const isLocal = words.flag("local");
       const clients = clientsIn(sim, words);
       return request(sim, words, (via) => clients.get(via, key, isLocal));
     },
@@ -355,10 +358,8 @@ export const s3Verbs: readonly Verb<S3Sim>[] = [
     example: "load 20 4000",
     summary: "PUT so many objects at once, spread over the nodes that listen, then GET them",
     run(sim, words) {
-      const [count, size] = [
-        words.count("count", undefined, LOAD_COUNT_MAX),
-        words.count("bytes", undefined, 10 * BLOCK_BYTES),
-      ];
+      const count = words.count("count", undefined, LOAD_COUNT_MAX);
+      const size = words.count("bytes", undefined, 10 * BLOCK_BYTES);
       words.done();
       return load(sim, count, size);
     },
@@ -433,7 +434,8 @@ export const s3Verbs: readonly Verb<S3Sim>[] = [
     example: "damage x b block=1",
     summary: "flip a bit in a node's copy of an object's first chunk, or remove the copy",
     run(sim, words) {
-      const [key, node] = [keyIn(words), nodeAmong(sim.cluster.ids, words.text("node"))];
+      const key = keyIn(words);
+      const node = nodeAmong(sim.cluster.ids, words.text("node"));
       const index = words.flag("lose") ? null : words.count("block", 0);
       const { bucket } = clientsIn(sim, words);
       words.done();
@@ -451,10 +453,8 @@ export const s3Verbs: readonly Verb<S3Sim>[] = [
     example: "space c full",
     summary: "leave a node's disk without room for chunks, while metadata still fits",
     run({ cluster }, words) {
-      const [node, isFull] = [
-        nodeAmong(cluster.ids, words.text("node")),
-        words.either("full", "free"),
-      ];
+      const node = nodeAmong(cluster.ids, words.text("node"));
+      const isFull = words.either("full", "free");
       words.done();
       cluster.setFull(node, isFull);
       return [`${node}: ${isFull ? "no room" : "room"} for chunks`];

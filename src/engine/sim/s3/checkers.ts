@@ -198,7 +198,8 @@ export class S3Checkers {
     const { ids, world } = this.cluster;
     let hasChanged = false;
     for (const id of ids) {
-      const [{ small }, disks] = [world.node(id).disk.dbs, world.allFilesOf(id, "chunks")];
+      const { small } = world.node(id).disk.dbs;
+      const disks = world.allFilesOf(id, "chunks");
       const lossCount = disks.reduce((sum, files) => sum + files.lossCount, 0);
       const known = this.disks.get(id);
       if (known?.small === small && known.lossCount === lossCount) continue;

@@ -113,7 +113,8 @@ function mortalsIn(rows: Rows): Map<string, Mortal> {
   add("locked version", lockedIn(rows), DAYS.retention);
   add("answer to the completion of", completed, DAYS.answer);
   for (const { key, upload } of uploadsIn(rows)) {
-    const [name, isRuled] = [`upload ${stampText(upload)}`, key.startsWith("ruled")];
+    const name = `upload ${stampText(upload)}`;
+    const isRuled = key.startsWith("ruled");
     mortals.set(name, { days: isRuled ? DAYS.upload : DAYS.idle, upload });
     for (const { number } of isRuled ? [] : partsIn(rows, upload))
       mortals.set(`part ${number} of ${name}`, { days: DAYS.idle, upload });

@@ -72,7 +72,8 @@ export class S3Sim {
   /** Collects garbage on a node. With `isStale`, it relies on its own replica without asking the leader. */
   collect(id: NodeId, isStale = false, graceMs = 0): Asked {
     return this.clients.operate(id, "gc", function* (table) {
-      const [report, options] = [emptyCollect(), { graceMs, isDryRun: false }];
+      const report = emptyCollect();
+      const options = { graceMs, isDryRun: false };
       yield* isStale ? table.collector.pass(report, options) : table.collect(report, options);
       const { live, pending, deleted } = report;
       return `${live.chunks} live, ${pending.chunks} pending, ${deleted.chunks} deleted`;
@@ -82,7 +83,8 @@ export class S3Sim {
   /** Runs the collector's periodic round now. */
   round(id: NodeId, isStale = false, graceMs = 0): Asked {
     return this.clients.operate(id, "gc", function* (table) {
-      const [report, options] = [emptyCollect(), { graceMs, isDryRun: false }];
+      const report = emptyCollect();
+      const options = { graceMs, isDryRun: false };
       yield* isStale
         ? table.collector.round(report, options)
         : table.collect(report, options, "round");

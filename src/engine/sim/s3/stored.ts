@@ -70,7 +70,8 @@ export class StoredChunks {
 
   isIntact(chunk: Chunk): boolean {
     return this.disks.some((files) => {
-      const [content, stride] = [this.contentOf(chunk.id, files), this.blockBytes + CHECKSUM_BYTES];
+      const content = this.contentOf(chunk.id, files);
+      const stride = this.blockBytes + CHECKSUM_BYTES;
       for (let at = 0; at < content.length; at += stride)
         if (!isBlockOf(chunk, at / stride, content.subarray(at, at + stride), this.blockBytes))
           return false;
@@ -80,7 +81,8 @@ export class StoredChunks {
 
   /** Flips a bit of one block, or removes the copy if `index` is null. False if there is none. */
   harm(id: ChunkId, index: number | null, files = this.diskWith(id)): boolean {
-    const [key, content] = [Uint8Array.fromHex(id), this.contentOf(id, files)];
+    const key = Uint8Array.fromHex(id);
+    const content = this.contentOf(id, files);
     const at = (index ?? 0) * (this.blockBytes + CHECKSUM_BYTES);
     if (at >= content.length) return false;
     if (this.snap.get("small", key) !== undefined) {

@@ -201,10 +201,8 @@ function changed(
 /** A value that no commit touched is the same object in both trees. */
 function sameAt(before: Tree, now: Tree, key: string): boolean {
   if (!key.endsWith("*")) return treeGet(before, keyOf(key)) === treeGet(now, keyOf(key));
-  const [left, right] = [
-    rowsAt(before, keyOf(key.slice(0, -1))),
-    rowsAt(now, keyOf(key.slice(0, -1))),
-  ];
+  const left = rowsAt(before, keyOf(key.slice(0, -1)));
+  const right = rowsAt(now, keyOf(key.slice(0, -1)));
   return left.length === right.length && left.every((value, at) => value === right[at]);
 }
 

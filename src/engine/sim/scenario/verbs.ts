@@ -518,10 +518,8 @@ function boundaryKind(words: Words, text: string): BoundaryKind {
 }
 
 function diff(world: AnyWorld, words: Words): string[] {
-  const [left, right] = [
-    knownNode(world, words.text("node")),
-    knownNode(world, words.text("node")),
-  ];
+  const left = knownNode(world, words.text("node"));
+  const right = knownNode(world, words.text("node"));
   const wanted = words.key("db");
   words.done();
   const dbs: readonly Db[] = DB_NAMES.filter((db) => wanted === null || db === wanted);

@@ -508,10 +508,8 @@ function register(scenario: ScriptedPaxos, words: Words): string[] {
         scenario.wait(scenario.request(id, { kind: "register.read", log, epoch: 1 })),
       ),
     ]);
-  const [size, before] = [
-    Number(next),
-    expect === "none" ? null : { size: Number(expect), root: root(Number(expect)) },
-  ];
+  const size = Number(next);
+  const before = expect === "none" ? null : { size: Number(expect), root: root(Number(expect)) };
   const head = { epoch: 1, size, root: root(size), note: utf8(`size ${size}`), timeMs: 0 };
   const body: Request = { kind: "register.swap", log, epoch: 1, expect: before, next: head };
   return scenario.told(() => [

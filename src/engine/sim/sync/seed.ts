@@ -125,7 +125,8 @@ export class SyncPart implements SeedPart {
 
   constructor({ seed, rng, cluster, isAlone }: Setting) {
     const { world, nodeIds } = cluster;
-    const [checkers, watched] = [new PaxosCheckers(cluster), watchSync(cluster)];
+    const checkers = new PaxosCheckers(cluster);
+    const watched = watchSync(cluster);
     this.rng = rng;
     this.cluster = cluster;
     this.isAlone = isAlone;

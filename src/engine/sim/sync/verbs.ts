@@ -108,7 +108,8 @@ export const syncVerbs: readonly Verb<PaxosSim>[] = [
     summary:
       "silently change the value of a kv key, with a valid checksum, so that only comparing stores detects it",
     run({ scenario }, words) {
-      const [id, key] = [words.node("node"), words.text("key")];
+      const id = words.node("node");
+      const key = words.text("key");
       words.done();
       return [spoil(scenario, id, key)];
     },
@@ -173,7 +174,8 @@ function transferText({
 }
 
 function diskLine(id: NodeId, snap: Snapshot): string {
-  const [flag, cursor] = [syncRows.flag(snap), syncRows.cursor(snap)];
+  const flag = syncRows.flag(snap);
+  const cursor = syncRows.cursor(snap);
   const flagged =
     flag === null ? "no flag" : `flag on (${flag.provider}${flag.isCleared ? ", cleared" : ""})`;
   const next = cursor?.cursor == null ? "every key" : `next key ${keyName(cursor.cursor)}`;

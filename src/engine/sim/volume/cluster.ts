@@ -150,7 +150,8 @@ export class VolumeCluster {
   }
 
   actInLane(id: NodeId, work: (node: VolumeNode) => void, laneNumber: number): void {
-    const [process, daemon] = [this.world.running(id, DAEMON), this.daemons.get(id)];
+    const process = this.world.running(id, DAEMON);
+    const daemon = this.daemons.get(id);
     if (process === null || daemon === undefined) return;
     const timer = daemon.plan("client", () => work(daemon.lane(laneNumber)));
     this.world.inject(process, { kind: "timer", timer }, "a client's request");

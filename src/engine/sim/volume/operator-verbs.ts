@@ -57,7 +57,9 @@ type Comparing = { readonly mirrors: readonly string[] | null; readonly repairs:
 /** Reads the data of the whole volume on each mirror, and returns the result as one line. */
 function* compare(node: VolumeNode, map: VolumeMap, how: Comparing, trace: Trace): Task<string> {
   const differing: Range[] = [];
-  let [repaired, lost, mirrors] = [0, 0, ""];
+  let repaired = 0;
+  let lost = 0;
+  let mirrors = "";
   for (let [first, end] = [0, 1]; first < end; ) {
     const command = { kind: "compare", first, isDeep: true, ...how } as const;
     const part = (yield* commandOwner(node, map.name, command, SETTLE_MS / 2)) as CompareResult;

@@ -44,7 +44,10 @@ export class SimulatedLink implements Link {
   cutUntilMs: number | null = null;
 
   constructor(options: LinkOptions, call: Call, hooks: LinkHooks) {
-    [this.options, this.node, this.call, this.hooks] = [options, call.address, call, hooks];
+    this.options = options;
+    this.node = call.address;
+    this.call = call;
+    this.hooks = hooks;
     this.process = options.cluster.nodeOf(call.server.node);
     const greeted = (): void => {
       const objection = hooks.objection?.(call.server.fingerprint) ?? null;

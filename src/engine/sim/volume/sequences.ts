@@ -106,7 +106,8 @@ export class Sequences {
     const { world } = cluster;
     const { owner } = this;
     if (owner === undefined) return;
-    const [client, range] = [workload.connect(owner), workload.drawRange(4)];
+    const client = workload.connect(owner);
+    const range = workload.drawRange(4);
     const flushed = client.submit({ ...workload.writeOf(range), isFua: true });
     runFor(world, WAIT_MS, () => flushed.outcome !== null);
     // The checkpoint then begins with a sync, during which the rewrite arrives.

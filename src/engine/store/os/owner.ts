@@ -157,7 +157,8 @@ export function asOwnerOf<T>(dir: string, work: () => T): T {
   if (owner === null) return work();
   setIds ??= bindSetIds();
   const libc = setIds;
-  const [gid, groups] = [process.getegid?.() ?? 0, process.getgroups?.() ?? []];
+  const gid = process.getegid?.() ?? 0;
+  const groups = process.getgroups?.() ?? [];
   let isEntered = false;
   try {
     enter(dir, owner, () => {

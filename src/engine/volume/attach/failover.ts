@@ -233,7 +233,8 @@ export class Failover implements ConnectionHooks, FinderHooks {
     for (const done of joining) {
       if (!this.joining.delete(done)) continue;
       if (this.isDeserted) this.orphans = null;
-      [this.offer, this.isDeserted] = [offer, false];
+      this.offer = offer;
+      this.isDeserted = false;
       const connection = new Connection(this, 0, "", "");
       connection.state = "open";
       this.connections.add(connection);
@@ -261,7 +262,8 @@ export class Failover implements ConnectionHooks, FinderHooks {
     if (orphans !== null && this.requests.writes().filter(isReplay).every(isOrphan))
       this.forgetAnswered();
     const compare = ({ block, matches }: Sample, what: string): void => {
-      const [range, target] = [{ first: block, count: 1 }, new Uint8Array(BLOCK_BYTES)];
+      const range = { first: block, count: 1 };
+      const target = new Uint8Array(BLOCK_BYTES);
       const read = { kind: "read", range, target, at: 0, done() {} } as const;
       judge(read, () => !matches(target), `${what} write at ${block * BLOCK_BYTES}`);
     };
@@ -436,6 +438,9 @@ export class Failover implements ConnectionHooks, FinderHooks {
     this.finder.stop();
     this.samples.clear();
     [this.hadWriter, this.isDeserted] = [false, false];
-    [this.offer, this.failure, this.flushed, this.orphans] = [null, null, null, null];
+    this.offer = null;
+    this.failure = null;
+    this.flushed = null;
+    this.orphans = null;
   }
 }

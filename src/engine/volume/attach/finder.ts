@@ -145,7 +145,8 @@ export class Finder {
       opened: () => {
         dialer.roster.pin(shown);
         this.last = { node, server: shown ?? node, generation };
-        [isFound, attempt.link] = [true, null];
+        isFound = true;
+        attempt.link = null;
         this.stop();
         this.hooks.found(link);
       },

@@ -108,7 +108,8 @@ export class Uplink {
   reclaim(from: NodeId, epoch: number): void {
     if (epoch < this.epoch || (epoch === this.epoch && this.stream !== null)) return;
     this.end();
-    [this.owner, this.epoch] = [from, epoch];
+    this.owner = from;
+    this.epoch = epoch;
     this.ask();
   }
 
@@ -119,7 +120,10 @@ export class Uplink {
     const isDue =
       this.stream === null && node.host.monotonicMs() - this.sentMs >= node.host.limits.pingMs;
     if (map === undefined || !isDue) return;
-    if (map.epoch > this.epoch) [this.owner, this.epoch] = [map.owner as NodeId, map.epoch];
+    if (map.epoch > this.epoch) {
+      this.owner = map.owner as NodeId;
+      this.epoch = map.epoch;
+    }
     const release = this.epoch === 0 ? null : node.releases.of(this.owner, () => this.open());
     if (release === "current") this.ask();
     // An owner of an old release cannot take over the clients. They reconnect, and are relayed to it.
@@ -199,7 +203,8 @@ export class Uplink {
       this.node.notify(from, { kind: "volume.closed", volume, stream, isByOwner: false });
       return;
     }
-    [this.owner, this.epoch] = [from, epoch];
+    this.owner = from;
+    this.epoch = epoch;
     this.hooks.review(opened);
     this.seen = laterStamp(this.seen, { epoch, seq: 0 });
     this.away = "no";

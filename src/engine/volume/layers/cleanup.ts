@@ -205,7 +205,8 @@ export class Cleanup {
 
   private *empty(area: number): Task {
     const { owner } = this;
-    const [layer, pass] = [{ area, born: NO_STAMP }, this.progressOf(`empty ${area}`)];
+    const layer = { area, born: NO_STAMP };
+    const pass = this.progressOf(`empty ${area}`);
     if (this.isOver(pass)) {
       yield* this.mover.settle();
       yield* commitTree(owner, (tree) =>

@@ -108,7 +108,8 @@ function* takeSnapshot(owner: Owner, id: number, name: string): Task {
         "VOLUME_CONFLICT",
         `${map.name} has ${SNAPSHOTS_MAX} snapshots, the most that a volume can have; delete one`,
       );
-    const [{ sizeBytes }, takenMs] = [map, Math.floor(host.timeMs())];
+    const { sizeBytes } = map;
+    const takenMs = Math.floor(host.timeMs());
     const snapshot = { id, name, layer, sizeBytes, takenMs, isReady: false, branch, stamp };
     return withHead({ ...tree, snapshots: [...snapshots, snapshot] }, layer, stamp);
   });
@@ -119,7 +120,8 @@ function* forget(owner: Owner, id: number): Task {
   const { state } = owner;
   yield* commitTree(owner, (tree) => {
     const { map, node, host } = state;
-    const [found, clones] = [snapshotOf(map, id), clonesOf(node.maps(), map.id, id)];
+    const found = snapshotOf(map, id);
+    const clones = clonesOf(node.maps(), map.id, id);
     if (found === undefined) return tree;
     if (clones.length > 0)
       throw new EngineError(
@@ -169,7 +171,8 @@ function* countHeld(owner: Owner, id: number, from: number): Task<Held> {
   const tree = treeOf(state.map);
   const { layer: top, sizeBytes } = readySnapshot(owner, id);
   const [layer] = chainOf(tree, top);
-  const [children, end] = [childrenOf(tree, layer), sizeBytes / BLOCK_BYTES];
+  const children = childrenOf(tree, layer);
+  const end = sizeBytes / BLOCK_BYTES;
   const rest = { first: from, count: end - from };
   const first = answered(yield* views.firstHeld([children[0] ?? layer], rest));
   const range = { first, count: Math.min(REGION_BLOCKS, end - first) };
@@ -221,7 +224,8 @@ export function answerSnapshotRead(
     return;
   }
   const { map, tasks } = owner.state;
-  const [found, range] = [snapshotOf(map, snapshot), { first, count }];
+  const found = snapshotOf(map, snapshot);
+  const range = { first, count };
   const reply = (data: Uint8Array): void => host.send(from, { kind: "volume.blocks", call, data });
   if (found?.isReady !== true || count > DATA_BLOCKS_MAX) {
     reply(NO_BODY);

@@ -106,7 +106,8 @@ export function* changedRanges(
     const extents = yield* askExtents(node, { volume: map.id, snapshot, range }, since);
     if (extents === null) throw unreadable(options, next);
     for (const { kind, count } of extents) {
-      const [bytes, last] = [count * BLOCK_BYTES, ranges.at(-1)];
+      const bytes = count * BLOCK_BYTES;
+      const last = ranges.at(-1);
       if (since === null ? kind === DATA || kind === UNKNOWN : kind === CHANGED) {
         if (last !== undefined && last.offset + last.bytes === next) last.bytes += bytes;
         else ranges.push({ offset: next, bytes });
@@ -137,7 +138,8 @@ export function* writeBytes(
     gateway.uplink.open();
   }
   const error = yield* until<IoError | null>((done) => {
-    let [left, failure] = [pieces.length + 1, null as IoError | null];
+    let left = pieces.length + 1;
+    let failure = null as IoError | null;
     const end = (found: IoError | null): void => {
       failure ??= found;
       if (--left === 0) done(failure);

@@ -93,7 +93,8 @@ export class Checkpointer {
         isDue(index) && kindAt(words, index) === kind && (kind === DATA || slots[index] === slot);
       while (to < PAGE_BLOCKS && belongs(to)) to++;
       const range = { first: number * PAGE_BLOCKS + from, count: to - from };
-      const [file, at] = [extents.fileOf(range.first, slot), extentOffset(range.first)];
+      const file = extents.fileOf(range.first, slot);
+      const at = extentOffset(range.first);
       const bytes = buffer.subarray(from * BLOCK_BYTES, to * BLOCK_BYTES);
       if (kind === DATA) {
         yield* this.readJournal(page.journalAt.slice(from, to), bytes);
@@ -120,7 +121,8 @@ export class Checkpointer {
     for (let from = 0, to = 1; from < offsets.length; from = to++) {
       const offset = offsets[from] as number;
       while (offsets[to] === offset + (to - from) * BLOCK_BYTES) to++;
-      const [file, at] = [journal.fileOf(offset), offset % journal.segmentBytes];
+      const file = journal.fileOf(offset);
+      const at = offset % journal.segmentBytes;
       const bytes = into.subarray(from * BLOCK_BYTES, to * BLOCK_BYTES);
       if (host.files.readCached(file, at, bytes, 0, bytes.length) === null)
         yield* host.files.read(file, at, bytes);

@@ -64,7 +64,8 @@ export function runsOf(store: BlockStore, { first, count }: Range): Run[] {
   for (let block = first; block < first + count; ) {
     const { words } = store.table.pageOf(block);
     const index = block & 255;
-    const [kind, stamp] = [kindAt(words, index), stampAt(words, index)];
+    const kind = kindAt(words, index);
+    const stamp = stampAt(words, index);
     const lengthMax = pageEnd(block, first + count) - block;
     let length = 1;
     while (

@@ -110,7 +110,8 @@ function* firstTorn(
   for (const { offset, record, isWhole } of tail) {
     if (!isWhole) torn = offset;
     else if (record !== null && record.slot !== null) {
-      const [file, at] = [extents.fileOf(record.first, record.slot), extentOffset(record.first)];
+      const file = extents.fileOf(record.first, record.slot);
+      const at = extentOffset(record.first);
       const body = new Uint8Array(runBytes(DATA, record.count));
       const data = body.subarray(record.body.length);
       body.set(record.body);

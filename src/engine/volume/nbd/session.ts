@@ -313,7 +313,8 @@ export class Session implements GatewayClient {
       request,
       isWhole ? DATA_BLOCKS_MAX + 1 : (this.options.readBlocksMax ?? READ_BLOCKS_MAX),
     );
-    const [offset, isFirst] = [request.offset + request.started, request.started === 0];
+    const offset = request.offset + request.started;
+    const isFirst = request.started === 0;
     const headerBytes = isStructured ? DATA_CHUNK_BYTES : isFirst ? SIMPLE_BYTES : 0;
     request.started += length;
     const isLast = request.started === request.length;
@@ -356,7 +357,8 @@ export class Session implements GatewayClient {
     const { output } = this;
     const length = range.count * BLOCK_BYTES;
     const { isStructured } = this.options.terms;
-    const [offset, isLast] = [range.first * BLOCK_BYTES, request.started === request.length];
+    const offset = range.first * BLOCK_BYTES;
+    const isLast = request.started === request.length;
     if (isStructured && this.disk.isKnownHole?.(range) === true)
       output.reply(holeChunk(request, offset, length, isLast));
     else {

@@ -35,7 +35,8 @@ export async function digestInto(
   algorithm: Algorithm,
   bytesMax: number,
 ): Promise<Digested> {
-  const [md5, hasher] = [new Bun.CryptoHasher("md5"), hasherOf(algorithm)];
+  const md5 = new Bun.CryptoHasher("md5");
+  const hasher = hasherOf(algorithm);
   let size = 0;
   for (let data = await read(); data !== null; data = await read()) {
     size += data.length;

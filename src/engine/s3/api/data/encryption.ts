@@ -61,7 +61,8 @@ function checkAlgorithm(algorithm: string): void {
 
 /** Chooses a new object's encryption from the request, or else the bucket's default. Null means none. */
 export function sealerFor(call: Call, headers: Headers = call.headers): Sealer | null {
-  const [algorithm, customer] = [headers.get(SSE), customerSealer(call, headers, SSE)];
+  const algorithm = headers.get(SSE);
+  const customer = customerSealer(call, headers, SSE);
   if (algorithm !== undefined && customer !== null)
     throw invalid(`${SSE} cannot be used with a customer key.`);
   if (algorithm !== undefined) checkAlgorithm(algorithm);

@@ -58,11 +58,9 @@ function retentionIn(headers: Headers, afterMs: number): Retention | null {
 const holdIn = (headers: Headers): string => headers.get(HOLD_HEADER)?.toUpperCase() ?? "";
 
 export function locksIn(headers: Headers, call: Call): Locks {
-  const [{ lock }, retention, hold] = [
-    call.bucket,
-    retentionIn(headers, call.nowMs),
-    holdIn(headers),
-  ];
+  const { lock } = call.bucket;
+  const retention = retentionIn(headers, call.nowMs);
+  const hold = holdIn(headers);
   if (!["", "ON", "OFF"].includes(hold))
     throw new S3Error("InvalidArgument", `${HOLD_HEADER} must be ON or OFF.`);
   if (lock === null && (retention !== null || hold === "ON")) throw refusalOf("NoObjectLock");

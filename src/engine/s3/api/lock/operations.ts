@@ -49,7 +49,8 @@ function ruleIn(rule: XmlElement): RetentionRule {
   const text = (days ?? years ?? "").trim();
   if ((days !== null && years !== null) || !/^-?\d+$/.test(text))
     throw malformed("DefaultRetention needs a whole number of either Days or Years.");
-  const [count, isYears] = [Number(text), years !== null];
+  const count = Number(text);
+  const isYears = years !== null;
   if (count < 1 || count > (isYears ? YEARS_MAX : DAYS_MAX))
     throw new S3Error(
       "InvalidRetentionPeriod",

@@ -77,7 +77,8 @@ export function* expire(
   const open = new Set<number>();
   yield* scanPages(deps, prefixes.upload, function* (page) {
     for (const row of page) {
-      const [bucketId, key] = [keyParts.number(row.key), keyParts.stampedKey(row.key)];
+      const bucketId = keyParts.number(row.key);
+      const key = keyParts.stampedKey(row.key);
       const dates = uploadRow.decode(row.value);
       const { activeMs } = dates;
       const bucket = buckets.get(bucketId);

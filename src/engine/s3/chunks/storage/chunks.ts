@@ -127,7 +127,8 @@ export class DiskChunks {
   /** Reads a block, or returns null if this disk cannot. Throws UNAVAILABLE for a transient failure. */
   *read(id: ChunkId, index: number): Task<Uint8Array | null> {
     const { files } = this.deps;
-    const [path, at] = [chunkPath(id), index * this.stride];
+    const path = chunkPath(id);
+    const at = index * this.stride;
     try {
       const length = Math.min(this.stride, files.size(path) - at);
       if (length <= 0) return null;
