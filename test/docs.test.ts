@@ -9,7 +9,7 @@ import { DIAGRAM_PATH, readmeDiagram } from "../scripts/docs/diagram.ts";
 import { checkExample } from "../scripts/docs/example.ts";
 import { commandsIn, ROOT, readPages, scenariosIn, wordsOf } from "../scripts/docs/pages.ts";
 import { referencePages } from "../scripts/docs/reference.ts";
-import { parseWords } from "../src/cmd/cli/parse.ts";
+import { parseCommandLine } from "../src/cmd/cli/parse.ts";
 import { registry } from "../src/cmd/registry.ts";
 import { isErrorCode } from "../src/engine/base/errors.ts";
 
@@ -51,7 +51,7 @@ describe("commands in `sh` blocks parse", () => {
   for (const { path, text } of pages.filter(({ path }) => !generated.has(path)))
     for (const line of commandsIn(text))
       test(`${path}: cairn ${line}`, () => {
-        expect(parseWords(wordsOf(line), registry).kind).toBe("run");
+        expect(parseCommandLine(wordsOf(line), registry).kind).toBe("run");
       });
 });
 
@@ -60,7 +60,7 @@ describe("every command", () => {
     test(`cairn ${spec.name}: examples parse, errors are in the table, names are unique`, () => {
       for (const example of spec.examples) {
         const line = /(?:^|<\(|\| )cairn ([^)|]*)/.exec(example)?.[1];
-        expect(parseWords(wordsOf(line ?? ""), registry)).toMatchObject({
+        expect(parseCommandLine(wordsOf(line ?? ""), registry)).toMatchObject({
           kind: "run",
           spec: { name: spec.name },
         });

@@ -2,7 +2,7 @@
  * The generated pages of the manual, made from the command table and the error table.
  * `npm run docs` writes them, and test/docs.test.ts checks that they are current.
  */
-import { commandUsage, EXIT_STATUS, optionMeaning, optionUsage } from "../../src/cmd/cli/help.ts";
+import { commandUsage, describeOption, EXIT_STATUS, optionUsage } from "../../src/cmd/cli/help.ts";
 import { argUsage } from "../../src/cmd/cli/parse.ts";
 import { type CommandSpec, commonOptions, type OptionSpec } from "../../src/cmd/cli/spec.ts";
 import { errorTable } from "../../src/engine/base/errors.ts";
@@ -107,7 +107,7 @@ function table(head: readonly string[], rows: readonly (readonly string[])[]): s
 
 const optionRow = (option: OptionSpec): string[] => [
   code(optionUsage(option)),
-  prose(optionMeaning(option)),
+  prose(describeOption(option)),
 ];
 
 const code = (text: string): string => `\`${text}\``;

@@ -2,8 +2,8 @@
  * Loads the commands that a command line needs. The whole registry imports about 500 modules, which
  * takes longer than most commands run, so the common groups are loaded alone.
  */
-import { asListed } from "./cli/names.ts";
-import { leadingOptions, parseWords } from "./cli/parse.ts";
+import { withListedName } from "./cli/names.ts";
+import { leadingOptions, parseCommandLine } from "./cli/parse.ts";
 import type { CommandSpec } from "./cli/spec.ts";
 
 type LoadGroup = () => Promise<readonly CommandSpec[]>;
@@ -12,31 +12,31 @@ type LoadGroup = () => Promise<readonly CommandSpec[]>;
 const GROUPS: ReadonlyMap<string, LoadGroup> = new Map<string, LoadGroup>([
   ["backup", async () => (await import("./backup/backup.ts")).backupCommands],
   ["doctor", async () => [(await import("./doctor/doctor.ts")).doctor]],
-  ["env", async () => [(await import("./node/env.ts")).env]],
+  ["env", async () => [(await import("./node/env.ts")).envCommand]],
   ["kv", async () => (await import("./kv/kv.ts")).kvCommands],
-  ["lock", async () => [(await import("./kv/lock.ts")).lock]],
+  ["lock", async () => [(await import("./kv/lock.ts")).lockCommand]],
   ["log", async () => (await import("./log/log.ts")).logCommands],
   ["merge", async () => (await import("./merge/merge.ts")).mergeCommands],
   ["node", async () => (await import("./node/node.ts")).nodeCommands],
   ["s3", async () => (await import("./s3/s3.ts")).s3Commands],
-  ["server", async () => [(await import("./node/server.ts")).server]],
-  ["status", async () => [(await import("./status/status.ts")).status]],
+  ["server", async () => [(await import("./node/server.ts")).serverCommand]],
+  ["status", async () => [(await import("./status/status.ts")).statusCommand]],
   ["store", async () => (await import("./store/store.ts")).storeCommands],
-  ["up", async () => [(await import("./node/up.ts")).up]],
+  ["up", async () => [(await import("./node/up.ts")).upCommand]],
   ["volume", async () => (await import("./volume/volume.ts")).volumeCommands],
 ]);
 
 /** Help and usage errors get the whole registry, because they mention other commands. */
 export async function loadCommands(words: readonly string[]): Promise<readonly CommandSpec[]> {
   const first = words[leadingOptions(words).length] ?? "";
-  const group = (await GROUPS.get(first)?.())?.map(asListed);
+  const group = (await GROUPS.get(first)?.())?.map(withListedName);
   if (group !== undefined && runsOneOf(words, group)) return group;
   return (await import("./registry.ts")).registry;
 }
 
 function runsOneOf(words: readonly string[], specs: readonly CommandSpec[]): boolean {
   try {
-    return parseWords(words, specs).kind === "run";
+    return parseCommandLine(words, specs).kind === "run";
   } catch {
     return false;
   }

@@ -4,21 +4,21 @@
  */
 
 import { restartWithSettings } from "../engine/node/os/runtime-settings.ts";
-import { giveBackPipes } from "./cli/pipes.ts";
-import { endOnStrayErrors, runWords } from "./cli/run.ts";
+import { restoreBlockingPipes } from "./cli/pipes.ts";
+import { exitOnUnhandledErrors, runCommandLine } from "./cli/run.ts";
 import { loadCommands } from "./load-commands.ts";
 
 const LAST_MOMENT_MS = 1_000;
 const { env } = process;
 const words = process.argv.slice(2);
 
-giveBackPipes();
+restoreBlockingPipes();
 // Never use a proxy for local nodes. Both spellings are set, since the runtime reads only one.
 env["no_proxy"] = env["NO_PROXY"] = [env["no_proxy"] ?? env["NO_PROXY"], "localhost,127.0.0.1,::1"]
   .filter(Boolean)
   .join(",");
-endOnStrayErrors(words);
-await runWords(words, await loadCommands(words), ({ name }) => {
+exitOnUnhandledErrors(words);
+await runCommandLine(words, await loadCommands(words), ({ name }) => {
   if (name === "node run" || name === "server") restartWithSettings();
 });
 // The command is done. Exit soon even if something keeps the process alive, such as a connection to a

@@ -6,49 +6,49 @@
 import { backupCommands } from "./backup/backup.ts";
 import { benchCommands } from "./bench/bench.ts";
 import { completeCommand } from "./cli/complete.ts";
-import { completion } from "./cli/completion.ts";
-import { explain } from "./cli/explain.ts";
+import { completionCommand } from "./cli/completion.ts";
+import { explainCommand } from "./cli/explain.ts";
 import { manCommand } from "./cli/man.ts";
-import { asListed } from "./cli/names.ts";
+import { withListedName } from "./cli/names.ts";
 import type { CommandSpec } from "./cli/spec.ts";
 import { versionCommand } from "./cli/version.ts";
 import { demo } from "./demo/demo.ts";
 import { doctor } from "./doctor/doctor.ts";
 import { kvCommands } from "./kv/kv.ts";
-import { lock } from "./kv/lock.ts";
+import { lockCommand } from "./kv/lock.ts";
 import { tokenCommands } from "./kv/token.ts";
 import { logCommands } from "./log/log.ts";
 import { witnessRun } from "./log/witness.ts";
 import { mergeCommands } from "./merge/merge.ts";
 import { mergeExplain, mergeStatus } from "./merge/status.ts";
 import { configShow } from "./node/config.ts";
-import { env } from "./node/env.ts";
+import { envCommand } from "./node/env.ts";
 import { nodeCommands } from "./node/node.ts";
-import { server } from "./node/server.ts";
-import { up } from "./node/up.ts";
+import { serverCommand } from "./node/server.ts";
+import { upCommand } from "./node/up.ts";
 import { s3Commands } from "./s3/s3.ts";
 import { secretRotate } from "./s3/secret.ts";
 import { scrubCommand } from "./scrub.ts";
-import { capture, capturePart } from "./sim/capture.ts";
+import { captureCommand, capturePart } from "./sim/capture.ts";
 import { simGrid } from "./sim/grid.ts";
-import { withLive } from "./sim/live.ts";
+import { withLiveOption } from "./sim/live.ts";
 import { rehearse } from "./sim/rehearse.ts";
 import { repl } from "./sim/repl.ts";
 import { simRun } from "./sim/sim.ts";
 import { tour } from "./sim/tour.ts";
-import { status } from "./status/status.ts";
+import { statusCommand } from "./status/status.ts";
 import { storeCommands } from "./store/store.ts";
-import { suggest } from "./suggestions.ts";
+import { suggestValues } from "./suggestions.ts";
 import { paxosCommands } from "./sync/paxos.ts";
 import { syncCommands } from "./sync/sync.ts";
 import { volumeCommands } from "./volume/volume.ts";
 
 export const registry: readonly CommandSpec[] = [
-  up,
-  server,
-  env,
+  upCommand,
+  serverCommand,
+  envCommand,
   demo,
-  status,
+  statusCommand,
   tour,
   doctor,
   scrubCommand(() => registry),
@@ -61,7 +61,7 @@ export const registry: readonly CommandSpec[] = [
   ...kvCommands,
   ...paxosCommands,
   ...syncCommands,
-  lock,
+  lockCommand,
   ...tokenCommands,
   ...s3Commands,
   ...storeCommands,
@@ -69,16 +69,16 @@ export const registry: readonly CommandSpec[] = [
   witnessRun,
   configShow,
   secretRotate,
-  withLive(repl, () => registry),
+  withLiveOption(repl, () => registry),
   rehearse,
-  capture,
+  captureCommand,
   capturePart,
   simRun,
   simGrid,
   ...benchCommands,
-  explain,
-  completion,
+  explainCommand,
+  completionCommand,
   manCommand(() => registry),
   versionCommand,
-  completeCommand(() => registry, suggest),
-].map(asListed);
+  completeCommand(() => registry, suggestValues),
+].map(withListedName);

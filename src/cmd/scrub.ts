@@ -2,9 +2,9 @@
  * `cairn scrub`: runs the scrubs of the log, the objects and each volume, one after the other.
  */
 import { EngineError, errorTable } from "../engine/base/errors.ts";
-import { parseWords } from "./cli/parse.ts";
+import { parseCommandLine } from "./cli/parse.ts";
 import { type AnyContext, type CommandSpec, command } from "./cli/spec.ts";
-import { clientOf } from "./volume/arguments.ts";
+import { openVolumeClient } from "./volume/arguments.ts";
 
 /** Exit statuses by priority: lost data, then a difference, then a part that could not be checked. */
 const BY_WEIGHT = [errorTable.STORE_CORRUPT.exit, errorTable.DIFFERENCES.exit];
@@ -22,7 +22,7 @@ export const scrubCommand = (specs: () => readonly CommandSpec[]): CommandSpec =
     errors: ["STORE_CORRUPT", "CHUNK_UNREADABLE", "VOLUME_BLOCK_LOST", "UNAVAILABLE"],
     examples: ["cairn scrub"],
     async run(ctx) {
-      const volumes = await (await clientOf(ctx)).list();
+      const volumes = await (await openVolumeClient(ctx)).list();
       const parts = [
         ["log", "scrub", "--repair"],
         ["s3", "scrub"],
@@ -44,7 +44,7 @@ async function runPart(
   words: readonly string[],
   specs: readonly CommandSpec[],
 ): Promise<number | null> {
-  const call = parseWords(words, specs);
+  const call = parseCommandLine(words, specs);
   if (call.kind !== "run") throw new EngineError("FAILED", `${words.join(" ")} is no command`);
   const scrub = words.filter((word) => !word.startsWith("--")).join(" ");
   const tagged = (row: object): object => ({ scrub, ...row });

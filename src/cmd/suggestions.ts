@@ -4,7 +4,7 @@
  */
 import { EngineError, errorTable } from "../engine/base/errors.ts";
 import { resolveCluster } from "../engine/client/cluster.ts";
-import type { Completion, Slot } from "./cli/complete.ts";
+import type { Completion, CompletionSlot } from "./cli/complete.ts";
 import { SHELLS } from "./cli/completion.ts";
 
 /** Arguments and options with these names take a node's name in every command. */
@@ -13,7 +13,10 @@ const NODE_SLOTS = ["node", "storage", "secondary", "peer"];
 const NODE_COMMANDS = /^debug (store (diff|check|digest)|sync offline)$/;
 
 /** Suggests values for an argument, or returns null. `cluster` is the value of --cluster or CAIRN_CLUSTER. */
-export async function suggest(slot: Slot, cluster: string | undefined): Promise<Completion | null> {
+export async function suggestValues(
+  slot: CompletionSlot,
+  cluster: string | undefined,
+): Promise<Completion | null> {
   const { command, name, isOption } = slot;
   if (command === "explain" && name === "code") {
     const rows = Object.entries(errorTable);

@@ -1,5 +1,5 @@
 /** Real nodes and real commands inside the test's process, which is much cheaper than the binary. */
-import { parseWords } from "../../src/cmd/cli/parse.ts";
+import { parseCommandLine } from "../../src/cmd/cli/parse.ts";
 import { registry } from "../../src/cmd/registry.ts";
 import type { StepName } from "../../src/engine/assembly/assemble.ts";
 import type { EngineError } from "../../src/engine/base/errors.ts";
@@ -20,7 +20,7 @@ export const quiet = (): void => {};
 
 /** Runs a command of `cairn` with `--yes`, and returns what `--json` would print. */
 export async function command<Answer>(...words: string[]): Promise<Answer> {
-  const call = parseWords(words, registry);
+  const call = parseCommandLine(words, registry);
   if (call.kind !== "run") throw new Error(`${words.join(" ")} is no command`);
   const { spec, options, args } = call;
   let answer: unknown;

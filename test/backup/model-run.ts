@@ -6,7 +6,7 @@ import { deepStrictEqual } from "node:assert";
 import { existsSync } from "node:fs";
 import { cp, rm } from "node:fs/promises";
 import { join } from "node:path";
-import { openRepository, targetIn } from "../../src/cmd/backup/options.ts";
+import { openRepository, openTargetOption } from "../../src/cmd/backup/options.ts";
 import { restoreCluster } from "../../src/engine/backup/restore-cluster.ts";
 import { restoreVolume } from "../../src/engine/backup/restore-volume.ts";
 import {
@@ -248,7 +248,7 @@ function canGoBack(name: string, now: Model, then: Model): boolean {
 /** Does what `backup restore` does, but writes the volumes to a node in this process, which is much cheaper. */
 async function restoreInside(from: string, number: number, restored: InnerCluster): Promise<void> {
   const how = { timeoutMs: TIMEOUT_MS, logLine: quiet, progress: () => quiet };
-  const target = await targetIn({ ...how, options: { from } }, "from");
+  const target = await openTargetOption({ ...how, options: { from } }, "from");
   await using repository = await openRepository(target, "read");
   const backup = await repository.openBackup(number);
   const { dir } = restored;

@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { ROOT } from "../../scripts/docs/pages.ts";
-import { parseWords } from "../../src/cmd/cli/parse.ts";
+import { parseCommandLine } from "../../src/cmd/cli/parse.ts";
 import { registry } from "../../src/cmd/registry.ts";
 
 const COMMENT = /^\s*(\/\/|\/?\*)/;
@@ -27,7 +27,7 @@ const advice = [...new Bun.Glob("src/**/*.ts").scanSync(ROOT)]
 
 function refusalOf(line: string): string | null {
   try {
-    parseWords(line.replace(/ [|>&].*/, "").split(" "), registry);
+    parseCommandLine(line.replace(/ [|>&].*/, "").split(" "), registry);
     return null;
   } catch (error) {
     return (error as Error).message;

@@ -1,10 +1,10 @@
 /** `bench merge`, `bench kv` and `bench sync` on real clusters: what a round tells, and that what does not verify or fails gets no numbers. */
 
 import { expect, test } from "bun:test";
-import { runBeside } from "../../src/cmd/bench/beside.ts";
+import { runComparison } from "../../src/cmd/bench/beside.ts";
 import type { BenchNode } from "../../src/cmd/bench/cluster.ts";
 import { benchKv, type KvOptions } from "../../src/cmd/bench/kv.ts";
-import type { Rate } from "../../src/cmd/bench/kv-load.ts";
+import type { KvRate } from "../../src/cmd/bench/kv-load.ts";
 import { type MergeBench, runMergeRound } from "../../src/cmd/bench/merge.ts";
 import { benchSync } from "../../src/cmd/bench/sync.ts";
 import { loadNode } from "../../src/engine/node/config/config.ts";
@@ -119,7 +119,7 @@ test(
 
 test("the peer program is stopped together with the children of its shell", async () => {
   const stop = new AbortController();
-  const beside = runBeside({
+  const beside = runComparison({
     command: "sleep 300.5; true",
     env: {},
     signal: stop.signal,
@@ -156,7 +156,7 @@ test(
       Record<string, unknown>,
     ];
     for (const key of ["put1", "put64", "read1", "read64"]) {
-      const { perSecond, p50Ms, p99Ms } = round[key] as Rate;
+      const { perSecond, p50Ms, p99Ms } = round[key] as KvRate;
       expect(perSecond).toBeGreaterThan(1);
       expect(p99Ms).toBeGreaterThanOrEqual(p50Ms);
     }

@@ -2,7 +2,7 @@
  * Completion: what is offered at each position of a command line.
  */
 import { expect, test } from "bun:test";
-import { type Completion, complete } from "../../src/cmd/cli/complete.ts";
+import { type Completion, completeCommandLine } from "../../src/cmd/cli/complete.ts";
 import { command } from "../../src/cmd/cli/spec.ts";
 import { cairn, emptyFolder } from "../cli/run-cairn.ts";
 import { hostileWords } from "./hostile-words.ts";
@@ -49,11 +49,11 @@ const cases: readonly (readonly [readonly string[], string])[] = [
 ];
 for (const [words, expected] of cases)
   test(`after ${JSON.stringify(words)}`, () =>
-    expect(values(complete(words, specs))).toBe(expected));
+    expect(values(completeCommandLine(words, specs))).toBe(expected));
 
 test("hostile words are only compared, never run", () => {
   for (const word of hostileWords)
-    if (word !== "") expect(complete([word, word, ""], specs).candidates).toEqual([]);
+    if (word !== "") expect(completeCommandLine([word, word, ""], specs).candidates).toEqual([]);
 });
 
 test("error codes, fixtures, shells and node names are offered", async () => {

@@ -1,6 +1,6 @@
 /** `kv watch` beside a node that hangs: it goes on at the next one, however long the silence was. The clock is the test's. */
 import { afterEach, beforeEach, expect, spyOn, test } from "bun:test";
-import { changes } from "../../src/cmd/kv/watch.ts";
+import { streamKvChanges } from "../../src/cmd/kv/watch.ts";
 import { askCluster } from "../../src/engine/client/ask-in-turn.ts";
 import { askKv } from "../../src/engine/client/kv.ts";
 import { answer, clusterOf, FakeNode } from "./fake-node.ts";
@@ -36,7 +36,7 @@ test("a watch moves on from a node that sent events and then hangs, even after t
     logLine: (text: string) => notes.push(text),
   };
   const told: unknown[] = [];
-  for await (const { version } of changes(clusterOf(hung, next), watch)) {
+  for await (const { version } of streamKvChanges(clusterOf(hung, next), watch)) {
     told.push(version);
     nowMs += TIMEOUT_MS + 1;
     if (told.length === 2) break;
@@ -59,7 +59,7 @@ test("a node that hangs from the start has its share of the timeout, not all of 
     signal: new AbortController().signal,
     logLine: (text: string) => notes.push(text),
   };
-  for await (const { version } of changes(clusterOf(hung, next), watch)) {
+  for await (const { version } of streamKvChanges(clusterOf(hung, next), watch)) {
     expect(version).toBe(6);
     break;
   }
@@ -76,7 +76,7 @@ test("after a proxy's 502, a watch or a read goes on, and a write has an unknown
   const cluster = clusterOf(proxy, next);
   const { signal } = new AbortController();
   const watch = { prefix: new Uint8Array(0), from: 5, timeoutMs: TIMEOUT_MS, signal, logLine() {} };
-  const watching = changes(cluster, watch);
+  const watching = streamKvChanges(cluster, watch);
   expect((await watching.next()).value).toEqual(change(6));
   await watching.return(undefined);
   expect((await askKv(cluster, { method: "GET", path: "k" }, TIMEOUT_MS)).status).toBe(200);

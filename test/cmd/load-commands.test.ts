@@ -1,6 +1,6 @@
 /** A group of commands that is loaded alone understands a command line as the whole registry does. */
 import { expect, test } from "bun:test";
-import { parseWords } from "../../src/cmd/cli/parse.ts";
+import { parseCommandLine } from "../../src/cmd/cli/parse.ts";
 import { loadCommands } from "../../src/cmd/load-commands.ts";
 import { registry } from "../../src/cmd/registry.ts";
 
@@ -12,7 +12,7 @@ test("every spelling means the same command, with any number of arguments", asyn
       const specs = await loadCommands(words);
       if (specs === registry) continue;
       aloneCount++;
-      expect(parseWords(words, specs)).toEqual(parseWords(words, registry));
+      expect(parseCommandLine(words, specs)).toEqual(parseCommandLine(words, registry));
     }
   expect(aloneCount).toBeGreaterThan(100);
 });

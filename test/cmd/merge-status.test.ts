@@ -2,8 +2,8 @@
 import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
 import { LiveBlock } from "../../src/cmd/cli/live-block.ts";
-import { bar, colours, drawMerge } from "../../src/cmd/merge/picture.ts";
-import { explain, explainText, headLine } from "../../src/cmd/merge/status.ts";
+import { drawBar, drawMerge, paintColours } from "../../src/cmd/merge/picture.ts";
+import { explainQuorum, headLine, quorumExplanationText } from "../../src/cmd/merge/status.ts";
 import { type NodeStatus, nodeStatus } from "../../src/engine/admin/answers.ts";
 import { faultIn } from "../../src/engine/admin/shape.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
@@ -57,14 +57,14 @@ describe("bar", () => {
         fc.integer({ min: 2, max: 80 }),
         (a, b, columns) => {
           const [value, max] = [Math.min(a, b), Math.max(a, b)];
-          const cells = bar({ value, max, columns, mark: null });
+          const cells = drawBar({ value, max, columns, mark: null });
           expect(cells).toHaveLength(columns);
           const filled = cells.replaceAll("·", "").length;
           if (max > 0)
             expect([filled === columns, filled === 0]).toEqual([value === max, value === 0]);
           if (value < max)
             expect(
-              bar({ value: value + 1, max, columns, mark: null }).replaceAll("·", "").length,
+              drawBar({ value: value + 1, max, columns, mark: null }).replaceAll("·", "").length,
             ).toBeGreaterThanOrEqual(filled);
         },
       ),
@@ -79,15 +79,15 @@ describe("bar", () => {
         fc.integer({ min: 2, max: 80 }),
         (max, more, columns) => {
           const mark = 1 + (more % max);
-          const cells = bar({ value: mark, max, columns, mark });
+          const cells = drawBar({ value: mark, max, columns, mark });
           expect(cells).toMatch(/^█*│·*$/);
           expect(cells.indexOf("│")).toBe(
-            bar({ value: mark, max, columns, mark: null }).lastIndexOf("█"),
+            drawBar({ value: mark, max, columns, mark: null }).lastIndexOf("█"),
           );
         },
       ),
     );
-    expect(bar({ value: 0, max: 0, columns: 4, mark: 0 })).toBe("····");
+    expect(drawBar({ value: 0, max: 0, columns: 4, mark: 0 })).toBe("····");
   });
 });
 
@@ -122,7 +122,7 @@ describe("picture", () => {
           ]);
           const lines = drawMerge(drawn, { columns });
           for (const line of lines.slice(0, 3)) expect(Bun.stringWidth(line)).toBeLessThan(columns);
-          const painted = drawMerge(drawn, { columns, paint: colours });
+          const painted = drawMerge(drawn, { columns, paint: paintColours });
           expect(painted.map((line) => Bun.stripANSI(line).trimEnd())).toEqual(
             lines.map((line) => line.trimEnd()),
           );
@@ -158,23 +158,25 @@ describe("gate", () => {
 
 describe("explain", () => {
   test("both readings of the quorum formula, and what is missing for the next size", () => {
-    expect(explainText(explain("p", primary(view), 2), NOW_MS).split("\n")).toEqual([
-      "currentsize 100 p     position.s1 90     position.s2 70     position.s3 40 (31 s old)     backupquorum = 2",
-      "  effective      desc([100, 90, 70, 40])[2]  = 70   2 secondaries verified it: s1, s2",
-      "  other reading  desc([90, 70, 40])[2]       = 40   without the primary in the list: one more copy than configured; not used",
-      "signed 70. To sign 90, s2 must verify 20 more (or s3 50). To sign 100, s1 must verify 10 more and s2 must verify 30 more (or s3 60).",
-      "",
-      "K    SIGNS NOW  OTHER READING  WAITS FOR, TO SIGN ALL",
-      "0    100        90             nobody",
-      "1    90         70             1 of s1 (10 to go), s2 (30 to go), s3 (60 to go)",
-      "2 *  70         40             2 of s1 (10 to go), s2 (30 to go), s3 (60 to go)",
-      "3    40         -              3 of s1 (10 to go), s2 (30 to go), s3 (60 to go)",
-    ]);
+    expect(quorumExplanationText(explainQuorum("p", primary(view), 2), NOW_MS).split("\n")).toEqual(
+      [
+        "currentsize 100 p     position.s1 90     position.s2 70     position.s3 40 (31 s old)     backupquorum = 2",
+        "  effective      desc([100, 90, 70, 40])[2]  = 70   2 secondaries verified it: s1, s2",
+        "  other reading  desc([90, 70, 40])[2]       = 40   without the primary in the list: one more copy than configured; not used",
+        "signed 70. To sign 90, s2 must verify 20 more (or s3 50). To sign 100, s1 must verify 10 more and s2 must verify 30 more (or s3 60).",
+        "",
+        "K    SIGNS NOW  OTHER READING  WAITS FOR, TO SIGN ALL",
+        "0    100        90             nobody",
+        "1    90         70             1 of s1 (10 to go), s2 (30 to go), s3 (60 to go)",
+        "2 *  70         40             2 of s1 (10 to go), s2 (30 to go), s3 (60 to go)",
+        "3    40         -              3 of s1 (10 to go), s2 (30 to go), s3 (60 to go)",
+      ],
+    );
   });
 
   test("labels a hypothetical backupquorum as such, and names a position file that is ignored", () => {
     const noted = { ...primary(view), notes: ["position.s3 is not one complete line of format 1"] };
-    const lines = explainText(explain("p", noted, 3), NOW_MS).split("\n");
+    const lines = quorumExplanationText(explainQuorum("p", noted, 3), NOW_MS).split("\n");
     expect(lines[0]).toEndWith("backupquorum = 3 (effective: 2)");
     expect(lines[1]).toContain("hypothetical");
     expect(lines.at(-1)).toBe("note: position.s3 is not one complete line of format 1");

@@ -1,9 +1,9 @@
 /** The command tree: released spellings, the help, and what a wrong command suggests. */
 import { expect, test } from "bun:test";
-import { complete } from "../../src/cmd/cli/complete.ts";
+import { completeCommandLine } from "../../src/cmd/cli/complete.ts";
 import { helpText } from "../../src/cmd/cli/help.ts";
-import { namedBy } from "../../src/cmd/cli/names.ts";
-import { parseWords } from "../../src/cmd/cli/parse.ts";
+import { matchCommand } from "../../src/cmd/cli/names.ts";
+import { parseCommandLine } from "../../src/cmd/cli/parse.ts";
 import { registry } from "../../src/cmd/registry.ts";
 
 /** The commands of release 0.3.0. */
@@ -28,11 +28,13 @@ man, version`
     .split(/,\s/)
     .map((name) => name.split(/\s/));
 
-const parse = (line: string) => parseWords(line.split(" "), registry);
+const parse = (line: string) => parseCommandLine(line.split(" "), registry);
 
 test("every released spelling is a whole command", () => {
   expect(RELEASED.length).toBeGreaterThan(100);
-  const lost = RELEASED.filter((words) => namedBy(words, registry)?.wordCount !== words.length);
+  const lost = RELEASED.filter(
+    (words) => matchCommand(words, registry)?.wordCount !== words.length,
+  );
   expect(lost).toEqual([]);
 });
 
@@ -82,7 +84,7 @@ test("the help leaves out other spellings, but answers for them", () => {
 
 test("completion offers the help's names, and goes on after any spelling", () => {
   const offered = (...words: string[]) =>
-    complete(words, registry).candidates.map(({ value }) => value);
+    completeCommandLine(words, registry).candidates.map(({ value }) => value);
   expect(offered("kv", "s")).toEqual(["status"]);
   expect(offered("kv", "scan", "--keys")).toEqual(["--keys-only"]);
   expect(offered("sync", "f")).toEqual(["force"]);

@@ -4,7 +4,7 @@
  */
 import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
-import { parseWords } from "../../src/cmd/cli/parse.ts";
+import { parseCommandLine } from "../../src/cmd/cli/parse.ts";
 import { type CommandSpec, command, commonOptions } from "../../src/cmd/cli/spec.ts";
 import { registry } from "../../src/cmd/registry.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
@@ -55,7 +55,7 @@ function parsed(...words: string[]): {
   args: Record<string, unknown>;
   name: string;
 } {
-  const call = parseWords(words, specs);
+  const call = parseCommandLine(words, specs);
   if (call.kind !== "run") throw new Error(`a ${call.kind} call`);
   return { options: call.options, args: call.args, name: call.spec.name };
 }
@@ -63,7 +63,7 @@ function parsed(...words: string[]): {
 /** The code and text of what is thrown. */
 function refusal(...words: string[]): string {
   try {
-    parseWords(words, specs);
+    parseCommandLine(words, specs);
   } catch (error) {
     if (error instanceof EngineError) return `${error.code}: ${error.message}`;
     throw error;
@@ -84,7 +84,7 @@ describe("every string option of every command keeps hostile values", () => {
             ...(/^-./.test(value) ? [] : [[`--${option.name}`, value]]),
           ];
           for (const way of ways) {
-            const call = parseWords(
+            const call = parseCommandLine(
               [...spec.name.split(" "), ...way, ...required],
               spec === sample ? specs : registry,
             );
@@ -152,17 +152,17 @@ test("values and defaults are converted to their option's type", () => {
 });
 
 test("help and version are recognised at any position", () => {
-  expect(parseWords(["--version"], specs)).toEqual({ kind: "version" });
-  expect(parseWords(["help", "merge", "fetch"], specs)).toEqual({
+  expect(parseCommandLine(["--version"], specs)).toEqual({ kind: "version" });
+  expect(parseCommandLine(["help", "merge", "fetch"], specs)).toEqual({
     kind: "help",
     topic: "merge fetch",
   });
-  expect(parseWords(["merge", "fetch", "--help"], specs)).toEqual({
+  expect(parseCommandLine(["merge", "fetch", "--help"], specs)).toEqual({
     kind: "help",
     topic: "merge fetch",
   });
-  expect(parseWords(["merge", "--help"], specs)).toEqual({ kind: "help", topic: "merge" });
-  expect(parseWords(["-h"], specs)).toEqual({ kind: "help", topic: "" });
+  expect(parseCommandLine(["merge", "--help"], specs)).toEqual({ kind: "help", topic: "merge" });
+  expect(parseCommandLine(["-h"], specs)).toEqual({ kind: "help", topic: "" });
 });
 
 test("an argument after -- may begin with a dash", () => {

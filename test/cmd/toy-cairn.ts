@@ -1,15 +1,15 @@
 /**
  * A program of a few toy commands behind the real wrapper, to be run as a process: for statuses, signals and streams.
  */
-import { endOnStrayErrors, runWords } from "../../src/cmd/cli/run.ts";
+import { exitOnUnhandledErrors, runCommandLine } from "../../src/cmd/cli/run.ts";
 import { command } from "../../src/cmd/cli/spec.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
 
 const base = { summary: "A toy", args: [], options: [], errors: [], examples: [] };
 
 const words = process.argv.slice(2);
-endOnStrayErrors(words);
-await runWords(words, [
+exitOnUnhandledErrors(words);
+await runCommandLine(words, [
   command({ ...base, name: "rows", run: (ctx) => ctx.answer([{ a: 1 }, { a: 2 }], "a 1\na 2") }),
   command({
     ...base,

@@ -1,7 +1,7 @@
 /** Writes the result of the campaign `compare`: a table in docs/performance.md, a chart, and the README's rows. */
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { median } from "../../src/cmd/bench/figures.ts";
+import { median } from "../../src/cmd/bench/statistics.ts";
 
 /** The rates or times of each round. */
 export type Comparison = {

@@ -3,7 +3,7 @@ import { describe, expect, test } from "bun:test";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { type EntryForm, readEntries } from "../../src/cmd/log/entries.ts";
-import { withoutMark } from "../../src/cmd/log/text-input.ts";
+import { stripByteOrderMark } from "../../src/cmd/log/text-input.ts";
 import { emptyFolder } from "../cli/run-cairn.ts";
 
 const latin1 = (text: string): Buffer => Buffer.from(text, "latin1");
@@ -43,7 +43,9 @@ describe("--lines", () => {
     async function* bytes(): AsyncGenerator<Uint8Array> {
       for (const byte of utf16le("\ufeff😀\n")) yield Uint8Array.of(byte);
     }
-    const parts = await Array.fromAsync(withoutMark({ name: "f", bytes: bytes(), logLine() {} }));
+    const parts = await Array.fromAsync(
+      stripByteOrderMark({ name: "f", bytes: bytes(), logLine() {} }),
+    );
     expect(Buffer.concat(parts).toString()).toBe("😀\n");
   });
 

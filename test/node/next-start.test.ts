@@ -1,8 +1,8 @@
 /** What a node says of its next start, on the directories of a release and without a process. */
 import { expect, test } from "bun:test";
 import { existsSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
-import { parseWords } from "../../src/cmd/cli/parse.ts";
-import { startingOf } from "../../src/cmd/node/next-start.ts";
+import { parseCommandLine } from "../../src/cmd/cli/parse.ts";
+import { previewNextStart } from "../../src/cmd/node/next-start.ts";
 import { nodeRun } from "../../src/cmd/node/run.ts";
 import { startSettingsOf } from "../../src/cmd/node/start-options.ts";
 import { nextStart } from "../../src/engine/node/daemon/next-start.ts";
@@ -13,8 +13,8 @@ const NO_TLS = ["--tls-cert=", "--tls-key=", "--tls-ca=", "--tls-client-ca="];
 
 async function started(dir: string, ...words: string[]) {
   const { node } = await settle(dir, {}, [...NO_TLS, ...words]);
-  const { options } = parseWords(["node", "run", "--dir", dir, ...words], [nodeRun]);
-  const starting = await startingOf(options, await startSettingsOf(options));
+  const { options } = parseCommandLine(["node", "run", "--dir", dir, ...words], [nodeRun]);
+  const starting = await previewNextStart(options, await startSettingsOf(options));
   return () => nextStart(node, starting);
 }
 

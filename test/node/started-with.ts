@@ -1,6 +1,6 @@
 /** Runs the part of `node run` that turns options and variables into a config, without a process. */
 import { join } from "node:path";
-import { parseWords } from "../../src/cmd/cli/parse.ts";
+import { parseCommandLine } from "../../src/cmd/cli/parse.ts";
 import { nodeRun } from "../../src/cmd/node/run.ts";
 import { startSettingsOf } from "../../src/cmd/node/start-options.ts";
 import { EventLog } from "../../src/engine/node/events/event-log.ts";
@@ -14,7 +14,7 @@ export async function settle(dir: string, variables: Variables, words: string[] 
   const events = new EventLog({ write: (line) => void lines.push(line) });
   Object.assign(process.env, variables);
   try {
-    const { options } = parseWords(["node", "run", "--dir", dir, ...words], [nodeRun]);
+    const { options } = parseCommandLine(["node", "run", "--dir", dir, ...words], [nodeRun]);
     const given = await startSettingsOf(options);
     const settings = given.isSingle ? await singleSettings(given, events) : given;
     return { node: await applySettings(settings, events), output: lines.join("\n") };

@@ -3,7 +3,7 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { checkExample } from "../../scripts/docs/example.ts";
 import { commandsIn, readPages, scenariosIn, wordsOf } from "../../scripts/docs/pages.ts";
-import { parseWords } from "../../src/cmd/cli/parse.ts";
+import { parseCommandLine } from "../../src/cmd/cli/parse.ts";
 import { registry } from "../../src/cmd/registry.ts";
 import { parseScenario } from "../../src/engine/sim/scenario/grammar.ts";
 
@@ -26,7 +26,7 @@ function readScenario(tree: string, path: string): string {
 
 function refusalOf(line: string): string[] {
   try {
-    parseWords(wordsOf(line), registry);
+    parseCommandLine(wordsOf(line), registry);
     return [];
   } catch (error) {
     return [`cairn ${line}: ${error}`];

@@ -2,10 +2,10 @@
  * `cairn repl` and `cairn sim run` on the toy area, behind the real wrapper, to be run as a process: in a pipe and on a terminal.
  */
 
-import { runWords } from "../../src/cmd/cli/run.ts";
-import { replOn } from "../../src/cmd/sim/repl.ts";
-import { simRunOn } from "../../src/cmd/sim/sim.ts";
+import { runCommandLine } from "../../src/cmd/cli/run.ts";
+import { createReplCommand } from "../../src/cmd/sim/repl.ts";
+import { createSimRunCommand } from "../../src/cmd/sim/sim.ts";
 import { toyArea } from "../sim/toy-area.ts";
 
 const areas = async () => [toyArea];
-await runWords(process.argv.slice(2), [replOn(areas), simRunOn(areas)]);
+await runCommandLine(process.argv.slice(2), [createReplCommand(areas), createSimRunCommand(areas)]);

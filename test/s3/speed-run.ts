@@ -5,7 +5,7 @@
  */
 import { readFileSync, statSync } from "node:fs";
 import { join } from "node:path";
-import { median, waitsOf } from "../../src/cmd/bench/figures.ts";
+import { latencyPercentiles, median } from "../../src/cmd/bench/statistics.ts";
 import { type S3Access, S3Client } from "../../src/engine/client/s3.ts";
 import { freePorts } from "../../src/engine/node/directory/cluster-folder.ts";
 import { eventually } from "../cluster/eventually.ts";
@@ -184,7 +184,7 @@ async function measure({ accesses, folder, pids, others }: Server, plan: Plan): 
   );
   const kvP99Ms = async (): Promise<number> => {
     const put = () => bodyOf(`${others?.admin}/kv/speed`, { method: "PUT", body: "x" });
-    return waitsOf((await repeat(1, put, KV_PAUSE_MS)).waits).p99Ms;
+    return latencyPercentiles((await repeat(1, put, KV_PAUSE_MS)).waits).p99Ms;
   };
   const cpuMs = (): number => pids.reduce((sum, pid) => sum + cpuMsOf(pid), 0);
   const figures: Figures = {};

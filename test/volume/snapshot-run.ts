@@ -2,7 +2,7 @@
 import { randomBytes } from "node:crypto";
 import { open, readFile } from "node:fs/promises";
 import { join } from "node:path";
-import { median } from "../../src/cmd/bench/figures.ts";
+import { median } from "../../src/cmd/bench/statistics.ts";
 import { exportAsFile, mount } from "./ext4-run.ts";
 import { BLOCK, MIB } from "./raw-nbd.ts";
 import { tool, VolumeCluster } from "./volume-cluster.ts";

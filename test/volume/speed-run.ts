@@ -4,7 +4,7 @@
  */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
-import { median } from "../../src/cmd/bench/figures.ts";
+import { median } from "../../src/cmd/bench/statistics.ts";
 import { COMPILED } from "../node/up-bench.ts";
 import { MIB } from "./raw-nbd.ts";
 import { tool, VolumeCluster } from "./volume-cluster.ts";

@@ -9,17 +9,17 @@ import { TARGET_FORMS } from "../../engine/node/config/publish-config.ts";
 import { command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import {
+  backupSummaryText,
   becomeOwnerOfRepository,
   fromOption,
+  obtainPassphrase,
   openRepository,
-  passphrase,
-  summaryOf,
-  summaryText,
+  openTargetOption,
+  summarizeBackup,
   TARGET_ERRORS,
-  targetIn,
   untilStopped,
 } from "./options.ts";
-import { progressOf } from "./progress.ts";
+import { createBackupProgress } from "./progress.ts";
 import { backupPrune } from "./prune.ts";
 import { backupRestore } from "./restore.ts";
 
@@ -72,7 +72,7 @@ const backupCreate = command({
       const { Source } = await import("../../engine/backup/source.ts");
       const { createBackup } = await import("../../engine/backup/create.ts");
       const startMs = performance.now();
-      const target = await targetIn(ctx, "to");
+      const target = await openTargetOption(ctx, "to");
       using _pinned = await followCluster(ctx.cluster);
       await using source = await Source.open(ctx);
       const { seedsBeside } = await import("../../engine/backup/log-key.ts");
@@ -93,7 +93,7 @@ const backupCreate = command({
         allowsSameCluster: ctx.options["allow-same-cluster"],
         localSeeds,
         isFull: ctx.options.full,
-        progress: progressOf(ctx),
+        progress: createBackupProgress(ctx),
         logLine: ctx.logLine,
       };
       const { number, manifest, writtenBytes, checked } = await createBackup(
@@ -101,11 +101,11 @@ const backupCreate = command({
         repository,
         options,
       );
-      const summary = summaryOf(number, manifest);
+      const summary = summarizeBackup(number, manifest);
       const ms = Math.round(performance.now() - startMs);
       await ctx.answer(
         { ...summary, writtenBytes, ms, checked, isNewRepository },
-        `backup ${number} is in ${target.name}: ${summaryText(summary)}; wrote ${sizeText(writtenBytes)} in ${(ms / 1_000).toFixed(1)} s`,
+        `backup ${number} is in ${target.name}: ${backupSummaryText(summary)}; wrote ${sizeText(writtenBytes)} in ${(ms / 1_000).toFixed(1)} s`,
       );
     }),
 });
@@ -120,13 +120,13 @@ const backupList = command({
   async run(ctx) {
     const { damageIn } = await import("../../engine/backup/repository/repository.ts");
     const { options, timeoutMs, logLine } = ctx;
-    const target = await targetIn({ options, timeoutMs, logLine }, "from");
+    const target = await openTargetOption({ options, timeoutMs, logLine }, "from");
     const repository = await openRepository(target, null);
-    const rows = [] as ReturnType<typeof summaryOf>[];
+    const rows = [] as ReturnType<typeof summarizeBackup>[];
     const faults = [] as string[];
     for (const number of repository.numbers)
       await repository.manifest(number).then(
-        (manifest) => rows.push(summaryOf(number, manifest)),
+        (manifest) => rows.push(summarizeBackup(number, manifest)),
         (error: unknown) => faults.push(damageIn(error).message),
       );
     await ctx.answer(
@@ -159,10 +159,10 @@ const backupVerify = command({
   run: (ctx) =>
     untilStopped(ctx, async () => {
       const { verify } = await import("../../engine/backup/repository/verify.ts");
-      await using repository = await openRepository(await targetIn(ctx, "from"), "read");
+      await using repository = await openRepository(await openTargetOption(ctx, "from"), "read");
       if (repository.numbers.length === 0)
         throw new EngineError("NOT_FOUND", `${repository.target.name} has no finished backup`);
-      const found = await verify(repository, progressOf(ctx));
+      const found = await verify(repository, createBackupProgress(ctx));
       const { files, bytes, faults, intact, damaged } = found;
       const lines = [
         ...faults,
@@ -192,10 +192,10 @@ const backupPassphrase = command({
   run: (ctx) =>
     untilStopped(ctx, async () => {
       const { changePassphrase } = await import("../../engine/backup/repository/passphrase.ts");
-      const target = await targetIn(ctx, "from");
+      const target = await openTargetOption(ctx, "from");
       await becomeOwnerOfRepository(target);
       const changed = await changePassphrase(target, (isNew) =>
-        isNew ? passphrase(true, NEW_PASSPHRASE_VARIABLE) : passphrase(false),
+        isNew ? obtainPassphrase(true, NEW_PASSPHRASE_VARIABLE) : obtainPassphrase(false),
       );
       await ctx.answer(
         { changed },

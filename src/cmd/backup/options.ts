@@ -39,7 +39,7 @@ type TargetContext<Name extends string> = Pick<Context, "timeoutMs" | "logLine">
   readonly signal?: AbortSignal;
 };
 
-export async function targetIn<Name extends string>(
+export async function openTargetOption<Name extends string>(
   { options, timeoutMs, logLine, signal }: TargetContext<Name>,
   option: Name,
 ): Promise<Target> {
@@ -76,7 +76,7 @@ export async function openToRestore(target: Target): Promise<Repository> {
   const { LOCKS } = await import("../../engine/backup/repository/lock.ts");
   const { Repository } = await import("../../engine/backup/repository/repository.ts");
   makeFolderAsOwner(target, KEY_FILE, LOCKS);
-  return Repository.open(target, "read", passphrase);
+  return Repository.open(target, "read", obtainPassphrase);
 }
 
 export async function openRepository(
@@ -86,10 +86,13 @@ export async function openRepository(
 ): Promise<Repository> {
   const { Repository } = await import("../../engine/backup/repository/repository.ts");
   if (purpose !== null) await becomeOwnerOfRepository(target);
-  return Repository.open(target, purpose, passphrase, beforeNew);
+  return Repository.open(target, purpose, obtainPassphrase, beforeNew);
 }
 
-export async function passphrase(isNew: boolean, variable = PASSPHRASE_VARIABLE): Promise<string> {
+export async function obtainPassphrase(
+  isNew: boolean,
+  variable = PASSPHRASE_VARIABLE,
+): Promise<string> {
   const given = process.env[variable];
   if (given) return given;
   if (!process.stdin.isTTY || !process.stderr.isTTY)
@@ -121,7 +124,7 @@ export async function untilStopped(
   }
 }
 
-export type Summary = Readonly<
+export type BackupSummary = Readonly<
   Record<"backup" | "version" | "keys" | "logSize" | "buckets" | "objects", number>
 > & {
   readonly time: string;
@@ -130,10 +133,10 @@ export type Summary = Readonly<
   readonly skippedVolumes: readonly string[];
 };
 
-export const summaryOf = (
+export const summarizeBackup = (
   backup: number,
   { time, cluster, store, log, objects, volumes, skipped }: Manifest,
-): Summary => ({
+): BackupSummary => ({
   backup,
   time,
   cluster,
@@ -146,7 +149,13 @@ export const summaryOf = (
   skippedVolumes: skipped,
 });
 
-export const summaryText = ({ keys, logSize, objects, volumes, skippedVolumes }: Summary): string =>
+export const backupSummaryText = ({
+  keys,
+  logSize,
+  objects,
+  volumes,
+  skippedVolumes,
+}: BackupSummary): string =>
   [
     counted(keys, "key"),
     counted(logSize, "log entry", "log entries"),

@@ -4,14 +4,17 @@
  */
 import type { Progress } from "../../engine/backup/progress.ts";
 import { sizeText } from "../../engine/base/text.ts";
-import { longWork } from "../cli/long-work.ts";
+import { slowWorkReporter } from "../cli/long-work.ts";
 import type { Context } from "../cli/spec.ts";
 
 /** Garbage is collected after this many bytes. The runtime would let hundreds of megabytes pile up first. */
 const COLLECT_BYTES = 24 * 1_024 * 1_024;
 
-export function progressOf({ logLine, signal }: Pick<Context, "logLine" | "signal">): Progress {
-  const showProgress = longWork(logLine);
+export function createBackupProgress({
+  logLine,
+  signal,
+}: Pick<Context, "logLine" | "signal">): Progress {
+  const showProgress = slowWorkReporter(logLine);
   return (part, totalBytes) => {
     let [doneBytes, garbageBytes] = [0, 0];
     const total = totalBytes === undefined ? "" : ` of ${sizeText(totalBytes)}`;

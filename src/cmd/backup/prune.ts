@@ -6,7 +6,7 @@ import { EngineError } from "../../engine/base/errors.ts";
 import { shellWord, sizeText } from "../../engine/base/text.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
-import { fromOption, openRepository, TARGET_ERRORS, targetIn } from "./options.ts";
+import { fromOption, openRepository, openTargetOption, TARGET_ERRORS } from "./options.ts";
 
 const options = [
   fromOption,
@@ -60,7 +60,7 @@ export const backupPrune = command({
     const { options, timeoutMs, logLine } = ctx;
     const dryRun = options["dry-run"];
     // A prune is safe to interrupt at any step, so a signal simply ends the process.
-    const target = await targetIn({ options, timeoutMs, logLine }, "from");
+    const target = await openTargetOption({ options, timeoutMs, logLine }, "from");
     await using repository = await openRepository(target, dryRun ? "read" : "prune");
     const blobs = await repository.openBlobs();
     const nowMs = Math.min(Date.now(), repository.lock?.takenMs ?? Date.now());

@@ -12,17 +12,17 @@ import { namedFolder } from "../../engine/node/os/make-folder.ts";
 import { becomeOwnerOf } from "../../engine/store/os/owner.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
-import { machineNames } from "../node/machine-name.ts";
+import { parseHostNames } from "../node/machine-name.ts";
 import {
+  backupSummaryText,
   fromOption,
+  openTargetOption,
   openToRestore,
-  summaryOf,
-  summaryText,
+  summarizeBackup,
   TARGET_ERRORS,
-  targetIn,
   untilStopped,
 } from "./options.ts";
-import { progressOf } from "./progress.ts";
+import { createBackupProgress } from "./progress.ts";
 
 const NODES = 3;
 const WHOLE_CLUSTER_OPTIONS = ["dir", "nodes", "hosts", "peers", "checkpoint"] as const;
@@ -165,7 +165,7 @@ async function restoreAll(ctx: Restoring): Promise<void> {
   const hosts =
     ctx.options.hosts === undefined
       ? undefined
-      : machineNames(ctx.options.hosts, CLUSTER_NODES_MAX);
+      : parseHostNames(ctx.options.hosts, CLUSTER_NODES_MAX);
   for (const group of EXCLUSIVE_OPTIONS) {
     const [one, other] = group.filter((name) => isGiven(ctx.options[name]));
     if (other !== undefined)
@@ -182,7 +182,7 @@ async function restoreAll(ctx: Restoring): Promise<void> {
   const { "log-key": keyFile, "new-log-key": allowsNew, "new-log": newOrigin } = ctx.options;
   const given = keyFile === undefined ? undefined : readSeedFile(keyFile).toHex();
   becomeOwnerOf(dir, process.execPath);
-  await using repository = await openToRestore(await targetIn(ctx, "from"));
+  await using repository = await openToRestore(await openTargetOption(ctx, "from"));
   const backup = await repository.openBackup(ctx.options.backup);
   const { timeoutMs, logLine } = ctx;
   const { manifest } = backup;
@@ -202,16 +202,16 @@ async function restoreAll(ctx: Restoring): Promise<void> {
       newOrigin,
       timeoutMs,
       logLine,
-      progress: progressOf(ctx),
+      progress: createBackupProgress(ctx),
     },
   );
-  const summary = summaryOf(backup.number, backup.manifest);
+  const summary = summarizeBackup(backup.number, backup.manifest);
   const nodes = restored.nodes.map(({ id, peer, dir }) => ({ id, host: peer.host, dir }));
   const { vkey, restartedAudits } = restored;
   const logFacts = { vkey, lostEntries, restoredLogSize: size, witnesses, restartedAudits };
   await ctx.answer(
     { ...summary, firstVersion: restored.version, nodes, ...logFacts },
-    `restored backup ${backup.number} of ${summary.time.slice(0, 19)}Z: ${summaryText(summary)}\n${formatTable([["NODE", "HOST", "FOLDER"], ...nodes.map(Object.values)])}`,
+    `restored backup ${backup.number} of ${summary.time.slice(0, 19)}Z: ${backupSummaryText(summary)}\n${formatTable([["NODE", "HOST", "FOLDER"], ...nodes.map(Object.values)])}`,
   );
   if (log.key !== manifest.log.key)
     logLine(`warning: the log has a new key; its clients and witnesses need ${vkey}`);
@@ -250,13 +250,13 @@ async function restoreOne(ctx: Restoring, only: string): Promise<void> {
       "BAD_OPTION",
       `--only ${JSON.stringify(only)}: expected volume:NAME or bucket:NAME`,
     );
-  const target = await targetIn(ctx, "from");
+  const target = await openTargetOption(ctx, "from");
   using _pinned = await followCluster(ctx.cluster);
   const into = {
     cluster: await wholeCluster(ctx.cluster),
     name: ctx.options.as ?? name,
     timeoutMs: ctx.timeoutMs,
-    progress: progressOf(ctx),
+    progress: createBackupProgress(ctx),
     logLine: ctx.logLine,
   };
   await using repository = await openToRestore(target);

@@ -11,10 +11,10 @@ import { sizeText } from "../../engine/base/text.ts";
 import { DEFAULT_LAYOUT, LAYOUTS } from "../../engine/node/log/layout.ts";
 import { type CommandSpec, type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
-import { unlessTold } from "../cli/until-told.ts";
-import { hundredths, median, roundsOption } from "./figures.ts";
+import { nullIfAborted } from "../cli/until-aborted.ts";
 import type { MergeNumbers, MergeRound, MergeSettings } from "./merge.ts";
 import { s3Bench } from "./s3.ts";
+import { median, roundsOption, roundToHundredths } from "./statistics.ts";
 import { benchVolume } from "./volume.ts";
 
 /** The keys that the other program's line must have. Further keys are passed through. */
@@ -100,7 +100,7 @@ const merge = command({
   errors: ["BAD_OPTION", "UNAVAILABLE", "TIMEOUT"],
   examples: ["cairn bench merge", "cairn bench merge --entries 1000000 --rounds 1 --json"],
   async run(ctx) {
-    await unlessTold(benchMerge(ctx), ctx.signal);
+    await nullIfAborted(benchMerge(ctx), ctx.signal);
   },
 });
 
@@ -181,14 +181,14 @@ async function runPeer(
   { entries, bytes, warmUp }: Pick<MergeSettings, "entries" | "bytes" | "warmUp">,
   signal: AbortSignal,
 ): Promise<PeerNumbers> {
-  const { runBeside } = await import("./beside.ts");
+  const { runComparison } = await import("./beside.ts");
   const env = {
     BENCH_ENTRIES: String(entries),
     BENCH_WARM_UP: String(warmUp),
     BENCH_BYTES: String(bytes),
     BENCH_COPIES: "2",
   };
-  const peer = await runBeside({
+  const peer = await runComparison({
     command,
     env,
     signal,
@@ -224,8 +224,8 @@ function totals(ours: readonly MergeNumbers[], theirs: readonly PeerNumbers[]): 
   if (theirs.length === 0) return { cairn };
   const peer = summary(theirs);
   const ratio = (key: Compared) => ({
-    median: hundredths(cairn[key].median / peer[key].median),
-    best: hundredths(cairn[key].best / peer[key].best),
+    median: roundToHundredths(cairn[key].median / peer[key].median),
+    best: roundToHundredths(cairn[key].best / peer[key].best),
   });
   return { cairn, peer, ratios: byKey(ratio) };
 }
@@ -234,7 +234,7 @@ function summary(rounds: readonly Readonly<Record<Compared, number>>[]): Summary
   return byKey((key) => {
     const values = rounds.map((each) => each[key]);
     return {
-      median: hundredths(median(values)),
+      median: roundToHundredths(median(values)),
       best: key === "entriesPerSecond" ? Math.max(...values) : Math.min(...values),
     };
   });
@@ -253,7 +253,7 @@ function totalRows({ cairn, peer, ratios }: Totals): unknown[][] {
       `${name} ${which}`,
       entriesPerSecond[which],
       cpuMicrosPerEntry[which],
-      hundredths(peakMemoryBytes[which] / memoryUnit),
+      roundToHundredths(peakMemoryBytes[which] / memoryUnit),
     ]);
   return [
     ["", "entries/s", "CPU µs/entry", "largest MiB"],
@@ -290,7 +290,7 @@ const compareText = ({
   cpuMicrosPerEntry,
   peakMemoryBytes,
 }: Readonly<Record<Compared, number>>): string =>
-  `${Math.round(entriesPerSecond)} entries/s, ${hundredths(cpuMicrosPerEntry)} µs CPU an entry, largest process ${sizeText(peakMemoryBytes)}`;
+  `${Math.round(entriesPerSecond)} entries/s, ${roundToHundredths(cpuMicrosPerEntry)} µs CPU an entry, largest process ${sizeText(peakMemoryBytes)}`;
 
 const kv = command({
   name: "bench kv",
@@ -332,7 +332,7 @@ const kv = command({
   examples: ["cairn bench kv", "cairn bench kv --rounds 1 --kills 5 --json"],
   async run(ctx) {
     const { benchKv } = await import("./kv.ts");
-    await unlessTold(benchKv(ctx), ctx.signal);
+    await nullIfAborted(benchKv(ctx), ctx.signal);
   },
 });
 
@@ -369,7 +369,7 @@ const sync = command({
   examples: ["cairn bench sync", "cairn bench sync --keys 20000 --rounds 3 --json"],
   async run(ctx) {
     const { benchSync } = await import("./sync.ts");
-    await unlessTold(benchSync(ctx), ctx.signal);
+    await nullIfAborted(benchSync(ctx), ctx.signal);
   },
 });
 

@@ -6,7 +6,7 @@
 import { EngineError } from "../../engine/base/errors.ts";
 import { UserCommand } from "../cli/user-command.ts";
 
-export type Beside<T> = {
+export type ComparisonProgram<T> = {
   readonly command: string;
   readonly env: Readonly<Record<string, string>>;
   readonly signal: AbortSignal;
@@ -17,7 +17,13 @@ export type Beside<T> = {
 };
 
 /** Runs the comparison program. Throws BAD_OPTION if it fails or prints something unexpected. */
-export async function runBeside<T>({ command, env, signal, wants, read }: Beside<T>): Promise<T> {
+export async function runComparison<T>({
+  command,
+  env,
+  signal,
+  wants,
+  read,
+}: ComparisonProgram<T>): Promise<T> {
   signal.throwIfAborted();
   const { child, ended } = new UserCommand(["/bin/sh", "-c", command], {
     env,

@@ -20,7 +20,7 @@ export type BenchNode = {
   readonly nbd: string;
 };
 /** The log's progress in entries. For several copies, that of the slowest. */
-export type Reached = {
+export type BenchLogSizes = {
   readonly sequenced: number;
   readonly verified: number;
   readonly signed: number;
@@ -86,7 +86,7 @@ export class BenchCluster implements AsyncDisposable {
   }
 
   /** Reads the log's progress from the primary's files and the frontends' checkpoints. */
-  async reached(): Promise<Reached> {
+  async reached(): Promise<BenchLogSizes> {
     const [primary, ...secondaries] = this.nodes as readonly [BenchNode, ...BenchNode[]];
     const sizeIn = (file: string): number =>
       sizeOf(textAt(join(primary.dir, "merge", file)) ?? "{}");

@@ -7,13 +7,13 @@
 import { EngineError } from "../../engine/base/errors.ts";
 import { askNode } from "../../engine/node/http/ask-node.ts";
 import type { BenchCluster, BenchNode } from "./cluster.ts";
-import { type Waits, waitsOf } from "./figures.ts";
+import { type LatencyPercentiles, latencyPercentiles } from "./statistics.ts";
 
 /** The throughput and latency that some clients achieved. */
-export type Rate = Waits & { readonly perSecond: number };
-export const MEASURED = ["put1", "put64", "read1", "read64"] as const;
-export type Measured = (typeof MEASURED)[number];
-export type KvNumbers = Readonly<Record<Measured, Rate>>;
+export type KvRate = LatencyPercentiles & { readonly perSecond: number };
+export const KV_WORKLOADS = ["put1", "put64", "read1", "read64"] as const;
+export type KvWorkloadName = (typeof KV_WORKLOADS)[number];
+export type KvNumbers = Readonly<Record<KvWorkloadName, KvRate>>;
 
 type Load = {
   readonly urls: readonly string[];
@@ -64,7 +64,7 @@ async function fill(load: Load, put: Operation): Promise<void> {
 }
 
 /** Counts operations that started after the warm-up and ended within the measured time. */
-async function measure(load: Load, clients: number, operation: Operation): Promise<Rate> {
+async function measure(load: Load, clients: number, operation: Operation): Promise<KvRate> {
   const fromMs = performance.now() + load.seconds * 1_000 * WARM_UP_SHARE;
   const toMs = fromMs + load.seconds * 1_000;
   const took: number[] = [];
@@ -76,7 +76,7 @@ async function measure(load: Load, clients: number, operation: Operation): Promi
     }
   };
   await Promise.all(Array.from({ length: clients }, client));
-  return { perSecond: took.length / load.seconds, ...waitsOf(took) };
+  return { perSecond: took.length / load.seconds, ...latencyPercentiles(took) };
 }
 
 async function ask(
@@ -104,7 +104,7 @@ async function ask(
 // ------------------------------------------------------------------ finding and killing the leader
 
 /** The node that leads, once every node is ready and follows it. */
-export async function leaderOf(
+export async function awaitBenchLeader(
   cluster: BenchCluster,
   signal: AbortSignal,
 ): Promise<BenchNode & { readonly livePid: number }> {
@@ -136,7 +136,7 @@ async function statusOf(
 
 /** Milliseconds from the leader's death to the first write that another node acknowledged. `up --restart` brings it back. */
 export async function killLeader(cluster: BenchCluster, signal: AbortSignal): Promise<number> {
-  const leader = await leaderOf(cluster, signal);
+  const leader = await awaitBenchLeader(cluster, signal);
   const left = cluster.nodes.filter(({ id }) => id !== leader.id);
   const write = (node: BenchNode, withinMs = TRY_MS): Promise<void> =>
     ask(

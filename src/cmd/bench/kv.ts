@@ -7,18 +7,23 @@
 import { EngineError } from "../../engine/base/errors.ts";
 import type { Context } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
-import { runBeside } from "./beside.ts";
+import { runComparison } from "./beside.ts";
 import { BenchCluster } from "./cluster.ts";
-import { hundredths, median, type Waits, waitsOf } from "./figures.ts";
 import {
+  awaitBenchLeader,
+  KV_WORKLOADS,
   type KvNumbers,
+  type KvRate,
+  type KvWorkloadName,
   killLeader,
-  leaderOf,
   loadKv,
-  MEASURED,
-  type Measured,
-  type Rate,
 } from "./kv-load.ts";
+import {
+  type LatencyPercentiles,
+  latencyPercentiles,
+  median,
+  roundToHundredths,
+} from "./statistics.ts";
 
 export type KvOptions = Readonly<Record<"seconds" | "bytes" | "rounds" | "kills", number>> & {
   readonly via: string;
@@ -65,7 +70,7 @@ export async function benchKv(ctx: KvContext): Promise<void> {
 async function ownSide(ctx: KvContext, kills: number): Promise<Side> {
   const { bytes, seconds, via, beside } = ctx.options;
   await using cluster = await BenchCluster.start("--no-merge", "--restart");
-  const leader = await leaderOf(cluster, ctx.signal);
+  const leader = await awaitBenchLeader(cluster, ctx.signal);
   const others = cluster.nodes.filter(({ id }) => id !== leader.id);
   const urls = [leader, ...(via === "spread" ? others : [])].map(({ admin }) => admin);
   const side =
@@ -102,11 +107,11 @@ async function runProgram(
     BENCH_VIA: via,
     ...more,
   };
-  return runBeside({
+  return runComparison({
     command,
     env,
     signal,
-    wants: `${MEASURED.join(", ")}, peer and killedMs`,
+    wants: `${KV_WORKLOADS.join(", ")}, peer and killedMs`,
     read: readSide,
   });
 }
@@ -116,15 +121,15 @@ function readSide(value: unknown): Side | null {
   const isWhole =
     typeof side?.peer === "string" &&
     Array.isArray(side.killedMs) &&
-    MEASURED.every((key) => Number.isFinite(side[key]?.perSecond));
+    KV_WORKLOADS.every((key) => Number.isFinite(side[key]?.perSecond));
   return isWhole ? (side as Side) : null;
 }
 
 // ------------------------------------------------------------------ totals
 
 type Spread = { readonly median: number; readonly least: number; readonly most: number };
-type Killed = Waits & { readonly times: number };
-type Summary = Readonly<Record<Measured, Spread>> & {
+type Killed = LatencyPercentiles & { readonly times: number };
+type Summary = Readonly<Record<KvWorkloadName, Spread>> & {
   readonly peer: string;
   readonly killed: Killed | null;
 };
@@ -132,19 +137,23 @@ type Summary = Readonly<Record<Measured, Spread>> & {
 type Totals = {
   readonly cairn: Summary;
   readonly peer?: Summary;
-  readonly ratios?: Readonly<Record<Measured, number>>;
+  readonly ratios?: Readonly<Record<KvWorkloadName, number>>;
 };
 
 function totals(ours: readonly Side[], theirs: readonly Side[]): Totals {
   const cairn = summary(ours);
   if (theirs.length === 0) return { cairn };
   const peer = summary(theirs);
-  return { cairn, peer, ratios: byKey((key) => hundredths(cairn[key].median / peer[key].median)) };
+  return {
+    cairn,
+    peer,
+    ratios: byKey((key) => roundToHundredths(cairn[key].median / peer[key].median)),
+  };
 }
 
 function summary(sides: readonly Side[]): Summary {
   const killedMs = sides.flatMap((side) => side.killedMs);
-  const spreadOf = (key: Measured): Spread => {
+  const spreadOf = (key: KvWorkloadName): Spread => {
     const rates = sides.map((side) => side[key].perSecond);
     return {
       median: Math.round(median(rates)),
@@ -152,24 +161,27 @@ function summary(sides: readonly Side[]): Summary {
       most: Math.round(Math.max(...rates)),
     };
   };
-  const killed = killedMs.length === 0 ? null : { times: killedMs.length, ...waitsOf(killedMs) };
+  const killed =
+    killedMs.length === 0 ? null : { times: killedMs.length, ...latencyPercentiles(killedMs) };
   return { peer: sides[0]?.peer ?? "", ...byKey(spreadOf), killed };
 }
 
-const byKey = <T>(make: (key: Measured) => T): Readonly<Record<Measured, T>> =>
-  Object.fromEntries(MEASURED.map((key) => [key, make(key)])) as Readonly<Record<Measured, T>>;
+const byKey = <T>(make: (key: KvWorkloadName) => T): Readonly<Record<KvWorkloadName, T>> =>
+  Object.fromEntries(KV_WORKLOADS.map((key) => [key, make(key)])) as Readonly<
+    Record<KvWorkloadName, T>
+  >;
 
-const rateText = ({ perSecond, p50Ms, p99Ms }: Rate): string =>
+const rateText = ({ perSecond, p50Ms, p99Ms }: KvRate): string =>
   `${Math.round(perSecond)}/s (p50 ${p50Ms} ms, p99 ${p99Ms} ms)`;
 const sideText = (side: Side): string =>
-  MEASURED.map((key) => `${key} ${rateText(side[key])}`).join("  ");
+  KV_WORKLOADS.map((key) => `${key} ${rateText(side[key])}`).join("  ");
 
 function totalRows({ cairn, peer, ratios }: Totals): unknown[][] {
   const rowsOf = (name: string, side: Summary): unknown[][] => [
-    [`${name} median`, ...MEASURED.map((key) => side[key].median), side.killed?.p99Ms ?? ""],
+    [`${name} median`, ...KV_WORKLOADS.map((key) => side[key].median), side.killed?.p99Ms ?? ""],
     [
       `${name} spread`,
-      ...MEASURED.map((key) => `${side[key].least}..${side[key].most}`),
+      ...KV_WORKLOADS.map((key) => `${side[key].least}..${side[key].most}`),
       side.killed === null ? "" : `p50 ${side.killed.p50Ms}`,
     ],
   ];
@@ -184,6 +196,6 @@ function totalRows({ cairn, peer, ratios }: Totals): unknown[][] {
     ],
     ...rowsOf("cairn", cairn),
     ...(peer === undefined ? [] : rowsOf("peer", peer)),
-    ...(ratios === undefined ? [] : [["ratio", ...MEASURED.map((key) => ratios[key]), ""]]),
+    ...(ratios === undefined ? [] : [["ratio", ...KV_WORKLOADS.map((key) => ratios[key]), ""]]),
   ];
 }

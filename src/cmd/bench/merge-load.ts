@@ -16,7 +16,7 @@ const ADD_BYTES_MAX = 1_024 * 1_024;
 const ADD_COUNT_MAX = 2_048;
 const CONNECTIONS_PER_NODE = 2;
 /** Maximum entries submitted but not yet published by all frontends: a few seconds of work. */
-export const WINDOW_COUNT = 131_072;
+export const UNPUBLISHED_COUNT_MAX = 131_072;
 const BUSY_MS = 50;
 /** A storage node that stays busy for longer fails the benchmark. */
 const REQUEST_MS = 60_000;
@@ -25,7 +25,7 @@ const SINGLE_EVERY_MS = 227;
 
 export const ENTRY_BYTES_MIN = NUMBER_BYTES;
 
-export type Load = {
+export type MergeLoad = {
   readonly nodes: readonly BenchNode[];
   /** The entries to submit have the sequence numbers `[from, to)`. */
   readonly from: number;
@@ -38,7 +38,7 @@ export type Load = {
 };
 
 /** Resolves when every entry has its receipt. */
-export async function submitAll(load: Load): Promise<void> {
+export async function submitAll(load: MergeLoad): Promise<void> {
   let next = load.from;
   const perAdd = Math.max(
     1,
@@ -48,7 +48,7 @@ export async function submitAll(load: Load): Promise<void> {
     const bundle = emptyBundle(perAdd, load.entryBytes);
     while (next < load.to) {
       load.signal.throwIfAborted();
-      if (next - load.published() >= WINDOW_COUNT) {
+      if (next - load.published() >= UNPUBLISHED_COUNT_MAX) {
         await Bun.sleep(BUSY_MS);
         continue;
       }
@@ -73,8 +73,8 @@ export async function submitAll(load: Load): Promise<void> {
  * Times single entries, in milliseconds: from submission to receipt, and from submission to a proof
  * in a signed head. It sends about four of each a second.
  */
-export async function timeSingles(
-  load: Omit<Load, "to" | "published">,
+export async function timeSingleEntries(
+  load: Omit<MergeLoad, "to" | "published">,
   count: number,
 ): Promise<{ readonly addMs: number[]; readonly signedMs: number[] }> {
   const pairs: Promise<[addMs: number, signedMs: number]>[] = [];

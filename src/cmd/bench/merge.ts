@@ -16,17 +16,17 @@ import { rows } from "../../engine/log/merge/records.ts";
 import { loadNode } from "../../engine/node/config/config.ts";
 import type { Layout } from "../../engine/node/log/layout.ts";
 import { openDisk } from "../../engine/node/store/disk.ts";
-import { BenchCluster, type BenchNode, type Reached } from "./cluster.ts";
-import { hundredths, type Waits, waitsOf } from "./figures.ts";
-import { type Load, submitAll, timeSingles } from "./merge-load.ts";
-import { ownCpuMicros, type Usage, UsageWatch } from "./usage.ts";
+import { BenchCluster, type BenchLogSizes, type BenchNode } from "./cluster.ts";
+import { type MergeLoad, submitAll, timeSingleEntries } from "./merge-load.ts";
+import { type LatencyPercentiles, latencyPercentiles, roundToHundredths } from "./statistics.ts";
+import { ownCpuMicros, type ProcessUsage, UsageWatch } from "./usage.ts";
 
 export type MergeSettings = {
   readonly entries: number;
   readonly bytes: number;
   readonly k: number;
   readonly storagequorum: number;
-  readonly receipts: Load["receipts"];
+  readonly receipts: MergeLoad["receipts"];
   readonly processes: Layout;
   /**
    * Entries published before the clock starts, so that links are open and code is compiled, as in a
@@ -71,14 +71,14 @@ export type MergeNumbers = {
   readonly peakMemoryBytes: number;
   readonly copies: number;
   readonly verified: true;
-  readonly ratesPerSecond: Readonly<Record<"submitted" | keyof Reached, number>>;
+  readonly ratesPerSecond: Readonly<Record<"submitted" | keyof BenchLogSizes, number>>;
   readonly clientCpuMicrosPerEntry: number;
   readonly cpuMicrosPerEntryByPart: Readonly<Record<string, number>>;
   readonly peakMemoryBytesByPart: Readonly<Record<string, number>>;
   readonly writtenBytesPerEntry: number;
   readonly tenths: readonly Tenth[];
-  readonly addMs: Waits;
-  readonly submitToSignedMs: Waits;
+  readonly addMs: LatencyPercentiles;
+  readonly submitToSignedMs: LatencyPercentiles;
   readonly fsck: Readonly<Record<string, string>>;
   readonly loadBefore: number;
   readonly loadAfter: number;
@@ -109,14 +109,14 @@ export async function runMergeRound(bench: MergeBench): Promise<MergeRound> {
   const end = bench.warmUp + bench.entries;
   const measured = await measure(bench, cluster, watch, { ...load, from: bench.warmUp, to: end });
   const loadAfter = loadavg()[0] ?? 0;
-  const singles = await timeSingles({ ...load, from: end }, bench.singles);
+  const singles = await timeSingleEntries({ ...load, from: end }, bench.singles);
   bench.logLine("fsck of a frontend, then of each disk");
   const fsck = await checkAll(bench, cluster);
   if (Object.values(fsck).some((verdict) => verdict !== "ok")) return { verified: false, fsck };
   return {
     ...measured,
-    addMs: waitsOf(singles.addMs),
-    submitToSignedMs: waitsOf(singles.signedMs),
+    addMs: latencyPercentiles(singles.addMs),
+    submitToSignedMs: latencyPercentiles(singles.signedMs),
     fsck,
     loadBefore,
     loadAfter,
@@ -125,8 +125,8 @@ export async function runMergeRound(bench: MergeBench): Promise<MergeRound> {
 
 // ------------------------------------------------------------------ the race
 
-type Stage = "submitted" | keyof Reached;
-type Work = Omit<Load, "published">;
+type Stage = "submitted" | keyof BenchLogSizes;
+type Work = Omit<MergeLoad, "published">;
 /** When each stage had all entries, in seconds from the first submit. */
 type Times = Readonly<Record<Stage, number>>;
 type Measured = Omit<
@@ -150,7 +150,12 @@ async function measure(
     if (tenthOf(entries) === tenthOf(tenths.at(-1)?.entries ?? 0)) return;
     const { cpuMicrosPerEntry } = costs(before, watch.byPart(), entries);
     const { part, bytes: peakMemoryBytes } = watch.peakSinceLast();
-    tenths.push({ entries, seconds: hundredths(sinceSeconds), cpuMicrosPerEntry, peakMemoryBytes });
+    tenths.push({
+      entries,
+      seconds: roundToHundredths(sinceSeconds),
+      cpuMicrosPerEntry,
+      peakMemoryBytes,
+    });
     bench.logLine(
       `${entries} published after ${sinceSeconds.toFixed(1)} s, ${cpuMicrosPerEntry} µs CPU an entry, largest process ${part} with ${sizeText(peakMemoryBytes)}`,
     );
@@ -160,7 +165,7 @@ async function measure(
     watch.byPart(),
     bench.entries,
   );
-  const rate = (stage: Stage): number => hundredths(bench.entries / seconds[stage]);
+  const rate = (stage: Stage): number => roundToHundredths(bench.entries / seconds[stage]);
   return {
     entries: bench.entries,
     bytes: bench.bytes,
@@ -178,9 +183,9 @@ async function measure(
       signed: rate("signed"),
       published: rate("published"),
     },
-    clientCpuMicrosPerEntry: hundredths((ownCpuMicros() - clientBefore) / bench.entries),
+    clientCpuMicrosPerEntry: roundToHundredths((ownCpuMicros() - clientBefore) / bench.entries),
     cpuMicrosPerEntryByPart: Object.fromEntries(
-      [...parts].map(([part, usage]) => [part, hundredths(usage.cpuMicros / bench.entries)]),
+      [...parts].map(([part, usage]) => [part, roundToHundredths(usage.cpuMicros / bench.entries)]),
     ),
     peakMemoryBytesByPart: Object.fromEntries(
       [...parts].map(([part, usage]) => [part, usage.peakBytes]),
@@ -228,18 +233,18 @@ async function race(
 }
 
 type Costs = {
-  readonly parts: ReadonlyMap<string, Usage>;
+  readonly parts: ReadonlyMap<string, ProcessUsage>;
   readonly cpuMicrosPerEntry: number;
   readonly peakMemoryBytes: number;
   readonly writtenBytesPerEntry: number;
 };
 
 function costs(
-  before: ReadonlyMap<string, Usage>,
-  after: ReadonlyMap<string, Usage>,
+  before: ReadonlyMap<string, ProcessUsage>,
+  after: ReadonlyMap<string, ProcessUsage>,
   entries: number,
 ): Costs {
-  const parts = new Map<string, Usage>();
+  const parts = new Map<string, ProcessUsage>();
   let cpuMicros = 0;
   let writtenBytes = 0;
   let peakMemoryBytes = 0;
@@ -257,9 +262,9 @@ function costs(
   }
   return {
     parts,
-    cpuMicrosPerEntry: hundredths(cpuMicros / entries),
+    cpuMicrosPerEntry: roundToHundredths(cpuMicros / entries),
     peakMemoryBytes,
-    writtenBytesPerEntry: hundredths(writtenBytes / entries),
+    writtenBytesPerEntry: roundToHundredths(writtenBytes / entries),
   };
 }
 

@@ -9,8 +9,8 @@ import { type S3Access, type S3Ask, S3Client } from "../../engine/client/s3.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import { formatSize, parseSize } from "../cli/units.ts";
-import { unlessTold } from "../cli/until-told.ts";
-import { hundredths, waitsOf } from "./figures.ts";
+import { nullIfAborted } from "../cli/until-aborted.ts";
+import { latencyPercentiles, roundToHundredths } from "./statistics.ts";
 
 const WAIT_MS = 60_000;
 const PAGE_KEYS = 1_000;
@@ -72,8 +72,8 @@ async function measure(ms: number, clients: number, work: () => Promise<void>): 
       } while (performance.now() - startMs < forMs);
     };
     await Promise.all(Array.from({ length: clients }, client));
-    const perSecond = hundredths((waits.length * 1_000) / (performance.now() - startMs));
-    return { perSecond, ...waitsOf(waits) };
+    const perSecond = roundToHundredths((waits.length * 1_000) / (performance.now() - startMs));
+    return { perSecond, ...latencyPercentiles(waits) };
   };
   await run(ms * WARM_UP_SHARE);
   return run(ms);
@@ -192,7 +192,7 @@ async function benchS3(
       await record(await listLoad(side, keyCounts[at - 1] ?? 0, keys, { ms, clients }));
   const compared = [...Map.groupBy(rows, ({ load }) => load)].flatMap(([load, [ours, theirs]]) =>
     ours && theirs
-      ? [{ load, ours, theirs, ratio: hundredths(ours.perSecond / theirs.perSecond) }]
+      ? [{ load, ours, theirs, ratio: roundToHundredths(ours.perSecond / theirs.perSecond) }]
       : [],
   );
   if (compared.length === 0) return;
@@ -255,6 +255,6 @@ export const s3Bench = command({
   errors: ["BAD_OPTION", "UNAVAILABLE", "DIFFERENCES"],
   examples: ["cairn bench s3", "cairn bench s3 --sizes 4K --peer http://127.0.0.1:9000"],
   async run(ctx) {
-    await unlessTold(benchS3(ctx), ctx.signal);
+    await nullIfAborted(benchS3(ctx), ctx.signal);
   },
 });

@@ -11,10 +11,15 @@ import { askNode } from "../../engine/node/http/ask-node.ts";
 import { textAt } from "../../engine/store/os/file-system.ts";
 import type { Context } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
-import { runBeside } from "./beside.ts";
+import { runComparison } from "./beside.ts";
 import { BenchCluster, type BenchNode } from "./cluster.ts";
-import { hundredths, median, type Waits, waitsOf } from "./figures.ts";
-import { leaderOf } from "./kv-load.ts";
+import { awaitBenchLeader } from "./kv-load.ts";
+import {
+  type LatencyPercentiles,
+  latencyPercentiles,
+  median,
+  roundToHundredths,
+} from "./statistics.ts";
 
 export type SyncOptions = Readonly<Record<"keys" | "bytes" | "rounds" | "seconds", number>> & {
   readonly beside: string | undefined;
@@ -30,8 +35,8 @@ export type SyncRound = {
   readonly provider: string;
   /** The provider's peak resident memory above its starting level. */
   readonly providerGrowthMiB: number;
-  readonly idle: Waits;
-  readonly during: Waits;
+  readonly idle: LatencyPercentiles;
+  readonly during: LatencyPercentiles;
 };
 
 const FILL_CLIENTS = 64;
@@ -70,7 +75,8 @@ export async function benchSync(ctx: SyncContext): Promise<void> {
       `${round} peer   ${peerText(peer)}`,
     );
   }
-  const middle = (pick: (round: SyncRound) => number): number => hundredths(median(done.map(pick)));
+  const middle = (pick: (round: SyncRound) => number): number =>
+    roundToHundredths(median(done.map(pick)));
   const total = {
     payloadMiBPerSecond: middle((each) => each.payloadMiBPerSecond),
     providerGrowthMiB: middle((each) => each.providerGrowthMiB),
@@ -81,7 +87,7 @@ export async function benchSync(ctx: SyncContext): Promise<void> {
   const rows = [Object.keys(total), Object.values(total)];
   const peer = theirs.length === 0 ? null : peerTotal(theirs);
   const payloadRatio =
-    peer === null ? null : hundredths(total.payloadMiBPerSecond / peer.payloadMiBPerSecond);
+    peer === null ? null : roundToHundredths(total.payloadMiBPerSecond / peer.payloadMiBPerSecond);
   const beyond =
     peer === null
       ? ""
@@ -108,7 +114,7 @@ function runPeer(
     BENCH_BYTES: String(bytes),
     BENCH_SECONDS: String(seconds),
   };
-  return runBeside({
+  return runComparison({
     command,
     env,
     signal,
@@ -134,8 +140,8 @@ const peerTotal = (
   rounds: readonly PeerRound[],
 ): { readonly peer: string; readonly payloadMiBPerSecond: number; readonly p99Ratio: number } => ({
   peer: rounds[0]?.peer ?? "",
-  payloadMiBPerSecond: hundredths(median(rounds.map((each) => each.payloadMiBPerSecond))),
-  p99Ratio: hundredths(median(rounds.map(p99Ratio))),
+  payloadMiBPerSecond: roundToHundredths(median(rounds.map((each) => each.payloadMiBPerSecond))),
+  p99Ratio: roundToHundredths(median(rounds.map(p99Ratio))),
 });
 
 const p99Ratio = ({ idle, during }: Pick<SyncRound, "idle" | "during">): number =>
@@ -145,7 +151,7 @@ const p99Ratio = ({ idle, during }: Pick<SyncRound, "idle" | "during">): number 
 
 async function oneRound({ options, signal }: SyncContext): Promise<SyncRound> {
   await using cluster = await BenchCluster.start("--no-merge");
-  const leader = await leaderOf(cluster, signal);
+  const leader = await awaitBenchLeader(cluster, signal);
   const laggard = cluster.nodes.findLast(({ id }) => id !== leader.id);
   if (laggard === undefined)
     throw new EngineError("UNAVAILABLE", "a cluster of one node has no other node to copy from");
@@ -160,10 +166,10 @@ async function oneRound({ options, signal }: SyncContext): Promise<SyncRound> {
   });
   const payloadMiB = (options.keys * (options.bytes + keyOf(0).length)) / MIB;
   return {
-    seconds: hundredths(seconds),
-    payloadMiBPerSecond: hundredths(payloadMiB / seconds),
+    seconds: roundToHundredths(seconds),
+    payloadMiBPerSecond: roundToHundredths(payloadMiB / seconds),
     provider,
-    providerGrowthMiB: hundredths(memory.growthBytes(provider) / MIB),
+    providerGrowthMiB: roundToHundredths(memory.growthBytes(provider) / MIB),
     idle,
     during,
   };
@@ -201,7 +207,7 @@ async function whileWriting(
   { admin }: BenchNode,
   signal: AbortSignal,
   work: () => Promise<void>,
-): Promise<Waits> {
+): Promise<LatencyPercentiles> {
   const took: number[] = [];
   let isOver = false;
   const body = new Uint8Array(WRITER_BYTES);
@@ -219,7 +225,7 @@ async function whileWriting(
     isOver = true;
   }
   await writing;
-  return waitsOf(took);
+  return latencyPercentiles(took);
 }
 
 /**
@@ -291,7 +297,7 @@ function residentBytes(pid: number): number {
 }
 
 const peerText = ({ peer, seconds, payloadMiBPerSecond, idle, during }: PeerRound): string =>
-  `${hundredths(seconds)} s, ${hundredths(payloadMiBPerSecond)} MiB/s of payload by ${peer}; writes wait p99 ${during.p99Ms} ms, ${idle.p99Ms} ms without`;
+  `${roundToHundredths(seconds)} s, ${roundToHundredths(payloadMiBPerSecond)} MiB/s of payload by ${peer}; writes wait p99 ${during.p99Ms} ms, ${idle.p99Ms} ms without`;
 const roundText = ({
   seconds,
   payloadMiBPerSecond,

@@ -8,12 +8,12 @@ import { readdirSync, writeFileSync } from "node:fs";
 import { basename } from "node:path";
 import { textAt } from "../../engine/store/os/file-system.ts";
 
-export type Usage = {
+export type ProcessUsage = {
   readonly cpuMicros: number;
   readonly writtenBytes: number;
   readonly peakBytes: number;
 };
-type Seen = Usage & {
+type Seen = ProcessUsage & {
   readonly part: string;
   /** Peak memory since the peaks were last reset. */
   readonly lateBytes: number;
@@ -42,9 +42,9 @@ export class UsageWatch implements Disposable {
   }
 
   /** The usage so far, summed by process role. Memory is that of the role's largest process. */
-  byPart(): ReadonlyMap<string, Usage> {
+  byPart(): ReadonlyMap<string, ProcessUsage> {
     this.poll();
-    const parts = new Map<string, Usage>();
+    const parts = new Map<string, ProcessUsage>();
     for (const { part, cpuMicros, writtenBytes, peakBytes } of this.seen.values()) {
       const sum = parts.get(part) ?? { cpuMicros: 0, writtenBytes: 0, peakBytes: 0 };
       parts.set(part, {
@@ -115,12 +115,12 @@ function readProcess(pid: number): Seen | null {
   const words = readText(pid, "cmdline");
   const status = readText(pid, "status");
   if (fields === null || words === null || words === "" || status === null) return null; // it ended just now
-  const peakBytes = numberBehind(status, "VmHWM:") * 1_024;
+  const peakBytes = numberAfter(status, "VmHWM:") * 1_024;
   return {
     part: partOf(words.split("\0")),
     cpuMicros: (Number(fields[11]) + Number(fields[12])) * TICK_MICROS,
     // `write_bytes` counts a whole large folio for each page written: nearly twice what a disk gets.
-    writtenBytes: numberBehind(readText(pid, "io") ?? "", "wchar:"),
+    writtenBytes: numberAfter(readText(pid, "io") ?? "", "wchar:"),
     peakBytes,
     lateBytes: peakBytes,
   };
@@ -137,7 +137,7 @@ function partOf(words: readonly string[]): string {
   return step === "run" ? "loop" : step;
 }
 
-function numberBehind(text: string, label: string): number {
+function numberAfter(text: string, label: string): number {
   const at = text.indexOf(label);
   return at < 0 ? 0 : Number.parseInt(text.slice(at + label.length), 10);
 }

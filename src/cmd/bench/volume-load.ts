@@ -24,10 +24,10 @@ export const WORKLOADS = {
   read4kDepth32: { rw: "randread", bytes: 4 * KIB, depth: 32 },
   read128kDepth8: { rw: "read", bytes: 128 * KIB, depth: 8 },
 } as const satisfies Record<string, Workload>;
-export type Rates = Record<keyof typeof WORKLOADS, number>;
-export const ROWS = Object.keys(WORKLOADS) as (keyof Rates)[];
+export type VolumeRates = Record<keyof typeof WORKLOADS, number>;
+export const WORKLOAD_NAMES = Object.keys(WORKLOADS) as (keyof VolumeRates)[];
 
-export type Load = {
+export type VolumeLoad = {
   readonly uri: string;
   readonly sizeBytes: number;
   readonly seconds: number;
@@ -36,7 +36,7 @@ export type Load = {
 };
 
 /** Overwrites the first `sizeBytes` of the export. */
-export async function measureRates(load: Load): Promise<Rates> {
+export async function measureRates(load: VolumeLoad): Promise<VolumeRates> {
   using client = await NbdClient.connect(load.uri);
   if (client.sizeBytes < load.sizeBytes)
     throw new EngineError(
@@ -46,8 +46,8 @@ export async function measureRates(load: Load): Promise<Rates> {
   const fill = random(FILL_BYTES); // so that no read finds a hole
   for (let offset = 0; offset < load.sizeBytes; offset += FILL_BYTES)
     await client.write(offset, fill);
-  const rates: Partial<Rates> = {};
-  for (const row of ROWS) {
+  const rates: Partial<VolumeRates> = {};
+  for (const row of WORKLOAD_NAMES) {
     await client.flush();
     load.signal.throwIfAborted();
     const workload = WORKLOADS[row];
@@ -55,11 +55,11 @@ export async function measureRates(load: Load): Promise<Rates> {
       load.client === "fio" ? await byFio(load, workload) : await byClient(client, load, workload),
     );
   }
-  return rates as Rates;
+  return rates as VolumeRates;
 }
 
 async function byFio(
-  { uri, sizeBytes, seconds, signal }: Load,
+  { uri, sizeBytes, seconds, signal }: VolumeLoad,
   { rw, bytes, depth }: Workload,
 ): Promise<number> {
   const job = {
@@ -100,7 +100,7 @@ async function byFio(
 
 async function byClient(
   client: NbdClient,
-  { sizeBytes, seconds, signal }: Load,
+  { sizeBytes, seconds, signal }: VolumeLoad,
   { rw, bytes, depth }: Workload,
 ): Promise<number> {
   const data = random(bytes);

@@ -11,13 +11,13 @@ import { VolumeClient } from "../../engine/client/volume.ts";
 import { fieldsOf } from "../../engine/node/http/http-answer.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
-import { unlessTold } from "../cli/until-told.ts";
+import { nullIfAborted } from "../cli/until-aborted.ts";
 import { compareMirrors } from "../volume/verify.ts";
-import { runBeside } from "./beside.ts";
+import { runComparison } from "./beside.ts";
 import { BenchCluster } from "./cluster.ts";
-import { hundredths, median, roundsOption } from "./figures.ts";
+import { median, roundsOption, roundToHundredths } from "./statistics.ts";
 import { type FaultFigures, measureFaults } from "./volume-faults.ts";
-import { type Load, measureRates, type Rates, ROWS } from "./volume-load.ts";
+import { measureRates, type VolumeLoad, type VolumeRates, WORKLOAD_NAMES } from "./volume-load.ts";
 
 const MIB = 1_024 * 1_024;
 const NAME = "bench";
@@ -74,7 +74,7 @@ export const benchVolume = command({
     const client = ctx.options.client ?? (Bun.which("fio") === null ? "builtin" : "fio");
     const load = { sizeBytes, seconds, client, signal: ctx.signal };
     if (uri === undefined) {
-      await unlessTold(compare(ctx, load, rounds, beside), ctx.signal);
+      await nullIfAborted(compare(ctx, load, rounds, beside), ctx.signal);
       return;
     }
     if (!(await ctx.confirm(`Overwrite the first ${sizeBytes} bytes of ${uri}.`))) return;
@@ -83,18 +83,19 @@ export const benchVolume = command({
   },
 });
 
-const ratesText = (rates: Rates): string => ROWS.map((row) => `${row} ${rates[row]}/s`).join(", ");
+const ratesText = (rates: VolumeRates): string =>
+  WORKLOAD_NAMES.map((row) => `${row} ${rates[row]}/s`).join(", ");
 
 async function compare(
   ctx: Pick<Context, "answer" | "logLine">,
-  load: Omit<Load, "uri">,
+  load: Omit<VolumeLoad, "uri">,
   rounds: number,
   beside: string | undefined,
 ): Promise<void> {
   const { sizeBytes, seconds, client, signal } = load;
   const settings = { sizeBytes, seconds, client, rounds, cores: availableParallelism() };
-  const ours: (Rates & FaultFigures)[] = [];
-  const theirs: Rates[] = [];
+  const ours: (VolumeRates & FaultFigures)[] = [];
+  const theirs: VolumeRates[] = [];
   for (let round = 1; round <= rounds; round++) {
     const result = await runRound(load);
     ours.push(result);
@@ -103,13 +104,15 @@ async function compare(
       `${round} cairn  ${ratesText(result)}`,
     );
     if (beside === undefined) continue;
-    const peer = await runBeside({
+    const peer = await runComparison({
       command: beside,
       env: { BENCH_BYTES: String(sizeBytes), BENCH_SECONDS: String(seconds), BENCH_CLIENT: client },
       signal,
-      wants: ROWS.join(", "),
+      wants: WORKLOAD_NAMES.join(", "),
       read: (value) =>
-        ROWS.every((row) => typeof fieldsOf(value)[row] === "number") ? (value as Rates) : null,
+        WORKLOAD_NAMES.every((row) => typeof fieldsOf(value)[row] === "number")
+          ? (value as VolumeRates)
+          : null,
     });
     theirs.push(peer);
     await ctx.answer(
@@ -122,14 +125,20 @@ async function compare(
   const ratios =
     peer === null
       ? null
-      : Object.fromEntries(ROWS.map((row) => [row, hundredths(cairn[row] / peer[row])]));
+      : Object.fromEntries(
+          WORKLOAD_NAMES.map((row) => [row, roundToHundredths(cairn[row] / peer[row])]),
+        );
   const table = formatTable([
     ["requests a second", "cairn", ...(peer === null ? [] : ["peer", "ratio"])],
-    ...ROWS.map((row) => [row, cairn[row], ...(peer === null ? [] : [peer[row], ratios?.[row]])]),
+    ...WORKLOAD_NAMES.map((row) => [
+      row,
+      cairn[row],
+      ...(peer === null ? [] : [peer[row], ratios?.[row]]),
+    ]),
   ]);
   const text = [
     table,
-    `longest stall when a mirror dies: ${cairn.mirrorStallMs} ms; its resync sent ${hundredths(cairn.resyncBytes / cairn.changedBytes)} times the changed bytes`,
+    `longest stall when a mirror dies: ${cairn.mirrorStallMs} ms; its resync sent ${roundToHundredths(cairn.resyncBytes / cairn.changedBytes)} times the changed bytes`,
     `I/O through another node after the owner dies: ${cairn.takeoverMs} ms`,
     `memory growth beside four clients that read no replies: ${sizeText(cairn.unreadGrowthBytes)}`,
   ];
@@ -144,7 +153,7 @@ function medians<T extends Readonly<Record<string, number>>>(rounds: readonly T[
 }
 
 /** A round whose mirrors differ afterwards reports no figures. */
-async function runRound(load: Omit<Load, "uri">): Promise<Rates & FaultFigures> {
+async function runRound(load: Omit<VolumeLoad, "uri">): Promise<VolumeRates & FaultFigures> {
   await using closers = new AsyncDisposableStack();
   const { nodes } = closers.use(await BenchCluster.start("--volume", `${NAME}=${load.sizeBytes}`));
   const cluster = {

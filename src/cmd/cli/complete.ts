@@ -3,7 +3,7 @@
  * prints `candidate TAB meaning` lines, then `:4`, or `:0` if file names are also valid. This is
  * the protocol of the common completion libraries. Words are compared and never expanded.
  */
-import { namedBy, startsWithWords } from "./names.ts";
+import { matchCommand, startsWithWords } from "./names.ts";
 import {
   type CommandSpec,
   command,
@@ -12,36 +12,42 @@ import {
   type OptionSpec,
 } from "./spec.ts";
 
-export type Candidate = { readonly value: string; readonly description: string };
+export type ShellCandidate = { readonly value: string; readonly description: string };
 export type Completion = {
-  readonly candidates: readonly Candidate[];
+  readonly candidates: readonly ShellCandidate[];
   /** File names are also valid. */
   readonly files: boolean;
   /** Set if the word is a free-form value, for which the command table has no candidates. */
-  readonly slot?: Slot;
+  readonly slot?: CompletionSlot;
 };
 /** An argument or option of a command. `prefix` is `--name=` if the value is typed in that form. */
-export type Slot = {
+export type CompletionSlot = {
   readonly command: string;
   readonly name: string;
   readonly isOption: boolean;
   readonly prefix: string;
 };
-type Suggest = (slot: Slot, cluster: string | undefined) => Promise<Completion | null>;
+type Suggest = (slot: CompletionSlot, cluster: string | undefined) => Promise<Completion | null>;
 
-export function complete(words: readonly string[], specs: readonly CommandSpec[]): Completion {
+export function completeCommandLine(
+  words: readonly string[],
+  specs: readonly CommandSpec[],
+): Completion {
   const shown = specs.filter((spec) => spec.hidden !== true);
   const { before: typed, current } = splitAtCursor(words);
-  const before = asInHelp(typed, shown);
-  const spec = namedBy(before, shown)?.spec;
+  const before = resolveAliases(typed, shown);
+  const spec = matchCommand(before, shown)?.spec;
   const declared = spec === undefined ? commonOptions : [...spec.options, ...commonOptionsOf(spec)];
   return matching(candidatesFor({ before, current, spec, declared, shown }), current);
 }
 
 /** Replaces the aliases of commands with the names that the help shows. */
-function asInHelp(words: readonly string[], shown: readonly CommandSpec[]): readonly string[] {
+function resolveAliases(
+  words: readonly string[],
+  shown: readonly CommandSpec[],
+): readonly string[] {
   if (words.length === 0 || nextWords(words, shown).length > 0) return words;
-  const named = namedBy(words, shown);
+  const named = matchCommand(words, shown);
   if (named !== null) return [...named.spec.name.split(" "), ...words.slice(named.wordCount)];
   const withDebug = ["debug", ...words];
   return nextWords(withDebug, shown).length > 0 ? withDebug : words;
@@ -52,14 +58,14 @@ const matching = (found: Completion, current: string): Completion => ({
   candidates: found.candidates.filter(({ value }) => value.startsWith(current)),
 });
 
-/** Like `complete`, but also offers the values that `suggest` returns for a free-form argument. */
+/** Like `completeCommandLine`, but also offers the values that `suggest` returns for a free-form argument. */
 async function completeValues(
   words: readonly string[],
   specs: readonly CommandSpec[],
   suggest: Suggest,
   cluster: string | undefined,
 ): Promise<Completion> {
-  const found = complete(words, specs);
+  const found = completeCommandLine(words, specs);
   const { slot } = found;
   if (slot === undefined) return found;
   const { before, current } = splitAtCursor(words);
@@ -160,7 +166,7 @@ function valuesOf(
 }
 
 /** The words that continue a command's name, each once, with the summary where the name ends there. */
-function nextWords(before: readonly string[], shown: readonly CommandSpec[]): Candidate[] {
+function nextWords(before: readonly string[], shown: readonly CommandSpec[]): ShellCandidate[] {
   const found = new Map<string, string>();
   for (const { name, summary } of shown) {
     const words = name.split(" ");

@@ -65,7 +65,7 @@ const SCRIPTS = new Map([
 
 export const SHELLS: readonly string[] = [...SCRIPTS.keys()];
 
-export const completion = command({
+export const completionCommand = command({
   name: "completion",
   summary: "Print the completion script for a shell",
   args: [{ name: "shell", description: "bash, zsh or fish" }],

@@ -6,7 +6,7 @@
 import { EngineError } from "../../engine/base/errors.ts";
 import type { AnyContext } from "./spec.ts";
 
-export async function eachCopy<Copy>(
+export async function checkEachCopy<Copy>(
   ctx: Pick<AnyContext, "answer">,
   copies: readonly Copy[],
   check: (copy: Copy) => Promise<void>,

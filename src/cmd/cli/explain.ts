@@ -24,7 +24,7 @@ function textOf(code: ErrorCode): string {
   return `${code}: ${description}\n  ${head.join(", ")}\n  hint: ${hint}`;
 }
 
-export const explain = command({
+export const explainCommand = command({
   name: "explain",
   summary: "Explain an error code and what to do about it",
   args: [

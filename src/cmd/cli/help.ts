@@ -3,7 +3,7 @@
  * command table. It ignores the terminal's width, so it prints the same bytes everywhere.
  */
 import { errorTable, isErrorCode } from "../../engine/base/errors.ts";
-import { groupOf, namedBy, unknownCommand } from "./names.ts";
+import { commandsInGroup, matchCommand, unknownCommand } from "./names.ts";
 import { argUsage } from "./parse.ts";
 import { type CommandSpec, commonOptions, commonOptionsOf, type OptionSpec } from "./spec.ts";
 import { formatTable } from "./table.ts";
@@ -70,9 +70,9 @@ export function helpText(topic: string, specs: readonly CommandSpec[]): string {
   if (topic === OPTIONS_TOPIC) return `Options of every command:\n${optionList(commonOptions)}`;
   if (topic === EXIT_TOPIC) return `Exit status:\n${formatTable(EXIT_STATUS, { indent: "  " })}`;
   const words = topic.split(" ");
-  const named = namedBy(words, specs);
+  const named = matchCommand(words, specs);
   const spec = named?.wordCount === words.length ? named.spec : undefined;
-  const group = groupOf(words, shown).filter(
+  const group = commandsInGroup(words, shown).filter(
     ({ name }) => name.startsWith(`${topic} `) || name.startsWith(`debug ${topic} `),
   );
   if (spec !== undefined && (spec.name === topic || group.length === 0))
@@ -147,7 +147,7 @@ const commandList = (specs: readonly CommandSpec[]): string =>
 
 const optionList = (options: readonly OptionSpec[]): string =>
   formatTable(
-    options.map((option) => [optionUsage(option), optionMeaning(option)]),
+    options.map((option) => [optionUsage(option), describeOption(option)]),
     { indent: "  " },
   );
 
@@ -163,7 +163,7 @@ export function optionUsage({ name, short, type, value, many }: OptionSpec): str
   return `${names} ${shape}${many === true ? " …" : ""}`;
 }
 
-export const optionMeaning = (option: OptionSpec): string =>
+export const describeOption = (option: OptionSpec): string =>
   option.default === undefined
     ? option.description
     : `${option.description} (default ${option.default})`;

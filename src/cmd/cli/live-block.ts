@@ -8,7 +8,7 @@
 import { escapeLine, escapeText } from "../../engine/base/text.ts";
 import { pause } from "../../engine/node/os/pause.ts";
 import type { Context } from "./spec.ts";
-import { untilTold } from "./until-told.ts";
+import { raceAbort } from "./until-aborted.ts";
 
 export type LiveStream = {
   readonly isTTY?: boolean;
@@ -77,7 +77,7 @@ export class LiveBlock {
   }
 }
 
-export type Polled = {
+export type PollResult = {
   /** What a terminal shows. */
   readonly lines: readonly string[];
   /** Without a terminal, this row is printed as a separate result whenever `state` changes. */
@@ -87,19 +87,19 @@ export type Polled = {
 };
 
 /** Timeout of one poll. A hung node is shown as such, and the others keep updating. */
-export const LOOK_MS = 1_000;
+export const POLL_TIMEOUT_MS = 1_000;
 
 /** `--watch`: polls until the signal aborts. `poll` gets the terminal width. */
-export async function watchAnswer(
+export async function pollAndDisplay(
   { answer, json, signal }: Pick<Context, "answer" | "json" | "signal">,
   everyMs: number,
-  poll: (columns: number) => Promise<Polled>,
+  poll: (columns: number) => Promise<PollResult>,
 ): Promise<void> {
   const block = new LiveBlock(process.stdout);
   const isDrawn = block.isTerminal && !json;
   try {
     for (let last = ""; !signal.aborted; await pause(everyMs, signal)) {
-      const found = await untilTold(poll(block.columns), signal);
+      const found = await raceAbort(poll(block.columns), signal);
       if (found === null) return;
       const { lines, row, text, state } = found;
       if (isDrawn) block.show(lines);

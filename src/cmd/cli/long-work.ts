@@ -5,7 +5,7 @@ import { LONG_RUN_TRIES, type RetryPolicy } from "../../engine/client/retry.ts";
 import { occasionally } from "../../engine/operations/waiting.ts";
 import type { Context } from "./spec.ts";
 
-export const longWork = (
+export const slowWorkReporter = (
   logLine: (text: string) => void,
   silentMs?: number,
 ): ((text: () => string) => void) =>
@@ -18,5 +18,5 @@ export const retryPolicyOf = ({
 }: Pick<Context, "timeoutMs" | "logLine">): RetryPolicy => ({
   waitMs: timeoutMs,
   triesMin: LONG_RUN_TRIES,
-  progress: longWork(logLine),
+  progress: slowWorkReporter(logLine),
 });

@@ -2,10 +2,10 @@
  * `cairn man`: prints the manual page cairn(1) in roff, made from the command table.
  * The page has no date, so one build always prints the same bytes.
  */
-import { commandUsage, EXIT_STATUS, optionMeaning, optionUsage, TAGLINE } from "./help.ts";
+import { commandUsage, describeOption, EXIT_STATUS, optionUsage, TAGLINE } from "./help.ts";
 import { argUsage } from "./parse.ts";
 import { type CommandSpec, command, commonOptions, type OptionSpec } from "./spec.ts";
-import { build } from "./version.ts";
+import { buildInfo } from "./version.ts";
 
 const DESCRIPTION =
   "Results go to stdout and everything else to stderr. Durations take a unit (500ms, 10s, 5m), " +
@@ -26,7 +26,7 @@ const ENVIRONMENT = [
 
 export function manPage(specs: readonly CommandSpec[]): string {
   return [
-    `.TH CAIRN 1 "" "cairn ${build.version}" "User Commands"`,
+    `.TH CAIRN 1 "" "cairn ${buildInfo.version}" "User Commands"`,
     ".nh",
     ".ad l",
     ".SH NAME",
@@ -65,7 +65,7 @@ const item = (term: string, text: string): string[] => [
 ];
 
 const optionItem = (option: OptionSpec): string[] =>
-  item(optionUsage(option), optionMeaning(option));
+  item(optionUsage(option), describeOption(option));
 
 const ESCAPES: Readonly<Record<string, string>> = {
   "\\": "\\e",

@@ -42,7 +42,7 @@ const spellingsOf = (spec: CommandSpec): string[][] =>
 const DEBUG = /^((paxos|sync|store|sim|bench) |(volume (diff|txns)|capture)$)/;
 
 /** Returns the command under the name that the help lists. */
-export const asListed = (spec: CommandSpec): CommandSpec =>
+export const withListedName = (spec: CommandSpec): CommandSpec =>
   DEBUG.test(spec.name) ? underDebug(spec) : spec;
 
 /** Lists a command under `cairn debug`. That word may be left out. */
@@ -55,10 +55,13 @@ const underDebug = (spec: CommandSpec): CommandSpec => ({
   ),
 });
 
-export type Named = { readonly spec: CommandSpec; readonly wordCount: number };
+export type CommandMatch = { readonly spec: CommandSpec; readonly wordCount: number };
 
 /** Finds the command whose name or alias is the longest prefix of `words`. */
-export function namedBy(words: readonly string[], specs: readonly CommandSpec[]): Named | null {
+export function matchCommand(
+  words: readonly string[],
+  specs: readonly CommandSpec[],
+): CommandMatch | null {
   const found = specs.flatMap((spec) =>
     spellingsOf(spec)
       .filter((spelling) => startsWithWords(words, spelling))
@@ -68,7 +71,10 @@ export function namedBy(words: readonly string[], specs: readonly CommandSpec[])
 }
 
 /** The commands whose name or alias starts with `words` and continues after them. */
-export const groupOf = (words: readonly string[], specs: readonly CommandSpec[]): CommandSpec[] =>
+export const commandsInGroup = (
+  words: readonly string[],
+  specs: readonly CommandSpec[],
+): CommandSpec[] =>
   specs.filter(
     (spec) =>
       spec.hidden !== true &&
@@ -77,7 +83,7 @@ export const groupOf = (words: readonly string[], specs: readonly CommandSpec[])
 
 /** The subcommands of a group, as the help names them. */
 function verbsOf(group: readonly string[], specs: readonly CommandSpec[]): string[] {
-  const verbs = groupOf(group, specs).flatMap(({ name }) => {
+  const verbs = commandsInGroup(group, specs).flatMap(({ name }) => {
     const words = name.split(" ");
     const own =
       words[0] === "debug" && group.length > 0 && group[0] !== "debug" ? words.slice(1) : words;
@@ -94,7 +100,8 @@ export function unknownCommand(
   const end = typed.findIndex((word) => word.startsWith("-"));
   const words = typed.slice(0, end === -1 ? undefined : end);
   let depth = 0;
-  while (depth < words.length && groupOf(words.slice(0, depth + 1), specs).length > 0) depth++;
+  while (depth < words.length && commandsInGroup(words.slice(0, depth + 1), specs).length > 0)
+    depth++;
   const group = words.slice(0, depth);
   if (depth === words.length)
     return new EngineError(
@@ -118,7 +125,7 @@ function guessesFor(
   const synonyms = SYNONYMS.get(word) ?? [];
   const synonym = synonyms.find((each) => verbs.includes(each));
   if (synonym !== undefined) return [inGroup(synonym)];
-  const names = groupOf(group.slice(0, 1), specs).map(({ name }) => name);
+  const names = commandsInGroup(group.slice(0, 1), specs).map(({ name }) => name);
   for (const end of [`${word} ${next}`, word, ...synonyms]) {
     const holders = names.flatMap(
       (name) => new RegExp(`^.* ${RegExp.escape(end)}(?= |$)`).exec(name) ?? [],

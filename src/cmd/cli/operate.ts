@@ -6,7 +6,7 @@ import { ADMIN_PORTS } from "../../engine/node/task-deps.ts";
 import type { AdminCluster, CommandDeps, Terminal } from "../../engine/operations/deps.ts";
 import type { Context } from "./spec.ts";
 
-export function operate<T>(
+export function runOperation<T>(
   ctx: Pick<Context, "logLine" | "confirm" | "signal" | "timeoutMs">,
   cluster: AdminCluster,
   task: (deps: CommandDeps) => Task<T>,

@@ -17,7 +17,7 @@ export class PipeClosed extends Error {
 }
 
 /** An error with extra fields, which --json prints beside `error` in the same object. */
-export class ErrorWithFacts extends EngineError {
+export class ErrorWithFields extends EngineError {
   readonly facts: object;
 
   constructor(cause: EngineError, facts: object) {
@@ -26,7 +26,7 @@ export class ErrorWithFacts extends EngineError {
   }
 }
 
-export type Out = {
+export type OutputStream = {
   /** On a terminal, bytes that end within a character are held back until the next write. */
   write(text: string | Uint8Array): Promise<void>;
   readonly isTerminal: boolean;
@@ -35,7 +35,7 @@ export type Out = {
 /** EPIPE: the reader closed. ECONNRESET: the same on a socket. EBADF: it was never open. */
 const QUIET_CODES: readonly unknown[] = ["EPIPE", "ECONNRESET", "EBADF"];
 
-export function openOut(stream: NodeJS.WriteStream): Out {
+export function openOutput(stream: NodeJS.WriteStream): OutputStream {
   // Each write's callback gets the error too; without a listener it would kill the process.
   stream.on("error", () => {});
   const isTerminal = stream.isTTY === true;

@@ -8,20 +8,20 @@ import { parseArgs } from "node:util";
 import { cac } from "cac";
 import { EngineError } from "../../engine/base/errors.ts";
 import { nearest } from "../../engine/base/nearest.ts";
-import { groupOf, type Named, namedBy, unknownCommand } from "./names.ts";
+import { type CommandMatch, commandsInGroup, matchCommand, unknownCommand } from "./names.ts";
 import {
   type ArgSpec,
   type ArgValues,
   type CommandSpec,
   commonOptions,
   commonOptionsOf,
+  envVariableOf,
   type OptionSpec,
   type OptionValues,
-  variableOf,
 } from "./spec.ts";
 import { parseCount, parseDuration, parseSize } from "./units.ts";
 
-export type Call =
+export type ParsedCommandLine =
   | {
       readonly kind: "run";
       readonly spec: CommandSpec;
@@ -31,7 +31,10 @@ export type Call =
   | { readonly kind: "help"; readonly topic: string }
   | { readonly kind: "version" };
 
-export function parseWords(words: readonly string[], specs: readonly CommandSpec[]): Call {
+export function parseCommandLine(
+  words: readonly string[],
+  specs: readonly CommandSpec[],
+): ParsedCommandLine {
   const lead = leadingOptions(words);
   const rest = words.slice(lead.length);
   if (lead.includes("--version") || rest[0] === "--version") return { kind: "version" };
@@ -45,7 +48,7 @@ export function parseWords(words: readonly string[], specs: readonly CommandSpec
       rest.findIndex((word) => word === "--help" || word === "-h"),
     ),
   );
-  if (group.length > 0 && (isGroup(group, specs) || namedBy(group, specs) === null))
+  if (group.length > 0 && (isGroup(group, specs) || matchCommand(group, specs) === null))
     return { kind: "help", topic: group.join(" ") };
   const { spec, wordCount } = findCommand(rest, specs);
   const declared = [...spec.options, ...commonOptionsOf(spec)];
@@ -70,23 +73,23 @@ export function leadingOptions(words: readonly string[]): readonly string[] {
   return words.slice(0, count);
 }
 
-function findCommand(words: readonly string[], specs: readonly CommandSpec[]): Named {
+function findCommand(words: readonly string[], specs: readonly CommandSpec[]): CommandMatch {
   const [first] = words;
   if (first === undefined) throw new EngineError("USAGE", "no command given");
   if (first.startsWith("-")) throw unknownOption(first, commonOptions, null);
-  const found = namedBy(words, specs);
+  const found = matchCommand(words, specs);
   if (found === null) throw unknownCommand(words, specs);
   const isStray =
     found.spec.args.length === 0 &&
     words[found.wordCount]?.startsWith("-") === false &&
-    groupOf(words.slice(0, found.wordCount), specs).length > 0;
+    commandsInGroup(words.slice(0, found.wordCount), specs).length > 0;
   if (isStray) throw unknownCommand(words, specs);
   return found;
 }
 
 /** Whether the words name a group of commands, and not a command of that name. */
 const isGroup = (words: readonly string[], specs: readonly CommandSpec[]): boolean =>
-  groupOf(words, specs).length > 0 && !specs.some(({ name }) => name === words.join(" "));
+  commandsInGroup(words, specs).length > 0 && !specs.some(({ name }) => name === words.join(" "));
 
 type Raw = { readonly options: OptionValues; readonly positionals: readonly string[] };
 
@@ -140,7 +143,7 @@ function readOptions(
 
 /** Reads an option from its environment variable. An empty variable counts as unset. */
 function fromVariable(option: OptionSpec): (string | number | boolean)[] | undefined {
-  const name = variableOf(option);
+  const name = envVariableOf(option);
   const value = option.hasVariable === true ? process.env[name] : undefined;
   if (!value) return undefined;
   if (option.type !== "flag") return [checkForm(option, name, value)];

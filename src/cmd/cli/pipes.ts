@@ -15,7 +15,7 @@ const O_NONBLOCK = 0o4000;
  * Makes stdout and stderr pipes blocking again at exit. Linux only: other systems have different
  * constants and pass the third argument differently.
  */
-export function giveBackPipes(): void {
+export function restoreBlockingPipes(): void {
   if (process.platform !== "linux") return;
   process.on("exit", () => {
     const pipes = [1, 2].filter(isPipe);

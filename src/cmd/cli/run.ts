@@ -6,26 +6,26 @@
  */
 import { constants } from "node:os";
 import { EngineError, type ErrorCode, errorTable } from "../../engine/base/errors.ts";
-import { confirmPlan } from "./ask.ts";
+import { confirmPlan } from "./confirm.ts";
 import { helpText } from "./help.ts";
-import { ErrorWithFacts, type Out, openOut, PipeClosed } from "./out.ts";
-import { type Call, parseWords } from "./parse.ts";
+import { ErrorWithFields, type OutputStream, openOutput, PipeClosed } from "./out.ts";
+import { type ParsedCommandLine, parseCommandLine } from "./parse.ts";
 import type { AnyContext, CommandSpec } from "./spec.ts";
 import { versionLine } from "./version.ts";
 
 /** How long the final output waits for a stalled reader before the process exits anyway. */
-const LAST_WORDS_MS = 5_000;
+const FINAL_OUTPUT_MS = 5_000;
 
 /** `beforeRun` is called before the command has read or written anything, or watches signals. */
-export async function runWords(
+export async function runCommandLine(
   words: readonly string[],
   specs: readonly CommandSpec[],
   beforeRun?: (spec: CommandSpec) => void,
 ): Promise<void> {
-  const stdout = openOut(process.stdout);
-  const stderr = openOut(process.stderr);
+  const stdout = openOutput(process.stdout);
+  const stderr = openOutput(process.stderr);
   try {
-    const call = parseWords(words, specs);
+    const call = parseCommandLine(words, specs);
     if (call.kind === "run") beforeRun?.(call.spec);
     process.exitCode = await performCall(call, specs, { stdout, stderr });
   } catch (error) {
@@ -38,11 +38,11 @@ export async function runWords(
  * command, the runtime would print it and carry on in a broken state, such as a node that answers
  * no one and is not restarted.
  */
-export function endOnStrayErrors(words: readonly string[]): void {
+export function exitOnUnhandledErrors(words: readonly string[]): void {
   const end = async (error: unknown): Promise<never> => {
     await report(error, {
-      stdout: openOut(process.stdout),
-      stderr: openOut(process.stderr),
+      stdout: openOutput(process.stdout),
+      stderr: openOutput(process.stderr),
       json: wantsJson(words),
     });
     process.exit();
@@ -50,10 +50,10 @@ export function endOnStrayErrors(words: readonly string[]): void {
   process.on("uncaughtException", end).on("unhandledRejection", end);
 }
 
-type Streams = { readonly stdout: Out; readonly stderr: Out };
+type Streams = { readonly stdout: OutputStream; readonly stderr: OutputStream };
 
 async function performCall(
-  call: Call,
+  call: ParsedCommandLine,
   specs: readonly CommandSpec[],
   streams: Streams,
 ): Promise<number> {
@@ -65,7 +65,7 @@ async function performCall(
 }
 
 async function runCommand(
-  { spec, options, args }: Call & { kind: "run" },
+  { spec, options, args }: ParsedCommandLine & { kind: "run" },
   { stdout, stderr }: Streams,
 ): Promise<number> {
   let status = 0;
@@ -138,7 +138,7 @@ function unlessClosed(error: unknown): void {
 
 async function heard(printing: Promise<void>): Promise<void> {
   const late = Promise.withResolvers<void>();
-  const timer = setTimeout(late.resolve, LAST_WORDS_MS);
+  const timer = setTimeout(late.resolve, FINAL_OUTPUT_MS);
   await Promise.race([printing, late.promise]);
   clearTimeout(timer); // it would keep the process alive
 }
@@ -151,7 +151,7 @@ async function report(
   const { code, detail, stack } = describe(error);
   const { exit, hint, retryable } = errorTable[code];
   process.exitCode = exit;
-  const facts = error instanceof ErrorWithFacts ? error.facts : {};
+  const facts = error instanceof ErrorWithFields ? error.facts : {};
   const quiet = (): void => {}; // with both streams gone there is only the exit status left
   const say = async (): Promise<void> => {
     if (json)

@@ -33,7 +33,7 @@ export type OptionSpec = {
   readonly description: string;
 };
 
-export const variableOf = ({ name }: Pick<OptionSpec, "name">): string =>
+export const envVariableOf = ({ name }: Pick<OptionSpec, "name">): string =>
   `CAIRN_${name.toUpperCase().replaceAll("-", "_")}`;
 
 export type ArgSpec = {

@@ -8,13 +8,13 @@ declare const CAIRN_VERSION: string;
 declare const CAIRN_COMMIT: string;
 declare const CAIRN_LOCK_HASH: string;
 
-export const build = {
+export const buildInfo = {
   version: typeof CAIRN_VERSION === "undefined" ? "0.0.0" : CAIRN_VERSION,
   commit: typeof CAIRN_COMMIT === "undefined" ? "source" : CAIRN_COMMIT,
   lockHash: typeof CAIRN_LOCK_HASH === "undefined" ? "none" : CAIRN_LOCK_HASH,
 } as const;
 
-export const versionLine = `cairn ${build.version} (${build.commit}, ${build.lockHash})`;
+export const versionLine = `cairn ${buildInfo.version} (${buildInfo.commit}, ${buildInfo.lockHash})`;
 
 export const versionCommand = command({
   name: "version",
@@ -23,5 +23,5 @@ export const versionCommand = command({
   options: [],
   errors: [],
   examples: ["cairn version", "cairn version --json"],
-  run: (ctx) => ctx.answer({ ...build, os: process.platform, arch: process.arch }, versionLine),
+  run: (ctx) => ctx.answer({ ...buildInfo, os: process.platform, arch: process.arch }, versionLine),
 });

@@ -17,8 +17,8 @@ import { dataOf, makeBlock } from "../../engine/s3/chunks/blocks.ts";
 import { CHUNKS_FOLDER, SEALED_FOLDER } from "../../engine/s3/chunks/storage/chunks.ts";
 import { beginAudit } from "../s3/audit/bucket.ts";
 import { fetchProof } from "../s3/audit/proof.ts";
-import { nodeOf } from "./cluster.ts";
-import type { Stage } from "./s3.ts";
+import { findDemoNode } from "./cluster.ts";
+import type { DemoStage } from "./s3.ts";
 
 const WAIT_MS = 30_000;
 const AGAIN_MS = 50;
@@ -26,7 +26,7 @@ const [BUCKET, KEY] = ["books", "ledger.csv"];
 /** The object fits in one block, but is large enough to be stored as a chunk file. */
 const ledgerOf = (amount: number): Uint8Array => utf8(`rent,${amount}\n`.repeat(10_000));
 
-export type AuditShown = { readonly logIndex: number; readonly finding: string };
+export type AuditDemoReport = { readonly logIndex: number; readonly finding: string };
 
 /** Replaces the node's single-block chunk that holds `bytes` with `forged`. Returns whether it found one. */
 export async function swapChunk(
@@ -44,7 +44,11 @@ export async function swapChunk(
   return false;
 }
 
-export async function showAudit(show: Stage, number: number, writer: string): Promise<AuditShown> {
+export async function showAudit(
+  show: DemoStage,
+  number: number,
+  writer: string,
+): Promise<AuditDemoReport> {
   const { cluster, signal } = show;
   const path = `${BUCKET}/${KEY}`;
   const body = ledgerOf(1_000);
@@ -59,7 +63,7 @@ export async function showAudit(show: Stage, number: number, writer: string): Pr
   );
   await client.headersOf({ method: "PUT", path, body });
   const logIndex = openObjectProof(await fetchProof(client, path, WAIT_MS)).proof.index;
-  const log = urlSource(nodeOf(cluster.nodes, writer).log, WAIT_MS, signal);
+  const log = urlSource(findDemoNode(cluster.nodes, writer).log, WAIT_MS, signal);
   const plan = {
     bucket: BUCKET,
     client,

@@ -13,7 +13,7 @@ import { cosignerName } from "../../engine/log/format/cosignature.ts";
 import type { Vkey } from "../../engine/log/format/note.ts";
 import type { MergeConfig } from "../../engine/log/merge/config.ts";
 import type { ReadyLine } from "../../engine/node/daemon/start.ts";
-import { aborted } from "../cli/until-told.ts";
+import { whenAborted } from "../cli/until-aborted.ts";
 
 const NODES = 3;
 /** A start takes about a second. This allows for heavily overloaded machines. */
@@ -63,9 +63,9 @@ export async function startDemoCluster(
     closers.defer(() => stopAll(processes, starting));
     return starting;
   };
-  const nodes = await Promise.race([withRetries(start, signal), aborted(signal)]);
+  const nodes = await Promise.race([withRetries(start, signal), whenAborted(signal)]);
   if (nodes === null) return null;
-  const { merge } = await loadNode(nodeOf(nodes, cluster.nodes[0]?.id ?? "").dir);
+  const { merge } = await loadNode(findDemoNode(nodes, cluster.nodes[0]?.id ?? "").dir);
   const revived: Child[] = [];
   const pids = new Map(nodes.map(({ id, pid }) => [id, pid]));
   closers.defer(() => endAll(revived));
@@ -82,14 +82,14 @@ export async function startDemoCluster(
     cosigners: merge.secondaries.map((id) => ({
       name: cosignerName(merge.origin, id),
       type: 4,
-      publicKey: keyOf(merge.cosignerKeys, id),
+      publicKey: findNodeKey(merge.cosignerKeys, id),
     })),
     kill: (id) => {
-      process.kill(pids.get(id) ?? nodeOf(nodes, id).pid, "SIGKILL");
+      process.kill(pids.get(id) ?? findDemoNode(nodes, id).pid, "SIGKILL");
     },
     revive: async (id) => {
       const { daemonEnvironment, selfCommand } = await import("../../engine/node/os/self.ts");
-      const words = ["node", "run", "--dir", nodeOf(nodes, id).dir];
+      const words = ["node", "run", "--dir", findDemoNode(nodes, id).dir];
       const child: Child = Bun.spawn(selfCommand(...words, "--stdin"), {
         stdin: "pipe",
         stdout: "ignore",
@@ -103,7 +103,7 @@ export async function startDemoCluster(
   };
 }
 
-export function nodeOf(nodes: readonly ReadyLine[], id: string): ReadyLine {
+export function findDemoNode(nodes: readonly ReadyLine[], id: string): ReadyLine {
   const node = nodes.find((each) => each.id === id);
   if (node === undefined)
     throw new EngineError(
@@ -113,7 +113,7 @@ export function nodeOf(nodes: readonly ReadyLine[], id: string): ReadyLine {
   return node;
 }
 
-export function keyOf(keys: Readonly<Record<string, Uint8Array>>, id: string): Uint8Array {
+export function findNodeKey(keys: Readonly<Record<string, Uint8Array>>, id: string): Uint8Array {
   const key = keys[id];
   if (key === undefined) throw new EngineError("UNKNOWN_NODE", `no key of ${id} is known`);
   return key;

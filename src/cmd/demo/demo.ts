@@ -18,11 +18,11 @@ import { ADMIN_PORTS } from "../../engine/node/task-deps.ts";
 import { askMerge, type MergeView, type PrimaryView } from "../../engine/operations/log/view.ts";
 import { LiveBlock } from "../cli/live-block.ts";
 import { command } from "../cli/spec.ts";
-import { colours, drawMerge, plain } from "../merge/picture.ts";
-import { readingOf } from "../merge/quorum.ts";
+import { drawMerge, paintColours, paintPlain } from "../merge/picture.ts";
+import { evaluateQuorum } from "../merge/quorum.ts";
 import { repl } from "../sim/repl.ts";
-import { type AuditShown, showAudit } from "./audit.ts";
-import { type DemoCluster, keyOf, nodeOf, startDemoCluster } from "./cluster.ts";
+import { type AuditDemoReport, showAudit } from "./audit.ts";
+import { type DemoCluster, findDemoNode, findNodeKey, startDemoCluster } from "./cluster.ts";
 import { type DemoEntries, demoEntries } from "./entries.ts";
 import { type S3Report, showS3 } from "./s3.ts";
 import { disturbSteps, type StepsReport } from "./steps.ts";
@@ -133,7 +133,7 @@ type Report = {
     readonly cosigned: readonly string[];
   };
   readonly s3: S3Report;
-  readonly audit: AuditShown;
+  readonly audit: AuditDemoReport;
   readonly elapsedMs: number;
 };
 
@@ -290,7 +290,8 @@ function heldBy({ merge }: MergeView, victim: NodeId, signedWithout: number): Re
   const counted =
     merge === null
       ? []
-      : readingOf({ currentSize: merge.currentSize, positions: merge.standings }, merge.k).counted;
+      : evaluateQuorum({ currentSize: merge.currentSize, positions: merge.standings }, merge.k)
+          .counted;
   if (position >= signedWithout || counted.length === 0 || counted.includes(victim))
     throw new EngineError(
       "FAILED",
@@ -360,7 +361,7 @@ class Show {
 
   private async addOne(entry: Uint8Array, id: string): Promise<void> {
     const { origin, receiptKeys } = this.cluster.keys;
-    const node = nodeOf(this.cluster.nodes, id);
+    const node = findDemoNode(this.cluster.nodes, id);
     const deadline = performance.now() + WAIT_MS;
     for (;;) {
       try {
@@ -369,7 +370,11 @@ class Show {
           body: entry,
           signal: this.signal,
         });
-        checkReceipt(body, entry, { origin, storage: node.id, publicKey: keyOf(receiptKeys, id) });
+        checkReceipt(body, entry, {
+          origin,
+          storage: node.id,
+          publicKey: findNodeKey(receiptKeys, id),
+        });
         return;
       } catch (error) {
         // Adding again is harmless, and a node that just lost a peer may be short of its storage quorum for a moment.
@@ -401,7 +406,7 @@ class Show {
   }
 
   private async draw(signal: AbortSignal): Promise<void> {
-    const paint = process.env["NO_COLOR"] ? plain : colours;
+    const paint = process.env["NO_COLOR"] ? paintPlain : paintColours;
     while (!signal.aborted) {
       // Skip this frame; whoever is waiting reports the error.
       const view = await promised(

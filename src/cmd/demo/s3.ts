@@ -12,7 +12,7 @@ import { askStatuses } from "../../engine/client/cluster.ts";
 import { findGateway } from "../../engine/client/find-gateway.ts";
 import { S3Client } from "../../engine/client/s3.ts";
 import { pause } from "../../engine/node/os/pause.ts";
-import { type DemoCluster, nodeOf } from "./cluster.ts";
+import { type DemoCluster, findDemoNode } from "./cluster.ts";
 
 const OBJECT_BYTES = 3 * 1_024 * 1_024;
 const WAIT_MS = 30_000;
@@ -26,14 +26,14 @@ export type S3Report = {
   readonly repairedAt: string;
 };
 
-export type Stage = {
+export type DemoStage = {
   readonly cluster: DemoCluster;
   readonly signal: AbortSignal;
   act(title: string): void;
   say(text: string): void;
 };
 
-export async function showS3(show: Stage, number: number, writer: string): Promise<S3Report> {
+export async function showS3(show: DemoStage, number: number, writer: string): Promise<S3Report> {
   const { cluster, signal } = show;
   const clientAt = async (id: string): Promise<S3Client> =>
     new S3Client(await findGateway(cluster.client, id, WAIT_MS), WAIT_MS);
@@ -71,7 +71,7 @@ export async function showS3(show: Stage, number: number, writer: string): Promi
   for (const id of readAt) await check(id);
   show.say(`   GET at ${readAt.join(", ")}: the same bytes`);
 
-  const folder = join(nodeOf(cluster.nodes, writer).dir, "chunks", "v1");
+  const folder = join(findDemoNode(cluster.nodes, writer).dir, "chunks", "v1");
   const file = await until(`a copy on ${writer}`, async () => {
     const names = await readdir(folder, { recursive: true }).catch(() => []);
     return names.filter((name) => name.includes("/")).map((name) => join(folder, name))[0];

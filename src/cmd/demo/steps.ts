@@ -4,7 +4,7 @@
  */
 import { readFile } from "node:fs/promises";
 import { join } from "node:path";
-import { type DemoCluster, nodeOf } from "./cluster.ts";
+import { type DemoCluster, findDemoNode } from "./cluster.ts";
 
 export type StepsReport = {
   /** The process of each step, before any was disturbed. */
@@ -23,7 +23,7 @@ export async function disturbSteps<T>(
   say: (text: string) => void,
   work: () => Promise<T>,
 ): Promise<{ readonly steps: StepsReport; readonly result: T }> {
-  const folder = join(nodeOf(nodes, keys.primary).dir, "merge");
+  const folder = join(findDemoNode(nodes, keys.primary).dir, "merge");
   const fetchers = nodes.map(({ id }) => `fetch.${id}`);
   const backups = keys.secondaries.map((id) => `backup.${id}`);
   const pids: Record<string, number> = {};

@@ -14,7 +14,7 @@ import { askKv, encodeKey } from "../../engine/client/kv.ts";
 import { askNode } from "../../engine/node/http/ask-node.ts";
 import type { Fields } from "../../engine/node/http/http-answer.ts";
 import { random } from "../../engine/node/os/random.ts";
-import type { Stage } from "./s3.ts";
+import type { DemoStage } from "./s3.ts";
 
 /** Values are large enough for the store sync to take a visible moment. */
 const VALUE_BYTES = 16 * 1_024;
@@ -41,7 +41,7 @@ export type SyncReport = {
 
 type Gap = { readonly last: number; readonly first: number; readonly written: number };
 
-export async function showSync(stage: Stage, victim: NodeId): Promise<SyncReport> {
+export async function showSync(stage: DemoStage, victim: NodeId): Promise<SyncReport> {
   const { client } = stage.cluster;
   const node = namedNode(client, victim);
   const others = { ...client, nodes: client.nodes.filter(({ id }) => id !== victim) };
@@ -67,7 +67,7 @@ export async function showSync(stage: Stage, victim: NodeId): Promise<SyncReport
 }
 
 /** Writes until the others have trimmed the version that the dead node needs next. */
-async function writePast(stage: Stage, others: ClientCluster, last: number): Promise<Gap> {
+async function writePast(stage: DemoStage, others: ClientCluster, last: number): Promise<Gap> {
   const { signal } = stage;
   const deadline = performance.now() + TRIM_MS;
   let written = 0;
@@ -116,7 +116,7 @@ async function writePast(stage: Stage, others: ClientCluster, last: number): Pro
 
 /** Waits until the node is ready and has caught up. Returns what was observed of its copy. */
 async function awaitSync(
-  stage: Stage,
+  stage: DemoStage,
   node: ClientNode,
   others: ClientCluster,
 ): Promise<Pick<SyncReport, "from" | "bytes" | "afterMs">> {

@@ -11,7 +11,7 @@ import { NbdClient } from "../../engine/client/nbd.ts";
 import { VolumeClient } from "../../engine/client/volume.ts";
 import { BLOCK_BYTES } from "../../engine/wire/volume-messages.ts";
 import { awaitResync } from "../volume/resync.ts";
-import { type DemoCluster, nodeOf } from "./cluster.ts";
+import { type DemoCluster, findDemoNode } from "./cluster.ts";
 
 const NAME = "demo";
 const SIZE_BYTES = 8 * 1_024 * 1_024;
@@ -36,7 +36,7 @@ export async function showVolume(
 ): Promise<VolumeReport> {
   const { cluster } = stage;
   const volumes = new VolumeClient(cluster.client, WAIT_MS);
-  const uri = `${nodeOf(cluster.nodes, cluster.keys.primary).nbd}/${NAME}`;
+  const uri = `${findDemoNode(cluster.nodes, cluster.keys.primary).nbd}/${NAME}`;
   const withRetries = { timeoutMs: WAIT_MS, logLine() {} };
   stage.act(
     `${number}  write to a volume on three mirrors over NBD, and kill -9 ${victim} in between`,

@@ -47,7 +47,7 @@ type Asked = Pick<Context, "cluster" | "timeoutMs">;
 type Ask = Parameters<typeof askKv>[1];
 
 /** Builds the query for a TTL, which a node of 0.1.0 would ignore. No such node is left once revisions exist. */
-async function ttlQuery({ cluster, timeoutMs }: Asked, seconds: number): Promise<string> {
+async function checkedTtlQuery({ cluster, timeoutMs }: Asked, seconds: number): Promise<string> {
   if (seconds < TTL_SECONDS_MIN)
     throw new EngineError("USAGE", `--ttl is ${seconds}s: expected at least ${TTL_SECONDS_MIN}s`);
   const options = { timeoutMs, mayRepeat: true };
@@ -156,7 +156,7 @@ async function write(
   const conditions = wanted.isAbsent ? { "if-none-match": "*" } : matching(wanted.version);
   const path = pathOf(key);
   const body = await inputOf(wanted.value, ctx.logLine);
-  const query = ttl === undefined ? "" : await ttlQuery(ctx, Math.ceil(ttl / 1_000));
+  const query = ttl === undefined ? "" : await checkedTtlQuery(ctx, Math.ceil(ttl / 1_000));
   const put = (headers: Record<string, string>, params: Asked = ctx): Promise<KvReply> =>
     request(params, { method: "PUT", path: path + query, headers, body });
   const reply = await (expect === undefined

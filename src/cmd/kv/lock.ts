@@ -174,7 +174,7 @@ async function runHolding(
   return await running.ended;
 }
 
-export const lock = command({
+export const lockCommand = command({
   name: "lock",
   summary: "Run a command while holding a lock, and stop it if the lock is lost",
   details: `The command gets CAIRN_FENCE, a number that is higher for each later holder. The exit status is the command's. If the lock cannot be renewed, the command gets SIGTERM and then SIGKILL before the lock can pass on. So does everything that it started, also when the command itself has ended.\n${UPGRADE_TOLD}`,

@@ -13,12 +13,12 @@ import { MAYBE_DONE } from "../../engine/operations/ask-in-turn.ts";
 import { command } from "../cli/spec.ts";
 
 /** Pause before reconnecting. */
-const AGAIN_MS = 200;
+const RECONNECT_DELAY_MS = 200;
 /**
  * Errors after which the next address is tried: another node may know a token that is being rotated,
  * and a foreign server may have taken over an address.
  */
-const OF_ONE_ADDRESS: readonly string[] = [
+const PER_ADDRESS_ERRORS: readonly string[] = [
   "NOT_ALLOWED",
   "TLS_UNTRUSTED",
   "FAILED",
@@ -56,7 +56,7 @@ export const kvWatch = command({
       signal: ctx.signal,
       logLine: ctx.logLine,
     };
-    for await (const change of changes(cluster, watch)) {
+    for await (const change of streamKvChanges(cluster, watch)) {
       await ctx.answer(change, changeText(change));
       if (++count >= limit) return;
     }
@@ -82,11 +82,11 @@ type Watch = {
 };
 
 /** Streams from one node until it fails, then from the next, without repeating changes. */
-export async function* changes(
+export async function* streamKvChanges(
   cluster: ClientCluster,
   { prefix, from, timeoutMs, silenceMs, signal, logLine }: Watch,
 ): AsyncGenerator<Fields> {
-  const printed = new Told(from);
+  const printed = new DeliveredChanges(from);
   const refusing = new Set<string>();
   let last = new EngineError("UNAVAILABLE", `${cluster.name}: the cluster has no nodes`);
   /** When the nodes started failing. The time taken to notice a silence is not counted. */
@@ -108,7 +108,7 @@ export async function* changes(
     } catch (error) {
       if (!(error instanceof EngineError)) throw error;
       const mayGoOn =
-        OF_ONE_ADDRESS.includes(error.code) && refusing.add(node.admin).size < nodes.length;
+        PER_ADDRESS_ERRORS.includes(error.code) && refusing.add(node.admin).size < nodes.length;
       if (!mayGoOn && !MAYBE_DONE.includes(error.code)) throw error;
       last = error;
     }
@@ -116,7 +116,7 @@ export async function* changes(
     failingMs ??= performance.now();
     if (performance.now() - failingMs > timeoutMs) throw last;
     logLine(`${last.message}; resuming after version ${printed.upTo} on another node`);
-    await Bun.sleep(AGAIN_MS);
+    await Bun.sleep(RECONNECT_DELAY_MS);
   }
 }
 
@@ -124,7 +124,7 @@ export async function* changes(
  * The watch's position. It has delivered everything up to one version, plus `count` changes of a later
  * one. All nodes send changes in the same order.
  */
-class Told {
+class DeliveredChanges {
   upTo: number;
   private version: number;
   private count = 0;

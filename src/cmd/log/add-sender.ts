@@ -24,37 +24,40 @@ const WAIT_SHARE = 0.8;
 const WAIT_MS_MAX = 30_000;
 const ATTEMPT_MS_MIN = 250;
 
-export type Until = "kept" | "sequenced" | "signed";
+export type AddWaitLevel = "kept" | "sequenced" | "signed";
 /** `offsets` holds the start of each record, then the end of the bundle. */
-export type Batch = {
+export type EntryBatch = {
   readonly bundle: Uint8Array;
   readonly offsets: Uint32Array;
   readonly count: number;
   readonly hashes: Uint8Array;
 };
-export type Line = {
+export type ReceiptLine = {
   readonly text: string;
   readonly value: object;
   readonly hash: string;
   readonly proof: string | null;
 };
 /** The result of sending a batch. `lines` is empty if nothing is known to be stored. */
-export type Sent = { readonly lines: readonly Line[]; readonly failure: EngineError | null };
+export type BatchResult = {
+  readonly lines: readonly ReceiptLine[];
+  readonly failure: EngineError | null;
+};
 
 /** One batch in flight. The maps are keyed by node address. */
 type Sending = {
-  readonly batch: Batch;
+  readonly batch: EntryBatch;
   readonly startMs: number;
   readonly open: Map<string, Promise<void>>;
   readonly failures: Map<string, EngineError>;
   readonly ended: AbortController;
-  kept: readonly Line[];
-  result: Sent | null;
+  kept: readonly ReceiptLine[];
+  result: BatchResult | null;
 };
 
-export class Sender {
+export class BatchSender {
   private readonly access: LogAccess;
-  private readonly until: Until;
+  private readonly until: AddWaitLevel;
   /** Storage nodes, in the order in which to try them. */
   private addresses: readonly string[];
   private readonly checker: LineChecker;
@@ -64,7 +67,7 @@ export class Sender {
   /** The hedging delay: after this time the batch is also sent to the next node. */
   private readonly turnMs: number;
 
-  constructor(access: LogAccess, until: Until, mergeMs: number, checkReceipt: ReceiptCheck) {
+  constructor(access: LogAccess, until: AddWaitLevel, mergeMs: number, checkReceipt: ReceiptCheck) {
     this.mergeMs = mergeMs;
     this.turnMs = Math.max(ATTEMPT_MS_MIN, shareMs(access.timeoutMs, access.addresses));
     this.access = access;
@@ -77,7 +80,7 @@ export class Sender {
    * Sends the batch to one node after another. A node that is overdue may only be slow, so its request
    * stays open. Operational errors are returned in `failure`, never thrown.
    */
-  async send(batch: Batch): Promise<Sent> {
+  async send(batch: EntryBatch): Promise<BatchResult> {
     const sending: Sending = {
       batch,
       startMs: performance.now(),
@@ -150,7 +153,7 @@ export class Sender {
   private async ask(
     address: string,
     sending: Sending,
-  ): Promise<{ lines: readonly Line[]; isDone: boolean }> {
+  ): Promise<{ lines: readonly ReceiptLine[]; isDone: boolean }> {
     const { batch, ended } = sending;
     const timeoutMs = Math.max(ATTEMPT_MS_MIN, this.leftMs(sending));
     const waitMs = Math.floor(Math.min(WAIT_MS_MAX, WAIT_SHARE * Math.min(timeoutMs, this.turnMs)));
@@ -187,10 +190,10 @@ class LineChecker {
 
   check(
     address: string,
-    { count, hashes, offsets }: Batch,
+    { count, hashes, offsets }: EntryBatch,
     body: Uint8Array,
-    until: Until,
-  ): Line[] {
+    until: AddWaitLevel,
+  ): ReceiptLine[] {
     const texts = new TextDecoder().decode(body).split("\n");
     texts.pop();
     if (texts.length !== count)
@@ -209,7 +212,12 @@ class LineChecker {
     });
   }
 
-  private checkLine(address: string, text: string, entry: Receipted, until: Until): Line {
+  private checkLine(
+    address: string,
+    text: string,
+    entry: Receipted,
+    until: AddWaitLevel,
+  ): ReceiptLine {
     const { leaf } = entry;
     const value = parseLine(address, text);
     const receipt =

@@ -14,7 +14,13 @@ import { bundleOf, bundleOffsets, LENGTH_BYTES } from "../../engine/log/format/e
 import { leafHashesAt } from "../../engine/log/format/merkle.ts";
 import { fileError } from "../../engine/node/os/write-file.ts";
 import { command } from "../cli/spec.ts";
-import { type Batch, type Line, Sender, type Sent, type Until } from "./add-sender.ts";
+import {
+  type AddWaitLevel,
+  type BatchResult,
+  BatchSender,
+  type EntryBatch,
+  type ReceiptLine,
+} from "./add-sender.ts";
 import { countedEntries, type EntryForm, readEntries } from "./entries.ts";
 import { logOption } from "./options.ts";
 import { openReceiptCheck } from "./receipts.ts";
@@ -88,7 +94,7 @@ export const logAdd = command({
   async run(ctx) {
     const form = formOf(ctx.options);
     const proofDir = ctx.options["proof-dir"];
-    const until: Until = proofDir !== undefined ? "signed" : (ctx.options.wait ?? "kept");
+    const until: AddWaitLevel = proofDir !== undefined ? "signed" : (ctx.options.wait ?? "kept");
     if (ctx.args.file.length === 0)
       throw new EngineError("USAGE", "no file given; use - for stdin");
     if (ctx.args.file.filter((file) => file === "-").length > 1)
@@ -99,7 +105,7 @@ export const logAdd = command({
       await mkdir(proofDir, { recursive: true }).catch((cause: unknown) => {
         throw fileError(proofDir, cause);
       });
-    const sender = new Sender(
+    const sender = new BatchSender(
       access,
       until,
       timeout ?? MERGE_MS,
@@ -108,7 +114,7 @@ export const logAdd = command({
     const startedMs = performance.now();
     let notedMs = startedMs;
     let receipts = 0;
-    const show = async ({ lines }: Sent): Promise<void> => {
+    const show = async ({ lines }: BatchResult): Promise<void> => {
       const nowMs = performance.now();
       if (receipts > 0 && nowMs - notedMs >= PROGRESS_MS) {
         notedMs = nowMs; // only when more has arrived: after the last batch the command ends
@@ -143,7 +149,7 @@ export const logAdd = command({
 });
 
 /** No fsync: a proof lost in a power cut can be requested again. */
-async function writeProof(dir: string, { hash, proof }: Line): Promise<void> {
+async function writeProof(dir: string, { hash, proof }: ReceiptLine): Promise<void> {
   const file = join(dir, `${hash}.tlog-proof`);
   if (proof === null) return;
   await writeFile(file, proof).catch((cause: unknown) => {
@@ -166,7 +172,9 @@ function formOf({
 }
 
 /** Groups entries into batches. Yields null when the input is idle and nothing is left to send. */
-async function* batches(entries: AsyncIterable<Uint8Array | null>): AsyncGenerator<Batch | null> {
+async function* batches(
+  entries: AsyncIterable<Uint8Array | null>,
+): AsyncGenerator<EntryBatch | null> {
   let open: Uint8Array[] = [];
   let bytes = 0;
   for await (const entry of entries) {
@@ -187,7 +195,7 @@ async function* batches(entries: AsyncIterable<Uint8Array | null>): AsyncGenerat
   if (open.length > 0) yield batchOf(open);
 }
 
-function batchOf(entries: readonly Uint8Array[]): Batch {
+function batchOf(entries: readonly Uint8Array[]): EntryBatch {
   const bundle = bundleOf(entries);
   const offsets = bundleOffsets(bundle);
   return { bundle, offsets, count: entries.length, hashes: leafHashesAt(bundle, offsets) };
@@ -195,14 +203,14 @@ function batchOf(entries: readonly Uint8Array[]): Batch {
 
 /** Shows stored entries in order, even after a failure. Returns the first failure. */
 async function sendAll(
-  all: AsyncIterable<Batch | null>,
-  sender: Sender,
-  show: (sent: Sent) => Promise<void>,
+  all: AsyncIterable<EntryBatch | null>,
+  sender: BatchSender,
+  show: (sent: BatchResult) => Promise<void>,
 ): Promise<EngineError | null> {
   const underWay: Promise<void>[] = [];
   let failure: EngineError | null = null;
   const settle = async (
-    sending: Promise<Sent>,
+    sending: Promise<BatchResult>,
     before: Promise<void> | undefined,
   ): Promise<void> => {
     const sent = await sending;

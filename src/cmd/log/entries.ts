@@ -12,7 +12,12 @@ import { ENTRY_BYTES_MAX, LENGTH_BYTES } from "../../engine/log/format/entry.ts"
 import { certificatesOf } from "../../engine/log/format/pem.ts";
 import { readStream, type SizeLimit } from "../../engine/node/os/read-whole.ts";
 import { fileError } from "../../engine/node/os/write-file.ts";
-import { type Input, mayHaveOddLines, oddityOf, withoutMark } from "./text-input.ts";
+import {
+  lineWarningOf,
+  mayHaveOddLines,
+  stripByteOrderMark,
+  type TextInput,
+} from "./text-input.ts";
 
 export type EntryForm = "whole" | "lines" | "pem" | "bundle";
 
@@ -64,10 +69,10 @@ export async function* readEntries(
 
 /** Prints the first few warnings of each kind as they occur, and counts the rest. */
 class Remarks {
-  private readonly input: Input;
+  private readonly input: TextInput;
   private readonly counts = new Map<string, number>();
 
-  constructor(input: Input) {
+  constructor(input: TextInput) {
     this.input = input;
   }
 
@@ -90,7 +95,7 @@ export const countedEntries = (count: number): string =>
 
 type Bytes = AsyncIterable<Uint8Array>;
 const readers: Readonly<
-  Record<EntryForm, (input: Input, remarks: Remarks) => AsyncGenerator<Uint8Array | null>>
+  Record<EntryForm, (input: TextInput, remarks: Remarks) => AsyncGenerator<Uint8Array | null>>
 > = {
   whole: readWhole,
   lines: readLines,
@@ -98,7 +103,7 @@ const readers: Readonly<
   bundle: readBundle,
 };
 
-async function* readWhole({ name, bytes, logLine }: Input): AsyncGenerator<Uint8Array> {
+async function* readWhole({ name, bytes, logLine }: TextInput): AsyncGenerator<Uint8Array> {
   const entry = await wholeEntry(name, bytes);
   // A closed stdin reads as empty, which is more likely a mistake than an entry.
   if (entry.length === 0 && name === "stdin")
@@ -110,14 +115,14 @@ async function* readWhole({ name, bytes, logLine }: Input): AsyncGenerator<Uint8
   yield entry;
 }
 
-async function* readLines(input: Input, remarks: Remarks): AsyncGenerator<Uint8Array | null> {
+async function* readLines(input: TextInput, remarks: Remarks): AsyncGenerator<Uint8Array | null> {
   const { name, logLine } = input;
   let number = 1;
   let rest: Uint8Array = new Uint8Array(0);
   const where = (): string => `${name} line ${number}`;
   const entryOf = (line: Uint8Array, mayBeOdd: boolean): Uint8Array => {
     checked(line, where);
-    const oddity = mayBeOdd ? oddityOf(line) : null;
+    const oddity = mayBeOdd ? lineWarningOf(line) : null;
     if (line.length === 0)
       remarks.add(
         "empty lines",
@@ -134,7 +139,7 @@ async function* readLines(input: Input, remarks: Remarks): AsyncGenerator<Uint8A
       );
     return line;
   };
-  for await (const part of orQuiet(withoutMark(input))) {
+  for await (const part of orQuiet(stripByteOrderMark(input))) {
     if (part === null) {
       yield null;
       continue;
@@ -162,7 +167,7 @@ async function* readLines(input: Input, remarks: Remarks): AsyncGenerator<Uint8A
 const withoutCr = (line: Uint8Array): Uint8Array =>
   line.at(-1) === CR ? line.subarray(0, -1) : line;
 
-async function* readPem({ name, bytes }: Input, remarks: Remarks): AsyncGenerator<Uint8Array> {
+async function* readPem({ name, bytes }: TextInput, remarks: Remarks): AsyncGenerator<Uint8Array> {
   const text = await readStream(bytes, name, PEM_LIMIT);
   const certificates: Uint8Array[] = [];
   const onSkip = (line: number, what: string): void =>
@@ -181,7 +186,7 @@ async function* readPem({ name, bytes }: Input, remarks: Remarks): AsyncGenerato
 }
 
 async function* readBundle(
-  { name, bytes, logLine }: Input,
+  { name, bytes, logLine }: TextInput,
   remarks: Remarks,
 ): AsyncGenerator<Uint8Array> {
   let offset = 0; // of the record that `rest` begins with

@@ -9,7 +9,7 @@ import { primaryDir } from "../../engine/client/cluster.ts";
 import { mustBeMain } from "../../engine/client/log.ts";
 import { becomeOwnerOf } from "../../engine/store/os/owner.ts";
 import { type CommandSpec, command } from "../cli/spec.ts";
-import { failureOf, resultText } from "../merge/merge.ts";
+import { stepErrorOf, stepResultText } from "../merge/merge.ts";
 import { logAdd } from "./add.ts";
 import { logCheckpoint } from "./checkpoint.ts";
 import { logDiff } from "./diff.ts";
@@ -49,9 +49,9 @@ const logInit = command({
       );
     becomeOwnerOf(dir);
     const result = await makeFirstHead(node, ctx.timeoutMs);
-    const failure = failureOf(result);
+    const failure = stepErrorOf(result);
     if (failure !== null) throw failure;
-    return ctx.answer(result, resultText(result));
+    return ctx.answer(result, stepResultText(result));
   },
 });
 

@@ -14,7 +14,7 @@ import {
   scrubLogs,
   scrubModeOf,
 } from "../../engine/operations/log/scrub.ts";
-import { operate } from "../cli/operate.ts";
+import { runOperation } from "../cli/operate.ts";
 import { command } from "../cli/spec.ts";
 import { logOption } from "./options.ts";
 
@@ -41,7 +41,7 @@ export const logScrub = command({
     const cluster = await wholeCluster(ctx.cluster);
     mustBeMain(ctx.options.log, cluster.name);
     const named = ctx.args.node === undefined ? null : namedNode(cluster, ctx.args.node);
-    const rows = await operate(ctx, cluster, (deps) => scrubLogs(deps, named, mode));
+    const rows = await runOperation(ctx, cluster, (deps) => scrubLogs(deps, named, mode));
     if (rows === null) return;
     await ctx.answer(rows, rows.flatMap(scrubLines).join("\n"));
     const code = scrubCodeOf(rows);

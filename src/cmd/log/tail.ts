@@ -16,7 +16,7 @@ import type { Vkey } from "../../engine/log/format/note.ts";
 import type { LogSource } from "../../engine/log/format/verify.ts";
 import { pause } from "../../engine/node/os/pause.ts";
 import { type Context, command } from "../cli/spec.ts";
-import { unlessTold, untilTold } from "../cli/until-told.ts";
+import { nullIfAborted, raceAbort } from "../cli/until-aborted.ts";
 import { logOption } from "./options.ts";
 
 /** The default number of entries, as with `tail`. */
@@ -55,7 +55,7 @@ export const logTail = command({
   examples: ["cairn log tail", "cairn log tail --from 0 --text", "cairn log tail --follow --json"],
   async run(ctx) {
     if (!ctx.options.follow) return tail(ctx);
-    await unlessTold(tail(ctx, ctx.signal), ctx.signal);
+    await nullIfAborted(tail(ctx, ctx.signal), ctx.signal);
   },
 });
 
@@ -76,7 +76,7 @@ async function tail(ctx: TailContext, signal?: AbortSignal): Promise<void> {
   const isOver = (): boolean => signal?.aborted === true;
   using cluster = signal && (await followCluster(ctx.cluster));
   const opening = openLogAccess({ ...ctx, cluster: cluster ?? ctx.cluster });
-  const access = signal === undefined ? await opening : await untilTold(opening, signal);
+  const access = signal === undefined ? await opening : await raceAbort(opening, signal);
   if (access === null) return;
   let source = newestSource(access, signal);
   let { checkpoint: head } = await readHead(source, access.vkey);
@@ -101,19 +101,20 @@ async function tail(ctx: TailContext, signal?: AbortSignal): Promise<void> {
   const isAllShown = (): boolean => shown === head && next >= head.size;
   if (signal === undefined) return showNew();
   while (!isOver()) {
-    if (!isAllShown()) await unlessAway(showNew());
+    if (!isAllShown()) await nullIfUnavailable(showNew());
     await pause(POLL_MS, signal);
     if (isOver()) return;
-    const newer = await unlessAway(newerHead(head, source, access.vkey));
+    const newer = await nullIfUnavailable(newerHead(head, source, access.vkey));
     head = newer ?? head;
     // The frontends may have been replaced, or have been down at the start.
-    const found = newer === null ? await unlessAway(soonKnown(access.cluster, SEARCH_MS)) : null;
+    const found =
+      newer === null ? await nullIfUnavailable(soonKnown(access.cluster, SEARCH_MS)) : null;
     if (found !== null) source = newestSource({ ...access, ...found }, signal);
   }
 }
 
 /** Returns null if no frontend answers. A brief outage is not fatal: the next poll continues from here. */
-async function unlessAway<T>(work: Promise<T>): Promise<T | null> {
+async function nullIfUnavailable<T>(work: Promise<T>): Promise<T | null> {
   try {
     return await work;
   } catch (error) {
@@ -163,16 +164,16 @@ export const entryRow = ({ index, leafHash, entry }: ProvenEntry, withText: bool
   leafHash: toHex(leafHash),
   bytes: entry.length,
   entry: toBase64(entry),
-  ...(withText ? { content: readable(entry) } : {}),
+  ...(withText ? { content: describeEntry(entry) } : {}),
 });
 
 export function entryLine({ index, leafHash, entry }: ProvenEntry, withText: boolean): string {
   return withText
-    ? `${index}  ${readableLine(readable(entry), entry)}`
+    ? `${index}  ${readableLine(describeEntry(entry), entry)}`
     : `${index}  ${toHex(leafHash)}  ${entry.length}`;
 }
 
-export function readable(entry: Uint8Array): Readable {
+export function describeEntry(entry: Uint8Array): Readable {
   const certificate = certificateOf(entry);
   if (certificate !== null) return certificate;
   const text = printable(entry);

@@ -16,7 +16,7 @@ const MARK_START = 0xef;
 const START_BYTES = 4;
 const SAMPLE_BYTES = 256;
 
-export type Input = {
+export type TextInput = {
   /** The file's name, or `stdin`. */
   readonly name: string;
   readonly bytes: AsyncIterable<Uint8Array>;
@@ -25,7 +25,7 @@ export type Input = {
 };
 
 /** The input without its byte order mark, and converted to UTF-8 if the mark says UTF-16. */
-export async function* withoutMark(input: Input): AsyncGenerator<Uint8Array> {
+export async function* stripByteOrderMark(input: TextInput): AsyncGenerator<Uint8Array> {
   let convert: Convert | undefined;
   for await (const part of withWholeStart(input.bytes)) {
     if (convert !== undefined) yield convert(part);
@@ -53,7 +53,7 @@ async function* withWholeStart(parts: AsyncIterable<Uint8Array>): AsyncGenerator
   if (start !== null) yield start;
 }
 
-function encodingOf({ name, logLine }: Input, start: Uint8Array): ByteOrderMark {
+function encodingOf({ name, logLine }: TextInput, start: Uint8Array): ByteOrderMark {
   const mark = byteOrderMarkOf(start);
   if (mark === undefined) mustNotBeWide(name, start);
   else if (mark.encoding.startsWith("UTF-32")) throw unreadable(name, `is ${mark.encoding}`);
@@ -94,13 +94,13 @@ function mustNotBeWide(name: string, start: Uint8Array): void {
 const unreadable = (name: string, what: string): EngineError =>
   new EngineError("LOG_ENCODING", `${name} ${what}; convert it to UTF-8, for example with iconv`);
 
-/** False only if `oddityOf` would find nothing in any non-empty line of this text. */
+/** False only if `lineWarningOf` would find nothing in any non-empty line of this text. */
 export function mayHaveOddLines(lines: Uint8Array): boolean {
   return !isUtf8(lines) || [0, CR, MARK_START].some((byte) => lines.includes(byte));
 }
 
 /** What is unusual about a line, or null. */
-export function oddityOf(line: Uint8Array): string | null {
+export function lineWarningOf(line: Uint8Array): string | null {
   if (!isUtf8(line)) return "is not UTF-8";
   if (line.includes(0)) return "contains a NUL byte";
   if (line.includes(CR)) return "contains a carriage return";

@@ -24,21 +24,21 @@ export async function readPolicy(
 ): Promise<Policy | undefined> {
   if (file === undefined) return undefined;
   const text = policyText(await readLogFile(file, POLICY_LIMIT));
-  const policy = inFile(file, () => parsePolicy(text));
+  const policy = withFileNameInErrors(file, () => parsePolicy(text));
   for (const { name, type } of policy.skipped)
     logLine(`${file}: skipped the key of ${name}: signature type ${type} is not supported`);
   return policy;
 }
 
 export async function readProof(file: string): Promise<LogProof> {
-  const text = await readSigned(file, PROOF_LIMIT);
-  return inFile(file, () => parseProof(text));
+  const text = await readSignedText(file, PROOF_LIMIT);
+  return withFileNameInErrors(file, () => parseProof(text));
 }
 
 export const readCheckpoint = async (file: string): Promise<Uint8Array> =>
-  utf8(await readSigned(file, CHECKPOINT_LIMIT));
+  utf8(await readSignedText(file, CHECKPOINT_LIMIT));
 
-export async function readSigned(file: string, limit: SizeLimit): Promise<string> {
+export async function readSignedText(file: string, limit: SizeLimit): Promise<string> {
   const bytes = await readUnmarked(file, limit);
   if (!isUtf8(bytes)) throw new EngineError("LOG_ENCODING", `${file}: not valid UTF-8`);
   const text = fromUtf8(bytes);
@@ -55,7 +55,7 @@ async function readUnmarked(file: string, limit: SizeLimit): Promise<Uint8Array>
 }
 
 /** Adds the file's name to errors about its content. */
-export function inFile<T>(file: string, read: () => T): T {
+export function withFileNameInErrors<T>(file: string, read: () => T): T {
   try {
     return read();
   } catch (cause) {
@@ -65,9 +65,9 @@ export function inFile<T>(file: string, read: () => T): T {
   }
 }
 
-export const logKey = (text: string): Vkey => parsedKey("--vkey", text);
+export const parseLogKeyOption = (text: string): Vkey => parsedKey("--vkey", text);
 
-export function cosignerKey(text: string): Vkey {
+export function parseCosignerOption(text: string): Vkey {
   const vkey = parsedKey("--cosigner", text);
   if (isCosignerType(vkey.type)) return vkey;
   throw new EngineError(

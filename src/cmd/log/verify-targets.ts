@@ -21,7 +21,7 @@ import { fileError } from "../../engine/node/os/write-file.ts";
 import { isMissing } from "../../engine/store/os/file-system.ts";
 import { retryPolicyOf } from "../cli/long-work.ts";
 import type { Context } from "../cli/spec.ts";
-import { logKey } from "./verify-input.ts";
+import { parseLogKeyOption } from "./verify-input.ts";
 
 const TILE_LIMIT: SizeLimit = {
   of: "a file of a log",
@@ -34,7 +34,7 @@ type Asked = Pick<Context, "cluster" | "timeoutMs" | "logLine"> & {
 };
 
 /** One copy of a log to verify. `cosigners` are reported if present, but not required. `close` releases its source. */
-export type Target = {
+export type VerifyTarget = {
   readonly name: string;
   readonly source: LogSource;
   /** The log's key according to the target's directory or cluster, if any. */
@@ -43,10 +43,10 @@ export type Target = {
   close(): Promise<void>;
 };
 
-export async function targetsOf(
+export async function findVerifyTargets(
   ctx: Asked,
   target: string | undefined,
-): Promise<readonly (() => Promise<Target>)[]> {
+): Promise<readonly (() => Promise<VerifyTarget>)[]> {
   if (target === undefined) {
     const { addresses, unknown, vkey, cluster } = await openLogAccess(ctx, logAddresses);
     const cosigners = await knownCosigners(cluster);
@@ -72,7 +72,7 @@ export async function targetsOf(
 }
 
 const nodeTargetOf =
-  (dir: string): (() => Promise<Target>) =>
+  (dir: string): (() => Promise<VerifyTarget>) =>
   () =>
     nodeTarget(dir);
 const isFile = (path: string): Promise<boolean> =>
@@ -82,9 +82,9 @@ const isFile = (path: string): Promise<boolean> =>
 const nothing = async (): Promise<void> => {};
 
 /** An address of our cluster is verified with the cluster's keys; any other needs a given key. */
-async function urlTarget(ctx: Asked, address: string): Promise<Target> {
+async function urlTarget(ctx: Asked, address: string): Promise<VerifyTarget> {
   const own = await ownCluster(ctx, address);
-  const vkey = own?.vkey == null ? null : logKey(own.vkey);
+  const vkey = own?.vkey == null ? null : parseLogKeyOption(own.vkey);
   return addressTarget(ctx, address, vkey, await knownCosigners(own));
 }
 
@@ -101,7 +101,7 @@ function addressTarget(
   address: string,
   vkey: Vkey | null,
   cosigners: readonly Vkey[],
-): Target {
+): VerifyTarget {
   const plain = urlSource(address, ctx.timeoutMs);
   const patient = retryingSource(plain, retryPolicyOf(ctx), "LOG_ENCODING");
   let hasAnswered = false;
@@ -117,7 +117,7 @@ function addressTarget(
   return { name: address, source: { read }, vkey, cosigners, close: nothing };
 }
 
-async function folderTarget(dir: string): Promise<Target> {
+async function folderTarget(dir: string): Promise<VerifyTarget> {
   const read = async (path: string): Promise<Uint8Array | null> => {
     try {
       return await readBytes(join(dir, path), TILE_LIMIT);
@@ -131,7 +131,7 @@ async function folderTarget(dir: string): Promise<Target> {
 }
 
 /** Reads one snapshot of a node's own rows, whether or not it is running. */
-async function nodeTarget(dir: string): Promise<Target> {
+async function nodeTarget(dir: string): Promise<VerifyTarget> {
   const { loadNode } = await import("../../engine/node/config/config.ts");
   const { openDisk } = await import("../../engine/node/store/disk.ts");
   const { logVkey } = await import("../../engine/log/api/reads.ts");

@@ -26,20 +26,20 @@ import {
   verifyOlder,
 } from "../../engine/log/format/verify.ts";
 import { fileError } from "../../engine/node/os/write-file.ts";
-import { eachCopy } from "../cli/each-copy.ts";
+import { checkEachCopy } from "../cli/each-copy.ts";
 import { retryPolicyOf } from "../cli/long-work.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { countedEntries, readEntryFile } from "./entries.ts";
 import { logOption } from "./options.ts";
 import {
-  cosignerKey,
-  inFile,
-  logKey,
+  parseCosignerOption,
+  parseLogKeyOption,
   readCheckpoint,
   readPolicy,
   readProof,
+  withFileNameInErrors,
 } from "./verify-input.ts";
-import { type Target, targetsOf } from "./verify-targets.ts";
+import { findVerifyTargets, type VerifyTarget } from "./verify-targets.ts";
 
 const PROGRESS_MS = 2_000;
 
@@ -148,8 +148,8 @@ async function verifyProof(ctx: VerifyContext, file: string): Promise<void> {
   const policy = await readPolicy(options.policy, ctx.logLine);
   const proof = await readProof(file);
   const vkey = await proofKey(ctx, proof.checkpoint, policy);
-  const checkpoint = inFile(file, () => openProof(proof, { vkey, leaf }));
-  const cosigners = options.cosigner.map(cosignerKey);
+  const checkpoint = withFileNameInErrors(file, () => openProof(proof, { vkey, leaf }));
+  const cosigners = options.cosigner.map(parseCosignerOption);
   const cosigned = checkCosigners(proof.checkpoint, {
     vkey,
     cosigners,
@@ -193,7 +193,7 @@ async function proofKey(
   note: string,
   policy: Policy | undefined,
 ): Promise<LogKey> {
-  if (ctx.options.vkey !== undefined) return keyForNote(logKey(ctx.options.vkey), note);
+  if (ctx.options.vkey !== undefined) return keyForNote(parseLogKeyOption(ctx.options.vkey), note);
   const origin = claimedOrigin(note);
   const listed = policy === undefined ? null : policyKey(note, policy);
   if (listed !== null) return listed;
@@ -204,7 +204,7 @@ async function proofKey(
       `no key is known for ${origin}: pass --vkey, or a --policy that lists the log`,
     );
   ctx.logLine(`with the key of ${cluster.name}`);
-  return logKey(cluster.vkey);
+  return parseLogKeyOption(cluster.vkey);
 }
 
 // ------------------------------------------------------------------ whole logs
@@ -224,16 +224,20 @@ async function verifyLogs(ctx: VerifyContext, target: string | undefined): Promi
     options.old.map(async (file) => ({ file, note: await readCheckpoint(file) })),
   );
   const request = {
-    given: options.vkey === undefined ? null : logKey(options.vkey),
+    given: options.vkey === undefined ? null : parseLogKeyOption(options.vkey),
     old,
-    cosigners: options.cosigner.map(cosignerKey),
+    cosigners: options.cosigner.map(parseCosignerOption),
     ...(policy === undefined ? {} : { policy }),
   };
-  const targets = await targetsOf(ctx, target);
-  await eachCopy(ctx, targets, async (open) => verifyTarget(ctx, await open(), request));
+  const targets = await findVerifyTargets(ctx, target);
+  await checkEachCopy(ctx, targets, async (open) => verifyTarget(ctx, await open(), request));
 }
 
-async function verifyTarget(ctx: VerifyContext, target: Target, request: Asked): Promise<void> {
+async function verifyTarget(
+  ctx: VerifyContext,
+  target: VerifyTarget,
+  request: Asked,
+): Promise<void> {
   const startedMs = performance.now();
   let notedMs = startedMs;
   const onProgress = (done: number, size: number): void => {
@@ -266,12 +270,17 @@ async function verifyTarget(ctx: VerifyContext, target: Target, request: Asked):
 }
 
 /** A server may lag, so it gets until the timeout to show a checkpoint as large as the older ones. */
-async function awaitOlder(ctx: VerifyContext, target: Target, request: Asked): Promise<Newest> {
+async function awaitOlder(
+  ctx: VerifyContext,
+  target: VerifyTarget,
+  request: Asked,
+): Promise<Newest> {
   const sizeOfOlder = (vkey: LogKey): number =>
     Math.max(
       0,
       ...request.old.map(
-        ({ file, note }) => inFile(file, () => verifyOlder(note, { ...request, vkey })).size,
+        ({ file, note }) =>
+          withFileNameInErrors(file, () => verifyOlder(note, { ...request, vkey })).size,
       ),
     );
   let found = await newestOf(target, request);
@@ -293,7 +302,7 @@ type Newest = { readonly newest: Uint8Array; readonly vkey: LogKey };
 
 /** The target's checkpoint and the key to verify it with: --vkey, the target's own, or the policy's. */
 async function newestOf(
-  target: Target,
+  target: VerifyTarget,
   { given, policy }: { readonly given: Vkey | null; readonly policy?: Policy },
 ): Promise<Newest> {
   const noKey = (log: string): EngineError =>

@@ -10,8 +10,8 @@ import { makeDurableFolder, namedFolder } from "../../engine/node/os/make-folder
 import { fileError } from "../../engine/node/os/write-file.ts";
 import { becomeOwnerOf } from "../../engine/store/os/owner.ts";
 import { command } from "../cli/spec.ts";
-import { aborted } from "../cli/until-told.ts";
-import { logKey } from "./verify-input.ts";
+import { whenAborted } from "../cli/until-aborted.ts";
+import { parseLogKeyOption } from "./verify-input.ts";
 
 /** A name must fit both a key and a policy, in which `none` is reserved. */
 const NAME = /^(?!none$)[A-Za-z0-9][\w./:-]{0,199}$/;
@@ -77,7 +77,7 @@ export const witnessRun = command({
     const { serveWitness } = await import("../../engine/node/log/witness-server.ts");
     const options = { dir, name, logs, listen, certificate, logLine: ctx.logLine };
     await serveWitness(options, async ({ name, vkey }, port) => {
-      const stopped = aborted(ctx.signal);
+      const stopped = whenAborted(ctx.signal);
       const at =
         url ?? `http${certificate === null ? "" : "s"}://${endpointText({ ...listen, port })}`;
       const line = `witness ${name} ${vkey} ${at}`;
@@ -89,5 +89,5 @@ export const witnessRun = command({
 
 function logOf(option: string): LogKey {
   const [vkey = "", ...words] = option.trim().split(" ");
-  return { ...logKey(vkey), ...(words.length > 0 && { origin: words.join(" ") }) };
+  return { ...parseLogKeyOption(vkey), ...(words.length > 0 && { origin: words.join(" ") }) };
 }

@@ -80,7 +80,7 @@ async function openPrimary(ctx: DirContext): Promise<NodeConfig> {
 }
 
 /** Formats a result: its counts (`fetched 60` …), then its notes. */
-export function resultText(result: StepResult): string {
+export function stepResultText(result: StepResult): string {
   const name = result.target === undefined ? result.step : `${result.step} ${result.target}`;
   const counts = Object.entries(result.counts).map(([what, count]) => `${what} ${count}`);
   return [
@@ -90,7 +90,7 @@ export function resultText(result: StepResult): string {
 }
 
 /** The error with which a step's result ends its command, or null. */
-export function failureOf(result: StepResult): EngineError | null {
+export function stepErrorOf(result: StepResult): EngineError | null {
   if (result.error === undefined) return null;
   const { code, detail } = result.error;
   return new EngineError(
@@ -115,8 +115,8 @@ async function runSteps(
         for (const result of await Promise.all(
           group.map((step) => host.run(step, { wait: ctx.options.wait, totalMs, signal })),
         )) {
-          await ctx.answer(result, resultText(result));
-          failure ??= failureOf(result);
+          await ctx.answer(result, stepResultText(result));
+          failure ??= stepErrorOf(result);
         }
       }
       return failure;
@@ -317,10 +317,10 @@ const run = command({
       signal,
       ...(parent === null ? {} : { onHint: parent.onHint }),
       onResult: (step: { readonly key: string }, result: StepResult) => {
-        failure ??= failureOf(result);
+        failure ??= stepErrorOf(result);
         if (!sequential) say(troubles.ended(step.key, result, performance.now()));
         if (sequential || ctx.json || result.changed || result.error !== undefined)
-          printed = printed.then(() => ctx.answer(result, resultText(result)));
+          printed = printed.then(() => ctx.answer(result, stepResultText(result)));
       },
       onTrouble: (step: { readonly key: string }, text: string) =>
         ctx.logLine(`merge ${step.key}: ${text}`),

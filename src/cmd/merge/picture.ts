@@ -6,20 +6,25 @@
 
 import { escapeLine } from "../../engine/base/text.ts";
 import type { MergeView, NodeView, PrimaryView } from "../../engine/operations/log/view.ts";
-import { nextSize, readingOf, waitFor, waitText } from "./quorum.ts";
+import {
+  evaluateQuorum,
+  nextSignableSize,
+  quorumShortfall,
+  quorumShortfallText,
+} from "./quorum.ts";
 
-export type Tone = "strong" | "good" | "late" | "bad" | "faint";
-export type Paint = (tone: Tone, text: string) => string;
-export const plain: Paint = (_tone, text) => text;
+export type TextTone = "strong" | "good" | "late" | "bad" | "faint";
+export type Paint = (tone: TextTone, text: string) => string;
+export const paintPlain: Paint = (_tone, text) => text;
 
-const SGR: Readonly<Record<Tone, string>> = {
+const SGR: Readonly<Record<TextTone, string>> = {
   strong: "1",
   good: "32",
   late: "33",
   bad: "31",
   faint: "2",
 };
-export const colours: Paint = (tone, text) =>
+export const paintColours: Paint = (tone, text) =>
   text === "" ? "" : `\u001b[${SGR[tone]}m${escapeLine(text)}\u001b[0m`;
 
 const FULL = "█";
@@ -33,7 +38,7 @@ const BAR_COLUMNS_MAX = 60;
  * nothing is missing, so one entry short never looks complete. The mark is drawn in the cell that
  * ends at it.
  */
-export function bar({
+export function drawBar({
   value,
   max,
   columns,
@@ -61,14 +66,14 @@ function cellsOf(value: number, max: number, columns: number): number {
 type Row = {
   readonly label: string;
   readonly size: number;
-  readonly tone: Tone;
+  readonly tone: TextTone;
   readonly tail: string;
 };
 
 /** Draws the merge's state as lines without LF. They fit in `columns` unless names and numbers are too long. */
 export function drawMerge(
   view: MergeView,
-  { columns, paint = plain }: { columns: number; paint?: Paint },
+  { columns, paint = paintPlain }: { columns: number; paint?: Paint },
 ): string[] {
   const { merge } = view;
   if (merge === null)
@@ -89,7 +94,7 @@ export function drawMerge(
     Math.max(BAR_COLUMNS_MIN, columns - 1 - (labelColumns + 1 + 1 + sizeColumns + 2 + tailColumns)),
   );
   const lines = rows.map(({ label, size, tone, tail }) => {
-    const cells = bar({
+    const cells = drawBar({
       value: size,
       max: merge.currentSize,
       columns: barColumns,
@@ -148,7 +153,7 @@ const publishedText = ({ id, error, publishedSize }: NodeView): string =>
 
 function footer(merge: PrimaryView, paint: Paint): string[] {
   const sizes = { currentSize: merge.currentSize, positions: merge.standings };
-  const reading = readingOf(sizes, merge.k);
+  const reading = evaluateQuorum(sizes, merge.k);
   const signable = reading.size ?? 0;
   const verified =
     reading.counted.length === 0 ? "" : `   verified by ${reading.counted.join(", ")}`;
@@ -156,12 +161,12 @@ function footer(merge: PrimaryView, paint: Paint): string[] {
     reading.size === null
       ? paint("bad", `backupquorum ${merge.k} of ${merge.standings.length}: impossible`)
       : `quorum  ${reading.formula} = ${reading.size}${verified}`;
-  const next = nextSize(sizes, signable);
-  const wait = next === null ? null : waitFor(sizes, merge.k, next);
+  const next = nextSignableSize(sizes, signable);
+  const wait = next === null ? null : quorumShortfall(sizes, merge.k, next);
   const ready = signable > (merge.signedSize ?? 0) ? `   ${signable} can be signed` : "";
   return [
     quorum,
-    `signed  ${merge.signedSize ?? "nothing yet"}${ready}${wait === null ? "" : `   ${paint("late", waitText(wait))}`}`,
+    `signed  ${merge.signedSize ?? "nothing yet"}${ready}${wait === null ? "" : `   ${paint("late", quorumShortfallText(wait))}`}`,
     ...(merge.latch === null
       ? []
       : [paint("bad", `latched ${merge.latch.code}: ${merge.latch.detail}`)]),

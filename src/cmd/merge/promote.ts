@@ -16,7 +16,7 @@ import {
   promotionText,
 } from "../../engine/operations/log/promote.ts";
 import { asOwnerOf } from "../../engine/store/os/owner.ts";
-import { operate } from "../cli/operate.ts";
+import { runOperation } from "../cli/operate.ts";
 import { command } from "../cli/spec.ts";
 import { logOption } from "../log/options.ts";
 
@@ -74,7 +74,7 @@ export const mergePromote = command({
     const node = namedNode(cluster, ctx.args.node);
     const key = seed && deliveryOf(seed, node);
     const request = { node, backupquorum: ctx.options.backupquorum, key };
-    const done = await operate(ctx, cluster, (deps) => promoteLog(deps, request));
+    const done = await runOperation(ctx, cluster, (deps) => promoteLog(deps, request));
     if (done !== null) await ctx.answer(done, promotionText(done));
   },
 });

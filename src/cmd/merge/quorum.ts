@@ -5,12 +5,12 @@
  */
 import { quorumSize } from "../../engine/log/merge/publish/choose.ts";
 
-export type Sizes = {
+export type QuorumSizes = {
   readonly currentSize: number;
   readonly positions: readonly { readonly secondary: string; readonly size: number }[];
 };
 
-export type Reading = {
+export type QuorumReading = {
   readonly k: number;
   /** The signable size, `desc([currentsize, …positions])[k]`. It is null if k exceeds the number of secondaries. */
   readonly size: number | null;
@@ -25,7 +25,7 @@ export type Reading = {
   readonly otherFormula: string;
 };
 
-export type Wait = {
+export type QuorumShortfall = {
   readonly size: number;
   /**
    * `missingCount` of the secondaries in `behind`, listed nearest first, must verify `toGo` more
@@ -37,7 +37,7 @@ export type Wait = {
 
 const desc = (sizes: readonly number[]): number[] => [...sizes].sort((a, b) => b - a);
 
-export function readingOf({ currentSize, positions }: Sizes, k: number): Reading {
+export function evaluateQuorum({ currentSize, positions }: QuorumSizes, k: number): QuorumReading {
   const sizes = positions.map((each) => each.size);
   const size = quorumSize(currentSize, sizes, k);
   const otherReading = desc(sizes)[k] ?? null;
@@ -58,7 +58,11 @@ export function readingOf({ currentSize, positions }: Sizes, k: number): Reading
  * What must happen before `wanted` entries can be signed; null if nothing is needed or it is
  * impossible.
  */
-export function waitFor({ currentSize, positions }: Sizes, k: number, wanted: number): Wait | null {
+export function quorumShortfall(
+  { currentSize, positions }: QuorumSizes,
+  k: number,
+  wanted: number,
+): QuorumShortfall | null {
   if (k > positions.length || wanted > currentSize) return null;
   const behind = positions
     .filter(({ size }) => size < wanted)
@@ -74,7 +78,10 @@ export function waitFor({ currentSize, positions }: Sizes, k: number, wanted: nu
 }
 
 /** The next size that one more secondary would make signable: the smallest one above what can be signed now. */
-export function nextSize({ currentSize, positions }: Sizes, signable: number): number | null {
+export function nextSignableSize(
+  { currentSize, positions }: QuorumSizes,
+  signable: number,
+): number | null {
   const above = [currentSize, ...positions.map(({ size }) => size)].filter(
     (size) => size > signable,
   );
@@ -82,7 +89,7 @@ export function nextSize({ currentSize, positions }: Sizes, signable: number): n
 }
 
 /** Formats what the next head waits for, such as `To sign 90, s2 must verify 20 more.` */
-export function waitText({ size, missingCount, behind }: Wait): string {
+export function quorumShortfallText({ size, missingCount, behind }: QuorumShortfall): string {
   const nearest = behind.slice(0, missingCount);
   const names = nearest
     .map(({ secondary, toGo }) => `${secondary} must verify ${toGo} more`)

@@ -18,19 +18,19 @@ import {
   primaryIn,
   viewOf,
 } from "../../engine/operations/log/view.ts";
-import { LOOK_MS, watchAnswer } from "../cli/live-block.ts";
+import { POLL_TIMEOUT_MS, pollAndDisplay } from "../cli/live-block.ts";
 import { command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import { logOption } from "../log/options.ts";
-import { colours, drawMerge, plain } from "./picture.ts";
+import { drawMerge, paintColours, paintPlain } from "./picture.ts";
 import {
-  nextSize,
-  type Reading,
-  readingOf,
-  type Sizes,
-  type Wait,
-  waitFor,
-  waitText,
+  evaluateQuorum,
+  nextSignableSize,
+  type QuorumReading,
+  type QuorumShortfall,
+  type QuorumSizes,
+  quorumShortfall,
+  quorumShortfallText,
 } from "./quorum.ts";
 
 const WATCH_EVERY_MS = 200;
@@ -64,10 +64,10 @@ export const mergeStatus = command({
         [headLine(view), ...drawMerge(view, { columns: PIPE_COLUMNS })].join("\n"),
       );
     }
-    const paint = process.env["NO_COLOR"] ? plain : colours;
-    await watchAnswer(ctx, WATCH_EVERY_MS, async (columns) => {
+    const paint = process.env["NO_COLOR"] ? paintPlain : paintColours;
+    await pollAndDisplay(ctx, WATCH_EVERY_MS, async (columns) => {
       // Keep watching even if no node answers, since they may come back.
-      const view = viewOf(await askStatuses(cluster, Math.min(ctx.timeoutMs, LOOK_MS)));
+      const view = viewOf(await askStatuses(cluster, Math.min(ctx.timeoutMs, POLL_TIMEOUT_MS)));
       const row = statusRow(view);
       return {
         lines: [headLine(view), ...drawMerge(view, { columns, paint })],
@@ -122,7 +122,7 @@ function changeLine({ merge, nodes }: MergeView): string {
   const end = `served ${served}${damaged.length === 0 ? "" : `; damaged ${damaged.join(", ")}`}`;
   if (merge === null) return `primary silent; ${end}`;
   const positions = merge.standings.map(({ secondary, size }) => `${secondary} ${size}`).join(", ");
-  const reading = readingOf(sizesOf(merge), merge.k);
+  const reading = evaluateQuorum(sizesOf(merge), merge.k);
   return `current ${merge.currentSize}; positions ${positions || "none"}; ${reading.formula} = ${reading.size ?? "impossible"}; signed ${merge.signedSize ?? "none"}; ${end}`;
 }
 
@@ -131,7 +131,7 @@ function statusRow(view: MergeView): object {
   const shared = { log: view.origin, primary: view.primary, epoch: view.epoch, nodes: view.nodes };
   if (merge === null) return { ...shared, merge: null };
   const sizes = sizesOf(merge);
-  const { size, formula, counted, otherReading } = readingOf(sizes, merge.k);
+  const { size, formula, counted, otherReading } = evaluateQuorum(sizes, merge.k);
   const { currentSize, signedSize, k, standings, latch, gate, notes, publish } = merge;
   const { witnesses, withheld } = merge;
   return {
@@ -194,11 +194,11 @@ export const mergeExplain = command({
         "MERGE_QUORUM_IMPOSSIBLE",
         `k ${k}: there are only ${merge.standings.length} secondaries`,
       );
-    const explained = explain(view.primary ?? "primary", merge, k);
+    const explained = explainQuorum(view.primary ?? "primary", merge, k);
     const isShut = merge.latch === null && merge.gate?.open !== true;
     await ctx.answer(
       { ...explained, gate: merge.gate },
-      `${isShut ? `${shutText(merge, view)}\n` : ""}${explainText(explained, Date.now())}`,
+      `${isShut ? `${shutText(merge, view)}\n` : ""}${quorumExplanationText(explained, Date.now())}`,
     );
   },
 });
@@ -211,27 +211,27 @@ type Explained = {
   readonly k: number;
   readonly backupquorum: number;
   readonly standings: PrimaryView["standings"];
-  readonly reading: Reading;
+  readonly reading: QuorumReading;
   /** What is needed to sign the next size, and to sign everything. */
-  readonly next: Wait | null;
-  readonly all: Wait | null;
+  readonly next: QuorumShortfall | null;
+  readonly all: QuorumShortfall | null;
   readonly each: readonly {
     readonly k: number;
     readonly size: number;
     readonly otherReading: number | null;
-    readonly waits: Wait | null;
+    readonly waits: QuorumShortfall | null;
   }[];
   readonly notes: readonly string[];
 };
 
 /** Everything that `merge explain` prints; pure. */
-export function explain(primary: string, merge: PrimaryView, k: number): Explained {
+export function explainQuorum(primary: string, merge: PrimaryView, k: number): Explained {
   const sizes = sizesOf(merge);
-  const reading = readingOf(sizes, k);
+  const reading = evaluateQuorum(sizes, k);
   const { currentSize, signedSize, standings, notes } = merge;
   const each = Array.from({ length: standings.length + 1 }, (_, at) => {
-    const { size, otherReading } = readingOf(sizes, at);
-    return { k: at, size: size ?? 0, otherReading, waits: waitFor(sizes, at, currentSize) };
+    const { size, otherReading } = evaluateQuorum(sizes, at);
+    return { k: at, size: size ?? 0, otherReading, waits: quorumShortfall(sizes, at, currentSize) };
   });
   const next = nextWait(sizes, k, reading.size);
   return {
@@ -243,13 +243,13 @@ export function explain(primary: string, merge: PrimaryView, k: number): Explain
     standings,
     reading,
     next,
-    all: waitFor(sizes, k, currentSize),
+    all: quorumShortfall(sizes, k, currentSize),
     each,
     notes,
   };
 }
 
-export function explainText(explained: Explained, nowMs: number): string {
+export function quorumExplanationText(explained: Explained, nowMs: number): string {
   const {
     primary,
     currentSize,
@@ -282,8 +282,8 @@ export function explainText(explained: Explained, nowMs: number): string {
     { indent: "  " },
   );
   const waits = [
-    next === null ? "Nothing waits." : waitText(next),
-    ...(all === null || all.size === next?.size ? [] : [waitText(all)]),
+    next === null ? "Nothing waits." : quorumShortfallText(next),
+    ...(all === null || all.size === next?.size ? [] : [quorumShortfallText(all)]),
   ];
   return [
     [
@@ -311,7 +311,7 @@ function eachTable({ each, backupquorum }: Explained): string {
   return formatTable([["K", "SIGNS NOW", "OTHER READING", "WAITS FOR, TO SIGN ALL"], ...rows]);
 }
 
-function verifiedText({ size, counted }: Reading): string {
+function verifiedText({ size, counted }: QuorumReading): string {
   if (size === 0) return "nothing to sign";
   if (counted.length === 0) return "no copy needed";
   return counted.length === 1
@@ -319,12 +319,12 @@ function verifiedText({ size, counted }: Reading): string {
     : `${counted.length} secondaries verified it: ${counted.join(", ")}`;
 }
 
-function nextWait(sizes: Sizes, k: number, signable: number | null): Wait | null {
-  const next = nextSize(sizes, signable ?? 0);
-  return next === null ? null : waitFor(sizes, k, next);
+function nextWait(sizes: QuorumSizes, k: number, signable: number | null): QuorumShortfall | null {
+  const next = nextSignableSize(sizes, signable ?? 0);
+  return next === null ? null : quorumShortfall(sizes, k, next);
 }
 
-const sizesOf = ({ currentSize, standings }: PrimaryView): Sizes => ({
+const sizesOf = ({ currentSize, standings }: PrimaryView): QuorumSizes => ({
   currentSize,
   positions: standings,
 });

@@ -14,10 +14,10 @@ import { startCommand } from "../../engine/node/os/start-command.ts";
 import { addMember, membersBefore } from "../../engine/operations/members/add.ts";
 import { mapVoters } from "../../engine/operations/members/members-now.ts";
 import { becomeOwnerFor } from "../../engine/store/os/owner.ts";
-import { operate } from "../cli/operate.ts";
+import { runOperation } from "../cli/operate.ts";
 import { command } from "../cli/spec.ts";
-import { machineName } from "./machine-name.ts";
-import { remoteSibling } from "./remote-sibling.ts";
+import { parseHostName } from "./machine-name.ts";
+import { fetchMemberConfig } from "./remote-sibling.ts";
 
 export const nodeAdd = command({
   name: "node add",
@@ -68,8 +68,8 @@ export const nodeAdd = command({
     const { nodeId } = await import("../../engine/base/ids.ts");
     const cluster = await resolveCluster(ctx.cluster);
     const id = nodeId(ctx.args.node);
-    const members = await operate(ctx, cluster, (deps) => membersBefore(deps, id));
-    await using remote = await remoteSibling(cluster, ctx.timeoutMs);
+    const members = await runOperation(ctx, cluster, (deps) => membersBefore(deps, id));
+    await using remote = await fetchMemberConfig(cluster, ctx.timeoutMs);
     const sibling =
       remote?.dir ??
       cluster.nodes.find((node) => node.id !== id && node.dir !== null && hasConfig(node.dir))?.dir;
@@ -83,14 +83,14 @@ export const nodeAdd = command({
         ? join(dirname(sibling), id)
         : namedFolder("--dir", ctx.options.dir ?? id);
     const host =
-      ctx.options.host === undefined ? undefined : machineName("--host", ctx.options.host);
+      ctx.options.host === undefined ? undefined : parseHostName("--host", ctx.options.host);
     const { clusterAround } = await import("../../engine/node/directory/cluster-folder.ts");
     const listedIn = host === undefined ? await clusterAround(sibling) : null;
     becomeOwnerFor(dir, remote === null ? sibling : dir, ...(listedIn === null ? [] : [listedIn]));
     const plan = await planAdded(id, dir, sibling, host);
     const votes = !ctx.options["no-vote"];
     const make = () => makeFolder("--dir", dir).then(() => makeAdded(plan, mapVoters(members)));
-    const invited = await operate(ctx, cluster, (deps) =>
+    const invited = await runOperation(ctx, cluster, (deps) =>
       addMember(deps, members, { ...plan, votes }, () => taskOf(make())),
     );
     if (invited === null) return;

@@ -16,10 +16,15 @@ import type { LeftOut } from "../../engine/node/directory/backup.ts";
 import { makeFolder, namedFolder } from "../../engine/node/os/make-folder.ts";
 import { localKeys } from "../../engine/store/keys.ts";
 import { asOwnerOf, becomeOwnerFor } from "../../engine/store/os/owner.ts";
-import { longWork } from "../cli/long-work.ts";
+import { slowWorkReporter } from "../cli/long-work.ts";
 import { type Context, command } from "../cli/spec.ts";
-import { checkApart } from "../store/check.ts";
-import { mustBeWhole, nodeFolder, type OpenDatabase, withDatabases } from "../store/open.ts";
+import { checkInChildProcess } from "../store/check.ts";
+import {
+  mustHaveAllDatabases,
+  nodeFolder,
+  type OpenDatabase,
+  withDatabases,
+} from "../store/open.ts";
 
 /** Polling interval. A running node applies decided versions within two seconds. */
 const AGAIN_MS = 20;
@@ -82,7 +87,7 @@ export const nodeBackup = command({
     becomeOwnerFor(to, node.dir, process.execPath);
     await makeFolder("--to", to);
     const secret = asOwnerOf(node.dir, () => readSecret(node.dir));
-    const { mark, copied } = await atOneMoment(node, ctx, async (databases) => {
+    const { mark, copied } = await withConsistentSnapshot(node, ctx, async (databases) => {
       if (isRebuilding(node.dir))
         throw new EngineError(
           "NOT_READY",
@@ -98,7 +103,7 @@ export const nodeBackup = command({
     if (!(await isWhole(ctx, to, copied)))
       return ctx.logLine(`interrupted: ${to} is not a usable backup; the next run starts over`);
     const { copyChunkFiles } = await import("../../engine/node/s3/chunk-backup.ts");
-    const showProgress = longWork(ctx.logLine);
+    const showProgress = slowWorkReporter(ctx.logLine);
     const absent = await copyChunkFiles(node, to, (count) =>
       showProgress(() => `${count} S3 chunk files copied`),
     );
@@ -131,7 +136,7 @@ export const nodeBackup = command({
  * Runs `work` on a consistent snapshot of the databases that includes everything acknowledged
  * before.
  */
-async function atOneMoment<T>(
+async function withConsistentSnapshot<T>(
   node: NodeConfig,
   ctx: Pick<Context, "timeoutMs" | "logLine">,
   work: (databases: readonly OpenDatabase[]) => Promise<T>,
@@ -148,11 +153,11 @@ async function atOneMoment<T>(
       node.dir,
       ["replicated", "local", "accepts"],
       async (store) => {
-        const no = await objection(node.dir, store, wanted);
+        const no = await backupObstacle(node.dir, store, wanted);
         if (no !== null && performance.now() >= untilMs) throw no;
         if (no !== null) return null;
         const result = await withDatabases(node.dir, ["log", "small"], (log) => {
-          mustBeWhole(node.dir, [...store, ...log]);
+          mustHaveAllDatabases(node.dir, [...store, ...log]);
           return work([...store, ...log]);
         });
         return { result };
@@ -188,7 +193,7 @@ async function versionNow(
 }
 
 /** Why these snapshots cannot be backed up, or not yet. */
-async function objection(
+async function backupObstacle(
   dir: string,
   databases: readonly OpenDatabase[],
   wanted: number,
@@ -223,7 +228,7 @@ async function copyAll(
   const { openDisk } = await import("../../engine/node/store/disk.ts");
   const { readEdge } = await import("../../engine/log/merge/records.ts");
   const { historyIn } = await import("../../engine/store/versions.ts");
-  const showProgress = longWork(logLine);
+  const showProgress = slowWorkReporter(logLine);
   let [rows, bytes] = [0, 0];
   const disk = await openDisk(to);
   try {
@@ -255,7 +260,7 @@ async function isWhole(
   const answer = async (value: object): Promise<void> => {
     rows += (value as { readonly rows: number }).rows;
   };
-  await checkApart({ answer, logLine, signal }, to);
+  await checkInChildProcess({ answer, logLine, signal }, to);
   if (signal.aborted) return false;
   if (rows !== copied.rows)
     throw new EngineError(

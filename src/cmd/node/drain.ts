@@ -6,7 +6,7 @@
 import { namedNode } from "../../engine/client/cluster.ts";
 import { wholeCluster } from "../../engine/client/discover.ts";
 import { cancelDrain, cancelledText, drain, drainedText } from "../../engine/operations/drain.ts";
-import { operate } from "../cli/operate.ts";
+import { runOperation } from "../cli/operate.ts";
 import { command } from "../cli/spec.ts";
 
 export const nodeDrain = command({
@@ -32,10 +32,10 @@ export const nodeDrain = command({
     const cluster = await wholeCluster(ctx.cluster);
     const node = namedNode(cluster, ctx.args.node);
     if (ctx.options.cancel) {
-      const cancelled = await operate(ctx, cluster, (deps) => cancelDrain(deps, node));
+      const cancelled = await runOperation(ctx, cluster, (deps) => cancelDrain(deps, node));
       return ctx.answer(cancelled, cancelledText(cancelled));
     }
-    const drained = await operate(ctx, cluster, (deps) => drain(deps, node));
+    const drained = await runOperation(ctx, cluster, (deps) => drain(deps, node));
     await ctx.answer(drained, drainedText(drained));
   },
 });

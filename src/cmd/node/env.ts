@@ -57,7 +57,7 @@ async function statusesOnceReady(cluster: ClientCluster, waitMs: number): Promis
   return last;
 }
 
-export const env = command({
+export const envCommand = command({
   name: "env",
   summary: "Print a cluster's addresses and keys as exports for a shell",
   details:

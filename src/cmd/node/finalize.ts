@@ -5,7 +5,7 @@
 
 import { resolveCluster } from "../../engine/client/cluster.ts";
 import { finalizeCluster } from "../../engine/operations/finalize.ts";
-import { operate } from "../cli/operate.ts";
+import { runOperation } from "../cli/operate.ts";
 import { command } from "../cli/spec.ts";
 
 export const nodeFinalize = command({
@@ -18,7 +18,7 @@ export const nodeFinalize = command({
   errors: ["NOT_READY", "NEEDS_ANSWER", "PAXOS_NO_QUORUM", "PAXOS_OUTCOME_UNKNOWN", "UNAVAILABLE"],
   examples: ["cairn node finalize", "cairn node finalize --yes"],
   async run(ctx) {
-    const result = await operate(ctx, await resolveCluster(ctx.cluster), finalizeCluster);
+    const result = await runOperation(ctx, await resolveCluster(ctx.cluster), finalizeCluster);
     if (result === null) return;
     await ctx.answer(
       result,

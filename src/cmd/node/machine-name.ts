@@ -9,7 +9,7 @@ import { parseEndpoint } from "../../engine/node/os/endpoint.ts";
  * Normalises a host name for configs. Throws BAD_OPTION, including for a wildcard address, at which
  * no node can be reached.
  */
-export function machineName(option: string, text: string): string {
+export function parseHostName(option: string, text: string): string {
   const name = text.toLowerCase().replace(/\.$/, "");
   const host = parseEndpoint(`${name}:1`)?.host;
   if (host === undefined || /^[0.:]+$/.test(host))
@@ -21,8 +21,8 @@ export function machineName(option: string, text: string): string {
 }
 
 /** Parses the value of `--hosts`. Throws BAD_OPTION. */
-export function machineNames(text: string, countMax: number): string[] {
-  const hosts = text.split(",").map((host) => machineName("--hosts", host));
+export function parseHostNames(text: string, countMax: number): string[] {
+  const hosts = text.split(",").map((host) => parseHostName("--hosts", host));
   if (new Set(hosts).size < hosts.length || hosts.length > countMax)
     throw new EngineError(
       "BAD_OPTION",

@@ -16,7 +16,7 @@ function canReadAgain(path: string | undefined): boolean {
   }
 }
 
-export async function startingOf(
+export async function previewNextStart(
   options: Parameters<typeof presetsOf>[0],
   settings: StartSettings,
   readOthers?: () => Promise<unknown>,

@@ -12,12 +12,12 @@ import { makeFolder, namedFolder } from "../../engine/node/os/make-folder.ts";
 import { becomeOwnerOf } from "../../engine/store/os/owner.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
-import { tellVoteless } from "../sync/paxos.ts";
+import { warnIfNotVoting } from "../sync/paxos.ts";
 import { nodeAdd } from "./add.ts";
 import { nodeBackup } from "./backup.ts";
 import { nodeDrain } from "./drain.ts";
 import { nodeFinalize } from "./finalize.ts";
-import { machineNames } from "./machine-name.ts";
+import { parseHostNames } from "./machine-name.ts";
 import { nodeProbe } from "./probe.ts";
 import { nodeRecover } from "./recover.ts";
 import { nodeRemove } from "./remove.ts";
@@ -97,7 +97,7 @@ async function initCluster(
     "../../engine/node/directory/cluster-folder.ts"
   );
   const { endpointText } = await import("../../engine/node/os/endpoint.ts");
-  const hosts = machineNames(text, CLUSTER_NODES_MAX);
+  const hosts = parseHostNames(text, CLUSTER_NODES_MAX);
   const { nodes, origin, vkey } = await createCluster(dir, {
     nodeCount: hosts.length,
     knobs: {},
@@ -149,7 +149,7 @@ const nodeStatus = command({
     for (const { node, value } of answers) {
       for (const { detail } of value?.missing ?? [])
         ctx.logLine(`${node.id} is not ready: ${detail}`);
-      if (value?.ready) tellVoteless(ctx, node.id, value);
+      if (value?.ready) warnIfNotVoting(ctx, node.id, value);
     }
     mustHaveAnswered(answers);
   },

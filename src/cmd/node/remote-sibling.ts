@@ -8,13 +8,13 @@ import { dirname, join, relative } from "node:path";
 import { askCluster } from "../../engine/client/ask-in-turn.ts";
 import type { ClientCluster } from "../../engine/client/cluster.ts";
 
-export type RemoteSibling = { readonly dir: string } & AsyncDisposable;
+export type FetchedMemberConfig = { readonly dir: string } & AsyncDisposable;
 
 /** Fetches a member's config into a temporary directory. Returns null if the cluster has local directories. */
-export async function remoteSibling(
+export async function fetchMemberConfig(
   cluster: ClientCluster,
   timeoutMs: number,
-): Promise<RemoteSibling | null> {
+): Promise<FetchedMemberConfig | null> {
   if (cluster.nodes.some(({ dir }) => dir !== null)) return null;
   const { CONFIG_FILE, readSettings } = await import("../../engine/node/config/config.ts");
   const { config, witnessPolicy } = await askCluster(cluster, "GET /members/config", timeoutMs);

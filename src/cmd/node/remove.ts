@@ -8,9 +8,9 @@
 import { askStatuses } from "../../engine/client/cluster.ts";
 import { wholeCluster } from "../../engine/client/discover.ts";
 import { keepMember, keptText, removeMember } from "../../engine/operations/members/remove.ts";
-import { operate } from "../cli/operate.ts";
+import { runOperation } from "../cli/operate.ts";
 import { command } from "../cli/spec.ts";
-import { progress } from "../volume/view.ts";
+import { createProgressLine } from "../volume/view.ts";
 import { lowerQuorumsOption } from "./role.ts";
 
 export const nodeRemove = command({
@@ -51,14 +51,14 @@ export const nodeRemove = command({
     const cluster = await wholeCluster(ctx.cluster);
     const id = nodeId(ctx.args.node);
     if (ctx.options.cancel) {
-      const { version } = await operate(ctx, cluster, (deps) => keepMember(deps, id));
+      const { version } = await runOperation(ctx, cluster, (deps) => keepMember(deps, id));
       return ctx.answer({ id, version }, keptText(id));
     }
     const answers = await askStatuses(cluster, ctx.timeoutMs, ctx.logLine);
     const { "accept-loss": acceptsLoss, "lower-quorums": lowerQuorums } = ctx.options;
     const request = { id, acceptsLoss, lowerQuorums };
-    const removed = await operate(ctx, cluster, (deps) =>
-      removeMember({ ...deps, progress: () => progress(ctx.logLine) }, answers, request),
+    const removed = await runOperation(ctx, cluster, (deps) =>
+      removeMember({ ...deps, progress: () => createProgressLine(ctx.logLine) }, answers, request),
     );
     if (removed === null) return;
     const { putClusterNode } = await import("../../engine/node/directory/cluster-folder.ts");

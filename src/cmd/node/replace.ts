@@ -22,10 +22,10 @@ import {
   planReplacement,
 } from "../../engine/operations/members/replace.ts";
 import { becomeOwnerFor, becomeOwnerOf } from "../../engine/store/os/owner.ts";
-import { operate } from "../cli/operate.ts";
+import { runOperation } from "../cli/operate.ts";
 import { command } from "../cli/spec.ts";
-import { machineName } from "./machine-name.ts";
-import { remoteSibling } from "./remote-sibling.ts";
+import { parseHostName } from "./machine-name.ts";
+import { fetchMemberConfig } from "./remote-sibling.ts";
 
 export const nodeReplace = command({
   name: "node replace",
@@ -85,14 +85,14 @@ export const nodeReplace = command({
         "NOT_FOUND",
         `${cluster.name}: cannot find the directory of ${id}; pass it with --dir`,
       );
-    const planned = await operate(ctx, cluster, (deps) => planReplacement(deps, id));
+    const planned = await runOperation(ctx, cluster, (deps) => planReplacement(deps, id));
     const { members, member } = planned;
     const others = { ...cluster, nodes: cluster.nodes.filter((node) => node.id !== id) };
     const local = others.nodes.flatMap((node) => node.dir ?? []).filter(hasConfig); // another folder may be lost too
-    await using remote = hasConfig(dir) ? null : await remoteSibling(cluster, ctx.timeoutMs);
+    await using remote = hasConfig(dir) ? null : await fetchMemberConfig(cluster, ctx.timeoutMs);
     const siblings = remote === null ? local : [remote.dir];
     const host =
-      ctx.options.host === undefined ? undefined : machineName("--host", ctx.options.host);
+      ctx.options.host === undefined ? undefined : parseHostName("--host", ctx.options.host);
     const listedIn = host === undefined ? [] : await Promise.all(siblings.map(clusterAround));
     const changed = listedIn.filter((each) => each !== null);
     becomeOwnerOf(dir, ...changed);
@@ -103,7 +103,7 @@ export const nodeReplace = command({
       ? ` Its damaged store is kept as ${join(dir, "store", "replaced.mdb")}; delete that once ${id} is ready.`
       : "";
     const directory = { dir, host, isNewIdentity, remark: kept };
-    if (!(await operate(ctx, cluster, (deps) => confirmReplacement(deps, planned, directory))))
+    if (!(await runOperation(ctx, cluster, (deps) => confirmReplacement(deps, planned, directory))))
       return;
 
     await makeFolder("--dir", dir);
@@ -117,12 +117,12 @@ export const nodeReplace = command({
     };
     const moved = host === undefined ? {} : { ...address, isMoved: true };
     const disk = { birth: birth.toHex(), ...keys, ...moved };
-    const version = await operate(ctx, cluster, (deps) =>
+    const version = await runOperation(ctx, cluster, (deps) =>
       commitReplacement(deps, planned, disk, roles),
     );
     // The nodes then check these keys against their stores. New addresses come only from the store.
     const reported = { id, ...keys, isDecided: true };
-    const deaf = host === undefined ? await tellKeys(others, reported, ctx.timeoutMs) : [];
+    const deaf = host === undefined ? await sendMemberKeys(others, reported, ctx.timeoutMs) : [];
     await done(deaf.flatMap((each) => each.dir ?? []));
     if (host !== undefined) for (const sibling of siblings) await putClusterNode(sibling, id, null); // `cairn up` no longer runs it
     if (lacksLog)
@@ -169,7 +169,7 @@ const mayBeMember = (id: string, members: readonly MapMember[]): boolean =>
  * Sends the keys to the running nodes, which update their own configs, also on other machines.
  * Returns those that could not be reached.
  */
-async function tellKeys(
+async function sendMemberKeys(
   { nodes }: ClientCluster,
   body: BodyOf<"POST /members/keys">,
   timeoutMs: number,

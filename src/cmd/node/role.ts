@@ -4,7 +4,7 @@
  */
 import { wholeCluster } from "../../engine/client/discover.ts";
 import { changeRole, roleEditOf, rolesText } from "../../engine/operations/members/log-roles.ts";
-import { operate } from "../cli/operate.ts";
+import { runOperation } from "../cli/operate.ts";
 import { command } from "../cli/spec.ts";
 
 export const lowerQuorumsOption = {
@@ -38,7 +38,7 @@ export const nodeRole = command({
   examples: ["cairn node role d add secondary", "cairn node role b remove storage"],
   async run(ctx) {
     const edit = roleEditOf(ctx.args.action, ctx.args.role);
-    const changed = await operate(ctx, await wholeCluster(ctx.cluster), (deps) =>
+    const changed = await runOperation(ctx, await wholeCluster(ctx.cluster), (deps) =>
       changeRole(deps, ctx.args.node, edit, ctx.options["lower-quorums"]),
     );
     await ctx.answer(changed, rolesText(changed));

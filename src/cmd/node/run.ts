@@ -7,7 +7,7 @@ import type { Translation } from "../../engine/node/join/minio-settings.ts";
 import { widenThreadPool } from "../../engine/node/os/thread-pool.ts";
 import { becomeOwnerOf } from "../../engine/store/os/owner.ts";
 import { type Context, command } from "../cli/spec.ts";
-import { aborted, inputEnd } from "../cli/until-told.ts";
+import { whenAborted, whenStdinEnds } from "../cli/until-aborted.ts";
 import { versionLine } from "../cli/version.ts";
 import { logFormatOption, logLevelOf, logLevelOption } from "./log-options.ts";
 import { presetsOf, startOptions, startSettingsOf, wantsConsole } from "./start-options.ts";
@@ -89,11 +89,11 @@ export async function runNode(
   const { consoleAddress } = await import("../../engine/node/join/listen.ts");
   const { singleSettings } = await import("../../engine/node/join/single.ts");
   const { prepareNode, watchPeers } = await import("../../engine/node/join/start.ts");
-  const { startingOf } = await import("./next-start.ts");
-  const stdinEnd = ctx.options.stdin ? inputEnd() : new Promise<null>(() => {});
+  const { previewNextStart } = await import("./next-start.ts");
+  const stdinEnd = ctx.options.stdin ? whenStdinEnds() : new Promise<null>(() => {});
   const stop = new AbortController();
   const { signal } = stop;
-  void Promise.race([stdinEnd, aborted(ctx.signal)]).then(() => stop.abort());
+  void Promise.race([stdinEnd, whenAborted(ctx.signal)]).then(() => stop.abort());
   try {
     const given = await startSettingsOf(ctx.options);
     const presets = server?.presets ?? (await presetsOf(ctx.options));
@@ -123,7 +123,7 @@ export async function runNode(
       keepsLeases: ctx.options["no-lease-expiry"],
       listed: settings.peers ?? undefined,
       presets,
-      starting: await startingOf(ctx.options, settings, translate),
+      starting: await previewNextStart(ctx.options, settings, translate),
       minio: server?.mode,
       console: wantsConsole(ctx.options, settings) ? consoleAddress(node) : undefined,
       leavesZone: "zone" in (settings.values["node"] ?? {}),
@@ -144,7 +144,7 @@ export async function runNode(
     try {
       await notify(daemon.ready);
       const checked = settings.peers && watchPeers(node, settings.peers, events, signal);
-      const stopped = aborted(signal);
+      const stopped = whenAborted(signal);
       await Promise.race([daemon.ended, stopped, Promise.all([checked, stopped])]);
     } finally {
       await daemon.close();

@@ -3,13 +3,13 @@
  */
 import { invariant } from "../../engine/base/invariant.ts";
 import { widenThreadPool } from "../../engine/node/os/thread-pool.ts";
-import { parseWords } from "../cli/parse.ts";
+import { parseCommandLine } from "../cli/parse.ts";
 import { command } from "../cli/spec.ts";
 import { nodeRun, type RunContext, runNode } from "./run.ts";
 
 const address = { type: "string", value: "[HOST]:PORT" } as const;
 
-export const server = command({
+export const serverCommand = command({
   name: "server",
   finishesUnread: true,
   summary: "Run a single node from MinIO's command line and variables",
@@ -42,7 +42,7 @@ export const server = command({
     const read = (): ReturnType<typeof translate> =>
       translate(ctx.args.dir, ctx.options, process.env);
     const translation = await read();
-    const call = parseWords(translation.words, [nodeRun]);
+    const call = parseCommandLine(translation.words, [nodeRun]);
     invariant(call.kind === "run", "the translation is a command");
     const { hasNoConsole } = translation;
     const options = { ...(call.options as RunContext["options"]), hasNoConsole };

@@ -16,7 +16,7 @@ import {
   type Protection,
 } from "../../engine/operations/join/empty-variables.ts";
 import type { Presets } from "../../engine/s3/admin/presets.ts";
-import { type Context, variableOf } from "../cli/spec.ts";
+import { type Context, envVariableOf } from "../cli/spec.ts";
 
 const text = <const Name extends string>(name: Name, value: string, description: string) =>
   ({ name, type: "string", value, description, hasVariable: true }) as const;
@@ -93,18 +93,18 @@ type Change = readonly [section: string, table: Table];
 /** An option's value: empty if the setting is to be removed, and undefined if it stays unchanged. */
 function givenIn(options: Options, name: TextName): string | undefined {
   if (name in PROTECTIONS) return options[name];
-  return options[name] ?? (process.env[variableOf({ name })] === "" ? "" : undefined);
+  return options[name] ?? (process.env[envVariableOf({ name })] === "" ? "" : undefined);
 }
 
 /** The variable that holds a token itself, such as `CAIRN_SECRET` in place of `CAIRN_SECRET_FILE`. */
-const valueVariableOf = (name: Protection): string => variableOf({ name }).replace(/_FILE$/, "");
+const valueVariableOf = (name: Protection): string => envVariableOf({ name }).replace(/_FILE$/, "");
 const valueIn = (name: Protection): string | undefined =>
   process.env[valueVariableOf(name)]?.trim() || undefined;
 
 const emptyVariablesOf = (options: Options): EmptyVariable[] =>
   (Object.keys(PROTECTIONS) as Protection[]).flatMap((option) => {
     if ((options[option] ?? valueIn(option)) !== undefined) return [];
-    const names = [variableOf({ name: option }), valueVariableOf(option)];
+    const names = [envVariableOf({ name: option }), valueVariableOf(option)];
     const variable = names.find((name) => process.env[name]?.trim() === "");
     return variable === undefined ? [] : { option, variable };
   });

@@ -100,7 +100,7 @@ function unitText(dir: string, user: string, disks: readonly string[], env: stri
 Description=Cairn storage node
 Wants=network-online.target
 After=network-online.target
-RequiresMountsFor=${quoted(dir)}
+RequiresMountsFor=${quoteUnitWord(dir)}
 ${wanted}
 [Service]
 # A start ends when the node serves, or has waited 5 s for other nodes. Copying a store takes longer.
@@ -108,7 +108,7 @@ Type=notify
 TimeoutStartSec=infinity
 User=${user}
 ${environment}# The colon stops systemd from expanding $VARIABLES in the paths.
-ExecStart=:${words.map(quoted).join(" ")}
+ExecStart=:${words.map(quoteUnitWord).join(" ")}
 # Reloads the TLS certificate.
 ExecReload=kill -HUP $MAINPID
 Restart=on-failure
@@ -132,7 +132,7 @@ WantedBy=multi-user.target
 }
 
 /** Quotes one word of a unit file, as systemd.syntax(7) describes. */
-export const quoted = (word: string): string =>
+export const quoteUnitWord = (word: string): string =>
   /^[\w./-]+$/.test(word) ? word : `"${escaped(word).replaceAll('"', '\\"')}"`;
 
 function escaped(word: string): string {

@@ -1,6 +1,6 @@
 /**
  * `cairn up`: runs a whole cluster of real node processes on this machine
- * (docs/getting-started.md). The data directory keeps identities, ports and data, so running `up`
+ * (docs/getting-started.md). The data directory keeps identities, ports and data, so running `upCommand`
  * on it again resumes the cluster. With --run, it runs a command instead of waiting, and leaves
  * stdout to that command.
  */
@@ -17,7 +17,7 @@ import { ownLine } from "../../engine/node/up/node-lines.ts";
 import { becomeOwnerOf } from "../../engine/store/os/owner.ts";
 import { command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
-import { aborted, inputEnd } from "../cli/until-told.ts";
+import { whenAborted, whenStdinEnds } from "../cli/until-aborted.ts";
 import { UserCommand } from "../cli/user-command.ts";
 import { createFirstVolumes, parseVolumes } from "../volume/first-volumes.ts";
 import { clientVariables } from "./env.ts";
@@ -28,7 +28,7 @@ const NODES = 3;
 /** A timer that stays armed after all nodes have exited. Without one, the runtime busy-loops. */
 const AWAKE_MS = 60_000;
 
-export const up = command({
+export const upCommand = command({
   name: "up",
   finishesUnread: true,
   summary: "Run a cluster of real nodes on this machine",
@@ -131,8 +131,8 @@ export const up = command({
     const logLine = (text: string): void => ctx.logLine(ownLine(log, "info", text));
     const volumes = parseVolumes(ctx.options.volume);
     const stopRequested = Promise.race([
-      aborted(ctx.signal),
-      ...(ctx.options.stdin ? [inputEnd()] : []),
+      whenAborted(ctx.signal),
+      ...(ctx.options.stdin ? [whenStdinEnds()] : []),
     ]);
     const dir = await dataFolder(ctx.options);
     await using closers = new AsyncDisposableStack();

@@ -5,7 +5,7 @@
 import { EngineError } from "../../engine/base/errors.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
 import { setZone, zoneText } from "../../engine/operations/zones.ts";
-import { operate } from "../cli/operate.ts";
+import { runOperation } from "../cli/operate.ts";
 import { command } from "../cli/spec.ts";
 
 export const nodeZone = command({
@@ -32,7 +32,7 @@ export const nodeZone = command({
     if ((zone === "") !== ctx.options.clear)
       throw new EngineError("USAGE", "pass either a zone or --clear");
     const cluster = await resolveCluster(ctx.cluster);
-    await operate(ctx, cluster, (deps) => setZone(deps, id, zone));
+    await runOperation(ctx, cluster, (deps) => setZone(deps, id, zone));
     await ctx.answer({ id, zone: zone || null }, zoneText(id, zone));
   },
 });

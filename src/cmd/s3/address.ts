@@ -36,7 +36,10 @@ type Asked = Pick<Context, "cluster" | "timeoutMs"> & {
 export function httpUrl(option: string, text: string): URL {
   const url = URL.parse(text);
   if (url?.protocol === "http:" || url?.protocol === "https:") return url;
-  throw new EngineError("BAD_OPTION", `${option} ${shown(text)}: expected an http or https URL`);
+  throw new EngineError(
+    "BAD_OPTION",
+    `${option} ${quoteIfUnsafe(text)}: expected an http or https URL`,
+  );
 }
 
 function givenKey(): Credentials | null {
@@ -48,7 +51,7 @@ function givenKey(): Credentials | null {
 }
 
 /** Opens an S3 client. It signs with the root key, or with CAIRN_S3_KEY (`ACCESSKEY:SECRETKEY`) if that is set. */
-export async function clientOf({ cluster, timeoutMs, options }: Asked): Promise<S3Client> {
+export async function openS3Client({ cluster, timeoutMs, options }: Asked): Promise<S3Client> {
   if (options.endpoint === undefined) {
     const access = await findGateway(await wholeCluster(cluster), options.node, timeoutMs);
     return new S3Client({ ...access, ...givenKey() }, timeoutMs);
@@ -61,9 +64,9 @@ export async function clientOf({ cluster, timeoutMs, options }: Asked): Promise<
 }
 
 /** Opens a client for presigned URLs. Other programs use those, so they cannot go through a relay. */
-export async function presignerOf(ctx: Asked & Pick<Context, "logLine">): Promise<S3Client> {
+export async function openPresigner(ctx: Asked & Pick<Context, "logLine">): Promise<S3Client> {
   const { cluster, timeoutMs, options } = ctx;
-  if (options.endpoint !== undefined) return clientOf(ctx);
+  if (options.endpoint !== undefined) return openS3Client(ctx);
   const gateway = await findGateway(await wholeCluster(cluster), options.node, timeoutMs);
   const usable = await gateway.usableUrl();
   if (usable === null)
@@ -71,26 +74,28 @@ export async function presignerOf(ctx: Asked & Pick<Context, "logLine">): Promis
   return new S3Client({ ...gateway, url: usable ?? gateway.innerUrl, ...givenKey() }, timeoutMs);
 }
 
-export function splitPath(text: string): { readonly bucket: string; readonly key: string } {
+export function splitObjectPath(text: string): { readonly bucket: string; readonly key: string } {
   const [, bucket, key = ""] = /^(?:s3:\/\/)?([^/:]+)(?:\/(.*))?$/s.exec(text) ?? [];
-  if (bucket === undefined) throw new EngineError("USAGE", `${shown(text)} names no bucket`);
+  if (bucket === undefined)
+    throw new EngineError("USAGE", `${quoteIfUnsafe(text)} names no bucket`);
   return { bucket, key };
 }
 
 export function objectPath(text: string): string {
-  const { bucket, key } = splitPath(text);
-  if (key === "") throw new EngineError("USAGE", `${shown(text)}: expected BUCKET/KEY`);
+  const { bucket, key } = splitObjectPath(text);
+  if (key === "") throw new EngineError("USAGE", `${quoteIfUnsafe(text)}: expected BUCKET/KEY`);
   return `${bucket}/${key}`;
 }
 
 export function bucketPath(text: string): string {
-  const { bucket, key } = splitPath(text);
-  if (key !== "") throw new EngineError("USAGE", `${shown(text)}: expected a bucket without a key`);
+  const { bucket, key } = splitObjectPath(text);
+  if (key !== "")
+    throw new EngineError("USAGE", `${quoteIfUnsafe(text)}: expected a bucket without a key`);
   return bucket;
 }
 
 /** Text that is safe on a terminal: quoted and escaped if it has control characters. */
-export function shown(text: string): string {
+export function quoteIfUnsafe(text: string): string {
   if (!/^$|^"|[\p{Cc}\p{Bidi_Control}]/u.test(text)) return text;
   return escapeLine(JSON.stringify(text));
 }

@@ -12,9 +12,23 @@ import { BODY_BYTES_MAX } from "../../engine/s3/api/call.ts";
 import { isStoredHeader, tagsIn } from "../../engine/s3/api/objects/attributes.ts";
 import { encode, encodePath } from "../../engine/s3/api/request.ts";
 import { type Context, command } from "../cli/spec.ts";
-import { clientOf, nodeOption, objectPath, S3_ERRORS, shown, splitPath } from "./address.ts";
+import {
+  nodeOption,
+  objectPath,
+  openS3Client,
+  quoteIfUnsafe,
+  S3_ERRORS,
+  splitObjectPath,
+} from "./address.ts";
 import { versionOption, versionQuery } from "./transfer.ts";
-import { folderOf, forEachName, namesIn, pathIn, recursiveOption, refuseVersion } from "./tree.ts";
+import {
+  forEachName,
+  listKeysBelow,
+  parseBucketPrefix,
+  pathBelow,
+  recursiveOption,
+  refuseVersion,
+} from "./tree.ts";
 
 const ENCRYPTION = "x-amz-server-side-encryption";
 const PART_BYTES_MIN = 256 * 1_024 * 1_024;
@@ -34,7 +48,7 @@ type Plan = Copy &
   };
 
 /** Builds a request that copies `bytes` of the source, on condition that the source has not changed. */
-function copyAsk(
+function buildCopyRequest(
   { source, path, versionId, head }: Plan,
   bytes: number,
   more: Plan["headers"],
@@ -80,7 +94,7 @@ export async function copyInParts(
       "x-amz-copy-source-range": `bytes=${from}-${Math.min(from + partBytes, size) - 1}`,
     };
     const result = await client.xml(
-      { ...copyAsk(plan, partBytes, range), query },
+      { ...buildCopyRequest(plan, partBytes, range), query },
       "CopyPartResult",
     );
     return result.required("ETag");
@@ -105,7 +119,10 @@ async function copy(
   const headers = head[ENCRYPTION] === undefined ? {} : { [ENCRYPTION]: String(head[ENCRYPTION]) };
   const conditions = ctx.options["if-absent"] ? { "if-none-match": "*" } : {};
   const plan = { ...named, head, headers, conditions, signal: ctx.signal };
-  const request = copyAsk(plan, Math.min(size, BODY_BYTES_MAX), { ...headers, ...conditions });
+  const request = buildCopyRequest(plan, Math.min(size, BODY_BYTES_MAX), {
+    ...headers,
+    ...conditions,
+  });
   const etag = await client.xml(request, "CopyObjectResult").then(
     (result) => result.required("ETag"),
     (error) => {
@@ -115,7 +132,7 @@ async function copy(
   );
   await ctx.answer(
     { object: path, source, size, etag },
-    `${shown(path)}: ${sizeText(size)}, ETag ${etag}`,
+    `${quoteIfUnsafe(path)}: ${sizeText(size)}, ETag ${etag}`,
   );
 }
 
@@ -151,25 +168,28 @@ export const s3Cp = command({
     if (local !== undefined)
       throw new EngineError(
         "USAGE",
-        `${shown(local)} is a local path: use \`s3 put\` or \`s3 get\``,
+        `${quoteIfUnsafe(local)} is a local path: use \`s3 put\` or \`s3 get\``,
       );
     if (!ctx.options.recursive) {
-      const { bucket, key } = splitPath(target);
+      const { bucket, key } = splitObjectPath(target);
       const from = objectPath(source);
       const name = key === "" || key.endsWith("/") ? from.slice(from.lastIndexOf("/") + 1) : "";
       const path = objectPath(`${bucket}/${key}${name}`);
-      return copy(ctx, await clientOf(ctx), { source: from, path, versionId });
+      return copy(ctx, await openS3Client(ctx), { source: from, path, versionId });
     }
     refuseVersion(versionId);
-    const [from, to] = [folderOf(source), folderOf(target)];
-    if (pathIn(from).startsWith(pathIn(to)) || pathIn(to).startsWith(pathIn(from)))
-      throw new EngineError("USAGE", `${shown(pathIn(from))} and ${shown(pathIn(to))} overlap`);
-    const client = await clientOf(ctx);
+    const [from, to] = [parseBucketPrefix(source), parseBucketPrefix(target)];
+    if (pathBelow(from).startsWith(pathBelow(to)) || pathBelow(to).startsWith(pathBelow(from)))
+      throw new EngineError(
+        "USAGE",
+        `${quoteIfUnsafe(pathBelow(from))} and ${quoteIfUnsafe(pathBelow(to))} overlap`,
+      );
+    const client = await openS3Client(ctx);
     await client.headersOf({ method: "HEAD", path: to.bucket });
-    await forEachName(ctx, namesIn(client, from), async (name) => {
+    await forEachName(ctx, listKeysBelow(client, from), async (name) => {
       // The folder's own marker has no counterpart at the top of a bucket.
       if (to.prefix + name !== "")
-        await copy(ctx, client, { source: pathIn(from, name), path: pathIn(to, name) });
+        await copy(ctx, client, { source: pathBelow(from, name), path: pathBelow(to, name) });
     });
   },
 });

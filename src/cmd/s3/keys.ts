@@ -10,7 +10,7 @@ import { resolveCluster } from "../../engine/client/cluster.ts";
 import { readText, type SizeLimit } from "../../engine/node/os/read-whole.ts";
 import { command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
-import { shown } from "./address.ts";
+import { quoteIfUnsafe } from "./address.ts";
 
 const SECRET_VARIABLE = "CAIRN_S3_SECRET_KEY";
 const SECRET_FILE_LIMIT: SizeLimit = { of: "a secret", bytesMax: 1_024 };
@@ -21,7 +21,7 @@ const grantOption = { name: "grant", type: "string", value: "GRANT", many: true 
 const nameOption = { name: "name", type: "string", value: "TEXT" } as const;
 
 const grantsText = ({ grants }: { readonly grants: readonly string[] }): string =>
-  grants.map(shown).join(" ");
+  grants.map(quoteIfUnsafe).join(" ");
 
 async function secretFrom(given: string | undefined, file: string | undefined): Promise<string> {
   if (given !== undefined && file !== undefined)
@@ -157,7 +157,7 @@ export const keyRevoke = command({
   async run(ctx) {
     const accessKey = ctx.args.key;
     const cluster = await resolveCluster(ctx.cluster);
-    if (!(await ctx.confirm(`Revoke ${shown(accessKey)}. This cannot be undone.`))) return;
+    if (!(await ctx.confirm(`Revoke ${quoteIfUnsafe(accessKey)}. This cannot be undone.`))) return;
     const revoked = await askCluster(cluster, "POST /s3/revoke", ctx.timeoutMs, {
       body: { accessKey },
     });

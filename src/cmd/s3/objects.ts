@@ -10,19 +10,26 @@ import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import {
   bucketPath,
-  clientOf,
   endpointOption,
   nodeOption,
   objectArg,
   objectPath,
-  presignerOf,
+  openPresigner,
+  openS3Client,
+  quoteIfUnsafe,
   S3_ERRORS,
-  shown,
-  splitPath,
+  splitObjectPath,
 } from "./address.ts";
 import { beginAudit } from "./audit/bucket.ts";
 import { versionOption, versionQuery } from "./transfer.ts";
-import { type Folder, folderOf, pagesIn, pathIn, recursiveOption, refuseVersion } from "./tree.ts";
+import {
+  type BucketPrefix,
+  listKeyPages,
+  parseBucketPrefix,
+  pathBelow,
+  recursiveOption,
+  refuseVersion,
+} from "./tree.ts";
 
 const EXPIRES_MS_MAX = 7 * 86_400_000;
 const SIZE_WIDTH = 12;
@@ -57,7 +64,7 @@ export const bucketCreate = command({
       ...(ctx.options.lock && { [LOCK_ENABLED_HEADER]: "true" }),
     };
     const body = "<CreateBucketConfiguration/>"; // without one, an existing bucket is no error
-    const client = await clientOf(ctx);
+    const client = await openS3Client(ctx);
     await client.headersOf({ method: "PUT", path: bucket, headers, body });
     if (!ctx.options.audit) return ctx.answer({ bucket, created: true }, `created ${bucket}`);
     const { id } = await beginAudit(ctx, client, bucket).catch((error: unknown) => {
@@ -91,7 +98,7 @@ export const bucketList = command({
   options: [nodeOption],
   errors: S3_ERRORS,
   examples: ["cairn s3 bucket list"],
-  run: async (ctx) => listBuckets(ctx, await clientOf(ctx)),
+  run: async (ctx) => listBuckets(ctx, await openS3Client(ctx)),
 });
 
 export const bucketDelete = command({
@@ -103,7 +110,7 @@ export const bucketDelete = command({
   examples: ["cairn s3 bucket delete docs"],
   async run(ctx) {
     const bucket = bucketPath(ctx.args.bucket);
-    await (await clientOf(ctx)).headersOf({ method: "DELETE", path: bucket });
+    await (await openS3Client(ctx)).headersOf({ method: "DELETE", path: bucket });
     await ctx.answer({ bucket, deleted: true }, `deleted ${bucket}`);
   },
 });
@@ -116,7 +123,7 @@ type Line = { readonly name: string; readonly row: object; readonly text: string
 function linesOf(page: XmlElement): Line[] {
   const prefixes = page.all("CommonPrefixes").map((each) => {
     const prefix = keyIn(each, "Prefix");
-    const text = `${"PREFIX".padStart(SIZE_WIDTH + 21)}  ${shown(prefix)}`;
+    const text = `${"PREFIX".padStart(SIZE_WIDTH + 21)}  ${quoteIfUnsafe(prefix)}`;
     return { name: prefix, row: { prefix }, text };
   });
   const entries = ["Contents", "Version", "DeleteMarker"].flatMap((kind) =>
@@ -127,7 +134,7 @@ function linesOf(page: XmlElement): Line[] {
       const version = versionId === null ? {} : { versionId, isLatest, isMarker: size === null };
       const row = { key, size: Number(size), modified, etag: each.text("ETag"), ...version };
       const cells = [timeText(modified), (size ?? "deleted").padStart(SIZE_WIDTH), versionId];
-      const text = [...cells.filter((cell) => cell !== null), shown(key)].join("  ");
+      const text = [...cells.filter((cell) => cell !== null), quoteIfUnsafe(key)].join("  ");
       return { name: key, row, text, modified, isLatest };
     }),
   );
@@ -152,9 +159,9 @@ export const s3Ls = command({
   errors: S3_ERRORS,
   examples: ["cairn s3 list docs", "cairn s3 list docs/2026/ --delimiter / --json"],
   async run(ctx) {
-    const client = await clientOf(ctx);
+    const client = await openS3Client(ctx);
     if (ctx.args.prefix === undefined) return listBuckets(ctx, client);
-    const { bucket, key: prefix } = splitPath(ctx.args.prefix);
+    const { bucket, key: prefix } = splitObjectPath(ctx.args.prefix);
     const { versions, delimiter = "" } = ctx.options;
     const kind = versions ? { versions: "" } : { "list-type": "2" };
     for (let next = {}; ; ) {
@@ -181,7 +188,7 @@ export const s3Head = command({
   errors: S3_ERRORS,
   examples: ["cairn s3 head docs/readme"],
   async run(ctx) {
-    const all = await (await clientOf(ctx)).headersOf({
+    const all = await (await openS3Client(ctx)).headersOf({
       method: "HEAD",
       path: objectPath(ctx.args.object),
       query: versionQuery(ctx.options["version-id"]),
@@ -195,7 +202,10 @@ export const s3Head = command({
         return [name, new TextDecoder().decode(bytes)] as const;
       })
       .sort();
-    const rows = headers.map(([name, value]) => [name, name === "etag" ? value : shown(value)]);
+    const rows = headers.map(([name, value]) => [
+      name,
+      name === "etag" ? value : quoteIfUnsafe(value),
+    ]);
     await ctx.answer(Object.fromEntries(headers), formatTable(rows));
   },
 });
@@ -204,20 +214,20 @@ export const s3Head = command({
 async function deleteFolder(
   ctx: Pick<Context, "answer" | "logLine">,
   client: S3Client,
-  folder: Folder,
+  folder: BucketPrefix,
 ): Promise<number> {
   const { bucket, prefix } = folder;
   let failedCount = 0;
-  for await (const names of pagesIn(client, folder)) {
+  for await (const names of listKeyPages(client, folder)) {
     const objects = names.map((name) => element("Object", leaf("Key", prefix + name)));
     const body = element("Delete", ...objects);
     const request = { method: "POST", path: bucket, query: { delete: "" }, body };
     const result = await client.xml(request, "DeleteResult");
     const pathOf = (each: XmlElement): string => `${bucket}/${each.required("Key")}`;
     for (const path of result.all("Deleted").map(pathOf))
-      await ctx.answer({ object: path, deleted: true }, `deleted ${shown(path)}`);
+      await ctx.answer({ object: path, deleted: true }, `deleted ${quoteIfUnsafe(path)}`);
     for (const each of result.all("Error")) {
-      ctx.logLine(`failed: ${shown(pathOf(each))}: ${each.text("Code")}`);
+      ctx.logLine(`failed: ${quoteIfUnsafe(pathOf(each))}: ${each.text("Code")}`);
       failedCount++;
     }
   }
@@ -246,9 +256,9 @@ export const s3Rm = command({
   async run(ctx) {
     if (ctx.options.recursive) {
       refuseVersion(ctx.options["version-id"]);
-      const folders = ctx.args.object.map(folderOf);
-      const client = await clientOf(ctx);
-      const named = folders.map((folder) => shown(pathIn(folder))).join(", ");
+      const folders = ctx.args.object.map(parseBucketPrefix);
+      const client = await openS3Client(ctx);
+      const named = folders.map((folder) => quoteIfUnsafe(pathBelow(folder))).join(", ");
       if (!(await ctx.confirm(`Delete every object below ${named}.`))) return;
       let failedCount = 0;
       for (const folder of folders) failedCount += await deleteFolder(ctx, client, folder);
@@ -257,12 +267,12 @@ export const s3Rm = command({
       return;
     }
     const paths = ctx.args.object.map(objectPath);
-    const client = await clientOf(ctx);
+    const client = await openS3Client(ctx);
     const query = versionQuery(ctx.options["version-id"]);
     const headers = ctx.options["bypass-governance"] ? { [BYPASS_HEADER]: "true" } : {};
     for (const path of paths) {
       await client.headersOf({ method: "DELETE", path, query, headers });
-      await ctx.answer({ object: path, deleted: true }, `deleted ${shown(path)}`);
+      await ctx.answer({ object: path, deleted: true }, `deleted ${quoteIfUnsafe(path)}`);
     }
   },
 });
@@ -284,7 +294,7 @@ export const s3Presign = command({
     const path = objectPath(ctx.args.object);
     if (expires < 1_000 || expires > EXPIRES_MS_MAX)
       throw new EngineError("BAD_OPTION", "--expires must be between 1s and 7d");
-    const url = (await presignerOf(ctx)).presign({ method, path }, Math.floor(expires / 1_000));
+    const url = (await openPresigner(ctx)).presign({ method, path }, Math.floor(expires / 1_000));
     await ctx.answer({ url, method }, url);
   },
 });

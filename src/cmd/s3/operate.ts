@@ -12,7 +12,7 @@ import { wholeCluster } from "../../engine/client/discover.ts";
 import { askNode } from "../../engine/node/http/ask-node.ts";
 import type { AdminNode } from "../../engine/operations/admin-calls.ts";
 import { type Ran, runJob } from "../../engine/operations/s3-jobs.ts";
-import { operate } from "../cli/operate.ts";
+import { runOperation } from "../cli/operate.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import { formatDuration } from "../cli/units.ts";
@@ -128,7 +128,9 @@ export const s3Gc = command({
       if (release) await askCluster(cluster, "POST /s3/release-gc", ctx.timeoutMs);
       const text = ({ versions, uploads }: JobReport<"expire">): string =>
         `${versions} versions and ${uploads} uploads expired`;
-      const ran = await operate(ctx, cluster, (deps) => runJob(deps, { name: "expire" }, text));
+      const ran = await runOperation(ctx, cluster, (deps) =>
+        runJob(deps, { name: "expire" }, text),
+      );
       const total = { versions: 0, uploads: 0 };
       for (const { result } of ran) {
         if (result instanceof EngineError) continue;
@@ -138,7 +140,7 @@ export const s3Gc = command({
       if (total.versions + total.uploads > 0) ctx.logLine(text(total));
       failures = ran.filter(({ result }) => result instanceof EngineError);
     }
-    const ran = await operate(ctx, cluster, (deps) =>
+    const ran = await runOperation(ctx, cluster, (deps) =>
       runJob(
         deps,
         { name: "collect", graceMs, isDryRun },
@@ -182,7 +184,7 @@ export const s3Scrub = command({
   errors: [...errors, "CHUNK_UNREADABLE", "LOG_BUSY"],
   examples: ["cairn s3 scrub"],
   async run(ctx) {
-    const ran = await operate(ctx, await wholeCluster(ctx.cluster), (deps) =>
+    const ran = await runOperation(ctx, await wholeCluster(ctx.cluster), (deps) =>
       runJob(
         deps,
         { name: "scrub" },

@@ -8,7 +8,7 @@ import { askNode } from "../../engine/node/http/ask-node.ts";
 import { NOT_DONE } from "../../engine/operations/ask-in-turn.ts";
 import { runJob } from "../../engine/operations/s3-jobs.ts";
 import type { ResealReport } from "../../engine/s3/api/data/reseal.ts";
-import { operate } from "../cli/operate.ts";
+import { runOperation } from "../cli/operate.ts";
 import { command } from "../cli/spec.ts";
 
 export const secretRotate = command({
@@ -60,7 +60,7 @@ export const secretRotate = command({
       );
     const text = ({ keys, objects }: ResealReport): string =>
       `sealed with the new secret: access keys ${keys}, encrypted objects and uploads ${objects}`;
-    const ran = await operate(ctx, { ...cluster, nodes: [node] }, (deps) =>
+    const ran = await runOperation(ctx, { ...cluster, nodes: [node] }, (deps) =>
       runJob(deps, { name: "reseal" }, text),
     );
     for (const { result } of ran) {

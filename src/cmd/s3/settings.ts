@@ -12,7 +12,14 @@ import { SCHEMAS } from "../../engine/s3/api/body/xml-schemas.ts";
 import { jsonOf, xmlOf } from "../../engine/s3/api/buckets/setting-json.ts";
 import { S3Error } from "../../engine/s3/api/errors.ts";
 import { type CommandSpec, command } from "../cli/spec.ts";
-import { bucketPath, clientOf, endpointOption, nodeOption, S3_ERRORS, shown } from "./address.ts";
+import {
+  bucketPath,
+  endpointOption,
+  nodeOption,
+  openS3Client,
+  quoteIfUnsafe,
+  S3_ERRORS,
+} from "./address.ts";
 
 const SETTING_LIMIT: SizeLimit = { of: "a bucket's setting", bytesMax: 1_024 * 1_024 };
 const bucketArg = { name: "bucket", description: "the bucket's name" } as const;
@@ -46,7 +53,7 @@ function documentIn(body: Uint8Array, root: string, bucket: string): XmlElement 
     return parseXml(body, root);
   } catch (error) {
     if (!(error instanceof S3Error)) throw error;
-    throw new EngineError("FAILED", `${shown(bucket)}: ${error.message}`);
+    throw new EngineError("FAILED", `${quoteIfUnsafe(bucket)}: ${error.message}`);
   }
 }
 
@@ -57,7 +64,7 @@ async function textOf(file: string): Promise<string> {
       : readBytes(file, SETTING_LIMIT);
   const bytes = await reading.catch((cause: unknown) => {
     if (cause instanceof EngineError) throw cause;
-    throw new EngineError("NOT_FOUND", `cannot read ${shown(file)}`, { cause });
+    throw new EngineError("NOT_FOUND", `cannot read ${quoteIfUnsafe(file)}`, { cause });
   });
   return decodeText(bytes);
 }
@@ -97,14 +104,14 @@ const settingCommand = ({ name, title, root, details }: Setting): CommandSpec =>
       const target = { path: bucket, query: { [name]: "" } };
       if (file !== undefined && ctx.options.delete)
         throw new EngineError("USAGE", "give a file or --delete, not both");
-      const client = await clientOf(ctx);
+      const client = await openS3Client(ctx);
       if (ctx.options.delete) {
         await client.headersOf({ method: "DELETE", ...target });
         return ctx.answer({ bucket, deleted: name }, `${bucket}: ${title} deleted`);
       }
       if (file !== undefined) {
         const text = (await textOf(file)).trimEnd();
-        const from = file === "-" ? "stdin" : shown(file);
+        const from = file === "-" ? "stdin" : quoteIfUnsafe(file);
         if (text === "") throw new EngineError("USAGE", `${from} is empty`);
         await client.headersOf(
           putOf(bucket, name, root === null ? text : rulesXml(root, text, from)),
@@ -157,8 +164,8 @@ export const bucketVersioning = command({
     const bucket = bucketPath(ctx.args.bucket);
     const wanted = STATUSES.find((each) => each.toLowerCase() === state?.toLowerCase());
     if (state !== undefined && wanted === undefined)
-      throw new EngineError("USAGE", `${shown(state)}: expected enabled or suspended`);
-    const client = await clientOf(ctx);
+      throw new EngineError("USAGE", `${quoteIfUnsafe(state)}: expected enabled or suspended`);
+    const client = await openS3Client(ctx);
     if (wanted !== undefined)
       await client.headersOf(
         putOf(bucket, "versioning", xmlOf(VERSIONING_ROOT, { Status: wanted })),

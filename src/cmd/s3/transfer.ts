@@ -14,18 +14,25 @@ import { PART_COUNT_MAX, type UploadTarget, uploadInParts } from "../../engine/c
 import type { S3Ask, S3Client } from "../../engine/client/s3.ts";
 import { fileError } from "../../engine/node/os/write-file.ts";
 import { headerValue } from "../../engine/s3/api/request.ts";
-import { longWork } from "../cli/long-work.ts";
+import { slowWorkReporter } from "../cli/long-work.ts";
 import { type Context, command } from "../cli/spec.ts";
-import { clientOf, nodeOption, objectArg, objectPath, S3_ERRORS, shown } from "./address.ts";
 import {
-  filesIn,
-  folderOf,
+  nodeOption,
+  objectArg,
+  objectPath,
+  openS3Client,
+  quoteIfUnsafe,
+  S3_ERRORS,
+} from "./address.ts";
+import {
   forEachName,
-  namesIn,
-  pathIn,
-  placeIn,
+  listKeysBelow,
+  parseBucketPrefix,
+  pathBelow,
+  prepareLocalPath,
   recursiveOption,
   refuseVersion,
+  walkLocalFiles,
 } from "./tree.ts";
 
 const PART_BYTES_MIN = 16 * 1_024 * 1_024;
@@ -45,7 +52,7 @@ function progressOf(
   { logLine }: Pick<Context, "logLine">,
   total: number | null,
 ): (done: number) => void {
-  const notify = longWork(logLine);
+  const notify = slowWorkReporter(logLine);
   const startMs = performance.now();
   return (done) =>
     notify(() => {
@@ -133,7 +140,7 @@ async function putFile(
     const { path } = target;
     await ctx.answer(
       { object: path, size, etag },
-      `${shown(path)}: ${sizeText(size)}, ETag ${etag}`,
+      `${quoteIfUnsafe(path)}: ${sizeText(size)}, ETag ${etag}`,
     );
   } catch (error) {
     if (!signal.aborted) throw error;
@@ -177,13 +184,17 @@ export const s3Put = command({
     if (!ctx.options.recursive) {
       const path = objectPath(object);
       if (file !== "-") await stat(file).catch((cause) => Promise.reject(fileError(file, cause)));
-      return putFile(ctx, await clientOf(ctx), file, { path, headers, conditions });
+      return putFile(ctx, await openS3Client(ctx), file, { path, headers, conditions });
     }
-    const folder = folderOf(object);
-    const client = await clientOf(ctx);
+    const folder = parseBucketPrefix(object);
+    const client = await openS3Client(ctx);
     await client.headersOf({ method: "HEAD", path: folder.bucket });
-    await forEachName(ctx, filesIn(file, ctx.logLine), (name) =>
-      putFile(ctx, client, `${file}/${name}`, { path: pathIn(folder, name), headers, conditions }),
+    await forEachName(ctx, walkLocalFiles(file, ctx.logLine), (name) =>
+      putFile(ctx, client, `${file}/${name}`, {
+        path: pathBelow(folder, name),
+        headers,
+        conditions,
+      }),
     );
   },
 });
@@ -233,7 +244,10 @@ async function getFile(
     if (file === null) for await (const piece of pieces()) await ctx.answerBytes(piece);
     else {
       await download(file, pieces());
-      await ctx.answer({ object: object.path, file, size }, `${shown(file)}: ${sizeText(size)}`);
+      await ctx.answer(
+        { object: object.path, file, size },
+        `${quoteIfUnsafe(file)}: ${sizeText(size)}`,
+      );
     }
   } catch (error) {
     response.destroy();
@@ -268,23 +282,23 @@ export const s3Get = command({
     const versionId = ctx.options["version-id"];
     if (!ctx.options.recursive) {
       const named = { path: objectPath(object), query: versionQuery(versionId) };
-      return getFile(ctx, await clientOf(ctx), named, file === "-" ? null : file);
+      return getFile(ctx, await openS3Client(ctx), named, file === "-" ? null : file);
     }
     refuseVersion(versionId);
     if (file === "-") throw new EngineError("USAGE", "--recursive needs a directory to write to");
-    const folder = folderOf(object);
-    const client = await clientOf(ctx);
-    await forEachName(ctx, namesIn(client, folder), async (name) => {
+    const folder = parseBucketPrefix(object);
+    const client = await openS3Client(ctx);
+    await forEachName(ctx, listKeysBelow(client, folder), async (name) => {
       await mkdir(file, { recursive: true }).catch((cause) =>
         Promise.reject(fileError(file, cause)),
       );
-      const place = await placeIn(file, name);
-      const path = pathIn(folder, name);
+      const place = await prepareLocalPath(file, name);
+      const path = pathBelow(folder, name);
       if (!path.endsWith("/")) return getFile(ctx, client, { path }, place);
       if ((await client.headersOf({ method: "HEAD", path }))["content-length"] !== "0")
         throw new EngineError(
           "NOT_ALLOWED",
-          `${shown(path)} has data, but the name of a directory`,
+          `${quoteIfUnsafe(path)} has data, but the name of a directory`,
         );
     });
   },

@@ -8,7 +8,7 @@ import { EngineError } from "../../engine/base/errors.ts";
 import type { S3Client } from "../../engine/client/s3.ts";
 import { fileError } from "../../engine/node/os/write-file.ts";
 import type { Context } from "../cli/spec.ts";
-import { shown, splitPath } from "./address.ts";
+import { quoteIfUnsafe, splitObjectPath } from "./address.ts";
 
 /** The number of concurrent transfers. Each upload holds up to two parts in memory. */
 const PARALLEL_COUNT = 4;
@@ -18,15 +18,15 @@ const FATAL_CODES = ["UNAVAILABLE", "S3_QUOTA", "CHUNK_FULL", "STORE_FULL", "TLS
 export const recursiveOption = (description: string) =>
   ({ name: "recursive", short: "r", type: "flag", description }) as const;
 
-export type Folder = { readonly bucket: string; readonly prefix: string };
+export type BucketPrefix = { readonly bucket: string; readonly prefix: string };
 
 /** Parses `BUCKET/PREFIX`. `docs/2026` means the keys that begin with `2026/`, and so not `2026-old`. */
-export function folderOf(text: string): Folder {
-  const { bucket, key } = splitPath(text);
+export function parseBucketPrefix(text: string): BucketPrefix {
+  const { bucket, key } = splitObjectPath(text);
   return { bucket, prefix: key === "" || key.endsWith("/") ? key : `${key}/` };
 }
 
-export const pathIn = ({ bucket, prefix }: Folder, name = ""): string =>
+export const pathBelow = ({ bucket, prefix }: BucketPrefix, name = ""): string =>
   `${bucket}/${prefix}${name}`;
 
 export function refuseVersion(versionId: string | undefined): void {
@@ -35,9 +35,9 @@ export function refuseVersion(versionId: string | undefined): void {
 }
 
 /** Yields pages of the keys of current objects, with the prefix removed. */
-export async function* pagesIn(
+export async function* listKeyPages(
   client: S3Client,
-  { bucket, prefix }: Folder,
+  { bucket, prefix }: BucketPrefix,
 ): AsyncGenerator<string[]> {
   for (let next = {}; ; ) {
     const query = { ...next, "list-type": "2", prefix, "encoding-type": "url" };
@@ -50,18 +50,21 @@ export async function* pagesIn(
 }
 
 /** Yields the keys below a prefix. Throws NOT_FOUND if there are none. */
-export async function* namesIn(client: S3Client, folder: Folder): AsyncGenerator<string> {
+export async function* listKeysBelow(
+  client: S3Client,
+  folder: BucketPrefix,
+): AsyncGenerator<string> {
   let isEmpty = true;
-  for await (const page of pagesIn(client, folder)) {
+  for await (const page of listKeyPages(client, folder)) {
     isEmpty = false;
     yield* page;
   }
   if (isEmpty && folder.prefix !== "")
-    throw new EngineError("NOT_FOUND", `no key begins with ${shown(pathIn(folder))}`);
+    throw new EngineError("NOT_FOUND", `no key begins with ${quoteIfUnsafe(pathBelow(folder))}`);
 }
 
 /** The regular files, relative to `dir`. Symbolic links are not followed. */
-export async function* filesIn(
+export async function* walkLocalFiles(
   dir: string,
   logLine: Context["logLine"],
   inner = "",
@@ -72,9 +75,9 @@ export async function* filesIn(
   );
   for (const entry of entries.sort((a, b) => (a.name < b.name ? -1 : 1))) {
     const name = inner + entry.name;
-    if (entry.isDirectory()) yield* filesIn(dir, logLine, `${name}/`);
+    if (entry.isDirectory()) yield* walkLocalFiles(dir, logLine, `${name}/`);
     else if (entry.isFile()) yield name;
-    else logLine(`skipped ${shown(join(dir, name))}: not a regular file`);
+    else logLine(`skipped ${quoteIfUnsafe(join(dir, name))}: not a regular file`);
   }
 }
 
@@ -82,23 +85,31 @@ export async function* filesIn(
  * Creates the directories of a name below `dir`, and returns its path. A name that ends in a slash
  * is a directory. Refuses a name or a symbolic link that could lead out of `dir`.
  */
-export async function placeIn(dir: string, name: string): Promise<string> {
+export async function prepareLocalPath(dir: string, name: string): Promise<string> {
   const steps = name.split("/");
   const file = steps.pop() ?? "";
   if (steps.includes("") || [...steps, file].some((step) => step === "." || step === ".."))
-    throw new EngineError("NOT_ALLOWED", `${shown(name)} is not a plain path inside ${shown(dir)}`);
+    throw new EngineError(
+      "NOT_ALLOWED",
+      `${quoteIfUnsafe(name)} is not a plain path inside ${quoteIfUnsafe(dir)}`,
+    );
   let path = dir;
   for (const step of steps) {
     path = join(path, step);
     const failure = await mkdir(path).catch((cause: unknown) => cause);
-    const found = await lstat(path).catch(() => Promise.reject(fileError(shown(path), failure)));
+    const found = await lstat(path).catch(() =>
+      Promise.reject(fileError(quoteIfUnsafe(path), failure)),
+    );
     if (!found.isDirectory())
-      throw new EngineError("NOT_ALLOWED", `${shown(path)} is a link or a file, not a directory`);
+      throw new EngineError(
+        "NOT_ALLOWED",
+        `${quoteIfUnsafe(path)} is a link or a file, not a directory`,
+      );
   }
   if (file === "") return path;
   path = join(path, file);
   if ((await lstat(path).catch(() => null))?.isFile() === false)
-    throw new EngineError("NOT_ALLOWED", `${shown(path)} exists and is not a regular file`);
+    throw new EngineError("NOT_ALLOWED", `${quoteIfUnsafe(path)} exists and is not a regular file`);
   return path;
 }
 

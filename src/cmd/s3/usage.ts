@@ -7,11 +7,11 @@ import { EngineError } from "../../engine/base/errors.ts";
 import { sizeText } from "../../engine/base/text.ts";
 import { askCluster } from "../../engine/client/ask-in-turn.ts";
 import { type ClientCluster, resolveCluster } from "../../engine/client/cluster.ts";
-import { longWork } from "../cli/long-work.ts";
+import { slowWorkReporter } from "../cli/long-work.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import { parseSize } from "../cli/units.ts";
-import { bucketPath, shown, splitPath } from "./address.ts";
+import { bucketPath, quoteIfUnsafe, splitObjectPath } from "./address.ts";
 
 const BUSY = ["NOT_READY", "UNAVAILABLE", "TIMEOUT", "PAXOS_NO_QUORUM"] as const;
 
@@ -27,9 +27,9 @@ async function bucketsOf(cluster: ClientCluster, timeoutMs: number): Promise<str
 async function usageOf(
   { timeoutMs, logLine }: Pick<Context, "timeoutMs" | "logLine">,
   cluster: ClientCluster,
-  { bucket, key: prefix }: ReturnType<typeof splitPath>,
+  { bucket, key: prefix }: ReturnType<typeof splitObjectPath>,
 ) {
-  const showProgress = longWork(logLine);
+  const showProgress = slowWorkReporter(logLine);
   const sum = {
     objects: 0,
     objectBytes: 0,
@@ -79,9 +79,9 @@ export const s3Du = command({
     const named =
       ctx.args.path === undefined ? await bucketsOf(cluster, ctx.timeoutMs) : [ctx.args.path];
     const found: Awaited<ReturnType<typeof usageOf>>[] = [];
-    for (const path of named) found.push(await usageOf(ctx, cluster, splitPath(path)));
+    for (const path of named) found.push(await usageOf(ctx, cluster, splitObjectPath(path)));
     const rows = found.map((each) => [
-      shown(each.prefix === "" ? each.bucket : `${each.bucket}/${each.prefix}`),
+      quoteIfUnsafe(each.prefix === "" ? each.bucket : `${each.bucket}/${each.prefix}`),
       tallyText(each.objects, each.objectBytes),
       tallyText(each.oldVersions, each.oldVersionBytes),
       tallyText(each.parts, each.partBytes),
@@ -112,9 +112,12 @@ export const bucketQuota = command({
     const bucket = bucketPath(ctx.args.bucket);
     const quotaBytes = parseSize(size);
     if (quotaBytes === null && size !== "none")
-      throw new EngineError("USAGE", `${shown(size)}: expected a size such as 500M or 2T, or none`);
+      throw new EngineError(
+        "USAGE",
+        `${quoteIfUnsafe(size)}: expected a size such as 500M or 2T, or none`,
+      );
     const cluster = await resolveCluster(ctx.cluster);
-    const showProgress = longWork(ctx.logLine);
+    const showProgress = slowWorkReporter(ctx.logLine);
     for (;;) {
       const body = { bucket, quotaBytes };
       const { isSet, usedBytes } = await askCluster(cluster, "POST /s3/quota", ctx.timeoutMs, {

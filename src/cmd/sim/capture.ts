@@ -17,7 +17,7 @@ const STATE_TEXTS = {
   absent: "not captured",
 } as const;
 
-export const capture = command({
+export const captureCommand = command({
   name: "capture",
   summary: "Save the state of a cluster without its data, for the REPL or a bug report",
   details:

@@ -30,13 +30,13 @@ const JOB = "CAIRN_SEEDS_JOB";
 const isJob = process.env[JOB] !== undefined;
 
 /** Whether a process runs these seeds itself: a few, or those of its job. */
-export const runsAlone = ({ from, to }: SeedRange): boolean =>
+export const runsSeedsInProcess = ({ from, to }: SeedRange): boolean =>
   isJob || to - from <= SEEDS_ALONE_MAX;
 
 /** In a job, reports each finished seed to the parent. */
-export const tellSeed = (): void => void (isJob && process.send?.("seed"));
+export const reportSeedDone = (): void => void (isJob && process.send?.("seed"));
 
-export async function runJobs(
+export async function runSeedJobs(
   range: SeedRange,
   job: Job,
   onProgress: (seeds: number) => void,

@@ -7,9 +7,9 @@ import { askStatuses, mustHaveAnswered, resolveCluster } from "../../engine/clie
 import { readStream, SCENARIO_LIMIT } from "../../engine/node/os/read-whole.ts";
 import { selfCommand, selfEnvironment } from "../../engine/node/os/self.ts";
 import type { LiveCommands, LiveOutcome } from "../../repl/live.ts";
-import { complete } from "../cli/complete.ts";
+import { completeCommandLine } from "../cli/complete.ts";
 import { helpText } from "../cli/help.ts";
-import { parseWords } from "../cli/parse.ts";
+import { parseCommandLine } from "../cli/parse.ts";
 import type { AnyContext, CommandSpec } from "../cli/spec.ts";
 
 /** The commands that make no sense at the prompt, and why. */
@@ -25,7 +25,10 @@ const CONNECT_MS = 10_000;
 const OUTPUT_LIMIT = { ...SCENARIO_LIMIT, of: "a command's output in a piped REPL" };
 
 /** Adds --live to the REPL's command. The registry is passed in: this command is part of it. */
-export const withLive = (repl: CommandSpec, specs: () => readonly CommandSpec[]): CommandSpec => ({
+export const withLiveOption = (
+  repl: CommandSpec,
+  specs: () => readonly CommandSpec[],
+): CommandSpec => ({
   ...repl,
   options: [
     {
@@ -65,7 +68,7 @@ async function runLive(ctx: AnyContext, registry: readonly CommandSpec[]): Promi
     help: (topic) => helpText(topic, specs).replaceAll(/(?<=^ +|: )cairn (debug )?/gm, ""),
     completions(words) {
       const typed = words.at(-1) ?? "";
-      const { candidates, slot } = complete(words, listed);
+      const { candidates, slot } = completeCommandLine(words, listed);
       if (slot?.name === "node") return nodes.filter((id) => id.startsWith(typed));
       return slot?.name === "file" ? pathsLike(typed) : candidates.map(({ value }) => value);
     },
@@ -116,7 +119,7 @@ async function runCommand(target: Target, typed: readonly string[]): Promise<Liv
     ...(ctx.timeoutMs > 0 && !hasTimeout ? [`--timeout=${ctx.timeoutMs}ms`] : []),
     ...typed,
   ];
-  const call = parseWords(words, specs);
+  const call = parseCommandLine(words, specs);
   if (call.kind === "run" && Object.hasOwn(REFUSED, call.spec.name))
     throw new EngineError(
       "USAGE",

@@ -6,9 +6,9 @@ import { EngineError, errorTable } from "../../engine/base/errors.ts";
 import type { Area } from "../../engine/sim/scenario/area.ts";
 import { type CommandSpec, command } from "../cli/spec.ts";
 
-export const repl = replOn(async () => (await import("../../repl/areas.ts")).areas);
+export const repl = createReplCommand(async () => (await import("../../repl/areas.ts")).areas);
 
-export function replOn(load: () => Promise<readonly Area[]>): CommandSpec {
+export function createReplCommand(load: () => Promise<readonly Area[]>): CommandSpec {
   return command({
     name: "repl",
     summary: "Step a simulated cluster by hand, one message or crash at a time",

@@ -7,11 +7,11 @@ import { readText, SCENARIO_LIMIT } from "../../engine/node/os/read-whole.ts";
 import { writeNamedFile } from "../../engine/node/os/write-file.ts";
 import { type Area, areaNamed, type SeedBounds } from "../../engine/sim/scenario/area.ts";
 import { type CommandSpec, command } from "../cli/spec.ts";
-import { unlessTold } from "../cli/until-told.ts";
+import { nullIfAborted } from "../cli/until-aborted.ts";
 
-export const simRun = simRunOn(async () => (await import("../../repl/areas.ts")).areas);
+export const simRun = createSimRunCommand(async () => (await import("../../repl/areas.ts")).areas);
 
-export function simRunOn(load: () => Promise<readonly Area[]>): CommandSpec {
+export function createSimRunCommand(load: () => Promise<readonly Area[]>): CommandSpec {
   return command({
     name: "sim run",
     finishesUnread: true,
@@ -125,7 +125,7 @@ export function simRunOn(load: () => Promise<readonly Area[]>): CommandSpec {
             "sim run: --shrink and --deeds need one --seed, and cannot be combined with other modes",
           );
         if (deeds === undefined)
-          await unlessTold(
+          await nullIfAborted(
             shrink(ctx, { area: areaNamed(area, areas), seed, ...bounds }),
             ctx.signal,
           );
@@ -304,28 +304,28 @@ async function runScenario(
 }
 
 /** Seeds between two progress lines. */
-const TOLD_SEEDS = 25;
+const PROGRESS_SEEDS = 25;
 
 async function runRange(
   ctx: Answering,
   { area, seeds, bounds }: { area: Area; seeds: string; bounds: SeedBounds },
 ): Promise<boolean> {
   const { parseSeeds, runSeeds } = await import("../../engine/sim/seeds/seeds.ts");
-  const { runJobs, runsAlone, tellSeed } = await import("./jobs.ts");
+  const { runSeedJobs, runsSeedsInProcess, reportSeedDone } = await import("./jobs.ts");
   const startedMs = performance.now();
   const range = parseSeeds(seeds);
   const count = range.to - range.from;
   const progress = (done: number): void => {
-    if (done % TOLD_SEEDS === 0 || done === count) ctx.logLine(`${done} of ${count} seeds`);
+    if (done % PROGRESS_SEEDS === 0 || done === count) ctx.logLine(`${done} of ${count} seeds`);
   };
   const between = (): Promise<void> => {
-    tellSeed();
+    reportSeedDone();
     return turn();
   };
-  const report = runsAlone(range)
+  const report = runsSeedsInProcess(range)
     ? await runSeeds(area, range, bounds, between)
-    : await unlessTold(
-        runJobs(range, { area: area.name, bounds, signal: ctx.signal }, progress),
+    : await nullIfAborted(
+        runSeedJobs(range, { area: area.name, bounds, signal: ctx.signal }, progress),
         ctx.signal,
       );
   if (report === null) return true;

@@ -11,14 +11,14 @@ import { assess } from "../../engine/health/assess.ts";
 import type { State } from "../../engine/health/overview.ts";
 import { isRefusal } from "../../engine/health/reports.ts";
 import { asFailure, askNode } from "../../engine/node/http/ask-node.ts";
-import { type Polled, watchAnswer } from "../cli/live-block.ts";
+import { type PollResult, pollAndDisplay } from "../cli/live-block.ts";
 import { command } from "../cli/spec.ts";
 import { statusLines } from "./screen.ts";
 
 const EXIT: Readonly<Record<State, number>> = { healthy: 0, degraded: 8, unavailable: 6 };
 const WATCH_EVERY_MS = 1_000;
 
-export const status = command({
+export const statusCommand = command({
   name: "status",
   summary: "Show the nodes and all four services on one screen",
   details:
@@ -32,7 +32,7 @@ export const status = command({
   async run(ctx) {
     const cluster = await resolveCluster(ctx.cluster);
     if (ctx.options.watch)
-      return watchAnswer(ctx, WATCH_EVERY_MS, () => poll(cluster, ctx.timeoutMs));
+      return pollAndDisplay(ctx, WATCH_EVERY_MS, () => poll(cluster, ctx.timeoutMs));
     const overview = await overviewOf(cluster, ctx.timeoutMs);
     ctx.exitWith(EXIT[overview.state]);
     await ctx.answer(overview, statusLines(overview).join("\n"));
@@ -64,7 +64,7 @@ async function overviewOf(cluster: ClientCluster, timeoutMs: number): Promise<Ov
 }
 
 /** One poll of `--watch`, which continues even while no node answers. */
-async function poll(cluster: ClientCluster, timeoutMs: number): Promise<Polled> {
+async function poll(cluster: ClientCluster, timeoutMs: number): Promise<PollResult> {
   try {
     const overview = await overviewOf(cluster, timeoutMs);
     const lines = statusLines(overview);

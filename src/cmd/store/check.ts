@@ -11,17 +11,17 @@ import { compareBytes } from "../../engine/base/bytes.ts";
 import { EngineError, type ErrorCode } from "../../engine/base/errors.ts";
 import { selfCommand, selfEnvironment } from "../../engine/node/os/self.ts";
 import { localKeys } from "../../engine/store/keys.ts";
-import { eachCopy } from "../cli/each-copy.ts";
+import { checkEachCopy } from "../cli/each-copy.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { mirrorsIn } from "../volume/held-volumes.ts";
 import { describeKey } from "./key.ts";
 import {
   DATABASES,
-  mustBeWhole,
+  databaseRows,
+  mustHaveAllDatabases,
   nodeFolders,
   type OpenDatabase,
-  readOr,
-  rowsOf,
+  readNamingFile,
   withDatabases,
 } from "./open.ts";
 
@@ -31,7 +31,7 @@ const DAMAGED_NAMED = 20;
 const JOB = "CAIRN_CHECK_JOB";
 
 /** One output line of the child: the database that it is reading, a result, a note, or an error. */
-type Told = {
+type CheckOutputLine = {
   readonly reads?: string;
   readonly note?: string;
   readonly value?: object;
@@ -63,14 +63,14 @@ export const storeCheck = command({
     const folders = await nodeFolders(dir, ctx);
     if (folders.some((each) => mirrorsIn(each) !== null))
       ctx.logLine("volumes are not checked here; use `cairn volume verify NAME --deep`");
-    await eachCopy(ctx, folders, (each) => checkApart(ctx, each));
+    await checkEachCopy(ctx, folders, (each) => checkInChildProcess(ctx, each));
   },
 });
 
 /**
  * Checks one directory in a child process and prints a result per database. Returns early on abort.
  */
-export async function checkApart(
+export async function checkInChildProcess(
   ctx: Pick<Context, "answer" | "logLine" | "signal">,
   dir: string,
 ): Promise<void> {
@@ -85,7 +85,7 @@ export async function checkApart(
   });
   let reads = "";
   for await (const line of createInterface({ input: Readable.fromWeb(child.stdout) })) {
-    const report = JSON.parse(line) as Told;
+    const report = JSON.parse(line) as CheckOutputLine;
     if (report.error !== undefined) throw new EngineError(report.error.code, report.error.message);
     if (report.reads !== undefined) reads = ` ${report.reads}`;
     if (report.note !== undefined) ctx.logLine(report.note);
@@ -99,7 +99,10 @@ export async function checkApart(
     );
 }
 
-async function checkFolder(dir: string, notify: (report: Told) => Promise<void>): Promise<void> {
+async function checkFolder(
+  dir: string,
+  notify: (report: CheckOutputLine) => Promise<void>,
+): Promise<void> {
   const { auditDataFile } = await import("../../engine/store/lmdb/audit.ts");
   await withDatabases(dir, DATABASES, async (databases) => {
     const inodes = new Map(
@@ -141,7 +144,7 @@ async function checkFolder(dir: string, notify: (report: Told) => Promise<void>)
       await notify({
         note: `${dir}: a store sync is unfinished, so \`replicated\` is incomplete`,
       });
-    mustBeWhole(dir, databases);
+    mustHaveAllDatabases(dir, databases);
     if (first !== null)
       throw damagedCount === 1
         ? first
@@ -186,7 +189,7 @@ function checkDatabase(database: OpenDatabase): Checked & { readonly bytes: numb
     rows++;
     damage(error);
   };
-  for (const [key, value] of rowsOf(database, {}, { onDamaged })) {
+  for (const [key, value] of databaseRows(database, {}, { onDamaged })) {
     if (compareBytes(last, key) >= 0)
       throw new EngineError(
         "STORE_CORRUPT",
@@ -196,7 +199,7 @@ function checkDatabase(database: OpenDatabase): Checked & { readonly bytes: numb
     rows++;
     bytes += key.length + value.length;
   }
-  const count = readOr(file, database.keyCount);
+  const count = readNamingFile(file, database.keyCount);
   if (count !== rows && database.isUnchanged())
     throw new EngineError(
       "STORE_CORRUPT",

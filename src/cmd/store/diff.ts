@@ -14,19 +14,19 @@ import { unequalParts } from "../../engine/store/diff.ts";
 import { differingNodes, type NodeSet } from "../../engine/store/digest-levels.ts";
 import { keyOwner } from "../../engine/store/keys.ts";
 import type { Bounds } from "../../engine/store/steps.ts";
-import { longWork } from "../cli/long-work.ts";
+import { slowWorkReporter } from "../cli/long-work.ts";
 import { type AnyContext, command } from "../cli/spec.ts";
 import { describeKey } from "./key.ts";
-import { liveOption, liveSide, mustBeReplicated, namedLive } from "./live.ts";
+import { findLiveNode, liveOption, mustBeReplicated, openLiveSide } from "./live.ts";
 import { DATABASES, type Database, databaseNamed, nodeFolder, withDatabase } from "./open.ts";
-import { LIST_COUNT, prefixOption, rangeOf } from "./range.ts";
-import { folderSide, type Side, type SideRow } from "./side.ts";
+import { LIST_COUNT, parsePrefixRange, prefixOption } from "./range.ts";
+import { type DiffRow, type DiffSide, openFolderSide } from "./side.ts";
 
 type Difference = {
   readonly kind: "only-in-a" | "only-in-b" | "changed";
   readonly key: Uint8Array;
-  readonly a: SideRow | null;
-  readonly b: SideRow | null;
+  readonly a: DiffRow | null;
+  readonly b: DiffRow | null;
 };
 
 const sideMeans = "a node's name, its directory, or http://HOST:PORT of its admin port";
@@ -90,7 +90,7 @@ export const storeDiff = command({
       cluster: ctx.cluster,
       timeoutMs: ctx.timeoutMs,
       db,
-      bounds: rangeOf(db, ctx.options.prefix),
+      bounds: parsePrefixRange(db, ctx.options.prefix),
       hasValues: values,
       seed: crypto.getRandomValues(new Uint32Array(1))[0] ?? 0,
       isLive: live || at !== undefined,
@@ -100,7 +100,7 @@ export const storeDiff = command({
     await withSides(ctx.args, request, ctx.logLine, async (a, b) => {
       const common = at === undefined ? null : await commonOf(a, b, at);
       const found = { count: 0, left: 0, rows: 0, a: 0, b: 0 };
-      const showProgress = longWork(ctx.logLine);
+      const showProgress = slowWorkReporter(ctx.logLine);
       for await (const each of differences(a, b, common, found, showProgress)) {
         if (found.count++ >= limit) continue;
         await ctx.answer(
@@ -127,7 +127,7 @@ export const storeDiff = command({
 });
 
 /** Explains that the sides are at different versions, as they always are while clients write. */
-function behindText(a: Side, b: Side): string {
+function behindText(a: DiffSide, b: DiffSide): string {
   if (a.last === null || b.last === null || a.last === b.last) return "";
   const how =
     a.folder !== null || b.folder !== null
@@ -151,14 +151,14 @@ function withSides(
   given: { readonly a: string; readonly b: string },
   request: Asked,
   logLine: LineLogger,
-  work: (a: Side, b: Side) => Promise<void>,
+  work: (a: DiffSide, b: DiffSide) => Promise<void>,
 ): Promise<void> {
   return withSide(given.a, request, (a) =>
     withSide(given.b, request, async (b) => {
       const version = request.isAtOne ? Math.max(a.last ?? 0, b.last ?? 0) : 0;
       const sides = [
-        await brought(a, version, logLine),
-        await brought(b, version, logLine),
+        await advanceSide(a, version, logLine),
+        await advanceSide(b, version, logLine),
       ] as const;
       try {
         await work(...sides);
@@ -172,12 +172,12 @@ function withSides(
 async function withSide(
   given: string,
   request: Asked,
-  work: (side: Side) => Promise<void>,
+  work: (side: DiffSide) => Promise<void>,
 ): Promise<void> {
-  const node = await namedLive(given, request);
+  const node = await findLiveNode(given, request);
   if (node !== null) {
     mustBeReplicated(request.db, given);
-    const side = await liveSide(node, request);
+    const side = await openLiveSide(node, request);
     try {
       return await work(side);
     } finally {
@@ -185,7 +185,7 @@ async function withSide(
     }
   }
   const dir = await nodeFolder(given, request.cluster);
-  await withDatabase(dir, request.db, (database) => work(folderSide(dir, database, request)));
+  await withDatabase(dir, request.db, (database) => work(openFolderSide(dir, database, request)));
 }
 
 // ------------------------------------------------------------------ one version for both
@@ -195,7 +195,7 @@ type LineLogger = AnyContext["logLine"];
  * Errors which mean that the node does not reach that version, has trimmed the versions between, or has
  * no memory for them. Its earlier snapshot is still valid.
  */
-const NOT_BROUGHT: readonly string[] = [
+const CANNOT_ADVANCE_CODES: readonly string[] = [
   "NOT_READY",
   "TIMEOUT",
   "SYNC_TRIMMED",
@@ -204,14 +204,18 @@ const NOT_BROUGHT: readonly string[] = [
 ];
 
 /** Brings a side that is behind forward to this version, if possible. */
-async function brought(side: Side, version: number, logLine: LineLogger): Promise<Side> {
+async function advanceSide(
+  side: DiffSide,
+  version: number,
+  logLine: LineLogger,
+): Promise<DiffSide> {
   if (side.broughtTo === null || (side.last ?? 0) >= version) return side;
   try {
     const later = await side.broughtTo(version);
     side.close(); // or its node would keep reading every row for it
     return later;
   } catch (error) {
-    if (!(error instanceof EngineError) || !NOT_BROUGHT.includes(error.code)) throw error;
+    if (!(error instanceof EngineError) || !CANNOT_ADVANCE_CODES.includes(error.code)) throw error;
     logLine(`${side.name} stays at version ${side.last}: ${error.message}`);
     return side;
   }
@@ -220,7 +224,7 @@ async function brought(side: Side, version: number, logLine: LineLogger): Promis
 type Common = { readonly version: number; has(key: Uint8Array): boolean };
 
 /** The newest version that both sides have, and the keys that the side ahead changed after it. */
-async function commonOf(a: Side, b: Side, at: number): Promise<Common> {
+async function commonOf(a: DiffSide, b: DiffSide, at: number): Promise<Common> {
   for (const { name, last } of [a, b])
     if ((last ?? 0) < at)
       throw new EngineError(
@@ -242,7 +246,7 @@ const NOTHING: Touched = { keys: [], ranges: [] };
 
 // ------------------------------------------------------------------ rows side by side
 
-type Tell = ReturnType<typeof longWork>;
+type Tell = ReturnType<typeof slowWorkReporter>;
 /** Interval between progress checks. */
 const LOOK_MS = 500;
 const TOLD_ROWS = 4_096;
@@ -255,8 +259,8 @@ type Seen = { left: number; rows: number; a: number; b: number };
 
 /** An ordered walk over the rows of both sides that can differ, in constant memory. */
 async function* differences(
-  a: Side,
-  b: Side,
+  a: DiffSide,
+  b: DiffSide,
   common: Common | null,
   seen: Seen,
   showProgress: Tell,
@@ -279,7 +283,7 @@ async function* differences(
   }
 }
 
-type Rows = Iterable<SideRow> | AsyncIterable<SideRow>;
+type Rows = Iterable<DiffRow> | AsyncIterable<DiffRow>;
 
 async function* sideBySide(
   a: Rows,
@@ -321,8 +325,8 @@ async function* sideBySide(
  * tree.
  */
 async function unequalNodes(
-  a: Side,
-  b: Side,
+  a: DiffSide,
+  b: DiffSide,
   seen: Seen,
   showProgress: Tell,
 ): Promise<readonly [NodeSet, NodeSet]> {
@@ -340,11 +344,11 @@ async function unequalNodes(
   }
 }
 
-type RowIterator = Iterator<SideRow> | AsyncIterator<SideRow>;
+type RowIterator = Iterator<DiffRow> | AsyncIterator<DiffRow>;
 const iteratorOf = (rows: Rows): RowIterator =>
   Symbol.iterator in rows ? rows[Symbol.iterator]() : rows[Symbol.asyncIterator]();
 
-async function next(rows: RowIterator): Promise<SideRow | null> {
+async function next(rows: RowIterator): Promise<DiffRow | null> {
   const { done, value } = await rows.next();
   return done === true ? null : value;
 }
@@ -353,7 +357,7 @@ async function next(rows: RowIterator): Promise<SideRow | null> {
  * Equal versions and checksums imply equal bytes. If the bytes are local they are compared instead,
  * so a crafted checksum hides nothing.
  */
-function isSame(a: SideRow, b: SideRow): boolean {
+function isSame(a: DiffRow, b: DiffRow): boolean {
   if (a.stored !== null && b.stored !== null) return equalBytes(a.stored, b.stored);
   return (
     a.wroteAt === b.wroteAt && a.valueBytes === b.valueBytes && equalBytes(a.checksum, b.checksum)
@@ -363,7 +367,7 @@ function isSame(a: SideRow, b: SideRow): boolean {
 // ------------------------------------------------------------------ output
 
 function differenceRow(db: string, { kind, key, a, b }: Difference, hasValues: boolean): object {
-  const side = (row: SideRow | null): object | null =>
+  const side = (row: DiffRow | null): object | null =>
     row === null
       ? null
       : {
@@ -374,7 +378,7 @@ function differenceRow(db: string, { kind, key, a, b }: Difference, hasValues: b
   return { db, kind, key: describeKey(db, key), ...keyOwner(db, key), a: side(a), b: side(b) };
 }
 
-type Shown = { readonly a: Side; readonly b: Side; readonly hasValues: boolean };
+type Shown = { readonly a: DiffSide; readonly b: DiffSide; readonly hasValues: boolean };
 
 /** Formats a difference. It uses the user's names for the sides, since the second node may be called a. */
 function differenceText(
@@ -382,7 +386,7 @@ function differenceText(
   { kind, key, ...rows }: Difference,
   { a, b, hasValues }: Shown,
 ): string {
-  const side = ({ name }: Side, row: SideRow | null): string[] =>
+  const side = ({ name }: DiffSide, row: DiffRow | null): string[] =>
     row === null
       ? []
       : [

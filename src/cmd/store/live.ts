@@ -20,7 +20,7 @@ import type { Asked } from "../../engine/operations/admin-calls.ts";
 import { DIGEST_BYTES } from "../../engine/store/digest.ts";
 import type { DigestSet, NodeSet } from "../../engine/store/digest-levels.ts";
 import type { OptionSpec } from "../cli/spec.ts";
-import type { Side, SideOptions, SideRow } from "./side.ts";
+import type { DiffRow, DiffSide, DiffSideOptions } from "./side.ts";
 
 /**
  * The part of the timeout reserved for the response, after the node has waited in vain for a
@@ -38,7 +38,7 @@ export const liveOption = {
 } as const satisfies OptionSpec;
 
 /** The node to query live, given by URL or by name; null if a directory should be read. */
-export async function namedLive(
+export async function findLiveNode(
   given: string,
   { isLive, cluster }: { readonly isLive: boolean; readonly cluster: string | undefined },
 ): Promise<ClientNode | null> {
@@ -62,7 +62,7 @@ export function mustBeReplicated(db: string, given: string): void {
     );
 }
 
-export type LiveOptions = SideOptions & {
+export type LiveOptions = DiffSideOptions & {
   /** The node must have reached this version. */ readonly at: number;
   readonly timeoutMs: number;
 };
@@ -71,7 +71,11 @@ export type LiveOptions = SideOptions & {
  * Opens a running node as one side of a diff. Its version is known from the first line; its tree
  * arrives once every row has been read. `of` names the tree whose snapshot is brought forward to `at`.
  */
-export async function liveSide(node: ClientNode, options: LiveOptions, of?: string): Promise<Side> {
+export async function openLiveSide(
+  node: ClientNode,
+  options: LiveOptions,
+  of?: string,
+): Promise<DiffSide> {
   const { bounds, hasValues, seed, at, timeoutMs } = options;
   const tree = random(8).toHex();
   const wait = Math.ceil(Math.max(timeoutMs - ANSWER_MS, timeoutMs / 2));
@@ -109,7 +113,7 @@ export async function liveSide(node: ClientNode, options: LiveOptions, of?: stri
     }
     return { level: level - 1, ...found };
   }
-  async function* rows({ level, nodes: wanted }: NodeSet): AsyncGenerator<SideRow> {
+  async function* rows({ level, nodes: wanted }: NodeSet): AsyncGenerator<DiffRow> {
     for (let from = 0; from < wanted.length; from += ASKED_NODES_MAX) {
       const requested = nodesText({ level, nodes: wanted.slice(from, from + ASKED_NODES_MAX) });
       yield* rowsOf(
@@ -128,7 +132,7 @@ export async function liveSide(node: ClientNode, options: LiveOptions, of?: stri
     below,
     rows,
     touchedBehind: (after) => askTouched(node, after, last, timeoutMs),
-    broughtTo: (version) => liveSide(node, { ...options, at: version }, tree),
+    broughtTo: (version) => openLiveSide(node, { ...options, at: version }, tree),
     close: () => isOver.abort(),
   };
 }
@@ -149,7 +153,7 @@ async function* rowsOf(
   node: ClientNode,
   request: Asked<"GET /store/rows">,
   timeoutMs: number,
-): AsyncGenerator<SideRow> {
+): AsyncGenerator<DiffRow> {
   let count = 0;
   for await (const line of streamLines(node, "GET /store/rows", request, {
     timeoutMs,
@@ -204,7 +208,7 @@ function digestsOf(
   return { level, nodes: numbers, digests: all };
 }
 
-function rowOf(node: ClientNode, line: LineOf<"GET /store/rows">): SideRow {
+function rowOf(node: ClientNode, line: LineOf<"GET /store/rows">): DiffRow {
   const { wroteAt, bytes: valueBytes } = line;
   const [key, checksum, value = null] = [line.key, line.checksum, line.value].map((hex) =>
     hex === undefined ? null : fromHex(hex),

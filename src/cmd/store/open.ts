@@ -124,7 +124,7 @@ const countsOf = (store: Pick<Store, "stat">): Pick<OpenDatabase, "keyCount" | "
  * `store` and `log` are only ever created together with the journal, so if the journal exists and
  * one of them does not, it was lost.
  */
-export function mustBeWhole(dir: string, found: readonly OpenDatabase[]): void {
+export function mustHaveAllDatabases(dir: string, found: readonly OpenDatabase[]): void {
   const isThere = (names: readonly Database[]): boolean =>
     found.some(({ db }) => names.includes(db));
   if (!isThere(["accepts"])) return; // a partial copy
@@ -137,7 +137,7 @@ export function mustBeWhole(dir: string, found: readonly OpenDatabase[]): void {
 }
 
 /** The rows of `[from, to)`. Errors name the file. */
-export function* rowsOf(
+export function* databaseRows(
   { file, snapshot }: OpenDatabase,
   bounds: Bounds = {},
   options: RangeOptions = {},
@@ -145,7 +145,7 @@ export function* rowsOf(
   const rows = snapshot.iterate(bounds.from, bounds.to, options)[Symbol.iterator]();
   try {
     for (;;) {
-      const next = readOr(file, () => rows.next());
+      const next = readNamingFile(file, () => rows.next());
       if (next.done === true) return;
       yield next.value;
     }
@@ -154,7 +154,7 @@ export function* rowsOf(
   }
 }
 
-export function readOr<T>(file: string, read: () => T): T {
+export function readNamingFile<T>(file: string, read: () => T): T {
   try {
     return read();
   } catch (cause) {

@@ -15,7 +15,10 @@ export const prefixOption = {
 } as const satisfies OptionSpec;
 
 /** The key range for a prefix, which is a readable key or the start of one. */
-export function rangeOf(db: string, prefix: string | undefined): ReturnType<typeof prefixRange> {
+export function parsePrefixRange(
+  db: string,
+  prefix: string | undefined,
+): ReturnType<typeof prefixRange> {
   if (prefix === undefined) return {};
   const id = /^((?:[0-9a-f]{2}){1,8})\/?$/.exec(prefix)?.[1];
   return prefixRange(

@@ -15,9 +15,9 @@ import {
 import { type Bounds, mustBeAll, scanStep } from "../../engine/store/steps.ts";
 import { checksumOf, payloadOf, STORED_HEADER_BYTES, wroteAtOf } from "../../engine/store/value.ts";
 import { historyOf } from "../../engine/store/versions.ts";
-import { type OpenDatabase, readOr } from "./open.ts";
+import { type OpenDatabase, readNamingFile } from "./open.ts";
 
-export type SideRow = {
+export type DiffRow = {
   readonly key: Uint8Array;
   readonly wroteAt: number;
   /** The value's checksum, seeded by key and version. */
@@ -29,7 +29,7 @@ export type SideRow = {
   readonly value: Uint8Array | null;
 };
 
-export type Side = DigestSource & {
+export type DiffSide = DigestSource & {
   readonly name: string;
   /** Set if this process can read the rows directly. */
   readonly folder: FolderRows | null;
@@ -38,44 +38,48 @@ export type Side = DigestSource & {
   /** Rows read for the tree so far; the total, once the root is known. */
   readCount(): number;
   /** The rows under these tree nodes, in key order. */
-  rows(nodes: NodeSet): AsyncIterable<SideRow>;
+  rows(nodes: NodeSet): AsyncIterable<DiffRow>;
   /** Keys that versions `(after, last]` touched. */
   touchedBehind(after: number): Promise<Touched>;
   /**
    * The same store at a later version, once it has reached it: a new side, which must be closed
    * too. Null for a directory, which does not advance.
    */
-  readonly broughtTo: ((version: number) => Promise<Side>) | null;
+  readonly broughtTo: ((version: number) => Promise<DiffSide>) | null;
   close(): void;
 };
 
 /** The rows of one snapshot. */
 export type FolderRows = {
   readonly fill: FillBlock;
-  between(bounds: Bounds): Iterable<SideRow>;
+  between(bounds: Bounds): Iterable<DiffRow>;
   /** Reports how many rows were found. Throws STORE_CORRUPT if a damaged page lost some. */
   found(rowCount: number): void;
 };
 
-export type SideOptions = {
+export type DiffSideOptions = {
   readonly bounds: Bounds;
   readonly hasValues: boolean;
   /** The hash seed of both trees. It is random so that no one can craft colliding keys. */
   readonly seed: number;
 };
 
-export function folderSide(
+export function openFolderSide(
   dir: string,
   { db, file, snapshot }: OpenDatabase,
-  { bounds, hasValues, seed }: SideOptions,
-): Side {
-  const last = db === "replicated" ? readOr(file, () => historyOf(snapshot).last) : null;
+  { bounds, hasValues, seed }: DiffSideOptions,
+): DiffSide {
+  const last = db === "replicated" ? readNamingFile(file, () => historyOf(snapshot).last) : null;
   let tree: DigestLevels | null = null;
   let read = 0;
   async function levels(): Promise<DigestLevels> {
     if (tree !== null) return tree;
     const steps = digestLevelsOf(snapshot, bounds, seed);
-    for (let next = readOr(file, () => steps.next()); ; next = readOr(file, () => steps.next())) {
+    for (
+      let next = readNamingFile(file, () => steps.next());
+      ;
+      next = readNamingFile(file, () => steps.next())
+    ) {
       if (next.done === true) {
         tree = next.value;
         read = tree.root.rowCount;
@@ -85,13 +89,13 @@ export function folderSide(
       await new Promise(setImmediate); // the other side's answers come in meanwhile
     }
   }
-  function* between({ from = bounds.from, to = bounds.to }: Bounds): Generator<SideRow> {
+  function* between({ from = bounds.from, to = bounds.to }: Bounds): Generator<DiffRow> {
     const stored = snapshot.stored(from, to)[Symbol.iterator]();
     try {
       for (
-        let next = readOr(file, () => stored.next());
+        let next = readNamingFile(file, () => stored.next());
         next.done !== true;
-        next = readOr(file, () => stored.next())
+        next = readNamingFile(file, () => stored.next())
       ) {
         const [key, value] = next.value;
         const valueBytes = value.length - STORED_HEADER_BYTES;
@@ -108,14 +112,14 @@ export function folderSide(
       stored.return?.();
     }
   }
-  async function* rows(nodes: NodeSet): AsyncGenerator<SideRow> {
+  async function* rows(nodes: NodeSet): AsyncGenerator<DiffRow> {
     for (const range of (await levels()).ranges(nodes)) yield* between(range);
   }
   const fill: FillBlock = (block, from = bounds.from) =>
-    readOr(file, () => scanStep(snapshot, block, { from, to: bounds.to }, () => {}));
+    readNamingFile(file, () => scanStep(snapshot, block, { from, to: bounds.to }, () => {}));
   const found = (rowCount: number): void => {
     if (bounds.from === undefined && bounds.to === undefined)
-      readOr(file, () => mustBeAll(snapshot, rowCount));
+      readNamingFile(file, () => mustBeAll(snapshot, rowCount));
   };
   return {
     name: dir,
@@ -125,7 +129,7 @@ export function folderSide(
     root: async () => (await levels()).top(),
     below: async (nodes) => (await levels()).below(nodes),
     rows,
-    touchedBehind: async (after) => readOr(file, () => touched(snapshot, after, last ?? 0)),
+    touchedBehind: async (after) => readNamingFile(file, () => touched(snapshot, after, last ?? 0)),
     broughtTo: null,
     close: () => {},
   };

@@ -7,25 +7,25 @@ import { toHex } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { type ClientNode, resolveCluster, shareMs } from "../../engine/client/cluster.ts";
 import { keyOwner } from "../../engine/store/keys.ts";
-import { eachCopy } from "../cli/each-copy.ts";
+import { checkEachCopy } from "../cli/each-copy.ts";
 import { command, type OptionSpec } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import { storeCheck } from "./check.ts";
 import { storeCompact } from "./compact.ts";
 import { storeDiff } from "./diff.ts";
 import { describeKey, parseKey } from "./key.ts";
-import { liveDigest, liveOption, mustBeReplicated, namedLive } from "./live.ts";
+import { findLiveNode, liveDigest, liveOption, mustBeReplicated } from "./live.ts";
 import {
   DATABASES,
   databaseNamed,
+  databaseRows,
   nodeFolder,
   nodeFolders,
-  readOr,
-  rowsOf,
+  readNamingFile,
   withDatabase,
   withDatabases,
 } from "./open.ts";
-import { LIST_COUNT, prefixOption, rangeOf } from "./range.ts";
+import { LIST_COUNT, parsePrefixRange, prefixOption } from "./range.ts";
 
 /** Rows printed per write: few writes, with bounded memory. */
 const PAGE_COUNT = 1_000;
@@ -73,7 +73,7 @@ const storeGet = command({
     const key = parseKey(db, ctx.args.key);
     const dir = await oneFolder(ctx.options.node, ctx.cluster);
     await withDatabase(dir, db, async ({ file, snapshot }) => {
-      const value = readOr(file, () => snapshot.get(key));
+      const value = readNamingFile(file, () => snapshot.get(key));
       if (value === undefined)
         throw new EngineError("NOT_FOUND", `${dir}: no key ${describeKey(db, key)} in ${db}`);
       const hex = toHex(value);
@@ -114,12 +114,12 @@ const storeList = command({
   ],
   async run(ctx) {
     const db = databaseNamed(ctx.args.db);
-    const bounds = rangeOf(db, ctx.options.prefix);
+    const bounds = parsePrefixRange(db, ctx.options.prefix);
     const { limit } = ctx.options;
     const dir = await oneFolder(ctx.options.node, ctx.cluster);
     await withDatabase(dir, db, async (database) => {
       const { snapshot } = database;
-      const found = [...rowsOf(database, bounds, { limit: limit + 1 })];
+      const found = [...databaseRows(database, bounds, { limit: limit + 1 })];
       const shown = found.slice(0, limit);
       await ctx.answer(
         shown.map(([key, value]) => ({
@@ -154,7 +154,7 @@ const storeDump = command({
   examples: ["cairn store dump local", "cairn store dump log --node b --json"],
   async run(ctx) {
     const db = databaseNamed(ctx.args.db);
-    const bounds = rangeOf(db, ctx.options.prefix);
+    const bounds = parsePrefixRange(db, ctx.options.prefix);
     const dir = await oneFolder(ctx.options.node, ctx.cluster);
     await withDatabase(dir, db, async (database) => {
       let page: (readonly [Uint8Array, Uint8Array])[] = [];
@@ -172,7 +172,7 @@ const storeDump = command({
         page = [];
         pageBytes = 0;
       };
-      for (const row of rowsOf(database, bounds)) {
+      for (const row of databaseRows(database, bounds)) {
         page.push(row);
         pageBytes += row[1].length;
         if (page.length === PAGE_COUNT || pageBytes >= PAGE_BYTES) await print();
@@ -220,7 +220,7 @@ const storeDigest = command({
     const { db: only, live } = ctx.options;
     const nodes = await liveNodes(ctx.args.dir, { isLive: live, cluster: ctx.cluster });
     if (nodes.length > 0)
-      return eachCopy(ctx, nodes, async (node) => {
+      return checkEachCopy(ctx, nodes, async (node) => {
         mustBeReplicated(only ?? "replicated", node.id);
         const { version, digest } = await liveDigest(node, shareMs(ctx.timeoutMs, nodes));
         await ctx.answer(
@@ -230,10 +230,10 @@ const storeDigest = command({
       });
     const { digestSnapshot } = await import("../../engine/store/diff.ts");
     const wanted = only === undefined ? DATABASES : [only];
-    await eachCopy(ctx, await nodeFolders(ctx.args.dir, ctx), (dir) =>
+    await checkEachCopy(ctx, await nodeFolders(ctx.args.dir, ctx), (dir) =>
       withDatabases(dir, wanted, async (databases) => {
         for (const { db, file, snapshot } of databases) {
-          const digest = toHex(readOr(file, () => digestSnapshot(snapshot)));
+          const digest = toHex(readNamingFile(file, () => digestSnapshot(snapshot)));
           await ctx.answer({ dir, db, digest }, `${digest}  ${dir} ${db}`);
         }
       }),
@@ -249,7 +249,7 @@ async function liveNodes(
   given: string | undefined,
   how: { readonly isLive: boolean; readonly cluster: string | undefined },
 ): Promise<readonly ClientNode[]> {
-  if (given !== undefined) return [await namedLive(given, how)].filter((node) => node !== null);
+  if (given !== undefined) return [await findLiveNode(given, how)].filter((node) => node !== null);
   const { nodes } = await resolveCluster(how.cluster);
   return how.isLive || nodes.every(({ dir }) => dir === null) ? nodes : [];
 }

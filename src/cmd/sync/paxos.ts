@@ -50,7 +50,7 @@ const status = command({
           paxos.nonVoters?.includes(id) ||
           paxos.phase === "syncing");
       // Only the leader decides trimming, so only it reports that.
-      const trim = paxos?.trim ? `to ${paxos.trim.next}: ${reasonOf(paxos.trim, value)}` : "-";
+      const trim = paxos?.trim ? `to ${paxos.trim.next}: ${trimLimitText(paxos.trim, value)}` : "-";
       return [id, ...COLUMNS.map((name) => paxos?.[name] ?? "-"), isVoteless ? "no" : "yes", trim];
     });
     await ctx.answer(
@@ -60,13 +60,13 @@ const status = command({
         ...table,
       ]),
     );
-    for (const { node, value } of answers) tellVoteless(ctx, node.id, value);
+    for (const { node, value } of answers) warnIfNotVoting(ctx, node.id, value);
     mustHaveAnswered(answers);
   },
 });
 
 /** Warns about a node that does not vote. It still reports ready, since all works until another member fails. */
-export function tellVoteless(
+export function warnIfNotVoting(
   { logLine }: Pick<Context, "logLine">,
   id: string,
   status: NodeStatus | null,
@@ -100,7 +100,7 @@ const trim = command({
       done = await askCluster(cluster, "POST /paxos/trim", leftMs());
       if (done.version !== 0) versions = [...versions, done.version];
     }
-    const reason = reasonOf(done, (await askLeader(cluster, ctx.timeoutMs)).status);
+    const reason = trimLimitText(done, (await fetchLeaderStatus(cluster, ctx.timeoutMs)).status);
     const { next } = done;
     const what =
       next > from
@@ -126,7 +126,7 @@ const REASON_MS = 1_000;
 const APPLIED_MS = 2_500;
 
 /** The leader's status (null if there is no leader), and the nodes that answered. */
-async function askLeader(
+async function fetchLeaderStatus(
   cluster: ClientCluster,
   timeoutMs: number,
 ): Promise<{ readonly status: NodeStatus | null; readonly present: readonly string[] }> {
@@ -148,14 +148,14 @@ async function untilApplied(cluster: ClientCluster, withinMs: number): Promise<v
     performance.now() < untilMs;
     await Bun.sleep(AGAIN_MS)
   ) {
-    const { status, present } = await askLeader(cluster, withinMs);
+    const { status, present } = await fetchLeaderStatus(cluster, withinMs);
     const by = status?.paxos?.trim?.by ?? "";
     if (by !== "apply" && !present.includes(by)) return;
   }
 }
 
 /** Why trimming goes no further, by the leader's status. */
-export function reasonOf(
+export function trimLimitText(
   { by, waitMs }: { readonly by: string; readonly waitMs: number },
   status: NodeStatus | null,
 ): string {

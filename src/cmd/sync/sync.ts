@@ -15,12 +15,12 @@ import {
 } from "../../engine/client/cluster.ts";
 import { wholeCluster } from "../../engine/client/discover.ts";
 import { askNode } from "../../engine/node/http/ask-node.ts";
-import { LOOK_MS, watchAnswer } from "../cli/live-block.ts";
+import { POLL_TIMEOUT_MS, pollAndDisplay } from "../cli/live-block.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import { syncForce, syncTrace } from "./live.ts";
 import { syncOffline } from "./offline.ts";
-import { reasonOf } from "./paxos.ts";
+import { trimLimitText } from "./paxos.ts";
 
 const status = command({
   name: "sync status",
@@ -42,8 +42,8 @@ const status = command({
       await ctx.answer(statusRows(answers), statusTable(answers));
       return mustHaveAnswered(answers);
     }
-    await watchAnswer(ctx, WATCH_EVERY_MS, async () => {
-      const answers = await askStatuses(cluster, Math.min(ctx.timeoutMs, LOOK_MS));
+    await pollAndDisplay(ctx, WATCH_EVERY_MS, async () => {
+      const answers = await askStatuses(cluster, Math.min(ctx.timeoutMs, POLL_TIMEOUT_MS));
       const text = statusTable(answers);
       return { lines: text.trimEnd().split("\n"), row: statusRows(answers), text, state: text };
     });
@@ -116,7 +116,7 @@ async function explainTrim(
     );
   const { trim, last } = leader.paxos;
   const { first, next } = trim;
-  const reason = reasonOf(trim, leader);
+  const reason = trimLimitText(trim, leader);
   const due =
     next > first ? `versions ${first} to ${next - 1} can be trimmed` : "nothing can be trimmed";
   const grownBytes = answers

@@ -6,9 +6,9 @@ import { resolveCluster } from "../../engine/client/cluster.ts";
 import { VolumeClient } from "../../engine/client/volume.ts";
 import type { Context } from "../cli/spec.ts";
 
-export const nameArg = { name: "name", description: "the volume" } as const;
+export const volumeNameArg = { name: "name", description: "the volume" } as const;
 
-export const clientOf = async ({
+export const openVolumeClient = async ({
   cluster,
   timeoutMs,
 }: Pick<Context, "cluster" | "timeoutMs">): Promise<VolumeClient> =>

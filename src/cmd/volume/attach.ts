@@ -32,7 +32,7 @@ import { VOLUME_NAME } from "../../engine/volume/map.ts";
 import type { Refusal } from "../../engine/volume/nbd/handshake.ts";
 import { attachmentTag } from "../../engine/volume/owner/generations.ts";
 import { type Context, command } from "../cli/spec.ts";
-import { nameArg } from "./arguments.ts";
+import { volumeNameArg } from "./arguments.ts";
 import { printUnits } from "./mount-units.ts";
 
 /** The node list is refreshed this often while a node is unknown, and otherwise rarely. */
@@ -61,7 +61,7 @@ const options = [
     description: "only print the systemd units that mount the volume at this directory",
   },
 ] as const;
-type Asked = Context<typeof options, readonly [typeof nameArg]>;
+type Asked = Context<typeof options, readonly [typeof volumeNameArg]>;
 
 /** Returns a list of the cluster's nodes that is kept up to date. */
 async function watchNodes(ctx: Asked, until: AbortSignal): Promise<Roster> {
@@ -219,7 +219,7 @@ export const volumeAttach = command({
   summary: "Serve a volume on this machine, through whichever node is up",
   details:
     "It runs until SIGINT or SIGTERM, and waits for as long as the cluster is away. When its node fails, it sends the unflushed writes to another. Without --socket it needs root, nbd-client and Linux's nbd module.",
-  args: [nameArg],
+  args: [volumeNameArg],
   options,
   errors: [
     "NOT_FOUND",

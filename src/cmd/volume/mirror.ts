@@ -7,11 +7,11 @@ import type { VolumeClient } from "../../engine/client/volume.ts";
 import { isFilled, moveMirror } from "../../engine/operations/mirrors.ts";
 import { checkMove } from "../../engine/volume/edits.ts";
 import { defaultQuorum } from "../../engine/volume/map.ts";
-import { operate } from "../cli/operate.ts";
+import { runOperation } from "../cli/operate.ts";
 import { type CommandSpec, type Context, command } from "../cli/spec.ts";
-import { clientOf, nameArg } from "./arguments.ts";
+import { openVolumeClient, volumeNameArg } from "./arguments.ts";
 import { awaitResync } from "./resync.ts";
-import { progress } from "./view.ts";
+import { createProgressLine } from "./view.ts";
 
 const ERRORS = [
   "NOT_FOUND",
@@ -47,13 +47,13 @@ const add = command({
   name: "volume mirror add",
   summary: "Add a mirror to a volume",
   details: `Waits until the mirror is clean; --timeout limits the time without progress. ${QUORUM_RULE}`,
-  args: [nameArg, { name: "node", description: "the node that gets the mirror" }],
+  args: [volumeNameArg, { name: "node", description: "the node that gets the mirror" }],
   options: [],
   errors: [...ERRORS, "UNKNOWN_NODE", "TIMEOUT"],
   examples: ["cairn volume mirror add data d"],
   async run(ctx) {
     const { name, node } = ctx.args;
-    const client = await clientOf(ctx);
+    const client = await openVolumeClient(ctx);
     let status = await change(client, name, "add", { node });
     // The remaining mirrors are counted twice: only the clean ones, and all of them.
     const counts = [cleanCount(status, node), status.mirrors.length - 1];
@@ -75,13 +75,13 @@ const remove = command({
   spellings: ["volume mirror delete"],
   summary: "Remove a mirror from a volume",
   details: `Refused unless a write quorum of clean mirrors stays. The node deletes the mirror's files once all that stay are clean. ${QUORUM_RULE}`,
-  args: [nameArg, { name: "node", description: "the node that has the mirror" }],
+  args: [volumeNameArg, { name: "node", description: "the node that has the mirror" }],
   options: [],
   errors: ERRORS,
   examples: ["cairn volume mirror remove data d"],
   async run(ctx) {
     const { name, node } = ctx.args;
-    await report(ctx, await change(await clientOf(ctx), name, "remove", { node }));
+    await report(ctx, await change(await openVolumeClient(ctx), name, "remove", { node }));
   },
 });
 
@@ -91,7 +91,7 @@ const move = command({
   details:
     "Adds the new mirror, waits until it is clean, and then removes the old one. --timeout limits the time without progress.",
   args: [
-    nameArg,
+    volumeNameArg,
     { name: "from", description: "the node that has the mirror" },
     { name: "to", description: "the node that gets it" },
   ],
@@ -102,13 +102,13 @@ const move = command({
   examples: ["cairn volume mirror move data c d"],
   async run(ctx) {
     const { name, from, to } = ctx.args;
-    const client = await clientOf(ctx);
+    const client = await openVolumeClient(ctx);
     const before =
       (await client.list()).find((each) => each.name === name) ?? (await client.status(name));
     const nodes = before.mirrors.map(({ id }) => id);
     checkMove({ name, from, to }, nodes, ctx.options.resume);
-    const moved = await operate(ctx, client.cluster, (deps) =>
-      moveMirror({ ...deps, progress: () => progress(ctx.logLine) }, { name, from, to }),
+    const moved = await runOperation(ctx, client.cluster, (deps) =>
+      moveMirror({ ...deps, progress: () => createProgressLine(ctx.logLine) }, { name, from, to }),
     );
     await report(ctx, moved);
   },

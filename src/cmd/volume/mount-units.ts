@@ -9,7 +9,7 @@ import { givenRoster, NodeAddresses, nodesOption } from "../../engine/client/att
 import { resolveCluster } from "../../engine/client/cluster.ts";
 import { selfCommand } from "../../engine/node/os/self.ts";
 import type { Context } from "../cli/spec.ts";
-import { quoted, unitNameOf } from "../node/unit.ts";
+import { quoteUnitWord, unitNameOf } from "../node/unit.ts";
 
 const DROP_INS = "remote-fs.target.d";
 const TLS_VARIABLES = ["CAIRN_CA", "CAIRN_CERT", "CAIRN_KEY"];
@@ -39,7 +39,7 @@ export async function printUnits(
   const words = selfCommand("volume", "attach", name, ...(await clusterWords(ctx, nodes)));
   const variables = TLS_VARIABLES.flatMap((each) => {
     const path = process.env[each];
-    return path ? `Environment=${quoted(`${each}=${resolve(path)}`)}\n` : [];
+    return path ? `Environment=${quoteUnitWord(`${each}=${resolve(path)}`)}\n` : [];
   });
   const units = {
     [service]: `[Unit]
@@ -47,7 +47,7 @@ Description=Cairn volume ${name}
 Wants=network-online.target ${mount}
 # A node on this machine stops only after the volume is unmounted.
 After=network-online.target cairn.service
-RequiresMountsFor=${quoted(dirname(dir))}
+RequiresMountsFor=${quoteUnitWord(dirname(dir))}
 
 [Service]
 # A start ends when the device exists, however long the cluster takes.
@@ -57,11 +57,11 @@ TimeoutStartSec=infinity
 # At a shutdown, the process itself gives up if those are stuck.
 TimeoutStopSec=infinity
 # The bare directory becomes immutable, so that nothing is written there while the mount is missing.
-ExecStartPre=-:sh -c 'mkdir -p "$0" && mountpoint -q "$0" || chattr +i "$0"' ${quoted(dir)}
-ExecStart=:${words.map(quoted).join(" ")}
+ExecStartPre=-:sh -c 'mkdir -p "$0" && mountpoint -q "$0" || chattr +i "$0"' ${quoteUnitWord(dir)}
+ExecStart=:${words.map(quoteUnitWord).join(" ")}
 # The device of a killed process is disconnected, or its requests would hang.
 # The restart then waits for the unmount, however long the mount's services take to stop.
-ExecStopPost=-:sh -c '${endDeadDeviceCommand(name)} && systemctl stop "$0"' ${quoted(dir)}
+ExecStopPost=-:sh -c '${endDeadDeviceCommand(name)} && systemctl stop "$0"' ${quoteUnitWord(dir)}
 ${variables.join("")}Restart=on-failure
 RestartSec=5
 # 7 is a dead mount, which needs an operator.

@@ -49,7 +49,7 @@ type Chosen = {
   readonly "reuse-name": boolean;
 };
 
-export const draftOf = (
+export const volumeDraftOf = (
   name: string,
   options: Chosen,
 ): BodyOf<"POST /volumes/:name/snapshots/:snapshot/clone"> => ({

@@ -9,7 +9,7 @@ import { VolumeClient } from "../../engine/client/volume.ts";
 import { promised } from "../../engine/host/task.ts";
 import { type Mirror, untilResynced } from "../../engine/operations/mirrors.ts";
 import { command } from "../cli/spec.ts";
-import { progress } from "./view.ts";
+import { createProgressLine } from "./view.ts";
 
 /** Waits for a resync to end. Throws TIMEOUT after `how.timeoutMs` without progress. */
 export function awaitResync(
@@ -18,7 +18,7 @@ export function awaitResync(
   mirror: string | undefined,
   { timeoutMs, logLine }: { timeoutMs: number; logLine: (text: string) => void },
 ): Promise<Mirror[]> {
-  const waiter = { ...deps, terminal: { logLine }, progress: () => progress(logLine) };
+  const waiter = { ...deps, terminal: { logLine }, progress: () => createProgressLine(logLine) };
   return promised(untilResynced(waiter, name, mirror, timeoutMs));
 }
 

@@ -7,7 +7,7 @@ import { EngineError } from "../../engine/base/errors.ts";
 import { WINDOW_RISK } from "../../engine/health/findings.ts";
 import { ANSWER_MODES } from "../../engine/volume/map.ts";
 import { command } from "../cli/spec.ts";
-import { clientOf, nameArg } from "./arguments.ts";
+import { openVolumeClient, volumeNameArg } from "./arguments.ts";
 import { exclusiveText } from "./view.ts";
 
 export const answerOption = {
@@ -30,7 +30,7 @@ export const volumeSet = command({
   name: "volume set",
   summary: "Change a volume's answer mode or write quorum, or who may write to it",
   details: "Clients stay attached.",
-  args: [nameArg],
+  args: [volumeNameArg],
   options: [
     answerOption,
     {
@@ -74,7 +74,7 @@ export const volumeSet = command({
       writeQuorum,
       exclusive: exclusive || shared ? exclusive : undefined,
     };
-    const client = await clientOf(ctx);
+    const client = await openVolumeClient(ctx);
     const status = await client.ask("POST /volumes/:name/set", {
       name: ctx.args.name,
       body: settings,
@@ -99,13 +99,13 @@ export const volumeDetach = command({
   summary: "Cut off the host that writes to an exclusive volume",
   details:
     "Its connections are closed, and it can only read from then on, until `volume set --admit HOST`. Another host can then write.",
-  args: [nameArg],
+  args: [volumeNameArg],
   options: [],
   errors: [...EDIT_ERRORS, "VOLUME_CONFLICT", "NEEDS_ANSWER"],
   examples: ["cairn volume detach vm1 --yes"],
   async run(ctx) {
     const { name } = ctx.args;
-    const client = await clientOf(ctx);
+    const client = await openVolumeClient(ctx);
     const { exclusive } = await client.status(name);
     if (exclusive == null)
       throw new EngineError(

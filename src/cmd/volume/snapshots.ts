@@ -7,8 +7,8 @@ import type { SnapshotStatus } from "../../engine/volume/layers/operator.ts";
 import { VOLUME_NAME } from "../../engine/volume/map.ts";
 import { type CommandSpec, type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
-import { clientOf, nameArg } from "./arguments.ts";
-import { draftOf, NAME_FORM, placementOptions, reportCreated } from "./new-volume.ts";
+import { openVolumeClient, volumeNameArg } from "./arguments.ts";
+import { NAME_FORM, placementOptions, reportCreated, volumeDraftOf } from "./new-volume.ts";
 import { sizeOrDash } from "./view.ts";
 
 const snapshotArg = { name: "snapshot", description: "VOLUME:SNAPSHOT" } as const;
@@ -89,7 +89,7 @@ const create = command({
   examples: ["cairn volume snapshot create vol0 monday"],
   async run(ctx) {
     const { name, snapshot } = ctx.args;
-    const client = await clientOf(ctx);
+    const client = await openVolumeClient(ctx);
     if (snapshot !== undefined) return take(ctx, client, name, snapshot);
     if (await tookOfVerb(ctx, client, "create", name)) return;
     const names = parsed(name);
@@ -103,12 +103,12 @@ const list = command({
   summary: "List the snapshots of a volume, with the space that each holds",
   details:
     "HELD is what deleting that snapshot alone would free on each mirror. It is a dash if counting took too long; raise --timeout then.",
-  args: [nameArg],
+  args: [volumeNameArg],
   options: [],
   errors: ["NOT_FOUND", "UNAVAILABLE"],
   examples: ["cairn volume snapshot list vol0"],
   async run(ctx) {
-    const client = await clientOf(ctx);
+    const client = await openVolumeClient(ctx);
     if (await tookOfVerb(ctx, client, "list", ctx.args.name)) return;
     const request = { name: ctx.args.name, query: { space: "true" } };
     const { snapshots, isFreeing } = await client.ask("GET /volumes/:name/snapshots", request);
@@ -138,7 +138,7 @@ const rollback = command({
   examples: ["cairn volume rollback vol0:monday --yes"],
   async run(ctx) {
     const names = parsed(ctx.args.snapshot);
-    const client = await clientOf(ctx);
+    const client = await openVolumeClient(ctx);
     const { volume, name, takenAt } = await find(client, ctx.args.snapshot);
     const plan = `Put ${volume} back to ${name}, taken at ${takenAt}. Whatever was written since, and is in no snapshot, is lost.`;
     if (!(await ctx.confirm(plan))) return;
@@ -169,10 +169,10 @@ const clone = command({
   examples: ["cairn volume clone vol0:monday test"],
   async run(ctx) {
     const names = parsed(ctx.args.snapshot);
-    const draft = draftOf(ctx.args.name, ctx.options);
+    const draft = volumeDraftOf(ctx.args.name, ctx.options);
     await reportCreated(
       ctx,
-      await (await clientOf(ctx)).ask("POST /volumes/:name/snapshots/:snapshot/clone", {
+      await (await openVolumeClient(ctx)).ask("POST /volumes/:name/snapshots/:snapshot/clone", {
         ...names,
         body: draft,
       }),
@@ -185,7 +185,7 @@ export async function deleteSnapshot(
   text: string,
 ): Promise<void> {
   const names = parsed(text);
-  const client = await clientOf(ctx);
+  const client = await openVolumeClient(ctx);
   const { takenAt } = await find(client, text);
   const plan = `Delete the snapshot ${text}, taken at ${takenAt}. This cannot be undone, and a client that reads it will get errors.`;
   if (await ctx.confirm(plan))
@@ -206,7 +206,7 @@ const remove = command({
   examples: ["cairn volume snapshot delete vol0:monday --yes"],
   async run(ctx) {
     const { snapshot } = ctx.args;
-    if (await tookOfVerb(ctx, await clientOf(ctx), "delete", snapshot)) return;
+    if (await tookOfVerb(ctx, await openVolumeClient(ctx), "delete", snapshot)) return;
     await deleteSnapshot(ctx, snapshot);
   },
 });

@@ -8,8 +8,8 @@ import { VolumeClient } from "../../engine/client/volume.ts";
 import { AREA_BLOCKS } from "../../engine/wire/volume-layers.ts";
 import { BLOCK_BYTES } from "../../engine/wire/volume-messages.ts";
 import { type Context, command } from "../cli/spec.ts";
-import { nameArg } from "./arguments.ts";
-import { progress } from "./view.ts";
+import { volumeNameArg } from "./arguments.ts";
+import { createProgressLine } from "./view.ts";
 
 const RANGES_MAX = 1_000;
 const RANGES_SHOWN_MAX = 10;
@@ -19,7 +19,7 @@ const deepOption = {
   description: "read every block and check it, instead of comparing stored checksums",
 } as const;
 
-export type Comparison = {
+export type MirrorComparison = {
   blocks: number;
   differ: number;
   repaired: number;
@@ -42,9 +42,9 @@ export async function compareMirrors(
   name: string,
   how: How,
   logLine: (text: string) => void,
-): Promise<Comparison> {
+): Promise<MirrorComparison> {
   const { sizeBytes } = await client.status(name);
-  const total: Comparison = {
+  const total: MirrorComparison = {
     blocks: sizeBytes / BLOCK_BYTES,
     differ: 0,
     repaired: 0,
@@ -53,7 +53,7 @@ export async function compareMirrors(
     mirrors: [],
     skipped: [],
   };
-  using shown = progress(logLine);
+  using shown = createProgressLine(logLine);
   for (let [first, end] = [0, total.blocks]; first < end; ) {
     const done = Math.min(sizeBytes, (first % AREA_BLOCKS) * BLOCK_BYTES);
     shown.show(`comparing ${name}`, done, sizeBytes);
@@ -81,7 +81,7 @@ export async function compareMirrors(
 async function report(
   ctx: Pick<Context, "answer" | "exitWith">,
   name: string,
-  found: Comparison,
+  found: MirrorComparison,
 ): Promise<void> {
   const { blocks, differ, repaired, ranges, mirrors, skipped } = found;
   const lines = [
@@ -106,7 +106,7 @@ export const volumeVerify = command({
   details:
     "Exits 8 if blocks differ and were not repaired, or if a mirror is stale or unreachable and so was left out.",
   finishesUnread: true,
-  args: [nameArg],
+  args: [volumeNameArg],
   options: [
     deepOption,
     {
@@ -137,7 +137,7 @@ export const volumeDiff = command({
   details: "Either mirror may be stale, but both nodes must be running. Exits 8 if they differ.",
   finishesUnread: true,
   args: [
-    nameArg,
+    volumeNameArg,
     { name: "left", description: "a node with a mirror" },
     { name: "right", description: "another one" },
   ],

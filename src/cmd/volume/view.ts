@@ -6,14 +6,14 @@ import type { VolumeAnswer } from "../../engine/admin/answers.ts";
 import { sizeText } from "../../engine/base/text.ts";
 import type { Progress } from "../../engine/operations/waiting.ts";
 import { LiveBlock } from "../cli/live-block.ts";
-import { longWork } from "../cli/long-work.ts";
+import { slowWorkReporter } from "../cli/long-work.ts";
 import { formatTable } from "../cli/table.ts";
 
 /** Formats a size, or a dash if it is unknown. */
 export const sizeOrDash = (bytes: number | null): string =>
   bytes === null ? "-" : sizeText(bytes);
 
-export function listText(volumes: readonly VolumeAnswer[]): string {
+export function volumeListText(volumes: readonly VolumeAnswer[]): string {
   const rows = volumes.map(
     ({ name, sizeBytes, allocatedBytes, owner, state, mirrors, isUnfinished }) => [
       name,
@@ -36,7 +36,7 @@ export const exclusiveText = ({
 }: NonNullable<VolumeAnswer["exclusive"]>): string =>
   `exclusive: ${holder || "no host"} writes${successor ? `, and ${successor} is next` : ""}${detached.length === 0 ? "" : `; detached: ${detached.join(", ")}`}`;
 
-export function statusText(status: VolumeAnswer): string {
+export function volumeStatusText(status: VolumeAnswer): string {
   const { name, state, reason, window, clients, counters } = status;
   const mirrors = status.mirrors.map((mirror) => [
     mirror.id,
@@ -65,9 +65,9 @@ export function statusText(status: VolumeAnswer): string {
 }
 
 /** Shows progress as one redrawn line on a terminal, and otherwise as a line on stderr every few seconds. */
-export function progress(logLine: (text: string) => void): Progress {
+export function createProgressLine(logLine: (text: string) => void): Progress {
   const block = new LiveBlock(process.stderr);
-  const now = longWork(logLine);
+  const now = slowWorkReporter(logLine);
   return {
     show(what, doneBytes, totalBytes) {
       const percent =

@@ -12,17 +12,17 @@ import { mustFit } from "../../engine/operations/admin-calls.ts";
 import { checkNameAndSize } from "../../engine/volume/map.ts";
 import { type CommandSpec, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
-import { untilTold } from "../cli/until-told.ts";
-import { clientOf, nameArg } from "./arguments.ts";
+import { raceAbort } from "../cli/until-aborted.ts";
+import { openVolumeClient, volumeNameArg } from "./arguments.ts";
 import { volumeAttach } from "./attach.ts";
 import { volumeFlatten } from "./flatten.ts";
 import { volumeMirrorCommands } from "./mirror.ts";
-import { draftOf, NAME_FORM, placementOptions, reportCreated } from "./new-volume.ts";
+import { NAME_FORM, placementOptions, reportCreated, volumeDraftOf } from "./new-volume.ts";
 import { volumeResync } from "./resync.ts";
 import { volumeDetach, volumeSet } from "./settings.ts";
 import { deleteSnapshot, snapshotCommands } from "./snapshots.ts";
 import { volumeDiff, volumeVerify } from "./verify.ts";
-import { listText, sizeOrDash, statusText } from "./view.ts";
+import { sizeOrDash, volumeListText, volumeStatusText } from "./view.ts";
 
 const FOLLOW_MS = 200;
 
@@ -76,8 +76,8 @@ const create = command({
     if (sizeBytes === undefined)
       throw new EngineError("USAGE", "volume create: --size is required, as in --size 1G");
     checkNameAndSize({ name, sizeBytes });
-    const draft = { ...draftOf(name, ctx.options), sizeBytes };
-    const created = await (await clientOf(ctx)).ask("POST /volumes", { body: draft });
+    const draft = { ...volumeDraftOf(name, ctx.options), sizeBytes };
+    const created = await (await openVolumeClient(ctx)).ask("POST /volumes", { body: draft });
     await reportCreated(ctx, mustFit(name, "POST /volumes", volume, created));
   },
 });
@@ -90,8 +90,8 @@ const list = command({
   errors: ["UNAVAILABLE"],
   examples: ["cairn volume list"],
   async run(ctx) {
-    const volumes = await (await clientOf(ctx)).list();
-    await ctx.answer(volumes.map(summaryOf), listText(volumes));
+    const volumes = await (await openVolumeClient(ctx)).list();
+    await ctx.answer(volumes.map(summaryOf), volumeListText(volumes));
   },
 });
 
@@ -102,13 +102,13 @@ const status = command({
   details:
     "Exits 6 if the volume is suspended. It waits up to 4 s for a takeover before it says so.",
   finishesUnread: true,
-  args: [nameArg],
+  args: [volumeNameArg],
   options: [],
   errors: ["NOT_FOUND", "UNAVAILABLE"],
   examples: ["cairn volume status vol0", "cairn volume status vol0 --json"],
   async run(ctx) {
-    const found = await (await clientOf(ctx)).status(ctx.args.name);
-    await ctx.answer(found, statusText(found));
+    const found = await (await openVolumeClient(ctx)).status(ctx.args.name);
+    await ctx.answer(found, volumeStatusText(found));
     if (found.state === "suspended") ctx.exitWith(6);
   },
 });
@@ -139,7 +139,7 @@ const txnRow = ({
 const txns = command({
   name: "volume txns",
   summary: "List the transactions that some mirror has not applied yet",
-  args: [nameArg],
+  args: [volumeNameArg],
   options: [
     {
       name: "follow",
@@ -151,7 +151,7 @@ const txns = command({
   errors: ["NOT_FOUND", "VOLUME_SUSPENDED"],
   examples: ["cairn volume txns vol0", "cairn volume txns vol0 --follow --json"],
   async run(ctx) {
-    const client = await clientOf(ctx);
+    const client = await openVolumeClient(ctx);
     const poll = async (): Promise<readonly Txn[]> =>
       (await client.ask("GET /volumes/:name/txns", { name: ctx.args.name })).txns;
     if (!ctx.options.follow) {
@@ -164,7 +164,7 @@ const txns = command({
     }
     const stateOf = (txn: Txn): string => JSON.stringify({ ...txn, ageMs: 0 });
     for (let seen = new Set<string>(); !ctx.signal.aborted; await pause(FOLLOW_MS, ctx.signal)) {
-      const found = (await untilTold(poll(), ctx.signal)) ?? [];
+      const found = (await raceAbort(poll(), ctx.signal)) ?? [];
       const news = found.filter((txn) => !seen.has(stateOf(txn)));
       seen = new Set(found.map(stateOf));
       if (news.length > 0) await ctx.answer(news, formatTable(news.map(txnRow)));
@@ -193,7 +193,7 @@ const remove = command({
   async run(ctx) {
     const { name } = ctx.args;
     if (name.includes(":")) return deleteSnapshot(ctx, name);
-    const client = await clientOf(ctx);
+    const client = await openVolumeClient(ctx);
     const found =
       (await client.list()).find((each) => each.name === name) ?? (await client.status(name));
     if (found.snapshotCount && !ctx.options.snapshots)
@@ -220,7 +220,7 @@ const resize = command({
   summary: "Make a volume larger, even while it is in use",
   details:
     "NBD cannot tell a connected client, which goes on with the old size until it connects again. A volume cannot shrink.",
-  args: [nameArg],
+  args: [volumeNameArg],
   options: [
     {
       name: "size",
@@ -236,7 +236,7 @@ const resize = command({
     const { size: sizeBytes } = ctx.options;
     if (sizeBytes === undefined)
       throw new EngineError("USAGE", "volume resize: --size is required, as in --size 20G");
-    const client = await clientOf(ctx);
+    const client = await openVolumeClient(ctx);
     const after = await client.ask("POST /volumes/:name/resize", { name, body: { sizeBytes } });
     await ctx.answer(after, `${name} has ${sizeText(after.sizeBytes)}`);
     if (after.clients.length > 0)
@@ -249,7 +249,7 @@ const recover = command({
   summary: "Bring back a suspended volume whose clean mirrors are lost",
   details:
     "Starts a new epoch from the most recent mirror that answers, even a stale or empty one, and copies it to the others. Writes that only the missing mirrors have are lost, flushed or not. If their nodes can be started, start them instead.",
-  args: [nameArg],
+  args: [volumeNameArg],
   options: [
     {
       name: "accept-loss",
@@ -261,7 +261,7 @@ const recover = command({
   examples: ["cairn volume recover vol0 --accept-loss --yes"],
   async run(ctx) {
     const { name } = ctx.args;
-    const client = await clientOf(ctx);
+    const client = await openVolumeClient(ctx);
     const before = await client.status(name);
     if (before.state !== "suspended")
       throw new EngineError(
@@ -280,7 +280,7 @@ const recover = command({
       name,
       body: { acceptLoss: true },
     });
-    await ctx.answer(after, statusText(after));
+    await ctx.answer(after, volumeStatusText(after));
   },
 });
 

@@ -1,7 +1,7 @@
 /** The campaigns `etcd-sizes` and `etcd-lists`: large requests from etcd's Go client. */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
-import { median } from "../../../src/cmd/bench/figures.ts";
+import { median } from "../../../src/cmd/bench/statistics.ts";
 import { emptyFolder } from "../../cli/run-cairn.ts";
 import { Cluster } from "../../cluster/cluster.ts";
 import { statusOf } from "../../node/up-bench.ts";

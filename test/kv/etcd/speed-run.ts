@@ -1,5 +1,5 @@
 /** The campaigns `etcd-speed` and `kv-earlier`. The sides take turns, each on a fresh cluster, and `kvpeer` loads them all. */
-import { median } from "../../../src/cmd/bench/figures.ts";
+import { median } from "../../../src/cmd/bench/statistics.ts";
 import { Cluster } from "../../cluster/cluster.ts";
 import { DefaultCluster } from "../../compare/default-cluster.ts";
 import { COMPILED, statusOf } from "../../node/up-bench.ts";

@@ -4,7 +4,12 @@
  */
 import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
-import { nextSize, readingOf, type Sizes, waitFor } from "../../../src/cmd/merge/quorum.ts";
+import {
+  evaluateQuorum,
+  nextSignableSize,
+  type QuorumSizes,
+  quorumShortfall,
+} from "../../../src/cmd/merge/quorum.ts";
 import { quorumSize } from "../../../src/engine/log/merge/publish/choose.ts";
 
 const SECONDARIES_MAX = 4;
@@ -22,7 +27,7 @@ const cluster = fc
     shares: fc.array(fc.double({ min: 0, max: 1, noNaN: true }), { maxLength: SECONDARIES_MAX }),
   })
   .map(
-    ({ currentSize, shares }): Sizes => ({
+    ({ currentSize, shares }): QuorumSizes => ({
       currentSize,
       positions: shares.map((share, at) => ({
         secondary: `s${at + 1}`,
@@ -30,14 +35,14 @@ const cluster = fc
       })),
     }),
   );
-const eachK = (check: (sizes: Sizes, k: number) => void): void =>
+const eachK = (check: (sizes: QuorumSizes, k: number) => void): void =>
   fc.assert(
     fc.property(cluster, (sizes) => {
       for (let k = 0; k <= SECONDARIES_MAX + 1; k++) check(sizes, k);
     }),
     { numRuns: 500 },
   );
-const sizesOf = ({ positions }: Sizes): number[] => positions.map(({ size }) => size);
+const sizesOf = ({ positions }: QuorumSizes): number[] => positions.map(({ size }) => size);
 
 describe("quorum", () => {
   test("the signable size is the largest that k secondaries have verified, and none with fewer than k", () => {
@@ -50,7 +55,7 @@ describe("quorum", () => {
 
   test("the stricter reading needs one more copy, and never gives a larger size", () => {
     eachK((sizes, k) => {
-      const { size, otherReading } = readingOf(sizes, k);
+      const { size, otherReading } = evaluateQuorum(sizes, k);
       expect(otherReading).toBe(counted(Math.max(0, ...sizesOf(sizes)), sizesOf(sizes), k + 1));
       if (otherReading !== null) expect(otherReading).toBeLessThanOrEqual(size as number);
     });
@@ -58,7 +63,7 @@ describe("quorum", () => {
 
   test("at least k counted secondaries have verified the size, unless there is nothing to sign", () => {
     eachK((sizes, k) => {
-      const { size, counted: names } = readingOf(sizes, k);
+      const { size, counted: names } = evaluateQuorum(sizes, k);
       for (const name of names)
         expect(
           sizes.positions.find(({ secondary }) => secondary === name)?.size,
@@ -71,7 +76,7 @@ describe("quorum", () => {
     eachK((sizes, k) => {
       const signable = quorumSize(sizes.currentSize, sizesOf(sizes), k);
       for (let wanted = 0; wanted <= sizes.currentSize; wanted++) {
-        const wait = waitFor(sizes, k, wanted);
+        const wait = quorumShortfall(sizes, k, wanted);
         if (signable === null || signable >= wanted) {
           expect(wait).toBeNull();
           continue;
@@ -95,7 +100,7 @@ describe("quorum", () => {
   test("the next size is the smallest above the signable one, and null only if everything can be signed", () => {
     eachK((sizes, k) => {
       const signable = quorumSize(sizes.currentSize, sizesOf(sizes), k) ?? 0;
-      const next = nextSize(sizes, signable);
+      const next = nextSignableSize(sizes, signable);
       expect(next === null).toBe(signable === sizes.currentSize);
       if (next !== null)
         for (const size of [sizes.currentSize, ...sizesOf(sizes)])

@@ -1,6 +1,6 @@
 /** What an audit reports after a restore, a restart or a lie, and how its state moves on. */
 import { describe, expect, test } from "bun:test";
-import { uncheckedLines } from "../../../src/cmd/s3/audit/unchecked.ts";
+import { uncheckedWitnessLines } from "../../../src/cmd/s3/audit/unchecked.ts";
 import { utf8 } from "../../../src/engine/base/bytes.ts";
 import type { AuditReport } from "../../../src/engine/client/audit/run.ts";
 import { trustIn } from "../../../src/engine/client/audit/trust.ts";
@@ -185,7 +185,7 @@ describe("what proves nothing", () => {
     for (const note of [older, older.replace("\n2\n", "\n3\n"), "<html>"]) {
       const get = async () => ({ status: 200, body: utf8(note) });
       const { log } = await operator.audit({ trust, post, get });
-      expect(uncheckedLines(log!.witnesses)).toEqual([
+      expect(uncheckedWitnessLines(log!.witnesses)).toEqual([
         expect.stringContaining("w3 did not show its checkpoint of 3 entries"),
       ]);
     }

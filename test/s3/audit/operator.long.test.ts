@@ -2,7 +2,7 @@
 import { afterAll, beforeAll, expect, setDefaultTimeout, test } from "bun:test";
 import { rmSync } from "node:fs";
 import { swapChunk } from "../../../src/cmd/demo/audit.ts";
-import { logKey } from "../../../src/cmd/log/verify-input.ts";
+import { parseLogKeyOption } from "../../../src/cmd/log/verify-input.ts";
 import { fromUtf8, utf8 } from "../../../src/engine/base/bytes.ts";
 import { auditBucket, failureOf } from "../../../src/engine/client/audit/run.ts";
 import { trustIn } from "../../../src/engine/client/audit/trust.ts";
@@ -184,7 +184,7 @@ const planFor = (bucket: string) => ({
   bucket,
   client: new S3Client(accessOf(), 60_000),
   log: urlSource(live.node(1).log, 60_000),
-  trust: trustIn(logKey(live.ready.log.vkey)),
+  trust: trustIn(parseLogKeyOption(live.ready.log.vkey)),
   saved: null,
   wantedId: undefined,
   isDeep: true,

@@ -9,11 +9,16 @@ import { givenId, idOption } from "../../../engine/client/audit/records.ts";
 import { auditBucket, failureOf } from "../../../engine/client/audit/run.ts";
 import { readState, writeState } from "../../../engine/client/audit/state-file.ts";
 import { retryPolicyOf } from "../../cli/long-work.ts";
-import { ErrorWithFacts, PipeClosed } from "../../cli/out.ts";
+import { ErrorWithFields, PipeClosed } from "../../cli/out.ts";
 import { type Context, command } from "../../cli/spec.ts";
-import { bucketPath, clientOf, endpointOption, nodeOption, S3_ERRORS } from "../address.ts";
-import { factsOf, textOf } from "./report.ts";
-import { LIVE_LOG_ERRORS, liveLogOptions, logOf, trustOf } from "./trust-options.ts";
+import { bucketPath, endpointOption, nodeOption, openS3Client, S3_ERRORS } from "../address.ts";
+import { auditReportJson, auditReportText } from "./report.ts";
+import {
+  LIVE_LOG_ERRORS,
+  liveLogOptions,
+  openAuditedLog,
+  readTrustOptions,
+} from "./trust-options.ts";
 
 /** Prints the report, and returns whether the reader of stdout received it. */
 async function printed(ctx: Pick<Context, "answerBytes">, report: string): Promise<boolean> {
@@ -29,7 +34,7 @@ async function printed(ctx: Pick<Context, "answerBytes">, report: string): Promi
 function unfinished(error: unknown): never {
   if (!(error instanceof EngineError)) throw error;
   const verdict = error.code === "S3_AUDIT" ? "tampered" : "unfinished";
-  throw new ErrorWithFacts(error, { ok: false, verdict });
+  throw new ErrorWithFields(error, { ok: false, verdict });
 }
 
 export const s3Audit = command({
@@ -69,7 +74,7 @@ export const s3Audit = command({
     const { state: file, deep: isDeep, accept: acceptCode } = ctx.options;
     const bucket = bucketPath(ctx.args.bucket);
     const wantedId = givenId(ctx.options.id);
-    const trust = await trustOf(ctx);
+    const trust = await readTrustOptions(ctx);
     const saved = file === undefined ? null : await readState(file);
     if (saved !== null && (saved.bucket !== bucket || saved.id !== (wantedId ?? saved.id)))
       throw new EngineError(
@@ -81,18 +86,23 @@ export const s3Audit = command({
     const request = { saved, isDeep, acceptCode, file };
     const allowsBypass = ctx.options["allow-bypass"];
     const plan = { ...request, ...retryPolicyOf(ctx), bucket, trust, wantedId, allowsBypass };
-    const report = await Promise.all([clientOf(ctx), logOf(ctx, ctx.options["log-url"])])
+    const report = await Promise.all([
+      openS3Client(ctx),
+      openAuditedLog(ctx, ctx.options["log-url"]),
+    ])
       .then(([client, log]) => auditBucket({ ...plan, client, log }))
       .catch(unfinished);
     const failure = failureOf(report);
     if (failure !== null) {
-      if (!ctx.json) await printed(ctx, textOf(report, request)).catch(() => false);
+      if (!ctx.json) await printed(ctx, auditReportText(report, request)).catch(() => false);
       const moreCount = report.verdict === "tampered" ? report.findings.length - 1 : 0;
       const more = moreCount === 0 ? "" : ` (and ${counted(moreCount, "more finding")})`;
       const error = new EngineError(failure.code, failure.message + more);
-      throw new ErrorWithFacts(error, factsOf(report, request));
+      throw new ErrorWithFields(error, auditReportJson(report, request));
     }
-    const text = ctx.json ? JSON.stringify(factsOf(report, request)) : textOf(report, request);
+    const text = ctx.json
+      ? JSON.stringify(auditReportJson(report, request))
+      : auditReportText(report, request);
     const isOut = await printed(ctx, text);
     if (file === undefined) return;
     if (isOut) await writeState(file, report.saved);

@@ -13,7 +13,7 @@ import { withRetries } from "../../../engine/client/retry.ts";
 import type { S3Client } from "../../../engine/client/s3.ts";
 import { OlderRelease } from "../../../engine/operations/admin-calls.ts";
 import { type Context, command } from "../../cli/spec.ts";
-import { bucketPath, clientOf, nodeOption, S3_ERRORS } from "../address.ts";
+import { bucketPath, nodeOption, openS3Client, S3_ERRORS } from "../address.ts";
 
 const POLL_MS = 100;
 const PROGRESS_MS = 2_000;
@@ -77,7 +77,7 @@ export const bucketAudit = command({
   examples: ["cairn s3 bucket audit docs"],
   async run(ctx) {
     const bucket = bucketPath(ctx.args.bucket);
-    const client = await clientOf(ctx);
+    const client = await openS3Client(ctx);
     const replaces = ctx.options.restart ? (await askAudit(client, bucket)).state.id : null;
     const warning = `Give the audit of ${bucket} a new ID. Every auditor of the old one will report that.`;
     if (replaces !== null && !(await ctx.confirm(warning))) return;

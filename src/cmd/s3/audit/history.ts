@@ -9,9 +9,22 @@ import { newestSource } from "../../../engine/client/log-head.ts";
 import type { AuditRecord } from "../../../engine/s3/audit/record.ts";
 import { retryPolicyOf } from "../../cli/long-work.ts";
 import { command } from "../../cli/spec.ts";
-import { clientOf, endpointOption, nodeOption, S3_ERRORS, shown, splitPath } from "../address.ts";
-import { clusterLog, LIVE_LOG_ERRORS, liveLogOptions, logOf, trustOf } from "./trust-options.ts";
-import { uncheckedLines } from "./unchecked.ts";
+import {
+  endpointOption,
+  nodeOption,
+  openS3Client,
+  quoteIfUnsafe,
+  S3_ERRORS,
+  splitObjectPath,
+} from "../address.ts";
+import {
+  clusterLog,
+  LIVE_LOG_ERRORS,
+  liveLogOptions,
+  openAuditedLog,
+  readTrustOptions,
+} from "./trust-options.ts";
+import { uncheckedWitnessLines } from "./unchecked.ts";
 
 type Shown = Omit<AuditRecord, "bucket" | "prev" | "salt">;
 
@@ -23,8 +36,14 @@ export function historyLine({ seq, timeMs, by, op, key, version, size, detail }:
     size === undefined ? size : `${size} bytes`,
     detail,
   ];
-  const cells = about.flatMap((cell) => (cell === undefined ? [] : shown(cell)));
-  return [String(seq).padStart(6), time, shown(by).padEnd(20), shown(op).padEnd(9), ...cells]
+  const cells = about.flatMap((cell) => (cell === undefined ? [] : quoteIfUnsafe(cell)));
+  return [
+    String(seq).padStart(6),
+    time,
+    quoteIfUnsafe(by).padEnd(20),
+    quoteIfUnsafe(op).padEnd(9),
+    ...cells,
+  ]
     .join("  ")
     .trimEnd();
 }
@@ -41,15 +60,16 @@ export const s3History = command({
   errors: [...S3_ERRORS, ...LIVE_LOG_ERRORS],
   examples: ["cairn s3 history docs", "cairn s3 history docs/readme --json"],
   async run(ctx) {
-    const { bucket, key: wanted } = splitPath(ctx.args.target);
+    const { bucket, key: wanted } = splitObjectPath(ctx.args.target);
     const { vkey, policy, endpoint, "max-age": maxAge, "log-url": url } = ctx.options;
     const wantedId = givenId(ctx.options.id);
-    const trust = (vkey ?? policy ?? maxAge ?? url) === undefined ? null : await trustOf(ctx);
+    const trust =
+      (vkey ?? policy ?? maxAge ?? url) === undefined ? null : await readTrustOptions(ctx);
     const retryPolicy = retryPolicyOf(ctx);
     const isWanted = ({ key }: AuditRecord): boolean =>
       wanted === "" || key === wanted || (wanted.endsWith("/") && key?.startsWith(wanted) === true);
     const openLog = async (): Promise<TrustedLog | null> => {
-      if (trust !== null) return { log: await logOf(ctx, url), trust, ...retryPolicy };
+      if (trust !== null) return { log: await openAuditedLog(ctx, url), trust, ...retryPolicy };
       if (endpoint !== undefined && ctx.cluster === undefined) {
         ctx.logLine("not checked against the log: pass --log-url, and --vkey or --policy");
         return null;
@@ -60,11 +80,11 @@ export const s3History = command({
     const { first } = await readHistory({
       ...retryPolicy,
       bucket,
-      client: await clientOf(ctx),
+      client: await openS3Client(ctx),
       wantedId,
       openLog,
       onWitnesses(reports) {
-        for (const line of uncheckedLines(reports)) ctx.logLine(line);
+        for (const line of uncheckedWitnessLines(reports)) ctx.logLine(line);
       },
       async onRecord(record) {
         if (isWanted(record)) await ctx.answer(record, historyLine(record));

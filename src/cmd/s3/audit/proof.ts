@@ -13,19 +13,19 @@ import { fileError, writeNamedFile } from "../../../engine/node/os/write-file.ts
 import { type ObjectProof, openObjectProof } from "../../../engine/s3/audit/proof.ts";
 import { PieceHasher, partsText } from "../../../engine/s3/audit/record.ts";
 import { command } from "../../cli/spec.ts";
-import { inFile, readSigned } from "../../log/verify-input.ts";
+import { readSignedText, withFileNameInErrors } from "../../log/verify-input.ts";
 import {
-  clientOf,
   endpointOption,
   nodeOption,
   objectArg,
   objectPath,
+  openS3Client,
+  quoteIfUnsafe,
   S3_ERRORS,
-  shown,
-  splitPath,
+  splitObjectPath,
 } from "../address.ts";
 import { versionOption, versionQuery } from "../transfer.ts";
-import { trustOf, trustOptions } from "./trust-options.ts";
+import { readTrustOptions, trustOptions } from "./trust-options.ts";
 
 /** The proof of an object with 10,000 parts takes about 800 kB. */
 const PROOF_LIMIT = { of: "a proof", bytesMax: 4 * 1_024 * 1_024 };
@@ -54,7 +54,10 @@ function mustBeAbout(
     const found = record[name] ?? "";
     const requested = wanted[name] ?? found;
     if (found !== requested)
-      throw new EngineError("S3_PROOF", `its ${name} is ${shown(found)}, not ${shown(requested)}`);
+      throw new EngineError(
+        "S3_PROOF",
+        `its ${name} is ${quoteIfUnsafe(found)}, not ${quoteIfUnsafe(requested)}`,
+      );
   }
 }
 
@@ -97,17 +100,17 @@ export const s3Proof = command({
   async run(ctx) {
     const { output, "version-id": versionId } = ctx.options;
     const path = objectPath(ctx.args.object);
-    const text = await fetchProof(await clientOf(ctx), path, ctx.timeoutMs, versionId);
+    const text = await fetchProof(await openS3Client(ctx), path, ctx.timeoutMs, versionId);
     const opened = openObjectProof(text);
-    inFile("the gateway's proof", () =>
-      mustBeAbout(opened, { ...splitPath(path), version: versionId }),
+    withFileNameInErrors("the gateway's proof", () =>
+      mustBeAbout(opened, { ...splitObjectPath(path), version: versionId }),
     );
     if (output === undefined)
       return ctx.answer({ ...factsOf(opened), proof: text }, text.trimEnd());
     await writeNamedFile(output, text);
     await ctx.answer(
       { ...factsOf(opened), file: output },
-      `${output}: record ${opened.record.seq} of ${shown(opened.record.bucket)}, entry ${opened.proof.index} of the log`,
+      `${output}: record ${opened.record.seq} of ${quoteIfUnsafe(opened.record.bucket)}, entry ${opened.proof.index} of the log`,
     );
   },
 });
@@ -151,24 +154,24 @@ export const s3Verify = command({
     const wantedId = givenId(ctx.options.id);
     if (object === undefined)
       throw new EngineError("USAGE", "pass the object's bytes with --object PATH");
-    const trust = await trustOf(ctx);
-    const text = await readSigned(file, PROOF_LIMIT);
-    const opened = inFile(file, () => openObjectProof(text));
+    const trust = await readTrustOptions(ctx);
+    const text = await readSignedText(file, PROOF_LIMIT);
+    const opened = withFileNameInErrors(file, () => openObjectProof(text));
     const { id, record, leaf, proof } = opened;
-    const { origin, cosigned } = inFile(file, () => {
+    const { origin, cosigned } = withFileNameInErrors(file, () => {
       openProof(proof, { vkey: trust.keyFor(proof.checkpoint), leaf: leafHash(leaf) });
       return trust.open(proof.checkpoint);
     });
     const { bucket, key } = ctx.options;
-    inFile(file, () => mustBeAbout(opened, { id: wantedId, bucket, key }));
+    withFileNameInErrors(file, () => mustBeAbout(opened, { id: wantedId, bucket, key }));
     await mustBeObject(object, opened);
     const how = record.op === "adopt" ? "was found as" : "was stored as";
-    const who = record.op === "adopt" ? "" : ` by ${shown(record.by)}`;
+    const who = record.op === "adopt" ? "" : ` by ${quoteIfUnsafe(record.by)}`;
     const witnessed = cosigned.length === 0 ? "" : `, cosigned by ${cosigned.join(", ")}`;
     await ctx.answer(
       { ok: true, ...factsOf(opened), origin, cosigned },
-      `${object} ${how} ${shown(`${record.bucket}/${record.key}`)}${who} at ${new Date(record.timeMs).toISOString()}\n` +
-        `  record ${record.seq} of the audit ${id}\n  entry ${proof.index} of ${shown(origin)}${witnessed}`,
+      `${object} ${how} ${quoteIfUnsafe(`${record.bucket}/${record.key}`)}${who} at ${new Date(record.timeMs).toISOString()}\n` +
+        `  record ${record.seq} of the audit ${id}\n  entry ${proof.index} of ${quoteIfUnsafe(origin)}${witnessed}`,
     );
   },
 });

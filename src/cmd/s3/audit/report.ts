@@ -7,9 +7,9 @@ import type { AuditPlan, AuditReport } from "../../../engine/client/audit/run.ts
 import { ageText } from "../../../engine/client/audit/trust.ts";
 import type { KeyChange } from "../../../engine/s3/audit/auditor.ts";
 import type { Finding } from "../../../engine/s3/audit/findings.ts";
-import { escapeLine, shown } from "../address.ts";
+import { escapeLine, quoteIfUnsafe } from "../address.ts";
 import { historyLine } from "./history.ts";
-import { uncheckedLines } from "./unchecked.ts";
+import { uncheckedWitnessLines } from "./unchecked.ts";
 
 /** The audit's options that affect its report. `file` is the value of --state. */
 type Asked = Pick<AuditPlan, "saved" | "isDeep" | "acceptCode"> & {
@@ -26,7 +26,7 @@ function newCountOf({ saved: { first, count } }: AuditReport, { saved }: Asked):
   return Math.max(0, count - Math.max(first, saved?.count ?? 0));
 }
 
-export function factsOf(report: AuditReport, request: Asked): object {
+export function auditReportJson(report: AuditReport, request: Asked): object {
   const { verdict, saved, log, hashed, skipped, findings, acceptCode, acceptedCount } = report;
   const isFirst = request.saved === null;
   const changes = report.changes.filter((each) => !isAdded(each));
@@ -78,7 +78,8 @@ function verdictLine(report: AuditReport, request: Asked): string {
 
 function idLine({ saved: { id, first } }: AuditReport, { saved, file }: Asked): string {
   if (saved !== null) return `audit ${id}`;
-  const why = file === undefined ? "there is no --state" : `${shown(file)} does not exist yet`;
+  const why =
+    file === undefined ? "there is no --state" : `${quoteIfUnsafe(file)} does not exist yet`;
   const since = first === 0 ? "" : `, and the bucket's audit was begun again at record ${first}`;
   return `audit ${id}; this is a first audit, since ${why}${since}`;
 }
@@ -86,10 +87,10 @@ function idLine({ saved: { id, first } }: AuditReport, { saved, file }: Asked): 
 function evidenceLines({ log, saved }: AuditReport, request: Asked): string[] {
   if (log === null) return [];
   const { cosignedMs, cosigned, doubt } = log.head;
-  const unasked = uncheckedLines(log.witnesses);
+  const unasked = uncheckedWitnessLines(log.witnesses);
   if (cosignedMs !== null)
     return [
-      `cosigned ${ageText(cosignedMs, Date.now())} by ${shown(cosigned.join(", "))}`,
+      `cosigned ${ageText(cosignedMs, Date.now())} by ${quoteIfUnsafe(cosigned.join(", "))}`,
       ...unasked,
     ];
   if (doubt !== null) return unasked;
@@ -128,7 +129,7 @@ function adviceLines(
       : [
           `accepted ${counted(findings.length, "finding")}; the next audit needs --id ${saved.id}, or none`,
         ];
-  const stays = `${shown(file)} is left as it was`;
+  const stays = `${quoteIfUnsafe(file)} is left as it was`;
   if (acceptCode === null) return [stays];
   const changed =
     request.acceptCode === undefined ? "" : "--accept names other findings than these; ";
@@ -137,7 +138,7 @@ function adviceLines(
   ];
 }
 
-export function textOf(report: AuditReport, request: Asked): string {
+export function auditReportText(report: AuditReport, request: Asked): string {
   const { findings, obstacles, acceptedCount } = report;
   return [
     verdictLine(report, request),

@@ -9,7 +9,7 @@ import { type LogAccess, openLogAccess, urlSource } from "../../../engine/client
 import { newestSource } from "../../../engine/client/log-head.ts";
 import type { LogSource } from "../../../engine/log/format/verify.ts";
 import type { Context } from "../../cli/spec.ts";
-import { logKey, readPolicy } from "../../log/verify-input.ts";
+import { parseLogKeyOption, readPolicy } from "../../log/verify-input.ts";
 import { httpUrl } from "../address.ts";
 
 export const trustOptions = [
@@ -58,8 +58,8 @@ type Asked = Pick<Context, "logLine"> & {
   };
 };
 
-export async function trustOf({ options, logLine: notify }: Asked): Promise<Trust> {
-  const given = options.vkey === undefined ? null : logKey(options.vkey);
+export async function readTrustOptions({ options, logLine: notify }: Asked): Promise<Trust> {
+  const given = options.vkey === undefined ? null : parseLogKeyOption(options.vkey);
   const policy = await readPolicy(options.policy, notify);
   if (given === null && policy === undefined)
     throw new EngineError("USAGE", "pass the log's key with --vkey, or a --policy that lists it");
@@ -76,7 +76,7 @@ type InCluster = Pick<Context, "cluster" | "timeoutMs">;
 export const clusterLog = ({ cluster, timeoutMs }: InCluster): Promise<LogAccess> =>
   openLogAccess({ cluster, timeoutMs, options: { log: "main" } });
 
-export async function logOf(ctx: InCluster, url: string | undefined): Promise<LogSource> {
+export async function openAuditedLog(ctx: InCluster, url: string | undefined): Promise<LogSource> {
   if (url !== undefined) return urlSource(httpUrl("--log-url", url).href, ctx.timeoutMs);
   return newestSource(await clusterLog(ctx));
 }

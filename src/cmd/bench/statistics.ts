@@ -3,7 +3,7 @@
  * Comparison with targets happens elsewhere.
  */
 
-export const hundredths = (value: number): number => Math.round(value * 100) / 100;
+export const roundToHundredths = (value: number): number => Math.round(value * 100) / 100;
 
 /** The median is 0 for no values, and the mean of the middle two for an even count. */
 export function median(values: readonly number[]): number {
@@ -11,10 +11,10 @@ export function median(values: readonly number[]): number {
   return ((sorted[(sorted.length - 1) >> 1] ?? 0) + (sorted[sorted.length >> 1] ?? 0)) / 2;
 }
 
-export type Waits = { readonly p50Ms: number; readonly p99Ms: number };
+export type LatencyPercentiles = { readonly p50Ms: number; readonly p99Ms: number };
 
 /** Nearest-rank percentiles of durations in milliseconds, rounded to three decimals. */
-export function waitsOf(valuesMs: readonly number[]): Waits {
+export function latencyPercentiles(valuesMs: readonly number[]): LatencyPercentiles {
   const sorted = valuesMs.toSorted((a, b) => a - b);
   const at = (share: number): number =>
     Math.round((sorted[Math.max(0, Math.ceil(sorted.length * share) - 1)] ?? 0) * 1_000) / 1_000;

@@ -5,7 +5,7 @@
  */
 
 /** Resolves to null on abort. */
-export const aborted = (signal: AbortSignal): Promise<null> =>
+export const whenAborted = (signal: AbortSignal): Promise<null> =>
   new Promise((end) => {
     if (signal.aborted) end(null);
     signal.addEventListener("abort", () => end(null), { once: true });
@@ -15,14 +15,14 @@ export const aborted = (signal: AbortSignal): Promise<null> =>
  * Resolves to null when stdin ends, which means that our parent is gone or wants us to stop.
  * `process.stdin.pause()` lets the process exit earlier.
  */
-export const inputEnd = (): Promise<null> =>
+export const whenStdinEnds = (): Promise<null> =>
   new Promise((end) => {
     const over = (): void => end(null);
     process.stdin.once("end", over).once("close", over).once("error", over).resume();
   });
 
 /** The work's result, or null if the signal aborts first. The work is then abandoned. */
-export async function untilTold<T>(work: Promise<T>, signal: AbortSignal): Promise<T | null> {
+export async function raceAbort<T>(work: Promise<T>, signal: AbortSignal): Promise<T | null> {
   const stopRequested = Promise.withResolvers<null>();
   const end = (): void => stopRequested.resolve(null);
   signal.addEventListener("abort", end, { once: true });
@@ -38,7 +38,7 @@ export async function untilTold<T>(work: Promise<T>, signal: AbortSignal): Promi
  * For work without side effects: a failure after an abort is not an error, and the signal sets the
  * exit status. Returns null in that case.
  */
-export async function unlessTold<T>(work: Promise<T>, signal: AbortSignal): Promise<T | null> {
+export async function nullIfAborted<T>(work: Promise<T>, signal: AbortSignal): Promise<T | null> {
   try {
     return await work;
   } catch (error) {
