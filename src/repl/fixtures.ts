@@ -13,7 +13,7 @@ import syncBehind from "../../fixtures/clusters/sync-behind.toml";
 import tableFour from "../../fixtures/clusters/table-four.toml";
 import volumeThree from "../../fixtures/clusters/volume-three.toml";
 import { EngineError } from "../engine/base/errors.ts";
-import { nearest } from "../engine/base/nearest.ts";
+import { nearestWord } from "../engine/base/nearest.ts";
 import { badLine, keyIn } from "../engine/node/config/toml-section.ts";
 import { FIXTURE_LIMIT, readText } from "../engine/node/os/read-whole.ts";
 import { type Area, keysOf } from "../engine/sim/scenario/area.ts";
@@ -121,7 +121,7 @@ function fixtureOf(name: string, table: Table, areas: readonly Area[], source = 
     const key = given === "backupquorum" ? "quorum" : given.replaceAll("_", "-");
     const keys = keysOf(area);
     if (!keys.includes(key)) {
-      const guess = nearest(key, keys.includes("quorum") ? [...keys, "backupquorum"] : keys);
+      const guess = nearestWord(key, keys.includes("quorum") ? [...keys, "backupquorum"] : keys);
       const advice = guess === null ? `the keys are ${keys.join(", ")}` : `did you mean ${guess}?`;
       throw refuse(given, `unknown key ${JSON.stringify(given)}; ${advice}`);
     }

@@ -3,7 +3,7 @@
  * passes in. Verbs of the simulator are recognised only to say that they need a simulated world.
  */
 import { EngineError, errorTable } from "../engine/base/errors.ts";
-import { nearest } from "../engine/base/nearest.ts";
+import { nearestWord } from "../engine/base/nearest.ts";
 import { areas } from "../engine/sim/areas.ts";
 import { answerLine, type Call } from "../engine/sim/scenario/grammar.ts";
 import { listLines } from "../engine/sim/scenario/help.ts";
@@ -137,7 +137,7 @@ export class LiveSession {
         `${simulated.name} needs a simulated world: run \`cairn repl\` without --live`,
       );
     if (this.groups.includes(first)) return;
-    const guess = nearest(first, [...this.groups, ...Object.keys(OWN_HELP)]);
+    const guess = nearestWord(first, [...this.groups, ...Object.keys(OWN_HELP)]);
     const advice = guess === null ? ": `help` lists the commands" : `; did you mean \`${guess}\`?`;
     throw new EngineError("USAGE", `unknown command ${first}${advice}`);
   }

@@ -18,7 +18,7 @@ import staleMirror from "../../fixtures/tours/stale-mirror.txt";
 import storeSync from "../../fixtures/tours/store-sync.txt";
 import volumeResend from "../../fixtures/tours/volume-resend.txt";
 import { EngineError } from "../engine/base/errors.ts";
-import { nearest } from "../engine/base/nearest.ts";
+import { nearestWord } from "../engine/base/nearest.ts";
 import { type Call, parseScenario } from "../engine/sim/scenario/grammar.ts";
 
 export type TourStep = {
@@ -67,7 +67,7 @@ export function tourNamed(wanted: string): Tour {
   const found = allTours().find(({ name }) => name === (SPELLINGS.get(wanted) ?? wanted));
   if (found !== undefined) return found;
   const names = Object.keys(TEXTS);
-  const guess = nearest(wanted, names);
+  const guess = nearestWord(wanted, names);
   const advice =
     guess === null ? `the tours are ${names.join(", ")}` : `did you mean \`cairn tour ${guess}\`?`;
   throw new EngineError("NOT_FOUND", `unknown tour ${JSON.stringify(wanted)}; ${advice}`);

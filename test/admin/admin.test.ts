@@ -1,7 +1,7 @@
 /** The admin port's answers to requests as a handler sees them (engine/admin/admin.ts): who may ask, with which method and timeout, and when to ask again. */
 import { expect, test } from "bun:test";
 import { ROUTES } from "../../src/engine/admin/table.ts";
-import { healthAnswer, type Missing } from "../../src/engine/http/health.ts";
+import { healthAnswer, type PendingStep } from "../../src/engine/http/health.ts";
 import { metricsText } from "../../src/engine/http/metrics.ts";
 import { type Sending, send } from "./in-process.ts";
 
@@ -136,7 +136,7 @@ test("a wrong method is told the right ones, and what this release lacks is mark
 test("a node that is not ready sends a Retry-After of 1 to 30 seconds", () => {
   const retryAfter = (...etasMs: (number | null)[]): string | undefined => {
     const missing = etasMs.map(
-      (etaMs): Missing => ({ task: "store", step: "sync", percent: 0, etaMs, detail: "" }),
+      (etaMs): PendingStep => ({ task: "store", step: "sync", percent: 0, etaMs, detail: "" }),
     );
     return healthAnswer({ ready: false, missing }).headers["retry-after"];
   };

@@ -1,7 +1,7 @@
 /** The answers that the primary of each release gave, as recorded in `fixtures/vectors/admin`. */
 import { expect, test } from "bun:test";
 import { releaseOf } from "../../src/engine/admin/answers.ts";
-import { faultIn } from "../../src/engine/admin/shape.ts";
+import { schemaErrorIn } from "../../src/engine/admin/shape.ts";
 import { type JsonRoute, ROUTES } from "../../src/engine/admin/table.ts";
 
 test.each([1, 2, 3])(
@@ -11,6 +11,9 @@ test.each([1, 2, 3])(
     const answers = await Bun.file(file).json();
     expect(releaseOf(answers["GET /status"])).toBe(release);
     for (const [route, answer] of Object.entries(answers))
-      expect([route, faultIn(ROUTES[route as JsonRoute].answer, answer)]).toEqual([route, null]);
+      expect([route, schemaErrorIn(ROUTES[route as JsonRoute].answer, answer)]).toEqual([
+        route,
+        null,
+      ]);
   },
 );

@@ -1,6 +1,6 @@
 /** Sends requests to the admin port's dispatcher, with only the handlers that a test needs. */
-import { type AdminView, answerAdmin, type Handlers } from "../../src/engine/admin/admin.ts";
-import { ROUTES, type Route } from "../../src/engine/admin/table.ts";
+import { type AdminHandlers, type AdminView, answerAdmin } from "../../src/engine/admin/admin.ts";
+import { type AdminRouteName, ROUTES } from "../../src/engine/admin/table.ts";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import { failureAnswer, type HttpAnswer, jsonAnswer } from "../../src/engine/http/types.ts";
 import { statusOf } from "./made-up.ts";
@@ -11,7 +11,7 @@ export type Sending = {
   readonly body?: unknown;
   readonly view?: Partial<AdminView>;
   /** The others answer 200. */
-  readonly handlers?: Partial<Handlers<Route>>;
+  readonly handlers?: Partial<AdminHandlers<AdminRouteName>>;
 };
 
 export async function send(

@@ -1,9 +1,9 @@
 /** Changing members over the admin port: two decisions, of which the first may have been all that an earlier try came to. */
 import { expect, test } from "bun:test";
-import { type Operator, operateHandlers } from "../../src/engine/admin/operate.ts";
+import { operateHandlers, type ReplicaOperator } from "../../src/engine/admin/operate.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import { publicKeysOf, publicKeyTexts } from "../../src/engine/wire/identity.ts";
-import { type Answer, type Request, refused } from "../../src/engine/wire/messages.ts";
+import { type Answer, refused, type WireRequest } from "../../src/engine/wire/messages.ts";
 import { send } from "./in-process.ts";
 
 const done: Answer = { kind: "cluster.is", version: 7, members: [] };
@@ -14,7 +14,7 @@ async function removal(
   isKnown: boolean | EngineError,
 ): Promise<{ readonly asked: string[]; readonly end: number | string }> {
   const asked: string[] = [];
-  const ask = async (body: Request): Promise<Answer> => {
+  const ask = async (body: WireRequest): Promise<Answer> => {
     if (body.kind !== "cluster.read") asked.push(body.kind);
     return body.kind === "cluster.change" ? change : done;
   };
@@ -28,9 +28,9 @@ async function removal(
 async function endOf(
   target: string,
   body: object,
-  operator: Partial<Operator>,
+  operator: Partial<ReplicaOperator>,
 ): Promise<number | string> {
-  const handlers = operateHandlers(() => operator as Operator);
+  const handlers = operateHandlers(() => operator as ReplicaOperator);
   const { status, said } = await send(`POST ${target}`, { body, handlers });
   return (said["error"]?.["code"] as string | undefined) ?? status;
 }
@@ -59,7 +59,7 @@ test("a disk and its keys are one decision, and a replacement names the disk tha
   const keys = publicKeyTexts(publicKeysOf(new Uint8Array(32)));
   const changed = async (fields: object): Promise<unknown[]> => {
     const asked: string[] = [];
-    const ask = async (body: Request): Promise<Answer> => {
+    const ask = async (body: WireRequest): Promise<Answer> => {
       asked.push(
         body.kind === "cluster.renew" ? `renew from ${body.was?.toHex() ?? "none"}` : body.kind,
       );

@@ -5,10 +5,10 @@
 
 import { expect, test } from "bun:test";
 import { digestLines } from "../../src/engine/admin/dumps.ts";
-import { answerTouched, laidUpTo, type PinnedStore } from "../../src/engine/admin/store-rows.ts";
-import { lines as jsonLines, StoreTrees } from "../../src/engine/admin/store-trees.ts";
+import { answerTouched, overlayUpTo, type PinnedStore } from "../../src/engine/admin/store-rows.ts";
+import { jsonLinesResponse as jsonLines, StoreTrees } from "../../src/engine/admin/store-trees.ts";
 import { u64be, utf8 } from "../../src/engine/base/bytes.ts";
-import type { Batch } from "../../src/engine/base/effects.ts";
+import type { WriteBatch } from "../../src/engine/base/effects.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import type { HttpAnswer, HttpRequest } from "../../src/engine/http/types.ts";
 import { frozenState, unappliedIn } from "../../src/engine/paxos/services/large-read.ts";
@@ -34,7 +34,7 @@ const ROWS = applyBatch(
 );
 
 /** Versions of these operations; those below `first` are trimmed. */
-function versionRows(batches: readonly Batch[], first = 1): Tree {
+function versionRows(batches: readonly WriteBatch[], first = 1): Tree {
   const versions = batches.map((batch, at) =>
     put(replicatedKeys.version(at + 1), encodeBatch(batch, null)),
   );
@@ -312,9 +312,9 @@ test("the search for changed keys stops when the client leaves, so that it canno
 });
 
 test("versions that are trimmed, in the future, or too large are refused", async () => {
-  const many = (from: number): Batch =>
+  const many = (from: number): WriteBatch =>
     Array.from({ length: 50_001 }, (_, at) => ({ op: "del", key: utf8(`k/${from + at}`) }));
-  const range: Batch = [{ op: "delRange", key: utf8("a"), end: utf8("b") }];
+  const range: WriteBatch = [{ op: "delRange", key: utf8("a"), end: utf8("b") }];
   const { store, open } = bench(
     versionRows([[put("k", "1")], [put("k", "2")], range, many(0), many(50_001)], 3),
   );
@@ -338,7 +338,7 @@ test("versions that are trimmed, in the future, or too large are refused", async
 });
 
 test("a key counts once against the limit, however often it was written", async () => {
-  const same: Batch = Array.from({ length: 50_001 }, (_, at) => ({
+  const same: WriteBatch = Array.from({ length: 50_001 }, (_, at) => ({
     op: "del",
     key: utf8(`k/${at}`),
   }));
@@ -350,7 +350,7 @@ test("a key counts once against the limit, however often it was written", async 
 });
 
 /** The rows behind each of these versions, from 10 on. */
-function statesBehind(batches: readonly Batch[]): Tree[] {
+function statesBehind(batches: readonly WriteBatch[]): Tree[] {
   let rows = ROWS;
   return batches.map((batch, at) => {
     rows = applyBatch(
@@ -460,7 +460,7 @@ test("a snapshot is advanced for one tree at a time, and not again for that tree
 
 test("rows that are removed or replaced are not read, and those of a range count towards a step", async () => {
   const trims = [1, 2, 3].map(
-    (n): Batch => [{ op: "delRange", key: utf8(`k/${n}`), end: utf8(`k/${n + 1}`) }],
+    (n): WriteBatch => [{ op: "delRange", key: utf8(`k/${n}`), end: utf8(`k/${n + 1}`) }],
   ); // 1,111 rows each
   const state =
     statesBehind([
@@ -473,6 +473,6 @@ test("rows that are removed or replaced are not read, and those of a range count
     ROWS,
   );
   using earlier = treeSnapshot(damaged, "memory");
-  const laid = await laidUpTo(store, earlier, 13, new AbortController().signal);
+  const laid = await overlayUpTo(store, earlier, 13, new AbortController().signal);
   expect([open.steps, laid.rowCount()]).toEqual([3, treeCount(state)]);
 });

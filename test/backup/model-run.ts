@@ -12,9 +12,9 @@ import { restoreVolume } from "../../src/engine/backup/restore-volume.ts";
 import {
   nextBelow,
   nextChance,
-  nextOf,
   nextU32,
   type Prng,
+  pickRandom,
   prng,
 } from "../../src/engine/base/prng.ts";
 import { resolveCluster } from "../../src/engine/client/cluster.ts";
@@ -105,7 +105,7 @@ class ModelRun {
 
   private async write(seed: number): Promise<void> {
     const rng = prng(seed);
-    const done = await nextOf(rng, WRITES)(this.sim(rng));
+    const done = await pickRandom(rng, WRITES)(this.sim(rng));
     if (done !== null) this.scenario.push(done);
     for (const { writes } of this.copies) writes.push(seed);
   }
@@ -135,7 +135,7 @@ class ModelRun {
   /** Most reverts are followed by the lost writes with other content, which get the same IDs and stamps. */
   private async revert(): Promise<void> {
     const { rng, cluster, copies } = this;
-    const copy = nextOf(rng, copies.slice(-2));
+    const copy = pickRandom(rng, copies.slice(-2));
     this.scenario.push(`revert to copy ${copies.indexOf(copy)}`);
     copies.length = copies.indexOf(copy) + 1;
     const lost = [...copy.writes];
@@ -172,10 +172,10 @@ class ModelRun {
   /** All mirrors of one volume go back to a copy, and the store does not. */
   private async recoverVolume(): Promise<void> {
     const { rng, cluster, model } = this;
-    const copy = nextOf(rng, this.copies);
+    const copy = pickRandom(rng, this.copies);
     const names = Object.keys(model.volumes).filter((name) => canGoBack(name, model, copy.model));
     if (names.length === 0) return;
-    const name = nextOf(rng, names.sort());
+    const name = pickRandom(rng, names.sort());
     this.scenario.push(`put back the mirrors of ${name} from copy ${this.copies.indexOf(copy)}`);
     await cluster.stop();
     for (const id of this.ids) {
@@ -207,8 +207,8 @@ class ModelRun {
   private async prune(): Promise<void> {
     const { rng, records } = this;
     const rules = [
-      nextOf(rng, ["--keep 1", "--keep 2", "--keep 3", "--keep-daily 2", "--keep-weekly 1"]),
-      nextOf(rng, ["", "--keep-monthly 2", "--drop-deleted", "--dry-run"]),
+      pickRandom(rng, ["--keep 1", "--keep 2", "--keep 3", "--keep-daily 2", "--keep-weekly 1"]),
+      pickRandom(rng, ["", "--keep-monthly 2", "--drop-deleted", "--dry-run"]),
     ].flatMap((rule) => rule.match(/\S+/g) ?? []);
     this.scenario.push(`prune ${rules.join(" ")}`);
     const words = ["backup", "prune", "--from", this.target, ...rules];
@@ -221,7 +221,7 @@ class ModelRun {
     const numbers = [...this.records.keys()];
     const verified = await command<{ intact: number[] }>("backup", "verify", "--from", this.target);
     deepStrictEqual(verified.intact, numbers);
-    const byCommand = this.usesCommand ? nextOf(this.rng, numbers) : null;
+    const byCommand = this.usesCommand ? pickRandom(this.rng, numbers) : null;
     for (const [number, expected] of this.records) {
       this.scenario.push(`restore ${number}`);
       await using restored = new InnerCluster(join(this.folder, `restored-${number}`));

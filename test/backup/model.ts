@@ -2,7 +2,7 @@
  * What a cluster should hold, and the writes that change both it and the cluster. The generator chooses only
  * the shape of a write. Its content is always new, so the same seed gives other bytes of the same shape.
  */
-import { nextBelow, nextChance, nextOf, type Prng } from "../../src/engine/base/prng.ts";
+import { nextBelow, nextChance, type Prng, pickRandom } from "../../src/engine/base/prng.ts";
 import { BLOCK, CMD, MIB } from "../volume/raw-nbd.ts";
 import type { InnerCluster } from "./model-cluster.ts";
 
@@ -47,7 +47,7 @@ export type Write = (sim: Simulation) => Promise<string | null>;
 const hashOf = (text: string): string => `${text.length} bytes ${Bun.hash(text).toString(36)}`;
 const textOf = ({ fresh }: Simulation, size: number): string => "".padEnd(size, `${fresh()} `);
 const anyOf = <T>(rng: Prng, list: readonly T[]): T | null =>
-  list.length === 0 ? null : nextOf(rng, list);
+  list.length === 0 ? null : pickRandom(rng, list);
 const volumesOf = ({ volumes }: Model): [string, Volume][] =>
   Object.entries(volumes).sort(([a], [b]) => a.localeCompare(b));
 const snapshotsOf = (model: Model) =>
@@ -72,13 +72,13 @@ export async function furnish(sim: Simulation, hasLog: boolean): Promise<void> {
 
 const writeKey: Write = async (sim) => {
   const { cluster, model, rng } = sim;
-  const key = nextOf(rng, KEYS);
+  const key = pickRandom(rng, KEYS);
   if (nextChance(rng, 0.3) && key in model.keys) {
     await cluster.admin("DELETE", `/kv/${key}`);
     delete model.keys[key];
     return `delete ${key}`;
   }
-  const value = textOf(sim, nextOf(rng, [10, 5_000]));
+  const value = textOf(sim, pickRandom(rng, [10, 5_000]));
   await cluster.admin("PUT", `/kv/${key}`, value);
   model.keys[key] = hashOf(value);
   return `put ${key}`;
@@ -95,8 +95,8 @@ const encryptionBy = (rng: Prng): Record<string, string> =>
 
 const putObject: Write = async (sim) => {
   const { cluster, model, rng } = sim;
-  const path = nextOf(rng, OBJECTS);
-  const body = textOf(sim, nextChance(rng, 0.03) ? MIB + 9_000 : nextOf(rng, OBJECT_SIZES));
+  const path = pickRandom(rng, OBJECTS);
+  const body = textOf(sim, nextChance(rng, 0.03) ? MIB + 9_000 : pickRandom(rng, OBJECT_SIZES));
   await cluster.s3({ method: "PUT", path, body, headers: encryptionBy(rng) });
   addVersion(model, path, hashOf(body));
   return `put ${path} of ${body.length}`;
@@ -104,7 +104,7 @@ const putObject: Write = async (sim) => {
 
 const uploadObject: Write = async (sim) => {
   const { cluster, model, rng } = sim;
-  const path = nextOf(rng, OBJECTS);
+  const path = pickRandom(rng, OBJECTS);
   const headers = encryptionBy(rng);
   const begun = await cluster.s3({ method: "POST", path: `${path}?uploads`, headers });
   const upload = `${path}?uploadId=${/<UploadId>(.*?)</.exec(begun.text)?.[1]}`;
@@ -126,7 +126,7 @@ const copyOrDeleteObject: Write = async ({ cluster, model, rng }) => {
   const present = OBJECTS.filter((path) => (model.objects[path]?.[0] ?? MARKER) !== MARKER);
   const source = anyOf(rng, present);
   if (source === null) return null;
-  const path = nextOf(rng, OBJECTS);
+  const path = pickRandom(rng, OBJECTS);
   if (path === source || nextChance(rng, 0.4)) {
     await cluster.s3({ method: "DELETE", path: source });
     addVersion(model, source, MARKER);
@@ -160,7 +160,7 @@ async function fillBlocks(
 
 export async function writeBlocksOf(sim: Simulation, name: string): Promise<string> {
   const { rng } = sim;
-  const count = nextOf(rng, [1, 2, 5]);
+  const count = pickRandom(rng, [1, 2, 5]);
   const first = FIRST_BLOCK + nextBelow(rng, VOLUME_BLOCKS - FIRST_BLOCK - count + 1);
   const isTrim = nextChance(rng, 0.25);
   await fillBlocks(sim, name, first, count, isTrim ? 0 : sim.fresh());
@@ -183,7 +183,7 @@ async function createVolume(sim: Simulation, name: string): Promise<void> {
 
 const replaceVolume: Write = async (sim) => {
   const { cluster, model, rng } = sim;
-  const name = nextOf(rng, VOLUMES);
+  const name = pickRandom(rng, VOLUMES);
   if (originsOf(model).some((origin) => origin.startsWith(`${name}:`))) return null;
   const existed = name in model.volumes;
   if (existed) await cluster.run("volume", "delete", name, "--snapshots");

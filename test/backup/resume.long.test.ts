@@ -12,7 +12,7 @@ import { restoreVolumeBeside } from "../../src/engine/backup/restore-volume.ts";
 import { askCluster } from "../../src/engine/client/ask-in-turn.ts";
 import { wholeCluster } from "../../src/engine/client/discover.ts";
 import { gatherFrom } from "../../src/engine/client/health.ts";
-import { assess } from "../../src/engine/health/assess.ts";
+import { assessHealth } from "../../src/engine/health/assess.ts";
 import { cairn } from "../cli/run-cairn.ts";
 import { NodeClients } from "../cluster/service-load.ts";
 import { UpBench } from "../node/up-bench.ts";
@@ -182,7 +182,7 @@ test("another machine finishes a volume from the same data only, and a run that 
 test("what is unfinished is reported, and is no copy to a backup or a prune", async () => {
   const cluster = await wholeCluster(live.bench.data);
   const problems = async (): Promise<string> =>
-    assess(await gatherFrom(cluster, 30_000), new Date()).problems.join("\n");
+    assessHealth(await gatherFrom(cluster, 30_000), new Date()).problems.join("\n");
   const from = `dir:${join(live.bench.folder, "backups")}`;
   await must(live, "volume", "delete", "data", "--yes");
   await expect(

@@ -5,7 +5,7 @@
 import { rmSync } from "node:fs";
 import { open, readFile } from "node:fs/promises";
 import { join } from "node:path";
-import { inLanes } from "../../src/engine/base/in-order.ts";
+import { forEachConcurrent } from "../../src/engine/base/in-order.ts";
 import { BINARY } from "../cli/run-cairn.ts";
 import { NodeClients } from "../cluster/service-load.ts";
 import { randomBytes } from "../s3/cluster.ts";
@@ -58,7 +58,7 @@ async function write(cluster: SigningCluster, bytes: number, share: number): Pro
     [bytes / 4, 64 * 1_024],
   ] as const) {
     const left = picks(total / size);
-    await inLanes(Array(8), 8, async () => {
+    await forEachConcurrent(Array(8), 8, async () => {
       using clients = new NodeClients(cluster, "a");
       for (let n = left.pop(); n !== undefined; n = left.pop()) {
         const data = randomBytes(size);

@@ -4,7 +4,7 @@
  */
 import { mkdirSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { nextBelow, nextOf, prng } from "../../src/engine/base/prng.ts";
+import { nextBelow, pickRandom, prng } from "../../src/engine/base/prng.ts";
 import { freePorts } from "../../src/engine/node/directory/cluster-folder.ts";
 import { eventually } from "../cluster/eventually.ts";
 import { SettingsCluster } from "../cluster/from-settings.ts";
@@ -201,17 +201,17 @@ export class PlanCluster extends SettingsCluster {
 
 async function comparePlan(seed: number): Promise<{ outcome: string; isRealOk: boolean }> {
   const random = prng(seed);
-  const twist = nextOf(random, TWISTS);
-  const victim = nextOf(random, NAMES);
+  const twist = pickRandom(random, TWISTS);
+  const victim = pickRandom(random, NAMES);
   await using cluster = new PlanCluster();
   await cluster.prepare([twist], victim);
   const drawn = (among: typeof PROCEDURES): string => {
-    const x = nextOf(random, [victim, ...NAMES]);
-    const y = nextOf(
+    const x = pickRandom(random, [victim, ...NAMES]);
+    const y = pickRandom(
       random,
       NAMES.filter((id) => id !== x),
     );
-    return nextOf(random, among)(x, y, nextOf(random, cluster.disksOf(x)));
+    return pickRandom(random, among)(x, y, pickRandom(random, cluster.disksOf(x)));
   };
   const plan = [drawn(PROCEDURES), drawn(nextBelow(random, 2) === 0 ? PROCEDURES : ENDINGS)].join(
     "; ",

@@ -5,8 +5,8 @@ import { EngineError } from "../../src/engine/base/errors.ts";
 import { factsIn } from "../../src/engine/capture/facts.ts";
 import { frameOf } from "../../src/engine/capture/format.ts";
 import { faultsRecord, findingsRecord, machineRecords } from "../../src/engine/capture/survey.ts";
-import { examine } from "../../src/engine/health/assess.ts";
-import { checksOf, findingsIn } from "../../src/engine/health/findings.ts";
+import { assessInDetail } from "../../src/engine/health/assess.ts";
+import { findingsIn, runDoctorChecks } from "../../src/engine/health/findings.ts";
 import { QUIET_METRICS, statusOf, volumeOf } from "../admin/made-up.ts";
 import { marksIn } from "./marks.ts";
 import { problemsIn, unreproducedIn, worldOf } from "./world.ts";
@@ -61,12 +61,12 @@ function markedSurvey() {
     s3: null,
     unfinished: { volumes: [], buckets: ["marked"], imports: ["marked"] },
   };
-  return { ...gathered, nodes, health: examine(gathered, new Date()) };
+  return { ...gathered, nodes, health: assessInDetail(gathered, new Date()) };
 }
 
 test("no text of a node's report reaches a capture", () => {
   const survey = markedSurvey();
-  const findings = findingsIn(checksOf(survey));
+  const findings = findingsIn(runDoctorChecks(survey));
   expect(findings.filter(({ problem }) => problem.includes("marked")).length).toBeGreaterThan(20);
   const records = [findingsRecord(survey), faultsRecord(survey.nodes[0], survey)];
   expect(records.flatMap((record) => marksIn(frameOf(0, record), ["marked"]))).toEqual([]);

@@ -3,7 +3,7 @@
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { chmodSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import type { Finding } from "../../src/engine/health/overview.ts";
+import type { DoctorFinding } from "../../src/engine/health/overview.ts";
 import { cairn, emptyFolder, shell } from "../cli/run-cairn.ts";
 import { liveCluster } from "../cluster/cluster.ts";
 import { eventually } from "../cluster/eventually.ts";
@@ -14,10 +14,12 @@ const live = liveCluster(120_000);
 const canUnshare = Bun.spawnSync(["unshare", "-rmnpf", "true"]).exitCode === 0;
 
 const linesOf = (stdout: string): string[] =>
-  (JSON.parse(stdout) as { findings: Finding[] }).findings.map(({ check, node, problem, fix }) => {
-    expect(fix).not.toBe("");
-    return `${check} ${node ?? "-"} ${problem}`;
-  });
+  (JSON.parse(stdout) as { findings: DoctorFinding[] }).findings.map(
+    ({ check, node, problem, fix }) => {
+      expect(fix).not.toBe("");
+      return `${check} ${node ?? "-"} ${problem}`;
+    },
+  );
 
 /** Asks until exactly these are found. By default it knows only one node's address. */
 async function finds(wanted: readonly RegExp[], cluster = live.node(0).admin): Promise<void> {

@@ -5,7 +5,7 @@ import { LiveBlock } from "../../src/cmd/cli/live-block.ts";
 import { drawBar, drawMerge, paintColours } from "../../src/cmd/merge/picture.ts";
 import { explainQuorum, headLine, quorumExplanationText } from "../../src/cmd/merge/status.ts";
 import { type NodeStatus, nodeStatus } from "../../src/engine/admin/answers.ts";
-import { faultIn } from "../../src/engine/admin/shape.ts";
+import { schemaErrorIn } from "../../src/engine/admin/shape.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import type { NodeAnswer } from "../../src/engine/client/cluster.ts";
 import { burn, burnText } from "../../src/engine/operations/log/burn.ts";
@@ -290,7 +290,7 @@ describe("answers", () => {
     fc.assert(
       fc.property(field, fc.oneof(fc.jsonValue(), fc.nat()), (name, value) => {
         const status = statusOf("a", { log: { merge: { ...merge, [name]: value } } });
-        if (faultIn(nodeStatus, status) !== null) return;
+        if (schemaErrorIn(nodeStatus, status) !== null) return;
         const odd = viewOf([{ ...answer("p", {}), value: status as NodeStatus, error: null }]);
         expect(() => drawMerge(odd, { columns: 80 })).not.toThrow();
         for (const { size, secondary } of primary(odd).standings)

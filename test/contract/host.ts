@@ -3,9 +3,9 @@ import { describe, expect, test } from "bun:test";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import { nodeId } from "../../src/engine/base/ids.ts";
 import type { Files } from "../../src/engine/host/files.ts";
-import { type Host, sleep, within } from "../../src/engine/host/host.ts";
-import { type Future, lastOf, type Task } from "../../src/engine/host/task.ts";
-import { type Answer, type Request, refused } from "../../src/engine/wire/messages.ts";
+import { type Host, sleep, waitAtMost } from "../../src/engine/host/host.ts";
+import { type Future, type Task, whenAll } from "../../src/engine/host/task.ts";
+import { type Answer, refused, type WireRequest } from "../../src/engine/wire/messages.ts";
 
 /** A host on node `a`. Its replica and the member `b` answer as `echo` does, and the member `c` is down. */
 export type HostBench = AsyncDisposable & {
@@ -17,9 +17,10 @@ export type HostBench = AsyncDisposable & {
   failSync(file: string): void;
 };
 
-export const echo = (who: string, { kind }: Request): Answer => refused("USAGE", `${who}: ${kind}`);
+export const echo = (who: string, { kind }: WireRequest): Answer =>
+  refused("USAGE", `${who}: ${kind}`);
 
-const REQUEST: Request = { kind: "chunk.secret", create: false };
+const REQUEST: WireRequest = { kind: "chunk.secret", create: false };
 
 function textOf(files: Files, file: string): string {
   const bytes = new Uint8Array(files.size(file));
@@ -57,7 +58,7 @@ export function hostContract(name: string, open: () => Promise<HostBench>): void
     check("a call to a peer that is down is refused, also when it is repeated", function* (host) {
       for (let count = 0; count < 2; count++) {
         const answer = host.call(nodeId("c"), REQUEST);
-        expect(yield* within(host, 60_000, answer)).toBe(true);
+        expect(yield* waitAtMost(host, 60_000, answer)).toBe(true);
         expect(answer.result()).toMatchObject({ kind: "refused", code: "UNAVAILABLE" });
       }
     });
@@ -120,7 +121,7 @@ export function hostContract(name: string, open: () => Promise<HostBench>): void
         yield* files.syncNames("a/b");
         expect([textOf(files, "a/b/f"), files.list("tmp")]).toEqual(["tmp/newer", []]);
         const missing = files.rename("tmp/old", "a/b/f");
-        yield* lastOf([missing]);
+        yield* whenAll([missing]);
         expect(() => missing.result()).toThrow(expect.objectContaining({ code: "UNAVAILABLE" }));
       },
     );
@@ -168,9 +169,9 @@ export function hostContract(name: string, open: () => Promise<HostBench>): void
       "far more files than descriptors are written and synced at once (6)",
       function* ({ files }) {
         const names = Array.from({ length: 100 }, (_, at) => `v/${at}`);
-        yield* lastOf(names.map((file) => files.write(file, 0, utf8(file))));
+        yield* whenAll(names.map((file) => files.write(file, 0, utf8(file))));
         const syncs = names.slice(0, 20).map((file) => files.syncData(file));
-        yield* lastOf([...syncs, files.syncAll(names)]);
+        yield* whenAll([...syncs, files.syncAll(names)]);
         expect(syncs.every((sync) => sync.result())).toBe(true);
         for (const file of names) files.release(file);
         expect(names.map((file) => textOf(files, file))).toEqual(names);

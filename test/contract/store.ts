@@ -5,7 +5,7 @@
 import { expect, test } from "bun:test";
 import fc from "fast-check";
 import { compareBytes, utf8 } from "../../src/engine/base/bytes.ts";
-import type { Batch, CopiedRows, Op } from "../../src/engine/base/effects.ts";
+import type { CopiedRows, Op, WriteBatch } from "../../src/engine/base/effects.ts";
 import { nextBelow, type Prng, prng } from "../../src/engine/base/prng.ts";
 import { copiedOps } from "../../src/engine/store/batch.ts";
 import { digestSnapshot } from "../../src/engine/store/diff.ts";
@@ -36,7 +36,7 @@ const bytes = (from: Uint8Array | string): Uint8Array =>
 /** The oracle: rows in an array, sorted again after every operation. */
 export class SortedArray {
   rows: Row[] = [];
-  apply(batch: Batch): void {
+  apply(batch: WriteBatch): void {
     for (const op of batch) {
       const gone = (key: Uint8Array): boolean =>
         op.op === "delRange"

@@ -6,10 +6,10 @@
 import { fromUtf8, utf8 } from "../../src/engine/base/bytes.ts";
 import type { Core, Effect, Event, Snapshot } from "../../src/engine/base/effects.ts";
 import type { NodeId } from "../../src/engine/base/ids.ts";
-import type { Answer, Request } from "../../src/engine/wire/messages.ts";
+import type { Answer, WireRequest } from "../../src/engine/wire/messages.ts";
 
 export type ToyReply = Answer | { readonly kind: "said"; readonly text: string };
-export type ToyEffect = Effect<Request, ToyReply>;
+export type ToyEffect = Effect<WireRequest, ToyReply>;
 /**
  * `on` names later events, `stored 1`, `timer t`, `lost b`, and the effects to give back then. An answer's id 0 is the request at hand.
  * `joins`: may be taken together with others that come with it.
@@ -20,12 +20,12 @@ export type ToyCommand = {
   readonly on?: Readonly<Record<string, readonly ToyEffect[]>>;
   readonly joins?: true;
 };
-export type ToyCore = Core<Request | ToyCommand, Answer, Request, ToyReply>;
+export type ToyCore = Core<WireRequest | ToyCommand, Answer, WireRequest, ToyReply>;
 
 /** One event as the core saw it: its name, and what its snapshot held: `TOY_KEY` in two databases, and `TOY_FILE`. */
 export type ToySeen = {
   readonly name: string;
-  readonly event: Event<Request | ToyCommand, Answer>;
+  readonly event: Event<WireRequest | ToyCommand, Answer>;
   readonly value: string | null;
   readonly replicated: string | null;
   readonly file: string | null;
@@ -37,7 +37,7 @@ export const TOY_FILE = "merge/toy";
 const LOG = new Uint8Array(8);
 const NOTHING: readonly ToyEffect[] = [];
 
-export const toyJoins = (body: Request | ToyCommand): boolean =>
+export const toyJoins = (body: WireRequest | ToyCommand): boolean =>
   body.kind === "do" && body.joins === true;
 
 export const newRecord = (): ToyRecord => ({ seen: [], reentered: false });
@@ -76,7 +76,7 @@ function obey(
 }
 
 /** `start`, `request do`, `message storage.noted`, `timer t`, `stored 1`, `full 1`, `lost b`. */
-function eventName(event: Event<Request | ToyCommand, Answer>): string {
+function eventName(event: Event<WireRequest | ToyCommand, Answer>): string {
   switch (event.kind) {
     case "start":
       return "start";

@@ -13,7 +13,7 @@ import { EMPTY_ROOT } from "../../src/engine/log/format/merkle.ts";
 import { loadNode } from "../../src/engine/node/config/config.ts";
 import { listenLinks } from "../../src/engine/node/link/listener.ts";
 import { identityOf } from "../../src/engine/node/link/member-links.ts";
-import { type Answer, type Request, refused } from "../../src/engine/wire/messages.ts";
+import { type Answer, refused, type WireRequest } from "../../src/engine/wire/messages.ts";
 import { eventually } from "../cluster/eventually.ts";
 import { HandCluster, type Said } from "./hand-cluster.ts";
 
@@ -202,7 +202,7 @@ test("a secondary that signs another root keeps its position, and the others sig
 });
 
 /** Has all bytes, knows no head, and answers every question about a root with one that it makes up. */
-function lie(body: Request, size: number): Answer {
+function lie(body: WireRequest, size: number): Answer {
   const madeUp = new Uint8Array(32).fill(7) as Hash;
   switch (body.kind) {
     case "copy.where":

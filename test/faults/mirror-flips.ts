@@ -5,7 +5,7 @@
 import { randomBytes } from "node:crypto";
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { nextBelow, nextOf, type Prng, prng } from "../../src/engine/base/prng.ts";
+import { nextBelow, type Prng, pickRandom, prng } from "../../src/engine/base/prng.ts";
 import { eventually } from "../cluster/eventually.ts";
 import { BLOCK, CMD, MIB } from "../volume/raw-nbd.ts";
 import { VolumeCluster } from "../volume/volume-cluster.ts";
@@ -23,8 +23,8 @@ function placeIn(folder: string, rng: Prng) {
     .map((name) => ({ name, bytes: readFileSync(join(folder, name)) }))
     .filter(({ bytes }) => bytes.some((byte) => byte !== 0));
   const kinds = Map.groupBy(files, ({ name }) => name.split(".")[0] as string);
-  const kind = nextOf(rng, [...kinds.keys()].sort());
-  const { name, bytes } = nextOf(rng, kinds.get(kind)!);
+  const kind = pickRandom(rng, [...kinds.keys()].sort());
+  const { name, bytes } = pickRandom(rng, kinds.get(kind)!);
   const live = bytes.reduce((count, byte) => count + Number(byte !== 0), 0);
   let left = nextBelow(rng, live);
   const at = bytes.findIndex((byte) => byte !== 0 && left-- === 0);
@@ -63,7 +63,7 @@ class FlippedVolume {
         await this.write(nextBelow(rng, (SIZE_BYTES - bytes) / BLOCK) * BLOCK, bytes);
       const { owner } = await cluster.whole(NAME);
       const others = cluster.ids.filter((id) => id !== owner);
-      const victim = role === "leader" ? owner : nextOf(rng, others);
+      const victim = role === "leader" ? owner : pickRandom(rng, others);
       // With all of them stopped, the owner can own the volume again with its damage.
       await cluster.stop(...(role === "leader" ? cluster.ids : [victim]));
       const { path, bytes, at, kind } = placeIn(cluster.path(victim, "volumes", NAME), rng);

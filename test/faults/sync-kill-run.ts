@@ -5,7 +5,7 @@
  * equal, and nothing acknowledged is gone.
  */
 
-import { nextBelow, nextOf, type Prng, prng } from "../../src/engine/base/prng.ts";
+import { nextBelow, type Prng, pickRandom, prng } from "../../src/engine/base/prng.ts";
 import { eventually } from "../cluster/eventually.ts";
 import { healthOf, type NodeStatus, statusOf } from "../node/up-bench.ts";
 import { type Call, CrashingCluster, NODES, type NodeName } from "./crashing-cluster.ts";
@@ -118,7 +118,7 @@ class SyncKillRun {
   }
 
   private drawCall(): Call {
-    const { name, from, count } = nextOf(this.rng, CALLS);
+    const { name, from, count } = pickRandom(this.rng, CALLS);
     return { name, nth: from + nextBelow(this.rng, count) };
   }
 

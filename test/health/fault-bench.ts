@@ -5,7 +5,7 @@
 import { readFileSync, writeFileSync } from "node:fs";
 import { type AddressInfo, connect, createServer, type Socket } from "node:net";
 import { publicKeyOf } from "../../src/engine/base/ed25519.ts";
-import type { Service } from "../../src/engine/health/overview.ts";
+import type { ServiceName } from "../../src/engine/health/overview.ts";
 import { vkeyOf } from "../../src/engine/log/format/note.ts";
 import type { Cluster } from "../cluster/cluster.ts";
 import { LOAD_BUCKET, LOAD_VOLUME, NodeClients } from "../cluster/service-load.ts";
@@ -17,7 +17,7 @@ const ATTEMPT_MS = 3_000;
 /** Large enough for a file of its own. */
 export const OBJECT = Buffer.alloc(300_000, "object");
 
-const ATTEMPTS: Readonly<Record<Service, (clients: NodeClients) => Promise<unknown>>> = {
+const ATTEMPTS: Readonly<Record<ServiceName, (clients: NodeClients) => Promise<unknown>>> = {
   kv: (clients) => clients.admin("PUT", "/kv/probe", "x".repeat(10_000)),
   async log(clients) {
     const answer = await clients.log("POST", "/add?wait=signed", crypto.randomUUID());
@@ -37,9 +37,9 @@ const ATTEMPTS: Readonly<Record<Service, (clients: NodeClients) => Promise<unkno
 };
 
 /** The services that work through none of the nodes. */
-export async function failingServices(cluster: Cluster): Promise<Service[]> {
-  const services = Object.keys(ATTEMPTS) as Service[];
-  const worksAt = async (service: Service, id: string): Promise<void> => {
+export async function failingServices(cluster: Cluster): Promise<ServiceName[]> {
+  const services = Object.keys(ATTEMPTS) as ServiceName[];
+  const worksAt = async (service: ServiceName, id: string): Promise<void> => {
     using clients = new NodeClients(cluster, id);
     const late = Bun.sleep(ATTEMPT_MS).then(() => Promise.reject(new Error("too slow")));
     await Promise.race([ATTEMPTS[service](clients), late]);

@@ -7,7 +7,7 @@ import { expect } from "bun:test";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { gunzipSync } from "node:zlib";
-import type { Overview, Service } from "../../src/engine/health/overview.ts";
+import type { Overview, ServiceName } from "../../src/engine/health/overview.ts";
 import { marksIn } from "../capture/marks.ts";
 import { problemsIn, unreproducedIn, worldOf } from "../capture/world.ts";
 import { Cluster } from "../cluster/cluster.ts";
@@ -21,7 +21,7 @@ export const WAIT_MS = 60_000;
 type Row = {
   readonly fault: string;
   provoke(): unknown;
-  readonly failing: readonly Service[];
+  readonly failing: readonly ServiceName[];
   /** In the output of both commands. Null: there is no problem. */
   readonly named: RegExp | null;
   /** The finding that the world says it lacks. Without it, the world has the problem that is `named`. */

@@ -2,10 +2,10 @@ import { expect, spyOn, test } from "bun:test";
 import { statusLines } from "../../src/cmd/status/screen.ts";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
-import { assess, examine } from "../../src/engine/health/assess.ts";
+import { assessHealth, assessInDetail } from "../../src/engine/health/assess.ts";
 import { type Overview, unevenVotes, ZONE_SERVICES } from "../../src/engine/health/overview.ts";
 import { LOG_PRIMARY, LOG_SECONDARIES } from "../../src/engine/health/quorums.ts";
-import { promised } from "../../src/engine/host/task.ts";
+import { toPromise } from "../../src/engine/host/task.ts";
 import { METRICS, metricsText } from "../../src/engine/http/metrics.ts";
 import { Sampler, type SamplerOptions } from "../../src/engine/node/daemon/sampler.ts";
 import { StallWatch } from "../../src/engine/node/daemon/stall-watch.ts";
@@ -20,7 +20,7 @@ import { QUIET_METRICS, s3StatusOf, statusOf, volumeOf } from "../admin/made-up.
 
 type Source = AdminNode & { get: Parameters<typeof sourceOver>[1] };
 const gather = (sources: Source[]) =>
-  promised(
+  toPromise(
     gatherReports(
       REAL_CLOCK,
       sources.map((each) => sourceOver(each, each.get)),
@@ -73,7 +73,7 @@ const dead = (id: string): Source => ({
   get: () => Promise.reject(new EngineError("UNAVAILABLE", "refused")),
 });
 const overviewOf = async (...sources: Source[]): Promise<Overview> =>
-  assess(await gather(sources), new Date());
+  assessHealth(await gather(sources), new Date());
 const statesOf = ({ state, nodes }: Overview): string[] => [state, ...nodes.map((n) => n.state)];
 
 test("members that could not be asked are up if the leader hears them, and no more is known", async () => {
@@ -193,7 +193,7 @@ test("a leader whose release has no volumes is healthy, and another node lists t
 });
 
 const obstaclesTo = async (id: string, ...sources: Source[]): Promise<string[]> =>
-  obstacles(examine(await gather(sources), new Date()), id);
+  obstacles(assessInDetail(await gather(sources), new Date()), id);
 
 test.each([
   [METRICS.chunksRefilling, "degraded"],
@@ -209,7 +209,7 @@ test.each([
 );
 
 test("while the log's primary is away, a drain leaves one secondary to take its place", async () => {
-  const health = examine(await gather(all()), new Date());
+  const health = assessInDetail(await gather(all()), new Date());
   const obstaclesWith = (primaryMargin: number, needed: number): string[] => {
     const members = ["b", "c", "d", "e"];
     const quorums = [
@@ -338,7 +338,7 @@ test("the leader of another cluster at a member's address does not speak for thi
 test("changes to audited buckets show while they wait for the log, and are a problem after a minute", async () => {
   const waiting = async (waitedMs: number) => {
     const s3 = { auditBacklog: 7, auditWaitsSinceMs: 1_000_000 - waitedMs };
-    return assess(await gather(all({ s3 })), new Date(1_000_000));
+    return assessHealth(await gather(all({ s3 })), new Date(1_000_000));
   };
   expect((await waiting(59_000)).services.s3).toMatchObject({
     state: "healthy",
@@ -408,7 +408,7 @@ test.each<[string, Source[], string[]]>([
     ["kv", "log", "volumes", "s3"],
   ],
 ])("a missing report is no good news: %s", async (_, sources, unknown) => {
-  const health = examine(await gather(sources), new Date());
+  const health = assessInDetail(await gather(sources), new Date());
   const { state, services } = health.overview;
   const unwell = Object.entries(services).filter(([, each]) => each.state !== "healthy");
   expect([state, unwell.map(([name, each]) => `${name} ${each.state}`)]).toEqual([
@@ -457,7 +457,7 @@ test("drain waits if another member answers at the node's address", async () => 
 });
 
 test("drain waits for a gateway that does not say which chunk stores it uses", async () => {
-  const health = examine(await gather(all()), new Date());
+  const health = assessInDetail(await gather(all()), new Date());
   const silent = { node: "c", answer: LATE };
   expect(avoidedStores(health, "b", [silent])).toEqual([expect.stringContaining("too late")]);
 });
@@ -541,7 +541,7 @@ const DISK = {
   sharesWith: null,
 };
 const healthWith = async (differences: Differences) =>
-  examine(await gather([node("a"), node("b"), node("c", differences)]), new Date());
+  assessInDetail(await gather([node("a"), node("b"), node("c", differences)]), new Date());
 
 test("a data disk that is low on inodes is a problem, unless it has no fixed number", async () => {
   const gistsWith = async (inodes: object): Promise<string[]> =>

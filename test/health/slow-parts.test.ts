@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { statusLines } from "../../src/cmd/status/screen.ts";
 import type { NodeStatus, Timings } from "../../src/engine/admin/answers.ts";
 import { nodeId } from "../../src/engine/base/ids.ts";
-import { RecentTimes } from "../../src/engine/base/recent-times.ts";
+import { RecentLatency } from "../../src/engine/base/recent-times.ts";
 import { slowParts } from "../../src/engine/health/slow-parts.ts";
 import { metricsText } from "../../src/engine/http/metrics.ts";
 import { overviewMetrics } from "../../src/engine/node/overview/metrics.ts";
@@ -40,7 +40,7 @@ function session(line: string) {
 
 test("a hiccup never moves the usual time, whenever it comes", () => {
   for (let beginMs = 0; beginMs < 70_000; beginMs += 1_000) {
-    const times = new RecentTimes();
+    const times = new RecentLatency();
     for (let nowMs = 0; nowMs < 80_000; nowMs += 1_000) {
       times.record(nowMs >= beginMs && nowMs < beginMs + 5_000 ? 9_000 : 2, nowMs);
       expect(times.usualMs(nowMs)).toBe(nowMs < 10_000 ? null : 2);
@@ -49,7 +49,7 @@ test("a hiccup never moves the usual time, whenever it comes", () => {
 });
 
 test("a figure is forgotten after a minute", () => {
-  const times = new RecentTimes();
+  const times = new RecentLatency();
   for (const nowMs of [0, 15_000, 30_000]) times.record(1_200, nowMs, 2);
   expect([times.usualMs(59_000), times.usualMs(60_000)]).toEqual([600, null]);
 });

@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { MessageChannel } from "node:worker_threads";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import { Pipe } from "../../src/engine/host/pipe.ts";
-import { Future, promised } from "../../src/engine/host/task.ts";
+import { Future, toPromise } from "../../src/engine/host/task.ts";
 import { giveAway, ThreadChannel } from "../../src/engine/node/lane/thread-channel.ts";
 
 function joined<Far extends Record<string, (...words: never[]) => unknown>>(far: Far) {
@@ -29,13 +29,13 @@ test("a function may answer at once, or with a task, a future or a promise", asy
     pipe.call("future"),
     pipe.call("promise"),
   ];
-  const results = await Promise.all(calls.map((call) => promised<unknown>(call)));
+  const results = await Promise.all(calls.map((call) => toPromise<unknown>(call)));
   expect(results).toEqual([2, "task", "future", "promise"]);
 });
 
 test("the caller gets an error with its code, and a bug is thrown where it happened", async () => {
   using ends = joined({ fail: () => Promise.reject(new EngineError("CHUNK_FULL", "no room")) });
-  const failure = await promised(ends.pipe.call("fail")).catch((error) => error);
+  const failure = await toPromise(ends.pipe.call("fail")).catch((error) => error);
   expect(failure).toBeInstanceOf(EngineError);
   expect(failure).toMatchObject({ code: "CHUNK_FULL", message: "no room" });
   const pipe = new Pipe(() => {});
@@ -51,7 +51,7 @@ test("bytes arrive as they were at the call, without the rest of their buffer", 
     const bytes = new Uint8Array(1_000_000).fill(7).subarray(5, 5 + length);
     const seen = ends.pipe.call("look", { bytes });
     bytes.fill(0);
-    expect([await promised(seen), bytes.length]).toEqual([[7, length], length]);
+    expect([await toPromise(seen), bytes.length]).toEqual([[7, length], length]);
   }
 });
 
@@ -61,15 +61,15 @@ test("bytes that are given away move without a copy, unless their buffer holds m
   const part = new Uint8Array(200_000).fill(7).subarray(100_000);
   for (const bytes of [whole, part]) {
     giveAway(bytes);
-    expect(await promised(ends.pipe.call("look", bytes))).toEqual([7, 100_000]);
+    expect(await toPromise(ends.pipe.call("look", bytes))).toEqual([7, 100_000]);
   }
   expect([whole.length, part.length]).toEqual([0, 100_000]);
 });
 
 test("when the channel closes, the open calls and all later ones fail", async () => {
   using ends = joined({ never: () => new Future() });
-  const open = promised(ends.pipe.call("never"));
+  const open = toPromise(ends.pipe.call("never"));
   ends.channel.close(new EngineError("NOT_READY", "stopping"));
   await expect(open).rejects.toThrow("stopping");
-  await expect(promised(ends.pipe.call("never"))).rejects.toThrow("stopping");
+  await expect(toPromise(ends.pipe.call("never"))).rejects.toThrow("stopping");
 });

@@ -5,7 +5,7 @@ import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { toHex } from "../../src/engine/base/bytes.ts";
 import { nodeId } from "../../src/engine/base/ids.ts";
-import { promised } from "../../src/engine/host/task.ts";
+import { toPromise } from "../../src/engine/host/task.ts";
 import type { NodeConfig } from "../../src/engine/node/config/config.ts";
 import { warnOfWeakFlush } from "../../src/engine/node/daemon/weak-flush.ts";
 import { DiskFiles } from "../../src/engine/node/host/files.ts";
@@ -49,7 +49,7 @@ hostContract("real host", async (): Promise<HostBench> => {
     });
   let host = start();
   return {
-    run: (task) => Promise.race([promised(task(host)), halted.promise]),
+    run: (task) => Promise.race([toPromise(task(host)), halted.promise]),
     restart() {
       host.close();
       host = start();
@@ -86,7 +86,7 @@ test.each(["sync", "syncAll", "checkNames"] as const)(
       const files = new DiskFiles(dir, "service", ({ message }) => ended.resolve(message));
       files.writeNow("v/f", 0, Uint8Array.of(1));
       files.checkNames();
-      await promised(files.sync("v/f"));
+      await toPromise(files.sync("v/f"));
       rmSync(join(dir, "service/v/f"));
       if (isReplaced) writeFileSync(join(dir, "service/v/f"), "other");
       if (call === "checkNames") {
@@ -109,7 +109,7 @@ test.each(["rename", "removeLater"])("the node's own %s is not taken for damage"
   const change = () => (call === "rename" ? files.rename("f", "g") : files.removeLater("f"));
   const check = async (changing) => {
     files.checkNames();
-    await promised(changing);
+    await toPromise(changing);
     files.checkNames();
     return "running";
   };
@@ -142,7 +142,7 @@ test("a quick write that stalls sends the next ones to the thread pool", async (
   });
   expect(write().isDone).toBe(true);
   const pooled = write();
-  expect([pooled.isDone, await promised(pooled)]).toEqual([false, true]);
+  expect([pooled.isDone, await toPromise(pooled)]).toEqual([false, true]);
   nowMs += 2_000;
   expect(write().isDone).toBe(true);
   files.close();
@@ -161,7 +161,7 @@ test("a sync that does not end sends quick writes to the thread pool", async () 
   nowMs += 1_000;
   const pooled = write();
   nowMs -= 1_000;
-  expect([pooled.isDone, await promised(pooled), await promised(synced)]).toEqual([
+  expect([pooled.isDone, await toPromise(pooled), await toPromise(synced)]).toEqual([
     false,
     true,
     true,

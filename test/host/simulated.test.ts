@@ -7,7 +7,12 @@ import { SimHost } from "../../src/engine/sim/host/host.ts";
 import { DAEMON } from "../../src/engine/sim/world/process.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
 import { World } from "../../src/engine/sim/world/world.ts";
-import { type Answer, answers, type Request, requests } from "../../src/engine/wire/messages.ts";
+import {
+  type Answer,
+  answers,
+  requests,
+  type WireRequest,
+} from "../../src/engine/wire/messages.ts";
 import { echo, type HostBench, hostContract } from "../contract/host.ts";
 
 class BareHost extends SimHost {
@@ -18,21 +23,21 @@ class BareHost extends SimHost {
   }
 }
 
-const echoing = (who: string): Core<Request, Answer, Request, Answer> => ({
+const echoing = (who: string): Core<WireRequest, Answer, WireRequest, Answer> => ({
   name: who,
   step: (event) =>
     event.kind === "request" ? [{ kind: "answer", id: event.id, body: echo(who, event.body) }] : [],
 });
 
 const wire = {
-  encodeRequest: (body: Request) => requests.encode(body),
+  encodeRequest: (body: WireRequest) => requests.encode(body),
   decodeRequest: (raw: Uint8Array) => requests.decode(raw),
   encodeAnswer: (body: Answer) => answers.encode(body),
   decodeAnswer: (raw: Uint8Array) => answers.decode(raw),
 };
 
 hostContract("simulated host", async (): Promise<HostBench> => {
-  const world = new World<Request, Answer>({ seed: 1, wire });
+  const world = new World<WireRequest, Answer>({ seed: 1, wire });
   const [a, b, c] = [nodeId("a"), nodeId("b"), nodeId("c")];
   const files = new SimFiles();
   let host: BareHost;

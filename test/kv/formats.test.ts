@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { fromUtf8, utf8 } from "../../src/engine/base/bytes.ts";
-import { nextBelow, nextChance, nextOf, prng } from "../../src/engine/base/prng.ts";
+import { nextBelow, nextChance, pickRandom, prng } from "../../src/engine/base/prng.ts";
 import { changesOfVersion } from "../../src/engine/kv/api/watch.ts";
 import { type KvCommand, requestOf } from "../../src/engine/kv/commands.ts";
 import { Meter } from "../../src/engine/kv/range.ts";
@@ -19,7 +19,7 @@ import { kvService } from "../../src/engine/paxos/services/kv.ts";
 import { lay, opsOf } from "../../src/engine/paxos/services/layer.ts";
 import { encodeBatch } from "../../src/engine/store/batch.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";
-import type { Request } from "../../src/engine/wire/messages.ts";
+import type { WireRequest } from "../../src/engine/wire/messages.ts";
 import { onlyComputes } from "../only-computes.ts";
 import {
   Bench,
@@ -197,23 +197,23 @@ test.each([1, 2, 3, 4])(
     const likeHead = headRow.encode({ ...meta, valueBytes: 0 });
     const someKey = (): string => `k${nextBelow(random, 40)}`;
     const someValue = () =>
-      nextOf(random, [likeHead, NO_BYTES, utf8(`v${nextBelow(random, 1_000)}`)]);
+      pickRandom(random, [likeHead, NO_BYTES, utf8(`v${nextBelow(random, 1_000)}`)]);
     const someRevision = (): number => {
       const { revision, compacted } = kept.source.state;
       return compacted + nextBelow(random, revision - compacted + 4);
     };
-    const someRequest = (): Request => {
+    const someRequest = (): WireRequest => {
       const key = someKey();
       const lease = BigInt(nextBelow(random, 3));
       if (nextChance(random, 0.15)) return plainPut(key, "plain");
       if (nextChance(random, 0.03)) return requestOf({ kind: "compact", revision: someRevision() });
       const keeps = { keepsValue: nextChance(random, 0.5), keepsLease: nextChance(random, 0.5) };
       const read = {
-        ...wholeRange(nextOf(random, [span(key), span("k", key)])),
+        ...wholeRange(pickRandom(random, [span(key), span("k", key)])),
         kind: "range",
       } as const;
       return requestOf(
-        nextOf<KvCommand>(random, [
+        pickRandom<KvCommand>(random, [
           put(key, someValue()),
           put(key, someValue(), lease),
           { ...put(key, "v", lease), ...keeps, wantsPrev: true } as KvCommand,
@@ -221,7 +221,7 @@ test.each([1, 2, 3, 4])(
           { kind: "delete", ...span(key, `${key}2`), wantsPrev: true },
           { ...read, revision: someRevision(), keysOnly: nextChance(random, 0.3) },
           {
-            kind: nextOf(random, ["grant", "grant", "revoke"] as const),
+            kind: pickRandom(random, ["grant", "grant", "revoke"] as const),
             id: lease + 1n,
             ttlSeconds: 9,
           },
@@ -230,7 +230,7 @@ test.each([1, 2, 3, 4])(
       );
     };
     for (let at = 0; at < 30; at++) {
-      const first = { ...plainPut(someKey(), ""), value: someValue() } as Request;
+      const first = { ...plainPut(someKey(), ""), value: someValue() } as WireRequest;
       for (const bench of [kept, raised]) bench.propose(first);
     }
     for (const bench of [kept, raised]) bench.upgraded(2);

@@ -1,7 +1,7 @@
 /** Deletes and transactions that are too wide for one step of the leader, and the watches of them. */
 import { describe, expect, test } from "bun:test";
 import { utf8 } from "../../src/engine/base/bytes.ts";
-import { nextBelow, nextChance, nextOf, prng } from "../../src/engine/base/prng.ts";
+import { nextBelow, nextChance, pickRandom, prng } from "../../src/engine/base/prng.ts";
 import { type KvCommand, requestOf } from "../../src/engine/kv/commands.ts";
 import { NO_BYTES } from "../../src/engine/kv/schema.ts";
 import { storeService } from "../../src/engine/kv/service.ts";
@@ -229,9 +229,9 @@ test.each([
       { create_request: { key: b64("k2000") } },
     );
   const someSpan = (): Json =>
-    nextOf(random, [prefix("k"), prefix("k1"), prefix("k2"), { key: b64("k1500") }]);
+    pickRandom(random, [prefix("k"), prefix("k1"), prefix("k2"), { key: b64("k1500") }]);
   const operations = (): Json[] => [
-    { request_range: { ...someSpan(), limit: nextOf(random, [0, 3, 1_200]) } },
+    { request_range: { ...someSpan(), limit: pickRandom(random, [0, 3, 1_200]) } },
     { request_range: { ...someSpan(), count_only: true } },
     { request_range: { ...someSpan(), limit: 2, sort_order: "DESCEND", sort_target: "MOD" } },
     { request_range: { key: b64("j"), range_end: b64("k1"), keys_only: true } },

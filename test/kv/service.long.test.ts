@@ -2,7 +2,7 @@
 import { describe, expect, test } from "bun:test";
 import { fromUtf8 } from "../../src/engine/base/bytes.ts";
 import { largeSize } from "../../src/engine/base/large-map.ts";
-import { nextBelow, nextOf, prng } from "../../src/engine/base/prng.ts";
+import { nextBelow, pickRandom, prng } from "../../src/engine/base/prng.ts";
 import { type KvCommand, requestOf } from "../../src/engine/kv/commands.ts";
 import { KEEP_MS } from "../../src/engine/kv/history.ts";
 import { LEASE_COUNT_MAX } from "../../src/engine/kv/leases.ts";
@@ -126,13 +126,15 @@ describe.each(FORMATS)("history, in format %d", (format) => {
     const states = new Map<number, string[]>([[1, []]]);
     const write = (): void => {
       const key = `k${nextBelow(random, 30)}`;
-      bench.run(nextOf(random, [put(key, `${bench.version}`), put(key), remove(key, `${key}3`)]));
+      bench.run(
+        pickRandom(random, [put(key, `${bench.version}`), put(key), remove(key, `${key}3`)]),
+      );
       states.set(bench.source.state.revision, listed(bench));
     };
     for (let round = 0; round < 60; round++) {
       write();
       const newest = bench.source.state.revision;
-      const revision = nextOf(random, [0, Math.max(1, newest - nextBelow(random, 40))]);
+      const revision = pickRandom(random, [0, Math.max(1, newest - nextBelow(random, 40))]);
       expect(listed(bench, revision)).toEqual(states.get(revision || newest)!);
     }
   });
@@ -369,7 +371,7 @@ test("a read at an old revision costs what happened to its keys, however busy th
     if (round === 5) bench.upgraded(3);
     const commands = [0, 1, 2].map((): KvCommand => {
       const key = `a${nextBelow(random, 6)}`;
-      return nextOf(random, [put(key, `${round}`), put(key), remove(key)]);
+      return pickRandom(random, [put(key, `${round}`), put(key), remove(key)]);
     });
     bench.propose(...commands.map((command) => requestOf(command)));
     states.set(bench.source.state.revision, readAt(0).texts);

@@ -23,7 +23,7 @@ import type { View } from "../../src/engine/paxos/services/view.ts";
 import { encodeBatch } from "../../src/engine/store/batch.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";
 import { lastOp, versionOps } from "../../src/engine/store/versions.ts";
-import type { Request } from "../../src/engine/wire/messages.ts";
+import type { WireRequest } from "../../src/engine/wire/messages.ts";
 import { liveCluster } from "../cluster/cluster.ts";
 import { eventually } from "../cluster/eventually.ts";
 import { healthOf } from "../node/up-bench.ts";
@@ -280,7 +280,7 @@ class Rows {
     get: (_: string, key: Uint8Array) => this.rows.get(key.toHex())?.[1],
   } as Pick<Snapshot, "get"> as Snapshot;
 
-  decide(bodies: readonly Request[]): void {
+  decide(bodies: readonly WireRequest[]): void {
     const version = this.last + 1;
     const commands = bodies.map(
       (body, id): Command => ({ id, isForwarded: false, deadlineMs: 0, from: "a" as NodeId, body }),
@@ -371,7 +371,7 @@ test("pages after any version hold exactly the later changes", () => {
 test("a large value is encoded once for all watchers, and the cache is bounded", () => {
   const rows = new Rows();
   const value = "x".repeat(1_000_000);
-  const putOf = (key: string, text: string): Request => ({
+  const putOf = (key: string, text: string): WireRequest => ({
     kind: "kv.put",
     key: utf8(key),
     value: utf8(text),
@@ -418,7 +418,7 @@ function largeVersions({
   readonly smallCount: number;
 }) {
   const rows = new Rows();
-  const putOf = (key: string, text: string): Request => ({
+  const putOf = (key: string, text: string): WireRequest => ({
     kind: "kv.put",
     key: utf8(key),
     value: utf8(text),

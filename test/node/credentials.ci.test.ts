@@ -2,7 +2,7 @@
 
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import { readFileSync, writeFileSync } from "node:fs";
-import { ports } from "../../src/engine/health/machines.ts";
+import { checkOpenPorts } from "../../src/engine/health/machines.ts";
 import { faultsOf } from "../../src/engine/node/http/certificate.ts";
 import { fetchNode, trustCluster } from "../../src/engine/node/http/fetch-node.ts";
 import { shell } from "../cli/run-cairn.ts";
@@ -172,7 +172,7 @@ test("a certificate that is not valid yet, or that tls.ca did not sign, has a fa
 test("doctor warns of an open NBD port only if it requires no certificate", () => {
   const facts = { hasTls: true, openPorts: [{ name: "nbd", address: "0.0.0.0:7104" }] };
   const found = (clientCaPorts: string[]) =>
-    ports({
+    checkOpenPorts({
       nodes: [{ id: "a", facts, status: { security: { clientCaPorts } } }],
       health: { overview: {} },
     } as never);

@@ -5,7 +5,7 @@ import { cpSync, existsSync, mkdirSync, readdirSync, renameSync, rmSync } from "
 import { join } from "node:path";
 import { carriedSettings } from "../../src/engine/backup/settings.ts";
 import { diskProblems } from "../../src/engine/health/disks.ts";
-import { promised } from "../../src/engine/host/task.ts";
+import { toPromise } from "../../src/engine/host/task.ts";
 import { readData, withoutData } from "../../src/engine/node/config/data-config.ts";
 import { TomlFile } from "../../src/engine/node/config/toml-section.ts";
 import { StallWatch } from "../../src/engine/node/daemon/stall-watch.ts";
@@ -52,14 +52,14 @@ const statesOf = (disks: DataDisks): string[] =>
     .map(({ state, reason }) => (reason === null ? state : `${state}: ${reason}`));
 
 async function checked(disks: DataDisks, count = 1): Promise<string[]> {
-  for (let at = 0; at < count; at++) await promised(disks.check());
+  for (let at = 0; at < count; at++) await toPromise(disks.check());
   return statesOf(disks);
 }
 
 test("a node with one disk writes no mark and no list", async () => {
   await using here = await machine();
   const disks = await here.start([]);
-  await promised(disks.check());
+  await toPromise(disks.check());
   expect([readdirSync(here.at("node")), disks.status(), disks.chunkChanges]).toEqual([[], [], 0]);
   expect(disks.usesOf("chunks", 0)).toMatchObject([{ base: here.at("node"), isApart: false }]);
 });
@@ -76,7 +76,7 @@ test("a directory that has lost its mark is not filled, also after a start, unti
   expect(await checked(second)).toEqual(["missing: it has lost its mark"]);
   expect([readdirSync(here.at("one")), second.usesOf("volumes", 0).length]).toEqual([[], 1]);
   expect(diskProblems("a", second.status())).toMatchObject([{ check: "disk", node: "a" }]);
-  expect(await promised(second.accept(here.at("one")))).toMatchObject({ state: "ok" });
+  expect(await toPromise(second.accept(here.at("one")))).toMatchObject({ state: "ok" });
   expect(second.usesOf("volumes", 0)).toHaveLength(2);
 });
 
@@ -85,7 +85,9 @@ test("a disk of another node or cluster is never used, and a node that lost its 
   await here.start(["one"]);
   const ofB = await here.start(["one"], { dir: "other", name: "b" });
   expect(statesOf(ofB)).toEqual(["foreign: it belongs to node a"]);
-  await expect(promised(ofB.accept(here.at("one")))).rejects.toMatchObject({ code: "NOT_ALLOWED" });
+  await expect(toPromise(ofB.accept(here.at("one")))).rejects.toMatchObject({
+    code: "NOT_ALLOWED",
+  });
   expect(statesOf(await here.start(["one"], { dir: "other", cluster: 8 }))).toEqual([
     "foreign: it belongs to another cluster, 07070707",
   ]);
@@ -121,7 +123,7 @@ test("a disk that has failed stays out until it is accepted, and one that has st
   disks.failed(first, "EIO");
   expect([await checked(disks, 2), keyNow()]).toEqual([["failed: EIO"], undefined]);
   here.put(`one/chunks/tmp/${ID}.1`);
-  await promised(disks.accept(here.at("one")));
+  await toPromise(disks.accept(here.at("one")));
   disks.failed(first, "a late report");
   expect([await checked(disks), existsSync(here.at(`one/chunks/tmp/${ID}.1`))]).toEqual([
     ["ok"],
@@ -159,7 +161,7 @@ test.each(["runs", "is stopped"])(
     here.put("one/volumes/v/state.0");
     renameSync(here.at("one"), here.at("away"));
     if (when === "runs") {
-      await promised(first.check());
+      await toPromise(first.check());
       first.list(here.dataOf([]));
       expect(await checked(first)).toEqual([]);
     } else expect(statesOf(await here.start([]))).toEqual([]);
@@ -176,7 +178,7 @@ test("a disk that is lost while it is being emptied is reported, also after a st
   const first = await here.start([]);
   first.failed(first.usesOf("chunks", 0)[1]!.key, "EIO");
   expect(await checked(first)).toEqual(["failed: EIO"]);
-  expect(await promised(first.accept(here.at("one")))).toMatchObject({ state: "emptying" });
+  expect(await toPromise(first.accept(here.at("one")))).toMatchObject({ state: "emptying" });
   renameSync(here.at("one"), here.at("away"));
   const disks = await here.start([]);
   expect(await checked(disks, 4)).toEqual(["missing: there is no such directory"]);
@@ -189,7 +191,7 @@ test("a stalled disk is given up only when it leaves the list for the second tim
   await using here = await machine();
   const disks = await here.start(["one"]);
   spyOn(here.stalls, "isStalled").mockReturnValue(true);
-  await promised(disks.check());
+  await toPromise(disks.check());
   disks.list(here.dataOf([]));
   expect(await checked(disks, 4)).toEqual(["stalled: calls on its files do not finish"]);
   for (const names of [["one"], []]) disks.list(here.dataOf(names));
@@ -209,10 +211,10 @@ test("a directory that the node's own folder leads to is used only once the link
   here.put(`one/chunks/v1/00/${ID}`);
   fs.symlinkSync(here.at("one/chunks"), here.at("node/chunks"));
   const disks = await here.start(["one"]);
-  await expect(promised(disks.accept(here.at("one")))).rejects.toThrow("shares a folder");
+  await expect(toPromise(disks.accept(here.at("one")))).rejects.toThrow("shares a folder");
   expect(diskProblems("a", disks.status())[0]?.fix).toStartWith("do not erase it");
   rmSync(here.at("node/chunks"));
-  expect(await promised((await here.start(["one"])).accept(here.at("one")))).toMatchObject({
+  expect(await toPromise((await here.start(["one"])).accept(here.at("one")))).toMatchObject({
     state: "ok",
   });
 });
@@ -257,7 +259,7 @@ test("the files of format 1 say whose a disk is, and that chunks/ was a mount", 
   expect(statesOf(await here.start(["disk"], { dir: "other", name: "b" }))[0]).toStartWith(
     "foreign",
   );
-  await promised(disks.accept("chunks"));
+  await toPromise(disks.accept("chunks"));
   expect(statesOf(await here.start([]))).toEqual(["emptying"]);
   expect((await here.start([])).status()[0]).toMatchObject({ state: "ok", isSeparate: false });
 });
@@ -301,13 +303,13 @@ test("a lane writes nothing below a mount point that has just lost its disk", as
 test("a failed sync takes its disk out, is never done, and does not stop the node", async () => {
   await using bench = await withLane();
   const { here, disks, lane, files, failures } = bench;
-  await promised(files.write("v/f", 0, new Uint8Array(1)));
+  await toPromise(files.write("v/f", 0, new Uint8Array(1)));
   rmSync(here.at("one/volumes/v/f"));
   const synced = files.sync("v/f");
   await until(() => failures.length > 0);
   lane.take(disks.usesOf("volumes", 0));
-  await promised(lane.all[0]!.files.write("v/f", 0, new Uint8Array(1)));
-  await promised(lane.all[0]!.files.sync("v/f"));
+  await toPromise(lane.all[0]!.files.write("v/f", 0, new Uint8Array(1)));
+  await toPromise(lane.all[0]!.files.sync("v/f"));
   expect([synced.isDone, lane.all.length, failures]).toEqual([
     false,
     1,
@@ -330,7 +332,7 @@ test("a lane opens a disk again only when its earlier calls have ended", async (
 test("the holes of a file are passed over", async () => {
   await using bench = await withLane();
   const { files } = bench;
-  await promised(files.write("v/f", 2 ** 30, Uint8Array.of(1)));
+  await toPromise(files.write("v/f", 2 ** 30, Uint8Array.of(1)));
   expect(files.nextData("v/f", 0)).toBeWithin(2 ** 29, 2 ** 30 + 1);
   expect(files.nextData("v/f", 2 ** 30 + 1)).toBe(Number.POSITIVE_INFINITY);
 });

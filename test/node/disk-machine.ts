@@ -3,7 +3,7 @@ import { join } from "node:path";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import type { DataConfig } from "../../src/engine/host/disks.ts";
 import { Pipe } from "../../src/engine/host/pipe.ts";
-import { promised, Scope, spawn } from "../../src/engine/host/task.ts";
+import { spawn, TaskScope, toPromise } from "../../src/engine/host/task.ts";
 import { DataDisks } from "../../src/engine/node/data-disks/data-disks.ts";
 import { EventLog } from "../../src/engine/node/events/event-log.ts";
 import { LaneDisks } from "../../src/engine/node/host/lane-disks.ts";
@@ -74,7 +74,7 @@ export async function startMachine(root: string, data: DataConfig, stalled: Read
     refresh() {},
     planTick() {},
   };
-  const mirrors = new LocalMirrors(volumeNode as never, new Scope());
+  const mirrors = new LocalMirrors(volumeNode as never, new TaskScope());
   /** Ends when no mirror is being opened, moved or removed. */
   const rest = async (): Promise<void> => {
     const isOpening = () => mirrors.all().some((each) => !each.open && !each["failure"]);
@@ -90,15 +90,15 @@ export async function startMachine(root: string, data: DataConfig, stalled: Read
     halts,
     rest,
     async check(): Promise<void> {
-      await promised(disks.check());
+      await toPromise(disks.check());
       await rest();
     },
     /** One round of what a node does in the background. */
     async work(): Promise<void> {
       skippedMs += ROUND_MS;
       for (const shard of lane.chunks.shards())
-        for (const id of (await promised(lane.chunks.list(shard))).misplaced)
-          await promised(toLane.call("settle", id, null, ["a"])).catch(unlessRefused);
+        for (const id of (await toPromise(lane.chunks.list(shard))).misplaced)
+          await toPromise(toLane.call("settle", id, null, ["a"])).catch(unlessRefused);
       mirrors.check();
       await rest();
     },

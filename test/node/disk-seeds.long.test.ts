@@ -5,8 +5,8 @@
 import { expect, test } from "bun:test";
 import * as fs from "node:fs";
 import { dirname, join } from "node:path";
-import { nextChance, nextOf, type Prng, prng } from "../../src/engine/base/prng.ts";
-import { promised } from "../../src/engine/host/task.ts";
+import { nextChance, type Prng, pickRandom, prng } from "../../src/engine/base/prng.ts";
+import { toPromise } from "../../src/engine/host/task.ts";
 import { makeBlock } from "../../src/engine/s3/chunks/blocks.ts";
 import { chunkPath } from "../../src/engine/s3/chunks/storage/chunks.ts";
 import { chunkIdOf } from "../../src/engine/s3/metadata/schema.ts";
@@ -54,7 +54,7 @@ class Run {
   readonly steps: Record<string, (disk: string) => unknown> = {
     store: async () => {
       await this.putChunk();
-      await this.createMirror(nextOf(this.rng, VOLUMES));
+      await this.createMirror(pickRandom(this.rng, VOLUMES));
     },
     list: async (disk) => {
       const name = disk === "one" && nextChance(this.rng, 0.2) ? "alias" : disk;
@@ -64,7 +64,7 @@ class Run {
       this.machine.disks.list(this.data);
       await this.machine.check();
       if (this.stateOf(name) === "missing")
-        await promised(this.machine.disks.accept(this.at(name))).catch(unlessRefused);
+        await toPromise(this.machine.disks.accept(this.at(name))).catch(unlessRefused);
     },
     unlist: (disk) => {
       if (this.stateOf(disk) !== "ok") return; // this operator never gives a disk up
@@ -72,15 +72,15 @@ class Run {
       this.machine.disks.list(this.data);
     },
     delete: async () => {
-      const mirror = this.machine.mirrors.named(nextOf(this.rng, VOLUMES));
+      const mirror = this.machine.mirrors.named(pickRandom(this.rng, VOLUMES));
       if (mirror === undefined) return;
       this.volumes.delete(mirror.volume.name);
       this.machine.mirrors.removeVolume(mirror.volume);
       await this.machine.rest();
     },
     foreign: (disk) => {
-      const place = this.unmounted.size === 0 ? nextOf(this.rng, [disk, disk, "node"]) : disk;
-      const file = nextOf(this.rng, FOREIGN);
+      const place = this.unmounted.size === 0 ? pickRandom(this.rng, [disk, disk, "node"]) : disk;
+      const file = pickRandom(this.rng, FOREIGN);
       fs.mkdirSync(dirname(this.on(place, file)), { recursive: true });
       fs.writeFileSync(this.on(place, file), "theirs");
       this.foreign.push([place, file]);
@@ -95,7 +95,7 @@ class Run {
       return nextChance(this.rng, 0.5) && this.restart();
     },
     link: (disk) => {
-      const folder = nextOf(this.rng, ["chunks", "volumes"]);
+      const folder = pickRandom(this.rng, ["chunks", "volumes"]);
       const [own, target] = [this.at("node", folder), this.at(disk, folder)];
       const isLink = fs.lstatSync(own, { throwIfNoEntry: false })?.isSymbolicLink();
       const isNew = !this.unmounted.has(disk) && !fs.existsSync(this.at(disk, ".cairn-disk"));
@@ -151,7 +151,7 @@ class Run {
     for (let round = 0; round < 6; round++) await machine.check().then(machine.work);
     this.scenario.push(JSON.stringify(machine.disks.status()));
     for (const [id, block] of this.chunks)
-      expect(await promised(machine.lane.chunks.read(id, 0)), "a chunk is unreadable").toEqual(
+      expect(await toPromise(machine.lane.chunks.read(id, 0)), "a chunk is unreadable").toEqual(
         block,
       );
     for (const [name, id] of this.volumes) {
@@ -195,7 +195,7 @@ class Run {
     const id = chunkIdOf(9, this.scenario.length);
     const block = makeBlock(id, 0, [new Uint8Array(99).fill(this.scenario.length)], 99);
     const write = { kind: "chunk.write", id, index: 0, isLast: true, block } as const;
-    const answer = await promised(this.machine.lane.answer(write));
+    const answer = await toPromise(this.machine.lane.answer(write));
     if (answer.kind === "chunk.ack") this.chunks.set(id, block);
   }
 
@@ -224,7 +224,7 @@ test.each(Array.from({ length: SEED_COUNT }, (_, at) => at + 1))(
     try {
       for (let count = 0; count < STEP_COUNT; count++) {
         const possible = count < EARLY_STEP_COUNT ? early : kinds;
-        const [kind, disk] = [nextOf(rng, possible), nextOf(rng, DISKS)];
+        const [kind, disk] = [pickRandom(rng, possible), pickRandom(rng, DISKS)];
         run.scenario.push(`${kind} ${disk}`);
         await run.steps[kind]?.(disk);
         await run.machine.check();

@@ -11,7 +11,7 @@ import { type Listener, listenLinks } from "../../src/engine/node/link/listener.
 import { openPeers } from "../../src/engine/node/link/peers.ts";
 import { type Disk, openDisk } from "../../src/engine/node/store/disk.ts";
 import { keyPairOf } from "../../src/engine/wire/identity.ts";
-import type { Answer, Request } from "../../src/engine/wire/messages.ts";
+import type { Answer, WireRequest } from "../../src/engine/wire/messages.ts";
 import { type BenchNode, type DriverBench, driverContract } from "../contract/driver.ts";
 import {
   newRecord,
@@ -51,7 +51,7 @@ type Node = {
   record: ToyRecord;
   ended: string | null;
   disk: Disk | null;
-  driver: Driver<Request | ToyCommand, ToyReply> | null;
+  driver: Driver<WireRequest | ToyCommand, ToyReply> | null;
   listener: Listener | null;
 };
 
@@ -144,7 +144,7 @@ async function startNode(node: Node, nodes: ReadonlyMap<BenchNode, Node>): Promi
   const disk = await openDisk(node.dir);
   const record = newRecord();
   const peers = [...nodes.values()].filter((each) => each !== node);
-  const driver: Driver<Request | ToyCommand, ToyReply> = openDriver({
+  const driver: Driver<WireRequest | ToyCommand, ToyReply> = openDriver({
     core: toyCore(record),
     joins: toyJoins,
     disk: faulty(disk, node.faults),

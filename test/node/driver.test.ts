@@ -6,7 +6,7 @@ import { CLIENT, type NodeId, nodeId } from "../../src/engine/base/ids.ts";
 import { openDriver } from "../../src/engine/node/driver.ts";
 import { openPeers, type PeerLink } from "../../src/engine/node/link/peers.ts";
 import type { Disk, DiskWrite } from "../../src/engine/node/store/disk.ts";
-import type { Answer, Request } from "../../src/engine/wire/messages.ts";
+import type { Answer, WireRequest } from "../../src/engine/wire/messages.ts";
 
 type Write = { readonly write: DiskWrite; end(error?: EngineError): void };
 /** A disk on which every write waits until the test ends it. */
@@ -226,7 +226,12 @@ test("a request without an answer expires, and frees its slot", async () => {
   expect(await ended).toBe("NOT_READY");
 });
 
-const REQUEST: Request = { kind: "storage.ready", log: new Uint8Array(8), epoch: 1, lastSeq: 0 };
+const REQUEST: WireRequest = {
+  kind: "storage.ready",
+  log: new Uint8Array(8),
+  epoch: 1,
+  lastSeq: 0,
+};
 const ANSWER: Answer = { kind: "storage.noted" };
 
 test("a peer has one link at a time, sends are held during the backoff, and each failed attempt is reported once", async () => {

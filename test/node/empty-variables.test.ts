@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { rmSync, statSync, symlinkSync, writeFileSync } from "node:fs";
 import { prng } from "../../src/engine/base/prng.ts";
-import { ports } from "../../src/engine/health/machines.ts";
+import { checkOpenPorts } from "../../src/engine/health/machines.ts";
 import { loadNode, type NodeConfig } from "../../src/engine/node/config/config.ts";
 import { doctorRoute } from "../../src/engine/node/daemon/doctor-route.ts";
 import { ALL_EMPTY, drawVariables, RELEASED, releasedNode } from "./released-settings.ts";
@@ -25,7 +25,7 @@ async function doctorOn(node: NodeConfig): Promise<string[]> {
       })(),
     },
   ];
-  return ports({ nodes, health: { overview: {} } }).map(({ problem }) => problem);
+  return checkOpenPorts({ nodes, health: { overview: {} } }).map(({ problem }) => problem);
 }
 
 test.each(RELEASED)("no mix of set, empty and absent variables opens %s", async (name) => {

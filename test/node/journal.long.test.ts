@@ -12,7 +12,7 @@ import {
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import fc from "fast-check";
-import type { Batch } from "../../src/engine/base/effects.ts";
+import type { WriteBatch } from "../../src/engine/base/effects.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import {
   type JournalCalls,
@@ -463,7 +463,10 @@ describe("a call that fails", () => {
         let failures = 0;
         const kept: number[] = [];
         for (let i = 0; i < 5; i++) {
-          const batch: Batch = [put("turn", String(i)), put(`k${i}`, new Uint8Array(i * 300_000))];
+          const batch: WriteBatch = [
+            put("turn", String(i)),
+            put(`k${i}`, new Uint8Array(i * 300_000)),
+          ];
           try {
             await store.commit(batch);
             acknowledged.apply(batch);

@@ -6,7 +6,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { fromUtf8, joinBytes, utf8 } from "../../src/engine/base/bytes.ts";
 import type { Op } from "../../src/engine/base/effects.ts";
-import { type Functions, Pipe } from "../../src/engine/host/pipe.ts";
+import { Pipe, type PipeHandlers } from "../../src/engine/host/pipe.ts";
 import { listRead } from "../../src/engine/kv/api/list.ts";
 import { FORMAT_KEY } from "../../src/engine/kv/schema.ts";
 import type { Lane } from "../../src/engine/node/lane/lanes.ts";
@@ -47,14 +47,15 @@ class Bench {
   async open(paranoidBytesMax?: number): Promise<this> {
     const disk = await openDisk(this.dir, { paranoidBytesMax });
     const later =
-      (pipe: () => Pipe<Functions>) => (message: Parameters<Pipe<Functions>["receive"]>[0]) => {
+      (pipe: () => Pipe<PipeHandlers>) =>
+      (message: Parameters<Pipe<PipeHandlers>["receive"]>[0]) => {
         if (message[0] === "call") this.calls.push(message[2]);
         void this.delivered.then(() =>
           setImmediate(() => pipe().receive(structuredClone(message))),
         );
       };
-    const near: Pipe<Functions> = new Pipe(later(() => far));
-    const far: Pipe<Functions> = new Pipe(later(() => near));
+    const near: Pipe<PipeHandlers> = new Pipe(later(() => far));
+    const far: Pipe<PipeHandlers> = new Pipe(later(() => near));
     serveReads(far as never, 0);
     const first = { channel: { pipe: () => near } } as unknown as Lane;
     const hold = () => {

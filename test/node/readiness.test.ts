@@ -1,7 +1,7 @@
 /** What `/readyz` makes of the members that a node can call, and of those that call it. */
 
 import { expect, test } from "bun:test";
-import { Future, promised } from "../../src/engine/host/task.ts";
+import { Future, toPromise } from "../../src/engine/host/task.ts";
 import { unheardKindOf } from "../../src/engine/node/join/exchange.ts";
 import { step } from "../../src/engine/operations/missing.ts";
 import { Readiness } from "../../src/engine/operations/readiness.ts";
@@ -26,7 +26,7 @@ async function isReady(
     callers: () => ({ recent: () => callers, wasCalled: callers?.length !== 0 }),
     volumes: () => new Future().resolve([]),
   });
-  return (await promised(readiness.check())).ready;
+  return (await toPromise(readiness.check())).ready;
 }
 
 test("a node that waits for others to be started lets an ordered start go on", async () => {
@@ -76,11 +76,11 @@ test("a node that was ready stays so without one outgoing link, but not without 
     callers: () => ({ recent: () => ["b", "c"], wasCalled: true }),
     volumes: () => new Future().resolve([]),
   });
-  const answers = [await promised(readiness.check())];
+  const answers = [await toPromise(readiness.check())];
   for (const id of "bc") {
     down.add(id);
     nowMs += 1_000;
-    answers.push(await promised(readiness.check()));
+    answers.push(await toPromise(readiness.check()));
   }
   expect(answers.map(({ ready }) => ready)).toEqual([true, true, false]);
 });

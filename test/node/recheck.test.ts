@@ -9,7 +9,7 @@ import { join } from "node:path";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import { nodeId } from "../../src/engine/base/ids.ts";
 import { ScrubSchedule } from "../../src/engine/host/scrub-schedule.ts";
-import { promised } from "../../src/engine/host/task.ts";
+import { toPromise } from "../../src/engine/host/task.ts";
 import { type Disk, openDisk } from "../../src/engine/node/store/disk.ts";
 import { markForRecheck, recheck, scrub } from "../../src/engine/node/store/recheck.ts";
 import { notesOn } from "../../src/engine/node/store/service-rows.ts";
@@ -123,7 +123,7 @@ test("a running node finds a damaged row by itself, and rechecks the store befor
   damage("value-10-"); // in the first page
   await using disk = await opened();
   const schedule = scheduleOf(disk);
-  await promised(schedule.begin());
+  await toPromise(schedule.begin());
   await expect(scrub(dir, disk, schedule, NEVER)).rejects.toMatchObject({
     code: "STORE_CORRUPT",
     message: expect.stringContaining("key row/10"),

@@ -5,7 +5,7 @@
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { startOptions } from "../../src/cmd/node/start-options.ts";
-import { nextOf, type Prng } from "../../src/engine/base/prng.ts";
+import { type Prng, pickRandom } from "../../src/engine/base/prng.ts";
 import { emptyFolder } from "../cli/run-cairn.ts";
 import type { Variables } from "./started-with.ts";
 
@@ -61,7 +61,7 @@ export async function releasedNode(name: string, ports: readonly number[] = []) 
 
 /** Each variable of `node run` is as it was, empty or absent. */
 export function drawVariables(rng: Prng, former: Variables): Variables {
-  const drawn = VARIABLES.map((name) => [name, nextOf(rng, [former[name] ?? null, "", null])]);
+  const drawn = VARIABLES.map((name) => [name, pickRandom(rng, [former[name] ?? null, "", null])]);
   const variables: Variables = Object.fromEntries(drawn.filter(([, value]) => value !== null));
   // A list of peers is refused without a name, or without any mention of the secret.
   if (!variables["CAIRN_NAME"] || !("CAIRN_SECRET" in variables)) delete variables["CAIRN_PEERS"];

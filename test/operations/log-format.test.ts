@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import type { Snapshot } from "../../src/engine/base/effects.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import { nodeId } from "../../src/engine/base/ids.ts";
-import { atOnce, spawn } from "../../src/engine/host/task.ts";
+import { immediateTask, spawn } from "../../src/engine/host/task.ts";
 import { hasBundleFormat, isFormatDue } from "../../src/engine/log/merge/log-format.ts";
 import type { NodeParts } from "../../src/engine/operations/deps.ts";
 import { Finalizer } from "../../src/engine/operations/finalize.ts";
@@ -85,7 +85,7 @@ test("a founding ends only under this release, and once every member tells that 
     const asked: string[] = [];
     const ask: NodeParts["ask"] = ({ kind }) => {
       asked.push(kind);
-      return atOnce(() => refused("NOT_READY", "it is only noted"));
+      return immediateTask(() => refused("NOT_READY", "it is only noted"));
     };
     const ending = spawn(new Finalizer({ replica, ask, inS3: node.inS3 }).endFounding());
     if (!ending.isDone) type("run 3s");

@@ -1,7 +1,7 @@
 /** The refusals of `log promote b` while the old primary c is down, from the nodes' status alone. */
 import { expect, test } from "bun:test";
 import { EngineError } from "../../src/engine/base/errors.ts";
-import { promised } from "../../src/engine/host/task.ts";
+import { toPromise } from "../../src/engine/host/task.ts";
 import type { CommandDeps } from "../../src/engine/operations/deps.ts";
 import { promoteLog } from "../../src/engine/operations/log/promote.ts";
 
@@ -26,7 +26,7 @@ function refusalBeside(statusOfA: object | null): Promise<unknown> {
     },
   } as unknown as CommandDeps;
   const promoting = promoteLog(deps, { node: nodes[1]!, backupquorum: undefined, key: null });
-  return promised(promoting).catch(({ code }) => code);
+  return toPromise(promoting).catch(({ code }) => code);
 }
 
 test("a promotion that would leave no running secondary asks for a lower quorum", async () => {

@@ -16,11 +16,11 @@ import { emptyLayer, lay, opsOf } from "../../src/engine/paxos/services/layer.ts
 import { evaluate } from "../../src/engine/paxos/services/services.ts";
 import { overlaid } from "../../src/engine/paxos/services/view.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";
-import type { Request } from "../../src/engine/wire/messages.ts";
+import type { WireRequest } from "../../src/engine/wire/messages.ts";
 
 const EARLIER = [{ ...clusterService, format: SETTINGS_FORMAT }];
 const birth = new Uint8Array(8);
-const AMEND: Request = {
+const AMEND: WireRequest = {
   kind: "cluster.amend",
   id: "b",
   votes: true,
@@ -37,7 +37,7 @@ function cluster() {
   const member = (id: string, number: number) => ({ id: nodeId(id), number, rank: number, birth });
   let version = 1;
   lay(layer, 1, [putMap({ ...configMap([member("a", 1)]), nonVoters: [member("b", 2)] })]);
-  const run = (body: Request): string | undefined => {
+  const run = (body: WireRequest): string | undefined => {
     const command = { id: 0, isForwarded: false, deadlineMs: 0, from: nodeId("a"), body };
     const { operations, outcomes } = evaluate([clusterService], [command], view, ++version);
     lay(layer, version, operations);
@@ -73,7 +73,7 @@ test("only finalizing stops an earlier release, and no later change undoes that"
   expect(stopsEarlier()).toBe(true);
 });
 
-const zoning = (zone: string, configured: string | null, readers = ["a", "b"]): Request => ({
+const zoning = (zone: string, configured: string | null, readers = ["a", "b"]): WireRequest => ({
   kind: "cluster.place",
   readers,
   changes: [{ id: "b", zone, configured, capacityBytes: null }],
@@ -88,7 +88,7 @@ test("the first zone needs every member among its readers, and stops an earlier 
 
 test("a member's zone is the one that was changed last, by its setting or by the operator", () => {
   const { run, map } = cluster();
-  const after = (request: Request) =>
+  const after = (request: WireRequest) =>
     run(request) &&
     placesOf(map())
       .map(({ zone }) => zone)
@@ -99,7 +99,7 @@ test("a member's zone is the one that was changed last, by its setting or by the
   expect(run(zoning("x", null))).toBe("refused");
 });
 
-const reserving = (id: string): Request => ({ kind: "cluster.reserve", id, run: "7f" });
+const reserving = (id: string): WireRequest => ({ kind: "cluster.reserve", id, run: "7f" });
 
 test("one member is reserved at a time, which stops no earlier release", () => {
   const { run, reserved, stopsEarlier } = cluster();
@@ -114,7 +114,7 @@ test("one member is reserved at a time, which stops no earlier release", () => {
 
 test("a reservation ends with a new boot number, a new disk, or the member's removal", () => {
   const change = { kind: "cluster.change", id: "b", rank: 2, birth: birth.with(0, 1) } as const;
-  const endings: Request[] = [
+  const endings: WireRequest[] = [
     { kind: "cluster.boot", id: "b" },
     { ...change, what: "replace" },
     { ...change, what: "remove" },

@@ -16,7 +16,7 @@ import { viewAt } from "../../src/engine/paxos/services/view.ts";
 import { decodeBatch, encodeBatch } from "../../src/engine/store/batch.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";
 import { hashOf, ZERO_HASH } from "../../src/engine/store/versions.ts";
-import type { Answer, AnswerOf, Request, RequestOf } from "../../src/engine/wire/messages.ts";
+import type { Answer, AnswerOf, RequestOf, WireRequest } from "../../src/engine/wire/messages.ts";
 import { newDisk } from "../log/merge/core-bench.ts";
 import {
   A,
@@ -67,7 +67,10 @@ function leader(): ReplicaBench {
 
 const accepted = (bench: ReplicaBench, version: number, by: NodeId = B): void =>
   bench.message(by, 0, { kind: "paxos.accept", ...scopeOf(by, 2), ballot, version });
-const put = (key: string, fields: Partial<Extract<Request, { kind: "kv.put" }>> = {}): Request => ({
+const put = (
+  key: string,
+  fields: Partial<Extract<WireRequest, { kind: "kv.put" }>> = {},
+): WireRequest => ({
   kind: "kv.put",
   key: utf8(key),
   value: utf8("x"),
@@ -75,13 +78,13 @@ const put = (key: string, fields: Partial<Extract<Request, { kind: "kv.put" }>> 
   ifNoneMatch: false,
   ...fields,
 });
-const read = (key: string): Request => ({
+const read = (key: string): WireRequest => ({
   kind: "kv.read",
   key: utf8(key),
   local: false,
   minVersion: 0,
 });
-const isBegin = ({ to, body }: { to: NodeId; body: Request }): boolean =>
+const isBegin = ({ to, body }: { to: NodeId; body: WireRequest }): boolean =>
   to === C && body.kind === "paxos.begin";
 /** Of the BEGINs sent since it was last asked: how many keys of clients each writes. */
 function begun(bench: ReplicaBench): string[] {
@@ -296,7 +299,7 @@ test("a disk that is just being added does not count as present, or it would be 
       });
   bench.timeMs += 400;
   const key = new Uint8Array(32);
-  const replace = (id: NodeId): Request => {
+  const replace = (id: NodeId): WireRequest => {
     const was = config.members.find((member) => member.id === id)?.birth ?? null;
     return {
       kind: "cluster.renew",

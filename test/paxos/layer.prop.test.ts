@@ -5,7 +5,7 @@
 import { expect, test } from "bun:test";
 import fc from "fast-check";
 import { toHex, utf8 } from "../../src/engine/base/bytes.ts";
-import type { Batch, Op } from "../../src/engine/base/effects.ts";
+import type { Op, WriteBatch } from "../../src/engine/base/effects.ts";
 import {
   emptyLayer,
   type Layer,
@@ -39,14 +39,15 @@ const op: fc.Arbitrary<Op> = fc.oneof(
 );
 const versions = fc.array(fc.array(op, { maxLength: 6 }), { maxLength: 12, size: "max" });
 
-const one = (tree: Tree, batch: Batch, version: number): Tree => applyBatch(tree, batch, version);
+const one = (tree: Tree, batch: WriteBatch, version: number): Tree =>
+  applyBatch(tree, batch, version);
 const rowsOf = (tree: Tree): string[] =>
   [...treeIterate(tree)].map(([name, stored]) => `${toHex(name)}=${toHex(stored)}`);
 
 /** The oracle: each version in a commit of its own. */
-const inTurn = (base: Tree, batches: readonly Batch[], first: number): Tree =>
+const inTurn = (base: Tree, batches: readonly WriteBatch[], first: number): Tree =>
   batches.reduce((tree, batch, at) => one(tree, batch, first + at), base);
-function merged(batches: readonly Batch[], first: number): Layer {
+function merged(batches: readonly WriteBatch[], first: number): Layer {
   const layer = emptyLayer();
   for (const [at, batch] of batches.entries()) lay(layer, first + at, batch);
   return layer;

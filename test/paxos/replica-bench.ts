@@ -10,7 +10,7 @@ import { logService } from "../../src/engine/paxos/services/log.ts";
 import type { Service } from "../../src/engine/paxos/services/services.ts";
 import { initialPaxos, type PaxosState } from "../../src/engine/paxos/state.ts";
 import { encodeBatch } from "../../src/engine/store/batch.ts";
-import type { Answer, Request } from "../../src/engine/wire/messages.ts";
+import type { Answer, WireRequest } from "../../src/engine/wire/messages.ts";
 import { CoreBench, type Disk, newDisk } from "../log/merge/core-bench.ts";
 
 export const [A, B, C] = ["a", "b", "c"] as NodeId[] as [NodeId, NodeId, NodeId];
@@ -29,7 +29,7 @@ export const config: PaxosConfig = {
   lagCount: LAG_COUNT,
 };
 
-export type ReplicaBench = CoreBench<PaxosState, Request, Answer, Request, Answer>;
+export type ReplicaBench = CoreBench<PaxosState, WireRequest, Answer, WireRequest, Answer>;
 
 /** A replica that has started, knows what the others remember of it, and is past its quiet time. */
 export function replicaOn(

@@ -18,7 +18,7 @@ import {
   type Answer,
   type AnswerOf,
   answers,
-  type Request,
+  type WireRequest,
 } from "../../src/engine/wire/messages.ts";
 import { ACCEPTED_COUNT_MAX } from "../../src/engine/wire/paxos-messages.ts";
 import { newDisk } from "../log/merge/core-bench.ts";
@@ -37,7 +37,7 @@ import {
 } from "./replica-bench.ts";
 
 const ballot = (round: number, member = 2) => ({ round, member });
-const lease = (round: number, reached = 0, hash = ZERO_HASH, first = 1): Request => ({
+const lease = (round: number, reached = 0, hash = ZERO_HASH, first = 1): WireRequest => ({
   kind: "paxos.lease",
   ...scopeOf(B, 2),
   ballot: ballot(round),
@@ -47,7 +47,7 @@ const lease = (round: number, reached = 0, hash = ZERO_HASH, first = 1): Request
   first,
   commitP99Us: 0,
 });
-const begin = (version: number, batch: Uint8Array, round = 1, reached = 0): Request => ({
+const begin = (version: number, batch: Uint8Array, round = 1, reached = 0): WireRequest => ({
   kind: "paxos.begin",
   ...scopeOf(B),
   ballot: ballot(round),
@@ -55,7 +55,7 @@ const begin = (version: number, batch: Uint8Array, round = 1, reached = 0): Requ
   batch,
   reached,
 });
-const collect = (round: number, last = 0): Request => ({
+const collect = (round: number, last = 0): WireRequest => ({
   kind: "paxos.collect",
   ...scopeOf(C),
   ballot: ballot(round, 3),
@@ -64,7 +64,7 @@ const collect = (round: number, last = 0): Request => ({
   hash: ZERO_HASH,
 });
 
-function answerTo(bench: ReplicaBench, from: typeof B, body: Request) {
+function answerTo(bench: ReplicaBench, from: typeof B, body: WireRequest) {
   const id = bench.request(from, body);
   bench.storeAll();
   return bench.answers.get(id);
@@ -187,7 +187,13 @@ describe("leases", () => {
   test("for one lease and its margin after a start, a node gives no ack or promise but still accepts", () => {
     const bench = replicaOn(replicaOn().disk);
     bench.timeMs -= 2_000;
-    const elect: Request = { kind: "paxos.elect", ...scopeOf(B, 1), rank: 0, first: 1, last: 0 };
+    const elect: WireRequest = {
+      kind: "paxos.elect",
+      ...scopeOf(B, 1),
+      rank: 0,
+      first: 1,
+      last: 0,
+    };
     expect([refusal(answerTo(bench, C, collect(2))), refusal(answerTo(bench, B, elect))]).toEqual([
       "quiet",
       "quiet",
@@ -211,7 +217,7 @@ describe("numbers", () => {
   test("an implausible round or epoch is refused, and an election can still be won", () => {
     const bench = replicaOn();
     const far = Number.MAX_SAFE_INTEGER;
-    const elect = (epoch: number): Request => ({
+    const elect = (epoch: number): WireRequest => ({
       kind: "paxos.elect",
       ...scopeOf(B, epoch),
       rank: 0,
@@ -428,7 +434,7 @@ describe("versions", () => {
     const meeting = [
       lease(2, 1, hashOf(other)),
       begin(2, batchOf("two", hashOf(other)), 2, 1),
-      { ...collect(2, 1), hash: hashOf(other) } as Request,
+      { ...collect(2, 1), hash: hashOf(other) } as WireRequest,
     ];
     for (const body of meeting) {
       const met = replicaOn(bench.disk);
@@ -450,7 +456,7 @@ describe("versions", () => {
     answerTo(bench, B, begin(2, trim));
     answerTo(bench, B, lease(1, 2, hashOf(trim)));
     applyAll(bench);
-    const recent: Request = { kind: "paxos.recent-req", ...scopeOf(B), from: 1 };
+    const recent: WireRequest = { kind: "paxos.recent-req", ...scopeOf(B), from: 1 };
     expect([
       refusal(answerTo(bench, B, begin(1, one))),
       refusal(answerTo(bench, B, recent)),
@@ -585,7 +591,7 @@ describe("versions", () => {
 
   test("a message of another cluster is refused, in whatever state", () => {
     const bench = replicaOn();
-    const id = bench.request(B, { ...begin(1, one), cluster: new Uint8Array(8) } as Request);
+    const id = bench.request(B, { ...begin(1, one), cluster: new Uint8Array(8) } as WireRequest);
     expect(bench.answers.get(id)).toMatchObject({ kind: "refused", code: "NOT_ALLOWED" });
   });
 });
@@ -610,14 +616,14 @@ describe("undecided requests", () => {
   });
 
   test("are bounded: 16,384 commands, or 64 MiB of them, and as many reads", () => {
-    const put = (bytes: number): Request => ({
+    const put = (bytes: number): WireRequest => ({
       kind: "kv.put",
       key: utf8("k"),
       value: new Uint8Array(bytes),
       ifMatch: null,
       ifNoneMatch: false,
     });
-    const taken = (body: Request): number => {
+    const taken = (body: WireRequest): number => {
       const bench = replicaOn();
       bench.cloning = false;
       for (let count = 0; count <= 16_384; count++)
@@ -649,7 +655,7 @@ describe("undecided requests", () => {
 
   test("a forwarded call is taken once, and calls of another run are distinct whatever its clock said", () => {
     const bench = replicaOn();
-    const call = (run: number): Request => ({
+    const call = (run: number): WireRequest => ({
       kind: "paxos.call",
       ...scopeOf(B),
       ballot: ballot(1),
@@ -761,7 +767,7 @@ describe("facts for the synchronisation", () => {
     const bench = replicaOn();
     const one = batchOf("one", null);
     bench.request(C, collect(5));
-    const accepted = bench.request(C, { ...begin(1, one), ballot: ballot(5, 3) } as Request);
+    const accepted = bench.request(C, { ...begin(1, one), ballot: ballot(5, 3) } as WireRequest);
     beginSync(bench.state, services, clocks, bench.snap);
     endSync(bench.state, services, clocks, bench.snap);
     expect([

@@ -20,7 +20,7 @@ import { kvService } from "../../src/engine/paxos/services/kv.ts";
 import { evaluate, PROPOSAL_OPS_MAX } from "../../src/engine/paxos/services/services.ts";
 import type { Found, View } from "../../src/engine/paxos/services/view.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";
-import type { Request, RequestOf } from "../../src/engine/wire/messages.ts";
+import type { RequestOf, WireRequest } from "../../src/engine/wire/messages.ts";
 import { KV_ROWS_MAX } from "../../src/engine/wire/paxos-messages.ts";
 import { invitedDiskIn } from "../../src/engine/wire/released-sentences.ts";
 import { services } from "./replica-bench.ts";
@@ -49,7 +49,7 @@ test("batches do what one command after the other would have done", () => {
   fc.assert(
     fc.property(fc.array(command, { maxLength: 40, size: "max" }), (list) => {
       const view = new MapView();
-      const bodies = list.map(({ verb, key, ifMatch, ifNoneMatch }, at): Request => {
+      const bodies = list.map(({ verb, key, ifMatch, ifNoneMatch }, at): WireRequest => {
         if (verb === "boot") return { kind: "cluster.boot", id: key };
         if (verb === "delete") return { kind: "kv.delete", key: utf8(key), ifMatch };
         return { kind: "kv.put", key: utf8(key), value: utf8(String(at)), ifMatch, ifNoneMatch };
@@ -142,7 +142,7 @@ test("a proposal is bounded in operations and bytes, and a change of members tra
   ).toEqual([9, 1]);
 });
 
-const bodyOf = (body: Request): Command => ({
+const bodyOf = (body: WireRequest): Command => ({
   id: 0,
   isForwarded: false,
   deadlineMs: 0,
@@ -223,7 +223,7 @@ function inviteOf(id: string, number: number): RequestOf<"cluster.invite"> {
 test("a map holds one to 26 members, each once", () => {
   const view = new MapView();
   const birth = new Uint8Array(8);
-  const ask = (body: Request, count: number): string => {
+  const ask = (body: WireRequest, count: number): string => {
     const members = Array.from({ length: count }, (_, at) => ({
       id: `m${at}` as NodeId,
       number: at + 1,
@@ -291,7 +291,7 @@ test("an invited node that has not joined can be uninvited, without affecting ot
 });
 
 const [d, e] = [inviteOf("d", 1), inviteOf("e", 2)];
-const changeOfD = (what: string): Request => ({
+const changeOfD = (what: string): WireRequest => ({
   kind: "cluster.change",
   what,
   id: "d",
@@ -302,7 +302,7 @@ const removal = changeOfD("remove");
 const CLASH = "NODE_EXISTS, 0 rows";
 
 /** What each is told by a cluster of one, and the rows in the end. */
-function decide(...bodies: Request[]): { readonly said: string[]; readonly view: View } {
+function decide(...bodies: WireRequest[]): { readonly said: string[]; readonly view: View } {
   const view = new MapView();
   const said: string[] = [];
   const apply = (op: Op): unknown =>
@@ -325,7 +325,7 @@ function decide(...bodies: Request[]): { readonly said: string[]; readonly view:
   }
   return { said, view };
 }
-const decided = (...bodies: Request[]): string[] => decide(...bodies).said;
+const decided = (...bodies: WireRequest[]): string[] => decide(...bodies).said;
 
 test("of two that are invited together with one name, address or key, the second is refused until the first is removed", () => {
   expect(decided(d, e, d)).toEqual(["done", "done", "done"]);
@@ -338,7 +338,7 @@ test("of two that are invited together with one name, address or key, the second
 });
 
 test("a node that is invited between the two steps of a removal keeps its address", () => {
-  const addressAfter = (...between: Request[]): unknown => {
+  const addressAfter = (...between: WireRequest[]): unknown => {
     const { view } = decide(d, removal, ...between, { kind: "cluster.forget", id: "d" });
     return memberAddressRow.decode(view.get(replicatedKeys.memberAddress("d"))!.value).address;
   };
@@ -362,7 +362,7 @@ test("the same disk is invited again only with the same addresses and keys", () 
 const renewal = (
   { address: _, ...node }: RequestOf<"cluster.invite">,
   was: Uint8Array | null = null,
-): Request => ({ ...node, was, kind: "cluster.renew" });
+): WireRequest => ({ ...node, was, kind: "cluster.renew" });
 
 test("a renewal does not change an invitation, and a member that returns at its old address can be replaced again", () => {
   for (const second of [
@@ -391,8 +391,8 @@ test("the refusal of a renewal names the invited disk, so that only its invitati
 
 test("of two replacements of one disk the second is refused and writes no keys, while the first can be repeated", () => {
   const [first, second] = [2, 3].map((number) => renewal(inviteOf("d", number), d.birth)) as [
-    Request,
-    Request,
+    WireRequest,
+    WireRequest,
   ];
   const { said, view } = decide(d, changeOfD("join"), first, second, first);
   expect(said).toEqual(["done", "done", "done", "NODE_CHANGED, 0 rows", "done"]);
@@ -414,7 +414,7 @@ test("no keys are written when inviting a member or replacing a non-member", () 
 
 test("a member that has just joined keeps its key while it has the disk that the key came with", () => {
   const [join, second] = [changeOfD("join"), { ...e, key: d.key }];
-  const replace: Request = {
+  const replace: WireRequest = {
     kind: "cluster.change",
     what: "replace",
     id: "d",

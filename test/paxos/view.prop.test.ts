@@ -5,7 +5,7 @@
 import { expect, test } from "bun:test";
 import fc from "fast-check";
 import { toHex, utf8 } from "../../src/engine/base/bytes.ts";
-import type { Batch, Op, Snapshot } from "../../src/engine/base/effects.ts";
+import type { Op, Snapshot, WriteBatch } from "../../src/engine/base/effects.ts";
 import { kvService } from "../../src/engine/paxos/services/kv.ts";
 import { emptyLayer, type Layer, lay } from "../../src/engine/paxos/services/layer.ts";
 import { type View, viewAt } from "../../src/engine/paxos/services/view.ts";
@@ -65,7 +65,7 @@ const op: fc.Arbitrary<Op> = fc.oneof(
 const batch = fc.array(op, { maxLength: 12, size: "max" });
 
 test("a range equals what the store will hold once all waiting versions are applied", () => {
-  const layerOf = (version: number, ops: Batch): Layer => {
+  const layerOf = (version: number, ops: WriteBatch): Layer => {
     const layer = emptyLayer();
     lay(layer, version, ops);
     return layer;

@@ -2,7 +2,7 @@
  * Ordinary requests in which one value at a time is extreme: as long as a field of a message, in
  * characters of one byte or three, or at the edge of an integer type. A refusal is right too.
  */
-import { faultIn } from "../../src/engine/admin/shape.ts";
+import { schemaErrorIn } from "../../src/engine/admin/shape.ts";
 import { ROUTES } from "../../src/engine/admin/table.ts";
 
 type ExtremeRequest = { method: string; path: string; body?: string };
@@ -35,7 +35,7 @@ function usualBody(fields) {
   const candidates = (name) => [USUAL[name], undefined, "1", 1, true, [], "add", "census", "store"];
   const entries = Object.entries(fields).map(([name, shape]) => [
     name,
-    candidates(name).find((value) => faultIn(shape, value) === null),
+    candidates(name).find((value) => schemaErrorIn(shape, value) === null),
   ]);
   return Object.fromEntries(entries);
 }
@@ -71,7 +71,7 @@ export function* adminExtremes(): Generator<ExtremeRequest> {
       for (const value of [...TEXTS, ...LONGS]) yield request(pattern, { [name]: value });
     for (const [name, shape] of Object.entries(fields ?? {}))
       for (const value of [...TEXTS, "\ud800", ...NUMBERS, ...LISTS])
-        if (faultIn(shape, value) === null) yield request(pattern, {}, { [name]: value });
+        if (schemaErrorIn(shape, value) === null) yield request(pattern, {}, { [name]: value });
   }
 }
 

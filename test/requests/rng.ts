@@ -1,6 +1,6 @@
 /** The seeded choices of one generated request, among them how its bytes arrive. */
 import { createCipheriv } from "node:crypto";
-import { nextBelow, nextBytes, nextOf, type Prng, prng } from "../../src/engine/base/prng.ts";
+import { nextBelow, nextBytes, type Prng, pickRandom, prng } from "../../src/engine/base/prng.ts";
 
 export const KIB = 1_024;
 const ARRIVALS = ["at once", "at once", "head first", "end last", "scattered"] as const;
@@ -20,18 +20,18 @@ export class Rng {
   }
 
   pick<const T>(list: readonly T[]): T {
-    return nextOf(this.state, list);
+    return pickRandom(this.state, list);
   }
 
   choose<const T>(name: string, list: readonly T[]): T {
-    const chosen = nextOf(this.state, list);
+    const chosen = pickRandom(this.state, list);
     this.choices[name] = chosen;
     return chosen;
   }
 
   /** A size at one of the thresholds, one byte beside it, or below it by about what framing adds. */
   sizeAround(thresholds: readonly number[]): number {
-    const threshold = nextOf(this.state, thresholds);
+    const threshold = pickRandom(this.state, thresholds);
     const steps = [-1, 0, 1, -this.below(700), -this.below(threshold)];
     return this.choose(
       "size",
@@ -52,7 +52,7 @@ export class Rng {
   split(bytes: Buffer): Buffer[] {
     const { length } = bytes;
     const cuts = Array.from({ length: this.below(6) }, () =>
-      nextOf(this.state, [this.below(length), this.below(40), length - this.below(12)]),
+      pickRandom(this.state, [this.below(length), this.below(40), length - this.below(12)]),
     );
     return cutAt(bytes, cuts);
   }

@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { mkdirSync, readdirSync, rmSync } from "node:fs";
 import { join } from "node:path";
-import { Future, promised } from "../../src/engine/host/task.ts";
+import { Future, toPromise } from "../../src/engine/host/task.ts";
 import { CHECKSUM_BYTES } from "../../src/engine/s3/chunks/blocks.ts";
 import { DEFAULT_SETTINGS } from "../../src/engine/s3/chunks/deps.ts";
 import { SYNC_EVERY_BLOCKS } from "../../src/engine/s3/chunks/storage/chunks.ts";
@@ -19,25 +19,25 @@ test("on a full disk, small chunks reuse the space of deleted ones", async () =>
   await using folder = await emptyFolder();
   await using opened = await openChunks(folder.path);
   const { chunks, small, files } = opened;
-  const put = (id: string): Promise<void> => promised(small.write(id, new Uint8Array(60_000)));
+  const put = (id: string): Promise<void> => toPromise(small.write(id, new Uint8Array(60_000)));
   const ids = Array.from({ length: 20 }, (_, at) => chunkIdOf(1, at));
   await Promise.all(ids.map((id) => put(id)));
   const space = files.space();
   files.space = () => ({ ...space, freeBytes: reserveOf(space) });
-  await promised(small.remove(ids));
+  await toPromise(small.remove(ids));
   await put(chunkIdOf(2, 0));
   const file = chunks.stage(chunkIdOf(2, 1)).seal(0, new Uint8Array(200_000));
-  await expect(promised(file)).rejects.toMatchObject({ code: "CHUNK_FULL" });
+  await expect(toPromise(file)).rejects.toMatchObject({ code: "CHUNK_FULL" });
 });
 
 test("a block's buffer is used again only after it is given back, and never for a shorter block", async () => {
   await using folder = await emptyFolder();
   await using opened = await openChunks(folder.path);
   const { chunks } = opened;
-  const read = async (index: number) => (await promised(chunks.read(ID, index)))!;
+  const read = async (index: number) => (await toPromise(chunks.read(ID, index)))!;
   const draft = chunks.stage(ID);
-  for (const index of [0, 1]) await promised(draft.write(index, blockOf(index + 1)));
-  await promised(draft.seal(2, blockOf(3).subarray(0, 100)));
+  for (const index of [0, 1]) await toPromise(draft.write(index, blockOf(index + 1)));
+  await toPromise(draft.seal(2, blockOf(3).subarray(0, 100)));
   const first = await read(0);
   expect((await read(1)).buffer).not.toBe(first.buffer);
   chunks.spare.giveBack(first.subarray(0, 10));
@@ -59,12 +59,12 @@ test("more chunks than descriptors can wait for their next block, and are sealed
     const writes = drafts.flatMap((draft, at) =>
       indexes.map((index) => draft.write(index, blockOf(4 * at + index + 1))),
     );
-    await Promise.all(writes.map(promised));
+    await Promise.all(writes.map(toPromise));
   }
   for (const [at, draft] of [...drafts.entries()].reverse()) {
-    await promised(draft.seal(3, blockOf(4 * at + 4)));
+    await toPromise(draft.seal(3, blockOf(4 * at + 4)));
     for (const index of [0, 1, 2, 3])
-      expect(await promised(chunks.read(ids[at]!, index))).toEqual(blockOf(4 * at + index + 1));
+      expect(await toPromise(chunks.read(ids[at]!, index))).toEqual(blockOf(4 * at + index + 1));
   }
 });
 
@@ -75,11 +75,11 @@ test("a draft is never sealed after a sync of it ran out of space", async () => 
   const [draft, { syncData }] = [chunks.stage(ID), files];
   files.syncData = () => new Future<boolean>().resolve(false);
   const full = { code: "CHUNK_FULL" };
-  await expect(promised(draft.write(SYNC_EVERY_BLOCKS - 1, blockOf(1)))).rejects.toMatchObject(
+  await expect(toPromise(draft.write(SYNC_EVERY_BLOCKS - 1, blockOf(1)))).rejects.toMatchObject(
     full,
   );
   files.syncData = syncData;
-  await expect(promised(draft.seal(SYNC_EVERY_BLOCKS, blockOf(2)))).rejects.toMatchObject(full);
+  await expect(toPromise(draft.seal(SYNC_EVERY_BLOCKS, blockOf(2)))).rejects.toMatchObject(full);
   expect([chunks.bytesOf(ID), readdirSync(join(folder.path, "chunks/tmp"))]).toEqual([0, []]);
 });
 
@@ -88,20 +88,20 @@ test("a draft that was removed under the node is not sealed with a hole, and the
   await using opened = await openChunks(folder.path, 4);
   const { chunks } = opened;
   const drafts = Array.from({ length: 8 }, (_, at) => chunks.stage(chunkIdOf(1, at)));
-  for (const draft of drafts) await promised(draft.write(0, blockOf(1)));
+  for (const draft of drafts) await toPromise(draft.write(0, blockOf(1)));
   rmSync(join(folder.path, "chunks"), { recursive: true });
   for (const draft of drafts)
-    await expect(promised(draft.seal(1, blockOf(2)))).rejects.toMatchObject({
+    await expect(toPromise(draft.seal(1, blockOf(2)))).rejects.toMatchObject({
       code: "UNAVAILABLE",
     });
-  await promised(chunks.stage(ID).seal(0, blockOf(3)));
-  expect([await promised(chunks.read(ID, 0)), opened.halts]).toEqual([blockOf(3), []]);
+  await toPromise(chunks.stage(ID).seal(0, blockOf(3)));
+  expect([await toPromise(chunks.read(ID, 0)), opened.halts]).toEqual([blockOf(3), []]);
 });
 
 test("a write that fails for any other reason stops the node", async () => {
   await using folder = await emptyFolder();
   await using opened = await openChunks(folder.path);
   mkdirSync(join(folder.path, `chunks/tmp/${ID}.1`), { recursive: true });
-  await expect(promised(opened.chunks.stage(ID).write(0, blockOf(1)))).rejects.toThrow("EISDIR");
+  await expect(toPromise(opened.chunks.stage(ID).write(0, blockOf(1)))).rejects.toThrow("EISDIR");
   expect(opened.halts).toEqual(["STORE_SYNC_FAILED"]);
 });

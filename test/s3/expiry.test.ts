@@ -11,7 +11,7 @@ import { bucketOf } from "../../src/engine/sim/s3/cluster.ts";
 import { outcomeOf } from "../../src/engine/sim/s3/replies.ts";
 import { S3Sim } from "../../src/engine/sim/s3/simulation.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
-import { type Answer, type Request, refused } from "../../src/engine/wire/messages.ts";
+import { type Answer, refused, type WireRequest } from "../../src/engine/wire/messages.ts";
 import { PLAIN } from "./master.ts";
 
 const [A, B, C] = ["a", "b", "c"] as [NodeId, NodeId, NodeId];
@@ -70,11 +70,11 @@ class Bucket extends S3Sim {
   }
 
   /** Collects the kinds that a node sends to voters and the leader. `answerOf` may answer in their place. */
-  tap(id: NodeId, answerOf: (request: Request) => Answer | null = () => null): string[] {
+  tap(id: NodeId, answerOf: (request: WireRequest) => Answer | null = () => null): string[] {
     const deps: S3Deps = this.cluster.nodeAt(id)!;
     const [call, ask] = [deps.call.bind(deps), deps.ask.bind(deps)];
     const kinds: string[] = [];
-    const answered = (request: Request): Future<Answer> | null => {
+    const answered = (request: WireRequest): Future<Answer> | null => {
       kinds.push(request.kind);
       const answer = answerOf(request);
       return answer && new Future<Answer>().resolve(answer);

@@ -10,7 +10,7 @@ import { xxhash3 } from "hash-wasm";
 import keys from "../../fixtures/formats/s3-v1/keys.json";
 import { fromUtf8, utf8 } from "../../src/engine/base/bytes.ts";
 import type { Snapshot } from "../../src/engine/base/effects.ts";
-import { promised } from "../../src/engine/host/task.ts";
+import { toPromise } from "../../src/engine/host/task.ts";
 import { termsAfter } from "../../src/engine/log/merge/promotion/follow.ts";
 import { logIdOf } from "../../src/engine/node/config/config.ts";
 import { checkFormats } from "../../src/engine/paxos/services/formats.ts";
@@ -66,7 +66,7 @@ async function objectsIn(
     let text = "";
     for (let index = 0; ; index++) {
       const block =
-        (index === 0 ? small.read(id) : null) ?? (await promised(chunks.read(id, index)));
+        (index === 0 ? small.read(id) : null) ?? (await toPromise(chunks.read(id, index)));
       if (block === null) return text;
       expect(isIntact(id, index, block)).toBe(true);
       text += fromUtf8(dataOf(block));

@@ -1,14 +1,14 @@
 /** A node stops at a misuse of chunk IDs, which could leak a chunk or collect a live one. */
 import { expect, test } from "bun:test";
-import { atOnce, promised } from "../../src/engine/host/task.ts";
+import { immediateTask, toPromise } from "../../src/engine/host/task.ts";
 import { PendingWrite } from "../../src/engine/s3/chunks/pending.ts";
 import { chunkIdOf } from "../../src/engine/s3/metadata/schema.ts";
 
 test("a write opens no second chunk", async () => {
   const id = chunkIdOf(1, 1);
-  const sessions = { open: () => atOnce(() => id) };
+  const sessions = { open: () => immediateTask(() => id) };
   const placement = { targets: () => ["n1"], ackCount: 1, vitalAmong: () => null };
   const write = new PendingWrite({ sessions, placement } as never);
-  expect((await promised(write.open())).id).toBe(id);
+  expect((await toPromise(write.open())).id).toBe(id);
   expect(() => write.open().next()).toThrow("a write opens one chunk");
 });

@@ -16,7 +16,7 @@ import {
 } from "../../src/engine/s3/metadata/schema.ts";
 import { bucketOf } from "../../src/engine/sim/s3/cluster.ts";
 import { S3Sim } from "../../src/engine/sim/s3/simulation.ts";
-import { list, Reader, struct } from "../../src/engine/wire/codec.ts";
+import { list, struct, WireReader } from "../../src/engine/wire/codec.ts";
 import { record } from "../../src/engine/wire/record.ts";
 import { Master, PLAIN } from "./master.ts";
 
@@ -56,7 +56,9 @@ test("a manifest is stored as a list of parts, and any part or range is found in
 test("a list of parts that is cut short anywhere is refused", () => {
   const { encoded } = PartList.of([partOf(1, 5, "sum"), partOf(2, 0), partOf(3, 7)]);
   for (let length = 0; length < encoded.length; length++)
-    expect(() => partList.read(new Reader(encoded.slice(0, length)), "parts")).toThrow(/^parts: /);
+    expect(() => partList.read(new WireReader(encoded.slice(0, length)), "parts")).toThrow(
+      /^parts: /,
+    );
 });
 
 test("a long manifest is read once, and only so many are remembered", () => {

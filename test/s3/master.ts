@@ -16,7 +16,7 @@ import { Rows } from "../../src/engine/s3/metadata/rows.ts";
 import { type Chunk, chunkIdOf, stampOf } from "../../src/engine/s3/metadata/schema.ts";
 import { type Done, s3Service } from "../../src/engine/s3/metadata/service.ts";
 import { KEY_BYTES_MAX } from "../../src/engine/store/limits.ts";
-import type { Answer, Request } from "../../src/engine/wire/messages.ts";
+import type { Answer, WireRequest } from "../../src/engine/wire/messages.ts";
 
 export const inBucket = { by: "", bucket: "docs", bucketId: stampOf(1, 0)! };
 /** The fields of a delete that does nothing about locks. */
@@ -83,7 +83,7 @@ export class Master {
     return this.stored.range(new Uint8Array(0), Uint8Array.of(0xff));
   }
 
-  ask(body: Request): Answer {
+  ask(body: WireRequest): Answer {
     const command = { id: 1, isForwarded: false, deadlineMs: 0, from: CLIENT, body };
     const place = { index: 0, timeMs: this.timeMs };
     this.cost = { reads: 0, ops: 0, bytes: 0 };

@@ -1,7 +1,7 @@
 /** The key and the buckets of the nodes' settings, applied by simulated nodes. */
 import { expect, test } from "bun:test";
 import fixture from "../../fixtures/formats/s3-v5-preset/row.json";
-import { nextBelow, nextChance, nextOf, prng } from "../../src/engine/base/prng.ts";
+import { nextBelow, nextChance, pickRandom, prng } from "../../src/engine/base/prng.ts";
 import { leftoverAccess } from "../../src/engine/health/machines.ts";
 import { findLeftovers } from "../../src/engine/s3/admin/leftovers.ts";
 import { applyPresets, parseBuckets } from "../../src/engine/s3/admin/presets.ts";
@@ -182,7 +182,7 @@ test("whatever came before, a bucket is as open as the last settings say", () =>
     const [rng, sim] = [prng(seed), new Started()];
     for (let round = 0; round < 8; round++) {
       const traits = ["public", "cors"].filter(() => nextChance(rng, 0.5));
-      const nodes = nextBelow(rng, 2) === 0 ? [A, B, C] : [nextOf(rng, [A, B, C])];
+      const nodes = nextBelow(rng, 2) === 0 ? [A, B, C] : [pickRandom(rng, [A, B, C])];
       expect(sim.start(nodes, ["site", ...traits].join(":"))).toEqual([]);
       expect([seed, round, sim.traitsOf("site")]).toEqual([seed, round, traits]);
     }

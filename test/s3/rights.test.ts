@@ -2,7 +2,7 @@
 
 import { expect, test } from "bun:test";
 import { EngineError } from "../../src/engine/base/errors.ts";
-import { atOnce, Future } from "../../src/engine/host/task.ts";
+import { Future, immediateTask } from "../../src/engine/host/task.ts";
 import { learnTime, policyNeedsTime } from "../../src/engine/s3/api/access/context.ts";
 import { Permissions } from "../../src/engine/s3/api/access/permissions.ts";
 import { putPolicy } from "../../src/engine/s3/api/access/policy-operations.ts";
@@ -394,7 +394,7 @@ test("a key for a prefix does not get the totals of its bucket", async () => {
   const totalsFor = (grant: string, query = ""): ReturnType<typeof getUsage> => {
     const call = callOf(master, requestOf("GET", `/totals?cairn-usage${query}`));
     Object.assign(call.services.table.deps, {
-      ask: () => atOnce(() => ({ kind: "table.version" })),
+      ask: () => immediateTask(() => ({ kind: "table.version" })),
       timer: (_ms: number, _name: string, work: () => void) => {
         setImmediate(work);
         return () => {};

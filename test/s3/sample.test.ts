@@ -1,6 +1,6 @@
 /** How a node learns that it has lost many copies: from a sample of its chunks, or from a reader. */
 import { expect, test } from "bun:test";
-import { promised } from "../../src/engine/host/task.ts";
+import { toPromise } from "../../src/engine/host/task.ts";
 import { sampleChunks } from "../../src/engine/s3/chunks/chunk-rows.ts";
 import type { S3Deps } from "../../src/engine/s3/chunks/deps.ts";
 import { Rows } from "../../src/engine/s3/metadata/rows.ts";
@@ -25,7 +25,7 @@ function samplerOf(...boots: number[][]): (seed: number) => Promise<string[]> {
       timer: (_ms: number, _name: string, work: () => void) => setImmediate(work),
       random: () => seed,
     };
-    return (await promised(sampleChunks(ports as unknown as S3Deps))).map(({ id }) => id);
+    return (await toPromise(sampleChunks(ports as unknown as S3Deps))).map(({ id }) => id);
   };
 }
 const upTo = (count: number): number[] => Array.from({ length: count }, (_, at) => at);

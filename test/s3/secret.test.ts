@@ -4,7 +4,7 @@
  */
 import { expect, test } from "bun:test";
 import fixture from "../../fixtures/formats/s3-v3-secret/row.json";
-import { futureOf, promised } from "../../src/engine/host/task.ts";
+import { futureOf, toPromise } from "../../src/engine/host/task.ts";
 import { DATA_KEY_CONTEXT, Keyring } from "../../src/engine/s3/api/auth/keys.ts";
 import { seal } from "../../src/engine/s3/api/data/cipher.ts";
 import { reseal } from "../../src/engine/s3/api/data/reseal.ts";
@@ -12,7 +12,7 @@ import { keyringFor, secretFor, secretRowOf } from "../../src/engine/s3/api/data
 import type { S3Deps } from "../../src/engine/s3/chunks/deps.ts";
 import type { Rows } from "../../src/engine/s3/metadata/rows.ts";
 import { objectRow, rowKeys, secretRow } from "../../src/engine/s3/metadata/schema.ts";
-import type { Request } from "../../src/engine/wire/messages.ts";
+import type { WireRequest } from "../../src/engine/wire/messages.ts";
 import { randomBytes } from "./cluster.ts";
 import { inBucket, Master, MEMBERS } from "./master.ts";
 
@@ -61,13 +61,13 @@ test("resealing shuts the old secret out, and leaves an object alone that is rep
   let replaced = put("replaced", old.sealingKey("data"));
   const deps = {
     read: (work: (rows: Rows) => unknown) => work(master.rows),
-    ask(body: Request) {
+    ask(body: WireRequest) {
       if (body.kind === "table.read") return futureOf(Promise.resolve({ kind: "table.version" }));
       replaced = put("replaced", next.sealingKey("data"));
       return futureOf(Promise.resolve(master.ask(body)));
     },
   } as unknown as S3Deps;
-  await promised(reseal(deps, () => next, randomBytes, { keys: 0, objects: 0 }));
+  await toPromise(reseal(deps, () => next, randomBytes, { keys: 0, objects: 0 }));
   expect(opened("kept", old)).toBeNull();
   expect(opened("kept", new Keyring(next.secret))?.toHex()).toBe(kept.toHex());
   expect(opened("replaced", next)?.toHex()).toBe(replaced.toHex());

@@ -1,6 +1,6 @@
 /** Uploads, downloads and refills over long and thin links, and beside one slow store, in the simulator. */
 import { expect, test } from "bun:test";
-import { atOnce, Future, spawn } from "../../src/engine/host/task.ts";
+import { Future, immediateTask, spawn } from "../../src/engine/host/task.ts";
 import { ALL_MESSAGES } from "../../src/engine/sim/node/cluster.ts";
 import type { Asked } from "../../src/engine/sim/s3/replies.ts";
 import { S3Sim } from "../../src/engine/sim/s3/simulation.ts";
@@ -34,7 +34,7 @@ function cluster() {
     const writes = { kind: "chunk.write", from: A, to: C };
     world.network.hold(writes);
     msOf(...Array.from({ length: count }, (_, at) => clients.put(A, `k${at}`, bytes)));
-    return { refill: () => void s3.cluster.run(C, () => atOnce(() => void gate.resolve())) };
+    return { refill: () => void s3.cluster.run(C, () => immediateTask(() => void gate.resolve())) };
   }
   /** Returns the most bytes that entered the links in 100 ms, until the condition holds. */
   function peakBytesUntil(holds: () => boolean): number {

@@ -1,7 +1,7 @@
 /** Where chunks go in a cluster with zones or unequal disks, and when a write is acknowledged there. */
 import { expect, test } from "bun:test";
 import { type NodeId, nodeId } from "../../src/engine/base/ids.ts";
-import { isMisweighted, type Places, zoneCount } from "../../src/engine/base/zones.ts";
+import { isMisweighted, type Topology, zoneCount } from "../../src/engine/base/zones.ts";
 import { DEFAULT_SETTINGS, type S3Deps } from "../../src/engine/s3/chunks/deps.ts";
 import { homesAmong, Placement } from "../../src/engine/s3/chunks/placement.ts";
 import { chunkIdOf } from "../../src/engine/s3/metadata/schema.ts";
@@ -14,7 +14,7 @@ const IDS = [..."abcdef"].map(nodeId);
 const [A, B, C, D] = IDS as [NodeId, NodeId, NodeId, NodeId];
 const CHUNKS = Array.from({ length: 2_000 }, (_, at) => chunkIdOf(7, at));
 
-const placesOf = (zones: string, capacities: readonly number[] = []): Places =>
+const placesOf = (zones: string, capacities: readonly number[] = []): Topology =>
   IDS.map((id, at) => ({
     id,
     zone: zones.charAt(at),
@@ -22,7 +22,7 @@ const placesOf = (zones: string, capacities: readonly number[] = []): Places =>
     capacityBytes: capacities[at] ?? 0,
   }));
 
-function placementAt(self: NodeId, places: Places): Placement {
+function placementAt(self: NodeId, places: Topology): Placement {
   const ports = {
     self,
     settings: DEFAULT_SETTINGS,

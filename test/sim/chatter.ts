@@ -8,12 +8,17 @@ import type { Core, Effect, Event, Snapshot } from "../../src/engine/base/effect
 import { type NodeId, nodeId } from "../../src/engine/base/ids.ts";
 import { DiskSnapshot } from "../../src/engine/sim/world/disk.ts";
 import { World, type WorldOptions } from "../../src/engine/sim/world/world.ts";
-import { type Answer, answers, type Request, requests } from "../../src/engine/wire/messages.ts";
+import {
+  type Answer,
+  answers,
+  requests,
+  type WireRequest,
+} from "../../src/engine/wire/messages.ts";
 
-export type ChatterIn = Request | { readonly kind: "count" };
+export type ChatterIn = WireRequest | { readonly kind: "count" };
 export type ChatterReply = Answer | { readonly kind: "counted"; readonly text: string };
-type ChatterEffect = Effect<Request, ChatterReply>;
-export type ChatterWorld = World<ChatterIn, Answer, Request, ChatterReply>;
+type ChatterEffect = Effect<WireRequest, ChatterReply>;
+export type ChatterWorld = World<ChatterIn, Answer, WireRequest, ChatterReply>;
 
 const EVERY_MS = 10;
 const LOG = new Uint8Array(8);
@@ -22,7 +27,7 @@ const countKey = (peer: string): Uint8Array => utf8(`count/${peer}`);
 function chatterCore(
   self: NodeId,
   peers: readonly NodeId[],
-): Core<ChatterIn, Answer, Request, ChatterReply> {
+): Core<ChatterIn, Answer, WireRequest, ChatterReply> {
   let round = 0;
   let ticket = 0;
   let acknowledged = 0;
@@ -99,7 +104,7 @@ function keptCount(snap: Pick<Snapshot, "get">, peer: NodeId): number {
 
 export function chatterWorld(
   names: readonly string[],
-  options: Partial<WorldOptions<ChatterIn, Answer, Request, ChatterReply>> = {},
+  options: Partial<WorldOptions<ChatterIn, Answer, WireRequest, ChatterReply>> = {},
 ): ChatterWorld {
   const world: ChatterWorld = new World({
     seed: 1,

@@ -13,7 +13,7 @@ import { type Asking, cloneSnapshot } from "../../src/engine/volume/layers/opera
 import { readBytes } from "../../src/engine/volume/layers/transfer.ts";
 import { isUntidy, treeOf } from "../../src/engine/volume/layers/tree.ts";
 import { recoverVolume } from "../../src/engine/volume/operator.ts";
-import type { Request } from "../../src/engine/wire/messages.ts";
+import type { WireRequest } from "../../src/engine/wire/messages.ts";
 import { bodyBytes, DATA, HOLE } from "../../src/engine/wire/volume-messages.ts";
 
 export const a = nodeId("a");
@@ -36,7 +36,7 @@ export function served(sizeBytes = 1_024 * BLOCK, windowBytes = SCENARIO_LIMITS.
   };
   const on = <T>(snapshot: string, command: (asking: Asking) => Task<T>, name = "v"): T =>
     cluster.finish(a, 60_000, (node) => command({ node, name, snapshot, timeoutMs: 5_000 }));
-  const paxos = (request: Request) =>
+  const paxos = (request: WireRequest) =>
     cluster.finish(a, 5_000, function* ({ host }) {
       return yield* host.ask(request);
     });

@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import { nodeId } from "../../src/engine/base/ids.ts";
 import { prng } from "../../src/engine/base/prng.ts";
-import { Unanswered } from "../../src/engine/host/unanswered.ts";
+import { PendingRequests } from "../../src/engine/host/unanswered.ts";
 import { bundleOf } from "../../src/engine/log/format/entry.ts";
 import { latchFile } from "../../src/engine/log/merge/files.ts";
 import { mayRead } from "../../src/engine/paxos/clients.ts";
@@ -287,7 +287,7 @@ test.each([500, 3_000])(
 );
 
 test("only the answer to a link's oldest request gives the others more time", () => {
-  const link = new Unanswered(10);
+  const link = new PendingRequests(10);
   for (const id of [1, 2, 3]) link.add(id, 0);
   link.answer(3, 8);
   expect(link.leftMs(1, 9)).toBe(1);

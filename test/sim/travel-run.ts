@@ -2,7 +2,7 @@
  * Sessions that travel in time, for the tests and for the campaigns `repl-travel` and `repl-undo`:
  * random sessions that compare checkpoints with a plain replay, and the cost of `undo`.
  */
-import { nextBelow, nextOf, prng } from "../../src/engine/base/prng.ts";
+import { nextBelow, pickRandom, prng } from "../../src/engine/base/prng.ts";
 import { areas } from "../../src/engine/sim/areas.ts";
 import { parseCalls } from "../../src/engine/sim/scenario/grammar.ts";
 import { Scenario } from "../../src/engine/sim/scenario/script.ts";
@@ -86,15 +86,21 @@ export function compareTravel(kind: Kind, seed: number, count: number): string |
   const nodes = plain.open?.world.nodeIds() ?? [];
   const jump = (): string => {
     const number = 1 + nextBelow(rng, say(plain, "commands").length);
-    return nextOf(rng, ["undo", "undo", "undo 3", "redo", `goto ${number}`]);
+    return pickRandom(rng, ["undo", "undo", "undo 3", "redo", `goto ${number}`]);
   };
   const from = (choices: string) => (): string =>
-    nextOf(rng, choices.split("|"))
-      .replaceAll("@", () => nextOf(rng, nodes))
+    pickRandom(rng, choices.split("|"))
+      .replaceAll("@", () => pickRandom(rng, nodes))
       .replaceAll("#", () => String(1 + nextBelow(rng, 4)));
   for (let n = 1; n <= count; n++) {
     const work = (): string => kind.work(n);
-    const line = nextOf(rng, [jump, work, from(kind.others), from(kind.others), from(GENERAL)])();
+    const line = pickRandom(rng, [
+      jump,
+      work,
+      from(kind.others),
+      from(kind.others),
+      from(GENERAL),
+    ])();
     const [got, wanted] = [observed(fast, line), observed(plain, line)];
     if (got !== wanted)
       return `${kind.name}, seed ${seed}, command ${n} (${line}):\n${got}\nexpected:\n${wanted}`;

@@ -1,7 +1,7 @@
 /** Limits of a gateway, and a write quorum that is being raised: what scenarios cannot show. */
 import { expect, test } from "bun:test";
 import type { NodeId } from "../../src/engine/base/ids.ts";
-import { Scope } from "../../src/engine/host/task.ts";
+import { TaskScope } from "../../src/engine/host/task.ts";
 import { AttachedClient } from "../../src/engine/sim/volume/attached.ts";
 import { sectorsOf } from "../../src/engine/sim/volume/connection.ts";
 import { ScriptedVolumes } from "../../src/engine/sim/volume/scripted.ts";
@@ -69,7 +69,7 @@ test("while a higher write quorum is being committed, a flush needs that quorum"
   runFor(world, 1_000);
   const { state } = cluster.activeOwner(map.id)!;
   const edit = { kind: "set", writeQuorum: 2 } as const;
-  cluster.act(a, (node) => new Scope().run(editVolume(node, "v", edit, 10_000)));
+  cluster.act(a, (node) => new TaskScope().run(editVolume(node, "v", edit, 10_000)));
   runFor(world, 1_000, () => state.proposed !== null);
   world.network.hold({ kind: "paxos.accept", from: "*", to: "*" });
   cluster.gate.add("hold", { volume: map.id, to: b, stamp: null });

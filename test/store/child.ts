@@ -6,7 +6,7 @@ import { spawnSync } from "node:child_process";
 import { readFileSync, rmSync, writeFileSync, writeSync } from "node:fs";
 import { join } from "node:path";
 import { utf8 } from "../../src/engine/base/bytes.ts";
-import type { Batch } from "../../src/engine/base/effects.ts";
+import type { WriteBatch } from "../../src/engine/base/effects.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import { lockFile } from "../../src/engine/node/os/lock.ts";
 import { openEnvironment } from "../../src/engine/store/lmdb/store.ts";
@@ -78,12 +78,12 @@ const roles: Record<string, () => Promise<void>> = {
   /** On a full disk: single deletes beside an open snapshot, until those are refused too, and behind it a delete and a put. */
   async unstick() {
     const { stores, close } = await openEnvironment(dir, ["a"], { create: true });
-    const stored = (batch: Batch): Promise<string> =>
+    const stored = (batch: WriteBatch): Promise<string> =>
       stores.a.commit(batch).then(
         () => "stored",
         (error: unknown) => (error instanceof EngineError ? error.code : String(error)),
       );
-    const rows = (from: number): Batch =>
+    const rows = (from: number): WriteBatch =>
       Array.from({ length: 500 }, (_, at) => ({
         op: "put",
         key: utf8(`k/${from + at}`),
@@ -200,7 +200,7 @@ const roles: Record<string, () => Promise<void>> = {
       mapBytes: 2 ** 20,
     });
     const value = new Uint8Array(2 ** 20);
-    const batch: Batch = Array.from({ length: 64 }, (_, n) => ({
+    const batch: WriteBatch = Array.from({ length: 64 }, (_, n) => ({
       op: "put",
       key: utf8(`${n}`),
       value,

@@ -10,7 +10,7 @@ import { acceptsKeys, replicatedKeys } from "../../src/engine/store/keys.ts";
 import { applyBatch } from "../../src/engine/store/memory.ts";
 import { hashOf } from "../../src/engine/store/versions.ts";
 import { MIB, SYNC_TIMING, type Transfer } from "../../src/engine/sync/state.ts";
-import type { Answer, Request, RequestOf } from "../../src/engine/wire/messages.ts";
+import type { Answer, RequestOf, WireRequest } from "../../src/engine/wire/messages.ts";
 import { CLUSTER, SyncCluster } from "./sync-cluster.ts";
 
 const [B, C, D] = [nodeId("b"), nodeId("c"), nodeId("d")];
@@ -24,7 +24,7 @@ class Asking {
     this.cluster.begin();
   }
 
-  ask(body: Request, from = C): Answer | null {
+  ask(body: WireRequest, from = C): Answer | null {
     const call = this.cluster.world.request(B, body, undefined, from);
     this.cluster.runFor(10);
     return call.body;

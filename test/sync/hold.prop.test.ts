@@ -16,7 +16,7 @@ import {
   type SyncEffect,
 } from "../../src/engine/sync/state.ts";
 import { stepSync } from "../../src/engine/sync/sync.ts";
-import type { Request } from "../../src/engine/wire/messages.ts";
+import type { WireRequest } from "../../src/engine/wire/messages.ts";
 
 const A = nodeId("a");
 const ID = new Uint8Array(8);
@@ -93,7 +93,7 @@ test("exactly the versions that live holds need are held", () => {
       };
       const step = (
         event:
-          | { kind: "request"; id: number; from: typeof A; body: Request | SyncCall }
+          | { kind: "request"; id: number; from: typeof A; body: WireRequest | SyncCall }
           | { kind: "timer"; timer: string },
       ): readonly SyncEffect[] => {
         const effects = stepSync(
@@ -108,7 +108,7 @@ test("exactly the versions that live holds need are held", () => {
         }
         return effects;
       };
-      const request = (body: Request | SyncCall): readonly SyncEffect[] =>
+      const request = (body: WireRequest | SyncCall): readonly SyncEffect[] =>
         step({ kind: "request", id: ++requests, from: nodeId("b"), body });
       const tell = (change: Partial<PaxosFacts>): void => {
         facts = { ...facts, ...change };

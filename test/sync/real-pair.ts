@@ -28,9 +28,14 @@ import {
   type SyncState,
 } from "../../src/engine/sync/state.ts";
 import { isSyncRequest, mustAbstain } from "../../src/engine/sync/sync.ts";
-import { type Answer, answers, type Request, requests } from "../../src/engine/wire/messages.ts";
+import {
+  type Answer,
+  answers,
+  requests,
+  type WireRequest,
+} from "../../src/engine/wire/messages.ts";
 
-type PairDriver = Driver<Request | SyncCall, Answer>;
+type PairDriver = Driver<WireRequest | SyncCall, Answer>;
 export type PairNode = {
   readonly id: NodeId;
   readonly disk: Disk;
@@ -113,7 +118,7 @@ export class RealPair implements AsyncDisposable {
       writtenBytes: () => 0,
     });
     const marks: string[] = [];
-    const driver: PairDriver = openDriver<Request | SyncCall, Answer, Request, Answer>({
+    const driver: PairDriver = openDriver<WireRequest | SyncCall, Answer, WireRequest, Answer>({
       core: {
         name: "pair",
         step: (event, snap) =>
@@ -134,7 +139,7 @@ export class RealPair implements AsyncDisposable {
     this.nodes.set(id, { id, disk, state, driver, marks });
   }
 
-  private async carry(from: NodeId, to: NodeId, body: Request): Promise<Answer | null> {
+  private async carry(from: NodeId, to: NodeId, body: WireRequest): Promise<Answer | null> {
     const target = this.nodes.get(to);
     if (target === undefined) return null;
     const raw = requests.encode(body).slice();

@@ -31,11 +31,16 @@ import {
   type Views,
 } from "../../src/engine/sync/state.ts";
 import { isSyncRequest, mustAbstain, takeSynced } from "../../src/engine/sync/sync.ts";
-import { type Answer, answers, type Request, requests } from "../../src/engine/wire/messages.ts";
+import {
+  type Answer,
+  answers,
+  requests,
+  type WireRequest,
+} from "../../src/engine/wire/messages.ts";
 
-export type SyncIn = Request | SyncCall;
-export type SyncWorld = World<SyncIn, Answer, Request, Answer>;
-type SyncCore = Core<SyncIn, Answer, Request, Answer>;
+export type SyncIn = WireRequest | SyncCall;
+export type SyncWorld = World<SyncIn, Answer, WireRequest, Answer>;
+type SyncCore = Core<SyncIn, Answer, WireRequest, Answer>;
 
 export const CLUSTER = new Uint8Array(8).fill(0xc1);
 const BIRTH = new Uint8Array(8).fill(0xb1);
@@ -58,7 +63,7 @@ export type Options = Partial<
   readonly recording?: boolean;
 };
 
-const wire: WireCodec<SyncIn, Answer, Request, Answer> = {
+const wire: WireCodec<SyncIn, Answer, WireRequest, Answer> = {
   encodeRequest: (body) => requests.encode(body),
   decodeRequest: (raw) => requests.decode(raw),
   encodeAnswer: (body) => answers.encode(body),

@@ -4,7 +4,7 @@
  * every event; at the end of each turn all stores are compared, and none may hold more than
  * trimming leaves.
  */
-import { nextBelow, nextOf, prng } from "../../src/engine/base/prng.ts";
+import { nextBelow, pickRandom, prng } from "../../src/engine/base/prng.ts";
 import { PaxosCheckers } from "../../src/engine/sim/paxos/checkers.ts";
 import { PaxosClients, put, remove } from "../../src/engine/sim/paxos/clients.ts";
 import { PaxosCluster } from "../../src/engine/sim/paxos/world.ts";
@@ -60,8 +60,8 @@ export function runTrimLong(nodes: 3 | 5, virtualMs: number, seed: number): Trim
       clients.ask(
         leader,
         nextBelow(rng, 5) === 0
-          ? remove(nextOf(rng, KEYS))
-          : put(nextOf(rng, KEYS), clients.nextValue()),
+          ? remove(pickRandom(rng, KEYS))
+          : put(pickRandom(rng, KEYS), clients.nextValue()),
       );
   };
   const writeFor = (ms: number, met: () => boolean = () => false): boolean => {

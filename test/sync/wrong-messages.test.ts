@@ -17,7 +17,7 @@ import {
   type RequestOf,
   requests,
 } from "../../src/engine/wire/messages.ts";
-import { ITEM_BYTES } from "../../src/engine/wire/sync-messages.ts";
+import { ROW_DIGEST_BYTES } from "../../src/engine/wire/sync-messages.ts";
 import { SyncCluster } from "./sync-cluster.ts";
 
 const C = nodeId("c");
@@ -184,7 +184,7 @@ describe("keys that do not ascend are refused before anything is erased", () => 
       (key) => ({ op: "put", key: utf8(key), value: utf8("v"), wroteAt: 1 }) as const,
     );
     const items = rows.map(({ key, value, wroteAt }) =>
-      itemDigest(id, key, encodeStored(key, value, wroteAt), ITEM_BYTES).toHex(),
+      itemDigest(id, key, encodeStored(key, value, wroteAt), ROW_DIGEST_BYTES).toHex(),
     );
     const run = { after: null, end: utf8("b"), items, missing: new Map() };
     const batch = {

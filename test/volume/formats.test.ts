@@ -14,7 +14,7 @@ import { basename, join } from "node:path";
 import { readU32be } from "../../src/engine/base/bytes.ts";
 import { mirrorRecords } from "../../src/engine/capture/mirror-part.ts";
 import { standInFiles } from "../../src/engine/capture/stand-in-files.ts";
-import { promised, Scope, until } from "../../src/engine/host/task.ts";
+import { TaskScope, toPromise, until } from "../../src/engine/host/task.ts";
 import { DiskFiles } from "../../src/engine/node/host/files.ts";
 import { openDisk } from "../../src/engine/node/store/disk.ts";
 import { checkFormats } from "../../src/engine/paxos/services/formats.ts";
@@ -81,7 +81,7 @@ async function openFixture(
   const { volume: id, sizeBytes } = readState(files, "disk")!;
   const writes = new WriteQueue(files, opened.reject);
   const budget = new MirrorBudget(host as VolumeHost);
-  new Scope().run(
+  new TaskScope().run(
     openStore(
       { host: host as VolumeHost, budget, writes, folder: "disk" },
       { id, name: "disk", sizeBytes },
@@ -224,5 +224,5 @@ test("maps of format 3 open with their layers, and the mirror has those and the 
       until<object>((done) => done({ kind: "volume.data", runs: runsOf(store, ranges[0]!) })),
   };
   const recorded = readRecord(calls as never, "a" as never, 0, { ...disk, tree: undefined });
-  expect((await promised(recorded))?.tree).toEqual(tree);
+  expect((await toPromise(recorded))?.tree).toEqual(tree);
 });

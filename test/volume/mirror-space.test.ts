@@ -1,7 +1,7 @@
 /** The disk space and memory of a node's mirrors, on simulated files and with the real limits. */
 import { expect, test } from "bun:test";
 import { prng } from "../../src/engine/base/prng.ts";
-import { Scope, type Task } from "../../src/engine/host/task.ts";
+import { type Task, TaskScope } from "../../src/engine/host/task.ts";
 import { SimFiles } from "../../src/engine/sim/host/files.ts";
 import { VOLUME_LIMITS, type VolumeHost, type VolumeLimits } from "../../src/engine/volume/host.ts";
 import { LanePlace } from "../../src/engine/volume/lanes.ts";
@@ -40,7 +40,7 @@ function newNode(change: Partial<VolumeLimits> = {}) {
   let seq = 0;
   const finish = <T>(task: Task<T>): T => {
     const results: T[] = [];
-    new Scope().run(task, (value) => results.push(value));
+    new TaskScope().run(task, (value) => results.push(value));
     expect(results).toHaveLength(1);
     return results[0]!;
   };
@@ -50,7 +50,7 @@ function newNode(change: Partial<VolumeLimits> = {}) {
       openStore({ host, budget, writes, folder: name }, { id: 1, name, sizeBytes: 2 ** 40 }),
     );
     expect(isDamaged).toBe(false);
-    const upkeep = new Upkeep(store, new Scope());
+    const upkeep = new Upkeep(store, new TaskScope());
     return {
       store,
       upkeep,
@@ -259,8 +259,8 @@ test("a read that misses the cache does not wait for the disk, until it is prefe
   const [range, data] = [{ first: 3, count: 2 }, new Uint8Array(2 * BLOCK)];
   files.dropCache();
   expect(store.table.isAtHand(range)).toBe(false);
-  new Scope().run(store.table.prefetch(range));
+  new TaskScope().run(store.table.prefetch(range));
   expect([store.table.isAtHand(range), store.readCached(range, data, 0)]).toEqual([true, false]);
-  new Scope().run(store.prefetch([range]));
+  new TaskScope().run(store.prefetch([range]));
   expect([store.readCached(range, data, 0), data[0]]).toEqual([true, 1]);
 });

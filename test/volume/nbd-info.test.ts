@@ -1,6 +1,6 @@
 /** The flags that a node's handshake gives for an exclusive volume whose holder changes. */
 import { expect, test } from "bun:test";
-import { atOnce } from "../../src/engine/host/task.ts";
+import { immediateTask } from "../../src/engine/host/task.ts";
 import type { ClientSocket } from "../../src/engine/node/volume/client-socket.ts";
 import { Exports, type VolumeExport } from "../../src/engine/node/volume/exports.ts";
 import { Handshake } from "../../src/engine/volume/nbd/handshake.ts";
@@ -32,8 +32,8 @@ function readOnlyFlags(...steps: [number, string][]): boolean[] {
     },
     close() {},
     start() {},
-    list: () => atOnce(() => []),
-    find: () => atOnce(() => found),
+    list: () => immediateTask(() => []),
+    find: () => immediateTask(() => found),
     describe: (each, terms) => exports.describe(each, terms, client),
     *open(each, terms) {
       const opened = yield* exports.open(each, terms, client);

@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { nextBelow, type Prng, prng } from "../../src/engine/base/prng.ts";
 import { sleep } from "../../src/engine/host/host.ts";
-import { Scope, spawn, type Task, until } from "../../src/engine/host/task.ts";
+import { spawn, type Task, TaskScope, until } from "../../src/engine/host/task.ts";
 import { SimFiles } from "../../src/engine/sim/host/files.ts";
 import { VOLUME_LIMITS, type VolumeHost } from "../../src/engine/volume/host.ts";
 import { LanePlace } from "../../src/engine/volume/lanes.ts";
@@ -70,7 +70,7 @@ class Machine {
       yield* work(store);
       isOver = true;
     }
-    new Scope().run(process());
+    new TaskScope().run(process());
     for (let step = 0; step < stepsMax && this.pending.length > 0; step++)
       this.pending.splice(nextBelow(this.rng, this.pending.length), 1)[0]!();
     return isOver;

@@ -3,7 +3,7 @@ import { afterEach, expect, mock, spyOn, test } from "bun:test";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { promised } from "../../src/engine/host/task.ts";
+import { toPromise } from "../../src/engine/host/task.ts";
 import { Allocator } from "../../src/engine/node/host/allocator.ts";
 import { DiskFiles } from "../../src/engine/node/host/files.ts";
 import { freshRandom } from "../../src/engine/node/host/fresh-random.ts";
@@ -38,7 +38,7 @@ test.skipIf(process.platform !== "linux")("fallocate says why it has failed", ()
 
 test("a disk that fallocate finds full gets no zeros", async () => {
   using full = filesThatGet("ENOSPC");
-  expect(await promised(full.files.provision("v/f", 0, 8_192))).toBe(false);
+  expect(await toPromise(full.files.provision("v/f", 0, 8_192))).toBe(false);
   expect([full.files.allocateNow("v/f", 8_192), full.files.size("v/f")]).toEqual([false, 0]);
 });
 
@@ -47,8 +47,8 @@ test("a file system without fallocate gets zeros, and says once that it frees no
   const { files } = plain;
   const told: string[] = [];
   files.onPunchFailed = (text) => told.push(text);
-  const punch = () => promised(files.punch("v/f", 0, 4_096));
-  expect([await promised(files.provision("v/f", 0, 8_192)), files.size("v/f")]).toEqual([
+  const punch = () => toPromise(files.punch("v/f", 0, 4_096));
+  expect([await toPromise(files.provision("v/f", 0, 8_192)), files.size("v/f")]).toEqual([
     true,
     8_192,
   ]);

@@ -1,7 +1,7 @@
 /** What a node concludes about the release of a member that is down. */
 import { expect, test } from "bun:test";
 import type { NodeId } from "../../src/engine/base/ids.ts";
-import { atOnce, promised } from "../../src/engine/host/task.ts";
+import { immediateTask, toPromise } from "../../src/engine/host/task.ts";
 import { checkUpgraded } from "../../src/engine/volume/asking.ts";
 import { type Calls, failed } from "../../src/engine/volume/calls.ts";
 import { VOLUME_LIMITS, type VolumeHost } from "../../src/engine/volume/host.ts";
@@ -27,9 +27,9 @@ test("a member that is down counts as it last said, or else as upgraded in a fin
       monotonicMs: () => 0,
       wasFinalized: () => isFinalized,
     };
-    const calls = { reply: () => atOnce(() => REPLIES[last]) };
+    const calls = { reply: () => immediateTask(() => REPLIES[last]) };
     const releases = new Releases(host as unknown as VolumeHost, calls as unknown as Calls);
-    expect(await promised(releases.probe(C))).toBe(last);
+    expect(await toPromise(releases.probe(C))).toBe(last);
     releases.lost(C);
     const check = (): void => checkUpgraded({ releases }, new Map([[C, "down"]]), "a snapshot");
     if (counts) expect(check).not.toThrow();

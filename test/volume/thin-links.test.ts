@@ -1,6 +1,6 @@
 /** When an owner hands its volume over for its thin links, on made-up measurements. */
 import { expect, test } from "bun:test";
-import { atOnce, Scope } from "../../src/engine/host/task.ts";
+import { immediateTask, TaskScope } from "../../src/engine/host/task.ts";
 import { PADDING_BYTES } from "../../src/engine/volume/link-timing.ts";
 import type { OwnerState } from "../../src/engine/volume/owner/state.ts";
 import { ThinLinks } from "../../src/engine/volume/owner/thin-links.ts";
@@ -21,7 +21,7 @@ function handoversIn20s(changes: Partial<typeof PACED>): number {
   let [handoverCount, probeCount] = [0, 0];
   const reply = (to: string, { json }: { json: string }) => {
     const arrivedMs = json.length === PADDING_BYTES ? given.ownMs(to, probeCount++) : 0;
-    return atOnce(() => ({
+    return immediateTask(() => ({
       kind: "volume.result",
       json: JSON.stringify({ arrivedMs, passedMs: given.otherMs }),
     }));
@@ -29,7 +29,7 @@ function handoversIn20s(changes: Partial<typeof PACED>): number {
   const window = { count: 1, newest: 0, bytesUpTo: (seq: number) => seq };
   const owner = {
     window,
-    tasks: new Scope(),
+    tasks: new TaskScope(),
     host: { self: "a" },
     map: { writeQuorum: given.writeQuorum },
     peers: given.others.map((node) => ({

@@ -8,7 +8,7 @@ import {
   withoutLayer,
 } from "../../src/engine/volume/layers/tree.ts";
 import { NO_STAMP } from "../../src/engine/volume/stamp.ts";
-import type { Layer, Snapshot, Tree } from "../../src/engine/wire/volume-layers.ts";
+import type { Layer, LayerTree, Snapshot } from "../../src/engine/wire/volume-layers.ts";
 
 const layer = (id: number, parent: number): Layer => ({ id, parent, area: id, born: NO_STAMP });
 const snapshotOn = (layer: number): Snapshot => ({
@@ -23,7 +23,7 @@ const snapshotOn = (layer: number): Snapshot => ({
 });
 const stacked = withHead(PLAIN, 1, NO_STAMP);
 
-test.each<[string, Partial<Tree>]>([
+test.each<[string, Partial<LayerTree>]>([
   ["an id of its own", { layers: [layer(1, 0), layer(2, 1), layer(2, 1)] }],
   ["one lowest layer", { layers: [layer(1, 0), layer(2, 0)] }],
   ["lead to the lowest one", { layers: [layer(1, 0), layer(2, 9)] }],

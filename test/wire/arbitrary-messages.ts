@@ -11,8 +11,8 @@ import {
   LIST_COUNT_MAX,
   PROOF_COUNT_MAX,
   RANGE_COUNT_MAX,
-  type Request,
   type RequestOf,
+  type WireRequest,
 } from "../../src/engine/wire/messages.ts";
 
 const u53 = fc.oneof(fc.constantFrom(0, 1, 2 ** 32, Number.MAX_SAFE_INTEGER), fc.maxSafeNat());
@@ -88,7 +88,7 @@ type Rows<Union extends { kind: string }> = {
 const chunkId = root.map((raw) => raw.toHex());
 const tableEffect = { error: text(64), versionId: text(16), isMarker: fc.boolean() };
 
-const requestRows: Rows<Request> = {
+const requestRows: Rows<WireRequest> = {
   "volume.create": { map: volumeMap },
   "volume.swap": { map: volumeMap },
   "volume.delete": { name, id: u53 },
@@ -462,10 +462,10 @@ const answerRows: Rows<Answer> = {
   },
 };
 
-export const requestKinds = Object.keys(requestRows) as Request["kind"][];
+export const requestKinds = Object.keys(requestRows) as WireRequest["kind"][];
 export const answerKinds = Object.keys(answerRows) as Answer["kind"][];
 
-export function arbitraryRequest<Kind extends Request["kind"]>(
+export function arbitraryRequest<Kind extends WireRequest["kind"]>(
   kind: Kind,
 ): fc.Arbitrary<RequestOf<Kind>> {
   return fc.record({ kind: fc.constant(kind), ...requestRows[kind] }) as unknown as fc.Arbitrary<

@@ -6,12 +6,12 @@ import { nodeId } from "../../src/engine/base/ids.ts";
 import { type Link, type LinkIdentity, openLink } from "../../src/engine/node/link/link.ts";
 import { listenLinks } from "../../src/engine/node/link/listener.ts";
 import { keyPairOf } from "../../src/engine/wire/identity.ts";
-import type { Answer, Request } from "../../src/engine/wire/messages.ts";
-import { Opener, Sealer } from "../../src/engine/wire/sealed.ts";
+import type { Answer, WireRequest } from "../../src/engine/wire/messages.ts";
+import { FrameDecryptor, FrameEncryptor } from "../../src/engine/wire/sealed.ts";
 
 const log = new Uint8Array(8);
-const small: Request = { kind: "copy.missing", log, epoch: 1, from: 0, to: 10 };
-const large: Request = {
+const small: WireRequest = { kind: "copy.missing", log, epoch: 1, from: 0, to: 10 };
+const large: WireRequest = {
   kind: "copy.entries",
   log,
   epoch: 1,
@@ -29,8 +29,8 @@ function identity(name: string, first: number): LinkIdentity {
 
 function seals(sizeBytes: number, count: number): void {
   const key = new Uint8Array(32);
-  const sealer = new Sealer(key);
-  const opener = new Opener(key);
+  const sealer = new FrameEncryptor(key);
+  const opener = new FrameDecryptor(key);
   const plain = new Uint8Array(sizeBytes);
   let sealMs = 0;
   let openMs = 0;
@@ -47,7 +47,12 @@ function seals(sizeBytes: number, count: number): void {
   console.log(`frames of ${sizeBytes} bytes: seal ${rate(sealMs)}; open ${rate(openMs)}`);
 }
 
-async function rounds(name: string, body: Request, depth: number, count: number): Promise<void> {
+async function rounds(
+  name: string,
+  body: WireRequest,
+  depth: number,
+  count: number,
+): Promise<void> {
   const server = identity("b", 2);
   const client = identity("a", 1);
   const keys = new Map([[keyPairOf(client.seed).publicKey.toHex(), client.node]]);

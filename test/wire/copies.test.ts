@@ -4,7 +4,7 @@ import * as fs from "node:fs";
 import * as sockets from "../../src/engine/node/os/write-vectored.ts";
 import { isIntact, makeBlock } from "../../src/engine/s3/chunks/blocks.ts";
 import { chunkIdOf } from "../../src/engine/s3/metadata/schema.ts";
-import type { Request } from "../../src/engine/wire/messages.ts";
+import type { WireRequest } from "../../src/engine/wire/messages.ts";
 import { until } from "../cluster/eventually.ts";
 import { cleanUp, dial, listen, works } from "./net.ts";
 
@@ -13,7 +13,7 @@ afterEach(cleanUp);
 const BLOCK_BYTES = 256 * 1_024;
 const id = chunkIdOf(1, 1);
 
-const blockWrite = (index: number, data: Uint8Array): Request => {
+const blockWrite = (index: number, data: Uint8Array): WireRequest => {
   const block = makeBlock(id, index, [data], data.length);
   return { kind: "chunk.write", id, index, isLast: false, block };
 };

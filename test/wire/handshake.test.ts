@@ -5,18 +5,18 @@ import nacl from "tweetnacl";
 import { concatBytes } from "../../src/engine/base/bytes.ts";
 import { BrokenInvariant } from "../../src/engine/base/invariant.ts";
 import {
+  advanceHandshake,
   type Handshake,
   type HandshakeKeys,
   type HandshakeStep,
   handshakeKeys,
-  type Session,
+  type LinkSession,
+  nextHandshakeBytes,
   startClient,
   startServer,
-  takeHandshake,
-  wantedBytes,
 } from "../../src/engine/wire/handshake.ts";
 import { exchangeKeyOf } from "../../src/engine/wire/identity.ts";
-import { Opener, Sealer } from "../../src/engine/wire/sealed.ts";
+import { FrameDecryptor, FrameEncryptor } from "../../src/engine/wire/sealed.ts";
 import { codeOf } from "../thrown.ts";
 import { hex, vectors } from "./vectors.ts";
 
@@ -49,14 +49,14 @@ function run(setting: Setting = {}) {
     setting.expects ?? server.identity.publicKey,
     a,
   );
-  const two = takeHandshake(
+  const two = advanceHandshake(
     startServer(setting.server ?? server, b),
     change(1, one.send),
     everybody,
   );
-  const three = takeHandshake(one.next, change(2, two.send), everybody);
-  const four = takeHandshake(two.next, change(3, three.send), setting.allows ?? everybody);
-  const end = takeHandshake(three.next, change(4, four.send), everybody);
+  const three = advanceHandshake(one.next, change(2, two.send), everybody);
+  const four = advanceHandshake(two.next, change(3, three.send), setting.allows ?? everybody);
+  const end = advanceHandshake(three.next, change(4, four.send), everybody);
   return {
     sent: [one.send, two.send, three.send, four.send],
     states: { one, two, three, four, end },
@@ -64,7 +64,7 @@ function run(setting: Setting = {}) {
     server: session(four.next),
   };
 }
-function session(state: Handshake): Session {
+function session(state: Handshake): LinkSession {
   if (state.phase !== "done") throw new Error(`phase is ${state.phase}`);
   return state.session;
 }
@@ -115,14 +115,16 @@ test("a node's link to itself has two keys as well: a frame sent back to its sen
   expect(done.client.sendKey).toEqual(done.server.receiveKey);
   expect(done.client.receiveKey).toEqual(done.server.sendKey);
   expect(done.client.sendKey).not.toEqual(done.client.receiveKey);
-  const frame = new Sealer(done.client.sendKey).seal(new Uint8Array(10)).subarray(4);
-  expect(codeOf(() => new Opener(done.client.receiveKey).open(frame))).toBe("FRAME_CORRUPT");
-  expect(new Opener(done.server.receiveKey).open(frame)).toEqual(new Uint8Array(10));
+  const frame = new FrameEncryptor(done.client.sendKey).seal(new Uint8Array(10)).subarray(4);
+  expect(codeOf(() => new FrameDecryptor(done.client.receiveKey).open(frame))).toBe(
+    "FRAME_CORRUPT",
+  );
+  expect(new FrameDecryptor(done.server.receiveKey).open(frame)).toEqual(new Uint8Array(10));
 });
 
 test("a state is plain data: a copy goes on like the original", () => {
   const { two, three } = run().states;
-  const copy = takeHandshake(structuredClone(two.next), three.send, everybody);
+  const copy = advanceHandshake(structuredClone(two.next), three.send, everybody);
   expect(session(copy.next)).toEqual(run().server);
 });
 
@@ -131,12 +133,12 @@ describe("refused", () => {
     const other = handshakeKeys(new Uint8Array(32).fill(1), new Uint8Array(32).fill(8));
     const hello = startClient(other, server.identity.publicKey, clientEphemeral).send;
     expect(
-      codeOf(() => takeHandshake(startServer(server, serverEphemeral), hello, everybody)),
+      codeOf(() => advanceHandshake(startServer(server, serverEphemeral), hello, everybody)),
     ).toBe("HANDSHAKE_FAILED");
   });
   test("a server of another cluster", () => {
     const other = handshakeKeys(new Uint8Array(32).fill(2), new Uint8Array(32).fill(8));
-    const stranger = takeHandshake(
+    const stranger = advanceHandshake(
       startServer(other, serverEphemeral),
       startClient(other, server.identity.publicKey, clientEphemeral).send,
       everybody,
@@ -185,20 +187,20 @@ describe("refused", () => {
     });
   test("a recorded client, played back to a server with a fresh one-time key", () => {
     const recorded = run();
-    const fresh = takeHandshake(
+    const fresh = advanceHandshake(
       startServer(server, new Uint8Array(32).fill(44)),
       recorded.sent[0]!,
       everybody,
     );
-    expect(codeOf(() => takeHandshake(fresh.next, recorded.sent[2]!, everybody))).toBe(
+    expect(codeOf(() => advanceHandshake(fresh.next, recorded.sent[2]!, everybody))).toBe(
       "HANDSHAKE_FAILED",
     );
   });
   test("a recorded server, played back to a client with a fresh one-time key", () => {
     const recorded = run();
     const fresh = startClient(client, server.identity.publicKey, new Uint8Array(32).fill(33));
-    const three = takeHandshake(fresh.next, recorded.sent[1]!, everybody);
-    expect(codeOf(() => takeHandshake(three.next, recorded.sent[3]!, everybody))).toBe(
+    const three = advanceHandshake(fresh.next, recorded.sent[1]!, everybody);
+    expect(codeOf(() => advanceHandshake(three.next, recorded.sent[3]!, everybody))).toBe(
       "HANDSHAKE_FAILED",
     );
   });
@@ -206,8 +208,8 @@ describe("refused", () => {
     expect(
       codeOf(() => {
         const one = startClient(client, server.identity.publicKey, clientEphemeral);
-        const three = takeHandshake(one.next, one.send, everybody);
-        takeHandshake(three.next, three.send.subarray(0, 80), everybody);
+        const three = advanceHandshake(one.next, one.send, everybody);
+        advanceHandshake(three.next, three.send.subarray(0, 80), everybody);
       }),
     ).toBe("HANDSHAKE_FAILED");
   });
@@ -241,7 +243,7 @@ describe("refused", () => {
     for (const point of [zero, zero.with(0, 1), order8]) {
       const hello = concatBytes(mac(point), point);
       expect(
-        codeOf(() => takeHandshake(startServer(server, serverEphemeral), hello, everybody)),
+        codeOf(() => advanceHandshake(startServer(server, serverEphemeral), hello, everybody)),
       ).toBe("HANDSHAKE_FAILED");
       expect(codeOfRun({ change: { 2: () => hello } })).toBe("HANDSHAKE_FAILED");
     }
@@ -256,7 +258,7 @@ describe("refused", () => {
   });
   test("a message of the wrong length breaks an invariant", () => {
     const state = startServer(server, serverEphemeral);
-    expect(() => takeHandshake(state, new Uint8Array(63), everybody)).toThrow(BrokenInvariant);
+    expect(() => advanceHandshake(state, new Uint8Array(63), everybody)).toThrow(BrokenInvariant);
     expect(() => handshakeKeys(new Uint8Array(31), cluster)).toThrow(BrokenInvariant);
     expect(() => handshakeKeys(new Uint8Array(32), new Uint8Array(16))).toThrow(BrokenInvariant);
     expect(() => startServer(server, new Uint8Array(16))).toThrow(BrokenInvariant);
@@ -284,9 +286,9 @@ describe("what a listener learns", () => {
   test("an impostor with the cluster id gets a proof that it cannot open: the client stays unknown", () => {
     const impostor = handshakeKeys(new Uint8Array(32).fill(7), cluster);
     const one = startClient(client, server.identity.publicKey, clientEphemeral);
-    const two = takeHandshake(startServer(impostor, serverEphemeral), one.send, everybody);
-    const three = takeHandshake(one.next, two.send, everybody);
-    expect(() => takeHandshake(two.next, three.send, everybody)).toThrow("cannot decrypt");
+    const two = advanceHandshake(startServer(impostor, serverEphemeral), one.send, everybody);
+    const three = advanceHandshake(one.next, two.send, everybody);
+    expect(() => advanceHandshake(two.next, three.send, everybody)).toThrow("cannot decrypt");
   });
   test("a server says nothing to a client that does not know its key", () => {
     const step: { taken?: HandshakeStep } = {};
@@ -323,7 +325,7 @@ test("each phase expects one length, and the last expects none", () => {
   expect(
     [states.one, states.two, states.three, states.four, states.end].map(({ next }) => [
       next.phase,
-      wantedBytes(next),
+      nextHandshakeBytes(next),
     ]),
   ).toEqual([
     ["awaiting-server-hello", 64],

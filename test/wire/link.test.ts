@@ -3,7 +3,7 @@
 import { afterEach, describe, expect, test } from "bun:test";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import { NO_BALLOT } from "../../src/engine/paxos/ballot.ts";
-import type { Answer, Request } from "../../src/engine/wire/messages.ts";
+import type { Answer, WireRequest } from "../../src/engine/wire/messages.ts";
 import { REKEY_LIMITS } from "../../src/engine/wire/sealed.ts";
 import { until } from "../cluster/eventually.ts";
 import {
@@ -30,7 +30,7 @@ afterEach(cleanUp);
 /** Handlers that answer when told to. */
 function gate() {
   const waiting: (() => void)[] = [];
-  const onRequest = (_: unknown, body: Request): Promise<Answer> =>
+  const onRequest = (_: unknown, body: WireRequest): Promise<Answer> =>
     new Promise((resolve) => waiting.push(() => resolve(echo(_, body))));
   const release = (count = waiting.length) => {
     for (const each of waiting.splice(0, count)) each();
@@ -349,7 +349,7 @@ describe("ends", () => {
     expect(client.lost[0]?.message).toContain("request 2 was not answered within 2000 ms");
   });
   test("a request that reads a whole store has no deadline", async () => {
-    const verify: Request = {
+    const verify: WireRequest = {
       kind: "sync.verify-req",
       cluster: new Uint8Array(8),
       epoch: 2,

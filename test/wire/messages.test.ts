@@ -17,7 +17,7 @@ import {
   u8,
   u32,
   u53,
-  Writer,
+  WireWriter,
 } from "../../src/engine/wire/codec.ts";
 import { answers, type RequestOf, refused, requests } from "../../src/engine/wire/messages.ts";
 import { codeOf } from "../thrown.ts";
@@ -212,7 +212,7 @@ describe("damage", () => {
 });
 
 describe("fields", () => {
-  const written = (write: (to: Writer) => void) => () => write(new Writer());
+  const written = (write: (to: WireWriter) => void) => () => write(new WireWriter());
   test("encoding an invalid value breaks an invariant", () => {
     for (const value of [-1, 256, 1.5, Number.NaN])
       expect(written((to) => u8.write(to, value))).toThrow(BrokenInvariant);

@@ -1,14 +1,14 @@
 /** A link that the listener hands to another thread. Here that is another set of connections. */
 import { afterEach, expect, test } from "bun:test";
 import { Connections } from "../../src/engine/node/link/listener.ts";
-import type { Request } from "../../src/engine/wire/messages.ts";
+import type { WireRequest } from "../../src/engine/wire/messages.ts";
 import { until } from "../cluster/eventually.ts";
 import { a, ask, b, cleanUp, dial, echo, hexOf, listen, works } from "./net.ts";
 
 afterEach(cleanUp);
 
 async function moving(shouldMove: (count: number) => boolean, limits = {}) {
-  const moved: Request[] = [];
+  const moved: WireRequest[] = [];
   const allowed = new Map([[hexOf(a), a.node]]);
   const lane = new Connections({
     identity: b,

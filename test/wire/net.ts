@@ -18,15 +18,15 @@ import {
   listenLinks,
 } from "../../src/engine/node/link/listener.ts";
 import {
+  advanceHandshake,
   type Handshake,
   handshakeKeys,
+  nextHandshakeBytes,
   startClient,
-  takeHandshake,
-  wantedBytes,
 } from "../../src/engine/wire/handshake.ts";
 import { keyPairOf } from "../../src/engine/wire/identity.ts";
-import type { Answer, Request } from "../../src/engine/wire/messages.ts";
-import { Opener, Sealer } from "../../src/engine/wire/sealed.ts";
+import type { Answer, WireRequest } from "../../src/engine/wire/messages.ts";
+import { FrameDecryptor, FrameEncryptor } from "../../src/engine/wire/sealed.ts";
 import { until } from "../cluster/eventually.ts";
 
 export const HOST = "127.0.0.1";
@@ -42,7 +42,7 @@ export const keyOf = (identity: LinkIdentity): Uint8Array => keyPairOf(identity.
 export const hexOf = (identity: LinkIdentity): string => keyOf(identity).toHex();
 
 export const log = new Uint8Array(8);
-export const ask = (from: number): Request => ({
+export const ask = (from: number): WireRequest => ({
   kind: "copy.missing",
   log,
   epoch: 1,
@@ -51,7 +51,7 @@ export const ask = (from: number): Request => ({
 });
 export const kept = (count: number): Answer => ({ kind: "storage.kept", count });
 /** Answers `ask(n)` with `kept(n)`. */
-export const echo = async (_: unknown, body: Request): Promise<Answer> =>
+export const echo = async (_: unknown, body: WireRequest): Promise<Answer> =>
   kept(body.kind === "copy.missing" ? body.from : 0);
 
 const cleanups: (() => Promise<void> | void)[] = [];
@@ -60,9 +60,9 @@ export async function cleanUp(): Promise<void> {
   for (const each of cleanups.splice(0).reverse()) await each();
 }
 
-export type Server = Listener & { requests: Request[]; refused: EngineError[] };
+export type Server = Listener & { requests: WireRequest[]; refused: EngineError[] };
 export async function listen(options: Partial<ListenOptions> = {}): Promise<Server> {
-  const seen: Request[] = [];
+  const seen: WireRequest[] = [];
   const ended: EngineError[] = [];
   const onRequest = options.onRequest ?? echo;
   const onlyA = new Map([[hexOf(a), a.node]]);
@@ -139,7 +139,7 @@ export async function rawSocket(port: number): Promise<Raw> {
 }
 
 /** A member of the cluster that has proven itself and now may send whatever it likes. */
-export type Member = Raw & { sealer: Sealer; opener: Opener };
+export type Member = Raw & { sealer: FrameEncryptor; opener: FrameDecryptor };
 export async function member(port: number, identity: LinkIdentity = a): Promise<Member> {
   const raw = await rawSocket(port);
   const first = startClient(
@@ -150,15 +150,18 @@ export async function member(port: number, identity: LinkIdentity = a): Promise<
   raw.socket.write(first.send);
   let state: Handshake = first.next;
   while (state.phase !== "done") {
-    const wanted = wantedBytes(state);
+    const wanted = nextHandshakeBytes(state);
     await until(() => raw.received.length >= wanted || raw.isClosed, "a handshake message");
-    const step = takeHandshake(state, raw.received.slice(0, wanted), () => true);
+    const step = advanceHandshake(state, raw.received.slice(0, wanted), () => true);
     raw.received = raw.received.slice(wanted);
     if (step.send.length > 0) raw.socket.write(step.send);
     state = step.next;
   }
   const { sendKey, receiveKey } = state.session;
-  return Object.assign(raw, { sealer: new Sealer(sendKey), opener: new Opener(receiveKey) });
+  return Object.assign(raw, {
+    sealer: new FrameEncryptor(sendKey),
+    opener: new FrameDecryptor(receiveKey),
+  });
 }
 
 /** What passes a wire: `to-server` and `to-client`, after the handshake cut into frames. */

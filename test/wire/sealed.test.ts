@@ -3,7 +3,12 @@ import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
 import { BrokenInvariant } from "../../src/engine/base/invariant.ts";
 import { FRAME_BYTES_MAX } from "../../src/engine/wire/frame.ts";
-import { Opener, type RekeyLimits, Sealer, TAG_BYTES } from "../../src/engine/wire/sealed.ts";
+import {
+  FrameDecryptor,
+  FrameEncryptor,
+  type RekeyLimits,
+  TAG_BYTES,
+} from "../../src/engine/wire/sealed.ts";
 import { codeOf } from "../thrown.ts";
 import { hex, vectors } from "./vectors.ts";
 
@@ -17,7 +22,7 @@ const limits: RekeyLimits = { framesPerKey: 4, bytesPerKey: 1_000 };
 /** The frame as the decoder hands it on: without its length. */
 const bare = (frame: Uint8Array): Uint8Array => frame.slice(4);
 const sealAll = (plains: readonly Uint8Array[], by: RekeyLimits = limits): Uint8Array[] => {
-  const sealer = new Sealer(key, by);
+  const sealer = new FrameEncryptor(key, by);
   return plains.map((each) => bare(sealer.seal(each)));
 };
 
@@ -28,8 +33,8 @@ const plains = fc.array(fc.uint8Array({ maxLength: 600 }), {
 });
 
 test("vectors: the same bytes, over two changes of key", () => {
-  const sealer = new Sealer(hex(vector.key), vector.limits);
-  const opener = new Opener(hex(vector.key), vector.limits);
+  const sealer = new FrameEncryptor(hex(vector.key), vector.limits);
+  const opener = new FrameDecryptor(hex(vector.key), vector.limits);
   for (const { plain, frame } of vector.frames) {
     expect(sealer.seal(hex(plain)).toHex()).toBe(frame);
     expect(opener.open(bare(hex(frame))).toHex()).toBe(plain);
@@ -40,8 +45,8 @@ test("vectors: the same bytes, over two changes of key", () => {
 test("preparing a cipher in advance changes no byte, also across key changes", () => {
   fc.assert(
     fc.property(plains, fc.array(fc.boolean(), { minLength: 12 }), (list, ahead) => {
-      const sealer = new Sealer(key, limits);
-      const opener = new Opener(key, limits);
+      const sealer = new FrameEncryptor(key, limits);
+      const opener = new FrameDecryptor(key, limits);
       const frames = sealAll(list);
       for (const [at, plain] of list.entries()) {
         if (ahead[at]) sealer.prepare();
@@ -56,8 +61,8 @@ test("preparing a cipher in advance changes no byte, also across key changes", (
 test("what was sealed opens in order, in parts or whole", () => {
   fc.assert(
     fc.property(plains, fc.nat(600), (list, at) => {
-      const sealer = new Sealer(key, limits);
-      const opener = new Opener(key, limits);
+      const sealer = new FrameEncryptor(key, limits);
+      const opener = new FrameDecryptor(key, limits);
       for (const plain of list)
         expect(
           opener.open(bare(sealer.seal(plain.subarray(0, at), plain.subarray(at)))).toHex(),
@@ -70,7 +75,7 @@ test("what was sealed opens in order, in parts or whole", () => {
 describe("refused, and nothing opens any more", () => {
   /** Opens frames until one is refused; what came before must be what was sealed. */
   function openUntilRefused(frames: readonly Uint8Array[], list: readonly Uint8Array[]): number {
-    const opener = new Opener(key, limits);
+    const opener = new FrameDecryptor(key, limits);
     for (const [i, frame] of frames.entries()) {
       let plain: Uint8Array;
       try {
@@ -147,7 +152,9 @@ describe("refused, and nothing opens any more", () => {
   });
   test("a frame of another key, which is also the other direction's", () => {
     const [frame] = sealAll([new Uint8Array(10)]);
-    expect(codeOf(() => new Opener(key.with(0, 6), limits).open(frame!))).toBe("FRAME_CORRUPT");
+    expect(codeOf(() => new FrameDecryptor(key.with(0, 6), limits).open(frame!))).toBe(
+      "FRAME_CORRUPT",
+    );
   });
   test("a frame that was sealed under another length", async () => {
     const imported = await crypto.subtle.importKey("raw", key, "AES-GCM", false, ["encrypt"]);
@@ -159,16 +166,16 @@ describe("refused, and nothing opens any more", () => {
       };
       return new Uint8Array(await crypto.subtle.encrypt(options, imported, new Uint8Array(10)));
     };
-    expect(new Opener(key, limits).open(await sealedUnder(26))).toEqual(new Uint8Array(10));
+    expect(new FrameDecryptor(key, limits).open(await sealedUnder(26))).toEqual(new Uint8Array(10));
     const other = await sealedUnder(27);
-    expect(codeOf(() => new Opener(key, limits).open(other))).toBe("FRAME_CORRUPT");
+    expect(codeOf(() => new FrameDecryptor(key, limits).open(other))).toBe("FRAME_CORRUPT");
   });
   test("an old key: sealer and opener that change keys at different frames", () => {
     const frames = sealAll(
       Array.from({ length: 6 }, () => new Uint8Array(1)),
       { framesPerKey: 5, bytesPerKey: 1_000 },
     );
-    const opener = new Opener(key, limits);
+    const opener = new FrameDecryptor(key, limits);
     for (const frame of frames.slice(0, 4)) opener.open(frame);
     expect(codeOf(() => opener.open(frames[4]!))).toBe("FRAME_CORRUPT");
   });
@@ -198,19 +205,19 @@ test("the change of key comes by frames, and by bytes", () => {
 
 test("the caller's key is its own: a change of key does not wipe it", () => {
   const mine = key.slice();
-  const sealer = new Sealer(mine, { framesPerKey: 1, bytesPerKey: 1 });
+  const sealer = new FrameEncryptor(mine, { framesPerKey: 1, bytesPerKey: 1 });
   for (let i = 0; i < 3; i++) sealer.seal(new Uint8Array(1));
   expect(mine).toEqual(key);
 });
 
 test("the largest frame passes, and one more byte breaks an invariant", () => {
-  const sealer = new Sealer(key);
+  const sealer = new FrameEncryptor(key);
   const plain = new Uint8Array(FRAME_BYTES_MAX - TAG_BYTES);
-  expect(new Opener(key).open(bare(sealer.seal(plain))).length).toBe(plain.length);
+  expect(new FrameDecryptor(key).open(bare(sealer.seal(plain))).length).toBe(plain.length);
   expect(() => sealer.seal(plain, new Uint8Array(1))).toThrow(BrokenInvariant);
 });
 
 test("an opened payload is a plain Uint8Array: its slice is a copy", () => {
   const [frame] = sealAll([new Uint8Array(10)]);
-  expect(new Opener(key, limits).open(frame!)).not.toBeInstanceOf(Buffer);
+  expect(new FrameDecryptor(key, limits).open(frame!)).not.toBeInstanceOf(Buffer);
 });

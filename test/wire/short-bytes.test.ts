@@ -1,8 +1,8 @@
 /** What takes another way for short bytes than for long ones, beside the runtime's own, on both sides of each limit. */
 import { expect, test } from "bun:test";
 import fc from "fast-check";
-import { joinBytes, plainPiece, utf8 } from "../../src/engine/base/bytes.ts";
-import { Writer } from "../../src/engine/wire/codec.ts";
+import { joinBytes, plainSliceOrView, utf8 } from "../../src/engine/base/bytes.ts";
+import { WireWriter } from "../../src/engine/wire/codec.ts";
 
 const bytes = fc
   .tuple(fc.constantFrom(0, 1, 40, 41, 1_000, 1_001, 4_095, 4_096, 4_097, 16_384), fc.nat(250))
@@ -26,7 +26,7 @@ test("a piece of a Buffer is a plain array of its bytes", () => {
   fc.assert(
     fc.property(bytes, fc.nat(2), (wanted, from) => {
       const buffer = Buffer.concat([Buffer.alloc(3 + from), wanted]).subarray(3);
-      const piece = plainPiece(buffer, from, buffer.length);
+      const piece = plainSliceOrView(buffer, from, buffer.length);
       expect([piece.constructor, piece]).toEqual([Uint8Array, wanted]);
     }),
   );
@@ -36,9 +36,9 @@ test("concurrent and later writers do not overwrite each other's bytes", () => {
   fc.assert(
     fc.property(fc.array(bytes), (parts) => {
       const lent: Uint8Array[] = [];
-      const [copying, lending] = [new Writer(), new Writer(lent)];
+      const [copying, lending] = [new WireWriter(), new WireWriter(lent)];
       const singles = parts.map((part) => {
-        const single = new Writer();
+        const single = new WireWriter();
         for (const to of [copying, lending, single]) to.raw(part);
         return single.done();
       });

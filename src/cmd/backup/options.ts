@@ -7,7 +7,7 @@ import type { Purpose } from "../../engine/backup/repository/lock.ts";
 import type { Manifest } from "../../engine/backup/repository/manifest.ts";
 import type { Repository } from "../../engine/backup/repository/repository.ts";
 import { EngineError } from "../../engine/base/errors.ts";
-import { counted } from "../../engine/base/text.ts";
+import { pluralized } from "../../engine/base/text.ts";
 import type { Target } from "../../engine/client/target/target.ts";
 import { parseTarget, TARGET_FORMS } from "../../engine/node/config/publish-config.ts";
 import type { Context, OptionSpec } from "../cli/spec.ts";
@@ -157,8 +157,8 @@ export const backupSummaryText = ({
   skippedVolumes,
 }: BackupSummary): string =>
   [
-    counted(keys, "key"),
-    counted(logSize, "log entry", "log entries"),
-    counted(objects, "object"),
-    counted(volumes.length, "volume"),
+    pluralized(keys, "key"),
+    pluralized(logSize, "log entry", "log entries"),
+    pluralized(objects, "object"),
+    pluralized(volumes.length, "volume"),
   ].join(", ") + (skippedVolumes.length === 0 ? "" : ` (without ${skippedVolumes.join(", ")})`);

@@ -3,7 +3,7 @@
  */
 import { type Policy, STORE_KEYS, type Verdict } from "../../engine/backup/repository/retention.ts";
 import { EngineError } from "../../engine/base/errors.ts";
-import { shellWord, sizeText } from "../../engine/base/text.ts";
+import { shellQuote, sizeText } from "../../engine/base/text.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import { fromOption, openRepository, openTargetOption, TARGET_ERRORS } from "./options.ts";
@@ -116,7 +116,7 @@ function notesOn(verdict: Verdict): string[] {
   const { number, isMisdated, lastCopies } = verdict;
   const notes = lastCopies.map(
     (name) =>
-      `backup ${number} stays, because it has the last copy of ${name}; --drop ${shellWord(name)} lets that go`,
+      `backup ${number} stays, because it has the last copy of ${name}; --drop ${shellQuote(name)} lets that go`,
   );
   if (isMisdated)
     notes.push(

@@ -4,7 +4,7 @@
  */
 
 import { EngineError } from "../../engine/base/errors.ts";
-import { counted, shellWord } from "../../engine/base/text.ts";
+import { pluralized, shellQuote } from "../../engine/base/text.ts";
 import { wholeCluster } from "../../engine/client/discover.ts";
 import { followCluster } from "../../engine/client/follow.ts";
 import type { PlacedNode } from "../../engine/node/directory/cluster-folder.ts";
@@ -229,7 +229,7 @@ async function restoreAll(ctx: Restoring): Promise<void> {
   logLine(`the old settings are in ${OLD_CONFIG_FILE}, for comparison`);
   logLine(
     (placed ?? hosts) === undefined
-      ? `start it with: cairn up --data ${shellWord(dir)}`
+      ? `start it with: cairn up --data ${shellQuote(dir)}`
       : "move each directory to its machine and run `cairn node run --dir DIR` there",
   );
 }
@@ -277,7 +277,7 @@ async function restoreOne(ctx: Restoring, only: string): Promise<void> {
   if (kind === "bucket") {
     const { restoreBucket } = await import("../../engine/backup/restore-bucket.ts");
     const versions = await restoreBucket(backup, name, into);
-    return ctx.answer({ ...done, versions }, `${text}: ${counted(versions, "object version")}`);
+    return ctx.answer({ ...done, versions }, `${text}: ${pluralized(versions, "object version")}`);
   }
   const { restoreVolumeBeside } = await import("../../engine/backup/restore-volume.ts");
   const { volumes } = backup.manifest;

@@ -4,7 +4,7 @@
  * rate to measure latency. The number of unpublished entries is limited, so a slow merge applies
  * backpressure. Hot path: one buffer per connection, refilled in place.
  */
-import { viewOf, writeU64be } from "../../engine/base/bytes.ts";
+import { dataViewOf, writeU64be } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { LENGTH_BYTES } from "../../engine/log/format/entry.ts";
 import type { BenchNode } from "./cluster.ts";
@@ -158,7 +158,7 @@ function single(number: number, entryBytes: number): Uint8Array<ArrayBuffer> {
 
 function emptyBundle(count: number, entryBytes: number): Uint8Array<ArrayBuffer> {
   const bundle = new Uint8Array(count * (LENGTH_BYTES + entryBytes)).fill(0x2e);
-  const view = viewOf(bundle);
+  const view = dataViewOf(bundle);
   for (let at = 0; at < bundle.length; at += LENGTH_BYTES + entryBytes)
     view.setUint16(at, entryBytes);
   return bundle;

@@ -2,7 +2,7 @@
  * `cairn explain [CODE]`: prints the error table as text or JSON. Needs no cluster and no store.
  */
 import { EngineError, type ErrorCode, errorTable, isErrorCode } from "../../engine/base/errors.ts";
-import { nearest } from "../../engine/base/nearest.ts";
+import { nearestWord } from "../../engine/base/nearest.ts";
 import { command } from "./spec.ts";
 import { formatTable } from "./table.ts";
 
@@ -49,7 +49,7 @@ export const explainCommand = command({
     }
     const code = typed.toUpperCase();
     if (isErrorCode(code)) return ctx.answer(rowOf(code), textOf(code));
-    const guess = nearest(code, entries);
+    const guess = nearestWord(code, entries);
     throw new EngineError(
       "UNKNOWN_CODE",
       `unknown error code ${JSON.stringify(typed)}${guess === null ? "" : `; did you mean ${guess}?`}`,

@@ -2,7 +2,7 @@
  * Resolves arguments to a command by its name or an alias, and suggests commands for unknown names.
  */
 import { EngineError } from "../../engine/base/errors.ts";
-import { nearest } from "../../engine/base/nearest.ts";
+import { nearestWord } from "../../engine/base/nearest.ts";
 import type { CommandSpec } from "./spec.ts";
 
 const GUESSES_MAX = 3;
@@ -132,6 +132,6 @@ function guessesFor(
     );
     if (holders.length > 0) return [...new Set(holders)].slice(0, GUESSES_MAX);
   }
-  const guess = nearest(word, group.length === 0 ? [...verbs, "help"] : verbs);
+  const guess = nearestWord(word, group.length === 0 ? [...verbs, "help"] : verbs);
   return guess === null ? [] : [inGroup(guess)];
 }

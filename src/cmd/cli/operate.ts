@@ -1,7 +1,7 @@
 /**
  * Runs a task of `engine/operations` as a real command (docs/design/operations.md).
  */
-import { futureOf, promised, type Task } from "../../engine/host/task.ts";
+import { futureOf, type Task, toPromise } from "../../engine/host/task.ts";
 import { ADMIN_PORTS } from "../../engine/node/task-deps.ts";
 import type { AdminCluster, CommandDeps, Terminal } from "../../engine/operations/deps.ts";
 import type { Context } from "./spec.ts";
@@ -18,5 +18,5 @@ export function runOperation<T>(
     },
     isCancelled: () => ctx.signal.aborted,
   };
-  return promised(task({ ...ADMIN_PORTS, terminal, cluster, timeoutMs: ctx.timeoutMs }));
+  return toPromise(task({ ...ADMIN_PORTS, terminal, cluster, timeoutMs: ctx.timeoutMs }));
 }

@@ -7,7 +7,7 @@
 import { parseArgs } from "node:util";
 import { cac } from "cac";
 import { EngineError } from "../../engine/base/errors.ts";
-import { nearest } from "../../engine/base/nearest.ts";
+import { nearestWord } from "../../engine/base/nearest.ts";
 import { type CommandMatch, commandsInGroup, matchCommand, unknownCommand } from "./names.ts";
 import {
   type ArgSpec,
@@ -256,7 +256,7 @@ function unknownOption(
   spec: CommandSpec | null,
 ): EngineError {
   const name = word.replace(/=.*/s, "");
-  const guess = nearest(
+  const guess = nearestWord(
     /^--endpoint(s|-url)$/.test(name) ? "--cluster" : name,
     declared.map((option) => `--${option.name}`),
   );

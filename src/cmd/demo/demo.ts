@@ -11,7 +11,7 @@ import { setTimeout } from "node:timers/promises";
 import { EngineError } from "../../engine/base/errors.ts";
 import type { NodeId } from "../../engine/base/ids.ts";
 import { askLog } from "../../engine/client/log.ts";
-import { promised } from "../../engine/host/task.ts";
+import { toPromise } from "../../engine/host/task.ts";
 import { checkReceipt } from "../../engine/log/merge/storage/check-receipt.ts";
 import { pause } from "../../engine/node/os/pause.ts";
 import { ADMIN_PORTS } from "../../engine/node/task-deps.ts";
@@ -392,7 +392,7 @@ class Show {
   ): Promise<MergeView> {
     const deadline = performance.now() + WAIT_MS;
     for (;;) {
-      const view = await promised(
+      const view = await toPromise(
         askMerge({ ...ADMIN_PORTS, cluster: this.cluster.client, timeoutMs: STATUS_MS }),
       );
       if (view.merge !== null && isWanted(view, view.merge)) return view;
@@ -409,7 +409,7 @@ class Show {
     const paint = process.env["NO_COLOR"] ? paintPlain : paintColours;
     while (!signal.aborted) {
       // Skip this frame; whoever is waiting reports the error.
-      const view = await promised(
+      const view = await toPromise(
         askMerge({ ...ADMIN_PORTS, cluster: this.cluster.client, timeoutMs: STATUS_MS }),
       ).catch(() => null);
       if (view !== null && !signal.aborted)

@@ -11,7 +11,7 @@ import { wholeCluster } from "../../engine/client/discover.ts";
 import type { Survey } from "../../engine/health/machines.ts";
 import {
   AWAITS_FINALIZE,
-  type Finding,
+  type DoctorFinding,
   type SlowPart,
   slowAdvice,
   unevenVotes,
@@ -32,7 +32,7 @@ type Report = {
   readonly quorums: readonly { readonly name: string; readonly margin: number }[];
   /** These secondaries would take over the log by themselves. */
   readonly successors: readonly string[];
-  readonly findings: readonly Finding[];
+  readonly findings: readonly DoctorFinding[];
   /** An upgrade is not finalized yet. That is not a finding, because an operator may wait on purpose. */
   readonly awaitsFinalize: boolean;
   /** Slow components are not findings, because the cluster still works. */
@@ -62,7 +62,9 @@ async function examine(
   logLine: (text: string) => void,
 ): Promise<Report & { readonly unsure: readonly string[] }> {
   const { surveyOf } = await import("../../engine/client/health.ts");
-  const { checksOf, findingsIn, successorsOf } = await import("../../engine/health/findings.ts");
+  const { runDoctorChecks, findingsIn, successorsOf } = await import(
+    "../../engine/health/findings.ts"
+  );
   const { plainQuorum } = await import("../../engine/health/assess.ts");
   let surveyed: Survey;
   try {
@@ -89,7 +91,7 @@ async function examine(
   }
   const { health } = surveyed;
   for (const text of unevenVotes(health.overview)) logLine(text);
-  const checks = checksOf(surveyed);
+  const checks = runDoctorChecks(surveyed);
   const findings = findingsIn(checks);
   const unknown = [
     ...Object.entries(health.overview.services).flatMap(([name, { state }]) =>

@@ -6,7 +6,7 @@
 import { isUtf8 } from "node:buffer";
 import { fromUtf8, utf8 } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
-import { byteOrderMarkOf, decodeText, withLf } from "../../engine/base/text.ts";
+import { byteOrderMarkOf, decodeText, normalizeNewlines } from "../../engine/base/text.ts";
 import { isCosignerType } from "../../engine/log/format/key-types.ts";
 import { NOTE_BYTES_MAX, parseVkey, type Vkey } from "../../engine/log/format/note.ts";
 import { type Policy, parsePolicy, policyText } from "../../engine/log/format/policy.ts";
@@ -42,7 +42,7 @@ export async function readSignedText(file: string, limit: SizeLimit): Promise<st
   const bytes = await readUnmarked(file, limit);
   if (!isUtf8(bytes)) throw new EngineError("LOG_ENCODING", `${file}: not valid UTF-8`);
   const text = fromUtf8(bytes);
-  const lines = withLf(text).replace(/^\n+/, "").split("\n");
+  const lines = normalizeNewlines(text).replace(/^\n+/, "").split("\n");
   // An origin may end in a space, but a signature never does: then something padded every line.
   const isPadded = /^\u2014 \S+ \S+[ \t]/m.test(text);
   return (isPadded ? lines.map((line) => line.trimEnd()) : lines).join("\n");

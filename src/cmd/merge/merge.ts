@@ -10,7 +10,7 @@ import type { Snapshot } from "../../engine/base/effects.ts";
 import { EngineError, isErrorCode } from "../../engine/base/errors.ts";
 import { type NodeId, nodeId } from "../../engine/base/ids.ts";
 import { primaryDir } from "../../engine/client/cluster.ts";
-import { promised, taskOf } from "../../engine/host/task.ts";
+import { taskOf, toPromise } from "../../engine/host/task.ts";
 import type { MergeConfig, StepResult } from "../../engine/log/merge/config.ts";
 import type { NodeConfig } from "../../engine/node/config/config.ts";
 import { LAYOUTS } from "../../engine/node/log/layout.ts";
@@ -416,7 +416,7 @@ const giveUp = command({
     const node = await openPrimary(ctx);
     const { giveUpLost } = await import("../../engine/operations/log/give-up.ts");
     const waiting = { ...ctx, options: { ...ctx.options, wait: true, warm: false } };
-    await promised(
+    await toPromise(
       giveUpLost({
         config: node.merge,
         read: (work) => taskOf(readStore(node.dir, work)),

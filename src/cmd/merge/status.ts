@@ -8,7 +8,7 @@ import { EngineError } from "../../engine/base/errors.ts";
 import { askStatuses } from "../../engine/client/cluster.ts";
 import { wholeCluster } from "../../engine/client/discover.ts";
 import { mustBeMain } from "../../engine/client/log.ts";
-import { promised } from "../../engine/host/task.ts";
+import { toPromise } from "../../engine/host/task.ts";
 import { ADMIN_PORTS } from "../../engine/node/task-deps.ts";
 import { burn, burnedNodes, burnText } from "../../engine/operations/log/burn.ts";
 import {
@@ -58,7 +58,7 @@ export const mergeStatus = command({
     const cluster = await wholeCluster(ctx.cluster);
     mustBeMain(ctx.options.log, cluster.name);
     if (!ctx.options.watch) {
-      const view = await promised(askMerge({ ...ADMIN_PORTS, cluster, timeoutMs: ctx.timeoutMs }));
+      const view = await toPromise(askMerge({ ...ADMIN_PORTS, cluster, timeoutMs: ctx.timeoutMs }));
       return ctx.answer(
         statusRow(view),
         [headLine(view), ...drawMerge(view, { columns: PIPE_COLUMNS })].join("\n"),
@@ -180,7 +180,7 @@ export const mergeExplain = command({
   async run(ctx) {
     const cluster = await wholeCluster(ctx.cluster);
     mustBeMain(ctx.options.log, cluster.name);
-    const view = await promised(askMerge({ ...ADMIN_PORTS, cluster, timeoutMs: ctx.timeoutMs }));
+    const view = await toPromise(askMerge({ ...ADMIN_PORTS, cluster, timeoutMs: ctx.timeoutMs }));
     const merge = primaryIn(view);
     if (ctx.options.burn !== undefined) {
       if (ctx.options.k !== undefined)

@@ -4,7 +4,7 @@
  */
 import { EngineError } from "../../engine/base/errors.ts";
 import { invariant } from "../../engine/base/invariant.ts";
-import { shellWord } from "../../engine/base/text.ts";
+import { shellQuote } from "../../engine/base/text.ts";
 import {
   askStatuses,
   type ClientCluster,
@@ -97,7 +97,7 @@ export const envCommand = command({
     // The cluster's name leaves out a token that was given in a URL.
     if (cluster.isPartial === true && node.token !== null) variables["CAIRN_TOKEN"] = node.token;
     const lines = Object.entries(variables).map(
-      ([name, value]) => `export ${name}=${shellWord(value)}`,
+      ([name, value]) => `export ${name}=${shellQuote(value)}`,
     );
     await ctx.answer(variables, lines.join("\n"));
   },

@@ -9,9 +9,9 @@ import { existsSync } from "node:fs";
 import { dirname, join } from "node:path";
 import type { RecoveryPlan } from "../../engine/assembly/recovery.ts";
 import type { Db } from "../../engine/base/effects.ts";
-import { shellWord } from "../../engine/base/text.ts";
+import { shellQuote } from "../../engine/base/text.ts";
 import { askStatuses, type ClientCluster, resolveCluster } from "../../engine/client/cluster.ts";
-import { promised, taskOf } from "../../engine/host/task.ts";
+import { taskOf, toPromise } from "../../engine/host/task.ts";
 import type { Recovery } from "../../engine/node/directory/recover.ts";
 import { startCommand } from "../../engine/node/os/start-command.ts";
 import { isBackup } from "../../engine/node/store/backup-mark.ts";
@@ -88,7 +88,7 @@ function stepsFor(id: string, { name, nodes }: ClientCluster, survivor: string):
   const known = nodes.find((node) => node.id === id)?.dir ?? null;
   const dir = known ?? join(dirname(survivor), id);
   return [
-    `cairn node replace ${id} --cluster ${shellWord(name)}${known === null ? ` --dir ${shellWord(dir)}` : ""}`,
+    `cairn node replace ${id} --cluster ${shellQuote(name)}${known === null ? ` --dir ${shellQuote(dir)}` : ""}`,
     startCommand(dir),
   ];
 }
@@ -123,7 +123,7 @@ async function inspectOthers(
     value === null ? [] : { id: node.id, hasVote: value.paxos?.voteless == null },
   );
   const disks = nodes.flatMap((node) => (node.dir === null ? [] : diskIn(node.id, node.dir)));
-  await promised(mustBeNewest(recovery, { isBackup: isBackup(dir), running, disks }));
+  await toPromise(mustBeNewest(recovery, { isBackup: isBackup(dir), running, disks }));
   return nodes.flatMap((node) => (node.dir === null ? [node.id] : []));
 }
 

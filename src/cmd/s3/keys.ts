@@ -3,7 +3,7 @@
  */
 
 import type { accessKey } from "../../engine/admin/answers.ts";
-import type { Read } from "../../engine/admin/shape.ts";
+import type { ReceivedJson } from "../../engine/admin/shape.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { askCluster } from "../../engine/client/ask-in-turn.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
@@ -125,7 +125,12 @@ export const keyUpdate = command({
   },
 });
 
-function stateOf({ isRevoked, isRoot, isUnreadable, wasRoot }: Read<typeof accessKey>): string {
+function stateOf({
+  isRevoked,
+  isRoot,
+  isUnreadable,
+  wasRoot,
+}: ReceivedJson<typeof accessKey>): string {
   if (isRevoked) return "revoked";
   return isRoot ? "root" : isUnreadable ? "unreadable" : wasRoot ? "old-root" : "active";
 }

@@ -3,7 +3,7 @@
  * aws CLI, and taken in that or in S3's XML.
  */
 import { EngineError } from "../../engine/base/errors.ts";
-import { jsonErrorLine, repeatsMember } from "../../engine/base/json-text.ts";
+import { hasDuplicateKey, jsonErrorLine } from "../../engine/base/json-text.ts";
 import { decodeText } from "../../engine/base/text.ts";
 import type { S3Ask } from "../../engine/client/s3.ts";
 import { readBytes, readStream, type SizeLimit } from "../../engine/node/os/read-whole.ts";
@@ -39,7 +39,7 @@ function parsedJson(text: string, from: string): unknown {
 export function rulesXml(root: string, text: string, from: string): string {
   if (text.trimStart().startsWith("<")) return text.trim();
   const rules = parsedJson(text, from);
-  if (repeatsMember(text, rules))
+  if (hasDuplicateKey(text, rules))
     throw new EngineError("USAGE", `an object in ${from} has two members with the same name`);
   // The console of AWS shows CORS rules as a bare list.
   if (Array.isArray(rules) && root === "CORSConfiguration")

@@ -6,7 +6,7 @@ import { constants, existsSync, lstatSync } from "node:fs";
 import { access } from "node:fs/promises";
 import { join, resolve } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
-import { shellWord, sizeText } from "../../engine/base/text.ts";
+import { shellQuote, sizeText } from "../../engine/base/text.ts";
 import type { NodeReading } from "../../engine/capture/node-part.ts";
 import { command } from "../cli/spec.ts";
 import { withDatabases } from "../store/open.ts";
@@ -42,7 +42,7 @@ export const captureCommand = command({
     const lines = taken.nodes.map(
       ({ id, state, problems }) => `${id}: ${[STATE_TEXTS[state], ...problems].join("; ")}`,
     );
-    const last = `${to} has ${sizeText(taken.bytes)}. Open it with: cairn repl --from ${shellWord(to)}`;
+    const last = `${to} has ${sizeText(taken.bytes)}. Open it with: cairn repl --from ${shellQuote(to)}`;
     await ctx.answer({ to: resolve(to), ...taken }, [...lines, last].join("\n"));
   },
 });

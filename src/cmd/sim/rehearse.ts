@@ -9,7 +9,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import type { ClusterImage } from "../../engine/assembly/image.ts";
 import { EngineError, errorTable } from "../../engine/base/errors.ts";
-import { decodeText, shellWord } from "../../engine/base/text.ts";
+import { decodeText, shellQuote } from "../../engine/base/text.ts";
 import type { Taking } from "../../engine/capture/take.ts";
 import { readBytes, readStream, SCENARIO_LIMIT } from "../../engine/node/os/read-whole.ts";
 import { fileError } from "../../engine/node/os/write-file.ts";
@@ -110,7 +110,7 @@ export const rehearse = command({
     const source = fixture === undefined ? from.flatMap((path) => ["--from", path]) : [fixture];
     const start = isLive
       ? "cairn debug capture --to FILE, then cairn repl --from FILE"
-      : `cairn repl ${source.map(shellWord).join(" ")}`;
+      : `cairn repl ${source.map(shellQuote).join(" ")}`;
     ctx.logLine(
       `To look into a run: ${start}; there, \`rehearse\` the plan, and \`rehearse open RUN\``,
     );

@@ -7,15 +7,15 @@ import type { OverviewAnswer } from "../../engine/admin/answers.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { type ClientCluster, resolveCluster } from "../../engine/client/cluster.ts";
 import { gatherFrom } from "../../engine/client/health.ts";
-import { assess } from "../../engine/health/assess.ts";
-import type { State } from "../../engine/health/overview.ts";
-import { isRefusal } from "../../engine/health/reports.ts";
+import { assessHealth } from "../../engine/health/assess.ts";
+import type { HealthState } from "../../engine/health/overview.ts";
+import { isAccessError } from "../../engine/health/reports.ts";
 import { asFailure, askNode } from "../../engine/node/http/ask-node.ts";
 import { type PollResult, pollAndDisplay } from "../cli/live-block.ts";
 import { command } from "../cli/spec.ts";
 import { statusLines } from "./screen.ts";
 
-const EXIT: Readonly<Record<State, number>> = { healthy: 0, degraded: 8, unavailable: 6 };
+const EXIT: Readonly<Record<HealthState, number>> = { healthy: 0, degraded: 8, unavailable: 6 };
 const WATCH_EVERY_MS = 1_000;
 
 export const statusCommand = command({
@@ -46,13 +46,13 @@ async function overviewOf(cluster: ClientCluster, timeoutMs: number): Promise<Ov
   const errors = gathered.reports.flatMap(({ error }) => error ?? []);
   if (errors.length === nodes.length)
     throw (
-      errors.find(isRefusal) ??
+      errors.find(isAccessError) ??
       new EngineError(
         "UNAVAILABLE",
         `no node answered: ${errors.map(({ message }) => message).join("; ")}`,
       )
     );
-  const own = assess(gathered, new Date());
+  const own = assessHealth(gathered, new Date());
   if (own.nodes.every(({ admin }) => admin !== null)) return own;
   const answered = nodes.filter((_, at) => gathered.reports[at]?.error === null);
   for (const node of answered) {

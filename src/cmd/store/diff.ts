@@ -7,7 +7,7 @@
  * left out.
  */
 
-import type { Touched } from "../../engine/admin/store-rows.ts";
+import type { ChangedKeys } from "../../engine/admin/store-rows.ts";
 import { compareBytes, equalBytes, toHex } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { unequalParts } from "../../engine/store/diff.ts";
@@ -242,7 +242,7 @@ async function commonOf(a: DiffSide, b: DiffSide, at: number): Promise<Common> {
   return { version, has: (key) => keys.has(toHex(key)) || isWithin(key) };
 }
 
-const NOTHING: Touched = { keys: [], ranges: [] };
+const NOTHING: ChangedKeys = { keys: [], ranges: [] };
 
 // ------------------------------------------------------------------ rows side by side
 

@@ -5,9 +5,9 @@
  */
 
 import { existsSync } from "node:fs";
-import type { Touched } from "../../engine/admin/store-rows.ts";
-import { ASKED_NODES_MAX, nodesText } from "../../engine/admin/store-trees.ts";
-import type { LineOf } from "../../engine/admin/table.ts";
+import type { ChangedKeys } from "../../engine/admin/store-rows.ts";
+import { nodeSetText, TREE_NODES_MAX } from "../../engine/admin/store-trees.ts";
+import type { ResponseLineOf } from "../../engine/admin/table.ts";
 import { fromHex } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { isAddressList, isUrl } from "../../engine/client/addresses.ts";
@@ -101,8 +101,8 @@ export async function openLiveSide(
   follow().catch(root.reject); // once the root has arrived, later requests report a lost tree
   async function below({ level, nodes }: NodeSet): Promise<DigestSet> {
     const found: { nodes: number[]; digests: string[] } = { nodes: [], digests: [] };
-    for (let from = 0; from < nodes.length; from += ASKED_NODES_MAX) {
-      const requested = nodesText({ level, nodes: nodes.slice(from, from + ASKED_NODES_MAX) });
+    for (let from = 0; from < nodes.length; from += TREE_NODES_MAX) {
+      const requested = nodeSetText({ level, nodes: nodes.slice(from, from + TREE_NODES_MAX) });
       const query = { tree, level, nodes: requested };
       const reply = digestsOf(
         node,
@@ -114,8 +114,8 @@ export async function openLiveSide(
     return { level: level - 1, ...found };
   }
   async function* rows({ level, nodes: wanted }: NodeSet): AsyncGenerator<DiffRow> {
-    for (let from = 0; from < wanted.length; from += ASKED_NODES_MAX) {
-      const requested = nodesText({ level, nodes: wanted.slice(from, from + ASKED_NODES_MAX) });
+    for (let from = 0; from < wanted.length; from += TREE_NODES_MAX) {
+      const requested = nodeSetText({ level, nodes: wanted.slice(from, from + TREE_NODES_MAX) });
       yield* rowsOf(
         node,
         { query: { tree, level, nodes: requested, values: Number(hasValues) } },
@@ -174,7 +174,7 @@ const noSuch = (node: ClientNode, what: string): EngineError =>
 /** Reads the snapshot's newest version from the first line of the response. */
 async function lastOf(
   node: ClientNode,
-  lines: AsyncGenerator<Pick<LineOf<"GET /store/tree">, "last">>,
+  lines: AsyncGenerator<Pick<ResponseLineOf<"GET /store/tree">, "last">>,
 ): Promise<number> {
   const { value, done } = await lines.next().catch((cause: unknown) => {
     throw cause instanceof EngineError && cause.code === "NOT_READY"
@@ -187,7 +187,7 @@ async function lastOf(
 
 function digestsOf(
   node: ClientNode,
-  { level, nodes = "", digests = "" }: LineOf<"GET /store/tree">,
+  { level, nodes = "", digests = "" }: ResponseLineOf<"GET /store/tree">,
 ): DigestSet {
   const numbers = nodes
     .split(",")
@@ -208,7 +208,7 @@ function digestsOf(
   return { level, nodes: numbers, digests: all };
 }
 
-function rowOf(node: ClientNode, line: LineOf<"GET /store/rows">): DiffRow {
+function rowOf(node: ClientNode, line: ResponseLineOf<"GET /store/rows">): DiffRow {
   const { wroteAt, bytes: valueBytes } = line;
   const [key, checksum, value = null] = [line.key, line.checksum, line.value].map((hex) =>
     hex === undefined ? null : fromHex(hex),
@@ -223,7 +223,7 @@ async function askTouched(
   after: number,
   upTo: number,
   timeoutMs: number,
-): Promise<Touched> {
+): Promise<ChangedKeys> {
   const query = { after, upTo };
   const { keys, ranges } = await askNode(node, "GET /store/touched", timeoutMs, { query });
   const bytesOf = (text: string | undefined): Uint8Array => {

@@ -4,7 +4,7 @@
  * given tree nodes. It also lists the keys changed after an earlier version, so that sides at
  * different versions can be compared at the one that both have.
  */
-import { type Touched, touched } from "../../engine/admin/store-rows.ts";
+import { type ChangedKeys, keysChangedBetween } from "../../engine/admin/store-rows.ts";
 import type { FillBlock } from "../../engine/store/diff.ts";
 import {
   type DigestLevels,
@@ -40,7 +40,7 @@ export type DiffSide = DigestSource & {
   /** The rows under these tree nodes, in key order. */
   rows(nodes: NodeSet): AsyncIterable<DiffRow>;
   /** Keys that versions `(after, last]` touched. */
-  touchedBehind(after: number): Promise<Touched>;
+  touchedBehind(after: number): Promise<ChangedKeys>;
   /**
    * The same store at a later version, once it has reached it: a new side, which must be closed
    * too. Null for a directory, which does not advance.
@@ -129,7 +129,8 @@ export function openFolderSide(
     root: async () => (await levels()).top(),
     below: async (nodes) => (await levels()).below(nodes),
     rows,
-    touchedBehind: async (after) => readNamingFile(file, () => touched(snapshot, after, last ?? 0)),
+    touchedBehind: async (after) =>
+      readNamingFile(file, () => keysChangedBetween(snapshot, after, last ?? 0)),
     broughtTo: null,
     close: () => {},
   };

@@ -3,7 +3,7 @@
  * `force` follows the sync to its end and reports the outcome. Tracing changes nothing.
  */
 
-import { TRACE_WHATS } from "../../engine/admin/trace.ts";
+import { TRACE_LINE_TYPES } from "../../engine/admin/trace.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { type ClientNode, namedNode } from "../../engine/client/cluster.ts";
 import { wholeCluster } from "../../engine/client/discover.ts";
@@ -23,7 +23,7 @@ export const syncTrace = command({
   options: [
     {
       name: "what",
-      type: TRACE_WHATS,
+      type: TRACE_LINE_TYPES,
       value: "WHAT",
       many: true,
       description: "only these kinds of event; may be repeated",

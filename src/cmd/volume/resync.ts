@@ -6,7 +6,7 @@
 import { sizeText } from "../../engine/base/text.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
 import { VolumeClient } from "../../engine/client/volume.ts";
-import { promised } from "../../engine/host/task.ts";
+import { toPromise } from "../../engine/host/task.ts";
 import { type Mirror, untilResynced } from "../../engine/operations/mirrors.ts";
 import { command } from "../cli/spec.ts";
 import { createProgressLine } from "./view.ts";
@@ -19,7 +19,7 @@ export function awaitResync(
   { timeoutMs, logLine }: { timeoutMs: number; logLine: (text: string) => void },
 ): Promise<Mirror[]> {
   const waiter = { ...deps, terminal: { logLine }, progress: () => createProgressLine(logLine) };
-  return promised(untilResynced(waiter, name, mirror, timeoutMs));
+  return toPromise(untilResynced(waiter, name, mirror, timeoutMs));
 }
 
 export const volumeResync = command({

@@ -2,8 +2,12 @@
  * `cairn volume`: create, inspect, delete and recover mirrored block volumes (docs/volumes.md).
  */
 
-import { type transaction, type VolumeAnswer, volume } from "../../engine/admin/answers.ts";
-import type { Read } from "../../engine/admin/shape.ts";
+import {
+  type transactionSchema,
+  type VolumeAnswer,
+  volumeSchema,
+} from "../../engine/admin/answers.ts";
+import type { ReceivedJson } from "../../engine/admin/shape.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { sizeText } from "../../engine/base/text.ts";
 import { VolumeClient } from "../../engine/client/volume.ts";
@@ -26,7 +30,7 @@ import { sizeOrDash, volumeListText, volumeStatusText } from "./view.ts";
 
 const FOLLOW_MS = 200;
 
-type Txn = Read<typeof transaction>;
+type Txn = ReceivedJson<typeof transactionSchema>;
 
 /** The keys that `volume list --json` prints. */
 function summaryOf({
@@ -78,7 +82,7 @@ const create = command({
     checkNameAndSize({ name, sizeBytes });
     const draft = { ...volumeDraftOf(name, ctx.options), sizeBytes };
     const created = await (await openVolumeClient(ctx)).ask("POST /volumes", { body: draft });
-    await reportCreated(ctx, mustFit(name, "POST /volumes", volume, created));
+    await reportCreated(ctx, mustFit(name, "POST /volumes", volumeSchema, created));
   },
 });
 

@@ -16,27 +16,27 @@ import {
   methodRefused,
   splitTarget,
 } from "../http/types.ts";
-import { mustUnderstand } from "../http/writes.ts";
+import { rejectUnsupported } from "../http/writes.ts";
 import { callerOf, isApplicationToken } from "../kv/etcd/access.ts";
 import type { RevisionStore } from "../kv/etcd/store.ts";
 import { ADMINISTRATOR, type Caller } from "../kv/tokens.ts";
-import type { nodeStatus, whereabouts } from "./answers.ts";
-import { faultIn, type Sent } from "./shape.ts";
+import type { nodeLocationSchema, nodeStatus } from "./answers.ts";
+import { type SentJson, schemaErrorIn } from "./shape.ts";
 import {
+  type AdminRouteName,
+  type AdminRouteTable,
   type BodyOf,
   CLUSTER_HEADER,
   DEFAULT_BODY_LIMIT,
   type QueryOf,
   ROUTES,
-  type Route,
   type RouteSpec,
-  type Routes,
   TIMEOUT_HEADER,
   UNKNOWN_HEADER,
 } from "./table.ts";
 
 /** A request that has passed the table's checks. */
-export type Call<R extends Route = Route> = {
+export type AdminCall<R extends AdminRouteName = AdminRouteName> = {
   readonly request: HttpRequest;
   /** The path parameters. Each is empty if the route does not have it. */
   readonly name: string;
@@ -50,39 +50,43 @@ export type Call<R extends Route = Route> = {
 };
 
 /** What a route's handler returns. A plain object is sent with status 200. */
-export type Result<R extends Route> = Routes[R] extends { answer: infer S }
-  ? Sent<S> | JsonAnswer<Sent<S>>
+export type RouteResult<R extends AdminRouteName> = AdminRouteTable[R] extends { answer: infer S }
+  ? SentJson<S> | JsonAnswer<SentJson<S>>
   : HttpAnswer;
 
-export type Handlers<Some extends Route> = {
-  readonly [R in Some]: (call: Call<R>) => Result<R> | Promise<Result<R>>;
+export type AdminHandlers<Some extends AdminRouteName> = {
+  readonly [R in Some]: (call: AdminCall<R>) => RouteResult<R> | Promise<RouteResult<R>>;
 };
 /** The routes whose path begins with `Path`. */
-export type Below<Path extends string> = Extract<Route, `${string} ${Path}${string}`>;
+export type RoutesBelow<Path extends string> = Extract<
+  AdminRouteName,
+  `${string} ${Path}${string}`
+>;
 
 export type AdminView = AdminAccess & {
   /** The ID of the node's cluster, in hex. */
   readonly cluster?: string;
   health(): Health;
   readiness(): Promise<Health>;
-  status(): Sent<typeof nodeStatus>;
+  status(): SentJson<typeof nodeStatus>;
   /** The store that holds the application tokens. Throws NOT_READY. */
   revisions(): RevisionStore;
-  readonly handlers: Handlers<Route>;
+  readonly handlers: AdminHandlers<AdminRouteName>;
 };
 
 /** The routes of one path, by method. */
 type Resource = {
   readonly pattern: RegExp;
-  readonly routes: ReadonlyMap<string, Route>;
+  readonly routes: ReadonlyMap<string, AdminRouteName>;
   readonly allowed: readonly string[];
 };
 
-const specOf = (route: Route | undefined): RouteSpec => (route === undefined ? {} : ROUTES[route]);
+const specOf = (route: AdminRouteName | undefined): RouteSpec =>
+  route === undefined ? {} : ROUTES[route];
 
 /** A map, not an object: paths are untrusted, and every object has a `constructor`. */
 const RESOURCES = new Map(
-  Map.groupBy(Object.keys(ROUTES) as Route[], (route) => route.replace(/^\S+ /, ""))
+  Map.groupBy(Object.keys(ROUTES) as AdminRouteName[], (route) => route.replace(/^\S+ /, ""))
     .entries()
     .map(([path, all]): [string, Resource] => {
       const routes = new Map(all.map((route) => [route.replace(/ .*/, ""), route]));
@@ -108,7 +112,7 @@ export function answerAdmin(
 
   const dispatch = (caller: Caller): HttpAnswer | Promise<HttpAnswer> => {
     const timeoutMs = timeoutOf(request);
-    if (!isRead) mustUnderstand(request, spec);
+    if (!isRead) rejectUnsupported(request, spec);
     if (resource === undefined)
       return unknown("route", errorAnswer("NOT_FOUND", `${path} is not a route of the admin port`));
     if (route === undefined || !(resource.allowed.includes(method) || resource.routes.has("ANY")))
@@ -187,9 +191,9 @@ export function checkedBody(
     const field = Object.hasOwn(shape, name) ? shape[name] : undefined;
     if (field === undefined)
       throw new UnknownField("USAGE", `unknown field ${JSON.stringify(name)}`);
-    if (value !== null || faultIn(field, null) === null) body[name] = value;
+    if (value !== null || schemaErrorIn(field, null) === null) body[name] = value;
   }
-  const fault = faultIn(shape, body);
+  const fault = schemaErrorIn(shape, body);
   if (fault !== null) throw new EngineError("USAGE", fault);
   return body;
 }
@@ -218,7 +222,9 @@ function timeoutOf(request: HttpRequest): number | undefined {
 }
 
 /** The reduced status for a caller with the log token: only where to add entries. */
-const submitterStatus = (status: Sent<typeof nodeStatus>): Sent<typeof whereabouts> => ({
+const submitterStatus = (
+  status: SentJson<typeof nodeStatus>,
+): SentJson<typeof nodeLocationSchema> => ({
   id: status.id,
   addresses: { log: status.addresses.log },
   members: undefined,

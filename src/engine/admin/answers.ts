@@ -2,85 +2,85 @@
  * The schemas of the admin port's larger responses (docs/http-api.md), as far as commands and the
  * health model read them.
  */
-import type { Damage, Missing } from "../http/health.ts";
+import type { Damage, PendingStep } from "../http/health.ts";
 import type { ReplicaFacts } from "../paxos/paxos.ts";
 import type { LostObject, LostObjects } from "../s3/chunks/repair/lost.ts";
 import type { MirrorStatus, VolumeStatus } from "../volume/status.ts";
 import {
   anyOf,
   byName,
-  count,
   flag,
   list,
   number,
   oneOf,
+  openEnum,
   optional,
   orNull,
-  type Read,
-  type Sent,
+  type ReceivedJson,
+  type SentJson,
   type Shape,
-  since,
+  sinceRelease,
   text,
   texts,
-  word,
+  uint,
 } from "./shape.ts";
 
-const roles = list(word<"primary" | "secondary" | "storage" | "frontend">());
+const roles = list(openEnum<"primary" | "secondary" | "storage" | "frontend">());
 
 const merge = {
-  currentSize: orNull(count),
-  signedSize: orNull(count),
-  positions: byName(count),
+  currentSize: orNull(uint),
+  signedSize: orNull(uint),
+  positions: byName(uint),
   latch: orNull({ code: text, detail: text }),
-  k: count,
-  size: count,
-  standings: list({ secondary: text, size: count, timeMs: orNull(number), why: orNull(text) }),
-  gate: orNull({ open: flag, floor: count }),
+  k: uint,
+  size: uint,
+  standings: list({ secondary: text, size: uint, timeMs: orNull(number), why: orNull(text) }),
+  gate: orNull({ open: flag, floor: uint }),
   notes: texts,
-  publish: since(
+  publish: sinceRelease(
     2,
-    list({ target: text, size: orNull(count), error: orNull({ code: text, message: text }) }),
+    list({ target: text, size: orNull(uint), error: orNull({ code: text, message: text }) }),
   ),
-  witnesses: since(
+  witnesses: sinceRelease(
     3,
-    list({ name: text, size: orNull(count), error: orNull(text), timeMs: number }),
+    list({ name: text, size: orNull(uint), error: orNull(text), timeMs: number }),
   ),
-  withheld: since(3, orNull(text)),
+  withheld: sinceRelease(3, orNull(text)),
 };
 
 const log = {
   origin: text,
   vkey: text,
-  epoch: count,
+  epoch: uint,
   primary: text,
-  backupquorum: count,
-  storagequorum: count,
-  orderSize: count,
-  storedSize: count,
-  verifiedSize: count,
-  publishedSize: orNull(count),
-  needsWitnesses: since(3, flag),
+  backupquorum: uint,
+  storagequorum: uint,
+  orderSize: uint,
+  storedSize: uint,
+  verifiedSize: uint,
+  publishedSize: orNull(uint),
+  needsWitnesses: sinceRelease(3, flag),
   merge: optional(merge),
 };
 
-export const trim = { first: count, next: count, by: text, waitMs: number };
+export const trimSchema = { first: uint, next: uint, by: text, waitMs: number };
 
 const paxos = {
-  phase: word<ReplicaFacts["phase"]>(),
+  phase: openEnum<ReplicaFacts["phase"]>(),
   leader: orNull(text),
   round: number,
-  first: count,
-  last: count,
-  applied: count,
+  first: uint,
+  last: uint,
+  applied: uint,
   isSettledLeader: flag,
   isFull: flag,
   silent: texts,
   isMember: flag,
   voteless: orNull(text),
-  trim: orNull(trim),
-  members: since(2, texts),
-  nonVoters: since(3, texts),
-  leaving: since(3, texts),
+  trim: orNull(trimSchema),
+  members: sinceRelease(2, texts),
+  nonVoters: sinceRelease(3, texts),
+  leaving: sinceRelease(3, texts),
   /** The zone of each member that has one. */
   zones: optional(byName(text)),
 };
@@ -120,7 +120,7 @@ const sync = {
 
 export const dataDisk = {
   dir: text,
-  state: word<
+  state: openEnum<
     "ok" | "full" | "emptying" | "empty" | "missing" | "foreign" | "failed" | "stalled"
   >(),
   reason: orNull(text),
@@ -134,7 +134,7 @@ export const dataDisk = {
   isStranded: optional(flag),
 };
 
-export const reservation = { id: text, run: text };
+export const reservationSchema = { id: text, run: text };
 
 /** Recent latencies. A disk's key is `store`, `chunks`, `volumes` or its path. Those without samples are absent. */
 const timings = {
@@ -144,49 +144,54 @@ const timings = {
   roundTripMs: byName(number),
   timerDelayMs: orNull(number),
 };
-export type Timings = Read<typeof timings>;
+export type Timings = ReceivedJson<typeof timings>;
 
 export const nodeStatus = {
   id: text,
   cluster: text,
   version: text,
-  pid: count,
+  pid: uint,
   uptimeMs: number,
   /** The node's wall clock. */
   timeMs: optional(number),
   roles,
   ready: flag,
   missing: list({
-    step: word<Missing["step"]>(),
+    step: openEnum<PendingStep["step"]>(),
     percent: number,
     etaMs: orNull(number),
     detail: text,
   }),
-  addresses: { log: text, nbd: since(2, orNull(text)), etcd: since(3, orNull(text)) },
-  members: list({ id: text, roles, admin: since(2, text) }),
+  addresses: { log: text, nbd: sinceRelease(2, orNull(text)), etcd: sinceRelease(3, orNull(text)) },
+  members: list({ id: text, roles, admin: sinceRelease(2, text) }),
   // Each of these three fields is null while its service is not open.
   log: orNull(log),
   paxos: orNull(paxos),
   sync: orNull(sync),
-  damage: since(
+  damage: sinceRelease(
     2,
-    list({ part: word<Damage["part"]>(), detail: text, repair: text, isRepairing: flag }),
+    list({ part: openEnum<Damage["part"]>(), detail: text, repair: text, isRepairing: flag }),
   ),
-  security: since(2, {
+  security: sinceRelease(2, {
     certificateExpires: orNull(text),
     listen: { s3: orNull(text) },
-    oldTokens: since(3, texts),
-    clientCaPorts: since(3, texts),
+    oldTokens: sinceRelease(3, texts),
+    clientCaPorts: sinceRelease(3, texts),
   }),
-  descriptors: since(2, { limit: number, clients: number, clientsMax: number }),
-  secret: since(3, { id: orNull(text), isAgreed: flag, isWrong: flag, unreadableKeys: count }),
-  backup: since(3, orNull({ time: text })),
+  descriptors: sinceRelease(2, { limit: number, clients: number, clientsMax: number }),
+  secret: sinceRelease(3, {
+    id: orNull(text),
+    isAgreed: flag,
+    isWrong: flag,
+    unreadableKeys: uint,
+  }),
+  backup: sinceRelease(3, orNull({ time: text })),
   disks: optional(list(dataDisk)),
   /** Whether the upgrade is finalized, or null if unknown. Releases up to 0.3.0 omit it. */
   isFinalized: optional(orNull(flag)),
   /** `run` identifies the process, and `reserved` is the drained member. Releases up to 0.3.0 omit both. */
   run: optional(text),
-  reserved: optional(orNull(reservation)),
+  reserved: optional(orNull(reservationSchema)),
   /** Whether the node would take over the signing of the log by itself. */
   canTakeOver: optional(flag),
   /** Whether the node knows of unfinished restores and imports. Releases up to 0.4.0 omit it. */
@@ -200,17 +205,17 @@ export const nodeStatus = {
   /** Releases up to 0.5.0 omit the timings. */
   timings: optional(timings),
 };
-export type NodeStatus = Read<typeof nodeStatus>;
+export type NodeStatus = ReceivedJson<typeof nodeStatus>;
 
-/** Infers a node's release number, as `since` uses it, from its fields. Its version string is not reliable. */
+/** Infers a node's release number, as `sinceRelease` uses it, from its fields. Its version string is not reliable. */
 export const releaseOf = ({ damage, secret }: NodeStatus): number =>
   secret !== undefined ? 3 : damage !== undefined ? 2 : 1;
 
 /** Identifies one run of a node's process. Earlier releases report only the process ID. */
-export const runOf = ({ run, pid }: NodeStatus): string => run ?? String(pid);
+export const runIdOf = ({ run, pid }: NodeStatus): string => run ?? String(pid);
 
 /** The part of `/status` that says where nodes are. The log token gets no more, and no members. */
-export const whereabouts = {
+export const nodeLocationSchema = {
   id: text,
   addresses: { log: text },
   members: optional(list({ id: text, admin: optional(text) })),
@@ -219,7 +224,7 @@ export const whereabouts = {
 
 const survival = { survives: flag, reason: orNull(text) };
 
-export const overview = {
+export const overviewSchema = {
   state: oneOf("healthy", "degraded", "unavailable"),
   time: text,
   cluster: orNull(text),
@@ -232,12 +237,12 @@ export const overview = {
     roles: texts,
     admin: orNull(text),
     uptimeMs: orNull(number),
-    applied: orNull(count),
-    logSize: orNull(count),
+    applied: orNull(uint),
+    logSize: orNull(uint),
     sync: orNull({ percent: number }),
     disks: optional(list(dataDisk)),
   }),
-  lastBackup: since(3, orNull(text)),
+  lastBackup: sinceRelease(3, orNull(text)),
   scrubAgesMs: optional(byName(orNull(number))),
   awaitsFinalize: optional(flag),
   fewMirrors: optional(texts),
@@ -255,24 +260,24 @@ export const overview = {
     }),
   ),
 };
-export type OverviewAnswer = Read<typeof overview>;
+export type OverviewAnswer = ReceivedJson<typeof overviewSchema>;
 
 /** Why a node could not start. Only `text` may contain paths and values. */
 const refusal = { code: text, text };
-export type Refusal = Read<typeof refusal>;
+export type StartRefusal = ReceivedJson<typeof refusal>;
 
 type Origin = "kept" | "from-member" | "none";
 const startReport = {
-  from: word<"peers" | "single" | "directory">(),
+  from: openEnum<"peers" | "single" | "directory">(),
   /** Why a restart would fail. It is null if the node could start again, and absent if that is unknown. */
   refusal: optional(orNull(refusal)),
   /** The next start has other ports or witnesses, or its options change the disks, zone or quorums. */
   changesSettings: flag,
-  onEmptyDir: orNull({ logKey: word<Origin>(), witnessPolicy: word<Origin>() }),
+  onEmptyDir: orNull({ logKey: openEnum<Origin>(), witnessPolicy: openEnum<Origin>() }),
 };
-export type StartReport = Sent<typeof startReport>;
+export type StartReport = SentJson<typeof startReport>;
 
-export const machine = {
+export const machineSchema = {
   // The node's wall clock when the request arrived and when it answered, as in NTP.
   receivedMs: number,
   answeredMs: number,
@@ -301,26 +306,26 @@ export const machine = {
   }),
 };
 
-export const mapMember = { id: text, number: count, rank: count, birth: text };
-export const clusterMap = { version: count, members: list(mapMember) };
+export const mapMember = { id: text, number: uint, rank: uint, birth: text };
+export const clusterMap = { version: uint, members: list(mapMember) };
 
-export const layout = {
+export const layoutSchema = {
   /** The version of the cluster map. */
-  version: count,
+  version: uint,
   members: list({ id: text, roles, votes: flag, isLeaving: flag, refusesEntries: flag }),
-  backupquorum: count,
-  storagequorum: count,
+  backupquorum: uint,
+  storagequorum: uint,
   /** Why no setting can be changed now, or null. */
   obstacle: orNull(text),
   /** The log entries that this node has accepted, and how many of them are signed. Null if unreadable. */
-  entries: orNull({ stored: count, signed: count }),
+  entries: orNull({ stored: uint, signed: uint }),
 };
-export type Layout = Read<typeof layout>;
-export type MemberRoles = Layout["members"][number];
+export type ClusterLayout = ReceivedJson<typeof layoutSchema>;
+export type MemberRoles = ClusterLayout["members"][number];
 
 export const scrubResult = {
-  size: count,
-  damageCount: count,
+  size: uint,
+  damageCount: uint,
   damage: texts,
   isRepaired: flag,
   isRebuilt: flag,
@@ -328,21 +333,21 @@ export const scrubResult = {
   repair: orNull(text),
 };
 
-export const volume = {
+export const volumeSchema = {
   name: text,
-  sizeBytes: count,
+  sizeBytes: uint,
   allocatedBytes: orNull(number),
-  epoch: count,
+  epoch: uint,
   owner: text,
-  writeQuorum: count,
-  state: word<VolumeStatus["state"]>(),
+  writeQuorum: uint,
+  state: openEnum<VolumeStatus["state"]>(),
   answer: text,
   reason: orNull(text),
   window: { bytes: number, bytesMax: number, count: number, notDurableBytes: number },
   mirrors: list({
     id: text,
     node: text,
-    state: word<MirrorStatus["state"]>(),
+    state: openEnum<MirrorStatus["state"]>(),
     dirtyBytes: number,
     prefix: text,
     pending: number,
@@ -355,13 +360,13 @@ export const volume = {
   counters: { transactions: number, resent: number, repaired: number, resyncBytes: number },
   // Each volume's status comes from its owner, so one list may mix the formats of several releases.
   exclusive: optional(orNull({ holder: text, detached: texts, heir: optional(text) })),
-  snapshotCount: optional(count),
+  snapshotCount: optional(uint),
   isUnfinished: optional(flag),
   origin: optional(orNull(text)),
 };
-export type VolumeAnswer = Read<typeof volume>;
+export type VolumeAnswer = ReceivedJson<typeof volumeSchema>;
 
-export const transaction = {
+export const transactionSchema = {
   id: text,
   kind: text,
   offset: number,
@@ -373,21 +378,21 @@ export const transaction = {
   answered: flag,
 };
 
-export const compared = {
-  next: count,
-  end: since(3, count),
-  differing: list({ first: count, count }),
-  repaired: count,
-  lost: count,
+export const comparisonSchema = {
+  next: uint,
+  end: sinceRelease(3, uint),
+  differing: list({ first: uint, count: uint }),
+  repaired: uint,
+  lost: uint,
   mirrors: texts,
   skipped: texts,
 };
 
-export const snapshot = {
+export const snapshotSchema = {
   volume: text,
   name: text,
   takenAt: text,
-  sizeBytes: count,
+  sizeBytes: uint,
   heldBytes: orNull(number),
   clones: texts,
   mark: text,
@@ -398,19 +403,19 @@ export const s3Status = {
   url: orNull(text),
   gate: text,
   isMaster: flag,
-  transfers: count,
+  transfers: uint,
   down: texts,
   // Only a node that is ready counts its rows.
-  version: optional(count),
-  buckets: optional(count),
-  uploads: optional(count),
-  underReplicated: optional(count),
+  version: optional(uint),
+  buckets: optional(uint),
+  uploads: optional(uint),
+  underReplicated: optional(uint),
   isGcHeld: optional(flag),
   /** For each zone, the number of chunks that exist only there. Null until they are counted. */
-  confined: optional(orNull(byName(count))),
-  auditBacklog: optional(count),
+  confined: optional(orNull(byName(uint))),
+  auditBacklog: optional(uint),
   auditWaitsSinceMs: optional(orNull(number)),
-  audited: optional(list({ name: text, records: count, unlogged: count })),
+  audited: optional(list({ name: text, records: uint, unlogged: uint })),
 };
 
 export const accessKey = {
@@ -423,24 +428,34 @@ export const accessKey = {
   isUnreadable: optional(flag),
 };
 
-const tally = { chunks: count, bytes: number };
-const repaired = { ...tally, damaged: count, repaired: count, copied: count, failed: count };
+const tally = { chunks: uint, bytes: number };
+const repaired = { ...tally, damaged: uint, repaired: uint, copied: uint, failed: uint };
 const lostObject = { bucket: text, key: text, versionId: text, isCurrent: flag };
 const lost = {
   lost: optional(list(lostObject satisfies Record<keyof LostObject, Shape>)),
-  lostCount: optional(count),
+  lostCount: optional(uint),
 } satisfies Record<keyof LostObjects, Shape>;
 
 /** What each job of S3 reports, while it runs and at its end. */
 export const JOB_REPORTS = {
-  expire: { versions: count, uploads: count },
-  collect: { live: tally, pending: tally, waiting: tally, deleted: tally, held: since(3, tally) },
+  expire: { versions: uint, uploads: uint },
+  collect: {
+    live: tally,
+    pending: tally,
+    waiting: tally,
+    deleted: tally,
+    held: sinceRelease(3, tally),
+  },
   scrub: { ...repaired, ...lost },
-  census: { chunks: count, short: count, shortBytes: number, last: count, lastBytes: number },
+  census: { chunks: uint, short: uint, shortBytes: number, last: uint, lastBytes: number },
   relieve: repaired,
-  reseal: { keys: count, objects: count },
+  reseal: { keys: uint, objects: uint },
 };
 export type JobName = keyof typeof JOB_REPORTS;
-export type JobReport<Name extends JobName> = Read<(typeof JOB_REPORTS)[Name]>;
+export type JobReport<Name extends JobName> = ReceivedJson<(typeof JOB_REPORTS)[Name]>;
 
-export const job = { name: text, isDone: flag, report: anyOf<(typeof JOB_REPORTS)[JobName]>() };
+export const jobSchema = {
+  name: text,
+  isDone: flag,
+  report: anyOf<(typeof JOB_REPORTS)[JobName]>(),
+};

@@ -13,7 +13,7 @@ import { replicatedKeys } from "../store/keys.ts";
 import { RowBlock } from "../store/row-block.ts";
 import { scanStep } from "../store/steps.ts";
 import { historyOf } from "../store/versions.ts";
-import type { LineOf } from "./table.ts";
+import type { ResponseLineOf } from "./table.ts";
 
 const SCANS_PER_LINE = 64;
 const NOTHING = new Uint8Array(0);
@@ -46,7 +46,7 @@ const rowsRead: LargeRead<number, void> = {
   },
 };
 
-const digestLine: (line: LineOf<"GET /store/digest">) => Uint8Array = jsonLine;
+const digestLine: (line: ResponseLineOf<"GET /store/digest">) => Uint8Array = jsonLine;
 
 const digestRead: LargeRead<null, void> = {
   name: "dump.digest",

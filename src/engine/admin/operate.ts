@@ -6,18 +6,18 @@
 import { fromHex } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { nodeId } from "../base/ids.ts";
-import { promised, type Task, taskOf } from "../host/task.ts";
-import { mustLack } from "../http/writes.ts";
+import { type Task, taskOf, toPromise } from "../host/task.ts";
+import { rejectFields } from "../http/writes.ts";
 import { type AskReplica, mustBe } from "../kv/api/routes.ts";
 import type { Member } from "../paxos/cluster-map.ts";
 import { type PublicKeys, parsePublicKey, publicKeyTexts } from "../wire/identity.ts";
-import type { Answer, AnswerOf, Request } from "../wire/messages.ts";
-import type { Call, Handlers } from "./admin.ts";
+import type { Answer, AnswerOf, WireRequest } from "../wire/messages.ts";
+import type { AdminCall, AdminHandlers } from "./admin.ts";
 import type { clusterMap, mapMember } from "./answers.ts";
-import type { Sent } from "./shape.ts";
+import type { SentJson } from "./shape.ts";
 import type { BodyOf } from "./table.ts";
 
-export type Operator = {
+export type ReplicaOperator = {
   readonly ask: AskReplica;
   /** Forces a full sync, which replaces this node's store with a copy of another's. */
   force(): Promise<Answer>;
@@ -51,10 +51,10 @@ type Operation =
   | `POST /members/${"change" | "remove" | "keys"}`
   | "POST /paxos/trim"
   | "POST /sync/force";
-type ShownMap = Sent<typeof clusterMap>;
+type ShownMap = SentJson<typeof clusterMap>;
 
 /** `addressed` is the member if the change gives its addresses, which the node's config must accept. */
-type MemberChange = { readonly request: Request; readonly addressed: NewMember | null };
+type MemberChange = { readonly request: WireRequest; readonly addressed: NewMember | null };
 
 const BIRTH_BYTES = 8;
 /** The next higher rank is reserved for a member that ranks itself last. */
@@ -62,18 +62,18 @@ const RANK_MAX = 2 ** 32 - 2;
 
 /** `open` throws NOT_READY while the node has no replica. */
 export const operateHandlers = (
-  open: (call: Pick<Call, "timeoutMs">) => Operator,
-): Handlers<Operation> => ({
+  open: (call: Pick<AdminCall, "timeoutMs">) => ReplicaOperator,
+): AdminHandlers<Operation> => ({
   // The members and their disks, from the newest cluster map (a linearizable read).
   "GET /members": async (call) => {
     const { ask, nonVoters } = open(call);
-    return shownMembers(await ask({ kind: "cluster.read" }), nonVoters());
+    return membersJson(await ask({ kind: "cluster.read" }), nonVoters());
   },
   "POST /members/change": (call) => change(open(call), call.body),
   "POST /members/remove": (call) => {
     const { ask, checkRemoved } = open(call);
     const check = (id: string, mayLower: boolean) => taskOf(checkRemoved(id, mayLower));
-    return promised(answerRemove((request) => taskOf(ask(request)), check, call.body));
+    return toPromise(answerRemove((request) => taskOf(ask(request)), check, call.body));
   },
   "POST /members/keys": (call) => notify(open(call), call.body),
   "POST /paxos/trim": async (call) => {
@@ -103,10 +103,10 @@ export function memberChangeOf(body: BodyOf<"POST /members/change">): MemberChan
       "USAGE",
       `${id} keeps its addresses when replaced: addresses apply only to a node that is added or moved`,
     );
-  if (what === "add") mustLack(body, ["was"], "a node that is added");
+  if (what === "add") rejectFields(body, ["was"], "a node that is added");
   const was = what === "add" ? null : diskOf(body, "was");
   if (peer === undefined) {
-    mustLack(body, ["log", "admin"], 'a request without "peer"');
+    rejectFields(body, ["log", "admin"], 'a request without "peer"');
     return { request: { kind: "cluster.renew", ...node, was }, addressed: null };
   }
   const address = { peer, log: required(body, "log"), admin: required(body, "admin") };
@@ -116,12 +116,12 @@ export function memberChangeOf(body: BodyOf<"POST /members/change">): MemberChan
 }
 
 async function change(
-  { ask, checkAdded, checkMoved }: Operator,
+  { ask, checkAdded, checkMoved }: ReplicaOperator,
   body: BodyOf<"POST /members/change">,
 ): Promise<ShownMap> {
   const { request, addressed } = memberChangeOf(body);
   if (addressed !== null) await (body.isMoved ? checkMoved : checkAdded)(addressed);
-  return shownMap(await ask(request));
+  return clusterMapJson(await ask(request));
 }
 
 type Texts<Field extends string> = { readonly [F in Field]?: string | undefined };
@@ -148,7 +148,7 @@ function diskOf(body: Texts<"birth" | "was">, field: "birth" | "was"): Uint8Arra
  * interrupted in between, a repeated request finishes the job.
  */
 export function* answerRemove(
-  ask: (request: Request) => Task<Answer>,
+  ask: (request: WireRequest) => Task<Answer>,
   checkRemoved: (id: string, mayLower: boolean) => Task<boolean>,
   body: BodyOf<"POST /members/remove">,
 ): Task<ShownMap> {
@@ -164,7 +164,7 @@ export function* answerRemove(
   });
   if (!isKnown || reply.kind !== "refused" || reply.code !== "UNKNOWN_NODE")
     mustBe(reply, "cluster.is");
-  return shownMap(yield* ask({ kind: "cluster.forget", id }));
+  return clusterMapJson(yield* ask({ kind: "cluster.forget", id }));
 }
 
 /**
@@ -172,10 +172,13 @@ export function* answerRemove(
  * to reload the config. With `"isDecided": true` the keys belong to a replacement, and the
  * cluster's latest decision overrides them.
  */
-async function notify({ takeKeys }: Operator, body: BodyOf<"POST /members/keys">): Promise<object> {
+async function notify(
+  { takeKeys }: ReplicaOperator,
+  body: BodyOf<"POST /members/keys">,
+): Promise<object> {
   const { id, isDecided = false } = body;
   if (id === undefined)
-    mustLack(body, ["key", "cosignerKey", "receiptKey"], 'a request without "id"');
+    rejectFields(body, ["key", "cosignerKey", "receiptKey"], 'a request without "id"');
   const keys = id === undefined ? null : { id, ...publicKeyTexts(publicKeys(body)) };
   return { changed: await takeKeys(keys, isDecided) };
 }
@@ -185,15 +188,15 @@ function publicKeys(body: Texts<keyof PublicKeys<string>>): PublicKeys<Uint8Arra
   return { key: of("key"), cosignerKey: of("cosignerKey"), receiptKey: of("receiptKey") };
 }
 
-export function shownMembers(
+export function membersJson(
   answer: Answer,
   nonVoters: readonly Member[],
 ): ShownMap & { readonly nonVoters: ShownMap["members"] | undefined } {
   const others = nonVoters.length === 0 ? undefined : nonVoters.map(shownMember);
-  return { ...shownMap(answer), nonVoters: others };
+  return { ...clusterMapJson(answer), nonVoters: others };
 }
 
-export function shownMap(answer: Answer): ShownMap {
+export function clusterMapJson(answer: Answer): ShownMap {
   const { version, members } = mustBe(answer, "cluster.is");
   return { version, members: members.map(shownMember) };
 }
@@ -201,7 +204,7 @@ export function shownMap(answer: Answer): ShownMap {
 const shownMember = ({
   birth,
   ...member
-}: AnswerOf<"cluster.is">["members"][number]): Sent<typeof mapMember> => ({
+}: AnswerOf<"cluster.is">["members"][number]): SentJson<typeof mapMember> => ({
   ...member,
   birth: birth.toHex(),
 });

@@ -32,20 +32,20 @@ type MayLack<S> = S extends { readonly read: infer T }
   : false;
 
 /** The type of a value that has passed validation. A field that may be absent is optional. */
-export type Read<S> =
+export type ReceivedJson<S> =
   S extends JsonSchema<infer T, unknown>
     ? T
-    : { readonly [K in keyof S as MayLack<S[K]> extends true ? never : K]: Read<S[K]> } & {
-        readonly [K in keyof S as MayLack<S[K]> extends true ? K : never]?: Read<S[K]>;
+    : { readonly [K in keyof S as MayLack<S[K]> extends true ? never : K]: ReceivedJson<S[K]> } & {
+        readonly [K in keyof S as MayLack<S[K]> extends true ? K : never]?: ReceivedJson<S[K]>;
       };
 
 /** The type that this release sends. It requires every field, so that renaming one fails to compile. */
-export type Sent<S> =
+export type SentJson<S> =
   S extends JsonSchema<unknown, infer T>
     ? T
     : keyof S extends never
       ? object
-      : { readonly [K in keyof S]: Sent<S[K]> } & { readonly [field: string]: unknown };
+      : { readonly [K in keyof S]: SentJson<S[K]> } & { readonly [field: string]: unknown };
 
 const isObject = (value: unknown): value is Readonly<Record<string, unknown>> =>
   typeof value === "object" && value !== null && !Array.isArray(value);
@@ -64,7 +64,7 @@ function check(shape: Shape, value: unknown, path: string, found: Findings): voi
 }
 
 /** Validates a value. Returns why it does not match the schema, or null. */
-export function faultIn(shape: Shape, value: unknown): string | null {
+export function schemaErrorIn(shape: Shape, value: unknown): string | null {
   const found: Findings = { fault: null, release: 0, absent: [] };
   check(shape, value, "", found);
   const lacking = found.absent.find(({ release }) => release <= found.release);
@@ -76,13 +76,13 @@ const schema = <T>(what: string, fits: (value: unknown) => boolean): JsonSchema<
   new JsonSchema((value, path, found) => fits(value) || refuse(value, path, what, found));
 
 /** A string enum `T`. A later release may have more values, so any string passes. */
-export const word = <T extends string>(): JsonSchema<T> =>
+export const openEnum = <T extends string>(): JsonSchema<T> =>
   schema("a string", (value) => typeof value === "string");
-export const text = word<string>();
+export const text = openEnum<string>();
 export const flag = schema<boolean>("true or false", (value) => typeof value === "boolean");
 export const number = schema<number>("a number", Number.isFinite);
 export const integer = schema<number>("a whole number", Number.isSafeInteger);
-export const count = schema<number>(
+export const uint = schema<number>(
   "a whole number, 0 or more",
   (value) => Number.isSafeInteger(value) && Number(value) >= 0,
 );
@@ -90,12 +90,12 @@ export const oneOf = <const T extends string>(...words: T[]): JsonSchema<T> =>
   schema(`one of ${words.join(", ")}`, (value) => words.some((each) => each === value));
 
 /** An object whose schema depends on another field. The code that reads it validates it. */
-export const anyOf = <S>(): JsonSchema<object, Sent<S>> =>
+export const anyOf = <S>(): JsonSchema<object, SentJson<S>> =>
   new JsonSchema(schema("an object", isObject).check);
 
 export const list = <S extends Shape>(
   item: S,
-): JsonSchema<readonly Read<S>[], readonly Sent<S>[]> =>
+): JsonSchema<readonly ReceivedJson<S>[], readonly SentJson<S>[]> =>
   new JsonSchema((value, path, found) => {
     if (!Array.isArray(value)) refuse(value, path, "a list", found);
     else for (const each of value) check(item, each, `${path}[]`, found);
@@ -105,25 +105,27 @@ export const texts = list(text);
 /** An object whose keys are data, such as the names of nodes. */
 export const byName = <S extends Shape>(
   item: S,
-): JsonSchema<Readonly<Record<string, Read<S>>>, Readonly<Record<string, Sent<S>>>> =>
+): JsonSchema<Readonly<Record<string, ReceivedJson<S>>>, Readonly<Record<string, SentJson<S>>>> =>
   new JsonSchema((value, path, found) => {
     if (!isObject(value)) refuse(value, path, "an object", found);
     else for (const each of Object.values(value)) check(item, each, `${path}[]`, found);
   });
 
-export const orNull = <S extends Shape>(shape: S): JsonSchema<Read<S> | null, Sent<S> | null> =>
+export const orNull = <S extends Shape>(
+  shape: S,
+): JsonSchema<ReceivedJson<S> | null, SentJson<S> | null> =>
   new JsonSchema((value, path, found) => value === null || check(shape, value, path, found));
 
 export const optional = <S extends Shape>(
   shape: S,
-): JsonSchema<Read<S> | undefined, Sent<S> | undefined> =>
+): JsonSchema<ReceivedJson<S> | undefined, SentJson<S> | undefined> =>
   new JsonSchema((value, path, found) => value === undefined || check(shape, value, path, found));
 
 /** A field that older releases lack. An answer with any field of a release must have all of them. */
-export const since = <S extends Shape>(
+export const sinceRelease = <S extends Shape>(
   release: number,
   shape: S,
-): JsonSchema<Read<S> | undefined, Sent<S>> =>
+): JsonSchema<ReceivedJson<S> | undefined, SentJson<S>> =>
   new JsonSchema((value, path, found) => {
     if (value === undefined) return void found.absent.push({ path, release });
     found.release = Math.max(found.release, release);

@@ -16,9 +16,9 @@ import { finish, inSteps, type StoredRows } from "../store/steps.ts";
 import type { StoreSnapshot } from "../store/types.ts";
 import { checksumOf, payloadOf, STORED_HEADER_BYTES, wroteAtOf } from "../store/value.ts";
 import { batchOf, historyOf, lastOp, versionOps } from "../store/versions.ts";
-import type { AnswerTo, LineOf } from "./table.ts";
+import type { AnswerTo, ResponseLineOf } from "./table.ts";
 
-export type Pinned = {
+export type PinnedSnapshot = {
   readonly rows: StoreSnapshot;
   /**
    * Call between the steps of a long scan, so that what was read can leave memory. Throws TIMEOUT
@@ -32,7 +32,7 @@ export type PinnedStore = {
    * Pins the versions applied so far until `close`. Throws NOT_READY, or LOG_BUSY if too many
    * snapshots are open.
    */
-  pin(): Pinned;
+  pin(): PinnedSnapshot;
   /** Resolves when a version after `behind` is applied, on timeout, or on abort. */
   moved(behind: number, withinMs: number, signal: AbortSignal): Promise<void>;
   /** Resolves on timeout or abort. It neither waits for nor hurries the applying of versions. */
@@ -46,7 +46,7 @@ const TOUCHED_KEYS_MAX = 100_000;
  * Memory limit for one comparison. The store is written once 4 MiB are pending, and each value is
  * also in its version's row.
  */
-const LAID_BYTES_MAX = 32 * 1_024 * 1_024;
+const OVERLAY_BYTES_MAX = 32 * 1_024 * 1_024;
 const STEP_BYTES = 1_024 * 1_024;
 const STEP_OPS = 512;
 
@@ -59,7 +59,7 @@ export async function* rowLines(
   let count = 0;
   let page = "";
   const take = (key: Uint8Array, stored: Uint8Array): void => {
-    const row: LineOf<"GET /store/rows"> = {
+    const row: ResponseLineOf<"GET /store/rows"> = {
       key: key.toHex(),
       wroteAt: wroteAtOf(stored),
       checksum: checksumOf(stored).toHex(),
@@ -75,7 +75,7 @@ export async function* rowLines(
     page = "";
   }
   yield new TextEncoder().encode(page);
-  yield jsonLine({ end: count } satisfies LineOf<"GET /store/rows">);
+  yield jsonLine({ end: count } satisfies ResponseLineOf<"GET /store/rows">);
 }
 
 /** Keys and ranges that the versions `(after, upTo]` wrote or removed, their own rows included. */
@@ -84,7 +84,7 @@ export async function answerTouched(
   store: PinnedStore,
 ): Promise<JsonAnswer<AnswerTo<"GET /store/touched">>> {
   const { query } = splitTarget(request.target);
-  const [after, upTo] = [numberOf(query, "after") ?? 0, numberOf(query, "upTo") ?? 0];
+  const [after, upTo] = [numberParameter(query, "after") ?? 0, numberParameter(query, "upTo") ?? 0];
   const { keys, ranges } = await inTurns(store, request.signal, (rows) =>
     touchedInSteps(rows, after, upTo),
   );
@@ -98,7 +98,7 @@ export async function answerTouched(
  * Overlays the versions up to `upTo` on an earlier snapshot. Throws like `opsInSteps`, and USAGE if the
  * gap is empty or too large.
  */
-export async function laidUpTo(
+export async function overlayUpTo(
   store: PinnedStore,
   earlier: StoreSnapshot,
   upTo: number,
@@ -113,10 +113,10 @@ export async function laidUpTo(
   const laid = new LaidSnapshot(earlier);
   const lay = (op: Op): number => {
     const goneCount = laid.lay(op);
-    if (laid.laidBytes > LAID_BYTES_MAX)
+    if (laid.laidBytes > OVERLAY_BYTES_MAX)
       throw new EngineError(
         "USAGE",
-        `versions ${after} to ${upTo} write more than ${LAID_BYTES_MAX} bytes`,
+        `versions ${after} to ${upTo} write more than ${OVERLAY_BYTES_MAX} bytes`,
       );
     return Math.max(1, goneCount);
   };
@@ -144,12 +144,12 @@ async function inTurns<T>(
   }
 }
 
-export type Touched = {
+export type ChangedKeys = {
   readonly keys: readonly Uint8Array[];
   readonly ranges: readonly (readonly [from: Uint8Array, to: Uint8Array])[];
 };
 
-export const touched = (rows: StoreSnapshot, after: number, upTo: number): Touched =>
+export const keysChangedBetween = (rows: StoreSnapshot, after: number, upTo: number): ChangedKeys =>
   finish(touchedInSteps(rows, after, upTo));
 
 /** Lists each key once, however often it was written. */
@@ -157,7 +157,7 @@ function* touchedInSteps(
   rows: StoreSnapshot,
   after: number,
   upTo: number,
-): Generator<void, Touched> {
+): Generator<void, ChangedKeys> {
   const keys = new Map<string, Uint8Array>();
   const ranges: (readonly [Uint8Array, Uint8Array])[] = [];
   yield* opsInSteps(rows, after, upTo, (op) => {
@@ -213,7 +213,7 @@ function* opsInSteps(
   }
 }
 
-export function keyOf(query: URLSearchParams, name: string): Uint8Array | undefined {
+export function keyParameter(query: URLSearchParams, name: string): Uint8Array | undefined {
   const text = query.get(name);
   if (text === null) return undefined;
   const key = fromHex(text);
@@ -225,7 +225,7 @@ export function keyOf(query: URLSearchParams, name: string): Uint8Array | undefi
   return key;
 }
 
-export function numberOf(query: URLSearchParams, name: string): number | null {
+export function numberParameter(query: URLSearchParams, name: string): number | null {
   const text = query.get(name);
   if (text === null) return null;
   if (!/^[0-9]{1,15}$/.test(text))

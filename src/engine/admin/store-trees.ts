@@ -26,21 +26,21 @@ import {
 import type { StoredRows } from "../store/steps.ts";
 import { historyOf } from "../store/versions.ts";
 import {
-  keyOf,
-  laidUpTo,
-  numberOf,
-  type Pinned,
+  keyParameter,
+  numberParameter,
+  overlayUpTo,
+  type PinnedSnapshot,
   type PinnedStore,
   rowLines,
 } from "./store-rows.ts";
-import type { AnswerTo, LineOf } from "./table.ts";
+import type { AnswerTo, ResponseLineOf } from "./table.ts";
 
 /** Maximum tree nodes per request. The response lists their children, about 16 each. */
-export const ASKED_NODES_MAX = 1_024;
+export const TREE_NODES_MAX = 1_024;
 /** A node that has not reached the requested version within this time is reported as behind. */
 const WAIT_MS_MAX = 30_000;
 /** Scan steps between two progress lines. */
-const TOLD_STEPS = 64;
+const PROGRESS_STEPS = 64;
 /**
  * Keepalive interval while no requests arrive, and the number of keepalives after which the tree is
  * abandoned.
@@ -50,10 +50,10 @@ const IDLE_BEATS_MAX = 24;
 /** An empty piece, which is yielded to let other work run without sending anything. */
 const NOTHING = new Uint8Array(0);
 
-const scanLine: (line: LineOf<"GET /store/tree">) => Uint8Array = jsonLine;
+const scanLine: (line: ResponseLineOf<"GET /store/tree">) => Uint8Array = jsonLine;
 
 type Held = {
-  readonly pinned: Pinned;
+  readonly pinned: PinnedSnapshot;
   /** The number of responses that are reading the snapshot. The last one closes it. */
   userCount: number;
   /**
@@ -87,18 +87,22 @@ export class StoreTrees {
 
   async answerTree({ target, signal }: HttpRequest): Promise<HttpAnswer> {
     const { query } = splitTarget(target);
-    const at = numberOf(query, "at") ?? 0;
+    const at = numberParameter(query, "at") ?? 0;
     const of = query.has("of") ? nameOf(query, "of") : null;
     const wanted = {
       name: nameOf(query),
       of,
-      seed: (numberOf(query, "seed") ?? 0) >>> 0, // runtimes differ on the upper half of a seed
-      from: keyOf(query, "from"),
-      to: keyOf(query, "to"),
+      seed: (numberParameter(query, "seed") ?? 0) >>> 0, // runtimes differ on the upper half of a seed
+      from: keyParameter(query, "from"),
+      to: keyParameter(query, "to"),
       at,
     };
-    await this.store.moved(at - 1, Math.min(numberOf(query, "wait") ?? 0, WAIT_MS_MAX), signal);
-    return lines(this.keepTree(wanted, signal));
+    await this.store.moved(
+      at - 1,
+      Math.min(numberParameter(query, "wait") ?? 0, WAIT_MS_MAX),
+      signal,
+    );
+    return jsonLinesResponse(this.keepTree(wanted, signal));
   }
 
   /** Returns the children of tree nodes on one level. */
@@ -107,7 +111,7 @@ export class StoreTrees {
     const tree = this.named(nameOf(query));
     return jsonAnswer(
       200,
-      shownDigests(tree.levels.below(nodesOf(query, tree.levels, ASKED_NODES_MAX))),
+      shownDigests(tree.levels.below(nodesOf(query, tree.levels, TREE_NODES_MAX))),
     );
   }
 
@@ -116,7 +120,7 @@ export class StoreTrees {
     const { query } = splitTarget(target);
     const name = nameOf(query);
     const nodes = nodesOf(query, this.named(name).levels, Number.POSITIVE_INFINITY);
-    return lines(this.rowsBelow(name, nodes, query.get("values") === "1"));
+    return jsonLinesResponse(this.rowsBelow(name, nodes, query.get("values") === "1"));
   }
 
   /**
@@ -165,7 +169,7 @@ export class StoreTrees {
    * Brings an open snapshot forward to `at`. A new snapshot would be at whichever version was
    * written last.
    */
-  private async brought(of: string, at: number, signal: AbortSignal): Promise<Pinned> {
+  private async brought(of: string, at: number, signal: AbortSignal): Promise<PinnedSnapshot> {
     const earlier = this.held.get(of);
     if (earlier === undefined) throw notOpen(of);
     if (earlier.isBrought)
@@ -181,7 +185,7 @@ export class StoreTrees {
     };
     try {
       return {
-        rows: await laidUpTo(this.store, earlier.pinned.rows, at, signal),
+        rows: await overlayUpTo(this.store, earlier.pinned.rows, at, signal),
         stepped: earlier.pinned.stepped,
         close,
       };
@@ -235,7 +239,7 @@ function* storedBelow(
 /** Runs a scan, one step per turn of the event loop, with occasional progress lines. */
 async function* reported<T>(
   steps: Generator<number, T>,
-  { stepped }: Pinned,
+  { stepped }: PinnedSnapshot,
 ): AsyncGenerator<Uint8Array, T> {
   const result: T[] = [];
   const whole = function* (): Generator<number> {
@@ -244,12 +248,12 @@ async function* reported<T>(
   let stepCount = 0;
   for (const read of whole()) {
     stepped();
-    yield ++stepCount % TOLD_STEPS === 0 ? scanLine({ read }) : NOTHING;
+    yield ++stepCount % PROGRESS_STEPS === 0 ? scanLine({ read }) : NOTHING;
   }
   return result[0] as T;
 }
 
-export function lines(pieces: AsyncGenerator<Uint8Array>): HttpAnswer {
+export function jsonLinesResponse(pieces: AsyncGenerator<Uint8Array>): HttpAnswer {
   return {
     status: 200,
     headers: { ...NO_STORE, "content-type": "application/jsonl" },
@@ -270,7 +274,7 @@ async function* withError(pieces: AsyncGenerator<Uint8Array>): AsyncGenerator<Ui
 // ------------------------------------------------------------------ nodes as text
 
 /** Formats a set of tree nodes as ranges, such as `3-7,12`. */
-export function nodesText({ nodes }: NodeSet): string {
+export function nodeSetText({ nodes }: NodeSet): string {
   const parts: string[] = [];
   for (let at = 0; at < nodes.length; at++) {
     const first = nodes[at] as number;
@@ -281,7 +285,7 @@ export function nodesText({ nodes }: NodeSet): string {
 }
 
 function nodesOf(query: URLSearchParams, levels: DigestLevels, countMax: number): NodeSet {
-  const level = numberOf(query, "level") ?? 0;
+  const level = numberParameter(query, "level") ?? 0;
   const nodes: number[] = [];
   for (const part of (query.get("nodes") ?? "").split(",")) {
     const [, first = "", last = first] = /^([0-9]{1,9})(?:-([0-9]{1,9}))?$/.exec(part) ?? [];
@@ -304,7 +308,7 @@ function nodesOf(query: URLSearchParams, levels: DigestLevels, countMax: number)
 
 const shownDigests = (set: DigestSet): AnswerTo<"GET /store/digests"> => ({
   level: set.level,
-  nodes: nodesText(set),
+  nodes: nodeSetText(set),
   digests: set.digests.join(""),
 });
 

@@ -8,24 +8,23 @@ import type { Audience } from "../http/access.ts";
 import {
   accessKey,
   clusterMap,
-  compared,
+  comparisonSchema,
   dataDisk,
-  job,
-  layout,
-  machine,
+  jobSchema,
+  layoutSchema,
+  machineSchema,
   mapMember,
   nodeStatus,
-  overview,
-  reservation,
+  overviewSchema,
+  reservationSchema,
   s3Status,
   scrubResult,
-  snapshot,
-  transaction,
-  trim,
-  volume,
+  snapshotSchema,
+  transactionSchema,
+  trimSchema,
+  volumeSchema,
 } from "./answers.ts";
 import {
-  count,
   flag,
   integer,
   list,
@@ -33,11 +32,12 @@ import {
   oneOf,
   optional,
   orNull,
-  type Read,
+  type ReceivedJson,
   type Shape,
-  since,
+  sinceRelease,
   text,
   texts,
+  uint,
 } from "./shape.ts";
 
 export type RouteSpec = {
@@ -72,12 +72,12 @@ const bodyUpTo = (bytesMax: number): NonNullable<RouteSpec["bodyLimit"]> => ({
 const someText = optional(text);
 const someFlag = optional(flag);
 const someInteger = optional(integer);
-const someCount = optional(count);
+const someCount = optional(uint);
 /** A scan of the store reports its versions first, and then how many rows it has read. */
 const scan = { first: someCount, last: someCount, read: someCount };
 const memberKeys = { key: someText, cosignerKey: someText, receiptKey: someText };
 const token = { name: text, grants: texts, certificate: flag, isRotating: someFlag };
-const usage = { count, bytes: number };
+const usage = { count: uint, bytes: number };
 const newVolume = {
   name: someText,
   mirrors: someInteger,
@@ -110,7 +110,7 @@ export const ROUTES = {
   "POST /store/import": {
     body: { command: text },
     bodyLimit: bodyUpTo(5 * MIB),
-    answer: { revision: count, more: flag },
+    answer: { revision: uint, more: flag },
   },
   "POST /tokens/revoke": { body: { name: text }, answer: {} },
 
@@ -130,9 +130,9 @@ export const ROUTES = {
     body: { id: text, hasEnded: flag },
     answer: { wasUnfinished: flag },
   },
-  "POST /unfinished/abandon-imports": { body: {}, answer: { abandoned: count } },
-  "GET /doctor": { ...REPORT, answer: machine },
-  "GET /overview": { ...REPORT, answer: overview },
+  "POST /unfinished/abandon-imports": { body: {}, answer: { abandoned: uint } },
+  "GET /doctor": { ...REPORT, answer: machineSchema },
+  "GET /overview": { ...REPORT, answer: overviewSchema },
   "GET /overview/findings": {
     ...REPORT,
     answer: { findings: list({ check: text, node: orNull(text), problem: text, fix: text }) },
@@ -142,8 +142,8 @@ export const ROUTES = {
   "POST /drain": { body: {}, answer: {} },
   "POST /disks/use": { body: { dir: text }, answer: dataDisk },
   "POST /drain/reserve": {
-    body: reservation,
-    answer: { reserved: orNull(reservation), isNew: flag },
+    body: reservationSchema,
+    answer: { reserved: orNull(reservationSchema), isNew: flag },
   },
   "POST /drain/cancel": { body: { id: text, run: someText }, answer: { wasReserved: flag } },
   "GET /finalize": { answer: { isFinalized: flag, obstacle: orNull(text) } },
@@ -151,7 +151,7 @@ export const ROUTES = {
 
   "GET /members": { ...REPORT, answer: { ...clusterMap, nonVoters: optional(list(mapMember)) } },
   "GET /members/config": { answer: { config: text, witnessPolicy: orNull(text) } },
-  "GET /members/roles": { query: ["mayBeDown"], answer: layout },
+  "GET /members/roles": { query: ["mayBeDown"], answer: layoutSchema },
   "POST /members/amend": {
     body: {
       id: text,
@@ -163,7 +163,7 @@ export const ROUTES = {
       lowerQuorums: someFlag,
       mayBeDown: someText,
     },
-    answer: { version: count },
+    answer: { version: uint },
   },
   "POST /members/zone": { body: { id: text, zone: text }, answer: {} },
   "POST /members/change": {
@@ -184,7 +184,7 @@ export const ROUTES = {
   "POST /members/remove": { body: { id: text, lowerQuorums: someFlag }, answer: clusterMap },
   "POST /members/keys": { body: { id: someText, ...memberKeys, isDecided: someFlag }, answer: {} },
 
-  "POST /paxos/trim": { body: {}, answer: { ...trim, version: count } },
+  "POST /paxos/trim": { body: {}, answer: { ...trimSchema, version: uint } },
   "POST /sync/force": { body: {}, answer: {} },
   "GET /sync/trace": { hasHead: true, query: ["what", "kind", "peer", "all"] },
   "GET /store/tree": {
@@ -219,7 +219,7 @@ export const ROUTES = {
   "POST /store/compact": {
     body: {},
     answer: {
-      files: orNull(list({ file: text, rows: count, bytesBefore: count, bytesAfter: count })),
+      files: orNull(list({ file: text, rows: uint, bytesBefore: uint, bytesAfter: uint })),
     },
   },
 
@@ -229,20 +229,20 @@ export const ROUTES = {
     answer: { ticket: text },
   },
   "POST /log/promote": {
-    body: { epoch: count, backupquorum: count, key: someText },
-    answer: { epoch: count, size: count },
+    body: { epoch: uint, backupquorum: uint, key: someText },
+    answer: { epoch: uint, size: uint },
   },
 
-  "GET /volumes": { who: "reader", answer: { volumes: list(volume) } },
+  "GET /volumes": { who: "reader", answer: { volumes: list(volumeSchema) } },
   "POST /volumes": {
     body: { ...newVolume, sizeBytes: someInteger, ifUnused: someFlag, restore: someText },
     // With `ifUnused` or `restore`, the answer is empty if nothing was created. Otherwise it is the status.
     answer: {},
   },
-  "GET /volumes/:name": { who: "reader", answer: volume },
-  "DELETE /volumes/:name": { query: ["snapshots"], answer: { retired: since(3, texts) } },
-  "GET /volumes/:name/txns": { answer: { txns: list(transaction) } },
-  "POST /volumes/:name/resync": { body: { mirror: someText }, answer: volume },
+  "GET /volumes/:name": { who: "reader", answer: volumeSchema },
+  "DELETE /volumes/:name": { query: ["snapshots"], answer: { retired: sinceRelease(3, texts) } },
+  "GET /volumes/:name/txns": { answer: { txns: list(transactionSchema) } },
+  "POST /volumes/:name/resync": { body: { mirror: someText }, answer: volumeSchema },
   "POST /volumes/:name/set": {
     body: {
       answer: someText,
@@ -251,37 +251,37 @@ export const ROUTES = {
       admit: someText,
       heir: someText,
     },
-    answer: volume,
+    answer: volumeSchema,
   },
-  "POST /volumes/:name/detach": { body: { host: text }, answer: volume },
-  "POST /volumes/:name/add-mirror": { body: { node: someText }, answer: volume },
+  "POST /volumes/:name/detach": { body: { host: text }, answer: volumeSchema },
+  "POST /volumes/:name/add-mirror": { body: { node: someText }, answer: volumeSchema },
   "POST /volumes/:name/remove-mirror": {
     body: { node: someText, keepWriteQuorum: someFlag },
-    answer: volume,
+    answer: volumeSchema,
   },
   "POST /volumes/:name/verify": {
     body: { first: someInteger, deep: someFlag, repair: someFlag, mirrors: optional(texts) },
-    answer: compared,
+    answer: comparisonSchema,
   },
-  "POST /volumes/:name/recover": { body: { acceptLoss: someFlag }, answer: volume },
-  "POST /volumes/:name/resize": { body: { sizeBytes: someInteger }, answer: volume },
+  "POST /volumes/:name/recover": { body: { acceptLoss: someFlag }, answer: volumeSchema },
+  "POST /volumes/:name/resize": { body: { sizeBytes: someInteger }, answer: volumeSchema },
   "PUT /volumes/:name/data": { query: ["offset", "restore"] },
   "POST /volumes/:name/finish-restore": { body: { restore: text }, answer: {} },
   "GET /volumes/:name/snapshots": {
     query: ["space"],
-    answer: { snapshots: list(snapshot), isFreeing: flag },
+    answer: { snapshots: list(snapshotSchema), isFreeing: flag },
   },
   "POST /volumes/:name/flatten": {
     body: {},
-    answer: { isFlat: flag, doneBytes: count, sizeBytes: count },
+    answer: { isFlat: flag, doneBytes: uint, sizeBytes: uint },
   },
-  "POST /volumes/:name/snapshots": { body: { name: someText }, answer: snapshot },
+  "POST /volumes/:name/snapshots": { body: { name: someText }, answer: snapshotSchema },
   "DELETE /volumes/:name/snapshots/:snapshot": { answer: {} },
   "POST /volumes/:name/snapshots/:snapshot/rollback": { body: {}, answer: {} },
-  "POST /volumes/:name/snapshots/:snapshot/clone": { body: newVolume, answer: volume },
+  "POST /volumes/:name/snapshots/:snapshot/clone": { body: newVolume, answer: volumeSchema },
   "GET /volumes/:name/snapshots/:snapshot/changes": {
     query: ["offset", "since"],
-    answer: { ranges: list({ offset: count, bytes: count }), isFull: flag, next: count },
+    answer: { ranges: list({ offset: uint, bytes: uint }), isFull: flag, next: uint },
   },
   "GET /volumes/:name/snapshots/:snapshot/data": { query: ["offset", "length"] },
 
@@ -326,13 +326,13 @@ export const ROUTES = {
       current: usage,
       older: usage,
       parts: usage,
-      quotaBytes: orNull(count),
+      quotaBytes: orNull(uint),
       next: orNull(text),
     },
   },
   "POST /s3/quota": {
     ...S3_POST,
-    body: { bucket: text, quotaBytes: orNull(count) }, // only an explicit null removes a quota
+    body: { bucket: text, quotaBytes: orNull(uint) }, // only an explicit null removes a quota
     answer: { isSet: flag, usedBytes: number },
   },
   "POST /s3/restart-audit": {
@@ -341,7 +341,7 @@ export const ROUTES = {
     answer: { auditId: text },
   },
   "POST /s3/release-gc": { body: {}, answer: {} },
-  "GET /s3/job": { answer: job },
+  "GET /s3/job": { answer: jobSchema },
   "POST /s3/job": {
     ...S3_POST,
     body: {
@@ -350,7 +350,7 @@ export const ROUTES = {
       graceMs: someCount,
       isDryRun: someFlag,
     },
-    answer: job,
+    answer: jobSchema,
   },
 
   "POST /backup/hold": {
@@ -370,20 +370,26 @@ export const ROUTES = {
       witnessPolicy: optional(orNull(text)),
     },
   },
-  "POST /backup/done": { body: { ageMs: count }, answer: {} },
+  "POST /backup/done": { body: { ageMs: uint }, answer: {} },
 } as const satisfies Record<`${string} /${string}`, RouteSpec>;
 
-export type Routes = typeof ROUTES;
-export type Route = keyof Routes;
+export type AdminRouteTable = typeof ROUTES;
+export type AdminRouteName = keyof AdminRouteTable;
 /** The routes whose answer is one JSON object. */
-export type JsonRoute = { [R in Route]: Routes[R] extends { answer: Shape } ? R : never }[Route];
+export type JsonRoute = {
+  [R in AdminRouteName]: AdminRouteTable[R] extends { answer: Shape } ? R : never;
+}[AdminRouteName];
 
-export type AnswerTo<R extends Route> = Routes[R] extends { answer: infer S } ? Read<S> : never;
-export type LineOf<R extends Route> = Routes[R] extends { line: infer S }
-  ? Read<S>
+export type AnswerTo<R extends AdminRouteName> = AdminRouteTable[R] extends { answer: infer S }
+  ? ReceivedJson<S>
+  : never;
+export type ResponseLineOf<R extends AdminRouteName> = AdminRouteTable[R] extends { line: infer S }
+  ? ReceivedJson<S>
   : Readonly<Record<string, unknown>>;
-export type BodyOf<R extends Route> = Routes[R] extends { body: infer S } ? Read<S> : never;
-export type QueryOf<R extends Route> = Routes[R] extends {
+export type BodyOf<R extends AdminRouteName> = AdminRouteTable[R] extends { body: infer S }
+  ? ReceivedJson<S>
+  : never;
+export type QueryOf<R extends AdminRouteName> = AdminRouteTable[R] extends {
   query: readonly (infer Name extends string)[];
 }
   ? Name

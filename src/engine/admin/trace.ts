@@ -6,7 +6,7 @@ import { EngineError } from "../base/errors.ts";
 import { type HttpAnswer, type HttpRequest, NO_STORE, splitTarget } from "../http/types.ts";
 import { errorLine, jsonLine } from "../kv/api/line.ts";
 
-export const TRACE_WHATS = ["message", "state", "commit", "timer", "mark"] as const;
+export const TRACE_LINE_TYPES = ["message", "state", "commit", "timer", "mark"] as const;
 
 export type TraceFilter = {
   /** The types of line to include, or all types if empty. */
@@ -24,11 +24,11 @@ export type Tracer = { follow(filter: TraceFilter, signal: AbortSignal): AsyncGe
 export async function answerTrace(request: HttpRequest, tracer: Tracer): Promise<HttpAnswer> {
   const { query } = splitTarget(request.target);
   const what = (query.get("what") ?? "").split(",").filter(Boolean);
-  const unknown = what.find((each) => !TRACE_WHATS.some((known) => known === each));
+  const unknown = what.find((each) => !TRACE_LINE_TYPES.some((known) => known === each));
   if (unknown !== undefined)
     throw new EngineError(
       "USAGE",
-      `unknown what=${unknown}; choose from ${TRACE_WHATS.join(", ")}`,
+      `unknown what=${unknown}; choose from ${TRACE_LINE_TYPES.join(", ")}`,
     );
   const filter = {
     what,

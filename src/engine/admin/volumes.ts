@@ -4,7 +4,7 @@
 
 import { utf8 } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
-import { lastOf, promised, spawn, type Task } from "../host/task.ts";
+import { spawn, type Task, toPromise, whenAll } from "../host/task.ts";
 import { bytesAnswer, jsonAnswer, splitTarget } from "../http/types.ts";
 import { SUCCESSOR_BYTES_MAX } from "../volume/access.ts";
 import { commandOwner } from "../volume/asking.ts";
@@ -36,7 +36,7 @@ import {
 } from "../volume/operator.ts";
 import { finishRestore, isUnfinished, mustBeFinished } from "../volume/restoring.ts";
 import type { TxnStatus, VolumeStatus } from "../volume/status.ts";
-import type { Below, Call, Handlers, Result } from "./admin.ts";
+import type { AdminCall, AdminHandlers, RouteResult, RoutesBelow } from "./admin.ts";
 import { type BodyOf, ROUTES } from "./table.ts";
 
 const HOST = /^[\w.:%-]{1,128}$/;
@@ -44,10 +44,10 @@ const DEFAULT_MS = 10_000;
 /** The longest timeout of a volume request, which must be below the HTTP server's own. */
 const TIMEOUT_MS_MAX = 30_000;
 
-type Named = Pick<Call, "name" | "snapshot" | "timeoutMs">;
+type Named = Pick<AdminCall, "name" | "snapshot" | "timeoutMs">;
 type Asking = Parameters<typeof takeSnapshot>[0];
 
-type VolumeRoute = Below<"/volumes">;
+type VolumeRoute = RoutesBelow<"/volumes">;
 
 /** A request as plain data, for the lane that has the volumes. */
 export type VolumeCall = Named & {
@@ -67,11 +67,11 @@ export const volumeCallMs = ({ timeoutMs }: Named): number =>
 /** Every route passes its request to `answer`, which gets the result from `answerVolumeCall`. */
 export function volumeHandlers(
   answer: (call: VolumeCall) => Promise<object>,
-): Handlers<VolumeRoute> {
+): AdminHandlers<VolumeRoute> {
   const routes = Object.keys(ROUTES).filter((route) => route.includes(" /volumes"));
   const handlerOf =
     (route: VolumeRoute) =>
-    async ({ request, name, snapshot, body, timeoutMs }: Call): Promise<object> => {
+    async ({ request, name, snapshot, body, timeoutMs }: AdminCall): Promise<object> => {
       const data =
         route === WITH_DATA
           ? await request.body(TRANSFER_BYTES_MAX, "HTTP_BODY_TOO_LARGE")
@@ -79,16 +79,18 @@ export function volumeHandlers(
       return answer({ route, target: request.target, name, snapshot, body, data, timeoutMs });
     };
   const handlers = routes.map((route) => [route, handlerOf(route as VolumeRoute)]);
-  return Object.fromEntries(handlers) as Handlers<VolumeRoute>;
+  return Object.fromEntries(handlers) as AdminHandlers<VolumeRoute>;
 }
 
 export function answerVolumeCall(node: VolumeNode, call: VolumeCall): object {
   const handler = volumeTasks(node, call.data)[call.route] as (call: object) => Task<object>;
-  return promised(handler({ ...call, query: splitTarget(call.target).query }));
+  return toPromise(handler({ ...call, query: splitTarget(call.target).query }));
 }
 
 type LaneHandlers = {
-  readonly [R in VolumeRoute]: (call: Omit<Call<R>, "request" | "caller">) => Task<Result<R>>;
+  readonly [R in VolumeRoute]: (
+    call: Omit<AdminCall<R>, "request" | "caller">,
+  ) => Task<RouteResult<R>>;
 };
 
 /** Adds any unfinished restore to a status, since the owner that built it does not know of restores. */
@@ -100,7 +102,7 @@ function* addRestore(node: VolumeNode, status: VolumeStatus): Task<VolumeStatus>
 /** Handles `GET /volumes`. */
 export function* answerVolumes(node: VolumeNode): Task<{ volumes: VolumeStatus[] }> {
   const statuses = (yield* listVolumes(node)).map((status) => spawn(addRestore(node, status)));
-  yield* lastOf(statuses);
+  yield* whenAll(statuses);
   return { volumes: statuses.map((each) => each.result()) };
 }
 

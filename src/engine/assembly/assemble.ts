@@ -44,15 +44,15 @@ import { s3Service } from "../s3/metadata/service.ts";
 import type { SyncCall, SyncDeps, SyncState } from "../sync/state.ts";
 import { stepSync } from "../sync/sync.ts";
 import { volumeService } from "../volume/service.ts";
-import { type Answer, type Request, refused } from "../wire/messages.ts";
-import { EVERY_PART, numbered, partFor, unnumbered } from "./parts.ts";
+import { type Answer, refused, type WireRequest } from "../wire/messages.ts";
+import { EVERY_PART, partForEvent, stripPartNumber, tagWithPart } from "./parts.ts";
 
 /** Requests to a daemon, from peers and from its own node's HTTP server. */
-export type DaemonRequest = Request | AddRequest | SpaceRequest;
+export type DaemonRequest = WireRequest | AddRequest | SpaceRequest;
 export type DaemonAnswer = Answer | AddAnswer;
-export type DaemonCore = Core<DaemonRequest, Answer, Request, DaemonAnswer>;
-export type StepCore = Core<never, Answer, Request, StepResult>;
-export type SyncCore = Core<Request | SyncCall, Answer, Request, Answer>;
+export type DaemonCore = Core<DaemonRequest, Answer, WireRequest, DaemonAnswer>;
+export type StepCore = Core<never, Answer, WireRequest, StepResult>;
+export type SyncCore = Core<WireRequest | SyncCall, Answer, WireRequest, Answer>;
 
 /** A step of the merge: one process, run once. */
 export type StepName =
@@ -69,7 +69,7 @@ type Part = {
   readonly step: (
     event: Event<DaemonRequest, Answer>,
     snap: Snapshot,
-  ) => readonly Effect<Request, DaemonAnswer>[];
+  ) => readonly Effect<WireRequest, DaemonAnswer>[];
 };
 
 /** A node's daemon: the storage role, its copy of the log, and `log.find`. */
@@ -80,11 +80,11 @@ export function assembleDaemon(config: MergeConfig): DaemonCore {
     {
       handles: isStorageRequest,
       step: (event, snap) =>
-        stepStorage(storage, event as Event<Request | AddRequest | SpaceRequest, Answer>, snap),
+        stepStorage(storage, event as Event<WireRequest | AddRequest | SpaceRequest, Answer>, snap),
     },
     {
       handles: isReceiverRequest,
-      step: (event, snap) => stepReceiver(receiver, event as Event<Request, Answer>, snap),
+      step: (event, snap) => stepReceiver(receiver, event as Event<WireRequest, Answer>, snap),
     },
     { handles: () => true, step: (event, snap) => stepFind(config, event, snap) },
   ];
@@ -99,12 +99,14 @@ function stepParts(
   parts: readonly Part[],
   event: Event<DaemonRequest, Answer>,
   snap: Snapshot,
-): readonly Effect<Request, DaemonAnswer>[] {
-  const to = partFor(event, parts.length, (body) => parts.findIndex((part) => part.handles(body)));
-  const own = unnumbered(event, parts.length);
+): readonly Effect<WireRequest, DaemonAnswer>[] {
+  const to = partForEvent(event, parts.length, (body) =>
+    parts.findIndex((part) => part.handles(body)),
+  );
+  const own = stripPartNumber(event, parts.length);
   return parts.flatMap(({ step }, part) =>
     to === part || to === EVERY_PART
-      ? step(own, snap).map((effect) => numbered(effect, part, parts.length))
+      ? step(own, snap).map((effect) => tagWithPart(effect, part, parts.length))
       : [],
   );
 }
@@ -113,7 +115,7 @@ function stepFind(
   config: MergeConfig,
   event: Event<DaemonRequest, Answer>,
   snap: Snapshot,
-): readonly Effect<Request, DaemonAnswer>[] {
+): readonly Effect<WireRequest, DaemonAnswer>[] {
   if (event.kind !== "request") return [];
   const { body, id } = event;
   if (body.kind === "log.find")
@@ -130,7 +132,7 @@ function stepFind(
 }
 
 /** For each storage node, where the fetcher's last run ended in its queue file, so that it need not reread it. */
-export type WarmEnds = Map<NodeId, QueueEnd | null>;
+export type CachedQueueEnds = Map<NodeId, QueueEnd | null>;
 
 /**
  * A row that fails its checksum fails the request, not the node: another node's copy may be intact.
@@ -148,7 +150,7 @@ function found(config: MergeConfig, hashes: Uint8Array, snap: Snapshot): Answer 
 export function assembleStep(
   config: MergeConfig,
   name: StepName,
-  ends: WarmEnds = new Map(),
+  ends: CachedQueueEnds = new Map(),
 ): StepCore {
   const core = bindStep(config, name, ends);
   const step: StepCore["step"] = (event, snap) => {
@@ -162,7 +164,7 @@ export function assembleStep(
   return { name: core.name, memory: core, step };
 }
 
-function bindStep(config: MergeConfig, name: StepName, ends: WarmEnds): StepCore {
+function bindStep(config: MergeConfig, name: StepName, ends: CachedQueueEnds): StepCore {
   switch (name.step) {
     case "fetch": {
       const { storage } = name;
@@ -209,20 +211,20 @@ function bindStep(config: MergeConfig, name: StepName, ends: WarmEnds): StepCore
 /**
  * A replica and its interface to store sync: `facts` out, and `hold`, `beginSync` and `endSync` in.
  */
-export type ReplicaCore = Core<Request, Answer, Request, Answer> & {
+export type ReplicaCore = Core<WireRequest, Answer, WireRequest, Answer> & {
   /** The Paxos state, which status reports and checkers may only read. */
   readonly state: PaxosState;
   /** Whether the replica handles this request. */
-  handles(body: Request): boolean;
+  handles(body: WireRequest): boolean;
   /** Whether a client's request may write. */
-  mayWrite(body: Request): boolean;
+  mayWrite(body: WireRequest): boolean;
   facts(monotonicMs: number): ReplicaFacts;
   /** Sets the lowest version that a sync needs to be kept from trimming, or null for none. */
   hold(lowest: number | null): void;
   /** The sync flag is being set, or was found set: abstain from now on. */
-  beginSync(clocks: Clocks, snap: Snapshot): readonly Effect<Request, Answer>[];
+  beginSync(clocks: Clocks, snap: Snapshot): readonly Effect<WireRequest, Answer>[];
   /** The sync flag is cleared and the store is complete. */
-  endSync(clocks: Clocks, snap: Snapshot): readonly Effect<Request, Answer>[];
+  endSync(clocks: Clocks, snap: Snapshot): readonly Effect<WireRequest, Answer>[];
 };
 
 /** One member of the cluster: Paxos with the services `cluster`, `kv` and `log`. */

@@ -24,20 +24,20 @@ import {
   type Views,
 } from "../sync/state.ts";
 import { isSyncRequest, mustAbstain, stepSync, takeSynced, waitsForStore } from "../sync/sync.ts";
-import type { Answer, Request } from "../wire/messages.ts";
+import type { Answer, WireRequest } from "../wire/messages.ts";
 import { assembleReplica, type ReplicaCore } from "./assemble.ts";
-import { numbered, partFor, unnumbered } from "./parts.ts";
+import { partForEvent, stripPartNumber, tagWithPart } from "./parts.ts";
 
-export type MemberRequest = Request | SyncCall;
+export type MemberRequest = WireRequest | SyncCall;
 type MemberEvent = Event<MemberRequest, Answer>;
-type MemberEffect = Effect<Request, Answer>;
+type MemberEffect = Effect<WireRequest, Answer>;
 /** The combined core of Paxos and store sync. `state` is the Paxos state, as in a replica. */
-export type MemberCore = Core<MemberRequest, Answer, Request, Answer> & {
+export type MemberCore = Core<MemberRequest, Answer, WireRequest, Answer> & {
   readonly state: PaxosState;
   readonly sync: SyncState;
   readonly facts: ReplicaCore["facts"];
   /** Whether the member's core handles this request. */
-  handles(body: Request): boolean;
+  handles(body: WireRequest): boolean;
   /** Whether a client's request may write. */
   mayWrite(body: MemberRequest): boolean;
 };
@@ -62,10 +62,10 @@ const SYNC = 1;
 type Effects = readonly [paxos: MemberEffect[], sync: MemberEffect[]];
 const PARTS = 2;
 /** The request ID of a call from one part to the other, whose reply is discarded. */
-const NOBODY = 0;
+const NO_REPLY_ID = 0;
 
 /** Client requests that share a proposal, or a read view, if they arrive together (duty 11). */
-export const joinsOthers = ({ kind }: MemberRequest): boolean =>
+export const isBatchable = ({ kind }: MemberRequest): boolean =>
   kind.startsWith("kv.") || kind.startsWith("table.");
 
 const partOf = (body: MemberRequest): number => (isSyncRequest(body) ? SYNC : PAXOS);
@@ -79,7 +79,7 @@ export function assembleMember(options: MemberOptions): MemberCore {
     sync: member.sync,
     facts: member.replica.facts,
     handles: (body) => isSyncRequest(body) || member.replica.handles(body),
-    mayWrite: (body) => partOf(body) === PAXOS && member.replica.mayWrite(body as Request),
+    mayWrite: (body) => partOf(body) === PAXOS && member.replica.mayWrite(body as WireRequest),
     step: (event, snap) => member.step(event, snap),
   };
 }
@@ -91,12 +91,12 @@ function bytesOf({ db, batch }: Extract<MemberEffect, { kind: "write" }>): numbe
   return bytes;
 }
 
-type Told = Pick<
+type SyncFacts = Pick<
   PaxosFacts,
   "leader" | "epoch" | "isTrimming" | "mustSync" | "isSettled" | "hasLeases" | "first"
 >;
 
-const isSame = (a: Told, b: Told): boolean =>
+const isSame = (a: SyncFacts, b: SyncFacts): boolean =>
   a.leader === b.leader &&
   a.epoch === b.epoch &&
   a.isTrimming === b.isTrimming &&
@@ -115,7 +115,7 @@ class Member {
   /** The commit p99 from the leader's last LEASE. */
   private toldP99Us: number | null = null;
   /** The facts last passed to store sync. */
-  private told: Told = {
+  private told: SyncFacts = {
     leader: null,
     epoch: 0,
     isTrimming: false,
@@ -151,8 +151,8 @@ class Member {
     );
     this.replica.state.roomBytes = this.options.roomBytes?.() ?? Number.POSITIVE_INFINITY;
     this.measureStore();
-    const part = partFor(event, PARTS, partOf);
-    const own = unnumbered(event, PARTS);
+    const part = partForEvent(event, PARTS, partOf);
+    const own = stripPartNumber(event, PARTS);
     if (part !== SYNC) this.stepPart(PAXOS, own, snap, out);
     if (part !== PAXOS) this.stepPart(SYNC, own, snap, out);
     // A peer that is catching up through Paxos keeps its draining transfer alive.
@@ -167,13 +167,13 @@ class Member {
     const effects =
       part === SYNC
         ? stepSync(this.sync, event, snap, this.deps)
-        : this.replica.step(event as Event<Request, Answer>, snap);
+        : this.replica.step(event as Event<WireRequest, Answer>, snap);
     if (part === PAXOS && this.sync.transfers.size > 0)
       for (const effect of effects)
         if (effect.kind === "write") this.writtenBytes += bytesOf(effect);
     for (const effect of effects)
-      if (effect.kind !== "answer" || effect.id !== NOBODY)
-        out[part === SYNC ? SYNC : PAXOS].push(numbered(effect, part, PARTS));
+      if (effect.kind !== "answer" || effect.id !== NO_REPLY_ID)
+        out[part === SYNC ? SYNC : PAXOS].push(tagWithPart(effect, part, PARTS));
   }
 
   /** The store's size decides how much history a leader keeps. */
@@ -192,7 +192,7 @@ class Member {
   ): void {
     this.stepPart(
       SYNC,
-      { kind: "request", id: NOBODY, from: this.options.sync.self, body, timeMs, monotonicMs },
+      { kind: "request", id: NO_REPLY_ID, from: this.options.sync.self, body, timeMs, monotonicMs },
       snap,
       out,
     );
@@ -238,10 +238,10 @@ class Member {
     const { replica, sync } = this;
     if (mustAbstain(sync) && replica.state.phase !== "syncing")
       for (const effect of replica.beginSync(event, snap))
-        out[PAXOS].push(numbered(effect, PAXOS, PARTS));
+        out[PAXOS].push(tagWithPart(effect, PAXOS, PARTS));
     if (takeSynced(sync) !== null)
       for (const effect of replica.endSync(event, snap))
-        out[PAXOS].push(numbered(effect, PAXOS, PARTS));
+        out[PAXOS].push(tagWithPart(effect, PAXOS, PARTS));
     const now = this.facts(event.monotonicMs);
     if (!isSame(now, this.told) || replica.state.applied !== this.toldApplied) {
       this.told = now;

@@ -9,7 +9,7 @@ import type { Effect, Event } from "../base/effects.ts";
 export const EVERY_PART = -1;
 
 /** The part that an event is for. `ofRequest` decides for requests. */
-export function partFor<Request, Answer>(
+export function partForEvent<Request, Answer>(
   event: Event<Request, Answer>,
   count: number,
   ofRequest: (body: Request) => number,
@@ -31,7 +31,7 @@ export function partFor<Request, Answer>(
 }
 
 /** An event with the part number removed. */
-export function unnumbered<Request, Answer>(
+export function stripPartNumber<Request, Answer>(
   event: Event<Request, Answer>,
   count: number,
 ): Event<Request, Answer> {
@@ -57,7 +57,7 @@ export function unnumbered<Request, Answer>(
 }
 
 /** A part's effect, tagged with its number. */
-export function numbered<Send, Reply>(
+export function tagWithPart<Send, Reply>(
   effect: Effect<Send, Reply>,
   part: number,
   count: number,

@@ -107,7 +107,7 @@ export function planRecovery(
   const { last } = historyIn(snap);
   if (isOldCopy(snap, last))
     throw new EngineError("PAXOS_REGRESSED", `${node.label} is an old copy of its disk`);
-  const stored = mapOf(node.founders, replicatedOf(snap));
+  const stored = clusterMapInRows(node.founders, replicatedOf(snap));
   const self = anyMemberOf(stored, id);
   if (self === null)
     throw new EngineError(
@@ -118,7 +118,7 @@ export function planRecovery(
   const draft = new PlannedVersions(snap, `recovered by ${id}, disk ${birth.toHex()}`);
   for (const { version, batch, ops } of entries) draft.add(version, batch, ops);
   const { hash } = draft;
-  const map = mapOf(node.founders, draft.rows);
+  const map = clusterMapInRows(node.founders, draft.rows);
   const leaving = map.members.flatMap((each) => (each.id === id ? [] : [each.id]));
   const logGap = logGapOf(snap, draft.rows, node.merge);
   const { isFromClock } = draft.leap(timeMs, (version) => [
@@ -166,7 +166,7 @@ export function acceptedAbove(snap: Snapshot, last: number): Entry[] {
   return entries;
 }
 
-export function mapOf(founders: readonly Member[], rows: Reads): ClusterMap {
+export function clusterMapInRows(founders: readonly Member[], rows: Reads): ClusterMap {
   const raw = rows.get(replicatedKeys.clusterMap());
   return raw === undefined ? configMap(founders) : decodeMap(raw);
 }
@@ -258,7 +258,7 @@ export class PlannedVersions {
     const history = historyOf(this.rows);
     const version = Math.max(history.last + 1, from);
     const changes = changesOf(version);
-    const passed = version > history.last + 1 ? passOver(this.rows, history, version) : [];
+    const passed = version > history.last + 1 ? skipVersions(this.rows, history, version) : [];
     const ops: Op[] = [
       ...changes,
       ...passed,
@@ -272,7 +272,7 @@ export class PlannedVersions {
  * Skips version numbers. Stored versions must be contiguous, so the earlier ones are trimmed. The
  * skipped range is recorded, to recognise the lost disks.
  */
-function passOver(rows: Reads, { first, last }: History, version: number): Op[] {
+function skipVersions(rows: Reads, { first, last }: History, version: number): Op[] {
   const before = rows.get(replicatedKeys.passedOver()) ?? new Uint8Array(0);
   const numbers = concatBytes(before, u64be(last + 1), u64be(version));
   return [

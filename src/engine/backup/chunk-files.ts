@@ -10,7 +10,7 @@ import { freeBuffer } from "../base/bytes.ts";
 import type { Op } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
-import { inOrder } from "../base/in-order.ts";
+import { mapInOrder } from "../base/in-order.ts";
 import { canSyncFileSystem, syncFileSystem } from "../node/host/syncfs.ts";
 import type { Disk } from "../node/store/disk.ts";
 import { CHECKSUM_BYTES, makeBlock } from "../s3/chunks/blocks.ts";
@@ -114,7 +114,7 @@ export async function restoreChunks(
       readFailures.push(error);
     }
   }
-  for await (const length of inOrder(read(), WRITES_MAX, write)) {
+  for await (const length of mapInOrder(read(), WRITES_MAX, write)) {
     count++;
     unsaved = { bytes: unsaved.bytes + length, count: unsaved.count + 1 };
     if (unsaved.bytes >= SAVE_BYTES || unsaved.count >= SAVE_PIECES) await save();

@@ -3,7 +3,7 @@
  * (docs/design/backup.md). A chunk's ID proves nothing, because a cluster that is rolled back reuses
  * it.
  */
-import { readU64be, u64be, viewOf, writeU32be, writeU64be } from "../base/bytes.ts";
+import { dataViewOf, readU64be, u64be, writeU32be, writeU64be } from "../base/bytes.ts";
 import { invariant } from "../base/invariant.ts";
 import { manifestRow } from "../s3/metadata/manifest.ts";
 import {
@@ -37,7 +37,7 @@ export const hasPrefix = (key: Uint8Array, prefix: Uint8Array): boolean =>
   prefix.every((byte, at) => key[at] === byte);
 
 export function* chunksIn(page: Uint8Array): Generator<ListedChunk> {
-  const view = viewOf(page);
+  const view = dataViewOf(page);
   for (let at = 0; at + ENTRY_BYTES <= page.length; at += ENTRY_BYTES)
     yield {
       id: page.subarray(at, at + ID_BYTES).toHex(),
@@ -129,18 +129,18 @@ export class ChunkList implements Iterable<ListedChunk> {
       else to = middle;
     }
     if (from === entries.count || entries.compare(from, raw) !== 0) return;
-    const view = viewOf(entries.at(from));
+    const view = dataViewOf(entries.at(from));
     if (view.getBigUint64(EVIDENCE_AT) === NO_EVIDENCE)
       view.setBigUint64(EVIDENCE_AT, Bun.hash.xxHash3(`${etag} ${origin}`));
   }
 
   private setOrigin(upload: number, origin: bigint): void {
-    viewOf(this.origins.add(uploadKey(upload))).setBigUint64(UPLOAD_KEY_BYTES, origin);
+    dataViewOf(this.origins.add(uploadKey(upload))).setBigUint64(UPLOAD_KEY_BYTES, origin);
   }
 
   private originAt(upload: number): bigint | undefined {
     const found = this.origins.find(uploadKey(upload));
     if (found < 0) return undefined;
-    return viewOf(this.origins.entries.at(found)).getBigUint64(UPLOAD_KEY_BYTES);
+    return dataViewOf(this.origins.entries.at(found)).getBigUint64(UPLOAD_KEY_BYTES);
   }
 }

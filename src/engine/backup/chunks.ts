@@ -6,7 +6,7 @@
 
 import { equalBytes, freeBuffer } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
-import { inOrder } from "../base/in-order.ts";
+import { mapInOrder } from "../base/in-order.ts";
 import { invariant } from "../base/invariant.ts";
 import { SPAN_BYTES_MAX, SPAN_COUNT_MAX } from "../node/daemon/backup-routes.ts";
 import type { Span } from "../s3/chunks/transfer/reader.ts";
@@ -49,7 +49,7 @@ export async function saveChunks(
   async function* saved(): AsyncGenerator<BlobId> {
     const groups = groupsOf(chunks, saving);
     const read = (group: Group) => readGroup(group, saving);
-    for await (const { pieces, data, parts } of inOrder(groups, READS_MAX, read)) {
+    for await (const { pieces, data, parts } of mapInOrder(groups, READS_MAX, read)) {
       for (const piece of pieces) {
         const part = parts.get(piece);
         if (piece.known !== null) yield piece.known;

@@ -4,7 +4,7 @@
  */
 import { resolve } from "node:path";
 import { EngineError } from "../base/errors.ts";
-import { counted } from "../base/text.ts";
+import { pluralized } from "../base/text.ts";
 import { trustIn } from "../client/audit/trust.ts";
 import { askWitnesses, doubtFrom } from "../client/audit/witnesses.ts";
 import { urlSource } from "../client/log.ts";
@@ -79,7 +79,7 @@ export async function planLog(ctx: Restoring, manifest: Manifest): Promise<LogPl
   const witnessedSize = Math.max(0, ...testimonies.map((each) => each.size ?? 0));
   const isKept = isCurrent && !lostEntries && !isDoubted;
   const outlook = isKept
-    ? `the log goes on from size ${size}, with ${counted(size - log.size, "entry", "entries")} from the published copy; it forks only if a client or a witness has seen more`
+    ? `the log goes on from size ${size}, with ${pluralized(size - log.size, "entry", "entries")} from the published copy; it forks only if a client or a witness has seen more`
     : forkText(
         size,
         witnessedSize > size + (lostEntries ?? 0) ? witnessedSize - size : lostEntries,
@@ -120,5 +120,5 @@ function forkText(size: number, lost: number | null): string {
     "other entries will get their indexes, and clients that saw them will reject the log";
   if (lost === null || lost === 0)
     return `warning: the log may fork. It goes on from size ${size}${lost === 0 ? ", which the given checkpoint does not exceed" : ""}. If more entries were signed, ${outcome}`;
-  return `warning: the log will fork by ${counted(lost, "entry", "entries")}. It goes on from size ${size}, but ${size + lost} were signed: ${outcome}`;
+  return `warning: the log will fork by ${pluralized(lost, "entry", "entries")}. It goes on from size ${size}, but ${size + lost} were signed: ${outcome}`;
 }

@@ -8,7 +8,7 @@ import { equalBytes, fromUtf8, utf8 } from "../base/bytes.ts";
 import type { Op } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
 import { HASH_BYTES } from "../base/ids.ts";
-import { inOrder } from "../base/in-order.ts";
+import { mapInOrder } from "../base/in-order.ts";
 import { invariant } from "../base/invariant.ts";
 import { logAddresses } from "../client/cluster.ts";
 import { newestSource } from "../client/log-head.ts";
@@ -81,7 +81,7 @@ export async function saveLog(
     return { id: id ?? keys.idOf(data), data };
   };
   async function* saved(): AsyncGenerator<BlobId> {
-    for await (const { id, data } of inOrder(bundles(), READS_MAX, read)) {
+    for await (const { id, data } of mapInOrder(bundles(), READS_MAX, read)) {
       if (data !== null) await blobs.put(id, data);
       advance(data?.length ?? 0);
       yield id;
@@ -107,7 +107,7 @@ async function* bundlesFrom(
   function* numbersBelow(size: number): Generator<number> {
     while (next * BUNDLE_COUNT < size) yield next++;
   }
-  if (longer !== null) yield* inOrder(numbersBelow(longer.head.size), READS_MAX, longer.bundle);
+  if (longer !== null) yield* mapInOrder(numbersBelow(longer.head.size), READS_MAX, longer.bundle);
 }
 
 export type LogCopy = { readonly disk: Disk; readonly merge: MergeConfig };

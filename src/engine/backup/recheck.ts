@@ -1,7 +1,7 @@
 /**
  * What a full backup finds when it compares the repository with the cluster (docs/backup.md).
  */
-import { counted } from "../base/text.ts";
+import { pluralized } from "../base/text.ts";
 
 const NAMED_MAX = 10;
 
@@ -20,6 +20,6 @@ export class Recheck {
   warning(): string | null {
     if (this.wrongCount === 0) return null;
     const more = this.names.size === NAMED_MAX ? ", …" : "";
-    return `warning: the repository had other bytes than the cluster for ${counted(this.wrongCount, "piece")} (${[...this.names].join(", ")}${more}). This backup has the cluster's bytes, but an earlier one may restore wrong ones`;
+    return `warning: the repository had other bytes than the cluster for ${pluralized(this.wrongCount, "piece")} (${[...this.names].join(", ")}${more}). This backup has the cluster's bytes, but an earlier one may restore wrong ones`;
   }
 }

@@ -5,8 +5,8 @@
  */
 
 import { EngineError } from "../base/errors.ts";
-import { inLanes } from "../base/in-order.ts";
-import { counted } from "../base/text.ts";
+import { forEachConcurrent } from "../base/in-order.ts";
+import { pluralized } from "../base/text.ts";
 import { uploadInParts } from "../client/multipart.ts";
 import type { S3Client, S3Stream } from "../client/s3.ts";
 import { HEAD_BYTES_MAX } from "../http/head.ts";
@@ -82,11 +82,11 @@ export async function restoreBucket(
   const writer = new VersionWriter(backup, saved, { ...copy, isResumed }, advance);
   try {
     for (const pass of saved.bucket.versioning === "" ? (["null"] as const) : PASSES)
-      await inLanes(keysOf(saved), UPLOADS_MAX, (key) => writer.writeKey(key, pass));
+      await forEachConcurrent(keysOf(saved), UPLOADS_MAX, (key) => writer.writeKey(key, pass));
     // Object Lock is enabled only after the copy, so that a failed restore can still be deleted.
     if (saved.bucket.lock !== null) await enableLock(copy);
     if (saved.bucket.lock !== null || writer.hasLateTags) {
-      await inLanes(keysOf(saved), UPLOADS_MAX, (key) => {
+      await forEachConcurrent(keysOf(saved), UPLOADS_MAX, (key) => {
         advance(0);
         return finishKey(saved, copy, key);
       });
@@ -108,7 +108,7 @@ export async function restoreBucket(
   if (leftOut.count === 0) return count;
   throw new EngineError(
     "DIFFERENCES",
-    `${into.name} has ${counted(count, "version")}, and lacks ${leftOut.count} that a customer key encrypts (${leftOut.keys.join(", ")}); only a restore of the whole cluster brings those back`,
+    `${into.name} has ${pluralized(count, "version")}, and lacks ${leftOut.count} that a customer key encrypts (${leftOut.keys.join(", ")}); only a restore of the whole cluster brings those back`,
   );
 }
 
@@ -181,7 +181,7 @@ async function finishKey(saved: SavedBucket, { gateway, name }: BucketCopy, key:
   if (ids.length !== all.length)
     throw new EngineError(
       "S3_CONFLICT",
-      `another client changed ${JSON.stringify(key)} during the restore: it has ${counted(ids.length, "version")} instead of ${all.length}`,
+      `another client changed ${JSON.stringify(key)} during the restore: it has ${pluralized(ids.length, "version")} instead of ${all.length}`,
     );
   for (const { tags, retention, isHeld } of all) {
     const versionId = ids.pop() ?? "";

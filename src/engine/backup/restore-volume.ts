@@ -8,7 +8,7 @@ import { dirname, join } from "node:path";
 import { releaseOf, type VolumeAnswer } from "../admin/answers.ts";
 import { freeBuffer } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
-import { inOrder } from "../base/in-order.ts";
+import { mapInOrder } from "../base/in-order.ts";
 import { askInTurn } from "../client/ask-in-turn.ts";
 import { askEach, type ClientCluster, type ClientNode } from "../client/cluster.ts";
 import { VolumeClient } from "../client/volume.ts";
@@ -210,7 +210,7 @@ async function fill(
   let reached = step.position ?? START;
   let unsavedCount = 0;
   try {
-    for await (reached of inOrder(dataOf(blobs, saved, reached), WRITES_MAX, write))
+    for await (reached of mapInOrder(dataOf(blobs, saved, reached), WRITES_MAX, write))
       if (++unsavedCount % SAVE_WRITES === 0) await step.save(reached);
   } finally {
     await step.save(reached);

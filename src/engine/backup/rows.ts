@@ -5,7 +5,7 @@
 
 import { equalBytes } from "../base/bytes.ts";
 import { batchesFrom, type Put } from "../client/store-rows.ts";
-import { UNFINISHED_ROWS, type Unfinished, unfinishedIn } from "../health/unfinished.ts";
+import { UNFINISHED_ROWS, type UnfinishedWork, unfinishedIn } from "../health/unfinished.ts";
 import { registerRecord } from "../paxos/services/register.ts";
 import { keyParts, prefixes, secretRow } from "../s3/metadata/schema.ts";
 import { decodeBatch, encodeBatch } from "../store/batch.ts";
@@ -36,7 +36,7 @@ const REGISTER = replicatedKeys.register(new Uint8Array(8));
 
 const TELLING = Object.values(UNFINISHED_ROWS);
 
-const unfinishedAmong = (rows: readonly Put[]): Unfinished =>
+const unfinishedAmong = (rows: readonly Put[]): UnfinishedWork =>
   unfinishedIn((prefix) => rows.filter(({ key }) => hasPrefix(key, prefix)));
 
 /** What the rest of a backup needs to know of the rows. */
@@ -46,7 +46,7 @@ export type SavedRows = {
   readonly objectCount: number;
   readonly chunks: ChunkList;
   readonly volumes: readonly VolumeMap[];
-  readonly unfinished: Unfinished;
+  readonly unfinished: UnfinishedWork;
   /** Whether the log has a checkpoint. */
   readonly hasLog: boolean;
   /** The ID of the cluster secret that the rows are sealed with, if they name one. */
@@ -134,7 +134,7 @@ export async function* readRows(
 export async function savedContents(
   blobs: Blobs,
   manifest: Manifest,
-): Promise<{ readonly buckets: string[]; readonly unfinished: Unfinished }> {
+): Promise<{ readonly buckets: string[]; readonly unfinished: UnfinishedWork }> {
   const found: Put[] = [];
   const search = await RowSearch.open(blobs, manifest);
   await search.each(prefixesOf(...TELLING), (row) => found.push(row));

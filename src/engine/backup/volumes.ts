@@ -5,7 +5,7 @@
 
 import { freeBuffer } from "../base/bytes.ts";
 import { EngineError, type ErrorCode } from "../base/errors.ts";
-import { inOrder } from "../base/in-order.ts";
+import { mapInOrder } from "../base/in-order.ts";
 import { bytesFrom } from "../client/line-stream.ts";
 import { askNode, streamNode } from "../node/http/ask-node.ts";
 import { OlderRelease } from "../operations/admin-calls.ts";
@@ -267,7 +267,7 @@ class VolumeSaver {
       return id;
     };
     async function* saved(): AsyncGenerator<BlobId> {
-      for await (const extent of inOrder(inWindows(ranges), READS_MAX, read)) {
+      for await (const extent of mapInOrder(inWindows(ranges), READS_MAX, read)) {
         const last = held.at(-1);
         if (last && windowOf(last) !== windowOf(extent) && heldBytes >= blobBytes)
           yield await put();

@@ -48,7 +48,7 @@ export function compareBytes(a: Uint8Array, b: Uint8Array): number {
 }
 
 /** Like `compareBytes`, on `[from, to)` of each array, without creating views. */
-export function comparePieces(
+export function compareSlices(
   a: Uint8Array,
   aFrom: number,
   aTo: number,
@@ -101,7 +101,7 @@ export const FREED_BYTES_MIN = 64 * 1_024;
  * are empty.
  */
 export function freeBuffer(bytes: Uint8Array): void {
-  // The length is checked first, because reading `.buffer` of a short array is slow (see `viewOf`).
+  // The length is checked first, because reading `.buffer` of a short array is slow (see `dataViewOf`).
   if (bytes.byteOffset + bytes.length < FREED_BYTES_MIN) return;
   const { buffer } = bytes;
   if (buffer instanceof ArrayBuffer) buffer.transfer(0);
@@ -131,18 +131,18 @@ export function fromBase64(text: string): Uint8Array | null {
  * `subarray` or view moves it out, which costs about 300 ns. The functions below therefore read and
  * write numbers byte by byte, and `piece` copies short slices.
  */
-export const viewOf = (bytes: Uint8Array): DataView =>
+export const dataViewOf = (bytes: Uint8Array): DataView =>
   new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
 
 /** The longest slice that is copied instead of viewed. */
 const PIECE_COPY_BYTES_MAX = 1_000;
 
 /** Bytes `[from, to)`, read-only: a copy if that is cheaper than a view. */
-export const piece = (bytes: Uint8Array, from: number, to: number): Uint8Array =>
+export const sliceOrView = (bytes: Uint8Array, from: number, to: number): Uint8Array =>
   to - from <= PIECE_COPY_BYTES_MAX ? bytes.slice(from, to) : bytes.subarray(from, to);
 
 /** Like `piece`, but always a plain Uint8Array: a `Buffer`'s `slice` is a view, not a copy. */
-export function plainPiece(bytes: Uint8Array, from: number, to: number): Uint8Array {
+export function plainSliceOrView(bytes: Uint8Array, from: number, to: number): Uint8Array {
   if (to - from > PIECE_COPY_BYTES_MAX)
     return new Uint8Array(bytes.buffer, bytes.byteOffset + from, to - from);
   return copyOf(to - from === bytes.length ? bytes : bytes.subarray(from, to));
@@ -206,7 +206,7 @@ export function readU64be(bytes: Uint8Array, offset = 0): number | null {
 }
 
 /** The pieces without their first `bytes` bytes. */
-export function withoutFirst(pieces: readonly Uint8Array[], bytes: number): Uint8Array[] {
+export function dropLeadingBytes(pieces: readonly Uint8Array[], bytes: number): Uint8Array[] {
   let skipped = 0;
   return pieces.flatMap((piece) => {
     const from = bytes - skipped;
@@ -216,7 +216,7 @@ export function withoutFirst(pieces: readonly Uint8Array[], bytes: number): Uint
 }
 
 /** Returns the smallest key that sorts after `key`, by appending a zero byte. */
-export function justBehind(key: Uint8Array): Uint8Array {
+export function keySuccessor(key: Uint8Array): Uint8Array {
   const next = new Uint8Array(key.length + 1);
   next.set(key);
   return next;

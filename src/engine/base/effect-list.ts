@@ -7,29 +7,34 @@ import type { Effect } from "./effects.ts";
 import type { ErrorCode } from "./errors.ts";
 
 /** The part of a step's context that collects effects. A context that can also send satisfies this type. */
-type Listing<Reply> = {
+type EffectSink<Reply> = {
   readonly out: { readonly push: (effect: Effect<never, Reply>) => unknown };
 };
 
-export function answer<Reply>({ out }: Listing<Reply>, id: number, body: Reply): void {
+export function emitAnswer<Reply>({ out }: EffectSink<Reply>, id: number, body: Reply): void {
   out.push({ kind: "answer", id, body });
 }
 
-export function mark({ out }: Listing<never>, name: string, text?: string): void {
-  out.push(markOf(name, text));
+export function mark({ out }: EffectSink<never>, name: string, text?: string): void {
+  out.push(markEffect(name, text));
 }
 
-export const markOf = (name: string, text?: string): Effect<never, never> =>
+export const markEffect = (name: string, text?: string): Effect<never, never> =>
   text === undefined ? { kind: "mark", name } : { kind: "mark", name, text };
 
-export function arm({ out }: Listing<never>, timer: string, afterMs: number, jitterMs = 0): void {
+export function armTimer(
+  { out }: EffectSink<never>,
+  timer: string,
+  afterMs: number,
+  jitterMs = 0,
+): void {
   out.push({ kind: "arm", timer, afterMs, jitterMs });
 }
 
-export function disarm({ out }: Listing<never>, ...timers: readonly string[]): void {
+export function disarmTimers({ out }: EffectSink<never>, ...timers: readonly string[]): void {
   for (const timer of timers) out.push({ kind: "disarm", timer });
 }
 
-export function halt({ out }: Listing<never>, code: ErrorCode, detail: string): void {
+export function halt({ out }: EffectSink<never>, code: ErrorCode, detail: string): void {
   out.push({ kind: "halt", code, detail });
 }

@@ -54,7 +54,7 @@ export type Op =
   | { readonly op: "del"; readonly key: Uint8Array }
   | { readonly op: "delRange"; readonly key: Uint8Array; readonly end: Uint8Array };
 
-export type Batch = readonly Op[];
+export type WriteBatch = readonly Op[];
 
 /**
  * Encoded batches of rows in stored form, as received from another node (`store/row-block.ts`).
@@ -77,11 +77,11 @@ export type FileChange =
   | { readonly change: "rename"; readonly file: string; readonly to: string };
 
 /** A value and the version kept with it. */
-export type Row = { readonly value: Uint8Array; readonly wroteAt: number };
+export type VersionedRow = { readonly value: Uint8Array; readonly wroteAt: number };
 
 /**
  * Read access for one step: the databases as of one commit, and the files. Returned bytes are
- * copies, except from `peek` and `glance`.
+ * copies, except from `peek` and `peekSlice`.
  */
 export interface Snapshot {
   get(db: Db, key: Uint8Array): Uint8Array | undefined;
@@ -91,9 +91,9 @@ export interface Snapshot {
    */
   peek(db: Db, key: Uint8Array): Uint8Array | undefined;
   /** Reads only bytes `[from, to)` of a value. They are borrowed, and the caller must check them. */
-  glance?(db: Db, key: Uint8Array, from: number, to: number): Uint8Array | undefined;
+  peekSlice?(db: Db, key: Uint8Array, from: number, to: number): Uint8Array | undefined;
   /** `get` and `wroteAt` in one lookup. */
-  row(db: Db, key: Uint8Array): Row | undefined;
+  row(db: Db, key: Uint8Array): VersionedRow | undefined;
   /** The version kept with the value of this key, or undefined where there is no such key. */
   wroteAt(db: Db, key: Uint8Array): number | undefined;
   /** Rows with `from <= key < to` in key order, or from the high end when `reverse`. With `isKeysOnly`, and no other option, the values may be empty. With `isBorrowed`, each is valid only until the next read. */
@@ -126,7 +126,7 @@ export type Clocks = {
  */
 export const CLOCK_MARGIN = 0.1;
 
-export type Happening<Request, Answer> =
+export type EventBody<Request, Answer> =
   /** First event of every process: the snapshot is what the disk held. */
   | { readonly kind: "start" }
   /**
@@ -152,7 +152,7 @@ export type Happening<Request, Answer> =
   | { readonly kind: "full"; readonly ticket: number }
   | { readonly kind: "lost"; readonly peer: NodeId };
 
-export type Event<Request, Answer> = Happening<Request, Answer> & Clocks;
+export type Event<Request, Answer> = EventBody<Request, Answer> & Clocks;
 
 export type Effect<Send, Reply> =
   /** Sends a request to a peer. `requestId` comes back with the answer; the core owns the counter. */
@@ -165,9 +165,9 @@ export type Effect<Send, Reply> =
       readonly kind: "write";
       readonly ticket: number;
       readonly db: Db;
-      readonly batch: Batch;
+      readonly batch: WriteBatch;
       readonly copied?: CopiedRows;
-      readonly local?: Batch;
+      readonly local?: WriteBatch;
       readonly files?: readonly FileChange[];
     }
   | {

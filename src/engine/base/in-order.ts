@@ -6,7 +6,7 @@
  * Maps items concurrently and yields the results in input order. At most `width` results are buffered
  * or in flight. No work is left running when it ends.
  */
-export async function* inOrder<Item, Result>(
+export async function* mapInOrder<Item, Result>(
   items: Iterable<Item> | AsyncIterable<Item>,
   width: number,
   work: (item: Item) => Promise<Result>,
@@ -25,7 +25,7 @@ export async function* inOrder<Item, Result>(
 }
 
 /** Runs `work` on `width` items at a time. After a failure it awaits the work in flight and starts no more. */
-export async function inLanes<Item>(
+export async function forEachConcurrent<Item>(
   items: Iterable<Item> | AsyncIterable<Item>,
   width: number,
   work: (item: Item) => Promise<unknown>,

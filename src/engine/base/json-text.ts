@@ -33,5 +33,5 @@ const nameCountIn = (json: string): number =>
   json.match(/"(?:[^"\\]|\\.)*"\s*:?/g)?.filter((token) => token.endsWith(":")).length ?? 0;
 
 /** Whether an object has two members with one name, of which `JSON.parse` has kept only the last. */
-export const repeatsMember = (json: string, parsed: unknown): boolean =>
+export const hasDuplicateKey = (json: string, parsed: unknown): boolean =>
   nameCountIn(json) !== nameCountIn(JSON.stringify(parsed));

@@ -5,7 +5,7 @@
  */
 const WORD_LENGTH_MAX = 64; // names are shorter; a pasted page is not worth comparing
 
-export function nearest(word: string, known: readonly string[]): string | null {
+export function nearestWord(word: string, known: readonly string[]): string | null {
   if (word.length > WORD_LENGTH_MAX) return null;
   const begun = [...new Set(known)].filter((each) => each.startsWith(word));
   if (begun.length === 1) return begun[0] ?? null;

@@ -39,7 +39,7 @@ export const nextChance = (state: Prng, probability: number): boolean =>
   nextU32(state) < probability * 0x1_0000_0000;
 
 /** One element of a non-empty list. */
-export function nextOf<T>(state: Prng, list: readonly T[]): T {
+export function pickRandom<T>(state: Prng, list: readonly T[]): T {
   return list[nextBelow(state, list.length)] as T;
 }
 

@@ -10,7 +10,7 @@ const HICCUP_PERIODS = 2;
 
 type Period = { readonly beganMs: number; totalMs: number; count: number };
 
-export class RecentTimes {
+export class RecentLatency {
   private periods: Period[] = [];
 
   /** Records `count` durations that add up to `totalMs`. */
@@ -37,11 +37,11 @@ export class RecentTimes {
 }
 
 /** The recent times of several disks or peers. */
-export class TimesByName {
-  private readonly times = new Map<string, RecentTimes>();
+export class LatencyByName {
+  private readonly times = new Map<string, RecentLatency>();
 
-  of(name: string): RecentTimes {
-    return this.times.getOrInsertComputed(name, () => new RecentTimes());
+  of(name: string): RecentLatency {
+    return this.times.getOrInsertComputed(name, () => new RecentLatency());
   }
 
   /** Returns the typical duration for each disk or peer that has enough samples. */

@@ -3,7 +3,7 @@
  */
 
 /** The first index in `[from, to)` that passes, or `to`. Every index after that one must pass too. */
-export function firstWhere(from: number, to: number, passes: (index: number) => boolean): number {
+export function binarySearch(from: number, to: number, passes: (index: number) => boolean): number {
   let [low, high] = [from, to];
   while (low < high) {
     const middle = Math.floor((low + high) / 2);

@@ -41,7 +41,7 @@ function decodeUtf32(bytes: Uint8Array, isLittleEndian: boolean): string {
 }
 
 /** Normalises line endings to LF, and drops trailing blank lines. */
-export function withLf(text: string): string {
+export function normalizeNewlines(text: string): string {
   let end = text.length;
   while (end > 0 && " \t\r\n".includes(text.charAt(end - 1))) end--;
   return `${text.slice(0, end).replaceAll(/\r\n?/g, "\n")}\n`;
@@ -71,11 +71,11 @@ export function sizeText(bytes: number): string {
 }
 
 /** A number with its noun: `1 key`, `2 keys`. */
-export const counted = (count: number, noun: string, plural = `${noun}s`): string =>
+export const pluralized = (count: number, noun: string, plural = `${noun}s`): string =>
   `${count} ${count === 1 ? noun : plural}`;
 
 /** Quotes text as one shell word (POSIX 2.2.2), unless it has no special characters. */
-export const shellWord = (text: string): string =>
+export const shellQuote = (text: string): string =>
   /^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;
 
 const SPAN_UNITS = [
@@ -85,7 +85,7 @@ const SPAN_UNITS = [
 ] as const;
 
 /** A rounded length of time for people, such as `40 seconds` or `3 days`. */
-export function spanText(spanMs: number): string {
+export function roundedDuration(spanMs: number): string {
   const [unit, unitMs] = SPAN_UNITS.find(([, ms]) => spanMs >= 2 * ms) ?? ["second", 1_000];
-  return counted(Math.round(spanMs / unitMs), unit);
+  return pluralized(Math.round(spanMs / unitMs), unit);
 }

@@ -5,10 +5,10 @@
 
 /** The valid zone names, which include every value of a Kubernetes label. */
 export const ZONE_PATTERN = /^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$/;
-export const ZONE_FORM =
+export const ZONE_SYNTAX =
   'up to 63 letters, digits, ".", "_" and "-", starting with a letter or digit';
 
-export type Place = {
+export type NodeTopology = {
   readonly id: string;
   /** The member's zone, or empty if it has none. */
   readonly zone: string;
@@ -17,32 +17,33 @@ export type Place = {
   /** The member's capacity, or 0 until the members' capacities have been found to differ. */
   readonly capacityBytes: number;
 };
-export type Places = readonly Place[];
+export type Topology = readonly NodeTopology[];
 
-export const NO_PLACES: Places = [];
+export const NO_TOPOLOGY: Topology = [];
 
-export function placeOf(places: Places, id: string): Place {
+export function topologyOf(places: Topology, id: string): NodeTopology {
   for (const place of places) if (place.id === id) return place;
   return { id, zone: "", configured: "", capacityBytes: 0 };
 }
 
-export const hasZones = (places: Places): boolean => places.some(({ zone }) => zone !== "");
+export const hasZones = (places: Topology): boolean => places.some(({ zone }) => zone !== "");
 
 /** Returns a member's zone, for comparisons only. A member without a zone gets a unique placeholder. */
-export const zoneOf = (places: Places, id: string): string => placeOf(places, id).zone || ` ${id}`;
+export const zoneOf = (places: Topology, id: string): string =>
+  topologyOf(places, id).zone || ` ${id}`;
 
 /** How many of `nodes` share the zone of `id`. */
-export function countInZone(places: Places, nodes: readonly string[], id: string): number {
+export function countInZone(places: Topology, nodes: readonly string[], id: string): number {
   const zone = zoneOf(places, id);
   return nodes.filter((node) => zoneOf(places, node) === zone).length;
 }
 
-export const zoneCount = (places: Places, nodes: readonly string[]): number =>
+export const zoneCount = (places: Topology, nodes: readonly string[]): number =>
   new Set(nodes.map((node) => zoneOf(places, node))).size;
 
 /** A member whose capacity is not recorded weighs as much as the mean of the others. */
-export function weightOf(places: Places, id: string): number {
-  const own = placeOf(places, id).capacityBytes;
+export function weightOf(places: Topology, id: string): number {
+  const own = topologyOf(places, id).capacityBytes;
   if (own > 0) return own;
   const known = places.filter(({ capacityBytes }) => capacityBytes > 0);
   return known.reduce((sum, each) => sum + each.capacityBytes, 0) / known.length || 1;
@@ -52,8 +53,8 @@ export function weightOf(places: Places, id: string): number {
  * Reorders `ranked` to spread copies over zones: each pick is the best-ranked node in a zone with the
  * fewest copies so far. The nodes in `held` already have a copy.
  */
-export function spread<Node extends string>(
-  places: Places,
+export function spreadOverZones<Node extends string>(
+  places: Topology,
   ranked: readonly Node[],
   held: readonly string[] = [],
 ): Node[] {
@@ -76,7 +77,7 @@ export function spread<Node extends string>(
 const CAPACITY_TOLERANCE = 1.25;
 
 /** Whether placement is far from proportional to these capacities. */
-export function isMisweighted(places: Places, capacities: ReadonlyMap<string, number>): boolean {
+export function isMisweighted(places: Topology, capacities: ReadonlyMap<string, number>): boolean {
   const ratios = Array.from(capacities, ([id, bytes]) => bytes / weightOf(places, id));
   return Math.max(...ratios) > CAPACITY_TOLERANCE * Math.min(...ratios);
 }

@@ -3,15 +3,15 @@
  * `facts/NAME` of JSON, which a release that does not know it passes on and ignores.
  */
 import {
-  faultIn,
   flag,
   number,
+  openEnum,
   optional,
   orNull,
-  type Read,
+  type ReceivedJson,
+  schemaErrorIn,
   text,
   texts,
-  word,
 } from "../admin/shape.ts";
 import { fromUtf8, utf8 } from "../base/bytes.ts";
 import type { ErrorCode } from "../base/errors.ts";
@@ -24,16 +24,16 @@ const SHAPES = {
   diskKeys: { keys: texts },
   /** If a node has several `setup` facts, the last one counts. */
   setup: {
-    startedFrom: optional(word<"peers" | "single" | "directory">()),
-    startRefusal: optional(orNull(word<ErrorCode>())),
-    takeoverRefusal: optional(orNull(word<ErrorCode>())),
+    startedFrom: optional(openEnum<"peers" | "single" | "directory">()),
+    startRefusal: optional(orNull(openEnum<ErrorCode>())),
+    takeoverRefusal: optional(orNull(openEnum<ErrorCode>())),
     hasWitnessPolicy: optional(flag),
-    policySource: optional(word<"kept" | "from-member" | "none">()),
+    policySource: optional(openEnum<"kept" | "from-member" | "none">()),
   },
   advice: { gists: texts, hasSlowPart: optional(flag) },
 };
 type Name = keyof typeof SHAPES;
-type Fact<N extends Name> = Read<(typeof SHAPES)[N]>;
+type Fact<N extends Name> = ReceivedJson<(typeof SHAPES)[N]>;
 
 export const factRecord = <N extends Name>(name: N, fact: Partial<Fact<N>>): CaptureRecord => ({
   kind: "file",
@@ -45,7 +45,7 @@ export const factsIn = <N extends Name>(name: N, records: readonly CaptureRecord
   records.flatMap((record) => {
     if (record.kind !== "file" || record.path !== `facts/${name}`) return [];
     const fact = JSON.parse(fromUtf8(record.content));
-    const fault = faultIn(SHAPES[name], fact);
+    const fault = schemaErrorIn(SHAPES[name], fact);
     if (fault !== null) throw new Error(`${record.path}: ${fault}`);
     return [fact];
   });

@@ -7,7 +7,7 @@ import { closeSync, openSync, readdirSync, readSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { readU32be } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
-import { Future, promised } from "../host/task.ts";
+import { Future, toPromise } from "../host/task.ts";
 import { codeOf, isMissing } from "../store/os/file-system.ts";
 import { VOLUME_NAME } from "../volume/map.ts";
 import { extentFile, extentOffset } from "../volume/mirror/extents.ts";
@@ -153,7 +153,7 @@ class MirrorReading {
     const parts = [];
     for (const segment of segmentsIn(files, folder).reverse())
       if ((segment + 1) * state.segmentBytes > state.replayFrom)
-        parts.push(await promised(recordsIn(files, segmentFile(folder, segment), segment, state)));
+        parts.push(await toPromise(recordsIn(files, segmentFile(folder, segment), segment, state)));
     return parts.reverse().flat();
   }
 

@@ -6,20 +6,20 @@
 
 import { diskKeyOf, type ImageDisk, type NodeSetup } from "../assembly/image.ts";
 import { errorCodeOf } from "../base/errors.ts";
-import { gistsOf, hasOtherPolicy } from "../health/findings.ts";
-import type { Survey, Surveyed } from "../health/machines.ts";
+import { findingSummaries, hasOtherPolicy } from "../health/findings.ts";
+import type { Survey, SurveyedNode } from "../health/machines.ts";
 import { DATA_FOLDERS } from "../host/disks.ts";
 import { factRecord } from "./facts.ts";
 import { type CaptureRecord, ITEMS_MAX, type RecordOf } from "./format.ts";
 
 export const findingsRecord = (survey: Survey): RecordOf<"findings"> => ({
   kind: "findings",
-  gists: gistsOf(survey).slice(0, ITEMS_MAX),
+  gists: findingSummaries(survey).slice(0, ITEMS_MAX),
 });
 
 export function adviceRecord(survey: Survey): CaptureRecord {
   const problems = new Set(survey.health.problems.map(({ gist }) => gist));
-  const gists = gistsOf(survey).filter((gist) => !problems.has(gist));
+  const gists = findingSummaries(survey).filter((gist) => !problems.has(gist));
   return factRecord("advice", { gists, hasSlowPart: survey.health.overview.slow.length > 0 });
 }
 
@@ -34,7 +34,7 @@ export const numberedDisks = (disks: readonly ImageDisk[]): ImageDisk[] =>
 
 /** Builds the record of a node's faults, or returns null if the node gave no report. */
 export function faultsRecord(
-  { status, facts }: Surveyed,
+  { status, facts }: SurveyedNode,
   survey: Survey,
 ): RecordOf<"faults"> | null {
   if (status === null) return null;
@@ -57,7 +57,7 @@ export function faultsRecord(
  * which its world gets.
  */
 export function machineRecords(
-  node: Surveyed,
+  node: SurveyedNode,
   survey: Survey,
   failover: string | undefined,
 ): CaptureRecord[] {
@@ -76,7 +76,7 @@ export function machineRecords(
 }
 
 function takeoverRefusalOf(
-  node: Surveyed,
+  node: SurveyedNode,
   survey: Survey,
   failover: string | undefined,
 ): NodeSetup["takeoverRefusal"] {

@@ -19,7 +19,7 @@ import {
   mustHaveAnswered,
 } from "../client/cluster.ts";
 import { gatherFrom, surveyOf } from "../client/health.ts";
-import type { Gathered } from "../health/reports.ts";
+import type { ClusterReports } from "../health/reports.ts";
 import { CONFIG_FILE } from "../node/config/config.ts";
 import { type CapturePart, readPart } from "../node/daemon/capture-route.ts";
 import type { LoggedEvent } from "../node/events/event.ts";
@@ -167,7 +167,7 @@ async function takeNodes(cluster: ClientCluster, taking: Taking, write: Write): 
   throw new EngineError("UNAVAILABLE", `no node can be read (${reasons.join("; ")})`);
 }
 
-const hasNewEpoch = (before: Gathered, after: Gathered): boolean =>
+const hasNewEpoch = (before: ClusterReports, after: ClusterReports): boolean =>
   (after.volumes ?? []).some(
     ({ name, epoch }) => !before.volumes?.some((old) => old.name === name && old.epoch === epoch),
   );

@@ -2,7 +2,7 @@
  * Promise wrappers for `operations/ask-in-turn.ts`, which tries one node after another.
  */
 import type { AnswerTo, JsonRoute } from "../admin/table.ts";
-import { futureOf, promised } from "../host/task.ts";
+import { futureOf, toPromise } from "../host/task.ts";
 import { ADMIN_PORTS } from "../node/task-deps.ts";
 import type { AskedIf } from "../operations/admin-calls.ts";
 import { askAny, type InTurn, tryInTurn } from "../operations/ask-in-turn.ts";
@@ -15,14 +15,14 @@ export const askCluster = <R extends JsonRoute>(
   timeoutMs: number,
   ...conditions: AskedIf<R>
 ): Promise<AnswerTo<R>> =>
-  promised(askAny({ ...ADMIN_PORTS, cluster, timeoutMs }, route, ...conditions));
+  toPromise(askAny({ ...ADMIN_PORTS, cluster, timeoutMs }, route, ...conditions));
 
 /** Returns the first answer from any node. When time runs out, throws the last round's error. */
 export const askInTurn = <T>(
   cluster: ClientCluster,
   how: Omit<InTurn<ClientNode, T>, "ask"> & { ask(node: ClientNode, leftMs: number): Promise<T> },
 ): Promise<T> =>
-  promised(
+  toPromise(
     tryInTurn(ADMIN_PORTS, cluster, {
       ...how,
       ask: (node, leftMs) => futureOf(how.ask(node, leftMs)),

@@ -6,8 +6,8 @@
 import { existsSync } from "node:fs";
 import { stat } from "node:fs/promises";
 import { dirname, join, resolve } from "node:path";
-import { type NodeStatus, whereabouts } from "../admin/answers.ts";
-import type { Read } from "../admin/shape.ts";
+import { type NodeStatus, nodeLocationSchema } from "../admin/answers.ts";
+import type { ReceivedJson } from "../admin/shape.ts";
 import { EngineError } from "../base/errors.ts";
 import type { NodeConfig } from "../node/config/config.ts";
 import { tokenChanges, tokensInFile, urlOf } from "../node/config/security-config.ts";
@@ -143,9 +143,14 @@ export async function askStatuses(
 export const askWhereabouts = (
   { nodes }: ClientCluster,
   timeoutMs: number,
-): Promise<NodeAnswer<Read<typeof whereabouts>>[]> =>
+): Promise<NodeAnswer<ReceivedJson<typeof nodeLocationSchema>>[]> =>
   askEach(nodes, async (node) =>
-    answerIn(node, "GET /status", await exchange(node, "GET /status", timeoutMs), whereabouts),
+    answerIn(
+      node,
+      "GET /status",
+      await exchange(node, "GET /status", timeoutMs),
+      nodeLocationSchema,
+    ),
   );
 
 /** Throws if every answer is an error: a node's own error, or UNAVAILABLE if none responded. */

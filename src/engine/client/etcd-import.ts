@@ -3,7 +3,7 @@
  */
 
 import { setTimeout as sleep } from "node:timers/promises";
-import { justBehind } from "../base/bytes.ts";
+import { keySuccessor } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { keyText } from "../kv/api/line.ts";
 import { commands, type Entry, IMPORT_COUNT_MAX, type KvCommand } from "../kv/commands.ts";
@@ -67,7 +67,7 @@ async function pagesOf(source: EtcdSource): Promise<{ pages: Page[]; revision: n
     revision ||= numberOf((answer["header"] as Message | null)?.["revision"]);
     const keys = listIn(answer, "kvs").map((row) => entryOf(row).key);
     for (let at = 0; at < keys.length; at += PAGE_COUNT) {
-      const end = justBehind(keys[Math.min(at + PAGE_COUNT, keys.length) - 1] as Uint8Array);
+      const end = keySuccessor(keys[Math.min(at + PAGE_COUNT, keys.length) - 1] as Uint8Array);
       pages.push({ key, end });
       key = end;
     }

@@ -2,8 +2,8 @@
  * Gathers the nodes' reports for the commands that use the health model (docs/operations.md).
  */
 import type { Survey } from "../health/machines.ts";
-import type { Gathered } from "../health/reports.ts";
-import { promised } from "../host/task.ts";
+import type { ClusterReports } from "../health/reports.ts";
+import { toPromise } from "../host/task.ts";
 import { exposedFiles } from "../node/config/key-files.ts";
 import { ADMIN_PORTS } from "../node/task-deps.ts";
 import { gather, type Source, sourceOf, survey } from "../operations/gather.ts";
@@ -15,8 +15,8 @@ const sourcesOf = ({ nodes }: ClientCluster, timeoutMs: number): Source[] =>
     exposedFiles: () => (node.dir === null ? [] : exposedFiles(node.dir, null)),
   }));
 
-export const gatherFrom = (cluster: ClientCluster, timeoutMs: number): Promise<Gathered> =>
-  promised(gather(ADMIN_PORTS, sourcesOf(cluster, timeoutMs)));
+export const gatherFrom = (cluster: ClientCluster, timeoutMs: number): Promise<ClusterReports> =>
+  toPromise(gather(ADMIN_PORTS, sourcesOf(cluster, timeoutMs)));
 
 export const surveyOf = (cluster: ClientCluster, timeoutMs: number): Promise<Survey> =>
-  promised(survey(ADMIN_PORTS, sourcesOf(cluster, timeoutMs)));
+  toPromise(survey(ADMIN_PORTS, sourcesOf(cluster, timeoutMs)));

@@ -5,8 +5,13 @@
  * broken connection means.
  */
 
-import { faultIn } from "../admin/shape.ts";
-import { type LineOf, ROUTES, type Route, type RouteSpec } from "../admin/table.ts";
+import { schemaErrorIn } from "../admin/shape.ts";
+import {
+  type AdminRouteName,
+  type ResponseLineOf,
+  ROUTES,
+  type RouteSpec,
+} from "../admin/table.ts";
 import { concatBytes, freeBuffer } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { brokenOff, streamNode } from "../node/http/ask-node.ts";
@@ -32,12 +37,12 @@ type LinesOf = {
  * Yields the JSON lines of a response. Throws UNAVAILABLE, TIMEOUT if the stream stalls, or the node's
  * own error from its status or last line.
  */
-export async function* streamLines<R extends Route>(
+export async function* streamLines<R extends AdminRouteName>(
   node: ClientNode,
   route: R,
   request: Asked<R>,
   { timeoutMs, silenceMs = SILENCE_MS, signal }: LinesOf,
-): AsyncGenerator<LineOf<R>> {
+): AsyncGenerator<ResponseLineOf<R>> {
   const spec: RouteSpec = ROUTES[route];
   try {
     const pieces = streamNode(node, route, timeoutMs, request, { signal, silenceMs });
@@ -45,13 +50,14 @@ export async function* streamLines<R extends Route>(
       const value = parseObject(line);
       const reported = toldError(value);
       if (reported !== null) throw reported;
-      const fault = value === null ? "it is not a JSON object" : faultIn(spec.line ?? {}, value);
+      const fault =
+        value === null ? "it is not a JSON object" : schemaErrorIn(spec.line ?? {}, value);
       if (fault !== null)
         throw new EngineError(
           "FRAME_CORRUPT",
           `${node.id} at ${node.admin}: invalid line: ${fault}`,
         );
-      yield value as LineOf<R>;
+      yield value as ResponseLineOf<R>;
     }
   } catch (error) {
     if (!signal.aborted) throw error;

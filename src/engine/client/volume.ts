@@ -5,7 +5,7 @@
 import type { VolumeAnswer } from "../admin/answers.ts";
 import type { AnswerTo, JsonRoute } from "../admin/table.ts";
 import { EngineError } from "../base/errors.ts";
-import { promised } from "../host/task.ts";
+import { toPromise } from "../host/task.ts";
 import { ADMIN_PORTS } from "../node/task-deps.ts";
 import type { Asked } from "../operations/admin-calls.ts";
 import type { CommandDeps } from "../operations/deps.ts";
@@ -35,6 +35,6 @@ export class VolumeClient {
     const { name } = request as { readonly name?: string };
     if (name !== undefined && !VOLUME_NAME.test(name))
       throw new EngineError("NOT_FOUND", `no volume named ${JSON.stringify(name)}`);
-    return await promised(askVolumes(this.deps, route, request));
+    return await toPromise(askVolumes(this.deps, route, request));
   }
 }

@@ -6,33 +6,33 @@
  */
 
 import type { NodeStatus, VolumeAnswer } from "../admin/answers.ts";
-import { counted } from "../base/text.ts";
+import { pluralized } from "../base/text.ts";
 import { METRICS, type MetricName, metricSum } from "../http/metrics.ts";
 import { DEFAULT_MIRRORS } from "../volume/map.ts";
 import { clockProblems } from "./clocks.ts";
 import {
-  isBack,
-  isSet,
+  hasReservedReturned,
+  isGaugeSet,
   nodeProblems,
+  type ObservedCluster,
+  type ObservedNode,
+  observeCluster,
   reservationSeenBy,
-  type Seen,
-  type SeenNode,
-  seenIn,
 } from "./members.ts";
 import type {
   EventOverview,
   LogOverview,
+  ObservedVolume,
   Overview,
   Problem,
   S3Overview,
   ScrubAges,
-  SeenVolume,
-  Service,
+  ServiceName,
   ServiceState,
 } from "./overview.ts";
 import {
-  faultyIn,
-  isLost,
+  faultyMembers,
+  isQuorumLost,
   type JudgedQuorum,
   LOG_PRIMARY,
   LOG_SECONDARIES,
@@ -43,7 +43,7 @@ import {
   quorumText,
 } from "./quorums.ts";
 import { refillText } from "./refill.ts";
-import type { Gathered, S3Counts } from "./reports.ts";
+import type { ClusterReports, S3Counts } from "./reports.ts";
 import { signingOf } from "./signing.ts";
 import { slowParts } from "./slow-parts.ts";
 import { unfinishedProblems } from "./unfinished.ts";
@@ -55,7 +55,7 @@ const EVENTS_MAX = 100;
 const VOLUME_PROBLEMS_MAX = 5;
 
 /** An overview, and the details that commands need beside it. */
-export type Assessment = Pick<Seen, "brokenLinks" | "nodes"> & {
+export type Assessment = Pick<ObservedCluster, "brokenLinks" | "nodes"> & {
   /** Whether the counts of S3 are missing. */
   readonly isS3Unknown: boolean;
   readonly overview: Overview;
@@ -70,18 +70,18 @@ type Verdict = {
   readonly problems: readonly Problem[];
 };
 
-export const assess = (gathered: Gathered, time: Date): Overview =>
-  examine(gathered, time).overview;
+export const assessHealth = (gathered: ClusterReports, time: Date): Overview =>
+  assessInDetail(gathered, time).overview;
 
-export function examine(gathered: Gathered, time: Date): Assessment {
-  const seen = seenIn(gathered.reports);
+export function assessInDetail(gathered: ClusterReports, time: Date): Assessment {
+  const seen = observeCluster(gathered.reports);
   const { cluster, leader, nodes, brokenLinks } = seen;
   const volumes = gathered.volumes && volumesOf(gathered.volumes);
   const isS3Unknown = gathered.s3 === null;
   const s3 = gathered.s3 === null || gathered.s3 === "none" ? null : s3Of(seen, gathered.s3, time);
   const logStatus = logStatusOf(seen);
   const quorums = quorumsOf(seen, logStatus, volumes ?? []);
-  const of = (service: Service): JudgedQuorum[] =>
+  const of = (service: ServiceName): JudgedQuorum[] =>
     quorums.filter((each) => each.service === service);
   const log = assessLog(seen, logStatus, of("log"));
   const unfinished = gathered.unfinished && unfinishedProblems(gathered.unfinished);
@@ -138,14 +138,14 @@ export function examine(gathered: Gathered, time: Date): Assessment {
         .at(-1) ?? null,
     scrubAgesMs: oldestScrubs(nodes),
     awaitsFinalize: nodes.length > 0 && nodes.every(({ status }) => status?.isFinalized === false),
-    reserved: reserved === null || isBack(nodes, reserved) ? null : reserved.id,
+    reserved: reserved === null || hasReservedReturned(nodes, reserved) ? null : reserved.id,
     zones: zones.map(({ lostVolumes: _, ...zone }) => zone),
     events: eventsOf(nodes),
   };
   return { overview, problems, quorums, brokenLinks, nodes, isS3Unknown };
 }
 
-function oldestScrubs(nodes: readonly SeenNode[]): ScrubAges {
+function oldestScrubs(nodes: readonly ObservedNode[]): ScrubAges {
   const oldest = new Map<string, number | null>();
   for (const { status } of nodes)
     for (const [part, ageMs] of Object.entries(status?.scrubAgesMs ?? {})) {
@@ -170,7 +170,7 @@ function degradedBy(verdict: Verdict, problems: readonly Problem[] = []): Verdic
 }
 
 /** Reports that contradict each other can fail a service without naming a cause. */
-const unexplained = (verdicts: Readonly<Record<Service, Verdict>>): Problem[] =>
+const unexplained = (verdicts: Readonly<Record<ServiceName, Verdict>>): Problem[] =>
   Object.entries(verdicts)
     .filter(([, { state }]) => state !== "healthy")
     .map(([service, { state, summary }]) => ({
@@ -189,7 +189,7 @@ export function plainQuorum(quorum: JudgedQuorum): Overview["quorums"][number] {
 export const NO_LEADER = "no leader has a majority of the nodes behind it";
 const NO_QUORUM: Verdict = { state: "unavailable", summary: "no quorum", problems: [] };
 
-const isShort = (quorum: JudgedQuorum): boolean => faultyIn(quorum).length > 0;
+const isShort = (quorum: JudgedQuorum): boolean => faultyMembers(quorum).length > 0;
 const isUnsure = ({ unknown }: JudgedQuorum): boolean => unknown.length > 0;
 
 /** A service's state according to its quorums. `hasFault` means that something else degrades it. */
@@ -198,13 +198,13 @@ function stateOf(
   hasFault: boolean,
   hasGap = false,
 ): ServiceState {
-  if (quorums.some(isLost)) return "unavailable";
+  if (quorums.some(isQuorumLost)) return "unavailable";
   if (hasFault || quorums.some(isShort)) return "degraded";
   return hasGap || quorums.some(isUnsure) ? "unknown" : "healthy";
 }
 
 const lostQuorums = (quorums: readonly JudgedQuorum[]): Problem[] =>
-  quorums.filter(isLost).map((quorum) => ({
+  quorums.filter(isQuorumLost).map((quorum) => ({
     check: "quorums",
     node: null,
     text: `${quorumText(quorum)}, so ${quorum.loss}`,
@@ -213,11 +213,12 @@ const lostQuorums = (quorums: readonly JudgedQuorum[]): Problem[] =>
   }));
 
 /** Whether a member is missing that no quorum lists, such as one that awaits its replacement. */
-const lacksNode = ({ nodes }: Seen): boolean => nodes.some(({ isReached }) => !isReached);
+const lacksNode = ({ nodes }: ObservedCluster): boolean =>
+  nodes.some(({ isReached }) => !isReached);
 /** Whether any node's report is incomplete. That node may be the one that knows of a stalled log or lost chunks. */
-const lacksReport = ({ nodes }: Seen): boolean => nodes.some(({ gap }) => gap !== null);
+const lacksReport = ({ nodes }: ObservedCluster): boolean => nodes.some(({ gap }) => gap !== null);
 
-function assessKv(seen: Seen, quorums: readonly JudgedQuorum[]): Verdict {
+function assessKv(seen: ObservedCluster, quorums: readonly JudgedQuorum[]): Verdict {
   const { nodes, leader, voters } = seen;
   if (nodes.length === 0) return NO_QUORUM; // nothing is known
   if (leader === null) {
@@ -238,17 +239,18 @@ function assessKv(seen: Seen, quorums: readonly JudgedQuorum[]): Verdict {
 
 type LogReport = NonNullable<NodeStatus["log"]>;
 
-const logsOf = ({ nodes }: Seen): LogReport[] => nodes.flatMap(({ status }) => status?.log ?? []);
+const logsOf = ({ nodes }: ObservedCluster): LogReport[] =>
+  nodes.flatMap(({ status }) => status?.log ?? []);
 
 /** The log's status, from the primary if it answered. A deposed primary may not know yet that it is deposed. */
-function logStatusOf(seen: Seen): LogReport | null {
+function logStatusOf(seen: ObservedCluster): LogReport | null {
   const logs = logsOf(seen);
   const newest = logs.filter(({ epoch }) => logs.every((other) => other.epoch <= epoch));
   return newest.find(({ merge }) => merge !== undefined) ?? newest[0] ?? null;
 }
 
 function assessLog(
-  seen: Seen,
+  seen: ObservedCluster,
   log: LogReport | null,
   quorums: readonly JudgedQuorum[],
 ): Verdict & { overview: LogOverview | null } {
@@ -262,7 +264,7 @@ function assessLog(
   const secondaries = nodes.filter(({ roles }) => roles.includes("secondary")).map(({ id }) => id);
   const unusable = quorums
     .filter(({ name }) => name === LOG_PRIMARY || name === LOG_SECONDARIES)
-    .flatMap(faultyIn);
+    .flatMap(faultyMembers);
   const down = [...unusable, ...nodes.filter(({ isReached }) => !isReached).map(({ id }) => id)];
   const signing = signingOf({
     primary,
@@ -272,7 +274,7 @@ function assessLog(
     hasQuorum: leader !== null,
     needsInit: merge !== undefined && signedSize === null && publishedSize === null,
     latch: merge?.latch?.code ?? null,
-    isStalled: nodes.some((node) => node.isReached && isSet(node, METRICS.logStalled)),
+    isStalled: nodes.some((node) => node.isReached && isGaugeSet(node, METRICS.logStalled)),
   });
   const overview: LogOverview = {
     origin,
@@ -285,7 +287,7 @@ function assessLog(
       ? { orderSize, quorumSize: merge.size, signedSize, positions: merge.positions }
       : null,
   };
-  const signed = `${counted(signedSize ?? publishedSize ?? 0, "entry", "entries")} signed`;
+  const signed = `${pluralized(signedSize ?? publishedSize ?? 0, "entry", "entries")} signed`;
   const problems = lostQuorums(quorums.filter(({ name }) => name === LOG_STORAGE));
   const fix = 'see "When a witness fails" in docs/reference/log-clients.md';
   const failing = merge?.witnesses?.filter(({ error }) => error !== null) ?? [];
@@ -320,7 +322,7 @@ function assessLog(
     };
   }
   const upCount = secondaries.filter((id) => !down.includes(id)).length;
-  const isDamaged = nodes.some((node) => isSet(node, METRICS.damaged, "log"));
+  const isDamaged = nodes.some((node) => isGaugeSet(node, METRICS.damaged, "log"));
   return {
     state: stateOf(quorums, down.length > 0 || isDamaged || failing.length > 0, lacksReport(seen)),
     summary: `${signed}, primary ${primary}, ${upCount} of ${secondaries.length} secondaries up`,
@@ -329,8 +331,8 @@ function assessLog(
   };
 }
 
-function volumesOf(volumes: readonly VolumeAnswer[]): SeenVolume[] {
-  const rank = ({ state }: SeenVolume): number => ["degraded", "ok"].indexOf(state);
+function volumesOf(volumes: readonly VolumeAnswer[]): ObservedVolume[] {
+  const rank = ({ state }: ObservedVolume): number => ["degraded", "ok"].indexOf(state);
   return volumes
     .map(({ name, state, reason, sizeBytes, allocatedBytes, owner, writeQuorum, mirrors }) => ({
       ...{ name, state, reason, sizeBytes, allocatedBytes, owner, writeQuorum },
@@ -353,7 +355,7 @@ function volumeProblem(gist: string, text = gist, name = ""): Problem {
 }
 
 export function volumeProblems(
-  volumes: readonly Pick<SeenVolume, "name" | "state" | "reason" | "mirrors">[],
+  volumes: readonly Pick<ObservedVolume, "name" | "state" | "reason" | "mirrors">[],
 ): Problem[] {
   const unhealthy = volumes.filter(({ state }) => state !== "ok");
   const problems = unhealthy.slice(0, VOLUME_PROBLEMS_MAX).map((volume) => {
@@ -369,15 +371,15 @@ export function volumeProblems(
     problems.push(
       volumeProblem(
         "more volumes have problems",
-        `${counted(moreCount, "more volume")} with problems`,
+        `${pluralized(moreCount, "more volume")} with problems`,
       ),
     );
   return problems;
 }
 
 function assessVolumes(
-  { leader }: Seen,
-  volumes: readonly SeenVolume[] | null,
+  { leader }: ObservedCluster,
+  volumes: readonly ObservedVolume[] | null,
   quorums: readonly JudgedQuorum[],
 ): Verdict {
   if (leader === null) return NO_QUORUM;
@@ -393,19 +395,19 @@ function assessVolumes(
     ({ name }) => !unhealthy.some((each) => name === `volume ${each.name}`),
   );
   problems.push(...lostQuorums(unnoticed).slice(0, VOLUME_PROBLEMS_MAX));
-  const isSuspended = quorums.length > 0 && quorums.every(isLost);
+  const isSuspended = quorums.length > 0 && quorums.every(isQuorumLost);
   const isDegraded = unhealthy.length > 0 || quorums.some(isShort);
   return {
     state: isSuspended ? "unavailable" : isDegraded ? "degraded" : stateOf(quorums, false),
     summary: [
-      counted(volumes.length, "volume"),
+      pluralized(volumes.length, "volume"),
       ...states.filter(([state]) => state !== "ok").map(([state, all]) => `${all.length} ${state}`),
     ].join(", "),
     problems,
   };
 }
 
-function s3Of({ nodes }: Seen, s3: S3Counts, now: Date): S3Overview {
+function s3Of({ nodes }: ObservedCluster, s3: S3Counts, now: Date): S3Overview {
   const { buckets, uploads, underReplicated, auditBacklog, auditWaitsSinceMs } = s3;
   const perNode = (name: MetricName): number[] =>
     nodes.flatMap(({ metrics }) => metricSum(metrics, name) ?? []);
@@ -422,7 +424,7 @@ function s3Of({ nodes }: Seen, s3: S3Counts, now: Date): S3Overview {
   };
 }
 
-function secretProblems({ nodes }: Seen): Problem[] {
+function secretProblems({ nodes }: ObservedCluster): Problem[] {
   const putBack = "copy the right cluster.secret into the node's directory";
   const problems: Problem[] = [];
   const add = (node: string | null, gist: string, text: string, fix: string): void =>
@@ -443,7 +445,7 @@ function secretProblems({ nodes }: Seen): Problem[] {
       add(
         id,
         `the cluster.secret of node ${id} does not open every access key`,
-        `the cluster.secret of node ${id} does not open ${counted(count, "access key")}`,
+        `the cluster.secret of node ${id} does not open ${pluralized(count, "access key")}`,
         `${putBack} and restart it, or revoke what \`cairn s3 key list\` calls unreadable`,
       );
   }
@@ -463,12 +465,12 @@ function secretProblems({ nodes }: Seen): Problem[] {
 }
 
 export const fewCopiesText = (chunkCount: number): string =>
-  `S3 has ${counted(chunkCount, "chunk")} with too few copies`;
+  `S3 has ${pluralized(chunkCount, "chunk")} with too few copies`;
 
 const AUDIT_WAIT_MS_MAX = 60_000;
 
 function assessS3(
-  seen: Seen,
+  seen: ObservedCluster,
   s3: S3Overview | null,
   isUnknown: boolean,
   quorums: readonly JudgedQuorum[],
@@ -476,14 +478,14 @@ function assessS3(
   if (seen.leader === null) return NO_QUORUM;
   const { lostChunks = 0, missingCopies = 0, underReplicated = 0 } = s3 ?? {};
   const { auditBacklog = 0, auditWaitMs = 0 } = s3 ?? {};
-  const unlogged = `${counted(auditBacklog, "change")} to audited buckets not in the log yet`;
+  const unlogged = `${pluralized(auditBacklog, "change")} to audited buckets not in the log yet`;
   const problems = [...lostQuorums(quorums), ...secretProblems(seen)];
   const add = (gist: string, text: string, fix: string): void =>
     void problems.push({ check: "s3", node: null, text, gist, fix });
   if (lostChunks > 0)
     add(
       "S3 has lost objects",
-      `S3 has lost objects: no intact copy is left of at least ${counted(lostChunks, "chunk")}; \`cairn s3 scrub\` names them`,
+      `S3 has lost objects: no intact copy is left of at least ${pluralized(lostChunks, "chunk")}; \`cairn s3 scrub\` names them`,
       "upload the objects that `cairn s3 scrub` names again, or delete them",
     );
   const fix = "bring back the nodes that are down or full, then run `cairn s3 scrub`";
@@ -492,10 +494,12 @@ function assessS3(
   if (missingCopies > 0)
     add(
       "S3 could not restore copies of its chunks",
-      `S3 could not restore ${counted(missingCopies, "copy", "copies")} of its chunks`,
+      `S3 could not restore ${pluralized(missingCopies, "copy", "copies")} of its chunks`,
       fix,
     );
-  for (const { id, metrics } of seen.nodes.filter((node) => isSet(node, METRICS.chunksRefilling)))
+  for (const { id, metrics } of seen.nodes.filter((node) =>
+    isGaugeSet(node, METRICS.chunksRefilling),
+  ))
     problems.push({
       check: "s3",
       node: id,
@@ -506,7 +510,7 @@ function assessS3(
   if (auditWaitMs > AUDIT_WAIT_MS_MAX)
     add(
       "changes to audited buckets wait for the log",
-      `S3 has ${unlogged}, the oldest for ${counted(Math.floor(auditWaitMs / 60_000), "minute")}`,
+      `S3 has ${unlogged}, the oldest for ${pluralized(Math.floor(auditWaitMs / 60_000), "minute")}`,
       "make the log publish again: see `cairn log status`",
     );
   const state = stateOf(
@@ -524,8 +528,8 @@ function assessS3(
   return {
     state,
     summary: [
-      ...(s3 === null ? [] : [counted(s3.buckets, "bucket")]),
-      `${counted(gateways, "gateway")} serving`,
+      ...(s3 === null ? [] : [pluralized(s3.buckets, "bucket")]),
+      `${pluralized(gateways, "gateway")} serving`,
       ...(lostChunks > 0 ? ["objects lost"] : []),
       ...(auditBacklog > 0 ? [unlogged] : []),
     ].join(", "),
@@ -533,7 +537,7 @@ function assessS3(
   };
 }
 
-function eventsOf(nodes: readonly SeenNode[]): EventOverview[] {
+function eventsOf(nodes: readonly ObservedNode[]): EventOverview[] {
   return nodes
     .flatMap(({ id, events }) =>
       events.map(({ time, level, text }) => ({ time, node: id, level, text })),

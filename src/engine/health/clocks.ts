@@ -5,7 +5,7 @@ import { type Problem, roughDuration } from "./overview.ts";
 import type { NodeReport } from "./reports.ts";
 
 /** The tolerated clock skew. `cairn doctor` measures more exactly, and tolerates less. */
-export const APART_MS_MAX = 60_000;
+export const CLOCK_SKEW_MS_MAX = 60_000;
 const FIX = "set the clock, and run a time service such as chrony or systemd-timesyncd";
 
 export const wrongClock = (id: string): string => `the clock of node ${id} is wrong`;
@@ -16,7 +16,7 @@ export function clockProblems(reports: readonly Pick<NodeReport, "id" | "clock">
     .filter(({ id }, at, all) => all.findIndex((each) => each.id === id) === at);
   type Clock = (typeof clocks)[number];
   const agree = (one: Clock, other: Clock): boolean =>
-    Math.abs(one.aheadMs - other.aheadMs) <= APART_MS_MAX + one.errorMs + other.errorMs;
+    Math.abs(one.aheadMs - other.aheadMs) <= CLOCK_SKEW_MS_MAX + one.errorMs + other.errorMs;
   const apart = (one: Clock, other: Clock): string =>
     `the clock of node ${one.id} is ${roughDuration(Math.abs(one.aheadMs - other.aheadMs))} ${one.aheadMs > other.aheadMs ? "ahead of" : "behind"}`;
   const sorted = clocks.toSorted((a, b) => a.aheadMs - b.aheadMs);

@@ -1,10 +1,10 @@
 /**
  * The part of the health model that judges a node's data disks (docs/deployment.md). Pure.
  */
-import { shellWord, sizeText } from "../base/text.ts";
+import { shellQuote, sizeText } from "../base/text.ts";
 import { filesLeftIn, isLowOnInodes } from "../host/disks.ts";
 import type { DiskOverview, Problem } from "./overview.ts";
-import { dataDiskFix, type Holdings, INODES_FIX } from "./space.ts";
+import { dataDiskFix, INODES_FIX, type StoredBytes } from "./space.ts";
 
 const GIVE_UP =
   "to give up its data instead, put it back in [data] dirs, and take it off again ten seconds later";
@@ -12,7 +12,7 @@ const GIVE_UP =
 export function diskProblems(
   node: string,
   disks: readonly DiskOverview[],
-  holdings: Holdings = { chunkBytes: null, mirrorBytes: 0 },
+  holdings: StoredBytes = { chunkBytes: null, mirrorBytes: 0 },
 ): Problem[] {
   const hasRoom = disks.some(({ state }) => state === "ok");
   return disks.flatMap((disk): Problem[] => {
@@ -32,7 +32,7 @@ export function diskProblems(
           ]
         : [{ check: "disk", node, text, gist, fix }];
     };
-    const use = `\`cairn node use-disk ${shellWord(node)} ${shellWord(dir)}\``;
+    const use = `\`cairn node use-disk ${shellQuote(node)} ${shellQuote(dir)}\``;
     const addDisk = "add a disk to [data] dirs";
     switch (state) {
       case "missing":

@@ -3,47 +3,47 @@
  * what is wrong with the machines and settings, each with its fix. Pure.
  */
 import * as machines from "./machines.ts";
-import type { Finding, Problem } from "./overview.ts";
+import type { DoctorFinding, Problem } from "./overview.ts";
 import { LOG_SECONDARIES, quorumFix, quorumGist, quorumText } from "./quorums.ts";
 
 type Survey = machines.Survey;
-type Found = machines.Found;
+type Found = machines.CheckFinding;
 
 export const WINDOW_RISK =
   "in the mode window, unflushed writes are lost if the owner and the client's node die together, and a client that reconnects by itself is not told";
 
 /** The findings by check, including the checks that found nothing. */
-export function checksOf(survey: Survey): Readonly<Record<string, readonly Found[]>> {
+export function runDoctorChecks(survey: Survey): Readonly<Record<string, readonly Found[]>> {
   const shared = (name: Problem["check"]): Found[] =>
     survey.health.problems
       .filter(({ check }) => check === name)
       .map(({ node, text, gist, fix }) => ({ node, problem: text, gist, fix }));
   // The nodes' own probes name addresses and causes. The margins include the lost quorums.
-  const unreached = machines.reachability(survey);
+  const unreached = machines.checkReachability(survey);
   return {
     reachability: unreached.length > 0 ? unreached : shared("reachability"),
     health: [...shared("health"), ...refusedStarts(survey)],
-    clocks: machines.clocks(survey),
-    versions: machines.versions(survey),
-    disk: [...shared("disk"), ...machines.sharedDisks(survey)],
-    descriptors: machines.descriptors(survey),
-    "key-files": machines.keyFiles(survey),
+    clocks: machines.checkClocks(survey),
+    versions: machines.checkNodeVersions(survey),
+    disk: [...shared("disk"), ...machines.checkSharedDisks(survey)],
+    descriptors: machines.checkDescriptors(survey),
+    "key-files": machines.checkKeyFiles(survey),
     quorums: margins(survey),
     log: [...shared("log"), ...refusedTakeovers(survey)],
     volumes: [...shared("volumes"), ...answerModes(survey)],
     s3: [...shared("s3"), ...heldGarbage(survey), ...machines.leftoverAccess(survey)],
-    ports: [...machines.ports(survey), ...shared("ports")],
+    ports: [...machines.checkOpenPorts(survey), ...shared("ports")],
   };
 }
 
-export const findingsIn = (checks: ReturnType<typeof checksOf>): Finding[] =>
+export const findingsIn = (checks: ReturnType<typeof runDoctorChecks>): DoctorFinding[] =>
   Object.entries(checks).flatMap(([check, all]) =>
     all.map(({ node, problem, fix }) => ({ check, node, problem, fix })),
   );
 
 /** The summaries of all that `cairn status` and `cairn doctor` report, each once. */
-export function gistsOf(survey: Survey): string[] {
-  const all = [...survey.health.problems, ...Object.values(checksOf(survey)).flat()];
+export function findingSummaries(survey: Survey): string[] {
+  const all = [...survey.health.problems, ...Object.values(runDoctorChecks(survey)).flat()];
   return [...new Set(all.map(({ gist }) => gist))];
 }
 
@@ -78,7 +78,7 @@ const refusedStarts = ({ nodes }: Survey): Found[] =>
  * primary, it is compared with every other node's.
  */
 export function hasOtherPolicy(
-  { facts }: machines.Surveyed,
+  { facts }: machines.SurveyedNode,
   { nodes }: Survey,
   part: "quorum" | "urls",
 ): boolean {
@@ -90,7 +90,7 @@ export function hasOtherPolicy(
   return own !== undefined && others.some((hash) => hash !== own);
 }
 
-function takeoverObstacle(node: machines.Surveyed, survey: Survey): string | null {
+function takeoverObstacle(node: machines.SurveyedNode, survey: Survey): string | null {
   const { refusal, reachesWitnesses } = node.facts?.takeover ?? {};
   if (refusal != null) return refusal.text;
   if (hasOtherPolicy(node, survey, "quorum"))

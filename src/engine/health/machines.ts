@@ -5,15 +5,15 @@
 import type { NodeStatus } from "../admin/answers.ts";
 import type { AnswerTo } from "../admin/table.ts";
 import type { EngineError } from "../base/errors.ts";
-import { shellWord } from "../base/text.ts";
+import { shellQuote } from "../base/text.ts";
 import type { Assessment } from "./assess.ts";
 import { wrongClock } from "./clocks.ts";
 import { cannotReach } from "./members.ts";
-import { CERTIFICATE_MS_MIN, type Finding, type Problem } from "./overview.ts";
-import { isLost } from "./quorums.ts";
-import type { Gathered } from "./reports.ts";
+import { CERTIFICATE_MS_MIN, type DoctorFinding, type Problem } from "./overview.ts";
+import { isQuorumLost } from "./quorums.ts";
+import type { ClusterReports } from "./reports.ts";
 
-export type Surveyed = {
+export type SurveyedNode = {
   readonly id: string;
   readonly admin: string;
   /** The node's status, or null if it did not answer. `error` then says why. */
@@ -27,13 +27,13 @@ export type Surveyed = {
   readonly exposed: AnswerTo<"GET /doctor">["exposedFiles"];
 };
 
-export type Survey = Gathered & {
-  readonly nodes: readonly Surveyed[];
+export type Survey = ClusterReports & {
+  readonly nodes: readonly SurveyedNode[];
   readonly health: Assessment;
 };
 
 /** One finding of a check: the node, the problem and its fix. */
-export type Found = Omit<Finding, "check"> & Pick<Problem, "gist">;
+export type CheckFinding = Omit<DoctorFinding, "check"> & Pick<Problem, "gist">;
 
 /** The tolerated clock skew, for the timestamps of objects and cosignatures. Leases depend only on clock rates. */
 const SKEW_MS_MAX = 1_000;
@@ -42,12 +42,12 @@ const DESCRIPTORS_MIN = 4_096;
 const CLIENTS_SHARE_MAX = 0.8;
 const TLS_FIX = "set cert and key in [tls] on every node (docs/security.md)";
 
-const isOlder = ({ status, error }: Surveyed): boolean =>
+const isOlder = ({ status, error }: SurveyedNode): boolean =>
   status !== null && error?.code === "NOT_FOUND";
 
-export function reachability({ nodes, health }: Survey): Found[] {
+export function checkReachability({ nodes, health }: Survey): CheckFinding[] {
   // Replacing a node takes a decision of Paxos.
-  const lacksQuorum = health.quorums.some((each) => each.name === "Paxos" && isLost(each));
+  const lacksQuorum = health.quorums.some((each) => each.name === "Paxos" && isQuorumLost(each));
   const ifLost = (id: string): string =>
     lacksQuorum
       ? `if most disks are lost, see "A majority is lost" in docs/operations.md`
@@ -58,7 +58,7 @@ export function reachability({ nodes, health }: Survey): Found[] {
   const isDown = (id: string): boolean =>
     nodes.some((node) => node.id === id && node.status === null) &&
     !links.some(({ peer }) => peer.id === id && peer.error === null);
-  const silent = nodes.flatMap((node): Found[] => {
+  const silent = nodes.flatMap((node): CheckFinding[] => {
     const { id, admin, error } = node;
     if (error === null || isOlder(node)) return [];
     const fix =
@@ -86,7 +86,7 @@ export function reachability({ nodes, health }: Survey): Found[] {
 }
 
 /** Compares each node's clock with the median, or with this machine's if there are fewer than three. */
-export function clocks({ nodes }: Survey): Found[] {
+export function checkClocks({ nodes }: Survey): CheckFinding[] {
   const known = nodes.flatMap(({ id, clock }) => (clock === null ? [] : { id, ...clock }));
   const own = { id: "this machine", aheadMs: 0, errorMs: 0 };
   const sorted = (known.length < 3 ? [...known, own] : known).toSorted(
@@ -106,9 +106,9 @@ export function clocks({ nodes }: Survey): Found[] {
   });
 }
 
-export function versions({ nodes }: Survey): Found[] {
+export function checkNodeVersions({ nodes }: Survey): CheckFinding[] {
   const fix = 'finish the upgrade, one node at a time ("Upgrade" in docs/operations.md)';
-  const found: Found[] = nodes.filter(isOlder).map(({ id, status }) => ({
+  const found: CheckFinding[] = nodes.filter(isOlder).map(({ id, status }) => ({
     node: id,
     problem: `runs an older release (${status?.version}) that cannot report on its machine, so most checks leave it out`,
     gist: `node ${id} runs an older release`,
@@ -130,7 +130,7 @@ export function versions({ nodes }: Survey): Found[] {
 }
 
 /** Finds data directories that share a file system, which may mean that a disk was never mounted. */
-export const sharedDisks = ({ nodes }: Survey): Found[] =>
+export const checkSharedDisks = ({ nodes }: Survey): CheckFinding[] =>
   nodes.flatMap(({ id, status }) =>
     (status?.disks ?? [])
       .filter(({ state, sharesWith }) => sharesWith !== null && state !== "emptying")
@@ -142,7 +142,7 @@ export const sharedDisks = ({ nodes }: Survey): Found[] =>
       })),
   );
 
-export function descriptors({ nodes }: Survey): Found[] {
+export function checkDescriptors({ nodes }: Survey): CheckFinding[] {
   return nodes.flatMap(({ id, status }) => {
     if (status?.descriptors === undefined) return [];
     const { limit, clients, clientsMax } = status.descriptors;
@@ -158,18 +158,18 @@ export function descriptors({ nodes }: Survey): Found[] {
   });
 }
 
-export const keyFiles = ({ nodes }: Survey): Found[] =>
+export const checkKeyFiles = ({ nodes }: Survey): CheckFinding[] =>
   nodes.flatMap(({ id, exposed }) =>
     exposed.map(({ path, mode }) => ({
       node: id,
       problem: `${path} holds a secret and has mode ${mode}`,
       gist: `others can read a secret of node ${id}`,
-      fix: `run \`chmod 600 ${shellWord(path)}\` there, and replace the secret if others may have read it`,
+      fix: `run \`chmod 600 ${shellQuote(path)}\` there, and replace the secret if others may have read it`,
     })),
   );
 
 /** The nodes' settings may differ, so access is left over only if none of them names it. */
-export function leftoverAccess({ nodes }: Survey): Found[] {
+export function leftoverAccess({ nodes }: Survey): CheckFinding[] {
   const reports = nodes.flatMap(({ facts }) => facts?.access ?? []);
   const named = new Set(reports.flatMap((report) => report.named));
   const byId = new Map(
@@ -188,7 +188,7 @@ export function leftoverAccess({ nodes }: Survey): Found[] {
     }));
 }
 
-export function ports({ nodes, health }: Survey): Found[] {
+export function checkOpenPorts({ nodes, health }: Survey): CheckFinding[] {
   return nodes.flatMap(({ id: node, facts, status }) => {
     const { certificateExpires, clientCaPorts = [], oldTokens = [] } = status?.security ?? {};
     const open = facts?.openPorts.filter(({ name }) => !clientCaPorts.includes(name)) ?? [];
@@ -205,7 +205,7 @@ export function ports({ nodes, health }: Survey): Found[] {
         node,
         problem: `an empty variable and a missing file have removed ${setting}, so ${effect}`,
         gist: `a rollback has removed a protection of node ${node}`,
-        fix: `start it with that setting again, or run \`rm ${shellWord(marker)}\` there if this is intended`,
+        fix: `start it with that setting again, or run \`rm ${shellQuote(marker)}\` there if this is intended`,
       });
     for (const setting of oldTokens)
       found.push({
@@ -228,7 +228,7 @@ export function ports({ nodes, health }: Survey): Found[] {
 }
 
 /** A node does not start with an open admin port and no token, so that is not checked. */
-function weaknesses(port: string, facts: Surveyed["facts"]): (readonly [string, string])[] {
+function weaknesses(port: string, facts: SurveyedNode["facts"]): (readonly [string, string])[] {
   const isPlain = facts?.hasTls !== true;
   if (port === "nbd") {
     // Without client certificates, TLS hides the data but keeps nobody out.

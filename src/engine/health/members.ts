@@ -3,27 +3,32 @@
  * others reach it, and its own problems. Pure.
  */
 
-import { type NodeStatus, releaseOf, runOf } from "../admin/answers.ts";
-import { shellWord, sizeText } from "../base/text.ts";
+import { type NodeStatus, releaseOf, runIdOf } from "../admin/answers.ts";
+import { shellQuote, sizeText } from "../base/text.ts";
 import { isLowOnInodes } from "../host/disks.ts";
 import { METRICS, type MetricName, metricSum } from "../http/metrics.ts";
 import type { Reservation } from "../paxos/reservation.ts";
 import { diskProblems } from "./disks.ts";
-import { type NodeOverview, type Problem, REQUEST_SERVICES, type SeenVolume } from "./overview.ts";
-import { isRefusal, type NodeReport } from "./reports.ts";
-import { hasBulkInOwnDir, holdingsOf, INODES_FIX, ownDiskFix } from "./space.ts";
+import {
+  type NodeOverview,
+  type ObservedVolume,
+  type Problem,
+  REQUEST_SERVICES,
+} from "./overview.ts";
+import { isAccessError, type NodeReport } from "./reports.ts";
+import { hasBulkInOwnDir, INODES_FIX, nodeStoredBytes, ownDiskFix } from "./space.ts";
 
 /** A node, with what it reported. The report is empty if it did not answer. */
-export type SeenNode = NodeOverview &
+export type ObservedNode = NodeOverview &
   Pick<NodeReport, "status" | "metrics" | "events"> & {
     /** What is missing from the node's report, or null. No quorum counts on a node with a gap. */
     readonly gap: string | null;
   };
 
-export type Seen = {
+export type ObservedCluster = {
   readonly cluster: string | null;
   readonly leader: string | null;
-  readonly nodes: readonly SeenNode[];
+  readonly nodes: readonly ObservedNode[];
   /** The members of Paxos. */
   readonly voters: readonly string[];
   /** The members that `node remove` has marked. They get no new chunks. */
@@ -48,8 +53,8 @@ const FAULT_METRICS: readonly (readonly MetricName[])[] = [
   ],
 ];
 
-export function seenIn(reports: readonly NodeReport[]): Seen {
-  const witness = witnessOf(reports);
+export function observeCluster(reports: readonly NodeReport[]): ObservedCluster {
+  const witness = authoritativeStatus(reports);
   const paxos = witness?.paxos ?? null;
   const leader = witness !== null && isLed(witness, reports) ? (paxos?.leader ?? null) : null;
   const reportOf = (id: string | undefined): NodeReport | undefined =>
@@ -62,7 +67,7 @@ export function seenIn(reports: readonly NodeReport[]): Seen {
     return knowsPing && reportOf(from)?.unreached?.includes(to) === true;
   };
   const zones = new Map(Object.entries(paxos?.zones ?? {}));
-  const nodes = (witness?.members ?? []).map(({ id, roles }): SeenNode => {
+  const nodes = (witness?.members ?? []).map(({ id, roles }): ObservedNode => {
     const report = reportOf(id);
     const { status = null, metrics = "", events = [] } = report ?? {};
     const isHeard = leader !== null && paxos !== null && hears(paxos, id);
@@ -90,15 +95,20 @@ export function seenIn(reports: readonly NodeReport[]): Seen {
 }
 
 /** The drain's reservation, according to the node with the newest store. Earlier releases do not report it. */
-export function reservationSeenBy(nodes: readonly SeenNode[]): Reservation | null {
+export function reservationSeenBy(nodes: readonly ObservedNode[]): Reservation | null {
   const telling = nodes.flatMap(({ status }) => (status?.reserved === undefined ? [] : status));
   const lastOf = ({ paxos, ready }: NodeStatus): number => (ready ? (paxos?.last ?? 0) : 0);
   return telling.sort((a, b) => lastOf(b) - lastOf(a))[0]?.reserved ?? null;
 }
 
 /** Whether the reserved node has restarted and serves. */
-export const isBack = (nodes: readonly SeenNode[], { id, run }: Reservation): boolean =>
-  nodes.some((node) => node.id === id && node.status?.ready === true && runOf(node.status) !== run);
+export const hasReservedReturned = (
+  nodes: readonly ObservedNode[],
+  { id, run }: Reservation,
+): boolean =>
+  nodes.some(
+    (node) => node.id === id && node.status?.ready === true && runIdOf(node.status) !== run,
+  );
 
 /** What a node's report lacks although its release should have it. A damaged log is reported as damage instead. */
 function gapIn({ metrics, unreached }: NodeReport, status: NodeStatus): string | null {
@@ -140,7 +150,7 @@ function isLed(status: NodeStatus, reports: readonly NodeReport[]): boolean {
 }
 
 /** The status whose view of the cluster counts: the leader's, or else that of one of its followers. */
-function witnessOf(reports: readonly NodeReport[]): NodeStatus | null {
+function authoritativeStatus(reports: readonly NodeReport[]): NodeStatus | null {
   const statuses = reports.flatMap(({ status }) => status ?? []);
   const leading = statuses.find(({ paxos }) => paxos?.isSettledLeader) ?? [];
   return (
@@ -159,7 +169,11 @@ function absentNode(report: NodeReport | undefined, isHeard: boolean): NodeFacts
       ? { state: "up", detail: null, ...rest }
       : { state: "down", detail: "the other nodes do not hear from it", ...rest };
   const detail = report.error?.message ?? null;
-  return { state: isHeard || isRefusal(report.error) ? "unreachable" : "down", detail, ...rest };
+  return {
+    state: isHeard || isAccessError(report.error) ? "unreachable" : "down",
+    detail,
+    ...rest,
+  };
 }
 
 function answeringNode({ admin, metrics }: NodeReport, status: NodeStatus): NodeFacts {
@@ -216,11 +230,11 @@ function answeringNode({ admin, metrics }: NodeReport, status: NodeStatus): Node
 }
 
 /** Whether a gauge of the node is 1. One that is missing is a gap, if its release has it. */
-export const isSet = ({ metrics }: SeenNode, name: MetricName, label?: string): boolean =>
+export const isGaugeSet = ({ metrics }: ObservedNode, name: MetricName, label?: string): boolean =>
   metricSum(metrics, name, label) === 1;
 
 /** A file system that has no fixed number of inodes reports 0 of 0. */
-export const hasNoInodes = ({ disk }: SeenNode): boolean =>
+export const hasNoInodes = ({ disk }: ObservedNode): boolean =>
   disk !== null && disk.totalInodes > 0 && disk.freeInodes === 0;
 
 const FIREWALL_FIX = "run `cairn doctor`, and check the peer addresses and firewalls between them";
@@ -229,8 +243,8 @@ export const cannotReach = (from: string, to: string): string =>
   `node ${from} cannot reach node ${to}`;
 
 export function nodeProblems(
-  { nodes, leader, leaving, brokenLinks }: Seen,
-  volumes: readonly SeenVolume[],
+  { nodes, leader, leaving, brokenLinks }: ObservedCluster,
+  volumes: readonly ObservedVolume[],
   time: Date,
 ): Problem[] {
   const states = nodes.flatMap(({ id: node, state, detail, isReached, status, gap }): Problem[] => {
@@ -261,7 +275,7 @@ export function nodeProblems(
     return { check: "reachability", node: from, text, gist: text, fix: FIREWALL_FIX };
   });
   const removals = leaving.map((node): Problem => {
-    const fix = `if \`cairn node remove ${shellWord(node)}\` was interrupted, run it again, or with --cancel`;
+    const fix = `if \`cairn node remove ${shellQuote(node)}\` was interrupted, run it again, or with --cancel`;
     const text = `node ${node} is being removed, and takes no new objects or log entries; ${fix}`;
     return { check: "health", node, text, gist: `node ${node} is being removed`, fix };
   });
@@ -274,7 +288,11 @@ export function nodeProblems(
 }
 
 /** Problems of a node that do not show in its readiness. */
-function localProblems(seen: SeenNode, volumes: readonly SeenVolume[], time: Date): Problem[] {
+function localProblems(
+  seen: ObservedNode,
+  volumes: readonly ObservedVolume[],
+  time: Date,
+): Problem[] {
   const { id: node, status, disk, certificateExpires } = seen;
   const problems: Problem[] = [];
   const add = (check: Problem["check"], gist: string, text: string, fix: string): void =>
@@ -289,7 +307,7 @@ function localProblems(seen: SeenNode, volumes: readonly SeenVolume[], time: Dat
     const text = `node ${node} has no vote: ${voteless}; see \`cairn help node replace\``;
     add("health", `node ${node} has no vote`, text, 'see "Recovery" in docs/operations.md');
   }
-  if (isSet(seen, METRICS.diskStalled))
+  if (isGaugeSet(seen, METRICS.diskStalled))
     add(
       "disk",
       `the disk of node ${node} is stalled`,
@@ -298,17 +316,17 @@ function localProblems(seen: SeenNode, volumes: readonly SeenVolume[], time: Dat
     );
   const isNamed = (folder: string): boolean =>
     seen.disks.some(({ dir, state }) => state === "stalled" && dir.endsWith(`/${folder}`));
-  const holdings = holdingsOf(node, seen.metrics, volumes);
+  const holdings = nodeStoredBytes(node, seen.metrics, volumes);
   problems.push(...diskProblems(node, seen.disks, holdings));
   for (const folder of ["volumes", "chunks"])
-    if (isSet(seen, METRICS.dataDiskStalled, folder) && !isNamed(folder))
+    if (isGaugeSet(seen, METRICS.dataDiskStalled, folder) && !isNamed(folder))
       add(
         "disk",
         `the disk of node ${node} that has ${folder}/ is stalled`,
         `the disk of node ${node} that has ${folder}/ is stalled: calls on its files do not finish`,
         "check the disk and the kernel's log",
       );
-  if (isSet(seen, METRICS.diskLow)) {
+  if (isGaugeSet(seen, METRICS.diskLow)) {
     const free = disk && ` (${sizeText(disk.freeBytes)} of ${sizeText(disk.totalBytes)} free)`;
     add(
       "disk",

@@ -3,10 +3,10 @@
  * and the page both show it. The page's bundle includes this file, so it imports nothing.
  */
 
-export type State = "healthy" | "degraded" | "unavailable";
+export type HealthState = "healthy" | "degraded" | "unavailable";
 /** A service is `unknown` if it has no known problem, but a report on it is missing. */
-export type ServiceState = State | "unknown";
-export type Service = "kv" | "log" | "volumes" | "s3";
+export type ServiceState = HealthState | "unknown";
+export type ServiceName = "kv" | "log" | "volumes" | "s3";
 
 /** The services whose requests are counted and timed. */
 export const REQUEST_SERVICES = ["kv", "log", "s3"] as const;
@@ -22,10 +22,10 @@ export const reservedText = (id: string): string =>
   `${id} is drained: other drains wait until it has restarted, or for \`cairn node drain ${id} --cancel\``;
 
 /** Whether a service would go on, with all that it has acknowledged, if a zone were lost now. */
-export type Survival = { readonly survives: boolean; readonly reason: string | null };
+export type ZoneSurvival = { readonly survives: boolean; readonly reason: string | null };
 export const ZONE_SERVICES = ["paxos", "log", "s3", "volumes"] as const;
 
-export type ZoneOverview = Readonly<Record<(typeof ZONE_SERVICES)[number], Survival>> & {
+export type ZoneOverview = Readonly<Record<(typeof ZONE_SERVICES)[number], ZoneSurvival>> & {
   readonly name: string;
   readonly nodes: readonly string[];
   /** Whether all four services would survive the loss of the zone. */
@@ -56,7 +56,7 @@ export type Problem = {
 };
 
 /** What a check of `cairn doctor` has found. */
-export type Finding = {
+export type DoctorFinding = {
   readonly check: string;
   /** The affected node, or null for the cluster as a whole. */
   readonly node: string | null;
@@ -97,13 +97,13 @@ export type ScrubAges = Readonly<Record<string, number | null>>;
 
 export type Overview = {
   /** The cluster is `unavailable` only without a quorum. Any other problem makes it `degraded`. */
-  readonly state: State;
+  readonly state: HealthState;
   /** When the overview was gathered, in ISO 8601. */
   readonly time: string;
   readonly cluster: string | null;
   readonly leader: string | null;
   readonly services: Readonly<
-    Record<Service, { readonly state: ServiceState; readonly summary: string }>
+    Record<ServiceName, { readonly state: ServiceState; readonly summary: string }>
   >;
   readonly problems: readonly string[];
   /** Slow parts are not problems, and change no state. */
@@ -247,7 +247,7 @@ export type VolumeOverview = {
   }[];
 };
 
-export type SeenVolume = Omit<VolumeOverview, "needsZones">;
+export type ObservedVolume = Omit<VolumeOverview, "needsZones">;
 
 /** The totals of the S3 service. Each count stops at 10,000. */
 export type S3Overview = {

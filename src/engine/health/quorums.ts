@@ -7,8 +7,8 @@
 import type { NodeStatus } from "../admin/answers.ts";
 import { majorityAmong } from "../base/majority.ts";
 import { METRICS } from "../http/metrics.ts";
-import { hasNoInodes, isSet, type Seen, type SeenNode } from "./members.ts";
-import type { Quorum, SeenVolume, Service } from "./overview.ts";
+import { hasNoInodes, isGaugeSet, type ObservedCluster, type ObservedNode } from "./members.ts";
+import type { ObservedVolume, Quorum, ServiceName } from "./overview.ts";
 
 /** The number of copies of an S3 chunk that a PUT needs (s3/chunks/placement.ts). */
 const S3_COPY_COUNT = 2;
@@ -18,7 +18,7 @@ export const LOG_SECONDARIES = "log secondaries";
 export const LOG_STORAGE = "log storage";
 
 export type JudgedQuorum = Quorum & {
-  readonly service: Service;
+  readonly service: ServiceName;
   /** Members that are neither available nor known to have a fault. */
   readonly unknown: readonly string[];
   /** The members that run and are reached, whether or not they work. */
@@ -31,19 +31,19 @@ export type JudgedQuorum = Quorum & {
 
 /** Assesses all quorums, or none if no node answered. `log` is the status from the best-informed node. */
 export function quorumsOf(
-  { nodes, voters, leaving, brokenLinks }: Seen,
+  { nodes, voters, leaving, brokenLinks }: ObservedCluster,
   log: NodeStatus["log"],
-  volumes: readonly SeenVolume[],
+  volumes: readonly ObservedVolume[],
 ): JudgedQuorum[] {
   if (nodes.length === 0) return [];
   const usable = nodes.filter(
-    (node) => node.isReached && !isOutOfService(node) && !isSet(node, METRICS.diskStalled),
+    (node) => node.isReached && !isOutOfService(node) && !isGaugeSet(node, METRICS.diskStalled),
   );
   const judge = (
     rest: Pick<JudgedQuorum, "name" | "service" | "loss" | "grow">,
     members: readonly string[],
     needed: number,
-    works: (node: SeenNode) => boolean,
+    works: (node: ObservedNode) => boolean,
   ): JudgedQuorum => {
     const sound = usable.filter(works);
     const having = (hasGap: boolean): string[] =>
@@ -85,21 +85,21 @@ export function quorumsOf(
       withRole("secondary"),
       log?.backupquorum ?? 0,
       (node) =>
-        !isSet(node, METRICS.damaged, "log") &&
-        !isSet(node, METRICS.diskFull) &&
+        !isGaugeSet(node, METRICS.damaged, "log") &&
+        !isGaugeSet(node, METRICS.diskFull) &&
         !brokenLinks.some(({ from, to }) => from === primary && to === node.id),
     ),
     judge(
       ofLog(LOG_STORAGE, "no entry gets a receipt", "storage"),
       withRole("storage"),
       log?.storagequorum ?? 0,
-      (node) => !isSet(node, METRICS.diskLow),
+      (node) => !isGaugeSet(node, METRICS.diskLow),
     ),
     judge(
       { name: "S3", service: "s3", loss: "no object can be stored", grow },
       stores,
       hasS3 ? Math.min(S3_COPY_COUNT, stores.length) : 0,
-      (node) => !isSet(node, METRICS.chunkStoreFull) && !hasNoInodes(node),
+      (node) => !isGaugeSet(node, METRICS.chunkStoreFull) && !hasNoInodes(node),
     ),
     ...volumes.map(({ name, state, writeQuorum, mirrors }) =>
       judge(
@@ -114,7 +114,7 @@ export function quorumsOf(
         // The map may call a mirror clean whose blocks are gone. The volume is then suspended.
         (node) =>
           state !== "suspended" &&
-          !isSet(node, METRICS.diskFull) &&
+          !isGaugeSet(node, METRICS.diskFull) &&
           mirrors.some((each) => each.node === node.id && each.state === "clean" && !each.reason),
       ),
     ),
@@ -125,34 +125,35 @@ export function quorumsOf(
 const PARTIAL_STEPS: readonly string[] = ["secret", "quorum", "sync", "space", "replace"];
 
 /** Whether a node is starting or stopping, or is not ready for a reason that this release does not know. */
-function isOutOfService({ status }: SeenNode): boolean {
+function isOutOfService({ status }: ObservedNode): boolean {
   if (status === null || status.ready) return false;
   const { missing } = status;
   return missing.length === 0 || missing.some(({ step }) => !PARTIAL_STEPS.includes(step));
 }
 
-function votes(node: SeenNode): boolean {
+function votes(node: ObservedNode): boolean {
   const paxos = node.status?.paxos;
   return (
     paxos?.voteless == null &&
     paxos?.phase !== "syncing" &&
     !paxos?.isFull &&
-    !isSet(node, METRICS.diskFull)
+    !isGaugeSet(node, METRICS.diskFull)
   );
 }
 
 /** Whether a quorum has too few members, even if all those in an unknown state work. */
-export const isLost = ({ margin, unknown }: JudgedQuorum): boolean => margin + unknown.length < 0;
+export const isQuorumLost = ({ margin, unknown }: JudgedQuorum): boolean =>
+  margin + unknown.length < 0;
 
 /** The members that are known not to work. */
-export const faultyIn = ({ members, available, unknown }: JudgedQuorum): string[] =>
+export const faultyMembers = ({ members, available, unknown }: JudgedQuorum): string[] =>
   members.filter((id) => !available.includes(id) && !unknown.includes(id));
 
 export const quorumText = ({ name, members, available, needed }: Quorum): string =>
   `${name}: ${available.length} of ${members.length} available and ${needed} needed`;
 
 export const quorumGist = (quorum: JudgedQuorum): string =>
-  `${quorum.name} has ${isLost(quorum) ? "lost its quorum" : "no node to spare"}`;
+  `${quorum.name} has ${isQuorumLost(quorum) ? "lost its quorum" : "no node to spare"}`;
 
 /** The advice for restoring a quorum's margin. */
 export function quorumFix({ members, available, reached, grow }: JudgedQuorum): string {

@@ -32,7 +32,7 @@ export type S3Counts = Readonly<
   readonly confined: Readonly<Record<string, number>> | null;
 };
 
-export type Gathered = {
+export type ClusterReports = {
   readonly reports: readonly NodeReport[];
   /** The volumes and the S3 counts come from one ready node. Release 0.1.0 has neither. */
   readonly volumes: readonly VolumeAnswer[] | null;
@@ -42,5 +42,5 @@ export type Gathered = {
 };
 
 /** Whether an error means that the node runs, but the caller's token or trusted certificates do not match. */
-export const isRefusal = (error: EngineError | null): boolean =>
+export const isAccessError = (error: EngineError | null): boolean =>
   error?.code === "NOT_ALLOWED" || error?.code === "TLS_UNTRUSTED";

@@ -3,7 +3,7 @@
  * metrics and events; an overview applies it to what all nodes report.
  */
 
-export type Signing =
+export type SigningState =
   | { readonly state: "ok"; readonly reason: null }
   | { readonly state: "needs-init" | "blocked"; readonly reason: string };
 
@@ -24,7 +24,7 @@ export type SigningFacts = {
 /** The merge is stalled if entries wait this long and none is signed. */
 export const STALLED_MS = 15_000;
 
-export function signingOf(facts: SigningFacts): Signing {
+export function signingOf(facts: SigningFacts): SigningState {
   if (facts.needsInit)
     return {
       state: "needs-init",

@@ -3,7 +3,7 @@
  * (docs/reference/health.md). They are not problems, since the cluster works at their pace. Pure.
  */
 import type { Timings } from "../admin/answers.ts";
-import type { SeenNode } from "./members.ts";
+import type { ObservedNode } from "./members.ts";
 import type { SlowPart } from "./overview.ts";
 
 const SLOW_FLUSH_MS = 100;
@@ -16,7 +16,7 @@ const TIMER_DELAY_FACTOR = 10;
 
 type Timed = Timings & { readonly id: string };
 
-export function slowParts(nodes: readonly Pick<SeenNode, "id" | "status">[]): SlowPart[] {
+export function slowParts(nodes: readonly Pick<ObservedNode, "id" | "status">[]): SlowPart[] {
   const timed = nodes.flatMap(({ id, status }) =>
     status?.timings === undefined ? [] : { ...status.timings, id },
   );

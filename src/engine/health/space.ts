@@ -2,9 +2,9 @@
  * The advice for a disk that is short of space or inodes (docs/reference/health.md): what the node
  * keeps, and the commands that give that space back. Pure.
  */
-import { shellWord, sizeText } from "../base/text.ts";
+import { shellQuote, sizeText } from "../base/text.ts";
 import { METRICS, metricSum } from "../http/metrics.ts";
-import type { DiskOverview, SeenVolume } from "./overview.ts";
+import type { DiskOverview, ObservedVolume } from "./overview.ts";
 
 /** Without `--grace 0`, the data of deleted objects stays for an hour. */
 const FREE_OBJECTS = "delete objects and their old versions, then run `cairn s3 gc --grace 0`";
@@ -12,13 +12,13 @@ const FREE_OBJECTS = "delete objects and their old versions, then run `cairn s3 
 export const INODES_FIX = `each chunk file of S3 takes an inode: ${FREE_OBJECTS}; or delete other programs' files there, or add a disk to [data] dirs`;
 
 /** What a node stores on all its disks together. `chunkBytes` is null if its release does not report it. */
-export type Holdings = { readonly chunkBytes: number | null; readonly mirrorBytes: number };
+export type StoredBytes = { readonly chunkBytes: number | null; readonly mirrorBytes: number };
 
-export const holdingsOf = (
+export const nodeStoredBytes = (
   id: string,
   metrics: string,
-  volumes: readonly SeenVolume[],
-): Holdings => ({
+  volumes: readonly ObservedVolume[],
+): StoredBytes => ({
   chunkBytes: metricSum(metrics, METRICS.chunkStoredBytes),
   mirrorBytes: volumes
     .filter(({ mirrors }) => mirrors.some(({ node }) => node === id))
@@ -26,7 +26,7 @@ export const holdingsOf = (
 });
 
 /** Advice for freeing chunks and mirrors, the larger first. Both are named, since a count may lag or be missing. */
-function bulkAdvice({ chunkBytes, mirrorBytes }: Holdings): string[] {
+function bulkAdvice({ chunkBytes, mirrorBytes }: StoredBytes): string[] {
   const amount = (bytes: number | null): string =>
     bytes ? ` (about ${sizeText(bytes)} on this node)` : "";
   const objects = `for objects and their garbage${amount(chunkBytes)}, ${FREE_OBJECTS}`;
@@ -34,7 +34,7 @@ function bulkAdvice({ chunkBytes, mirrorBytes }: Holdings): string[] {
   return mirrorBytes > (chunkBytes ?? 0) ? [volumes, objects] : [objects, volumes];
 }
 
-export const dataDiskFix = (holdings: Holdings): string =>
+export const dataDiskFix = (holdings: StoredBytes): string =>
   ["enlarge it, add a disk to [data] dirs, or free space", ...bulkAdvice(holdings)].join("; ");
 
 /** Whether chunks or mirrors may share the file system of the node's directory. */
@@ -49,11 +49,11 @@ export const hasBulkInOwnDir = (disks: readonly DiskOverview[]): boolean =>
 export const ownDiskFix = (
   node: string,
   disks: readonly DiskOverview[],
-  holdings: Holdings,
+  holdings: StoredBytes,
 ): string =>
   [
     "enlarge the disk, or free at least 5% and 1 GiB",
     ...(hasBulkInOwnDir(disks) ? bulkAdvice(holdings) : []),
-    `for keys and small objects, delete some, then run \`cairn debug store compact ${shellWord(node)}\``,
+    `for keys and small objects, delete some, then run \`cairn debug store compact ${shellQuote(node)}\``,
     "the log never shrinks",
   ].join("; ");

@@ -3,7 +3,7 @@
  * turns them into problems of the health model. Pure.
  */
 import { equalBytes, fromUtf8 } from "../base/bytes.ts";
-import { counted } from "../base/text.ts";
+import { pluralized } from "../base/text.ts";
 import type { Row } from "../s3/metadata/rows.ts";
 import {
   bucketRow,
@@ -16,7 +16,7 @@ import {
 import { replicatedKeys } from "../store/keys.ts";
 import { unfinishedText, VOLUME_MARK } from "../volume/restoring.ts";
 import { mapRow } from "../volume/stored-map.ts";
-import type { Problem, Service } from "./overview.ts";
+import type { Problem, ServiceName } from "./overview.ts";
 
 /** The tag of a bucket that is being restored. Its value names the backup and the saved bucket. */
 export const UNFINISHED_TAG = "cairn-unfinished-restore";
@@ -35,10 +35,10 @@ const SETTING_NAME_AT = prefixes.setting.length + 8;
 const TAGGING = rowKeys.setting(0, "tagging").subarray(SETTING_NAME_AT);
 
 /** Volumes and buckets by name, and imports by ID. */
-export type Unfinished = Readonly<Record<"volumes" | "buckets" | "imports", readonly string[]>>;
+export type UnfinishedWork = Readonly<Record<"volumes" | "buckets" | "imports", readonly string[]>>;
 export type RowsUnder = (prefix: Uint8Array) => Iterable<Row>;
 
-export function unfinishedIn(rowsUnder: RowsUnder): Unfinished {
+export function unfinishedIn(rowsUnder: RowsUnder): UnfinishedWork {
   const marks = (prefix: Uint8Array): string[] =>
     Array.from(rowsUnder(prefix), ({ key }) => fromUtf8(key.subarray(prefix.length)));
   const marked = marks(UNFINISHED_ROWS.volumeMarks);
@@ -76,11 +76,11 @@ export function unfinishedProblems({
   volumes,
   buckets,
   imports,
-}: Unfinished): Record<Exclude<Service, "log">, Problem[]> {
+}: UnfinishedWork): Record<Exclude<ServiceName, "log">, Problem[]> {
   const ofImports: Problem = {
     check: "health",
     node: null,
-    text: `the store has ${counted(imports.length, "unfinished import")}, so keys may be missing`,
+    text: `the store has ${pluralized(imports.length, "unfinished import")}, so keys may be missing`,
     gist: "an import is unfinished",
     fix: "if it has stopped, run the same `cairn kv import` again, from etcd after `cairn kv delete --prefix ''`; or accept the keys as they are with `cairn kv import --abandon`",
   };

@@ -3,22 +3,27 @@
  * it has acknowledged, if a zone were lost now. What is not known does not count as surviving. Pure.
  */
 import type { NodeStatus } from "../admin/answers.ts";
-import { counted } from "../base/text.ts";
-import type { Seen } from "./members.ts";
-import { type SeenVolume, type Survival, ZONE_SERVICES, type ZoneOverview } from "./overview.ts";
+import { pluralized } from "../base/text.ts";
+import type { ObservedCluster } from "./members.ts";
+import {
+  type ObservedVolume,
+  ZONE_SERVICES,
+  type ZoneOverview,
+  type ZoneSurvival,
+} from "./overview.ts";
 import { type JudgedQuorum, LOG_PRIMARY, LOG_SECONDARIES, LOG_STORAGE } from "./quorums.ts";
-import type { Gathered } from "./reports.ts";
+import type { ClusterReports } from "./reports.ts";
 
 /** More volumes than this are counted, not named. */
 const NAMED_MAX = 3;
 const NO_PAXOS = "it needs Paxos";
 
 export type ZoneFacts = {
-  readonly seen: Seen;
+  readonly seen: ObservedCluster;
   readonly quorums: readonly JudgedQuorum[];
   readonly log: NodeStatus["log"];
-  readonly s3: Gathered["s3"];
-  readonly volumes: readonly SeenVolume[] | null;
+  readonly s3: ClusterReports["s3"];
+  readonly volumes: readonly ObservedVolume[] | null;
 };
 
 /** A zone, and the names of the volumes that would not survive its loss. */
@@ -41,13 +46,14 @@ export function zonesOf(facts: ZoneFacts): JudgedZone[] {
 
 function judge(facts: ZoneFacts, loss: Loss): JudgedZone {
   const paxos = shortage(loss, "Paxos");
-  const withPaxos = (reason: string | null): Survival => survival(reason ?? (paxos && NO_PAXOS));
+  const withPaxos = (reason: string | null): ZoneSurvival =>
+    survival(reason ?? (paxos && NO_PAXOS));
   const reasons = (facts.volumes ?? []).flatMap((volume) => {
     const reason = volumeRisk(volume, loss);
     return reason === null ? [] : { name: volume.name, reason };
   });
   const more =
-    reasons.length > NAMED_MAX ? [counted(reasons.length - NAMED_MAX, "more volume")] : [];
+    reasons.length > NAMED_MAX ? [pluralized(reasons.length - NAMED_MAX, "more volume")] : [];
   const named = [...reasons.slice(0, NAMED_MAX).map(({ reason }) => reason), ...more];
   const services = {
     paxos: survival(paxos),
@@ -68,7 +74,7 @@ function judge(facts: ZoneFacts, loss: Loss): JudgedZone {
   };
 }
 
-const survival = (reason: string | null): Survival => ({ survives: reason === null, reason });
+const survival = (reason: string | null): ZoneSurvival => ({ survives: reason === null, reason });
 
 const leftOf = ({ lost, quorums }: Loss, name: string): string[] =>
   quorums.get(name)?.available.filter((id) => !lost.includes(id)) ?? [];
@@ -109,11 +115,11 @@ function chunkRisk({ s3 }: ZoneFacts, { zone }: Loss): string | null {
   if (s3 === "none") return null;
   if (s3?.confined == null) return "the chunks have not been counted yet";
   const count = new Map(Object.entries(s3.confined)).get(zone);
-  return count === undefined ? null : `it has the only copies of ${counted(count, "chunk")}`;
+  return count === undefined ? null : `it has the only copies of ${pluralized(count, "chunk")}`;
 }
 
 /** A new owner must hear from enough clean mirrors to intersect every write quorum. */
-function volumeRisk(volume: SeenVolume, loss: Loss): string | null {
+function volumeRisk(volume: ObservedVolume, loss: Loss): string | null {
   const { name, owner, writeQuorum, mirrors } = volume;
   const cleanCount = mirrors.filter(({ state }) => state === "clean").length;
   const toTakeOver = loss.lost.includes(owner) ? cleanCount - writeQuorum + 1 : 0;

@@ -74,11 +74,13 @@ export class Disks {
   /** The total space of the disks that take new data. */
   space(): Space {
     const taking = this.all.filter(({ takesNew }) => takesNew);
-    return sumOf([...new Map(taking.map(({ device, files }) => [device, files.space()])).values()]);
+    return totalSpace([
+      ...new Map(taking.map(({ device, files }) => [device, files.space()])).values(),
+    ]);
   }
 }
 
-export const sumOf = (spaces: readonly Space[]): Space => ({
+export const totalSpace = (spaces: readonly Space[]): Space => ({
   freeBytes: spaces.reduce((sum, { freeBytes }) => sum + freeBytes, 0),
   totalBytes: spaces.reduce((sum, { totalBytes }) => sum + totalBytes, 0),
 });

@@ -88,4 +88,5 @@ export type Files = {
   space(): Space;
 };
 
-export const folderOf = (file: string): string => file.slice(0, Math.max(0, file.lastIndexOf("/")));
+export const parentFolder = (file: string): string =>
+  file.slice(0, Math.max(0, file.lastIndexOf("/")));

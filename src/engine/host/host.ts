@@ -5,7 +5,7 @@
  */
 import type { EngineError } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
-import type { Answer, Request } from "../wire/messages.ts";
+import type { Answer, WireRequest } from "../wire/messages.ts";
 import type { Files } from "./files.ts";
 import { Future, type Task, until } from "./task.ts";
 
@@ -25,25 +25,25 @@ export type Host = {
    */
   timer(ms: number, name: string, work: () => void): () => void;
   /** Sends a request to this node's replica. A failure or an unknown outcome is a `refused` answer. */
-  ask(request: Request, timeoutMs?: number): Future<Answer>;
+  ask(request: WireRequest, timeoutMs?: number): Future<Answer>;
   /**
    * Sends a request to a member, on links that Paxos does not share. A lost link, or no progress for
-   * `CALL_MS`, is a `refused` answer.
+   * `CALL_TIMEOUT_MS`, is a `refused` answer.
    */
-  call(to: NodeId, request: Request): Future<Answer>;
+  call(to: NodeId, request: WireRequest): Future<Answer>;
   mark(name: string, text?: string): void;
   /** Stops the node. The service gets no further event. */
   halt(error: EngineError): void;
 };
 
-export const CALL_MS = 10_000;
+export const CALL_TIMEOUT_MS = 10_000;
 
 /** Waits for `ms`. A wait of 0 only yields to other work. */
 export const sleep = (host: Pick<Host, "timer">, ms: number, name: string): Task =>
   until((done) => host.timer(ms, name, done));
 
 /** Waits for a future, but no longer than `ms`. Returns whether it is done. */
-export function* within<T>(
+export function* waitAtMost<T>(
   host: Pick<Host, "timer">,
   ms: number,
   future: Future<T>,

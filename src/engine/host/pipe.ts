@@ -15,7 +15,7 @@ export type PipeMessage =
   | readonly [kind: "failed", id: number, code: ErrorCode, message: string];
 
 /** A function may return its result, or a task, future or promise of it. */
-export type Functions = Record<string, (...args: never[]) => unknown>;
+export type PipeHandlers = Record<string, (...args: never[]) => unknown>;
 
 type ResultOf<Returned> =
   Returned extends Task<infer T> ? T : Returned extends Future<infer T> ? T : Awaited<Returned>;
@@ -23,10 +23,10 @@ type ResultOf<Returned> =
 const isTask = (value: unknown): value is Task<unknown> =>
   Object.prototype.toString.call(value) === "[object Generator]";
 
-export class Pipe<Far extends Functions> {
+export class Pipe<Far extends PipeHandlers> {
   private readonly post: (message: PipeMessage) => void;
   private readonly open = new Map<number, Future<never>>();
-  private near: Functions = {};
+  private near: PipeHandlers = {};
   private lastId = 0;
   private end: EngineError | null = null;
 
@@ -38,7 +38,7 @@ export class Pipe<Far extends Functions> {
    * Registers the functions that the other end may call. An `EngineError` is sent to the caller. Any
    * other error is a bug, and is thrown in this thread.
    */
-  serve<Near extends Functions>(near: Near): void {
+  serve<Near extends PipeHandlers>(near: Near): void {
     this.near = near;
   }
 

@@ -4,7 +4,7 @@
  */
 import { bytes, nullable, u53 } from "../wire/codec.ts";
 import { record } from "../wire/record.ts";
-import { type NoteDeps, SavedState } from "./note.ts";
+import { type CursorDeps, SavedCursor } from "./saved-cursor.ts";
 import type { Task } from "./task.ts";
 
 export const SCRUB_PERIOD_MS = 7 * 86_400_000;
@@ -19,18 +19,18 @@ const scheduleRow = record("scrub schedule", {
   position: nullable(bytes(POSITION_BYTES_MAX)),
 });
 
-export type ScheduleDeps = NoteDeps & { timeMs(): number };
+export type ScheduleDeps = CursorDeps & { timeMs(): number };
 
 export class ScrubSchedule {
   private readonly deps: ScheduleDeps;
-  private readonly saved: SavedState<ReturnType<typeof scheduleRow.decode>>;
+  private readonly saved: SavedCursor<ReturnType<typeof scheduleRow.decode>>;
   private readonly periodMs: number;
 
   /** A scrub begins `periodMs` after the last one began. */
   constructor(deps: ScheduleDeps, name: string, periodMs: number) {
     const blank = { beganMs: null, endedMs: null, position: null };
     this.deps = deps;
-    this.saved = new SavedState(deps, `scrub/${name}`, scheduleRow, blank);
+    this.saved = new SavedCursor(deps, `scrub/${name}`, scheduleRow, blank);
     this.periodMs = periodMs;
   }
 

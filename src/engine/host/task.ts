@@ -14,7 +14,7 @@ export function* until<T = void>(start: (done: (value: T) => void) => void): Tas
 }
 
 /** Tasks that are stopped together. A stopped task never takes another step. */
-export class Scope {
+export class TaskScope {
   isStopped = false;
   /** Wraps every step, to catch what it throws. */
   private readonly guard: (step: () => void) => void;
@@ -64,7 +64,7 @@ export class Scope {
 }
 
 /** The scope of tasks that are never stopped. */
-const UNSCOPED = new Scope();
+const UNSCOPED = new TaskScope();
 
 export const allOf = <T>(tasks: readonly Task<T>[]): Task<T[]> => UNSCOPED.all(tasks);
 
@@ -130,7 +130,7 @@ export class Future<T> {
 }
 
 /** Runs a task up to its first wait. The future gets its result, or what it throws. */
-export function spawn<T>(task: Task<T>, scope: Scope = UNSCOPED): Future<T> {
+export function spawn<T>(task: Task<T>, scope: TaskScope = UNSCOPED): Future<T> {
   const future = new Future<T>();
   scope.run(outcomeOf(task), (outcome) =>
     "error" in outcome ? future.reject(outcome.error) : future.resolve(outcome.value),
@@ -153,7 +153,7 @@ export function spawnQueued(task: Task): void {
 }
 
 /** Turns a task or a future into a promise, for callers that use `await`. */
-export function promised<T>(work: Task<T> | Future<T>): Promise<T> {
+export function toPromise<T>(work: Task<T> | Future<T>): Promise<T> {
   const future = work instanceof Future ? work : spawn(work);
   return new Promise((resolve, reject) =>
     future.onDone(() => {
@@ -179,19 +179,19 @@ export function futureOf<T>(promise: Promise<T>): Future<T> {
 export const taskOf = <T>(promise: Promise<T>): Task<T> => futureOf(promise)[Symbol.iterator]();
 
 /** A task that never waits. The work runs when the task does. */
-export function* atOnce<T>(work: () => T): Task<T> {
+export function* immediateTask<T>(work: () => T): Task<T> {
   return yield* new Future<T>().resolve(work());
 }
 
 /** Returns a future that completes as soon as any of `futures` does. */
-export function firstOf(futures: readonly Pick<Future<unknown>, "onDone">[]): Future<void> {
+export function whenAny(futures: readonly Pick<Future<unknown>, "onDone">[]): Future<void> {
   const first = new Future<void>();
   for (const future of futures) future.onDone(() => first.resolve());
   return first;
 }
 
 /** Returns a future that completes once all of `futures` have. */
-export function lastOf(futures: readonly Pick<Future<unknown>, "onDone">[]): Future<void> {
+export function whenAll(futures: readonly Pick<Future<unknown>, "onDone">[]): Future<void> {
   const last = new Future<void>();
   let left = futures.length;
   for (const future of futures) future.onDone(() => --left === 0 && last.resolve());
@@ -199,18 +199,18 @@ export function lastOf(futures: readonly Pick<Future<unknown>, "onDone">[]): Fut
 }
 
 /** Runs `work` on every item, at most `width` at a time. Throws the first error after all ended. */
-export function* eachOf<T>(items: readonly T[], width: number, work: (item: T) => Task): Task {
+export function* forEachTask<T>(items: readonly T[], width: number, work: (item: T) => Task): Task {
   let next = 0;
   function* lane(): Task {
     while (next < items.length) yield* work(items[next++] as T);
   }
   const lanes = Array.from({ length: Math.min(width, items.length) }, () => spawn(lane()));
-  yield* lastOf(lanes);
+  yield* whenAll(lanes);
   for (const each of lanes) each.result();
 }
 
 /** Mutual exclusion between tasks, in order of arrival. */
-export class Lock {
+export class TaskMutex {
   private last = new Future<void>().resolve();
 
   *hold<T>(task: Task<T>): Task<T> {

@@ -6,7 +6,7 @@
 
 type Sent = { readonly id: number; readonly sentMs: number };
 
-export class Unanswered {
+export class PendingRequests {
   private readonly timeoutMs: number;
   private readonly waiting = new Map<number, Sent>();
   /**

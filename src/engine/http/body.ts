@@ -4,7 +4,7 @@
  * have arrived, and leaves the bytes of the next request unread. A body over the path's limit is
  * rejected as soon as a chunk header announces it.
  */
-import { concatBytes, plainPiece } from "../base/bytes.ts";
+import { concatBytes, plainSliceOrView } from "../base/bytes.ts";
 import { EngineError, type ErrorCode } from "../base/errors.ts";
 
 /** Maximum length of a chunk-size line or of one trailer line. */
@@ -78,7 +78,7 @@ export class BodyReader {
 
   private takeData(bytes: Uint8Array, at: number): number {
     const end = Math.min(bytes.length, at + this.leftBytes);
-    const piece = plainPiece(bytes, at, end);
+    const piece = plainSliceOrView(bytes, at, end);
     if (this.sink !== null) this.sink(piece);
     else if (this.takenBytes === 0) this.data = piece;
     else this.append(piece);

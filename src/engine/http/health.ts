@@ -4,7 +4,7 @@
 import { type HttpAnswer, jsonAnswer } from "./types.ts";
 
 /** One step that a node still waits for; `etaMs` is null until it is known. */
-export type Missing = {
+export type PendingStep = {
   readonly task: "store" | "cluster";
   readonly step: string;
   readonly percent: number;
@@ -26,7 +26,7 @@ export type Damage = {
 
 export type Health = {
   readonly ready: boolean;
-  readonly missing: readonly Missing[];
+  readonly missing: readonly PendingStep[];
   /** The damage found on this node's disk. The field is omitted if there is none. */
   readonly damage?: readonly Damage[];
 };

@@ -16,7 +16,7 @@ export type WriteRoute = {
 };
 
 /** Throws USAGE if the request has a parameter, condition, range or encoding that the route does not support. */
-export function mustUnderstand(
+export function rejectUnsupported(
   request: Pick<HttpRequest, "target" | "header">,
   { query: parameters = [], isConditional }: WriteRoute,
 ): void {
@@ -39,7 +39,11 @@ export function mustUnderstand(
 }
 
 /** Throws USAGE if the body has one of these fields, which `what` would ignore. */
-export function mustLack<Body>(body: Body, fields: (keyof Body & string)[], what: string): void {
+export function rejectFields<Body>(
+  body: Body,
+  fields: (keyof Body & string)[],
+  what: string,
+): void {
   const given = fields.find((field) => body[field] !== undefined);
   if (given !== undefined) throw refusal(`"${given}" does not apply to ${what}`);
 }

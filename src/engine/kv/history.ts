@@ -3,7 +3,7 @@
  * leader's sweeps then erase the events below it, a few at a time, with the values that they replaced.
  */
 
-import { firstWhere } from "../base/search.ts";
+import { binarySearch } from "../base/search.ts";
 import { KvFault, type KvResult } from "./commands.ts";
 import { type Draft, WAITS } from "./draft.ts";
 import {
@@ -119,7 +119,7 @@ export function sweep(draft: Draft, keepBytes: number): KvResult {
     };
     // A large row stays until several sweeps have erased its values, which they do in order.
     const searchedCount = changes.length >= leftCount ? changes.length : 0;
-    const from = firstWhere(0, searchedCount, (at) => draft.view.get(oldAt(at)) !== null);
+    const from = binarySearch(0, searchedCount, (at) => draft.view.get(oldAt(at)) !== null);
     for (let at = from; at < Math.min(changes.length, from + leftCount); at++)
       erased.push(oldAt(at));
     bytes += value.length;

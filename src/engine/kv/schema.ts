@@ -3,14 +3,14 @@
  * the format that last wrote it, so an upgrade rewrites nothing.
  */
 
-import { concatBytes, readU64be, u64be, utf8, viewOf } from "../base/bytes.ts";
+import { concatBytes, dataViewOf, readU64be, u64be, utf8 } from "../base/bytes.ts";
 import type { Op } from "../base/effects.ts";
 import { invariant } from "../base/invariant.ts";
 import type { Leap } from "../paxos/leap.ts";
 import type { View } from "../paxos/services/view.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import {
-  added,
+  addedField,
   bytes,
   type Field,
   fixed,
@@ -38,7 +38,7 @@ export const NO_BYTES: Uint8Array = new Uint8Array(0);
 
 /** A reused scratch buffer, since creating a view of a new array costs more than a copy. */
 const i64Bytes = new Uint8Array(8);
-const i64View = viewOf(i64Bytes);
+const i64View = dataViewOf(i64Bytes);
 
 function i64be(value: bigint): Uint8Array {
   i64View.setBigInt64(0, value);
@@ -97,7 +97,7 @@ export const revisionIn = (eventKey: Uint8Array): number =>
   readU64be(eventKey, rowKeys.events.length) ?? 0;
 
 export const leaseIdIn = (rowKey: Uint8Array): bigint =>
-  viewOf(rowKey).getBigInt64(rowKeys.leases.length);
+  dataViewOf(rowKey).getBigInt64(rowKeys.leases.length);
 
 /** The longest range bound. One byte more than the longest key suffices for every comparison. */
 export const BOUND_BYTES_MAX = KV_KEY_BYTES_MAX + 1;
@@ -129,8 +129,8 @@ const stateFields = {
   historyBytes: u53,
   leaseCount: u32,
   /** Format 3: the keys that were written after this version and revision have heads. */
-  headsAfter: added(1, struct({ version: u53, revision: u53 })),
-  removal: added(2, struct(removalFields)),
+  headsAfter: addedField(1, struct({ version: u53, revision: u53 })),
+  removal: addedField(2, struct(removalFields)),
 };
 export type State = Infer<typeof stateFields>;
 const stateRow = record("kv state", stateFields);
@@ -207,7 +207,7 @@ const leaseFields = {
   /** Whether the lease is partly revoked, with keys still to be deleted. It then counts as gone. */
   isEnding: flag,
   /** Format 3: whether a put on `/kv/` created the lease for one key. Such a lease ends once it has no key. */
-  isOfKey: added(1, flag),
+  isOfKey: addedField(1, flag),
 };
 export type Lease = Infer<typeof leaseFields>;
 export const leaseRow = record("kv lease", leaseFields);
@@ -220,7 +220,7 @@ export const tokenFields = {
 const storedTokenFields = {
   ...tokenFields,
   /** Format 3: the hash of the former secret, which is valid until the change is finished. */
-  oldHash: added(1, fixed(32)),
+  oldHash: addedField(1, fixed(32)),
 };
 export type Token = Infer<typeof storedTokenFields>;
 export const tokenRow = record("kv token", storedTokenFields);

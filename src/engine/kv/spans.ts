@@ -1,7 +1,7 @@
 /**
  * Ranges of keys in etcd's form.
  */
-import { compareBytes, equalBytes, justBehind, toHex } from "../base/bytes.ts";
+import { compareBytes, equalBytes, keySuccessor, toHex } from "../base/bytes.ts";
 
 /** `[key, end)`. An empty `end` means only `key`, and a single zero byte means no end. */
 export type Span = { readonly key: Uint8Array; readonly end: Uint8Array };
@@ -15,7 +15,7 @@ export const covers = (span: Span, key: Uint8Array): boolean =>
 
 /** Returns the exclusive end key of a bounded range. */
 export const endOfSpan = ({ key, end }: Span): Uint8Array =>
-  end.length === 0 ? justBehind(key) : end;
+  end.length === 0 ? keySuccessor(key) : end;
 
 export const keySpan = (key: Uint8Array): Span => ({ key, end: new Uint8Array(0) });
 

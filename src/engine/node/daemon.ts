@@ -13,8 +13,8 @@ import { toHex } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { CLIENT, type NodeId } from "../base/ids.ts";
 import { invariant } from "../base/invariant.ts";
-import { promised, taskOf } from "../host/task.ts";
-import type { Health, Missing } from "../http/health.ts";
+import { taskOf, toPromise } from "../host/task.ts";
+import type { Health, PendingStep } from "../http/health.ts";
 import type { HttpHandler } from "../http/types.ts";
 import type { NodeParts } from "../operations/deps.ts";
 import { handOverDuties, stepAside } from "../operations/drain.ts";
@@ -113,7 +113,7 @@ class NodeDaemon implements Daemon, AdminParts {
   private readonly node: NodeConfig;
   readonly options: DaemonOptions;
   private readonly lifecycle: Lifecycle;
-  private missing: Missing[] = [
+  private missing: PendingStep[] = [
     step("store", "open", 0, "the store is being opened"),
     step("cluster", "listen", 50, "the peer port is not open yet"),
   ];
@@ -289,7 +289,7 @@ class NodeDaemon implements Daemon, AdminParts {
 
     const listener = await this.listenPeers(core, replica);
     // At shutdown, resign after the volumes stop (they need a leader) and before the peer port closes.
-    this.lifecycle.defer(() => this.lifecycle.isPlanned && promised(stepAside(parts)));
+    this.lifecycle.defer(() => this.lifecycle.isPlanned && toPromise(stepAside(parts)));
     await this.openEtcd(disk, replica, parts);
     const volumes = this.openVolumes(disk, volumeLanes);
     this.followCluster(replica, core, volumes, parts);
@@ -388,7 +388,7 @@ class NodeDaemon implements Daemon, AdminParts {
       keepsLeases: this.options.keepsLeases === true,
       isReady: () => this.health().ready,
       doubtAbout: (members) => this.s3.doubtAbout(members),
-      mayUseNewest: (members) => promised(finalizer.mayUseNewest(members)),
+      mayUseNewest: (members) => toPromise(finalizer.mayUseNewest(members)),
     });
     this.etcd = etcd;
     this.lifecycle.defer(() => etcd.close());
@@ -503,7 +503,7 @@ class NodeDaemon implements Daemon, AdminParts {
     if (!this.lifecycle.isPlanned || this.isClosing || nodeParts === null)
       throw new EngineError("NOT_READY", "the node is starting or stopping");
     const services = [volumes, this.options.merge ? terms : null].flatMap((each) => each ?? []);
-    await promised(
+    await toPromise(
       handOverDuties(
         nodeParts,
         services.map((each) => taskOf(each.handOver())),

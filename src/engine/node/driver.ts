@@ -4,7 +4,7 @@
  * drivers. It makes no protocol decisions, and does nothing after the first failed write. Hot path:
  * events and effects are passed on without copying or serialising a body.
  */
-import type { Clocks, Core, Db, Effect, Happening } from "../base/effects.ts";
+import type { Clocks, Core, Db, Effect, EventBody } from "../base/effects.ts";
 import { EngineError, type ErrorCode } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
 import { BrokenInvariant, unreachable } from "../base/invariant.ts";
@@ -87,7 +87,7 @@ export type Driver<Request, Reply> = {
 };
 
 /** A queued event. The remaining fields are filled in when it is delivered. */
-type Waiting<Request, Answer> = Happening<Request, Answer> &
+type Waiting<Request, Answer> = EventBody<Request, Answer> &
   Pick<Clocks, "timeMs"> & { monotonicMs: number; more?: boolean };
 type Waiter<Request, Reply> = {
   readonly body: Request;

@@ -2,8 +2,8 @@
  * A call to an admin port, whichever driver carries it: its types, which come from the table of routes,
  * and what the caller concludes from a missing or malformed answer.
  */
-import { faultIn, type Read, type Shape } from "../admin/shape.ts";
-import type { AnswerTo, BodyOf, JsonRoute, QueryOf, Route } from "../admin/table.ts";
+import { type ReceivedJson, type Shape, schemaErrorIn } from "../admin/shape.ts";
+import type { AdminRouteName, AnswerTo, BodyOf, JsonRoute, QueryOf } from "../admin/table.ts";
 import { EngineError } from "../base/errors.ts";
 
 /** A node checks its deadlines four times per second. This margin lets it report who is not answering. */
@@ -43,7 +43,7 @@ type Segment<R, Name extends string> = R extends `${string}:${Name}${string}`
   ? Readonly<Record<Name, string>>
   : unknown;
 
-export type Asked<R extends Route> = Segment<R, "name"> &
+export type Asked<R extends AdminRouteName> = Segment<R, "name"> &
   Segment<R, "snapshot"> & {
     readonly query?: { readonly [Name in QueryOf<R>]?: string | number | undefined };
   } & ([BodyOf<R>] extends [never]
@@ -53,10 +53,10 @@ export type Asked<R extends Route> = Segment<R, "name"> &
       : { readonly body: BodyOf<R> });
 
 /** The last argument of a call, which may be left out if the route needs nothing. */
-export type AskedIf<R extends Route> =
+export type AskedIf<R extends AdminRouteName> =
   Record<never, never> extends Asked<R> ? [Asked<R>?] : [Asked<R>];
 
-export const isWrite = (route: Route): boolean => !route.startsWith("GET ");
+export const isWrite = (route: AdminRouteName): boolean => !route.startsWith("GET ");
 export const where = ({ id, admin }: Pick<AdminNode, "id" | "admin">): string =>
   `${id} at ${admin}`;
 
@@ -87,12 +87,12 @@ export function unanswered(
 /** Throws UNAVAILABLE, or for a write PAXOS_OUTCOME_UNKNOWN, unless the value has the shape. */
 export function mustFit<S extends Shape>(
   from: string,
-  route: Route,
+  route: AdminRouteName,
   shape: S,
   value: object,
-): Read<S> {
-  const fault = faultIn(shape, value);
-  if (fault === null) return value as Read<S>;
+): ReceivedJson<S> {
+  const fault = schemaErrorIn(shape, value);
+  if (fault === null) return value as ReceivedJson<S>;
   throw new EngineError(
     isWrite(route) ? "PAXOS_OUTCOME_UNKNOWN" : "UNAVAILABLE",
     `${from}: in the answer to ${route}, ${fault}`,

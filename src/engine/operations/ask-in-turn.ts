@@ -5,7 +5,7 @@
  * only to a node that is responding: a hung one would leave its outcome unknown.
  */
 
-import type { AnswerTo, JsonRoute, Route } from "../admin/table.ts";
+import type { AdminRouteName, AnswerTo, JsonRoute } from "../admin/table.ts";
 import { EngineError, type ErrorCode } from "../base/errors.ts";
 import { sleep } from "../host/host.ts";
 import type { Future, Task } from "../host/task.ts";
@@ -29,7 +29,7 @@ export const NOT_DONE: readonly ErrorCode[] = [
 ];
 /** The errors after which an idempotent request may be retried on another node. */
 export const MAYBE_DONE: readonly ErrorCode[] = [...NOT_DONE, "PAXOS_OUTCOME_UNKNOWN", "TIMEOUT"];
-export const passingFor = (route: Route): readonly ErrorCode[] =>
+export const passingFor = (route: AdminRouteName): readonly ErrorCode[] =>
   isWrite(route) ? NOT_DONE : MAYBE_DONE;
 
 export type InTurn<Node, T> = {

@@ -7,7 +7,7 @@ import type { Host } from "../host/host.ts";
 import type { Task } from "../host/task.ts";
 import type { Reach } from "../paxos/reach.ts";
 import type { S3Node } from "../s3/chunks/node.ts";
-import type { Answer, Request } from "../wire/messages.ts";
+import type { Answer, WireRequest } from "../wire/messages.ts";
 import type { AdminAnswer, AdminNode, AdminRoute, AskedIf } from "./admin-calls.ts";
 import type { ReplicaView } from "./replica-view.ts";
 
@@ -68,7 +68,7 @@ export type NodeParts = Clock & {
    * Sends a request to this node's replica. A failure or an unknown outcome is a `refused` answer, or
    * an EngineError.
    */
-  ask(request: Request, timeoutMs?: number): Task<Answer>;
+  ask(request: WireRequest, timeoutMs?: number): Task<Answer>;
   /** Runs a task of this node's S3 service. Throws NOT_READY while that is not open. */
   inS3<T>(work: (table: S3Node) => Task<T>): Task<T>;
   /** Probes a member on a new connection, and distinguishes a refused connection (`absent`) from a timeout. */

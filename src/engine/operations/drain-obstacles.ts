@@ -4,7 +4,7 @@
 import type { AnswerTo } from "../admin/table.ts";
 import { EngineError } from "../base/errors.ts";
 import type { Assessment } from "../health/assess.ts";
-import { isSet } from "../health/members.ts";
+import { isGaugeSet } from "../health/members.ts";
 import { LOG_PRIMARY, LOG_SECONDARIES } from "../health/quorums.ts";
 import { METRICS } from "../http/metrics.ts";
 import { OlderRelease } from "./admin-calls.ts";
@@ -14,7 +14,7 @@ const STARTING_MS = 2_000;
 
 /** A node with several disks may still serve the only copy of a chunk from one of them. */
 const isChunkStoreStalled = (node: Assessment["nodes"][number]): boolean =>
-  isSet(node, METRICS.dataDiskStalled, "chunks") &&
+  isGaugeSet(node, METRICS.dataDiskStalled, "chunks") &&
   node.disks.every(({ isSeparate, freeBytes }) => !isSeparate || freeBytes === null);
 
 /** Lists the reasons why the cluster cannot spare this node now. */
@@ -47,7 +47,7 @@ export function obstacles(health: Assessment, id: string): string[] {
     if (node.id !== id && (node.uptimeMs ?? STARTING_MS) < STARTING_MS)
       reasons.push(`${node.id} has just started`);
     const mayLackChunks =
-      isSet(node, METRICS.chunksRefilling) || isSet(node, METRICS.chunksUnchecked);
+      isGaugeSet(node, METRICS.chunksRefilling) || isGaugeSet(node, METRICS.chunksUnchecked);
     if (node.id !== id && mayLackChunks)
       reasons.push(`${node.id} is checking and refilling its disks`);
   }

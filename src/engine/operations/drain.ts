@@ -7,7 +7,7 @@ import { invariant } from "../base/invariant.ts";
 import { escapeLine } from "../base/text.ts";
 import type { Assessment } from "../health/assess.ts";
 import { reservedText } from "../health/overview.ts";
-import { sleep, within } from "../host/host.ts";
+import { sleep, waitAtMost } from "../host/host.ts";
 import { spawn, type Task } from "../host/task.ts";
 import type { VolumeNode } from "../volume/node.ts";
 import type { AdminNode } from "./admin-calls.ts";
@@ -184,7 +184,7 @@ export function* handOverDuties(
 export function* stepAside(node: Pick<NodeParts, "ask" | "timer">): Task {
   // The request fails only if the core has halted, and then there is nothing to hand over.
   const answer = spawn(node.ask({ kind: "paxos.step-aside", forMs: ASIDE_MS }));
-  yield* within(node, STEP_ASIDE_MS, answer);
+  yield* waitAtMost(node, STEP_ASIDE_MS, answer);
 }
 
 /** Gives each volume that a lane owns to another clean mirror, if it has one. */

@@ -5,9 +5,9 @@
  */
 import { releaseOf } from "../admin/answers.ts";
 import { EngineError } from "../base/errors.ts";
-import { type Assessment, examine } from "../health/assess.ts";
-import type { Survey, Surveyed } from "../health/machines.ts";
-import type { Gathered, NodeReport, S3Counts } from "../health/reports.ts";
+import { type Assessment, assessInDetail } from "../health/assess.ts";
+import type { Survey, SurveyedNode } from "../health/machines.ts";
+import type { ClusterReports, NodeReport, S3Counts } from "../health/reports.ts";
 import type { Task } from "../host/task.ts";
 import type { AdminAnswer, AdminNode } from "./admin-calls.ts";
 import type { AdminDeps, Clock } from "./deps.ts";
@@ -23,7 +23,7 @@ export type Source = Pick<AdminNode, "id" | "admin"> & {
   /** Throws an EngineError if no usable answer arrives. */
   read<R extends ReportRoute>(route: R): Task<AdminAnswer<R>>;
   /** The node's secret files that others can read, if its directory is on this machine. */
-  exposedFiles?(): Surveyed["exposed"];
+  exposedFiles?(): SurveyedNode["exposed"];
 };
 type WallClock = Pick<Clock, "timeMs">;
 type Ready = {
@@ -46,7 +46,7 @@ export const sourceOf = (deps: AdminDeps, node: AdminNode, timeoutMs: number): S
 
 export function* assessmentOf(clock: WallClock, sources: readonly Source[]): Task<Assessment> {
   const gathered = yield* gather(clock, sources);
-  return examine(gathered, new Date(clock.timeMs()));
+  return assessInDetail(gathered, new Date(clock.timeMs()));
 }
 
 /** Adds what `cairn doctor` judges beside the health model: each node's `/doctor`. */
@@ -55,10 +55,10 @@ export function* survey(clock: WallClock, sources: readonly Source[]): Task<Surv
     together(sources.map((source) => surveyNode(clock, source))),
     gather(clock, sources),
   ]);
-  return { ...gathered, nodes, health: examine(gathered, new Date(clock.timeMs())) };
+  return { ...gathered, nodes, health: assessInDetail(gathered, new Date(clock.timeMs())) };
 }
 
-export function* gather(clock: WallClock, sources: readonly Source[]): Task<Gathered> {
+export function* gather(clock: WallClock, sources: readonly Source[]): Task<ClusterReports> {
   const answers = yield* together(
     sources.map(function* (source) {
       const report = yield* attempt(reportOf(clock, source));
@@ -152,10 +152,10 @@ function* s3CountsOf({ source, release }: Ready): Task<S3Counts | null> {
   } as S3Counts;
 }
 
-function* surveyNode(clock: WallClock, source: Source): Task<Surveyed> {
+function* surveyNode(clock: WallClock, source: Source): Task<SurveyedNode> {
   const { id, admin } = source;
   // A node that refuses to start with an exposed key file cannot report it, so its directory is read.
-  const unknown = (status: Surveyed["status"], error: EngineError): Surveyed => {
+  const unknown = (status: SurveyedNode["status"], error: EngineError): SurveyedNode => {
     const exposed = source.exposedFiles?.() ?? [];
     return { id, admin, status, facts: null, error, clock: null, exposed };
   };

@@ -3,7 +3,7 @@
  * disk space, a leader, or an operator if there is no leader and this disk may not vote. It only
  * formats the state that the replica reports.
  */
-import type { Missing } from "../http/health.ts";
+import type { PendingStep } from "../http/health.ts";
 import type { SyncStatus } from "../sync/status.ts";
 import type { ReplicaView } from "./replica-view.ts";
 
@@ -22,7 +22,7 @@ const QUORUM_PERCENT = 75;
 /** The next step towards readiness; none if the replica is serving. */
 export function missingOf(
   replica: Pick<ReplicaView, "sync" | "facts" | "hasQuorum" | "silent" | "refusalOf" | "voteless">,
-): Missing[] {
+): PendingStep[] {
   const sync = replica.sync();
   const { isFull, mustSync } = replica.facts();
   if (isFull || sync.isFull)
@@ -72,7 +72,7 @@ export function missingOf(
   ];
 }
 
-function syncStep({ phase, provider, copy }: SyncStatus): Missing {
+function syncStep({ phase, provider, copy }: SyncStatus): PendingStep {
   const copied =
     copy === null ? "" : `, ${copy.chunks} chunks of its version ${copy.version} are here`;
   const replayed =
@@ -92,12 +92,12 @@ function syncStep({ phase, provider, copy }: SyncStatus): Missing {
 }
 
 /** A node cannot serve without its store. Any other disk holds up only its own service. */
-export const stalledStoreSteps = (isStalled: boolean): Missing[] =>
+export const stalledStoreSteps = (isStalled: boolean): PendingStep[] =>
   isStalled ? [step("store", "disk", 0, "the disk that has store/ does not answer")] : [];
 
 export const step = (
-  task: Missing["task"],
+  task: PendingStep["task"],
   name: string,
   percent: number,
   detail: string,
-): Missing => ({ task, step: name, percent, etaMs: null, detail });
+): PendingStep => ({ task, step: name, percent, etaMs: null, detail });

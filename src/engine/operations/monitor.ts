@@ -6,7 +6,7 @@
 import type { Snapshot } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
-import { type Signing, STALLED_MS, signingOf } from "../health/signing.ts";
+import { type SigningState, STALLED_MS, signingOf } from "../health/signing.ts";
 import { gauge, METRICS, type Metric } from "../http/metrics.ts";
 import { logStatus } from "../log/api/status.ts";
 import type { MergeConfig } from "../log/merge/config.ts";
@@ -69,7 +69,7 @@ export type Sampled = {
 type LogLook = {
   readonly point: string | null;
   readonly isStalled: boolean;
-  readonly signing: Signing;
+  readonly signing: SigningState;
 };
 type Look = Pick<Sampled, "down" | "leader" | "isFull"> & {
   readonly diskPoint: string | null;

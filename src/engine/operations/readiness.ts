@@ -8,7 +8,7 @@ import type { VolumeAnswer } from "../admin/answers.ts";
 import { EngineError } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
 import { type Future, spawn, type Task } from "../host/task.ts";
-import type { Health, Missing } from "../http/health.ts";
+import type { Health, PendingStep } from "../http/health.ts";
 import { awaitsStart, type Contacts, oneWayReason } from "../paxos/reach.ts";
 import type { Clock } from "./deps.ts";
 import type { Callers } from "./join/callers.ts";
@@ -90,7 +90,7 @@ export class Readiness {
   }
 
   /** Whether all that is missing may be due to a node that has not been started. */
-  private *mayGoOn(missing: readonly Missing[]): Task<boolean> {
+  private *mayGoOn(missing: readonly PendingStep[]): Task<boolean> {
     const firstStart = this.parts.firstStart();
     const needsOthers =
       firstStart === null
@@ -100,7 +100,7 @@ export class Readiness {
     return awaitsStart(yield* this.contacts(), { isFirstStart: firstStart !== null });
   }
 
-  private *lacks({ damage = [] }: Health): Task<Missing[]> {
+  private *lacks({ damage = [] }: Health): Task<PendingStep[]> {
     const { self, hasRefilled, volumes } = this.parts;
     const replica = this.parts.replica();
     const voteless = replica?.isMember() === true ? replica.voteless() : "it has not joined";

@@ -4,11 +4,11 @@
  */
 
 import type { nodeStatus, Timings } from "../admin/answers.ts";
-import type { Sent } from "../admin/shape.ts";
+import type { SentJson } from "../admin/shape.ts";
 import type { NodeId } from "../base/ids.ts";
-import { type Unfinished, unfinishedIn } from "../health/unfinished.ts";
-import { type Host, within } from "../host/host.ts";
-import { lastOf, type Task } from "../host/task.ts";
+import { type UnfinishedWork, unfinishedIn } from "../health/unfinished.ts";
+import { type Host, waitAtMost } from "../host/host.ts";
+import { type Task, whenAll } from "../host/task.ts";
 import type { Damage, Health } from "../http/health.ts";
 import { gauge, METRICS, type Metric, metric } from "../http/metrics.ts";
 import { mustBe } from "../kv/api/routes.ts";
@@ -21,7 +21,7 @@ import type { Answer } from "../wire/messages.ts";
 import type { NodeParts } from "./deps.ts";
 import type { ReplicaView } from "./replica-view.ts";
 
-type Status = Sent<typeof nodeStatus>;
+type Status = SentJson<typeof nodeStatus>;
 
 export type DiskSpace = Space & {
   /** Whether the disk is so full that the store refuses puts. */
@@ -96,26 +96,26 @@ export function* unreachedOf(
   const pings = members
     .filter((id) => id !== host.self)
     .map((id) => ({ id, answer: host.call(id, { kind: "chunk.ping" }) }));
-  yield* within(host, PING_MS, lastOf(pings.map(({ answer }) => answer)));
+  yield* waitAtMost(host, PING_MS, whenAll(pings.map(({ answer }) => answer)));
   const isSilent = (answer: Answer): boolean =>
     answer.kind === "refused" && answer.code === "UNAVAILABLE";
   return pings.flatMap(({ id, answer }) => (!answer.isDone || isSilent(answer.result()) ? id : []));
 }
 
 /** The unfinished operations, as far as the replica knows. Throws NOT_READY during a sync. */
-export const unfinishedOn = (replica: ReplicaView): Unfinished =>
+export const unfinishedOn = (replica: ReplicaView): UnfinishedWork =>
   replica.chosen((view) => unfinishedIn((prefix) => view.range(prefix, endOf(prefix))));
 
 export function* listUnfinished(
   { ask, replica }: Pick<NodeParts, "ask" | "replica">,
   timeoutMs: number | undefined,
-): Task<Unfinished> {
+): Task<UnfinishedWork> {
   // This read waits until the replica has every acknowledged write.
   mustBe(yield* ask({ kind: "volume.list", local: false, stored: [] }, timeoutMs), "volume.maps");
   return unfinishedOn(replica);
 }
 
-function paxosOf(replica: ReplicaView): Sent<typeof nodeStatus.paxos> {
+function paxosOf(replica: ReplicaView): SentJson<typeof nodeStatus.paxos> {
   return {
     ...factsOf(replica),
     members: replica.memberIds(),

@@ -3,10 +3,10 @@
  * (docs/design/paxos.md). Only nodes of this release are asked.
  */
 
-import { runOf } from "../admin/answers.ts";
+import { runIdOf } from "../admin/answers.ts";
 import type { BodyOf } from "../admin/table.ts";
 import type { Assessment } from "../health/assess.ts";
-import { isBack, reservationSeenBy } from "../health/members.ts";
+import { hasReservedReturned, reservationSeenBy } from "../health/members.ts";
 import { reservedText } from "../health/overview.ts";
 import type { Task } from "../host/task.ts";
 import type { Reservation } from "../paxos/reservation.ts";
@@ -45,7 +45,7 @@ export class Reserver {
   *reserve(nodes: Nodes): Task<string | null> {
     const { id } = this;
     const status = nodes.find((node) => node.id === id)?.status;
-    const wanted = { id, run: status ? runOf(status) : "" };
+    const wanted = { id, run: status ? runIdOf(status) : "" };
     this.choose(nodes);
     if (this.able.length === 0) return null;
     const { reserved, isNew } = yield* this.ask("POST /drain/reserve", wanted, RESERVE_MS);
@@ -70,7 +70,8 @@ export class Reserver {
   }
 
   private *obstacleIn(held: Reservation, nodes: Nodes): Task<string | null> {
-    if (!isBack(nodes, held)) return held.id === this.id ? null : reservedText(held.id);
+    if (!hasReservedReturned(nodes, held))
+      return held.id === this.id ? null : reservedText(held.id);
     // A node of an earlier release does not end its reservation itself.
     if (!this.able.some(({ id }) => id === held.id))
       yield* this.ask("POST /drain/cancel", held, RESERVE_MS);

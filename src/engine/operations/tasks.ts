@@ -2,7 +2,7 @@
  * The counterparts of `Promise.all`, `catch` and a deadline, for the tasks of this folder.
  */
 import { EngineError } from "../base/errors.ts";
-import { lastOf, spawn, type Task } from "../host/task.ts";
+import { spawn, type Task, whenAll } from "../host/task.ts";
 import type { Clock } from "./deps.ts";
 
 /** Runs a task and returns an EngineError as a value. Any other error is a bug, and is rethrown. */
@@ -24,7 +24,7 @@ export function* together<const Tasks extends readonly Task<unknown>[]>(
   tasks: Tasks,
 ): Task<Results<Tasks>> {
   const running = tasks.map((task) => spawn(task));
-  yield* lastOf(running);
+  yield* whenAll(running);
   return running.map((each) => each.result()) as Results<Tasks>;
 }
 

@@ -5,7 +5,7 @@
 
 import { EngineError } from "../base/errors.ts";
 import { nodeId } from "../base/ids.ts";
-import { isMisweighted, placeOf, ZONE_FORM, ZONE_PATTERN } from "../base/zones.ts";
+import { isMisweighted, topologyOf, ZONE_PATTERN, ZONE_SYNTAX } from "../base/zones.ts";
 import type { Task } from "../host/task.ts";
 import { mustBe } from "../kv/api/routes.ts";
 import { allMembers, placesOf } from "../paxos/cluster-map.ts";
@@ -51,11 +51,14 @@ export class Zones {
   *set(id: string, zone: string): Task {
     const { replica, ask } = this.parts;
     if (zone !== "" && !ZONE_PATTERN.test(zone))
-      throw new EngineError("BAD_OPTION", `invalid zone ${JSON.stringify(zone)}: use ${ZONE_FORM}`);
+      throw new EngineError(
+        "BAD_OPTION",
+        `invalid zone ${JSON.stringify(zone)}: use ${ZONE_SYNTAX}`,
+      );
     const { members } = mustBe(yield* ask({ kind: "cluster.read" }), "cluster.is");
     const isMember = members.some((each) => each.id === id);
     // A no-op is not written, since writing a zone would rule out a downgrade.
-    if (isMember && placeOf(placesOf(replica.map()), id).zone === zone) return;
+    if (isMember && topologyOf(placesOf(replica.map()), id).zone === zone) return;
     yield* this.place([{ ...KEEP, id: nodeId(id), zone }]);
   }
 
@@ -63,7 +66,7 @@ export class Zones {
   *recordOwn(zone: string | null): Task {
     const { self: id, replica, events } = this.parts;
     if (zone === null || !replica.isMember() || !replica.hasQuorum()) return;
-    if (placeOf(placesOf(replica.map()), id).configured === zone) return;
+    if (topologyOf(placesOf(replica.map()), id).configured === zone) return;
     yield* this.place([{ ...KEEP, id, zone, configured: zone }]);
     events.info("zone recorded", { zone });
   }
@@ -85,7 +88,7 @@ export class Zones {
     const places = placesOf(replica.map());
     if (!isMisweighted(places, capacities)) return;
     this.misweightedSinceMs = sinceMs;
-    const areKnown = members.every(({ id }) => placeOf(places, id).capacityBytes > 0);
+    const areKnown = members.every(({ id }) => topologyOf(places, id).capacityBytes > 0);
     if (areKnown && monotonicMs() - sinceMs < REWEIGH_MS) return;
     yield* this.place(
       Array.from(capacities, ([id, capacityBytes]) => ({ ...KEEP, id, capacityBytes })),

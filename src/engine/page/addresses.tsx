@@ -4,7 +4,7 @@
  */
 import type { JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
-import { counted, sizeText } from "../base/text.ts";
+import { pluralized, sizeText } from "../base/text.ts";
 import { ask } from "./feed.ts";
 
 type Addresses = Readonly<Record<"S3 address" | "Verifier key", string | null | undefined>>;
@@ -30,7 +30,7 @@ async function storedText(token: string | null): Promise<string | null> {
     sum.count += usage.current.count;
     sum.bytes += usage.current.bytes + usage.older.bytes + usage.parts.bytes;
   }
-  return `${sum.isComplete ? "" : "at least "}${sizeText(sum.bytes)} in ${counted(sum.count, "object")}`;
+  return `${sum.isComplete ? "" : "at least "}${sizeText(sum.bytes)} in ${pluralized(sum.count, "object")}`;
 }
 
 /** Shows the addresses. They are fetched again when `isReady` changes, since a starting node lacks them. */

@@ -6,7 +6,7 @@ import type { JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import {
   AWAITS_FINALIZE,
-  type Finding,
+  type DoctorFinding,
   type Overview,
   reservedText,
   slowLine,
@@ -18,15 +18,15 @@ const POLL_MS = 30_000;
 
 type Props = { readonly overview: Overview; readonly token: string | null };
 
-function useFindings({ overview, token }: Props): readonly Finding[] {
-  const [findings, setFindings] = useState<readonly Finding[]>([]);
+function useFindings({ overview, token }: Props): readonly DoctorFinding[] {
+  const [findings, setFindings] = useState<readonly DoctorFinding[]>([]);
   // Digits are ignored, since the counts and times in a problem's text change with every overview.
   const problems = overview.problems.join().replaceAll(/\d+/g, "");
   useEffect(() => {
     let timer = 0;
     let isOver = false;
     const poll = async (): Promise<void> => {
-      const answer = await ask<{ findings: Finding[] }>("../overview/findings", token);
+      const answer = await ask<{ findings: DoctorFinding[] }>("../overview/findings", token);
       if (isOver) return;
       setFindings("findings" in answer ? answer.findings : []);
       timer = setTimeout(poll, POLL_MS);

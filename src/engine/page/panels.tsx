@@ -9,13 +9,13 @@ import {
   type NodeOverview,
   type Overview,
   roughDuration,
-  type Service,
+  type ServiceName,
   type VolumeOverview,
 } from "../health/overview.ts";
 
 type Shown = { readonly overview: Overview };
 
-const SERVICE_NAMES: readonly (readonly [Service, string])[] = [
+const SERVICE_NAMES: readonly (readonly [ServiceName, string])[] = [
   ["kv", "KV store"],
   ["log", "Log"],
   ["volumes", "Volumes"],

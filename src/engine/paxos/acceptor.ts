@@ -5,7 +5,7 @@
  * a collector.
  */
 import { equalBytes } from "../base/bytes.ts";
-import { answer, halt } from "../base/effect-list.ts";
+import { emitAnswer, halt } from "../base/effect-list.ts";
 import type { NodeId } from "../base/ids.ts";
 import type { AnswerOf, RequestOf } from "../wire/messages.ts";
 import { ACCEPTED_COUNT_MAX } from "../wire/paxos-messages.ts";
@@ -63,7 +63,7 @@ export function onCollect(
   const asker = memberOf(state.map, from);
   if (asker !== null) remember(state.memory, asker.number, body.birth, body.ballot, 0);
   writeVote(ctx, { kind: "vote", ballot: body.ballot }, [putVote(state)]);
-  answer(ctx, id, lastOf(ctx, body.ballot, body.last));
+  emitAnswer(ctx, id, lastOf(ctx, body.ballot, body.last));
 }
 
 /**
@@ -164,7 +164,7 @@ function again(ctx: StepContext, id: number, from: NodeId, { version, ballot, ha
   const rows = [...vote, ...(waiting === undefined ? [] : [putAccepted({ ...waiting, ballot })])];
   // The version is chosen, but reaches the store only with the next apply.
   if (rows.length > 0) writeVote(ctx, { kind: "vote", ballot }, rows);
-  answer(ctx, id, { kind: "paxos.accept", ...scopeOf(state), ballot, version });
+  emitAnswer(ctx, id, { kind: "paxos.accept", ...scopeOf(state), ballot, version });
 }
 
 /**

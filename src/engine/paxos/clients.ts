@@ -9,7 +9,7 @@
  * arrive.
  */
 import { equalBytes } from "../base/bytes.ts";
-import { answer, arm, mark } from "../base/effect-list.ts";
+import { armTimer, emitAnswer, mark } from "../base/effect-list.ts";
 import { unlessFailed } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
 import { invariant } from "../base/invariant.ts";
@@ -18,10 +18,10 @@ import {
   type Answer,
   type AnswerOf,
   answers,
-  type Request,
   type RequestOf,
   refused,
   requests,
+  type WireRequest,
 } from "../wire/messages.ts";
 import { sameBallot } from "./ballot.ts";
 import { involve } from "./bystanders.ts";
@@ -77,7 +77,7 @@ export function onClient(
   ctx: StepContext,
   id: number,
   from: NodeId,
-  body: Request,
+  body: WireRequest,
   timeoutMs = Number.POSITIVE_INFINITY,
 ) {
   const { state, monotonicMs, services } = ctx;
@@ -138,7 +138,7 @@ export function onCall(
   if (!isNew(state, peer, run, number)) {
     mark(ctx, "paxos.repeated-call", `call ${number} of ${peer} was taken before`);
     // A refusal would be mistaken for the reply to the original.
-    return answer(ctx, id, { kind: "paxos.noted" });
+    return emitAnswer(ctx, id, { kind: "paxos.noted" });
   }
   if (leading === null || !sameBallot(leading.ballot, ballot))
     return refuse(
@@ -215,9 +215,9 @@ export function setQueue(state: PaxosState, queue: Command[]): void {
  * answers its client once it has reached that version.
  */
 export function respond(ctx: StepContext, call: Call, body: Answer, version: number) {
-  if (!call.isForwarded) return answer(ctx, call.id, body);
+  if (!call.isForwarded) return emitAnswer(ctx, call.id, body);
   tellNow(ctx.state);
-  answer(ctx, call.id, {
+  emitAnswer(ctx, call.id, {
     kind: "paxos.result",
     ...scopeOf(ctx.state),
     version,
@@ -366,7 +366,7 @@ function readAll(ctx: StepContext, reads: readonly Read[]): Read[] {
     else later.push(read);
   if (bytes >= READ_BYTES_MAX) {
     state.isReadingLater = true;
-    arm(ctx, READ_TIMER, 0);
+    armTimer(ctx, READ_TIMER, 0);
   }
   return later;
 }
@@ -418,7 +418,7 @@ export function onVersionReq(ctx: StepContext, id: number, from: NodeId) {
     );
   involve(ctx, state.leading, from);
   tellNow(state);
-  answer(ctx, id, { kind: "paxos.version", ...scopeOf(state), version: state.last });
+  emitAnswer(ctx, id, { kind: "paxos.version", ...scopeOf(state), version: state.last });
 }
 
 export function onVersion({ state }: StepContext, requestId: number, version: number): void {
@@ -535,7 +535,7 @@ export function unask(state: PaxosState): void {
 export function sweepLater(ctx: StepContext): void {
   if (ctx.state.isSweeping) return;
   ctx.state.isSweeping = true;
-  arm(ctx, SWEEP_TIMER, SWEEP_MS);
+  armTimer(ctx, SWEEP_TIMER, SWEEP_MS);
 }
 
 /** Fails the requests that are past their deadline, with what is known about each. */

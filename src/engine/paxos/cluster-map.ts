@@ -4,12 +4,12 @@
  * first version, it comes from the node's config.
  */
 import { equalBytes } from "../base/bytes.ts";
-import type { Batch, Op } from "../base/effects.ts";
+import type { Op, WriteBatch } from "../base/effects.ts";
 import type { NodeId } from "../base/ids.ts";
 import { majorityAmong } from "../base/majority.ts";
-import { NO_PLACES, type Places } from "../base/zones.ts";
+import { NO_TOPOLOGY, type Topology } from "../base/zones.ts";
 import { replicatedKeys } from "../store/keys.ts";
-import { added, fixed, list, nullable, struct, text, u32, u53 } from "../wire/codec.ts";
+import { addedField, fixed, list, nullable, struct, text, u32, u53 } from "../wire/codec.ts";
 import {
   MEMBERS_COUNT_MAX,
   memberAddress,
@@ -61,7 +61,7 @@ export type ClusterMap = {
   readonly nonVoters?: readonly Member[];
   readonly settings?: readonly MemberSettings[];
   /** Zones and capacities, which need format 3. Only members have them. */
-  readonly places?: Places;
+  readonly places?: Topology;
 };
 
 const MAP_KEY = replicatedKeys.clusterMap();
@@ -74,9 +74,9 @@ const row = record("cluster map", {
   version: u53,
   lastNumber: u32,
   members: memberList,
-  nonVoters: added(1, memberList),
-  settings: added(2, list(struct(memberSettings), SETTINGS_COUNT_MAX)),
-  places: added(
+  nonVoters: addedField(1, memberList),
+  settings: addedField(2, list(struct(memberSettings), SETTINGS_COUNT_MAX)),
+  places: addedField(
     3,
     list(struct({ id: text(32), zone, configured: zone, capacityBytes: u53 }), MEMBERS_COUNT_MAX),
   ),
@@ -126,7 +126,7 @@ export const configMap = (members: readonly Member[]): ClusterMap => ({
 });
 
 /** The map that a batch puts, or null. */
-export function mapIn(ops: Batch): ClusterMap | null {
+export function mapIn(ops: WriteBatch): ClusterMap | null {
   for (const op of ops)
     if (op.op === "put" && equalBytes(op.key, MAP_KEY)) return decodeMap(op.value);
   return null;
@@ -158,7 +158,7 @@ export const settingsOf = ({ settings }: ClusterMap, id: string): MemberSettings
     refusesEntries: false,
   };
 
-export const placesOf = ({ places }: ClusterMap): Places => places ?? NO_PLACES;
+export const placesOf = ({ places }: ClusterMap): Topology => places ?? NO_TOPOLOGY;
 
 /** The members whose data is being moved to the others. */
 export const leavingOf = ({ settings = [] }: ClusterMap): NodeId[] =>

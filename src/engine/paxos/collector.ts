@@ -5,7 +5,7 @@
  * the previous selection. A value that matches nothing cannot have been chosen, and everything
  * above it is dropped.
  */
-import { arm, mark } from "../base/effect-list.ts";
+import { armTimer, mark } from "../base/effect-list.ts";
 import type { NodeId } from "../base/ids.ts";
 import type { AnswerOf } from "../wire/messages.ts";
 import { type Ballot, ballotText, compareBallots, nextBallot, sameBallot } from "./ballot.ts";
@@ -49,7 +49,7 @@ export function startCollect(ctx: StepContext) {
   for (const { id } of othersOf(state))
     send(ctx, id, { kind: "paxos.collect", ...scopeOf(state), ballot, first, last, hash });
   ctx.out.push({ kind: "disarm", timer: ELECT_TIMER });
-  arm(ctx, COLLECT_TIMER, roundMs(ctx, state.config.timing.collectMs));
+  armTimer(ctx, COLLECT_TIMER, roundMs(ctx, state.config.timing.collectMs));
 }
 
 export function onPromiseStored(ctx: StepContext, ballot: Ballot): void {

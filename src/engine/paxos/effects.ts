@@ -3,11 +3,11 @@
  */
 
 import { u64be } from "../base/bytes.ts";
-import { answer, mark } from "../base/effect-list.ts";
-import type { Batch, Op } from "../base/effects.ts";
+import { emitAnswer, mark } from "../base/effect-list.ts";
+import type { Op, WriteBatch } from "../base/effects.ts";
 import type { NodeId } from "../base/ids.ts";
 import { acceptsKeys } from "../store/keys.ts";
-import type { Request } from "../wire/messages.ts";
+import type { WireRequest } from "../wire/messages.ts";
 import { takeUnwritten } from "./remembered.ts";
 import type { PaxosState, Purpose, StepContext } from "./state.ts";
 
@@ -28,7 +28,11 @@ export const scopeOf = ({
   birth: config.birth,
 });
 
-export function send({ state, out, monotonicMs }: StepContext, to: NodeId, body: Request): number {
+export function send(
+  { state, out, monotonicMs }: StepContext,
+  to: NodeId,
+  body: WireRequest,
+): number {
   if (!state.unansweredMs.has(to)) state.unansweredMs.set(to, monotonicMs);
   const requestId = ++state.lastRequestId;
   out.push({ kind: "send", to, requestId, body });
@@ -57,7 +61,7 @@ export function refuse(ctx: StepContext, id: number, why: Refusal, text: string)
   const { state } = ctx;
   mark(ctx, `paxos.${why}`, text);
   const { promised, first, last } = state;
-  answer(ctx, id, {
+  emitAnswer(ctx, id, {
     kind: "paxos.refused",
     ...scopeOf(state),
     why,
@@ -76,7 +80,7 @@ export function refuse(ctx: StepContext, id: number, why: Refusal, text: string)
 export function writeVote(
   { state, out, monotonicMs }: StepContext,
   purpose: Purpose,
-  rows: Batch,
+  rows: WriteBatch,
 ): void {
   const batch: Op[] = [];
   if (state.applied > state.dropped && !state.isRegressed) {
@@ -109,7 +113,7 @@ export function moveAhead({ out }: StepContext, from: number): void {
 export function writeApply(
   { state, out, monotonicMs }: StepContext,
   upTo: number,
-  batch: Batch,
+  batch: WriteBatch,
 ): void {
   const ticket = ticketOf(state, { kind: "apply", upTo }, monotonicMs);
   out.push({ kind: "write", ticket, db: "replicated", batch });

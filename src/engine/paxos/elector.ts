@@ -5,7 +5,7 @@
  * returning member with a low rank deposes nobody: it is told who leads, and joins.
  */
 import { equalBytes } from "../base/bytes.ts";
-import { answer, arm, mark } from "../base/effect-list.ts";
+import { armTimer, emitAnswer, mark } from "../base/effect-list.ts";
 import type { NodeId } from "../base/ids.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import type { AnswerOf, RequestOf } from "../wire/messages.ts";
@@ -116,7 +116,7 @@ function stand(ctx: StepContext, epoch: number): void {
   state.electing = { epoch, acks: new Map([[self.number, state.config.birth]]) };
   if (!isDiskSlow(ctx)) writeVote(ctx, { kind: "vote", ballot: state.promised }, [putVote(state)]);
   for (const { id } of othersOf(state)) askForAck(ctx, id);
-  arm(ctx, ELECT_TIMER, roundMs(ctx, electMs), electMs);
+  armTimer(ctx, ELECT_TIMER, roundMs(ctx, electMs), electMs);
 }
 
 function askForAck(ctx: StepContext, to: NodeId): void {
@@ -166,7 +166,7 @@ export function onElect(
   state.epoch = body.epoch;
   state.acked = { epoch: body.epoch, candidate: from };
   writeVote(ctx, { kind: "vote", ballot: state.promised }, [putVote(state)]);
-  answer(ctx, id, { kind: "paxos.ack", ...scopeOf(state) });
+  emitAnswer(ctx, id, { kind: "paxos.ack", ...scopeOf(state) });
   awaitWinner(ctx);
 }
 
@@ -180,7 +180,7 @@ function isOvertaken(ctx: StepContext, epoch: number): boolean {
 
 function awaitWinner(ctx: StepContext): void {
   const { electMs } = ctx.state.config.timing;
-  arm(
+  armTimer(
     ctx,
     ELECT_TIMER,
     Math.max(roundMs(ctx, ACK_WAIT * electMs), 2 * roundMs(ctx, electMs)),
@@ -228,7 +228,7 @@ export function onAck(ctx: StepContext, from: NodeId, body: AnswerOf<"paxos.ack"
     : state.map.members.length;
   if (electing.acks.size >= wanted) win(ctx);
   else if (electing.acks.size === majorityOf(state.map))
-    arm(ctx, ELECT_TIMER, Math.ceil(state.config.timing.electMs / LAST_CALL));
+    armTimer(ctx, ELECT_TIMER, Math.ceil(state.config.timing.electMs / LAST_CALL));
 }
 
 /** Declares victory. An even epoch has one winner, which leads only if its COLLECT succeeds. */
@@ -256,7 +256,7 @@ export function onVictory(
   body: RequestOf<"paxos.victory">,
 ) {
   const { state } = ctx;
-  answer(ctx, id, { kind: "paxos.noted" });
+  emitAnswer(ctx, id, { kind: "paxos.noted" });
   if (body.epoch < state.epoch) backOff(state, body.epoch);
   if (
     state.phase === "syncing" ||
@@ -269,7 +269,7 @@ export function onVictory(
   fall(ctx);
   state.epoch = body.epoch;
   writeVote(ctx, { kind: "vote", ballot: state.promised }, [putVote(state)]);
-  arm(
+  armTimer(
     ctx,
     ELECT_TIMER,
     2 * roundMs(ctx, state.config.timing.collectMs),

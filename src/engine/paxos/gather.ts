@@ -2,7 +2,7 @@
  * How long the leader batches writes for its next proposal (docs/design/paxos.md). The delay adapts to
  * the latency of recent versions.
  */
-import { arm } from "../base/effect-list.ts";
+import { armTimer } from "../base/effect-list.ts";
 import type { Leading, StepContext } from "./state.ts";
 
 /**
@@ -33,7 +33,7 @@ export function mustGather(ctx: StepContext, leading: Leading): boolean {
   const leftMs = sentAtMs + GATHER_MS + leading.queuedMs - monotonicMs;
   if (leading.newest === state.last || state.queueBytes >= GATHER_BYTES || leftMs <= 0)
     return false;
-  if (!leading.isGathering) arm(ctx, GATHER_TIMER, Math.ceil(leftMs));
+  if (!leading.isGathering) armTimer(ctx, GATHER_TIMER, Math.ceil(leftMs));
   leading.isGathering = true;
   return true;
 }

@@ -4,7 +4,7 @@
  * successor. The successor stands at once. Election and collect are the usual ones, so a lost or
  * repeated message costs time, never safety.
  */
-import { answer, arm, mark } from "../base/effect-list.ts";
+import { armTimer, emitAnswer, mark } from "../base/effect-list.ts";
 import { CLIENT, type NodeId } from "../base/ids.ts";
 import { type RequestOf, refused } from "../wire/messages.ts";
 import { setQueue } from "./clients.ts";
@@ -42,11 +42,11 @@ export function onStepAside(
 ): void {
   const { state, monotonicMs } = ctx;
   if (from !== CLIENT) {
-    answer(ctx, id, refused("NOT_ALLOWED", `${from} cannot make another node step aside`));
+    emitAnswer(ctx, id, refused("NOT_ALLOWED", `${from} cannot make another node step aside`));
     return;
   }
   state.demotedUntilMs = Math.max(state.demotedUntilMs, monotonicMs + forMs);
-  if (state.handover === null) arm(ctx, HANDOVER_TIMER, roundMs(ctx, HANDOVER_MS));
+  if (state.handover === null) armTimer(ctx, HANDOVER_TIMER, roundMs(ctx, HANDOVER_MS));
   state.handover ??= { askers: [], offer: null };
   state.handover.askers.push(id);
 }
@@ -70,7 +70,7 @@ export function advanceHandover(ctx: StepContext, handover: Handover): void {
 
 export function endHandover(ctx: StepContext): void {
   const { state } = ctx;
-  for (const id of state.handover?.askers ?? []) answer(ctx, id, { kind: "paxos.noted" });
+  for (const id of state.handover?.askers ?? []) emitAnswer(ctx, id, { kind: "paxos.noted" });
   state.handover = null;
   ctx.out.push({ kind: "disarm", timer: HANDOVER_TIMER });
 }
@@ -161,6 +161,6 @@ export function onRelease(
     refuse(ctx, id, "unfit", "declines the leadership");
     return;
   }
-  answer(ctx, id, { kind: "paxos.noted" });
+  emitAnswer(ctx, id, { kind: "paxos.noted" });
   if (isNamed && state.phase === "looking") standNow(ctx);
 }

@@ -5,7 +5,7 @@
  * histories have met, or if a version has a newer format. The proposer and learner, not this file,
  * decide what is chosen.
  */
-import { arm, halt } from "../base/effect-list.ts";
+import { armTimer, halt } from "../base/effect-list.ts";
 import type { Op } from "../base/effects.ts";
 import { decodeBatch } from "../store/batch.ts";
 import { replicatedKeys } from "../store/keys.ts";
@@ -145,7 +145,7 @@ export function apply(ctx: StepContext): void {
     isPartDue(state);
   if (state.applying !== "due" && !isEnough) {
     const from = ctx.out.length;
-    if (state.applying === "idle") arm(ctx, APPLY_TIMER, APPLY_MS);
+    if (state.applying === "idle") armTimer(ctx, APPLY_TIMER, APPLY_MS);
     moveAhead(ctx, from);
     state.applying = "waits";
     return;
@@ -208,7 +208,7 @@ export function onApplyTimer(ctx: StepContext): void {
   if (state.applying !== "waits") return;
   const waitsMax = state.isFollowed ? FOLLOWED_WAITS_MAX : APPLY_WAITS_MAX;
   if (++state.applyWaits < waitsMax && monotonicMs < state.comesUntilMs)
-    arm(ctx, APPLY_TIMER, APPLY_MS);
+    armTimer(ctx, APPLY_TIMER, APPLY_MS);
   else state.applying = "due";
 }
 

@@ -5,7 +5,7 @@
  * store sync is needed.
  */
 import { equalBytes } from "../base/bytes.ts";
-import { answer, arm, halt, mark } from "../base/effect-list.ts";
+import { armTimer, emitAnswer, halt, mark } from "../base/effect-list.ts";
 import type { Hash, NodeId } from "../base/ids.ts";
 import { timeoutAfter } from "../base/progress.ts";
 import { batchOf, recentBatches, replicatedOf } from "../store/versions.ts";
@@ -53,7 +53,7 @@ export function fetchFrom(ctx: StepContext, peer: NodeId): void {
     from: state.last + 1,
   });
   state.fetching = { peer, requestId, sentMs: ctx.monotonicMs };
-  arm(ctx, FETCH_TIMER, timeoutAfter(FETCH_MS, state.fetchTookMs));
+  armTimer(ctx, FETCH_TIMER, timeoutAfter(FETCH_MS, state.fetchTookMs));
   moveAhead(ctx, from);
 }
 
@@ -106,7 +106,7 @@ export function onRecentReq(
   const batchAt = (version: number): Uint8Array | undefined =>
     unappliedAt(state, version)?.batch ?? batchOf(rows, version);
   const batches = recentBatches(batchAt, from, state.last, RECENT_COUNT_MAX);
-  answer(ctx, id, { kind: "paxos.recent", ...scopeOf(state), from, last: state.last, batches });
+  emitAnswer(ctx, id, { kind: "paxos.recent", ...scopeOf(state), from, last: state.last, batches });
   return from + batches.length > state.last;
 }
 

@@ -5,7 +5,7 @@
  * nothing to disk. LEASE also carries the newest chosen version and its chain hash.
  */
 
-import { answer, arm, mark } from "../base/effect-list.ts";
+import { armTimer, emitAnswer, mark } from "../base/effect-list.ts";
 import { CLOCK_MARGIN } from "../base/effects.ts";
 import type { NodeId } from "../base/ids.ts";
 import { recordResponse, slowestMs } from "../base/progress.ts";
@@ -100,7 +100,7 @@ export function renew(ctx: StepContext) {
   for (const { id } of othersOf(state))
     leading.leases.set(sendLease(ctx, leading, id), monotonicMs);
   for (const { id } of nonVotersOf(state.map)) sendLease(ctx, leading, id); // it only names the leader
-  arm(ctx, RENEW_TIMER, renewMs);
+  armTimer(ctx, RENEW_TIMER, renewMs);
 }
 
 /** Whether a majority without this member is responding. */
@@ -196,7 +196,7 @@ export function onLease(
   follow(ctx, from, body);
   // Report `applied`, which trimming relies on: versions that are only in memory die with this
   // process.
-  answer(ctx, id, {
+  emitAnswer(ctx, id, {
     kind: "paxos.lease-ack",
     ...scopeOf(state),
     ballot,
@@ -229,7 +229,7 @@ function follow(
     state.epoch = epoch;
     writeVote(ctx, { kind: "vote", ballot: state.promised }, [putVote(state)]);
   }
-  arm(ctx, ELECT_TIMER, silenceMs, state.config.timing.electMs);
+  armTimer(ctx, ELECT_TIMER, silenceMs, state.config.timing.electMs);
   if (!checkIfBehind(ctx, from, first)) {
     state.mustSync = null;
     commitUpTo(ctx, from, ballot, reached);
@@ -297,7 +297,7 @@ export function onLeaderLost(ctx: StepContext): void {
   const { leaseMs, electMs } = state.config.timing;
   const isExtended = STALL_FACTOR * state.leaseDelay.peakMs > leaseMs;
   if (state.phase === "following" && state.lease !== null && isExtended)
-    arm(ctx, ELECT_TIMER, Math.ceil(Math.max(0, state.lease.untilMs - monotonicMs)), electMs);
+    armTimer(ctx, ELECT_TIMER, Math.ceil(Math.max(0, state.lease.untilMs - monotonicMs)), electMs);
 }
 
 /** Handles COMMIT, unless its ballot is below this member's promise. */
@@ -308,7 +308,7 @@ export function onCommit(
   { ballot, reached }: RequestOf<"paxos.commit">,
 ) {
   const { state } = ctx;
-  answer(ctx, id, { kind: "paxos.noted" });
+  emitAnswer(ctx, id, { kind: "paxos.noted" });
   if (
     state.phase === "syncing" ||
     state.leading !== null ||

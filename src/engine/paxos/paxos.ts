@@ -5,14 +5,14 @@
  * exchange plain values with store sync, through assembly/.
  */
 import { equalBytes } from "../base/bytes.ts";
-import { answer, arm, mark } from "../base/effect-list.ts";
+import { armTimer, emitAnswer, mark } from "../base/effect-list.ts";
 import type { Clocks, Event, Snapshot } from "../base/effects.ts";
 import type { NodeId } from "../base/ids.ts";
 import { unreachable } from "../base/invariant.ts";
 import { recordResponse, slowestMs } from "../base/progress.ts";
 import { localKeys } from "../store/keys.ts";
 import { hashAt, historyIn, replicatedOf, ZERO_HASH } from "../store/versions.ts";
-import { type Answer, type AnswerOf, type Request, refused } from "../wire/messages.ts";
+import { type Answer, type AnswerOf, refused, type WireRequest } from "../wire/messages.ts";
 import { onAcceptStored, onBegin, onCollect } from "./acceptor.ts";
 import { compareBallots, sameBallot } from "./ballot.ts";
 import {
@@ -95,13 +95,13 @@ const SPACE_TIMER = "space";
 const SPACE_MS = 500;
 
 /** Whether a request is one for the replica: of Paxos itself, or of a service. */
-export const isPaxosRequest = (services: readonly Service[], body: Request): boolean =>
+export const isPaxosRequest = (services: readonly Service[], body: WireRequest): boolean =>
   body.kind.startsWith("paxos.") || serviceOf(services, body) !== null;
 
 export function stepPaxos(
   state: PaxosState,
   services: readonly Service[],
-  event: Event<Request, Answer>,
+  event: Event<WireRequest, Answer>,
   snap: Snapshot,
 ): readonly PaxosEffect[] {
   const ctx: StepContext = {
@@ -118,10 +118,10 @@ export function stepPaxos(
 }
 
 /** Client requests that arrive together share one proposal, or are read from one state. */
-const isAmongMany = (event: Event<Request, Answer>, services: readonly Service[]): boolean =>
+const isAmongMany = (event: Event<WireRequest, Answer>, services: readonly Service[]): boolean =>
   event.kind === "request" && event.more === true && serviceOf(services, event.body) !== null;
 
-function take(ctx: StepContext, event: Event<Request, Answer>) {
+function take(ctx: StepContext, event: Event<WireRequest, Answer>) {
   if (event.kind === "request" || event.kind === "message")
     ctx.state.unansweredMs.delete(event.from);
   switch (event.kind) {
@@ -146,7 +146,7 @@ function take(ctx: StepContext, event: Event<Request, Answer>) {
   }
 }
 
-type RequestEvent = Extract<Event<Request, Answer>, { kind: "request" }>;
+type RequestEvent = Extract<Event<WireRequest, Answer>, { kind: "request" }>;
 
 /** Advances all work that the last event may have unblocked. */
 function goOn(ctx: StepContext): void {
@@ -192,7 +192,7 @@ function onStart(ctx: StepContext) {
  */
 const LEAP_MAX = 2 ** 32;
 
-function leaps({ state }: StepContext, body: Request | Answer): boolean {
+function leaps({ state }: StepContext, body: WireRequest | Answer): boolean {
   const { round } =
     "ballot" in body ? body.ballot : "promised" in body ? body.promised : { round: 0 };
   return (
@@ -208,7 +208,7 @@ function onRequest(ctx: StepContext, { id, from, body, timeoutMs }: RequestEvent
       return refuse(ctx, id, "epoch", `${from} is at a round or epoch that no elections lead to`);
     if (!equalBytes(body.cluster, state.config.cluster)) {
       mark(ctx, "paxos.foreign", `${from} is of another cluster`);
-      return answer(
+      return emitAnswer(
         ctx,
         id,
         refused(
@@ -222,7 +222,7 @@ function onRequest(ctx: StepContext, { id, from, body, timeoutMs }: RequestEvent
     case "paxos.probe":
       state.leading?.away.delete(from);
       applySoon(state);
-      return answer(ctx, id, probeReply(ctx));
+      return emitAnswer(ctx, id, probeReply(ctx));
     case "paxos.return":
       return onReturn(ctx, id, from, body);
     case "paxos.elect":
@@ -393,7 +393,7 @@ function onFull(ctx: StepContext, ticket: number): void {
   const purpose = state.writing.get(ticket)?.purpose;
   state.writing.delete(ticket);
   state.isFull = true;
-  arm(ctx, SPACE_TIMER, SPACE_MS);
+  armTimer(ctx, SPACE_TIMER, SPACE_MS);
   if (purpose?.kind === "apply") onStoreFull(ctx, purpose.upTo);
   else onVotesFull(ctx);
   if (purpose?.kind === "accept" && purpose.asked !== null)

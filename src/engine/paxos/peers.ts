@@ -5,7 +5,7 @@
  * discards what it began under its own ballots, because a leader's own vote is acked to nobody.
  * Replies to requests sent before a peer's restart come from its previous process and are dropped.
  */
-import { answer, mark } from "../base/effect-list.ts";
+import { emitAnswer, mark } from "../base/effect-list.ts";
 import type { NodeId } from "../base/ids.ts";
 import { acceptsKeys } from "../store/keys.ts";
 import type { AnswerOf, RequestOf } from "../wire/messages.ts";
@@ -64,7 +64,7 @@ export function onReturn(
     .filter(({ ballot }) => ballot.member === member.number)
     .sort((a, b) => a.version - b.version);
   const { round, member: by, version } = knownOf(state.memory, member.number, birth);
-  answer(ctx, id, {
+  emitAnswer(ctx, id, {
     kind: "paxos.own",
     ...scopeOf(state),
     known: { round, member: by },

@@ -5,7 +5,7 @@
  * writes become one proposal, without waiting for a batch to fill.
  */
 import { utf8 } from "../base/bytes.ts";
-import { answer, arm, mark } from "../base/effect-list.ts";
+import { armTimer, emitAnswer, mark } from "../base/effect-list.ts";
 import type { Op } from "../base/effects.ts";
 import type { NodeId } from "../base/ids.ts";
 import { slowestMs, timeoutAfter } from "../base/progress.ts";
@@ -291,7 +291,7 @@ function hasCaughtUp(leading: Leading, follower: NodeId): void {
 }
 
 function passBy(ctx: StepContext, leading: Leading): void {
-  if (!leading.isPassingBy) arm(ctx, BYSTANDER_TIMER, BYSTANDER_MS);
+  if (!leading.isPassingBy) armTimer(ctx, BYSTANDER_TIMER, BYSTANDER_MS);
   leading.isPassingBy = true;
 }
 
@@ -359,12 +359,12 @@ export function onTrim(ctx: StepContext, id: number) {
   const facts = trimFacts(state, monotonicMs, true);
   if (leading === null || facts === null) {
     const text = `${config.self} does not lead with a majority's leases: ${state.leader === null ? silenceText(state, monotonicMs) : `it follows ${state.leader}`}`;
-    return answer(ctx, id, refused("PAXOS_NO_QUORUM", text, { retry: true }));
+    return emitAnswer(ctx, id, refused("PAXOS_NO_QUORUM", text, { retry: true }));
   }
   const hasRoom = hasTrimRoom(state, leading);
   const ops = hasRoom ? dueTrim(ctx, true) : null;
   if (ops === null)
-    return answer(ctx, id, {
+    return emitAnswer(ctx, id, {
       kind: "paxos.trimmed",
       ...facts,
       ...(hasRoom ? {} : { by: "proposals" }),
@@ -412,7 +412,7 @@ function proposeQueue(ctx: StepContext, leading: Leading): boolean {
   );
   if (isSpent) {
     leading.isResting = true;
-    arm(ctx, GATHER_TIMER, REST_MS);
+    armTimer(ctx, GATHER_TIMER, REST_MS);
   }
   const isLarge = encodedBatchBytes(operations, state.lastHash) > 2 * PROPOSAL_BYTES_MAX;
   if (isLarge && !isDrained) {
@@ -568,7 +568,7 @@ export function notify(ctx: StepContext): void {
   }
   if (leading.telling !== "now") {
     if (leading.telling === "never")
-      arm(ctx, TELL_TIMER, leading.bystanders.size > 0 ? BYSTANDER_MS : TELL_MS);
+      armTimer(ctx, TELL_TIMER, leading.bystanders.size > 0 ? BYSTANDER_MS : TELL_MS);
     leading.telling = "soon";
     return;
   }

@@ -3,7 +3,7 @@
  * IDs, and how it falls back to looking for a leader (docs/design/paxos.md).
  */
 import { equalBytes } from "../base/bytes.ts";
-import { arm, mark } from "../base/effect-list.ts";
+import { armTimer, mark } from "../base/effect-list.ts";
 import { CLOCK_MARGIN } from "../base/effects.ts";
 import { type Ballot, compareBallots } from "./ballot.ts";
 import { dropHeldBack, unask } from "./clients.ts";
@@ -132,5 +132,5 @@ export function armElection(ctx: StepContext): void {
     state.quietUntilMs - monotonicMs,
     (state.lease?.untilMs ?? 0) - monotonicMs,
   );
-  arm(ctx, ELECT_TIMER, Math.ceil(leftMs) + electMs, electMs);
+  armTimer(ctx, ELECT_TIMER, Math.ceil(leftMs) + electMs, electMs);
 }

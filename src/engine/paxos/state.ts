@@ -4,12 +4,12 @@
  * others are lost with the process, and safety does not depend on them.
  */
 
-import type { Batch, Effect, Snapshot } from "../base/effects.ts";
+import type { Effect, Snapshot, WriteBatch } from "../base/effects.ts";
 import type { Hash, NodeId } from "../base/ids.ts";
 import { invariant } from "../base/invariant.ts";
 import { newResponseTime, type ResponseTime } from "../base/progress.ts";
 import { ZERO_HASH } from "../store/versions.ts";
-import type { Answer, Request } from "../wire/messages.ts";
+import type { Answer, WireRequest } from "../wire/messages.ts";
 import { type Ballot, NO_BALLOT } from "./ballot.ts";
 import { type ClusterMap, configMap, type Member } from "./cluster-map.ts";
 import type { PaxosConfig } from "./config.ts";
@@ -32,7 +32,7 @@ export type Entry = {
   readonly batch: Uint8Array;
   readonly hash: Hash;
   readonly prev: Hash | null;
-  readonly ops: Batch;
+  readonly ops: WriteBatch;
   /** The version's row changes as an overlay, built on first lookup. */
   layer: Layer | null;
   /** Whether the entry is durable on this node's disk. */
@@ -41,7 +41,7 @@ export type Entry = {
 
 /** A read, or an outcome that changed nothing, which may be sent only when a read could be. */
 export type Read = Call & {
-  readonly ask: Request | null;
+  readonly ask: WireRequest | null;
   readonly outcome: Answer | null;
   readonly onVersion: number;
 };
@@ -346,7 +346,7 @@ export type PaxosState = {
   isReadingLater: boolean;
 };
 
-export type PaxosEffect = Effect<Request, Answer>;
+export type PaxosEffect = Effect<WireRequest, Answer>;
 
 export type StepContext = {
   readonly state: PaxosState;

@@ -7,8 +7,8 @@
  * over several store commits.
  */
 import { equalBytes, readU64be } from "../base/bytes.ts";
-import type { Batch, Op } from "../base/effects.ts";
-import { firstWhere } from "../base/search.ts";
+import type { Op, WriteBatch } from "../base/effects.ts";
+import { binarySearch } from "../base/search.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import { NUMBERED_MAX, putNumber } from "../store/versions.ts";
 import { keptFor } from "./absence.ts";
@@ -38,7 +38,7 @@ export const hasErasedEnough = ({ erasedCount }: PaxosState): boolean =>
 const FIRST_KEY = replicatedKeys.first();
 
 /** The new first version that a batch puts, or null. */
-export function firstIn(ops: Batch): number | null {
+export function firstIn(ops: WriteBatch): number | null {
   for (const op of ops)
     if (op.op === "put" && equalBytes(op.key, FIRST_KEY)) return readU64be(op.value);
   return null;
@@ -157,7 +157,7 @@ function trimHistory({ name }: Service, view: View, limit: number): Op[] {
     const row = view.get(replicatedKeys.history(name, n));
     return row === null ? limit : historyVersion(row.value); // past the newest row
   };
-  const next = firstWhere(first, first + TRIM_COUNT_MAX, (n) => versionOf(n) >= limit);
+  const next = binarySearch(first, first + TRIM_COUNT_MAX, (n) => versionOf(n) >= limit);
   if (next === first) return [];
   return [
     {

@@ -16,8 +16,15 @@
  * checks each length against its limit and the remaining input before it allocates.
  */
 import { crc32 } from "node:zlib";
-import { piece, readU32be, readU64be, writeU16be, writeU32be, writeU64be } from "../base/bytes.ts";
-import type { Batch, CopiedRows, Op } from "../base/effects.ts";
+import {
+  readU32be,
+  readU64be,
+  sliceOrView,
+  writeU16be,
+  writeU32be,
+  writeU64be,
+} from "../base/bytes.ts";
+import type { CopiedRows, Op, WriteBatch } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
 import { HASH_BYTES, type Hash } from "../base/ids.ts";
 import { invariant, unreachable } from "../base/invariant.ts";
@@ -28,7 +35,7 @@ import { isStored, STORED_HEADER_BYTES, wroteAtOf } from "./value.ts";
 export const BATCH_BYTES_MAX = 8 * 1_024 * 1_024;
 export const BATCH_OPS_MAX = 65_536;
 
-export type EncodedBatch = { readonly batch: Batch; readonly prev: Hash | null };
+export type EncodedBatch = { readonly batch: WriteBatch; readonly prev: Hash | null };
 
 const MAGIC = 0x43424154; // "CBAT"
 const FORMAT = 1;
@@ -47,7 +54,7 @@ const CRC_BYTES = 4;
  * Checks the store's size limits, which our own cores must keep. This is the only place that checks
  * them.
  */
-export function checkBatch(batch: Batch): void {
+export function checkBatch(batch: WriteBatch): void {
   for (const op of batch) {
     const keyBytes = op.key.length;
     // Messages with numbers are built only on failure: building one per row cost 1% of a put.
@@ -64,7 +71,7 @@ export function checkBatch(batch: Batch): void {
 }
 
 /** The encoded size of a batch, so that a proposer can stop packing before it encodes. */
-export function encodedBatchBytes(batch: Batch, prev: Hash | null): number {
+export function encodedBatchBytes(batch: WriteBatch, prev: Hash | null): number {
   let total = BATCH_HEADER_BYTES + (prev === null ? 0 : HASH_BYTES) + CRC_BYTES;
   for (const op of batch) total += encodedOpBytes(op);
   return total;
@@ -82,7 +89,7 @@ export function encodedOpBytes(op: Op): number {
   return OP_BYTES_MIN + op.key.length + (op.op === "delRange" ? 2 + op.end.length : 0);
 }
 
-export function encodeBatch(batch: Batch, prev: Hash | null): Uint8Array {
+export function encodeBatch(batch: WriteBatch, prev: Hash | null): Uint8Array {
   checkBatch(batch);
   invariant(prev === null || prev.length === HASH_BYTES, "prev is a SHA-256");
   const bytes = new Uint8Array(encodedBatchBytes(batch, prev));
@@ -101,7 +108,7 @@ export function encodeBatch(batch: Batch, prev: Hash | null): Uint8Array {
   writeU32be(bytes, at, batch.length);
   at += 4;
   for (const op of batch) at = writeOp(bytes, at, op);
-  writeU32be(bytes, at, crc32(piece(bytes, 0, at)));
+  writeU32be(bytes, at, crc32(sliceOrView(bytes, 0, at)));
   return bytes;
 }
 
@@ -132,7 +139,7 @@ export function decodeBatch(bytes: Uint8Array): EncodedBatch {
 }
 
 /** Copied rows as put operations. */
-export const copiedOps = (copied: CopiedRows): Batch =>
+export const copiedOps = (copied: CopiedRows): WriteBatch =>
   copied.flatMap((bytes) => decodeBatch(bytes).batch);
 
 /**
@@ -190,7 +197,7 @@ function openBatch(
   if (readU32be(bytes, 0) !== MAGIC) throw wrong("does not start with CBAT");
   if (bytes[4] !== FORMAT) throw wrong(`format ${bytes[4]}, this build knows ${FORMAT}`);
   const kept = readU32be(bytes, body);
-  const computed = isProved ? kept : crc32(piece(bytes, 0, body));
+  const computed = isProved ? kept : crc32(sliceOrView(bytes, 0, body));
   if (kept !== computed)
     throw wrong(`CRC-32 ${kept.toString(16)} kept, ${computed.toString(16)} computed`);
   const flags = bytes[5] as number;
@@ -284,7 +291,7 @@ class Cursor {
   /** Read-only bytes: a view if they are many, otherwise a copy. */
   take(length: number, what: string): Uint8Array {
     const at = this.skip(length, what);
-    return piece(this.bytes, at, at + length);
+    return sliceOrView(this.bytes, at, at + length);
   }
   view(length: number, what: string): Uint8Array {
     const at = this.skip(length, what);

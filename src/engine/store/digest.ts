@@ -8,9 +8,9 @@
  * digests. The tree is kept only in memory: a commit marks the paths of the keys that it touches,
  * and a query recomputes them. Hot path: a scan costs one hash per key and one SHA-256 per run.
  */
-import { compareBytes, equalBytes, justBehind } from "../base/bytes.ts";
-import type { Batch } from "../base/effects.ts";
-import { firstWhere } from "../base/search.ts";
+import { compareBytes, equalBytes, keySuccessor } from "../base/bytes.ts";
+import type { WriteBatch } from "../base/effects.ts";
+import { binarySearch } from "../base/search.ts";
 import { sha256 } from "../base/sha256.ts";
 import type { RangeOptions, StoreSnapshot } from "./types.ts";
 import { lowHash, STORED_HEADER_BYTES } from "./value.ts";
@@ -156,7 +156,7 @@ export const rowsBetween = (
   end: Uint8Array,
   options: RangeOptions,
 ): ReturnType<StoreSnapshot["stored"]> =>
-  snapshot.peekStored(after === null ? undefined : justBehind(after), justBehind(end), options);
+  snapshot.peekStored(after === null ? undefined : keySuccessor(after), keySuccessor(end), options);
 
 /** A short digest of one row, for lists that are compared once: SHA-256 over salt, key and stamp, cut to `length` bytes. */
 export function itemDigest(
@@ -186,7 +186,7 @@ export class DigestTree {
   }
 
   /** Marks the keys of a committed batch. */
-  touch(batch: Batch): void {
+  touch(batch: WriteBatch): void {
     for (const op of batch) {
       if (op.op === "put") markKey(this.root, op.key);
       else if (op.op === "del") markKey(this.root, op.key);
@@ -295,7 +295,7 @@ function markRange(node: DigestNode, from: Uint8Array, to: Uint8Array): void {
 
 /** Index of the child that a key belongs to. */
 function childAt(children: readonly DigestNode[], key: Uint8Array): number {
-  return firstWhere(0, children.length - 1, (at) => {
+  return binarySearch(0, children.length - 1, (at) => {
     const end = children[at]?.end ?? null;
     return end === null || compareBytes(end, key) >= 0;
   });
@@ -318,8 +318,8 @@ function rebuild(
     return;
   }
   if (node.level === 0) {
-    const from = after === null ? undefined : justBehind(after);
-    const to = isLast || node.end === null ? undefined : justBehind(node.end);
+    const from = after === null ? undefined : keySuccessor(after);
+    const to = isLast || node.end === null ? undefined : keySuccessor(node.end);
     for (const [key, stored] of snapshot.peekStored(from, to)) digestRow(build, key, stored);
     return;
   }

@@ -11,8 +11,8 @@
  * record. A "whole" record holds all rows and starts a file. Hot path: one buffer per record.
  */
 import { crc32 } from "node:zlib";
-import { piece, viewOf, writeU32be, writeU64be } from "../base/bytes.ts";
-import type { Batch } from "../base/effects.ts";
+import { dataViewOf, sliceOrView, writeU32be, writeU64be } from "../base/bytes.ts";
+import type { WriteBatch } from "../base/effects.ts";
 import { decodeBatch } from "./batch.ts";
 
 const MAGIC = 0x434a524e; // "CJRN"
@@ -24,7 +24,7 @@ const ALIGN_BYTES = 8;
 export type JournalRecord = {
   readonly sequence: number;
   readonly isWhole: boolean;
-  readonly batches: readonly Batch[];
+  readonly batches: readonly WriteBatch[];
   /** The offset at which the next record begins. */
   readonly end: number;
 };
@@ -84,7 +84,7 @@ export function decodeRecord(bytes: Uint8Array, at: number, wanted?: number): Jo
  */
 function headAt(bytes: Uint8Array, at: number, from: number, to: number): FramedRecord | null {
   if (at + HEADER_BYTES > bytes.length) return null;
-  const head = viewOf(bytes.subarray(at, at + HEADER_BYTES));
+  const head = dataViewOf(bytes.subarray(at, at + HEADER_BYTES));
   if (head.getUint32(0) !== MAGIC || head.getUint32(4) > WHOLE) return null;
   const sequence = Number(head.getBigUint64(8));
   if (sequence < from || sequence >= to) return null;
@@ -110,9 +110,9 @@ export function holdsRecordFrom(bytes: Uint8Array, from: number, sequence: numbe
   return false;
 }
 
-function batchesIn(body: Uint8Array): Batch[] {
-  const batches: Batch[] = [];
-  const view = viewOf(body);
+function batchesIn(body: Uint8Array): WriteBatch[] {
+  const batches: WriteBatch[] = [];
+  const view = dataViewOf(body);
   for (let at = 0; at < body.length; ) {
     const length = view.getUint32(at);
     batches.push(decodeBatch(body.subarray(at + 4, at + 4 + length)).batch);
@@ -122,5 +122,8 @@ function batchesIn(body: Uint8Array): Batch[] {
 }
 
 const crcOf = (bytes: Uint8Array, length: number): number =>
-  crc32(piece(bytes, HEADER_BYTES, HEADER_BYTES + length), crc32(piece(bytes, 0, CRC_AT)));
+  crc32(
+    sliceOrView(bytes, HEADER_BYTES, HEADER_BYTES + length),
+    crc32(sliceOrView(bytes, 0, CRC_AT)),
+  );
 const aligned = (bytes: number): number => Math.ceil(bytes / ALIGN_BYTES) * ALIGN_BYTES;

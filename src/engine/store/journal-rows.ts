@@ -4,7 +4,7 @@
  * path. Writing to disk is in `node/store/journal.ts`.
  */
 import { compareBytes, copyOf, toHex } from "../base/bytes.ts";
-import type { Batch, Op } from "../base/effects.ts";
+import type { Op, WriteBatch } from "../base/effects.ts";
 import { applyBatch } from "./memory.ts";
 import type { Tree } from "./tree.ts";
 
@@ -18,7 +18,7 @@ export class JournalRows {
   }
 
   /** The batch's bytes are kept, so the caller must not modify them. */
-  add(batch: Batch): void {
+  add(batch: WriteBatch): void {
     for (const op of batch) {
       if (op.op === "delRange") this.erase(op);
       else this.unread.push(op);

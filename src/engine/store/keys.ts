@@ -3,7 +3,7 @@
  * database start with the log's 8-byte ID and then a one-byte tag from here, so each log is one key
  * range.
  */
-import { concatBytes, justBehind, u64be, utf8, writeU64be } from "../base/bytes.ts";
+import { concatBytes, keySuccessor, u64be, utf8, writeU64be } from "../base/bytes.ts";
 import type { LogId } from "../base/ids.ts";
 import { KEY_BYTES_MAX } from "./limits.ts";
 
@@ -106,7 +106,7 @@ export const localKeys = {
   syncFloor: fixed("sync/floor"),
   /** The cursor up to which a store sync is durable. */
   syncCursor: fixed("sync/cursor"),
-  /** The saved cursor of a background job (host/note.ts). */
+  /** The saved cursor of a background job (host/saved-cursor.ts). */
   note: (name: string) => utf8(`node/note/${name}`),
 } as const;
 
@@ -212,7 +212,7 @@ export const LAST_KEY = new Uint8Array(KEY_BYTES_MAX).fill(0xff);
 
 /** The smallest valid key after this one, or null if there is none. */
 export function keyBehind(key: Uint8Array): Uint8Array | null {
-  if (key.length < KEY_BYTES_MAX) return justBehind(key);
+  if (key.length < KEY_BYTES_MAX) return keySuccessor(key);
   let end = key.length;
   while (end > 0 && key[end - 1] === 0xff) end--;
   if (end === 0) return null;

@@ -4,7 +4,7 @@
  * form as in LMDB, checksum included. The simulator keeps its own roots and calls `applyBatch` and
  * `treeSnapshot` directly.
  */
-import type { Batch, CopiedRows } from "../base/effects.ts";
+import type { CopiedRows, WriteBatch } from "../base/effects.ts";
 import { invariant, unreachable } from "../base/invariant.ts";
 import { checkBatch, copiedOps } from "./batch.ts";
 import { StoredSnapshot } from "./stored-snapshot.ts";
@@ -23,7 +23,7 @@ import type { RangeOptions, Store, StoreSnapshot, StoreStat } from "./types.ts";
 import { encodeStored } from "./value.ts";
 
 /** The tree after one batch, operations in list order. Keys are kept as given; values are copied into their stored form. */
-export function applyBatch(tree: Tree, batch: Batch, wroteAt: number): Tree {
+export function applyBatch(tree: Tree, batch: WriteBatch, wroteAt: number): Tree {
   let next = tree;
   for (const op of batch) {
     switch (op.op) {
@@ -88,7 +88,7 @@ export interface MemoryStore extends Store {
 export type MemoryOptions = {
   readonly name?: string;
   readonly root?: Tree;
-  readonly beforeCommit?: (batch: Batch) => void;
+  readonly beforeCommit?: (batch: WriteBatch) => void;
 };
 
 export function openMemoryStore(options: MemoryOptions = {}): MemoryStore {
@@ -99,7 +99,7 @@ export function openMemoryStore(options: MemoryOptions = {}): MemoryStore {
   return {
     name,
     root: () => root,
-    async commit(batch: Batch, wroteAt = 0, copied: CopiedRows = []): Promise<void> {
+    async commit(batch: WriteBatch, wroteAt = 0, copied: CopiedRows = []): Promise<void> {
       invariant(!closed, `${name} is open`);
       checkBatch(batch);
       options.beforeCommit?.(batch);
@@ -123,5 +123,5 @@ export function openMemoryStore(options: MemoryOptions = {}): MemoryStore {
 }
 
 /** Copies the key, because the tree keeps it and the caller may reuse its buffer. */
-const ownKey = (op: Batch[number]): Batch[number] =>
+const ownKey = (op: WriteBatch[number]): WriteBatch[number] =>
   op.op === "put" ? { ...op, key: op.key.slice() } : op;

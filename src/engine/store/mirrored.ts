@@ -6,7 +6,7 @@
  * node. Other processes' writes are not mirrored.
  */
 import { compareBytes, equalBytes, toHex } from "../base/bytes.ts";
-import type { Batch, CopiedRows, Row as StoredRow } from "../base/effects.ts";
+import type { CopiedRows, VersionedRow as StoredRow, WriteBatch } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
 import { BrokenInvariant } from "../base/invariant.ts";
 import { copiedOps } from "./batch.ts";
@@ -27,7 +27,7 @@ type Mirror = {
   /** The state after the last resolved commit. */
   root: Tree;
   /** Unresolved commits, oldest first. Each may be on disk shortly before it resolves. */
-  readonly pending: { readonly batch: Batch; readonly wroteAt: number }[];
+  readonly pending: { readonly batch: WriteBatch; readonly wroteAt: number }[];
   readonly digests: DigestTree;
   commitCount: number;
 };
@@ -43,7 +43,7 @@ export function mirrorEnvironment<Name extends string>(
 ): Environment<Name> {
   const mirrors = new Map(names.map((name) => [name, loadMirror(real.stores[name], bytesMax)]));
   const commit = async (
-    batches: Readonly<Partial<Record<Name, Batch>>>,
+    batches: Readonly<Partial<Record<Name, WriteBatch>>>,
     wroteAt = 0,
     copied?: Readonly<Partial<Record<Name, CopiedRows>>>,
   ): Promise<void> => {
@@ -80,7 +80,7 @@ export function mirrorEnvironment<Name extends string>(
   const store = (name: Name): Store => ({
     ...real.stores[name],
     commit: (batch, wroteAt, copied = []) =>
-      commit({ [name]: batch } as Partial<Record<Name, Batch>>, wroteAt, {
+      commit({ [name]: batch } as Partial<Record<Name, WriteBatch>>, wroteAt, {
         [name]: copied,
       } as Partial<Record<Name, CopiedRows>>),
     snapshot: () => snapshotOf(name, real.stores[name].snapshot()),
@@ -310,4 +310,4 @@ const shown = (value: Uint8Array | undefined): string =>
     ? "nothing"
     : `${toHex(value.subarray(0, VALUE_SHOWN_BYTES))}${value.length > VALUE_SHOWN_BYTES ? "…" : ""} (${value.length} bytes)`;
 /** Clones a batch, since the in-memory mirror keeps its bytes and the caller may reuse them. */
-const ownBytes = (batch: Batch): Batch => structuredClone(batch);
+const ownBytes = (batch: WriteBatch): WriteBatch => structuredClone(batch);

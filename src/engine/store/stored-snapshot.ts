@@ -3,7 +3,7 @@
  * key, and closes once. The underlying store supplies the row lookup. Hot path.
  */
 import { compareBytes } from "../base/bytes.ts";
-import type { Row } from "../base/effects.ts";
+import type { VersionedRow } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
 import { invariant } from "../base/invariant.ts";
 import type { BlockLimits, OnRow, RowBlock } from "./row-block.ts";
@@ -15,7 +15,7 @@ type Open<T> = (store: string, key: Uint8Array, stored: Uint8Array) => T;
 
 const NO_VALUE = new Uint8Array(0);
 
-const openRow: Open<Row> = (store, key, stored) => ({
+const openRow: Open<VersionedRow> = (store, key, stored) => ({
   value: openStored(store, key, stored),
   wroteAt: wroteAtOf(stored),
 });
@@ -58,7 +58,7 @@ export abstract class StoredSnapshot implements StoreSnapshot {
     return this.read(key, viewStored);
   }
 
-  row(key: Uint8Array): Row | undefined {
+  row(key: Uint8Array): VersionedRow | undefined {
     return this.read(key, openRow);
   }
 

@@ -3,7 +3,7 @@
  * snapshots (docs/design/storage.md). `store/lmdb/store.ts` and `store/memory.ts` implement it, and
  * `test/contract/store.ts` tests both.
  */
-import type { Batch, CopiedRows, Row } from "../base/effects.ts";
+import type { CopiedRows, VersionedRow, WriteBatch } from "../base/effects.ts";
 import type { EngineError } from "../base/errors.ts";
 import type { BlockLimits, OnRow, RowBlock } from "./row-block.ts";
 
@@ -59,7 +59,7 @@ export interface StoreSnapshot extends Disposable {
   /** Bytes `[from, to)` of the value, borrowed and unchecked. Only a store in a file has it. */
   glance?(key: Uint8Array, from: number, to: number): Uint8Array | undefined;
   /** `get` and `wroteAt` in one lookup. */
-  row(key: Uint8Array): Row | undefined;
+  row(key: Uint8Array): VersionedRow | undefined;
   /** The version passed to the commit that wrote this key, or undefined where there is no key. */
   wroteAt(key: Uint8Array): number | undefined;
   /** Rows of `[from, to)`; without bounds the whole space. Keys and values are copies. */
@@ -111,7 +111,7 @@ export interface Store {
    * Commits a batch atomically, copied rows first; resolves only when durable. Throws STORE_FULL
    * (nothing left behind, reads go on) or STORE_SYNC_FAILED (final).
    */
-  commit(batch: Batch, wroteAt?: number, copied?: CopiedRows): Promise<void>;
+  commit(batch: WriteBatch, wroteAt?: number, copied?: CopiedRows): Promise<void>;
   snapshot(): StoreSnapshot;
   stat(): StoreStat;
   close(): Promise<void>;

@@ -5,7 +5,7 @@
  * version fails too. It detects damage, not tampering. Hot path: two hashes and one copy per value,
  * and no view of a short array (see `viewOf`).
  */
-import { piece, readU32be, writeU32be, writeU64be } from "../base/bytes.ts";
+import { readU32be, sliceOrView, writeU32be, writeU64be } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 
 export const STORED_HEADER_BYTES = 17;
@@ -117,7 +117,8 @@ export const payloadOf = (stored: Uint8Array): Uint8Array => stored.slice(STORED
 export const payloadView = (stored: Uint8Array): Uint8Array => stored.subarray(STORED_HEADER_BYTES);
 export const wroteAtOf = (stored: Uint8Array, at = 0): number =>
   readU32be(stored, at + WROTE_AT) * WORD + readU32be(stored, at + WROTE_AT + 4);
-export const checksumOf = (stored: Uint8Array): Uint8Array => piece(stored, CHECKSUM_AT, WROTE_AT);
+export const checksumOf = (stored: Uint8Array): Uint8Array =>
+  sliceOrView(stored, CHECKSUM_AT, WROTE_AT);
 
 /**
  * A readable key, as `store get` accepts it: printable ASCII as it is, and otherwise hex from the

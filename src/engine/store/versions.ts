@@ -4,7 +4,7 @@
  * store holds. Paxos and store sync both read and apply versions through this file.
  */
 import { equalBytes, readU64be, u64be, writeU64be } from "../base/bytes.ts";
-import type { Batch, Op, Snapshot } from "../base/effects.ts";
+import type { Op, Snapshot, WriteBatch } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
 import type { Hash } from "../base/ids.ts";
 import { sha256 } from "../base/sha256.ts";
@@ -76,7 +76,7 @@ export function recentBatches(
  * stamped with that version. Operations are absolute, so applying twice or over a newer copy is
  * harmless.
  */
-export function versionOps(version: number, encoded: Uint8Array, batch: Batch): Op[] {
+export function versionOps(version: number, encoded: Uint8Array, batch: WriteBatch): Op[] {
   const ops: Op[] = batch.map((op) =>
     op.op === "put" ? { op: "put", key: op.key, value: op.value, wroteAt: version } : op,
   );

@@ -4,7 +4,7 @@
  * returns to service only if the sync was forced and the store is still intact. Probing for the
  * next provider is in `requester.ts`.
  */
-import { answer, arm, disarm, mark } from "../base/effect-list.ts";
+import { armTimer, disarmTimers, emitAnswer, mark } from "../base/effect-list.ts";
 import { syncRows } from "./records.ts";
 import { enterRequester, type StepContext, scopeOf, send, timingOf, write } from "./state.ts";
 
@@ -63,7 +63,8 @@ export function forget(ctx: StepContext): void {
     ...[...waiting.values(), ...(start === null ? [] : [start])].map(({ id }) => id),
   ];
   if (transfer !== null)
-    for (const id of open) answer(ctx, id, { kind: "sync.no-transfer", ...scopeOf(ctx), transfer });
+    for (const id of open)
+      emitAnswer(ctx, id, { kind: "sync.no-transfer", ...scopeOf(ctx), transfer });
   requester.acking = [];
   closeScan(ctx);
   closeWalk(ctx);
@@ -76,7 +77,7 @@ export function forget(ctx: StepContext): void {
   requester.ahead = null;
   requester.progress = null;
   requester.waiting.clear();
-  disarm(ctx, "x.patience", "x.keep", "x.scan", "x.probe");
+  disarmTimers(ctx, "x.patience", "x.keep", "x.scan", "x.probe");
 }
 
 export function closeScan(ctx: StepContext): void {
@@ -92,7 +93,7 @@ export function backOff(ctx: StepContext): void {
     timingOf(ctx).backoffMaxMs,
     Math.max(timingOf(ctx).backoffMs, requester.backoffMs * 2),
   );
-  arm(ctx, "x.retry", requester.backoffMs, requester.backoffMs / 2);
+  armTimer(ctx, "x.retry", requester.backoffMs, requester.backoffMs / 2);
 }
 
 export function closeWalk(ctx: StepContext): void {
@@ -100,5 +101,5 @@ export function closeWalk(ctx: StepContext): void {
   if (requester.walk !== null) ctx.deps.views.close(requester.walk.view);
   requester.walk = null;
   requester.question = null;
-  disarm(ctx, "x.walk", "x.ask");
+  disarmTimers(ctx, "x.walk", "x.ask");
 }

@@ -3,7 +3,7 @@
  * SYNC_START, the durable cursor, acks and keepalives.
  */
 import { equalBytes } from "../base/bytes.ts";
-import { answer, arm, mark } from "../base/effect-list.ts";
+import { armTimer, emitAnswer, mark } from "../base/effect-list.ts";
 import type { NodeId } from "../base/ids.ts";
 import type { AnswerOf, RequestOf } from "../wire/messages.ts";
 import { closeWalk } from "./abandon.ts";
@@ -47,10 +47,10 @@ export function onStart(
     requester.start = { id, body };
     begin(ctx);
   } else if (requester.durable !== null && isOurs(ctx, from, body.transfer)) {
-    answer(ctx, id, chunkAck(ctx, requester.durable)); // every row is here already
+    emitAnswer(ctx, id, chunkAck(ctx, requester.durable)); // every row is here already
   } else {
     mark(ctx, "sync.foreign", `${from} speaks of another transfer`);
-    answer(ctx, id, { kind: "sync.no-transfer", ...scopeOf(ctx), transfer: body.transfer });
+    emitAnswer(ctx, id, { kind: "sync.no-transfer", ...scopeOf(ctx), transfer: body.transfer });
   }
 }
 
@@ -72,7 +72,7 @@ export function begin(ctx: StepContext): void {
     return;
   // These chunks follow a lost one. They will be resent from the new snapshot.
   for (const { id } of requester.waiting.values())
-    if (requester.durable !== null) answer(ctx, id, chunkAck(ctx, requester.durable));
+    if (requester.durable !== null) emitAnswer(ctx, id, chunkAck(ctx, requester.durable));
   requester.waiting.clear();
   const { version, hash } = start.body;
   if (cursor !== null && version < cursor.version) {
@@ -106,7 +106,7 @@ export function begin(ctx: StepContext): void {
   write(ctx, "begin", { db: "local", batch: [syncRows.putCursor(requester.cursor)] });
   if (requester.resumes && cursor !== null)
     mark(ctx, "sync.resumed", `resumed: replay from ${cursor.oldest}, snapshot ${version}`);
-  answer(ctx, start.id, chunkAck(ctx, requester.cursor));
+  emitAnswer(ctx, start.id, chunkAck(ctx, requester.cursor));
 }
 
 /**
@@ -122,7 +122,7 @@ function beginWalk(
   const { requester } = state;
   requester.start = null;
   if (requester.walk?.version === body.version && requester.cursor !== null) {
-    answer(ctx, id, chunkAck(ctx, requester.cursor)); // a duplicate
+    emitAnswer(ctx, id, chunkAck(ctx, requester.cursor)); // a duplicate
     return;
   }
   closeWalk(ctx);
@@ -131,7 +131,7 @@ function beginWalk(
   if (requester.flag !== null) requester.flag = { ...requester.flag, isCleared: true };
   const flag = requester.flag === null ? [] : [syncRows.putFlag(requester.flag)];
   write(ctx, "begin", { db: "local", batch: [...flag, syncRows.putCursor(requester.cursor)] });
-  answer(ctx, id, chunkAck(ctx, requester.cursor));
+  emitAnswer(ctx, id, chunkAck(ctx, requester.cursor));
   requester.progress = newProgress(body, { keyCount: 0, liveBytes: 0 }, monotonicMs);
   requester.walk = newWalk({
     version: body.version,
@@ -139,7 +139,7 @@ function beginWalk(
     view: deps.views.open(),
     seed: seedOf(state.config),
   });
-  arm(ctx, "x.walk", 0);
+  armTimer(ctx, "x.walk", 0);
 }
 
 const freshCursor = (transfer: Uint8Array, version: number, hash: Uint8Array): CursorRow => ({
@@ -183,7 +183,7 @@ export function isOurs(ctx: StepContext, from: NodeId, transfer: Uint8Array): bo
     !equalBytes(requester.transfer, transfer)
   )
     return false;
-  arm(ctx, "x.patience", timingOf(ctx).timeoutMs);
+  armTimer(ctx, "x.patience", timingOf(ctx).timeoutMs);
   return true;
 }
 
@@ -204,5 +204,5 @@ export function onKeep(ctx: StepContext): void {
   const { provider, transfer } = ctx.state.requester;
   if (provider === null || transfer === null) return;
   send(ctx, provider, { kind: "sync.keepalive", ...scopeOf(ctx), transfer }, { what: "keepalive" });
-  arm(ctx, "x.keep", timingOf(ctx).keepaliveMs);
+  armTimer(ctx, "x.keep", timingOf(ctx).keepaliveMs);
 }

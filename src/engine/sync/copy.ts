@@ -6,7 +6,7 @@
  * nothing.
  */
 import { equalBytes } from "../base/bytes.ts";
-import { answer, mark } from "../base/effect-list.ts";
+import { emitAnswer, mark } from "../base/effect-list.ts";
 import { EngineError, unlessFailed } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
 import type { RequestOf } from "../wire/messages.ts";
@@ -31,7 +31,7 @@ export function onChunk(
   const { config, requester } = ctx.state;
   if (!isOurs(ctx, from, body.transfer)) {
     mark(ctx, "sync.foreign-chunk", `chunk ${body.number} of another transfer`);
-    answer(ctx, id, { kind: "sync.no-transfer", ...scopeOf(ctx), transfer: body.transfer });
+    emitAnswer(ctx, id, { kind: "sync.no-transfer", ...scopeOf(ctx), transfer: body.transfer });
     return;
   }
   const { durable, cursor } = requester;
@@ -41,7 +41,7 @@ export function onChunk(
   }
   if (body.number <= cursor.number || requester.waiting.has(body.number)) {
     mark(ctx, "sync.chunk-again", `chunk ${body.number} again, ${durable.number} durable`);
-    answer(ctx, id, chunkAck(ctx, durable));
+    emitAnswer(ctx, id, chunkAck(ctx, durable));
     return;
   }
   if (requester.phase !== "copying" || body.number > cursor.number + config.limits.windowChunks) {
@@ -84,7 +84,7 @@ export function copyNext(ctx: StepContext): void {
   requester.cursor = row;
   write(ctx, "copy", { db: "replicated", batch: [], copied, local: [syncRows.putCursor(row)] });
   requester.acking = acks.map(({ id }) => id);
-  for (const ack of acks) answer(ctx, ack.id, chunkAck(ctx, ack.row));
+  for (const ack of acks) emitAnswer(ctx, ack.id, chunkAck(ctx, ack.row));
 }
 
 /**

@@ -6,12 +6,12 @@
  */
 
 import { compareBytes } from "../base/bytes.ts";
-import { arm, disarm, mark } from "../base/effect-list.ts";
+import { armTimer, disarmTimers, mark } from "../base/effect-list.ts";
 import type { Op } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
 import { finishDigest } from "../store/digest.ts";
 import { keyBehind } from "../store/keys.ts";
-import type { AnswerOf, Request } from "../wire/messages.ts";
+import type { AnswerOf, WireRequest } from "../wire/messages.ts";
 import { abandon, closeWalk } from "./abandon.ts";
 import { readOwnRows } from "./finish.ts";
 import { count } from "./progress.ts";
@@ -76,7 +76,7 @@ function workOn(ctx: StepContext, walk: Walk, batch: RunBatch): void {
     );
     if (isRead === null) return;
     if (!isRead) {
-      arm(ctx, "x.walk", 0);
+      armTimer(ctx, "x.walk", 0);
       return;
     }
   }
@@ -128,7 +128,7 @@ function answered(
     return null;
   }
   requester.question = null;
-  disarm(ctx, "x.ask");
+  disarmTimers(ctx, "x.ask");
   return walk;
 }
 
@@ -208,7 +208,7 @@ export function onWalkTimer(ctx: StepContext): void {
   if (isDone) {
     walk.own = finishDigest(walk.build);
     walkOn(ctx);
-  } else arm(ctx, "x.walk", 0);
+  } else armTimer(ctx, "x.walk", 0);
 }
 
 // ------------------------------------------------------------------ requests
@@ -216,12 +216,12 @@ export function onWalkTimer(ctx: StepContext): void {
 function ask(ctx: StepContext, body: Question): void {
   const { provider, transfer, walk } = ctx.state.requester;
   if (provider === null || transfer === null || walk === null) return;
-  const about: Request = { ...body, ...scopeOf(ctx), transfer, version: walk.version };
+  const about: WireRequest = { ...body, ...scopeOf(ctx), transfer, version: walk.version };
   ctx.state.requester.question = {
     requestId: send(ctx, provider, about, { what: "range" }),
     body: about,
   };
-  arm(ctx, "x.ask", timingOf(ctx).stallMs);
+  armTimer(ctx, "x.ask", timingOf(ctx).stallMs);
 }
 
 /**
@@ -234,7 +234,7 @@ export function askAgain(ctx: StepContext): void {
   if (question === null || provider === null) return;
   mark(ctx, "sync.asked-again", `${provider} has not answered`);
   send(ctx, provider, question.body, { what: "range" });
-  arm(ctx, "x.ask", timingOf(ctx).stallMs);
+  armTimer(ctx, "x.ask", timingOf(ctx).stallMs);
 }
 
 /** Counts rows as done, whether they were fetched or already equal. */

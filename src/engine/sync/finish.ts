@@ -6,7 +6,7 @@
  * this check.
  */
 import { equalBytes, toHex } from "../base/bytes.ts";
-import { answer, arm, halt, mark } from "../base/effect-list.ts";
+import { armTimer, emitAnswer, halt, mark } from "../base/effect-list.ts";
 import type { Op } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
 import { finishDigest } from "../store/digest.ts";
@@ -24,7 +24,7 @@ export function afterCopy(ctx: StepContext): void {
   const { state } = ctx;
   const { cursor, root, start } = state.requester;
   if (cursor === null) return;
-  if (start !== null) answer(ctx, start.id, chunkAck(ctx, cursor));
+  if (start !== null) emitAnswer(ctx, start.id, chunkAck(ctx, cursor));
   state.requester.start = null;
   // The snapshot may be older than what this node had when its flag was set. The later versions are
   // then replayed as usual.
@@ -166,7 +166,7 @@ function startScan(ctx: StepContext): void {
     deps.views.open(),
     state.requester.verify?.version ?? 0,
   );
-  arm(ctx, "x.scan", 0);
+  armTimer(ctx, "x.scan", 0);
 }
 
 export function onScan(ctx: StepContext): void {
@@ -176,7 +176,7 @@ export function onScan(ctx: StepContext): void {
   const isDone = readOwnRows(ctx, () => scanOn(ctx, scan));
   if (isDone === null) return;
   if (!isDone) {
-    arm(ctx, "x.scan", 0);
+    armTimer(ctx, "x.scan", 0);
     return;
   }
   const { digest } = finishDigest(scan.build);

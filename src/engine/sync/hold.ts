@@ -5,7 +5,7 @@
  * period while the requester catches up. A new leader does not trim for a while, since its
  * predecessor's holds may still be live. Paxos calls `heldFrom` before it proposes a trim.
  */
-import { answer, arm, disarm, mark } from "../base/effect-list.ts";
+import { armTimer, disarmTimers, emitAnswer, mark } from "../base/effect-list.ts";
 import type { NodeId } from "../base/ids.ts";
 import { invariant } from "../base/invariant.ts";
 import type { RequestOf } from "../wire/messages.ts";
@@ -55,7 +55,7 @@ export function onHoldFacts(ctx: StepContext): void {
 
 function depose(ctx: StepContext): void {
   const { state } = ctx;
-  for (const { name } of state.holds.values()) disarm(ctx, timerOf(name));
+  for (const { name } of state.holds.values()) disarmTimers(ctx, timerOf(name));
   if (state.holds.size > 0)
     mark(ctx, "hold.deposed", `${state.holds.size} holds are the next leader's`);
   state.holds.clear();
@@ -111,8 +111,8 @@ export function onHoldReq(
       `hold ${name.slice(0, 4)} ACTIVE for ${from}, lowest ${lowest}, lease ${leaseMs} ms`,
     );
   } else before.renewedMs = monotonicMs;
-  arm(ctx, timerOf(name), leaseMs);
-  answer(ctx, id, { kind: "hold.ack", ...scopeOf(ctx), hold: body.hold, first, last, leaseMs });
+  armTimer(ctx, timerOf(name), leaseMs);
+  emitAnswer(ctx, id, { kind: "hold.ack", ...scopeOf(ctx), hold: body.hold, first, last, leaseMs });
 }
 
 export function onHoldRenew(
@@ -142,8 +142,8 @@ export function onHoldRenew(
     enterHold(hold, "grace");
     mark(ctx, "hold.grace", `hold ${hold.name.slice(0, 4)} GRACE, ${hold.leaseMs} ms left`);
   }
-  arm(ctx, timerOf(hold.name), hold.leaseMs);
-  answer(ctx, id, {
+  armTimer(ctx, timerOf(hold.name), hold.leaseMs);
+  emitAnswer(ctx, id, {
     kind: "hold.ack",
     ...scopeOf(ctx),
     hold: body.hold,
@@ -165,10 +165,10 @@ export function onHoldRelease(
   else {
     enterHold(hold, "released");
     ctx.state.holds.delete(hold.name);
-    disarm(ctx, timerOf(hold.name));
+    disarmTimers(ctx, timerOf(hold.name));
     mark(ctx, "hold.released", `hold ${hold.name.slice(0, 4)} RELEASED: ${body.reason}`);
   }
-  answer(ctx, id, { kind: "sync.noted", ...scopeOf(ctx), transfer: body.hold });
+  emitAnswer(ctx, id, { kind: "sync.noted", ...scopeOf(ctx), transfer: body.hold });
 }
 
 /** Expires a hold that was not renewed, so that a dead provider cannot block trimming. */
@@ -203,7 +203,7 @@ function refuse(
   from: NodeId,
 ): void {
   mark(ctx, "hold.refused", `no hold for ${from}: ${reason}`);
-  answer(ctx, id, {
+  emitAnswer(ctx, id, {
     kind: "hold.refused",
     ...scopeOf(ctx),
     hold,

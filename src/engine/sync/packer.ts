@@ -4,7 +4,7 @@
  * Rows are copied from the store's pages in stored form, and keep the version that wrote them.
  * Never reads beyond one chunk.
  */
-import { comparePieces } from "../base/bytes.ts";
+import { compareSlices } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { CopiedRowCursor } from "../store/batch.ts";
 import { type OnRow, RowBlock } from "../store/row-block.ts";
@@ -44,12 +44,12 @@ export function countRows(raw: Uint8Array, lo: Uint8Array, hi: Uint8Array | null
     const { keyAt, keyEnd } = rows;
     const isBehind =
       beforeEnd === 0
-        ? comparePieces(raw, keyAt, keyEnd, lo) >= 0
-        : comparePieces(raw, keyAt, keyEnd, raw, beforeAt, beforeEnd) > 0;
+        ? compareSlices(raw, keyAt, keyEnd, lo) >= 0
+        : compareSlices(raw, keyAt, keyEnd, raw, beforeAt, beforeEnd) > 0;
     if (!isBehind) throw wrong(keyAt, keyEnd);
     [beforeAt, beforeEnd] = [keyAt, keyEnd];
   }
-  if (hi !== null && beforeEnd > 0 && comparePieces(raw, beforeAt, beforeEnd, hi) >= 0)
+  if (hi !== null && beforeEnd > 0 && compareSlices(raw, beforeAt, beforeEnd, hi) >= 0)
     throw wrong(beforeAt, beforeEnd);
   return rows.count;
 }

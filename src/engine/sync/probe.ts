@@ -3,7 +3,7 @@
  * it needs a copy, and which member provides it.
  */
 import { readU64be } from "../base/bytes.ts";
-import { arm, disarm, mark } from "../base/effect-list.ts";
+import { armTimer, disarmTimers, mark } from "../base/effect-list.ts";
 import type { NodeId } from "../base/ids.ts";
 import { acceptsKeys } from "../store/keys.ts";
 import { historyIn } from "../store/versions.ts";
@@ -45,7 +45,7 @@ export function probe(ctx: StepContext): void {
   for (const peer of config.members)
     if (peer !== config.self)
       send(ctx, peer, { kind: "paxos.probe", ...scopeOf(ctx) }, { what: "probe" });
-  arm(ctx, "x.probe", timingOf(ctx).probeMs);
+  armTimer(ctx, "x.probe", timingOf(ctx).probeMs);
   if (config.members.every((peer) => peer === config.self)) decide(ctx);
 }
 
@@ -54,11 +54,11 @@ export function decide(ctx: StepContext): void {
   const { state, snap, monotonicMs } = ctx;
   const { requester } = state;
   if (requester.phase !== "probing") return;
-  disarm(ctx, "x.probe");
+  disarmTimers(ctx, "x.probe");
   if (withdraw(ctx)) return;
   if (requester.awaited !== 0) {
     // The write in flight determines where a copy resumes.
-    arm(ctx, "x.retry", timingOf(ctx).backoffMs);
+    armTimer(ctx, "x.retry", timingOf(ctx).backoffMs);
     return;
   }
   const own = historyIn(snap);
@@ -71,7 +71,7 @@ export function decide(ctx: StepContext): void {
   ) {
     const tries = countRound(state);
     if (tries < WISH_TRIES) {
-      arm(ctx, "x.retry", Math.min(timingOf(ctx).backoffMs, momentMs(tries - 1)));
+      armTimer(ctx, "x.retry", Math.min(timingOf(ctx).backoffMs, momentMs(tries - 1)));
       return;
     }
     requester.isForced = false;
@@ -91,7 +91,7 @@ export function decide(ctx: StepContext): void {
       return;
     }
     enterRequester(state, "joined");
-    disarm(ctx, "x.retry");
+    disarmTimers(ctx, "x.retry");
     mark(ctx, "sync.feasible", `last ${own.last}: the rest is recovered by Paxos`);
     return;
   }
@@ -171,7 +171,7 @@ function ask(ctx: StepContext, peer: NodeId): void {
     { kind: "sync.req", ...scopeOf(ctx), ...wants },
     { what: "grant" },
   );
-  arm(ctx, "x.patience", timingOf(ctx).timeoutMs);
+  armTimer(ctx, "x.patience", timingOf(ctx).timeoutMs);
 }
 
 /**

@@ -5,7 +5,7 @@
  * grace period. It never writes, and drops a silent requester after a timeout.
  */
 import { equalBytes, utf8 } from "../base/bytes.ts";
-import { answer, arm, disarm, mark } from "../base/effect-list.ts";
+import { armTimer, disarmTimers, emitAnswer, mark } from "../base/effect-list.ts";
 import { CLOCK_MARGIN } from "../base/effects.ts";
 import type { NodeId } from "../base/ids.ts";
 import { invariant } from "../base/invariant.ts";
@@ -59,7 +59,7 @@ export function onSyncReq(
   const no = objection(ctx, body);
   if (no !== null) {
     mark(ctx, "sync.refused", `${from} is refused: ${no}`);
-    answer(ctx, id, {
+    emitAnswer(ctx, id, {
       kind: "sync.aborted",
       ...scopeOf(ctx),
       transfer: new Uint8Array(ID_BYTES),
@@ -134,14 +134,20 @@ export function onSyncReq(
     asks: [],
   };
   state.transfers.set(transfer.name, transfer);
-  answer(ctx, id, { kind: "sync.grant", ...scopeOf(ctx), transfer: transferId, resumes, limits });
-  arm(
+  emitAnswer(ctx, id, {
+    kind: "sync.grant",
+    ...scopeOf(ctx),
+    transfer: transferId,
+    resumes,
+    limits,
+  });
+  armTimer(
     ctx,
     timerOf(transfer, "hold"),
     factsOf(ctx).leader === null ? timingOf(ctx).leaderlessMs : timingOf(ctx).holdAnswerMs,
   );
   // This timer also fires if the hold is granted but this node does not catch up.
-  arm(ctx, timerOf(transfer, "expire"), timingOf(ctx).expireMs);
+  armTimer(ctx, timerOf(transfer, "expire"), timingOf(ctx).expireMs);
   askHold(ctx, transfer);
 }
 
@@ -178,7 +184,7 @@ function isHere(ctx: StepContext, version: number, hash: Uint8Array): boolean {
 function askHold(ctx: StepContext, transfer: Transfer): void {
   const { leader, epoch } = factsOf(ctx);
   if (leader === null) {
-    arm(ctx, timerOf(transfer, "renew"), timingOf(ctx).holdRetryMs);
+    armTimer(ctx, timerOf(transfer, "renew"), timingOf(ctx).holdRetryMs);
     return;
   }
   transfer.epoch = epoch;
@@ -194,7 +200,7 @@ function askHold(ctx: StepContext, transfer: Transfer): void {
     { what: "hold", transfer: transfer.name, number: epoch },
   );
   transfer.holdAsked.set(requestId, ctx.monotonicMs);
-  arm(
+  armTimer(
     ctx,
     timerOf(transfer, "renew"),
     transfer.ack === null ? timingOf(ctx).holdRetryMs : timingOf(ctx).holdRenewMs,
@@ -221,7 +227,7 @@ function renewHold(ctx: StepContext, transfer: Transfer, ending: boolean): void 
     { what: "hold", transfer: transfer.name, number: epoch },
   );
   transfer.holdAsked.set(requestId, ctx.monotonicMs);
-  arm(ctx, timerOf(transfer, "renew"), timingOf(ctx).holdRenewMs);
+  armTimer(ctx, timerOf(transfer, "renew"), timingOf(ctx).holdRenewMs);
 }
 
 /**
@@ -271,8 +277,8 @@ export function onHoldAck(
     transfer.ack = { first: ack.first, last: ack.last };
   }
   transfer.heldFromMs = Math.max(transfer.heldFromMs ?? 0, sentMs);
-  disarm(ctx, timerOf(transfer, "hold"));
-  arm(ctx, timerOf(transfer, "renew"), timingOf(ctx).holdRenewMs);
+  disarmTimers(ctx, timerOf(transfer, "hold"));
+  armTimer(ctx, timerOf(transfer, "renew"), timingOf(ctx).holdRenewMs);
   startStream(ctx, transfer);
 }
 
@@ -306,7 +312,7 @@ export function onHoldRefused(
     askHold(ctx, transfer);
     return;
   }
-  arm(
+  armTimer(
     ctx,
     timerOf(transfer, "renew"),
     Math.max(100, Math.min(timingOf(ctx).holdRetryMs, body.retryAfterMs)),
@@ -397,7 +403,7 @@ function stream(ctx: StepContext, transfer: Transfer, why: string): void {
   enter(transfer, "streaming");
   mark(ctx, "sync.streaming", why);
   takeView(ctx, transfer);
-  arm(ctx, timerOf(transfer, "expire"), timingOf(ctx).expireMs);
+  armTimer(ctx, timerOf(transfer, "expire"), timingOf(ctx).expireMs);
 }
 
 /**
@@ -426,7 +432,7 @@ export function takeView(ctx: StepContext, transfer: Transfer): void {
   transfer.treeScan = transfer.isDelta
     ? newScan(ctx.state.config, transfer.view, last, lowestLevelFor(ctx.state.config, keys))
     : null;
-  if (transfer.isDelta) arm(ctx, timerOf(transfer, "tree"), 0);
+  if (transfer.isDelta) armTimer(ctx, timerOf(transfer, "tree"), 0);
   transfer.build =
     isFirst && !transfer.isDelta ? newDigestBuild(seedOf(ctx.state.config), TOP_ONLY) : null;
   const hash = hashAt(rows, last) ?? chainHash();
@@ -467,7 +473,7 @@ export function sendStart(
     transfer: transfer.name,
     number: transfer.view ?? 0,
   });
-  arm(ctx, timerOf(transfer, "stall"), timingOf(ctx).stallMs);
+  armTimer(ctx, timerOf(transfer, "stall"), timingOf(ctx).stallMs);
 }
 
 // ------------------------------------------------------------------ the end
@@ -550,9 +556,9 @@ export function close(
   state.transfers.delete(transfer.name);
   if (transfer.view !== null) deps.views.close(transfer.view);
   if (transfer.scan !== null) deps.views.close(transfer.scan.view);
-  for (const timer of TIMERS) disarm(ctx, timerOf(transfer, timer));
+  for (const timer of TIMERS) disarmTimers(ctx, timerOf(transfer, timer));
   for (const id of transfer.asks)
-    answer(ctx, id, { kind: "sync.no-transfer", ...scopeOf(ctx), transfer: transfer.id });
+    emitAnswer(ctx, id, { kind: "sync.no-transfer", ...scopeOf(ctx), transfer: transfer.id });
   if (!keepsHold) release(ctx, transfer.hold, reason);
 }
 

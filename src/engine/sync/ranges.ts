@@ -3,14 +3,14 @@
  * and answers the requester's queries for tree nodes and rows, a megabyte at a time and within its
  * rate limit. It keeps only the current request; the requester holds the state of the walk.
  */
-import { answer, arm, mark } from "../base/effect-list.ts";
+import { armTimer, emitAnswer, mark } from "../base/effect-list.ts";
 import type { Op } from "../base/effects.ts";
 import type { NodeId } from "../base/ids.ts";
 import { encodeBatch, encodedOpBytes } from "../store/batch.ts";
 import { type DigestNode, itemDigest, rowsBetween } from "../store/digest.ts";
 import { openStored, wroteAtOf } from "../store/value.ts";
 import type { AnswerOf, RequestOf } from "../wire/messages.ts";
-import { ITEM_BYTES, RANGE_BELOW_MAX } from "../wire/sync-messages.ts";
+import { RANGE_CHILDREN_MAX, ROW_DIGEST_BYTES } from "../wire/sync-messages.ts";
 import { findKept, type KeptTree, keptTreeOf, openOn, prepare } from "./kept-tree.ts";
 import { abort, adjustRate, isViewOld, takeView, timerOf } from "./provider.ts";
 import { spend, waitMs } from "./rate.ts";
@@ -40,7 +40,7 @@ export function onTreeScan(ctx: StepContext, transfer: Transfer): void {
     transfer.treeScan = null;
   }
   if (transfer.tree?.wanted.length === 0) replyRange(ctx, transfer);
-  else arm(ctx, timerOf(transfer, "tree"), 0);
+  else armTimer(ctx, timerOf(transfer, "tree"), 0);
 }
 
 export function onRangeAsk(ctx: StepContext, id: number, from: NodeId, body: RangeAsk): void {
@@ -52,10 +52,10 @@ export function onRangeAsk(ctx: StepContext, id: number, from: NodeId, body: Ran
     transfer.phase !== "streaming"
   ) {
     mark(ctx, "sync.no-transfer", `${from} asks in a transfer that is over`);
-    answer(ctx, id, { kind: "sync.no-transfer", ...scopeOf(ctx), transfer: body.transfer });
+    emitAnswer(ctx, id, { kind: "sync.no-transfer", ...scopeOf(ctx), transfer: body.transfer });
     return;
   }
-  arm(ctx, timerOf(transfer, "expire"), timingOf(ctx).expireMs);
+  armTimer(ctx, timerOf(transfer, "expire"), timingOf(ctx).expireMs);
   if (body.version !== transfer.version)
     mark(
       ctx,
@@ -88,14 +88,14 @@ export function replyRange(ctx: StepContext, transfer: Transfer): void {
         )
       : prepare(tree, body.level, body.ends);
   if (tree.wanted.length > 0) {
-    arm(ctx, timerOf(transfer, "tree"), 0);
+    armTimer(ctx, timerOf(transfer, "tree"), 0);
     return;
   }
   adjustRate(ctx);
   const pauseMs = waitMs(ctx.state.rate, ctx.monotonicMs);
   if (pauseMs > 0) {
     transfer.limitedBy = "rate";
-    arm(ctx, timerOf(transfer, "pack"), pauseMs);
+    armTimer(ctx, timerOf(transfer, "pack"), pauseMs);
     return;
   }
   transfer.question = null;
@@ -106,7 +106,7 @@ export function replyRange(ctx: StepContext, transfer: Transfer): void {
     const batch = rowsOf(ctx, transfer, tree, body.runs.slice(0, count));
     if (batch === null) return;
     account(ctx, transfer, batch.length);
-    answer(ctx, id, { kind: "sync.range-rows", ...about, batch });
+    emitAnswer(ctx, id, { kind: "sync.range-rows", ...about, batch });
     return;
   }
   const groups =
@@ -116,7 +116,7 @@ export function replyRange(ctx: StepContext, transfer: Transfer): void {
   if (groups === null) return;
   account(ctx, transfer, bytesOf(groups));
   const level = body.ends.length === 0 ? tree.root.level : Math.max(0, body.level - 1);
-  answer(ctx, id, { kind: "sync.range-digests", ...about, level, groups });
+  emitAnswer(ctx, id, { kind: "sync.range-digests", ...about, level, groups });
 }
 
 function account(ctx: StepContext, transfer: Transfer, bytes: number): void {
@@ -153,7 +153,8 @@ function below(
     const found = findKept(tree, level, end);
     if (
       found === null ||
-      Math.max(found.node.children.length, level === 0 ? found.node.rowCount : 0) > RANGE_BELOW_MAX
+      Math.max(found.node.children.length, level === 0 ? found.node.rowCount : 0) >
+        RANGE_CHILDREN_MAX
     ) {
       abort(ctx, transfer, found === null ? "digest-mismatch" : "no-delta");
       return null;
@@ -162,7 +163,7 @@ function below(
       end: child.end ?? new Uint8Array(0),
       digest: child.digest,
     }));
-    const items = new Uint8Array(level === 0 ? found.node.rowCount * ITEM_BYTES : 0);
+    const items = new Uint8Array(level === 0 ? found.node.rowCount * ROW_DIGEST_BYTES : 0);
     if (level === 0) readBytes += listItems(ctx, transfer, found.after, end, items);
     groups.push({ nodes, items });
     bytes += bytesOf(groups.slice(-1));
@@ -183,8 +184,8 @@ function listItems(
   let bytes = 0;
   if (view === null) return bytes;
   for (const [key, stored] of rowsBetween(deps.views.read(view), after, end, STAMPS)) {
-    items.set(itemDigest(id, key, stored, ITEM_BYTES), at);
-    at += ITEM_BYTES;
+    items.set(itemDigest(id, key, stored, ROW_DIGEST_BYTES), at);
+    at += ROW_DIGEST_BYTES;
     bytes += stored.length;
   }
   return bytes;

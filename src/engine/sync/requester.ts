@@ -6,8 +6,8 @@
  */
 
 import { equalBytes } from "../base/bytes.ts";
-import { arm, disarm, mark } from "../base/effect-list.ts";
-import type { Batch } from "../base/effects.ts";
+import { armTimer, disarmTimers, mark } from "../base/effect-list.ts";
+import type { WriteBatch } from "../base/effects.ts";
 import type { NodeId } from "../base/ids.ts";
 import { LAST_KEY } from "../store/keys.ts";
 import { historyIn } from "../store/versions.ts";
@@ -38,7 +38,7 @@ const CONFIRM_TRIES = 8;
  * Clears the store in one commit without reading any row, so that a damaged store can be cleared
  * too.
  */
-const CLEAR: Batch = [
+const CLEAR: WriteBatch = [
   { op: "delRange", key: FIRST_KEY, end: LAST_KEY },
   { op: "del", key: LAST_KEY },
 ];
@@ -111,9 +111,9 @@ export function onGrant(
     requester.start = null;
   enterRequester(state, "clearing");
   const keeps = requester.resumes ? [] : [syncRows.dropCursor()];
-  arm(ctx, "x.patience", timingOf(ctx).timeoutMs);
+  armTimer(ctx, "x.patience", timingOf(ctx).timeoutMs);
   // Keepalives continue while the local disk is slow.
-  arm(ctx, "x.keep", timingOf(ctx).keepaliveMs);
+  armTimer(ctx, "x.keep", timingOf(ctx).keepaliveMs);
   write(ctx, "flag", {
     db: "local",
     batch: [syncRows.putFlag(requester.flag), syncRows.putFloor(requester.floor), ...keeps],
@@ -182,10 +182,10 @@ function confirm(ctx: StepContext): void {
   const count = othersWith(ctx, requester.floor);
   if (count < ctx.deps.majority()) {
     if (haveAllReplied(state))
-      arm(ctx, "x.probe", Math.min(timingOf(ctx).probeMs, momentMs(requester.wishTries)));
+      armTimer(ctx, "x.probe", Math.min(timingOf(ctx).probeMs, momentMs(requester.wishTries)));
     return;
   }
-  disarm(ctx, "x.probe");
+  disarmTimers(ctx, "x.probe");
   mark(ctx, "sync.confirmed", `${count} others have ${requester.floor}: this store may be cleared`);
   makeRoom(ctx);
 }

@@ -11,7 +11,7 @@ import { invariant } from "../base/invariant.ts";
 import type { SendWindow } from "../base/progress.ts";
 import type { DigestBuild } from "../store/digest.ts";
 import type { StoreSnapshot } from "../store/types.ts";
-import type { Answer, AnswerOf, Request, RequestOf } from "../wire/messages.ts";
+import type { Answer, AnswerOf, RequestOf, WireRequest } from "../wire/messages.ts";
 import type { KeptTree } from "./kept-tree.ts";
 import {
   type HoldPhase,
@@ -186,8 +186,8 @@ export type SyncCall =
   | { readonly kind: "sync.force" }
   /** A peer asked Paxos for recent versions, so its draining transfer is still needed. */
   | { readonly kind: "sync.recent-asked"; readonly peer: NodeId };
-export type SyncEvent = Event<Request | SyncCall, Answer>;
-export type SyncEffect = Effect<Request, Answer>;
+export type SyncEvent = Event<WireRequest | SyncCall, Answer>;
+export type SyncEffect = Effect<WireRequest, Answer>;
 
 /** A scan of a view's rows in key order, a limited number per step. */
 export type Scan = {
@@ -529,7 +529,7 @@ const ASKED_MAX = 4_096;
 export function send(
   { state, out }: StepContext,
   to: NodeId,
-  body: Request,
+  body: WireRequest,
   request: Asked,
 ): number {
   const requestId = ++state.lastRequestId;

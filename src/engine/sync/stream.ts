@@ -4,13 +4,13 @@
  * The last chunk carries the root. It then answers the requester's remaining requests. Only the
  * transfer's own messages keep it alive.
  */
-import { answer, arm, disarm, mark } from "../base/effect-list.ts";
+import { armTimer, disarmTimers, emitAnswer, mark } from "../base/effect-list.ts";
 import type { NodeId } from "../base/ids.ts";
 import { recordBulkAck, windowBytes } from "../base/progress.ts";
 import { digestRow, finishDigest } from "../store/digest.ts";
 import { mustBeAll } from "../store/steps.ts";
 import { batchOf, historyOf, recentBatches, replicatedOf } from "../store/versions.ts";
-import type { AnswerOf, Request, RequestOf } from "../wire/messages.ts";
+import type { AnswerOf, RequestOf, WireRequest } from "../wire/messages.ts";
 import { SYNC_RECENT_COUNT_MAX, TOP_DIGESTS_MAX } from "../wire/sync-messages.ts";
 import { pack } from "./packer.ts";
 import {
@@ -47,7 +47,7 @@ export function onChunkAck(
     mark(ctx, "sync.late-ack", `chunk ${ack.number} was acknowledged before`);
     return;
   }
-  arm(ctx, timerOf(transfer, "expire"), timingOf(ctx).expireMs);
+  armTimer(ctx, timerOf(transfer, "expire"), timingOf(ctx).expireMs);
   if (isStart && !transfer.isReady) {
     // Trust the requester's cursor: it is durable, and only the requester knows it.
     transfer.isReady = true;
@@ -76,10 +76,10 @@ export function onChunkAck(
   transfer.creditBytes = ack.bytes;
   // An ack for chunks of the previous snapshot does not acknowledge the new SYNC_START.
   if (transfer.flying.size === 0 && transfer.start === null)
-    disarm(ctx, timerOf(transfer, "stall"));
-  else arm(ctx, timerOf(transfer, "stall"), timingOf(ctx).stallMs);
+    disarmTimers(ctx, timerOf(transfer, "stall"));
+  else armTimer(ctx, timerOf(transfer, "stall"), timingOf(ctx).stallMs);
   if (transfer.isReady && transfer.at === null && transfer.flying.size === 0) drain(ctx, transfer);
-  else arm(ctx, timerOf(transfer, "pack"), 0);
+  else armTimer(ctx, timerOf(transfer, "pack"), 0);
 }
 
 /** Packs and sends one chunk, and comes back for the next: packing yields to whatever else waits. */
@@ -106,11 +106,11 @@ export function pump(ctx: StepContext, transfer: Transfer): void {
   if (pauseMs > 0) {
     transfer.limitedBy = "rate";
     mark(ctx, "sync.throttled");
-    arm(ctx, timerOf(transfer, "pack"), pauseMs);
+    armTimer(ctx, timerOf(transfer, "pack"), pauseMs);
     return;
   }
   sendNext(ctx, transfer, transfer.at, transfer.view);
-  if (transfer.at !== null) arm(ctx, timerOf(transfer, "pack"), 0);
+  if (transfer.at !== null) armTimer(ctx, timerOf(transfer, "pack"), 0);
 }
 
 function renewView(ctx: StepContext, transfer: Transfer): void {
@@ -167,7 +167,7 @@ function sendChunk(
     transfer: transfer.name,
     number: cover.number,
   });
-  arm(ctx, timerOf(transfer, "stall"), timingOf(ctx).stallMs);
+  armTimer(ctx, timerOf(transfer, "stall"), timingOf(ctx).stallMs);
 }
 
 /**
@@ -210,7 +210,7 @@ function dropView(ctx: StepContext, transfer: Transfer): void {
 
 function drain(ctx: StepContext, transfer: Transfer): void {
   enter(transfer, "draining");
-  disarm(
+  disarmTimers(
     ctx,
     timerOf(transfer, "expire"),
     timerOf(transfer, "stall"),
@@ -222,7 +222,7 @@ function drain(ctx: StepContext, transfer: Transfer): void {
   transfer.steps++;
   mark(ctx, "sync.draining", `${transfer.requester} has all of ${transfer.version}`);
   endHold(ctx, transfer);
-  arm(ctx, timerOf(transfer, "drain"), timingOf(ctx).drainMs);
+  armTimer(ctx, timerOf(transfer, "drain"), timingOf(ctx).drainMs);
 }
 
 /** Handles the requester's requests while it finishes. */
@@ -231,14 +231,14 @@ export function onDrainAsk(
   from: NodeId,
   id: number,
   body: Extract<
-    Request,
+    WireRequest,
     { readonly kind: "sync.recent-req" | "sync.verify-req" | "sync.done" | "sync.keepalive" }
   >,
 ): void {
   const transfer = ctx.state.transfers.get(body.transfer.toHex());
   if (transfer === undefined || transfer.requester !== from) {
     mark(ctx, "sync.no-transfer", `${from} asks in a transfer that is over`);
-    answer(ctx, id, { kind: "sync.no-transfer", ...scopeOf(ctx), transfer: body.transfer });
+    emitAnswer(ctx, id, { kind: "sync.no-transfer", ...scopeOf(ctx), transfer: body.transfer });
     return;
   }
   if (transfer.phase === "draining") transfer.heardMs = ctx.monotonicMs;
@@ -252,9 +252,9 @@ export function onDrainAsk(
     transfer.replayedTo = body.from;
     transfer.steps++;
   }
-  if (body.kind === "sync.recent-req") answer(ctx, id, recent(ctx, transfer, body.from));
+  if (body.kind === "sync.recent-req") emitAnswer(ctx, id, recent(ctx, transfer, body.from));
   else if (body.kind === "sync.verify-req") verify(ctx, transfer, id);
-  else answer(ctx, id, noted);
+  else emitAnswer(ctx, id, noted);
 }
 
 /**
@@ -262,12 +262,13 @@ export function onDrainAsk(
  * a whole store. Its Paxos catch-up afterwards is limited to `drainMaxMs`.
  */
 export function stayAlive(ctx: StepContext, transfer: Transfer): void {
-  if (transfer.phase === "streaming") arm(ctx, timerOf(transfer, "expire"), timingOf(ctx).expireMs);
+  if (transfer.phase === "streaming")
+    armTimer(ctx, timerOf(transfer, "expire"), timingOf(ctx).expireMs);
   else if (
     transfer.phase === "draining" &&
     ctx.monotonicMs - transfer.heardMs < timingOf(ctx).drainMaxMs
   )
-    arm(ctx, timerOf(transfer, "drain"), timingOf(ctx).drainMs);
+    armTimer(ctx, timerOf(transfer, "drain"), timingOf(ctx).drainMs);
 }
 
 /** The versions from `from` on: at most 1 MiB of them, but at least one. */
@@ -294,14 +295,14 @@ function verify(ctx: StepContext, transfer: Transfer, id: number): void {
   const view = views.open();
   // The view may be newer than this step's snapshot.
   transfer.scan = newScan(ctx.state.config, view, historyOf(views.read(view)).last);
-  arm(ctx, timerOf(transfer, "scan"), 0);
+  armTimer(ctx, timerOf(transfer, "scan"), 0);
 }
 
 export function onVerifyScan(ctx: StepContext, transfer: Transfer): void {
   const { scan } = transfer;
   if (scan === null) return;
   if (!scanOn(ctx, scan)) {
-    arm(ctx, timerOf(transfer, "scan"), 0);
+    armTimer(ctx, timerOf(transfer, "scan"), 0);
     return;
   }
   ctx.deps.views.close(scan.view);
@@ -321,7 +322,7 @@ export function onVerifyScan(ctx: StepContext, transfer: Transfer): void {
     root: digest,
     top,
   } as const;
-  for (const id of transfer.asks.splice(0)) answer(ctx, id, fields);
+  for (const id of transfer.asks.splice(0)) emitAnswer(ctx, id, fields);
 }
 
 /** Closes a transfer that its requester has abandoned or replaced. */

@@ -14,12 +14,12 @@
  * Paxos: it reads it through `SyncDeps`, and reports to it through the functions at the end.
  */
 import { equalBytes } from "../base/bytes.ts";
-import { answer, arm, halt, mark } from "../base/effect-list.ts";
+import { armTimer, emitAnswer, halt, mark } from "../base/effect-list.ts";
 import type { Snapshot } from "../base/effects.ts";
 import type { NodeId } from "../base/ids.ts";
 import { unreachable } from "../base/invariant.ts";
 import { historyIn } from "../store/versions.ts";
-import type { Answer, Request } from "../wire/messages.ts";
+import type { Answer, WireRequest } from "../wire/messages.ts";
 import { syncRequests } from "../wire/sync-messages.ts";
 import { abandon } from "./abandon.ts";
 import { isOurs, onAlive, onKeep, onStart } from "./begin.ts";
@@ -138,7 +138,7 @@ function take(ctx: StepContext, event: SyncEvent): void {
   }
 }
 
-function onRequest(ctx: StepContext, id: number, from: NodeId, body: Request | SyncCall): void {
+function onRequest(ctx: StepContext, id: number, from: NodeId, body: WireRequest | SyncCall): void {
   switch (body.kind) {
     case "sync.facts":
       onHoldFacts(ctx);
@@ -200,7 +200,7 @@ function onRequesterFacts(ctx: StepContext): void {
 function force(ctx: StepContext, id: number): void {
   const { state } = ctx;
   const { requester } = state;
-  answer(ctx, id, { kind: "sync.noted", ...scopeOf(ctx), transfer: new Uint8Array(8) });
+  emitAnswer(ctx, id, { kind: "sync.noted", ...scopeOf(ctx), transfer: new Uint8Array(8) });
   if (requester.flag !== null || (requester.phase !== "joined" && requester.phase !== "probing")) {
     mark(ctx, "sync.under-way", "a sync is under way already");
     return;
@@ -229,7 +229,7 @@ function onAborted(
       reason === "trimmed" || reason === "provider-syncing" ? timingOf(ctx).backoffMs : 0,
     );
   else mark(ctx, "sync.foreign", `${from} ends a transfer that is over`);
-  answer(ctx, id, { kind: "sync.noted", ...scopeOf(ctx), transfer: name });
+  emitAnswer(ctx, id, { kind: "sync.noted", ...scopeOf(ctx), transfer: name });
 }
 
 /** Abandons a transfer that the provider has ended or refused. */
@@ -441,7 +441,7 @@ function onFull(ctx: StepContext, ticket: number): void {
   if (requester.flag === null) ctx.state.synced = historyIn(ctx.snap).last;
   mark(ctx, "sync.disk-full", "no space for what the sync writes");
   if (requester.phase === "probing") {
-    arm(ctx, "x.retry", timingOf(ctx).backoffMs);
+    armTimer(ctx, "x.retry", timingOf(ctx).backoffMs);
     return;
   }
   abandon(ctx, "disk-full");

@@ -22,7 +22,7 @@ import type { BlockLimits } from "../store/row-block.ts";
 import type { StoreSnapshot } from "../store/types.ts";
 import { encodeStored } from "../store/value.ts";
 import type { AnswerOf } from "../wire/messages.ts";
-import { ITEM_BYTES, RANGE_NODES_MAX } from "../wire/sync-messages.ts";
+import { RANGE_NODES_MAX, ROW_DIGEST_BYTES } from "../wire/sync-messages.ts";
 
 /**
  * Rows deleted in one commit. The store removes them one by one, blocking the event loop.
@@ -204,10 +204,10 @@ function childrenOf(
 }
 
 function runOf({ after, end }: FarNode, packed: Uint8Array): FarRun {
-  if (packed.length === 0 || packed.length % ITEM_BYTES !== 0)
+  if (packed.length === 0 || packed.length % ROW_DIGEST_BYTES !== 0)
     throw wrong(`${packed.length} bytes of digests`);
-  const items = Array.from({ length: packed.length / ITEM_BYTES }, (_, at) =>
-    packed.slice(at * ITEM_BYTES, (at + 1) * ITEM_BYTES).toHex(),
+  const items = Array.from({ length: packed.length / ROW_DIGEST_BYTES }, (_, at) =>
+    packed.slice(at * ROW_DIGEST_BYTES, (at + 1) * ROW_DIGEST_BYTES).toHex(),
   );
   return { after, end, items, missing: new Map(items.map((item, at) => [item, at])) };
 }
@@ -249,7 +249,7 @@ export function readOwn(
         return false;
       }
       bytes += stored.length;
-      if (run.missing.delete(itemDigest(walk.salt, key, stored, ITEM_BYTES).toHex())) {
+      if (run.missing.delete(itemDigest(walk.salt, key, stored, ROW_DIGEST_BYTES).toHex())) {
         span = null;
         continue;
       }
@@ -299,7 +299,7 @@ export function takeRows(walk: Walk, batch: RunBatch, raw: Uint8Array): readonly
       walk.salt,
       op.key,
       encodeStored(op.key, op.value, op.wroteAt),
-      ITEM_BYTES,
+      ROW_DIGEST_BYTES,
     ).toHex();
     if (digest !== run.items[item] || (before !== null && compareBytes(op.key, before) <= 0))
       throw wrong(`${op.key.toHex()} is not the row that was listed`);

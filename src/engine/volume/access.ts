@@ -5,7 +5,7 @@
  * the detached hosts, with a prefix that no address has, so that earlier releases store them.
  */
 import { utf8 } from "../base/bytes.ts";
-import { type Access, DETACHED_MAX } from "../wire/volume-messages.ts";
+import { DETACHED_MAX, type ExclusiveState } from "../wire/volume-messages.ts";
 import { type Attachment, attachmentOf } from "./owner/generations.ts";
 
 export const SUCCESSOR_BYTES_MAX = 120;
@@ -19,14 +19,14 @@ export type Caller = { readonly id: string; readonly host: string };
 type Binding = Attachment & { readonly formerRun: string; readonly host: string };
 
 /** The successor that waits for an exclusive volume, or empty if there is none. */
-export const successorOf = ({ detached }: Access): string =>
+export const successorOf = ({ detached }: ExclusiveState): string =>
   detached.find(isSigned)?.slice(SIGN.length) ?? "";
 
-export const detachedOf = ({ detached }: Access): string[] =>
+export const detachedOf = ({ detached }: ExclusiveState): string[] =>
   detached.filter((entry) => !isSigned(entry));
 
 /** Returns the live bindings. A binding ends when its host neither holds the volume nor is detached. */
-function bindingsOf({ holder, detached }: Access): Binding[] {
+function bindingsOf({ holder, detached }: ExclusiveState): Binding[] {
   const [, ...entries] = detached.filter(isSigned);
   return entries.flatMap((entry) => {
     const [id = "", run = "", formerRun = "", host = ""] = entry.slice(SIGN.length).split(" ");
@@ -34,15 +34,15 @@ function bindingsOf({ holder, detached }: Access): Binding[] {
   });
 }
 
-export const holdingAttachment = (access: Access): Binding | undefined =>
+export const holdingAttachment = (access: ExclusiveState): Binding | undefined =>
   bindingsOf(access).find(({ host }) => host === access.holder);
 
 /** Sets the successor, which is stored first even if it is empty. A full list evicts the oldest bindings. */
 export function withSuccessor(
-  access: Access,
+  access: ExclusiveState,
   successor: string,
   bindings = bindingsOf(access),
-): Access {
+): ExclusiveState {
   const hosts = detachedOf(access);
   const entries = bindings
     .slice(Math.max(0, hosts.length + 1 + bindings.length - DETACHED_MAX))
@@ -52,10 +52,11 @@ export function withSuccessor(
 }
 
 /** Drops the bindings that have ended or no longer fit. */
-export const tidied = (access: Access): Access => withSuccessor(access, successorOf(access));
+export const tidied = (access: ExclusiveState): ExclusiveState =>
+  withSuccessor(access, successorOf(access));
 
 /** Returns the host that a connection counts as. Another attachment at the holder's address is a different host. */
-export function hostIn(access: Access | undefined, { id, host }: Caller): string {
+export function hostIn(access: ExclusiveState | undefined, { id, host }: Caller): string {
   const attachment = attachmentOf(id);
   if (access === undefined || attachment === null) return host;
   const stranger = `attach-${attachment.id}`;
@@ -67,7 +68,7 @@ export function hostIn(access: Access | undefined, { id, host }: Caller): string
 }
 
 /** Whether the caller gets a writable export. */
-export function admits(access: Access | undefined, caller: Caller): boolean {
+export function admits(access: ExclusiveState | undefined, caller: Caller): boolean {
   const host = hostIn(access, caller);
   if (access === undefined || access.holder === host) return true;
   if (access.detached.includes(host)) return false;
@@ -75,7 +76,11 @@ export function admits(access: Access | undefined, caller: Caller): boolean {
 }
 
 /** Renames the caller to the alias of its machine under which the map bars or admits it. */
-export function asKnownTo(access: Access, caller: Caller, aliases: readonly string[]): Caller {
+export function asKnownTo(
+  access: ExclusiveState,
+  caller: Caller,
+  aliases: readonly string[],
+): Caller {
   const all = [caller, ...aliases.map((host) => ({ id: caller.id, host }))];
   const holds = (each: Caller): boolean => hostIn(access, each) === access.holder;
   if (holds(caller)) return caller;
@@ -86,7 +91,7 @@ export function asKnownTo(access: Access, caller: Caller, aliases: readonly stri
 }
 
 /** Returns the access to commit before the caller writes: `access` itself if nothing changes or it may not write. */
-export function takenBy(access: Access, caller: Caller): Access {
+export function takenBy(access: ExclusiveState, caller: Caller): ExclusiveState {
   const host = hostIn(access, caller);
   if (access.holder === "" && admits(access, caller)) {
     const successor = successorOf(access) === host ? "" : successorOf(access);
@@ -104,8 +109,8 @@ export function takenBy(access: Access, caller: Caller): Access {
   return fits ? bound : access;
 }
 
-export type ShownAccess = Access & { readonly heir: string | undefined };
+export type ShownAccess = ExclusiveState & { readonly heir: string | undefined };
 
-export function shownAccess(access: Access): ShownAccess {
+export function shownAccess(access: ExclusiveState): ShownAccess {
   return { ...access, detached: detachedOf(access), heir: successorOf(access) || undefined };
 }

@@ -5,7 +5,7 @@ import { EngineError, errorCodeOf } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
 import { sleep } from "../host/host.ts";
 import { type Task, until } from "../host/task.ts";
-import { type Answer, type AnswerOf, type Request, refusalError } from "../wire/messages.ts";
+import { type Answer, type AnswerOf, refusalError, type WireRequest } from "../wire/messages.ts";
 import type { VolumeMap } from "../wire/volume-messages.ts";
 import { reasonOf } from "./calls.ts";
 import type { OwnerCommand } from "./commands.ts";
@@ -89,7 +89,7 @@ export const noOwnerReason = (map: VolumeMap, why: string): string =>
 
 export function* askPaxos<Kind extends Answer["kind"]>(
   { host }: VolumeNode,
-  request: Request,
+  request: WireRequest,
   kind: Kind,
   timeoutMs: number,
 ): Task<AnswerOf<Kind>> {

@@ -6,7 +6,7 @@ import type { NodeId } from "../base/ids.ts";
 import { OpenCalls } from "../host/calls.ts";
 import { type Task, until } from "../host/task.ts";
 import { TransferQueue } from "../host/transfer-queue.ts";
-import type { Message, VolumeMessage } from "../wire/volume-messages.ts";
+import type { VolumeMessage, VolumeMessageOf } from "../wire/volume-messages.ts";
 import type { VolumeHost } from "./host.ts";
 import { CALLS_PER_LANE } from "./lanes.ts";
 
@@ -52,7 +52,7 @@ const REASON_CHARS_MAX = 300;
 export const clipReason = (reason: string): string =>
   reason.slice(0, REASON_CHARS_MAX).toWellFormed();
 
-export const failed = (call: number, reason: string): Message<"volume.failed"> => ({
+export const failed = (call: number, reason: string): VolumeMessageOf<"volume.failed"> => ({
   kind: "volume.failed",
   call,
   reason: clipReason(reason),

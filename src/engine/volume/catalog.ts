@@ -4,7 +4,7 @@
  * node's own replica, so clients can still reach a volume whose owner is running.
  */
 
-import { type Future, Scope, type Task } from "../host/task.ts";
+import { type Future, type Task, TaskScope } from "../host/task.ts";
 import type { Answer, AnswerOf } from "../wire/messages.ts";
 import type { VolumeHost } from "./host.ts";
 
@@ -21,7 +21,7 @@ export class Catalog {
   isCurrent = false;
   private readonly host: VolumeHost;
   private readonly hooks: Hooks;
-  private readonly tasks = new Scope();
+  private readonly tasks = new TaskScope();
   private counter = 0;
   private isReading = false;
   /** The callers that need a read which starts after they asked, or null if there is none. */

@@ -3,7 +3,12 @@
  * any node while the volume has never been used.
  */
 import { EngineError } from "../base/errors.ts";
-import { type Access, DETACHED_MAX, MIRRORS_MAX, type VolumeMap } from "../wire/volume-messages.ts";
+import {
+  DETACHED_MAX,
+  type ExclusiveState,
+  MIRRORS_MAX,
+  type VolumeMap,
+} from "../wire/volume-messages.ts";
 import { holdingAttachment, successorOf, tidied, withSuccessor } from "./access.ts";
 import { changed, treeOf } from "./layers/tree.ts";
 import {
@@ -94,7 +99,7 @@ function withSettings(
   return { ...map, answer, exclusive: tidied({ ...access, detached }) };
 }
 
-function accessOf({ exclusive, name }: VolumeMap): Access {
+function accessOf({ exclusive, name }: VolumeMap): ExclusiveState {
   if (exclusive !== undefined) return exclusive;
   throw new EngineError(
     "VOLUME_CONFLICT",
@@ -125,7 +130,7 @@ function withoutHost(map: VolumeMap, host: string): VolumeMap {
   );
 }
 
-function withAccess(map: VolumeMap, exclusive: Access): VolumeMap {
+function withAccess(map: VolumeMap, exclusive: ExclusiveState): VolumeMap {
   const { name } = map;
   if (exclusive.detached.length > DETACHED_MAX)
     throw new EngineError(

@@ -2,7 +2,7 @@
  * What the volume code needs beside the common `Host`, and its limits.
  */
 import type { NodeId } from "../base/ids.ts";
-import type { Places } from "../base/zones.ts";
+import type { Topology } from "../base/zones.ts";
 import type { Disks } from "../host/disks.ts";
 import type { Host } from "../host/host.ts";
 import type { VolumeMessage } from "../wire/volume-messages.ts";
@@ -44,7 +44,7 @@ export type MirrorHost = Pick<
   Pick<VolumeHost, "limits" | "lane" | "isTracing" | "send" | "release">;
 
 /** What the cluster map says about where mirrors may go. */
-export type MemberLayout = { readonly places: Places; readonly leaving: readonly NodeId[] };
+export type MemberLayout = { readonly places: Topology; readonly leaving: readonly NodeId[] };
 
 const MIB = 1_024 * 1_024;
 

@@ -5,7 +5,7 @@
  */
 import { EngineError } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
-import type { Scope, Task } from "../host/task.ts";
+import type { Task, TaskScope } from "../host/task.ts";
 import { BLOCK_BYTES, type VolumeMap } from "../wire/volume-messages.ts";
 import { type Calls, failed } from "./calls.ts";
 import type { VolumeHost } from "./host.ts";
@@ -49,7 +49,7 @@ export class LocalMirrors {
   mayUpgrade = false;
   private readonly homes: Homes;
   private readonly node: MirrorsNode;
-  private readonly tasks: Scope;
+  private readonly tasks: TaskScope;
   /** The mirrors by volume name, which is the name of the folder. */
   private readonly mirrors = new Map<string, Mirror>();
   private readonly extras = new Map<string, readonly Stored[]>();
@@ -62,7 +62,7 @@ export class LocalMirrors {
   private nextMoveMs = 0;
   private moveFailures = 0;
 
-  constructor(node: MirrorsNode, tasks: Scope) {
+  constructor(node: MirrorsNode, tasks: TaskScope) {
     const { host } = node;
     this.node = node;
     this.tasks = tasks;

@@ -7,8 +7,8 @@ import { EngineError } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
 import { displacedBy } from "../wire/released-sentences.ts";
 import {
-  type Access,
   BLOCK_BYTES,
+  type ExclusiveState,
   HISTORY_MAX,
   MIRRORS_MAX,
   type VolumeMap,
@@ -24,7 +24,7 @@ export const VOLUME_NAME = /^[a-z0-9][a-z0-9._-]{0,63}$/;
 const SIZE_BYTES_MAX = 2 ** 43;
 export const DEFAULT_MIRRORS = 3;
 export const DEFAULT_ANSWER = "applied";
-export const NO_HOLDER: Access = { holder: "", detached: [] };
+export const NO_HOLDER: ExclusiveState = { holder: "", detached: [] };
 
 export const defaultQuorum = (mirrorCount: number): number => Math.ceil(mirrorCount / 2);
 

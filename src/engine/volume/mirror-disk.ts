@@ -3,7 +3,7 @@
  * It needs no owner, and neither fails over nor repairs. An unknown or damaged block is EIO.
  */
 import type { NodeId } from "../base/ids.ts";
-import { Scope, type Task } from "../host/task.ts";
+import { type Task, TaskScope } from "../host/task.ts";
 import { DATA, HOLE, type VolumeMap } from "../wire/volume-messages.ts";
 import type { Disk } from "./disk.ts";
 import { locate, NO_ENTRIES, type Piece, placeOf } from "./layers/locate.ts";
@@ -23,7 +23,7 @@ export function mirrorDisk(node: Reader, mapNow: () => VolumeMap, mirror: NodeId
   const { calls } = node;
   const unfenced = { volume: mapNow().id, link: 0 };
   const { origin } = treeOf(mapNow());
-  const tasks = new Scope();
+  const tasks = new TaskScope();
 
   function* entries(range: Range): Task<Uint32Array | null> {
     const call = { kind: "volume.sums", ...unfenced, ...range, isDeep: false } as const;

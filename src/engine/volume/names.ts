@@ -6,8 +6,8 @@
  */
 
 import { sleep } from "../host/host.ts";
-import { allOf, type Scope, type Task } from "../host/task.ts";
-import type { Request } from "../wire/messages.ts";
+import { allOf, type Task, type TaskScope } from "../host/task.ts";
+import type { WireRequest } from "../wire/messages.ts";
 import type { VolumeHost } from "./host.ts";
 
 type Asker = { readonly host: VolumeHost };
@@ -17,7 +17,7 @@ const ASK_MS = 500;
 const recordOf = (volume: number, node: string): string => `${volume}@${node}`;
 
 /** Returns whether the name is retired, or null without an answer. */
-function* params({ host }: Asker, request: Request): Task<boolean | null> {
+function* params({ host }: Asker, request: WireRequest): Task<boolean | null> {
   const answer = yield* host.ask(request, ASK_MS);
   return answer.kind === "volume.name" ? answer.isRetired : null;
 }
@@ -76,11 +76,11 @@ type Clients = {
 /** Keeps this node's records of which volumes have clients up to date. Clients do not wait for that. */
 export class Attachments {
   readonly host: VolumeHost;
-  private readonly tasks: Scope;
+  private readonly tasks: TaskScope;
   /** The clients of each volume, by its ID. */
   private readonly volumes = new Map<number, Clients>();
 
-  constructor(host: VolumeHost, tasks: Scope) {
+  constructor(host: VolumeHost, tasks: TaskScope) {
     this.host = host;
     this.tasks = tasks;
   }

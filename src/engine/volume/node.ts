@@ -5,9 +5,9 @@
  */
 import { EngineError } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
-import { Scope, type Task } from "../host/task.ts";
+import { type Task, TaskScope } from "../host/task.ts";
 import type { AnswerOf } from "../wire/messages.ts";
-import type { Message, VolumeMap, VolumeMessage } from "../wire/volume-messages.ts";
+import type { VolumeMap, VolumeMessage, VolumeMessageOf } from "../wire/volume-messages.ts";
 import { Gateway } from "./attach/gateway.ts";
 import { Calls, failed } from "./calls.ts";
 import { Catalog } from "./catalog.ts";
@@ -52,7 +52,7 @@ export class VolumeNode {
   /** The volumes that are being handed over at an operator's request. */
   private readonly leaving = new Set<number>();
   private readonly catalog: Catalog;
-  private readonly tasks = new Scope();
+  private readonly tasks = new TaskScope();
   /** The store version of the newest list of maps. */
   private listedVersion = 0;
   private tickedMs: number;
@@ -383,7 +383,7 @@ export class VolumeNode {
     if (message.kind === "volume.attach") this.planTick();
   }
 
-  private onHandover(from: NodeId, { call, volume }: Message<"volume.handover">): void {
+  private onHandover(from: NodeId, { call, volume }: VolumeMessageOf<"volume.handover">): void {
     this.refresh(() => {
       const watch = this.watches.get(volume);
       const isSuccessor =
@@ -403,7 +403,7 @@ export class VolumeNode {
     this.planTick();
   }
 
-  private *answerProbe(from: NodeId, message: Message<"volume.command">): Task {
+  private *answerProbe(from: NodeId, message: VolumeMessageOf<"volume.command">): Task {
     const times = yield* timesFor(this, message.json);
     this.host.send(
       from,
@@ -416,7 +416,7 @@ export class VolumeNode {
     );
   }
 
-  private onCommand(from: NodeId, { call, volume, json }: Message<"volume.command">): void {
+  private onCommand(from: NodeId, { call, volume, json }: VolumeMessageOf<"volume.command">): void {
     const owner = this.owners.get(volume);
     if (owner === undefined) {
       this.host.send(from, failed(call, `${this.host.self} does not own the volume now`));

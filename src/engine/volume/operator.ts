@@ -7,7 +7,7 @@ import { EngineError } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
 import { sleep } from "../host/host.ts";
 import { allOf, type Task, until } from "../host/task.ts";
-import type { Tree } from "../wire/volume-layers.ts";
+import type { LayerTree } from "../wire/volume-layers.ts";
 import type { VolumeMap } from "../wire/volume-messages.ts";
 import { detachedOf } from "./access.ts";
 import {
@@ -45,7 +45,7 @@ export function* createVolume(
   draft: VolumeDraft & {
     ifUnused?: boolean;
     reusesName?: boolean;
-    tree?: Tree;
+    tree?: LayerTree;
     restore?: string | undefined;
   },
   timeoutMs: number,

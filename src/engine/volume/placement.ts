@@ -3,7 +3,13 @@
  * nodes that have the fewest so far for their capacity.
  */
 import type { NodeId } from "../base/ids.ts";
-import { countInZone, type Places, placeOf, spread, weightOf } from "../base/zones.ts";
+import {
+  countInZone,
+  spreadOverZones,
+  type Topology,
+  topologyOf,
+  weightOf,
+} from "../base/zones.ts";
 import type { VolumeMap } from "../wire/volume-messages.ts";
 import type { MemberLayout } from "./host.ts";
 import { answersNeeded, cleanNodes } from "./map.ts";
@@ -20,7 +26,7 @@ const ranked = <Node extends string>(
 export type Sites = {
   readonly maps: readonly VolumeMap[];
   readonly presences: Presences;
-  readonly places: Places;
+  readonly places: Topology;
 };
 
 export const nodesOf = ({ mirrors }: VolumeMap): string[] => mirrors.map(({ node }) => node);
@@ -36,7 +42,7 @@ export function byMirrors(sites: Sites): NodeId[] {
   const nodes = byLoad(sites);
   const up = nodes.filter((node) => isUp(sites.presences.get(node)));
   const down = nodes.filter((node) => !up.includes(node));
-  return [...spread(sites.places, up), ...spread(sites.places, down, up)];
+  return [...spreadOverZones(sites.places, up), ...spreadOverZones(sites.places, down, up)];
 }
 
 /** The nodes that are up, the best owner first. */
@@ -57,7 +63,7 @@ export function sparesFor(map: VolumeMap, replaced: readonly string[], sites: Si
   const spares = byLoad(sites).filter(
     (node) => isUp(sites.presences.get(node)) && !held.includes(node),
   );
-  return spread(
+  return spreadOverZones(
     sites.places,
     spares,
     held.filter((node) => !replaced.includes(node)),
@@ -85,7 +91,7 @@ export function spreadingMove(
   if (from === undefined) return null;
   const to = spares.find(
     (node) =>
-      placeOf(places, node).zone !== "" &&
+      topologyOf(places, node).zone !== "" &&
       !leaving.includes(node) &&
       count(node) + 2 <= count(from),
   );

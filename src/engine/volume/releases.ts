@@ -5,9 +5,9 @@
  */
 
 import type { NodeId } from "../base/ids.ts";
-import { Scope, type Task } from "../host/task.ts";
+import { type Task, TaskScope } from "../host/task.ts";
 import { isFromFirstVolumeRelease } from "../wire/released-sentences.ts";
-import type { Message, VolumeMessage } from "../wire/volume-messages.ts";
+import type { VolumeMessage, VolumeMessageOf } from "../wire/volume-messages.ts";
 import type { Calls } from "./calls.ts";
 import type { VolumeHost } from "./host.ts";
 
@@ -32,7 +32,10 @@ type Probed = {
   readonly mayUpgrade: boolean;
 };
 
-export const probeReply = ({ call }: Message<"volume.command">, reply: Probed): VolumeMessage => ({
+export const probeReply = (
+  { call }: VolumeMessageOf<"volume.command">,
+  reply: Probed,
+): VolumeMessage => ({
   kind: "volume.result",
   call,
   json: JSON.stringify({ ...reply, level: LEVEL }),
@@ -45,7 +48,7 @@ export class Releases {
   private hasHeardOfUpgrade = false;
   private readonly host: VolumeHost;
   private readonly calls: Calls;
-  private readonly tasks = new Scope();
+  private readonly tasks = new TaskScope();
   /** Each member's release, cached until its link breaks, as it does at a restart. */
   private readonly known = new Map<NodeId, "current" | "old">();
   /** The release that each member last reported, kept even after its link breaks. */

@@ -4,7 +4,7 @@
  * volume's map and name its id, so a later volume of the same name never inherits them.
  */
 import { EngineError } from "../base/errors.ts";
-import { Scope, type Task } from "../host/task.ts";
+import { type Task, TaskScope } from "../host/task.ts";
 import type { VolumeMap } from "../wire/volume-messages.ts";
 import { askPaxos, findMap } from "./asking.ts";
 import { lookUpName } from "./names.ts";
@@ -60,7 +60,7 @@ export const isUnfinished = (node: VolumeNode, { id }: VolumeMap): Task<boolean 
 export class CompleteVolumes {
   private readonly node: VolumeNode;
   private readonly ids = new Set<number>();
-  private readonly tasks = new Scope();
+  private readonly tasks = new TaskScope();
 
   constructor(node: VolumeNode) {
     this.node = node;

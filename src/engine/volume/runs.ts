@@ -5,7 +5,7 @@
  */
 import { readU32be, writeU32be } from "../base/bytes.ts";
 import { AREA_BLOCKS } from "../wire/volume-layers.ts";
-import { BLOCK_BYTES, bodyBytes, DATA, type Run, SUM_BYTES } from "../wire/volume-messages.ts";
+import { BLOCK_BYTES, type BlockRun, bodyBytes, DATA, SUM_BYTES } from "../wire/volume-messages.ts";
 
 /** Blocks `[first, first + count)`. */
 export type Range = { readonly first: number; readonly count: number };
@@ -23,14 +23,14 @@ export const contentHashOf = (bytes: Uint8Array): number =>
 export const dataOffset = ({ count }: Range, index: number): number =>
   count * SUM_BYTES + index * BLOCK_BYTES;
 
-export function fillSums(volume: number, run: Run): void {
+export function fillSums(volume: number, run: BlockRun): void {
   for (let index = 0; index < run.count; index++) {
     const sum = blockSum(volume, run.first + index, run.body, dataOffset(run, index));
     writeU32be(run.body, index * SUM_BYTES, sum);
   }
 }
 
-export function sumsMatch(volume: number, run: Run): boolean {
+export function sumsMatch(volume: number, run: BlockRun): boolean {
   if (run.kind !== DATA) return true;
   for (let index = 0; index < run.count; index++) {
     const sum = blockSum(volume, run.first + index, run.body, dataOffset(run, index));
@@ -40,7 +40,7 @@ export function sumsMatch(volume: number, run: Run): boolean {
 }
 
 /** The part of a run that lies in `range`. */
-export function sliceRun(run: Run, { first, count }: Range): Run {
+export function sliceRun(run: BlockRun, { first, count }: Range): BlockRun {
   if (count === run.count) return run;
   const body = new Uint8Array(bodyBytes(run.kind, count));
   if (run.kind === DATA) {
@@ -53,7 +53,7 @@ export function sliceRun(run: Run, { first, count }: Range): Run {
 
 /** Copies `count` blocks of a run, from block `first` on, to `target` at `at`. */
 export function copyBlocks(
-  run: Run,
+  run: BlockRun,
   first: number,
   count: number,
   target: Uint8Array,

@@ -9,8 +9,8 @@ import { invariant } from "../base/invariant.ts";
 import { behind, type Effected, type Service } from "../paxos/services/services.ts";
 import type { View } from "../paxos/services/view.ts";
 import { replicatedKeys } from "../store/keys.ts";
-import { type Request, type RequestOf, refused } from "../wire/messages.ts";
-import { formatOf, VOLUMES_MAX, type VolumeMap } from "../wire/volume-messages.ts";
+import { type RequestOf, refused, type WireRequest } from "../wire/messages.ts";
+import { VOLUMES_MAX, type VolumeMap, volumeMapFormat } from "../wire/volume-messages.ts";
 import { clonesOf, snapshotOf, treeOf } from "./layers/tree.ts";
 import { tombstoneNames } from "./names.ts";
 import { mapRow } from "./stored-map.ts";
@@ -22,10 +22,14 @@ const ALL_MAPS = replicatedKeys.volumeMap("");
 const AFTER_ALL_MAPS = concatBytes(ALL_MAPS, Uint8Array.of(0xff));
 
 type Change = RequestOf<"volume.create" | "volume.swap" | "volume.delete">;
-const isChange = (body: Request): body is Change =>
+const isChange = (body: WireRequest): body is Change =>
   body.kind === "volume.create" || body.kind === "volume.swap" || body.kind === "volume.delete";
 
-const OTHER_KINDS: readonly Request["kind"][] = ["volume.list", "volume.retire", "volume.name-req"];
+const OTHER_KINDS: readonly WireRequest["kind"][] = [
+  "volume.list",
+  "volume.retire",
+  "volume.name-req",
+];
 
 export const volumeService: Service = {
   name: "volume",
@@ -39,7 +43,7 @@ export const volumeService: Service = {
       replicatedKeys.volumeMap(nameIn(body)),
       // Creations share a key, so that each one counts the volumes created before it.
       ...(body.kind === "volume.create" ? [ALL_MAPS] : []),
-      ...("map" in body && formatOf(body.map) > 1 ? [FORMAT_KEY] : []),
+      ...("map" in body && volumeMapFormat(body.map) > 1 ? [FORMAT_KEY] : []),
       ...(body.kind === "volume.create" && body.map.tree?.origin != null
         ? [replicatedKeys.volumeMap(body.map.tree.origin.volumeName)]
         : []),
@@ -107,8 +111,8 @@ function change(body: Change, view: View, version: number): Effected {
   const put = (map: VolumeMap): Effected => ({
     ops: [
       { op: "put", key, value: mapRow.encode({ map }) },
-      ...(formatOf(map) > (view.get(FORMAT_KEY)?.value[0] ?? 1)
-        ? [{ op: "put", key: FORMAT_KEY, value: Uint8Array.of(formatOf(map)) } as const]
+      ...(volumeMapFormat(map) > (view.get(FORMAT_KEY)?.value[0] ?? 1)
+        ? [{ op: "put", key: FORMAT_KEY, value: Uint8Array.of(volumeMapFormat(map)) } as const]
         : []),
     ],
     outcome: { kind: "volume.map", map },

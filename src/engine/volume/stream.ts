@@ -2,10 +2,10 @@
  * One end of the stream between a gateway and an owner. Messages are numbered, and are handled once
  * and in order. Nothing is resent within a stream: a gap ends it, and the gateway opens another.
  */
-import type { Message, VolumeMessage } from "../wire/volume-messages.ts";
+import type { VolumeMessage, VolumeMessageOf } from "../wire/volume-messages.ts";
 
 type Streamed = Extract<VolumeMessage, { number: number }>;
-export type OwnerSays = Message<
+export type OwnerSays = VolumeMessageOf<
   | "volume.client-joined"
   | "volume.client-answer"
   | "volume.client-check"

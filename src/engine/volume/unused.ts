@@ -3,7 +3,7 @@
  * to spread them over the zones, and no data, so any node can move their mirrors by changing the map
  * alone.
  */
-import type { Scope, Task } from "../host/task.ts";
+import type { Task, TaskScope } from "../host/task.ts";
 import type { VolumeMap } from "../wire/volume-messages.ts";
 import type { VolumeHost } from "./host.ts";
 import { newMirror, wasActivated } from "./map.ts";
@@ -32,7 +32,7 @@ const URGENT_FACTOR = 2;
 
 export class UnusedVolumes {
   private readonly node: UnusedNode;
-  private readonly tasks: Scope;
+  private readonly tasks: TaskScope;
   /** The time since which each node has been down at every check. */
   private readonly downMs = new Map<string, number>();
   /** The volumes that a client or an operator has asked for since the last look. */
@@ -40,7 +40,7 @@ export class UnusedVolumes {
   private lookedMs: number;
   private isPolling = false;
 
-  constructor(node: UnusedNode, tasks: Scope) {
+  constructor(node: UnusedNode, tasks: TaskScope) {
     this.node = node;
     this.tasks = tasks;
     this.lookedMs = node.host.monotonicMs();

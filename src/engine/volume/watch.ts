@@ -7,7 +7,7 @@
 import type { NodeId } from "../base/ids.ts";
 import { backedOffMs } from "../base/progress.ts";
 import { sleep } from "../host/host.ts";
-import { Scope, type Task } from "../host/task.ts";
+import { type Task, TaskScope } from "../host/task.ts";
 import type { VolumeMap } from "../wire/volume-messages.ts";
 import type { Calls } from "./calls.ts";
 import type { VolumeHost } from "./host.ts";
@@ -31,7 +31,7 @@ export class Watch {
   /** `volume recover`: the next claim is forced, with an epoch above this one. */
   forcedAbove: number | null = null;
   private readonly node: WatchNode;
-  private readonly tasks = new Scope();
+  private readonly tasks = new TaskScope();
   /** Whether the volume is in this lane. Otherwise the watch only keeps its map. */
   private readonly isHere: boolean;
   private isAwake = false;

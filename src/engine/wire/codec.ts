@@ -5,10 +5,10 @@
  * malformed value fails an invariant.
  */
 import {
-  piece,
   putBytes,
   readU32be,
   readU64be,
+  sliceOrView,
   utf8,
   writeU32be,
   writeU64be,
@@ -20,7 +20,7 @@ import { invariant } from "../base/invariant.ts";
 const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 
 /** From this length on, a separate piece is cheaper than a copy. */
-export const LENT_BYTES_MIN = 16_384;
+export const ZERO_COPY_BYTES_MIN = 16_384;
 
 /** The size of a writer's initial buffer, which most messages fit in. */
 const SCRATCH_BYTES = 4_096;
@@ -42,7 +42,7 @@ function takeScratch(): Uint8Array {
  * An output buffer that grows by doubling. With `lent`, long fields are not copied, and the output is
  * in several pieces.
  */
-export class Writer {
+export class WireWriter {
   private parts: Uint8Array;
   private used = 0;
   private readonly lent: Uint8Array[] | null;
@@ -50,7 +50,7 @@ export class Writer {
     this.lent = lent;
     this.parts = parts;
   }
-  private room(length: number): number {
+  private ensureCapacity(length: number): number {
     const at = this.used;
     this.used += length;
     if (this.used > this.parts.length) this.grow(at);
@@ -58,37 +58,37 @@ export class Writer {
   }
   private grow(keptBytes: number): void {
     const grown = new Uint8Array(Math.max(this.used + SLACK_BYTES, this.parts.length * 2));
-    grown.set(piece(this.parts, 0, keptBytes));
+    grown.set(sliceOrView(this.parts, 0, keptBytes));
     if (this.parts.length === SCRATCH_BYTES) scratch = this.parts;
     this.parts = grown;
   }
   u8(value: number): void {
     invariant((value & 0xff) === value, "a u8 is written with a value that fits");
-    const at = this.room(1);
+    const at = this.ensureCapacity(1);
     this.parts[at] = value;
   }
   u32(value: number): void {
     invariant(value >>> 0 === value, "a u32 is written with a value that fits");
-    const at = this.room(4);
+    const at = this.ensureCapacity(4);
     writeU32be(this.parts, at, value);
   }
   u53(value: number): void {
     invariant(Number.isSafeInteger(value) && value >= 0, "a u53 is written with a value that fits");
-    const at = this.room(8);
+    const at = this.ensureCapacity(8);
     writeU64be(this.parts, at, value);
   }
   /** Reserves capacity for `length` more bytes at once, instead of growing step by step. */
   expect(length: number): void {
-    this.used = this.room(length);
+    this.used = this.ensureCapacity(length);
   }
   raw(bytes: Uint8Array): void {
-    if (this.lent !== null && bytes.length >= LENT_BYTES_MIN) {
+    if (this.lent !== null && bytes.length >= ZERO_COPY_BYTES_MIN) {
       this.lent.push(this.done(), bytes);
       this.parts = takeScratch();
       this.used = 0;
       return;
     }
-    const at = this.room(bytes.length);
+    const at = this.ensureCapacity(bytes.length);
     putBytes(this.parts, at, bytes);
   }
   /** Returns the encoded bytes. The writer must not be used afterwards. */
@@ -99,7 +99,7 @@ export class Writer {
   }
 }
 
-export class Reader {
+export class WireReader {
   private readonly bytes: Uint8Array;
   private at: number;
   /** Never hands out a `Buffer`, even where it was given one: a `Buffer`'s `slice` is no copy. */
@@ -122,7 +122,7 @@ export class Reader {
   /** The next `length` bytes, read-only: a view if they are many, otherwise a copy. */
   take(length: number, what: string): Uint8Array {
     const at = this.skip(length, what);
-    return piece(this.bytes, at, at + length);
+    return sliceOrView(this.bytes, at, at + length);
   }
   /** A copy of the next `length` bytes. */
   copy(length: number, what: string): Uint8Array {
@@ -157,11 +157,14 @@ export class Reader {
   }
 }
 
-export type Field<T> = { write(to: Writer, value: T): void; read(from: Reader, what: string): T };
+export type Field<T> = {
+  write(to: WireWriter, value: T): void;
+  read(from: WireReader, what: string): T;
+};
 /** A field codec of any value type, as the entries of a field table are. */
 export type AnyField = {
-  write(to: Writer, value: never): void;
-  read(from: Reader, what: string): unknown;
+  write(to: WireWriter, value: never): void;
+  read(from: WireReader, what: string): unknown;
 };
 export type Infer<Fields extends Record<string, AnyField>> = {
   readonly [Name in keyof Fields]: ReturnType<Fields[Name]["read"]>;
@@ -277,7 +280,7 @@ export const nullable = <T>(item: Field<T>): Field<T | null> => ({
  * A field that a later release added at the end of a message or row; never inside a list. Null takes
  * no bytes, so such a value is encoded as before. Any other value follows `tag`.
  */
-export const added = <T>(tag: number, item: Field<T>): Field<T | null> => ({
+export const addedField = <T>(tag: number, item: Field<T>): Field<T | null> => ({
   write: (to, value) => {
     if (value === null) return;
     to.u8(tag);
@@ -292,7 +295,7 @@ export const added = <T>(tag: number, item: Field<T>): Field<T | null> => ({
 
 /** `readInto` adds the fields to an existing object. */
 type Struct<T> = Field<T> & {
-  readInto<Given extends object>(value: Given, from: Reader, what: string): Given & T;
+  readInto<Given extends object>(value: Given, from: WireReader, what: string): Given & T;
 };
 
 export const struct = <Fields extends Record<string, AnyField>>(
@@ -304,7 +307,7 @@ export const struct = <Fields extends Record<string, AnyField>>(
   }));
   const readInto = <Given extends object>(
     given: Given,
-    from: Reader,
+    from: WireReader,
     what: string,
   ): Given & Infer<Fields> => {
     const value = given as Record<string, unknown>;
@@ -347,7 +350,7 @@ export function messages<
     byTag.set(tag, { kind, codec });
     byKind.set(kind, { tag, codec });
   }
-  const write = (message: Message, to: Writer): Writer => {
+  const write = (message: Message, to: WireWriter): WireWriter => {
     const { tag, codec } = byKind.get(message.kind) as { tag: number; codec: Field<unknown> };
     to.u8(tag);
     codec.write(to, message);
@@ -355,7 +358,7 @@ export function messages<
   };
   return {
     encode(message: Message): Uint8Array {
-      return write(message, new Writer()).done();
+      return write(message, new WireWriter()).done();
     },
     /**
      * Encodes into pieces, after the request ID if one is given. Long fields are borrowed, not
@@ -364,14 +367,14 @@ export function messages<
      */
     encodePieces(message: Message, requestId?: number, reused?: Uint8Array): Uint8Array[] {
       const pieces: Uint8Array[] = [];
-      const to = new Writer(pieces, reused);
+      const to = new WireWriter(pieces, reused);
       if (requestId !== undefined) to.u53(requestId);
       pieces.push(write(message, to).done());
       return pieces;
     },
     /** The message that begins at `at`. Throws FRAME_CORRUPT; large byte fields are views of `raw`. */
     decode(raw: Uint8Array, at = 0): Message {
-      const from = new Reader(raw, at);
+      const from = new WireReader(raw, at);
       const tag = from.u8("message");
       const found = byTag.get(tag);
       if (found === undefined)

@@ -5,7 +5,7 @@
  * in `sealed.ts`.
  */
 
-import { joinBytes, piece, readU32be, writeU32be } from "../base/bytes.ts";
+import { joinBytes, readU32be, sliceOrView, writeU32be } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { invariant } from "../base/invariant.ts";
 
@@ -108,7 +108,7 @@ export class FrameDecoder {
   private readBody(chunk: Uint8Array, wanted: number): Uint8Array | null {
     const left = chunk.length - this.at;
     const taken = Math.min(wanted - this.bodyUsed, left);
-    const part = piece(chunk, this.at, this.at + taken);
+    const part = sliceOrView(chunk, this.at, this.at + taken);
     this.at += taken;
     if (taken === wanted) return this.finish(part);
     this.grow(this.bodyUsed + taken, wanted);

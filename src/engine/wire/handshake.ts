@@ -58,7 +58,7 @@ export function handshakeKeys(seed: Uint8Array, cluster: Uint8Array): HandshakeK
 }
 
 /** The result of a handshake: the peer's identity, and one 32-byte key for each direction. */
-export type Session = {
+export type LinkSession = {
   readonly peerKey: Uint8Array;
   readonly sendKey: Uint8Array;
   readonly receiveKey: Uint8Array;
@@ -92,7 +92,7 @@ export type Handshake =
       readonly ephemeral: Uint8Array;
       readonly secrets: Secrets;
     }
-  | { readonly phase: "done"; readonly session: Session };
+  | { readonly phase: "done"; readonly session: LinkSession };
 
 /** Bytes to send now (none: empty), and the state that takes the next message. */
 export type HandshakeStep = { readonly send: Uint8Array; readonly next: Handshake };
@@ -118,7 +118,7 @@ export function startServer(keys: HandshakeKeys, ephemeral: Uint8Array): Handsha
  * The fixed length of the message that each phase expects, so that a socket never trusts a peer's
  * length.
  */
-export function wantedBytes(state: Handshake): number {
+export function nextHandshakeBytes(state: Handshake): number {
   switch (state.phase) {
     case "awaiting-server-hello":
     case "awaiting-client-hello":
@@ -134,15 +134,15 @@ export function wantedBytes(state: Handshake): number {
   }
 }
 
-/** Takes one message of `wantedBytes`. Throws HANDSHAKE_FAILED, or PEER_UNKNOWN for a proven key that `allows` refuses; nothing is to be sent then. */
-export function takeHandshake(
+/** Takes one message of `nextHandshakeBytes`. Throws HANDSHAKE_FAILED, or PEER_UNKNOWN for a proven key that `allows` refuses; nothing is to be sent then. */
+export function advanceHandshake(
   state: Handshake,
   message: Uint8Array,
   allows: (publicKey: Uint8Array) => boolean,
 ): HandshakeStep {
   invariant(
-    message.length === wantedBytes(state),
-    `phase ${state.phase} takes ${wantedBytes(state)} bytes`,
+    message.length === nextHandshakeBytes(state),
+    `phase ${state.phase} takes ${nextHandshakeBytes(state)} bytes`,
   );
   switch (state.phase) {
     case "awaiting-client-hello":
@@ -252,7 +252,7 @@ function sessionOf(
   peerKey: Uint8Array,
   me: Uint8Array,
   role: "client" | "server",
-): Session {
+): LinkSession {
   const shared = sha256(master);
   if (!equalBytes(peerKey, me))
     return { peerKey, sendKey: sha256(shared, peerKey), receiveKey: sha256(shared, me) };

@@ -102,8 +102,8 @@ export const requests = messages({
   ...volumeRequests,
   ...s3Requests,
 });
-export type Request = MessageOf<typeof requests>;
-export type RequestOf<Kind extends Request["kind"]> = Extract<Request, { kind: Kind }>;
+export type WireRequest = MessageOf<typeof requests>;
+export type RequestOf<Kind extends WireRequest["kind"]> = Extract<WireRequest, { kind: Kind }>;
 
 const head = struct({ epoch: u53, ...sizeAndRoot, note: bytes(NOTE_BYTES_MAX), timeMs: u53 });
 

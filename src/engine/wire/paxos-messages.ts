@@ -5,7 +5,19 @@
  * follow. A follower forwards a write as `paxos.call`, and requests the leader's version once for
  * many reads. `wire/messages.ts` includes these tables.
  */
-import { added, bytes, fixed, flag, list, nullable, struct, text, u8, u32, u53 } from "./codec.ts";
+import {
+  addedField,
+  bytes,
+  fixed,
+  flag,
+  list,
+  nullable,
+  struct,
+  text,
+  u8,
+  u32,
+  u53,
+} from "./codec.ts";
 
 /** The size limit of an encoded batch, the same as in store/batch.ts. */
 const BATCH_BYTES_MAX = 8 * 1_024 * 1_024;
@@ -123,7 +135,7 @@ export const paxosRequests = {
   /** `caller`: the name of the client's token. `needsRoom`: it is refused if the disks are full. */
   "kv.command": [84, { caller: text(64), needsRoom: flag, body: bytes(KV_COMMAND_BYTES_MAX) }],
   /** Raises the format of the `kv` service, if `readers` has every member. Null stands for 2. */
-  "kv.upgrade": [85, { readers: list(name, 2 * MEMBERS_COUNT_MAX), format: added(1, u8) }],
+  "kv.upgrade": [85, { readers: list(name, 2 * MEMBERS_COUNT_MAX), format: addedField(1, u8) }],
   /** `what`: add, remove, replace (another disk), or join, which a node that was added asks for itself; `rank` is that of a new member. */
   "cluster.change": [54, { what: name, id: name, rank: u32, birth: fixed(8) }],
   "cluster.read": [55, {}],

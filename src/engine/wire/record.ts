@@ -3,7 +3,7 @@
  * strictly as messages. A row that does not decode is STORE_CORRUPT.
  */
 import { EngineError } from "../base/errors.ts";
-import { type AnyField, type Infer, Reader, struct, Writer } from "./codec.ts";
+import { type AnyField, type Infer, struct, WireReader, WireWriter } from "./codec.ts";
 
 export type RecordCodec<T> = { encode(value: T): Uint8Array; decode(raw: Uint8Array): T };
 
@@ -15,14 +15,14 @@ export function record<Fields extends { readonly [name: string]: AnyField }>(
   const codec = struct(fields);
   return {
     encode(value) {
-      const to = new Writer();
+      const to = new WireWriter();
       to.u8(format);
       codec.write(to, value);
       return to.done();
     },
     decode(raw) {
       try {
-        const from = new Reader(raw);
+        const from = new WireReader(raw);
         const found = from.u8(what);
         if (found !== format)
           throw new EngineError(

@@ -13,7 +13,14 @@ import {
   type DecipherGCM,
   hkdfSync,
 } from "node:crypto";
-import { joinBytes, piece, plainPiece, utf8, writeU32be, writeU64be } from "../base/bytes.ts";
+import {
+  joinBytes,
+  plainSliceOrView,
+  sliceOrView,
+  utf8,
+  writeU32be,
+  writeU64be,
+} from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { invariant } from "../base/invariant.ts";
 import { FRAME_BYTES_MAX, FRAME_HEADER_BYTES, setFrameLength } from "./frame.ts";
@@ -87,7 +94,7 @@ class KeySchedule {
   }
 }
 
-export class Sealer {
+export class FrameEncryptor {
   private readonly schedule: KeySchedule;
   private cipher: CipherGCM | null = null;
   constructor(key: Uint8Array, limits: RekeyLimits = REKEY_LIMITS) {
@@ -132,7 +139,7 @@ export class Sealer {
   }
 }
 
-export class Opener {
+export class FrameDecryptor {
   private readonly schedule: KeySchedule;
   private readonly header = new Uint8Array(FRAME_HEADER_BYTES);
   private decipher: DecipherGCM | null = null;
@@ -171,14 +178,14 @@ export class Opener {
     this.decipher = null;
     this.schedule.count(length);
     decipher.setAAD(this.header);
-    decipher.setAuthTag(piece(sealed, length, sealed.length));
-    const plain = decipher.update(piece(sealed, 0, length));
+    decipher.setAuthTag(sliceOrView(sealed, length, sealed.length));
+    const plain = decipher.update(sliceOrView(sealed, 0, length));
     try {
       decipher.final();
     } catch (cause) {
       throw this.corrupt("modified, replayed, dropped or reordered", cause);
     }
-    return plainPiece(plain, 0, plain.length);
+    return plainSliceOrView(plain, 0, plain.length);
   }
 
   private corrupt(detail: string, cause?: unknown): EngineError {

@@ -18,9 +18,9 @@ const DIGEST_BYTES = 16;
 /** Limit on the digest tree nodes in one request of a delta copy. */
 export const RANGE_NODES_MAX = 256;
 /** The limit on a digest node's children or rows, which average 16. A tree that exceeds it is copied in full. */
-export const RANGE_BELOW_MAX = 4_096;
+export const RANGE_CHILDREN_MAX = 4_096;
 /** Length of one row's digest, which is salted with the transfer ID. */
-export const ITEM_BYTES = 8;
+export const ROW_DIGEST_BYTES = 8;
 /** SYNC_REQ's `mode`. */
 export const MODE_FULL = 0;
 export const MODE_DELTA = 1;
@@ -96,7 +96,7 @@ export const syncRequests = {
       ...scope,
       transfer,
       version: u53,
-      runs: list(struct({ end: key, items: list(u32, RANGE_BELOW_MAX) }), RANGE_NODES_MAX),
+      runs: list(struct({ end: key, items: list(u32, RANGE_CHILDREN_MAX) }), RANGE_NODES_MAX),
     },
   ],
 } as const;
@@ -150,8 +150,8 @@ export const syncAnswers = {
       level: u8,
       groups: list(
         struct({
-          nodes: list(struct({ end: key, digest: fixed(DIGEST_BYTES) }), RANGE_BELOW_MAX),
-          items: bytes(RANGE_BELOW_MAX * ITEM_BYTES),
+          nodes: list(struct({ end: key, digest: fixed(DIGEST_BYTES) }), RANGE_CHILDREN_MAX),
+          items: bytes(RANGE_CHILDREN_MAX * ROW_DIGEST_BYTES),
         }),
         RANGE_NODES_MAX,
       ),

@@ -21,7 +21,7 @@ export const AREA_BLOCKS = 2 ** 31;
 export const AREAS_MAX = 256;
 export const END_BLOCK = AREAS_MAX * AREA_BLOCKS;
 export const SNAPSHOTS_MAX = 128;
-export const SPENT_MAX = 32;
+export const SPENT_IDS_MAX = 32;
 
 /** Release 0.2.0 knows only area 0, and takes `END` for a block after it. */
 const [WIDE, END] = [0xffff_fffe, 0xffff_ffff];
@@ -80,12 +80,12 @@ const treeFields = {
    * The IDs of recent commands and deleted snapshots. A late duplicate of such a command is ignored,
    * and such a snapshot is still recognised as part of this volume's history.
    */
-  spent: list(u53, SPENT_MAX),
+  spent: list(u53, SPENT_IDS_MAX),
   /** For a clone: the snapshot below its lowest layer. */
   origin: nullable(struct({ volume: u53, volumeName: name, snapshot: u53, snapshotName: name })),
 };
 
 export const treeField = struct(treeFields);
-export type Tree = Infer<typeof treeFields>;
+export type LayerTree = Infer<typeof treeFields>;
 export type Layer = Infer<typeof layerFields>;
 export type Snapshot = Infer<typeof snapshotFields>;

@@ -9,7 +9,6 @@ import {
   type Field,
   flag,
   type Infer,
-  LENT_BYTES_MIN,
   list,
   type MessageOf,
   messages,
@@ -19,9 +18,10 @@ import {
   u8,
   u32,
   u53,
+  ZERO_COPY_BYTES_MIN,
 } from "./codec.ts";
 import { clientMessages } from "./volume-client-messages.ts";
-import { blockField, stampField, type Tree, treeField } from "./volume-layers.ts";
+import { blockField, type LayerTree, stampField, treeField } from "./volume-layers.ts";
 
 export const BLOCK_BYTES = 4_096;
 export const SUM_BYTES = 4;
@@ -46,7 +46,7 @@ export const ZERO = 2;
 export const UNKNOWN = 3;
 
 /** Consecutive blocks of one kind and one stamp: a transaction, or a copy of its result. */
-export type Run = {
+export type BlockRun = {
   readonly kind: number;
   readonly first: number;
   readonly count: number;
@@ -60,7 +60,7 @@ export const NO_BODY: Uint8Array = new Uint8Array(0);
 export const bodyBytes = (kind: number, count: number): number =>
   kind === DATA ? count * (SUM_BYTES + BLOCK_BYTES) : 0;
 
-const run: Field<Run> = {
+const run: Field<BlockRun> = {
   write(to, { kind, first, count, epoch, seq, body }) {
     to.u8(kind);
     blockField.write(to, first);
@@ -86,9 +86,9 @@ const name = text(64);
 const reason = text(1_024);
 const runList = list(run, ITEMS_MAX);
 const RUN_HEADER_BYTES = 21;
-const runs: Field<readonly Run[]> = {
+const runs: Field<readonly BlockRun[]> = {
   write(to, value) {
-    if (value.every(({ body }) => body.length < LENT_BYTES_MIN))
+    if (value.every(({ body }) => body.length < ZERO_COPY_BYTES_MIN))
       to.expect(value.reduce((sum, { body }) => sum + RUN_HEADER_BYTES + body.length, 0));
     runList.write(to, value);
   },
@@ -131,15 +131,15 @@ const accessFields = {
   /** The hosts that were cut off, and may only read. */
   detached: list(clientHost, DETACHED_MAX),
 };
-export type Access = Infer<typeof accessFields>;
+export type ExclusiveState = Infer<typeof accessFields>;
 /** Only an exclusive volume has `exclusive`, and only one that had a snapshot, grew or is a clone has `tree`. */
 export type VolumeMap = Infer<typeof mapFields> & {
-  readonly exclusive?: Access | undefined;
-  readonly tree?: Tree | undefined;
+  readonly exclusive?: ExclusiveState | undefined;
+  readonly tree?: LayerTree | undefined;
 };
 
 /** Format 2 adds `exclusive`, and format 3 `tree`. */
-export const formatOf = ({ tree, exclusive }: VolumeMap): number =>
+export const volumeMapFormat = ({ tree, exclusive }: VolumeMap): number =>
   tree !== undefined ? 3 : exclusive !== undefined ? 2 : 1;
 
 const plainMap = struct(mapFields);
@@ -148,7 +148,7 @@ const anyAccess = nullable(access);
 /** A map begins with its format, or in format 1 with a zero byte of its id. */
 export const volumeMapField: Field<VolumeMap> = {
   write(to, value) {
-    if (formatOf(value) > 1) to.u8(formatOf(value));
+    if (volumeMapFormat(value) > 1) to.u8(volumeMapFormat(value));
     plainMap.write(to, value);
     if (value.tree !== undefined) {
       anyAccess.write(to, value.exclusive ?? null);
@@ -300,4 +300,7 @@ export const volumeMessages = messages({
   ...clientMessages({ stamp: stampField, history: mapFields.history, extents }),
 });
 export type VolumeMessage = MessageOf<typeof volumeMessages>;
-export type Message<Kind extends VolumeMessage["kind"]> = Extract<VolumeMessage, { kind: Kind }>;
+export type VolumeMessageOf<Kind extends VolumeMessage["kind"]> = Extract<
+  VolumeMessage,
+  { kind: Kind }
+>;

@@ -31,7 +31,7 @@ import { VALUE_BYTES_MAX } from "../../../src/engine/store/limits.ts";
 import { applyBatch, treeSnapshot } from "../../../src/engine/store/memory.ts";
 import { finish } from "../../../src/engine/store/steps.ts";
 import { emptyTree } from "../../../src/engine/store/tree.ts";
-import type { Answer, Request } from "../../../src/engine/wire/messages.ts";
+import type { Answer, WireRequest } from "../../../src/engine/wire/messages.ts";
 
 export const put = (key: string, value: string | Uint8Array = "", lease = 0n): Operation => ({
   kind: "put",
@@ -54,7 +54,11 @@ export const txn = (...success: Operation[]): Operation => ({
   success,
   failure: [],
 });
-export const plainPut = (key: string, value: string, ifMatch: number | null = null): Request => ({
+export const plainPut = (
+  key: string,
+  value: string,
+  ifMatch: number | null = null,
+): WireRequest => ({
   kind: "kv.put",
   key: utf8(key),
   value: utf8(value),
@@ -62,7 +66,7 @@ export const plainPut = (key: string, value: string, ifMatch: number | null = nu
   ifNoneMatch: false,
 });
 
-export const upgradeTo = (format: number, readers: readonly string[]): Request => ({
+export const upgradeTo = (format: number, readers: readonly string[]): WireRequest => ({
   kind: "kv.upgrade",
   readers,
   format: format === REVISIONS_FORMAT ? null : format,
@@ -106,7 +110,7 @@ export class Bench {
   }
 
   /** One proposal. The answer to a request that waits for the next is undefined. */
-  propose(...bodies: Request[]): (Answer | undefined)[] {
+  propose(...bodies: WireRequest[]): (Answer | undefined)[] {
     const commands = bodies.map((body, id) => ({
       id,
       isForwarded: false,

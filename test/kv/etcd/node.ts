@@ -9,7 +9,7 @@ import { METHODS, type MethodName } from "../../../src/engine/kv/etcd/proto.ts";
 import { RevisionStore } from "../../../src/engine/kv/etcd/store.ts";
 import { ETCD_LIMITS } from "../../../src/engine/kv/settings.ts";
 import { prefixSpan } from "../../../src/engine/kv/spans.ts";
-import { type Answer, type Request, refused } from "../../../src/engine/wire/messages.ts";
+import { type Answer, refused, type WireRequest } from "../../../src/engine/wire/messages.ts";
 import { readsOn } from "../../paxos/large-reads.ts";
 import { Bench, span } from "./bench.ts";
 import type { Json } from "./client.ts";
@@ -41,7 +41,7 @@ export class Node {
   isStopping = false;
   encoding: Encoding = "protobuf";
   /** Answers in the leader's place. */
-  instead: ((request: Request) => Promise<Answer>) | null = null;
+  instead: ((request: WireRequest) => Promise<Answer>) | null = null;
   /** Runs after each step of a large read. */
   onStep = (): void => {};
   readonly store = new RevisionStore({

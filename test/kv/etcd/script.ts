@@ -2,7 +2,13 @@
  * Seeded requests for the differential test, and the lines that a server answers them with. A fresh etcd and a fresh
  * Cairn must give the same lines. The requests depend only on the seed and on the revisions that were answered.
  */
-import { nextBelow, nextChance, nextOf, type Prng, prng } from "../../../src/engine/base/prng.ts";
+import {
+  nextBelow,
+  nextChance,
+  type Prng,
+  pickRandom,
+  prng,
+} from "../../../src/engine/base/prng.ts";
 import type { MethodName } from "../../../src/engine/kv/etcd/proto.ts";
 import { b64, type Client, type Json, type Stream } from "./client.ts";
 
@@ -22,7 +28,7 @@ class Requests {
   }
 
   of<T>(...list: T[]): T {
-    return nextOf(this.random, list);
+    return pickRandom(this.random, list);
   }
 
   /** The fields, each with this probability. */

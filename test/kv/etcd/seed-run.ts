@@ -3,7 +3,7 @@
  * so the history is checked against the events that every node ends up with.
  */
 import { fromUtf8, utf8 } from "../../../src/engine/base/bytes.ts";
-import { nextBelow, nextChance, nextOf, prng } from "../../../src/engine/base/prng.ts";
+import { nextBelow, nextChance, pickRandom, prng } from "../../../src/engine/base/prng.ts";
 import { type KvCommand, type KvResult, requestOf } from "../../../src/engine/kv/commands.ts";
 import { changesAt, entryAt, newestHead } from "../../../src/engine/kv/stored.ts";
 import { wholeRange } from "../../../src/engine/kv/txn.ts";
@@ -55,7 +55,7 @@ function runSeed(seed: number): readonly [number, number, number] {
   const promisedUntilMs = new Map<bigint, number>();
   const swaps = new Map<number, string>();
   const ask = (command: KvCommand): void => {
-    const node = nextOf(random, nodeIds);
+    const node = pickRandom(random, nodeIds);
     if (!cluster.isUp(node)) return;
     open.push({
       call: cluster.request(node, requestOf(command)),
@@ -93,7 +93,7 @@ function runSeed(seed: number): readonly [number, number, number] {
   for (let step = 0; step < STEPS; step++) {
     const node = nextChance(random, 0.6)
       ? (cluster.leader() ?? nodeIds[0]!)
-      : nextOf(random, nodeIds);
+      : pickRandom(random, nodeIds);
     const fault = nextBelow(random, 100);
     if (fault === 0 && cluster.isUp(node)) world.crashNode(node);
     else if (fault === 1 && cluster.isUp(node)) world.pauseNode(node);

@@ -2,7 +2,7 @@
  * The hash index as plain rows: 16 bytes of a hash → the 6-byte indexes it was inserted at. Every insert touches a random
  * page of the store's tree, so it gets dearer as the log grows: it is the oracle of the sorted runs, not their rival.
  */
-import { concatBytes, equalBytes, viewOf } from "../../../src/engine/base/bytes.ts";
+import { concatBytes, dataViewOf, equalBytes } from "../../../src/engine/base/bytes.ts";
 import type { Op, Snapshot } from "../../../src/engine/base/effects.ts";
 import { HASH_BYTES, type LogId } from "../../../src/engine/base/ids.ts";
 import {
@@ -21,13 +21,13 @@ const rowKey = (log: LogId, space: IndexSpace, hashes: Uint8Array, i: number): U
 
 function indexBytes(index: number): Uint8Array {
   const bytes = new Uint8Array(INDEX_BYTES);
-  viewOf(bytes).setUint16(0, Math.floor(index / 0x1_0000_0000));
-  viewOf(bytes).setUint32(2, index % 0x1_0000_0000);
+  dataViewOf(bytes).setUint16(0, Math.floor(index / 0x1_0000_0000));
+  dataViewOf(bytes).setUint32(2, index % 0x1_0000_0000);
   return bytes;
 }
 
 function indexesOf(value: Uint8Array): number[] {
-  const view = viewOf(value);
+  const view = dataViewOf(value);
   return Array.from(
     { length: value.length / INDEX_BYTES },
     (_, i) => view.getUint16(i * INDEX_BYTES) * 0x1_0000_0000 + view.getUint32(i * INDEX_BYTES + 2),

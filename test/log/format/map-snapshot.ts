@@ -2,7 +2,7 @@
  * The smallest store that can be read and written: a Map in key order on demand. Batches apply at once. Every key and
  * value is copied in and out, so code that keeps or changes a shared view is caught.
  */
-import type { Batch, Db, Row, Snapshot } from "../../../src/engine/base/effects.ts";
+import type { Db, Snapshot, VersionedRow, WriteBatch } from "../../../src/engine/base/effects.ts";
 
 const nameOf = (key: Uint8Array): string => String.fromCharCode(...key);
 const bytesOf = (name: string): Uint8Array => Uint8Array.from(name, (char) => char.charCodeAt(0));
@@ -16,7 +16,7 @@ export class MapSnapshot implements Snapshot {
   readBytes = 0;
   private lent: Uint8Array | undefined;
 
-  apply(batch: Batch): void {
+  apply(batch: WriteBatch): void {
     for (const op of batch) {
       if (op.op === "put") this.rows.set(nameOf(op.key), op.value.slice());
       else if (op.op === "del") this.rows.delete(nameOf(op.key));
@@ -26,7 +26,7 @@ export class MapSnapshot implements Snapshot {
   }
 
   /** Applies a batch and gives the number of its operations. */
-  applyCount(batch: Batch): number {
+  applyCount(batch: WriteBatch): number {
     this.apply(batch);
     return batch.length;
   }
@@ -37,7 +37,7 @@ export class MapSnapshot implements Snapshot {
     return this.sorted.slice(firstAtOrAbove(this.sorted, low), firstAtOrAbove(this.sorted, high));
   }
 
-  row(db: Db, key: Uint8Array): Row | undefined {
+  row(db: Db, key: Uint8Array): VersionedRow | undefined {
     const value = this.get(db, key);
     return value === undefined ? undefined : { value, wroteAt: 0 };
   }
@@ -53,7 +53,7 @@ export class MapSnapshot implements Snapshot {
     return value;
   }
 
-  glance(_db: Db, key: Uint8Array, from: number, to: number): Uint8Array | undefined {
+  peekSlice(_db: Db, key: Uint8Array, from: number, to: number): Uint8Array | undefined {
     this.spoilLent();
     this.lent = this.rows.get(nameOf(key))?.slice(from, to);
     this.readBytes += this.lent?.length ?? 0;

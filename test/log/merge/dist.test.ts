@@ -13,11 +13,11 @@ import { stepDist } from "../../../src/engine/log/merge/publish/dist.ts";
 import { type DistState, initialDist } from "../../../src/engine/log/merge/publish/state.ts";
 import { putEdge, readEdge, rows } from "../../../src/engine/log/merge/records.ts";
 import { applyFlush, DiskSnapshot, fileOf, flushesOf } from "../../../src/engine/sim/world/disk.ts";
-import { type Answer, type Request, refused } from "../../../src/engine/wire/messages.ts";
+import { type Answer, refused, type WireRequest } from "../../../src/engine/wire/messages.ts";
 import { CoreBench, type Disk, newDisk } from "./core-bench.ts";
 import { A, bundle, configOf, hashesOf, names, P, range } from "./fixture.ts";
 
-type Bench = CoreBench<DistState, never, Answer, Request, StepResult>;
+type Bench = CoreBench<DistState, never, Answer, WireRequest, StepResult>;
 const [S1, S2, F, G] = names("s1,s2,f,g") as [typeof P, typeof P, typeof P, typeof P];
 const SIZE = 5;
 const seed = new Uint8Array(32).fill(7);

@@ -27,12 +27,17 @@ import type {
 } from "../../../src/engine/log/merge/storage/state.ts";
 import { initialStorage, stepStorage } from "../../../src/engine/log/merge/storage/storage.ts";
 import { applyFlush, fileOf, setFile } from "../../../src/engine/sim/world/disk.ts";
-import type { Answer, AnswerOf, Request, RequestOf } from "../../../src/engine/wire/messages.ts";
+import type {
+  Answer,
+  AnswerOf,
+  RequestOf,
+  WireRequest,
+} from "../../../src/engine/wire/messages.ts";
 import { refused } from "../../../src/engine/wire/messages.ts";
 import { CoreBench, type Disk, newDisk } from "./core-bench.ts";
 import { A, B, bundle, configOf, hashesOf, hexes, P, range } from "./fixture.ts";
 
-type Bench = CoreBench<FetchState, never, Answer, Request, StepResult>;
+type Bench = CoreBench<FetchState, never, Answer, WireRequest, StepResult>;
 const config = configOf(P);
 const FILE = "merge/queue.a";
 function fetcher(disk: Disk, known: QueueEnd | null = null, laterMs = 0): Bench {
@@ -45,19 +50,19 @@ const fileText = (disk: Disk): string => fromUtf8(fileOf(disk.image, FILE) ?? ne
 /** A storage node with so many entries: what it lists is what a real one lists. */
 function storageWith(
   count: number,
-): CoreBench<StorageState, StorageRequest, Answer, Request, StorageReply> {
+): CoreBench<StorageState, StorageRequest, Answer, WireRequest, StorageReply> {
   const bench = new CoreBench(
     stepStorage,
     initialStorage(configOf(A, { storagequorum: 1 })),
   ).start();
   if (count > 0) bench.request(CLIENT, { kind: "add", bundle: bundle(...range(0, count)) });
   bench.storeAll();
-  return bench as CoreBench<StorageState, StorageRequest, Answer, Request, StorageReply>;
+  return bench as CoreBench<StorageState, StorageRequest, Answer, WireRequest, StorageReply>;
 }
 
 /** Lists as a storage node with entries numbered from 0 does, in pieces of at most `limit`. */
 function listed(
-  ask: Request,
+  ask: WireRequest,
   total: number,
   limit = 8_192,
   born = "a.1",

@@ -20,12 +20,18 @@ import type {
 } from "../../../src/engine/log/merge/storage/state.ts";
 import { initialStorage, stepStorage } from "../../../src/engine/log/merge/storage/storage.ts";
 import { applyFlush, DiskSnapshot } from "../../../src/engine/sim/world/disk.ts";
-import type { Answer, Request } from "../../../src/engine/wire/messages.ts";
+import type { Answer, WireRequest } from "../../../src/engine/wire/messages.ts";
 import { CoreBench, newDisk } from "./core-bench.ts";
 import { bundle, configOf, hexes, names, P } from "./fixture.ts";
 
-export type StorageBench = CoreBench<StorageState, StorageRequest, Answer, Request, StorageReply>;
-export type StepBench = CoreBench<FetchState | QueueState, never, Answer, Request, StepResult>;
+export type StorageBench = CoreBench<
+  StorageState,
+  StorageRequest,
+  Answer,
+  WireRequest,
+  StorageReply
+>;
+export type StepBench = CoreBench<FetchState | QueueState, never, Answer, WireRequest, StepResult>;
 
 export class QueueCluster {
   readonly config: MergeConfig;

@@ -30,7 +30,7 @@ import {
   setFile,
 } from "../../../src/engine/sim/world/disk.ts";
 import { logKeys } from "../../../src/engine/store/keys.ts";
-import { type AnswerOf, type Request, refused } from "../../../src/engine/wire/messages.ts";
+import { type AnswerOf, refused, type WireRequest } from "../../../src/engine/wire/messages.ts";
 import { onlyComputes } from "../../only-computes.ts";
 import { CoreBench, newDisk } from "./core-bench.ts";
 import { A, B, bundle, hashesOf, hexes, names, P, range } from "./fixture.ts";
@@ -544,7 +544,7 @@ describe("recovery at the start", () => {
           log: cluster.config.log,
           epoch: 1,
           ...body,
-        } as unknown as Request);
+        } as unknown as WireRequest);
         secondary.storeAll();
         expect(secondary.answers.get(id)?.kind).not.toBe("refused");
       };

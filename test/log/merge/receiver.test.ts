@@ -10,11 +10,11 @@ import { findEntries } from "../../../src/engine/log/merge/find.ts";
 import { flipBit } from "../../../src/engine/sim/world/disk.ts";
 import { logKeys } from "../../../src/engine/store/keys.ts";
 import { treeIterate } from "../../../src/engine/store/tree.ts";
-import type { Answer, Request } from "../../../src/engine/wire/messages.ts";
+import type { Answer, WireRequest } from "../../../src/engine/wire/messages.ts";
 import { CoreBench, type Disk, newDisk } from "./core-bench.ts";
 import { A, bundle, configOf, hashesOf, names, P, range } from "./fixture.ts";
 
-type Bench = CoreBench<ReceiverState, Request, Answer, Request, Answer>;
+type Bench = CoreBench<ReceiverState, WireRequest, Answer, WireRequest, Answer>;
 const S = names("s")[0] as typeof P;
 const receiver = (change: Partial<MergeConfig> = {}, disk: Disk = newDisk()): Bench =>
   new CoreBench(

@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { nodeId } from "../../../src/engine/base/ids.ts";
 import { ScrubSchedule } from "../../../src/engine/host/scrub-schedule.ts";
-import { atOnce, type Task } from "../../../src/engine/host/task.ts";
+import { immediateTask, type Task } from "../../../src/engine/host/task.ts";
 import { tagOf } from "../../../src/engine/log/merge/repair/scrub.ts";
 import type { LogFiles } from "../../../src/engine/operations/log/rebuild.ts";
 import {
@@ -67,7 +67,7 @@ function bench() {
     const rounds: Parameters<ScrubberDeps["startRound"]>[0][] = [];
     const auditPages = (): Task<null> => {
       seen.audits++;
-      return atOnce(() => null);
+      return immediateTask(() => null);
     };
     const scrubber = new LogScrubber({
       monotonicMs,

@@ -27,8 +27,8 @@ import {
   type Answer,
   type AnswerOf,
   BUNDLE_BYTES_MAX,
-  type Request,
   refused,
+  type WireRequest,
 } from "../../../src/engine/wire/messages.ts";
 import { onlyComputes } from "../../only-computes.ts";
 import { CoreBench, type Disk, newDisk } from "./core-bench.ts";
@@ -36,7 +36,7 @@ import { A, B, bundle, C, configOf, entries, hashesOf, hexes, names, P, range } 
 
 onlyComputes();
 
-type Bench = CoreBench<StorageState, StorageRequest, Answer, Request, StorageReply>;
+type Bench = CoreBench<StorageState, StorageRequest, Answer, WireRequest, StorageReply>;
 const storage = (self: NodeId, change: Partial<MergeConfig> = {}, disk: Disk = newDisk()): Bench =>
   new CoreBench(stepStorage, initialStorage(configOf(self, change)), disk).start() as Bench;
 /** Alone: no other node has to keep anything. */
@@ -379,7 +379,7 @@ describe("storage quorum", () => {
     const sent = puts(bench);
     let count = 0;
     for (const { body, requestId, to } of sent) {
-      const { bundle } = body as Extract<Request, { kind: "storage.put" }>;
+      const { bundle } = body as Extract<WireRequest, { kind: "storage.put" }>;
       expect(bundle.length).toBeLessThanOrEqual(BUNDLE_BYTES_MAX);
       count += bundleCount(bundle);
       bench.message(to, requestId, kept(bundleCount(bundle)));
@@ -397,7 +397,7 @@ describe("storage quorum", () => {
     while (bench.fire("form"));
     bench.storeNext();
     const bundles = puts(bench).map(
-      ({ body }) => (body as Extract<Request, { kind: "storage.put" }>).bundle,
+      ({ body }) => (body as Extract<WireRequest, { kind: "storage.put" }>).bundle,
     );
     expect(bundles.map(bundleCount)).toEqual([8_192, 808]);
   });
@@ -784,7 +784,7 @@ describe("three storage nodes, any interleaving", () => {
             from: number;
             to: number;
             requestId: number;
-            body: Request;
+            body: WireRequest;
             boots: number;
           }[] = [];
           const boots = [0, 0, 0];

@@ -23,11 +23,11 @@ import {
 } from "../../../src/engine/log/merge/publish/witness-policy.ts";
 import { putEdge, rows } from "../../../src/engine/log/merge/records.ts";
 import { applyFlush, DiskSnapshot } from "../../../src/engine/sim/world/disk.ts";
-import type { Answer, Request } from "../../../src/engine/wire/messages.ts";
+import type { Answer, WireRequest } from "../../../src/engine/wire/messages.ts";
 import { CoreBench, type Disk, newDisk } from "./core-bench.ts";
 import { A, configOf, hashesOf, P, range } from "./fixture.ts";
 
-type Bench = CoreBench<DistState, never, Answer, Request, StepResult>;
+type Bench = CoreBench<DistState, never, Answer, WireRequest, StepResult>;
 const SIZE = 5;
 const MONTH_S = 30 * 86_400;
 const seedOf = (n: number): Uint8Array => new Uint8Array(32).fill(n);

@@ -1,6 +1,6 @@
 import { expect, test } from "bun:test";
 import { EngineError } from "../../../src/engine/base/errors.ts";
-import { nextBelow, nextChance, nextOf, prng } from "../../../src/engine/base/prng.ts";
+import { nextBelow, nextChance, pickRandom, prng } from "../../../src/engine/base/prng.ts";
 import { spawn } from "../../../src/engine/host/task.ts";
 import { treeOf } from "../../../src/engine/log/witness/decide.ts";
 import { hashOf } from "../../../src/engine/log/witness/directory.ts";
@@ -60,7 +60,7 @@ function play(seed: number, fault: (typeof FAULTS)[number], faultAt: number) {
     const old = sizeOf(witness);
     const order = nextChance(rng, 0.5) ? HISTORIES : HISTORIES.toReversed();
     if (!isRetry)
-      offers = order.map((history) => ({ history, size: old + nextOf(rng, [0, 1, 1, 3]) }));
+      offers = order.map((history) => ({ history, size: old + pickRandom(rng, [0, 1, 1, 3]) }));
     if (!isRetry) machine.timeMs += 1_000 * nextBelow(rng, 2);
     const replies = offers.map(({ history, size }) => {
       const reply = spawn(witness.add(history.request(old, size)));

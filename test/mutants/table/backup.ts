@@ -105,7 +105,9 @@ export const backupMutants: readonly Mutant[] = [
   {
     name: "backup.packs-removed-before-manifests",
     test: CUT_PRUNE,
-    edits: [[PRUNE, "await lock.renew();", "$& await inLanes(unused, REMOVALS_MAX, remove);"]],
+    edits: [
+      [PRUNE, "await lock.renew();", "$& await forEachConcurrent(unused, REMOVALS_MAX, remove);"],
+    ],
   },
   {
     name: "backup.packs-removed-before-copies",

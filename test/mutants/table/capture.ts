@@ -38,7 +38,7 @@ export const captureMutants: readonly Mutant[] = [
   {
     name: "capture.one-clock-decides",
     test: [TESTS, "keeps a wrong clock"],
-    edits: [["timeMs <= median + APART_MS_MAX", "true"]],
+    edits: [["timeMs <= median + CLOCK_SKEW_MS_MAX", "true"]],
   },
   {
     name: "capture.cut-unnoticed",

@@ -75,6 +75,10 @@ export const drainMutants: readonly Mutant[] = [
     "!this.able.some(({ id }) => id === held.id)",
     "false",
   ]),
-  bug("waits-for-replica", NEVER_ANSWERS, [DRAIN, "within(node, STEP_ASIDE_MS, answer)", "answer"]),
+  bug("waits-for-replica", NEVER_ANSWERS, [
+    DRAIN,
+    "waitAtMost(node, STEP_ASIDE_MS, answer)",
+    "answer",
+  ]),
   bug("waits-for-volumes", NEVER_ANSWERS, [DRAIN, "clock.monotonicMs() < untilMs", "true"]),
 ];

@@ -87,7 +87,7 @@ export const rehearseMutants: readonly Mutant[] = [
     edits: [
       [
         "operations/disks/disk-set",
-        "disk.use !== null && (yield* within(this.deps, ANSWER_MS, disk.check()))",
+        "disk.use !== null && (yield* waitAtMost(this.deps, ANSWER_MS, disk.check()))",
         "false",
       ],
     ],

@@ -48,7 +48,7 @@ export const s3Mutants: readonly Mutant[] = [
   {
     name: "table.group-names-synced-before-renames",
     test: ["s3/seal-groups", "share two syncs"],
-    edits: [["yield* lastOf(renames);", ";"]],
+    edits: [["yield* whenAll(renames);", ";"]],
   },
   {
     name: "table.group-names-not-awaited",

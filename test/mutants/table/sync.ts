@@ -17,7 +17,7 @@ export const syncMutants: readonly Mutant[] = [
       [
         "sync/copy",
         '«requester.cursor = row;» write(ctx, "copy"',
-        "$& for (const ack of acks.splice(0)) answer(ctx, ack.id, chunkAck(ctx, ack.row));",
+        "$& for (const ack of acks.splice(0)) emitAnswer(ctx, ack.id, chunkAck(ctx, ack.row));",
       ],
     ],
   },

@@ -59,7 +59,7 @@ export const volumeSyncMutants: readonly Mutant[] = [
   bug("sync-overtakes-writes", POWER_CUT, [
     "journal",
     "«this.commit()».onDone(() => { const syncs",
-    "lastOf([])",
+    "whenAll([])",
   ]),
   bug("checkpoint-before-vouching", POWER_CUT, ["journal", "this.vouched >= placedEnd", "true"]),
   bug("place-reused-before-sync", POWER_CUT, ["extents", "changedAt >= synced", "false"]),

@@ -182,7 +182,7 @@ export const witnessMutants: readonly Mutant[] = [
   {
     name: "witness.own-name-unsynced",
     test: [CRASHES, "with a fault at any storage step"],
-    edits: [["yield* files.syncNames(folderOf(file));", ""]],
+    edits: [["yield* files.syncNames(parentFolder(file));", ""]],
   },
   {
     name: "witness.own-found-evidence-unsynced",

@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import fc from "fast-check";
 import { fromUtf8, utf8 } from "../../../src/engine/base/bytes.ts";
 import { publicKeyOf } from "../../../src/engine/base/ed25519.ts";
-import { promised, until } from "../../../src/engine/host/task.ts";
+import { toPromise, until } from "../../../src/engine/host/task.ts";
 import { Auditor, noMemory } from "../../../src/engine/s3/audit/auditor.ts";
 import { compareVersions, type Listed } from "../../../src/engine/s3/audit/comparison.ts";
 import { Findings } from "../../../src/engine/s3/audit/findings.ts";
@@ -203,7 +203,7 @@ test("under load, the relay sends each leaf once, in few requests, and then lets
   ] as const) {
     nowMs = atMs;
     addMarkers(master, count);
-    await promised(relay.turn());
+    await toPromise(relay.turn());
   }
   expect(requests.map(({ length }) => length)).toEqual([1_003, 1_024, 76]);
   expect(requests.flat()).toEqual(textsOf(master).map((text) => leafFor(text)));

@@ -4,7 +4,7 @@
 
 import { utf8 } from "../../../engine/base/bytes.ts";
 import { EngineError } from "../../../engine/base/errors.ts";
-import { counted } from "../../../engine/base/text.ts";
+import { pluralized } from "../../../engine/base/text.ts";
 import { givenId, idOption } from "../../../engine/client/audit/records.ts";
 import { auditBucket, failureOf } from "../../../engine/client/audit/run.ts";
 import { readState, writeState } from "../../../engine/client/audit/state-file.ts";
@@ -96,7 +96,7 @@ export const s3Audit = command({
     if (failure !== null) {
       if (!ctx.json) await printed(ctx, auditReportText(report, request)).catch(() => false);
       const moreCount = report.verdict === "tampered" ? report.findings.length - 1 : 0;
-      const more = moreCount === 0 ? "" : ` (and ${counted(moreCount, "more finding")})`;
+      const more = moreCount === 0 ? "" : ` (and ${pluralized(moreCount, "more finding")})`;
       const error = new EngineError(failure.code, failure.message + more);
       throw new ErrorWithFields(error, auditReportJson(report, request));
     }

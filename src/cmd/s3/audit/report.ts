@@ -2,7 +2,7 @@
  * The report of `cairn s3 audit`, as text and as JSON.
  */
 
-import { counted } from "../../../engine/base/text.ts";
+import { pluralized } from "../../../engine/base/text.ts";
 import type { AuditPlan, AuditReport } from "../../../engine/client/audit/run.ts";
 import { ageText } from "../../../engine/client/audit/trust.ts";
 import type { KeyChange } from "../../../engine/s3/audit/auditor.ts";
@@ -65,13 +65,13 @@ function verdictLine(report: AuditReport, request: Asked): string {
     ([kind, all]) => `${all.length} ${kind}`,
   );
   if (verdict === "tampered")
-    return `${bucket} was tampered with or has lost data: ${counted(findings.length, "finding")} (${totals.join(", ")})`;
+    return `${bucket} was tampered with or has lost data: ${pluralized(findings.length, "finding")} (${totals.join(", ")})`;
   const isExact = findings.length + report.acceptedCount === 0;
   const fresh = request.saved === null ? "" : ` (${newCountOf(report, request)} new)`;
   const unread = skipped === 0 ? "" : `, ${skipped} under a customer key or replaced meanwhile`;
   return (
     `${bucket} matches the log${isExact ? "" : ", but for what you have accepted"}: ` +
-    `${counted(saved.count - saved.first, "record")}${fresh}, ${counted(saved.versions.length, "version")}, ` +
+    `${pluralized(saved.count - saved.first, "record")}${fresh}, ${pluralized(saved.versions.length, "version")}, ` +
     (request.isDeep ? `${hashed} hashed${unread}` : "bytes not read")
   );
 }
@@ -108,11 +108,11 @@ function changeLines({ changes }: AuditReport, { saved }: Asked): string[] {
     ({ change }) => change === "deleted" || change === "hidden",
   ).length;
   const replaced = changes.length - added - removed;
-  const sums = `${counted(replaced, "replacement")} and ${counted(removed, "deletion")}`;
+  const sums = `${pluralized(replaced, "replacement")} and ${pluralized(removed, "deletion")}`;
   if (saved === null)
     return [`${sums} so far${replaced + removed > 0 ? "; see `cairn s3 history BUCKET`" : ""}`];
   return [
-    `${added === 0 ? "" : `${counted(added, "new object")}, `}${sums} since the last audit`,
+    `${added === 0 ? "" : `${pluralized(added, "new object")}, `}${sums} since the last audit`,
     ...changes.map((each) => historyLine({ ...each, op: each.change, version: each.versionId })),
   ];
 }
@@ -127,7 +127,7 @@ function adviceLines(
     return findings.length === 0
       ? []
       : [
-          `accepted ${counted(findings.length, "finding")}; the next audit needs --id ${saved.id}, or none`,
+          `accepted ${pluralized(findings.length, "finding")}; the next audit needs --id ${saved.id}, or none`,
         ];
   const stays = `${quoteIfUnsafe(file)} is left as it was`;
   if (acceptCode === null) return [stays];
@@ -148,7 +148,9 @@ export function auditReportText(report: AuditReport, request: Asked): string {
     ...obstacles.map(({ message }) => `could not finish: ${escapeLine(message)}`),
     idLine(report, request),
     ...evidenceLines(report, request),
-    ...(acceptedCount === 0 ? [] : [`still there: ${counted(acceptedCount, "accepted finding")}`]),
+    ...(acceptedCount === 0
+      ? []
+      : [`still there: ${pluralized(acceptedCount, "accepted finding")}`]),
     ...changeLines(report, request),
     ...adviceLines(report, request),
   ].join("\n  ");

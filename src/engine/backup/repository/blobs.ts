@@ -5,7 +5,7 @@
  */
 import { freeBuffer, joinBytes } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
-import { inOrder } from "../../base/in-order.ts";
+import { mapInOrder } from "../../base/in-order.ts";
 import { invariant } from "../../base/invariant.ts";
 import type { Target } from "../../client/target/target.ts";
 import { random } from "../../node/os/random.ts";
@@ -223,7 +223,7 @@ export class Blobs {
     };
     const paths = [...files.keys()].sort();
     const read = async (path: string) => ({ path, file: await target.read(path) });
-    for await (const { path, file } of inOrder(
+    for await (const { path, file } of mapInOrder(
       paths.filter((path) => INDEX_PATH.test(path)),
       READS_MAX,
       read,
@@ -245,7 +245,7 @@ export class Blobs {
       path,
       table: await readTable(target, keys, { path, size: files.get(path) ?? 0 }),
     });
-    for await (const { path, table } of inOrder(others, 4 * READS_MAX, look))
+    for await (const { path, table } of mapInOrder(others, 4 * READS_MAX, look))
       if (table === null) this.lost.add(path);
       else this.unlisted.push(add(path.slice(-32), table));
   }
@@ -311,7 +311,7 @@ export class Blobs {
       if (bytes !== null) return { first, last, bytes, start: from };
       throw new EngineError("BACKUP_DAMAGED", `${target.name}: ${packPath(pack.name)} is missing`);
     };
-    for await (const { first, last, bytes, start } of inOrder(this.runs(entries), width, read)) {
+    for await (const { first, last, bytes, start } of mapInOrder(this.runs(entries), width, read)) {
       for (let entry = first; entry <= last; entry++) {
         const { from, to } = index.placeAt(entry);
         yield { id: index.idAt(entry), sealed: bytes.subarray(from - start, to - start) };

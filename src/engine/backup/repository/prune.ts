@@ -5,7 +5,7 @@
  */
 
 import { EngineError } from "../../base/errors.ts";
-import { inLanes } from "../../base/in-order.ts";
+import { forEachConcurrent } from "../../base/in-order.ts";
 import { invariant } from "../../base/invariant.ts";
 import { entriesOf, type Pack } from "./blob-index.ts";
 import type { Blobs } from "./blobs.ts";
@@ -171,7 +171,7 @@ async function carryOut(
     await remove(BACKUPS + number, repository.manifestBytes.get(number));
     gone.push(number);
   }
-  await inLanes(unused, REMOVALS_MAX, remove);
+  await forEachConcurrent(unused, REMOVALS_MAX, remove);
   // Only the marker at the upper end of each gap is needed.
   const gaps = kept.slice(1).flatMap((number) => (kept.includes(number - 1) ? [] : [number - 1]));
   const marks = new Set(await Array.fromAsync(target.list(PRUNED), ({ path }) => path));
@@ -190,10 +190,10 @@ async function carryOut(
       const round = left.splice(0, ROUND_PACKS);
       await blobs.copy(round.flatMap(usedIn));
       await blobs.store();
-      await inLanes(round.map(pathOf), REMOVALS_MAX, remove);
+      await forEachConcurrent(round.map(pathOf), REMOVALS_MAX, remove);
     }
     await blobs.writeIndex(index.packs.filter((pack) => !removed.has(pathOf(pack))));
-    await inLanes(outdated, REMOVALS_MAX, remove);
+    await forEachConcurrent(outdated, REMOVALS_MAX, remove);
   } catch (error) {
     await blobs.abandon();
     if (!isFull(error)) throw error;

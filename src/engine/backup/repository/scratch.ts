@@ -6,7 +6,7 @@
 import { closeSync, ftruncateSync, openSync, rmSync, unlinkSync, writeSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { comparePieces, readU32be } from "../../base/bytes.ts";
+import { compareSlices, readU32be } from "../../base/bytes.ts";
 import { invariant } from "../../base/invariant.ts";
 import { random } from "../../node/os/random.ts";
 
@@ -97,7 +97,7 @@ export class Entries {
   /** Compares an entry's first bytes with `key`. This is a hot path, so it allocates no view. */
   compare(index: number, key: Uint8Array): number {
     const start = (index % SEGMENT_ENTRIES) * this.entryBytes;
-    return comparePieces(this.segmentOf(index), start, start + key.length, key, 0, key.length);
+    return compareSlices(this.segmentOf(index), start, start + key.length, key, 0, key.length);
   }
 
   /** Reads an entry's first four bytes, without allocating a view. */

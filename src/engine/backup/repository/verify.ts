@@ -4,7 +4,7 @@
  */
 
 import { freeBuffer } from "../../base/bytes.ts";
-import { inOrder } from "../../base/in-order.ts";
+import { mapInOrder } from "../../base/in-order.ts";
 import type { Range } from "../../client/target/target.ts";
 import type { Progress } from "../progress.ts";
 import { entriesOf } from "./blob-index.ts";
@@ -44,7 +44,7 @@ export async function verify(repository: Repository, progress: Progress): Promis
     const size = blobs.files.get(path) ?? 0;
     return { path, file: await target.read(path, size === 0 ? undefined : { from: 0, to: size }) };
   };
-  for await (const { path, file } of inOrder(paths, READS_MAX, read)) {
+  for await (const { path, file } of mapInOrder(paths, READS_MAX, read)) {
     const pack = packs.get(path);
     const source = {
       read: async (_: string, range?: Range) => file?.subarray(range?.from, range?.to) ?? null,

@@ -4,7 +4,7 @@
  */
 import { utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
-import { spanText } from "../../base/text.ts";
+import { roundedDuration } from "../../base/text.ts";
 import type { Checkpoint } from "../../log/format/checkpoint.ts";
 import { type LogKey, verifyCheckpoint } from "../../log/format/log-key.ts";
 import type { Vkey } from "../../log/format/note.ts";
@@ -62,7 +62,7 @@ export function trustIn(given: Vkey | null, policy?: Policy, maxAgeMs = MAX_AGE_
       const cosignedMs = seconds === null ? null : seconds * 1_000;
       const isFresh = cosignedMs !== null && nowMs - cosignedMs <= maxAgeMs;
       const ages = Array.from(times, ([{ name }, at]) => `${name} ${ageText(at * 1_000, nowMs)}`);
-      const staleness = `no quorum has cosigned the checkpoint within the last ${spanText(maxAgeMs)}: ${ages.join(", ")}`;
+      const staleness = `no quorum has cosigned the checkpoint within the last ${roundedDuration(maxAgeMs)}: ${ages.join(", ")}`;
       const doubt = isFresh ? null : new EngineError("LOG_HEAD_STALE", staleness);
       return { ...opened, cosignedMs, doubt };
     },
@@ -71,5 +71,5 @@ export function trustIn(given: Vkey | null, policy?: Policy, maxAgeMs = MAX_AGE_
 
 export const ageText = (timeMs: number, nowMs: number): string =>
   timeMs > nowMs + CLOCK_SKEW_MS
-    ? `${spanText(timeMs - nowMs)} in the future`
-    : `${spanText(Math.max(0, nowMs - timeMs))} ago`;
+    ? `${roundedDuration(timeMs - nowMs)} in the future`
+    : `${roundedDuration(Math.max(0, nowMs - timeMs))} ago`;

@@ -7,7 +7,7 @@
 
 import { equalBytes, toHex } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
-import { inLanes } from "../../base/in-order.ts";
+import { forEachConcurrent } from "../../base/in-order.ts";
 import type { Checkpoint } from "../../log/format/checkpoint.ts";
 import { claimedTime } from "../../log/format/cosignature.ts";
 import { verifyCheckpoint } from "../../log/format/log-key.ts";
@@ -94,7 +94,7 @@ async function copyOnce(target: Target, options: CopyOptions): Promise<Copied | 
   const tiles = await ProvenTiles.open(source, checkpoint);
   if (old !== null) await mustExtend(target, tiles, old);
   let files = 0;
-  await inLanes(
+  await forEachConcurrent(
     piecesOf(isNewOnly ? (old?.size ?? 0) : 0, checkpoint.size),
     LANES,
     async ({ level, n }) => {

@@ -3,7 +3,7 @@
  * `Retry-After`. A target that has never answered gets only a few seconds.
  */
 import { EngineError } from "../../base/errors.ts";
-import { counted } from "../../base/text.ts";
+import { pluralized } from "../../base/text.ts";
 import { pause } from "../../node/os/pause.ts";
 import type { BeforeRepeat, Retrying, TargetOptions } from "./target.ts";
 
@@ -72,7 +72,7 @@ export class Retrier {
       const leftMs = (this.hasAnswered ? TIMEOUT_MS : UNANSWERED_TIMEOUT_MS) - spentMs;
       if (this.hasGivenUp || (leftMs <= 0 && tries > 1)) {
         this.hasGivenUp = true;
-        const effort = `${counted(tries, "try", "tries")} in ${Math.round(spentMs / 1_000)} s`;
+        const effort = `${pluralized(tries, "try", "tries")} in ${Math.round(spentMs / 1_000)} s`;
         throw new EngineError(error.code, `${error.message} (${effort})`, { cause: error });
       }
       this.notify(error, leftMs);
@@ -88,7 +88,7 @@ export class Retrier {
     const nowMs = this.clock.nowMs();
     if (nowMs - this.notedMs < NOTE_EVERY_MS) return;
     this.notedMs = nowMs;
-    const left = counted(Math.ceil(leftMs / 60_000), "minute");
+    const left = pluralized(Math.ceil(leftMs / 60_000), "minute");
     this.logLine?.(`trying again${this.hasAnswered ? ` for up to ${left}` : ""}: ${message}`);
   }
 }

@@ -2,7 +2,7 @@
  * Says in words what a bucket's lifecycle rules, policy statements and CORS rules do. They are in the
  * JSON of the aws CLI, as a user has written it, and the node checks them only when they are saved.
  */
-import { counted } from "../../base/text.ts";
+import { pluralized } from "../../base/text.ts";
 
 // biome-ignore lint/suspicious/noExplicitAny: the caller reports whatever a wrong shape throws
 export type Rule = any;
@@ -22,7 +22,7 @@ const listOf = (value: Rule): Rule[] => [value ?? []].flat();
 const joined = (texts: readonly string[]): string => new Intl.ListFormat("en").format(texts);
 const given = (...texts: unknown[]): string[] =>
   texts.filter((text): text is string => typeof text === "string" && text !== "");
-const days = (count: Rule): string => counted(Number(count), "day");
+const days = (count: Rule): string => pluralized(Number(count), "day");
 
 export function lifecycleWords(rule: Rule): Words {
   const filter = rule.Filter?.And ?? rule.Filter ?? rule;

@@ -3,7 +3,7 @@
  */
 import type { JSX } from "preact";
 import { Semaphore } from "../../base/semaphore.ts";
-import { counted, shellWord, sizeText } from "../../base/text.ts";
+import { pluralized, shellQuote, sizeText } from "../../base/text.ts";
 import { LOCK_ENABLED_HEADER } from "../../s3/api/lock/headers.ts";
 import type { Totals } from "../../s3/api/own-operations.ts";
 import { askAbout, askS3, askXml, entrancesOf, putSetting, signedIn } from "../api/session.ts";
@@ -26,7 +26,7 @@ export const totalText = (
   noun: string,
   isComplete = true,
 ): string =>
-  `${isComplete ? "" : "at least "}${counted(count, noun).replace(/\d+/, count.toLocaleString())}, ${sizeText(bytes)}`;
+  `${isComplete ? "" : "at least "}${pluralized(count, noun).replace(/\d+/, count.toLocaleString())}, ${sizeText(bytes)}`;
 
 function Total({ bucket }: { bucket: string }): JSX.Element {
   const { value } = useTotals(bucket);
@@ -125,8 +125,8 @@ function CreateBucket(): JSX.Element {
 }
 
 export function Connect(): JSX.Element {
-  const script = (s3: string): string => `export S3_ENDPOINT=${shellWord(s3)}
-export AWS_ACCESS_KEY_ID=${shellWord(signedIn().accessKey)}
+  const script = (s3: string): string => `export S3_ENDPOINT=${shellQuote(s3)}
+export AWS_ACCESS_KEY_ID=${shellQuote(signedIn().accessKey)}
 export AWS_SECRET_ACCESS_KEY=YOUR-SECRET-KEY
 
 aws --endpoint-url "$S3_ENDPOINT" s3 ls

@@ -3,7 +3,7 @@
  */
 import type { JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
-import { counted } from "../../base/text.ts";
+import { pluralized } from "../../base/text.ts";
 import { deletePage, type Entry, pagesOf } from "../api/objects.ts";
 import { askXml } from "../api/session.ts";
 import { Dialog } from "../parts/dialog.tsx";
@@ -46,7 +46,7 @@ export function DeleteObjects(props: Props): JSX.Element {
       setDeleted((before) => before + page.length);
     }
     if (newCount > 0)
-      throw new Error(`Kept ${counted(newCount, "object")} stored since the count.`);
+      throw new Error(`Kept ${pluralized(newCount, "object")} stored since the count.`);
     props.after?.();
   };
   const isKept = versioning === "Enabled" && !hasVersions;

@@ -4,7 +4,7 @@
 
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
-import { shellWord } from "../../base/text.ts";
+import { shellQuote } from "../../base/text.ts";
 import { type Credentials, type Grant, parseGrant } from "../../s3/api/auth/keys.ts";
 import { askAbout, askAdmin, signedIn } from "../api/session.ts";
 import { Confirm, Dialog, dialog, type Fields, Opener } from "../parts/dialog.tsx";
@@ -120,7 +120,7 @@ function KeyEditor({ old }: { old?: Key }): JSX.Element {
       <Dialog title="The key is created">
         <p class="note warn">Copy the secret now. It is not shown again.</p>
         <Copyable
-          text={`AWS_ACCESS_KEY_ID=${accessKey}\nAWS_SECRET_ACCESS_KEY=${shellWord(secretKey)}`}
+          text={`AWS_ACCESS_KEY_ID=${accessKey}\nAWS_SECRET_ACCESS_KEY=${shellQuote(secretKey)}`}
         />
       </Dialog>,
     );

@@ -3,7 +3,7 @@
  */
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
-import { escapeText, sizeText, spanText } from "../../base/text.ts";
+import { escapeText, roundedDuration, sizeText } from "../../base/text.ts";
 import { ENCODING_HEADER, PLAIN_IMAGE, TYPE_HEADER } from "../../node/console/about.ts";
 import { askAbout, askS3, askXml, linkTo, nowMs, unlessMissing } from "../api/session.ts";
 import type { Ask } from "../api/sign.ts";
@@ -150,7 +150,7 @@ function Share({ ask }: { ask: Ask }): JSX.Element {
         <select value={lastsS} onChange={(event) => setLastsS(Number(event.currentTarget.value))}>
           {LINK_SPANS_S.map((spanS) => (
             <option key={spanS} value={spanS}>
-              {spanText(spanS * 1_000)}
+              {roundedDuration(spanS * 1_000)}
             </option>
           ))}
         </select>

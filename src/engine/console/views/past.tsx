@@ -2,7 +2,7 @@
  * The history of an object: its versions and, in an audited bucket, its records and its proof.
  */
 import type { JSX } from "preact";
-import { escapeLine, shellWord, sizeText } from "../../base/text.ts";
+import { escapeLine, shellQuote, sizeText } from "../../base/text.ts";
 import { encode, encodePath } from "../../s3/api/request.ts";
 import type { AuditRecord } from "../../s3/audit/record.ts";
 import { aclAfter, deletePage, type Entry, listPage } from "../api/objects.ts";
@@ -111,7 +111,7 @@ export function History({ bucket, name, ask }: Named & { ask: Ask | null }): JSX
         {file === "FILE" && ". FILE is the name of the download"}:
       </p>
       <Copyable
-        text={`cairn s3 verify ${words.map(shellWord).join(" ")} --vkey "$LOG_VKEY" --id "$AUDIT_ID"`}
+        text={`cairn s3 verify ${words.map(shellQuote).join(" ")} --vkey "$LOG_VKEY" --id "$AUDIT_ID"`}
       />
     </Section>
   );

@@ -4,7 +4,7 @@
  */
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
-import { repeatsMember } from "../../base/json-text.ts";
+import { hasDuplicateKey } from "../../base/json-text.ts";
 import { SCHEMAS } from "../../s3/api/body/xml-schemas.ts";
 import { jsonOf, xmlOf } from "../../s3/api/buckets/setting-json.ts";
 import { readXml } from "../api/read-xml.ts";
@@ -164,7 +164,7 @@ function draftOf(
   try {
     const setting = JSON.parse(text);
     const rules = [setting[kind.list]].flat();
-    if (repeatsMember(text, setting)) return { rules, error: "Two members have the same name." };
+    if (hasDuplicateKey(text, setting)) return { rules, error: "Two members have the same name." };
     return { setting, rules, words: rules.map(kind.words) };
   } catch {
     return { rules: [], error: `This is not JSON with a list of valid "${kind.list}".` };

@@ -2,7 +2,7 @@
  * The progress of the uploads. Of thousands of files, it lists only those that run or need attention.
  */
 import type { JSX } from "preact";
-import { counted, sizeText } from "../../base/text.ts";
+import { pluralized, sizeText } from "../../base/text.ts";
 import { cancel, isOpen, start, type Upload, uploads } from "../api/uploads.ts";
 import { Button, Name } from "../parts/elements.tsx";
 
@@ -40,7 +40,7 @@ export function UploadPanel(): JSX.Element | null {
     <aside class="panel stack uploads" aria-label="Uploads">
       <div class="row">
         <strong class="grow" role="status">
-          {done.length} of {counted(all.length, "file")} uploaded{others}
+          {done.length} of {pluralized(all.length, "file")} uploaded{others}
         </strong>
         {button("Try again", failed, (upload) => start(upload, upload.mayReplace))}
         {button("Cancel all", open, cancel)}
@@ -55,7 +55,7 @@ export function UploadPanel(): JSX.Element | null {
       )}
       {taken.length > 0 && (
         <div class="note warn row" role="alert">
-          <span class="grow">Replace {counted(taken.length, "existing object")}?</span>
+          <span class="grow">Replace {pluralized(taken.length, "existing object")}?</span>
           {button("Skip", taken, cancel)}
           {button("Replace", taken, (upload) => start(upload, true))}
         </div>

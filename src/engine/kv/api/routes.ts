@@ -17,7 +17,12 @@ import {
 } from "../../http/types.ts";
 import type { Gathered } from "../../paxos/services/large-read.ts";
 import { historyIn } from "../../store/versions.ts";
-import { type Answer, type Request, type RequestOf, refusalError } from "../../wire/messages.ts";
+import {
+  type Answer,
+  type RequestOf,
+  refusalError,
+  type WireRequest,
+} from "../../wire/messages.ts";
 import { KV_KEY_BYTES_MAX, KV_ROWS_MAX, KV_VALUE_BYTES_MAX } from "../../wire/paxos-messages.ts";
 import { TTL_SECONDS_MAX, TTL_SECONDS_MIN } from "../leases.ts";
 import { keySpan, prefixSpan } from "../spans.ts";
@@ -34,7 +39,7 @@ const TAG = '(?:W/)?"[^"]*"';
 const TAGS = new RegExp(`^\\s*${TAG}(?:\\s*,\\s*${TAG})*\\s*$`);
 
 /** Sends a request to the node's replica. */
-export type AskReplica = (body: Request, timeoutMs?: number) => Promise<Answer>;
+export type AskReplica = (body: WireRequest, timeoutMs?: number) => Promise<Answer>;
 /** The caller of a KV route, and the dependencies for lists, tokens and expiring keys. */
 export type KvAccess = {
   readonly caller: Caller;

@@ -11,7 +11,7 @@
 import { equalBytes, utf8 } from "../../base/bytes.ts";
 import type { Snapshot } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
-import { firstWhere } from "../../base/search.ts";
+import { binarySearch } from "../../base/search.ts";
 import { historyNames, historyVersion } from "../../paxos/services/services.ts";
 import { decodeBatch } from "../../store/batch.ts";
 import { replicatedKeys } from "../../store/keys.ts";
@@ -125,7 +125,7 @@ export function changesOfVersion(rows: Reads, version: number): Changes<KvLine> 
 /** Number of the first history row whose version is greater than `after`. */
 function firstBehind(snap: Snapshot, after: number, newest: number): number {
   const oldest = storedNumber(snap.get("replicated", replicatedKeys.serviceFirst(KV))) ?? 1;
-  return firstWhere(oldest, newest + 1, (n) => historyVersion(historyRow(snap, n)) > after);
+  return binarySearch(oldest, newest + 1, (n) => historyVersion(historyRow(snap, n)) > after);
 }
 
 function historyRow(snap: Snapshot, n: number): Uint8Array {

@@ -2,7 +2,7 @@
  * Serves etcd's v3 API (docs/store.md) for both gRPC and JSON. This file checks the caller's rights and
  * translates requests. Their semantics are implemented in kv/.
  */
-import { utf8, viewOf } from "../../base/bytes.ts";
+import { dataViewOf, utf8 } from "../../base/bytes.ts";
 import { invariant } from "../../base/invariant.ts";
 import { hashOf } from "../../store/versions.ts";
 import { KV_VALUE_BYTES_MAX } from "../../wire/paxos-messages.ts";
@@ -52,7 +52,7 @@ export const isStream = (name: MethodName): name is StreamName =>
   name === "watch" || name === "keepAlive" || name === "observe";
 
 /** Hashes bytes to a 63-bit ID, since some clients store IDs as signed integers. */
-const idOf = (bytes: Uint8Array): Int64 => int64(viewOf(hashOf(bytes)).getBigUint64(0) >> 1n);
+const idOf = (bytes: Uint8Array): Int64 => int64(dataViewOf(hashOf(bytes)).getBigUint64(0) >> 1n);
 const denied = (): KvFault => new KvFault("denied");
 
 export class EtcdApi {

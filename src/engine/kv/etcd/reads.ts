@@ -2,7 +2,7 @@
  * Serves the reads of the etcd API. Short responses are built on the main thread, and the others on a
  * worker thread (long-answers.ts).
  */
-import { justBehind, toHex } from "../../base/bytes.ts";
+import { keySuccessor, toHex } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
 import type { LargeRead } from "../../paxos/services/large-read.ts";
@@ -187,7 +187,7 @@ export class EtcdReads {
       request.target === "key" && request.order !== "descend" && request.filter === null;
     if (!more || !isInKeyOrder) return;
     const next = {
-      key: justBehind(last),
+      key: keySuccessor(last),
       end: request.end,
       revision: request.revision || revision,
     };

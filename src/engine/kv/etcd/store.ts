@@ -13,7 +13,7 @@ import {
   type LargeReads,
 } from "../../paxos/services/large-read.ts";
 import type { View } from "../../paxos/services/view.ts";
-import type { Answer, Request, RequestOf } from "../../wire/messages.ts";
+import type { Answer, RequestOf, WireRequest } from "../../wire/messages.ts";
 import { type ListAsk, type ListPage, listRead, shortList } from "../api/list.ts";
 import { type AskReplica, mustBe } from "../api/routes.ts";
 import {
@@ -208,7 +208,7 @@ export class RevisionStore {
    * Resends the request to each new leader, and returns the first reply. A keep-alive that waited for a
    * stalled leader until its deadline would cost the lease.
    */
-  private insist(request: Request): Promise<Answer> {
+  private insist(request: WireRequest): Promise<Answer> {
     const { promise, resolve, reject } = Promise.withResolvers<Answer>();
     let [sentCount, openCount] = [0, 0];
     const send = (): void => {

@@ -159,7 +159,7 @@ class Filter {
     this.sums ??= new Uint32Array(Math.ceil(this.blockCount / PIECE_BLOCKS));
     const number = Math.floor(block / PIECE_BLOCKS);
     const [sum, from] = [this.sums[number], (number * PIECE_BYTES) % ROW_BYTES];
-    const piece = sum === 0 ? undefined : snap.glance?.("log", key, from, from + PIECE_BYTES);
+    const piece = sum === 0 ? undefined : snap.peekSlice?.("log", key, from, from + PIECE_BYTES);
     if (piece !== undefined && sumOf(piece) === sum) return piece;
     const row = snap.peek("log", key) ?? emptyRow(this.blockCount, Math.floor(block / ROW_BLOCKS));
     for (let at = 0; at < row.length; at += PIECE_BYTES)

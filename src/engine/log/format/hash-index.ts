@@ -4,7 +4,7 @@
  * emptied and rebuilt by the inserter (`hash-renewal.ts`).
  */
 
-import { concatBytes, viewOf } from "../../base/bytes.ts";
+import { concatBytes, dataViewOf } from "../../base/bytes.ts";
 import type { Op, Snapshot } from "../../base/effects.ts";
 import { EngineError, unlessDamaged } from "../../base/errors.ts";
 import { HASH_BYTES, type LogId } from "../../base/ids.ts";
@@ -62,7 +62,7 @@ export function find(
   const tail = inIndex(() => readIndexTail(snap, { log, space }));
   if (tail === null) return found;
   const table = tailTables.getOrInsertComputed(space, () => new TailTable());
-  table.search(tail, hashesOf, { hashes, view: viewOf(hashes), fullHashAt, found });
+  table.search(tail, hashesOf, { hashes, view: dataViewOf(hashes), fullHashAt, found });
   return found;
 }
 

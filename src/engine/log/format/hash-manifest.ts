@@ -8,7 +8,17 @@ import type { Op, Snapshot } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { LogId } from "../../base/ids.ts";
 import { logKeys } from "../../store/keys.ts";
-import { fixed, type Infer, list, Reader, struct, u8, u32, u53, Writer } from "../../wire/codec.ts";
+import {
+  fixed,
+  type Infer,
+  list,
+  struct,
+  u8,
+  u32,
+  u53,
+  WireReader,
+  WireWriter,
+} from "../../wire/codec.ts";
 import { type IndexSpace, RECORD_BYTES } from "./hash-record.ts";
 
 /** The most runs in a manifest: over four times what the largest log can need. */
@@ -87,7 +97,7 @@ export function readManifest(snap: Snapshot, at: IndexAt): Manifest {
   const raw = snap.get("log", manifestKey(at));
   if (raw === undefined) return { nextId: 0, runs: [], merges: [], leaving: [] };
   try {
-    const from = new Reader(raw);
+    const from = new WireReader(raw);
     const { format, ...value } = manifest.read(from, "hash index");
     if (format !== 1)
       throw new EngineError("STORE_CORRUPT", `hash index: format ${format}, this build reads 1`);
@@ -101,7 +111,7 @@ export function readManifest(snap: Snapshot, at: IndexAt): Manifest {
 }
 
 export function putManifest(at: IndexAt, value: Manifest): Op {
-  const to = new Writer();
+  const to = new WireWriter();
   manifest.write(to, { format: 1, ...value });
   return { op: "put", key: manifestKey(at), value: to.done().slice() };
 }

@@ -4,7 +4,7 @@
  * saves its own last record as the new position. The sources stay readable until the output is
  * complete. All state is in the manifest and the rows.
  */
-import { justBehind, viewOf } from "../../base/bytes.ts";
+import { dataViewOf, keySuccessor } from "../../base/bytes.ts";
 import type { Op, Snapshot } from "../../base/effects.ts";
 import { FilterWriter, type Probe, setProbe } from "./hash-filter.ts";
 import { blockKey, filterKey, type IndexAt, type Merge, type Run } from "./hash-manifest.ts";
@@ -34,7 +34,7 @@ export function appendRecords(
   records: Uint8Array,
 ): { ops: Op[]; run: Run } {
   const ops: Op[] = [];
-  const view = viewOf(records);
+  const view = dataViewOf(records);
   const filter = new FilterWriter(snap, (row) => filterKey(at, run.id, row), run.filterBlockCount);
   const probe: Probe = { lead: 0, start: 0, step: 0 };
   let stamp = run.stamp;
@@ -75,10 +75,11 @@ export function mergeSlice(
   );
   const records = new Uint8Array(blockCount * BLOCK_RECORDS * RECORD_BYTES);
   if (merge.output.recordCount > 0)
-    for (const source of sources) skip(source, viewOf(merge.position));
+    for (const source of sources) skip(source, dataViewOf(merge.position));
   const end = fill(records, sources) * RECORD_BYTES;
   if (end > 0)
-    for (const source of sources) skip(source, viewOf(records.subarray(end - RECORD_BYTES, end)));
+    for (const source of sources)
+      skip(source, dataViewOf(records.subarray(end - RECORD_BYTES, end)));
   const done = sources.every((source) => !source.more && source.next === source.highs.length);
   if (end === 0) return { ops: [], merge, done };
   const { ops, run } = appendRecords(snap, at, merge.output, records.subarray(0, end));
@@ -103,7 +104,7 @@ function openSource(
   const end = blockKey(at, id + 1, new Uint8Array(0));
   let from = first;
   if (merge.output.recordCount > 0)
-    for (const [key] of snap.range("log", first, justBehind(blockKey(at, id, merge.position)), {
+    for (const [key] of snap.range("log", first, keySuccessor(blockKey(at, id, merge.position)), {
       reverse: true,
       limit: 1,
     }))
@@ -120,7 +121,7 @@ function openSource(
     bytes.set(block, offset);
     offset += block.length;
   }
-  const view = viewOf(bytes);
+  const view = dataViewOf(bytes);
   const highs = new Float64Array(length / RECORD_BYTES);
   for (let i = 0; i < highs.length; i++) highs[i] = prefixHigh(view, i * RECORD_BYTES);
   return { view, words: wordsOf(bytes), highs, next: 0, more: blocks.length === blockCount };
@@ -131,7 +132,7 @@ function openSource(
  * read further. Duplicates are taken once. Returns the number of records.
  */
 function fill(records: Uint8Array, sources: readonly Source[]): number {
-  const view = viewOf(records);
+  const view = dataViewOf(records);
   const words = wordsOf(records);
   const room = records.length / RECORD_BYTES;
   let count = 0;

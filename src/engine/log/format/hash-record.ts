@@ -3,7 +3,7 @@
  * hash and then by index. 80 bits can collide, so every hit must be checked against the full hash.
  * Hot path: sorting and searching work on byte arrays, without an object per record.
  */
-import { viewOf } from "../../base/bytes.ts";
+import { dataViewOf } from "../../base/bytes.ts";
 import type { Op, Snapshot } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import { HASH_BYTES, type Hash, type LogId } from "../../base/ids.ts";
@@ -64,8 +64,8 @@ export function recordsOf(hashes: Uint8Array, firstIndex: number): Uint8Array {
     `index ${firstIndex} + ${count} in 6 bytes`,
   );
   const records = new Uint8Array(count * RECORD_BYTES);
-  const view = viewOf(records);
-  const from = viewOf(hashes);
+  const view = dataViewOf(records);
+  const from = dataViewOf(hashes);
   for (let i = 0; i < count; i++) {
     for (let at = 0; at < PREFIX_BYTES; at += 4)
       view.setInt32(i * RECORD_BYTES + at, from.getInt32(i * HASH_BYTES + at));
@@ -123,7 +123,7 @@ function sortByDigit(keys: Int32Array, from: Uint32Array, to: Uint32Array, shift
 /** The records, sorted and without duplicates. */
 export function sortRecords(records: Uint8Array): Uint8Array {
   const count = records.length / RECORD_BYTES;
-  const order = sortedByHash(viewOf(records), count, RECORD_BYTES);
+  const order = sortedByHash(dataViewOf(records), count, RECORD_BYTES);
   const from = wordsOf(records);
   const sorted = new Int32Array(count * RECORD_WORDS);
   for (let i = 0; i < count; i++) copyRecord(from, order[i] as number, sorted, i);
@@ -154,7 +154,7 @@ export function copyRecord(
  * out of order.
  */
 function settle(records: Uint8Array): Uint8Array {
-  const view = viewOf(records);
+  const view = dataViewOf(records);
   for (let i = RECORD_BYTES; i < records.length; i += RECORD_BYTES) {
     for (
       let at = i;
@@ -170,7 +170,7 @@ function settle(records: Uint8Array): Uint8Array {
 }
 
 function withoutRepeats(records: Uint8Array): Uint8Array {
-  const view = viewOf(records);
+  const view = dataViewOf(records);
   let end = Math.min(RECORD_BYTES, records.length);
   for (let at = end; at < records.length; at += RECORD_BYTES) {
     if (compareRecords(view, end - RECORD_BYTES, view, at) === 0) continue;
@@ -219,7 +219,7 @@ export type Search = {
 export function newSearch(hashes: Uint8Array, fullHashAt: FullHashAt): Search {
   return {
     hashes,
-    view: viewOf(hashes),
+    view: dataViewOf(hashes),
     fullHashAt,
     found: new Float64Array(hashes.length / HASH_BYTES).fill(-1),
   };

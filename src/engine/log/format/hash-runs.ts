@@ -5,7 +5,7 @@
  * runs' filters alone answer for a new hash. All state is in the store; the filter cache can be
  * dropped at any time. Hot path: one insert and one find per batch.
  */
-import { concatBytes, justBehind, u32be, viewOf } from "../../base/bytes.ts";
+import { concatBytes, dataViewOf, keySuccessor, u32be } from "../../base/bytes.ts";
 import type { Op, Snapshot } from "../../base/effects.ts";
 import { HASH_BYTES } from "../../base/ids.ts";
 import { FilterCache, filterBlocks, type Probe, setProbe } from "./hash-filter.ts";
@@ -66,7 +66,7 @@ export function runsIndex(cache: FilterCache = new FilterCache()): HashIndex {
       const search = newSearch(hashes, fullHashAt);
       const young = snap.get("log", youngKey(at));
       if (young !== undefined && young.length > 0) {
-        const records = viewOf(young);
+        const records = dataViewOf(young);
         for (let i = 0; i < search.found.length; i++) searchRecords(search, i, records);
       }
       const { runs } = readManifest(snap, at);
@@ -182,11 +182,11 @@ function lookUp(snap: Snapshot, at: IndexAt, run: Run, search: Search, i: number
   last.set(search.hashes.subarray(i * HASH_BYTES, i * HASH_BYTES + PREFIX_BYTES));
   const lowest = blockKey(at, run.id, NO_BYTES);
   let first: DataView | null = null;
-  for (let below: Uint8Array | null = justBehind(blockKey(at, run.id, last)); below !== null; ) {
+  for (let below: Uint8Array | null = keySuccessor(blockKey(at, run.id, last)); below !== null; ) {
     const to: Uint8Array = below;
     below = null;
     for (const [key, value] of snap.range("log", lowest, to, { reverse: true, limit: 1 })) {
-      const block = viewOf(value);
+      const block = dataViewOf(value);
       first ??= block;
       searchRecords(search, i, block);
       if (samePrefix(block, 0, search.view, i * HASH_BYTES)) below = key;

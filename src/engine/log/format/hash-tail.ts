@@ -4,7 +4,7 @@
  * Hot path: a look-up reads only the hashes that came since the last one.
  */
 import { crc32 } from "node:zlib";
-import { viewOf } from "../../base/bytes.ts";
+import { dataViewOf } from "../../base/bytes.ts";
 import type { Op, Snapshot } from "../../base/effects.ts";
 import { HASH_BYTES } from "../../base/ids.ts";
 import { u32, u53 } from "../../wire/codec.ts";
@@ -89,7 +89,7 @@ export class TailTable {
       this.slots.fill(0);
       this.count = 0;
     }
-    this.add(viewOf(hashes));
+    this.add(dataViewOf(hashes));
     this.sum = sum;
   }
 

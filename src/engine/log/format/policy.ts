@@ -7,7 +7,7 @@
  */
 import { toHex, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
-import { byteOrderMarkOf, decodeText, withLf } from "../../base/text.ts";
+import { byteOrderMarkOf, decodeText, normalizeNewlines } from "../../base/text.ts";
 import { type Checkpoint, parseCheckpoint } from "./checkpoint.ts";
 import { witnessedAt } from "./cosignature.ts";
 import { isCosignerType, isKeyType } from "./key-types.ts";
@@ -89,7 +89,7 @@ export function decodePolicy(bytes: Uint8Array): string {
 
 /** A file's text, whatever encoding and line endings an editor gave it. */
 export const policyText = (bytes: Uint8Array): string =>
-  withLf(byteOrderMarkOf(bytes) === undefined ? decodePolicy(bytes) : decodeText(bytes));
+  normalizeNewlines(byteOrderMarkOf(bytes) === undefined ? decodePolicy(bytes) : decodeText(bytes));
 
 /** Parses a trust policy. Throws LOG_ENCODING with the line number. */
 export function parsePolicy(text: string): Policy {

@@ -5,7 +5,7 @@
  * caches only the last few tiles. A range that is not stored is LOG_RANGE. Code that serves entries
  * must check them against the order; the reader does not.
  */
-import { concatBytes, piece } from "../../base/bytes.ts";
+import { concatBytes, sliceOrView } from "../../base/bytes.ts";
 import type { Snapshot } from "../../base/effects.ts";
 import { EngineError, unlessDamaged } from "../../base/errors.ts";
 import { HASH_BYTES, type Hash, type LogId } from "../../base/ids.ts";
@@ -203,7 +203,7 @@ export class LogReader {
     if (bundle === undefined) {
       const tail = tailFrom(from);
       readTail(this.snap, this.log, tail, { to, bytesMax });
-      return withOffsets(piece(tail.bytes, 0, tail.used));
+      return withOffsets(sliceOrView(tail.bytes, 0, tail.used));
     }
     const within = { from: from - n * BUNDLE_COUNT, to: to - n * BUNDLE_COUNT, bytesMax };
     if (goesOn(bundle)) return withOffsets(cutRows(this.snap, this.log, n, bundle, within));

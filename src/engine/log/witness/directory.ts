@@ -5,7 +5,7 @@
 import { createHash } from "node:crypto";
 import { lenientText, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
-import { type Files, folderOf } from "../../host/files.ts";
+import { type Files, parentFolder } from "../../host/files.ts";
 import type { Task } from "../../host/task.ts";
 import { addCheckpointBody } from "../format/witness.ts";
 import { type Conflict, type Offer, treeOf } from "./decide.ts";
@@ -80,5 +80,5 @@ function* replace(files: Files, file: string, bytes: Uint8Array): Task {
   const isWritten = (yield* files.write(draft, 0, bytes)) && (yield* files.syncData(draft));
   if (!isWritten || !(yield* files.rename(draft, file)))
     throw new EngineError("STORE_FULL", `the witness's disk has no room for ${file}`);
-  yield* files.syncNames(folderOf(file));
+  yield* files.syncNames(parentFolder(file));
 }

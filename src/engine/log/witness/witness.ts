@@ -7,7 +7,7 @@ import { publicKeyOf } from "../../base/ed25519.ts";
 import { EngineError } from "../../base/errors.ts";
 import { escapeLine } from "../../base/text.ts";
 import type { Files } from "../../host/files.ts";
-import { Lock, type Task } from "../../host/task.ts";
+import { type Task, TaskMutex } from "../../host/task.ts";
 import { cosign } from "../format/cosignature.ts";
 import type { LogKey } from "../format/log-key.ts";
 import { splitVkey, vkeyOf } from "../format/note.ts";
@@ -71,7 +71,7 @@ export class Witness {
   readonly vkey: string;
   private readonly deps: WitnessDeps;
   private readonly seed: Uint8Array;
-  private readonly lock = new Lock();
+  private readonly lock = new TaskMutex();
   private logs: WitnessState["logs"];
   /** Whether this process has synced the state. What it read at its start may not be durable. */
   private isSynced = false;

@@ -10,7 +10,7 @@ import { equalBytes, fromHex, toHex, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { type LogId, NODE_ID_PATTERN, type NodeId, nodeId } from "../../base/ids.ts";
 import { sha256 } from "../../base/sha256.ts";
-import { ZONE_FORM, ZONE_PATTERN } from "../../base/zones.ts";
+import { ZONE_PATTERN, ZONE_SYNTAX } from "../../base/zones.ts";
 import type { DataConfig } from "../../host/disks.ts";
 import { SCRUB_PERIOD_MS } from "../../host/scrub-schedule.ts";
 import { ETCD_LIMITS, ETCD_LIMITS_MAX, type EtcdLimits } from "../../kv/settings.ts";
@@ -199,7 +199,7 @@ function settingsIn(dir: string, file: TomlFile): NodeSettings {
   const name = node.take("name", nameSchema);
   node.takeOr("pollUs", countSchema(0, 2_000), 0); // has no effect, but released configurations may set it
   const lanes = node.takeOr("lanes", countSchema(1, LANES_MAX), defaultLanes());
-  const zone = node.maybe("zone", textSchema(ZONE_FORM, ZONE_PATTERN));
+  const zone = node.maybe("zone", textSchema(ZONE_SYNTAX, ZONE_PATTERN));
   const tls = readTls(file.root.table("tls"), dir);
   const listening = readListen(file.root.table("listen"), tls, dir);
   const mergeSection = file.root.table("merge");

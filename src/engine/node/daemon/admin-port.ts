@@ -3,19 +3,19 @@
  * the store, so each part is looked up when a request needs it.
  */
 
-import type { Below, Call, Handlers } from "../../admin/admin.ts";
+import type { AdminCall, AdminHandlers, RoutesBelow } from "../../admin/admin.ts";
 import { type AdminView, answerAdmin } from "../../admin/admin.ts";
 import type { nodeStatus } from "../../admin/answers.ts";
 import { digestLines } from "../../admin/dumps.ts";
-import { type Operator, operateHandlers } from "../../admin/operate.ts";
-import type { Sent } from "../../admin/shape.ts";
+import { operateHandlers, type ReplicaOperator } from "../../admin/operate.ts";
+import type { SentJson } from "../../admin/shape.ts";
 import { answerTouched } from "../../admin/store-rows.ts";
-import { lines } from "../../admin/store-trees.ts";
+import { jsonLinesResponse } from "../../admin/store-trees.ts";
 import { answerTrace } from "../../admin/trace.ts";
 import { volumeHandlers } from "../../admin/volumes.ts";
 import { toHex } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
-import { promised, taskOf } from "../../host/task.ts";
+import { taskOf, toPromise } from "../../host/task.ts";
 import type { AdminAccess } from "../../http/access.ts";
 import { ALIVE, type Health, healthAnswer } from "../../http/health.ts";
 import { gauge, METRICS, type Metric, metric, metricsAnswer } from "../../http/metrics.ts";
@@ -117,9 +117,9 @@ export type AdminParts = {
 };
 
 type ProcessStatus = ReturnType<typeof statusOf> &
-  Sent<Pick<typeof nodeStatus, "pid" | "addresses" | "canTakeOver" | "runsMerge">>;
+  SentJson<Pick<typeof nodeStatus, "pid" | "addresses" | "canTakeOver" | "runsMerge">>;
 type S3Teller = { readonly id: string; readonly fingerprint: string };
-type TimedCall = Pick<Call, "timeoutMs">;
+type TimedCall = Pick<AdminCall, "timeoutMs">;
 
 export function adminHandler(parts: AdminParts): HttpHandler {
   const view = adminView(parts);
@@ -148,7 +148,7 @@ export function adminView(parts: AdminParts): AdminView {
     return timeoutMs === undefined ? ask : (body) => ask(body, timeoutMs);
   };
   const keys = (
-    call: Pick<Call, "request" | "caller"> & TimedCall,
+    call: Pick<AdminCall, "request" | "caller"> & TimedCall,
   ): HttpAnswer | Promise<HttpAnswer> => {
     const access = { caller: call.caller, revisions: view.revisions };
     return answerKv(call.request, askFor(call), open(parts.replica).store, access);
@@ -169,7 +169,7 @@ export function adminView(parts: AdminParts): AdminView {
   const own: Omit<AdminView, keyof AdminAccess> = {
     cluster: toHex(config.node.clusterId),
     health: () => parts.health(),
-    readiness: () => promised(readiness.check()),
+    readiness: () => toPromise(readiness.check()),
     status: () => ({
       ...processStatus(parts),
       ...clients.status(),
@@ -238,25 +238,25 @@ export function adminView(parts: AdminParts): AdminView {
         overview(request).then(overviewMetrics).then(metricsAnswer),
       "POST /capture": ({ body, request }) => capture(body, request.signal),
       "POST /drain": () => parts.drain().then(() => ({ id: config.node.self.name })),
-      "POST /disks/use": ({ body }) => promised(parts.dataDisks.accept(body.dir)),
-      "POST /drain/reserve": ({ body }) => promised(open(parts.reservations).reserve(body)),
-      "POST /drain/cancel": ({ body }) => promised(open(parts.reservations).cancel(body)),
-      "GET /finalize": () => promised(open(parts.finalizer).check()),
-      "POST /finalize": () => promised(open(parts.finalizer).finalize()),
+      "POST /disks/use": ({ body }) => toPromise(parts.dataDisks.accept(body.dir)),
+      "POST /drain/reserve": ({ body }) => toPromise(open(parts.reservations).reserve(body)),
+      "POST /drain/cancel": ({ body }) => toPromise(open(parts.reservations).cancel(body)),
+      "GET /finalize": () => toPromise(open(parts.finalizer).check()),
+      "POST /finalize": () => toPromise(open(parts.finalizer).finalize()),
       "GET /members/config": async () => ({
         config: await portableConfig(config.node),
         witnessPolicy: witnessPolicyBytes(config.node)?.toBase64() ?? null,
       }),
       "GET /members/roles": ({ query }) =>
-        promised(answerLayout(settingsPartsOf(parts), query.get("mayBeDown"))),
-      "POST /members/amend": ({ body }) => promised(answerAmend(settingsPartsOf(parts), body)),
+        toPromise(answerLayout(settingsPartsOf(parts), query.get("mayBeDown"))),
+      "POST /members/amend": ({ body }) => toPromise(answerAmend(settingsPartsOf(parts), body)),
       "POST /members/zone": ({ body }) =>
-        promised(open(parts.zones).set(body.id, body.zone)).then(() => body),
+        toPromise(open(parts.zones).set(body.id, body.zone)).then(() => body),
       "GET /sync/trace": ({ request }) => answerTrace(request, open(parts.replica).trace),
       "GET /store/tree": ({ request }) => open(parts.replica).trees.answerTree(request),
       "GET /store/digests": ({ request }) => open(parts.replica).trees.answerDigests(request),
       "GET /store/rows": ({ request }) => open(parts.replica).trees.answerRows(request),
-      "GET /store/digest": () => lines(digestLines(parts.reads)),
+      "GET /store/digest": () => jsonLinesResponse(digestLines(parts.reads)),
       "GET /store/touched": ({ request }) => answerTouched(request, open(parts.replica).store),
       "POST /store/compact": compactRoute(parts),
       "GET /log/scrub": ({ query }) => scrubs.result(query.get("ticket") ?? ""),
@@ -311,27 +311,35 @@ const processMetrics = ({ marks, damage }: AdminParts): Metric[] => [
   ),
 ];
 
-const s3Handlers = ({ admin, secret }: S3Host, node: S3Teller): Handlers<Below<"/s3/">> => ({
+const s3Handlers = (
+  { admin, secret }: S3Host,
+  node: S3Teller,
+): AdminHandlers<RoutesBelow<"/s3/">> => ({
   "GET /s3/status": () => admin.status(),
   "GET /s3/access": async () => ({ ...(await admin.access()), node }),
-  "GET /s3/keys": () => promised(listKeys(admin)),
-  "POST /s3/keys": ({ body }) => promised(createKey(admin, body)),
-  "POST /s3/add-key": ({ body }) => promised(createKey(admin, body)),
-  "POST /s3/update-key": ({ body }) => promised(updateKey(admin, body)),
-  "POST /s3/revoke": ({ body }) => promised(revokeKey(admin, body.accessKey)),
+  "GET /s3/keys": () => toPromise(listKeys(admin)),
+  "POST /s3/keys": ({ body }) => toPromise(createKey(admin, body)),
+  "POST /s3/add-key": ({ body }) => toPromise(createKey(admin, body)),
+  "POST /s3/update-key": ({ body }) => toPromise(updateKey(admin, body)),
+  "POST /s3/revoke": ({ body }) => toPromise(revokeKey(admin, body.accessKey)),
   "POST /s3/rotate-secret": ({ body }) => secret.rotate(admin.table, body.acceptsLoss === true),
-  "GET /s3/buckets": ({ query }) => promised(bucketNames(admin.table, query)),
-  "GET /s3/usage": ({ query }) => promised(readUsage(admin.table, query)),
-  "POST /s3/quota": ({ body }) => promised(setQuota(admin.table, body)),
-  "POST /s3/restart-audit": ({ body }) => promised(admin.restartAudit(body)),
+  "GET /s3/buckets": ({ query }) => toPromise(bucketNames(admin.table, query)),
+  "GET /s3/usage": ({ query }) => toPromise(readUsage(admin.table, query)),
+  "POST /s3/quota": ({ body }) => toPromise(setQuota(admin.table, body)),
+  "POST /s3/restart-audit": ({ body }) => toPromise(admin.restartAudit(body)),
   "POST /s3/release-gc": () =>
-    promised(commit(admin.table.deps, { kind: "release-gc" })).then(() => ({ isGcHeld: false })),
+    toPromise(commit(admin.table.deps, { kind: "release-gc" })).then(() => ({ isGcHeld: false })),
   "GET /s3/job": () => admin.jobStatus(),
   "POST /s3/job": ({ body: { name, node, graceMs, isDryRun } }) =>
     admin.startJob({ name, node, graceMs, isDryRun }),
 });
 
-function operatorOf(parts: AdminParts, replica: Replica, disk: Disk, ask: AskReplica): Operator {
+function operatorOf(
+  parts: AdminParts,
+  replica: Replica,
+  disk: Disk,
+  ask: AskReplica,
+): ReplicaOperator {
   const { config } = parts;
   return {
     ask,
@@ -346,7 +354,7 @@ function operatorOf(parts: AdminParts, replica: Replica, disk: Disk, ask: AskRep
       return config.checkRemoved(id, members, mayLower);
     },
     checkMoved: async (member) => {
-      const obstacle = await promised(formatObstacle(settingsPartsOf(parts), member.id));
+      const obstacle = await toPromise(formatObstacle(settingsPartsOf(parts), member.id));
       if (obstacle !== null) throw new EngineError("NOT_READY", obstacle);
       await config.checkAdded(member);
     },

@@ -5,11 +5,11 @@
  */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
-import type { Below, Handlers, Result } from "../../admin/admin.ts";
+import type { AdminHandlers, RouteResult, RoutesBelow } from "../../admin/admin.ts";
 import { rowFrames } from "../../admin/dumps.ts";
 import type { BodyOf } from "../../admin/table.ts";
 import { EngineError } from "../../base/errors.ts";
-import { promised } from "../../host/task.ts";
+import { toPromise } from "../../host/task.ts";
 import { gauge, type Metric } from "../../http/metrics.ts";
 import { bytesAnswer, type HttpAnswer, type HttpRequest } from "../../http/types.ts";
 import type { LargeReads } from "../../paxos/services/large-read.ts";
@@ -60,7 +60,7 @@ export class BackupRoutes {
     ).unref();
   }
 
-  readonly handlers: Handlers<Below<"/backup/">> = {
+  readonly handlers: AdminHandlers<RoutesBelow<"/backup/">> = {
     "POST /backup/hold": ({ body }) => this.hold(body),
     "GET /backup/rows": ({ request }) => this.rows(request),
     "POST /backup/chunks": ({ body }) => {
@@ -83,7 +83,7 @@ export class BackupRoutes {
     return [gauge("cairn_backup_age_seconds", help, seconds)];
   }
 
-  private async hold(body: BodyOf<"POST /backup/hold">): Promise<Result<"POST /backup/hold">> {
+  private async hold(body: BodyOf<"POST /backup/hold">): Promise<RouteResult<"POST /backup/hold">> {
     const { id } = body;
     if (!/^[0-9a-f]{8}$/.test(id)) throw new EngineError("USAGE", '"id" must be 8 hex digits');
     const ms = Math.min(body.ms ?? HOLD_MS, HOLD_MS);
@@ -109,7 +109,7 @@ export class BackupRoutes {
 
   private async rows({ signal }: HttpRequest): Promise<HttpAnswer> {
     const { deps } = this.parts.s3.openTable();
-    await promised(catchUp(deps));
+    await toPromise(catchUp(deps));
     const version = deps.read((rows) => rows.version);
     const store = this.parts.replica?.store;
     if (store === undefined) throw new EngineError("NOT_READY", "the node's store is not open");
@@ -117,7 +117,7 @@ export class BackupRoutes {
     return { ...bytesAnswer(new Uint8Array(0)), stream: rowFrames(this.parts.reads, version) };
   }
 
-  private async secrets(): Promise<Result<"POST /backup/secrets">> {
+  private async secrets(): Promise<RouteResult<"POST /backup/secrets">> {
     const { config, s3, events } = this.parts;
     const { dir, merge } = config.node;
     const keyring = s3.secret.keyring();

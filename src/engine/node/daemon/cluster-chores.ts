@@ -1,7 +1,7 @@
 /**
  * Starts the periodic jobs for formats, founding, reservations and the log, and returns stop functions.
  */
-import { promised } from "../../host/task.ts";
+import { toPromise } from "../../host/task.ts";
 import { type Finalizer, FOLLOW_FORMATS_MS } from "../../operations/finalize.ts";
 import { USE_LOOK_MS } from "../../operations/log/use-watch.ts";
 import { END_RESERVATION_MS, type Reservations } from "../../operations/reservations.ts";
@@ -15,9 +15,9 @@ export function startFormatChores(finalizer: Finalizer, events: EventLog): () =>
   const chores = new Chores(events);
   // Failures are not logged, since a node that is down can delay a format upgrade for a long time.
   chores.repeat(FOLLOW_FORMATS_MS, "formats not raised", () =>
-    promised(attempt(finalizer.follow())),
+    toPromise(attempt(finalizer.follow())),
   );
-  chores.repeat(BEAT_MS, "founding not ended", () => promised(attempt(finalizer.endFounding())));
+  chores.repeat(BEAT_MS, "founding not ended", () => toPromise(attempt(finalizer.endFounding())));
   return () => chores.close();
 }
 
@@ -27,7 +27,9 @@ export function startUpkeepChores(
   events: EventLog,
 ): () => void {
   const chores = new Chores(events);
-  chores.repeat(END_RESERVATION_MS, "reservation not ended", () => promised(reservations.endOwn()));
+  chores.repeat(END_RESERVATION_MS, "reservation not ended", () =>
+    toPromise(reservations.endOwn()),
+  );
   chores.repeat(USE_LOOK_MS, "log not polled", async () => log.adjustLoop({ mayRest: true }));
   return () => chores.close();
 }

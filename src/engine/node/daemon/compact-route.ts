@@ -5,7 +5,7 @@
  */
 
 import { setTimeout as sleep } from "node:timers/promises";
-import type { Result } from "../../admin/admin.ts";
+import type { RouteResult } from "../../admin/admin.ts";
 import { EngineError } from "../../base/errors.ts";
 import { jsonAnswer } from "../../http/types.ts";
 import type { Replica } from "../replica/replica.ts";
@@ -23,7 +23,7 @@ const WAIT_MS = 20_000;
 /** How long an uncollected result is kept for a client that is between two polls. */
 const KEPT_MS = 2_000;
 
-export function compactRoute(parts: Parts): () => Promise<Result<"POST /store/compact">> {
+export function compactRoute(parts: Parts): () => Promise<RouteResult<"POST /store/compact">> {
   let running: Promise<readonly Compacted[]> | null = null;
   return async () => {
     const { disk, replica } = parts;

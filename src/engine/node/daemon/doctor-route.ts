@@ -4,11 +4,11 @@
  * holds no secret, so the read-only token may ask.
  */
 
-import type { Result } from "../../admin/admin.ts";
-import type { machine } from "../../admin/answers.ts";
-import type { Sent } from "../../admin/shape.ts";
-import { within } from "../../host/host.ts";
-import { futureOf, promised } from "../../host/task.ts";
+import type { RouteResult } from "../../admin/admin.ts";
+import type { machineSchema } from "../../admin/answers.ts";
+import type { SentJson } from "../../admin/shape.ts";
+import { waitAtMost } from "../../host/host.ts";
+import { futureOf, toPromise } from "../../host/task.ts";
 import { spaceOf } from "../../store/os/file-system.ts";
 import type { NodeConfig } from "../config/config.ts";
 import { exposedFiles } from "../config/key-files.ts";
@@ -25,7 +25,7 @@ const PROBE_MS = 4_000;
 /** The timeout for checking files, so that a stalled disk does not hold up the response. */
 const FILES_MS = 2_000;
 
-export type Outlook = Pick<Sent<typeof machine>, "start" | "takeover">;
+export type Outlook = Pick<SentJson<typeof machineSchema>, "start" | "takeover">;
 const NOT_KNOWN: Outlook = { start: undefined, takeover: undefined };
 
 type Peer = { readonly id: string; readonly address: string; readonly error: string | null };
@@ -34,7 +34,7 @@ export function doctorRoute(
   node: NodeConfig,
   s3: Pick<S3Host, "accessFromSettings" | "consoleAt">,
   outlook: () => Promise<Outlook> = async () => NOT_KNOWN,
-): () => Promise<Result<"GET /doctor">> {
+): () => Promise<RouteResult<"GET /doctor">> {
   /** The probe in flight, which concurrent requests share so that they open no extra connections. */
   let probing: Promise<Peer[]> | null = null;
   let reading: Promise<Outlook> | null = null;
@@ -49,7 +49,7 @@ export function doctorRoute(
         reading = null;
       });
     const read = futureOf(reading);
-    const [peers] = await Promise.all([probing, promised(within(REAL_CLOCK, FILES_MS, read))]);
+    const [peers] = await Promise.all([probing, toPromise(waitAtMost(REAL_CLOCK, FILES_MS, read))]);
     const space = spaceOf(node.dir);
     return {
       id: node.self.name,

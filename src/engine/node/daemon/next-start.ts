@@ -5,7 +5,7 @@
 
 import { access, constants } from "node:fs/promises";
 import { relative, resolve } from "node:path";
-import type { Refusal, StartReport } from "../../admin/answers.ts";
+import type { StartRefusal, StartReport } from "../../admin/answers.ts";
 import { isMissing } from "../../store/os/file-system.ts";
 import { readSecret } from "../config/cluster-secret.ts";
 import { loadNode, type NodeConfig } from "../config/config.ts";
@@ -21,7 +21,7 @@ export type Starting = {
   readonly readAgain: (() => Promise<StartSettings>) | null;
 };
 
-export function refusalOf(error: unknown): Refusal {
+export function refusalOf(error: unknown): StartRefusal {
   const { code, detail } = describeFailure(error);
   return { code, text: detail };
 }

@@ -3,7 +3,7 @@
  */
 import type { ScrubAges } from "../../health/overview.ts";
 import type { ScrubSchedule } from "../../host/scrub-schedule.ts";
-import { promised, Scope, spawn, taskOf } from "../../host/task.ts";
+import { spawn, TaskScope, taskOf, toPromise } from "../../host/task.ts";
 import { type Metric, metric } from "../../http/metrics.ts";
 import type { NodeParts } from "../../operations/deps.ts";
 import { attempt } from "../../operations/tasks.ts";
@@ -32,7 +32,7 @@ export type ScrubParts = NodeParts & {
 export class Scrubs {
   private readonly schedules: Readonly<Record<string, ScrubSchedule>>;
   private readonly stop = new AbortController();
-  private readonly tasks = new Scope();
+  private readonly tasks = new TaskScope();
 
   constructor(parts: ScrubParts) {
     const { node, disk, others, fail } = parts;
@@ -55,7 +55,7 @@ export class Scrubs {
     const lookAtVolumes = async (): Promise<void> => {
       // The pause comes first, since the mirrors of a node that has just started are stale.
       await pause(Math.min(LOOK_MS, periodsMs.volumes), signal);
-      await promised(spawn(attempt(volumeScrub.look()), this.tasks));
+      await toPromise(spawn(attempt(volumeScrub.look()), this.tasks));
     };
     for (const look of [lookAtStore, lookAtVolumes]) this.repeat(look).catch(fail);
   }

@@ -5,8 +5,8 @@
  */
 
 import type { Timings } from "../../admin/answers.ts";
-import { RecentTimes, TimesByName } from "../../base/recent-times.ts";
-import type { Missing } from "../../http/health.ts";
+import { LatencyByName, RecentLatency } from "../../base/recent-times.ts";
+import type { PendingStep } from "../../http/health.ts";
 import { gauge, METRICS, type Metric, metric } from "../../http/metrics.ts";
 import { stalledStoreSteps } from "../../operations/missing.ts";
 import type { EventLog } from "../events/event-log.ts";
@@ -35,8 +35,8 @@ export class StallWatch {
   private readonly events: EventLog;
   private readonly watched: Watched[] = [];
   private readonly endChecks: () => void;
-  private readonly flushes = new TimesByName();
-  private readonly timerDelays = new RecentTimes();
+  private readonly flushes = new LatencyByName();
+  private readonly timerDelays = new RecentLatency();
   private stalled: readonly Watched[] = [];
   private checkedMs = performance.now();
   private delay = { period: 0, maxMs: 0, earlierMaxMs: 0, totalMs: 0 };
@@ -59,7 +59,7 @@ export class StallWatch {
     return this.stalled.some((each) => each.folder === folder);
   }
 
-  missing(): Missing[] {
+  missing(): PendingStep[] {
     return stalledStoreSteps(this.isStalled("store"));
   }
 

@@ -7,7 +7,7 @@
 import { existsSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { EngineError } from "../../base/errors.ts";
-import { shellWord } from "../../base/text.ts";
+import { shellQuote } from "../../base/text.ts";
 import { acceptsKeys } from "../../store/keys.ts";
 import { isDamage } from "../../store/lmdb/audit.ts";
 import { fileBytesOf } from "../../store/lmdb/file.ts";
@@ -231,7 +231,7 @@ export class StoreGuard {
 
   private get command(): string {
     const { self, dir } = this.parts.node;
-    return `cairn node replace ${self.name} --cluster ${shellWord(dir)}`;
+    return `cairn node replace ${self.name} --cluster ${shellQuote(dir)}`;
   }
 }
 

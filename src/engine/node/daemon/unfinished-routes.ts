@@ -2,11 +2,11 @@
  * The admin routes that list what is unfinished, and that mark an import (docs/design/backup.md).
  */
 
-import type { Below, Call, Handlers } from "../../admin/admin.ts";
+import type { AdminCall, AdminHandlers, RoutesBelow } from "../../admin/admin.ts";
 import type { AnswerTo } from "../../admin/table.ts";
 import { EngineError } from "../../base/errors.ts";
 import { IMPORT_MARK } from "../../health/unfinished.ts";
-import { promised } from "../../host/task.ts";
+import { toPromise } from "../../host/task.ts";
 import { mustBe } from "../../kv/api/routes.ts";
 import type { NodeParts } from "../../operations/deps.ts";
 import { listUnfinished } from "../../operations/report.ts";
@@ -15,15 +15,17 @@ import { checkedWorkId } from "../../volume/restoring.ts";
 /** The limit on markers of unfinished imports. More are unnecessary, as the store is already flagged. */
 const IMPORTS_MAX = 100;
 
-type TimedCall = Pick<Call, "timeoutMs">;
+type TimedCall = Pick<AdminCall, "timeoutMs">;
 
-export function unfinishedHandlers(parts: () => NodeParts): Handlers<Below<"/unfinished">> {
+export function unfinishedHandlers(
+  parts: () => NodeParts,
+): AdminHandlers<RoutesBelow<"/unfinished">> {
   const list = ({ timeoutMs }: TimedCall): Promise<AnswerTo<"GET /unfinished">> =>
-    promised(listUnfinished(parts(), timeoutMs));
+    toPromise(listUnfinished(parts(), timeoutMs));
   const mark = async ({ timeoutMs }: TimedCall, id: string, isRetired: boolean): Promise<void> => {
     const name = IMPORT_MARK + checkedWorkId(id);
     mustBe(
-      await promised(parts().ask({ kind: "volume.retire", name, isRetired }, timeoutMs)),
+      await toPromise(parts().ask({ kind: "volume.retire", name, isRetired }, timeoutMs)),
       "volume.name",
     );
   };

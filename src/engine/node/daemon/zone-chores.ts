@@ -3,7 +3,7 @@
  * on to the volumes and the log.
  */
 import { unlessFailed } from "../../base/errors.ts";
-import { promised } from "../../host/task.ts";
+import { toPromise } from "../../host/task.ts";
 import type { Zones } from "../../operations/zones.ts";
 import { type ClusterMap, leavingOf, placesOf } from "../../paxos/cluster-map.ts";
 import { finalizedFormatOf } from "../../paxos/finalized.ts";
@@ -47,8 +47,8 @@ export function startZoneChores(parts: ZoneChoreParts): () => void {
   passOn();
   chores.repeat(LOOK_MS, "zones not followed", async () => passOn());
   chores.repeat(LOOK_MS, "zones not passed to the signer", () => others.record());
-  chores.repeat(LOOK_MS, "zone not recorded", () => promised(zones.recordOwn(zone)));
-  chores.repeat(WEIGH_MS, "capacities not recorded", () => promised(zones.weigh()));
+  chores.repeat(LOOK_MS, "zone not recorded", () => toPromise(zones.recordOwn(zone)));
+  chores.repeat(WEIGH_MS, "capacities not recorded", () => toPromise(zones.weigh()));
   return () => {
     chores.close();
     others.close();

@@ -7,7 +7,7 @@ import { rm } from "node:fs/promises";
 import { join, resolve } from "node:path";
 import { EngineError } from "../../base/errors.ts";
 import type { DataConfig, DataFolder } from "../../host/disks.ts";
-import { promised, taskOf } from "../../host/task.ts";
+import { taskOf, toPromise } from "../../host/task.ts";
 import { type Metric, metric } from "../../http/metrics.ts";
 import { CHECK_DISKS_MS, DiskSet } from "../../operations/disks/disk-set.ts";
 import type { DiskLocation } from "../../operations/disks/observation.ts";
@@ -60,7 +60,7 @@ export class DataDisks extends DiskSet {
       removeDraft: (_, path) => taskOf(rm(path, { force: true })),
       saveKnown: (disks) => taskOf(writeKnown(nodeDir, disks)),
       watched: (place, call) =>
-        taskOf(new Activity(this.countsOf("main", place)).during(TRANSFER, promised(call))),
+        taskOf(new Activity(this.countsOf("main", place)).during(TRANSFER, toPromise(call))),
       isStalled: (place) => stalls.isStalled(labelOf(place)),
     });
     this.stalls = stalls;
@@ -68,7 +68,7 @@ export class DataDisks extends DiskSet {
 
   /** Loads the known and the configured data disks. Throws STORE_CORRUPT. */
   async open(data: DataConfig): Promise<void> {
-    await promised(this.load(await readKnown(this.deps.nodeDir), data));
+    await toPromise(this.load(await readKnown(this.deps.nodeDir), data));
   }
 
   /** Opens the disks and starts monitoring them. Returns a function that stops the monitoring. */
@@ -79,11 +79,11 @@ export class DataDisks extends DiskSet {
       () => config,
       () => this.reload(),
     );
-    const endChecks = repeatEvery(CHECK_DISKS_MS, () => void promised(this.check()));
+    const endChecks = repeatEvery(CHECK_DISKS_MS, () => void toPromise(this.check()));
     return () => {
       endWatch();
       endChecks();
-      return promised(this.stop());
+      return toPromise(this.stop());
     };
   }
 
@@ -134,7 +134,7 @@ export class DataDisks extends DiskSet {
     const { nodeDir, events } = this.deps;
     try {
       this.list((await loadSettings(nodeDir)).data);
-      void promised(this.check());
+      void toPromise(this.check());
     } catch (error) {
       if (!(error instanceof EngineError)) throw error;
       events.error("disks not reloaded, the old ones stay in use", { reason: error.message });

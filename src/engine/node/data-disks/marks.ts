@@ -4,7 +4,7 @@
  */
 import { open, rm } from "node:fs/promises";
 import { join } from "node:path";
-import { faultIn, list, type Read, type Shape } from "../../admin/shape.ts";
+import { list, type ReceivedJson, type Shape, schemaErrorIn } from "../../admin/shape.ts";
 import { EngineError } from "../../base/errors.ts";
 import {
   type KnownDisk,
@@ -21,7 +21,7 @@ export const DISKS_FILE = "disks.json";
 const FORMAT = 1;
 
 /** Reads and validates a JSON file, or returns null if it is missing. Throws STORE_CORRUPT or a system error. */
-async function readJson<S extends Shape>(path: string, shape: S): Promise<Read<S> | null> {
+async function readJson<S extends Shape>(path: string, shape: S): Promise<ReceivedJson<S> | null> {
   try {
     return parseJson(path, await readText(path, CONFIG_LIMIT), shape);
   } catch (cause) {
@@ -31,21 +31,22 @@ async function readJson<S extends Shape>(path: string, shape: S): Promise<Read<S
   }
 }
 
-function readJsonNow<S extends Shape>(path: string, shape: S): Read<S> | null {
+function readJsonNow<S extends Shape>(path: string, shape: S): ReceivedJson<S> | null {
   const json = readTextNow(path, CONFIG_LIMIT);
   return json === null ? null : parseJson(path, json, shape);
 }
 
-function parseJson<S extends Shape>(path: string, json: string, shape: S): Read<S> {
+function parseJson<S extends Shape>(path: string, json: string, shape: S): ReceivedJson<S> {
   let value: { readonly format?: unknown } | null;
   try {
     value = JSON.parse(json);
   } catch (cause) {
     throw new EngineError("STORE_CORRUPT", `${path} is damaged`, { cause });
   }
-  const fault = value?.format === FORMAT ? faultIn(shape, value) : `its format is not ${FORMAT}`;
+  const fault =
+    value?.format === FORMAT ? schemaErrorIn(shape, value) : `its format is not ${FORMAT}`;
   if (fault !== null) throw new EngineError("STORE_CORRUPT", `${path} cannot be read: ${fault}`);
-  return value as Read<S>;
+  return value as ReceivedJson<S>;
 }
 
 const lineOf = (value: object): string => `${JSON.stringify({ format: FORMAT, ...value })}\n`;

@@ -36,7 +36,7 @@ import {
   type Views,
 } from "../../sync/state.ts";
 import { isSyncRequest } from "../../sync/sync.ts";
-import type { Answer, Request } from "../../wire/messages.ts";
+import type { Answer, WireRequest } from "../../wire/messages.ts";
 import type { NodeConfig } from "../config/config.ts";
 import { type Driver, openDriver } from "../driver.ts";
 import { lockFile } from "../os/lock.ts";
@@ -81,7 +81,7 @@ const FATAL: readonly string[] = [
   "sync.refused",
 ];
 
-type Pipe = Driver<Request | SyncCall, Answer>;
+type Pipe = Driver<WireRequest | SyncCall, Answer>;
 
 export type OfflineSync = AsyncDisposable & {
   readonly plan: OfflinePlan;
@@ -315,7 +315,7 @@ class OfflineCopy {
       majority: () => 1,
       writtenBytes: () => 0,
     });
-    return openDriver<Request | SyncCall, Answer, Request, Answer>({
+    return openDriver<WireRequest | SyncCall, Answer, WireRequest, Answer>({
       core: {
         name: "offline provider",
         step: (event) =>
@@ -361,7 +361,7 @@ class OfflineCopy {
       majority: () => 1,
       writtenBytes: () => 0,
     });
-    return openDriver<Request | SyncCall, Answer, Request, Answer>({
+    return openDriver<WireRequest | SyncCall, Answer, WireRequest, Answer>({
       core,
       disk,
       mark,
@@ -435,7 +435,7 @@ const FACTS = {
 function carry(
   to: Pipe | undefined,
   from: NodeId,
-  body: Request,
+  body: WireRequest,
   answered: (answer: Answer) => void,
 ): void {
   to?.request(from, body).then(answered, () => {});

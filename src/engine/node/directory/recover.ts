@@ -5,7 +5,7 @@
 
 import { join } from "node:path";
 import {
-  mapOf,
+  clusterMapInRows,
   type PlannedRecovery,
   PlannedVersions,
   planRecovery,
@@ -57,7 +57,7 @@ export async function recoverLoneBackup(node: NodeConfig, disk: Disk): Promise<n
   if (!isBackup(node.dir)) return null;
   {
     using snap = disk.snapshot();
-    const { members } = mapOf(votersOf(node), replicatedOf(snap));
+    const { members } = clusterMapInRows(votersOf(node), replicatedOf(snap));
     if (members.some(({ id }) => id !== node.self.name)) return null;
   }
   const { plan, run } = planned(node, disk);

@@ -26,8 +26,8 @@ import { setImmediate as nextTurn } from "node:timers/promises";
 import { promisify } from "node:util";
 import { EngineError } from "../../base/errors.ts";
 import { Semaphore } from "../../base/semaphore.ts";
-import { type Files, folderOf } from "../../host/files.ts";
-import { Future, lastOf } from "../../host/task.ts";
+import { type Files, parentFolder } from "../../host/files.ts";
+import { Future, whenAll } from "../../host/task.ts";
 import {
   codeOf,
   fallocateError,
@@ -264,14 +264,14 @@ export class DiskFiles implements Files {
 
   sync(file: string): Future<void> {
     const content = this.futureOf(this.flushNamed(file), (cause) => this.failSync(file, cause));
-    return lastOf([content, this.syncNames(folderOf(file))]);
+    return whenAll([content, this.syncNames(parentFolder(file))]);
   }
 
   syncAll(files: readonly string[]): Future<void> {
     const left = [...files];
     const syncNext = async (): Promise<void> => {
       for (let file = left.pop(); file !== undefined && !this.isClosed; file = left.pop())
-        await Promise.all([this.flushNamed(file), ...this.names.flush(folderOf(file))]);
+        await Promise.all([this.flushNamed(file), ...this.names.flush(parentFolder(file))]);
     };
     const syncing = async (): Promise<void> => {
       const isAtOnce = files.length >= SYNCFS_FILES_MIN && this.canSyncAtOnce();
@@ -341,7 +341,7 @@ export class DiskFiles implements Files {
         close(fd, () => this.free.forget());
       }
       this.syncfs.evicted.delete(file);
-      this.names.changed(folderOf(file));
+      this.names.changed(parentFolder(file));
     });
   }
 
@@ -351,7 +351,7 @@ export class DiskFiles implements Files {
       await unlink(join(this.root, file));
       this.open.drop(file); // a read may have opened it again meanwhile
       this.syncfs.evicted.delete(file);
-      this.names.changed(folderOf(file));
+      this.names.changed(parentFolder(file));
       this.free.forget();
     };
     const removed = this.transferring(() => this.nameCheck.whileChanging([file], removing));
@@ -361,7 +361,7 @@ export class DiskFiles implements Files {
   }
 
   removeFolder(folder: string): void {
-    for (const file of this.open.names()) if (folderOf(file) === folder) this.open.drop(file);
+    for (const file of this.open.names()) if (parentFolder(file) === folder) this.open.drop(file);
     const trash = newTrashName();
     this.orMissing(folder, undefined, (path) => {
       if (!statSync(path).isDirectory()) return;
@@ -376,7 +376,7 @@ export class DiskFiles implements Files {
   }
 
   releaseFolder(folder: string): void {
-    for (const file of this.open.names()) if (folderOf(file) === folder) this.release(file);
+    for (const file of this.open.names()) if (parentFolder(file) === folder) this.release(file);
   }
 
   space(): Space {
@@ -448,7 +448,7 @@ export class DiskFiles implements Files {
       return await work(join(this.root, file));
     } catch (cause) {
       if (!isMissing(cause)) throw cause;
-      const folder = folderOf(file);
+      const folder = parentFolder(file);
       this.beforeNewFolder();
       this.names.made(folder, await mkdir(join(this.root, folder), NEW_FOLDER));
       return await work(join(this.root, file));
@@ -465,7 +465,7 @@ export class DiskFiles implements Files {
     if (this.isClosed) throw new Error("closed");
     const isNew = creates && !existsSync(path);
     if (isNew) this.beforeNewFolder();
-    if (isNew) this.names.made(folderOf(file), mkdirSync(join(path, ".."), NEW_FOLDER));
+    if (isNew) this.names.made(parentFolder(file), mkdirSync(join(path, ".."), NEW_FOLDER));
     return this.adopt(file, openSync(path, isNew ? CREATE : constants.O_RDWR, 0o600), isNew);
   }
 
@@ -474,8 +474,8 @@ export class DiskFiles implements Files {
       closeSync(fd);
       throw new Error("closed");
     }
-    if (isNew) this.names.changed(folderOf(file));
-    else this.names.used(folderOf(file));
+    if (isNew) this.names.changed(parentFolder(file));
+    else this.names.used(parentFolder(file));
     const found = this.open.get(file); // another write may have opened it meanwhile
     if (found !== undefined) closeSync(fd);
     const opened = found ?? this.open.add(file, fd);
@@ -486,7 +486,7 @@ export class DiskFiles implements Files {
   private renamed(from: string, to: string): void {
     this.open.rename(from, to);
     this.syncfs.renamed(from, to);
-    this.names.changed(folderOf(to));
+    this.names.changed(parentFolder(to));
   }
 
   private evicting(file: string, opened: OpenFile): void {

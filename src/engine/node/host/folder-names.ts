@@ -3,14 +3,14 @@
  * share one fsync, and creating a folder also dirties its parent.
  */
 import { join } from "node:path";
-import { folderOf } from "../../host/files.ts";
+import { parentFolder } from "../../host/files.ts";
 import { isMissing } from "../../store/os/file-system.ts";
 
 /** The key for the root's parent, which is the node's directory. */
 const ABOVE = "..";
 
 const lineOf = (folder: string): string[] =>
-  folder === "" ? ["", ABOVE] : [folder, ...lineOf(folderOf(folder))];
+  folder === "" ? ["", ABOVE] : [folder, ...lineOf(parentFolder(folder))];
 
 export class FolderNames {
   private readonly nodeDir: string;
@@ -48,7 +48,7 @@ export class FolderNames {
 
   removed(folder: string): void {
     this.seen.delete(folder);
-    this.folders.set(folderOf(folder), null);
+    this.folders.set(parentFolder(folder), null);
   }
 
   /** Returns the fsyncs that make a folder's entries, and the path to the folder, durable. */

@@ -7,7 +7,7 @@ import { EngineError } from "../../base/errors.ts";
 import { CLIENT, type NodeId } from "../../base/ids.ts";
 import type { Host } from "../../host/host.ts";
 import { Future } from "../../host/task.ts";
-import { type Answer, type Request, refused } from "../../wire/messages.ts";
+import { type Answer, refused, type WireRequest } from "../../wire/messages.ts";
 import type { LinkConfig } from "../link/member-links.ts";
 import { DiskFiles } from "./files.ts";
 import { freshRandom } from "./fresh-random.ts";
@@ -17,9 +17,9 @@ import { MemberCalls } from "./member-calls.ts";
 export type HostOptions = {
   readonly config: LinkConfig & { readonly dir: string };
   /** A request that is sent first on each new link to a member. Its reply is dropped. */
-  readonly firstRequest?: Request;
+  readonly firstRequest?: WireRequest;
   /** Sends a request to this node's replica. */
-  request(from: NodeId, body: Request, timeoutMs?: number): Promise<Answer>;
+  request(from: NodeId, body: WireRequest, timeoutMs?: number): Promise<Answer>;
   mark(name: string, text?: string): void;
   halt(error: EngineError): void;
 };
@@ -67,7 +67,7 @@ abstract class BareHost implements Omit<Host, "files"> {
     return () => clearTimeout(timer);
   }
 
-  ask(request: Request, timeoutMs?: number): Future<Answer> {
+  ask(request: WireRequest, timeoutMs?: number): Future<Answer> {
     const answer = new Future<Answer>();
     void this.options
       .request(CLIENT, request, timeoutMs)
@@ -78,7 +78,7 @@ abstract class BareHost implements Omit<Host, "files"> {
     return answer;
   }
 
-  call(to: NodeId, request: Request): Future<Answer> {
+  call(to: NodeId, request: WireRequest): Future<Answer> {
     return this.calls.call(to, request);
   }
 

@@ -5,9 +5,9 @@
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { OpenCalls } from "../../host/calls.ts";
-import { CALL_MS } from "../../host/host.ts";
+import { CALL_TIMEOUT_MS } from "../../host/host.ts";
 import { Future } from "../../host/task.ts";
-import { type Answer, type Request, refused } from "../../wire/messages.ts";
+import { type Answer, refused, type WireRequest } from "../../wire/messages.ts";
 import { type Link, openLink } from "../link/link.ts";
 import { addressesOf, type LinkConfig } from "../link/member-links.ts";
 import { DATA_BACKOFF_MAX_MS, LinkPool } from "./link-pool.ts";
@@ -19,14 +19,14 @@ export class MemberCalls {
   private readonly links: LinkPool<Link>;
   private readonly calls = new OpenCalls<Answer>(0, (_, reason) => refused("UNAVAILABLE", reason));
 
-  constructor(config: LinkConfig, first: Request | null = null) {
+  constructor(config: LinkConfig, first: WireRequest | null = null) {
     const addressOf = addressesOf(config);
     this.links = new LinkPool({
       backoffMaxMs: DATA_BACKOFF_MAX_MS,
       open: (to, onLost) => {
         const link = openLink({
           ...addressOf(to),
-          limits: { queueBytesMax: QUEUE_BYTES_MAX, answerMs: CALL_MS },
+          limits: { queueBytesMax: QUEUE_BYTES_MAX, answerMs: CALL_TIMEOUT_MS },
           onAnswer: (id, answer) => this.calls.end(id, answer),
           onLost,
         });
@@ -37,7 +37,7 @@ export class MemberCalls {
     });
   }
 
-  call(to: NodeId, request: Request): Future<Answer> {
+  call(to: NodeId, request: WireRequest): Future<Answer> {
     const answer = new Future<Answer>();
     const link = this.links.linkTo(to);
     if (link instanceof EngineError) return answer.resolve(refused("UNAVAILABLE", link.message));

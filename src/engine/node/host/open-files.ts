@@ -4,7 +4,7 @@
  */
 import { close, closeSync, writev } from "node:fs";
 import { promisify } from "node:util";
-import { withoutFirst } from "../../base/bytes.ts";
+import { dropLeadingBytes } from "../../base/bytes.ts";
 
 export type OpenFile = {
   readonly fd: number;
@@ -25,7 +25,7 @@ export async function writeAll(opened: OpenFile, at: number, pieces: Uint8Array[
   for (let [left, to] = [pieces, at]; left.length > 0; opened.writes++) {
     const { bytesWritten } = await writeAsync(opened.fd, left.slice(0, PIECES_MAX), to);
     to += bytesWritten;
-    left = withoutFirst(left, bytesWritten);
+    left = dropLeadingBytes(left, bytesWritten);
   }
   return true;
 }

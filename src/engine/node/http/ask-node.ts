@@ -4,13 +4,13 @@
  * not, is PAXOS_OUTCOME_UNKNOWN and is never sent again from here.
  */
 
-import type { Read, Shape } from "../../admin/shape.ts";
+import type { ReceivedJson, Shape } from "../../admin/shape.ts";
 import {
+  type AdminRouteName,
   type AnswerTo,
   CALL_TIMEOUT_MS_MAX,
   type JsonRoute,
   ROUTES,
-  type Route,
   type RouteSpec,
   TIMEOUT_HEADER,
   UNKNOWN_HEADER,
@@ -62,7 +62,7 @@ export async function askNode<R extends JsonRoute>(
 }
 
 /** Sends a request and returns the whole response, whatever its status. */
-export async function exchange<R extends Route>(
+export async function exchange<R extends AdminRouteName>(
   node: AdminNode,
   route: R,
   timeoutMs: number,
@@ -94,7 +94,7 @@ export type Following = { readonly signal: AbortSignal; readonly silenceMs: numb
  * Streams a response as it arrives. The request must be safe to repeat. Throws the node's error,
  * UNAVAILABLE, or TIMEOUT if the node is silent for too long.
  */
-export async function* streamNode<R extends Route>(
+export async function* streamNode<R extends AdminRouteName>(
   node: AdminNode,
   route: R,
   timeoutMs: number,
@@ -132,7 +132,7 @@ export async function* streamNode<R extends Route>(
 /** With `leftMs`, the node gets a deadline early enough for its response to arrive in time. */
 function send(
   node: AdminNode,
-  route: Route,
+  route: AdminRouteName,
   { name = "", snapshot = "", rest = "", query = {}, headers, body }: Parts,
   leftMs: number | null,
   init: BunFetchRequestInit,
@@ -166,10 +166,10 @@ function send(
 /** The JSON object in a reply, also in a 503 that says what is missing. Throws like `askNode`. */
 export function answerIn<S extends Shape>(
   node: AdminNode,
-  route: Route,
+  route: AdminRouteName,
   reply: Reply,
   shape: S,
-): Read<S> {
+): ReceivedJson<S> {
   const fields = parseObject(reply.body);
   if (toldError(fields) !== null || (isWrite(route) && (fields === null || reply.status >= 300)))
     throw refusalIn(node, isWrite(route), reply);

@@ -4,7 +4,7 @@
  */
 
 import type { nodeStatus } from "../../admin/answers.ts";
-import type { Sent } from "../../admin/shape.ts";
+import type { SentJson } from "../../admin/shape.ts";
 import { EngineError } from "../../base/errors.ts";
 import { gauge, type Metric } from "../../http/metrics.ts";
 import type { HttpHandler } from "../../http/types.ts";
@@ -90,7 +90,7 @@ export class ClientPorts {
   }
 
   /** Returns the `security` and `descriptors` fields of `/status`. */
-  status(): Sent<Pick<typeof nodeStatus, "security" | "descriptors">> {
+  status(): SentJson<Pick<typeof nodeStatus, "security" | "descriptors">> {
     const { tls, adminToken, readToken, logToken, listen, nbdAllowPlain } = this.node;
     const { admin, log, nbd, s3, etcd } = listen;
     const security = {

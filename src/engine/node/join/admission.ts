@@ -5,7 +5,7 @@
 import { equalBytes, toHex } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { nodeId } from "../../base/ids.ts";
-import { futureOf, promised } from "../../host/task.ts";
+import { futureOf, toPromise } from "../../host/task.ts";
 import type { HttpAnswer, HttpRequest } from "../../http/types.ts";
 import {
   type Admitter,
@@ -47,7 +47,7 @@ export function joinRoute(parts: Parts): (request: HttpRequest) => Promise<HttpA
       }),
       enter: async (entry) => {
         const { name, peer, birth } = entry;
-        const admission = await promised(admit(admitterOf(parts, entry), applicantOf(entry)));
+        const admission = await toPromise(admit(admitterOf(parts, entry), applicantOf(entry)));
         if (admission === "invited") parts.events.info("new member invited", { node: name, peer });
         if (admission === "renewed")
           parts.events.warn("member came back empty, and has a new disk", {
@@ -100,7 +100,7 @@ async function makeRoom(parts: Parts, entry: Entry, hasRoles: boolean): Promise<
   const { name, peer, log, admin, key, cosignerKey, receiptKey } = entry;
   const id = nodeId(name);
   await parts.config.checkAdded({ id, peer, log, admin, key, cosignerKey, receiptKey });
-  if (!hasRoles) await promised(assignJoinerRoles(settingsPartsOf(parts), name, entry.votes));
+  if (!hasRoles) await toPromise(assignJoinerRoles(settingsPartsOf(parts), name, entry.votes));
 }
 
 function birthIn({ birth }: Entry): Uint8Array {

@@ -3,7 +3,7 @@
  */
 import { setTimeout as sleep } from "node:timers/promises";
 import { EngineError } from "../../base/errors.ts";
-import { futureOf, promised } from "../../host/task.ts";
+import { futureOf, toPromise } from "../../host/task.ts";
 import { type Callers, LISTEN_MS } from "../../operations/join/callers.ts";
 import type { DataDiskDeps, DiskMark, FirstStartDeps } from "../../operations/join/deps.ts";
 import { findMarkedDisk } from "../../operations/join/marked-disk.ts";
@@ -39,7 +39,7 @@ const dataDiskDeps = (node: DiskSettings): DataDiskDeps => ({
 
 /** A data disk that an earlier directory of this node has marked, or null. */
 export const markedDiskOf = (node: DiskSettings): Promise<string | null> =>
-  promised(findMarkedDisk(dataDiskDeps(node)));
+  toPromise(findMarkedDisk(dataDiskDeps(node)));
 
 export const firstStartDeps = (
   node: DiskSettings,

@@ -4,7 +4,15 @@
  * need no TLS. An answer is bound to its request.
  */
 import { createHmac } from "node:crypto";
-import { faultIn, flag, oneOf, orNull, type Read, type Shape, text } from "../../admin/shape.ts";
+import {
+  flag,
+  oneOf,
+  orNull,
+  type ReceivedJson,
+  type Shape,
+  schemaErrorIn,
+  text,
+} from "../../admin/shape.ts";
 import { utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import {
@@ -37,7 +45,7 @@ const newcomer = {
   ...{ name: text, birth: text, peer: text, admin: text, log: text },
   ...{ key: text, cosignerKey: text, receiptKey: text },
 };
-export type NewDisk = Read<typeof newcomer>;
+export type NewDisk = ReceivedJson<typeof newcomer>;
 
 const empty = {
   kind: oneOf("empty"),
@@ -48,13 +56,13 @@ const empty = {
   share: text,
 };
 const member = { kind: oneOf("member"), name: text, cluster: text };
-export type Hello = Read<typeof empty> | Read<typeof member>;
+export type Hello = ReceivedJson<typeof empty> | ReceivedJson<typeof member>;
 
 const entry = { kind: oneOf("enter"), ...newcomer, votes: flag };
-export type Entry = Read<typeof entry>;
+export type Entry = ReceivedJson<typeof entry>;
 /** The reply to an admitted node. `config` omits the settings that are specific to a machine. */
 const welcome = { config: text, logSeed: orNull(text), witnessPolicy: orNull(text) };
-export type Welcome = Read<typeof welcome>;
+export type Welcome = ReceivedJson<typeof welcome>;
 
 export type Joiner = Pick<
   NodeSettings,
@@ -80,7 +88,7 @@ export async function answerJoin(
     let answer: object;
     try {
       answer =
-        faultIn(entry, request) === null
+        schemaErrorIn(entry, request) === null
           ? await handlers.enter(request as Entry)
           : handlers.hello();
     } catch (error) {
@@ -145,8 +153,8 @@ async function exchange(
   }
 }
 
-const fits = <S extends Shape>(shape: S, fields: object): fields is Read<S> & object =>
-  faultIn(shape, fields) === null;
+const fits = <S extends Shape>(shape: S, fields: object): fields is ReceivedJson<S> & object =>
+  schemaErrorIn(shape, fields) === null;
 
 export async function askHello(
   node: Joiner,

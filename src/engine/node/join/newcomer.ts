@@ -10,7 +10,7 @@ import { mkdir } from "node:fs/promises";
 import { dirname, join, relative } from "node:path";
 import { EngineError } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
-import { futureOf, promised, type Task } from "../../host/task.ts";
+import { futureOf, type Task, toPromise } from "../../host/task.ts";
 import { admitCaller } from "../../http/access.ts";
 import { ALIVE, type Health, healthAnswer, publicHealth } from "../../http/health.ts";
 import { errorAnswer, type HttpAnswer, type HttpRequest, splitTarget } from "../../http/types.ts";
@@ -144,7 +144,7 @@ export async function joinCluster(
   open.defer(reportToSupervisor(() => room.health()));
   const server = await clients.listen("admin", (request) => room.answer(request));
   open.defer(() => server.close(GRACE_MS));
-  const welcome = await promised(room.newcomer.join());
+  const welcome = await toPromise(room.newcomer.join());
   if (welcome !== null) await moveIn(listed, welcome);
   return welcome !== null;
 }

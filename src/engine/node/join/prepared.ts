@@ -3,7 +3,7 @@
  * peer port.
  */
 import { invariant } from "../../base/invariant.ts";
-import { futureOf, promised } from "../../host/task.ts";
+import { futureOf, toPromise } from "../../host/task.ts";
 import type { Callers } from "../../operations/join/callers.ts";
 import { PreparedStart } from "../../operations/join/prepared.ts";
 import type { WaitReport } from "../../operations/join/wait-report.ts";
@@ -69,7 +69,7 @@ export async function startPrepared(options: FirstStart): Promise<boolean> {
     },
   });
   try {
-    return await promised(start.run());
+    return await toPromise(start.run());
   } finally {
     await listener.close();
   }

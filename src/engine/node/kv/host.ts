@@ -5,7 +5,7 @@
  */
 
 import { setTimeout as sleep } from "node:timers/promises";
-import { viewOf } from "../../base/bytes.ts";
+import { dataViewOf } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import type { Metric } from "../../http/metrics.ts";
@@ -89,7 +89,7 @@ export class EtcdHost {
       firstUpgrade: () => this.firstUpgrade(),
       leader: () => replica.facts().leader,
       turn: () => new Promise(atTurnsEnd),
-      randomId: () => viewOf(random(8)).getBigUint64(0) >> 1n || 1n,
+      randomId: () => dataViewOf(random(8)).getBigUint64(0) >> 1n || 1n,
       watchesFailed: (error) => this.api?.failStreams(toEtcdError(error)),
     });
     replica.onChosen(() => this.store.wake());

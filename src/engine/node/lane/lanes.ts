@@ -7,7 +7,7 @@ import type { Worker } from "node:worker_threads";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import type { Pipe } from "../../host/pipe.ts";
-import { promised } from "../../host/task.ts";
+import { toPromise } from "../../host/task.ts";
 import type { NodeConfig } from "../config/config.ts";
 import type { DataDisks } from "../data-disks/data-disks.ts";
 import { describeFailure } from "../driver.ts";
@@ -59,7 +59,7 @@ export class Lane {
 
   /** Hands a peer connection to the worker. Resolves when the connection or the worker ends. */
   takeLink(link: MovedChannel): Promise<void> {
-    return promised(this.pipe.call("takeLink", link)).catch(() => {});
+    return toPromise(this.pipe.call("takeLink", link)).catch(() => {});
   }
 
   /** Stops the worker. Resolves when its thread has ended, so that nothing uses the node's files any more. */

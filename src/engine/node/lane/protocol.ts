@@ -7,7 +7,7 @@ import type { ErrorCode } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import type { Unapplied } from "../../paxos/services/large-read.ts";
 import type { SnapshotLocation } from "../../store/types.ts";
-import type { Answer, Request } from "../../wire/messages.ts";
+import type { Answer, WireRequest } from "../../wire/messages.ts";
 import type { Member, NodeConfig } from "../config/config.ts";
 import type { DiskUse } from "../host/lane-disks.ts";
 import type { MovedChannel } from "../link/channel.ts";
@@ -29,7 +29,7 @@ export type LaneStart = {
 
 export type OfMain = {
   /** Sends a request to the node's replica. */
-  ask(request: Request, timeoutMs?: number): Promise<Answer>;
+  ask(request: WireRequest, timeoutMs?: number): Promise<Answer>;
   mark(name: string, text?: string): void;
   halt(code: ErrorCode, detail: string): void;
   diskFailed(key: number, reason: string): void;

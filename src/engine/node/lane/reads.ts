@@ -5,7 +5,7 @@
 import { EngineError } from "../../base/errors.ts";
 import { Semaphore } from "../../base/semaphore.ts";
 import type { Pipe } from "../../host/pipe.ts";
-import { type Future, promised } from "../../host/task.ts";
+import { type Future, toPromise } from "../../host/task.ts";
 import {
   frozenState,
   type LargeRead,
@@ -83,7 +83,7 @@ export class LaneReads {
     try {
       for (; ; call = () => pipe.call("next", id)) {
         await steps.take();
-        const step = await promised(call()).finally(steps.release);
+        const step = await toPromise(call()).finally(steps.release);
         if ("bug" in step) throw new Error(`a read failed in a lane: ${step.bug}`);
         if (step.end !== null) {
           yield* step.parts;

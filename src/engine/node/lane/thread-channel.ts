@@ -4,7 +4,7 @@
  */
 import type { MessagePort, Worker } from "node:worker_threads";
 import type { EngineError } from "../../base/errors.ts";
-import { type Functions, Pipe, type PipeMessage } from "../../host/pipe.ts";
+import { Pipe, type PipeHandlers, type PipeMessage } from "../../host/pipe.ts";
 import { atTurnsEnd } from "../os/turn.ts";
 
 /** Buffers from this size on are transferred to the other thread, which is cheaper than the runtime's copy. */
@@ -21,7 +21,7 @@ export function giveAway(bytes: Uint8Array): void {
 
 export class ThreadChannel {
   private readonly port: MessagePort | Worker;
-  private readonly pipes = new Map<string, Pipe<Functions>>();
+  private readonly pipes = new Map<string, Pipe<PipeHandlers>>();
   private outbox: Batch = [];
   private moved: ArrayBuffer[] = [];
   private end: EngineError | null = null;
@@ -33,7 +33,7 @@ export class ThreadChannel {
     });
   }
 
-  pipe<Far extends Functions>(topic: string): Pipe<Far> {
+  pipe<Far extends PipeHandlers>(topic: string): Pipe<Far> {
     let pipe = this.pipes.get(topic);
     if (pipe === undefined) {
       pipe = new Pipe((message) => {

@@ -5,7 +5,7 @@
 
 import { type MessagePort, parentPort, workerData } from "node:worker_threads";
 import { EngineError } from "../../base/errors.ts";
-import { promised } from "../../host/task.ts";
+import { toPromise } from "../../host/task.ts";
 import { refused } from "../../wire/messages.ts";
 import { LANES_MAX } from "../config/lanes-config.ts";
 import type { LaneHostOptions } from "../host/host.ts";
@@ -31,7 +31,7 @@ const hosting: LaneHostOptions & { config: LaneConfig } = {
   disks: new LaneDisks(start.duty, start.disks, (...failure) =>
     main.notify("diskFailed", ...failure),
   ),
-  request: (_, body, timeoutMs) => promised(main.call("ask", body, timeoutMs)),
+  request: (_, body, timeoutMs) => toPromise(main.call("ask", body, timeoutMs)),
   mark: (name, text) => main.notify("mark", name, text),
   halt: ({ code, message }) => main.notify("halt", code, message),
 };

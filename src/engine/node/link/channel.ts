@@ -12,13 +12,13 @@ import { EngineError } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
 import { FRAME_BYTES_MAX, FrameDecoder } from "../../wire/frame.ts";
 import {
+  advanceHandshake,
   type Handshake,
   type HandshakeStep,
-  type Session,
-  takeHandshake,
-  wantedBytes,
+  type LinkSession,
+  nextHandshakeBytes,
 } from "../../wire/handshake.ts";
-import { Opener, Sealer } from "../../wire/sealed.ts";
+import { FrameDecryptor, FrameEncryptor } from "../../wire/sealed.ts";
 import { releaseSocket } from "../os/move-socket.ts";
 import { writeVectored } from "../os/write-vectored.ts";
 
@@ -42,7 +42,7 @@ export type ChannelSocket = Pick<
 export type MovedChannel = {
   readonly fd: number;
   readonly name: string;
-  readonly session: Session;
+  readonly session: LinkSession;
   readonly firstPayload: Uint8Array;
   /** The bytes that were read after the first frame. */
   readonly rest: Uint8Array;
@@ -77,7 +77,7 @@ export const CHANNEL_LIMITS: ChannelLimits = {
 
 export type ChannelHooks = {
   /** The handshake is done. */
-  opened(session: Session): void;
+  opened(session: LinkSession): void;
   frame(payload: Uint8Array): void;
   /** The pending output has shrunk. */
   drained(): void;
@@ -99,9 +99,9 @@ export class Channel {
   private handshake: Handshake | null;
   private message: Uint8Array = new Uint8Array(0);
   /** The session keys, kept only while the channel can still be moved to another thread. */
-  private session: Session | null = null;
-  private sealer: Sealer | null = null;
-  private opener: Opener | null = null;
+  private session: LinkSession | null = null;
+  private sealer: FrameEncryptor | null = null;
+  private opener: FrameDecryptor | null = null;
   private readonly decoder: FrameDecoder;
   /** Plaintext payloads queued before the handshake finished. */
   private early: (readonly Uint8Array[])[] = [];
@@ -320,12 +320,12 @@ export class Channel {
    * chunk.
    */
   private shake(state: Handshake, chunk: Uint8Array): Uint8Array {
-    const lacking = wantedBytes(state) - this.message.length;
+    const lacking = nextHandshakeBytes(state) - this.message.length;
     this.message = concatBytes(this.message, chunk.subarray(0, lacking));
-    if (this.message.length === wantedBytes(state)) {
+    if (this.message.length === nextHandshakeBytes(state)) {
       const message = this.message;
       this.message = new Uint8Array(0);
-      const step = this.attempt(() => takeHandshake(state, message, this.allows));
+      const step = this.attempt(() => advanceHandshake(state, message, this.allows));
       if (step !== null) this.advance(step);
     }
     return chunk.subarray(lacking);
@@ -346,11 +346,11 @@ export class Channel {
     this.hooks.opened(session);
   }
 
-  private start(session: Session): Opener {
+  private start(session: LinkSession): FrameDecryptor {
     clearTimeout(this.deadline);
     this.session = session;
-    this.sealer = new Sealer(session.sendKey);
-    this.opener = new Opener(session.receiveKey);
+    this.sealer = new FrameEncryptor(session.sendKey);
+    this.opener = new FrameDecryptor(session.receiveKey);
     return this.opener;
   }
 

@@ -9,7 +9,7 @@
 import { readU64be } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
-import { Unanswered } from "../../host/unanswered.ts";
+import { PendingRequests } from "../../host/unanswered.ts";
 import { FRAME_BYTES_MAX } from "../../wire/frame.ts";
 import {
   EPHEMERAL_SEED_BYTES,
@@ -17,7 +17,7 @@ import {
   handshakeKeys,
   startClient,
 } from "../../wire/handshake.ts";
-import { type Answer, answers, type Request, requests } from "../../wire/messages.ts";
+import { type Answer, answers, requests, type WireRequest } from "../../wire/messages.ts";
 import { random } from "../os/random.ts";
 import {
   CHANNEL_LIMITS,
@@ -83,7 +83,7 @@ export type Link = {
    * Best effort. `requestId` comes back with the answer; resending an unanswered one renews its
    * deadline. Returns true if `body` was copied or dropped, so that the caller may reuse its bytes.
    */
-  send(requestId: number, body: Request): boolean;
+  send(requestId: number, body: WireRequest): boolean;
   /** Bytes waiting to be sent. */
   queuedBytes(): number;
   /** Closes the link. Neither callback is called afterwards. */
@@ -119,7 +119,7 @@ const PATIENT_MAX = 256;
  * in proportion to its size. The sync requester has its own timers for all of them, and its
  * KEEPALIVE has the normal deadline.
  */
-const mayTakeLong = ({ kind }: Request): boolean =>
+const mayTakeLong = ({ kind }: WireRequest): boolean =>
   kind.startsWith("sync.") && kind !== "sync.keepalive";
 
 /** Connects at once. Anything sent before the handshake finishes is queued. */
@@ -151,7 +151,7 @@ async function dial(
 /** Opens a connection that carries frames of its own after the request `first` (see `onStream`). */
 export function openStream(
   options: LinkAddress,
-  first: Request,
+  first: WireRequest,
   hooks: Omit<ChannelHooks, "opened">,
 ): Channel {
   const channel = new Channel({
@@ -170,7 +170,7 @@ class OpenLink implements Link {
   private readonly options: LinkOptions;
   private readonly limits: LinkLimits;
   private readonly channel: Channel;
-  private readonly unanswered: Unanswered;
+  private readonly unanswered: PendingRequests;
   /** Requests without a deadline, in the order sent. */
   private readonly patient = new Set<number>();
   private timer: NodeJS.Timeout | undefined;
@@ -178,7 +178,7 @@ class OpenLink implements Link {
   constructor(options: LinkOptions) {
     this.options = options;
     this.limits = { ...LINK_LIMITS, ...options.limits };
-    this.unanswered = new Unanswered(this.limits.answerMs);
+    this.unanswered = new PendingRequests(this.limits.answerMs);
     this.channel = new Channel({
       name: `${options.to} at ${options.host}:${options.port}`,
       limits: this.limits,
@@ -199,7 +199,7 @@ class OpenLink implements Link {
     void dial(this.channel, options);
   }
 
-  send(requestId: number, body: Request): boolean {
+  send(requestId: number, body: WireRequest): boolean {
     if (this.channel.isOver) return true;
     const pieces = requests.encodePieces(body, requestId);
     if (this.queuedBytes() + lengthOf(pieces) > this.limits.queueBytesMax) {

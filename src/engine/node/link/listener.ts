@@ -9,8 +9,8 @@ import { freeBuffer, toHex } from "../../base/bytes.ts";
 import { EngineError, type ErrorCode } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { FRAME_BYTES_MAX } from "../../wire/frame.ts";
-import { type HandshakeStep, type Session, startServer } from "../../wire/handshake.ts";
-import { type Answer, answers, type Request, refused, requests } from "../../wire/messages.ts";
+import { type HandshakeStep, type LinkSession, startServer } from "../../wire/handshake.ts";
+import { type Answer, answers, refused, requests, type WireRequest } from "../../wire/messages.ts";
 import { descriptorShare } from "../os/descriptors.ts";
 import { type Endpoint, listenError } from "../os/endpoint.ts";
 import { adoptSocket } from "../os/move-socket.ts";
@@ -68,14 +68,14 @@ type ConnectionOptions = {
    */
   allow(): ReadonlyMap<string, NodeId>;
   /** An EngineError becomes a `refused` answer. Any other error is a bug and stops the node. */
-  onRequest(from: NodeId, body: Request): Promise<Answer>;
+  onRequest(from: NodeId, body: WireRequest): Promise<Answer>;
   /**
    * Called for a connection's first request. A returned function hands the connection to another
    * thread, and resolves when it has ended there.
    */
-  moverOf?(body: Request): ((link: MovedChannel) => Promise<void>) | null;
+  moverOf?(body: WireRequest): ((link: MovedChannel) => Promise<void>) | null;
   /** Called after `moverOf`. If it returns hooks, the request is not answered and they get all further frames. */
-  onStream?(from: NodeId, body: Request, channel: Channel): StreamHooks | null;
+  onStream?(from: NodeId, body: WireRequest, channel: Channel): StreamHooks | null;
   /** Reports, for logging, why a connection was refused or ended without a goodbye. */
   onRefused?(reason: EngineError): void;
   readonly limits?: Partial<ListenLimits>;
@@ -279,7 +279,7 @@ export class Connections {
     victim.channel.close();
   }
 
-  private opened(connection: Connection, session: Session): void {
+  private opened(connection: Connection, session: LinkSession): void {
     const keyHex = toHex(session.peerKey);
     const node = this.options.allow().get(keyHex);
     if (node === undefined) {
@@ -339,7 +339,7 @@ export class Connections {
   private async serve(
     connection: Connection,
     from: NodeId,
-    { requestId, body }: { requestId: number; body: Request },
+    { requestId, body }: { requestId: number; body: WireRequest },
     bytes: number,
   ): Promise<void> {
     // Forwarded writes wait in the replica's queue, which has its own limit.

@@ -6,14 +6,14 @@
 import { freeBuffer, toHex } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { type NodeId, REGISTER } from "../../base/ids.ts";
-import type { Answer, Request } from "../../wire/messages.ts";
+import type { Answer, WireRequest } from "../../wire/messages.ts";
 import { type LinkPurpose, linkPurposeOf } from "../../wire/paxos-messages.ts";
 import type { Member, NodeConfig } from "../config/config.ts";
 import type { Connect } from "../driver.ts";
 import { type LinkAddress, type LinkIdentity, openLink } from "./link.ts";
 import { type OpenPeer, openPeers, type PeersOptions, type PeerTransport } from "./peers.ts";
 
-type Hooks = Parameters<Connect<Answer, Request>>[0];
+type Hooks = Parameters<Connect<Answer, WireRequest>>[0];
 
 /** The part of a node's config that is needed to connect to the members. */
 export type LinkConfig = Pick<NodeConfig, "clusterId" | "self" | "members" | "seed">;
@@ -86,7 +86,7 @@ export class MemberLinks {
   }
 
   /** The transport of one run. */
-  readonly connect: Connect<Answer, Request> = (run) => {
+  readonly connect: Connect<Answer, WireRequest> = (run) => {
     this.runs.add(run);
     return {
       send: (to, requestId, body) => this.send(run, to, requestId, body),
@@ -108,7 +108,7 @@ export class MemberLinks {
     for (const links of this.transports) links.close();
   }
 
-  private send(run: Hooks, to: NodeId, requestId: number, body: Request): void {
+  private send(run: Hooks, to: NodeId, requestId: number, body: WireRequest): void {
     if (!this.runs.has(run)) return;
     this.asked.set(++this.lastWireId, { run, to, requestId });
     const links = this.byPurpose[linkPurposeOf(body.kind)];

@@ -4,7 +4,7 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
-import type { Answer, Request } from "../../wire/messages.ts";
+import type { Answer, WireRequest } from "../../wire/messages.ts";
 import { LinkPool } from "../host/link-pool.ts";
 
 const BACKOFF_MAX_MS = 2_000;
@@ -14,10 +14,10 @@ const BACKOFF_MAX_MS = 2_000;
  */
 const HELD_MAX = 64;
 
-export type PeerLink = { send(requestId: number, body: Request): boolean; close(): void };
+export type PeerLink = { send(requestId: number, body: WireRequest): boolean; close(): void };
 /** As with a link, `send` returns true if the caller may reuse the bytes of `body`. */
 export type PeerTransport = {
-  send(to: NodeId, requestId: number, body: Request): boolean;
+  send(to: NodeId, requestId: number, body: WireRequest): boolean;
   /** Closes the link to a peer whose identity has changed. The next send reconnects. */
   cut(to: NodeId): void;
   /** The peer has answered on another link, so this one need not wait to be opened again. */
@@ -39,7 +39,7 @@ export type PeersOptions = {
 };
 
 export function openPeers(options: PeersOptions): PeerTransport {
-  const held = new Map<NodeId, { requestId: number; body: Request }[]>();
+  const held = new Map<NodeId, { requestId: number; body: WireRequest }[]>();
   let isClosed = false;
   const pool: LinkPool<PeerLink> = new LinkPool({
     backoffMaxMs: BACKOFF_MAX_MS,
@@ -59,7 +59,7 @@ export function openPeers(options: PeersOptions): PeerTransport {
       for (const { requestId, body } of held.get(to)?.splice(0) ?? []) send(to, requestId, body);
     },
   });
-  function send(to: NodeId, requestId: number, body: Request): boolean {
+  function send(to: NodeId, requestId: number, body: WireRequest): boolean {
     if (!pool.isWaiting(to)) {
       const link = pool.linkTo(to);
       return link instanceof EngineError || link.send(requestId, body);

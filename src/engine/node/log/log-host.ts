@@ -10,7 +10,7 @@ import { toHex } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { CLIENT, type NodeId } from "../../base/ids.ts";
 import type { ScrubSchedule } from "../../host/scrub-schedule.ts";
-import { promised, type Task, taskOf } from "../../host/task.ts";
+import { type Task, taskOf, toPromise } from "../../host/task.ts";
 import { type LogStatus, logStatus } from "../../log/api/status.ts";
 import type { MergeConfig } from "../../log/merge/config.ts";
 import { isUnreadable } from "../../log/merge/repair/findings.ts";
@@ -210,7 +210,7 @@ export class LogHost {
   async exclusively<T>(work: Task<T>): Promise<T> {
     await this.suspend();
     await using _ = await this.lockSteps();
-    return await promised(work);
+    return await toPromise(work);
   }
 
   private async suspend(): Promise<void> {
@@ -289,7 +289,7 @@ export class LogHost {
       exclusively: (work) => taskOf(this.exclusively(work)),
       resume: () => this.resume(),
       startRound: (round) => {
-        this.roundEnded = promised(withRepairRun(run, round)).catch((error: unknown) => {
+        this.roundEnded = toPromise(withRepairRun(run, round)).catch((error: unknown) => {
           const { code, detail } = describeFailure(error);
           if (!signal.aborted) halt(new EngineError(code, detail));
         });

@@ -21,7 +21,7 @@ import {
   NO_STORE,
   splitTarget,
 } from "../../http/types.ts";
-import { mustUnderstand, type WriteRoute } from "../../http/writes.ts";
+import { rejectUnsupported, type WriteRoute } from "../../http/writes.ts";
 import { answerLogRead, proofText } from "../../log/api/reads.ts";
 import { bundleCount, bundleOf, ENTRY_BYTES_MAX } from "../../log/format/entry.ts";
 import { leafHashesInSteps } from "../../log/format/merkle.ts";
@@ -169,7 +169,7 @@ async function add(
   if (site === undefined ? request.header("origin") !== undefined : site !== "same-origin")
     throw new EngineError("NOT_ALLOWED", "entries are not accepted from web pages of other sites");
   mustBeSubmitter(request, port.node);
-  mustUnderstand(request, ADD);
+  rejectUnsupported(request, ADD);
   if (!port.node.self.roles.includes("storage"))
     throw new EngineError(
       "NOT_FOUND",

@@ -6,7 +6,7 @@
  * lock.
  */
 import { toHex } from "../../base/bytes.ts";
-import { promised } from "../../host/task.ts";
+import { toPromise } from "../../host/task.ts";
 import type { StepResult } from "../../log/merge/config.ts";
 import { scope } from "../../log/merge/copy/sender.ts";
 import type { Answer } from "../../wire/messages.ts";
@@ -57,7 +57,7 @@ export function openPeerProbe(
       name.step === "fetch"
         ? calls.call(name.storage, { kind: "storage.list", ...own, fromSeq: 0, limit: 0 })
         : calls.call(name.secondary, { kind: "copy.where", ...own });
-    return stateOf(await promised(answer));
+    return stateOf(await toPromise(answer));
   };
   return { probe, [Symbol.dispose]: close };
 }

@@ -6,7 +6,7 @@
  */
 import { mkdir } from "node:fs/promises";
 import { join } from "node:path";
-import { assembleStep, type StepName, type WarmEnds } from "../../assembly/assemble.ts";
+import { assembleStep, type CachedQueueEnds, type StepName } from "../../assembly/assemble.ts";
 import { EngineError, errorCodeOf, errorTable } from "../../base/errors.ts";
 import { nodeId } from "../../base/ids.ts";
 import { unreachable } from "../../base/invariant.ts";
@@ -98,7 +98,7 @@ class Steps implements StepHost {
   private readonly disk: Disk;
   private readonly links: MemberLinks;
   private readonly witnesses = new WitnessLinks();
-  private readonly ends: WarmEnds = new Map();
+  private readonly ends: CachedQueueEnds = new Map();
   /** The inode of the log's data file that this process has open. */
   private fileId: number | undefined;
   /** Why a peer was last lost, for the message of a step that timed out. */

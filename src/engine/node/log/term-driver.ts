@@ -3,11 +3,11 @@
  * the locks of the steps, and the promote step's links.
  */
 
-import type { Refusal } from "../../admin/answers.ts";
+import type { StartRefusal } from "../../admin/answers.ts";
 import { assembleStep } from "../../assembly/assemble.ts";
 import type { Snapshot } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
-import { promised, type Task, taskOf } from "../../host/task.ts";
+import { type Task, taskOf, toPromise } from "../../host/task.ts";
 import type { Promoted, PromoteRequest } from "../../log/api/promote.ts";
 import type { StepResult } from "../../log/merge/config.ts";
 import { PUT_BUNDLE_FORMAT } from "../../log/merge/log-format.ts";
@@ -91,11 +91,11 @@ export class TermDriver {
   }
 
   promote(request: PromoteRequest): Promise<Promoted> {
-    return promised(this.watch.promote(request));
+    return toPromise(this.watch.promote(request));
   }
 
   handOver(): Promise<void> {
-    return promised(this.watch.handOver());
+    return toPromise(this.watch.handOver());
   }
 
   /** Makes the checks of a promotion, and changes nothing. */
@@ -105,7 +105,7 @@ export class TermDriver {
     const needsPolicy = this.needsWitnesses();
     const facts = { isAutomatic: failover === "auto", hasKey: hasLogKey(config.node), needsPolicy };
     let { node } = config;
-    let refusal: Refusal | null = null;
+    let refusal: StartRefusal | null = null;
     try {
       this.watch.mustBeFit();
       node = (await config.checkTerm({ epoch: epoch + 1, primary, backupquorum })).loaded;
@@ -124,7 +124,7 @@ export class TermDriver {
     const { signal } = this.stop;
     while (!signal.aborted) {
       try {
-        await promised(this.watch.look(this.probe));
+        await toPromise(this.watch.look(this.probe));
       } catch (error) {
         const { code, detail } = describeFailure(error);
         this.watch.failed(new EngineError(code, detail));
@@ -180,7 +180,7 @@ export class TermDriver {
         return taskOf(this.lastStep);
       },
       background: (name, task) =>
-        void promised(task).catch((error: unknown) =>
+        void toPromise(task).catch((error: unknown) =>
           events.warn(`log ${name} failed`, { detail: describeFailure(error).detail }),
         ),
       isStopping: () => this.stop.signal.aborted,

@@ -10,7 +10,7 @@ import { lackingFor } from "../../log/format/policy.ts";
 import { WITNESS_ANSWER_BYTES_MAX } from "../../log/format/witness.ts";
 import type { WitnessPolicy } from "../../log/merge/config.ts";
 import { NO_ANSWER, WITNESS_WAIT_MS } from "../../log/merge/publish/witnessing.ts";
-import type { Answer, AnswerOf, Request, RequestOf } from "../../wire/messages.ts";
+import type { Answer, AnswerOf, RequestOf, WireRequest } from "../../wire/messages.ts";
 import type { Connect } from "../driver.ts";
 import { fetchReason, isLoopback } from "../os/endpoint.ts";
 import { readStream } from "../os/read-whole.ts";
@@ -37,7 +37,7 @@ export class WitnessLinks {
   }
 
   /** The transport of one run. Whatever is not for a witness goes to `members`. */
-  beside(members: Connect<Answer, Request>): Connect<Answer, Request> {
+  beside(members: Connect<Answer, WireRequest>): Connect<Answer, WireRequest> {
     return (run) => {
       const others = members(run);
       let isOpen = true;

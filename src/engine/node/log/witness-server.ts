@@ -4,7 +4,7 @@
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { EngineError } from "../../base/errors.ts";
-import { promised } from "../../host/task.ts";
+import { toPromise } from "../../host/task.ts";
 import {
   type HttpAnswer,
   type HttpRequest,
@@ -66,7 +66,7 @@ export async function serveWitness(
     storeKey: (seed) => void createSeedFile(key, seed),
     timeMs: () => Date.now(),
   };
-  const witness = await Promise.race([promised(openWitness(deps, name)), halted.promise]);
+  const witness = await Promise.race([toPromise(openWitness(deps, name)), halted.promise]);
   const entrance = { ...OPEN_ENTRANCE, certificate: () => certificate };
   const server = await listenHttp(listen, (each) => answer(witness, each), LIMITS, entrance);
   opened.defer(() => server.close(GRACE_MS));
@@ -80,7 +80,7 @@ async function answer(witness: Witness, request: HttpRequest): Promise<HttpAnswe
   if (path.endsWith("/add-checkpoint")) {
     if (method !== "POST") return methodRefused(method, "POST");
     const body = await request.body(OFFER_BYTES_MAX, "HTTP_BODY_TOO_LARGE");
-    const { status, text } = await promised(witness.add(body));
+    const { status, text } = await toPromise(witness.add(body));
     return textAnswer(status, status === 409 ? "text/x.tlog.size" : TEXT, text);
   }
   const [, originHash] = /\/([0-9a-f]{64})\/checkpoint$/.exec(path) ?? [];

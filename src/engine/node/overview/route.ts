@@ -3,10 +3,10 @@
  * answers. Callers share one round of requests, so the load on the cluster does not grow with their number.
  */
 
-import { assess } from "../../health/assess.ts";
-import { checksOf, findingsIn } from "../../health/findings.ts";
-import type { Finding, Overview } from "../../health/overview.ts";
-import { futureOf, promised } from "../../host/task.ts";
+import { assessHealth } from "../../health/assess.ts";
+import { findingsIn, runDoctorChecks } from "../../health/findings.ts";
+import type { DoctorFinding, Overview } from "../../health/overview.ts";
+import { futureOf, toPromise } from "../../host/task.ts";
 import type { HttpHandler, HttpRequest } from "../../http/types.ts";
 import type { AdminNode } from "../../operations/admin-calls.ts";
 import { ASK_MS, gather, type ReportRoute, type Source, survey } from "../../operations/gather.ts";
@@ -26,16 +26,16 @@ type Route<T> = (request: HttpRequest) => Promise<T>;
 /** `local` answers this node's own admin routes. It gets the credentials of the caller. */
 export const overviewRoute = (node: NodeConfig, local: HttpHandler): Route<Overview> =>
   inRounds(PAUSE_MS, async (request) =>
-    assess(await promised(gather(REAL_CLOCK, sourcesOf(node, local, request))), new Date()),
+    assessHealth(await toPromise(gather(REAL_CLOCK, sourcesOf(node, local, request))), new Date()),
   );
 
 export const findingsRoute = (
   node: NodeConfig,
   local: HttpHandler,
-): Route<{ findings: Finding[] }> =>
+): Route<{ findings: DoctorFinding[] }> =>
   inRounds(FINDINGS_PAUSE_MS, async (request) => ({
     findings: findingsIn(
-      checksOf(await promised(survey(REAL_CLOCK, sourcesOf(node, local, request)))),
+      runDoctorChecks(await toPromise(survey(REAL_CLOCK, sourcesOf(node, local, request)))),
     ),
   }));
 

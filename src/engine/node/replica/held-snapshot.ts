@@ -3,7 +3,7 @@
  * The limits are checked at each step of the read. A reader that takes no further step loses its
  * connection, and with it the snapshot.
  */
-import type { Pinned } from "../../admin/store-rows.ts";
+import type { PinnedSnapshot } from "../../admin/store-rows.ts";
 import { EngineError } from "../../base/errors.ts";
 import { hasGrown } from "../../sync/provider.ts";
 import { SYNC_TIMING, type Views } from "../../sync/state.ts";
@@ -16,7 +16,11 @@ export type HoldLimits = {
 };
 
 /** Pins a snapshot. Its `stepped` method throws TIMEOUT once a limit is exceeded. */
-export function holdSnapshot(views: Views, limits: HoldLimits, monotonicMs: () => number): Pinned {
+export function holdSnapshot(
+  views: Views,
+  limits: HoldLimits,
+  monotonicMs: () => number,
+): PinnedSnapshot {
   const view = views.open();
   const [openedMs, fileBytes] = [monotonicMs(), views.fileBytes()];
   let sinceMs = openedMs;

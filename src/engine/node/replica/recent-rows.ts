@@ -3,26 +3,26 @@
  * S3 request asks for the same bucket, key and settings, and proving that a row is missing walks the
  * tree. Only the replica writes the store, and its snapshots last for one step.
  */
-import { comparePieces, toHex } from "../../base/bytes.ts";
-import type { Db, Row, Snapshot } from "../../base/effects.ts";
+import { compareSlices, toHex } from "../../base/bytes.ts";
+import type { Db, Snapshot, VersionedRow } from "../../base/effects.ts";
 import type { Disk } from "../store/disk.ts";
 
 const ROWS_MAX = 2_048;
 const VALUE_BYTES_MAX = 1_024;
 
 export type StepDisk = Pick<Disk, "snapshot" | "write">;
-type LookUp = (snap: Snapshot, key: Uint8Array) => Row | undefined;
+type LookUp = (snap: Snapshot, key: Uint8Array) => VersionedRow | undefined;
 
-const copyOf = (row: Row | undefined): Row | undefined =>
+const copyOf = (row: VersionedRow | undefined): VersionedRow | undefined =>
   row && { value: row.value.slice(), wroteAt: row.wroteAt };
 
 /** Adds a row cache to a disk, for the keys of `replicated` that have this prefix. */
 export function withRecentRows(disk: StepDisk, prefix: Uint8Array): StepDisk {
-  const rows = new Map<string, Row | undefined>();
+  const rows = new Map<string, VersionedRow | undefined>();
   let commitCount = 0;
   const committed = (): void => void commitCount--;
   const hasPrefix = (key: Uint8Array): boolean =>
-    key.length >= prefix.length && comparePieces(key, 0, prefix.length, prefix) === 0;
+    key.length >= prefix.length && compareSlices(key, 0, prefix.length, prefix) === 0;
   const lookUp: LookUp = (snap, key) => {
     if (commitCount > 0 || !hasPrefix(key)) return snap.row("replicated", key);
     const name = toHex(key);
@@ -56,7 +56,7 @@ class RecentSnapshot implements Snapshot, Disposable {
     this.lookUp = lookUp;
   }
 
-  row(db: Db, key: Uint8Array): Row | undefined {
+  row(db: Db, key: Uint8Array): VersionedRow | undefined {
     return db === "replicated" ? this.lookUp(this.snap, key) : this.snap.row(db, key);
   }
 

@@ -5,12 +5,12 @@
  */
 
 import { setTimeout as sleep } from "node:timers/promises";
-import type { Pinned, PinnedStore } from "../../admin/store-rows.ts";
+import type { PinnedSnapshot, PinnedStore } from "../../admin/store-rows.ts";
 import { StoreTrees } from "../../admin/store-trees.ts";
 import type { Tracer } from "../../admin/trace.ts";
 import {
   assembleMember,
-  joinsOthers,
+  isBatchable,
   type MemberCore,
   type MemberRequest,
 } from "../../assembly/member.ts";
@@ -29,7 +29,7 @@ import { layersOf } from "../../paxos/services/view.ts";
 import type { PaxosState } from "../../paxos/state.ts";
 import { acceptsKeys } from "../../store/keys.ts";
 import { DEFAULT_LIMITS, SYNC_TIMING, type SyncConfig } from "../../sync/state.ts";
-import type { Answer, Request } from "../../wire/messages.ts";
+import type { Answer, WireRequest } from "../../wire/messages.ts";
 import { type Member, type NodeConfig, votersOf } from "../config/config.ts";
 import { CORE_TURN_MS, type Driver, openDriver } from "../driver.ts";
 import { MemberLinks } from "../link/member-links.ts";
@@ -66,18 +66,18 @@ const STUCK_MS = 4_000;
 const LAST_COMMIT_MS = 2_000;
 
 export type Replica = ReplicaView &
-  Pick<Driver<Request, Answer>, "request" | "ended" | "close"> & {
+  Pick<Driver<WireRequest, Answer>, "request" | "ended" | "close"> & {
     /** Sends a request on behalf of this node's own clients. */
     readonly ask: AskReplica;
     readonly birth: Uint8Array;
     /** Whether a peer's request is the replica's. */
-    handles(body: Request): boolean;
+    handles(body: WireRequest): boolean;
     /** Returns the chosen changes in these ranges that are not yet applied to the store. Throws like `chosen`. */
     unapplied(spans: readonly RowSpan[]): Unapplied;
     /** Like `store.pin`, for a caller that limits its own snapshots. */
-    hold(): Pinned;
+    hold(): PinnedSnapshot;
     /** Like `store.pin`, for a read of every row, which may take any time. */
-    pinDump(): Pinned;
+    pinDump(): PinnedSnapshot;
     /** Sets the one listener that is called, within the core's step, when a version is chosen. */
     onChosen(listener: () => void): void;
     /** Reopens the links to these members, whose old disks are lost. */
@@ -129,7 +129,7 @@ export function openReplica(node: NodeConfig, disk: Disk, hooks: ReplicaHooks): 
     disk: stepDisk,
     connect: links.connect,
     mark: hooks.mark,
-    joins: joinsOthers,
+    joins: isBatchable,
     turnMs: CORE_TURN_MS,
     unanswered,
   });
@@ -226,7 +226,7 @@ class AppliedReplica implements AppliedStore, PinnedStore {
     return performance.now() - this.followedMs > STUCK_MS ? hindranceOf(this.core.state) : null;
   }
 
-  pin(limits = COMPARISON): Pinned {
+  pin(limits = COMPARISON): PinnedSnapshot {
     if (this.pinned >= PINNED_MAX)
       throw new EngineError(
         "LOG_BUSY",
@@ -241,7 +241,7 @@ class AppliedReplica implements AppliedStore, PinnedStore {
     return { ...held, close };
   }
 
-  hold(limits: HoldLimits): Pinned {
+  hold(limits: HoldLimits): PinnedSnapshot {
     this.mustBeWhole();
     const held = holdSnapshot(this.disk.views(), limits, () => performance.now());
     const stepped = (): void => {
@@ -331,7 +331,7 @@ function readAccepts(disk: Disk): void {
 }
 
 /** A request that any member answers in any state. */
-export const probeOf = ({ clusterId }: NodeConfig): Request => ({
+export const probeOf = ({ clusterId }: NodeConfig): WireRequest => ({
   kind: "paxos.probe",
   cluster: clusterId.slice(0, CLUSTER_BYTES),
   epoch: 0,

@@ -10,7 +10,7 @@ import type { Effect, Event } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import { CopiedRowCursor } from "../../store/batch.ts";
 import type { SyncState } from "../../sync/state.ts";
-import type { Answer, Request } from "../../wire/messages.ts";
+import type { Answer, WireRequest } from "../../wire/messages.ts";
 
 type Line = Readonly<Record<string, unknown>> & { readonly what: string };
 
@@ -105,7 +105,7 @@ export class ReplicaTrace implements Tracer {
     this.askers.set(id, from);
   }
 
-  private answerLine({ id, body }: Extract<Effect<Request, Answer>, { kind: "answer" }>): Line {
+  private answerLine({ id, body }: Extract<Effect<WireRequest, Answer>, { kind: "answer" }>): Line {
     const peer = this.askers.get(id);
     this.askers.delete(id);
     return {
@@ -188,7 +188,7 @@ function eventLine(event: Event<MemberRequest, Answer>): Line | null {
   }
 }
 
-function effectLine(effect: Effect<Request, Answer>): Line | null {
+function effectLine(effect: Effect<WireRequest, Answer>): Line | null {
   switch (effect.kind) {
     case "send":
       return {

@@ -5,7 +5,7 @@
  * the node's key there is a twin. Finding none proves nothing, as a twin may be unreachable.
  */
 import { EngineError } from "../../base/errors.ts";
-import type { Answer, Request } from "../../wire/messages.ts";
+import type { Answer, WireRequest } from "../../wire/messages.ts";
 import type { Member, NodeConfig } from "../config/config.ts";
 import { openLink } from "../link/link.ts";
 import { identityOf } from "../link/member-links.ts";
@@ -30,7 +30,7 @@ export async function mustBeOnlyOne(node: NodeConfig): Promise<void> {
 export async function askMember(
   node: NodeConfig,
   member: Member,
-  body: Request,
+  body: WireRequest,
   withinMs: number,
 ): Promise<Answer | EngineError> {
   const { promise, resolve } = Promise.withResolvers<Answer | EngineError>();

@@ -4,8 +4,8 @@
 
 import { EngineError, unlessDamaged } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
-import type { Places } from "../../base/zones.ts";
-import type { NoteRows } from "../../host/note.ts";
+import type { Topology } from "../../base/zones.ts";
+import type { CursorRows } from "../../host/saved-cursor.ts";
 import type { Future } from "../../host/task.ts";
 import { allMembers, leavingOf, placesOf } from "../../paxos/cluster-map.ts";
 import type { S3Deps, S3Settings, SmallRows, UsedDisk } from "../../s3/chunks/deps.ts";
@@ -13,7 +13,7 @@ import { SMALL_BYTES_MAX } from "../../s3/chunks/deps.ts";
 import { Rows } from "../../s3/metadata/rows.ts";
 import { LAST_KEY } from "../../store/keys.ts";
 import type { Space } from "../../store/os/file-system.ts";
-import type { Answer, Request } from "../../wire/messages.ts";
+import type { Answer, WireRequest } from "../../wire/messages.ts";
 import type { NodeConfig } from "../config/config.ts";
 import type { DataDisks } from "../data-disks/data-disks.ts";
 import { type HostOptions, NodeHost } from "../host/host.ts";
@@ -28,13 +28,13 @@ type Options = Pick<HostOptions, "mark" | "halt"> &
     readonly dataDisks: DataDisks;
     readonly replica: Replica;
     /** Sends a request to this node's own chunk store. */
-    answer(request: Request): Future<Answer>;
+    answer(request: WireRequest): Future<Answer>;
   };
 
 export class NodeS3Deps extends NodeHost implements S3Deps {
   readonly settings: S3Settings;
   readonly small: SmallRows;
-  readonly notes: NoteRows;
+  readonly notes: CursorRows;
   readonly isGateOpen: S3Deps["isGateOpen"];
   readonly setServing: S3Deps["setServing"];
   rowReadCount = 0;
@@ -59,7 +59,7 @@ export class NodeS3Deps extends NodeHost implements S3Deps {
     return allMembers(this.replica.map()).map(({ id }) => id);
   }
 
-  places(): Places {
+  places(): Topology {
     return placesOf(this.replica.map());
   }
 
@@ -67,7 +67,7 @@ export class NodeS3Deps extends NodeHost implements S3Deps {
     return leavingOf(this.replica.map());
   }
 
-  override call(to: NodeId, request: Request): Future<Answer> {
+  override call(to: NodeId, request: WireRequest): Future<Answer> {
     return to === this.self && !this.isOver ? this.answer(request) : super.call(to, request);
   }
 

@@ -8,8 +8,8 @@ import { freeBuffer } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { invariant } from "../../base/invariant.ts";
-import { futureOf, promised, spawn } from "../../host/task.ts";
-import type { Health, Missing } from "../../http/health.ts";
+import { futureOf, spawn, toPromise } from "../../host/task.ts";
+import type { Health, PendingStep } from "../../http/health.ts";
 import type { Metric } from "../../http/metrics.ts";
 import type { HttpHandler } from "../../http/types.ts";
 import { step } from "../../operations/missing.ts";
@@ -27,7 +27,7 @@ import { type ChunksOfMain, LANE_CHUNK } from "../../s3/chunks/lane.ts";
 import { S3Node } from "../../s3/chunks/node.ts";
 import type { Span } from "../../s3/chunks/transfer/reader.ts";
 import { isUpgraded, isUsed } from "../../s3/metadata/format.ts";
-import { type Answer, type Request, refused } from "../../wire/messages.ts";
+import { type Answer, refused, type WireRequest } from "../../wire/messages.ts";
 import type { NodeConfig } from "../config/config.ts";
 import { ownUrlOf } from "../config/security-config.ts";
 import { answerConsole, type ConsoleParts } from "../console/answer.ts";
@@ -196,14 +196,14 @@ export class S3Host {
     this.table = table;
     const settling = table.every(SETTLE_MS, () => table.settler.run());
     for (const work of [...table.start(), settling, ...startAudits(this.gateway.servicesOf(table))])
-      promised(work).catch(fail);
+      toPromise(work).catch(fail);
     this.upgradeRows(table).catch((error) => this.failed(error));
     this.secret.follow(table).catch((error) => this.failed(error));
     hooks.presets.run(this.admin, hooks.health).catch(fail);
   }
 
   /** The steps that the gateway waits for, beside those of the node. */
-  missing(): Missing[] {
+  missing(): PendingStep[] {
     if (this.node.listen.s3 === null || !this.secret.isMissing) return this.hooks.presets.missing();
     return [
       step("cluster", "secret", 90, `S3 waits for the cluster secret: ${this.secret.lacking}`),
@@ -225,12 +225,12 @@ export class S3Host {
     this.gateway.noteReady();
   }
 
-  handles({ kind }: Request): boolean {
+  handles({ kind }: WireRequest): boolean {
     return kind.startsWith("chunk.");
   }
 
   /** Takes a peer's connection if its first request shows that it comes from a lane. */
-  moverOf(body: Request): ((link: MovedChannel) => Promise<void>) | null {
+  moverOf(body: WireRequest): ((link: MovedChannel) => Promise<void>) | null {
     const isOfLane = body.kind === "chunk.read" && body.id === LANE_CHUNK;
     return isOfLane && this.table !== null ? this.openLanes().takeLink : null;
   }
@@ -243,11 +243,11 @@ export class S3Host {
   }
 
   /** Handles a request from another member. */
-  async request(body: Request): Promise<Answer> {
+  async request(body: WireRequest): Promise<Answer> {
     if (this.table === null) return refused("NOT_READY", "the chunk store is not open");
     if (isForLog(body)) return answerForLog(this.hooks.log(), body);
     if (body.kind !== "chunk.secret") {
-      const answer = await promised(this.table.answer(body));
+      const answer = await toPromise(this.table.answer(body));
       // The block can be freed: it is on disk, and its frame was decrypted into a buffer of its own.
       if (body.kind === "chunk.write" && answer.kind === "chunk.ack") freeBuffer(body.block);
       return answer;
@@ -278,12 +278,12 @@ export class S3Host {
     const members = node.members.map(({ name }) => name);
     // The real clock is used, since the host's timers never fire once it is closed.
     const host = { ...REAL_CLOCK, self: deps.self, call: deps.call.bind(deps) };
-    return promised(unreachedOf(host, members));
+    return toPromise(unreachedOf(host, members));
   }
 
   /** Why these members are not all known to run this release, or null. */
   async doubtAbout(members: readonly NodeId[]): Promise<string | null> {
-    return promised(this.openTable().upgrader.doubtAbout(members, null));
+    return toPromise(this.openTable().upgrader.doubtAbout(members, null));
   }
 
   /** Returns the running S3 service. Throws NOT_READY while the node is starting or stopping. */
@@ -357,7 +357,7 @@ export class S3Host {
       if (this.isClosed) return;
       try {
         if (deps.read(isUpgraded)) return;
-        if (deps.leader() === deps.self && deps.read(isUsed)) await promised(upgrader.obstacle());
+        if (deps.leader() === deps.self && deps.read(isUsed)) await toPromise(upgrader.obstacle());
       } catch (error) {
         if (!(error instanceof EngineError)) throw error;
       }

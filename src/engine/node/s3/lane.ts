@@ -7,7 +7,7 @@ import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { invariant } from "../../base/invariant.ts";
 import type { Pipe } from "../../host/pipe.ts";
-import { type Future, promised, spawn } from "../../host/task.ts";
+import { type Future, spawn, toPromise } from "../../host/task.ts";
 import { loadChecksums } from "../../s3/api/body/checksums.ts";
 import { packedList } from "../../s3/api/body/long-lists.ts";
 import type { DataPath } from "../../s3/api/data/intake.ts";
@@ -18,7 +18,7 @@ import { Transfers } from "../../s3/api/data/transfers.ts";
 import { S3Error } from "../../s3/api/errors.ts";
 import { type S3Settings, SMALL_BYTES_MAX } from "../../s3/chunks/deps.ts";
 import { ChunkLane, LANE_CHUNK, type LaneDeps, type Traffic } from "../../s3/chunks/lane.ts";
-import { type Answer, type Request, refused } from "../../wire/messages.ts";
+import { type Answer, refused, type WireRequest } from "../../wire/messages.ts";
 import { LaneHost, type LaneHostOptions } from "../host/host.ts";
 import type { LaneConfig } from "../lane/protocol.ts";
 import type { ThreadChannel } from "../lane/thread-channel.ts";
@@ -50,7 +50,7 @@ class NodeLaneDeps extends LaneHost implements LaneDeps {
   readonly smallBytesMax = SMALL_BYTES_MAX;
   readonly traffic: Traffic;
   /** Sends a request to this worker's own chunk store. */
-  own: ((request: Request) => Future<Answer>) | null = null;
+  own: ((request: WireRequest) => Future<Answer>) | null = null;
 
   constructor(options: Options, number: number, traffic: Traffic) {
     const { s3, lanes } = options.config;
@@ -61,7 +61,7 @@ class NodeLaneDeps extends LaneHost implements LaneDeps {
     this.traffic = traffic;
   }
 
-  override call(to: NodeId, request: Request): Future<Answer> {
+  override call(to: NodeId, request: WireRequest): Future<Answer> {
     const isOwn = to === this.self && !this.isOver;
     return isOwn && this.own !== null ? this.own(request) : super.call(to, request);
   }
@@ -107,10 +107,10 @@ export class S3Lane {
   }
 
   /** Handles a request from another member's worker thread. */
-  async request(body: Request): Promise<Answer> {
+  async request(body: WireRequest): Promise<Answer> {
     if (this.chunks === null || this.chunks.deps.isOver)
       return refused("NOT_READY", "the chunk store is not open");
-    const answer = await promised(this.chunks.lane.answer(body));
+    const answer = await toPromise(this.chunks.lane.answer(body));
     // The block can be freed: it is on disk, and its frame was decrypted into a buffer of its own.
     if (body.kind === "chunk.write" && answer.kind === "chunk.ack") freeBuffer(body.block);
     return answer;

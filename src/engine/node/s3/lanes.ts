@@ -7,7 +7,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { EngineError } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
 import type { Pipe } from "../../host/pipe.ts";
-import { promised } from "../../host/task.ts";
+import { toPromise } from "../../host/task.ts";
 import type { LaneJobs, ResponseHead } from "../../s3/api/data/plans.ts";
 import type { S3Request, S3Response } from "../../s3/api/request.ts";
 import type { ChunksOfLane, ChunksOfMain } from "../../s3/chunks/lane.ts";
@@ -49,7 +49,7 @@ export class S3Lanes implements LaneJobs {
   openChunks(main: ChunksOfMain, fail: (error: unknown) => void): LaneEnds {
     const ends: [LaneEnd] = [this.joined[0].openChunks(main)];
     this.chunks = { ends, main };
-    promised(ends[0].pipe.call("removeDrafts")).then(() => {
+    toPromise(ends[0].pipe.call("removeDrafts")).then(() => {
       this.mayStartMore = true;
     }, fail);
     return ends;
@@ -62,7 +62,7 @@ export class S3Lanes implements LaneJobs {
       const bulky: S3Client | null = client.pem === null ? await server.serve(client) : client;
       if (bulky === null) return;
       const moved: S3Client = { ...bulky, isLast: server.isClosed };
-      client = await this.give("clients", ({ pipe }) => promised(pipe.call("serve", moved)));
+      client = await this.give("clients", ({ pipe }) => toPromise(pipe.call("serve", moved)));
     }
   }
 
@@ -70,13 +70,13 @@ export class S3Lanes implements LaneJobs {
     this.give("links", ({ lane }) => lane.takeLink(link));
 
   readonly hash: LaneJobs["hash"] = (plan, sizes) =>
-    this.give("jobs", ({ pipe }) => promised(pipe.call("hash", plan, sizes)));
+    this.give("jobs", ({ pipe }) => toPromise(pipe.call("hash", plan, sizes)));
 
   readonly readWhole: LaneJobs["readWhole"] = (spans) =>
-    this.give("jobs", ({ pipe }) => promised(pipe.call("readWhole", spans)));
+    this.give("jobs", ({ pipe }) => toPromise(pipe.call("readWhole", spans)));
 
   readonly parseList: LaneJobs["parseList"] = (root, body) =>
-    this.give("jobs", ({ pipe }) => promised(pipe.call("parseList", root, body)).then(resultOf));
+    this.give("jobs", ({ pipe }) => toPromise(pipe.call("parseList", root, body)).then(resultOf));
 
   /** Closes the chunk stores. No block is acknowledged afterwards. */
   closeChunks(): void {
@@ -88,7 +88,7 @@ export class S3Lanes implements LaneJobs {
   async closeClients(graceMs: number): Promise<void> {
     const closing = [
       this.servers.close(graceMs),
-      ...this.joined.map(({ pipe }) => promised(pipe.call("closeClients", graceMs))),
+      ...this.joined.map(({ pipe }) => toPromise(pipe.call("closeClients", graceMs))),
     ];
     await Promise.race([
       Promise.allSettled(closing),
@@ -204,13 +204,13 @@ class JoinedLane {
         sendAhead: (head, text) => pipe.notify("sendAhead", id, head, text),
         read: async (offset) =>
           arrived === null
-            ? resultOf(await promised(pipe.call("read", id, offset)))
+            ? resultOf(await toPromise(pipe.call("read", id, offset)))
             : pieceAt(arrived, offset),
         lane: {
-          store: (...job) => promised(pipe.call("store", id, ...job)).then(resultOf),
+          store: (...job) => toPromise(pipe.call("store", id, ...job)).then(resultOf),
           download: (head, plan, ended) => {
             open.ended = ended;
-            return promised(pipe.call("download", id, textOf(head), plan));
+            return toPromise(pipe.call("download", id, textOf(head), plan));
           },
         },
       },

@@ -6,12 +6,12 @@ import { proofText } from "../../log/api/reads.ts";
 import { LogReader } from "../../log/format/reader.ts";
 import { publishedCount } from "../../log/merge/find.ts";
 import { rows } from "../../log/merge/records.ts";
-import { type Answer, type Request, type RequestOf, refused } from "../../wire/messages.ts";
+import { type Answer, type RequestOf, refused, type WireRequest } from "../../wire/messages.ts";
 import type { LogPort } from "../log/log-routes.ts";
 
 type ForLog = RequestOf<"chunk.log-add" | "chunk.log-find">;
 
-export const isForLog = (body: Request): body is ForLog => body.kind.startsWith("chunk.log-");
+export const isForLog = (body: WireRequest): body is ForLog => body.kind.startsWith("chunk.log-");
 
 export async function answerForLog(port: LogPort | null, body: ForLog): Promise<Answer> {
   if (port === null) return refused("NOT_READY", "the log is not open");

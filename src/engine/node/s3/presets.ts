@@ -4,8 +4,8 @@
  * It also warns of the access that earlier settings have left.
  */
 import { EngineError } from "../../base/errors.ts";
-import { promised } from "../../host/task.ts";
-import type { Health, Missing } from "../../http/health.ts";
+import { toPromise } from "../../host/task.ts";
+import type { Health, PendingStep } from "../../http/health.ts";
 import { step } from "../../operations/missing.ts";
 import { type AccessReport, findLeftovers } from "../../s3/admin/leftovers.ts";
 import { applyPresets, type Presets } from "../../s3/admin/presets.ts";
@@ -34,7 +34,7 @@ export class PresetStart {
     this.obstacle = presets === undefined ? null : "they are being checked";
   }
 
-  missing(): Missing[] {
+  missing(): PendingStep[] {
     if (this.obstacle === null) return [];
     return [step("cluster", STEP, 95, `the key and buckets of the settings: ${this.obstacle}`)];
   }
@@ -57,7 +57,7 @@ export class PresetStart {
           // Report access left by earlier settings, even if the current ones cannot be applied.
           if (this.obstacle === null) await report();
           if (presets !== undefined)
-            await promised(
+            await toPromise(
               applyPresets(admin, presets, (level, text, fields) => events[level](text, fields)),
             );
           await report();
@@ -73,7 +73,7 @@ export class PresetStart {
   }
 
   access(admin: S3Admin): Promise<AccessReport> {
-    return promised(findLeftovers(admin.table.deps, this.presets));
+    return toPromise(findLeftovers(admin.table.deps, this.presets));
   }
 
   close(): void {

@@ -6,10 +6,10 @@
 
 import { setTimeout as sleep } from "node:timers/promises";
 import type { nodeStatus } from "../../admin/answers.ts";
-import type { Sent } from "../../admin/shape.ts";
+import type { SentJson } from "../../admin/shape.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
-import { promised } from "../../host/task.ts";
+import { toPromise } from "../../host/task.ts";
 import type { Rotated, SecretView } from "../../s3/admin/routes.ts";
 import { ALL_RIGHTS, Keyring, secretIdOf } from "../../s3/api/auth/keys.ts";
 import { KEY_BYTES, type Random } from "../../s3/api/data/cipher.ts";
@@ -75,7 +75,7 @@ export class ClusterSecret implements SecretView {
   }
 
   /** Returns the `secret` field of `/status`. */
-  status(): Sent<typeof nodeStatus.secret> {
+  status(): SentJson<typeof nodeStatus.secret> {
     const isWrong = this.isWrong() && this.held !== null;
     const unreadableKeys = this.counted?.by === this.held ? this.counted.unreadable : 0;
     return { id: this.held?.id ?? null, isAgreed: this.row !== null, isWrong, unreadableKeys };
@@ -106,8 +106,8 @@ export class ClusterSecret implements SecretView {
 
   async rotate(table: S3Node, acceptsLoss: boolean): Promise<Rotated> {
     const { node, random } = this;
-    await promised(table.upgrader.require());
-    await promised(catchUp(table.deps));
+    await toPromise(table.upgrader.require());
+    await toPromise(catchUp(table.deps));
     const silent = this.isWrong() ? await this.search(table) : [];
     const old = this.keyring();
     const replaces = this.row?.id ?? null;
@@ -127,7 +127,7 @@ export class ClusterSecret implements SecretView {
       grants: [ALL_RIGHTS],
     };
     const row = secretRowOf(next, node.members, random);
-    const done = await promised(
+    const done = await toPromise(
       commit(table.deps, { kind: "set-secret", replaces, ...row, oldRoot }),
     );
     if (done.error !== "") throw new EngineError("NOT_READY", "the secret has just changed");
@@ -167,7 +167,7 @@ export class ClusterSecret implements SecretView {
     if (keyring === null) return;
     if (keyring.id !== this.storedId) {
       // A replica that lags must not put an older secret in the place of the current one.
-      await promised(catchUp(deps));
+      await toPromise(catchUp(deps));
       if (this.keyring() === keyring) await this.store(keyring);
     }
     const isInDoubt = this.row === null || this.counted?.unreadable !== 0;
@@ -194,11 +194,11 @@ export class ClusterSecret implements SecretView {
   private async agree(table: S3Node, keyring: Keyring): Promise<void> {
     const ids = (await this.askMembers(table)).secrets.map(secretIdOf);
     if (2 * ids.filter((id) => id === keyring.id).length < ids.length) return;
-    await promised(catchUp(table.deps));
+    await toPromise(catchUp(table.deps));
     if (this.keyring() !== keyring || this.row !== null) return;
     if ((await this.count(table, keyring)) > 0) return;
     const row = secretRowOf(keyring, [], this.random);
-    await promised(
+    await toPromise(
       commit(table.deps, { kind: "set-secret", replaces: null, ...row, oldRoot: null }),
     );
   }
@@ -206,7 +206,7 @@ export class ClusterSecret implements SecretView {
   /** Counts the access keys that the keyring cannot decrypt. */
   private async count({ deps }: S3Node, keyring: Keyring): Promise<number> {
     let unreadable = 0;
-    await promised(
+    await toPromise(
       // biome-ignore lint/correctness/useYield: a page needs no waiting
       scanPages(deps, prefixes.accessKey, function* (page) {
         for (const { key, value } of page)
@@ -245,7 +245,7 @@ export class ClusterSecret implements SecretView {
 
   private async ask({ deps }: S3Node, to: NodeId, create: boolean): Promise<Answer> {
     if (to === this.node.self.name) return this.answer(create);
-    return promised(deps.call(to, { kind: "chunk.secret", create }));
+    return toPromise(deps.call(to, { kind: "chunk.secret", create }));
   }
 }
 

@@ -12,7 +12,7 @@
 import { chmodSync, existsSync, mkdirSync, statSync } from "node:fs";
 import { open } from "node:fs/promises";
 import { join } from "node:path";
-import type { Batch, CopiedRows, Db, FileChange, Snapshot } from "../../base/effects.ts";
+import type { CopiedRows, Db, FileChange, Snapshot, WriteBatch } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import { BrokenInvariant, invariant } from "../../base/invariant.ts";
 import type { KeyedSnapshot } from "../../log/merge/repair/run.ts";
@@ -46,11 +46,11 @@ import {
 export type DiskWrite = {
   readonly db: Db;
   /** The operations to commit. Except for `small`, their bytes must not change until the write has ended. */
-  readonly batch: Batch;
+  readonly batch: WriteBatch;
   /** Rows to put before the batch. */
   readonly copied?: CopiedRows;
   /** Changes to the `local` database, which share the commit of a batch for `replicated`. */
-  readonly local?: Batch;
+  readonly local?: WriteBatch;
   readonly files?: readonly FileChange[];
   /** The version stored with each value. */
   readonly wroteAt?: number;
@@ -364,7 +364,7 @@ class RealDisk implements Disk {
     }
   }
 
-  private requireRoom(batch: Batch, files: readonly FileChange[]): void {
+  private requireRoom(batch: WriteBatch, files: readonly FileChange[]): void {
     let wantBytes = SPARE_BYTES;
     for (const op of batch) wantBytes += op.key.length + (op.op === "put" ? op.value.length : 0);
     for (const change of files) wantBytes += change.change === "rename" ? 0 : change.bytes.length;

@@ -3,7 +3,7 @@
  * newest complete record, or the file that is missing acknowledged records. Never writes.
  */
 import { existsSync, readFileSync } from "node:fs";
-import type { Batch, Op } from "../../base/effects.ts";
+import type { Op, WriteBatch } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import { decodeRecord, holdsRecordFrom, type JournalRecord } from "../../store/journal-record.ts";
 import { applyBatch } from "../../store/memory.ts";
@@ -129,7 +129,7 @@ function beginning(bytes: Uint8Array): JournalRecord | null {
 }
 
 /** Copies the keys, because rows outlive the buffer that they were read from. */
-const copied = (batch: Batch): Batch =>
+const copied = (batch: WriteBatch): WriteBatch =>
   batch.map((op): Op => (op.op === "put" ? { ...op, key: op.key.slice() } : op));
 
 function readOr(path: string): Uint8Array {

@@ -24,7 +24,7 @@ import {
 import { open, rm } from "node:fs/promises";
 import { dirname } from "node:path";
 import { promisify } from "node:util";
-import type { Batch, Op } from "../../base/effects.ts";
+import type { Op, WriteBatch } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
 import { COMMIT_DELAY_MS } from "../../base/progress.ts";
@@ -181,7 +181,7 @@ function keepLast(path: string, { last, end }: Recovered, calls: JournalCalls): 
 // ------------------------------------------------------------------ the open store
 
 type Pending = {
-  readonly batch: Batch;
+  readonly batch: WriteBatch;
   readonly encoded: Uint8Array;
   readonly resolve: () => void;
   readonly reject: (error: unknown) => void;
@@ -261,11 +261,11 @@ class Journal {
     };
   }
 
-  private commit(batch: Batch, wroteAt: number): Promise<void> {
+  private commit(batch: WriteBatch, wroteAt: number): Promise<void> {
     return batch.length === 0 && !this.closed ? Promise.resolve() : this.enqueue(batch, wroteAt);
   }
 
-  private enqueue(batch: Batch, wroteAt = 0): Promise<void> {
+  private enqueue(batch: WriteBatch, wroteAt = 0): Promise<void> {
     return new Promise((resolve, reject) => {
       invariant(!this.closed, "a journal is written while it is open");
       this.isSealed = batch.length === 0;

@@ -9,7 +9,7 @@ import { join } from "node:path";
 import type { Db } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { ScrubSchedule } from "../../host/scrub-schedule.ts";
-import { promised } from "../../host/task.ts";
+import { toPromise } from "../../host/task.ts";
 import { keyBehind } from "../../store/keys.ts";
 import { mustBeAll } from "../../store/steps.ts";
 import { keyText } from "../../store/value.ts";
@@ -80,7 +80,7 @@ export async function scrub(
   signal: AbortSignal,
 ): Promise<number | null> {
   if (!schedule.isDue) return null;
-  const saved = schedule.position ?? (await promised(schedule.begin()));
+  const saved = schedule.position ?? (await toPromise(schedule.begin()));
   let at = saved.length === 0 ? { db: 0, from: Uint8Array.of(0) } : positionRow.decode(saved);
   let rows = 0;
   for (let db = SCRUBBED[at.db]; db !== undefined && !signal.aborted; db = SCRUBBED[at.db]) {
@@ -94,11 +94,11 @@ export async function scrub(
       throw error;
     }
     const restMs = Math.max(SCRUB_PAUSE_MS, SCRUB_SHARE * (performance.now() - beganMs));
-    await promised(schedule.reached(positionRow.encode(at)));
+    await toPromise(schedule.reached(positionRow.encode(at)));
     await pause(restMs, signal);
   }
   if (signal.aborted) return null;
-  await promised(schedule.finish());
+  await toPromise(schedule.finish());
   return rows;
 }
 

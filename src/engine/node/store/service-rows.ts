@@ -1,9 +1,9 @@
 /**
  * The rows that a service's tasks write beside the replica's: small chunks, and saved cursors.
  */
-import type { Batch } from "../../base/effects.ts";
+import type { WriteBatch } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
-import type { NoteRows } from "../../host/note.ts";
+import type { CursorRows } from "../../host/saved-cursor.ts";
 import { ScrubSchedule } from "../../host/scrub-schedule.ts";
 import { type Future, futureOf } from "../../host/task.ts";
 import { REAL_CLOCK } from "../task-deps.ts";
@@ -15,7 +15,7 @@ type Halt = (error: EngineError) => void;
 export function commitOn(
   disk: Pick<Disk, "write">,
   db: "small" | "local",
-  batch: Batch,
+  batch: WriteBatch,
   halt: Halt,
 ): Future<boolean> {
   const failed = (error: unknown): false => {
@@ -26,7 +26,7 @@ export function commitOn(
   return futureOf(disk.write({ db, batch }).then(() => true, failed));
 }
 
-export function notesOn(disk: Pick<Disk, "snapshot" | "write">, halt: Halt): NoteRows {
+export function notesOn(disk: Pick<Disk, "snapshot" | "write">, halt: Halt): CursorRows {
   return {
     get(key) {
       using snap = disk.snapshot();

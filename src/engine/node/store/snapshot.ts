@@ -1,7 +1,7 @@
 /**
  * What one step of a core reads of a node's disk: its databases, its journal and its files.
  */
-import type { Db, Row } from "../../base/effects.ts";
+import type { Db, VersionedRow } from "../../base/effects.ts";
 import { invariant } from "../../base/invariant.ts";
 import type { KeyedSnapshot } from "../../log/merge/repair/run.ts";
 import type { EnvironmentSnapshot } from "../../store/lmdb/store.ts";
@@ -54,11 +54,11 @@ export class DiskSnapshot implements KeyedSnapshot, Disposable {
     return this.store(db)?.peek(key);
   }
 
-  glance(db: Db, key: Uint8Array, from: number, to: number): Uint8Array | undefined {
+  peekSlice(db: Db, key: Uint8Array, from: number, to: number): Uint8Array | undefined {
     return this.store(db)?.glance?.(key, from, to);
   }
 
-  row(db: Db, key: Uint8Array): Row | undefined {
+  row(db: Db, key: Uint8Array): VersionedRow | undefined {
     this.pages.asked();
     return this.store(db)?.row(key);
   }

@@ -8,7 +8,7 @@
 import type { NodeId } from "../../base/ids.ts";
 import { Countdown } from "../../host/countdown.ts";
 import { sleep } from "../../host/host.ts";
-import { allOf, Scope, type Task, taskOf, until } from "../../host/task.ts";
+import { allOf, type Task, TaskScope, taskOf, until } from "../../host/task.ts";
 import { admits, asKnownTo, type Caller } from "../../volume/access.ts";
 import type { Connection } from "../../volume/attach/connection.ts";
 import { lineageOf } from "../../volume/attach/lineage.ts";
@@ -22,7 +22,7 @@ import type { Transport } from "../../volume/nbd/output.ts";
 import { Session, type SessionOptions } from "../../volume/nbd/session.ts";
 import type { VolumeNode } from "../../volume/node.ts";
 import { CompleteVolumes, unfinishedText } from "../../volume/restoring.ts";
-import type { Request, RequestOf } from "../../wire/messages.ts";
+import type { RequestOf, WireRequest } from "../../wire/messages.ts";
 import type { VolumeMap } from "../../wire/volume-messages.ts";
 import type { Channel } from "../link/channel.ts";
 import type { StreamHooks } from "../link/listener.ts";
@@ -56,7 +56,7 @@ export type Opened = {
   serve(client: ClientSocket): Served;
   cancel(): void;
 };
-export type Dial = (to: NodeId, first: Request, hooks: StreamHooks) => Channel | null;
+export type Dial = (to: NodeId, first: WireRequest, hooks: StreamHooks) => Channel | null;
 
 const REVIEW_MS = 100;
 
@@ -277,7 +277,8 @@ export class Exports {
     const changes: Changes = (context, range, done) => {
       const since = readySnapshots(map).find(({ name }) => CHANGES + name === context);
       if (since === undefined) done(null);
-      else new Scope().run(askExtents(node, { volume: map.id, snapshot, range }, since.id), done);
+      else
+        new TaskScope().run(askExtents(node, { volume: map.id, snapshot, range }, since.id), done);
     };
     return new Session({ host: node.host, id, transport, served, terms, changes, connect });
   }

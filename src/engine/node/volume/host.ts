@@ -3,7 +3,7 @@
  */
 
 import type { NodeId } from "../../base/ids.ts";
-import { NO_PLACES } from "../../base/zones.ts";
+import { NO_TOPOLOGY } from "../../base/zones.ts";
 import type { BufferPool } from "../../volume/buffer-pool.ts";
 import {
   type MemberLayout,
@@ -25,7 +25,7 @@ export class NodeVolumeHost extends LaneHost implements VolumeHost {
   readonly isTracing = false;
   /** The count of volume map changes. The main thread keeps it and `memberLayout` up to date. */
   counter: number;
-  memberLayout: MemberLayout = { places: NO_PLACES, leaving: [] };
+  memberLayout: MemberLayout = { places: NO_TOPOLOGY, leaving: [] };
   isKnownFinalized = false;
   private readonly messages: VolumeLinks;
 

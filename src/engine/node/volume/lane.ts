@@ -14,7 +14,7 @@ import type { MemberLayout } from "../../volume/host.ts";
 import { LanePlace } from "../../volume/lanes.ts";
 import { VolumeNode } from "../../volume/node.ts";
 import type { Releases } from "../../volume/releases.ts";
-import type { Request } from "../../wire/messages.ts";
+import type { WireRequest } from "../../wire/messages.ts";
 import type { VolumeMessage } from "../../wire/volume-messages.ts";
 import type { LaneHostOptions } from "../host/host.ts";
 import type { LaneConfig } from "../lane/protocol.ts";
@@ -110,7 +110,7 @@ export class VolumeLane {
   }
 
   /** Takes a peer's connection if its first request makes it a volume link or a relay. */
-  accept(from: NodeId, body: Request, channel: Channel): StreamHooks | null {
+  accept(from: NodeId, body: WireRequest, channel: Channel): StreamHooks | null {
     if (this.opened === null) return null;
     if (body.kind === "volume.link") return this.opened.links.accept(from, channel);
     if (body.kind === "volume.lane-link") return this.opened.links.accept(from, channel, body.lane);
@@ -146,7 +146,7 @@ class OpenVolumes {
       this.halted.resolve();
       options.halt(error);
     };
-    const first: Request =
+    const first: WireRequest =
       lane.number === 0 ? { kind: "volume.link" } : { kind: "volume.lane-link", lane: lane.number };
     // Declared early, because a `VolumeNode` already sends messages from its constructor.
     let releases: Releases | null = null;

@@ -8,7 +8,11 @@ import { freeBuffer } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { BufferPool } from "../../volume/buffer-pool.ts";
-import { type Message, type VolumeMessage, volumeMessages } from "../../wire/volume-messages.ts";
+import {
+  type VolumeMessage,
+  type VolumeMessageOf,
+  volumeMessages,
+} from "../../wire/volume-messages.ts";
 import { DATA_BACKOFF_MAX_MS, LinkPool } from "../host/link-pool.ts";
 import type { Channel } from "../link/channel.ts";
 import type { StreamHooks } from "../link/listener.ts";
@@ -30,7 +34,7 @@ export type LinkHooks = {
   delegates(to: NodeId, message: VolumeMessage): boolean;
 };
 
-type Beats = { pings: Message<"volume.ping">[]; acks: Message<"volume.ack">[] };
+type Beats = { pings: VolumeMessageOf<"volume.ping">[]; acks: VolumeMessageOf<"volume.ack">[] };
 
 export class VolumeLinks {
   readonly bufferPool = new BufferPool(false);
@@ -158,7 +162,7 @@ export class VolumeLinks {
     this.beats.clear();
   };
 
-  private takeBeats(from: NodeId, { pings, acks }: Message<"volume.beats">): void {
+  private takeBeats(from: NodeId, { pings, acks }: VolumeMessageOf<"volume.beats">): void {
     this.pinging = from;
     for (const ping of pings) this.hooks.receive(from, { kind: "volume.ping", ...ping });
     this.pinging = null;

@@ -4,7 +4,7 @@
  * authenticates clients: see docs/security.md. A client moves to its volume's lane when it opens it.
  */
 
-import { Scope, type Task, until } from "../../host/task.ts";
+import { type Task, TaskScope, until } from "../../host/task.ts";
 import { HandshakeDeadline } from "../../volume/nbd/deadline.ts";
 import { type Export, Handshake, type Progress, type Refusal } from "../../volume/nbd/handshake.ts";
 import { startTls } from "../http/certificate.ts";
@@ -120,7 +120,7 @@ export class NbdServer {
       until((done) => {
         // A client that has come this far moves to the end of the eviction order.
         if (this.handshakes.delete(client)) this.handshakes.set(client, deadline);
-        new Scope().run(deadline.excuse(task), (result) => {
+        new TaskScope().run(deadline.excuse(task), (result) => {
           if (!("refused" in result)) opened = result;
           if (client.isClosing) opened?.cancel();
           else done("refused" in result ? result : result.served);

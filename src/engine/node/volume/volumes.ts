@@ -12,13 +12,13 @@ import { type VolumeCall, volumeCallMs } from "../../admin/volumes.ts";
 import { readU64be } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { Pipe } from "../../host/pipe.ts";
-import { type Future, promised } from "../../host/task.ts";
+import { type Future, toPromise } from "../../host/task.ts";
 import { gauge, type Metric } from "../../http/metrics.ts";
 import { replicatedKeys } from "../../store/keys.ts";
 import type { MemberLayout } from "../../volume/host.ts";
 import { laneOfName, newTallies } from "../../volume/lanes.ts";
 import type { Compared } from "../../volume/owner/verify.ts";
-import type { Request } from "../../wire/messages.ts";
+import type { WireRequest } from "../../wire/messages.ts";
 import type { NodeConfig } from "../config/config.ts";
 import { fingerprintOf } from "../http/fingerprint.ts";
 import type { Entrance } from "../http/server.ts";
@@ -93,14 +93,14 @@ export class Volumes {
   }
 
   /** Returns a function that moves a peer's connection to a worker, if its first request is for volumes, or null. */
-  moverOf(body: Request): ((link: MovedChannel) => Promise<void>) | null {
+  moverOf(body: WireRequest): ((link: MovedChannel) => Promise<void>) | null {
     const { first } = this;
     if (body.kind === "volume.link") return (link) => first.lane.takeLink(link);
     if (body.kind === "volume.lane-link")
       return (link) => (this.at(body.lane % this.laneCount) ?? first).lane.takeLink(link);
     if (body.kind !== "volume.relay") return null;
     return async (link) => {
-      const name = await promised(first.pipe.call("nameOf", body.volume)).catch(() => undefined);
+      const name = await toPromise(first.pipe.call("nameOf", body.volume)).catch(() => undefined);
       await (this.of(name ?? "") ?? first).lane.takeLink(link);
     };
   }
@@ -145,7 +145,7 @@ export class Volumes {
   /** Deletes the snapshots of one backup, or of all, if `isLeft` says that it has ended. */
   async deleteLeftSnapshots(only: string | null, isLeft: VolumesOfMain["isLeft"]): Promise<void> {
     this.isLeft = isLeft;
-    await promised(this.first.pipe.call("deleteLeftSnapshots", only));
+    await toPromise(this.first.pipe.call("deleteLeftSnapshots", only));
   }
 
   setLayout(layout: MemberLayout): void {
@@ -212,11 +212,11 @@ export class Volumes {
 
   /** The handshake begins in the first lane. It can move again if the default volume has changed. */
   private async serveNbd(client: NbdClient): Promise<void> {
-    let moving = await promised(this.first.pipe.call("serveNbd", client));
+    let moving = await toPromise(this.first.pipe.call("serveNbd", client));
     while (moving !== null) {
       const opened = this.of(moving.volume);
       if (opened === null) return closeSync(moving.client.fd);
-      moving = await promised(opened.pipe.call("serveNbd", moving.client));
+      moving = await toPromise(opened.pipe.call("serveNbd", moving.client));
     }
   }
 
@@ -244,7 +244,7 @@ async function orLate<T>(call: Future<T>, ms: number): Promise<T | null> {
   const answered = new AbortController();
   const late = sleep(ms, null, { ref: false, signal: answered.signal }).catch(() => null);
   try {
-    return await Promise.race([promised(call), late]);
+    return await Promise.race([toPromise(call), late]);
   } finally {
     answered.abort();
   }

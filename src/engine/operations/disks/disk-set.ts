@@ -13,8 +13,8 @@ import {
   type DataFolder,
   DISK_SLOTS,
 } from "../../host/disks.ts";
-import { within } from "../../host/host.ts";
-import { Future, lastOf, spawn, type Task } from "../../host/task.ts";
+import { waitAtMost } from "../../host/host.ts";
+import { Future, spawn, type Task, whenAll } from "../../host/task.ts";
 import type { Space } from "../../store/os/file-system.ts";
 import { together } from "../tasks.ts";
 import { type DiskDeps, NodeDisk } from "./data-disk.ts";
@@ -71,7 +71,7 @@ export class DiskSet {
     const added = this.shown().filter(({ place, known }) => !place.isOwn && known === null);
     const others = this.shown().filter((disk) => !added.includes(disk));
     for (const disks of [others, added])
-      yield* within(this.deps, ANSWER_MS, lastOf(disks.map((disk) => disk.check())));
+      yield* waitAtMost(this.deps, ANSWER_MS, whenAll(disks.map((disk) => disk.check())));
     yield* this.review();
   }
 
@@ -138,9 +138,9 @@ export class DiskSet {
         `${node} has no disk ${dir}; its disks are ${disks.map(({ place }) => place.dir).join(", ")}`,
       );
     // A disk that was swapped a moment ago must leave before its successor can enter.
-    if (disk.use !== null && (yield* within(this.deps, ANSWER_MS, disk.check())))
+    if (disk.use !== null && (yield* waitAtMost(this.deps, ANSWER_MS, disk.check())))
       yield* this.review();
-    yield* within(this.deps, ANSWER_MS, spawn(disk.accept()));
+    yield* waitAtMost(this.deps, ANSWER_MS, spawn(disk.accept()));
     yield* this.review();
     const shown = this.overviewOf(disk);
     if (disk.use !== null) return shown;

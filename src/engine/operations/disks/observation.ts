@@ -2,20 +2,20 @@
  * What a node sees of a data disk and remembers of it, and whether the disk is the node's to use
  * (docs/design/disks.md). Pure.
  */
-import { flag, optional, type Read, text } from "../../admin/shape.ts";
+import { flag, optional, type ReceivedJson, text } from "../../admin/shape.ts";
 import type { DataFolder } from "../../host/disks.ts";
 import type { Space } from "../../store/os/file-system.ts";
 import type { Trouble } from "./phase.ts";
 
 export const markShape = { cluster: text, node: text, id: text };
-export type Mark = Read<typeof markShape>;
+export type Mark = ReceivedJson<typeof markShape>;
 
 /**
  * `dir` is absolute, or the name of a folder in the node's directory. `leaving` is `emptying` or
  * `given-up` once the disk is off the list.
  */
 export const knownShape = { dir: text, id: text, isMounted: flag, leaving: optional(text) };
-export type KnownDisk = Read<typeof knownShape>;
+export type KnownDisk = ReceivedJson<typeof knownShape>;
 
 /** A directory of `[data] dirs`, or the node's own `chunks/` or `volumes/`. */
 export type DiskLocation = {

@@ -21,7 +21,7 @@ import {
 } from "../../paxos/cluster-map.ts";
 import type { Report } from "../../paxos/founding.ts";
 import { replicatedKeys } from "../../store/keys.ts";
-import type { Answer, Request, RequestOf } from "../../wire/messages.ts";
+import type { Answer, RequestOf, WireRequest } from "../../wire/messages.ts";
 import { CHANGEABLE_ROLES } from "../members/roles.ts";
 import { answerAmend, answerLayout, type SettingsParts } from "../members/settings.ts";
 
@@ -43,7 +43,7 @@ export type Admitter = Pick<Host, "mark"> & {
   isPrimary(id: string): boolean;
   hasLogKey(): boolean;
   /** Sends a request to this member's replica. */
-  ask(body: Request): Task<Answer>;
+  ask(body: WireRequest): Task<Answer>;
   /** Asks the node at this admin address to identify itself. */
   askBack(admin: string): Task<Report>;
   /** Checks that the config can take the applicant, and gives it roles unless it has them. */
@@ -75,7 +75,7 @@ function knownAddress(admitter: Admitter, { id, address }: Applicant): Address |
   );
 }
 
-function* decide(admitter: Admitter, body: Request): Task {
+function* decide(admitter: Admitter, body: WireRequest): Task {
   mustBe(yield* admitter.ask(body), "cluster.is");
 }
 

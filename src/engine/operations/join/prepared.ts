@@ -18,7 +18,7 @@ import {
   preparedStep,
   type Waiting,
 } from "../../paxos/founding.ts";
-import { type Answer, type Request, type RequestOf, refused } from "../../wire/messages.ts";
+import { type Answer, type RequestOf, refused, type WireRequest } from "../../wire/messages.ts";
 import { invitedDiskIn } from "../../wire/released-sentences.ts";
 import { together } from "../tasks.ts";
 import type { FirstStartDeps } from "./deps.ts";
@@ -47,13 +47,13 @@ export type PreparedDeps = FirstStartDeps & {
   /** In a restored directory, the ballot that each member had promised. */
   readonly restored: ReadonlyMap<string, Ballot> | null;
   /** A probe that changes nothing in the member that answers it. */
-  readonly probe: Request;
+  readonly probe: WireRequest;
   keys(): Pick<RequestOf<"cluster.renew">, "key" | "cosignerKey" | "receiptKey">;
   birth(): Uint8Array;
   life(): Life;
   /** Stores the disk's stage durably. `reborn` also generates a new disk ID. */
   setLife(life: Exclude<Life, "prepared">): Task;
-  ask(member: NodeId, body: Request, timeoutMs: number): Task<Answer | EngineError>;
+  ask(member: NodeId, body: WireRequest, timeoutMs: number): Task<Answer | EngineError>;
   /** Called after each round that leaves the node waiting. */
   onWait(report: WaitReport): void;
 };
@@ -151,7 +151,7 @@ export class PreparedStart {
   /** Returns the member's last answer, which is `cluster.is` if the new disk ID is decided. */
   private *renewThrough(member: NodeId): Task<Answer> {
     const { deps } = this;
-    function* ask(body: Request): Task<Answer> {
+    function* ask(body: WireRequest): Task<Answer> {
       const answer = yield* deps.ask(member, body, CHANGE_MS);
       return answer instanceof EngineError ? refused(answer.code, answer.message) : answer;
     }

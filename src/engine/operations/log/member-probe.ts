@@ -6,13 +6,13 @@ import type { NodeId } from "../../base/ids.ts";
 import type { MergeConfig } from "../../log/merge/config.ts";
 import { PIECE } from "../../log/merge/copy/pieces.ts";
 import { scope } from "../../log/merge/copy/sender.ts";
-import type { Request } from "../../wire/messages.ts";
+import type { WireRequest } from "../../wire/messages.ts";
 
 const EVERY_MS = 1_000;
 
 /** The probe's dedicated connections. Any message from a member counts as a reply. */
 export type ProbeLinks = {
-  send(to: NodeId, requestId: number, body: Request): void;
+  send(to: NodeId, requestId: number, body: WireRequest): void;
   close(): void;
 };
 export type ProbeHooks = { message(from: NodeId): void; lost(peer: NodeId): void };

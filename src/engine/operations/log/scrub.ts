@@ -3,7 +3,7 @@
  */
 
 import { EngineError, type ErrorCode } from "../../base/errors.ts";
-import { counted } from "../../base/text.ts";
+import { pluralized } from "../../base/text.ts";
 import { sleep } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
 import type { ScrubMode, ScrubResult } from "../../log/api/scrub.ts";
@@ -97,7 +97,7 @@ export function scrubLines({
   error,
 }: ScrubRow): string[] {
   if (error !== null) return [`${node}: not scrubbed: ${error.code}: ${error.message}`];
-  const entries = state === "damaged" ? "" : `, ${counted(size ?? 0, "entry", "entries")}`;
+  const entries = state === "damaged" ? "" : `, ${pluralized(size ?? 0, "entry", "entries")}`;
   const next = state === "damaged" ? `; run \`${repair}\`` : "";
   return [
     `${node}: ${state}${entries}`,

@@ -5,7 +5,7 @@
  */
 import { EngineError, errorCodeOf } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
-import { shellWord } from "../../base/text.ts";
+import { shellQuote } from "../../base/text.ts";
 import { sleep } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
 import type { Promoted, PromoteRequest } from "../../log/api/promote.ts";
@@ -163,7 +163,7 @@ export class TermWatch {
     if (read((snap) => readLatch(snap, config)).kind !== "missing")
       throw new EngineError(
         "MERGE_LATCHED",
-        `${self} halted while it was the primary, and would not sign: see its merge/latch, then run \`cairn merge unlatch --dir ${shellWord(dir)}\``,
+        `${self} halted while it was the primary, and would not sign: see its merge/latch, then run \`cairn merge unlatch --dir ${shellQuote(dir)}\``,
       );
     mustHoldKey(key, self);
   }

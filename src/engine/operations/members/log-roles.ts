@@ -3,7 +3,7 @@
  * the log no longer depends on a node that is about to lose one.
  */
 
-import type { Layout, MemberRoles, NodeStatus } from "../../admin/answers.ts";
+import type { ClusterLayout, MemberRoles, NodeStatus } from "../../admin/answers.ts";
 import type { BodyOf } from "../../admin/table.ts";
 import { EngineError } from "../../base/errors.ts";
 import { sleep } from "../../host/host.ts";
@@ -30,7 +30,7 @@ const POLL_MS = 100;
 export const STATUS_MS = 1_000;
 
 /** The members' roles, or null from an older release. `mayBeDown` need not report its release. */
-export function* layoutOf(deps: Waiter, mayBeDown?: string): Task<Layout | null> {
+export function* layoutOf(deps: Waiter, mayBeDown?: string): Task<ClusterLayout | null> {
   const answer = yield* attempt(askAny(deps, "GET /members/roles", { query: { mayBeDown } }));
   if (!(answer instanceof EngineError)) return answer;
   if (answer instanceof OlderRelease) return null;
@@ -38,11 +38,11 @@ export function* layoutOf(deps: Waiter, mayBeDown?: string): Task<Layout | null>
 }
 
 /** Why the members' settings cannot be changed now, or null. */
-export const obstacleIn = (layout: Layout | null): string | null =>
+export const obstacleIn = (layout: ClusterLayout | null): string | null =>
   layout === null ? "a member runs an older release" : layout.obstacle;
 
 /** Throws NOT_READY unless the settings can be changed. */
-export function amendable(layout: Layout | null): Layout {
+export function amendable(layout: ClusterLayout | null): ClusterLayout {
   if (layout?.obstacle === null) return layout;
   throw new EngineError("NOT_READY", obstacleIn(layout) ?? "");
 }

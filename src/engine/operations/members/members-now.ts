@@ -4,7 +4,7 @@
  */
 
 import type { mapMember } from "../../admin/answers.ts";
-import type { Read } from "../../admin/shape.ts";
+import type { ReceivedJson } from "../../admin/shape.ts";
 import { fromHex } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
@@ -14,7 +14,7 @@ import { MAYBE_DONE, reported } from "../ask-in-turn.ts";
 import type { CommandDeps } from "../deps.ts";
 import { attempt } from "../tasks.ts";
 
-export type MapMember = Read<typeof mapMember> & { readonly votes?: false };
+export type MapMember = ReceivedJson<typeof mapMember> & { readonly votes?: false };
 
 /**
  * The newest cluster map, confirmed by a majority. Without one nothing can be decided, so nothing

@@ -3,7 +3,7 @@
  * at all. It changes nothing.
  */
 
-import type { Layout, MemberRoles, VolumeAnswer } from "../../admin/answers.ts";
+import type { ClusterLayout, MemberRoles, VolumeAnswer } from "../../admin/answers.ts";
 import { EngineError } from "../../base/errors.ts";
 import { majorityAmong } from "../../base/majority.ts";
 import type { Task } from "../../host/task.ts";
@@ -27,7 +27,7 @@ export type Removal = RemovalRequest & {
   /** The command's context for only the other members that are serving. */
   readonly others: Waiter;
   readonly members: readonly MapMember[];
-  readonly layout: Layout | null;
+  readonly layout: ClusterLayout | null;
   /** The member's roles, or null if it is only invited, or a recovery took it out of the map. */
   readonly member: MemberRoles | null;
   readonly isRunning: boolean;
@@ -114,7 +114,7 @@ function inherited(
   leaving: MemberRoles,
   staying: readonly MemberRoles[],
   running: readonly string[],
-  layout: Layout,
+  layout: ClusterLayout,
 ): MemberRoles[] {
   const after = [...staying];
   for (const [at, member] of staying.entries()) {

@@ -4,7 +4,7 @@
  * against the newest map, and is committed only if that map is still the newest.
  */
 
-import type { Layout, MemberRoles } from "../../admin/answers.ts";
+import type { ClusterLayout, MemberRoles } from "../../admin/answers.ts";
 import type { AnswerTo, BodyOf } from "../../admin/table.ts";
 import { EngineError } from "../../base/errors.ts";
 import { type NodeId, nodeId } from "../../base/ids.ts";
@@ -32,7 +32,7 @@ import {
 export type SettingsParts = Pick<NodeParts, "replica" | "ask" | "inS3"> & {
   /** What the node's own config says now. */
   config(): Quorums & { readonly members: readonly RoleHolder[] };
-  entries(): Layout["entries"];
+  entries(): ClusterLayout["entries"];
 };
 
 /** Why a node takes no log entries from clients, or null. Nobody would fetch those of a former member. */
@@ -70,7 +70,7 @@ export function* formatObstacle(
   return doubt && `every member must be known to run this release, but ${doubt}`;
 }
 
-export function* answerLayout(parts: SettingsParts, mayBeDown: string | null): Task<Layout> {
+export function* answerLayout(parts: SettingsParts, mayBeDown: string | null): Task<ClusterLayout> {
   const map = yield* newestMap(parts);
   const config = parts.config();
   const { backupquorum, storagequorum } = config;

@@ -11,10 +11,10 @@ import { equalBytes, fromUtf8 } from "../../base/bytes.ts";
 import type { Op } from "../../base/effects.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { invariant } from "../../base/invariant.ts";
-import { placeOf } from "../../base/zones.ts";
+import { topologyOf } from "../../base/zones.ts";
 import { BEHIND_NAMES, replicatedKeys } from "../../store/keys.ts";
 import { putNumber } from "../../store/versions.ts";
-import { type Answer, type Request, type RequestOf, refused } from "../../wire/messages.ts";
+import { type Answer, type RequestOf, refused, type WireRequest } from "../../wire/messages.ts";
 import { MEMBERS_COUNT_MAX } from "../../wire/paxos-messages.ts";
 import {
   allMembers,
@@ -53,7 +53,7 @@ type Write =
       "cluster.boot" | "cluster.forget" | "cluster.finalize" | "cluster.place" | "cluster.reserve"
     >;
 
-const isWrite = (body: Request): body is Write =>
+const isWrite = (body: WireRequest): body is Write =>
   body.kind === "cluster.change" ||
   body.kind === "cluster.amend" ||
   body.kind === "cluster.move" ||
@@ -195,7 +195,7 @@ function place(
   let places = placesOf(map);
   for (const { id, zone, configured, capacityBytes } of changes) {
     if (anyMemberOf(map, id) === null) return { ops: [], outcome: notMember(id, map) };
-    const was = placeOf(places, id);
+    const was = topologyOf(places, id);
     // A repeated report of the same configured value must not undo a later change by the operator.
     if (configured === was.configured) continue;
     const next = {

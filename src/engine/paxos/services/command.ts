@@ -2,7 +2,7 @@
  * A client's request on its way through Paxos, and the answer that a service gives it.
  */
 import type { NodeId } from "../../base/ids.ts";
-import type { Answer, Request } from "../../wire/messages.ts";
+import type { Answer, WireRequest } from "../../wire/messages.ts";
 
 /** A request that waits for an outcome: from a client of this node, or forwarded by a follower. */
 export type Call = {
@@ -12,5 +12,5 @@ export type Call = {
   /** The extended deadline of a write that waits behind large versions or on slow disks. */
   readonly queuedUntilMs?: number | undefined;
 };
-export type Command = Call & { readonly from: NodeId; readonly body: Request };
+export type Command = Call & { readonly from: NodeId; readonly body: WireRequest };
 export type Outcome = Call & { readonly body: Answer };

@@ -4,7 +4,7 @@
  * and leaves its data unchanged. Every build reads the lower formats that older builds wrote.
  */
 import { equalBytes } from "../../base/bytes.ts";
-import type { Batch, Snapshot } from "../../base/effects.ts";
+import type { Snapshot, WriteBatch } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import { replicatedKeys } from "../../store/keys.ts";
 import type { Service } from "./services.ts";
@@ -21,7 +21,7 @@ export function checkFormats(services: readonly Service[], snap: Snapshot): void
  * Why a chosen version cannot be applied, or null. Hot path: most keys differ in length or in their
  * first bytes.
  */
-export function newerFormat(services: readonly Service[], ops: Batch): string | null {
+export function newerFormat(services: readonly Service[], ops: WriteBatch): string | null {
   for (const op of ops) {
     if (op.op !== "put" || op.value.length !== 1) continue;
     for (const { name, format } of services) {

@@ -4,10 +4,10 @@
  * is exact.
  */
 
-import { compareBytes, comparePieces, justBehind, piece } from "../../base/bytes.ts";
+import { compareBytes, compareSlices, keySuccessor, sliceOrView } from "../../base/bytes.ts";
 import { invariant } from "../../base/invariant.ts";
 import { endOf, replicatedKeys } from "../../store/keys.ts";
-import type { Answer, Request, RequestOf } from "../../wire/messages.ts";
+import type { Answer, RequestOf, WireRequest } from "../../wire/messages.ts";
 import { KV_ROWS_MAX } from "../../wire/paxos-messages.ts";
 import type { Command } from "./command.ts";
 import { behind, type Effected, type Service } from "./services.ts";
@@ -19,7 +19,7 @@ const KEY_PREFIX = replicatedKeys.kv(new Uint8Array(0));
 export const userKeyOf = behind("kv/key/");
 type Ask = RequestOf<"kv.put" | "kv.delete" | "kv.read" | "kv.scan">;
 
-const isKv = (body: Request): body is Ask =>
+const isKv = (body: WireRequest): body is Ask =>
   body.kind === "kv.put" ||
   body.kind === "kv.delete" ||
   body.kind === "kv.read" ||
@@ -45,7 +45,7 @@ export const kvService: Service = {
     };
   },
   nameOf: (key) =>
-    key.length > KEY_PREFIX.length && comparePieces(key, 0, KEY_PREFIX.length, KEY_PREFIX) === 0
+    key.length > KEY_PREFIX.length && compareSlices(key, 0, KEY_PREFIX.length, KEY_PREFIX) === 0
       ? userKeyOf(key)
       : null,
 };
@@ -69,7 +69,7 @@ function evaluate({ body }: Command, view: View, version: number): Effected {
 }
 
 const put = (key: Uint8Array, value: Uint8Array, version: number): Effected => ({
-  ops: [{ op: "put", key, value: piece(value, 0, value.length) }],
+  ops: [{ op: "put", key, value: sliceOrView(value, 0, value.length) }],
   outcome: { kind: "kv.written", version },
 });
 
@@ -84,7 +84,7 @@ export function scan(
   bytesMax = SCAN_BYTES_MAX,
 ): Extract<Answer, { kind: "kv.rows" }> {
   const start = replicatedKeys.kv(prefix);
-  const behindAfter = after === null ? null : justBehind(replicatedKeys.kv(after));
+  const behindAfter = after === null ? null : keySuccessor(replicatedKeys.kv(after));
   const from = behindAfter !== null && compareBytes(behindAfter, start) > 0 ? behindAfter : start;
   const count = Math.max(1, Math.min(limit === 0 ? KV_ROWS_MAX : limit, KV_ROWS_MAX));
   const rows: { key: Uint8Array; value: Uint8Array; version: number }[] = [];

@@ -5,8 +5,8 @@
  * ballots.
  */
 import { compareBytes, equalBytes, toHex } from "../../base/bytes.ts";
-import type { Batch, Op } from "../../base/effects.ts";
-import { firstWhere } from "../../base/search.ts";
+import type { Op, WriteBatch } from "../../base/effects.ts";
+import { binarySearch } from "../../base/search.ts";
 import { numberedDeletes } from "../../store/versions.ts";
 
 /** A row change, as the operation that the store will receive. */
@@ -53,11 +53,11 @@ export function namesIn(layer: Layer, from: string, to: string): string[] {
 
 /** The index of the first name that is not below this one. */
 export function placeOf(sorted: readonly string[], name: string): number {
-  return firstWhere(0, sorted.length, (at) => (sorted[at] as string) >= name);
+  return binarySearch(0, sorted.length, (at) => (sorted[at] as string) >= name);
 }
 
 /** Adds a batch on top of a layer. */
-export function lay(layer: Layer, version: number, batch: Batch): void {
+export function lay(layer: Layer, version: number, batch: WriteBatch): void {
   for (const op of batch) {
     if (op.op === "delRange") erase(layer, op.key, op.end);
     else

@@ -4,7 +4,7 @@
  */
 import { invariant } from "../../base/invariant.ts";
 import { replicatedKeys } from "../../store/keys.ts";
-import type { Request } from "../../wire/messages.ts";
+import type { WireRequest } from "../../wire/messages.ts";
 import {
   decide,
   isRegisterWrite,
@@ -23,7 +23,7 @@ export type RegisterOwner = {
   readonly primary: string;
 };
 
-const isRegister = (body: Request): boolean =>
+const isRegister = (body: WireRequest): boolean =>
   body.kind === "register.read" || isRegisterWrite(body);
 
 export function logService(owners: readonly RegisterOwner[]): Service {

@@ -9,7 +9,7 @@ import { equalBytes } from "../../base/bytes.ts";
 import type { Op } from "../../base/effects.ts";
 import { termKey } from "../../store/keys.ts";
 import { bytes, fixed, type Infer, nullable, struct, text, u32, u53 } from "../../wire/codec.ts";
-import type { Answer, Request, RequestOf } from "../../wire/messages.ts";
+import type { Answer, RequestOf, WireRequest } from "../../wire/messages.ts";
 import { record } from "../../wire/record.ts";
 
 const headFields = { epoch: u53, size: u53, root: fixed(32), note: bytes(64 * 1_024), timeMs: u53 };
@@ -31,7 +31,7 @@ export const termRecord = record("term", termFields);
 export type Term = Infer<typeof termFields>;
 
 export type RegisterWrite = RequestOf<"register.swap" | "register.promote">;
-export const isRegisterWrite = (body: Request): body is RegisterWrite =>
+export const isRegisterWrite = (body: WireRequest): body is RegisterWrite =>
   body.kind === "register.swap" || body.kind === "register.promote";
 
 /** The rows that the request changes if it is accepted. `key` is that of the register's row. */

@@ -4,14 +4,21 @@
  * order on the newest proposed state. The bookkeeping rows of every service (`first`, `last`,
  * `hist/<n>`, `format`) are written here, once per batch. The list of services is in assembly/.
  */
-import { comparePieces, equalBytes, piece, readU64be, toHex, utf8 } from "../../base/bytes.ts";
-import type { Batch, Op } from "../../base/effects.ts";
+import {
+  compareSlices,
+  equalBytes,
+  readU64be,
+  sliceOrView,
+  toHex,
+  utf8,
+} from "../../base/bytes.ts";
+import type { Op, WriteBatch } from "../../base/effects.ts";
 import { invariant } from "../../base/invariant.ts";
 import { encodedOpBytes } from "../../store/batch.ts";
 import { replicatedKeys } from "../../store/keys.ts";
 import { putNumber } from "../../store/versions.ts";
-import { Writer } from "../../wire/codec.ts";
-import type { Answer, Request } from "../../wire/messages.ts";
+import { WireWriter } from "../../wire/codec.ts";
+import type { Answer, WireRequest } from "../../wire/messages.ts";
 import type { Command, Outcome } from "./command.ts";
 import { emptyLayer, lay } from "./layer.ts";
 import { overlaid, type View } from "./view.ts";
@@ -59,11 +66,11 @@ export type Service = {
   formatAt?(version: number): number;
   /** How many leading positions of a version the service's commands may take. Later commands are deferred. */
   placesAt?(version: number): number;
-  readonly handles: (body: Request) => boolean;
+  readonly handles: (body: WireRequest) => boolean;
   /** The rows that a command may write; none where it only reads. */
-  keysOf(body: Request): readonly Uint8Array[];
+  keysOf(body: WireRequest): readonly Uint8Array[];
   /** Whether a command must be proposed alone, with nothing else in flight. */
-  isAlone(body: Request): boolean;
+  isAlone(body: WireRequest): boolean;
   /** Evaluates a command on the state before `version`. None of its rows has been written since. */
   evaluate(command: Command, view: View, version: number, place: CommandPosition): Effected;
   /**
@@ -74,12 +81,12 @@ export type Service = {
   /** Starts evaluating a proposal. A non-null result replaces `evaluate`, and its commands never wait for a row. */
   begin?(view: View, version: number, term: LeaderTerm): Proposal | null;
   /** Whether a command never writes, and is to be answered without waiting for a disk. */
-  isUrgent?(body: Request): boolean;
+  isUrgent?(body: WireRequest): boolean;
   /** A command's answer on the `chosen` state, or null if what is `proposed` would change it. */
   answerAhead?(command: Command, chosen: View, proposed: View, term: LeaderTerm): Answer | null;
   /** The prefix of rows that are written once, at the end of their range. */
   readonly appended?: Uint8Array;
-  read(body: Request, view: View, readVersion: number): Answer;
+  read(body: WireRequest, view: View, readVersion: number): Answer;
   /** The name of a key in the history: the key as users see it. Null leaves it out. */
   nameOf(key: Uint8Array): Uint8Array | null;
 };
@@ -98,19 +105,19 @@ export type Evaluated = {
   readonly isSpent: boolean;
 };
 
-export function serviceOf(services: readonly Service[], body: Request): Service | null {
+export function serviceOf(services: readonly Service[], body: WireRequest): Service | null {
   for (const service of services) if (service.handles(body)) return service;
   return null;
 }
 
 /** Counts the rows that a version appends. */
-export function appendedIn(services: readonly Service[], ops: Batch): number {
+export function appendedIn(services: readonly Service[], ops: WriteBatch): number {
   let count = 0;
   for (const { appended } of services) {
     if (appended === undefined) continue;
     const { length } = appended;
     for (const { op, key } of ops)
-      if (op === "put" && key.length > length && comparePieces(key, 0, length, appended) === 0)
+      if (op === "put" && key.length > length && compareSlices(key, 0, length, appended) === 0)
         count++;
   }
   return count;
@@ -227,10 +234,10 @@ function claim(rows: Set<string>, keys: readonly Uint8Array[]): boolean {
 }
 
 /** Roughly how many bytes a command adds to a batch. */
-export function bytesOf(body: Request): number {
+export function bytesOf(body: WireRequest): number {
   let bytes = 64;
   for (const name in body) {
-    const value: unknown = body[name as keyof Request];
+    const value: unknown = body[name as keyof WireRequest];
     if (value instanceof Uint8Array) bytes += value.length;
   }
   return bytes;
@@ -277,7 +284,7 @@ export function formatOps(service: Service, view: View, version: number): Op[] {
  * values.
  */
 function encodeHistory(service: Service, ops: readonly Op[], version: number): Uint8Array {
-  const to = new Writer();
+  const to = new WireWriter();
   to.u8(1);
   to.u53(version);
   for (const { op, key } of ops) {
@@ -308,5 +315,5 @@ export function historyNames(row: Uint8Array): Uint8Array[] {
 /** Returns a function that strips a service's prefix from a key. */
 export const behind = (prefix: string): ((key: Uint8Array) => Uint8Array) => {
   const length = utf8(prefix).length;
-  return (key) => piece(key, length, key.length);
+  return (key) => sliceOrView(key, length, key.length);
 };

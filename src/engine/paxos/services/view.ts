@@ -4,7 +4,7 @@
  * evaluates writes, with its own proposals. Valid until another version is proposed or learned.
  */
 import { compareBytes, toHex } from "../../base/bytes.ts";
-import type { Batch, Snapshot } from "../../base/effects.ts";
+import type { Snapshot, WriteBatch } from "../../base/effects.ts";
 import { emptyLayer, type Layer, laidAt, lay, layOver, namesIn } from "./layer.ts";
 
 export type Found = {
@@ -23,7 +23,7 @@ export type View = {
 };
 
 /** What a view needs of a version, and of the replica's state. `state.ts` describes the fields. */
-type Entry = { readonly version: number; readonly ops: Batch; layer: Layer | null };
+type Entry = { readonly version: number; readonly ops: WriteBatch; layer: Layer | null };
 type Unapplied = {
   readonly last: number;
   readonly accepted: ReadonlyMap<number, Entry>;

@@ -3,7 +3,7 @@
  * (docs/reference/settings.md). They stay effective, since clients may still use them, so each start
  * and `doctor` report them.
  */
-import { shellWord } from "../../base/text.ts";
+import { shellQuote } from "../../base/text.ts";
 import type { Task } from "../../host/task.ts";
 import { ALL_RIGHTS } from "../api/auth/keys.ts";
 import { bucketIn } from "../api/call.ts";
@@ -56,7 +56,7 @@ function keyFromSettings(accessKey: string, value: Uint8Array, successorMs: numb
     name === null && grants.includes(ALL_RIGHTS) && !GENERATED_KEY.test(accessKey);
   const isLikely = looksPreset && (createdMs < successorMs || accessKey === SAMPLE_KEY);
   if (isRevoked || !(isLikely || name === PRESET_KEY_NAME)) return [];
-  const word = `${accessKey.startsWith("-") ? "-- " : ""}${shellWord(accessKey)}`;
+  const word = `${accessKey.startsWith("-") ? "-- " : ""}${shellQuote(accessKey)}`;
   return [
     {
       id: `key ${accessKey}`,

@@ -9,7 +9,7 @@ import { nodeId } from "../../base/ids.ts";
 import { type Future, spawn, type Task } from "../../host/task.ts";
 import type { Health } from "../../http/health.ts";
 import { gauge, METRICS, type Metric, metric } from "../../http/metrics.ts";
-import { mustLack } from "../../http/writes.ts";
+import { rejectFields } from "../../http/writes.ts";
 import { restartAudit } from "../api/audit/restart.ts";
 import { type Credentials, type Keyring, REGION } from "../api/auth/keys.ts";
 import { type ResealReport, reseal } from "../api/data/reseal.ts";
@@ -132,8 +132,8 @@ export class S3Admin {
   startJob(request: JobRequest): JobStatus {
     const { name, graceMs, isDryRun } = request;
     const isAboutNode = name === "census" || name === "relieve";
-    if (name !== "collect") mustLack(request, ["graceMs", "isDryRun"], `the job ${name}`);
-    if (!isAboutNode) mustLack(request, ["node"], `the job ${name}`);
+    if (name !== "collect") rejectFields(request, ["graceMs", "isDryRun"], `the job ${name}`);
+    if (!isAboutNode) rejectFields(request, ["node"], `the job ${name}`);
     else if (request.node === undefined)
       throw new EngineError("USAGE", 'the field "node" is missing');
     const node = request.node === undefined ? undefined : nodeId(request.node);

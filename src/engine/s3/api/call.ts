@@ -3,7 +3,7 @@
  * metadata of this node's replica, and the way to the leader and the chunk stores.
  */
 
-import { promised } from "../../host/task.ts";
+import { toPromise } from "../../host/task.ts";
 import type { LargeReads } from "../../paxos/services/large-read.ts";
 import type { LogClient } from "../audit/log-client.ts";
 import { auditOf } from "../audit/trail.ts";
@@ -147,17 +147,17 @@ export class Call {
 
   async commit(command: S3Command): Promise<Done> {
     this.checkConnected();
-    return this.checked(await promised(this.services.table.commit(command)));
+    return this.checked(await toPromise(this.services.table.commit(command)));
   }
 
   /** Upgrades the metadata to `format`, or throws. Call it before storing a feature that `formatNeededBy` misses. */
   requireFormat(format: number, feature: string): Promise<void> {
-    return promised(this.services.table.upgrader.require(format, feature));
+    return toPromise(this.services.table.upgrader.require(format, feature));
   }
 
   /** Whether rows of format 3 can be written. A command that needs them gets 503 until then. */
   async isUpgraded(): Promise<boolean> {
-    return (await promised(this.services.table.upgrader.obstacle())) === null;
+    return (await toPromise(this.services.table.upgrader.obstacle())) === null;
   }
 
   payload(bytesMax: number, isChecksumOfBody = true): Payload {

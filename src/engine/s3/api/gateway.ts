@@ -7,7 +7,7 @@
 import { EngineError } from "../../base/errors.ts";
 import { Semaphore } from "../../base/semaphore.ts";
 import { sleep } from "../../host/host.ts";
-import { promised } from "../../host/task.ts";
+import { toPromise } from "../../host/task.ts";
 import { type Health, retryAfterSeconds } from "../../http/health.ts";
 import { LogClient, type LogRoles } from "../audit/log-client.ts";
 import { freshFor } from "../chunks/deps.ts";
@@ -216,7 +216,7 @@ export class Gateway {
       const untilMs = deps.monotonicMs() + ELECTION_MS;
       isShut() && deps.monotonicMs() < untilMs;
     )
-      await promised(sleep(deps, ELECTION_POLL_MS, "election"));
+      await toPromise(sleep(deps, ELECTION_POLL_MS, "election"));
   }
 
   private async admit(call: Call, route: Route, target: Target): Promise<void> {
@@ -231,7 +231,7 @@ export class Gateway {
     if (mode !== "local" && mode !== "linearizable")
       throw new S3Error("InvalidArgument", "x-cairn-consistency must be local or linearizable.");
     const isRead = request.method === "GET" || request.method === "HEAD";
-    await promised(freshFor(deps, { isRead, mode, minVersion }));
+    await toPromise(freshFor(deps, { isRead, mode, minVersion }));
     call.read((rows) => {
       call.found = bucketIn(rows, call.bucketName);
       call.claimed = claim && services.keyring.find(rows, claim.accessKey);

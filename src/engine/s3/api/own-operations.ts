@@ -1,7 +1,7 @@
 /**
  * Cairn's own S3 operations that report an access key's grants and a bucket's usage.
  */
-import { promised } from "../../host/task.ts";
+import { toPromise } from "../../host/task.ts";
 import { readUsage, type UsagePage } from "../admin/usage.ts";
 import { Permissions } from "./access/permissions.ts";
 import type { Call } from "./call.ts";
@@ -27,6 +27,6 @@ export async function getUsage(call: Call): Promise<S3Response> {
     throw new S3Error("InvalidArgument", "The totals are of the whole bucket.");
   new Permissions(call).require({ action: "ListBucketVersions" });
   const query = new URLSearchParams({ bucket: call.bucketName });
-  const { next, ...usage } = await promised(readUsage(call.services.table, query));
+  const { next, ...usage } = await toPromise(readUsage(call.services.table, query));
   return jsonResponse({ ...usage, isComplete: next === null } satisfies Totals);
 }

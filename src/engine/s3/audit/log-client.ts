@@ -7,10 +7,10 @@ import { joinBytes } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { Hash, NodeId } from "../../base/ids.ts";
 import { invariant } from "../../base/invariant.ts";
-import { type Host, within } from "../../host/host.ts";
+import { type Host, waitAtMost } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
 import { bundleOf } from "../../log/format/entry.ts";
-import { type Answer, type AnswerOf, type Request, refusalError } from "../../wire/messages.ts";
+import { type Answer, type AnswerOf, refusalError, type WireRequest } from "../../wire/messages.ts";
 
 const ANSWER_MS = 2_000;
 
@@ -47,7 +47,7 @@ export class LogClient {
   /** Tries each node of the role once, this one first. */
   private *ask<Kind extends Answer["kind"]>(
     role: keyof LogRoles,
-    request: Request,
+    request: WireRequest,
     kind: Kind,
   ): Task<AnswerOf<Kind>> {
     const { host } = this;
@@ -58,7 +58,7 @@ export class LogClient {
       const node = nodes[(from + at) % nodes.length];
       invariant(node !== undefined, "audit: the turn names one of the log's nodes");
       const call = host.call(node, request);
-      const answer = (yield* within(host, ANSWER_MS, call)) ? call.result() : null;
+      const answer = (yield* waitAtMost(host, ANSWER_MS, call)) ? call.result() : null;
       if (answer?.kind === kind) {
         this.turn += at;
         return answer as AnswerOf<Kind>;

@@ -1,8 +1,8 @@
 /**
  * Reads chunk rows for background work: a single row, a sample, or all rows in batches.
  */
-import { nextOf, nextU32, prng } from "../../base/prng.ts";
-import { firstWhere } from "../../base/search.ts";
+import { nextU32, pickRandom, prng } from "../../base/prng.ts";
+import { binarySearch } from "../../base/search.ts";
 import { sleep } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
 import type { Row, Rows } from "../metadata/rows.ts";
@@ -127,7 +127,7 @@ function drawIds(ranges: readonly BootRange[], seed: number): ChunkId[] {
     passed += to - from;
   }
   while (ranges.length > 0 && ids.length < SAMPLE.drawnCount) {
-    const { boot, from, to } = nextOf(rng, ranges);
+    const { boot, from, to } = pickRandom(rng, ranges);
     ids.push(chunkIdOf(boot, from + Math.floor(share() * (to - from))));
   }
   return ids;
@@ -152,5 +152,5 @@ function lastCounterOf(rows: Rows, boot: number): number {
     rows.first(rowKeys.chunksOf(boot), rowKeys.chunk(chunkIdOf(boot, counter))) !== null;
   let [low, high] = [0, 1];
   while (hasFrom(high)) [low, high] = [high, 2 * high];
-  return firstWhere(low + 1, high, (counter) => !hasFrom(counter)) - 1;
+  return binarySearch(low + 1, high, (counter) => !hasFrom(counter)) - 1;
 }

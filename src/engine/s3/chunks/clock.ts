@@ -6,7 +6,7 @@
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { majorityAmong } from "../../base/majority.ts";
-import { within } from "../../host/host.ts";
+import { waitAtMost } from "../../host/host.ts";
 import { Future, spawn, type Task } from "../../host/task.ts";
 import { votersIn } from "../metadata/change.ts";
 import type { S3Command } from "../metadata/commands.ts";
@@ -145,7 +145,7 @@ export class AgreedClock {
     const { deps } = this;
     if (deps.monotonicMs() < this.presentAtMs + DATES_REUSE_MS) return;
     const round = this.round();
-    if (this.present !== null) yield* within(deps, LAGGARD_MS, round);
+    if (this.present !== null) yield* waitAtMost(deps, LAGGARD_MS, round);
     else if ((yield* round).olderCount === 0 && this.present === null) throw tooFew();
   }
 
@@ -199,8 +199,8 @@ export class AgreedClock {
           enough.resolve();
       });
     }
-    yield* within(deps, LAGGARD_MS, enough);
-    if (!isClose(round, "wallMs", SPREAD_MS_MAX)) yield* within(deps, ANSWER_MS, enough);
+    yield* waitAtMost(deps, LAGGARD_MS, enough);
+    if (!isClose(round, "wallMs", SPREAD_MS_MAX)) yield* waitAtMost(deps, ANSWER_MS, enough);
     // The clock requests may queue behind data blocks. They time out by themselves if their links
     // stall.
     if (boundsOf(round, "wallMs") === null && deps.isGateOpen()) yield* enough;

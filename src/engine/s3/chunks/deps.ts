@@ -4,13 +4,13 @@
  * any other way.
  */
 
-import type { Batch } from "../../base/effects.ts";
+import type { WriteBatch } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
-import type { Places } from "../../base/zones.ts";
+import type { Topology } from "../../base/zones.ts";
 import type { DataDisk } from "../../host/disks.ts";
 import { type Host, sleep } from "../../host/host.ts";
-import type { NoteRows } from "../../host/note.ts";
+import type { CursorRows } from "../../host/saved-cursor.ts";
 import { SCRUB_PERIOD_MS } from "../../host/scrub-schedule.ts";
 import type { Future, Task } from "../../host/task.ts";
 import type { TransferQueue } from "../../host/transfer-queue.ts";
@@ -62,7 +62,7 @@ export type SmallRows = {
   get(key: Uint8Array): Uint8Array | undefined;
   keys(from: Uint8Array, countMax: number): readonly Uint8Array[];
   /** Resolves when the batch is durable, or with false if the disk is full. */
-  commit(batch: Batch): Future<boolean>;
+  commit(batch: WriteBatch): Future<boolean>;
   /** Space inside the database's file that deleted rows have left. */
   freePageBytes(): number;
 };
@@ -76,7 +76,7 @@ export type UsedDisk = Pick<DataDisk, "name" | "isApart" | "isEmptying"> & {
 export type S3Deps = Host & {
   readonly settings: S3Settings;
   readonly small: SmallRows;
-  readonly notes: NoteRows;
+  readonly notes: CursorRows;
   /** Reads the newest chosen state that this node knows. Throws NOT_READY during a store sync. */
   read<T>(work: (rows: Rows) => T): T;
   /** The rows that all calls of `read` have read. The simulator does not count them. */
@@ -90,7 +90,7 @@ export type S3Deps = Host & {
   leader(): NodeId | null;
   /** The members that are being removed. */
   leaving(): readonly NodeId[];
-  places(): Places;
+  places(): Topology;
   /** Whether this node's gateway listens and is ready. */
   isGateOpen(): boolean;
   /** Opens or closes the gateway's port. */

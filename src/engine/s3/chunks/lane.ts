@@ -10,9 +10,9 @@ import type { NodeId } from "../../base/ids.ts";
 import type { Disks } from "../../host/disks.ts";
 import { type Host, sleep } from "../../host/host.ts";
 import type { Pipe } from "../../host/pipe.ts";
-import { type Future, lastOf, type Task } from "../../host/task.ts";
+import { type Future, type Task, whenAll } from "../../host/task.ts";
 import { TransferQueue } from "../../host/transfer-queue.ts";
-import { type Answer, type Request, type RequestOf, refused } from "../../wire/messages.ts";
+import { type Answer, type RequestOf, refused, type WireRequest } from "../../wire/messages.ts";
 import { type ChunkId, chunkIdOf, chunkName } from "../metadata/schema.ts";
 import {
   blockCountOf,
@@ -61,7 +61,7 @@ export type LaneDeps = Omit<Host, "files"> & {
 
 export type ChunksOfMain = Router & {
   /** Answers a request that needs no file. A read finds only a small chunk. */
-  answerWithoutFiles(body: Request): Task<Answer>;
+  answerWithoutFiles(body: WireRequest): Task<Answer>;
 };
 
 export type ChunksOfLane = ReturnType<ChunkLane["functions"]>;
@@ -95,7 +95,7 @@ export class ChunkLane {
   }
 
   /** Answers a `chunk.*` request. */
-  *answer(body: Request): Task<Answer> {
+  *answer(body: WireRequest): Task<Answer> {
     try {
       if (body.kind === "chunk.abandon") {
         this.discard(body.id);
@@ -121,7 +121,7 @@ export class ChunkLane {
   private functions() {
     const { chunks } = this;
     return {
-      answer: (body: Request) => this.answer(body),
+      answer: (body: WireRequest) => this.answer(body),
       removeDrafts: () => chunks.removeDrafts(),
       staged: () => [...this.staging.keys()],
       discard: (ids: readonly ChunkId[]) => {
@@ -258,7 +258,7 @@ export class ChunkLane {
       return yield* lastBlock;
     } finally {
       // Wait for the writes in flight: a write after the draft is discarded would recreate its file.
-      yield* lastOf(open);
+      yield* whenAll(open);
     }
   }
 }

@@ -18,9 +18,9 @@
 
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
-import { within } from "../../host/host.ts";
+import { waitAtMost } from "../../host/host.ts";
 import { Future, spawn, spawnQueued, type Task } from "../../host/task.ts";
-import { type Answer, type Request, refused } from "../../wire/messages.ts";
+import { type Answer, refused, type WireRequest } from "../../wire/messages.ts";
 import type { S3Command } from "../metadata/commands.ts";
 import { formatNeededBy, isUpgraded, isUsed } from "../metadata/format.ts";
 import { chunkRow, rowKeys } from "../metadata/schema.ts";
@@ -119,7 +119,7 @@ export class S3Node {
   }
 
   /** Answers a `chunk.*` request. */
-  *answer(body: Request): Task<Answer> {
+  *answer(body: WireRequest): Task<Answer> {
     if (body.kind === "chunk.read" && body.id === FORMAT_CHUNK)
       return {
         kind: "chunk.block",
@@ -298,7 +298,7 @@ export class S3Node {
     for (const node of placement.sources(deps.members())) {
       if (node === deps.self) continue;
       const answer = deps.call(node, { kind: "chunk.serves" });
-      const isAnswered = yield* within(deps, DEDICATE_MS, answer);
+      const isAnswered = yield* waitAtMost(deps, DEDICATE_MS, answer);
       if (isAnswered && answer.result().kind === "chunk.ack") return true;
     }
     return false;

@@ -5,18 +5,18 @@
  */
 
 import type { NodeId } from "../../base/ids.ts";
-import { TimesByName } from "../../base/recent-times.ts";
+import { LatencyByName } from "../../base/recent-times.ts";
 import {
   countInZone,
-  NO_PLACES,
-  type Places,
-  spread,
+  NO_TOPOLOGY,
+  spreadOverZones,
+  type Topology,
   weightOf,
   zoneCount,
   zoneOf,
 } from "../../base/zones.ts";
-import { within } from "../../host/host.ts";
-import { eachOf, spawn, type Task } from "../../host/task.ts";
+import { waitAtMost } from "../../host/host.ts";
+import { forEachTask, spawn, type Task } from "../../host/task.ts";
 import { type ChunkId, COPY_COUNT } from "../metadata/schema.ts";
 import type { S3Deps } from "./deps.ts";
 
@@ -31,7 +31,7 @@ const ELSEWHERE_MS = 2_000;
  * node comes first in proportion to its weight. With equal weights they have the order of the
  * hashes.
  */
-function byScore(places: Places, nodes: readonly NodeId[], id: ChunkId): NodeId[] {
+function byScore(places: Topology, nodes: readonly NodeId[], id: ChunkId): NodeId[] {
   const scoreOf = (node: NodeId): number =>
     -Math.log1p(-Bun.hash.xxHash32(`${id}/${node}`) / 2 ** 32) / weightOf(places, node);
   return nodes
@@ -41,12 +41,12 @@ function byScore(places: Places, nodes: readonly NodeId[], id: ChunkId): NodeId[
 }
 
 /** Where a chunk belongs among these nodes. */
-export const homesAmong = (nodes: readonly NodeId[], id: ChunkId, places = NO_PLACES): NodeId[] =>
-  spread(places, byScore(places, nodes, id)).slice(0, COPY_COUNT);
+export const homesAmong = (nodes: readonly NodeId[], id: ChunkId, places = NO_TOPOLOGY): NodeId[] =>
+  spreadOverZones(places, byScore(places, nodes, id)).slice(0, COPY_COUNT);
 
 export class Placement {
   /** The round-trip times of pings to the other stores. */
-  readonly roundTrips = new TimesByName();
+  readonly roundTrips = new LatencyByName();
   /** Stores that did not answer their last ping. One that is only slow is down, but not silent. */
   readonly silent = new Set<NodeId>();
   private readonly deps: S3Deps;
@@ -144,7 +144,7 @@ export class Placement {
   }
 
   *probe(nodes: readonly NodeId[]): Task<void> {
-    yield* eachOf(nodes, nodes.length, (node) => this.ping(node));
+    yield* forEachTask(nodes, nodes.length, (node) => this.ping(node));
   }
 
   /** The members that stay and are not among `holders`, the best place for a further copy first. */
@@ -158,7 +158,7 @@ export class Placement {
     const held = holders.filter((node) => this.counts(node));
     const order: NodeId[] = [];
     for (const [, nodes] of [...ranks].sort(([a], [b]) => a - b))
-      order.push(...spread(places, nodes, [...held, ...order]));
+      order.push(...spreadOverZones(places, nodes, [...held, ...order]));
     return order;
   }
 
@@ -185,7 +185,7 @@ export class Placement {
     const untried = this.staying().filter((node) => !targets.includes(node));
     const answering: NodeId[] = [];
     const others = this.upElsewhere(holders, untried);
-    yield* eachOf(others, others.length, (node) => this.pingBriefly(node, answering));
+    yield* forEachTask(others, others.length, (node) => this.pingBriefly(node, answering));
     return answering[0] ?? null;
   }
 
@@ -214,7 +214,7 @@ export class Placement {
   }
 
   private *pingBriefly(node: NodeId, roomy: NodeId[]): Task<void> {
-    if (!(yield* within(this.deps, ELSEWHERE_MS, spawn(this.ping(node))))) this.failed(node);
+    if (!(yield* waitAtMost(this.deps, ELSEWHERE_MS, spawn(this.ping(node))))) this.failed(node);
     if (!this.isDown(node) && !this.crowded.has(node)) roomy.push(node);
   }
 

@@ -7,8 +7,8 @@
 import { concatBytes, readU64be, u64be } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
-import { within } from "../../host/host.ts";
-import { eachOf, type Future, spawn, type Task } from "../../host/task.ts";
+import { waitAtMost } from "../../host/host.ts";
+import { type Future, forEachTask, spawn, type Task } from "../../host/task.ts";
 import { RELEASE_FORMAT } from "../../paxos/finalized.ts";
 import {
   AUTOMATIC_FORMAT,
@@ -48,7 +48,7 @@ export class Upgrader {
   /** Returns the capacity of a node's chunk store, or null if the node does not report it. */
   *capacityOf(node: NodeId): Task<number | null> {
     const call = this.deps.call(node, { kind: "chunk.read", id: FORMAT_CHUNK, index: 0 });
-    const answer = (yield* within(this.deps, ANSWER_MS, call)) ? call.result() : null;
+    const answer = (yield* waitAtMost(this.deps, ANSWER_MS, call)) ? call.result() : null;
     const block = answer?.kind === "chunk.block" ? answer.block : null;
     return (block && readU64be(block, CAPACITY_AT)) || null;
   }
@@ -117,9 +117,9 @@ export class Upgrader {
   ): Task<Poll> {
     const { deps } = this;
     const poll: Poll = { faults: [], common: S3_FORMAT };
-    yield* eachOf(nodes, nodes.length, function* (node) {
+    yield* forEachTask(nodes, nodes.length, function* (node) {
       const call = deps.call(node, { kind: "chunk.read", id: FORMAT_CHUNK, index: 0 });
-      const answer = (yield* within(deps, ANSWER_MS, call)) ? call.result() : null;
+      const answer = (yield* waitAtMost(deps, ANSWER_MS, call)) ? call.result() : null;
       if (answer?.kind !== "chunk.block") {
         if (node !== mayBeDown) poll.faults.push(`${node} does not answer`);
         return;

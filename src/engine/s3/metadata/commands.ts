@@ -4,7 +4,7 @@
  * refuse a key that the sending node does not yet know to be revoked; it is empty for a node's own work.
  */
 import {
-  added,
+  addedField,
   bytes,
   flag,
   list,
@@ -70,13 +70,13 @@ const source = struct({
   isShared: flag,
   keepsTags: flag,
 });
-const copied = { source: added(3, source) };
+const copied = { source: addedField(3, source) };
 /** The digests of the body or of each part, in an audited bucket. A customer key leaves them empty. */
-const digested = { digests: added(5, digests) };
+const digested = { digests: addedField(5, digests) };
 /** The time on which the voters agree, in a bucket with Object Lock. `chunks/clock.ts` fills it in. */
-const dated = { agreedMs: added(8, u53) };
+const dated = { agreedMs: addedField(8, u53) };
 /** `bypasses`: the sender asks to bypass governance retention, and is allowed to. */
-const release = { ...dated, bypasses: added(9, flag) };
+const release = { ...dated, bypasses: addedField(9, flag) };
 const adopted = struct({ key: objectKey, versionId: text(16), stamp: u53, digests });
 const deletion = struct({
   key: objectKey,
@@ -99,7 +99,7 @@ export const commands = messages({
   "drop-manifest": [5, { upload: u53 }],
   "forget-completed": [6, { uploads: list(u53, DELETE_COUNT_MAX) }],
   "expire-upload": [7, { bucketId: u53, key: objectKey, upload: u53, activeMs: u53 }],
-  "create-key": [8, { accessKey, sealed, grants, name: added(1, keyName) }],
+  "create-key": [8, { accessKey, sealed, grants, name: addedField(1, keyName) }],
   "revoke-key": [9, { accessKey }],
   "create-bucket": [
     10,
@@ -107,7 +107,7 @@ export const commands = messages({
       by: accessKey,
       bucket: bucketName,
       isPublic: flag,
-      settings: added(
+      settings: addedField(
         1,
         list(struct({ name: settingName, json: settingJson }), SETTING_NAMES.length),
       ),
@@ -130,7 +130,7 @@ export const commands = messages({
       ...addedFields,
       ...copied,
       /** The data of an inline object, in place of `chunk`. */
-      inline: added(4, inlineData),
+      inline: addedField(4, inlineData),
       ...digested,
       ...dated,
     },
@@ -188,7 +188,7 @@ export const commands = messages({
       ...inBucket,
       ...auditKeyFields,
       replaces: nullable(auditKeyFields.id),
-      isKeyLost: added(1, flag),
+      isKeyLost: addedField(1, flag),
     },
   ],
   /** Records versions from before the audit. `isLast` means that all of them have now been sent. */

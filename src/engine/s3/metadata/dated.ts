@@ -4,7 +4,7 @@
  * so that dates follow the order of the commits.
  */
 import { concatBytes } from "../../base/bytes.ts";
-import { Reader, struct, u53, Writer } from "../../wire/codec.ts";
+import { struct, u53, WireReader, WireWriter } from "../../wire/codec.ts";
 import { commands, type S3Command } from "./commands.ts";
 import { Refusal } from "./refusal.ts";
 
@@ -26,7 +26,7 @@ export const agree = (oneMs: number, otherMs: number): boolean =>
 export function encodeDated(command: S3Command, dating: Dating | null): Uint8Array {
   const body = commands.encode(command);
   if (dating === null) return body;
-  const to = new Writer();
+  const to = new WireWriter();
   to.u8(DATED_TAG);
   datingField.write(to, dating);
   return concatBytes(to.done(), body);
@@ -35,7 +35,7 @@ export function encodeDated(command: S3Command, dating: Dating | null): Uint8Arr
 export function decodeDated(body: Uint8Array): { command: S3Command; dating: Dating | null } {
   if (body[0] !== DATED_TAG) return { command: commands.decode(body), dating: null };
   return {
-    dating: datingField.read(new Reader(body, 1), "dating"),
+    dating: datingField.read(new WireReader(body, 1), "dating"),
     command: commands.decode(body, DATING_BYTES),
   };
 }

@@ -4,8 +4,8 @@
  */
 import { joinBytes, readU32be, readU64be, writeU32be } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
-import { firstWhere } from "../../base/search.ts";
-import { type Field, Reader, struct, Writer } from "../../wire/codec.ts";
+import { binarySearch } from "../../base/search.ts";
+import { type Field, struct, WireReader, WireWriter } from "../../wire/codec.ts";
 import { record } from "../../wire/record.ts";
 import { type ChunkId, PART_COUNT_MAX, type Part, partFields } from "./schema.ts";
 
@@ -29,7 +29,7 @@ function endOfPart(raw: Uint8Array, at: number): number {
 }
 
 export function encodePart(part: Part): Uint8Array {
-  const to = new Writer();
+  const to = new WireWriter();
   partField.write(to, part);
   return to.done();
 }
@@ -53,7 +53,7 @@ export class PartList implements Iterable<Part> {
 
   /** Indexes an encoded list, and ignores any trailing bytes. Throws FRAME_CORRUPT. */
   constructor(raw: Uint8Array) {
-    const length = new Reader(raw).u32("parts");
+    const length = new WireReader(raw).u32("parts");
     if (length > PART_COUNT_MAX)
       throw new EngineError("FRAME_CORRUPT", `parts: ${length} items, at most ${PART_COUNT_MAX}`);
     this.length = length;
@@ -93,7 +93,7 @@ export class PartList implements Iterable<Part> {
 
   at(index: number): Part | undefined {
     if (index >= this.length) return undefined;
-    return partField.read(new Reader(this.encoded, this.offsetOf(index)), "part");
+    return partField.read(new WireReader(this.encoded, this.offsetOf(index)), "part");
   }
 
   chunkAt(index: number): ChunkId | null {
@@ -113,12 +113,12 @@ export class PartList implements Iterable<Part> {
 
   /** The index of the part that holds this byte of the object, or `length` if none does. */
   indexOfByte(position: number): number {
-    return firstWhere(0, this.length, (index) => this.startOf(index + 1) > position);
+    return binarySearch(0, this.length, (index) => this.startOf(index + 1) > position);
   }
 
   /** The index of the first part whose number is greater, or `length` if none is. */
   indexAfter(number: number): number {
-    return firstWhere(
+    return binarySearch(
       0,
       this.length,
       (index) => readU32be(this.encoded, this.offsetOf(index)) > number,

@@ -8,7 +8,7 @@ import { concatBytes, fromUtf8, readU64be, u64be, utf8 } from "../../base/bytes.
 import type { NodeId } from "../../base/ids.ts";
 import { CLOCK_VERSIONS_FROM, PLAIN_VERSIONS_END } from "../../paxos/leap.ts";
 import {
-  added,
+  addedField,
   bytes,
   type Field,
   fixed,
@@ -16,11 +16,11 @@ import {
   type Infer,
   list,
   nullable,
-  Reader,
   struct,
   text,
   u32,
   u53,
+  WireReader,
 } from "../../wire/codec.ts";
 import { record } from "../../wire/record.ts";
 import { chunkId, DELETE_COUNT_MAX, hex } from "../../wire/s3-messages.ts";
@@ -97,7 +97,7 @@ export type Retention = ReturnType<typeof retention.read>;
 export const retentionRule = struct({ mode: lockMode, count: u32, isYears: flag });
 export type RetentionRule = ReturnType<typeof retentionRule.read>;
 /** A bucket's Object Lock, or null without one. Once it has one, its versioning stays enabled. */
-export const bucketLock = added(6, struct({ rule: nullable(retentionRule) }));
+export const bucketLock = addedField(6, struct({ rule: nullable(retentionRule) }));
 export const bucketRow = record("bucket", {
   id: u53,
   createdMs: u53,
@@ -126,12 +126,12 @@ export const aclName = text(32);
 const encryption = struct({ isCustomer: flag, sealedKey: bytes(64) });
 export type Encryption = ReturnType<typeof encryption.read>;
 /** `isHeld` is null until a legal hold is placed or lifted. */
-const lockFields = { retention: added(6, retention), isHeld: added(7, flag) };
+const lockFields = { retention: addedField(6, retention), isHeld: addedField(7, flag) };
 export type Locks = Infer<typeof lockFields>;
 /** What format 3 adds to an object or upload. These fields end a row or a command. */
 export const addedFields = {
-  acl: added(1, aclName),
-  encryption: added(2, encryption),
+  acl: addedField(1, aclName),
+  encryption: addedField(2, encryption),
   ...lockFields,
 };
 export type Attributes = Infer<typeof attributeFields & Omit<typeof addedFields, "encryption">>;
@@ -152,14 +152,14 @@ export const objectRow = record("object", {
   manifest: nullable(u53),
   ...addedFields,
   /** The number of the audit record that stored or adopted this version. */
-  auditSeq: added(5, u53),
+  auditSeq: addedField(5, u53),
 });
 export type ObjectVersion = ReturnType<typeof objectRow.decode>;
 export type ObjectHead = Infer<typeof headFields>;
 
 /** Decodes `headFields` by hand: a listing does so for each entry, and `struct` is several times slower. */
 export function decodeHead(raw: Uint8Array): ObjectHead {
-  const from = new Reader(raw, 1);
+  const from = new WireReader(raw, 1);
   return {
     stamp: headFields.stamp.read(from, "object.stamp"),
     isNull: headFields.isNull.read(from, "object.isNull"),
@@ -183,7 +183,7 @@ export const uploadFields = { ...attributeFields, algorithm: text(16), isFullObj
 /** The preconditions of a write. Each is an unquoted ETag or `*`. */
 export const conditions = { ifMatch: nullable(text(64)), ifNoneMatch: nullable(text(64)) };
 /** The preconditions with which an upload began. They must still hold when it is completed. */
-export const uploadConditions = added(10, struct(conditions));
+export const uploadConditions = addedField(10, struct(conditions));
 export const uploadRow = record("upload", {
   ...uploadFields,
   begunMs: u53,
@@ -204,7 +204,7 @@ export type Part = Infer<typeof partFields>;
 export const partRow = record("part", {
   ...partFields,
   modifiedMs: u53,
-  digests: added(5, digests),
+  digests: addedField(5, digests),
 });
 /** The answer to a CompleteMultipartUpload, kept for clients that repeat the request. */
 export const completedRow = record("completed upload", {
@@ -271,7 +271,7 @@ export const keyRow = record("access key", {
   grants,
   createdMs: u53,
   isRevoked: flag,
-  name: added(1, keyName),
+  name: addedField(1, keyName),
 });
 /** The most earlier secrets that are kept. Each rotation of the cluster secret adds one. */
 export const OLDER_SECRETS_MAX = 1_000;

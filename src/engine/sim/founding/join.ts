@@ -7,8 +7,8 @@ import { utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { invariant } from "../../base/invariant.ts";
-import { sleep, within } from "../../host/host.ts";
-import { allOf, Scope, type Task, until } from "../../host/task.ts";
+import { sleep, waitAtMost } from "../../host/host.ts";
+import { allOf, type Task, TaskScope, until } from "../../host/task.ts";
 import type { Events } from "../../operations/deps.ts";
 import { type Admitter, admit, votersFor } from "../../operations/join/admission.ts";
 import type { Callers } from "../../operations/join/callers.ts";
@@ -18,7 +18,7 @@ import { findMarkedDisk } from "../../operations/join/marked-disk.ts";
 import { Newcomer } from "../../operations/join/newcomer.ts";
 import { type Life, PreparedStart } from "../../operations/join/prepared.ts";
 import type { Report, Round } from "../../paxos/founding.ts";
-import { type Answer, type Request, refusalError, refused } from "../../wire/messages.ts";
+import { type Answer, refusalError, refused, type WireRequest } from "../../wire/messages.ts";
 import { type Asked, SimHost, type SimHostOptions } from "../host/host.ts";
 import { digest } from "../paxos/world.ts";
 import {
@@ -84,7 +84,7 @@ export class JoinProcess extends SimHost<JoinRequest> {
   /** The state of the first start, or null if the directory was not empty when the process started. */
   newcomer: Newcomer<Report, Config> | null = null;
   private readonly machine: Machine;
-  private readonly tasks = new Scope();
+  private readonly tasks = new TaskScope();
   private prepared: PreparedStart | null = null;
   /** The nodes that have called the peer port. Null unless an empty node listens on it. */
   private callers: Callers | null = null;
@@ -154,8 +154,8 @@ export class JoinProcess extends SimHost<JoinRequest> {
     body: JoinRequest,
     timeoutMs: number,
   ): Task<JoinAnswer | EngineError> {
-    const call = this.call(to, body as Request);
-    const answer = (yield* within(this, timeoutMs, call)) ? call.result() : null;
+    const call = this.call(to, body as WireRequest);
+    const answer = (yield* waitAtMost(this, timeoutMs, call)) ? call.result() : null;
     if (answer === null) return new EngineError("TIMEOUT", `${to} does not answer`);
     const isLost = answer.kind === "refused" && answer.code === "UNAVAILABLE";
     return isLost ? refusalError(answer) : answer;
@@ -279,7 +279,7 @@ export class JoinProcess extends SimHost<JoinRequest> {
   }
 
   /** Sends a request to the local replica through the simulated network, which may delay and duplicate it. */
-  private *askReplica(body: Request): Task<Answer> {
+  private *askReplica(body: WireRequest): Task<Answer> {
     return yield* this.call(this.machine.name, body);
   }
 

@@ -4,7 +4,7 @@
 import { concatBytes, fromUtf8, utf8 } from "../../base/bytes.ts";
 import type { NodeId } from "../../base/ids.ts";
 import type { Report } from "../../paxos/founding.ts";
-import type { Answer, Request } from "../../wire/messages.ts";
+import type { Answer, WireRequest } from "../../wire/messages.ts";
 import { describePaxos, paxosWire } from "../paxos/world.ts";
 import { JOIN_KINDS } from "../scenario/words.ts";
 import type { WireCodec } from "../world/courier.ts";
@@ -21,7 +21,7 @@ export type Config = {
 
 /** A request to join. `address` is the node's ID in the world, which equals its name unless it is a twin. */
 export type Entry = { kind: "join.enter"; name: NodeId; birth: string; address: NodeId };
-export type JoinRequest = Request | Entry | { kind: "join.hello" };
+export type JoinRequest = WireRequest | Entry | { kind: "join.hello" };
 export type JoinAnswer =
   | Answer
   | { kind: "join.report"; report: Report }

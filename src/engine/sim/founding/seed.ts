@@ -6,7 +6,7 @@
  */
 import type { NodeId } from "../../base/ids.ts";
 import { majorityAmong } from "../../base/majority.ts";
-import { nextBelow, nextChance, nextOf, type Prng, prng } from "../../base/prng.ts";
+import { nextBelow, nextChance, type Prng, pickRandom, prng } from "../../base/prng.ts";
 import { LISTEN_MS } from "../../operations/join/callers.ts";
 import { put, read } from "../paxos/clients.ts";
 import { stuckWrite, takenForOldCopy } from "../paxos/liveness.ts";
@@ -77,7 +77,7 @@ export function runFoundingSeed(seed: number, how: SeedOptions = {}): SeedReport
   drawClockRates(world, rng);
   const lossy = nextChance(rng, 0.4);
   world.network.faults = {
-    delayMs: [1, nextOf(rng, [4, 40, 150])],
+    delayMs: [1, pickRandom(rng, [4, 40, 150])],
     loss: lossy ? 0.02 : 0,
     repeat: lossy ? 0.04 : 0,
     corrupt: 0,
@@ -101,7 +101,7 @@ class FoundingPart implements SeedPart {
     this.cluster = cluster;
     this.losesFounders = losesFounders;
     this.rng = rng;
-    this.faultShare = nextOf(rng, [2, 4, 8]);
+    this.faultShare = pickRandom(rng, [2, 4, 8]);
     this.mayLoseMajority = nextChance(rng, 0.25);
     this.started = new Set(cluster.founders);
   }
@@ -114,15 +114,15 @@ class FoundingPart implements SeedPart {
     );
     const isAtStep = stepCount > this.stepCount;
     this.stepCount = stepCount;
-    const id = nextOf(rng, cluster.nodeIds);
+    const id = pickRandom(rng, cluster.nodeIds);
     const roll = nextBelow(rng, 100);
     if (isAtStep && roll < 50) {
       const waiting = cluster.nodeIds.filter((each) => !cluster.isUp(each) && cluster.joinOf(each));
-      this.fault(waiting.length > 0 && nextChance(rng, 0.6) ? nextOf(rng, waiting) : id);
+      this.fault(waiting.length > 0 && nextChance(rng, 0.6) ? pickRandom(rng, waiting) : id);
     } else if (roll < this.faultShare) this.fault(id);
     else if (roll < this.faultShare + 20) this.revive(id);
     else if (roll < 60 && cluster.isUp(id) && cluster.clients.openCount < OPEN_MAX) {
-      const key = nextOf(rng, KEYS);
+      const key = pickRandom(rng, KEYS);
       cluster.clients.ask(
         id,
         nextChance(rng, 0.3) ? read(key) : put(key, cluster.clients.nextValue()),
@@ -193,7 +193,7 @@ class FoundingPart implements SeedPart {
   private fault(id: NodeId): void {
     const { cluster, rng } = this;
     const { world, nodeIds } = cluster;
-    switch (nextOf(rng, FAULTS)) {
+    switch (pickRandom(rng, FAULTS)) {
       case "wipe":
         if (this.wipe(id) && nextChance(rng, 0.7)) this.start(id);
         break;
@@ -201,10 +201,15 @@ class FoundingPart implements SeedPart {
         world.crashNode(id);
         break;
       case "trap":
-        world.crashAt({ process: JOIN, kind: "mark", what: nextOf(rng, STEPS), keep: "random" });
+        world.crashAt({
+          process: JOIN,
+          kind: "mark",
+          what: pickRandom(rng, STEPS),
+          keep: "random",
+        });
         break;
       case "cut":
-        world.network.cut(id, nextOf(rng, world.nodeIds()));
+        world.network.cut(id, pickRandom(rng, world.nodeIds()));
         break;
       case "isolate":
         world.network.isolate(id, world.nodeIds());
@@ -216,14 +221,14 @@ class FoundingPart implements SeedPart {
         for (const { frame } of world.courier.frames()) {
           if (!LATE_KINDS.includes(frame.kind) || nextChance(rng, 0.5)) continue;
           world.courier.pluck(frame);
-          world.courier.launch(frame, nextBelow(rng, nextOf(rng, [LATE_MS / 4, LATE_MS])));
+          world.courier.launch(frame, nextBelow(rng, pickRandom(rng, [LATE_MS / 4, LATE_MS])));
         }
         break;
       case "replay":
         replayOne(world, rng, { kinds: LATE_KINDS, withinMs: LATE_MS });
         break;
       default: {
-        const name = nextOf(rng, nodeIds);
+        const name = pickRandom(rng, nodeIds);
         if (cluster.prepared !== null || !cluster.hasAddress(name)) break;
         cluster.startTwin(name, nextChance(rng, 0.5));
         world.network.cut(TWIN, name); // Otherwise it finds the other at once, and exits.

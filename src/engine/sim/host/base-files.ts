@@ -3,7 +3,7 @@
  * state is in closures, so that a checkpoint does not walk it.
  */
 import type { ImageFile } from "../../assembly/image.ts";
-import { folderOf } from "../../host/files.ts";
+import { parentFolder } from "../../host/files.ts";
 
 export const PAGE_BYTES = 4_096;
 
@@ -32,7 +32,7 @@ export function baseFilesOf(
   /** By folder, the paths of its files and folders. */
   const inside = new Map<string, string[]>();
   const add = (path: string): void => {
-    const folder = folderOf(path);
+    const folder = parentFolder(path);
     const known = inside.get(folder);
     if (known !== undefined) known.push(path);
     else inside.set(folder, [path]);

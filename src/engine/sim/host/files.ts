@@ -5,9 +5,9 @@
  */
 import { concatBytes } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
-import { nextChance, nextOf, type Prng } from "../../base/prng.ts";
-import { type Files, folderOf } from "../../host/files.ts";
-import { Future, lastOf } from "../../host/task.ts";
+import { nextChance, type Prng, pickRandom } from "../../base/prng.ts";
+import { type Files, parentFolder } from "../../host/files.ts";
+import { Future, whenAll } from "../../host/task.ts";
 import type { Space } from "../../store/os/file-system.ts";
 import type { Keep } from "../world/process.ts";
 import { type BaseFile, type BaseFiles, PAGE_BYTES } from "./base-files.ts";
@@ -221,11 +221,11 @@ export class SimFiles implements Files {
   }
 
   sync(file: string): Future<void> {
-    return this.flush(file, folderOf(file), undefined);
+    return this.flush(file, parentFolder(file), undefined);
   }
 
   syncAll(files: readonly string[]): Future<void> {
-    return lastOf(files.map((file) => this.sync(file)));
+    return whenAll(files.map((file) => this.sync(file)));
   }
 
   syncAtOnce(): Future<boolean> {
@@ -314,12 +314,13 @@ export class SimFiles implements Files {
   }
 
   cutPower(keep: Keep, rng: Prng): void {
-    const kept = keep === "random" ? nextOf(rng, ["none", "torn", "torn", "all"] as const) : keep;
+    const kept =
+      keep === "random" ? pickRandom(rng, ["none", "torn", "torn", "all"] as const) : keep;
     this.storeNames(() => kept === "all" || (kept === "torn" && nextChance(rng, 0.5)));
     this.renamings = [];
     this.lossCount++;
     this.names = new Map(this.durableNames);
-    const share = kept === "torn" ? nextOf(rng, [0.5, 0.9]) : 1;
+    const share = kept === "torn" ? pickRandom(rng, [0.5, 0.9]) : 1;
     for (const inode of this.names.values()) {
       for (const change of kept === "none" ? [] : inode.unsynced) {
         if (nextChance(rng, share)) put(inode.durable, change);
@@ -408,7 +409,7 @@ export class SimFiles implements Files {
 
   private name(...names: Renaming["names"]): void {
     for (const [file] of names) this.take(file);
-    const renaming = { order: ++this.order, folder: folderOf(names.at(-1)?.[0] ?? ""), names };
+    const renaming = { order: ++this.order, folder: parentFolder(names.at(-1)?.[0] ?? ""), names };
     rename(this.names, renaming);
     this.renamings.push(renaming);
   }

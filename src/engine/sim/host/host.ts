@@ -3,18 +3,18 @@
  * the host of a second service. Each call of the service becomes an effect of the current step, and
  * every event that is not the service's goes to the inner core.
  */
-import type { Batch, Core, Db, Effect, Event, Snapshot } from "../../base/effects.ts";
+import type { Core, Db, Effect, Event, Snapshot, WriteBatch } from "../../base/effects.ts";
 import type { EngineError } from "../../base/errors.ts";
 import { CLIENT, type NodeId } from "../../base/ids.ts";
 import { invariant } from "../../base/invariant.ts";
 import { nextBelow, nextU32, type Prng } from "../../base/prng.ts";
 import { OpenCalls } from "../../host/calls.ts";
 import { type DataDisk, Disks, ownDisk } from "../../host/disks.ts";
-import { CALL_MS, type Host } from "../../host/host.ts";
-import type { NoteRows } from "../../host/note.ts";
+import { CALL_TIMEOUT_MS, type Host } from "../../host/host.ts";
+import type { CursorRows } from "../../host/saved-cursor.ts";
 import { Future } from "../../host/task.ts";
-import { Unanswered } from "../../host/unanswered.ts";
-import { type Answer, type Request, refused } from "../../wire/messages.ts";
+import { PendingRequests } from "../../host/unanswered.ts";
+import { type Answer, refused, type WireRequest } from "../../wire/messages.ts";
 import type { SimFiles } from "./files.ts";
 
 /** Each service numbers its requests and writes in a range of its own, far above the inner core's. */
@@ -41,7 +41,7 @@ export type Asked<Body> = Extract<Event<Body, Answer>, { kind: "request" }>;
 
 /** `Extra` is what this world carries beside the requests of the real links. */
 export abstract class SimHost<Extra = never>
-  implements Host, Core<Request | Extra, Answer, Request | Extra, Answer>
+  implements Host, Core<WireRequest | Extra, Answer, WireRequest | Extra, Answer>
 {
   readonly name: string = "daemon";
   readonly self: NodeId;
@@ -52,23 +52,23 @@ export abstract class SimHost<Extra = never>
   isStarted = false;
   private readonly service: keyof typeof FIRST_IDS;
   private readonly timerPrefix: string;
-  private readonly options: SimHostOptions<Request | Extra>;
+  private readonly options: SimHostOptions<WireRequest | Extra>;
   /** The scheduled callbacks, by timer name. */
   private readonly planned = new Map<string, () => void>();
   private readonly calls: OpenCalls<Answer>;
-  private readonly links = new Map<NodeId, Unanswered>();
+  private readonly links = new Map<NodeId, PendingRequests>();
   private readonly tickets = new Map<number, Future<boolean>>();
   private timerCount = 0;
   private lastTicket: number;
   private turn: {
-    readonly event: Event<Request | Extra, Answer>;
+    readonly event: Event<WireRequest | Extra, Answer>;
     readonly snap: Snapshot;
-    readonly own: Effect<Request | Extra, Answer>[];
+    readonly own: Effect<WireRequest | Extra, Answer>[];
     /** The inner core's effects, and writes. The service's other effects do not wait for these. */
-    readonly later: Effect<Request | Extra, Answer>[];
+    readonly later: Effect<WireRequest | Extra, Answer>[];
   } | null = null;
 
-  constructor(service: keyof typeof FIRST_IDS, options: SimHostOptions<Request | Extra>) {
+  constructor(service: keyof typeof FIRST_IDS, options: SimHostOptions<WireRequest | Extra>) {
     this.service = service;
     this.timerPrefix = `${service}.`;
     this.options = options;
@@ -85,11 +85,14 @@ export abstract class SimHost<Extra = never>
   /** Starts the service, in the first step. */
   protected abstract start(): void;
   /** Handles a request, or returns false if it is for the inner core. */
-  protected abstract serve(request: Asked<Request | Extra>): boolean;
+  protected abstract serve(request: Asked<WireRequest | Extra>): boolean;
   /** The link to a peer is down. Calls to it have failed already. */
   protected lost(_peer: NodeId): void {}
 
-  step(event: Event<Request | Extra, Answer>, snap: Snapshot): Effect<Request | Extra, Answer>[] {
+  step(
+    event: Event<WireRequest | Extra, Answer>,
+    snap: Snapshot,
+  ): Effect<WireRequest | Extra, Answer>[] {
     const turn = { event, snap, own: [], later: [] };
     this.turn = turn;
     if (!this.isStarted) {
@@ -143,10 +146,10 @@ export abstract class SimHost<Extra = never>
     };
   }
 
-  ask(body: Request, timeoutMs = ASK_MS): Future<Answer> {
+  ask(body: WireRequest, timeoutMs = ASK_MS): Future<Answer> {
     const code = body.kind === "table.command" ? "PAXOS_OUTCOME_UNKNOWN" : "TIMEOUT";
     const late = refused(code, `Paxos did not answer within ${timeoutMs} ms`);
-    return this.request(CLIENT, new Unanswered(timeoutMs), late, (id) =>
+    return this.request(CLIENT, new PendingRequests(timeoutMs), late, (id) =>
       this.timer(0, "ask", () => {
         const { timeMs, monotonicMs } = this.now.event;
         const request = { id, from: CLIENT, body, timeoutMs };
@@ -155,8 +158,8 @@ export abstract class SimHost<Extra = never>
     );
   }
 
-  call(to: NodeId, body: Request): Future<Answer> {
-    const link = this.links.getOrInsertComputed(to, () => new Unanswered(CALL_MS));
+  call(to: NodeId, body: WireRequest): Future<Answer> {
+    const link = this.links.getOrInsertComputed(to, () => new PendingRequests(CALL_TIMEOUT_MS));
     return this.request(to, link, refused("UNAVAILABLE", `${to} did not answer`), (requestId) =>
       this.emit({ kind: "send", to, requestId, body }),
     );
@@ -180,12 +183,12 @@ export abstract class SimHost<Extra = never>
     return this.now.snap;
   }
 
-  protected emit(effect: Effect<Request | Extra, Answer>): void {
+  protected emit(effect: Effect<WireRequest | Extra, Answer>): void {
     this.now.own.push(effect);
   }
 
   /** The service's saved cursors and state. `snapOf` returns the databases, even between two steps. */
-  protected notesIn(snapOf: () => Snapshot): NoteRows {
+  protected notesIn(snapOf: () => Snapshot): CursorRows {
     return {
       get: (key) => snapOf().get("local", key),
       commit: (batch) => this.commit("local", batch),
@@ -193,7 +196,7 @@ export abstract class SimHost<Extra = never>
   }
 
   /** Commits a batch to a database. Gives false if the disk is full. */
-  protected commit(db: Db, batch: Batch): Future<boolean> {
+  protected commit(db: Db, batch: WriteBatch): Future<boolean> {
     const stored = new Future<boolean>();
     this.tickets.set(++this.lastTicket, stored);
     this.now.later.push({ kind: "write", ticket: this.lastTicket, db, batch });
@@ -210,7 +213,7 @@ export abstract class SimHost<Extra = never>
   }
 
   /** Handles an event, or returns false if it is for the inner core. */
-  private take(event: Event<Request | Extra, Answer>): boolean {
+  private take(event: Event<WireRequest | Extra, Answer>): boolean {
     switch (event.kind) {
       case "timer": {
         if (!event.timer.startsWith(this.timerPrefix)) return false;
@@ -242,7 +245,7 @@ export abstract class SimHost<Extra = never>
 
   private request(
     to: NodeId,
-    link: Unanswered,
+    link: PendingRequests,
     late: Answer,
     send: (id: number) => void,
   ): Future<Answer> {
@@ -265,7 +268,7 @@ export abstract class SimHost<Extra = never>
   }
 
   /** An answer to the service's own request becomes a timer, which waits for the same writes. */
-  private stepInner(event: Event<Request | Extra, Answer>): void {
+  private stepInner(event: Event<WireRequest | Extra, Answer>): void {
     const { snap, later } = this.now;
     for (const effect of this.options.inner.step(event, snap)) {
       if (effect.kind === "answer" && this.owns(effect.id)) {

@@ -5,7 +5,7 @@
  * - I11: a primary that answers keeps its role, and a secondary takes over from one that does not.
  */
 import { utf8 } from "../../base/bytes.ts";
-import { nextBelow, nextChance, nextOf, type Prng } from "../../base/prng.ts";
+import { nextBelow, nextChance, type Prng, pickRandom } from "../../base/prng.ts";
 import { DEPOSED_MS, DOWN_MS, TURN_MS } from "../../log/merge/promotion/failover.ts";
 import type { SeedPart } from "../seeds/seed-run.ts";
 import { runFor } from "../world/steer.ts";
@@ -30,7 +30,7 @@ export function failoverPart(run: MergeRun, auto: LogAutomation, rng: Prng): See
     else if (roll < 26) promote(cluster, rng, 1);
     else if (roll < 27) silencePrimary(run, rng);
     else if (roll < 40) revive(cluster, rng);
-    else if (roll < 44 && allowed.length > 0) makeFault(cluster, rng, nextOf(rng, allowed));
+    else if (roll < 44 && allowed.length > 0) makeFault(cluster, rng, pickRandom(rng, allowed));
   };
   const recover = (): string | null => {
     run.endFaults();

@@ -6,7 +6,7 @@
 
 import { utf8 } from "../../base/bytes.ts";
 import type { NodeId } from "../../base/ids.ts";
-import { nextBelow, nextChance, nextOf, type Prng, prng } from "../../base/prng.ts";
+import { nextBelow, nextChance, type Prng, pickRandom, prng } from "../../base/prng.ts";
 import { roundOf, stepKey } from "../../operations/log/merge-loop.ts";
 import type { SeedOptions, SeedReport } from "../scenario/area.ts";
 import { endOneFault, replayOne, runSeed, type SeedPart } from "../seeds/seed-run.ts";
@@ -47,16 +47,16 @@ export function promotionPart(run: MergeRun, rng: Prng): SeedPart {
   const allowed = drawFaults(rng);
   // This node learns of no promotion until the end, and so misses several terms.
   const sleeper =
-    cluster.nodeIds.length > 2 && nextChance(rng, 0.3) ? nextOf(rng, cluster.nodeIds) : null;
+    cluster.nodeIds.length > 2 && nextChance(rng, 0.3) ? pickRandom(rng, cluster.nodeIds) : null;
   const act = (): void => {
     const roll = nextBelow(rng, 100);
-    const id = nextOf(rng, cluster.nodeIds);
+    const id = pickRandom(rng, cluster.nodeIds);
     if (roll < 15) addSome(run, rng);
     else if (roll < 72) step(cluster, rng);
     else if (roll < 73) promote(cluster, rng, nextChance(rng, 0.3) ? 2 : 1);
     else if (roll < 86) void (id !== sleeper && isUp(cluster, id) && cluster.follow(id));
     else if (roll < 96) revive(cluster, rng);
-    else if (allowed.length > 0) makeFault(cluster, rng, nextOf(rng, allowed));
+    else if (allowed.length > 0) makeFault(cluster, rng, pickRandom(rng, allowed));
   };
   return { act, recover: () => run.heal() };
 }
@@ -86,7 +86,7 @@ export function addSome(run: MergeRun, rng: Prng): void {
   const entries = Array.from({ length: 1 + nextBelow(rng, 8) }, () =>
     utf8(`entry ${nextBelow(rng, ENTRY_COUNT)}`),
   );
-  run.add(nextOf(rng, run.cluster.shape.storages), entries);
+  run.add(pickRandom(rng, run.cluster.shape.storages), entries);
 }
 
 /** Starts a step on any node that believes that it is the primary. */
@@ -95,8 +95,8 @@ function step(cluster: MergeCluster, rng: Prng): void {
     (id) => isUp(cluster, id) && cluster.config(id).primary === id,
   );
   if (primaries.length === 0) return;
-  const id = nextOf(rng, primaries);
-  const name = nextOf(rng, nextOf(rng, roundOf(cluster.config(id))));
+  const id = pickRandom(rng, primaries);
+  const name = pickRandom(rng, pickRandom(rng, roundOf(cluster.config(id))));
   if (cluster.world.running(id, stepKey(name)) === null) cluster.startStep(name, id);
 }
 
@@ -105,7 +105,7 @@ export function promote(cluster: MergeCluster, rng: Prng, count: number): void {
   if (nextChance(rng, 0.3))
     cluster.world.network.hold({ kind: "register.promote", from: "*", to: "*" });
   for (let i = 0; i < count; i++) {
-    const node = nextOf(rng, cluster.shape.secondaries);
+    const node = pickRandom(rng, cluster.shape.secondaries);
     const { secondaries, backupquorum: before } = cluster.config(node);
     const backupquorum = nextChance(rng, 0.8) ? before : nextBelow(rng, secondaries.length + 1);
     if (isUp(cluster, node) && cluster.world.running(node, "promote") === null)
@@ -115,7 +115,7 @@ export function promote(cluster: MergeCluster, rng: Prng, count: number): void {
 
 export function revive(cluster: MergeCluster, rng: Prng): void {
   const { world } = cluster;
-  const id = nextOf(rng, cluster.nodeIds);
+  const id = pickRandom(rng, cluster.nodeIds);
   const { registerNode } = cluster;
   if (world.runningOn(registerNode).length === 0) world.startNode(registerNode);
   else if (!isUp(cluster, id)) {
@@ -130,16 +130,16 @@ export function revive(cluster: MergeCluster, rng: Prng): void {
 
 export function makeFault(cluster: MergeCluster, rng: Prng, kind: Fault): void {
   const { world, nodeIds, shape } = cluster;
-  const id = nextOf(rng, nodeIds);
+  const id = pickRandom(rng, nodeIds);
   const steps = cluster.steps();
   const faults: Record<typeof kind, () => unknown> = {
     crash: () => world.crashNode(nextChance(rng, 0.2) ? cluster.registerNode : id),
     primary: () => world.crashNode(shape.primary),
-    kill: () => steps.length > 0 && world.kill(nextOf(rng, steps)),
-    cut: () => world.network.cut(id, nextOf(rng, nodeIds)),
+    kill: () => steps.length > 0 && world.kill(pickRandom(rng, steps)),
+    cut: () => world.network.cut(id, pickRandom(rng, nodeIds)),
     pause: () => world.pauseNode(id),
     full: () => Object.assign(world.node(id).faults, { full: true }),
-    late: () => world.network.hold({ kind: nextOf(rng, DECISIONS), from: "*", to: "*" }),
+    late: () => world.network.hold({ kind: pickRandom(rng, DECISIONS), from: "*", to: "*" }),
     replay: () => replayOne(world, rng, { kinds: REPLAYED, withinMs: 5_000 }),
   };
   faults[kind]();

@@ -9,20 +9,22 @@ import type { MergeConfig } from "../../log/merge/config.ts";
 import type { Command } from "../../paxos/services/command.ts";
 import { logService } from "../../paxos/services/log.ts";
 import { foundIn, type View } from "../../paxos/services/view.ts";
-import { type Answer, type Request, refused } from "../../wire/messages.ts";
+import { type Answer, refused, type WireRequest } from "../../wire/messages.ts";
 
-type Asked = { readonly id: number; readonly from: NodeId; readonly body: Request };
+type Asked = { readonly id: number; readonly from: NodeId; readonly body: WireRequest };
 type State = {
   /** Requests wait here while a write is on its way to disk. */
   readonly waiting: Asked[];
   writing: { readonly ticket: number; readonly id: number } | null;
   lastTicket: number;
 };
-type Out = Effect<Request, Answer>;
+type Out = Effect<WireRequest, Answer>;
 
 const answer = (id: number, body: Answer): Out => ({ kind: "answer", id, body });
 
-export function simulatedRegister(config: MergeConfig): Core<Request, Answer, Request, Answer> {
+export function simulatedRegister(
+  config: MergeConfig,
+): Core<WireRequest, Answer, WireRequest, Answer> {
   const service = logService([config]);
   const state: State = { waiting: [], writing: null, lastTicket: 0 };
 
@@ -45,7 +47,7 @@ export function simulatedRegister(config: MergeConfig): Core<Request, Answer, Re
     return [{ kind: "write", ticket, db: "replicated", batch: ops }, answer(id, outcome)];
   };
 
-  const step = (event: Event<Request, Answer>, snap: Snapshot): Out[] => {
+  const step = (event: Event<WireRequest, Answer>, snap: Snapshot): Out[] => {
     const effects: Out[] = [];
     if (event.kind === "request") state.waiting.push(event as Asked);
     if (event.kind === "full" && state.writing !== null)

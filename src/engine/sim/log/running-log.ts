@@ -7,7 +7,7 @@ import type { StepName } from "../../assembly/assemble.ts";
 import { equalBytes, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
-import { atOnce, Future, spawn, type Task } from "../../host/task.ts";
+import { Future, immediateTask, spawn, type Task } from "../../host/task.ts";
 import { ScrubRoute } from "../../log/api/scrub.ts";
 import type { MergeConfig, StepResult } from "../../log/merge/config.ts";
 import { ELSEWHERE_FILE, elsewhereLine, filePath } from "../../log/merge/files.ts";
@@ -197,7 +197,7 @@ export class RunningLog {
         give: () => cluster.keyHolders.add(self),
       },
       members: () => cluster.nodeIds.map(adminNodeOf),
-      raiseFormat: () => atOnce(() => cluster.raiseFormat(self)),
+      raiseFormat: () => immediateTask(() => cluster.raiseFormat(self)),
       runPromoteStep: (backupquorum) => this.runPromoteStep(backupquorum),
       background: (name, task) => node.start(name, this.haltingOnError(task)),
       isStopping: () => !node.isAlive,
@@ -242,12 +242,12 @@ export class RunningLog {
     const { cluster } = this;
     const { world, self } = this.node;
     return {
-      auditPages: () => atOnce(() => null),
+      auditPages: () => immediateTask(() => null),
       takeSuspect: () => null,
-      close: () => atOnce(() => {}),
+      close: () => immediateTask(() => {}),
       isRebuilding: () => isRebuilding(world.diskOf(self)),
       beginRebuild: () =>
-        atOnce(() => {
+        immediateTask(() => {
           const disk = world.diskOf(self);
           if (!isRebuilding(disk)) cluster.setAsideLogs.set(self, disk.dbs.log);
           cluster.onRebuild?.(self);
@@ -255,7 +255,7 @@ export class RunningLog {
         }),
       setAsideRows: (from) => intactRowsOf(cluster.setAsideLogs.get(self) ?? null, from),
       endRebuild: () =>
-        atOnce(() => world.changeDisk(self, (disk) => setFile(disk, REBUILD_FILE, null))),
+        immediateTask(() => world.changeDisk(self, (disk) => setFile(disk, REBUILD_FILE, null))),
     };
   }
 

@@ -12,7 +12,7 @@ import { invariant } from "../../base/invariant.ts";
 import { bundleOf } from "../../log/format/entry.ts";
 import type { MergeConfig } from "../../log/merge/config.ts";
 import type { Term } from "../../paxos/services/register.ts";
-import type { Answer, Request } from "../../wire/messages.ts";
+import type { Answer, WireRequest } from "../../wire/messages.ts";
 import { DiskSnapshot } from "../world/disk.ts";
 import { type ClientCall, DAEMON } from "../world/process.ts";
 import { runFor } from "../world/steer.ts";
@@ -37,7 +37,7 @@ export type Knobs = {
     | "cosign"]?: MergeConfig[Name];
 };
 
-type DaemonCore = Core<MergeIn, Answer, Request, MergeReply>;
+type DaemonCore = Core<MergeIn, Answer, WireRequest, MergeReply>;
 
 /**
  * How long a client waits for a receipt: longer than a storage node tries to replicate the entry.

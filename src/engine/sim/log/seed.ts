@@ -7,7 +7,7 @@
 
 import { utf8 } from "../../base/bytes.ts";
 import type { NodeId } from "../../base/ids.ts";
-import { nextBelow, nextChance, nextOf, type Prng, prng } from "../../base/prng.ts";
+import { nextBelow, nextChance, type Prng, pickRandom, prng } from "../../base/prng.ts";
 import { roundOf, stepKey } from "../../operations/log/merge-loop.ts";
 import type { SeedOptions, SeedReport } from "../scenario/area.ts";
 import { endOneFault, replayOne, runSeed, type SeedPart } from "../seeds/seed-run.ts";
@@ -127,7 +127,7 @@ class MergePart implements SeedPart {
     this.allowed = new Set(FAULTS.filter(() => nextChance(this.rng, 0.5)));
     this.cold =
       shape.secondaries.length > 1 && nextChance(this.rng, 0.3)
-        ? nextOf(this.rng, shape.secondaries)
+        ? pickRandom(this.rng, shape.secondaries)
         : null;
     this.loss = this.drawLoss();
     this.cluster.world.network.faults = link;
@@ -143,7 +143,7 @@ class MergePart implements SeedPart {
     const { storages, primary } = this.cluster.shape;
     const able = storages.filter((id) => id !== primary);
     if (able.length === 0 || this.allowed.has("restore") || nextChance(rng, 0.4)) return null;
-    return { id: nextOf(rng, able), at: nextBelow(rng, Math.ceil(this.eventsMax * 0.7)) };
+    return { id: pickRandom(rng, able), at: nextBelow(rng, Math.ceil(this.eventsMax * 0.7)) };
   }
 
   recover(): string | null {
@@ -161,7 +161,7 @@ class MergePart implements SeedPart {
   }
 
   private add(): void {
-    const storage = nextOf(this.rng, this.cluster.shape.storages);
+    const storage = pickRandom(this.rng, this.cluster.shape.storages);
     const entries = Array.from({ length: 1 + nextBelow(this.rng, 8) }, () =>
       utf8(`entry ${nextBelow(this.rng, ENTRY_COUNT)}`),
     );
@@ -170,7 +170,7 @@ class MergePart implements SeedPart {
 
   private step(): void {
     const { primary } = this.cluster.shape;
-    const step = nextOf(this.rng, roundOf(this.cluster.shape).flat());
+    const step = pickRandom(this.rng, roundOf(this.cluster.shape).flat());
     if (
       step.step === "backup" &&
       step.secondary === this.cold &&
@@ -189,7 +189,7 @@ class MergePart implements SeedPart {
   /** Ends one standing fault, most often by starting a node that is down. */
   private revive(): void {
     const { world } = this.cluster;
-    const id = nextOf(this.rng, this.cluster.nodeIds);
+    const id = pickRandom(this.rng, this.cluster.nodeIds);
     const node = world.node(id);
     if (
       !node.running.has("daemon") ||
@@ -205,20 +205,20 @@ class MergePart implements SeedPart {
 
   private fault(): void {
     const { world, nodeIds, shape } = this.cluster;
-    const kind = nextOf(this.rng, FAULTS);
+    const kind = pickRandom(this.rng, FAULTS);
     if (!this.allowed.has(kind)) return;
-    const id = nextOf(this.rng, nodeIds);
+    const id = pickRandom(this.rng, nodeIds);
     switch (kind) {
       case "crash":
         world.crashNode(id);
         return;
       case "kill": {
         const steps = this.cluster.steps();
-        if (steps.length > 0) world.kill(nextOf(this.rng, steps));
+        if (steps.length > 0) world.kill(pickRandom(this.rng, steps));
         return;
       }
       case "cut":
-        world.network.cut(id, nextOf(this.rng, nodeIds));
+        world.network.cut(id, pickRandom(this.rng, nodeIds));
         return;
       case "pause":
         world.pauseNode(id);
@@ -253,7 +253,7 @@ class MergePart implements SeedPart {
     const able = shape.secondaries.filter((id) => !shape.storages.includes(id));
     if (this.wiped || this.restored || able.length === 0 || !nextChance(this.rng, 0.2)) return;
     this.wiped = true;
-    this.merge.wipe(nextOf(this.rng, able));
+    this.merge.wipe(pickRandom(this.rng, able));
   }
 
   private lose(id: NodeId): void {

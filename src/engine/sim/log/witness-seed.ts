@@ -3,7 +3,7 @@
  * their state and answer wrongly or late, and in which some members have no policy. Nothing may be
  * published without the quorum (I10), and everything must be once the faults stop.
  */
-import { nextBelow, nextChance, nextOf, type Prng, prng } from "../../base/prng.ts";
+import { nextBelow, nextChance, type Prng, pickRandom, prng } from "../../base/prng.ts";
 import type { SeedOptions, SeedReport } from "../scenario/area.ts";
 import { endOneFault, healNode, runSeed, type SeedPart } from "../seeds/seed-run.ts";
 import { drawShape, promotionPart } from "./promotion-seed.ts";
@@ -30,17 +30,17 @@ function witnessPart(run: MergeRun, rng: Prng): SeedPart {
   const { world, nodeIds } = run.cluster;
   const witnesses = run.cluster.witnesses as Witnesses;
   const promotion = promotionPart(run, rng);
-  const revive = (id = nextOf(rng, witnesses.ids)): void => {
+  const revive = (id = pickRandom(rng, witnesses.ids)): void => {
     witnesses.conducts.delete(id);
     if (world.runningOn(id).length === 0) world.startNode(id);
     else endOneFault(world, id);
   };
-  const fault = (id = nextOf(rng, witnesses.ids), member = nextOf(rng, nodeIds)): unknown =>
-    nextOf(rng, [
+  const fault = (id = pickRandom(rng, witnesses.ids), member = pickRandom(rng, nodeIds)): unknown =>
+    pickRandom(rng, [
       () => world.crashNode(id),
       () => world.pauseNode(id),
       () => world.network.cut(id, member),
-      () => witnesses.conducts.set(id, nextOf(rng, CONDUCTS)),
+      () => witnesses.conducts.set(id, pickRandom(rng, CONDUCTS)),
       () => witnesses.policies.set(member, "unset"),
       () => {
         world.crashNode(id);

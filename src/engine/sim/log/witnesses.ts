@@ -14,7 +14,7 @@ import { checkPolicy, type Policy, parsePolicy } from "../../log/format/policy.t
 import type { Head, MergeConfig, WitnessPolicy } from "../../log/merge/config.ts";
 import { witnessPolicyOf } from "../../log/merge/publish/witness-policy.ts";
 import { readOffer, refusalOf, type Tree } from "../../log/witness/decide.ts";
-import type { Answer, AnswerOf, Request, RequestOf } from "../../wire/messages.ts";
+import type { Answer, AnswerOf, RequestOf, WireRequest } from "../../wire/messages.ts";
 
 /** How a witness behaves. `late` repeats its previous response to every other request, as the real transport may. */
 export const CONDUCTS = ["honest", "late", "garbled"] as const;
@@ -23,7 +23,7 @@ export const POLICIES = ["quorum", "none", "unset"] as const;
 
 export type WitnessShape = { readonly count: number; readonly needed: number };
 type LogKeys = Pick<MergeConfig, "origin" | "logPublicKey" | "secondaries">;
-type Out = Effect<Request, Answer>;
+type Out = Effect<WireRequest, Answer>;
 type Asked = {
   readonly id: number;
   readonly body: RequestOf<"witness.add">;
@@ -93,9 +93,9 @@ export class Witnesses {
     }
   }
 
-  coreOf(id: NodeId): Core<Request, Answer, Request, Answer> {
+  coreOf(id: NodeId): Core<WireRequest, Answer, WireRequest, Answer> {
     const state: State = { waiting: [], isWriting: false, lastTicket: 0, previous: null };
-    const step = (event: Event<Request, Answer>, snap: Snapshot): Out[] => {
+    const step = (event: Event<WireRequest, Answer>, snap: Snapshot): Out[] => {
       if (event.kind === "request" && event.body.kind === "witness.add")
         state.waiting.push({ id: event.id, body: event.body, timeMs: event.timeMs });
       if (event.kind === "full") state.previous = null;

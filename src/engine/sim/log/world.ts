@@ -10,7 +10,7 @@ import { publicKeyOf } from "../../base/ed25519.ts";
 import type { Core, Effect } from "../../base/effects.ts";
 import { EngineError, unlessDamaged } from "../../base/errors.ts";
 import { type NodeId, nodeId, REGISTER } from "../../base/ids.ts";
-import { atOnce, spawn, type Task } from "../../host/task.ts";
+import { immediateTask, spawn, type Task } from "../../host/task.ts";
 import { type LogStatus, logStatus } from "../../log/api/status.ts";
 import type {
   AddAnswer,
@@ -27,7 +27,7 @@ import { roundOf, stepKey } from "../../operations/log/merge-loop.ts";
 import { type RegisterRow, registerRecord, type Term } from "../../paxos/services/register.ts";
 import { replicatedKeys } from "../../store/keys.ts";
 import type { Tree } from "../../store/tree.ts";
-import { type Answer, answers, type Request, requests } from "../../wire/messages.ts";
+import { type Answer, answers, requests, type WireRequest } from "../../wire/messages.ts";
 import type { PaxosCheckers } from "../paxos/checkers.ts";
 import type { PaxosCluster } from "../paxos/world.ts";
 import type { WireCodec } from "../world/courier.ts";
@@ -40,11 +40,11 @@ import { isRebuilding, withoutOrderFiles } from "./log-files.ts";
 import { simulatedRegister } from "./register.ts";
 import { Witnesses, type WitnessShape } from "./witnesses.ts";
 
-export type MergeIn = Request | AddRequest | SpaceRequest;
+export type MergeIn = WireRequest | AddRequest | SpaceRequest;
 export type MergeReply = Answer | AddAnswer | StepResult;
-export type MergeWorld = World<MergeIn, Answer, Request, MergeReply>;
-export type MergeProcess = Process<MergeIn, Answer, Request, MergeReply>;
-type MergeCore = Core<MergeIn, Answer, Request, MergeReply>;
+export type MergeWorld = World<MergeIn, Answer, WireRequest, MergeReply>;
+export type MergeProcess = Process<MergeIn, Answer, WireRequest, MergeReply>;
+type MergeCore = Core<MergeIn, Answer, WireRequest, MergeReply>;
 
 export type MergeShape = {
   readonly storages: readonly NodeId[];
@@ -93,7 +93,7 @@ export type LogSettings = Omit<
 const LOG_WRITER = /^(fetch\.|backup\.|(log|queue|dist|init)$)/;
 const LOG_REQUEST = /^(storage|copy|backup|dist|log)\./;
 
-const wire: WireCodec<MergeIn, Answer, Request, MergeReply> = {
+const wire: WireCodec<MergeIn, Answer, WireRequest, MergeReply> = {
   encodeRequest: (body) => requests.encode(body),
   decodeRequest: (raw) => requests.decode(raw),
   encodeAnswer: (body) => answers.encode(body as Answer),
@@ -104,7 +104,7 @@ const wire: WireCodec<MergeIn, Answer, Request, MergeReply> = {
 export type DaemonHooks = {
   /** The answer to a request that must not reach the core, or null. */
   refusalOf(id: NodeId, from: NodeId, body: MergeIn): Answer | null;
-  observe(id: NodeId, effect: Effect<Request, MergeReply>): void;
+  observe(id: NodeId, effect: Effect<WireRequest, MergeReply>): void;
 };
 
 type Roles = Pick<MergeConfig, "primary" | "secondaries" | "backupquorum">;
@@ -121,7 +121,7 @@ function rolesUnder({ primary, secondaries }: Roles, term: Term): Roles {
 }
 
 /** A node that gets an old or empty directory catches up with the replicated store. */
-class ReplicatedWorld extends World<MergeIn, Answer, Request, MergeReply> {
+class ReplicatedWorld extends World<MergeIn, Answer, WireRequest, MergeReply> {
   override restoreFolder(id: NodeId, name: string | null): void {
     const { replicated } = this.diskOf(id).dbs;
     super.restoreFolder(id, name);
@@ -352,14 +352,14 @@ export class MergeCluster {
         const { replicated } = this.replicas ? dbs : world.diskOf(this.registerNode).dbs;
         return work(new DiskSnapshot({ dbs: { ...dbs, replicated }, files }, id));
       },
-      checkTerm: () => atOnce(() => {}),
+      checkTerm: () => immediateTask(() => {}),
       whileStopped: (work) => this.changingRole(id, work),
       cutLog: (batch) =>
-        atOnce(() => {
+        immediateTask(() => {
           const bare = withoutOrderFiles(world.diskOf(id), this.common.folder);
           world.changeDisk(id, () => applyFlush(bare, { change: "commit", db: "log", batch }));
         }),
-      recordTerm: (term) => atOnce(() => this.recordTerm(id, term)),
+      recordTerm: (term) => immediateTask(() => this.recordTerm(id, term)),
     };
   }
 

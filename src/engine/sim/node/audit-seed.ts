@@ -5,7 +5,7 @@
  */
 import { utf8 } from "../../base/bytes.ts";
 import type { NodeId } from "../../base/ids.ts";
-import { nextBelow, nextChance, nextOf, type Prng, prng } from "../../base/prng.ts";
+import { nextBelow, nextChance, type Prng, pickRandom, prng } from "../../base/prng.ts";
 import { hashOf, signLeaf } from "../../s3/audit/record.ts";
 import type { LifecycleRule } from "../../s3/metadata/lifecycle.ts";
 import { promotionPart } from "../log/promotion-seed.ts";
@@ -35,7 +35,7 @@ const EXPIRED: LifecycleRule = {
 
 export function runAuditSeed(seed: number, how: SeedOptions = {}): SeedReport {
   const rng = prng(seed ^ 0xa0d1);
-  const drawnCount = nextOf(rng, [3, 3, 4]);
+  const drawnCount = pickRandom(rng, [3, 3, 4]);
   const members = drawMembers(seed, rng, false);
   const timing = { ...members.timing, ...FAST_PAXOS };
   const paxos = new PaxosCluster({
@@ -73,7 +73,7 @@ function auditParts(seed: number, rng: Prng, paxos: PaxosCluster): SeedPart {
   return {
     act() {
       const roll = nextBelow(rng, 100);
-      const id = nextOf(rng, nodeIds);
+      const id = pickRandom(rng, nodeIds);
       const state = audit.state();
       if (roll < 65) table.act();
       else if (roll < 85) promotion.act();

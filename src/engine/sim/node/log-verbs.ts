@@ -3,7 +3,7 @@
  */
 
 import { EngineError, errorCodeOf } from "../../base/errors.ts";
-import { atOnce, spawn, type Task } from "../../host/task.ts";
+import { immediateTask, spawn, type Task } from "../../host/task.ts";
 import type { CommandDeps } from "../../operations/deps.ts";
 import { burn, burnedNodes, burnText } from "../../operations/log/burn.ts";
 import { giveUpLost } from "../../operations/log/give-up.ts";
@@ -45,7 +45,10 @@ function scrub(sim: LogSim, words: Words): string[] {
 /** The default of the real command's `--timeout`. */
 const PROMOTE_MS = 120_000;
 /** A world reads no key file, and accepts any key as the log's. */
-const ANY_KEY: KeyDelivery = { check: () => {}, deliver: () => atOnce(() => "00".repeat(32)) };
+const ANY_KEY: KeyDelivery = {
+  check: () => {},
+  deliver: () => immediateTask(() => "00".repeat(32)),
+};
 
 function promote(sim: LogSim, words: Words): string[] {
   const id = nodeAmong(sim.log.scenario.nodeIds, words.text("node"));
@@ -82,10 +85,10 @@ function giveUp({ log: { scenario } }: LogSim, words: Words): string[] {
   const lines: string[] = [];
   const giving = giveUpLost({
     config: scenario.config(scenario.primary),
-    read: (work) => atOnce(() => work(scenario.snapOf(scenario.primary))),
-    confirm: (question) => atOnce(() => lines.push(...shortened(question).split("\n")) > 0),
+    read: (work) => immediateTask(() => work(scenario.snapOf(scenario.primary))),
+    confirm: (question) => immediateTask(() => lines.push(...shortened(question).split("\n")) > 0),
     runSteps: (steps) =>
-      atOnce(() => {
+      immediateTask(() => {
         const ended = steps.flatMap((step) => scenario.runSteps([step]));
         const failure = ended
           .map((each) => resultOf(each)?.error)

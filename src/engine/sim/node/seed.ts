@@ -5,7 +5,7 @@
  * second seed also has an operator, and in every twelfth the members change.
  */
 
-import { nextBelow, nextChance, nextOf, type Prng, prng } from "../../base/prng.ts";
+import { nextBelow, nextChance, type Prng, pickRandom, prng } from "../../base/prng.ts";
 import { LogAutomation } from "../log/automation.ts";
 import { failoverPart } from "../log/failover-seed.ts";
 import { promotionPart } from "../log/promotion-seed.ts";
@@ -49,7 +49,7 @@ const changesMembers = (seed: number): boolean => seed % 12 === 9;
 
 export function runNodeSeed(seed: number, how: SeedOptions = {}): SeedReport {
   const rng = prng(seed ^ 0x40de);
-  const drawnCount = nextOf(rng, [3, 3, 3, 4, 5]);
+  const drawnCount = pickRandom(rng, [3, 3, 3, 4, 5]);
   const members = drawMembers(seed, rng, nextChance(rng, 0.1));
   const paxos = new PaxosCluster({
     ...members,
@@ -72,7 +72,7 @@ function allParts(seed: number, rng: Prng, paxos: PaxosCluster): SeedPart {
     limits: drawLimits(rng),
     laneCounts: laneCountsOf(seed),
   });
-  for (const id of nodeIds) world.filesOf(id, "chunks").syncMs = [0, nextOf(rng, [1, 8, 40])];
+  for (const id of nodeIds) world.filesOf(id, "chunks").syncMs = [0, pickRandom(rng, [1, 8, 40])];
   const table = s3Part(s3, rng);
   const replicas = { paxos, checkers: store.checkers };
   const shape = { ...logRoles(nodeIds), ...formatOf(seed), failover: "auto" } as const;
@@ -103,8 +103,8 @@ function allParts(seed: number, rng: Prng, paxos: PaxosCluster): SeedPart {
       if (operator !== null && nextChance(rng, OPERATOR_CHANCE)) operator.act();
       else if (disks !== null && nextChance(rng, OPERATOR_CHANCE)) disks.act();
       else if (nextChance(rng, STORE_FSYNC_CHANCE))
-        world.node(nextOf(rng, nodeIds)).faults.failNext = 1;
-      else nextOf(rng, turns).act();
+        world.node(pickRandom(rng, nodeIds)).faults.failNext = 1;
+      else pickRandom(rng, turns).act();
     },
     recover() {
       for (const id of nodeIds) {

@@ -3,9 +3,9 @@
  * JSON and the checks of the table of routes. A call takes the delay of its link, and meets silence at
  * a cut link or a paused node. Like HTTP, it is never duplicated. The operator reaches every node.
  */
-import { checkedBody, type Call as HttpCall } from "../../admin/admin.ts";
-import type { Sent } from "../../admin/shape.ts";
-import { ROUTES, type RouteSpec, type Routes } from "../../admin/table.ts";
+import { checkedBody, type AdminCall as HttpCall } from "../../admin/admin.ts";
+import type { SentJson } from "../../admin/shape.ts";
+import { type AdminRouteTable, ROUTES, type RouteSpec } from "../../admin/table.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { Future, type Task } from "../../host/task.ts";
@@ -28,7 +28,9 @@ import { drawDelayMs } from "../world/network.ts";
 import type { Machine } from "./machine.ts";
 
 type Call<R extends AdminRoute> = Omit<HttpCall<R>, "request" | "caller">;
-type Result<R extends AdminRoute> = Routes[R] extends { answer: infer S } ? Sent<S> : string;
+type Result<R extends AdminRoute> = AdminRouteTable[R] extends { answer: infer S }
+  ? SentJson<S>
+  : string;
 
 /** A handler answers at once, or with a task. It refuses by throwing an EngineError. */
 export type Handlers<Node> = {

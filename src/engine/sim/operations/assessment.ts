@@ -8,8 +8,8 @@ import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { invariant } from "../../base/invariant.ts";
 import type { Assessment } from "../../health/assess.ts";
-import { checksOf, findingsIn, gistsOf } from "../../health/findings.ts";
-import type { Finding } from "../../health/overview.ts";
+import { findingSummaries, findingsIn, runDoctorChecks } from "../../health/findings.ts";
+import type { DoctorFinding } from "../../health/overview.ts";
 import { spawn, type Task } from "../../host/task.ts";
 import type { AdminAnswer } from "../../operations/admin-calls.ts";
 import { assessmentOf, type ReportRoute, type Source, survey } from "../../operations/gather.ts";
@@ -32,14 +32,16 @@ export const assessWorld = (operations: Operations): Assessment =>
   atOnce(assessmentOf(operations.operator, sourcesOf(operations)));
 
 /** The findings of `cairn doctor`, without those of NOT_SIMULATED. */
-export function findingsOfWorld(operations: Operations): Finding[] {
+export function findingsOfWorld(operations: Operations): DoctorFinding[] {
   const surveyed = atOnce(survey(operations.operator, sourcesOf(operations)));
-  return findingsIn(checksOf(surveyed)).filter(({ check }) => !NOT_SIMULATED.includes(check));
+  return findingsIn(runDoctorChecks(surveyed)).filter(
+    ({ check }) => !NOT_SIMULATED.includes(check),
+  );
 }
 
 /** The summaries of what `cairn status` and `cairn doctor` would find. */
 export const gistsOfWorld = (operations: Operations): string[] =>
-  gistsOf(atOnce(survey(operations.operator, sourcesOf(operations))));
+  findingSummaries(atOnce(survey(operations.operator, sourcesOf(operations))));
 
 function atOnce<T>(task: Task<T>): T {
   const ended = spawn(task);

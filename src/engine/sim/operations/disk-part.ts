@@ -5,7 +5,7 @@
  * - D-known: no node forgets a disk that has data.
  */
 import type { NodeId } from "../../base/ids.ts";
-import { nextChance, nextOf, type Prng } from "../../base/prng.ts";
+import { nextChance, type Prng, pickRandom } from "../../base/prng.ts";
 import { DATA_FOLDERS } from "../../host/disks.ts";
 import { attempt } from "../../operations/tasks.ts";
 import { DRIVE_ACTIONS, type Drive, type Drives, NODE_DIR } from "../host/drives.ts";
@@ -33,7 +33,7 @@ function checkDrives(id: NodeId, { byDir, known }: Drives): string | null {
 export function diskPart(operations: Operations, checkers: S3Checkers, rng: Prng): SeedPart {
   const { paxos, volumes } = operations.services;
   const { world } = paxos;
-  const ids = [...new Set([nextOf(rng, paxos.nodeIds), nextOf(rng, paxos.nodeIds)])];
+  const ids = [...new Set([pickRandom(rng, paxos.nodeIds), pickRandom(rng, paxos.nodeIds)])];
   const restart = (id: NodeId): void => {
     if (volumes.isUp(id)) volumes.kill(id);
     world.startNode(id);
@@ -57,9 +57,9 @@ export function diskPart(operations: Operations, checkers: S3Checkers, rng: Prng
   }
   return {
     act() {
-      const id = nextOf(rng, ids);
-      const dir = nextOf(rng, DIRS);
-      const action = nextOf(rng, ACTIONS);
+      const id = pickRandom(rng, ids);
+      const dir = pickRandom(rng, DIRS);
+      const action = pickRandom(rng, ACTIONS);
       const drive = world.drivesOf(id).byDir.get(dir) as Drive;
       // A node cannot notice a missing disk that it has never marked, or has already emptied.
       const isKnown = world.drivesOf(id).known.some((each) => each.dir === dir);

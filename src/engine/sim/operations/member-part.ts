@@ -4,9 +4,9 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
-import { nextBelow, nextChance, nextOf, type Prng } from "../../base/prng.ts";
-import { sleep, within } from "../../host/host.ts";
-import { type Future, Scope, spawn, type Task } from "../../host/task.ts";
+import { nextBelow, nextChance, type Prng, pickRandom } from "../../base/prng.ts";
+import { sleep, waitAtMost } from "../../host/host.ts";
+import { type Future, spawn, type Task, TaskScope } from "../../host/task.ts";
 import type { CommandDeps } from "../../operations/deps.ts";
 import { keepMember } from "../../operations/members/remove.ts";
 import { askVolumes } from "../../operations/mirrors.ts";
@@ -29,7 +29,7 @@ type Parts = { operations: Operations; members: Members; s3Checkers: S3Checkers;
 export function memberPart(parts: Parts, endFaults: () => void): SeedPart {
   const { operations, rng } = parts;
   const { paxos, volumes } = operations.services;
-  const id = nextOf(rng, paxos.nodeIds.slice(1));
+  const id = pickRandom(rng, paxos.nodeIds.slice(1));
   endFaults();
   if (nextChance(rng, 0.4)) volumes.create({ name: "lone", sizeBytes: 4_096, on: [id] });
   let ended: Future<string | null> | null = null;
@@ -79,9 +79,9 @@ function* change(parts: Parts, deps: CommandDeps, id: NodeId): Task<string | nul
 /** Interrupts and repeats a command, with no cleanup in between. Returns false if the command is refused. */
 function* repeated(deps: CommandDeps, rng: Prng, command: () => Task<unknown>): Task<boolean> {
   for (let limitMs = 100; ; limitMs *= 2) {
-    const scope = new Scope();
+    const scope = new TaskScope();
     const run = spawn(attempt(command()), scope);
-    const isOver = yield* within(deps, 1 + nextBelow(rng, Math.min(limitMs, HEALED_MS)), run);
+    const isOver = yield* waitAtMost(deps, 1 + nextBelow(rng, Math.min(limitMs, HEALED_MS)), run);
     scope.stop();
     const end = isOver ? run.result() : null;
     if (isOver && !(end instanceof EngineError)) return true;

@@ -1,9 +1,9 @@
 /**
  * The routes of a simulated node that the changes of members need. Each calls what the real route calls.
  */
-import { answerRemove, memberChangeOf, shownMap } from "../../admin/operate.ts";
+import { answerRemove, clusterMapJson, memberChangeOf } from "../../admin/operate.ts";
 import { volumeTasks } from "../../admin/volumes.ts";
-import { atOnce, type Task } from "../../host/task.ts";
+import { immediateTask, type Task } from "../../host/task.ts";
 import { readCounters } from "../../log/merge/storage/state.ts";
 import { checkRoleChange, rolesAroundRemoval } from "../../operations/members/roles.ts";
 import {
@@ -48,15 +48,16 @@ export const memberRoutes = (onChange: () => void): Handlers<RunningNode> => ({
   *"POST /members/change"({ ask }, { body, timeoutMs }) {
     const { request, addressed } = memberChangeOf(body);
     if (addressed !== null) onChange();
-    return shownMap(yield* ask(request, timeoutMs));
+    return clusterMapJson(yield* ask(request, timeoutMs));
   },
   "POST /members/remove"(node, { body }) {
     onChange();
-    const check = (id: string, mayLower: boolean) => atOnce(() => checkRemoved(node, id, mayLower));
+    const check = (id: string, mayLower: boolean) =>
+      immediateTask(() => checkRemoved(node, id, mayLower));
     return answerRemove(node.ask, check, body);
   },
   "POST /s3/job": ({ inS3, s3Admin }, { body: { name, node, graceMs, isDryRun } }) =>
-    inS3(() => atOnce(() => s3Admin.startJob({ name, node, graceMs, isDryRun }))),
+    inS3(() => immediateTask(() => s3Admin.startJob({ name, node, graceMs, isDryRun }))),
   "GET /s3/job": ({ s3Admin }) => s3Admin.jobStatus(),
   "POST /volumes/:name/add-mirror": inLane("POST /volumes/:name/add-mirror"),
   "POST /volumes/:name/remove-mirror": inLane("POST /volumes/:name/remove-mirror"),

@@ -6,7 +6,7 @@
 
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
-import { atOnce, type Task } from "../../host/task.ts";
+import { immediateTask, type Task } from "../../host/task.ts";
 import type { CommandDeps } from "../../operations/deps.ts";
 import { addMember, membersBefore } from "../../operations/members/add.ts";
 import { changedRoles, LOOK_EVERY_MS, removedIn } from "../../operations/members/decided.ts";
@@ -49,7 +49,7 @@ export class Members {
     this.services = operations.services;
     this.auto = auto;
     this.checkers = checkers;
-    const chore = (node: RunningNode): Task => atOnce(() => followDecided(node));
+    const chore = (node: RunningNode): Task => immediateTask(() => followDecided(node));
     const onChange = (): void => operations.repeat("members", LOOK_EVERY_MS, chore);
     operations.transport.serve(memberRoutes(onChange));
     const { world } = this.services.paxos;
@@ -99,7 +99,7 @@ export class Members {
     const member = { id, ...keysOf(birth), peer: admin, log: admin, admin };
     const newcomer = { id, votes, dir: `./${id}`, host: null };
     const invited = yield* addMember(deps, members, newcomer, () =>
-      atOnce(() => ({ member, birth })),
+      immediateTask(() => ({ member, birth })),
     );
     if (invited === null || isTaken()) return;
     this.prepared.delete(id);

@@ -5,8 +5,8 @@
 import { equalBytes } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
-import { sleep, within } from "../../host/host.ts";
-import { atOnce, type Task } from "../../host/task.ts";
+import { sleep, waitAtMost } from "../../host/host.ts";
+import { immediateTask, type Task } from "../../host/task.ts";
 import { type Admitter, admit, getsLogKey } from "../../operations/join/admission.ts";
 import { attempt } from "../../operations/tasks.ts";
 import { Founder } from "../../paxos/founding.ts";
@@ -39,7 +39,7 @@ export function* askForAdmission(operations: Operations, id: NodeId): Task<Welco
       if (!isWaiting() || member?.reachOf(id) !== "absent") continue;
       const admitter = admitterOf(member, new Founder(id, birth.toHex(), ""));
       const answer = member.start("admission", attempt(admit(admitter, applicant)));
-      const isAnswered = yield* within(operations.operator, ADMISSION_MS, answer);
+      const isAnswered = yield* waitAtMost(operations.operator, ADMISSION_MS, answer);
       if (!isAnswered || answer.result() instanceof EngineError || !isWaiting()) continue;
       return {
         from,
@@ -69,8 +69,8 @@ function admitterOf(
     hasLogKey: () => log.keyHolders.has(self),
     mark: (name, text) => mark(name, text ?? name),
     ask,
-    askBack: () => atOnce(() => newcomer.report()),
+    askBack: () => immediateTask(() => newcomer.report()),
     // Nothing needs preparing, since the node is a member and has its roles.
-    makeRoom: () => atOnce(() => {}),
+    makeRoom: () => immediateTask(() => {}),
   };
 }

@@ -3,7 +3,7 @@
  * real node. Only the facts of the machine are made up here. Nothing here changes the world.
  */
 import type { nodeStatus } from "../../admin/answers.ts";
-import type { Sent } from "../../admin/shape.ts";
+import type { SentJson } from "../../admin/shape.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { metricsText } from "../../http/metrics.ts";
 import type { MergeConfig } from "../../log/merge/config.ts";
@@ -57,7 +57,7 @@ function viewOf(node: RunningNode): NodeView {
   };
 }
 
-export const simulatedStatus = (node: RunningNode): Sent<typeof nodeStatus> => ({
+export const simulatedStatus = (node: RunningNode): SentJson<typeof nodeStatus> => ({
   ...statusOf(viewOf(node)),
   pid: node.process ?? 0,
   addresses: { log: SIMULATED, nbd: SIMULATED, etcd: null },

@@ -2,9 +2,9 @@
  * The admin routes of a simulated node. Each calls what the real route calls.
  */
 
-import type { machine } from "../../admin/answers.ts";
-import { shownMembers } from "../../admin/operate.ts";
-import type { Sent } from "../../admin/shape.ts";
+import type { machineSchema } from "../../admin/answers.ts";
+import { membersJson } from "../../admin/operate.ts";
+import type { SentJson } from "../../admin/shape.ts";
 import { answerVolumes } from "../../admin/volumes.ts";
 import { listUnfinished, unreachedOf } from "../../operations/report.ts";
 import { nonVotersOf } from "../../paxos/cluster-map.ts";
@@ -12,7 +12,7 @@ import { adminNodeOf, type Handlers } from "./admin-transport.ts";
 import { simulatedMetrics, simulatedStatus } from "./reports.ts";
 import type { RunningNode } from "./running-node.ts";
 
-export const doctorAnswerOf = (node: RunningNode): Sent<typeof machine> => ({
+export const doctorAnswerOf = (node: RunningNode): SentJson<typeof machineSchema> => ({
   receivedMs: node.timeMs(),
   answeredMs: node.timeMs(),
   peers: node.configured().map((id) => ({
@@ -30,7 +30,7 @@ export const doctorAnswerOf = (node: RunningNode): Sent<typeof machine> => ({
   ...outlookOf(node),
 });
 
-function outlookOf(node: RunningNode): Pick<Sent<typeof machine>, "start" | "takeover"> {
+function outlookOf(node: RunningNode): Pick<SentJson<typeof machineSchema>, "start" | "takeover"> {
   const { log } = node.services;
   const {
     startedFrom = "directory",
@@ -69,7 +69,7 @@ export const NODE_ROUTES: Handlers<RunningNode> = {
   "POST /drain/cancel": ({ reservations }, { body }) => reservations.cancel(body),
   *"GET /members"({ ask, replica }, { timeoutMs }) {
     const answer = yield* ask({ kind: "cluster.read" }, timeoutMs);
-    return shownMembers(answer, nonVotersOf(replica.map()));
+    return membersJson(answer, nonVotersOf(replica.map()));
   },
   *"POST /members/zone"({ zones }, { body }) {
     yield* zones.set(body.id, body.zone);

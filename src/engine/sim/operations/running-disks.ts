@@ -4,7 +4,7 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import { DATA_FOLDERS, type DataDisk, type DataFolder } from "../../host/disks.ts";
-import { atOnce, spawn, type Task } from "../../host/task.ts";
+import { immediateTask, spawn, type Task } from "../../host/task.ts";
 import type { DiskDeps } from "../../operations/disks/data-disk.ts";
 import { type DiskInUse, DiskSet } from "../../operations/disks/disk-set.ts";
 import type { DiskLocation, DiskObservation } from "../../operations/disks/observation.ts";
@@ -31,7 +31,7 @@ function portsOf({ self, world, events, timer }: Node, cluster: string, drives: 
   const filesAt = (place: DiskLocation, folder: DataFolder): SimFiles =>
     driveAt(place)?.files[folder] ?? world.filesOf(self, folder);
   const write = (place: DiskLocation, change: (drive: Drive) => unknown): Task =>
-    atOnce(() => {
+    immediateTask(() => {
       const drive = driveAt(place);
       if (drive === undefined || drive.fault === "failed") throw brokenDisk();
       change(drive);
@@ -55,7 +55,7 @@ function portsOf({ self, world, events, timer }: Node, cluster: string, drives: 
     events,
     timer,
     newId: () => String(++drives.lastNumber),
-    look: (place) => atOnce(() => look(place)),
+    look: (place) => immediateTask(() => look(place)),
     writeMark: (place, mark) => write(place, (drive) => Object.assign(drive, { mark })),
     removeMark: (place) =>
       write(place, (drive) => {
@@ -65,11 +65,12 @@ function portsOf({ self, world, events, timer }: Node, cluster: string, drives: 
       }),
     probe: (place) => write(place, () => {}),
     holdsData: (place) =>
-      atOnce(() => place.folders.some((folder) => hasData(filesAt(place, folder), folder))),
-    draftsIn: (place) => atOnce(() => driveAt(place)?.files.chunks.list(DRAFTS_FOLDER) ?? []),
+      immediateTask(() => place.folders.some((folder) => hasData(filesAt(place, folder), folder))),
+    draftsIn: (place) =>
+      immediateTask(() => driveAt(place)?.files.chunks.list(DRAFTS_FOLDER) ?? []),
     removeDraft: (place, name) =>
       write(place, ({ files }) => files.chunks.remove(`${DRAFTS_FOLDER}/${name}`)),
-    saveKnown: (known) => atOnce(() => void Object.assign(drives, { known })),
+    saveKnown: (known) => immediateTask(() => void Object.assign(drives, { known })),
     watched: (_, call) => call,
     isStalled: (place) => driveAt(place)?.fault === "stalled",
   };

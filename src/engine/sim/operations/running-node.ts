@@ -8,9 +8,9 @@ import type { MemberCore } from "../../assembly/member.ts";
 import { EngineError } from "../../base/errors.ts";
 import { CLIENT, type NodeId } from "../../base/ids.ts";
 import { invariant } from "../../base/invariant.ts";
-import { RecentTimes, TimesByName } from "../../base/recent-times.ts";
-import { CALL_MS, sleep } from "../../host/host.ts";
-import { Future, Scope, type Task } from "../../host/task.ts";
+import { LatencyByName, RecentLatency } from "../../base/recent-times.ts";
+import { CALL_TIMEOUT_MS, sleep } from "../../host/host.ts";
+import { Future, type Task, TaskScope } from "../../host/task.ts";
 import type { Damage, Health } from "../../http/health.ts";
 import { lacksPolicyText } from "../../log/merge/publish/witness-policy.ts";
 import type { EventFields, Events, NodeParts } from "../../operations/deps.ts";
@@ -29,7 +29,7 @@ import { S3Admin } from "../../s3/admin/routes.ts";
 import type { S3Node } from "../../s3/chunks/node.ts";
 import type { VolumeNode } from "../../volume/node.ts";
 import { listVolumes } from "../../volume/operator.ts";
-import { type Answer, type Request, refused } from "../../wire/messages.ts";
+import { type Answer, refused, type WireRequest } from "../../wire/messages.ts";
 import type { MergeCluster } from "../log/world.ts";
 import type { PaxosCluster } from "../paxos/world.ts";
 import type { S3Cluster } from "../s3/cluster.ts";
@@ -75,8 +75,8 @@ export class RunningNode extends Machine implements NodeParts {
     random: (length) => new Uint8Array(length),
   });
   private readonly storeStall = new Stall(DISK_STALLED_MS);
-  private readonly flushes = new TimesByName();
-  private readonly timerDelays = new RecentTimes();
+  private readonly flushes = new LatencyByName();
+  private readonly timerDelays = new RecentLatency();
   private readonly startedMs: number;
 
   constructor(
@@ -188,14 +188,14 @@ export class RunningNode extends Machine implements NodeParts {
     return this.world.running(this.self, DAEMON)?.writes[0]?.ticket.toString() ?? null;
   }
 
-  readonly ask = (request: Request, timeoutMs = CALL_MS): Task<Answer> =>
+  readonly ask = (request: WireRequest, timeoutMs = CALL_TIMEOUT_MS): Task<Answer> =>
     this.awaited<Answer>(request.kind, (done) => {
       const call = this.world.request(this.self, request, DAEMON, CLIENT, timeoutMs);
       call.onAnswer = done;
     });
 
   /** Sends a request to a member's log. The request crosses no link, but is answered only if a probe would be. */
-  readonly callLog = (to: NodeId, request: Request): Future<Answer> => {
+  readonly callLog = (to: NodeId, request: WireRequest): Future<Answer> => {
     const answer = new Future<Answer>();
     const silence = refused("UNAVAILABLE", `${to} did not answer`);
     if (this.reachOf(to) !== "answers") return answer.resolve(silence);
@@ -216,7 +216,7 @@ export class RunningNode extends Machine implements NodeParts {
     return this.awaited<T>("volumes", (done) =>
       this.services.volumes.actInLane(
         this.self,
-        (lane) => new Scope().run(attempt(work(lane)), done),
+        (lane) => new TaskScope().run(attempt(work(lane)), done),
         laneNumber,
       ),
     );

@@ -5,7 +5,7 @@
 
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
-import { nextBelow, nextChance, nextOf, type Prng } from "../../base/prng.ts";
+import { nextBelow, nextChance, type Prng, pickRandom } from "../../base/prng.ts";
 import { LOG_PRIMARY } from "../../health/quorums.ts";
 import type { Task } from "../../host/task.ts";
 import type { CommandDeps } from "../../operations/deps.ts";
@@ -60,13 +60,13 @@ export class OperatorPart implements SeedPart {
   act(): void {
     const { rng, world, drained } = this;
     const roll = nextBelow(rng, 100);
-    const id = nextOf(rng, this.nodeIds);
+    const id = pickRandom(rng, this.nodeIds);
     if (roll < 25) this.startDrain(id, nextBelow(rng, DRAIN_MS_MAX));
     else if (roll < 35) this.drainInCalm(id);
     else if (roll < 50)
       for (const { command } of this.drains.values()) command.isInterrupted = true;
     else if (roll < 55) this.cancel(drained?.self ?? id);
-    else if (roll < 65) this.start((deps) => setZone(deps, id, nextOf(rng, ZONES)));
+    else if (roll < 65) this.start((deps) => setZone(deps, id, pickRandom(rng, ZONES)));
     else if (roll < 80 && drained?.isAlive === true) this.restart(drained.self);
     else this.report(checkHealthy(this.operations, this.s3Checkers));
     runFor(world, 0);
@@ -84,7 +84,7 @@ export class OperatorPart implements SeedPart {
     )
       return checkHealthy(operations, this.s3Checkers);
     // Whichever node is still reserved, a drain of the same node need not wait for it.
-    const id = (overview.reserved as NodeId | null) ?? nextOf(this.rng, this.nodeIds);
+    const id = (overview.reserved as NodeId | null) ?? pickRandom(this.rng, this.nodeIds);
     const command = this.startDrain(id, HEALED_MS);
     const end = command && operations.finish(command, HEALED_MS);
     if (end instanceof EngineError) return `O-live ${end.message}`;
@@ -139,7 +139,7 @@ export class OperatorPart implements SeedPart {
   private drainInCalm(id: NodeId): void {
     const { rng, world, nodeIds } = this;
     const isBroken = (): boolean => world.violations.length > 0;
-    const down = nextChance(rng, 0.5) ? nextOf(rng, nodeIds) : null;
+    const down = nextChance(rng, 0.5) ? pickRandom(rng, nodeIds) : null;
     healLinks(world);
     for (const each of nodeIds) {
       healNode(world, each);
@@ -147,7 +147,7 @@ export class OperatorPart implements SeedPart {
       else world.startNode(each);
     }
     runFor(world, CALM_MS, isBroken);
-    for (const each of [id, nextOf(rng, nodeIds)]) this.startDrain(each, DRAIN_MS_MAX);
+    for (const each of [id, pickRandom(rng, nodeIds)]) this.startDrain(each, DRAIN_MS_MAX);
     runFor(world, CALM_MS, () => this.drains.size === 0 || isBroken());
   }
 

@@ -6,7 +6,7 @@
  */
 
 import { equalBytes, toHex } from "../../base/bytes.ts";
-import type { Batch, Op } from "../../base/effects.ts";
+import type { Op, WriteBatch } from "../../base/effects.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { type Ballot, ballotText, compareBallots, NO_BALLOT } from "../../paxos/ballot.ts";
 import { type ClusterMap, configMap, majorityOf, mapIn } from "../../paxos/cluster-map.ts";
@@ -31,7 +31,7 @@ import type { PaxosCluster } from "./world.ts";
 /** A chosen version, which must never change. */
 type Chosen = {
   readonly hash: Uint8Array;
-  readonly ops: Batch;
+  readonly ops: WriteBatch;
   readonly by: NodeId;
   /** The ballot of the leader that learned it first. */
   readonly ballot: Ballot;
@@ -76,7 +76,7 @@ export class PaxosCheckers {
   /** The maps of members that were chosen, oldest first. */
   private readonly maps: ClusterMap[] = [];
   /** Called for each new version, to check client histories. */
-  onChosen: ((version: number, ops: Batch) => string | null) | null = null;
+  onChosen: ((version: number, ops: WriteBatch) => string | null) | null = null;
   private readonly cluster: PaxosCluster;
   private readonly seen = new Map<NodeId, Seen>();
   /**
@@ -294,7 +294,7 @@ export class PaxosCheckers {
   }
 
   /** I6, the oracle's half: a version names one value of each key. */
-  private fold(version: number, ops: Batch): string | null {
+  private fold(version: number, ops: WriteBatch): string | null {
     const written = new Set<string>();
     for (const op of ops) {
       if (op.op === "delRange") {
@@ -400,7 +400,7 @@ export class PaxosCheckers {
     return null;
   }
 
-  private checkRows(id: NodeId, snap: DiskSnapshot, ops: Batch, last: number): string | null {
+  private checkRows(id: NodeId, snap: DiskSnapshot, ops: WriteBatch, last: number): string | null {
     for (const op of ops) {
       if (op.op === "delRange") continue;
       const wanted = this.valueAt(op.key, last);

@@ -6,7 +6,7 @@
  * effect.
  */
 import { fromUtf8, utf8 } from "../../base/bytes.ts";
-import type { Batch } from "../../base/effects.ts";
+import type { WriteBatch } from "../../base/effects.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { nextBelow, nextChance, type Prng } from "../../base/prng.ts";
 import { replicatedKeys } from "../../store/keys.ts";
@@ -167,7 +167,7 @@ export class PaxosClients {
     return null;
   }
 
-  private onChosen(version: number, ops: Batch): string | null {
+  private onChosen(version: number, ops: WriteBatch): string | null {
     if (this.refused.size === 0) return null;
     for (const op of ops)
       if (op.op === "put" && isKv(op.key) && this.refused.has(fromUtf8(op.value)))

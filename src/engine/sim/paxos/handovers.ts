@@ -3,7 +3,7 @@
  * seeds are unaffected. Some handovers meet a cut link, or a successor that is leaving too.
  */
 import type { NodeId } from "../../base/ids.ts";
-import { nextBelow, nextChance, nextOf, type Prng, prng } from "../../base/prng.ts";
+import { nextBelow, nextChance, type Prng, pickRandom, prng } from "../../base/prng.ts";
 import { runFor } from "../world/steer.ts";
 import { type PaxosClients, put, read } from "./clients.ts";
 import type { PaxosCluster } from "./world.ts";
@@ -31,14 +31,14 @@ export class Handovers {
     const { cluster, rng } = this;
     const { world, nodeIds } = cluster;
     if (!this.areDrawn || nextBelow(rng, 100) >= HANDOVER_PERCENT) return;
-    const leader = cluster.leader() ?? nextOf(rng, nodeIds);
-    if (nextChance(rng, 0.3)) this.stepAside(nextOf(rng, nodeIds));
+    const leader = cluster.leader() ?? pickRandom(rng, nodeIds);
+    if (nextChance(rng, 0.3)) this.stepAside(pickRandom(rng, nodeIds));
     this.stepAside(leader);
     // The old leader then never hears of its successor, while its leases would still run.
     if (nextChance(rng, 0.4))
       for (const other of nodeIds) if (other !== leader) world.network.cut(other, leader);
     for (let left = nextBelow(rng, 10); left > 0 && world.violations.length === 0; left--) {
-      for (const id of [leader, nextOf(rng, nodeIds)])
+      for (const id of [leader, pickRandom(rng, nodeIds)])
         if (cluster.isUp(id) && this.clients.openCount < OPEN_MAX)
           this.clients.ask(id, id === leader ? read("a") : put("a", this.clients.nextValue()));
       runFor(world, 40, () => world.violations.length > 0);

@@ -4,7 +4,7 @@
  * leader, and is retried later if rejected. A node may return as a non-voter, whose clients go on.
  */
 import type { NodeId } from "../../base/ids.ts";
-import { nextBelow, nextChance, nextOf, type Prng, prng } from "../../base/prng.ts";
+import { nextBelow, nextChance, type Prng, pickRandom, prng } from "../../base/prng.ts";
 import { isNonVoter, type Member, nonVotersOf, settingsOf } from "../../paxos/cluster-map.ts";
 import { runFor } from "../world/steer.ts";
 import type { PaxosCheckers } from "./checkers.ts";
@@ -85,8 +85,10 @@ export class MemberMoves {
     const joins =
       outside.length > 0 && (this.members.length <= MEMBERS_MIN || nextChance(rng, 0.6));
     const nonVoters = this.checkers.map === null ? [] : nonVotersOf(this.checkers.map);
-    const id = joins ? nextOf(rng, outside) : nextOf(rng, [...this.members, ...nonVoters]).id;
-    const at = nextOf(rng, cluster.nodeIds);
+    const id = joins
+      ? pickRandom(rng, outside)
+      : pickRandom(rng, [...this.members, ...nonVoters]).id;
+    const at = pickRandom(rng, cluster.nodeIds);
     if (!cluster.isUp(at)) return;
     if (joins) this.add(at, id, !nextChance(rng, NON_VOTER_SHARE));
     else if (this.mayLeave(id)) this.ask(at, "remove", id);

@@ -8,7 +8,7 @@
 import { equalBytes, utf8 } from "../../base/bytes.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { majorityAmong } from "../../base/majority.ts";
-import { nextBelow, nextChance, nextOf, type Prng, prng } from "../../base/prng.ts";
+import { nextBelow, nextChance, type Prng, pickRandom, prng } from "../../base/prng.ts";
 import { storedAccepted } from "../../paxos/records.ts";
 import { firstIn } from "../../paxos/trim.ts";
 import { decodeBatch } from "../../store/batch.ts";
@@ -124,7 +124,7 @@ class PaxosPart implements SeedPart {
     this.handovers = new Handovers(seed, this.cluster, this.clients);
     world.check = () => checkers.check() ?? this.clients.check();
     this.allowed = new Set(FAULTS.filter(() => nextChance(this.rng, 0.5)));
-    this.faultShare = nextOf(this.rng, [2, 6, 12]);
+    this.faultShare = pickRandom(this.rng, [2, 6, 12]);
   }
 
   begin(): this {
@@ -149,14 +149,14 @@ class PaxosPart implements SeedPart {
   }
 
   private askTogether(): void {
-    const id = nextOf(this.rng, this.cluster.nodeIds);
+    const id = pickRandom(this.rng, this.cluster.nodeIds);
     if (!this.cluster.isUp(id)) return;
     for (let left = drawTogether(this.rng); left > 0 && this.clients.openCount < OPEN_MAX; left--)
       this.ask(id);
   }
 
   private ask(id: NodeId): void {
-    const key = nextOf(this.rng, KEYS);
+    const key = pickRandom(this.rng, KEYS);
     const roll = nextBelow(this.rng, 10);
     if (roll < 4) this.clients.ask(id, put(key, this.clients.nextValue()));
     else if (roll < 5)
@@ -175,25 +175,25 @@ class PaxosPart implements SeedPart {
   /** Ends one standing fault, most often by starting a node that is down. */
   private revive(): void {
     const { world, nodeIds } = this.cluster;
-    const id = nextOf(this.rng, nodeIds);
+    const id = pickRandom(this.rng, nodeIds);
     if (!this.cluster.isUp(id)) world.startNode(id);
     else endOneFault(world, id);
   }
 
   private fault(): void {
     const { world, nodeIds } = this.cluster;
-    const kind = nextOf(this.rng, FAULTS);
+    const kind = pickRandom(this.rng, FAULTS);
     if (!this.allowed.has(kind)) return;
     const id = nextChance(this.rng, 0.5)
-      ? (this.cluster.leader() ?? nextOf(this.rng, nodeIds))
-      : nextOf(this.rng, nodeIds);
+      ? (this.cluster.leader() ?? pickRandom(this.rng, nodeIds))
+      : pickRandom(this.rng, nodeIds);
     switch (kind) {
       case "crash":
         if (this.cluster.isUp(id)) world.crashNode(id);
         if (nextChance(this.rng, 0.6)) world.startNode(id);
         return;
       case "cut": {
-        const other = nextOf(this.rng, nodeIds);
+        const other = pickRandom(this.rng, nodeIds);
         world.network.cut(id, other);
         if (nextChance(this.rng, 0.5)) world.network.cut(other, id);
         return;
@@ -218,7 +218,8 @@ class PaxosPart implements SeedPart {
             world.network.setLink(id, other, { ...PERFECT_LINK, delayMs: [100, 900] });
         return;
       case "wipe":
-        if (this.lost === null && nextChance(this.rng, 0.5)) this.wipe(nextOf(this.rng, nodeIds));
+        if (this.lost === null && nextChance(this.rng, 0.5))
+          this.wipe(pickRandom(this.rng, nodeIds));
         return;
       case "duel":
         this.duel();
@@ -248,7 +249,7 @@ class PaxosPart implements SeedPart {
     const birth = this.cluster.birthOf(id);
     if (member !== undefined && equalBytes(member.birth, birth)) this.lost = null;
     else {
-      const at = nextOf(this.rng, this.cluster.nodeIds);
+      const at = pickRandom(this.rng, this.cluster.nodeIds);
       if (this.cluster.isUp(at))
         this.cluster.request(at, { kind: "cluster.change", what: "replace", id, rank: 0, birth });
     }
@@ -261,7 +262,7 @@ class PaxosPart implements SeedPart {
   private coup(leader: NodeId): void {
     const { world, nodeIds } = this.cluster;
     const isQuiet = nextChance(this.rng, 0.5);
-    const first = nextOf(this.rng, nodeIds);
+    const first = pickRandom(this.rng, nodeIds);
     if (isQuiet) {
       for (const [from, to] of [
         [leader, first],
@@ -281,7 +282,7 @@ class PaxosPart implements SeedPart {
       world.startNode(other);
     }
     for (let i = 0; i < 16 && world.violations.length === 0; i++) {
-      for (const id of [leader, nextOf(this.rng, nodeIds)]) {
+      for (const id of [leader, pickRandom(this.rng, nodeIds)]) {
         if (!this.cluster.isUp(id) || this.clients.openCount >= OPEN_MAX) continue;
         this.clients.ask(id, id === leader ? read("a") : put("a", this.clients.nextValue()));
       }

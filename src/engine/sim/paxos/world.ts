@@ -7,7 +7,7 @@
 import { assembleReplica, type ReplicaCore } from "../../assembly/assemble.ts";
 import {
   assembleMember,
-  joinsOthers,
+  isBatchable,
   type MemberCore,
   type MemberRequest,
 } from "../../assembly/member.ts";
@@ -34,7 +34,7 @@ import { keyText } from "../../store/value.ts";
 import { historyIn } from "../../store/versions.ts";
 import { isFlagged } from "../../sync/records.ts";
 import type { SyncConfig, SyncState, Views } from "../../sync/state.ts";
-import { type Answer, answers, type Request, requests } from "../../wire/messages.ts";
+import { type Answer, answers, requests, type WireRequest } from "../../wire/messages.ts";
 import type { SimHostOptions } from "../host/host.ts";
 import { HostWorld } from "../host/world.ts";
 import { healNode } from "../seeds/seed-run.ts";
@@ -45,9 +45,9 @@ import type { LinkFaults } from "../world/network.ts";
 import { type ClientCall, DAEMON, type Keep, kindOf } from "../world/process.ts";
 import { batchText } from "./batch-text.ts";
 
-export type PaxosWorld = HostWorld<MemberRequest, Answer, Request, Answer>;
+export type PaxosWorld = HostWorld<MemberRequest, Answer, WireRequest, Answer>;
 export type PaxosCall = ClientCall<Answer>;
-type DaemonCore = Core<MemberRequest, Answer, Request, Answer>;
+type DaemonCore = Core<MemberRequest, Answer, WireRequest, Answer>;
 /** Wraps the core of a daemon that starts. `Body` is what the layer sends and receives. */
 type Layer<Body> = (options: SimHostOptions<Body>) => Core<Body, Answer, Body, Answer>;
 
@@ -83,7 +83,7 @@ export type PaxosWorldOptions = {
   readonly describe?: (body: unknown) => string;
 };
 
-export const paxosWire: WireCodec<Request, Answer, Request, Answer> = {
+export const paxosWire: WireCodec<WireRequest, Answer, WireRequest, Answer> = {
   encodeRequest: (body) => requests.encode(body),
   decodeRequest: (raw) => requests.decode(raw),
   encodeAnswer: (body) => answers.encode(body),
@@ -153,7 +153,7 @@ export class PaxosCluster {
       wire: ownWire as typeof paxosWire,
       describe: describePaxos,
       periodic,
-      joins: joinsOthers,
+      joins: isBatchable,
       ...rest,
     });
     for (const id of this.nodeIds) this.world.addNode(id, { daemon: () => this.start(id) });
@@ -373,7 +373,7 @@ export class PaxosCluster {
   }
 
   /** Sends a request to a node. The sender, `from`, defaults to a client. */
-  request(id: NodeId, body: Request, from: NodeId = CLIENT): PaxosCall {
+  request(id: NodeId, body: WireRequest, from: NodeId = CLIENT): PaxosCall {
     return this.world.request(id, body, DAEMON, from);
   }
 }

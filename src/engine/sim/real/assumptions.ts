@@ -4,7 +4,7 @@
  */
 import type { ClusterImage } from "../../assembly/image.ts";
 import type { NodeId } from "../../base/ids.ts";
-import { counted } from "../../base/text.ts";
+import { pluralized } from "../../base/text.ts";
 import { historyIn } from "../../store/versions.ts";
 import { DAEMON } from "../world/process.ts";
 import { unreproducedLines } from "./faults.ts";
@@ -21,7 +21,7 @@ export function watchAssumptions(
   const adviceCount = (unreproduced?.length ?? 0) - (problems?.length ?? 0);
   trial.gaps.push(...unreproducedLines(problems));
   if (adviceCount > 0)
-    trial.gaps.push(`${counted(adviceCount, "finding")} that only \`cairn doctor\` has`);
+    trial.gaps.push(`${pluralized(adviceCount, "finding")} that only \`cairn doctor\` has`);
   if (unreproduced === null) trial.assume("the faults that this capture has not recorded");
   for (const gist of problems ?? []) trial.assume(`a real problem that the world lacks: ${gist}`);
   for (const { id, notes, gaps } of nodes) {

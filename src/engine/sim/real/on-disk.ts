@@ -5,10 +5,10 @@
 
 import { equalBytes } from "../../base/bytes.ts";
 import type { NodeId } from "../../base/ids.ts";
-import { counted } from "../../base/text.ts";
+import { pluralized } from "../../base/text.ts";
 import { fewCopiesText, NO_LEADER, volumeProblems } from "../../health/assess.ts";
 import { clockProblems } from "../../health/clocks.ts";
-import type { Signing } from "../../health/signing.ts";
+import type { SigningState } from "../../health/signing.ts";
 import { signingOf } from "../../health/signing.ts";
 import { edgeRoot } from "../../log/format/merkle.ts";
 import { readLatch } from "../../log/merge/files.ts";
@@ -88,7 +88,7 @@ function signingAtRest(
   { log: { scenario } }: RealSim,
   down: readonly NodeId[],
   hasQuorum: boolean,
-): Signing {
+): SigningState {
   const { primary } = scenario.shape;
   const config = scenario.config(primary);
   const latch = readLatch(scenario.snapOf(primary), config);
@@ -124,7 +124,7 @@ export function logChores(sim: RealSim): string[] {
         ? `backupquorum is ${backupquorum}, and only ${verifiers.length} of ${secondaries.length} secondaries have verified them; `
         : "";
     chores.push(
-      `the log has ${counted(unsigned, "unsigned entry", "unsigned entries")}: ${why}\`merge run\` runs a round`,
+      `the log has ${pluralized(unsigned, "unsigned entry", "unsigned entries")}: ${why}\`merge run\` runs a round`,
     );
   }
   const holdsKey = (id: NodeId): boolean => scenario.keyHolders.has(id);

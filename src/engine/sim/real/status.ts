@@ -3,7 +3,7 @@
  * also works before any node has run, when only the disks can tell.
  */
 
-import { counted } from "../../base/text.ts";
+import { pluralized } from "../../base/text.ts";
 import { COUNTED_MAX } from "../../s3/admin/routes.ts";
 import { backlogOf } from "../../s3/audit/backlog.ts";
 import { Rows } from "../../s3/metadata/rows.ts";
@@ -66,5 +66,5 @@ function volumeLines({ volumes: { scenario } }: RealSim, { view }: Known): strin
 function s3Line({ s3: { cluster } }: RealSim, { view, version }: Known): string {
   const buckets = new Rows(view, version).page(prefixes.bucket, prefixes.bucket, COUNTED_MAX);
   const open = cluster.ids.filter((id) => cluster.isGateOpen(id));
-  return `s3: ${counted(buckets.length, "bucket")}, ${open.join(" ") || "no node"} serving`;
+  return `s3: ${pluralized(buckets.length, "bucket")}, ${open.join(" ") || "no node"} serving`;
 }

@@ -3,12 +3,12 @@
  * image.
  */
 import type { ClientPort, NodeImage } from "../../assembly/image.ts";
-import { mapOf } from "../../assembly/recovery.ts";
+import { clusterMapInRows } from "../../assembly/recovery.ts";
 import { compareBytes, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { sizeText } from "../../base/text.ts";
-import { APART_MS_MAX } from "../../health/clocks.ts";
+import { CLOCK_SKEW_MS_MAX } from "../../health/clocks.ts";
 import { stateOf as revisionsIn } from "../../kv/schema.ts";
 import { ELSEWHERE_FILE, filePath } from "../../log/merge/files.ts";
 import type { ClusterMap } from "../../paxos/cluster-map.ts";
@@ -74,7 +74,8 @@ export class RealStore extends ScriptedPaxos {
     world.epochMs = usualTimeOf(nodes);
     for (const node of nodes) {
       const aheadMs = node.timeMs - world.epochMs;
-      if (node.wasRunning && Math.abs(aheadMs) > APART_MS_MAX) world.skewClock(node.id, aheadMs);
+      if (node.wasRunning && Math.abs(aheadMs) > CLOCK_SKEW_MS_MAX)
+        world.skewClock(node.id, aheadMs);
       const disk = diskOver(node);
       world.changeDisk(node.id, () => disk);
       if (node.lacksDamagedRows) this.demandCopy(node.id);
@@ -139,7 +140,7 @@ export class RealStore extends ScriptedPaxos {
   }
 
   mapIn({ view }: Known): ClusterMap {
-    return mapOf(this.members, { get: (key) => view.get(key)?.value });
+    return clusterMapInRows(this.members, { get: (key) => view.get(key)?.value });
   }
 
   protected override configOf(self: NodeId): PaxosConfig {
@@ -179,7 +180,7 @@ export class RealStore extends ScriptedPaxos {
 function usualTimeOf(nodes: readonly NodeImage[]): number {
   const times = nodes.map(({ timeMs }) => timeMs).sort((a, b) => a - b);
   const median = times[times.length >> 1] as number;
-  return Math.max(...times.filter((timeMs) => timeMs <= median + APART_MS_MAX));
+  return Math.max(...times.filter((timeMs) => timeMs <= median + CLOCK_SKEW_MS_MAX));
 }
 
 function diskOver(node: NodeImage): DiskImage {

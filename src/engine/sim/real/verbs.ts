@@ -4,7 +4,7 @@
 
 import { type PlannedRecovery, planRecovery } from "../../assembly/recovery.ts";
 import { EngineError } from "../../base/errors.ts";
-import { atOnce, spawn } from "../../host/task.ts";
+import { immediateTask, spawn } from "../../host/task.ts";
 import { concerns, mustBeNewest, type Surroundings } from "../../operations/recover.ts";
 import { Rows } from "../../s3/metadata/rows.ts";
 import { chunkName, chunkRow, keyParts, prefixes, rowKeys } from "../../s3/metadata/schema.ts";
@@ -62,7 +62,7 @@ function surroundingsOf({ paxos, operations }: RealSim, recovery: PlannedRecover
       id,
       label: `the disk of ${id}`,
       isBackup: paxos.isBackup(id),
-      read: (_, work) => atOnce(() => work(paxos.snapOf(id))),
+      read: (_, work) => immediateTask(() => work(paxos.snapOf(id))),
     })),
   };
 }

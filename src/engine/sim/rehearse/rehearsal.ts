@@ -4,7 +4,7 @@
  */
 import { EngineError, type ErrorCode } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
-import { nextBelow, nextOf, prng } from "../../base/prng.ts";
+import { nextBelow, pickRandom, prng } from "../../base/prng.ts";
 import { type Call, parseCalls, printCalls } from "../scenario/grammar.ts";
 import type { ShouldStop, Stage } from "../scenario/stage.ts";
 import type { Timeline } from "../scenario/timeline.ts";
@@ -160,7 +160,7 @@ function stepsOf(
   const pause = (): Step[] => added(`run ${drawMs(PAUSE_MS)}ms show=none`);
   const groups = plan.map((call) => [...pause(), { call, isOfPlan: true }]);
   const fault = hasFault
-    ? `fault ${nextOf(rng, FAULT_KINDS)} ${nextOf(rng, sim.world.nodeIds())} after=${drawMs(PAUSE_MS)}ms for=${drawMs(FAULT_MS)}ms`
+    ? `fault ${pickRandom(rng, FAULT_KINDS)} ${pickRandom(rng, sim.world.nodeIds())} after=${drawMs(PAUSE_MS)}ms for=${drawMs(FAULT_MS)}ms`
     : null;
   if (fault !== null) groups.splice(nextBelow(rng, groups.length + 1), 0, added(fault));
   const opening = added(`break off; schedule ${number}; auto on; workload on`);

@@ -2,7 +2,7 @@
  * Sums up the runs of a rehearsal, for scripts and for people. It says what happened in these runs, and
  * never that a plan is safe.
  */
-import { counted } from "../../base/text.ts";
+import { pluralized } from "../../base/text.ts";
 import { printCalls } from "../scenario/grammar.ts";
 import { errorLine } from "../scenario/verbs.ts";
 import type { Refusal, Rehearsal, Run } from "./rehearsal.ts";
@@ -152,7 +152,7 @@ function servicesOf(runs: readonly Run[], baseline: Verdict): ServiceReport[] {
 export function reportLines(report: Report): string[] {
   const { runs, refusals, losses, earlierLosses, unknowns, unchecked, outcome } = report;
   const where = ({ runs: count, firstRun }: Found<object>): string =>
-    `in ${count} of ${counted(runs, "run")}, first in run ${firstRun}`;
+    `in ${count} of ${pluralized(runs, "run")}, first in run ${firstRun}`;
   return [
     ...tableLines(report),
     ...refusals.flatMap((each) => [
@@ -170,7 +170,7 @@ export function reportLines(report: Report): string[] {
 function conclusionOf({ outcome, runs, refusals, services, unknowns }: Report): string {
   if (outcome === "loss") return "acknowledged data is gone";
   if (outcome === "unknown") return `the plan depends on ${unknowns.at(-1)}`;
-  const noLoss = `no loss in ${counted(runs, "run")}${refusals.length === 0 ? "" : ", up to the refusals"}`;
+  const noLoss = `no loss in ${pluralized(runs, "run")}${refusals.length === 0 ? "" : ", up to the refusals"}`;
   const down = services.filter(({ downRuns }) => downRuns > 0).map(({ service }) => service);
   if (down.length > 0) return `${noLoss}; still down: ${down.join(", ")}`;
   const [longest] = services.toSorted((a, b) => b.longestOutageMs - a.longestOutageMs);
@@ -181,7 +181,7 @@ function conclusionOf({ outcome, runs, refusals, services, unknowns }: Report): 
 function tableLines({ services }: Report): string[] {
   const rows = services.map(({ service, longestOutageMs, downRuns, withoutPlan }) => [
     service,
-    downRuns > 0 ? `stays down in ${counted(downRuns, "run")}` : secondsText(longestOutageMs),
+    downRuns > 0 ? `stays down in ${pluralized(downRuns, "run")}` : secondsText(longestOutageMs),
     withoutPlan === null
       ? "-"
       : outageText({ service, longestMs: withoutPlan.longestOutageMs, ...withoutPlan }),

@@ -4,7 +4,7 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
-import { nextOf, prng } from "../../base/prng.ts";
+import { pickRandom, prng } from "../../base/prng.ts";
 import type { Simulation, Verb } from "../scenario/area.ts";
 import { nodeAmong, type Words } from "../scenario/words.ts";
 import { runFor } from "../world/steer.ts";
@@ -76,7 +76,7 @@ export const trialVerbs: readonly Verb<TrialSim>[] = [
       words.done();
       const { rng, network } = scenario.world;
       Object.assign(rng, prng(number));
-      const delayMs = nextOf(rng, DELAYS_MS);
+      const delayMs = pickRandom(rng, DELAYS_MS);
       network.faults = { ...network.faults, delayMs: [1, delayMs] };
       return [`schedule ${number}: a message takes up to ${delayMs} ms`];
     },

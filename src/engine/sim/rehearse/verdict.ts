@@ -1,7 +1,7 @@
 /**
  * What one run of a rehearsal found, as data and as lines (docs/design/simulator.md).
  */
-import { counted } from "../../base/text.ts";
+import { pluralized } from "../../base/text.ts";
 
 export type Outage = {
   readonly service: string;
@@ -46,7 +46,7 @@ export const outageText = ({ longestMs, staysDown }: Outage): string =>
   staysDown ? "stays down" : secondsText(longestMs);
 
 export const lossText = ({ service, noun, count, why }: Loss): string =>
-  `${service} lost ${counted(count, noun)}: ${why}`;
+  `${service} lost ${pluralized(count, noun)}: ${why}`;
 
 export function verdictLines(verdict: Verdict): string[] {
   const { outages, losses, violations, assumptions, unchecked } = verdict;

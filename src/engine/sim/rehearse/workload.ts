@@ -4,7 +4,7 @@
  * pass.
  */
 import { nextBelow } from "../../base/prng.ts";
-import { counted } from "../../base/text.ts";
+import { pluralized } from "../../base/text.ts";
 import type { MergeSim } from "../log/verbs.ts";
 import { assessWorld } from "../operations/assessment.ts";
 import type { Operations } from "../operations/operations.ts";
@@ -96,7 +96,7 @@ export class Workload {
       violations: world.violations.slice(this.firstViolation).map(({ invariant }) => invariant),
       unchecked: [
         ...findings.flatMap(({ unchecked }) => unchecked),
-        ...(idleCount > 0 ? [`${counted(idleCount, "further volume")}, without a client`] : []),
+        ...(idleCount > 0 ? [`${pluralized(idleCount, "further volume")}, without a client`] : []),
         ...(this.clients.some(({ probe }) => probe === this.signing)
           ? []
           : ["the log, which had not been initialised"]),
@@ -114,7 +114,7 @@ export class Workload {
     return [
       ...(store.world.trace.started.length > 0 ? ["the end of a step that was only started"] : []),
       ...(quorums.some(({ margin }) => margin < 0)
-        ? [`${counted(idle.length, "volume")} without a client, since a quorum is lost`]
+        ? [`${pluralized(idle.length, "volume")} without a client, since a quorum is lost`]
         : []),
     ];
   }

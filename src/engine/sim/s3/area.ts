@@ -6,7 +6,7 @@
 import { utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
-import { counted } from "../../base/text.ts";
+import { pluralized } from "../../base/text.ts";
 import { isBucketName } from "../../s3/api/request.ts";
 import { DEFAULT_SETTINGS } from "../../s3/chunks/deps.ts";
 import { partsOf } from "../../s3/chunks/transfer/reader.ts";
@@ -335,10 +335,10 @@ export const s3Verbs: readonly Verb<S3Sim>[] = [
     run(sim) {
       const rows = sim.cluster.rowsAt(sim.cluster.newest());
       if (rows === null) return status(sim);
-      const owed = counted([...rows.scan(prefixes.owed)].length, "chunk");
+      const owed = pluralized([...rows.scan(prefixes.owed)].length, "chunk");
       return [
         ...status(sim),
-        `${counted(sim.buckets().length, "bucket")}; ${owed} with too few copies`,
+        `${pluralized(sim.buckets().length, "bucket")}; ${owed} with too few copies`,
       ];
     },
   },

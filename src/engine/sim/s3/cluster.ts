@@ -11,7 +11,7 @@ import { commit, DEFAULT_SETTINGS, type S3Settings } from "../../s3/chunks/deps.
 import { decodeDated } from "../../s3/metadata/dated.ts";
 import type { Rows } from "../../s3/metadata/rows.ts";
 import { type Bucket, bucketRow, chunkName, rowKeys, stampText } from "../../s3/metadata/schema.ts";
-import { type Answer, answers, type Request, requests } from "../../wire/messages.ts";
+import { type Answer, answers, requests, type WireRequest } from "../../wire/messages.ts";
 import type { HostWorld } from "../host/world.ts";
 import { batchText } from "../paxos/batch-text.ts";
 import { PaxosCluster, type PaxosWorldOptions } from "../paxos/world.ts";
@@ -159,7 +159,7 @@ export function bucketOf(rows: Rows, name = BUCKET): Bucket {
 
 /** A message in one line. A forwarded command or its result is shown by what it carries. */
 export function describeS3(unknown: unknown): string {
-  const body = unknown as Request | Answer;
+  const body = unknown as WireRequest | Answer;
   switch (body.kind) {
     case "table.command": {
       const { command } = decodeDated(body.body);

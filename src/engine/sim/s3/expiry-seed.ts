@@ -6,7 +6,7 @@
  *   S-late    after the clock is corrected and a year has passed, all of them have ended
  */
 import type { NodeId } from "../../base/ids.ts";
-import { nextBelow, nextOf, type Prng, prng } from "../../base/prng.ts";
+import { nextBelow, type Prng, pickRandom, prng } from "../../base/prng.ts";
 import { deletionOf, type S3Command } from "../../s3/metadata/commands.ts";
 import { DAY_MS, type LifecycleRule } from "../../s3/metadata/lifecycle.ts";
 import { PartList } from "../../s3/metadata/manifest.ts";
@@ -138,7 +138,7 @@ class ExpiryRun implements SeedPart {
     this.sim = sim;
     this.rng = rng;
     const { cluster, world } = sim;
-    this.wrongNode = nextOf(rng, cluster.ids);
+    this.wrongNode = pickRandom(rng, cluster.ids);
     const table: readonly (readonly [number, (id: NodeId) => unknown])[] = [
       [4, (id) => this.put(id, "plain", `k${++this.count}`)],
       [4, (id) => this.put(id, "history", "k")],
@@ -147,10 +147,10 @@ class ExpiryRun implements SeedPart {
       [2, (id) => this.remove(id, "vault", (rows) => stampId(lockedIn(rows).at(-1) ?? 0))],
       [6, (id) => this.upload(id)],
       [5, (id) => sim.expire(id)],
-      [3, () => this.setClock(nextOf(rng, [YEAR_MS, -YEAR_MS, 0]))],
+      [3, () => this.setClock(pickRandom(rng, [YEAR_MS, -YEAR_MS, 0]))],
       [1, (id) => world.crashNode(id)],
       [1, () => this.restart([this.wrongNode])],
-      [1, (id) => world.network.cut(id, nextOf(rng, cluster.ids))],
+      [1, (id) => world.network.cut(id, pickRandom(rng, cluster.ids))],
       [2, () => this.mend()],
       [1, () => this.pass(nextBelow(rng, 60) * 3_600_000)],
       [2, () => runFor(world, nextBelow(rng, 4_000))],
@@ -162,7 +162,7 @@ class ExpiryRun implements SeedPart {
   }
 
   act(): void {
-    nextOf(this.rng, this.weighted)(nextOf(this.rng, this.sim.cluster.ids));
+    pickRandom(this.rng, this.weighted)(pickRandom(this.rng, this.sim.cluster.ids));
   }
 
   /** Without a majority of right clocks, a date may have been a year ahead. */
@@ -285,7 +285,7 @@ class ExpiryRun implements SeedPart {
 
 export function runExpirySeed(seed: number, how: SeedOptions = {}): SeedReport {
   const rng = prng(seed ^ 0x4578_7069);
-  const drawnCount = nextOf(rng, [3, 3, 3, 4, 5]);
+  const drawnCount = pickRandom(rng, [3, 3, 3, 4, 5]);
   const sim = new S3Sim({
     seed,
     nodeCount: how.nodeCount ?? drawnCount,

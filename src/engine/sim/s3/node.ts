@@ -7,11 +7,11 @@ import type { ReplicaCore } from "../../assembly/assemble.ts";
 import type { Snapshot } from "../../base/effects.ts";
 import { EngineError, unlessDamaged } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
-import type { Places } from "../../base/zones.ts";
+import type { Topology } from "../../base/zones.ts";
 import { sleep } from "../../host/host.ts";
-import type { NoteRows } from "../../host/note.ts";
 import { Pipe, type PipeMessage } from "../../host/pipe.ts";
-import { Future, Scope, type Task } from "../../host/task.ts";
+import type { CursorRows } from "../../host/saved-cursor.ts";
+import { Future, type Task, TaskScope } from "../../host/task.ts";
 import { allMembers, leavingOf, placesOf } from "../../paxos/cluster-map.ts";
 import { viewAt } from "../../paxos/services/view.ts";
 import {
@@ -31,12 +31,12 @@ import { S3Node } from "../../s3/chunks/node.ts";
 import { Rows } from "../../s3/metadata/rows.ts";
 import { LAST_KEY } from "../../store/keys.ts";
 import type { Space } from "../../store/os/file-system.ts";
-import type { Answer, Request, RequestOf } from "../../wire/messages.ts";
+import type { Answer, RequestOf, WireRequest } from "../../wire/messages.ts";
 import { type Asked, SimHost, type SimHostOptions } from "../host/host.ts";
 
 /** Work that a client or an operator starts on a node. It is never sent over a link. */
 export type Job = { readonly kind: "job"; readonly run: (table: S3Node) => Task };
-export type NodeRequest = Request | Job;
+export type NodeRequest = WireRequest | Job;
 
 /** Joins a node to the log, in a world that has one. */
 export type NodeAudit = {
@@ -72,12 +72,12 @@ export class SimulatedNode extends SimHost<Job> implements S3Deps, LaneDeps {
   isServing = true;
   /** The rows for small chunks, which are those of one block. */
   readonly small: SmallRows;
-  readonly notes: NoteRows;
+  readonly notes: CursorRows;
   readonly replica: Replica;
   audit: NodeAudit | null = null;
   hasStarted = false;
   diskChanges = (): number => 0;
-  private readonly tasks = new Scope();
+  private readonly tasks = new TaskScope();
 
   constructor({ settings, replica, laneDelayMs, snapBetweenSteps, ...options }: NodeOptions) {
     super("table", {
@@ -140,7 +140,7 @@ export class SimulatedNode extends SimHost<Job> implements S3Deps, LaneDeps {
     return this.disks.all;
   }
 
-  places(): Places {
+  places(): Topology {
     return placesOf(this.replica.state.map);
   }
 

@@ -5,7 +5,7 @@
  */
 
 import type { NodeId } from "../../base/ids.ts";
-import { nextBelow, nextChance, nextOf, type Prng, prng } from "../../base/prng.ts";
+import { nextBelow, nextChance, type Prng, pickRandom, prng } from "../../base/prng.ts";
 import { SCRUB_PERIOD_MS } from "../../host/scrub-schedule.ts";
 import type { S3Settings } from "../../s3/chunks/deps.ts";
 import type { SeedOptions, SeedReport } from "../scenario/area.ts";
@@ -25,8 +25,8 @@ const READY_MS = 60_000;
 
 export function runS3Seed(seed: number, how: SeedOptions = {}): SeedReport {
   const rng = prng(seed ^ 0x5333_5333);
-  const drawnCount = nextOf(rng, [3, 3, 4, 5]);
-  const flushMs = [0, nextOf(rng, [1, 8, 40])] as const;
+  const drawnCount = pickRandom(rng, [3, 3, 4, 5]);
+  const flushMs = [0, pickRandom(rng, [1, 8, 40])] as const;
   const sim = new S3Sim({
     seed,
     nodeCount: how.nodeCount ?? drawnCount,
@@ -36,9 +36,9 @@ export function runS3Seed(seed: number, how: SeedOptions = {}): SeedReport {
   });
   const { world, cluster } = sim;
   const faults = {
-    delayMs: [1, nextOf(rng, [2, 10, 30])] as const,
-    loss: nextOf(rng, [0, 0, 0.005]),
-    repeat: nextOf(rng, [0, 0.02]),
+    delayMs: [1, pickRandom(rng, [2, 10, 30])] as const,
+    loss: pickRandom(rng, [0, 0, 0.005]),
+    repeat: pickRandom(rng, [0, 0.02]),
     corrupt: 0,
   };
   // A node's messages to itself stand for function calls, which no network touches.
@@ -59,15 +59,15 @@ export function runS3Seed(seed: number, how: SeedOptions = {}): SeedReport {
 
 export const drawSettings = (rng: Prng): Partial<S3Settings> => ({
   blockBytes: BLOCK_BYTES,
-  inlineBytes: nextOf(rng, [0, 8, 8, 24]),
-  goneAfterMs: nextOf(rng, [500, 3_000, 600_000]),
-  scrubPeriodMs: nextOf(rng, [3_000, SCRUB_PERIOD_MS, SCRUB_PERIOD_MS]),
+  inlineBytes: pickRandom(rng, [0, 8, 8, 24]),
+  goneAfterMs: pickRandom(rng, [500, 3_000, 600_000]),
+  scrubPeriodMs: pickRandom(rng, [3_000, SCRUB_PERIOD_MS, SCRUB_PERIOD_MS]),
 });
 
 /** Starts the nodes and creates the bucket. */
 export function s3Part(sim: S3Sim, rng: Prng): SeedPart {
   sim.cluster.begin();
-  const laneMs = nextOf(rng, [0, 2, 40]);
+  const laneMs = pickRandom(rng, [0, 2, 40]);
   if (laneMs > 0) sim.cluster.laneDelayMs = () => nextBelow(rng, laneMs + 1);
   const isQueued = nextChance(rng, 0.7);
   if (isQueued) sim.useQueue();
@@ -88,13 +88,13 @@ class Actions {
     this.sim = sim;
     this.rng = rng;
     const { clients, cluster, world } = sim;
-    const size = (): number => nextBelow(rng, nextOf(rng, [2, 5, 14]) * BLOCK_BYTES);
+    const size = (): number => nextBelow(rng, pickRandom(rng, [2, 5, 14]) * BLOCK_BYTES);
     const table: readonly (readonly [number, (id: NodeId, key: string) => unknown])[] = [
       [10, (id, key) => clients.put(id, key, size())],
       [2, (id, key) => clients.put(id, key, 4 * BLOCK_BYTES, { cut: nextBelow(rng, 64) })],
       [10, (id, key) => clients.get(id, key, nextChance(rng, 0.2))],
       [2, (id, key) => clients.remove(id, key)],
-      [5, (id, key) => clients.copy(id, nextOf(rng, KEYS), key)],
+      [5, (id, key) => clients.copy(id, pickRandom(rng, KEYS), key)],
       [0.5, (id) => clients.count(id)],
       [2, () => this.race(size())],
       [5, (id) => this.upload(id, size())],
@@ -104,7 +104,7 @@ class Actions {
       [2, () => this.harm()],
       [2, (id) => this.crash(id)],
       [4, (id) => this.mend(id)],
-      [1, (id) => world.network.cut(id, nextOf(rng, cluster.ids))],
+      [1, (id) => world.network.cut(id, pickRandom(rng, cluster.ids))],
       [0.5, (id) => cluster.nodeAt(id) && world.pauseNode(id)],
       [0.5, (id) => cluster.setFull(id, true)],
       [0.5, (id) => this.failSync(id)],
@@ -118,7 +118,7 @@ class Actions {
 
   act(): void {
     const { rng, sim } = this;
-    nextOf(rng, this.weighted)(nextOf(rng, sim.cluster.ids), nextOf(rng, KEYS));
+    pickRandom(rng, this.weighted)(pickRandom(rng, sim.cluster.ids), pickRandom(rng, KEYS));
   }
 
   private collect(id: NodeId, isStale: boolean): Asked {
@@ -138,9 +138,9 @@ class Actions {
     const step = clients.uploads.has(key) ? nextBelow(rng, 8) : 0;
     if (step === 0) clients.begin(id, key);
     else if (step === 1) clients.abort(id, key);
-    else if (step === 2) clients.copy(id, nextOf(rng, KEYS), key, 1 + nextBelow(rng, 2));
+    else if (step === 2) clients.copy(id, pickRandom(rng, KEYS), key, 1 + nextBelow(rng, 2));
     else clients.part(id, key, 1 + nextBelow(rng, 2), size);
-    if (step >= 6) clients.complete(nextOf(rng, cluster.ids), key);
+    if (step >= 6) clients.complete(pickRandom(rng, cluster.ids), key);
     if (step === 1 || step >= 6) clients.uploads.delete(key);
   }
 
@@ -150,9 +150,9 @@ class Actions {
     const { checkers } = this.sim;
     const chunks = checkers.chunks.filter((chunk) => !checkers.wasHarmed(chunk));
     if (chunks.length === 0) return;
-    const { id, holders, size } = nextOf(rng, chunks);
+    const { id, holders, size } = pickRandom(rng, chunks);
     const index = nextChance(rng, 0.3) ? null : nextBelow(rng, Math.ceil(size / BLOCK_BYTES));
-    checkers.harm(nextOf(rng, holders), id, index);
+    checkers.harm(pickRandom(rng, holders), id, index);
   }
 
   private crash(id: NodeId): void {
@@ -182,7 +182,7 @@ class Actions {
     const { world, cluster } = sim;
     const match = { kind: "paxos.call", from: id, to: "*" };
     world.network.hold(match);
-    sim.clients.put(id, nextOf(rng, KEYS), size);
+    sim.clients.put(id, pickRandom(rng, KEYS), size);
     runFor(world, 500, () => world.network.held.length > 0);
     const frames = world.network.release(match);
     if (frames.length > 0) {

@@ -3,7 +3,7 @@
  * and seed runs both begin here.
  */
 import type { NodeId } from "../../base/ids.ts";
-import { counted, escapeLine, sizeText } from "../../base/text.ts";
+import { escapeLine, pluralized, sizeText } from "../../base/text.ts";
 import { sleep } from "../../host/host.ts";
 import { readUsage, type UsagePage } from "../../s3/admin/usage.ts";
 import { emptyCollect } from "../../s3/chunks/garbage/collector.ts";
@@ -113,7 +113,7 @@ export class S3Sim {
         const tallies = Object.entries(USAGE_NOUNS).map(([kind, noun]) => {
           const sum = (of: "count" | "bytes"): number =>
             pages.reduce((total, page) => total + page[kind as keyof typeof USAGE_NOUNS][of], 0);
-          return `${counted(sum("count"), noun)} (${sizeText(sum("bytes"))})`;
+          return `${pluralized(sum("count"), noun)} (${sizeText(sum("bytes"))})`;
         });
         texts.push(`${bucket}/${escapeLine(prefix)} has ${tallies.join(", ")}`);
       }

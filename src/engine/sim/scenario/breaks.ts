@@ -8,7 +8,7 @@ import { fromHex, utf8 } from "../../base/bytes.ts";
 import type { Db } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
-import { nearest } from "../../base/nearest.ts";
+import { nearestWord } from "../../base/nearest.ts";
 import { type Tree, treeGet, treeIterate } from "../../store/tree.ts";
 import type { AnyWorld } from "../world/any-world.ts";
 import { DB_NAMES } from "../world/disk.ts";
@@ -101,7 +101,7 @@ export function breakOf(world: AnyWorld, words: Words, open: Known): Break {
   if (first === "message") return onMessage(world, words.frames(world.nodeIds()));
   if (first === "mark") return onMark(world, knownMark(world, words, open));
   if (first === "commit") return onCommit(world, words);
-  const keyword = /^[a-z]{3,}$/.test(first) ? nearest(first, KEYWORDS) : null;
+  const keyword = /^[a-z]{3,}$/.test(first) ? nearestWord(first, KEYWORDS) : null;
   if (keyword !== null && !open.conditionNames.includes(first))
     throw words.refuse(`unknown word ${first}; did you mean ${keyword}?`);
   const holds = open.condition(first);

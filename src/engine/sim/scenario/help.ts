@@ -3,7 +3,7 @@
  * tables. Every word that Tab offers is a topic. Runs nothing.
  */
 import { EngineError } from "../../base/errors.ts";
-import { nearest } from "../../base/nearest.ts";
+import { nearestWord } from "../../base/nearest.ts";
 import type { Area } from "./area.ts";
 import { COMMAND_WORDS, COMMANDS } from "./command-table.ts";
 import { LIVE_POINTER, startsWithName } from "./commands.ts";
@@ -127,7 +127,7 @@ export function whatIsWrong({ verbs, areas }: Offered, call: Call): string {
 }
 
 function advice(word: string, known: readonly string[], prefix: string): string {
-  const guess = nearest(word, known);
+  const guess = nearestWord(word, known);
   return guess === null ? ": `help` lists the verbs" : `; did you mean \`${prefix}${guess}\`?`;
 }
 

@@ -6,7 +6,7 @@
 import type { Db } from "../../base/effects.ts";
 import { EngineError, errorCodeOf } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
-import { counted } from "../../base/text.ts";
+import { pluralized } from "../../base/text.ts";
 import { keyOwner } from "../../store/keys.ts";
 import { keyText } from "../../store/value.ts";
 import type { AnyWorld } from "../world/any-world.ts";
@@ -350,7 +350,7 @@ export function queueLines(world: AnyWorld, showsPeriodic = true): string[] {
     .map(({ owner, timer, atMs }) => `${owner}: timer ${timer} ${whenText(atMs)}`);
   if (timers.length < armed.length)
     timers.push(
-      `\`queue all\` also shows ${counted(armed.length - timers.length, "periodic timer")}`,
+      `\`queue all\` also shows ${pluralized(armed.length - timers.length, "periodic timer")}`,
     );
   const rules = world.network.holdList().map((rule) => `holding ${rule}`);
   const now = `at ${world.nowMs}ms${frames.length + timers.length === 0 ? ": nothing is in flight, no timer is armed" : ""}`;

@@ -4,7 +4,7 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import { type NodeId, nodeId, REGISTER } from "../../base/ids.ts";
-import { nearest } from "../../base/nearest.ts";
+import { nearestWord } from "../../base/nearest.ts";
 import { answers, requests } from "../../wire/messages.ts";
 import { volumeMessages } from "../../wire/volume-messages.ts";
 import type { FrameMatch } from "../world/network.ts";
@@ -256,7 +256,7 @@ function kindsLike(kind: string): readonly string[] {
 
 /** `; did you mean X?`, or nothing if no known name is near. */
 export function didYouMean(name: string, known: readonly string[]): string {
-  const guess = nearest(name, known) ?? nearest(name.toUpperCase(), known);
+  const guess = nearestWord(name, known) ?? nearestWord(name.toUpperCase(), known);
   return guess === null ? "" : `; did you mean ${guess}?`;
 }
 
@@ -288,7 +288,7 @@ export function withTexts(call: Call, usages: readonly string[], keys: readonly 
   return call.map((word) => {
     const { key, value } = word;
     if (key !== null) {
-      const isKey = keys.includes(key) || (key.length > 2 && nearest(key, keys) !== null);
+      const isKey = keys.includes(key) || (key.length > 2 && nearestWord(key, keys) !== null);
       if (isKey || !takesText(place)) return word;
     }
     place++;

@@ -3,8 +3,8 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
-import { ZONE_FORM, ZONE_PATTERN } from "../../base/zones.ts";
-import type { Answer, Request } from "../../wire/messages.ts";
+import { ZONE_PATTERN, ZONE_SYNTAX } from "../../base/zones.ts";
+import type { Answer, WireRequest } from "../../wire/messages.ts";
 import { placing } from "../seeds/zones.ts";
 import type { AnyWorld } from "../world/any-world.ts";
 import type { ClientCall } from "../world/process.ts";
@@ -22,13 +22,13 @@ export function zonesOf(words: Words, nodeCount: number): readonly string[] {
       `zones has ${zones.length} names, expected one for each of ${nodeCount} nodes`,
     );
   const wrong = zones.find((zone) => !ZONE_PATTERN.test(zone));
-  if (wrong !== undefined) throw words.refuse(`invalid zone "${wrong}": expected ${ZONE_FORM}`);
+  if (wrong !== undefined) throw words.refuse(`invalid zone "${wrong}": expected ${ZONE_SYNTAX}`);
   return zones;
 }
 
 /** Assigns the nodes to zones. The cluster must have a leader. */
 export function placeInZones(
-  world: AnyWorld & { request(node: NodeId, body: Request): ClientCall<Answer> },
+  world: AnyWorld & { request(node: NodeId, body: WireRequest): ClientCall<Answer> },
   ids: readonly NodeId[],
   zones: readonly string[],
 ): void {

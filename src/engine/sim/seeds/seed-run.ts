@@ -6,7 +6,7 @@
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { BrokenInvariant } from "../../base/invariant.ts";
-import { nextBelow, nextOf, type Prng } from "../../base/prng.ts";
+import { nextBelow, type Prng, pickRandom } from "../../base/prng.ts";
 import type { SeedOptions, SeedReport } from "../scenario/area.ts";
 import { diffDisks } from "../world/disk.ts";
 import { PERFECT_LINK } from "../world/network.ts";
@@ -80,7 +80,7 @@ export function replayOne<In, Ans, Send, Reply>(
   rng: Prng,
   { kinds, withinMs }: { readonly kinds: readonly string[]; readonly withinMs: number },
 ): void {
-  const frame = network.lastDelivered({ kind: nextOf(rng, kinds), from: "*", to: "*" });
+  const frame = network.lastDelivered({ kind: pickRandom(rng, kinds), from: "*", to: "*" });
   if (frame !== undefined) courier.launch(courier.copyOf(frame), nextBelow(rng, withinMs));
 }
 

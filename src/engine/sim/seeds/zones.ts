@@ -2,10 +2,10 @@
  * Zones in simulated clusters. Every twelfth seed of S3 and of volumes names them as its run begins.
  */
 import type { NodeId } from "../../base/ids.ts";
-import type { Request } from "../../wire/messages.ts";
+import type { WireRequest } from "../../wire/messages.ts";
 
 /** Builds the request that assigns zones. Each item or letter of `zones` is the zone of one node. */
-export const placing = (ids: readonly NodeId[], zones: ArrayLike<string>): Request => ({
+export const placing = (ids: readonly NodeId[], zones: ArrayLike<string>): WireRequest => ({
   kind: "cluster.place",
   readers: ids,
   changes: ids.map((id, at) => ({

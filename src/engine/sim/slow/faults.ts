@@ -3,7 +3,7 @@
  * to a bound. The others hit one node, and have no bound.
  */
 import type { NodeId } from "../../base/ids.ts";
-import { nextOf, type Prng } from "../../base/prng.ts";
+import { type Prng, pickRandom } from "../../base/prng.ts";
 import { roundOf, stepKey } from "../../operations/log/merge-loop.ts";
 import { routesOf } from "../scenario/slow-verb.ts";
 import type { AnyWorld } from "../world/any-world.ts";
@@ -29,7 +29,7 @@ const onEveryNode = (name: string, make: NodeFault): LastingFault => ({
 const onOneNode = (name: string, make: NodeFault): LastingFault => ({
   name,
   start({ world }, rng) {
-    const node = nextOf(rng, world.nodeIds());
+    const node = pickRandom(rng, world.nodeIds());
     make(world, node, rng);
     return [node];
   },
@@ -38,7 +38,7 @@ const onOneNode = (name: string, make: NodeFault): LastingFault => ({
 const flushes =
   (choicesMs: readonly number[]): NodeFault =>
   (world, node, rng) => {
-    world.diskFaults(node).flushMs = nextOf(rng, choicesMs);
+    world.diskFaults(node).flushMs = pickRandom(rng, choicesMs);
   };
 
 const links =
@@ -53,7 +53,7 @@ type RouteFault = (network: Network, from: NodeId, to: NodeId) => void;
 const onOneLink = (name: string, make: RouteFault): LastingFault => ({
   name,
   start({ world }, rng) {
-    const { from, to } = nextOf(rng, routesOf(world.nodeIds(), world.nodeIds()));
+    const { from, to } = pickRandom(rng, routesOf(world.nodeIds(), world.nodeIds()));
     make(world.network, from, to);
     make(world.network, to, from);
     return [from, to];
@@ -61,7 +61,7 @@ const onOneLink = (name: string, make: RouteFault): LastingFault => ({
 });
 
 function stickOneStep({ world, log }: SlowCluster, rng: Prng): NodeId[] {
-  const step = nextOf(rng, nextOf(rng, roundOf(log.config(log.primary))));
+  const step = pickRandom(rng, pickRandom(rng, roundOf(log.config(log.primary))));
   world.setStuckProcess(log.primary, stepKey(step));
   return [log.primary];
 }

@@ -10,7 +10,7 @@
  */
 import type { NodeId } from "../../base/ids.ts";
 import { invariant } from "../../base/invariant.ts";
-import { nextBelow, nextOf, type Prng, prng } from "../../base/prng.ts";
+import { nextBelow, type Prng, pickRandom, prng } from "../../base/prng.ts";
 import { read } from "../paxos/clients.ts";
 import { TICK_MS } from "../rehearse/client.ts";
 import type { SeedOptions, SeedReport } from "../scenario/area.ts";
@@ -60,7 +60,7 @@ export function runSlowSeed(seed: number, how: SeedOptions = {}): SeedReport {
 function endure(cluster: SlowCluster, rng: Prng, fault: LastingFault, burst: Burst): string | null {
   const { world } = cluster;
   const anyNodeBut = (others: readonly NodeId[]): NodeId =>
-    nextOf(
+    pickRandom(
       rng,
       world.nodeIds().filter((id) => !others.includes(id)),
     );

@@ -7,7 +7,7 @@
 import { equalBytes, utf8 } from "../../base/bytes.ts";
 import type { Op } from "../../base/effects.ts";
 import type { NodeId } from "../../base/ids.ts";
-import { nextBelow, nextChance, nextOf, type Prng, prng } from "../../base/prng.ts";
+import { nextBelow, nextChance, type Prng, pickRandom, prng } from "../../base/prng.ts";
 import { replicatedKeys } from "../../store/keys.ts";
 import { applyBatch } from "../../store/memory.ts";
 import { treeIterate } from "../../store/tree.ts";
@@ -115,8 +115,8 @@ export class SyncFaults {
   /** Injects a random fault. */
   make(): void {
     const { world, nodeIds } = this.cluster;
-    const kind = nextOf(this.rng, FAULTS);
-    const any = nextOf(this.rng, nodeIds);
+    const kind = pickRandom(this.rng, FAULTS);
+    const any = pickRandom(this.rng, nodeIds);
     const role = this.inRole(kind) ?? any;
     switch (kind) {
       case "laggard":
@@ -129,10 +129,10 @@ export class SyncFaults {
           world.startNode(role);
         return;
       case "cut":
-        world.network.cut(any, nextOf(this.rng, nodeIds));
+        world.network.cut(any, pickRandom(this.rng, nodeIds));
         return;
       case "mute":
-        world.network.setLink(role, nextOf(this.rng, nodeIds), { ...PERFECT_LINK, loss: 1 });
+        world.network.setLink(role, pickRandom(this.rng, nodeIds), { ...PERFECT_LINK, loss: 1 });
         return;
       case "pause":
         world.pauseNode(any);
@@ -200,7 +200,7 @@ export class SyncFaults {
     if (rows.length === 0) return;
     this.spoils = false;
     this.checkers.damaged = true;
-    const [key] = nextOf(this.rng, rows);
+    const [key] = pickRandom(this.rng, rows);
     const wrong: Op = { op: "put", key, value: utf8("of nobody") };
     world.changeDisk(id, (disk) => ({
       ...disk,
@@ -223,7 +223,7 @@ export class SyncFaults {
       !nextChance(rng, goneCount === 0 ? LOSS_CHANCE : SECOND_LOSS_CHANCE)
     )
       return;
-    const id = nextOf(rng, cluster.nodeIds);
+    const id = pickRandom(rng, cluster.nodeIds);
     const others = cluster.nodeIds.filter(
       (other) => other !== id && !lost.has(other) && !misled.has(other) && cluster.isWhole(other),
     );

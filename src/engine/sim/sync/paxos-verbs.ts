@@ -11,7 +11,7 @@ import { TTL_SECONDS_MAX, TTL_SECONDS_MIN } from "../../kv/leases.ts";
 import { historyVersion } from "../../paxos/services/services.ts";
 import { replicatedKeys } from "../../store/keys.ts";
 import { historyIn } from "../../store/versions.ts";
-import type { Request, RequestOf } from "../../wire/messages.ts";
+import type { RequestOf, WireRequest } from "../../wire/messages.ts";
 import { put } from "../paxos/clients.ts";
 import type { PaxosCall } from "../paxos/world.ts";
 import type { Simulation, Verb } from "../scenario/area.ts";
@@ -125,7 +125,7 @@ export const paxosVerbs: readonly Verb<PaxosSim>[] = [
       const limit = words.count("limit", 0, U32_MAX);
       const prefix = words.optional("prefix") ?? "";
       const local = words.oneOf("local", ["yes", "no"], "no") === "yes";
-      const body: Request = {
+      const body: WireRequest = {
         kind: "kv.scan",
         prefix: utf8(prefix),
         after: after === null ? null : utf8(after),
@@ -174,7 +174,7 @@ export const paxosVerbs: readonly Verb<PaxosSim>[] = [
       "hand the leadership to another member as before a planned stop, and rank last for 60 s; it checks nothing",
     run({ scenario }, words) {
       const { id, suffix } = nodeOf(scenario, words);
-      const body: Request = { kind: "paxos.step-aside", forMs: 60_000 };
+      const body: WireRequest = { kind: "paxos.step-aside", forMs: 60_000 };
       return ask(scenario, words, `drain${suffix}`, (node) => scenario.request(node, body), id);
     },
   },
@@ -219,7 +219,7 @@ export const paxosVerbs: readonly Verb<PaxosSim>[] = [
       const node = words.node("node");
       if (!scenario.nodeIds.includes(node)) throw unknown(scenario, node);
       const rank = words.count("rank", scenario.nodeIds.indexOf(node), U32_MAX);
-      const body: Request = {
+      const body: WireRequest = {
         kind: "cluster.change",
         what,
         id: node,
@@ -511,7 +511,7 @@ function register(scenario: ScriptedPaxos, words: Words): string[] {
   const size = Number(next);
   const before = expect === "none" ? null : { size: Number(expect), root: root(Number(expect)) };
   const head = { epoch: 1, size, root: root(size), note: utf8(`size ${size}`), timeMs: 0 };
-  const body: Request = { kind: "register.swap", log, epoch: 1, expect: before, next: head };
+  const body: WireRequest = { kind: "register.swap", log, epoch: 1, expect: before, next: head };
   return scenario.told(() => [
     answerText(
       scenario,

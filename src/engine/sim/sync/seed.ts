@@ -7,7 +7,7 @@
  * hold may remain.
  */
 import type { NodeId } from "../../base/ids.ts";
-import { nextBelow, nextChance, nextOf, type Prng, prng } from "../../base/prng.ts";
+import { nextBelow, nextChance, type Prng, pickRandom, prng } from "../../base/prng.ts";
 import { SYNC_TIMING, type SyncTiming } from "../../sync/state.ts";
 import { PaxosCheckers } from "../paxos/checkers.ts";
 import { drawTogether, PaxosClients, put, remove } from "../paxos/clients.ts";
@@ -54,7 +54,7 @@ export function runSyncSeed(seed: number, how: SeedOptions = {}): SeedReport {
   const { world } = cluster;
   drawClockRates(world, rng);
   world.network.faults = {
-    delayMs: [1, nextOf(rng, [4, 40])],
+    delayMs: [1, pickRandom(rng, [4, 40])],
     loss: lossy ? 0.02 : 0,
     repeat: lossy ? 0.04 : 0,
     corrupt: lossy ? 0.002 : 0,
@@ -94,7 +94,7 @@ export function drawMembers(
       mode: isDelta ? "delta" : "full",
       holdsAll: isBasic,
     },
-    flushMs: [0, nextOf(rng, [2, 30])],
+    flushMs: [0, pickRandom(rng, [2, 30])],
     keep: "random",
   };
 }
@@ -133,7 +133,7 @@ export class SyncPart implements SeedPart {
     this.checkers = checkers;
     this.clients = new PaxosClients(cluster, checkers);
     world.addCheck(() => checkers.check() ?? this.clients.check() ?? watched.check());
-    this.faultShare = nextOf(rng, [2, 5, 10]);
+    this.faultShare = pickRandom(rng, [2, 5, 10]);
     this.faults = new SyncFaults({
       cluster,
       rng,
@@ -175,7 +175,7 @@ export class SyncPart implements SeedPart {
     const id = this.cluster.leader();
     if (id === null) return;
     for (let left = drawTogether(this.rng); left > 0 && this.clients.openCount < OPEN_MAX; left--) {
-      const key = nextOf(this.rng, KEYS);
+      const key = pickRandom(this.rng, KEYS);
       this.clients.ask(
         id,
         nextChance(this.rng, 0.2) ? remove(key) : put(key, this.clients.nextValue()),
@@ -185,7 +185,7 @@ export class SyncPart implements SeedPart {
 
   private revive(): void {
     const { world, nodeIds } = this.cluster;
-    const id = nextOf(this.rng, nodeIds);
+    const id = pickRandom(this.rng, nodeIds);
     if (!this.cluster.isUp(id)) world.startNode(id);
     else endOneFault(world, id);
   }

@@ -6,7 +6,7 @@
 import { equalBytes } from "../../base/bytes.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { BrokenInvariant } from "../../base/invariant.ts";
-import { nextOf, type Prng } from "../../base/prng.ts";
+import { type Prng, pickRandom } from "../../base/prng.ts";
 import { until } from "../../host/task.ts";
 import { runCommand } from "../../volume/commands.ts";
 import { isUntidy, startOf, treeOf } from "../../volume/layers/tree.ts";
@@ -132,7 +132,7 @@ export class Audit {
       compareStamps(cluster.activeOwner(map.id)?.state.map.flushed ?? NO_STAMP, flushed) >= 0;
     if (!this.wait(isRecorded)) throw new BrokenInvariant("L1 the map never learns of a flush");
     this.awaitWhole();
-    const spared = nextOf(rng, cluster.activeOwner(map.id)?.state.peers ?? owner.peers).node;
+    const spared = pickRandom(rng, cluster.activeOwner(map.id)?.state.peers ?? owner.peers).node;
     world.trace.say(`fault: every mirror but ${spared} is rolled back`);
     for (const id of nodeIds) cluster.kill(id);
     for (const [at, id] of nodeIds.entries()) {

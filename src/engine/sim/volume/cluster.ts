@@ -5,7 +5,7 @@ import { concatBytes } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { sleep } from "../../host/host.ts";
-import { Scope, type Task } from "../../host/task.ts";
+import { type Task, TaskScope } from "../../host/task.ts";
 import { type ClusterMap, leavingOf, placesOf } from "../../paxos/cluster-map.ts";
 import type { VolumeLimits } from "../../volume/host.ts";
 import { laneOfName } from "../../volume/lanes.ts";
@@ -15,7 +15,7 @@ import { createVolume } from "../../volume/operator.ts";
 import type { Owner } from "../../volume/owner/owner.ts";
 import { stampText } from "../../volume/stamp.ts";
 import { type Answer, answers, requests } from "../../wire/messages.ts";
-import { type Run, type VolumeMap, volumeMessages } from "../../wire/volume-messages.ts";
+import { type BlockRun, type VolumeMap, volumeMessages } from "../../wire/volume-messages.ts";
 import type { SimHostOptions } from "../host/host.ts";
 import type { HostWorld } from "../host/world.ts";
 import { describePaxos, PaxosCluster, type PaxosWorldOptions } from "../paxos/world.ts";
@@ -57,7 +57,7 @@ const OMITTED = new Set([
 export function describeVolume(body: unknown): string {
   if (typeof body !== "object" || body === null) return describePaxos(body);
   const fields = Object.entries(body).filter(([name]) => !OMITTED.has(name));
-  const runs = "runs" in body ? { runs: (body.runs as readonly Run[]).map(stampText) } : {};
+  const runs = "runs" in body ? { runs: (body.runs as readonly BlockRun[]).map(stampText) } : {};
   return describePaxos({ ...Object.fromEntries(fields), ...runs });
 }
 
@@ -168,7 +168,7 @@ export class VolumeCluster {
         ends.push(error);
       }
     }
-    this.act(id, (node) => new Scope().run(attempt(node)));
+    this.act(id, (node) => new TaskScope().run(attempt(node)));
     return ends;
   }
 

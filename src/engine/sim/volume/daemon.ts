@@ -9,11 +9,11 @@ import { BufferPool } from "../../volume/buffer-pool.ts";
 import type { VolumeHost, VolumeLimits } from "../../volume/host.ts";
 import { LanePlace, laneOfName, newTallies } from "../../volume/lanes.ts";
 import { VolumeNode } from "../../volume/node.ts";
-import type { Request } from "../../wire/messages.ts";
+import type { WireRequest } from "../../wire/messages.ts";
 import { type VolumeMessage, volumeMessages } from "../../wire/volume-messages.ts";
 import { type Asked, SimHost, type SimHostOptions } from "../host/host.ts";
 
-export type Body = Request | VolumeMessage;
+export type Body = WireRequest | VolumeMessage;
 
 const VOLUME_KINDS: ReadonlySet<string> = new Set(volumeMessages.kinds);
 export const isVolumeMessage = (body: Body): body is VolumeMessage => VOLUME_KINDS.has(body.kind);

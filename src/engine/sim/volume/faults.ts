@@ -3,7 +3,7 @@
  * kinds of fault and go deep. Faults that destroy a whole copy are in `seed.ts`.
  */
 import type { NodeId } from "../../base/ids.ts";
-import { nextBelow, nextChance, nextOf } from "../../base/prng.ts";
+import { nextBelow, nextChance, pickRandom } from "../../base/prng.ts";
 import { startOf } from "../../volume/layers/tree.ts";
 import { BLOCK_BYTES } from "../../wire/volume-messages.ts";
 import { healLinks, healNode, replayOne } from "../seeds/seed-run.ts";
@@ -49,10 +49,10 @@ export class VolumeFaults {
   constructor(options: FaultOptions) {
     const { cluster, rng, losesPower } = options;
     this.options = options;
-    const share = nextOf(rng, [0.3, 0.6, 1]);
+    const share = pickRandom(rng, [0.3, 0.6, 1]);
     const all = [...(losesPower ? POWER_FAULTS : []), ...OTHER_FAULTS];
     this.kinds = [losesPower ? "power" : "kill", ...all.filter(() => nextChance(rng, share))];
-    this.syncMs = [0, nextOf(rng, [2, 10, 60])];
+    this.syncMs = [0, pickRandom(rng, [2, 10, 60])];
     for (const id of cluster.nodeIds) cluster.world.filesOf(id).syncMs = this.syncMs;
   }
 
@@ -62,17 +62,17 @@ export class VolumeFaults {
     const { network } = world;
     const sequences = new Sequences(this.options);
     const owner = cluster.ownersOf(map.id)[0]?.state.host.self;
-    const id = owner !== undefined && nextChance(rng, 0.25) ? owner : nextOf(rng, nodeIds);
+    const id = owner !== undefined && nextChance(rng, 0.25) ? owner : pickRandom(rng, nodeIds);
     const copies = { volume: map.id, to: id, stamp: null };
-    const fault = nextOf(rng, this.kinds);
+    const fault = pickRandom(rng, this.kinds);
     world.trace.say(`fault: ${fault} ${id}`);
     const made: Record<Fault, () => unknown> = {
       power: () => world.crashNode(id),
       blackout: () => sequences.blackout(),
       ambush: () => {
-        const scope = nextOf(rng, ["node", "node", "process", "cluster"] as const);
+        const scope = pickRandom(rng, ["node", "node", "process", "cluster"] as const);
         const nth = 1 + nextBelow(rng, 3);
-        world.crashAt({ ...nextOf(rng, AMBUSHES), when: "after", nth, scope, keep: "random" });
+        world.crashAt({ ...pickRandom(rng, AMBUSHES), when: "after", nth, scope, keep: "random" });
       },
       flush: () => sequences.blackoutAfterFlush(),
       takeover: () => sequences.blackoutAfterTakeover(id),
@@ -87,7 +87,7 @@ export class VolumeFaults {
       strand: () => sequences.killOwnerWithAnsweredWrites(),
       kill: () => cluster.isUp(id) && cluster.kill(id),
       pause: () => cluster.isUp(id) && world.pauseNode(id),
-      cut: () => network.cut(id, nextOf(rng, nodeIds)),
+      cut: () => network.cut(id, pickRandom(rng, nodeIds)),
       isolate: () => sequences.isolate(id),
       claim: () => cluster.claim(id, map.id),
       replay: () => replayOne(world, rng, { kinds: REPLAYED, withinMs: 500 }),
@@ -95,13 +95,13 @@ export class VolumeFaults {
         for (const to of nodeIds)
           if (to === id || nextChance(rng, 0.3)) gate.add("drop", { ...copies, to });
       },
-      lag: () => network.hold({ ...ANY, kind: nextOf(rng, REPLAYED), to: id }),
+      lag: () => network.hold({ ...ANY, kind: pickRandom(rng, REPLAYED), to: id }),
       corrupt: () => gate.add("corrupt", copies),
       mute: () => gate.mute.add(id),
-      paxos: () => network.hold({ ...ANY, kind: nextOf(rng, ["paxos.begin", "paxos.accept"]) }),
+      paxos: () => network.hold({ ...ANY, kind: pickRandom(rng, ["paxos.begin", "paxos.accept"]) }),
       slow: () => {
-        world.filesOf(id).syncMs = [50, nextOf(rng, [200, 1_500])];
-        world.filesOf(id).transferMs = [0, nextOf(rng, [1, 30, 300])];
+        world.filesOf(id).syncMs = [50, pickRandom(rng, [200, 1_500])];
+        world.filesOf(id).transferMs = [0, pickRandom(rng, [1, 30, 300])];
       },
       full: () => world.filesOf(id).leaveFree(nextBelow(rng, 4) * limits.segmentBytes),
       cold: () => world.filesOf(id).dropCache(),
@@ -117,7 +117,7 @@ export class VolumeFaults {
   cutAllPower(): void {
     const { cluster, rng, losesPower } = this.options;
     if (losesPower)
-      new Sequences(this.options).rewriteDuringCheckpoint(nextOf(rng, cluster.nodeIds));
+      new Sequences(this.options).rewriteDuringCheckpoint(pickRandom(rng, cluster.nodeIds));
     for (const id of cluster.nodeIds) cluster.world.crashNode(id);
   }
 
@@ -126,7 +126,10 @@ export class VolumeFaults {
     const { cluster, rng } = this.options;
     const down = cluster.nodeIds.filter((id) => !cluster.isUp(id));
     if (nextChance(rng, 0.3)) this.endNetworkFaults();
-    else this.revive(nextOf(rng, down.length > 0 && nextChance(rng, 0.6) ? down : cluster.nodeIds));
+    else
+      this.revive(
+        pickRandom(rng, down.length > 0 && nextChance(rng, 0.6) ? down : cluster.nodeIds),
+      );
   }
 
   endAll(): void {
@@ -143,7 +146,7 @@ export class VolumeFaults {
     for (let tries = 0; node !== null && tries < 4; tries++) {
       const { first } = workload.drawRange(1);
       const layers = node.mapOf(map.id)?.tree?.layers;
-      const start = layers === undefined ? 0 : startOf(nextOf(rng, layers));
+      const start = layers === undefined ? 0 : startOf(pickRandom(rng, layers));
       const offset = (start + first) * BLOCK_BYTES + nextBelow(rng, BLOCK_BYTES);
       if (rot(node, cluster.world.filesOf(id), map.name, offset) !== null) this.rotted.add(first);
     }

@@ -4,11 +4,11 @@
  */
 import type { NodeId } from "../../base/ids.ts";
 import { compareStamps, type Stamp, stampText } from "../../volume/stamp.ts";
-import type { Message, Run, VolumeMessage } from "../../wire/volume-messages.ts";
+import type { BlockRun, VolumeMessage, VolumeMessageOf } from "../../wire/volume-messages.ts";
 
 /** The copies of a transaction on their way to one mirror. Without a stamp, of any transaction. */
 export type Copies = { readonly volume: number; readonly to: NodeId; readonly stamp: Stamp | null };
-export type HeldCopy = { readonly from: NodeId; readonly message: Message<"volume.write"> };
+export type HeldCopy = { readonly from: NodeId; readonly message: VolumeMessageOf<"volume.write"> };
 /** `hold` lasts until it is ended. The others apply to one copy; `pass` overrides a hold. */
 export type Treatment = "hold" | "drop" | "corrupt" | "pass";
 type Rule = Copies & { readonly treatment: Treatment; readonly held: HeldCopy[] };
@@ -59,7 +59,7 @@ export class Gate {
     }
     if (message.kind !== "volume.write" || this.rules.length === 0) return message;
     const taken: { id: string; fate: string }[] = [];
-    const runs = message.runs.flatMap((run): Run[] => {
+    const runs = message.runs.flatMap((run): BlockRun[] => {
       const rule = this.rules.find((each) =>
         covers(each, { volume: message.volume, to, stamp: run }),
       );
@@ -82,7 +82,7 @@ export class Gate {
   }
 }
 
-function corrupted(run: Run): Run {
+function corrupted(run: BlockRun): BlockRun {
   const last = run.body.at(-1);
   return last === undefined ? run : { ...run, body: run.body.with(-1, last ^ 1) };
 }

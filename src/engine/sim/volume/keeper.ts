@@ -6,8 +6,8 @@
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { BrokenInvariant } from "../../base/invariant.ts";
-import { nextBelow, nextChance, nextOf, type Prng } from "../../base/prng.ts";
-import { Scope, type Task } from "../../host/task.ts";
+import { nextBelow, nextChance, type Prng, pickRandom } from "../../base/prng.ts";
+import { type Task, TaskScope } from "../../host/task.ts";
 import {
   type Asking,
   cloneSnapshot,
@@ -68,9 +68,9 @@ export class Keeper {
   act(): void {
     const { rng } = this.options;
     this.observe();
-    const subject = nextOf(rng, this.subjects);
+    const subject = pickRandom(rng, this.subjects);
     const kept = subject.taken.filter(({ row, fate }) => row !== null && fate !== "deleted");
-    const one = kept.length === 0 ? null : nextOf(rng, kept);
+    const one = kept.length === 0 ? null : pickRandom(rng, kept);
     const roll = nextBelow(rng, 100);
     if (subject !== this.subjects[0] && nextChance(rng, 0.7)) subject.workload.act();
     else if (subject !== this.subjects[0] && roll >= 90)
@@ -97,7 +97,7 @@ export class Keeper {
       owner?.map.writeQuorum === 1 && (owner.host.self === id || owner.peers.length === 1);
     const others = cluster.nodeIds.filter((id) => !isSpared(id));
     if (this.subjects.length > 1 && cluster.nodeIds.length > 2 && others.length > 0) {
-      const id = nextOf(rng, others);
+      const id = pickRandom(rng, others);
       cluster.world.trace.say(`fault: wipe ${id}`);
       cluster.kill(id);
       cluster.world.filesOf(id).restore(new Map());
@@ -305,7 +305,7 @@ export class Keeper {
   /** Starts a command on any node, and ignores how it ends. */
   private start(task: (node: VolumeNode) => Task<unknown>): void {
     const { cluster, rng } = this.options;
-    cluster.act(nextOf(rng, cluster.nodeIds), (node) => run(task(node)));
+    cluster.act(pickRandom(rng, cluster.nodeIds), (node) => run(task(node)));
   }
 
   private sure<T>(task: (node: VolumeNode) => Task<T>): T {
@@ -333,7 +333,7 @@ function run(task: Task<unknown>): void {
       if (!(error instanceof EngineError)) throw error;
     }
   }
-  new Scope().run(attempt());
+  new TaskScope().run(attempt());
 }
 
 /** Records in the history that the volume now has this content, durably. */

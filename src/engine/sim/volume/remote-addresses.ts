@@ -3,7 +3,7 @@
  * name and address. The old address then leads to another cluster, another program, or the removed node.
  */
 import type { NodeId } from "../../base/ids.ts";
-import { nextChance, nextOf, type Prng } from "../../base/prng.ts";
+import { nextChance, type Prng, pickRandom } from "../../base/prng.ts";
 import type { Report, Roster } from "../../volume/attach/roster.ts";
 import type { VolumeCluster } from "./cluster.ts";
 
@@ -46,19 +46,19 @@ export class RemoteAddresses {
   serverAt(address: string): Server {
     const { members, others, rng } = this;
     const found = [...members, ...others].find(({ id }) => id === address);
-    return found ?? nextOf(rng, nextChance(rng, 0.7) ? members : [...members, ...others]);
+    return found ?? pickRandom(rng, nextChance(rng, 0.7) ? members : [...members, ...others]);
   }
 
   replaceOne(): void {
     const { members, others, rng } = this;
-    const old = nextOf(rng, members);
+    const old = pickRandom(rng, members);
     const foreign = serverOf(old.node, old.id, "other");
     const successors: Server[] = [
       { ...old, report: reportOf(old, members, others.length) },
       { ...foreign, report: reportOf(foreign, [foreign], Number.MAX_SAFE_INTEGER) },
       { ...old, fingerprint: null },
     ];
-    others.push(nextOf(rng, successors));
+    others.push(pickRandom(rng, successors));
     this.members = members.with(members.indexOf(old), serverOf(old.node, old.node + others.length));
   }
 

@@ -2,7 +2,7 @@
  * A simulated `cairn volume attach` on a machine that is no node, with one client at a time. That client
  * must never see an error, nor miss an answered write.
  */
-import { nextChance, nextOf } from "../../base/prng.ts";
+import { nextChance, pickRandom } from "../../base/prng.ts";
 import type { Connection } from "../../volume/attach/connection.ts";
 import { Failover } from "../../volume/attach/failover.ts";
 import type { Link, LinkHooks } from "../../volume/attach/finder.ts";
@@ -58,9 +58,9 @@ export class RemoteClient {
   /** The client sends a few requests, or the way to its node is cut for a while. */
   act(): void {
     const { cluster, rng, draw, region } = this.options;
-    for (let left = nextOf(rng, [1, 2, 4]); left > 0; left--)
+    for (let left = pickRandom(rng, [1, 2, 4]); left > 0; left--)
       if ((this.client?.openCount ?? 0) < OPEN_MAX) this.submit(draw([region]));
-    if (nextChance(rng, 0.04)) this.cut(nextOf(rng, [1, 2, 4]) * cluster.limits.leaseMs);
+    if (nextChance(rng, 0.04)) this.cut(pickRandom(rng, [1, 2, 4]) * cluster.limits.leaseMs);
   }
 
   cut(forMs: number): void {

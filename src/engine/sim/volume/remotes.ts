@@ -3,7 +3,7 @@
  * load balancer's address, and shares a clone with the first: in turns, or at once if that is exclusive.
  */
 import { BrokenInvariant } from "../../base/invariant.ts";
-import { nextBelow, nextChance, nextOf } from "../../base/prng.ts";
+import { nextBelow, nextChance, pickRandom } from "../../base/prng.ts";
 import type { Task } from "../../host/task.ts";
 import { Roster } from "../../volume/attach/roster.ts";
 import { recovered } from "../../volume/layers/descent.ts";
@@ -44,7 +44,7 @@ export class Remotes {
     const report = (invariant: string): void =>
       void world.violations.push({ invariant, at: world.eventCount });
     this.options = options;
-    this.mode = nextOf(rng, ["alone", "turns", "exclusive"] as const);
+    this.mode = pickRandom(rng, ["alone", "turns", "exclusive"] as const);
     this.addresses = new RemoteAddresses(cluster, rng);
     const { mode, addresses } = this;
     const map = mode === "alone" ? options.map : this.createClone();
@@ -55,7 +55,7 @@ export class Remotes {
       const id = String(at + 1).repeat(ID_DIGITS);
       return new RemoteClient({ ...shared, id, roster, losesCloses: mode !== "turns" });
     });
-    this.current = nextOf(rng, this.all);
+    this.current = pickRandom(rng, this.all);
     this.refresh();
     world.addCheck(() =>
       this.all.filter(({ client }) => client?.hasWritten).length > 1
@@ -68,11 +68,11 @@ export class Remotes {
     const { cluster, rng } = this.options;
     const roll = nextBelow(rng, 100);
     if (this.mode === "exclusive" || this.current.client === null)
-      this.current = nextOf(rng, this.all);
+      this.current = pickRandom(rng, this.all);
     if (roll < 5) this.current.killClient();
     else if (roll < 6 && this.mode !== "alone") this.current.restart();
     else if (roll < 10 && this.mode !== "alone")
-      cluster.begin(nextOf(rng, cluster.nodeIds), (node) => this.command(node));
+      cluster.begin(pickRandom(rng, cluster.nodeIds), (node) => this.command(node));
     else if (roll < 85) this.current.act();
     else if (this.refresh() && cluster.nodeIds.length > 1 && nextChance(rng, 0.3))
       this.addresses.replaceOne();
@@ -89,7 +89,7 @@ export class Remotes {
       else this.current.cut(roll < 25 ? 2 * ANSWERS_MS : cluster.limits.leaseMs);
       if (nextChance(rng, 0.6)) {
         this.current.killClient();
-        this.current = nextOf(rng, this.all);
+        this.current = pickRandom(rng, this.all);
         this.finish([draw([region]), draw([region]), { kind: "flush" }]);
         runFor(cluster.world, cluster.limits.leaseMs);
       }
@@ -150,7 +150,7 @@ export class Remotes {
     const options = { node, name: CLONE, snapshot: `s${count}`, timeoutMs: COMMAND_MS };
     const sizeBytes = map.sizeBytes + count * BLOCK_BYTES;
     const growing = editVolume(node, CLONE, { kind: "resize", sizeBytes }, COMMAND_MS);
-    return nextOf<Task<unknown>>(rng, [takeSnapshot(options), flattenVolume(options), growing]);
+    return pickRandom<Task<unknown>>(rng, [takeSnapshot(options), flattenVolume(options), growing]);
   }
 
   /** Creates the clone. Its origin is marked as by `volume recover`, so that flattening starts a branch. */

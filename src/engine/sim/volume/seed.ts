@@ -6,7 +6,7 @@
  */
 import type { NodeId } from "../../base/ids.ts";
 import { BrokenInvariant } from "../../base/invariant.ts";
-import { nextBelow, nextChance, nextOf, type Prng, prng } from "../../base/prng.ts";
+import { nextBelow, nextChance, type Prng, pickRandom, prng } from "../../base/prng.ts";
 import { LONG_WRITE_BLOCKS_MAX } from "../../volume/disk.ts";
 import { VOLUME_LIMITS, type VolumeLimits } from "../../volume/host.ts";
 import { ANSWER_MODES } from "../../volume/map.ts";
@@ -51,34 +51,34 @@ export const FAST_PAXOS = {
 export const drawLimits = (rng: Prng): VolumeLimits => ({
   ...VOLUME_LIMITS,
   pingMs: 150,
-  leaseMs: nextOf(rng, [600, 600, 2_000]),
-  lagMs: nextOf(rng, [150, 400]),
-  resendMs: nextOf(rng, [50, 200]),
+  leaseMs: pickRandom(rng, [600, 600, 2_000]),
+  lagMs: pickRandom(rng, [150, 400]),
+  resendMs: pickRandom(rng, [50, 200]),
   resendMaxMs: 800,
   requestMs: 3_000,
   onOutage: "error",
-  fastReadMs: nextOf(rng, [0, VOLUME_LIMITS.fastReadMs]),
-  windowBytes: nextOf(rng, [96, 512]) * KIB,
-  inFlightBytes: nextOf(rng, [32, 512]) * KIB,
-  directBytesMin: nextOf(rng, [4, 8, 8, 32]) * KIB,
-  sparePages: nextOf(rng, [1, VOLUME_LIMITS.sparePages]),
+  fastReadMs: pickRandom(rng, [0, VOLUME_LIMITS.fastReadMs]),
+  windowBytes: pickRandom(rng, [96, 512]) * KIB,
+  inFlightBytes: pickRandom(rng, [32, 512]) * KIB,
+  directBytesMin: pickRandom(rng, [4, 8, 8, 32]) * KIB,
+  sparePages: pickRandom(rng, [1, VOLUME_LIMITS.sparePages]),
   segmentBytes: 128 * KIB,
-  syncMs: nextOf(rng, [200, 2_000]),
-  syncBytes: nextOf(rng, [64, 1_024]) * KIB,
-  checkpointBytes: nextOf(rng, [96, 256, 1_024]) * KIB,
+  syncMs: pickRandom(rng, [200, 2_000]),
+  syncBytes: pickRandom(rng, [64, 1_024]) * KIB,
+  checkpointBytes: pickRandom(rng, [96, 256, 1_024]) * KIB,
   checkpointIdleMs: 1_500,
   reserveBytes: 64 * KIB,
-  keptBytes: nextOf(rng, [64, 2_048]) * KIB,
-  replaceMs: nextOf(rng, [0, 1_000]),
-  resyncBytesPerSecond: nextOf(rng, [0, 0, 256 * KIB]),
-  cachedPages: nextOf(rng, [1, VOLUME_LIMITS.cachedPages]),
-  dirtyPages: nextOf(rng, [3, VOLUME_LIMITS.dirtyPages, VOLUME_LIMITS.dirtyPages]),
+  keptBytes: pickRandom(rng, [64, 2_048]) * KIB,
+  replaceMs: pickRandom(rng, [0, 1_000]),
+  resyncBytesPerSecond: pickRandom(rng, [0, 0, 256 * KIB]),
+  cachedPages: pickRandom(rng, [1, VOLUME_LIMITS.cachedPages]),
+  dirtyPages: pickRandom(rng, [3, VOLUME_LIMITS.dirtyPages, VOLUME_LIMITS.dirtyPages]),
 });
 
 /** One region starts the volume. The other crosses the border of a table page, or of an extent. */
 function drawRegions(rng: Prng): Range[] {
-  const count = nextOf(rng, [6, 20, 40]);
-  const border = nextOf(rng, [PAGE_BLOCKS, EXTENT_BLOCKS]);
+  const count = pickRandom(rng, [6, 20, 40]);
+  const border = pickRandom(rng, [PAGE_BLOCKS, EXTENT_BLOCKS]);
   return [
     { first: 0, count },
     { first: border - count / 2, count },
@@ -121,7 +121,7 @@ export function runVolumeSeed(
     },
     laneCounts: laneCountsOf(seed),
     timing: FAST_PAXOS,
-    flushMs: [0, nextOf(rng, [2, 20])],
+    flushMs: [0, pickRandom(rng, [2, 20])],
     keep: "random",
   });
   drawClockRates(cluster.world, rng);
@@ -157,7 +157,7 @@ export function volumePart(
     sizeBytes: Math.max(...used.map(({ first, count }) => first + count)) * BLOCK_BYTES,
     mirrors,
     writeQuorum: nextChance(rng, 0.75) ? undefined : 1 + nextBelow(rng, mirrors),
-    answer: nextOf(rng, ["window", ...ANSWER_MODES]),
+    answer: pickRandom(rng, ["window", ...ANSWER_MODES]),
   });
   const losesPower = !isAlone || nextChance(rng, 0.8);
   return new VolumePart({ cluster, rng, map, regions, losesPower, ...extras });
@@ -197,12 +197,12 @@ class VolumePart implements SeedPart {
     this.keeper = setting.hasSnapshots ? new Keeper({ ...setting, workload, audit, faults }) : null;
     const draw = (regions: readonly Range[]): IoRequest => workload.draw(regions);
     this.remote = setting.hasRemote ? new Remotes({ ...setting, region: REMOTE, draw }) : null;
-    this.faultShare = nextOf(rng, [3, 6, 12]);
-    this.repairShare = this.faultShare * nextOf(rng, [1.5, 3]);
+    this.faultShare = pickRandom(rng, [3, 6, 12]);
+    this.repairShare = this.faultShare * pickRandom(rng, [1.5, 3]);
     cluster.world.addCheck(() => this.check());
     const isLossy = nextChance(rng, 0.4);
     cluster.world.network.faults = {
-      delayMs: [1, nextOf(rng, [2, 8, 40])],
+      delayMs: [1, pickRandom(rng, [2, 8, 40])],
       loss: isLossy ? 0.02 : 0,
       repeat: isLossy ? 0.04 : 0,
       corrupt: isLossy ? 0.002 : 0,
@@ -272,10 +272,10 @@ class VolumePart implements SeedPart {
     const owner = cluster.activeOwner(map.id)?.state;
     const others = owner?.peers.filter(({ node }) => node !== owner.host.self) ?? [];
     if (owner === undefined || owner.peers.length === 1) return false;
-    const { node } = nextOf(rng, others);
+    const { node } = pickRandom(rng, others);
     const files = world.filesOf(node);
     const store = cluster.nodeOf(node, map.name)?.localMirror(map.name)?.open?.store;
-    const how = nextOf(rng, ["restore", "wipe", "header", "state"] as const);
+    const how = pickRandom(rng, ["restore", "wipe", "header", "state"] as const);
     world.trace.say(`fault: ${how} ${node}`);
     cluster.kill(node);
     const tornCount = (): number => world.trace.marks.get("volume.torn-tail") ?? 0;

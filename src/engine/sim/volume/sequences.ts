@@ -5,8 +5,8 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
-import { nextBelow, nextChance, nextOf, type Prng } from "../../base/prng.ts";
-import { Scope, type Task } from "../../host/task.ts";
+import { nextBelow, nextChance, type Prng, pickRandom } from "../../base/prng.ts";
+import { type Task, TaskScope } from "../../host/task.ts";
 import type { Edit } from "../../volume/edits.ts";
 import { editVolume } from "../../volume/operator.ts";
 import type { Owner } from "../../volume/owner/owner.ts";
@@ -87,7 +87,7 @@ export class Sequences {
     const { cluster, rng, map } = this.options;
     const { world } = cluster;
     const files = world.filesOf(id);
-    const file = `${map.name}/${nextOf(rng, ["extent.0", "table.0", "state.0", "state.0"])}`;
+    const file = `${map.name}/${pickRandom(rng, ["extent.0", "table.0", "state.0", "state.0"])}`;
     if (!this.workUntil(() => cluster.isUp(id) && files.isUnsynced(file))) return;
     if (nextChance(rng, 0.5)) {
       cluster.kill(id);
@@ -143,7 +143,7 @@ export class Sequences {
       if (cluster.isUp(id)) cluster.kill(id);
       cluster.world.startNode(id);
     }
-    const successor = nextOf(rng, others);
+    const successor = pickRandom(rng, others);
     for (let tries = 0; tries < 8 && this.owner === before; tries++) {
       if (cluster.ownersOf(map.id)[0] === before) cluster.claim(successor, map.id);
       this.workUntil(() => this.owner !== before, WAIT_MS / 4);
@@ -184,8 +184,8 @@ export class Sequences {
       }
       isOver = true;
     }
-    cluster.act(nextOf(rng, cluster.nodeIds), (node) => new Scope().run(attempt(node)));
-    this.workUntil(() => isOver, nextOf(rng, [50, WAIT_MS]));
+    cluster.act(pickRandom(rng, cluster.nodeIds), (node) => new TaskScope().run(attempt(node)));
+    this.workUntil(() => isOver, pickRandom(rng, [50, WAIT_MS]));
   }
 
   /** A client's node hangs with a write in its socket. The client writes that block through another. */
@@ -203,7 +203,7 @@ export class Sequences {
     world.pauseNode(old.node);
     old.submit(workload.writeOf(range));
     old.giveUp(isSilent ? "silent" : "closed");
-    const next = visitors.connect(nextOf(rng, others));
+    const next = visitors.connect(pickRandom(rng, others));
     const write = next.submit({ ...workload.writeOf(range), isFua: true });
     runFor(world, 3 * limits.leaseMs, () => write.outcome !== null);
     if (isSilent) runFor(world, Math.max(0, pausedMs + 2 * limits.leaseMs - world.nowMs));

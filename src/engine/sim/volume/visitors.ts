@@ -3,7 +3,7 @@
  * through changes of owner. Now and then one gives up, and goes on through another connection.
  */
 import type { NodeId } from "../../base/ids.ts";
-import { nextBelow, nextChance, nextOf, type Prng } from "../../base/prng.ts";
+import { nextBelow, nextChance, type Prng, pickRandom } from "../../base/prng.ts";
 import type { Range } from "../../volume/runs.ts";
 import type { VolumeMap } from "../../wire/volume-messages.ts";
 import { AttachedClient } from "./attached.ts";
@@ -71,10 +71,10 @@ export class Visitors {
     const isStuck = client !== undefined && client.open.size >= OPEN_MAX;
     if (client?.isAlive !== true || nextChance(rng, isStuck || client.hasFailed ? 0.3 : 0.02)) {
       client?.giveUp("closed");
-      client = this.connect(nextOf(rng, cluster.nodeIds));
+      client = this.connect(pickRandom(rng, cluster.nodeIds));
       this.clients[slot] = client;
     }
-    for (let left = nextOf(rng, [1, 2, 4]); left > 0 && client.open.size < OPEN_MAX; left--)
+    for (let left = pickRandom(rng, [1, 2, 4]); left > 0 && client.open.size < OPEN_MAX; left--)
       client.submit(draw([this.region]));
   }
 

@@ -3,7 +3,7 @@
  * Half of them move to a new owner at once. The others stay until their connection is closed.
  * They go straight to the owner. Those of `visitors.ts` go through gateways, in a region of their own.
  */
-import { nextBelow, nextChance, nextOf, type Prng } from "../../base/prng.ts";
+import { nextBelow, nextChance, type Prng, pickRandom } from "../../base/prng.ts";
 import type { Owner } from "../../volume/owner/owner.ts";
 import type { Range } from "../../volume/runs.ts";
 import { DATA, HOLE, type VolumeMap, ZERO } from "../../wire/volume-messages.ts";
@@ -47,8 +47,8 @@ export class Workload {
     this.history = new History((invariant) =>
       world.violations.push({ invariant, at: world.eventCount }),
     );
-    this.flushShare = nextOf(options.rng, [3, 10, 25]);
-    this.visitorShare = nextOf(options.rng, [0, 0, 0.3, 0.9]);
+    this.flushShare = pickRandom(options.rng, [3, 10, 25]);
+    this.visitorShare = pickRandom(options.rng, [0, 0, 0.3, 0.9]);
     const draw = (regions: readonly Range[]): IoRequest => this.draw(regions);
     this.visitors = new Visitors({ ...options, region: options.visited, draw });
   }
@@ -91,18 +91,18 @@ export class Workload {
     }
     const client = this.clients[slot];
     if (client === undefined) {
-      cluster.wake(nextOf(rng, cluster.nodeIds), map);
+      cluster.wake(pickRandom(rng, cluster.nodeIds), map);
       return;
     }
     if (nextChance(rng, 0.02)) cluster.act(client.node, () => client.close());
-    for (let left = nextOf(rng, [1, 1, 2, 4]); left > 0 && client.open.size < OPEN_MAX; left--)
+    for (let left = pickRandom(rng, [1, 1, 2, 4]); left > 0 && client.open.size < OPEN_MAX; left--)
       client.submit(this.draw(this.regions));
   }
 
   drawRange(blocksMax: number, regions = this.regions): Range {
     const { rng } = this.options;
-    const region = nextOf(rng, regions);
-    const count = 1 + nextBelow(rng, Math.min(region.count, nextOf(rng, [1, 3, blocksMax])));
+    const region = pickRandom(rng, regions);
+    const count = 1 + nextBelow(rng, Math.min(region.count, pickRandom(rng, [1, 3, blocksMax])));
     return { first: region.first + nextBelow(rng, region.count - count + 1), count };
   }
 
@@ -121,7 +121,7 @@ export class Workload {
     const isFua = nextBelow(rng, 200) < this.flushShare;
     if (roll < 48) {
       const sectors = sectorsOf(this.drawRange(32, regions));
-      return { kind: "write", content: nextOf(rng, [ZERO, HOLE]), sectors, value: 0, isFua };
+      return { kind: "write", content: pickRandom(rng, [ZERO, HOLE]), sectors, value: 0, isFua };
     }
     const write = { ...this.writeOf(this.drawRange(WRITE_BLOCKS_MAX, regions)), isFua };
     if (roll < 88) return write;

@@ -6,7 +6,14 @@
  * crash.
  */
 import { compareBytes, concatBytes, equalBytes, utf8 } from "../../base/bytes.ts";
-import type { Batch, Db, Effect, FileChange, Row, Snapshot } from "../../base/effects.ts";
+import type {
+  Db,
+  Effect,
+  FileChange,
+  Snapshot,
+  VersionedRow,
+  WriteBatch,
+} from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import { invariant, unreachable } from "../../base/invariant.ts";
 import { copiedOps } from "../../store/batch.ts";
@@ -31,7 +38,12 @@ export const emptyDisk: DiskImage = {
 
 /** A unit that becomes durable atomically. */
 export type Flush =
-  | { readonly change: "commit"; readonly db: Db; readonly batch: Batch; readonly local?: Batch }
+  | {
+      readonly change: "commit";
+      readonly db: Db;
+      readonly batch: WriteBatch;
+      readonly local?: WriteBatch;
+    }
   | FileChange;
 
 /** The flushes of one `write` effect, in order. */
@@ -189,7 +201,7 @@ export class DiskSnapshot implements Snapshot {
     return value;
   }
 
-  row(db: Db, key: Uint8Array): Row | undefined {
+  row(db: Db, key: Uint8Array): VersionedRow | undefined {
     const stored = treeGet(this.read().dbs[db], key);
     return stored === undefined
       ? undefined

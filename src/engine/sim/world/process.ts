@@ -2,7 +2,7 @@
  * The data types of a simulated world: nodes with one disk each, the processes that share it, and
  * the points where a crash can be requested. Plain data and queries; only `world.ts` changes them.
  */
-import type { Core, Effect, Happening } from "../../base/effects.ts";
+import type { Core, Effect, EventBody } from "../../base/effects.ts";
 import type { ErrorCode } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { unreachable } from "../../base/invariant.ts";
@@ -22,7 +22,7 @@ export type Item<In, Ans> =
   | {
       readonly kind: "event";
       readonly process: number;
-      readonly event: Happening<In, Ans>;
+      readonly event: EventBody<In, Ans>;
       readonly cause: number;
     }
   | { readonly kind: "frame"; readonly frame: Frame }

@@ -2,7 +2,7 @@
  * Runs one step of a simulated core and its effects (duties 1, 2, 5, 6, 8 and 10). Effects run in
  * the order listed, and those after a write wait until it is durable. Each one is a crash boundary.
  */
-import type { Effect, Happening } from "../../base/effects.ts";
+import type { Effect, EventBody } from "../../base/effects.ts";
 import type { ErrorCode } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { unreachable } from "../../base/invariant.ts";
@@ -63,14 +63,14 @@ export class Stepper<In, Ans, Send, Reply> {
    * `start` is always a process's first event, even if something else was already in flight to a
    * node that just came up.
    */
-  deliver(process: Process<In, Ans, Send, Reply>, event: Happening<In, Ans>): void {
+  deliver(process: Process<In, Ans, Send, Reply>, event: EventBody<In, Ans>): void {
     if (process.stepCount > 0 && event.kind === "start") return;
     if (process.stepCount === 0 && event.kind !== "start")
       this.stepOnce(process, { kind: "start" });
     if (process.end === null) this.stepOnce(process, event);
   }
 
-  private stepOnce(process: Process<In, Ans, Send, Reply>, event: Happening<In, Ans>): void {
+  private stepOnce(process: Process<In, Ans, Send, Reply>, event: EventBody<In, Ans>): void {
     const node = this.host.node(process.node);
     const snapshot = new DiskSnapshot(node.disk, node.id);
     process.stepCount++;
@@ -196,7 +196,7 @@ export function asked<In, Ans, Send, Reply>(
   from: NodeId,
   body: In,
   timeoutMs?: number,
-): Happening<In, Ans> {
+): EventBody<In, Ans> {
   const id = ++process.lastRequestId;
   process.requests.set(id, caller);
   return { kind: "request", id, from, body, ...(timeoutMs !== undefined && { timeoutMs }) };

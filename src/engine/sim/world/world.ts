@@ -5,7 +5,7 @@
  * one-shot steps) share its disk, as real ones share a directory. Never reads a clock or inspects a
  * message: bodies pass through the wire codec as bytes.
  */
-import type { Core, Happening } from "../../base/effects.ts";
+import type { Core, EventBody } from "../../base/effects.ts";
 import { EngineError, type ErrorCode } from "../../base/errors.ts";
 import { CLIENT, type NodeId } from "../../base/ids.ts";
 import { BrokenInvariant, invariant, unreachable } from "../../base/invariant.ts";
@@ -187,7 +187,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
   }
 
   /** Gives a process an event from outside the cluster. `why` shows it as `what`. */
-  inject(process: Process<In, Ans, Send, Reply>, event: Happening<In, Ans>, what: string): void {
+  inject(process: Process<In, Ans, Send, Reply>, event: EventBody<In, Ans>, what: string): void {
     const { recording, causes } = this.trace;
     const cause = recording ? causes.add(`${labelOf(process)}: gets ${what}`) : NO_CAUSE;
     this.agenda.push(0, { kind: "event", process: process.id, event, cause });
@@ -446,10 +446,10 @@ export class World<In, Ans, Send = In, Reply = Ans>
    * Duty 11: joinable requests that arrive at the same moment are stepped together, with nothing in
    * between.
    */
-  private deliverTogether(process: Process<In, Ans, Send, Reply>, first: Happening<In, Ans>): void {
-    let event: Happening<In, Ans> | null = first;
+  private deliverTogether(process: Process<In, Ans, Send, Reply>, first: EventBody<In, Ans>): void {
+    let event: EventBody<In, Ans> | null = first;
     while (event !== null && process.end === null) {
-      const next: Happening<In, Ans> | null = this.joins(event) ? this.takeJoining(process) : null;
+      const next: EventBody<In, Ans> | null = this.joins(event) ? this.takeJoining(process) : null;
       this.stepper.deliver(
         process,
         next !== null && event.kind === "request" ? { ...event, more: true } : event,
@@ -459,7 +459,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
   }
 
   /** Takes the next due item if it is a joinable request to this process at this moment. */
-  private takeJoining(process: Process<In, Ans, Send, Reply>): Happening<In, Ans> | null {
+  private takeJoining(process: Process<In, Ans, Send, Reply>): EventBody<In, Ans> | null {
     const entry = this.due();
     if (
       entry?.atMs !== this.nowMs ||
@@ -472,7 +472,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
     return entry.what.event;
   }
 
-  private joins(event: Happening<In, Ans>): boolean {
+  private joins(event: EventBody<In, Ans>): boolean {
     return event.kind === "request" && this.options.joins(event.body);
   }
 

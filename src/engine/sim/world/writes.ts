@@ -3,7 +3,7 @@
  * Within a queue, writes run in the order requested, one flush at a time. Each flush is a crash
  * boundary.
  */
-import type { Effect, Happening } from "../../base/effects.ts";
+import type { Effect, EventBody } from "../../base/effects.ts";
 import type { ErrorCode } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { invariant } from "../../base/invariant.ts";
@@ -34,7 +34,7 @@ export type WritesHost<In, Ans, Send, Reply> = {
       process: Process<In, Ans, Send, Reply>,
       effect: Exclude<Effect<Send, Reply>, { kind: "write" }>,
     ): void;
-    deliver(process: Process<In, Ans, Send, Reply>, event: Happening<In, Ans>): void;
+    deliver(process: Process<In, Ans, Send, Reply>, event: EventBody<In, Ans>): void;
   };
   node(id: NodeId): SimNode<In, Ans, Send, Reply>;
   crashesHere(

@@ -6,7 +6,7 @@
  * meta pages. A branch or leaf has the offsets of its nodes at its start, and the nodes at its end.
  */
 import { closeSync, openSync, readSync } from "node:fs";
-import { comparePieces } from "../../base/bytes.ts";
+import { compareSlices } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { VALUE_BYTES_MAX } from "../limits.ts";
 import { STORED_HEADER_BYTES } from "../value.ts";
@@ -87,9 +87,9 @@ export const isLarge = (page: Uint8Array, node: number): boolean =>
   (nodeFlags(page, node) & NODE_BIG) !== 0;
 
 export const compareKey = (page: Uint8Array, node: number, key: Uint8Array): number =>
-  comparePieces(page, node + NODE_HEADER_BYTES, keyEndOf(page, node), key, 0, key.length);
+  compareSlices(page, node + NODE_HEADER_BYTES, keyEndOf(page, node), key, 0, key.length);
 export const compareNodes = (a: Uint8Array, aNode: number, b: Uint8Array, bNode: number): number =>
-  comparePieces(
+  compareSlices(
     a,
     aNode + NODE_HEADER_BYTES,
     keyEndOf(a, aNode),

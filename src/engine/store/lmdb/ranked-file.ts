@@ -4,7 +4,7 @@
  * row is read when it is asked for. Never writes.
  */
 import { utf8 } from "../../base/bytes.ts";
-import { firstWhere } from "../../base/search.ts";
+import { binarySearch } from "../../base/search.ts";
 import type { RankedRows } from "../ranked.ts";
 import { auditDataFile } from "./audit.ts";
 import {
@@ -109,7 +109,8 @@ class FileRows implements RankedRows {
   }
 
   private placeOf(rank: number): { leaf: Uint8Array; index: number; at: number } {
-    const at = firstWhere(1, this.pages.length, (page) => (this.ranks[page] as number) > rank) - 1;
+    const at =
+      binarySearch(1, this.pages.length, (page) => (this.ranks[page] as number) > rank) - 1;
     const leaf = this.cached.get(at) ?? this.readLeaf(at);
     return { leaf, index: rank - (this.ranks[at] as number), at };
   }

@@ -5,8 +5,8 @@
  * which verifies that no row is hidden. Closing the environment closes everything open here. Hot
  * path.
  */
-import { compareBytes, comparePieces, utf8 } from "../../base/bytes.ts";
-import type { Batch, Op } from "../../base/effects.ts";
+import { compareBytes, compareSlices, utf8 } from "../../base/bytes.ts";
+import type { Op, WriteBatch } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
 import { replicatedKeys } from "../keys.ts";
@@ -244,7 +244,7 @@ const VERSION_PREFIX_BYTES = VERSION_KEY.length - 8;
 const isTrim = (op: Op | undefined): boolean =>
   op?.op === "del" &&
   op.key.length === VERSION_KEY.length &&
-  comparePieces(op.key, 0, VERSION_PREFIX_BYTES, VERSION_KEY, 0, VERSION_PREFIX_BYTES) === 0;
+  compareSlices(op.key, 0, VERSION_PREFIX_BYTES, VERSION_KEY, 0, VERSION_PREFIX_BYTES) === 0;
 
 /** One database as of a read transaction. `onClose` is called once. */
 export class LmdbSnapshot extends TreeSnapshot {
@@ -261,7 +261,7 @@ export class LmdbSnapshot extends TreeSnapshot {
    * could miss a row, or overwrite the damaged row that alone shows that another key is lost.
    * A trim may erase gigabytes of versions. As in a range, only the rows at its ends are read.
    */
-  checkPlaces(batch: Batch): void {
+  checkPlaces(batch: WriteBatch): void {
     const keys: Uint8Array[] = [];
     const trimmed: Uint8Array[] = [];
     for (let at = 0; at < batch.length; at++) {

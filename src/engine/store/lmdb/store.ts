@@ -8,7 +8,7 @@
 import { existsSync, mkdirSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { open } from "lmdb";
-import type { Batch, CopiedRows } from "../../base/effects.ts";
+import type { CopiedRows, WriteBatch } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
 import { syncFolderNow } from "../os/file-system.ts";
@@ -65,12 +65,12 @@ export type Environment<Name extends string> = {
   readonly stores: Readonly<Record<Name, Store>>;
   /** One commit over several databases: all of it or nothing. Otherwise as `Store.commit`. */
   commit(
-    batches: Readonly<Partial<Record<Name, Batch>>>,
+    batches: Readonly<Partial<Record<Name, WriteBatch>>>,
     wroteAt?: number,
     copied?: Readonly<Partial<Record<Name, CopiedRows>>>,
   ): Promise<void>;
   /** Throws STORE_CORRUPT if the batch would be applied among damaged rows. Writes nothing. */
-  checkPlaces(name: Name, batch: Batch): void;
+  checkPlaces(name: Name, batch: WriteBatch): void;
   /** All databases as of one commit, under one read transaction. */
   snapshot(): EnvironmentSnapshot<Name>;
   stat(): EnvironmentStat;

@@ -6,7 +6,7 @@
  * transaction, which keeps pages from being reused, or the file is not in use.
  * Hot path: buffers are reused, and a page that the cursor already holds is not read again.
  */
-import { comparePieces } from "../../base/bytes.ts";
+import { compareSlices } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
 import type { RowBlock } from "../row-block.ts";
@@ -285,8 +285,8 @@ export class TreeCursor {
     if (this.gap === null) return false;
     const { after, before } = this.gap;
     return (
-      (before === null || comparePieces(key, 0, key.length, before, 0, before.length) < 0) &&
-      (after === null || comparePieces(after, 0, after.length, key, 0, key.length) < 0)
+      (before === null || compareSlices(key, 0, key.length, before, 0, before.length) < 0) &&
+      (after === null || compareSlices(after, 0, after.length, key, 0, key.length) < 0)
     );
   }
 

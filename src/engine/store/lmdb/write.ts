@@ -5,7 +5,7 @@
  * batch, none per copied row.
  */
 import { compareBytes } from "../../base/bytes.ts";
-import type { Batch, CopiedRows, Op } from "../../base/effects.ts";
+import type { CopiedRows, Op, WriteBatch } from "../../base/effects.ts";
 import { CopiedRowCursor, checkBatch } from "../batch.ts";
 import { STORED_HEADER_BYTES, writeStored } from "../value.ts";
 import { LentRow, type Native } from "./read.ts";
@@ -53,7 +53,7 @@ const COPY_BYTES = 2 * 1_024 * 1_024;
 export function partsOf(
   db: Native,
   wroteAt: number,
-  batch: Batch = [],
+  batch: WriteBatch = [],
   copied: CopiedRows = [],
   isLent = false,
 ): Part[] {
@@ -65,7 +65,7 @@ export function partsOf(
 }
 
 /** Copies into a private buffer, so the caller may modify a batch that it has not lent. */
-function encodeOps(batch: Batch, wroteAt: number, isLent: boolean): EncodedOps {
+function encodeOps(batch: WriteBatch, wroteAt: number, isLent: boolean): EncodedOps {
   let bytes = 0;
   for (const op of batch)
     bytes +=

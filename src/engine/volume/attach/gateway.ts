@@ -5,7 +5,7 @@
  */
 import type { NodeId } from "../../base/ids.ts";
 import { newSendWindow, recordAck, windowBytes } from "../../base/progress.ts";
-import type { Message, VolumeMap } from "../../wire/volume-messages.ts";
+import type { VolumeMap, VolumeMessageOf } from "../../wire/volume-messages.ts";
 import { hostIn } from "../access.ts";
 import type { Disk, IoError } from "../disk.ts";
 import { TALLY } from "../lanes.ts";
@@ -310,7 +310,7 @@ export class Gateway implements ConnectionHooks, UplinkHooks {
     });
   }
 
-  private onAnswer(answer: Message<"volume.client-answer">): void {
+  private onAnswer(answer: VolumeMessageOf<"volume.client-answer">): void {
     const request = this.requests.open.get(answer.request);
     if (request === undefined) return;
     const { operation } = request;
@@ -332,7 +332,10 @@ export class Gateway implements ConnectionHooks, UplinkHooks {
     this.sendMore();
   }
 
-  private end(request: Request, stamp: Message<"volume.client-answer">["stamp"] | null): void {
+  private end(
+    request: Request,
+    stamp: VolumeMessageOf<"volume.client-answer">["stamp"] | null,
+  ): void {
     if (request.stream === this.uplink.stream?.id) this.sentBytes -= request.bytes;
     this.requests.end(request, stamp);
   }

@@ -4,7 +4,7 @@
  * clients may go on writing.
  */
 import type { NodeId } from "../../base/ids.ts";
-import type { Message, VolumeMap, VolumeMessage } from "../../wire/volume-messages.ts";
+import type { VolumeMap, VolumeMessage, VolumeMessageOf } from "../../wire/volume-messages.ts";
 import type { Calls } from "../calls.ts";
 import type { Disk } from "../disk.ts";
 import type { VolumeHost } from "../host.ts";
@@ -32,7 +32,10 @@ export type GatewayNode = {
   refresh(): void;
 };
 
-export type Verdict = Pick<Message<"volume.opened">, "history" | "replaysFrom" | "isSuperseded">;
+export type Verdict = Pick<
+  VolumeMessageOf<"volume.opened">,
+  "history" | "replaysFrom" | "isSuperseded"
+>;
 export type UplinkHooks = {
   unansweredWrites(): number;
   unreadBytes(): { client: number; bytes: number }[];
@@ -131,7 +134,10 @@ export class Uplink {
       this.hooks.review({ ...map, replaysFrom: NO_REPLAY, isSuperseded: true }, true);
   }
 
-  receive(from: NodeId, message: Message<"volume.opened" | "volume.closed"> | OwnerSays): void {
+  receive(
+    from: NodeId,
+    message: VolumeMessageOf<"volume.opened" | "volume.closed"> | OwnerSays,
+  ): void {
     this.noteStall(); // a message that waited may be read before the next tick
     if (message.kind === "volume.opened") this.onOpened(from, message);
     else if (message.stream !== this.stream?.id) return;
@@ -195,7 +201,7 @@ export class Uplink {
     this.send({ kind: "volume.open", volume, attempt, seen, unanswered, wasAway });
   }
 
-  private onOpened(from: NodeId, opened: Message<"volume.opened">): void {
+  private onOpened(from: NodeId, opened: VolumeMessageOf<"volume.opened">): void {
     const { volume } = this;
     const { stream, epoch } = opened;
     if (stream === this.stream?.id) return;

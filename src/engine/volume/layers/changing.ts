@@ -5,7 +5,7 @@
 import { EngineError } from "../../base/errors.ts";
 import { sleep } from "../../host/host.ts";
 import { type Task, until } from "../../host/task.ts";
-import type { Tree } from "../../wire/volume-layers.ts";
+import type { LayerTree } from "../../wire/volume-layers.ts";
 import type { Done, IoError } from "../disk.ts";
 import type { Gateways } from "../owner/gateways.ts";
 import type { Reads } from "../owner/reads.ts";
@@ -43,7 +43,10 @@ export function answered<T>(result: T | null): T {
  * Commits a change of the tree. `change` gets the current tree, which it may return, and a stamp that
  * no block exceeds.
  */
-export function* commitTree(owner: OwnerParts, change: (tree: Tree, newest: Stamp) => Tree): Task {
+export function* commitTree(
+  owner: OwnerParts,
+  change: (tree: LayerTree, newest: Stamp) => LayerTree,
+): Task {
   const { state } = owner;
   yield* idleMap(state);
   const before = treeOf(state.map);

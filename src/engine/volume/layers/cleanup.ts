@@ -7,7 +7,7 @@ import { EngineError } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
 import { sleep } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
-import type { Layer, Tree } from "../../wire/volume-layers.ts";
+import type { Layer, LayerTree } from "../../wire/volume-layers.ts";
 import { BLOCK_BYTES, HOLE } from "../../wire/volume-messages.ts";
 import { takesSpace } from "../mirror/table-page.ts";
 import { batchesOf } from "../owner/spans.ts";
@@ -42,8 +42,8 @@ export class Cleanup {
   private readonly passes = new Map<string, Progress>();
   private isRunning = false;
   /** The last tree that needed no cleanup, and the last tree that all open reads use. */
-  private tidy: Tree | undefined;
-  private drained: Tree | undefined;
+  private tidy: LayerTree | undefined;
+  private drained: LayerTree | undefined;
 
   constructor(owner: OwnerParts) {
     this.owner = owner;
@@ -86,7 +86,7 @@ export class Cleanup {
   }
 
   /** Runs one cleanup step. Steps that free space come first. Only this task adds and removes lower layers. */
-  private *step(tree: Tree): Task {
+  private *step(tree: LayerTree): Task {
     const { owner } = this;
     const unready = tree.snapshots.find(({ isReady }) => !isReady);
     if (unready !== undefined) return yield* completeSnapshot(owner, unready.id);

@@ -11,8 +11,8 @@ import {
   BLOCK_BYTES,
   DATA,
   DATA_BLOCKS_MAX,
-  type Message,
   NO_BODY,
+  type VolumeMessageOf,
 } from "../../wire/volume-messages.ts";
 import { failed } from "../calls.ts";
 import type { VolumeHost } from "../host.ts";
@@ -217,7 +217,7 @@ export function answerSnapshotRead(
   host: VolumeHost,
   owner: Owner | undefined,
   from: NodeId,
-  { call, snapshot, first, count }: Message<"volume.snapshot-read">,
+  { call, snapshot, first, count }: VolumeMessageOf<"volume.snapshot-read">,
 ): void {
   if (owner?.state.phase !== "active") {
     host.send(from, failed(call, `${host.self} does not own the volume now`));

@@ -4,7 +4,7 @@
  * that is restored from a copy reuses them.
  */
 import { EngineError } from "../../base/errors.ts";
-import type { Snapshot, Tree } from "../../wire/volume-layers.ts";
+import type { LayerTree, Snapshot } from "../../wire/volume-layers.ts";
 import type { VolumeMap } from "../../wire/volume-messages.ts";
 import { compareStamps, LAST_STAMP } from "../stamp.ts";
 import { provesContent } from "./identity.ts";
@@ -42,7 +42,7 @@ export const descendsFrom = (later: Moment, earlier: Moment): boolean =>
   compareStamps(later.stamp, earlier.stamp) > 0;
 
 /** Flags the snapshots after a recovery, which may have rolled their blocks back without new stamps. */
-export const recovered = ({ snapshots }: Tree): Snapshot[] =>
+export const recovered = ({ snapshots }: LayerTree): Snapshot[] =>
   snapshots.map((each) => ({ ...each, stamp: LAST_STAMP }));
 
 export const wasRecovered = ({ stamp }: Moment): boolean => stamp.epoch === LAST_STAMP.epoch;

@@ -6,7 +6,7 @@
 import { invariant } from "../../base/invariant.ts";
 import { sleep } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
-import type { Tree } from "../../wire/volume-layers.ts";
+import type { LayerTree } from "../../wire/volume-layers.ts";
 import { BLOCK_BYTES, bodyBytes, DATA, UNKNOWN } from "../../wire/volume-messages.ts";
 import { batchesOf } from "../owner/spans.ts";
 import { blocksIn, dataOffset, endOfLast, intersection, type Range, rangeText } from "../runs.ts";
@@ -26,7 +26,7 @@ export type Flattened = {
   readonly sizeBytes: number;
 };
 
-type Origin = NonNullable<Tree["origin"]>;
+type Origin = NonNullable<LayerTree["origin"]>;
 
 /** A request is answered after this long, with the progress so far. */
 const ANSWER_MS = 500;
@@ -67,7 +67,7 @@ export class Flattening {
   }
 
   /** Copies one region. The tree must need no cleanup. */
-  *step({ layers, origin }: Tree): Task {
+  *step({ layers, origin }: LayerTree): Task {
     const { owner, mover } = this;
     const { state, views } = owner;
     const lowest = layers.find(({ parent }) => parent === 0);

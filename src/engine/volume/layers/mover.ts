@@ -8,10 +8,10 @@ import { type Task, until } from "../../host/task.ts";
 import { AREA_BLOCKS } from "../../wire/volume-layers.ts";
 import {
   BLOCK_BYTES,
+  type BlockRun,
   EMPTY_BLOCKS_MAX,
   HOLE,
   NO_BODY,
-  type Run,
 } from "../../wire/volume-messages.ts";
 import { type IoError, WRITE_BLOCKS_MAX } from "../disk.ts";
 import { PAGE_BLOCKS } from "../mirror/table-page.ts";
@@ -26,7 +26,7 @@ import { startOf } from "./tree.ts";
 const ROOM_SHARE = 4;
 
 /** Writes a run to the same blocks of the layer that is being filled. */
-export type Put = (run: Run) => Task;
+export type Put = (run: BlockRun) => Task;
 
 export class Mover {
   /** The owner's own part of the window. */
@@ -75,7 +75,7 @@ export class Mover {
     };
     const isWanted = ({ first, count }: Range): boolean =>
       !overtaken.subarray(first - target.first, first - target.first + count).includes(1);
-    const write = (copy: Run): Task<boolean> => this.write(copy, () => isWanted(copy));
+    const write = (copy: BlockRun): Task<boolean> => this.write(copy, () => isWanted(copy));
     let isWhole = true;
     try {
       yield* copying(function* (run) {
@@ -110,7 +110,7 @@ export class Mover {
   }
 
   /** Submits a write and waits for its admission. Returns false if it was no longer wanted. */
-  private *write({ kind, first, count, body }: Run, isWanted: () => boolean): Task<boolean> {
+  private *write({ kind, first, count, body }: BlockRun, isWanted: () => boolean): Task<boolean> {
     let error = null as IoError | null;
     const done = (found: IoError | null): void => {
       error = found;
@@ -126,7 +126,7 @@ export class Mover {
 }
 
 /** Splits a run into parts of at most `blocksMax` blocks, each with its own body. */
-function partsOf(run: Run, blocksMax: number): Run[] {
+function partsOf(run: BlockRun, blocksMax: number): BlockRun[] {
   return Array.from({ length: Math.ceil(run.count / blocksMax) }, (_, at) => {
     const count = Math.min(blocksMax, run.count - at * blocksMax);
     const part = sliceRun(run, { first: run.first + at * blocksMax, count });

@@ -3,7 +3,13 @@
  * clone whatever its origin has.
  */
 import { allOf, type Task } from "../../host/task.ts";
-import { BLOCK_BYTES, DATA, ITEMS_MAX, type Run, UNKNOWN } from "../../wire/volume-messages.ts";
+import {
+  BLOCK_BYTES,
+  type BlockRun,
+  DATA,
+  ITEMS_MAX,
+  UNKNOWN,
+} from "../../wire/volume-messages.ts";
 import { addExtent, copyBlocks, type Extent, type Range } from "../runs.ts";
 import type { Piece } from "./locate.ts";
 import { askExtents, type Part, type Reader, readSnapshot } from "./snapshot-disk.ts";
@@ -46,7 +52,7 @@ export function* readPieces(
 
 /** Copies a mirror's answer for a range. Returns false unless it has every block. */
 export function copyRuns(
-  runs: readonly Run[] | null,
+  runs: readonly BlockRun[] | null,
   { first }: Range,
   target: Uint8Array,
   at: number,

@@ -8,13 +8,13 @@ import type { NodeId } from "../../base/ids.ts";
 import type { Task } from "../../host/task.ts";
 import { u53 } from "../../wire/codec.ts";
 import { record } from "../../wire/record.ts";
-import { AREA_BLOCKS, END_BLOCK, type Tree, treeField } from "../../wire/volume-layers.ts";
+import { AREA_BLOCKS, END_BLOCK, type LayerTree, treeField } from "../../wire/volume-layers.ts";
 import {
   BLOCK_BYTES,
+  type BlockRun,
   bodyBytes,
   DATA,
   HOLE,
-  type Run,
   type VolumeMap,
 } from "../../wire/volume-messages.ts";
 import type { Calls } from "../calls.ts";
@@ -30,7 +30,7 @@ const LENGTH_BYTES = 4;
 const CALL_MS = 5_000;
 const treeRecord = record("volume tree", { sizeBytes: u53, tree: treeField });
 
-export function recordRun({ id, sizeBytes }: VolumeMap, tree: Tree, stamp: Stamp): Run {
+export function recordRun({ id, sizeBytes }: VolumeMap, tree: LayerTree, stamp: Stamp): BlockRun {
   const bytes = treeRecord.encode({ sizeBytes, tree: storedForm(tree) });
   const range = { ...RECORD, count: Math.ceil((LENGTH_BYTES + bytes.length) / BLOCK_BYTES) };
   const body = new Uint8Array(bodyBytes(DATA, range.count));
@@ -41,7 +41,7 @@ export function recordRun({ id, sizeBytes }: VolumeMap, tree: Tree, stamp: Stamp
   return run;
 }
 
-type Recorded = { readonly sizeBytes: number; readonly tree: Tree };
+type Recorded = { readonly sizeBytes: number; readonly tree: LayerTree };
 
 /** A mirror's tree, or the map's if its copy is damaged. Null if the mirror does not answer. */
 export function* readRecord(
@@ -85,7 +85,7 @@ export function* layersAt(
 }
 
 /** Decodes the record of the tree, or returns null if it is damaged. */
-function decoded(volume: number, runs: readonly Run[]): Recorded | null {
+function decoded(volume: number, runs: readonly BlockRun[]): Recorded | null {
   const bytes = new Uint8Array(RECORD.count * BLOCK_BYTES);
   let length = 0;
   for (const run of runs) {

@@ -4,7 +4,7 @@
  */
 import type { NodeId } from "../../base/ids.ts";
 import { sleep } from "../../host/host.ts";
-import { Scope, type Task } from "../../host/task.ts";
+import { type Task, TaskScope } from "../../host/task.ts";
 import { BLOCK_BYTES, type VolumeMap } from "../../wire/volume-messages.ts";
 import type { Call, Calls, Reply } from "../calls.ts";
 import type { Disk } from "../disk.ts";
@@ -85,7 +85,7 @@ export function* askExtents(
 
 /** The read-only export `VOLUME:SNAPSHOT`. */
 export function snapshotDisk(node: Reader, volume: number, snapshot: number): Disk {
-  const tasks = new Scope();
+  const tasks = new TaskScope();
   const { host } = node;
   /** Retries a read through an outage. A failure before the timeout is not an outage. */
   function* outlasting<T>(ask: () => Task<T>): Task<T> {

@@ -10,10 +10,10 @@ import {
   AREAS_MAX,
   END_BLOCK,
   type Layer,
+  type LayerTree,
   SNAPSHOTS_MAX,
   type Snapshot,
-  SPENT_MAX,
-  type Tree,
+  SPENT_IDS_MAX,
 } from "../../wire/volume-layers.ts";
 import { BLOCK_BYTES, type VolumeMap } from "../../wire/volume-messages.ts";
 import { earlierStamp, NO_STAMP, type Stamp } from "../stamp.ts";
@@ -21,7 +21,7 @@ import { isBackupId, isOfBackup } from "./identity.ts";
 
 export type Chain = readonly [Layer, ...Layer[]];
 
-export const PLAIN: Tree = {
+export const PLAIN: LayerTree = {
   serial: 1,
   head: 1,
   branch: 0,
@@ -32,7 +32,7 @@ export const PLAIN: Tree = {
   origin: null,
 };
 
-export const treeOf = ({ tree }: VolumeMap): Tree => tree ?? PLAIN;
+export const treeOf = ({ tree }: VolumeMap): LayerTree => tree ?? PLAIN;
 export const startOf = ({ area }: Pick<Layer, "area">): number => area * AREA_BLOCKS;
 /** Returns the block number at and after which no mirror has a block. */
 export const endOf = ({ tree, sizeBytes }: VolumeMap): number =>
@@ -55,12 +55,12 @@ export const clonesOf = (maps: readonly VolumeMap[], volume: number, snapshot?: 
       : [],
   );
 
-export const layerOf = ({ layers }: Tree, id: number): Layer | undefined =>
+export const layerOf = ({ layers }: LayerTree, id: number): Layer | undefined =>
   layers.find((each) => each.id === id);
-export const childrenOf = ({ layers }: Tree, { id }: Layer): Layer[] =>
+export const childrenOf = ({ layers }: LayerTree, { id }: Layer): Layer[] =>
   layers.filter(({ parent }) => parent === id);
 
-export function chainOf(tree: Tree, id: number): Chain {
+export function chainOf(tree: LayerTree, id: number): Chain {
   const byId = new Map(tree.layers.map((layer) => [layer.id, layer]));
   const top = byId.get(id);
   invariant(top !== undefined, "a chain starts at a layer of the tree");
@@ -70,20 +70,20 @@ export function chainOf(tree: Tree, id: number): Chain {
   return chain;
 }
 
-export const headChain = (tree: Tree): Chain => chainOf(tree, tree.head);
+export const headChain = (tree: LayerTree): Chain => chainOf(tree, tree.head);
 
 /** Whether the layer is the volume's head or a snapshot's layer. */
-export const isHeld = ({ head, snapshots }: Tree, { id }: Layer): boolean =>
+export const isHeld = ({ head, snapshots }: LayerTree, { id }: Layer): boolean =>
   id === head || snapshots.some(({ layer }) => layer === id);
 
 /** Applies a change to a tree, and checks the result before it can be stored. Every change uses this. */
-export function changed(tree: Tree, change: Partial<Tree>): Tree {
+export function changed(tree: LayerTree, change: Partial<LayerTree>): LayerTree {
   const next = { ...tree, ...change, serial: tree.serial + 1 };
   checkTree(next);
   return next;
 }
 
-function checkTree(tree: Tree): void {
+function checkTree(tree: LayerTree): void {
   const { layers, head, snapshots, freed } = tree;
   const ids = new Set(layers.map(({ id }) => id));
   invariant(ids.size === layers.length, "each layer has an id of its own");
@@ -101,10 +101,10 @@ function checkTree(tree: Tree): void {
 }
 
 /** Adds a snapshot ID to `spent`. Half of the list is reserved for backups, since the next backup needs the last ID. */
-export function withSpent(tree: Tree, id: number): Tree {
+export function withSpent(tree: LayerTree, id: number): LayerTree {
   const spent = [...tree.spent, id];
-  if (spent.length <= SPENT_MAX) return { ...tree, spent };
-  const dropsBackup = spent.filter(isBackupId).length > SPENT_MAX / 2;
+  if (spent.length <= SPENT_IDS_MAX) return { ...tree, spent };
+  const dropsBackup = spent.filter(isBackupId).length > SPENT_IDS_MAX / 2;
   const oldest = spent.findIndex((each) => isBackupId(each) === dropsBackup);
   return { ...tree, spent: spent.toSpliced(oldest, 1) };
 }
@@ -113,7 +113,7 @@ export function withSpent(tree: Tree, id: number): Tree {
  * The tree as Paxos and the mirrors store it. The snapshots of backups that exceed the limit stay in
  * the owner's memory. A new owner finds their layers without a name, and merges them.
  */
-export function storedForm(tree: Tree): Tree {
+export function storedForm(tree: LayerTree): LayerTree {
   const surplus = tree.snapshots.length - SNAPSHOTS_MAX;
   if (surplus <= 0) return tree;
   const unstored = tree.snapshots.filter(isOfBackup).slice(-surplus);
@@ -131,7 +131,7 @@ export function deadUpTo(map: VolumeMap, area: number): Stamp {
 }
 
 /** Puts an empty head on a layer. `born` is the newest stamp so far. Throws VOLUME_CONFLICT. */
-export function withHead(tree: Tree, parent: number, born: Stamp): Tree {
+export function withHead(tree: LayerTree, parent: number, born: Stamp): LayerTree {
   const taken = new Set([...tree.freed, ...tree.layers.map(({ area }) => area)]);
   let area = 0;
   while (taken.has(area)) area++;
@@ -145,7 +145,7 @@ export function withHead(tree: Tree, parent: number, born: Stamp): Tree {
 }
 
 /** Removes a layer that nothing needs any more. Its child, if it has one, takes its parent. */
-export function withoutLayer(tree: Tree, gone: Layer): Tree {
+export function withoutLayer(tree: LayerTree, gone: Layer): LayerTree {
   invariant(childrenOf(tree, gone).length < 2, "a layer that two others need stays");
   const layers = tree.layers.flatMap((layer) => {
     if (layer.parent !== gone.id) return layer.id === gone.id ? [] : layer;
@@ -160,7 +160,12 @@ export function withoutLayer(tree: Tree, gone: Layer): Tree {
  * Puts an empty layer on `upper` that takes its place, and lies in the area of the one below.
  * Merging `upper` into it then moves the blocks of `upper` instead of those below.
  */
-export function withLayerAbove(tree: Tree, upper: Layer, area: number, born: Stamp): Tree {
+export function withLayerAbove(
+  tree: LayerTree,
+  upper: Layer,
+  area: number,
+  born: Stamp,
+): LayerTree {
   const id = tree.serial + 1;
   const moved = (layer: number): number => (layer === upper.id ? id : layer);
   return changed(tree, {
@@ -174,6 +179,6 @@ export function withLayerAbove(tree: Tree, upper: Layer, area: number, born: Sta
 }
 
 /** Whether the space of deleted snapshots is still being reclaimed. */
-export const isUntidy = (tree: Tree): boolean =>
+export const isUntidy = (tree: LayerTree): boolean =>
   tree.freed.length > 0 ||
   tree.layers.some((layer) => !isHeld(tree, layer) && childrenOf(tree, layer).length < 2);

@@ -2,10 +2,10 @@
  * What the volume and its snapshots show, read at the owner through their chains of layers.
  * A volume of one layer skips all of that. Nothing here checks the lease. Hot path.
  */
-import { within } from "../../host/host.ts";
-import { Future, lastOf, spawn, type Task, until } from "../../host/task.ts";
+import { waitAtMost } from "../../host/host.ts";
+import { Future, spawn, type Task, until, whenAll } from "../../host/task.ts";
 import { AREA_BLOCKS } from "../../wire/volume-layers.ts";
-import { BLOCK_BYTES, DATA, HOLE, type Run, UNKNOWN } from "../../wire/volume-messages.ts";
+import { BLOCK_BYTES, type BlockRun, DATA, HOLE, UNKNOWN } from "../../wire/volume-messages.ts";
 import type { Done, IoError } from "../disk.ts";
 import { SUMS_BLOCKS_MAX } from "../mirror/answers.ts";
 import { compareAt, ENTRY_WORDS, setEntry } from "../mirror/table-page.ts";
@@ -85,7 +85,7 @@ export class Views {
     if (origin === null) return;
     const range = { first, count: map.sizeBytes / BLOCK_BYTES - first };
     const asking = spawn(askExtents(node, { ...origin, range }), tasks);
-    const extents = (yield* within(host, host.limits.leaseMs, asking)) ? asking.result() : null;
+    const extents = (yield* waitAtMost(host, host.limits.leaseMs, asking)) ? asking.result() : null;
     if (extents === null) this.askOriginAtMs = host.monotonicMs() + host.limits.requestMs;
     else if (extents[0]?.kind === HOLE) this.emptyOrigin = { first, count: extents[0].count };
   }
@@ -123,7 +123,7 @@ export class Views {
 
   /** Resolves when the reads now in flight, which may use an older tree, have ended. */
   drained(): Future<void> {
-    return lastOf([...this.open]);
+    return whenAll([...this.open]);
   }
 
   locate(layers: readonly Level[], range: Range): Task<Piece[] | null> {
@@ -282,7 +282,7 @@ export class Views {
 function overlaid(
   entries: Uint32Array,
   { first, count }: Range,
-  runs: readonly Run[],
+  runs: readonly BlockRun[],
 ): Uint32Array {
   if (runs.length === 0) return entries;
   const words = entries.length === 0 ? new Uint32Array(count * ENTRY_WORDS) : entries;

@@ -6,7 +6,7 @@ import type { NodeId } from "../../base/ids.ts";
 import { sleep } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
 import { END_BLOCK } from "../../wire/volume-layers.ts";
-import { DATA_BLOCKS_MAX, type Message } from "../../wire/volume-messages.ts";
+import { DATA_BLOCKS_MAX, type VolumeMessageOf } from "../../wire/volume-messages.ts";
 import { failed, type Reply } from "../calls.ts";
 import type { MirrorHost } from "../host.ts";
 import { blocksIn } from "../runs.ts";
@@ -14,7 +14,7 @@ import type { OpenMirror } from "./attachment.ts";
 import { entriesOf, extentsOf, hashesOf, prefetchTable, runsOf, scan } from "./queries.ts";
 import type { BlockStore } from "./store.ts";
 
-export type Query = Message<
+export type Query = VolumeMessageOf<
   "volume.read" | "volume.extents" | "volume.sums" | "volume.hashes" | "volume.scan"
 >;
 

@@ -5,15 +5,15 @@
  */
 import type { NodeId } from "../../base/ids.ts";
 import { sleep } from "../../host/host.ts";
-import { type Future, type Scope, type Task, until } from "../../host/task.ts";
+import { type Future, type Task, type TaskScope, until } from "../../host/task.ts";
 import { END_BLOCK } from "../../wire/volume-layers.ts";
 import {
+  type BlockRun,
   EMPTY_BLOCKS_MAX,
   ITEMS_MAX,
-  type Message,
   NO_BODY,
-  type Run,
   UNKNOWN,
+  type VolumeMessageOf,
 } from "../../wire/volume-messages.ts";
 import { failed, type Reply } from "../calls.ts";
 import { validPrefix } from "../map.ts";
@@ -39,7 +39,7 @@ type Unwritten = { readonly written: Future<void>; readonly entries: AckEntry[];
 export type OpenMirror = {
   readonly store: BlockStore;
   readonly upkeep: Upkeep;
-  readonly tasks: Scope;
+  readonly tasks: TaskScope;
 };
 
 const STATUS_TEXT: Readonly<Record<AckStatus, string>> = {
@@ -74,7 +74,11 @@ export class Attachment {
   /** The newest call that requested the reset, and the reset's result once it has ended. */
   private resetting: { call: number; isDone: boolean | null } | null = null;
 
-  constructor(mirror: OpenMirror, owner: NodeId, { attempt, sentMs }: Message<"volume.attach">) {
+  constructor(
+    mirror: OpenMirror,
+    owner: NodeId,
+    { attempt, sentMs }: VolumeMessageOf<"volume.attach">,
+  ) {
     this.mirror = mirror;
     this.owner = owner;
     this.attempt = attempt;
@@ -84,7 +88,7 @@ export class Attachment {
     this.syncedMs = mirror.store.host.monotonicMs();
   }
 
-  receive(message: Message<"volume.write" | "volume.sync" | "volume.ping">): void {
+  receive(message: VolumeMessageOf<"volume.write" | "volume.sync" | "volume.ping">): void {
     this.sentMs = Math.max(this.sentMs, message.sentMs);
     if (message.kind !== "volume.ping") this.syncTo = Math.max(this.syncTo, message.syncTo);
     if (message.kind === "volume.write") this.write(message);
@@ -93,7 +97,7 @@ export class Attachment {
   }
 
   /** Applies a message's transactions. The messages that are written in one batch share an ack. */
-  private write(message: Message<"volume.write">): void {
+  private write(message: VolumeMessageOf<"volume.write">): void {
     const { position, journal, host } = this.mirror.store;
     const { applied } = position;
     if (!position.isJoined) position.applied = Math.max(applied, message.cut);
@@ -172,7 +176,7 @@ export class Attachment {
   }
 
   /** Writes blocks under their own stamps, for a resync or a repair. */
-  *copy({ call, runs }: Message<"volume.copy">): Task<Reply> {
+  *copy({ call, runs }: VolumeMessageOf<"volume.copy">): Task<Reply> {
     const { store } = this.mirror;
     if (!runs.every((run) => this.isValid(run))) return failed(call, "a checksum does not match");
     const { applied } = store.position;
@@ -191,7 +195,7 @@ export class Attachment {
    * become unknown. A rewind spares those that are not, such as the copies of an earlier resync.
    * It runs once: a repeated call only asks for the result.
    */
-  *reset(message: Message<"volume.reset" | "volume.rewind">): Task<Reply | null> {
+  *reset(message: VolumeMessageOf<"volume.reset" | "volume.rewind">): Task<Reply | null> {
     const { store } = this.mirror;
     const { call, base } = message;
     const lower = (stamp: Stamp): Stamp =>
@@ -221,7 +225,7 @@ export class Attachment {
   }
 
   /** Ends a resync: records durably that the mirror has every transaction up to `cut`. */
-  *join({ call, start, cut }: Message<"volume.join">, releases: Releases): Task<Reply> {
+  *join({ call, start, cut }: VolumeMessageOf<"volume.join">, releases: Releases): Task<Reply> {
     const { store } = this.mirror;
     const level = yield* releases.levelOf(this.owner);
     if (level === null || this.isReplaced) return failed(call, "it has lost its owner");
@@ -235,7 +239,7 @@ export class Attachment {
     return { kind: "volume.done", call };
   }
 
-  tellTrail({ call, from }: Message<"volume.trail-req">): Reply {
+  tellTrail({ call, from }: VolumeMessageOf<"volume.trail-req">): Reply {
     return { kind: "volume.trail", call, ...this.mirror.store.trail.tell(from) };
   }
 
@@ -293,12 +297,12 @@ export class Attachment {
     return true;
   }
 
-  private isValid(run: Run): boolean {
+  private isValid(run: BlockRun): boolean {
     const { store } = this.mirror;
     return run.first + run.count <= END_BLOCK && sumsMatch(store.state.volume, run);
   }
 
-  private apply(run: Run): AckStatus {
+  private apply(run: BlockRun): AckStatus {
     const status = this.fence(run);
     const { host } = this.mirror.store;
     if (status !== "applied" || host.isTracing)
@@ -306,7 +310,7 @@ export class Attachment {
     return status;
   }
 
-  private fence(run: Run): AckStatus {
+  private fence(run: BlockRun): AckStatus {
     const { ahead } = this;
     const { store } = this.mirror;
     const before = store.position.applied;

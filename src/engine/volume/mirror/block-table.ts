@@ -6,8 +6,8 @@
 import { readU32be } from "../../base/bytes.ts";
 import { invariant } from "../../base/invariant.ts";
 import type { Files } from "../../host/files.ts";
-import { lastOf, type Task } from "../../host/task.ts";
-import { BLOCK_BYTES, DATA, type Run, SUM_BYTES } from "../../wire/volume-messages.ts";
+import { type Task, whenAll } from "../../host/task.ts";
+import { BLOCK_BYTES, type BlockRun, DATA, SUM_BYTES } from "../../wire/volume-messages.ts";
 import type { Range } from "../runs.ts";
 import { compareStamps, NO_STAMP, type Stamp } from "../stamp.ts";
 import type { MirrorBudget } from "./budget.ts";
@@ -126,7 +126,7 @@ export class BlockTable {
       if (this.isAtHand({ first: block, count: 1 })) continue;
       const file = this.fileOf(pageNumberOf(block));
       const parts = partsOf(pageNumberOf(block), unused);
-      yield* lastOf(parts.map(([at, bytes]) => this.files.read(file, at, bytes)));
+      yield* whenAll(parts.map(([at, bytes]) => this.files.read(file, at, bytes)));
     }
   }
 
@@ -134,7 +134,7 @@ export class BlockTable {
    * Enters a run whose data is in `slot`, or else in the journal. `journalAt` is the offset of that
    * data, or of the record. Returns by how much the number of data blocks grew.
    */
-  set(run: Run, journalAt: number, slot: number | null): number {
+  set(run: BlockRun, journalAt: number, slot: number | null): number {
     const { kind, first, count, epoch, seq, body } = run;
     const high = (Math.floor(seq / WORD) << 2) | kind;
     const isJournaled = kind === DATA && slot === null;
@@ -209,7 +209,7 @@ export class BlockTable {
     addChecks(number, stored);
     const parts = partsOf(number, stored).slice(0, this.hasSlots ? 2 : 1);
     const written = parts.map(([at, bytes]) => writes.attempt(this.fileOf(number), at, bytes));
-    yield* lastOf(written);
+    yield* whenAll(written);
     if (!written.every((each) => each.result())) return false;
     const extent = this.extents.get(number >>> 10);
     invariant(extent !== undefined, "the table lists the extent of each dirty page");
@@ -272,7 +272,7 @@ export class BlockTable {
   }
 
   /** Whether a trim in a dropped extent would have fenced off this late copy. */
-  isOutdated(run: Run): boolean {
+  isOutdated(run: BlockRun): boolean {
     const top = this.forgotten.get(Math.floor(run.first / EXTENT_BLOCKS));
     return top !== undefined && takesSpace(run.kind) && compareStamps(run, top) <= 0;
   }

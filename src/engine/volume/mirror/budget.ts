@@ -3,7 +3,7 @@
  * The tables keep their lane's sums current, so that no ack has to visit every volume. The limits
  * apply to the sums of all lanes, and for memory of all disks. Hot path.
  */
-import { Lock } from "../../host/task.ts";
+import { TaskMutex } from "../../host/task.ts";
 import { BLOCK_BYTES } from "../../wire/volume-messages.ts";
 import type { MirrorHost } from "../host.ts";
 import { TALLY } from "../lanes.ts";
@@ -37,7 +37,7 @@ export class MirrorBudget {
   /** Whether the file system can punch holes. If it cannot, a spare place would keep its space. */
   canPunch = true;
   /** Bounds the memory of recovery, which reads whole segments: hundreds of mirrors may open at once. */
-  readonly replayLock = new Lock();
+  readonly replayLock = new TaskMutex();
   /** Tables that have dirty pages. */
   dirtyTables = 0;
   private readonly host: Pick<MirrorHost, "files" | "lane" | "limits" | "monotonicMs">;

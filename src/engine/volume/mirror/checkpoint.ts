@@ -4,7 +4,7 @@
  * journal record holds its new content, so a crash at any point is repaired by replay.
  */
 import { invariant } from "../../base/invariant.ts";
-import { Future, lastOf, type Task, until } from "../../host/task.ts";
+import { Future, type Task, until, whenAll } from "../../host/task.ts";
 import { BLOCK_BYTES, DATA, ZERO } from "../../wire/volume-messages.ts";
 import type { Range } from "../runs.ts";
 import type { DirtyPage } from "./block-table.ts";
@@ -108,7 +108,7 @@ export class Checkpointer {
       }
       moved += kind === DATA ? range.count : CALL_COST;
     }
-    yield* lastOf(moves.map(({ written }) => written));
+    yield* whenAll(moves.map(({ written }) => written));
     for (const { range, slot, written } of moves)
       if (written.result()) table.placed(page, range, slot, true);
       else moved = -1;

@@ -6,7 +6,7 @@
  */
 
 import { sleep } from "../../host/host.ts";
-import { Future, lastOf, type Task } from "../../host/task.ts";
+import { Future, type Task, whenAll } from "../../host/task.ts";
 import { BLOCK_BYTES } from "../../wire/volume-messages.ts";
 import type { MirrorHost } from "../host.ts";
 import type { Range } from "../runs.ts";
@@ -113,7 +113,7 @@ export class Extents {
         punches.push(writes.track(host.files.punch(file, extentOffset(first + from), bytes)));
         files.add(file);
       }
-      yield* lastOf(punches);
+      yield* whenAll(punches);
       if (!punches.every((each) => each.result())) budget.canPunch = false;
       for (const file of files) this.unsynced.add(file);
       table.dropSpare(number);

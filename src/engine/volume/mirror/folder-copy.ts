@@ -7,7 +7,7 @@ import { equalBytes } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { Files } from "../../host/files.ts";
 import { type Host, sleep } from "../../host/host.ts";
-import { Future, lastOf, type Task } from "../../host/task.ts";
+import { Future, type Task, whenAll } from "../../host/task.ts";
 import { BLOCK_BYTES } from "../../wire/volume-messages.ts";
 import { addBlock } from "../runs.ts";
 import { isMirrorFile } from "./folder.ts";
@@ -119,7 +119,7 @@ export class FolderCopy {
     const written = differing.map(({ first, count }) =>
       this.writes.attempt(file, at + first * BLOCK_BYTES, part(wanted, first, count)),
     );
-    yield* lastOf(written);
+    yield* whenAll(written);
     if (!written.every((each) => each.result())) throw this.full();
     yield* sleep(this.host, 0, "move");
   }

@@ -5,7 +5,7 @@
 
 import { type DataDisk, isLowOnInodes } from "../../host/disks.ts";
 import type { Files } from "../../host/files.ts";
-import { Future, firstOf } from "../../host/task.ts";
+import { Future, whenAny } from "../../host/task.ts";
 import type { MirrorHost, VolumeHost } from "../host.ts";
 import { MirrorBudget } from "./budget.ts";
 
@@ -37,7 +37,7 @@ export const hostOn = (host: Omit<MirrorHost, "files">, files: Files): MirrorHos
 /** Resolves when `work` does, or when one of its disks is lost, since it may then never end. */
 export function unlessLost(work: Future<unknown>, ...homes: readonly Home[]): Future<unknown> {
   const apart = homes.filter(({ disk }) => disk.isApart);
-  return apart.length === 0 ? work : firstOf([work, ...apart.map(({ lost }) => lost)]);
+  return apart.length === 0 ? work : whenAny([work, ...apart.map(({ lost }) => lost)]);
 }
 
 export class Homes {

@@ -5,7 +5,7 @@
  * fence, and replay applies them in order without comparing stamps.
  */
 import { crc32 } from "node:zlib";
-import type { Run } from "../../wire/volume-messages.ts";
+import type { BlockRun } from "../../wire/volume-messages.ts";
 
 export const HEADER_BYTES = 56;
 export const MAGIC = 0x6a76_7263;
@@ -28,7 +28,7 @@ export const HASH = 6;
 /** The end of a resync. The record's stamp is the resync's cut. */
 export const RESYNCED = 7;
 
-export type Header = Omit<Run, "body"> & {
+export type Header = Omit<BlockRun, "body"> & {
   readonly type: number;
   /** Everything before this offset was durable when the record was written. */
   readonly synced: number;

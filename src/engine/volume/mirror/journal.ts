@@ -7,8 +7,8 @@
  */
 import { invariant } from "../../base/invariant.ts";
 import type { Files } from "../../host/files.ts";
-import { Future, lastOf, type Task, until } from "../../host/task.ts";
-import { HOLE, NO_BODY, type Run } from "../../wire/volume-messages.ts";
+import { Future, type Task, until, whenAll } from "../../host/task.ts";
+import { type BlockRun, HOLE, NO_BODY } from "../../wire/volume-messages.ts";
 import {
   END,
   HASH,
@@ -28,7 +28,7 @@ const STAGED_BYTES = 256 * 1_024;
 const SLACK_SHARE = 32;
 /** A journal file doubles only while there is free space for this many segments. */
 const ROOMY_SEGMENTS = 4;
-export const NO_RUN: Run = { kind: HOLE, first: 0, count: 0, epoch: 0, seq: 0, body: NO_BODY };
+export const NO_RUN: BlockRun = { kind: HOLE, first: 0, count: 0, epoch: 0, seq: 0, body: NO_BODY };
 
 /** The size of a new segment's file: 1 MiB of 16. */
 export const firstFileBytes = (segmentBytes: number): number => (2 * segmentBytes) / SLACK_SHARE;
@@ -168,7 +168,7 @@ export class Journal {
   }
 
   /** Appends a record into reserved space. Its body must not change until `commit` is done. */
-  append(type: number, run: Run, after: Position | null): void {
+  append(type: number, run: BlockRun, after: Position | null): void {
     const { kind, first, count, epoch, seq, body } = run;
     const bytes = recordBytes(body.length);
     const isCopied = body.length <= COPIED_BYTES_MAX;
@@ -199,14 +199,21 @@ export class Journal {
   }
 
   /** Adds a transaction's hash. `unsyncedBytes` will grow by at least its cost, also for a trim. */
-  appendHash({ epoch, seq, body }: Run, hash: number, cost: number): void {
+  appendHash({ epoch, seq, body }: BlockRun, hash: number, cost: number): void {
     const { kind } = NO_RUN;
     this.append(HASH, { kind, first: hash, count: cost, epoch, seq, body: NO_BODY }, null);
     this.extraBytes += cost - body.length;
   }
 
   /** Writes a run's data to a free place, and adds a record that says so. */
-  place(run: Run, slot: number, file: string, at: number, data: Uint8Array, after: Position): void {
+  place(
+    run: BlockRun,
+    slot: number,
+    file: string,
+    at: number,
+    data: Uint8Array,
+    after: Position,
+  ): void {
     this.writes.add(file, at, data);
     this.placedFiles.add(file);
     this.extraBytes += data.length;
@@ -443,7 +450,7 @@ export class Journal {
       const syncs = unsynced.length === 0 ? [] : [this.files.syncAll(unsynced)];
       for (let segment = first; segment <= last; segment++)
         syncs.push(this.files.sync(segmentFile(this.folder, segment)));
-      lastOf(syncs).onDone(finish);
+      whenAll(syncs).onDone(finish);
     });
   }
 }

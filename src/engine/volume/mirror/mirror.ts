@@ -16,8 +16,8 @@
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { sleep } from "../../host/host.ts";
-import { Future, Scope, spawn, type Task, until } from "../../host/task.ts";
-import type { Message } from "../../wire/volume-messages.ts";
+import { Future, spawn, type Task, TaskScope, until } from "../../host/task.ts";
+import type { VolumeMessageOf } from "../../wire/volume-messages.ts";
 import { clipReason, failed, type Reply } from "../calls.ts";
 import type { MirrorHost } from "../host.ts";
 import type { Releases } from "../releases.ts";
@@ -37,7 +37,7 @@ import { WriteQueue } from "./write-queue.ts";
 
 export type MirrorMessage =
   | Query
-  | Message<
+  | VolumeMessageOf<
       | "volume.attach"
       | "volume.write"
       | "volume.sync"
@@ -67,13 +67,13 @@ export class Mirror {
   private readonly host: MirrorHost;
   private readonly budget: MirrorBudget;
   private readonly releases: Releases;
-  private tasks = new Scope();
+  private tasks = new TaskScope();
   /** The error that closed the store, until the next attempt to open it. */
   private failure: { readonly reason: string; readonly atMs: number } | null = null;
   /** The last lease granted. It is not on disk, so a starting mirror assumes it has just granted one. */
   private lease: { holder: NodeId | null; untilMs: number };
   /** An attach that arrived while the store was being opened. */
-  private early: { from: NodeId; message: Message<"volume.attach"> } | null = null;
+  private early: { from: NodeId; message: VolumeMessageOf<"volume.attach"> } | null = null;
   private readonly answers: Answers;
   private writes: WriteQueue | null = null;
   private restUntilMs = 0; // an idle mirror skips its ticks until then
@@ -194,7 +194,7 @@ export class Mirror {
 
   private start(): void {
     this.failure = null;
-    this.tasks = new Scope((step) => this.guard(step));
+    this.tasks = new TaskScope((step) => this.guard(step));
     this.tasks.run(this.opening());
   }
 
@@ -314,7 +314,7 @@ export class Mirror {
     });
   }
 
-  private attach(from: NodeId, message: Message<"volume.attach">): void {
+  private attach(from: NodeId, message: VolumeMessageOf<"volume.attach">): void {
     const { open, failure } = this;
     const { epoch, session, attempt } = message;
     if (failure !== null) {

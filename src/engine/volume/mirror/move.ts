@@ -3,7 +3,7 @@
  * its owner the move looks like two short restarts, and the volume needs no other mirror for it.
  */
 import { EngineError } from "../../base/errors.ts";
-import { Scope, spawn, type Task } from "../../host/task.ts";
+import { spawn, type Task, TaskScope } from "../../host/task.ts";
 import { hasForeignFiles, removeMirrorFiles, removeState } from "./folder.ts";
 import { FolderCopy } from "./folder-copy.ts";
 import { type Home, hostOn, unlessLost } from "./homes.ts";
@@ -25,7 +25,7 @@ export function* moveMirror(mirror: Mirror, to: Home, moving: Moving): Task {
   const isAnyLost = (): boolean => from.lost.isDone || to.lost.isDone;
   function* onBoth(task: Task): Task {
     if (isAnyLost()) throw interrupted;
-    const scope = new Scope();
+    const scope = new TaskScope();
     const done = spawn(task, scope);
     yield* unlessLost(done, from, to);
     scope.stop();

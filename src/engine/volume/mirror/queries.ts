@@ -7,12 +7,12 @@ import type { Task } from "../../host/task.ts";
 import { END_BLOCK } from "../../wire/volume-layers.ts";
 import {
   BLOCK_BYTES,
+  type BlockRun,
   bodyBytes,
   DATA,
   HOLE,
   ITEMS_MAX,
   NO_BODY,
-  type Run,
   SUM_BYTES,
   UNKNOWN,
 } from "../../wire/volume-messages.ts";
@@ -59,8 +59,8 @@ export function* prefetchTable(
 }
 
 /** The blocks with their own stamps. A block that fails its checksum is returned as unknown. */
-export function runsOf(store: BlockStore, { first, count }: Range): Run[] {
-  const runs: Run[] = [];
+export function runsOf(store: BlockStore, { first, count }: Range): BlockRun[] {
+  const runs: BlockRun[] = [];
   for (let block = first; block < first + count; ) {
     const { words } = store.table.pageOf(block);
     const index = block & 255;

@@ -9,12 +9,12 @@ import { crc32 } from "node:zlib";
 import { equalBytes } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
-import { type Future, lastOf, type Scope, type Task } from "../../host/task.ts";
+import { type Future, type Task, type TaskScope, whenAll } from "../../host/task.ts";
 import {
   BLOCK_BYTES,
+  type BlockRun,
   DATA,
   DATA_BLOCKS_MAX,
-  type Run,
   SUM_BYTES,
   UNKNOWN,
 } from "../../wire/volume-messages.ts";
@@ -107,7 +107,7 @@ export class BlockStore {
    * Stores the blocks of a run that pass the fence. `applied` is the position's value after it.
    * The run's body must stay as it is until the journal's `commit` is done.
    */
-  put(run: Run, fence: Fence, applied: number): PutStatus {
+  put(run: BlockRun, fence: Fence, applied: number): PutStatus {
     const { position, journal } = this;
     const isNewest = compareStamps(run, position.top) > 0;
     const parts = isNewest || fence === "any" ? [run] : this.winningParts(run, fence);
@@ -125,7 +125,7 @@ export class BlockStore {
     }
     if (isNewest) position.top = { epoch: run.epoch, seq: run.seq };
     let left = (places ?? parts).length;
-    const enter = (part: Run, slot: number | null): void => {
+    const enter = (part: BlockRun, slot: number | null): void => {
       const grown = enterRecord(this.table, part, journal.end, slot);
       position.allocatedBlocks = Math.max(0, Math.min(WORD - 1, position.allocatedBlocks + grown));
       if (--left === 0) position.applied = applied; // only the last record completes the transaction
@@ -160,14 +160,14 @@ export class BlockStore {
   }
 
   /** Whether `put` would take these runs without waiting for the disk. */
-  isReadyFor(runs: readonly Run[]): boolean {
+  isReadyFor(runs: readonly BlockRun[]): boolean {
     return (
       this.journal.isPrepared(bytesMaxOf(runs)) && runs.every((run) => this.table.isAtHand(run))
     );
   }
 
   /** Loads the table pages and allocates journal space for these runs. `put` must follow at once. */
-  *getReadyFor(runs: readonly Run[], tasks: Scope): Task {
+  *getReadyFor(runs: readonly BlockRun[], tasks: TaskScope): Task {
     yield* tasks.all(
       runs.filter((run) => !this.table.isAtHand(run)).map((run) => this.table.prefetch(run)),
     );
@@ -250,7 +250,7 @@ export class BlockStore {
         block += count;
       }
     }
-    yield* lastOf(reads);
+    yield* whenAll(reads);
   }
 
   /** The longest stretch from `first` on that ends by `end`, within one page. */
@@ -309,7 +309,7 @@ export class BlockStore {
   }
 
   /** Where a large run is written directly in the extents, or null if its data goes to the journal. */
-  private placesFor(run: Run): Placement[] | null {
+  private placesFor(run: BlockRun): Placement[] | null {
     const isLarge = run.kind === DATA && run.count * BLOCK_BYTES >= this.host.limits.directBytesMin;
     return isLarge && this.table.hasSlots && this.budget.hasRoomForPlaces()
       ? this.extents.freePlaces(run, this.journal.synced)
@@ -317,7 +317,7 @@ export class BlockStore {
   }
 
   /** Whether the extents can take these runs without the node's reserve. */
-  private canPlace(runs: readonly Run[]): boolean {
+  private canPlace(runs: readonly BlockRun[]): boolean {
     const roomBlocks = Math.max(0, this.budget.roomBytes() / BLOCK_BYTES);
     return (
       blocksIn(runs) <= roomBlocks ||
@@ -325,7 +325,7 @@ export class BlockStore {
     );
   }
 
-  private winningParts(run: Run, fence: Fence): Run[] {
+  private winningParts(run: BlockRun, fence: Fence): BlockRun[] {
     const ranges: { first: number; count: number }[] = [];
     for (let block = run.first; block < run.first + run.count; block++) {
       const order = compareAt(this.table.pageOf(block).words, block & 255, run);
@@ -335,7 +335,7 @@ export class BlockStore {
   }
 }
 
-function bytesMaxOf(runs: readonly Run[]): number {
+function bytesMaxOf(runs: readonly BlockRun[]): number {
   let bytes = 0;
   for (const { body } of runs) bytes += 2 * HEADER_BYTES + recordBytes(body.length);
   return bytes;
@@ -348,7 +348,7 @@ const journalOffset = ({ journalAt, journaled }: Page, index: number): number =>
 /** Enters the run of the record at `offset` into the table. Returns what `BlockTable.set` does. */
 export function enterRecord(
   table: BlockTable,
-  run: Run,
+  run: BlockRun,
   offset: number,
   slot: number | null,
 ): number {

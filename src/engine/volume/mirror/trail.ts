@@ -8,7 +8,11 @@ import { readU32be, writeU32be } from "../../base/bytes.ts";
 import { fixed, list, struct, u32, u53 } from "../../wire/codec.ts";
 import { record } from "../../wire/record.ts";
 import { stampField } from "../../wire/volume-layers.ts";
-import { type Message, type Run, TRAIL_DIGESTS_MAX } from "../../wire/volume-messages.ts";
+import {
+  type BlockRun,
+  TRAIL_DIGESTS_MAX,
+  type VolumeMessageOf,
+} from "../../wire/volume-messages.ts";
 import type { VolumeLimits } from "../host.ts";
 import { leadBytesOf, leadTxnsOf } from "../owner/window.ts";
 import { contentHashOf } from "../runs.ts";
@@ -16,7 +20,7 @@ import { NO_STAMP, type Stamp } from "../stamp.ts";
 import type { Position } from "./state-file.ts";
 
 /** A trail as a mirror sends it to an owner. */
-export type Told = Omit<Message<"volume.trail">, "kind" | "call">;
+export type Told = Omit<VolumeMessageOf<"volume.trail">, "kind" | "call">;
 
 export const HASH_BYTES = 4;
 export const PART_TXNS = 1_024;
@@ -41,7 +45,7 @@ const mixed = (hash: number, word: number): number =>
   Math.imul((hash << 13) | (hash >>> 19), 0x9e37_79b1) ^ word;
 
 /** Hashes a transaction. The result is never 0, which stands for one that the trail lacks. */
-export function hashOf({ kind, first, count, body }: Run): number {
+export function hashOf({ kind, first, count, body }: BlockRun): number {
   return mixed(mixed(mixed(kind + 1, first), count), contentHashOf(body)) >>> 0 || 1;
 }
 

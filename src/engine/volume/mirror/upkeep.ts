@@ -3,7 +3,7 @@
  * down. Backpressure bounds the unsynced bytes, the journal and the node's dirty table pages.
  */
 
-import type { Scope, Task } from "../../host/task.ts";
+import type { Task, TaskScope } from "../../host/task.ts";
 import { BLOCK_BYTES } from "../../wire/volume-messages.ts";
 import { BEHIND_FACTOR } from "../host.ts";
 import { Checkpointer } from "./checkpoint.ts";
@@ -19,7 +19,7 @@ export type Pressure = { roomBytes: number; isBehind: boolean; allocatedBlocks: 
 export class Upkeep {
   readonly dead: DeadExtents;
   private readonly store: BlockStore;
-  private readonly tasks: Scope;
+  private readonly tasks: TaskScope;
   private readonly checkpointer: Checkpointer;
   private isRunning = false; // a checkpoint or a format upgrade is in progress
   private isSweeping = false; // spare places are being punched out
@@ -29,7 +29,7 @@ export class Upkeep {
   /** The last time that a checkpoint ended, or that no trimmed block waited for one to free its space. */
   private freedMs: number;
 
-  constructor(store: BlockStore, tasks: Scope) {
+  constructor(store: BlockStore, tasks: TaskScope) {
     this.store = store;
     this.tasks = tasks;
     this.dead = new DeadExtents(store);

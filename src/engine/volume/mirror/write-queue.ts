@@ -5,7 +5,7 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import type { Files } from "../../host/files.ts";
-import { Future, lastOf } from "../../host/task.ts";
+import { Future, whenAll } from "../../host/task.ts";
 
 type Write = { readonly file: string; readonly at: number; end: number; pieces: Uint8Array[] };
 type Batch = { readonly writes: Write[]; readonly done: Future<void> };
@@ -79,7 +79,7 @@ export class WriteQueue {
   /** Starts no further write. Done when the files are no longer being written. */
   stop(): Future<void> {
     this.isStopped = true;
-    return lastOf([...this.started]);
+    return whenAll([...this.started]);
   }
 
   /** Makes `stop` wait for another change of the mirror's files too. */
@@ -99,7 +99,7 @@ export class WriteQueue {
         ? this.track(this.files.writeQuickly(file, at, ...pieces))
         : this.attempt(file, at, ...pieces),
     );
-    lastOf(results).onDone(() => {
+    whenAll(results).onDone(() => {
       if (this.isStopped) return;
       try {
         // Copy-on-write file systems can run out of space inside an allocated file.

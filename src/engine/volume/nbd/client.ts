@@ -13,7 +13,7 @@ import {
   writeU32be,
   writeU64be,
 } from "../../base/bytes.ts";
-import { Scope, type Task, until } from "../../host/task.ts";
+import { type Task, TaskScope, until } from "../../host/task.ts";
 import type { LinkEnd, LinkHooks } from "../attach/finder.ts";
 import type { Lineage } from "../attach/lineage.ts";
 import { Input } from "./input.ts";
@@ -77,7 +77,7 @@ export class ClientSession {
   private readonly options: ClientOptions;
   private readonly input = new Input();
   private readonly output: Output;
-  private readonly tasks = new Scope();
+  private readonly tasks = new TaskScope();
   private readonly header = new Uint8Array(REQUEST_BYTES);
   private readonly open = new Map<number, Asked>();
   private phase: "handshake" | "open" | "closed" = "handshake";

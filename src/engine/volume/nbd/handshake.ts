@@ -4,7 +4,7 @@
  * magic number, unknown client flags or an oversized option close the connection.
  */
 import { concatBytes, equalBytes, readU32be, u32be, u64be, utf8 } from "../../base/bytes.ts";
-import { Scope, type Task } from "../../host/task.ts";
+import { type Task, TaskScope } from "../../host/task.ts";
 import { BLOCK_BYTES } from "../../wire/volume-messages.ts";
 import type { Lineage } from "../attach/lineage.ts";
 import { isTag } from "../owner/generations.ts";
@@ -94,7 +94,7 @@ const names = new TextDecoder();
 export class Handshake<E extends Export> {
   private readonly hooks: HandshakeHooks<E>;
   private readonly input = new Input();
-  private readonly tasks = new Scope();
+  private readonly tasks = new TaskScope();
   private wantsZeroes = true;
   private isStructured = false;
   private isEncrypted = false;

@@ -3,7 +3,7 @@
  * may have gone on elsewhere, and whether its lost writes can still be replayed.
  */
 import type { NodeId } from "../../base/ids.ts";
-import type { Message } from "../../wire/volume-messages.ts";
+import type { VolumeMessageOf } from "../../wire/volume-messages.ts";
 import type { Stamp } from "../stamp.ts";
 
 /** The value of `replaysFrom` which says that no epoch's writes can be replayed. */
@@ -23,7 +23,7 @@ export const replaysFrom = ({ inherited, byOthers }: Written): number =>
 
 /** Whether others wrote while the gateway was away. */
 export function isSuperseded(
-  { seen, unanswered }: Message<"volume.open">,
+  { seen, unanswered }: VolumeMessageOf<"volume.open">,
   wasAway: boolean,
   { epoch, inherited, byOthers }: Written,
 ): boolean {

@@ -3,13 +3,13 @@
  * starts while a write waits for admission. Hot path.
  */
 import type { NodeId } from "../../base/ids.ts";
-import { BLOCK_BYTES, type Message, NO_BODY } from "../../wire/volume-messages.ts";
+import { BLOCK_BYTES, NO_BODY, type VolumeMessageOf } from "../../wire/volume-messages.ts";
 import type { Client, Disk, IoError } from "../disk.ts";
 import { type Extent, overlaps, type Range } from "../runs.ts";
 import { NO_STAMP, type Stamp } from "../stamp.ts";
 import type { OwnerState } from "./state.ts";
 
-export type SessionRequest = Message<
+export type SessionRequest = VolumeMessageOf<
   | "volume.client-join"
   | "volume.client-write"
   | "volume.client-read"
@@ -149,7 +149,7 @@ export class ClientSession implements Client {
   }
 
   write(
-    message: Message<"volume.client-write">,
+    message: VolumeMessageOf<"volume.client-write">,
     arrival: number,
     answer: (result: Result) => void,
   ): void {

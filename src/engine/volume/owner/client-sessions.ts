@@ -5,7 +5,7 @@
  * other client must be confirmed again before it writes. Hot path.
  */
 import type { NodeId } from "../../base/ids.ts";
-import type { Message } from "../../wire/volume-messages.ts";
+import type { VolumeMessageOf } from "../../wire/volume-messages.ts";
 import { compareStamps } from "../stamp.ts";
 import {
   type ClientSession,
@@ -17,7 +17,7 @@ import type { Exclusive, Verdict } from "./exclusive.ts";
 
 export type Replay = {
   readonly node: NodeId;
-  readonly message: Message<"volume.client-write">;
+  readonly message: VolumeMessageOf<"volume.client-write">;
   /** Whether the replay's stream is still open. If not, the gateway sends the write again. */
   isWanted(): boolean;
   answer(result: Result): void;

@@ -4,7 +4,7 @@
  * map records both, so they outlive the owner. The writes of a successor wait until then.
  */
 import type { Task } from "../../host/task.ts";
-import type { Access } from "../../wire/volume-messages.ts";
+import type { ExclusiveState } from "../../wire/volume-messages.ts";
 import { admits, type Caller, holdingAttachment, hostIn, takenBy, tidied } from "../access.ts";
 import { attachmentOf, isOtherRun } from "./generations.ts";
 import type { OwnerState } from "./state.ts";
@@ -22,7 +22,7 @@ export class Exclusive {
   private readonly owner: OwnerState;
   private readonly hooks: ExclusiveHooks;
   /** The access record under which each caller last wrote, so that its next write needs no parsing. */
-  private readonly writers = new WeakMap<Caller, Access>();
+  private readonly writers = new WeakMap<Caller, ExclusiveState>();
   private changeCount = 0; // changes of the holder that are in progress
 
   constructor(owner: OwnerState, hooks: ExclusiveHooks) {

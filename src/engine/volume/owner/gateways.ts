@@ -7,7 +7,7 @@
 import type { NodeId } from "../../base/ids.ts";
 import { invariant } from "../../base/invariant.ts";
 import type { Task } from "../../host/task.ts";
-import type { Message, VolumeMessage } from "../../wire/volume-messages.ts";
+import type { VolumeMessage, VolumeMessageOf } from "../../wire/volume-messages.ts";
 import type { Client, Disk } from "../disk.ts";
 import { wasActivated } from "../map.ts";
 import { type GatewaySays, Stream } from "../stream.ts";
@@ -18,14 +18,14 @@ import { Exclusive } from "./exclusive.ts";
 import { Generations } from "./generations.ts";
 import type { OwnerState } from "./state.ts";
 
-export type GatewayMessage = Message<"volume.open" | "volume.closed"> | GatewaySays;
+export type GatewayMessage = VolumeMessageOf<"volume.open" | "volume.closed"> | GatewaySays;
 
 /** What the owner knows of one gateway. It outlives its streams. */
 type Known = {
   readonly node: NodeId;
   stream: Stream<GatewaySays> | null;
   /** The reply to the gateway's `volume.open`, cached until the stream has carried a message. */
-  opened: Message<"volume.opened"> | null;
+  opened: VolumeMessageOf<"volume.opened"> | null;
   /** Whether the gateway may still send lost writes for replay. Its first ping ends that. */
   isResuming: boolean;
   silentMs: number; // time since anything arrived from the gateway
@@ -51,7 +51,7 @@ export class Gateways {
   private readonly generations = new Generations();
   private readonly known = new Map<NodeId, Known>();
   /** Requests for a stream that came before the epoch was active. */
-  private readonly early = new Map<NodeId, Message<"volume.open">>();
+  private readonly early = new Map<NodeId, VolumeMessageOf<"volume.open">>();
   /** The newest transaction from each gateway. */
   private readonly writers = new Map<NodeId, number>();
   /** The holder, once it has closed a writing connection and until its others have ended too. */
@@ -169,7 +169,7 @@ export class Gateways {
   }
 
   /** Opens a gateway's stream. `isLate` matters only for a gateway that this epoch has not seen before. */
-  private open(node: NodeId, message: Message<"volume.open">, isLate: boolean): void {
+  private open(node: NodeId, message: VolumeMessageOf<"volume.open">, isLate: boolean): void {
     const { host, map, epoch, inherited } = this.owner;
     const known = this.known.get(node) ?? this.add(node, isLate);
     const { attempt } = message;
@@ -257,7 +257,7 @@ export class Gateways {
     else this.sessions.push(session, message);
   }
 
-  private onPing(known: Known, { unread }: Message<"volume.client-ping">): void {
+  private onPing(known: Known, { unread }: VolumeMessageOf<"volume.client-ping">): void {
     for (const session of known.sessions.values())
       session.unread = unread.find(({ client }) => client === session.number)?.bytes ?? 0;
     this.pong(known);
@@ -280,7 +280,10 @@ export class Gateways {
     this.send(known, (head) => ({ kind: "volume.client-pong", ...head, seen }));
   }
 
-  private join(known: Known, { client, id, host, isResumed }: Message<"volume.client-join">): void {
+  private join(
+    known: Known,
+    { client, id, host, isResumed }: VolumeMessageOf<"volume.client-join">,
+  ): void {
     const name = known.node === this.owner.host.self ? id : `${id} via ${known.node}`;
     const session = this.sessionOf(known, client, name, host);
     known.sessions.set(client, session);
@@ -298,7 +301,7 @@ export class Gateways {
   /** Ends a session. A reader's exit releases nothing, since a writer on its host may be cut off and return. */
   private leave(
     session: ClientSession,
-    { isClosedByClient, wasWriter }: Message<"volume.client-leave">,
+    { isClosedByClient, wasWriter }: VolumeMessageOf<"volume.client-leave">,
   ): void {
     this.remove(session);
     if (isClosedByClient) this.say(session, "volume.client-detached");
@@ -324,7 +327,7 @@ export class Gateways {
     this.sessions.remove(session);
   }
 
-  private addReplay(known: Known, message: Message<"volume.client-write">): void {
+  private addReplay(known: Known, message: VolumeMessageOf<"volume.client-write">): void {
     const { node, stream } = known;
     const isWanted = (): boolean => known.stream === stream;
     const answer = (result: Result): void => {

@@ -4,7 +4,12 @@
  */
 import { readU32be } from "../../base/bytes.ts";
 import type { Task } from "../../host/task.ts";
-import { DATA, type Message, type Run, SUM_BYTES } from "../../wire/volume-messages.ts";
+import {
+  type BlockRun,
+  DATA,
+  SUM_BYTES,
+  type VolumeMessageOf,
+} from "../../wire/volume-messages.ts";
 import { SUMS_BLOCKS_MAX } from "../mirror/answers.ts";
 import { compareAt, kindAt, sumAt } from "../mirror/table-page.ts";
 import { digestOf, HASH_BYTES, hashOf, PART_TXNS, type Told } from "../mirror/trail.ts";
@@ -17,7 +22,7 @@ import type { OwnerState } from "./state.ts";
 import { compareTables } from "./tables.ts";
 import { leadTxnsOf, txnsMaxOf } from "./window.ts";
 
-type Report = Message<"volume.attached">;
+type Report = VolumeMessageOf<"volume.attached">;
 /** A mirror that has answered a new owner, with what it reported. */
 export type Witness = {
   readonly peer: Peer;
@@ -92,7 +97,7 @@ export function* hasForeignWrites(
   if (trail === null) return null;
   // A trail is longer than a window, so in one history it would reach back to the last ack.
   if (trail.epoch === epoch && trail.keptFrom > peer.applied + 1) return true;
-  const unhashed: Run[] = [];
+  const unhashed: BlockRun[] = [];
   for (let seq = window.released + 1; seq <= top.seq; seq++) {
     const { run } = window.at(seq);
     const hash = trail.epoch === epoch ? hashAt(trail, seq) : 0;
@@ -113,7 +118,7 @@ function* lacksRuns(
   peer: Peer,
   { link }: Report,
   { first, count }: Range,
-  runs: readonly Run[],
+  runs: readonly BlockRun[],
 ): Task<boolean | null> {
   const call = { kind: "volume.sums", volume: map.id, link, first, count, isDeep: false } as const;
   const reply = yield* node.calls.reply(peer.node, call, host.limits.leaseMs);

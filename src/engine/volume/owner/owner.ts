@@ -15,7 +15,7 @@
  */
 import type { NodeId } from "../../base/ids.ts";
 import type { Task } from "../../host/task.ts";
-import type { Message, VolumeMap } from "../../wire/volume-messages.ts";
+import type { VolumeMap, VolumeMessageOf } from "../../wire/volume-messages.ts";
 import type { Client, Disk, Done } from "../disk.ts";
 import { Cleanup } from "../layers/cleanup.ts";
 import { Views } from "../layers/views.ts";
@@ -36,7 +36,7 @@ import { ThinLinks } from "./thin-links.ts";
 import type { Share } from "./window.ts";
 import { Writes } from "./writes.ts";
 
-export type OwnerMessage = Message<"volume.attached" | "volume.refused" | "volume.ack">;
+export type OwnerMessage = VolumeMessageOf<"volume.attached" | "volume.refused" | "volume.ack">;
 
 export class Owner {
   readonly state: OwnerState;
@@ -200,7 +200,7 @@ export class Owner {
     return true;
   }
 
-  private *onAttached(peer: Peer, report: Message<"volume.attached">): Task {
+  private *onAttached(peer: Peer, report: VolumeMessageOf<"volume.attached">): Task {
     const { state, replicator } = this;
     if (!peer.awaits(report)) return;
     const isForeign = yield* hasForeignWrites(state, peer, report);
@@ -212,7 +212,10 @@ export class Owner {
     this.advance();
   }
 
-  private onRefused(peer: Peer, { link, promised, reason }: Message<"volume.refused">): void {
+  private onRefused(
+    peer: Peer,
+    { link, promised, reason }: VolumeMessageOf<"volume.refused">,
+  ): void {
     const { state } = this;
     if (link !== (peer.link || peer.attempt)) return;
     const wasAttached = peer.link !== 0;

@@ -4,14 +4,14 @@
  */
 import type { NodeId } from "../../base/ids.ts";
 import { newResponseTime, newSendWindow } from "../../base/progress.ts";
-import type { Scope } from "../../host/task.ts";
-import type { Message } from "../../wire/volume-messages.ts";
+import type { TaskScope } from "../../host/task.ts";
+import type { VolumeMessageOf } from "../../wire/volume-messages.ts";
 import type { Stamp } from "../stamp.ts";
 
 export type ResyncFigures = { changedBytes: number; sentBytes: number; ms: number };
 
 export type Resync = ResyncFigures & {
-  readonly tasks: Scope;
+  readonly tasks: TaskScope;
   readonly startedMs: number;
   /** A `streaming` mirror gets every new transaction. A `done` one has all, and waits for the map. */
   phase: "resetting" | "streaming" | "done";
@@ -35,7 +35,7 @@ export class Peer {
   link = 0;
   attempt: number; // numbers the attach requests, so that a late answer is ignored
   /** The mirror's answer to the attach, or null while it is not attached. */
-  report: Message<"volume.attached"> | null = null;
+  report: VolumeMessageOf<"volume.attached"> | null = null;
   /** Whether the connection broke or an attach was refused, and the mirror has not attached since. */
   isDown = false;
   /** When the mirror was last sent an attach, a write, a sync or a ping. */
@@ -121,7 +121,7 @@ export class Peer {
     return this.link !== 0 && this.counts;
   }
 
-  awaits({ attempt }: Message<"volume.attached">): boolean {
+  awaits({ attempt }: VolumeMessageOf<"volume.attached">): boolean {
     return this.link === 0 && attempt === this.attempt;
   }
 

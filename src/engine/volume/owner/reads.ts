@@ -7,9 +7,14 @@
  */
 
 import { recordAck, windowBytes } from "../../base/progress.ts";
-import { sleep, within } from "../../host/host.ts";
+import { sleep, waitAtMost } from "../../host/host.ts";
 import { type Task, until } from "../../host/task.ts";
-import { BLOCK_BYTES, EMPTY_BLOCKS_MAX, type Run, UNKNOWN } from "../../wire/volume-messages.ts";
+import {
+  BLOCK_BYTES,
+  type BlockRun,
+  EMPTY_BLOCKS_MAX,
+  UNKNOWN,
+} from "../../wire/volume-messages.ts";
 import type { Call, Reply } from "../calls.ts";
 import type { Done, IoError } from "../disk.ts";
 import {
@@ -106,10 +111,10 @@ export class Reads {
    * copy come back as unknown. Null if no mirror answered in time. `prefersLocal` is for blocks that
    * go on to another node, and should cross only one link.
    */
-  *fetchRuns(ranges: readonly Range[], seq: number, prefersLocal = false): Task<Run[] | null> {
+  *fetchRuns(ranges: readonly Range[], seq: number, prefersLocal = false): Task<BlockRun[] | null> {
     const { owner } = this;
-    const good: Run[] = [];
-    const damaged: { peer: Peer; link: number; runs: Run[] }[] = [];
+    const good: BlockRun[] = [];
+    const damaged: { peer: Peer; link: number; runs: BlockRun[] }[] = [];
     for (let wanted = ranges; wanted.length > 0; ) {
       const last = damaged.at(-1);
       const isLeft = (peer: Peer): boolean => !damaged.some((each) => each.peer === peer);
@@ -128,7 +133,7 @@ export class Reads {
         { replyBytes: blocksIn(wanted) * BLOCK_BYTES, prefersLocal },
       );
       if (request?.reply.kind !== "volume.data") return null;
-      const bad: Run[] = [];
+      const bad: BlockRun[] = [];
       for (const run of request.reply.runs)
         if (run.kind !== UNKNOWN && sumsMatch(owner.map.id, run)) good.push(run);
         else bad.push({ ...run, kind: UNKNOWN, body: run.body.subarray(0, 0) });
@@ -261,7 +266,7 @@ export class Reads {
     const startMs = host.monotonicMs();
     const { link } = peer;
     const sharedBy = ++peer.pending * Math.max(1, blocksIn(ranges) / FAST_BLOCKS);
-    const isInTime = yield* within(host, CALL_MS, mirror.prefetch(ranges));
+    const isInTime = yield* waitAtMost(host, CALL_MS, mirror.prefetch(ranges));
     peer.pending--;
     const tookMs = (host.monotonicMs() - startMs) / sharedBy;
     // One long pause, such as a garbage collection, must not look like a slow disk.
@@ -274,8 +279,8 @@ export class Reads {
   }
 
   private repair(
-    damaged: readonly { peer: Peer; link: number; runs: readonly Run[] }[],
-    good: readonly Run[],
+    damaged: readonly { peer: Peer; link: number; runs: readonly BlockRun[] }[],
+    good: readonly BlockRun[],
   ): void {
     for (const { peer, link, runs: bad } of damaged) {
       const runs = good.filter((run) => bad.some((each) => overlaps(each, run)));
@@ -289,7 +294,7 @@ export function* repairOn(
   owner: OwnerState,
   peer: Peer,
   link: number,
-  runs: readonly Run[],
+  runs: readonly BlockRun[],
 ): Task<boolean> {
   const { node, map, host, counters } = owner;
   const reply = yield* node.calls.reply(

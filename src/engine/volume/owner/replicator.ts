@@ -6,7 +6,7 @@
 
 import { recordAck, recordResponse, transferMs, windowBytes } from "../../base/progress.ts";
 import { isForLackOfSpace } from "../../wire/released-sentences.ts";
-import type { Message, Run } from "../../wire/volume-messages.ts";
+import type { BlockRun, VolumeMessageOf } from "../../wire/volume-messages.ts";
 import { compareStamps, earlierStamp, stampText } from "../stamp.ts";
 import type { Peer } from "./peer.ts";
 import type { OwnerState } from "./state.ts";
@@ -62,7 +62,7 @@ export class Replicator {
       window.bytesUpTo(peer.applied) + Math.min(aheadBytes, host.limits.inFlightBytes);
     peer.sent = Math.max(peer.sent, peer.applied, window.released);
     while (peer.sent < this.batched && window.bytesUpTo(peer.sent) < limitBytes) {
-      const runs: Run[] = [];
+      const runs: BlockRun[] = [];
       const endBytes = window.bytesUpTo(peer.sent) + Math.min(aheadBytes / 2, BATCH_BYTES);
       while (peer.sent < this.batched && window.bytesUpTo(peer.sent) < endBytes)
         runs.push(window.at(++peer.sent).run);
@@ -86,7 +86,7 @@ export class Replicator {
     this.write(peer, runs);
   }
 
-  onAck(peer: Peer, ack: Message<"volume.ack">): void {
+  onAck(peer: Peer, ack: VolumeMessageOf<"volume.ack">): void {
     const { owner } = this;
     owner.counters.acks++;
     // An ack from the future means that this machine's memory was rolled back to a snapshot. The
@@ -103,7 +103,7 @@ export class Replicator {
   }
 
   /** Handles the answer to an attach. `isForeign` says that the mirror has writes of another history. */
-  onAttached(peer: Peer, report: Message<"volume.attached">, isForeign: boolean): void {
+  onAttached(peer: Peer, report: VolumeMessageOf<"volume.attached">, isForeign: boolean): void {
     const { owner } = this;
     peer.link = report.link;
     peer.report = report;
@@ -238,7 +238,7 @@ export class Replicator {
   /** Resumes a clean mirror, or marks it `isShort`. Its earlier acks are void: it may have lost power. */
   private reattach(
     peer: Peer,
-    { prefix, isJoined, incarnation }: Message<"volume.attached">,
+    { prefix, isJoined, incarnation }: VolumeMessageOf<"volume.attached">,
     isForeign: boolean,
   ): void {
     const { owner } = this;
@@ -267,7 +267,10 @@ export class Replicator {
     owner.renewLease();
   }
 
-  private takeProgress(peer: Peer, { applied, durable, entries }: Message<"volume.ack">): void {
+  private takeProgress(
+    peer: Peer,
+    { applied, durable, entries }: VolumeMessageOf<"volume.ack">,
+  ): void {
     const { owner } = this;
     for (const { seq, count, status } of entries) {
       if (seq + count <= owner.window.released + 1) owner.counters.late += count;
@@ -302,7 +305,7 @@ export class Replicator {
     }
   }
 
-  private takePressure(peer: Peer, from: Message<"volume.ack" | "volume.attached">): void {
+  private takePressure(peer: Peer, from: VolumeMessageOf<"volume.ack" | "volume.attached">): void {
     peer.roomBytes = from.roomBytes;
     peer.isBehind = from.isBehind;
     peer.allocatedBlocks = from.allocatedBlocks;
@@ -315,7 +318,7 @@ export class Replicator {
     peer.resendAtMs = peer.backoffMs;
   }
 
-  private write(peer: Peer, runs: readonly Run[]): void {
+  private write(peer: Peer, runs: readonly BlockRun[]): void {
     const { host, map } = this.owner;
     // A sync that is asked for before its transactions have left would run once for each batch.
     const syncTo = peer.sent >= this.owner.syncTo ? this.owner.syncTo : peer.syncAsked;

@@ -8,7 +8,7 @@
 
 import { EngineError } from "../../base/errors.ts";
 import { sleep } from "../../host/host.ts";
-import { Scope, type Task } from "../../host/task.ts";
+import { type Task, TaskScope } from "../../host/task.ts";
 import { displacedBy } from "../../wire/released-sentences.ts";
 import { AREA_BLOCKS, END_BLOCK } from "../../wire/volume-layers.ts";
 import {
@@ -78,7 +78,7 @@ export function startResync(owner: OwnerState, peer: Peer, parts: Parts): void {
     }
   };
   const resync: Resync = {
-    tasks: new Scope(guard),
+    tasks: new TaskScope(guard),
     startedMs: host.monotonicMs(),
     phase: "resetting",
     changedBytes: 0,

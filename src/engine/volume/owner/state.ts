@@ -5,7 +5,7 @@
 import { CLOCK_MARGIN } from "../../base/effects.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { hasZones, zoneOf } from "../../base/zones.ts";
-import { Scope } from "../../host/task.ts";
+import { TaskScope } from "../../host/task.ts";
 import { BLOCK_BYTES, type VolumeMap, type VolumeMessage } from "../../wire/volume-messages.ts";
 import type { Calls } from "../calls.ts";
 import type { VolumeHost } from "../host.ts";
@@ -45,7 +45,7 @@ export class OwnerState {
   readonly node: OwnerNode;
   readonly host: VolumeHost;
   readonly epoch: number;
-  readonly tasks = new Scope(); // the tasks that stop when the epoch ends
+  readonly tasks = new TaskScope(); // the tasks that stop when the epoch ends
   readonly window: Window;
   readonly shares = new Set<Share>(); // each connected client's share of the window
   readonly counters = {

@@ -5,7 +5,7 @@
 
 import { invariant } from "../../base/invariant.ts";
 import { backedOffMs } from "../../base/progress.ts";
-import { type Host, sleep, within } from "../../host/host.ts";
+import { type Host, sleep, waitAtMost } from "../../host/host.ts";
 import { Future, type Task } from "../../host/task.ts";
 import type { Answer } from "../../wire/messages.ts";
 import type { VolumeMap } from "../../wire/volume-messages.ts";
@@ -29,7 +29,7 @@ export function* askSwap(host: Pick<Host, "ask" | "timer">, map: VolumeMap): Tas
   for (let count = 0; !outcome.isDone; count++) {
     const answer = host.ask({ kind: "volume.swap", map });
     answer.onDone(() => outcome.resolve(answer.result()));
-    yield* within(host, backedOffMs(SWAP_MS, count), outcome);
+    yield* waitAtMost(host, backedOffMs(SWAP_MS, count), outcome);
   }
   return outcome.result();
 }

@@ -4,7 +4,7 @@
  */
 import type { Task } from "../../host/task.ts";
 import { AREA_BLOCKS, END_BLOCK } from "../../wire/volume-layers.ts";
-import { DATA_BLOCKS_MAX, type Message, UNKNOWN } from "../../wire/volume-messages.ts";
+import { DATA_BLOCKS_MAX, UNKNOWN, type VolumeMessageOf } from "../../wire/volume-messages.ts";
 import type { Call, Reply } from "../calls.ts";
 import { deadUpTo } from "../layers/tree.ts";
 import { SUMS_BLOCKS_MAX } from "../mirror/answers.ts";
@@ -17,7 +17,7 @@ import { spansOf, wordsOf } from "./spans.ts";
 import type { OwnerState } from "./state.ts";
 import { isSame } from "./verify.ts";
 
-type Side = { readonly peer: Peer; readonly report: Message<"volume.attached"> };
+type Side = { readonly peer: Peer; readonly report: VolumeMessageOf<"volume.attached"> };
 type Pair = readonly [Side, Side];
 type Stamps = { readonly after: Stamp; readonly upTo: Stamp };
 /** How blocks are compared: by stored checksum, by verified checksum, or (newer releases) by hash. */

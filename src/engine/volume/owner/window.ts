@@ -5,7 +5,7 @@
  * Hot path.
  */
 import { invariant } from "../../base/invariant.ts";
-import { BLOCK_BYTES, type Run, SUM_BYTES, ZERO } from "../../wire/volume-messages.ts";
+import { BLOCK_BYTES, type BlockRun, SUM_BYTES, ZERO } from "../../wire/volume-messages.ts";
 import type { BufferPool } from "../buffer-pool.ts";
 import { type Client, WRITE_BLOCKS_MAX } from "../disk.ts";
 import { BEHIND_FACTOR, type VolumeHost, type VolumeLimits } from "../host.ts";
@@ -16,7 +16,7 @@ import { overlaps, type Range } from "../runs.ts";
 export type Share = { readonly client: Client; bytes: number; isSlowed: boolean };
 
 export type Txn = {
-  readonly run: Run; // the blocks, with their stamp and data
+  readonly run: BlockRun; // the blocks, with their stamp and data
   readonly share: Share; // the client that is charged
   readonly bytes: number; // the charge, from `costOf`
   /** The bytes of all transactions of this epoch up to and including this one. */
@@ -88,7 +88,7 @@ export class Window {
     return this.freeBytes() >= this.limits.windowBytes / 4;
   }
 
-  add(run: Run, share: Share, nowMs: number): Txn {
+  add(run: BlockRun, share: Share, nowMs: number): Txn {
     invariant(run.seq === this.newest + 1, "transactions enter the window in order");
     const bytes = costOf(run.count, run.body);
     this.bytes += bytes;
@@ -122,10 +122,10 @@ export class Window {
   }
 
   /** The transactions that overlap a range, in no order. Some may be left out or repeated if others replace them. */
-  runsIn(range: Range): Run[] {
+  runsIn(range: Range): BlockRun[] {
     if (this.count <= range.count)
       return this.all().flatMap(({ run }) => (overlaps(run, range) ? [run] : []));
-    const runs: Run[] = [];
+    const runs: BlockRun[] = [];
     for (let block = range.first; block < range.first + range.count; block++) {
       const run = this.byBlock.get(block)?.run;
       if (run !== undefined && run !== runs.at(-1)) runs.push(run);

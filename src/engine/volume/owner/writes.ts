@@ -5,8 +5,8 @@
  */
 
 import { windowBytes } from "../../base/progress.ts";
-import type { Tree } from "../../wire/volume-layers.ts";
-import { BLOCK_BYTES, DATA, HOLE, type Run, ZERO } from "../../wire/volume-messages.ts";
+import type { LayerTree } from "../../wire/volume-layers.ts";
+import { BLOCK_BYTES, type BlockRun, DATA, HOLE, ZERO } from "../../wire/volume-messages.ts";
 import type { IoError, Write } from "../disk.ts";
 import type { VolumeLimits } from "../host.ts";
 import { recordRun } from "../layers/record.ts";
@@ -51,14 +51,14 @@ const SEND_WINDOWS_AHEAD = 16;
 
 export class Writes {
   /** A callback for each transaction of a client. */
-  watcher: ((run: Run) => void) | null = null;
+  watcher: ((run: BlockRun) => void) | null = null;
   private readonly owner: OwnerState;
   private readonly parts: Parts;
   /** The writes that await admission, oldest first. Each client has at most one. */
   private waiting: Waiting[] = [];
   private isRetrying = false;
   /** The newest tree of snapshot layers that this epoch has written into the volume. */
-  private recorded: Tree | undefined;
+  private recorded: LayerTree | undefined;
 
   constructor(owner: OwnerState, parts: Parts) {
     this.owner = owner;

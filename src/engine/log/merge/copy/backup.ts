@@ -8,7 +8,7 @@ import { equalBytes, toHex } from "../../../base/bytes.ts";
 import type { Effect, Event, FileChange, Snapshot } from "../../../base/effects.ts";
 import type { NodeId } from "../../../base/ids.ts";
 import { unreachable } from "../../../base/invariant.ts";
-import type { Answer, AnswerOf, Request, RequestOf } from "../../../wire/messages.ts";
+import type { Answer, AnswerOf, RequestOf, WireRequest } from "../../../wire/messages.ts";
 import { EMPTY_ROOT } from "../../format/merkle.ts";
 import { LogReader } from "../../format/reader.ts";
 import type { MergeConfig, StepResult } from "../config.ts";
@@ -53,7 +53,7 @@ export type BackupState = {
   notes: string[];
 };
 
-export type BackupEffect = Effect<Request, StepResult>;
+export type BackupEffect = Effect<WireRequest, StepResult>;
 
 export const initialBackup = (config: MergeConfig, secondary: NodeId): BackupState => ({
   config,
@@ -217,7 +217,7 @@ function inspect(
 function copying(
   state: BackupState,
   snap: Snapshot,
-  move: (sender: Sender, ctx: SendContext) => Effect<Request, never>[],
+  move: (sender: Sender, ctx: SendContext) => Effect<WireRequest, never>[],
   timeMs: number,
 ): BackupEffect[] {
   const { sender } = state;

@@ -19,9 +19,9 @@ import { unreachable } from "../../../base/invariant.ts";
 import {
   type Answer,
   type AnswerOf,
-  type Request,
   type RequestOf,
   refused,
+  type WireRequest,
 } from "../../../wire/messages.ts";
 import { entryOps, orderCutOps, orderOps } from "../../format/append.ts";
 import { dropTail, readTail, tailFrom } from "../../format/bundle-rows.ts";
@@ -73,7 +73,7 @@ export const isReceiverRequest = (body: { readonly kind: string }): boolean =>
 
 export function stepReceiver(
   state: ReceiverState,
-  event: Event<Request, Answer>,
+  event: Event<WireRequest, Answer>,
   snap: Snapshot,
 ): ReceiverEffect[] {
   switch (event.kind) {
@@ -488,7 +488,7 @@ function wholeChunk(body: RequestOf<"copy.entries">): Omit<Chunk, "id"> | null {
 function neighbours(
   state: ReceiverState,
   first: Chunk,
-  read: (body: Request) => Omit<Chunk, "id"> | null,
+  read: (body: WireRequest) => Omit<Chunk, "id"> | null,
 ): Chunk[] {
   const group = [first];
   let end = first.start + first.count;

@@ -13,7 +13,7 @@ import {
   type Answer,
   type AnswerOf,
   LIST_COUNT_MAX,
-  type Request,
+  type WireRequest,
 } from "../../../wire/messages.ts";
 import { BUNDLE_COUNT } from "../../format/entry.ts";
 import { LogReader } from "../../format/reader.ts";
@@ -71,14 +71,14 @@ export type SendContext = {
   /** Allocates the process's next request ID. */
   nextRequestId(): number;
   /** The message that ends a copy: a verify or a publish. */
-  last(sender: Sender): Request;
+  last(sender: Sender): WireRequest;
   /** Checks the peer's position before anything is sent. A failure ends the copy. */
   inspect(sender: Sender, at: AnswerOf<"copy.at">): Failure | null;
   /** Whether the peer is up to date, so that nothing need be sent. */
   enough(sender: Sender, at: AnswerOf<"copy.at">): boolean;
 };
 
-type SendEffect = Effect<Request, never>;
+type SendEffect = Effect<WireRequest, never>;
 
 export const newSender = (peer: NodeId, size: number): Sender => ({
   peer,
@@ -247,7 +247,7 @@ function pump(sender: Sender, ctx: SendContext, snap: Snapshot): SendEffect[] {
   return [...effects, send(sender, ctx, { what: "last", to: sender.size }, ctx.last(sender))];
 }
 
-function send(sender: Sender, ctx: SendContext, what: InFlight, body: Request): SendEffect {
+function send(sender: Sender, ctx: SendContext, what: InFlight, body: WireRequest): SendEffect {
   const requestId = ctx.nextRequestId();
   sender.inFlight.set(requestId, what);
   return { kind: "send", to: sender.peer, requestId, body };

@@ -4,7 +4,7 @@
  */
 import type { Effect, Op, Snapshot } from "../../../base/effects.ts";
 import { invariant } from "../../../base/invariant.ts";
-import type { Answer, Request } from "../../../wire/messages.ts";
+import type { Answer, WireRequest } from "../../../wire/messages.ts";
 import type { Tail } from "../../format/bundle-rows.ts";
 import { wordsOf } from "../../format/hash-record.ts";
 import { edgeRoot } from "../../format/merkle.ts";
@@ -14,7 +14,7 @@ import { type CopySizes, readEdge, rows } from "../records.ts";
 export type Waiting = {
   readonly id: number;
   readonly from: string;
-  readonly body: Request;
+  readonly body: WireRequest;
   readonly timeMs: number;
 };
 /** A range being proven for a verify or a publish. Invariant: the edge on disk is at most `size`, or the range is proven. */
@@ -71,7 +71,7 @@ export const receiverTransitions: Record<ReceiverPhase, readonly ReceiverPhase[]
   forked: [],
 };
 
-export type ReceiverEffect = Effect<Request, Answer>;
+export type ReceiverEffect = Effect<WireRequest, Answer>;
 
 export const initialReceiver = (config: MergeConfig): ReceiverState => ({
   config,

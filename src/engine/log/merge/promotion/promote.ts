@@ -12,7 +12,7 @@
 import type { Effect, Event, Snapshot } from "../../../base/effects.ts";
 import { type NodeId, REGISTER } from "../../../base/ids.ts";
 import { invariant, unreachable } from "../../../base/invariant.ts";
-import { type Answer, LIST_COUNT_MAX, type Request } from "../../../wire/messages.ts";
+import { type Answer, LIST_COUNT_MAX, type WireRequest } from "../../../wire/messages.ts";
 import { bundleCount } from "../../format/entry.ts";
 import { EMPTY_ROOT, leafHashes } from "../../format/merkle.ts";
 import { LogReader } from "../../format/reader.ts";
@@ -62,7 +62,7 @@ export type PromoteState = {
   readonly notes: string[];
 };
 
-type PromoteEffect = Effect<Request, StepResult>;
+type PromoteEffect = Effect<WireRequest, StepResult>;
 type Said = { readonly epoch: number; readonly primary: string; readonly head: Head | null };
 
 export const initialPromote = (config: MergeConfig, backupquorum: number): PromoteState => ({
@@ -261,7 +261,7 @@ function giveUp(state: PromoteState, why: string): PromoteEffect[] {
   return finish(state, { code: "UNAVAILABLE", detail: `${why}${doubt}` });
 }
 
-function ask(state: PromoteState, to: NodeId, body: Request): PromoteEffect[] {
+function ask(state: PromoteState, to: NodeId, body: WireRequest): PromoteEffect[] {
   state.asked = { id: state.asked.id + 1, to };
   return [
     { kind: "send", to, requestId: state.asked.id, body },

@@ -7,7 +7,7 @@
 import { equalBytes, toHex } from "../../../base/bytes.ts";
 import type { Snapshot } from "../../../base/effects.ts";
 import { REGISTER } from "../../../base/ids.ts";
-import type { Answer, AnswerOf, Request } from "../../../wire/messages.ts";
+import type { Answer, AnswerOf, WireRequest } from "../../../wire/messages.ts";
 import { signCheckpoint } from "../../format/checkpoint.ts";
 import { EMPTY_ROOT, edgeRoot, foldEdge } from "../../format/merkle.ts";
 import { rootsOf } from "../../format/proof.ts";
@@ -63,7 +63,7 @@ export function start(state: DistState, snap: Snapshot): DistEffect[] {
   return [...effects, { kind: "arm", timer: "gate", afterMs: GATE_MS }];
 }
 
-function askRegister(state: DistState, body: Request): DistEffect {
+function askRegister(state: DistState, body: WireRequest): DistEffect {
   state.registerAsked = ++state.lastRequestId;
   return { kind: "send", to: REGISTER, requestId: state.registerAsked, body };
 }

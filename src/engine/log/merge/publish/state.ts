@@ -5,7 +5,7 @@
 import type { Effect } from "../../../base/effects.ts";
 import type { NodeId } from "../../../base/ids.ts";
 import { invariant } from "../../../base/invariant.ts";
-import type { AnswerOf, Request } from "../../../wire/messages.ts";
+import type { AnswerOf, WireRequest } from "../../../wire/messages.ts";
 import type { Head, MergeConfig, StepResult } from "../config.ts";
 import type { Failure, Sender } from "../copy/sender.ts";
 import { latchFile } from "../files.ts";
@@ -92,7 +92,7 @@ export type DistState = {
   notes: string[];
 };
 
-export type DistEffect = Effect<Request, StepResult>;
+export type DistEffect = Effect<WireRequest, StepResult>;
 
 export const initialDist = (config: MergeConfig, init = false): DistState => ({
   config,

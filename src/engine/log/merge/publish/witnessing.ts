@@ -5,8 +5,8 @@
  */
 import { fromUtf8 } from "../../../base/bytes.ts";
 import type { Effect, Snapshot } from "../../../base/effects.ts";
-import { spanText } from "../../../base/text.ts";
-import type { AnswerOf, Request } from "../../../wire/messages.ts";
+import { roundedDuration } from "../../../base/text.ts";
+import type { AnswerOf, WireRequest } from "../../../wire/messages.ts";
 import { checkpointBody } from "../../format/checkpoint.ts";
 import { claimedTime, cosignatureIn, cosignerName } from "../../format/cosignature.ts";
 import { parseNote, parseSignatureLine } from "../../format/note.ts";
@@ -55,7 +55,7 @@ export type Witnessing = {
 
 /** What this file needs of the run's state. */
 type Run = { readonly config: MergeConfig; lastRequestId: number };
-type WitnessEffect = Effect<Request, never>;
+type WitnessEffect = Effect<WireRequest, never>;
 
 /** Starts collecting cosignatures, and reuses those that this primary or an earlier one already got for the head. */
 export function beginWitnessing(
@@ -160,7 +160,7 @@ export function onWitness(
     request.line = verdict.line;
     const leadMs = leadMsOf(verdict.line, timeMs);
     if (isTimelyLead(leadMs)) return [];
-    const how = `${spanText(Math.abs(leadMs))} ${leadMs > 0 ? "ahead of" : "behind"}`;
+    const how = `${roundedDuration(Math.abs(leadMs))} ${leadMs > 0 ? "ahead of" : "behind"}`;
     return [fail(request, `its clock is ${how} the primary's`, timeMs)];
   }
   if (verdict.kind === "failed")

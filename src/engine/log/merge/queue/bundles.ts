@@ -4,9 +4,9 @@
  * of it, that node lists its entries, and they are pulled by hash like those of single lines.
  */
 import { equalBytes } from "../../../base/bytes.ts";
-import { markOf } from "../../../base/effect-list.ts";
+import { markEffect } from "../../../base/effect-list.ts";
 import type { Snapshot } from "../../../base/effects.ts";
-import type { Answer, Request } from "../../../wire/messages.ts";
+import type { Answer, WireRequest } from "../../../wire/messages.ts";
 import { LENGTH_BYTES } from "../../format/entry.ts";
 import { LogReader } from "../../format/reader.ts";
 import { lineHash } from "./file.ts";
@@ -52,7 +52,7 @@ function askFor(
   if (source.gone !== null) return [];
   batch.openCount++;
   const { log, epoch } = state.config;
-  const body: Request = { kind, log, epoch, fromSeq: bundle.firstSeq, limit: bundle.count };
+  const body: WireRequest = { kind, log, epoch, fromSeq: bundle.firstSeq, limit: bundle.count };
   return [
     ask(state, { source: bundle.slice.source, candidates: [], bundle }, body),
     watchSource(source),
@@ -72,7 +72,10 @@ export function onBundle(
     const came = openBundle(body, count);
     if (came === null || !equalBytes(lineHash(came.hashes), bundle.hash))
       return [
-        markOf("queue.absent", `${source.storage}: the bundle from seq ${firstSeq} is not whole`),
+        markEffect(
+          "queue.absent",
+          `${source.storage}: the bundle from seq ${firstSeq} is not whole`,
+        ),
         ...askFor(state, batch, bundle, "storage.list"),
       ];
     const { hashes, offsets } = came;

@@ -5,7 +5,7 @@
  * node has is recorded by hash, and one that could not be requested stops the cursor.
  */
 import { freeBuffer, toHex } from "../../../base/bytes.ts";
-import { markOf } from "../../../base/effect-list.ts";
+import { markEffect } from "../../../base/effect-list.ts";
 import type { FileChange, Op, Snapshot } from "../../../base/effects.ts";
 import { invariant } from "../../../base/invariant.ts";
 import { entryOps, orderOps, tileOps } from "../../format/append.ts";
@@ -187,7 +187,7 @@ function moveCursors(
     };
     if (held.seqs.length > heldBefore)
       effects.push(
-        markOf(
+        markEffect(
           "queue.held",
           `${source.storage}: ${held.seqs.length - heldBefore} more entries that nobody can serve`,
         ),
@@ -237,7 +237,7 @@ function isGivenUp(
     return false;
   const text = `${state.sources[source]?.storage}: seq ${seq} is given up: ${hash}`;
   state.notes.push(text);
-  effects.push(markOf("queue.given-up", text));
+  effects.push(markEffect("queue.given-up", text));
   return true;
 }
 
@@ -257,7 +257,7 @@ function heldOfDisk(
     return held;
   const text = `${source.storage}: ${held.seqs.length} entries went with the disk it lost, the first ${toHex(held.hashes[0] as Uint8Array)}`;
   state.notes.push(text);
-  effects.push(markOf("queue.given-up", text));
+  effects.push(markEffect("queue.given-up", text));
   return { seqs: [], hashes: [] };
 }
 

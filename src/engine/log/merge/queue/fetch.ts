@@ -16,7 +16,7 @@ import {
   type Answer,
   type AnswerOf,
   LIST_COUNT_MAX,
-  type Request,
+  type WireRequest,
 } from "../../../wire/messages.ts";
 import type { MergeConfig, StepResult } from "../config.ts";
 import { coveredBelow, cursorIn, readCursor } from "../cursor.ts";
@@ -103,7 +103,7 @@ export type FetchState = {
   readonly notes: string[];
 };
 
-export type FetchEffect = Effect<Request, StepResult>;
+export type FetchEffect = Effect<WireRequest, StepResult>;
 
 export const initialFetch = (
   config: MergeConfig,

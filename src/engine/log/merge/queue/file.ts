@@ -6,7 +6,7 @@
  * and parsed in place, without a JSON parser or an object per line.
  */
 import { crc32 } from "node:zlib";
-import { utf8, viewOf } from "../../../base/bytes.ts";
+import { dataViewOf, utf8 } from "../../../base/bytes.ts";
 import type { Snapshot } from "../../../base/effects.ts";
 import { sha256 } from "../../../base/sha256.ts";
 import { BUNDLE_BYTES_MAX } from "../../../wire/messages.ts";
@@ -169,7 +169,7 @@ function putLine(
   hash: Uint8Array,
 ): number {
   let at = putNumber(to, put(to, start, openText), seq);
-  at = putHashHex(viewOf(to), put(to, at, name), hash, 0);
+  at = putHashHex(dataViewOf(to), put(to, at, name), hash, 0);
   at = putNumber(to, put(to, at, bytesText), bytes);
   if (count > 1) at = putNumber(to, put(to, at, countText), count);
   const crc = crc32(to.subarray(start, at));

@@ -4,7 +4,7 @@
  * order. It can be rebuilt from LMDB at any size. Hot path: one output buffer per batch, no object
  * per line.
  */
-import { equalBytes, utf8, viewOf } from "../../../base/bytes.ts";
+import { dataViewOf, equalBytes, utf8 } from "../../../base/bytes.ts";
 import type { Snapshot } from "../../../base/effects.ts";
 import type { Hash } from "../../../base/ids.ts";
 import type { MergeConfig } from "../config.ts";
@@ -24,7 +24,7 @@ export const orderFile = (config: MergeConfig): string => filePath(config, "logo
 export function orderLines(start: number, hashes: Uint8Array): Uint8Array {
   const count = hashes.length / 32;
   const lines = new Uint8Array(count * ORDER_LINE_BYTES);
-  const view = viewOf(lines);
+  const view = dataViewOf(lines);
   for (let i = 0; i < count; i++) {
     const at = i * ORDER_LINE_BYTES;
     lines.set(template, at);

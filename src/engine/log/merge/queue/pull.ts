@@ -4,14 +4,14 @@
  * listed it is tried. Every entry received is checked against the requested hash. An entry that no
  * node supplies is left out of the batch and blocks no other.
  */
-import { markOf } from "../../../base/effect-list.ts";
+import { markEffect } from "../../../base/effect-list.ts";
 import { EngineError } from "../../../base/errors.ts";
 import {
   type Answer,
   type AnswerOf,
   BUNDLE_BYTES_MAX,
   GET_COUNT_MAX,
-  type Request,
+  type WireRequest,
 } from "../../../wire/messages.ts";
 import { bundleOffsets, LENGTH_BYTES } from "../../format/entry.ts";
 import { leafHashesAt } from "../../format/merkle.ts";
@@ -98,7 +98,7 @@ function sendGets(state: QueueState, batch: Batch, at: number): QueueEffect[] {
   return effects.length === 0 ? [] : [...effects, watchSource(source)];
 }
 
-export function ask(state: QueueState, get: Get, body: Request): QueueEffect {
+export function ask(state: QueueState, get: Get, body: WireRequest): QueueEffect {
   const source = state.sources[get.source] as QueueSource;
   state.gets.set(++state.lastRequestId, get);
   source.askedCount++;
@@ -199,7 +199,7 @@ function passOn(
   return candidates.length === 0
     ? []
     : [
-        markOf(
+        markEffect(
           "queue.absent",
           `${state.sources[at]?.storage}: ${candidates.length} entries it listed are not there`,
         ),
@@ -246,7 +246,7 @@ export function leaveOut(state: QueueState, at: number, why: string): QueueEffec
   state.notes.push(`${source.storage}: ${why}; what only it listed waits for the next run`);
   const effects: QueueEffect[] = [
     { kind: "disarm", timer: pullTimer(source) },
-    markOf("queue.left-out", `${source.storage}: ${why}`),
+    markEffect("queue.left-out", `${source.storage}: ${why}`),
   ];
   return batch === null ? effects : [...effects, ...pullWanted(state, batch)];
 }

@@ -11,7 +11,7 @@
  * It runs once, up to what the queue files held at its start, and never signs or writes to them.
  */
 import { toHex } from "../../../base/bytes.ts";
-import { markOf } from "../../../base/effect-list.ts";
+import { markEffect } from "../../../base/effect-list.ts";
 import type { Event, Snapshot } from "../../../base/effects.ts";
 import { invariant, unreachable } from "../../../base/invariant.ts";
 import type { Answer } from "../../../wire/messages.ts";
@@ -55,7 +55,7 @@ export function stepQueue(
   snap: Snapshot,
 ): QueueEffect[] {
   if (state.phase === "done" || state.phase === "latched")
-    return [markOf("queue.late", `${event.kind} after the end`)];
+    return [markEffect("queue.late", `${event.kind} after the end`)];
   state.monotonicMs = event.monotonicMs;
   try {
     return take(state, event, snap);
@@ -110,7 +110,7 @@ function onStart(state: QueueState, snap: Snapshot, timeMs: number): QueueEffect
   // The first head has size 0. Entries ordered before it would look like a lost register.
   if (state.size === 0 && readSth(snap, state.config).kind === "missing") {
     state.notes.push("the log has no first head yet: `cairn log init` makes it");
-    return [markOf("queue.uninitialised", "waits for the first head"), end(state, null)];
+    return [markEffect("queue.uninitialised", "waits for the first head"), end(state, null)];
   }
   return recover(state, snap, timeMs);
 }
@@ -124,7 +124,7 @@ function recover(state: QueueState, snap: Snapshot, timeMs: number): QueueEffect
     state.writing = { ticket: ++state.lastTicket, table: null, size: state.size };
     const why = `this log was copied from a secondary: the entries beyond ${state.size} were not verified there, and are dropped`;
     return [
-      markOf("queue.tail-cut", why),
+      markEffect("queue.tail-cut", why),
       { kind: "write", ticket: state.lastTicket, db: "log", batch: tail, files: [] },
     ];
   }
@@ -135,7 +135,7 @@ function recover(state: QueueState, snap: Snapshot, timeMs: number): QueueEffect
   if (renewal !== null) {
     state.writing = { ticket: ++state.lastTicket, table: null, size: state.size };
     return [
-      markOf("queue.index-anew", "the hash index was damaged: it is built anew from the order"),
+      markEffect("queue.index-anew", "the hash index was damaged: it is built anew from the order"),
       { kind: "write", ticket: state.lastTicket, db: "log", batch: renewal },
     ];
   }
@@ -145,7 +145,7 @@ function recover(state: QueueState, snap: Snapshot, timeMs: number): QueueEffect
     state.changed = true;
     state.writing = { ticket: ++state.lastTicket, table: null, size: state.size };
     return [
-      markOf("queue.recovered", recovery.why),
+      markEffect("queue.recovered", recovery.why),
       { kind: "write", ticket: state.lastTicket, db: "log", batch: [], files: recovery.files },
     ];
   }
@@ -167,7 +167,7 @@ function onMessage(
   const batch = state.pulling;
   const source = state.sources[get?.source ?? -1];
   if (get === undefined || batch === null || source?.storage !== from)
-    return [markOf("queue.late-answer", `${from}: answer ${requestId} is over`)];
+    return [markEffect("queue.late-answer", `${from}: answer ${requestId} is over`)];
   state.gets.delete(requestId);
   source.askedCount--;
   if (body.kind === "storage.entries") source.servedCount++;

@@ -5,7 +5,7 @@
  * same files always give the same batch. Hot path: hashes are compared in place, and the index is
  * queried once per slice, for hashes found nowhere else.
  */
-import { markOf } from "../../../base/effect-list.ts";
+import { markEffect } from "../../../base/effect-list.ts";
 import type { Snapshot } from "../../../base/effects.ts";
 import { invariant } from "../../../base/invariant.ts";
 import { ENTRY_BYTES_MAX } from "../../format/entry.ts";
@@ -157,7 +157,9 @@ function readSlice(
   const now = readQueueStart(snap, state.config, source.storage);
   if (now.kind !== "ok" || now.value.header.generation !== source.generation) {
     source.limit = source.offset; // replaced while we read: the next run begins with the new generation
-    effects.push(markOf("queue.replaced", `queue.${source.storage} was replaced during the run`));
+    effects.push(
+      markEffect("queue.replaced", `queue.${source.storage} was replaced during the run`),
+    );
     return false;
   }
   if (lines.badAt !== null && lines.end === lines.badAt) {
@@ -165,7 +167,7 @@ function readSlice(
     state.notes.push(
       `queue.${source.storage}: bad line at byte ${lines.badAt}; its fetcher has to replace the file`,
     );
-    effects.push(markOf("queue.bad-line", `queue.${source.storage} at byte ${lines.badAt}`));
+    effects.push(markEffect("queue.bad-line", `queue.${source.storage} at byte ${lines.badAt}`));
   }
   if (lines.end === source.offset) {
     source.limit = source.offset; // a torn tail, which the fetcher drops
@@ -185,7 +187,7 @@ function readSlice(
   };
   if (state.repeatCount > repeats)
     effects.push(
-      markOf("queue.repeat", `queue.${source.storage}: ${state.repeatCount - repeats} repeats`),
+      markEffect("queue.repeat", `queue.${source.storage}: ${state.repeatCount - repeats} repeats`),
     );
   if (isBundle) {
     const count = lines.bundledCount;

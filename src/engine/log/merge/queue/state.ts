@@ -7,7 +7,7 @@ import type { Effect } from "../../../base/effects.ts";
 import type { ErrorCode } from "../../../base/errors.ts";
 import type { NodeId } from "../../../base/ids.ts";
 import { invariant } from "../../../base/invariant.ts";
-import type { Request } from "../../../wire/messages.ts";
+import type { WireRequest } from "../../../wire/messages.ts";
 import type { MergeConfig, StepResult } from "../config.ts";
 import type { Cursor } from "../cursor.ts";
 import type { HashTable } from "../hash-table.ts";
@@ -160,7 +160,7 @@ export type QueueState = {
   readonly notes: string[];
 };
 
-export type QueueEffect = Effect<Request, StepResult>;
+export type QueueEffect = Effect<WireRequest, StepResult>;
 export type QueueFailure = { readonly code: ErrorCode; readonly detail: string };
 
 export function enter(state: QueueState, next: QueuePhase): void {

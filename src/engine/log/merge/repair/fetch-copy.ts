@@ -8,7 +8,7 @@
 import { concatBytes, equalBytes, toHex } from "../../../base/bytes.ts";
 import { EngineError } from "../../../base/errors.ts";
 import { HASH_BYTES, type NodeId } from "../../../base/ids.ts";
-import { lastOf, spawn, type Task } from "../../../host/task.ts";
+import { spawn, type Task, whenAll } from "../../../host/task.ts";
 import { eraseOps } from "../../format/hash-renewal.ts";
 import { type Edge, EMPTY_EDGE, edgeRoot, foldEdge } from "../../format/merkle.ts";
 import { LogReader } from "../../format/reader.ts";
@@ -52,7 +52,7 @@ export function* survey(run: RepairRun): Task<Survey> {
       : yield* sources.summary(peer);
   }
   const pending = peers.map((peer) => spawn(summaryOf(peer)));
-  yield* lastOf(pending);
+  yield* whenAll(pending);
   const summaries = pending.map((each) => each.result());
   const copies = new Map<NodeId, Summary>();
   for (const [i, peer] of peers.entries()) {

@@ -6,9 +6,9 @@
 import type { Op, Snapshot } from "../../../base/effects.ts";
 import { EngineError } from "../../../base/errors.ts";
 import type { NodeId } from "../../../base/ids.ts";
-import { type Host, within } from "../../../host/host.ts";
+import { type Host, waitAtMost } from "../../../host/host.ts";
 import { Future, type Task } from "../../../host/task.ts";
-import type { Answer, Request } from "../../../wire/messages.ts";
+import type { Answer, WireRequest } from "../../../wire/messages.ts";
 import type { MergeConfig } from "../config.ts";
 
 /** The request timeout. A piece takes milliseconds, but may queue behind a large verification. */
@@ -64,7 +64,7 @@ export class RepairRun {
   }
 
   /** Sends a request. Returns null if the member does not answer. */
-  *ask(peer: NodeId, body: Request): Task<Answer | null> {
+  *ask(peer: NodeId, body: WireRequest): Task<Answer | null> {
     const answer = yield* this.wait(ASK_MS, () => this.host.call(peer, body));
     return answer?.kind === "refused" && answer.code === "UNAVAILABLE" ? null : answer;
   }
@@ -89,7 +89,7 @@ export class RepairRun {
     this.waits.add(wait);
     const answer = call?.();
     answer?.onDone(() => wait.resolve(answer.result()));
-    const isDone = yield* within(this.host, ms, wait);
+    const isDone = yield* waitAtMost(this.host, ms, wait);
     this.waits.delete(wait);
     this.mustGoOn();
     return isDone ? wait.result() : null;

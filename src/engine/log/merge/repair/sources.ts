@@ -9,7 +9,7 @@ import { EngineError } from "../../../base/errors.ts";
 import { HASH_BYTES, type NodeId } from "../../../base/ids.ts";
 import type { Task } from "../../../host/task.ts";
 import { logKeys } from "../../../store/keys.ts";
-import type { Answer, Request, RequestOf } from "../../../wire/messages.ts";
+import type { Answer, RequestOf, WireRequest } from "../../../wire/messages.ts";
 import { openCheckpoint } from "../../format/checkpoint.ts";
 import { bundleOf, bundleOffsets, entryAt } from "../../format/entry.ts";
 import { leafHashesAt } from "../../format/merkle.ts";
@@ -150,12 +150,17 @@ export class Sources {
     peer: NodeId,
     request: { what: number; level?: number; from: number; to: number },
   ): Task<Uint8Array | null> {
-    const body: Request = { kind: "copy.read", ...scope(this.run.config), level: 0, ...request };
+    const body: WireRequest = {
+      kind: "copy.read",
+      ...scope(this.run.config),
+      level: 0,
+      ...request,
+    };
     const answer = yield* this.ask(peer, body);
     return answer?.kind === "copy.piece" ? answer.bytes : null;
   }
 
-  private *ask(peer: NodeId, body: Request): Task<Answer | null> {
+  private *ask(peer: NodeId, body: WireRequest): Task<Answer | null> {
     const answer = this.silent.has(peer) ? null : yield* this.run.ask(peer, body);
     if (answer === null) this.silent.add(peer);
     return answer;

@@ -8,7 +8,7 @@
  * again is harmless.
  */
 
-import { markOf } from "../../../base/effect-list.ts";
+import { markEffect } from "../../../base/effect-list.ts";
 import type { Snapshot } from "../../../base/effects.ts";
 import { EngineError } from "../../../base/errors.ts";
 import type { NodeId } from "../../../base/ids.ts";
@@ -19,10 +19,15 @@ import {
   timeoutAfter,
   transferMs,
 } from "../../../base/progress.ts";
-import { firstWhere } from "../../../base/search.ts";
+import { binarySearch } from "../../../base/search.ts";
 import { logKeys } from "../../../store/keys.ts";
 import { finish } from "../../../store/steps.ts";
-import { type Answer, BUNDLE_BYTES_MAX, type Request, refused } from "../../../wire/messages.ts";
+import {
+  type Answer,
+  BUNDLE_BYTES_MAX,
+  refused,
+  type WireRequest,
+} from "../../../wire/messages.ts";
 import { bundleCount, joinBundles } from "../../format/entry.ts";
 import type { MergeConfig } from "../config.ts";
 import { isUnit } from "../log-format.ts";
@@ -129,7 +134,7 @@ function lotsOf(
 
 /** The lot that contains a sequence number, or null. `lots` is in ascending order. */
 function lotAt(lots: readonly Lot[], seq: number): Lot | null {
-  const lot = lots[firstWhere(1, lots.length, (at) => (lots[at] as Lot).firstSeq > seq) - 1];
+  const lot = lots[binarySearch(1, lots.length, (at) => (lots[at] as Lot).firstSeq > seq) - 1];
   return lot !== undefined && seq >= lot.firstSeq && seq < lot.firstSeq + lot.count ? lot : null;
 }
 
@@ -251,7 +256,7 @@ function sendPut(
   // A spare is deleted once its entries are signed, so a secondary must have them by then.
   const isSpare = boot !== null && backupquorum > 0 && isUnit(snap, state.config, count);
   if (isSpare) state.sparedTo.set(to, state.storedSeq);
-  const body: Request = isSpare
+  const body: WireRequest = isSpare
     ? { kind: "storage.spare", log, epoch, boot, endSeq, bundle }
     : { kind: "storage.put", log, epoch, bundle };
   return [
@@ -272,14 +277,14 @@ export function onPutAnswer(
   if (put === undefined || put.to !== from)
     return body.kind === "storage.noted"
       ? []
-      : [markOf("storage.late-kept", `${from}: answer to a put that is over`)];
+      : [markEffect("storage.late-kept", `${from}: answer to a put that is over`)];
   const disarm: StorageEffect = { kind: "disarm", timer: putTimer(requestId) };
   if (body.kind === "storage.kept" && body.count === put.count)
     return [disarm, ...onKept(state, requestId, snap)];
   const why = body.kind === "refused" ? `${body.code}` : `answered ${body.kind}`;
   return [
     disarm,
-    markOf("storage.put-refused", `${from}: ${why}`),
+    markEffect("storage.put-refused", `${from}: ${why}`),
     ...onSilent(state, [requestId], why, snap),
   ];
 }
@@ -330,7 +335,7 @@ export function onPutTimer(state: StorageState, timer: string, snap: Snapshot): 
   recordPutTime(state, requestId);
   const put = state.puts.get(requestId);
   return [
-    markOf("storage.put-silent", `${put?.to}: no answer in ${put?.waitMs} ms`),
+    markEffect("storage.put-silent", `${put?.to}: no answer in ${put?.waitMs} ms`),
     ...onSilent(state, [requestId], "silent", snap),
   ];
 }
@@ -345,7 +350,7 @@ export function onPeerLost(state: StorageState, peer: NodeId, snap: Snapshot): S
   );
   return [
     ...disarms,
-    markOf("storage.put-lost", `${peer}: link lost`),
+    markEffect("storage.put-lost", `${peer}: link lost`),
     ...onSilent(state, over, "not reachable", snap),
   ];
 }
@@ -384,7 +389,7 @@ function giveUp(state: StorageState, lot: Lot): StorageEffect[] {
   for (const id of lot.waiters)
     if (state.adds.delete(id))
       effects.push(
-        markOf("storage.quorum-missed", text),
+        markEffect("storage.quorum-missed", text),
         answer(id, refused("LOG_STORAGE_QUORUM", text, { retry: true })),
       );
   return effects;

@@ -5,7 +5,7 @@
  * Hot path: no object per entry; hashes are contiguous, and entries are copied once, from request to
  * lot.
  */
-import { markOf } from "../../../base/effect-list.ts";
+import { markEffect } from "../../../base/effect-list.ts";
 import type { Op, Snapshot } from "../../../base/effects.ts";
 import type { NodeId } from "../../../base/ids.ts";
 import { logKeys } from "../../../store/keys.ts";
@@ -162,7 +162,7 @@ function renew(state: StorageState, batch: Op[]): StorageEffect[] {
     settledSeq,
     forgottenSeq,
   };
-  const mark = markOf(
+  const mark = markEffect(
     "storage.index-anew",
     "the hash index was damaged: it is built anew from the receipts",
   );
@@ -171,7 +171,7 @@ function renew(state: StorageState, batch: Op[]): StorageEffect[] {
 
 /** An entry that cannot be served does not count as stored, so adding it again repairs it. */
 const unreadable = (seq: number): StorageEffect =>
-  markOf(
+  markEffect(
     "storage.unreadable",
     `pending row ${seq} does not read: its entries that come again are stored anew`,
   );

@@ -2,7 +2,7 @@
  * Prints the receipts of one add, in steps. For a short response the storage role runs all steps at
  * once. For a long one the log's HTTP server runs them between other work.
  */
-import { concatBytes, viewOf } from "../../../base/bytes.ts";
+import { concatBytes, dataViewOf } from "../../../base/bytes.ts";
 import type { Snapshot } from "../../../base/effects.ts";
 import { EngineError } from "../../../base/errors.ts";
 import type { MergeConfig, ReceiptForm } from "../config.ts";
@@ -99,7 +99,7 @@ function* entryLines(
     yield READ_COST + (known === undefined ? receiptCount(row) : 0);
   }
   const lines = new Uint8Array(bytesMax);
-  const view = viewOf(lines);
+  const view = dataViewOf(lines);
   let at = 0;
   for (const { firstSeq, from, to } of runs) {
     const printer = printers.get(firstSeq) as ReceiptPrinter;

@@ -4,7 +4,7 @@
  * Otherwise this node adopts it: one commit replaces it with entries of its own.
  */
 import { readU64be } from "../../../base/bytes.ts";
-import { markOf } from "../../../base/effect-list.ts";
+import { markEffect } from "../../../base/effect-list.ts";
 import type { Op, Snapshot } from "../../../base/effects.ts";
 import { unlessDamaged } from "../../../base/errors.ts";
 import type { LogId, NodeId } from "../../../base/ids.ts";
@@ -110,12 +110,12 @@ function adopt(state: StorageState, spare: Spare, snap: Snapshot): StorageEffect
   );
   if (bundle === undefined) {
     drop(state, spare);
-    return markOf("storage.unreadable", `spare ${spare.number} does not read, and is dropped`);
+    return markEffect("storage.unreadable", `spare ${spare.number} does not read, and is dropped`);
   }
   spare.phase = "leaving";
   const offsets = bundleOffsets(bundle);
   wait(state, { kind: "adopt", spare, bundle, offsets, hashes: leafHashesAt(bundle, offsets) });
-  return markOf("storage.adopted", `${offsets.length - 1} entries of spare ${spare.number}`);
+  return markEffect("storage.adopted", `${offsets.length - 1} entries of spare ${spare.number}`);
 }
 
 export function spareOps(log: LogId, request: Waiting): Op[] {

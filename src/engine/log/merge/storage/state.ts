@@ -9,14 +9,14 @@ import { invariant } from "../../../base/invariant.ts";
 import type { ResponseTime } from "../../../base/progress.ts";
 import { logKeys } from "../../../store/keys.ts";
 import { text, u53 } from "../../../wire/codec.ts";
-import type { Answer, Request } from "../../../wire/messages.ts";
+import type { Answer, WireRequest } from "../../../wire/messages.ts";
 import { record } from "../../../wire/record.ts";
 import type { AddAnswer, AddRequest, MergeConfig, ReceiptForm, SpaceRequest } from "../config.ts";
 import type { ReceiptBatch, ReceiptRow } from "./receipt.ts";
 
-export type StorageRequest = Request | AddRequest | SpaceRequest;
+export type StorageRequest = WireRequest | AddRequest | SpaceRequest;
 export type StorageReply = Answer | AddAnswer;
-export type StorageEffect = Effect<Request, StorageReply>;
+export type StorageEffect = Effect<WireRequest, StorageReply>;
 
 export type StoragePhase = "open" | "full" | "failed";
 export const storageTransitions: Record<StoragePhase, readonly StoragePhase[]> = {

@@ -10,7 +10,7 @@
  * - One write is in flight at a time. Whatever arrives meanwhile joins the next.
  */
 import { equalBytes, toHex } from "../../../base/bytes.ts";
-import { markOf } from "../../../base/effect-list.ts";
+import { markEffect } from "../../../base/effect-list.ts";
 import type { Event, Snapshot } from "../../../base/effects.ts";
 import { EngineError } from "../../../base/errors.ts";
 import type { LogId, NodeId } from "../../../base/ids.ts";
@@ -19,9 +19,9 @@ import { logKeys } from "../../../store/keys.ts";
 import {
   type Answer,
   type AnswerOf,
-  type Request,
   type RequestOf,
   refused,
+  type WireRequest,
 } from "../../../wire/messages.ts";
 import { bundleOffsets } from "../../format/entry.ts";
 import { DamagedIndex, renewOps } from "../../format/hash-index.ts";
@@ -225,7 +225,7 @@ function onRequest(state: StorageState, ask: Ask, snap: Snapshot): StorageEffect
   if (body.kind === "space")
     return [...onSpace(state, body.low), answer(id, { kind: "storage.noted" })];
   const no = refusal(state, ask.from, body, snap);
-  if (no !== null) return [markOf("storage.refused", no.text), answer(id, no)];
+  if (no !== null) return [markEffect("storage.refused", no.text), answer(id, no)];
   if (body.kind === "storage.put" || body.kind === "storage.spare")
     return onPut(state, id, ask.from, body, snap);
   if (body.kind === "storage.release") {
@@ -248,7 +248,7 @@ function onRequest(state: StorageState, ask: Ask, snap: Snapshot): StorageEffect
 function refusal(
   state: StorageState,
   from: NodeId,
-  body: Request,
+  body: WireRequest,
   snap: Snapshot,
 ): AnswerOf<"refused"> | null {
   const { config } = state;
@@ -283,7 +283,7 @@ function onAdd(
   snap: Snapshot,
 ): StorageEffect[] {
   const refuse = (no: AnswerOf<"refused">): StorageEffect[] => [
-    markOf("storage.add-refused", no.text),
+    markEffect("storage.add-refused", no.text),
     answer(id, no),
   ];
   const no = admission(state, bundle);
@@ -406,14 +406,14 @@ function onSettle(
   if (born !== state.born) {
     const text = `${state.config.self} is on disk ${state.born}, asked to settle entries below ${settledSeq} of disk ${born}`;
     return [
-      markOf("storage.settle-other-disk", text),
+      markEffect("storage.settle-other-disk", text),
       answer(id, { kind: "storage.settled", settledSeq: state.settledSeq }),
     ];
   }
   if (settledSeq > state.storedSeq) {
     const text = `${state.config.self} has entries below ${state.storedSeq}, asked to settle below ${settledSeq}`;
     return [
-      markOf("storage.settle-beyond", text),
+      markEffect("storage.settle-beyond", text),
       answer(id, refused("LOG_RANGE", text, { size: state.storedSeq })),
     ];
   }
@@ -440,7 +440,7 @@ function setFull(state: StorageState, full: boolean): StorageEffect[] {
   if (next === state.phase) return [];
   enter(state, next);
   return [
-    markOf(
+    markEffect(
       `storage.${next}`,
       `${state.config.self}: ${full ? "disk too full, no more entries" : "space again"}`,
     ),

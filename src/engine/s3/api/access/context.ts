@@ -3,7 +3,7 @@
  */
 
 import { EngineError } from "../../../base/errors.ts";
-import { promised } from "../../../host/task.ts";
+import { toPromise } from "../../../host/task.ts";
 import type { Pairs } from "../../metadata/schema.ts";
 import { bucketIn, type Call } from "../call.ts";
 import { S3Error } from "../errors.ts";
@@ -55,7 +55,7 @@ export function policyNeedsTime(call: Call, name: string): boolean {
 /** Fetches the cluster's agreed time. If that fails, only requests that are subject to a time condition fail. */
 export async function learnTime(call: Call): Promise<void> {
   try {
-    call.agreedMs = await promised(call.services.table.clock.presentMs());
+    call.agreedMs = await toPromise(call.services.table.clock.presentMs());
   } catch (error) {
     if (!(error instanceof EngineError)) throw error;
   }

@@ -2,7 +2,7 @@
  * The language of bucket policies (docs/s3-access.md). A policy is understood completely or refused:
  * an element, action, operator or condition key that is not known here is never skipped.
  */
-import { jsonErrorLine, repeatsMember } from "../../../base/json-text.ts";
+import { hasDuplicateKey, jsonErrorLine } from "../../../base/json-text.ts";
 import { isAccessKey } from "../auth/keys.ts";
 import {
   BUCKET_ACTIONS,
@@ -173,7 +173,7 @@ export function parsePolicy(text: string, bucket: string): Policy {
   const parser = new Parser(bucket);
   const statements = [Statement ?? []].flat().map((each) => parser.statement(each));
   if (statements.length === 0) throw malformed("The policy has no statement.");
-  if (repeatsMember(text, document))
+  if (hasDuplicateKey(text, document))
     throw malformed("An object of the policy has two members with the same name.");
   return ID === undefined
     ? statements

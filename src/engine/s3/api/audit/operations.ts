@@ -4,7 +4,7 @@
  */
 import { fromUtf8, joinBytes, utf8 } from "../../../base/bytes.ts";
 import { sleep } from "../../../host/host.ts";
-import { promised } from "../../../host/task.ts";
+import { toPromise } from "../../../host/task.ts";
 import { leafHash } from "../../../log/format/merkle.ts";
 import { objectProofText } from "../../audit/proof.ts";
 import { partsText } from "../../audit/record.ts";
@@ -120,11 +120,11 @@ export async function getProof(call: Call): Promise<S3Response> {
   requireMaySee(permissions, [utf8(record)]);
   const { deps } = services.table;
   for (const untilMs = deps.monotonicMs() + PROOF_WAIT_MS; deps.monotonicMs() < untilMs; ) {
-    const { proof } = await promised(services.log.find([leafHash(leaf)], true));
+    const { proof } = await toPromise(services.log.find([leafHash(leaf)], true));
     if (proof !== "")
       return textResponse(objectProofText({ record, parts, leaf: fromUtf8(leaf), proof }));
     call.checkConnected();
-    await promised(sleep(deps, PROOF_POLL_MS, "proof"));
+    await toPromise(sleep(deps, PROOF_POLL_MS, "proof"));
   }
   services.log.moveOn();
   throw notYet(

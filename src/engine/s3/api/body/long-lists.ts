@@ -3,7 +3,7 @@
  * CompleteMultipartUpload. A lane parses a long one, and the main thread works on it in slices.
  */
 import { sleep } from "../../../host/host.ts";
-import { promised } from "../../../host/task.ts";
+import { toPromise } from "../../../host/task.ts";
 import { DELETE_COUNT_MAX } from "../../../wire/s3-messages.ts";
 import { PART_COUNT_MAX } from "../../metadata/schema.ts";
 import { type Call, LONG_XML_BYTES_MAX } from "../call.ts";
@@ -75,7 +75,7 @@ export function required(item: ListItem, itemName: string, name: string): string
 }
 
 export const pause = ({ services }: Call): Promise<void> =>
-  promised(sleep(services.table.deps, 1, "parts"));
+  toPromise(sleep(services.table.deps, 1, "parts"));
 
 /** Runs `work` on slices of the items and joins the results. Other work runs between slices. */
 export async function inSlices<T, Result>(

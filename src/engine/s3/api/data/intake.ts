@@ -5,7 +5,7 @@
 
 import { joinBytes } from "../../../base/bytes.ts";
 import { invariant } from "../../../base/invariant.ts";
-import { promised } from "../../../host/task.ts";
+import { toPromise } from "../../../host/task.ts";
 import { PieceHasher } from "../../audit/record.ts";
 import type { Mover } from "../../chunks/transfer/mover.ts";
 import type { ChunkWriter, NewChunk } from "../../chunks/transfer/writer.ts";
@@ -70,7 +70,7 @@ export class Intake {
     const { held, plan, writer } = this;
     const plain = held.length === 0 ? null : joinBytes(held);
     const inline = plain && plan.key ? sealInline(plan.key, plain, this.path.random) : plain;
-    const chunk = writer && (await promised(writer.finish()));
+    const chunk = writer && (await toPromise(writer.finish()));
     this.writer = null;
     return { ...digested, chunk, inline, digests: this.hasher?.finish() ?? [] };
   }
@@ -99,11 +99,11 @@ export class Intake {
     const { writer, sentBlocks } = this;
     if (writer === null || data.length === 0) return;
     this.sentBytes += data.length;
-    if (this.sentBlocks === sentBlocks) return promised(writer.write(data));
+    if (this.sentBlocks === sentBlocks) return toPromise(writer.write(data));
     const release = await this.path.transfers.takeWrite();
     try {
-      await promised(writer.write(data));
-      await promised(writer.drain());
+      await toPromise(writer.write(data));
+      await toPromise(writer.drain());
     } finally {
       release();
     }

@@ -3,7 +3,7 @@
  * data, and none of an object's bytes pass through the main thread.
  */
 import { joinBytes } from "../../../base/bytes.ts";
-import { eachOf, promised } from "../../../host/task.ts";
+import { forEachTask, toPromise } from "../../../host/task.ts";
 import { PieceHasher } from "../../audit/record.ts";
 import type { Mover } from "../../chunks/transfer/mover.ts";
 import type { Span } from "../../chunks/transfer/reader.ts";
@@ -84,8 +84,8 @@ export async function hashSpans(
 /** The stored bytes of some spans, joined. */
 export async function readWhole(mover: Mover, spans: readonly Span[]): Promise<Uint8Array> {
   const reads = spans.map((span) => ({ span, pieces: [] as Uint8Array[] }));
-  await promised(
-    eachOf(reads, SPAN_WIDTH, function* ({ span, pieces }) {
+  await toPromise(
+    forEachTask(reads, SPAN_WIDTH, function* ({ span, pieces }) {
       const reader = mover.openReader([span]);
       for (let piece = yield* reader.next(); piece !== null; piece = yield* reader.next())
         pieces.push(piece);

@@ -6,7 +6,7 @@
 import { joinBytes } from "../../../base/bytes.ts";
 import { EngineError } from "../../../base/errors.ts";
 import { invariant } from "../../../base/invariant.ts";
-import { promised } from "../../../host/task.ts";
+import { toPromise } from "../../../host/task.ts";
 import type { Located } from "../../chunks/transfer/reader.ts";
 import type { NewChunk } from "../../chunks/transfer/writer.ts";
 import type { S3Command } from "../../metadata/commands.ts";
@@ -63,7 +63,7 @@ export async function storeData(
     wantsDigests: isAudited && !isCustomer,
   };
   const pending = table.beginWrite();
-  const open = (): Promise<NewChunk> => promised(pending.open());
+  const open = (): Promise<NewChunk> => toPromise(pending.open());
   const job = source.plan();
   const intake = new Intake(services, plan, open);
   const end = transfers.begin();
@@ -90,7 +90,7 @@ export async function storeData(
       call.checkConnected();
       return command(data, summary);
     });
-    const done = call.checked(await promised(committing));
+    const done = call.checked(await toPromise(committing));
     announce(call, dataKey?.sealer);
     return { ...summary, size, done };
   } finally {
@@ -164,7 +164,7 @@ export async function startDownload(call: Call, head: ResponseHead, plan: ReadPl
   const lane = laneOf(call.request);
   const [first] = plan.spans;
   invariant(first !== undefined, "a download is not empty");
-  const firstSources = await promised(mover.router.sourcesOf(first.id));
+  const firstSources = await toPromise(mover.router.sourcesOf(first.id));
   const end = transfers.begin();
   try {
     await lane.download(head, { ...plan, firstSources }, end);

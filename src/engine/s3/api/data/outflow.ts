@@ -2,7 +2,7 @@
  * Reads object data from the chunk stores, and decrypts it. This runs in a lane, unless the range is small.
  */
 
-import { promised } from "../../../host/task.ts";
+import { toPromise } from "../../../host/task.ts";
 import { Decryptor, sealedSpanOf } from "./cipher.ts";
 import type { DataPath } from "./intake.ts";
 import { allSpansOf, type ReadPlan } from "./plans.ts";
@@ -18,7 +18,7 @@ export function openSpans({ mover, transfers }: DataPath, plan: ReadPlan): NextP
   return async () => {
     const release = await transfers.takeRead();
     try {
-      const piece = await promised(reader.next());
+      const piece = await toPromise(reader.next());
       return piece === null || decryptor === null ? piece : decryptor.open(piece);
     } finally {
       release();

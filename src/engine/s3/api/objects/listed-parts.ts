@@ -4,7 +4,7 @@
  * which the node does other things.
  */
 import { joinBytes } from "../../../base/bytes.ts";
-import { promised } from "../../../host/task.ts";
+import { toPromise } from "../../../host/task.ts";
 import { scanPages } from "../../chunks/deps.ts";
 import { encodePart, PartList } from "../../metadata/manifest.ts";
 import { type Checksum, type Part, partRow, rowKeys, type Upload } from "../../metadata/schema.ts";
@@ -27,7 +27,7 @@ const PART_BYTES_MIN = 5 * 1_024 * 1_024;
 /** Reads an upload's parts, but not atomically. The leader checks that the chosen ones are still there. */
 export async function uploadedParts({ services }: Call, upload: number): Promise<Part[]> {
   const parts: Part[] = [];
-  await promised(
+  await toPromise(
     // biome-ignore lint/correctness/useYield: a page needs no waiting
     scanPages(services.table.deps, rowKeys.partsOf(upload), function* (page) {
       for (const { value } of page) parts.push(partRow.decode(value));

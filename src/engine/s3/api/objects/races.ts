@@ -2,7 +2,7 @@
  * Repeats a request whose command the leader refused because a row changed after the gateway had read
  * it. That is no error of the client: the next attempt judges the request by the new rows.
  */
-import { promised } from "../../../host/task.ts";
+import { toPromise } from "../../../host/task.ts";
 import { catchUp } from "../../chunks/deps.ts";
 import type { Call } from "../call.ts";
 import { S3Error } from "../errors.ts";
@@ -24,7 +24,7 @@ export async function untilUnchanged<T>(
     } catch (error) {
       if (!(error instanceof S3Error) || error.code !== RACE) throw error;
     }
-    await promised(catchUp(deps));
+    await toPromise(catchUp(deps));
   }
   throw new S3Error("SlowDown", message);
 }

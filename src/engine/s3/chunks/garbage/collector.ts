@@ -13,7 +13,7 @@
 import { EngineError } from "../../../base/errors.ts";
 import { invariant } from "../../../base/invariant.ts";
 import { sleep } from "../../../host/host.ts";
-import { SavedState } from "../../../host/note.ts";
+import { SavedCursor } from "../../../host/saved-cursor.ts";
 import type { Task } from "../../../host/task.ts";
 import { nullable, struct, text, u53 } from "../../../wire/codec.ts";
 import { record } from "../../../wire/record.ts";
@@ -95,7 +95,7 @@ export class Collector {
   private readonly repairer: Repairer;
   private readonly store: ChunkStore;
   private readonly queue: GarbageQueue;
-  private readonly saved: SavedState<CollectorRow>; // the state that survives a restart
+  private readonly saved: SavedCursor<CollectorRow>; // the state that survives a restart
   /** The `sinceMs` of stored chunks that are not live. */
   private readonly watched = new Map<ChunkId, number | null>();
   private diskChanges = 0; // `ports.diskChanges()` at the last round
@@ -111,7 +111,7 @@ export class Collector {
     this.store = store;
     this.queue = new GarbageQueue(deps, store);
     const blank = { basis: "", sweep: null, stored: NONE, held: NONE };
-    this.saved = new SavedState<CollectorRow>(deps, "s3/collector", collectorRow, blank);
+    this.saved = new SavedCursor<CollectorRow>(deps, "s3/collector", collectorRow, blank);
   }
 
   /** The size of all copies. It is exact after a sweep, but each restart loses the last minutes' count. */

@@ -5,8 +5,8 @@
  * One that a reader or the scrubber finds missing begins the check too.
  */
 
-import { SavedState } from "../../../host/note.ts";
-import { eachOf, type Task } from "../../../host/task.ts";
+import { SavedCursor } from "../../../host/saved-cursor.ts";
+import { forEachTask, type Task } from "../../../host/task.ts";
 import { flag, nullable, struct, text } from "../../../wire/codec.ts";
 import { record } from "../../../wire/record.ts";
 import { chunkId } from "../../../wire/s3-messages.ts";
@@ -63,7 +63,7 @@ export class CopyCheck {
   /** Whether this node has looked for its missing copies since its start, and fetched what it could. */
   hasChecked = false;
   private readonly parts: Parts;
-  private readonly saved: SavedState<CheckRow>;
+  private readonly saved: SavedCursor<CheckRow>;
   private readonly landmarks: Landmarks;
   private running: Running | null = null;
   /** The disk change counter at the start of the latest check, and of the latest complete check. */
@@ -81,7 +81,7 @@ export class CopyCheck {
   constructor(parts: Parts) {
     this.parts = parts;
     this.landmarks = new Landmarks(parts.deps, parts.store);
-    this.saved = new SavedState(parts.deps, "s3/check", checkRow, {
+    this.saved = new SavedCursor(parts.deps, "s3/check", checkRow, {
       disks: "",
       members: "",
       pass: null,
@@ -120,7 +120,11 @@ export class CopyCheck {
     const report = this.running?.report ?? emptyRepair();
     const running: Running = { report, sinceMs: deps.monotonicMs(), passedCount: 0, counts: null };
     this.running = running;
-    yield* eachOf([this.count(running, pass.from), this.walk(running, pass)], 2, (task) => task);
+    yield* forEachTask(
+      [this.count(running, pass.from), this.walk(running, pass)],
+      2,
+      (task) => task,
+    );
     yield* this.saved.save({ pass: null });
     this.running = null;
     this.changes.checked = this.changes.begun;

@@ -3,7 +3,7 @@
  * chunks and each disk. They join the sample that a restart checks, which could otherwise miss a
  * location.
  */
-import { SavedState } from "../../../host/note.ts";
+import { SavedCursor } from "../../../host/saved-cursor.ts";
 import type { Task } from "../../../host/task.ts";
 import { list, struct, text } from "../../../wire/codec.ts";
 import { record } from "../../../wire/record.ts";
@@ -27,14 +27,14 @@ type LandmarksRow = ReturnType<typeof landmarksRow.decode>;
 export class Landmarks {
   private readonly deps: S3Deps;
   private readonly store: ChunkStore;
-  private readonly saved: SavedState<LandmarksRow>;
+  private readonly saved: SavedCursor<LandmarksRow>;
   private isNeeded = false; // there have been too many chunks for the sample to have them all
   private renewed = { facts: "", restsUntilMs: 0 };
 
   constructor(deps: S3Deps, store: ChunkStore) {
     this.deps = deps;
     this.store = store;
-    this.saved = new SavedState<LandmarksRow>(deps, "s3/landmarks", landmarksRow, { places: [] });
+    this.saved = new SavedCursor<LandmarksRow>(deps, "s3/landmarks", landmarksRow, { places: [] });
   }
 
   chunks(): Chunk[] {

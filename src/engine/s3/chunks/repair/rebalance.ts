@@ -6,9 +6,9 @@
  */
 import { EngineError } from "../../../base/errors.ts";
 import type { NodeId } from "../../../base/ids.ts";
-import { hasZones, placeOf, zoneCount } from "../../../base/zones.ts";
+import { hasZones, topologyOf, zoneCount } from "../../../base/zones.ts";
 import { sleep } from "../../../host/host.ts";
-import { SavedState } from "../../../host/note.ts";
+import { SavedCursor } from "../../../host/saved-cursor.ts";
 import type { Task } from "../../../host/task.ts";
 import { flag, nullable, struct, text } from "../../../wire/codec.ts";
 import { record } from "../../../wire/record.ts";
@@ -55,12 +55,12 @@ export class Rebalancer {
   /** The newest survey, or null without zones. `facts` are all that its result depends on. */
   lastSurvey: (ZoneSurvey & { layout: string; facts: string; dueMs: number }) | null = null;
   private readonly parts: Parts;
-  private readonly saved: SavedState<BalanceRow>;
+  private readonly saved: SavedCursor<BalanceRow>;
   private rest = { untilMs: 0, nextMs: RETRY_MS, layout: "" }; // the backoff between passes
 
   constructor(parts: Parts) {
     this.parts = parts;
-    this.saved = new SavedState<BalanceRow>(parts.deps, "s3/balance", balanceRow, {
+    this.saved = new SavedCursor<BalanceRow>(parts.deps, "s3/balance", balanceRow, {
       layout: "",
       pass: null,
     });
@@ -177,7 +177,7 @@ function* surveyZones({ deps, placement }: Pick<Parts, "deps" | "placement">): T
       if (zoneCount(places, holders) < widest && !holders.includes(deps.self))
         survey.isWanted ||= placement.homes(keyParts.chunk(key)).includes(deps.self);
       const readable = holders.filter((node) => up.includes(node));
-      const { zone } = placeOf(places, readable[0] ?? "");
+      const { zone } = topologyOf(places, readable[0] ?? "");
       if (zone !== "" && zoneCount(places, readable) === 1)
         survey.confined.set(zone, (survey.confined.get(zone) ?? 0) + 1);
     }

@@ -7,7 +7,7 @@
 import { EngineError } from "../../../base/errors.ts";
 import type { NodeId } from "../../../base/ids.ts";
 import { invariant } from "../../../base/invariant.ts";
-import { eachOf, Lock, type Task } from "../../../host/task.ts";
+import { forEachTask, type Task, TaskMutex } from "../../../host/task.ts";
 import { isAboveFloor } from "../../metadata/change.ts";
 import type { Rows } from "../../metadata/rows.ts";
 import { type Chunk, type ChunkId, chunkName, rowKeys } from "../../metadata/schema.ts";
@@ -66,7 +66,7 @@ type Parts = {
 
 export class Repairer {
   /** Held while chunks are copied or deleted, so that the collector never races a copy. */
-  readonly lock = new Lock();
+  readonly lock = new TaskMutex();
   /** A callback for a missing copy that a reader or the scrubber meets, and this node did not know of. */
   onMissing: (chunk: Chunk) => void = () => {};
   private readonly deps: S3Deps;
@@ -228,7 +228,7 @@ export class Repairer {
     const { deps, store } = this;
     const doubted = depth.reads ? [] : yield* store.lacking(own);
     const forget = (id: ChunkId): void => this.forget(id);
-    yield* eachOf(depth.reads ? own : [], readWidth, function* (chunk) {
+    yield* forEachTask(depth.reads ? own : [], readWidth, function* (chunk) {
       if (yield* store.isWhole(chunk, depth)) forget(chunk.id);
       else doubted.push(chunk);
     });
@@ -264,11 +264,11 @@ export class Repairer {
     );
     const durable: Chunk[] = [];
     const width = this.mover.transferCount > 0 ? COPY_WIDTH.busy : COPY_WIDTH.idle;
-    yield* eachOf(chunks, width, (chunk) => {
+    yield* forEachTask(chunks, width, (chunk) => {
       const work = isOwn(chunk) ? this.replace(chunk, report) : this.obtain(chunk, durable);
       return this.attempt(work, chunk, report, move);
     });
-    yield* eachOf(durable, LIST_WIDTH, (chunk) =>
+    yield* forEachTask(durable, LIST_WIDTH, (chunk) =>
       this.attempt(this.list(chunk, report, move), chunk, report, move),
     );
   }

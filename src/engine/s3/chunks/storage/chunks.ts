@@ -6,8 +6,8 @@
  */
 
 import { EngineError } from "../../../base/errors.ts";
-import { folderOf } from "../../../host/files.ts";
-import { type Future, lastOf, spawn, type Task } from "../../../host/task.ts";
+import { parentFolder } from "../../../host/files.ts";
+import { type Future, spawn, type Task, whenAll } from "../../../host/task.ts";
 import type { ChunkId } from "../../metadata/schema.ts";
 import { CHECKSUM_BYTES } from "../blocks.ts";
 import type { S3Deps } from "../deps.ts";
@@ -161,7 +161,7 @@ export class DiskChunks {
 
   /** Makes a chunk that was found here durable. Its writer may have died right after the rename. */
   *adopt(id: ChunkId): Task {
-    yield* this.unlessLost(this.deps.files.syncNames(folderOf(chunkPath(id))));
+    yield* this.unlessLost(this.deps.files.syncNames(parentFolder(chunkPath(id))));
   }
 
   /** Makes the removals durable, also of files that an earlier process had removed already. */
@@ -181,12 +181,12 @@ export class DiskChunks {
   /** Removes chunks off the event loop, so that a disk which stalls holds up no other. */
   *removeLater(ids: readonly ChunkId[]): Task {
     const { files } = this.deps;
-    yield* this.unlessLost(lastOf(ids.map((id) => files.removeLater(chunkPath(id)))));
+    yield* this.unlessLost(whenAll(ids.map((id) => files.removeLater(chunkPath(id)))));
     this.noteRemoved(ids);
   }
 
   private noteRemoved(ids: readonly ChunkId[]): void {
-    for (const id of ids) this.unsynced.set(folderOf(chunkPath(id)), ++this.removedCount);
+    for (const id of ids) this.unsynced.set(parentFolder(chunkPath(id)), ++this.removedCount);
   }
 }
 
@@ -222,7 +222,7 @@ export class ChunkDraft implements Seal {
     const { chunks } = this;
     try {
       this.write(index, block);
-      yield* lastOf([...this.writing]);
+      yield* whenAll([...this.writing]);
       yield* this.guarded(chunks.groups.seal(this));
     } catch (error) {
       this.discard();
@@ -232,7 +232,7 @@ export class ChunkDraft implements Seal {
 
   discard(): void {
     this.chunks.groups.forget(this);
-    lastOf([...this.writing]).onDone(() => {
+    whenAll([...this.writing]).onDone(() => {
       const { files, isApart } = this.chunks.deps;
       try {
         if (isApart !== true) files.remove(this.path);
@@ -255,7 +255,7 @@ export class ChunkDraft implements Seal {
   }
 
   *syncName(): Task {
-    yield* this.chunks.deps.files.syncNames(folderOf(chunkPath(this.id)));
+    yield* this.chunks.deps.files.syncNames(parentFolder(chunkPath(this.id)));
   }
 
   private *append(index: number, block: Uint8Array): Task {

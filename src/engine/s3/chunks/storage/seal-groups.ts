@@ -3,7 +3,7 @@
  * that end at about the same time form a group, which shares two syncs of the whole file system.
  */
 import type { Host } from "../../../host/host.ts";
-import { Future, lastOf, spawn, type Task } from "../../../host/task.ts";
+import { Future, spawn, type Task, whenAll } from "../../../host/task.ts";
 
 /** The smallest group. Fewer chunks are sealed sooner one by one. */
 export const GROUP_COUNT_MIN = 4;
@@ -91,7 +91,7 @@ export class SealGroups {
   }
 
   private *syncAfter(renames: readonly Future<void>[]): Task<boolean> {
-    yield* lastOf(renames);
+    yield* whenAll(renames);
     return yield* this.deps.files.syncAtOnce();
   }
 }

@@ -5,8 +5,8 @@
 import { EngineError } from "../../../base/errors.ts";
 import type { NodeId } from "../../../base/ids.ts";
 import { sleep } from "../../../host/host.ts";
-import { SavedState } from "../../../host/note.ts";
-import { eachOf, type Lock, type Task } from "../../../host/task.ts";
+import { SavedCursor } from "../../../host/saved-cursor.ts";
+import { forEachTask, type Task, type TaskMutex } from "../../../host/task.ts";
 import { text } from "../../../wire/codec.ts";
 import { record } from "../../../wire/record.ts";
 import type { ChunkId } from "../../metadata/schema.ts";
@@ -26,17 +26,17 @@ export class Settler {
   private readonly deps: S3Deps;
   private readonly store: ChunkStore;
   /** The repairer's lock, which keeps the collector from racing a copy. */
-  private readonly lock: Lock;
-  private readonly saved: SavedState<{ disks: string }>;
+  private readonly lock: TaskMutex;
+  private readonly saved: SavedCursor<{ disks: string }>;
   /** The count of disk changes at the last pass, and when that ended. */
   private tried: { readonly changes: number; readonly atMs: number } | null = null;
   private rowsTriedMs = -RETRY_MS;
 
-  constructor(deps: S3Deps, store: ChunkStore, lock: Lock) {
+  constructor(deps: S3Deps, store: ChunkStore, lock: TaskMutex) {
     this.deps = deps;
     this.store = store;
     this.lock = lock;
-    this.saved = new SavedState(deps, "s3/settled", settledRow, { disks: "" });
+    this.saved = new SavedCursor(deps, "s3/settled", settledRow, { disks: "" });
   }
 
   *settleSoon(): Task {
@@ -89,7 +89,7 @@ export class Settler {
       }
     }
     for (let at = 0; at < ids.length; at += width)
-      yield* this.lock.hold(eachOf(ids.slice(at, at + width), width, attempt));
+      yield* this.lock.hold(forEachTask(ids.slice(at, at + width), width, attempt));
     yield* sleep(deps, 1, "settle");
   }
 

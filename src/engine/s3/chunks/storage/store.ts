@@ -6,12 +6,12 @@
 
 import { EngineError, unlessFailed } from "../../../base/errors.ts";
 import type { NodeId } from "../../../base/ids.ts";
-import { sumOf } from "../../../host/disks.ts";
-import { CALL_MS, sleep } from "../../../host/host.ts";
+import { totalSpace } from "../../../host/disks.ts";
+import { CALL_TIMEOUT_MS, sleep } from "../../../host/host.ts";
 import type { Pipe } from "../../../host/pipe.ts";
-import { eachOf, type Task } from "../../../host/task.ts";
+import { forEachTask, type Task } from "../../../host/task.ts";
 import type { Space } from "../../../store/os/file-system.ts";
-import { type Answer, type Request, type RequestOf, refused } from "../../../wire/messages.ts";
+import { type Answer, type RequestOf, refused, type WireRequest } from "../../../wire/messages.ts";
 import { formatOf, QUEUE_FORMAT } from "../../metadata/format.ts";
 import { type ChunkId, counterOf, FIRST_CHUNK } from "../../metadata/schema.ts";
 import { isBlockOf, mustBeIntact, type Sized, storedBytesOf } from "../blocks.ts";
@@ -38,7 +38,7 @@ const SUSPECT_COUNT_MAX = 4_096;
 
 const ID_BYTES = FIRST_CHUNK.length / 2;
 /** A lane may seal a chunk this long after its last block has come. */
-const SEAL_MS = CALL_MS;
+const SEAL_MS = CALL_TIMEOUT_MS;
 /** The number of file sizes that a lane looks up in one step. */
 const SIZED_COUNT = 64;
 
@@ -91,7 +91,7 @@ export class ChunkStore {
 
   /** The total space of the disks that take new chunk files. */
   space(): Space {
-    return sumOf(this.deps.chunkSpaces());
+    return totalSpace(this.deps.chunkSpaces());
   }
 
   hasRoomForFile(bytes: number): boolean {
@@ -106,7 +106,7 @@ export class ChunkStore {
   }
 
   /** Answers a chunk request on the main thread. Earlier releases send theirs here, while lanes talk to lanes. */
-  *answer(body: Request): Task<Answer> {
+  *answer(body: WireRequest): Task<Answer> {
     const needsFiles =
       body.kind === "chunk.abandon" ||
       (body.kind === "chunk.write" && !isSmallWrite(body, this.deps.small.bytesMax));
@@ -117,7 +117,7 @@ export class ChunkStore {
     return isFound ? answer : yield* this.askLane(body);
   }
 
-  *answerWithoutFiles(body: Request): Task<Answer> {
+  *answerWithoutFiles(body: WireRequest): Task<Answer> {
     try {
       switch (body.kind) {
         case "chunk.write":
@@ -252,7 +252,7 @@ export class ChunkStore {
   /** Makes a chunk that was found here durable. Any lane may have renamed it and not synced that yet. */
   *adopt(chunk: Sized): Task {
     const lanes = this.isSmall(chunk) && this.small.has(chunk.id) ? [] : this.lanes;
-    yield* eachOf(lanes, lanes.length, function* ({ pipe }) {
+    yield* forEachTask(lanes, lanes.length, function* ({ pipe }) {
       yield* pipe.call("adopt", chunk.id);
     });
   }
@@ -274,7 +274,7 @@ export class ChunkStore {
     return size <= this.deps.small.bytesMax;
   }
 
-  private *askLane(body: Request): Task<Answer> {
+  private *askLane(body: WireRequest): Task<Answer> {
     try {
       return yield* this.lane.call("answer", body);
     } catch (error) {

@@ -7,8 +7,8 @@
 import { EngineError } from "../../../base/errors.ts";
 import type { NodeId } from "../../../base/ids.ts";
 import { recordResponse, slowestMs, timeoutAfter } from "../../../base/progress.ts";
-import { within } from "../../../host/host.ts";
-import { Future, firstOf, spawn, type Task } from "../../../host/task.ts";
+import { waitAtMost } from "../../../host/host.ts";
+import { Future, spawn, type Task, whenAny } from "../../../host/task.ts";
 import type { Answer } from "../../../wire/messages.ts";
 import { manifestRow, PartList } from "../../metadata/manifest.ts";
 import { inlineOf } from "../../metadata/objects.ts";
@@ -109,9 +109,9 @@ export class BlockReader {
     for (let next = 0; next < sources.length || waiting.size > 0; next++) {
       const source = sources[next];
       if (source !== undefined) waiting.set(source, this.ask(source, id, index));
-      const any = firstOf([...waiting.values()]);
+      const any = whenAny([...waiting.values()]);
       if (source === undefined) yield* any;
-      else if (!(yield* within(deps, this.slowMs(sources[next + 1] ?? source), any)))
+      else if (!(yield* waitAtMost(deps, this.slowMs(sources[next + 1] ?? source), any)))
         this.failed(source);
       for (const [node, call] of waiting) {
         if (!call.isDone) continue;

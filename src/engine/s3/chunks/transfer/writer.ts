@@ -9,7 +9,7 @@ import { EngineError } from "../../../base/errors.ts";
 import type { NodeId } from "../../../base/ids.ts";
 import { invariant } from "../../../base/invariant.ts";
 import { timeoutAfter } from "../../../base/progress.ts";
-import { within } from "../../../host/host.ts";
+import { waitAtMost } from "../../../host/host.ts";
 import { Future, type Task, until } from "../../../host/task.ts";
 import type { TransferQueue } from "../../../host/transfer-queue.ts";
 import { type Chunk, type ChunkId, chunkName } from "../../metadata/schema.ts";
@@ -226,7 +226,7 @@ export class ChunkWriter {
       }
       const nowMs = deps.monotonicMs();
       deadlineMs ??= nowMs + this.allowedLagMs(behind, nowMs - sinceMs);
-      const hasChanged = yield* within(deps, Math.max(0, deadlineMs - nowMs), this.changed);
+      const hasChanged = yield* waitAtMost(deps, Math.max(0, deadlineMs - nowMs), this.changed);
       const waitedMs = deps.monotonicMs() - nowMs;
       this.laggedMs += waitedMs;
       for (const target of behind) {

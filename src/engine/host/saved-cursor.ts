@@ -3,7 +3,7 @@
  * restarts. It is only an optimisation: without it, the work starts over.
  */
 import { equalBytes } from "../base/bytes.ts";
-import type { Batch } from "../base/effects.ts";
+import type { WriteBatch } from "../base/effects.ts";
 import { unlessDamaged } from "../base/errors.ts";
 import { localKeys } from "../store/keys.ts";
 import type { RecordCodec } from "../wire/record.ts";
@@ -12,16 +12,16 @@ import type { Future, Task } from "./task.ts";
 /** The interval between saves, and so the most work that a restart repeats. */
 const SAVE_MS = 10_000;
 
-export type NoteRows = {
+export type CursorRows = {
   get(key: Uint8Array): Uint8Array | undefined;
   /** Commits a batch, and completes when it is durable. Returns false if the disk is full. */
-  commit(batch: Batch): Future<boolean>;
+  commit(batch: WriteBatch): Future<boolean>;
 };
 
-export type NoteDeps = { readonly notes: NoteRows; monotonicMs(): number };
+export type CursorDeps = { readonly notes: CursorRows; monotonicMs(): number };
 
-export class SavedState<T> {
-  private readonly deps: NoteDeps;
+export class SavedCursor<T> {
+  private readonly deps: CursorDeps;
   private readonly key: Uint8Array;
   private readonly codec: RecordCodec<T>;
   private readonly blank: T;
@@ -30,7 +30,7 @@ export class SavedState<T> {
   private savedMs = Number.NEGATIVE_INFINITY;
 
   /** `blank` stands for a row that is missing or unreadable. */
-  constructor(deps: NoteDeps, name: string, codec: RecordCodec<T>, blank: T) {
+  constructor(deps: CursorDeps, name: string, codec: RecordCodec<T>, blank: T) {
     this.deps = deps;
     this.key = localKeys.note(name);
     this.codec = codec;
