@@ -6,7 +6,7 @@
 import { closeSync, constants, openSync, readSync, writeSync } from "node:fs";
 import { concatBytes } from "../engine/base/bytes.ts";
 import type { Watch } from "../engine/sim/scenario/script.ts";
-import { setModes, suspend } from "./keyboard.ts";
+import { setTerminalModes, suspend } from "./keyboard.ts";
 
 /** The interval for polling the terminal. Shorter commands never touch it. */
 const POLL_MS = 50;
@@ -95,7 +95,7 @@ export class CommandWatch implements Watch {
     if (keys.includes(CTRL_Z)) {
       keys = keys.filter((key) => key !== CTRL_Z);
       suspend();
-      setModes(true);
+      setTerminalModes(true);
     }
     const at = keys.lastIndexOf(CTRL_C);
     if (at >= 0) this.typed = keys.subarray(at + 1);

@@ -4,8 +4,8 @@
  * user's changes are taken back before the tour goes on.
  */
 import { type Call, parseCalls, printCalls } from "../engine/sim/scenario/grammar.ts";
-import type { Dialogue, Line } from "./repl.ts";
-import type { Session } from "./session.ts";
+import type { OutputLine, PromptBackend } from "./repl.ts";
+import type { ReplSession } from "./session.ts";
 import { allTours, type Tour } from "./tours.ts";
 
 const TOUR_HELP: readonly string[] = [
@@ -13,15 +13,15 @@ const TOUR_HELP: readonly string[] = [
   "`tour off` ends the tour and keeps the world. `exit` or Ctrl-D quits.",
 ];
 
-export class Guide implements Dialogue {
+export class TourGuide implements PromptBackend {
   private readonly tour: Tour;
-  private readonly session: Session;
+  private readonly session: ReplSession;
   /** The index of the step that Enter runs. Past the last one, the tour is over. */
   private next = 0;
   /** What `scenario` printed after the last step. */
   private expected: string;
 
-  constructor(tour: Tour, session: Session) {
+  constructor(tour: Tour, session: ReplSession) {
     this.tour = tour;
     this.session = session;
     this.expected = this.scenario();
@@ -31,11 +31,11 @@ export class Guide implements Dialogue {
     return this.isOver ? this.session.name : "tour";
   }
 
-  greeting(): Line[] {
+  greeting(): OutputLine[] {
     return [{ bold: this.tour.title }, ...TOUR_HELP, ...this.announcement()];
   }
 
-  answer(calls: readonly Call[]): readonly Line[] {
+  answer(calls: readonly Call[]): readonly OutputLine[] {
     const step = this.tour.steps[this.next];
     if (step === undefined) return this.session.answer(calls);
     const typed = printCalls(calls);
@@ -54,7 +54,7 @@ export class Guide implements Dialogue {
       : printed;
   }
 
-  enter(): Line[] {
+  enter(): OutputLine[] {
     const step = this.tour.steps[this.next];
     if (step === undefined) return [];
     const notes = this.isOnTrack() ? [] : [this.rewind()];
@@ -98,7 +98,7 @@ export class Guide implements Dialogue {
   }
 
   /** The next step, or the tour's ending. */
-  private announcement(): Line[] {
+  private announcement(): OutputLine[] {
     const { name, steps, ending } = this.tour;
     const step = steps[this.next];
     if (step !== undefined)

@@ -75,8 +75,8 @@ export class Keyboard implements Disposable {
     clearTimeout(this.retaking);
     this.retaking = setTimeout(() => {
       if (this.typedAhead !== null) return;
-      setModes(false);
-      setModes(true);
+      setTerminalModes(false);
+      setTerminalModes(true);
       this.hooks.redraw();
     }, RETAKE_AFTER_MS);
   };
@@ -84,7 +84,7 @@ export class Keyboard implements Disposable {
 
 /** Stops the whole job, as the terminal would. Without a shell that could continue it, the kernel ignores the signal. */
 export function suspend(): void {
-  setModes(false);
+  setTerminalModes(false);
   // An orderly exit resets the terminal, which would stop a job that the shell kills in the background.
   const handlers = process.listeners("SIGTERM");
   process.removeAllListeners("SIGTERM");
@@ -99,16 +99,16 @@ function dieOf(signal: NodeJS.Signals): void {
 }
 
 function takeTerminal(): void {
-  setModes(true);
+  setTerminalModes(true);
   process.stdin.resume();
 }
 
 function releaseTerminal(): void {
   process.stdin.pause();
-  setModes(false);
+  setTerminalModes(false);
 }
 
-export function setModes(isOn: boolean): void {
+export function setTerminalModes(isOn: boolean): void {
   if (process.stdin.isRaw === isOn) return;
   process.stdin.setRawMode(isOn);
   if (process.env["TERM"] !== "dumb") process.stdout.write(BRACKETED_PASTE[isOn ? "on" : "off"]);

@@ -4,7 +4,7 @@
  */
 import { parseCalls, printCalls } from "../engine/sim/scenario/grammar.ts";
 import type { Fixture } from "./fixtures.ts";
-import type { Session } from "./session.ts";
+import type { ReplSession } from "./session.ts";
 
 export function menuLines(fixtures: readonly Fixture[]): string[] {
   const width = Math.max(0, ...fixtures.map(({ name }) => name.length));
@@ -23,7 +23,7 @@ export const suggestionLines = ({ suggestions }: Fixture): string[] =>
     : ["Try, in this order:", ...suggestions.map((line) => `  ${line}`)];
 
 /** Adds the fixtures' names and numbers to a session's verbs. Each stands for a `world` line. */
-export function withFixtures(session: Session, fixtures: readonly Fixture[]): Session {
+export function withFixtures(session: ReplSession, fixtures: readonly Fixture[]): ReplSession {
   const named = (text: string): Fixture | undefined =>
     fixtures.find(({ name }, at) => text === name || text === String(at + 1));
   return {

@@ -17,7 +17,7 @@ import { beforeExit } from "./session.ts";
 /** A line of verbs as it was written, with those of its calls that are to run. */
 export type TypedLine = { readonly text: string; readonly calls: readonly Call[] };
 
-export type Answered = Stanza & {
+export type AnsweredStanza = Stanza & {
   readonly text: string;
   /** The output that the input has below its `----`. */
   readonly expected: readonly string[];
@@ -32,10 +32,10 @@ export async function* answerPipe(
       lines: readonly TypedLine[],
     ): readonly string[] | Promise<readonly string[]>;
   },
-): AsyncIterable<Answered> {
+): AsyncIterable<AnsweredStanza> {
   const reader = new StanzaReader();
   let isFirst = true;
-  const answered = async (stanza: Stanza): Promise<Answered> => {
+  const answered = async (stanza: Stanza): Promise<AnsweredStanza> => {
     const lines = stanza.lines.flatMap((line) =>
       line.kind === "verbs" ? { text: line.text, calls: beforeExit(line.calls) } : [],
     );

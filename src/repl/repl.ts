@@ -23,22 +23,22 @@ import { isControl, Keyboard, type Keystroke } from "./keyboard.ts";
 import { beforeExit } from "./session.ts";
 
 /** A line of output. Its text is escaped, so it cannot style itself. */
-export type Line = string | { readonly bold: string };
+export type OutputLine = string | { readonly bold: string };
 
 /** A command that runs with the terminal out of raw mode, and prints its own output. */
 type Job = () => Promise<void>;
 
 /** What the prompt talks to: a simulated session, a tour or a running cluster. */
-export type Dialogue = {
+export type PromptBackend = {
   /** The name shown in the prompt. */
   readonly name: string;
   /** Whether the session's commands change real data. */
   readonly isLive?: boolean;
   /** The lines to print, or a job that needs the terminal for itself. */
-  answer(calls: readonly Call[], typed: string): readonly Line[] | Job;
+  answer(calls: readonly Call[], typed: string): readonly OutputLine[] | Job;
   completions(words: readonly string[]): readonly string[];
   /** The answer to an empty line. */
-  enter?(): readonly Line[];
+  enter?(): readonly OutputLine[];
 };
 
 const SKIPPING_PROMPT = "(skipped until an empty line) ";
@@ -47,7 +47,7 @@ export const isOnTerminal = (): boolean =>
   process.stdin.isTTY === true && process.stdout.isTTY === true;
 
 /** Runs the REPL on the process's terminal, and resolves when the input ends. */
-export async function repl(session: Dialogue, greeting: readonly Line[]): Promise<void> {
+export async function repl(session: PromptBackend, greeting: readonly OutputLine[]): Promise<void> {
   const file = historyFile(session.isLive === true);
   const history = await openHistory(file);
   print(greeting);
@@ -57,7 +57,7 @@ export async function repl(session: Dialogue, greeting: readonly Line[]): Promis
 
 class LineLoop implements Disposable {
   readonly ended = Promise.withResolvers<void>();
-  private readonly session: Dialogue;
+  private readonly session: PromptBackend;
   private readonly keyboard: Keyboard;
   /** The line editor has no input of its own, and gets the keys that this loop leaves to it. */
   private readonly editor: Interface;
@@ -69,7 +69,7 @@ class LineLoop implements Disposable {
   private isSkipping = false;
   private isOver = false;
 
-  constructor(session: Dialogue, history: string[], save: (line: string) => void) {
+  constructor(session: PromptBackend, history: string[], save: (line: string) => void) {
     this.session = session;
     this.history = history;
     this.editor = createInterface({
@@ -187,7 +187,7 @@ class LineLoop implements Disposable {
     }
   }
 
-  private show(lines: readonly Line[]): void {
+  private show(lines: readonly OutputLine[]): void {
     print(lines);
     this.prompt();
   }
@@ -204,7 +204,7 @@ class LineLoop implements Disposable {
   }
 }
 
-export function print(lines: readonly Line[]): void {
+export function print(lines: readonly OutputLine[]): void {
   const isStyled = !process.env["NO_COLOR"] && process.env["TERM"] !== "dumb";
   for (const line of lines) {
     const text = wrapped(
@@ -226,17 +226,17 @@ const wrapped = (line: string, columns: number): string =>
 const FILE_VERBS = ["save", "load"];
 
 /** Completes the last word of the verb that is being typed. */
-function complete(session: Dialogue, typed: string): [string[], string] {
+function complete(session: PromptBackend, typed: string): [string[], string] {
   const call = typed.slice(typed.lastIndexOf(";") + 1).trimStart();
   const words = call.split(/\s+/);
   const word = words.at(-1) ?? "";
   const isFile = words.length === 2 && FILE_VERBS.includes(words[0] ?? "");
-  const found = isFile ? pathsLike(word) : session.completions(words);
+  const found = isFile ? completePath(word) : session.completions(words);
   return [found.map((each) => (/[=(/]$/.test(each) ? each : `${each} `)), word];
 }
 
 /** Files and directories whose path begins like this. Names that need quotes are left out. */
-export function pathsLike(typed: string): string[] {
+export function completePath(typed: string): string[] {
   const folder = typed.slice(0, typed.lastIndexOf("/") + 1);
   try {
     return readdirSync(folder || ".", { withFileTypes: true })

@@ -8,7 +8,7 @@ import { type Call, parseCalls } from "../engine/sim/scenario/grammar.ts";
 import { type Host, Scenario } from "../engine/sim/scenario/script.ts";
 import type { Failure } from "../engine/sim/world/trace.ts";
 
-export type Session = {
+export type ReplSession = {
   /** The name shown in the prompt. */
   readonly name: string;
   /** One answer for all the calls, as non-empty lines. */
@@ -35,9 +35,9 @@ export function simulatedSession(
   areas: readonly Area[],
   worldLine: string | null,
   host: Host = {},
-): { session: Session; greeting: readonly string[] } {
+): { session: ReplSession; greeting: readonly string[] } {
   const scenario = new Scenario(areas, { keepsCheckpoints: true, ...host });
-  const session: Session = {
+  const session: ReplSession = {
     name: "cairn",
     answer: (calls) => scenario.answer(calls),
     failures: () => scenario.failures,

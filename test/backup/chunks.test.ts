@@ -3,10 +3,10 @@ import { expect, test } from "bun:test";
 import { ChunkList } from "../../src/engine/backup/chunk-list.ts";
 import { saveChunks } from "../../src/engine/backup/chunks.ts";
 import { pieceFinder, readPieces } from "../../src/engine/backup/pieces.ts";
-import { Recheck } from "../../src/engine/backup/recheck.ts";
-import { Blobs } from "../../src/engine/backup/repository/blobs.ts";
-import { Keys } from "../../src/engine/backup/repository/keys.ts";
-import { readList, writeList } from "../../src/engine/backup/repository/lists.ts";
+import { FullBackupCheck } from "../../src/engine/backup/recheck.ts";
+import { BlobStore } from "../../src/engine/backup/repository/blobs.ts";
+import { RepositoryKeys } from "../../src/engine/backup/repository/keys.ts";
+import { readBlobList, writeBlobList } from "../../src/engine/backup/repository/lists.ts";
 import type { Manifest } from "../../src/engine/backup/repository/manifest.ts";
 import { fromUtf8, utf8 } from "../../src/engine/base/bytes.ts";
 import { PartList } from "../../src/engine/s3/metadata/manifest.ts";
@@ -14,7 +14,7 @@ import type { Encryption } from "../../src/engine/s3/metadata/schema.ts";
 import { Master, PLAIN } from "../s3/master.ts";
 import { MemoryTarget } from "./memory-target.ts";
 
-const keys = new Keys(new Uint8Array(32));
+const keys = new RepositoryKeys(new Uint8Array(32));
 const keyOf = (byte: number): Encryption => ({
   isCustomer: false,
   sealedKey: new Uint8Array(60).fill(byte),
@@ -54,7 +54,7 @@ class History {
 
   chunks(): ChunkList {
     const chunks = new ChunkList();
-    for (const { key, value } of this.master.storedRows()) chunks.note(key, value);
+    for (const { key, value } of this.master.storedRows()) chunks.addRow(key, value);
     return chunks;
   }
 }
@@ -64,8 +64,8 @@ class Backups {
   previous: Pick<Manifest, "objects" | "cluster"> | null = null;
 
   /** Returns what it read from the cluster, and what the new backup restores. */
-  async take(history: History, recheck: Recheck | null = null) {
-    const blobs = await Blobs.open(this.target, keys);
+  async take(history: History, recheck: FullBackupCheck | null = null) {
+    const blobs = await BlobStore.open(this.target, keys);
     const read: string[] = [];
     const lists = await saveChunks(history.chunks(), {
       blobs,
@@ -136,17 +136,20 @@ test("only new chunks are read, wherever others were deleted and however large t
 test("after format 1, a full backup keeps the pieces that are right and reports the others", async () => {
   const backups = new Backups();
   const history = new History().put("a", "right").put("b", "newer");
-  const blobs = await Blobs.open(backups.target, keys);
+  const blobs = await BlobStore.open(backups.target, keys);
   const ids = [...history.stored.keys()].map((id) => keys.idOfName(`chunk c ${id} 5 0`));
   await blobs.put(ids[0]!, utf8("right"));
   await blobs.put(ids[1]!, utf8("older"));
-  const objects = { buckets: 1, count: 2, bytes: 10, list: await writeList(blobs, ids) };
+  const objects = { buckets: 1, count: 2, bytes: 10, list: await writeBlobList(blobs, ids) };
   await blobs.flush();
   backups.previous = { cluster: "c", objects };
-  const recheck = new Recheck();
+  const recheck = new FullBackupCheck();
   expect((await backups.take(history, recheck)).restored).toEqual(["right", "newer"]);
   expect(recheck.warning()).toContain("other bytes than the cluster for 1 piece (chunk ");
-  const saved = readList(await Blobs.open(backups.target, keys), backups.previous.objects.list);
+  const saved = readBlobList(
+    await BlobStore.open(backups.target, keys),
+    backups.previous.objects.list,
+  );
   expect(await Array.fromAsync(saved)).toEqual([ids[0]!, keys.idOf(utf8("newer"))]);
   expect((await backups.take(history)).read).toEqual([]);
 });
@@ -156,7 +159,7 @@ test("a full backup finds bytes that changed although their rows did not", async
   const history = new History().put("a", "one").put("b", "two");
   await backups.take(history);
   history.stored.set([...history.stored.keys()][1]!, "TWO");
-  const recheck = new Recheck();
+  const recheck = new FullBackupCheck();
   const both = ["one", "TWO"];
   expect(await backups.take(history, recheck)).toEqual({ read: both, restored: both });
   expect(recheck.wrongCount).toBe(1);

@@ -1,9 +1,9 @@
 /** Backups and published copies of made-up logs, and restores of them without any process. */
 import { join } from "node:path";
-import { planLog } from "../../src/engine/backup/log-plan.ts";
-import { Blobs } from "../../src/engine/backup/repository/blobs.ts";
-import { Keys } from "../../src/engine/backup/repository/keys.ts";
-import { writeList } from "../../src/engine/backup/repository/lists.ts";
+import { planLogRestore } from "../../src/engine/backup/log-plan.ts";
+import { BlobStore } from "../../src/engine/backup/repository/blobs.ts";
+import { RepositoryKeys } from "../../src/engine/backup/repository/keys.ts";
+import { writeBlobList } from "../../src/engine/backup/repository/lists.ts";
 import type { Manifest } from "../../src/engine/backup/repository/manifest.ts";
 import type { OpenBackup } from "../../src/engine/backup/repository/repository.ts";
 import { restoreCluster } from "../../src/engine/backup/restore-cluster.ts";
@@ -44,10 +44,10 @@ export async function publish(dir: string, entries: Entries): Promise<void> {
 
 /** Without entries, the backup is from before the log's first checkpoint. */
 export async function backupOf(entries: Entries, master?: Master): Promise<OpenBackup> {
-  const keys = new Keys(new Uint8Array(32));
-  const blobs = await Blobs.open(new MemoryTarget(), keys);
+  const keys = new RepositoryKeys(new Uint8Array(32));
+  const blobs = await BlobStore.open(new MemoryTarget(), keys);
   const listOf = async (all: Entries) =>
-    writeList(blobs, await Array.fromAsync(all, (each) => blobs.putContent(each)));
+    writeBlobList(blobs, await Array.fromAsync(all, (each) => blobs.putContent(each)));
   const rows = Array.from(master?.storedRows() ?? [], ({ key, value }) => ({
     op: "put" as const,
     key,
@@ -76,14 +76,14 @@ export async function backupOf(entries: Entries, master?: Master): Promise<OpenB
   return { number: 1, manifest, blobs, keys };
 }
 
-type Options = Parameters<typeof planLog>[0]["options"];
+type Options = Parameters<typeof planLogRestore>[0]["options"];
 
 export async function planned(manifest: Manifest, options: Options) {
   const notes: string[] = [];
   const logLine = (text: string): void => void notes.push(text);
   const { signal } = new AbortController();
   return {
-    ...(await planLog({ timeoutMs: 60_000, logLine, signal, options }, manifest)),
+    ...(await planLogRestore({ timeoutMs: 60_000, logLine, signal, options }, manifest)),
     notes,
     logLine,
   };

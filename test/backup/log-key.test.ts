@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { vkeyIn } from "../../src/engine/backup/log.ts";
 import { type KeySources, logWithKey } from "../../src/engine/backup/log-key.ts";
-import { Keys } from "../../src/engine/backup/repository/keys.ts";
+import { RepositoryKeys } from "../../src/engine/backup/repository/keys.ts";
 import type { Manifest } from "../../src/engine/backup/repository/manifest.ts";
 import { fromUtf8, utf8 } from "../../src/engine/base/bytes.ts";
 import { publicKeyOf } from "../../src/engine/base/ed25519.ts";
@@ -27,7 +27,11 @@ const manifestWith = (seed?: string) =>
   ({ time: "then", log: { ...log, seed } }) as unknown as Manifest;
 const restored = (sources: Partial<KeySources>, master = 0) =>
   logWithKey(
-    { number: 1, manifest: manifestWith(), keys: new Keys(new Uint8Array(32).fill(master)) },
+    {
+      number: 1,
+      manifest: manifestWith(),
+      keys: new RepositoryKeys(new Uint8Array(32).fill(master)),
+    },
     { given: undefined, newest: null, allowsNew: false, ...sources },
   );
 

@@ -1,14 +1,18 @@
 /** A target in memory that can stop working after some changes, and backups of plain blobs in it. */
 
-import { readList, writeList } from "../../src/engine/backup/repository/lists.ts";
+import { readBlobList, writeBlobList } from "../../src/engine/backup/repository/lists.ts";
 import type { Manifest } from "../../src/engine/backup/repository/manifest.ts";
-import { type Pruned, planPrune, prune } from "../../src/engine/backup/repository/prune.ts";
+import { type PruneResult, planPrune, prune } from "../../src/engine/backup/repository/prune.ts";
 import type { Repository } from "../../src/engine/backup/repository/repository.ts";
 import { joinBytes } from "../../src/engine/base/bytes.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
-import type { Range, StoredFile, Target } from "../../src/engine/client/target/target.ts";
+import type {
+  FileRange,
+  StorageTarget,
+  StoredFile,
+} from "../../src/engine/client/target/target.ts";
 
-export class MemoryTarget implements Target {
+export class MemoryTarget implements StorageTarget {
   readonly name = "memory";
   files = new Map<string, { readonly bytes: Uint8Array; readonly modifiedMs: number }>();
   nowMs = 0;
@@ -29,7 +33,7 @@ export class MemoryTarget implements Target {
       if (path.startsWith(folder)) yield { path, size: bytes.length, modifiedMs };
   }
 
-  async read(path: string, range?: Range): Promise<Uint8Array | null> {
+  async read(path: string, range?: FileRange): Promise<Uint8Array | null> {
     return this.files.get(path)?.bytes.slice(range?.from, range?.to) ?? null;
   }
 
@@ -78,7 +82,7 @@ export async function saveBlobs(
   const blobs = await repository.openBlobs();
   const ids = [];
   for (const each of data) ids.push(await blobs.putContent(each));
-  const list = await writeList(blobs, ids);
+  const list = await writeBlobList(blobs, ids);
   await blobs.flush();
   const none = { list: [] };
   await repository.commit({
@@ -93,10 +97,10 @@ export async function saveBlobs(
 export const pruneThese = async (
   repository: Repository,
   doomed: readonly number[],
-): Promise<Pruned> =>
+): Promise<PruneResult> =>
   prune(await planPrune(repository, await repository.openBlobs(), doomed), () => {});
 
-export const pruneAllBut = (repository: Repository, keep: number): Promise<Pruned> =>
+export const pruneAllBut = (repository: Repository, keep: number): Promise<PruneResult> =>
   pruneThese(repository, repository.numbers.slice(0, -keep));
 
 export const faultOf = (work: Promise<unknown>): Promise<string> =>
@@ -107,5 +111,5 @@ export const faultOf = (work: Promise<unknown>): Promise<string> =>
 
 export async function readBlobs(repository: Repository, number: number): Promise<Uint8Array[]> {
   const { blobs, manifest } = await repository.openBackup(number);
-  return Array.fromAsync(blobs.read(readList(blobs, manifest.store.list)));
+  return Array.fromAsync(blobs.read(readBlobList(blobs, manifest.store.list)));
 }

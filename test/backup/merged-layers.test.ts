@@ -1,13 +1,13 @@
 import { expect, test } from "bun:test";
 import { encodeExtents, WINDOW_BYTES } from "../../src/engine/backup/extents.ts";
-import { dataOf, differingWindows } from "../../src/engine/backup/merged-layers.ts";
-import { Blobs } from "../../src/engine/backup/repository/blobs.ts";
-import { Keys } from "../../src/engine/backup/repository/keys.ts";
-import { writeList } from "../../src/engine/backup/repository/lists.ts";
+import { differingWindows, readSavedVolume } from "../../src/engine/backup/merged-layers.ts";
+import { BlobStore } from "../../src/engine/backup/repository/blobs.ts";
+import { RepositoryKeys } from "../../src/engine/backup/repository/keys.ts";
+import { writeBlobList } from "../../src/engine/backup/repository/lists.ts";
 import { MemoryTarget } from "./memory-target.ts";
 
 const BLOCK = 4_096;
-const blobs = await Blobs.open(new MemoryTarget(), new Keys(new Uint8Array(32)));
+const blobs = await BlobStore.open(new MemoryTarget(), new RepositoryKeys(new Uint8Array(32)));
 
 /** Each blob maps windows to the byte that fills their first block. */
 async function layerOf(...contents: Record<number, number>[]) {
@@ -19,7 +19,7 @@ async function layerOf(...contents: Record<number, number>[]) {
     }));
     ids.push(await blobs.putContent(encodeExtents(extents)));
   }
-  return { bytes: 0, list: await writeList(blobs, ids) };
+  return { bytes: 0, list: await writeBlobList(blobs, ids) };
 }
 
 const layers = [
@@ -29,12 +29,14 @@ const layers = [
 ];
 
 test("reading from the position of any extent gives the rest of the volume", async () => {
-  const all = await Array.fromAsync(dataOf(blobs, { layers }));
+  const all = await Array.fromAsync(readSavedVolume(blobs, { layers }));
   expect(all.map(({ offset, data }) => `${offset / WINDOW_BYTES}:${data[0]}`).join(" ")).toBe(
     "0:2 1:3 3:2 5:1 6:2",
   );
   for (const [at, { position }] of all.entries())
-    expect(await Array.fromAsync(dataOf(blobs, { layers }, position))).toEqual(all.slice(at));
+    expect(await Array.fromAsync(readSavedVolume(blobs, { layers }, position))).toEqual(
+      all.slice(at),
+    );
 });
 
 test("a comparison names the windows with other bytes, and those that one side lacks", async () => {

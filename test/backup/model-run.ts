@@ -187,7 +187,7 @@ class ModelRun {
     await cluster.start();
     // The command would first wait some seconds to see whether the volume stays suspended.
     const client = new VolumeClient(await resolveCluster(cluster.dir), TIMEOUT_MS);
-    await client.ask("POST /volumes/:name/recover", { name, body: { acceptLoss: true } }).then(
+    await client.request("POST /volumes/:name/recover", { name, body: { acceptLoss: true } }).then(
       () => this.scenario.push(`volume recover ${name}`),
       (error: { code?: string }) => error.code === "VOLUME_NOT_SUSPENDED" || Promise.reject(error),
     );

@@ -4,7 +4,7 @@ import { KEY_FILE, newKeyFile } from "../../src/engine/backup/repository/keys.ts
 import { changePassphrase } from "../../src/engine/backup/repository/passphrase.ts";
 import { BACKUP_FILES, Repository } from "../../src/engine/backup/repository/repository.ts";
 import { DirTarget } from "../../src/engine/client/target/dir-target.ts";
-import type { Target } from "../../src/engine/client/target/target.ts";
+import type { StorageTarget } from "../../src/engine/client/target/target.ts";
 import { emptyFolder } from "../cli/run-cairn.ts";
 import { faultOf, MemoryTarget, readBlobs, saveBlobs } from "./memory-target.ts";
 import { SmallBucket, s3Error } from "./small-bucket.ts";
@@ -13,10 +13,10 @@ import { VolatileDisk } from "./volatile-disk.ts";
 const CHEAP = { N: 16, r: 1, p: 1 };
 const DATA = [Uint8Array.of(1, 2, 3)];
 
-const change = (target: Target, old = "old", next = "new"): Promise<boolean> =>
+const change = (target: StorageTarget, old = "old", next = "new"): Promise<boolean> =>
   changePassphrase(target, async (isNew) => (isNew ? next : old), CHEAP);
 
-async function filled<T extends Target>(target: T): Promise<T> {
+async function filled<T extends StorageTarget>(target: T): Promise<T> {
   await target.write(KEY_FILE, [(await newKeyFile("old", CHEAP)).file]);
   await using repository = await Repository.open(target, "create", async () => "old");
   await saveBlobs(repository, DATA);
@@ -24,7 +24,7 @@ async function filled<T extends Target>(target: T): Promise<T> {
 }
 
 /** The passphrases with which the backup can be read. */
-async function opening(target: Target): Promise<string[]> {
+async function opening(target: StorageTarget): Promise<string[]> {
   const found: string[] = [];
   for (const each of ["old", "new", "other"])
     await Repository.open(target, null, async () => each).then(
@@ -50,7 +50,7 @@ test("a wrong, unchanged or invalid passphrase, or a running backup, changes not
 
 test("after a kill or a power cut at any step one passphrase opens, and a second run ends the change", async () => {
   // The simulated disk has no locks of the system.
-  const on = (disk: VolatileDisk): Target =>
+  const on = (disk: VolatileDisk): StorageTarget =>
     Object.assign(
       new DirTarget({ name: "dir", path: "/mnt" }, BACKUP_FILES, { timeoutMs: 1 }, disk),
       { lock: async () => null },

@@ -1,15 +1,15 @@
 /** Backups in a directory, on a simulated disk that loses what was not synced. */
 import { expect, test } from "bun:test";
-import { KEY_FILE, Keys } from "../../src/engine/backup/repository/keys.ts";
+import { KEY_FILE, RepositoryKeys } from "../../src/engine/backup/repository/keys.ts";
 import { BACKUP_FILES, Repository } from "../../src/engine/backup/repository/repository.ts";
-import { verify } from "../../src/engine/backup/repository/verify.ts";
+import { verifyRepository } from "../../src/engine/backup/repository/verify.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import { DirTarget } from "../../src/engine/client/target/dir-target.ts";
 import { randomBytes } from "../s3/cluster.ts";
 import { pruneAllBut, pruneThese, readBlobs, saveBlobs } from "./memory-target.ts";
 import { VolatileDisk } from "./volatile-disk.ts";
 
-const keys = new Keys(new Uint8Array(32));
+const keys = new RepositoryKeys(new Uint8Array(32));
 const targetOn = (disk: VolatileDisk): DirTarget =>
   new DirTarget({ name: "dir", path: "/mnt/new/backups" }, BACKUP_FILES, { timeoutMs: 1 }, disk);
 const blobsOf = (count: number): Uint8Array[] =>
@@ -70,7 +70,7 @@ async function wholeBackups(
   contents: readonly Uint8Array[][],
 ): Promise<readonly number[]> {
   const repository = await Repository.withKeys(targetOn(disk), keys, null);
-  expect((await verify(repository, () => () => {})).faults).toEqual([]);
+  expect((await verifyRepository(repository, () => () => {})).faults).toEqual([]);
   for (const number of repository.numbers)
     expect(await readBlobs(repository, number)).toEqual(contents[number - 1] ?? contents.at(-1)!);
   return repository.numbers;

@@ -1,13 +1,13 @@
 import { expect, setDefaultTimeout, test } from "bun:test";
-import { candidatesIn } from "../../src/engine/backup/candidates.ts";
+import { listPruneCandidates } from "../../src/engine/backup/candidates.ts";
 import { BlobIndex } from "../../src/engine/backup/repository/blob-index.ts";
-import { Keys } from "../../src/engine/backup/repository/keys.ts";
-import { writeList } from "../../src/engine/backup/repository/lists.ts";
-import { type Purpose, RepositoryLock } from "../../src/engine/backup/repository/lock.ts";
+import { RepositoryKeys } from "../../src/engine/backup/repository/keys.ts";
+import { writeBlobList } from "../../src/engine/backup/repository/lists.ts";
+import { type LockPurpose, RepositoryLock } from "../../src/engine/backup/repository/lock.ts";
 import type { Manifest } from "../../src/engine/backup/repository/manifest.ts";
 import { planPrune, prune } from "../../src/engine/backup/repository/prune.ts";
 import { Repository } from "../../src/engine/backup/repository/repository.ts";
-import { verify } from "../../src/engine/backup/repository/verify.ts";
+import { verifyRepository } from "../../src/engine/backup/repository/verify.ts";
 import { compareBytes, utf8 } from "../../src/engine/base/bytes.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import { rowKeys } from "../../src/engine/s3/metadata/schema.ts";
@@ -23,8 +23,8 @@ import {
 } from "./memory-target.ts";
 
 setDefaultTimeout(60_000);
-const keys = new Keys(new Uint8Array(32));
-const open = (target: MemoryTarget, purpose: Purpose): Promise<Repository> =>
+const keys = new RepositoryKeys(new Uint8Array(32));
+const open = (target: MemoryTarget, purpose: LockPurpose): Promise<Repository> =>
   Repository.withKeys(target, keys, purpose);
 
 async function save(target: MemoryTarget, data: readonly Uint8Array[]): Promise<number> {
@@ -39,7 +39,7 @@ async function pruneTo(target: MemoryTarget, keep: number): Promise<number> {
 
 async function verified(target: MemoryTarget) {
   await using repository = await open(target, "read");
-  return await verify(repository, () => () => {});
+  return await verifyRepository(repository, () => () => {});
 }
 
 const blobsOf = (count: number, bytes = 2_000): Uint8Array[] =>
@@ -234,11 +234,13 @@ test("the buckets of a backup are found in its rows, wherever its pages end", as
     const ids: string[] = [];
     for (let at = 0; at < rows.length; at += pageRows)
       ids.push(await blobs.putContent(encodeBatch(rows.slice(at, at + pageRows), null)));
-    const store = { list: await writeList(blobs, ids) };
+    const store = { list: await writeBlobList(blobs, ids) };
     await blobs.flush();
     const manifest = { store, objects: { buckets: 4 }, volumes: [{ name: "v" }], skipped: ["w"] };
     await repository.commit(manifest as unknown as Manifest);
-    expect(await candidatesIn(await Repository.withKeys(target, keys, null), blobs)).toMatchObject([
+    expect(
+      await listPruneCandidates(await Repository.withKeys(target, keys, null), blobs),
+    ).toMatchObject([
       {
         holds: ["volume:v", ...buckets.map((name) => `bucket:${name}`), "store:keys"],
         skipped: ["volume:w"],
@@ -262,7 +264,7 @@ test("work that fails while it waits for the target is begun again, and other wo
   };
   const silence = new EngineError("UNAVAILABLE", "silent");
   const found: Uint8Array[] = [];
-  await blobs.outlastingStalls(async (isRepeat) => {
+  await blobs.retryAfterStalls(async (isRepeat) => {
     const reading = Array.fromAsync(blobs.read([keys.idOf(data)]));
     if (isRepeat) return void found.push(...(await reading));
     await asked.promise;
@@ -275,7 +277,7 @@ test("work that fails while it waits for the target is begun again, and other wo
     attempts.push(isRepeat);
     throw silence;
   };
-  expect([await faultOf(blobs.outlastingStalls(failing)), attempts]).toEqual([
+  expect([await faultOf(blobs.retryAfterStalls(failing)), attempts]).toEqual([
     "UNAVAILABLE: silent",
     [false],
   ]);

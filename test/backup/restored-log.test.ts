@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { mustBeNewOrigin } from "../../src/engine/backup/log-key.ts";
 import { fromUtf8, utf8 } from "../../src/engine/base/bytes.ts";
 import type { AuditReport } from "../../src/engine/client/audit/run.ts";
-import { trustIn } from "../../src/engine/client/audit/trust.ts";
+import { createLogTrust } from "../../src/engine/client/audit/trust.ts";
 import { bundleOf } from "../../src/engine/log/format/entry.ts";
 import { verifyCheckpoint } from "../../src/engine/log/format/log-key.ts";
 import { parseVkey, vkeyOf } from "../../src/engine/log/format/note.ts";
@@ -250,19 +250,19 @@ test("a new log has its own origin and key, and an auditor must accept it", asyn
   const both = parsePolicy(
     `log ${vkey}\nlog ${vkeyOf(LOG_KEY.name, 1, LOG_KEY.publicKey)}\nquorum none\n`,
   );
-  const { findings } = await operator.report({ saved, trust: trustIn(null, both) });
+  const { findings } = await operator.report({ saved, trust: createLogTrust(null, both) });
   expect(findings.map(({ kind }) => kind)).toEqual(["log"]);
 
   putBack();
   await serveRestored(operator);
   expect((await operator.report({ saved })).acceptCode).toBeNull();
-  const trust = trustIn(key);
+  const trust = createLogTrust(key);
   const report = await operator.report({ saved, trust });
   expect([report.verdict, objectsIn(report)]).toEqual(["tampered", []]);
   const accepting = { saved, trust, acceptCode: report.acceptCode! };
   await operator.audit({ trust, saved: (await operator.audit(accepting)).saved });
   operator.signer.origin = "example.org/third";
-  const third = trustIn({ ...key, name: operator.signer.origin });
+  const third = createLogTrust({ ...key, name: operator.signer.origin });
   expect((await operator.report({ ...accepting, trust: third })).verdict).toBe("tampered");
 });
 

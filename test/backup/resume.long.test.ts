@@ -4,14 +4,14 @@ import { afterAll, beforeAll, expect, spyOn, test } from "bun:test";
 import { existsSync, mkdirSync } from "node:fs";
 import { join } from "node:path";
 import { openTargetOption } from "../../src/cmd/backup/options.ts";
-import type { Progress } from "../../src/engine/backup/progress.ts";
+import type { BackupProgress } from "../../src/engine/backup/progress.ts";
 import { type OpenBackup, Repository } from "../../src/engine/backup/repository/repository.ts";
 import { restoreBucket } from "../../src/engine/backup/restore-bucket.ts";
 import { restoreCluster } from "../../src/engine/backup/restore-cluster.ts";
-import { restoreVolumeBeside } from "../../src/engine/backup/restore-volume.ts";
-import { askCluster } from "../../src/engine/client/ask-in-turn.ts";
-import { wholeCluster } from "../../src/engine/client/discover.ts";
-import { gatherFrom } from "../../src/engine/client/health.ts";
+import { restoreVolumeLive } from "../../src/engine/backup/restore-volume.ts";
+import { requestCluster } from "../../src/engine/client/ask-in-turn.ts";
+import { discoverCluster } from "../../src/engine/client/discover.ts";
+import { gatherNodeReports } from "../../src/engine/client/health.ts";
 import { assessHealth } from "../../src/engine/health/assess.ts";
 import { cairn } from "../cli/run-cairn.ts";
 import { NodeClients } from "../cluster/service-load.ts";
@@ -65,7 +65,7 @@ class Run {
   readonly read = new Map<string, number>();
   readonly notes: string[] = [];
   readonly timeoutMs = 60_000;
-  readonly progress: Progress;
+  readonly progress: BackupProgress;
   readonly logLine = (text: string): void => void this.notes.push(text);
 
   constructor(stopsIn = "", afterBytes = 0) {
@@ -117,7 +117,7 @@ test("a cluster is restored exactly by runs that each stop in another part", asy
 
 test("a bucket goes on with the versions that it lacks, and keeps its null versions", async () => {
   const s3 = sdkAt(live, 0);
-  const cluster = await wholeCluster(live.bench.data);
+  const cluster = await discoverCluster(live.bench.data);
   const restore = (run: Run, name: string) =>
     restoreBucket(backup, "docs", { ...run, cluster, name });
   await expect(restore(new Run("objects", 1.2 * MIB), "copy")).rejects.toThrow("stopped");
@@ -138,9 +138,9 @@ test("a bucket goes on with the versions that it lacks, and keeps its null versi
 });
 
 async function restoreVolume(run: Run, name: string, changes: object = {}): Promise<void> {
-  const cluster = await wholeCluster(live.bench.data);
+  const cluster = await discoverCluster(live.bench.data);
   const saved = backup.manifest.volumes.find((each) => each.name === "data")!;
-  await restoreVolumeBeside(backup.blobs, { ...saved, name, ...changes }, { ...run, cluster });
+  await restoreVolumeLive(backup.blobs, { ...saved, name, ...changes }, { ...run, cluster });
 }
 
 const halfRestore = async (name: string): Promise<void> =>
@@ -180,13 +180,13 @@ test("another machine finishes a volume from the same data only, and a run that 
 });
 
 test("what is unfinished is reported, and is no copy to a backup or a prune", async () => {
-  const cluster = await wholeCluster(live.bench.data);
+  const cluster = await discoverCluster(live.bench.data);
   const problems = async (): Promise<string> =>
-    assessHealth(await gatherFrom(cluster, 30_000), new Date()).problems.join("\n");
+    assessHealth(await gatherNodeReports(cluster, 30_000), new Date()).problems.join("\n");
   const from = `dir:${join(live.bench.folder, "backups")}`;
   await must(live, "volume", "delete", "data", "--yes");
   await expect(
-    restoreVolumeBeside(backup.blobs, backup.manifest.volumes[0]!, {
+    restoreVolumeLive(backup.blobs, backup.manifest.volumes[0]!, {
       ...new Run("volume data", 16 * MIB),
       cluster,
       reuseName: true,
@@ -204,7 +204,7 @@ test("what is unfinished is reported, and is no copy to a backup or a prune", as
   const keys = [...Array.from({ length: 128 }, (_, at) => `app/${at}`), "other"];
   await Bun.write(file, keys.map((key) => JSON.stringify({ key, value: "v" })).join("\n"));
   const importAs = async (name: string): Promise<void> => {
-    const { token } = await askCluster(cluster, "POST /tokens", 30_000, {
+    const { token } = await requestCluster(cluster, "POST /tokens", 30_000, {
       body: { name, grants: [`kv:${name}/*:rw`] },
     });
     const { stderr } = await cairn(["kv", "import", file, "--cluster", live.admin(0)], {

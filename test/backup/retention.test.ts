@@ -1,23 +1,34 @@
 import { expect, test } from "bun:test";
 import {
-  type Candidate,
-  judge,
-  type Policy,
+  applyRetention,
+  type PruneCandidate,
+  type RetentionPolicy,
 } from "../../src/engine/backup/repository/retention.ts";
 
 const DAY_MS = 86_400_000;
 const NOW_MS = Date.parse("2026-06-01");
-const NONE: Policy = { last: 0, daily: 0, weekly: 0, monthly: 0, dropped: [], dropsDeleted: false };
+const NONE: RetentionPolicy = {
+  last: 0,
+  daily: 0,
+  weekly: 0,
+  monthly: 0,
+  dropped: [],
+  dropsDeleted: false,
+};
 
-const at = (...times: readonly (string | null)[]): Candidate[] =>
+const at = (...times: readonly (string | null)[]): PruneCandidate[] =>
   times.map((time, index) => ({
     number: index + 1,
     timeMs: time === null ? null : Date.parse(`${time}Z`),
     holds: [],
     skipped: [],
   }));
-const kept = (backups: readonly Candidate[], policy: Partial<Policy>, nowMs = NOW_MS): number[] =>
-  judge(backups, { ...NONE, ...policy }, nowMs)
+const kept = (
+  backups: readonly PruneCandidate[],
+  policy: Partial<RetentionPolicy>,
+  nowMs = NOW_MS,
+): number[] =>
+  applyRetention(backups, { ...NONE, ...policy }, nowMs)
     .filter(({ isKept }) => isKept)
     .map(({ number }) => number);
 
@@ -51,7 +62,7 @@ test("a prune after every nightly backup ends with what one prune at the end wou
       new Date(NOW_MS - (400 - day) * DAY_MS).toISOString().slice(0, -1),
     ),
   );
-  let left: Candidate[] = [];
+  let left: PruneCandidate[] = [];
   for (const backup of all) {
     const numbers = kept([...left, backup], policy);
     left = [...left, backup].filter(({ number }) => numbers.includes(number));
@@ -69,7 +80,9 @@ test.each([
   const times = ["01-15", "02-15", "03-15", "03-16", "04-15"].map((day) => `2026-${day}T00:00`);
   const backups = at(...times.toSpliced(number - 1, 0, time));
   expect(kept(backups, { monthly: 3 })).toEqual([2, 4, 5, 6]);
-  const doubted = judge(backups, { ...NONE, monthly: 3 }, NOW_MS).filter((each) => each.isMisdated);
+  const doubted = applyRetention(backups, { ...NONE, monthly: 3 }, NOW_MS).filter(
+    (each) => each.isMisdated,
+  );
   expect(doubted).toMatchObject([{ number }]);
 });
 
@@ -104,13 +117,9 @@ test("the newest copy of a volume or bucket stays until it is dropped", () => {
     holds: holds[index]!,
     skipped: index > 2 ? ["volume:a"] : [],
   }));
-  expect(judge(backups, { ...NONE, last: 1 }, NOW_MS).map(({ lastCopies }) => lastCopies)).toEqual([
-    [],
-    ["bucket:b"],
-    ["volume:a"],
-    [],
-    [],
-  ]);
+  expect(
+    applyRetention(backups, { ...NONE, last: 1 }, NOW_MS).map(({ lastCopies }) => lastCopies),
+  ).toEqual([[], ["bucket:b"], ["volume:a"], [], []]);
   expect(kept(backups, { last: 1 })).toEqual([2, 3, 5]);
   expect(kept(backups, { monthly: 2 })).toEqual([1, 2, 3, 5]);
   expect(kept(backups, { last: 1, dropped: ["volume:a"] })).toEqual([2, 5]);

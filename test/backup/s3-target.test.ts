@@ -1,32 +1,33 @@
 /** Backups in a bucket that fails, stalls, keeps versions or is somewhere else. No test waits for a retry. */
 import { afterEach, describe, expect, setSystemTime, test } from "bun:test";
-import { Keys } from "../../src/engine/backup/repository/keys.ts";
-import type { Purpose } from "../../src/engine/backup/repository/lock.ts";
+import { RepositoryKeys } from "../../src/engine/backup/repository/keys.ts";
+import type { LockPurpose } from "../../src/engine/backup/repository/lock.ts";
 import { Repository } from "../../src/engine/backup/repository/repository.ts";
-import { verify } from "../../src/engine/backup/repository/verify.ts";
-import type { Target } from "../../src/engine/client/target/target.ts";
+import { verifyRepository } from "../../src/engine/backup/repository/verify.ts";
+import type { StorageTarget } from "../../src/engine/client/target/target.ts";
 import { randomBytes } from "../s3/cluster.ts";
 import { faultOf, pruneAllBut, readBlobs, saveBlobs } from "./memory-target.ts";
 import { SmallBucket, s3Error } from "./small-bucket.ts";
 
 const MINUTE_MS = 60_000;
 const DATA = randomBytes(3_000);
-const keys = new Keys(new Uint8Array(32));
-const open = (target: Target, purpose: Purpose | null) =>
+const keys = new RepositoryKeys(new Uint8Array(32));
+const open = (target: StorageTarget, purpose: LockPurpose | null) =>
   Repository.withKeys(target, keys, purpose);
 const never = (): Promise<Response> => new Promise(() => {});
 
-async function save(target: Target, data = randomBytes(3_000)): Promise<void> {
+async function save(target: StorageTarget, data = randomBytes(3_000)): Promise<void> {
   await using repository = await open(target, "create");
   await saveBlobs(repository, [data]);
 }
 
-async function pruned(target: Target) {
+async function pruned(target: StorageTarget) {
   await using repository = await open(target, "prune");
   return await pruneAllBut(repository, 1);
 }
 
-const verified = async (target: Target) => verify(await open(target, null), () => () => {});
+const verified = async (target: StorageTarget) =>
+  verifyRepository(await open(target, null), () => () => {});
 
 /** The lock's clock follows the bucket's. */
 function followTime(bucket: SmallBucket, more: () => unknown = () => {}): void {

@@ -1,9 +1,9 @@
 /** What the restore of one bucket reads of a backup's rows, and what it keeps. */
 import { expect, test } from "bun:test";
 import { hasPrefix } from "../../src/engine/backup/chunk-list.ts";
-import { Blobs } from "../../src/engine/backup/repository/blobs.ts";
-import { Keys } from "../../src/engine/backup/repository/keys.ts";
-import { writeList } from "../../src/engine/backup/repository/lists.ts";
+import { BlobStore } from "../../src/engine/backup/repository/blobs.ts";
+import { RepositoryKeys } from "../../src/engine/backup/repository/keys.ts";
+import { writeBlobList } from "../../src/engine/backup/repository/lists.ts";
 import type { Manifest } from "../../src/engine/backup/repository/manifest.ts";
 import { prefixesOf, RowSearch } from "../../src/engine/backup/row-search.ts";
 import { openSavedBucket } from "../../src/engine/backup/saved-bucket.ts";
@@ -15,19 +15,19 @@ import { encodeBatch } from "../../src/engine/store/batch.ts";
 import { inBucket, Master } from "../s3/master.ts";
 import { MemoryTarget } from "./memory-target.ts";
 
-const keys = new Keys(new Uint8Array(32));
+const keys = new RepositoryKeys(new Uint8Array(32));
 
 async function backupOf(rows: readonly Row[], pageRows: number, pieces: string[] = []) {
   const target = new MemoryTarget();
-  const blobs = await Blobs.open(target, keys);
+  const blobs = await BlobStore.open(target, keys);
   const puts = rows.map(({ key, value }) => ({ op: "put", key, value }) as const);
   const pages: string[] = [];
   while (puts.length > 0)
     pages.push(await blobs.putContent(encodeBatch(puts.splice(0, pageRows), null)));
-  const store = { version: 1, list: await writeList(blobs, pages) };
+  const store = { version: 1, list: await writeBlobList(blobs, pages) };
   const manifest = {
     store,
-    objects: { list: await writeList(blobs, pieces) },
+    objects: { list: await writeBlobList(blobs, pieces) },
     secret: null,
   } as Manifest;
   await blobs.flush();

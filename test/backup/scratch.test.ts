@@ -6,7 +6,11 @@ import { join } from "node:path";
 import fc from "fast-check";
 import { ChunkList } from "../../src/engine/backup/chunk-list.ts";
 import { BlobIndex } from "../../src/engine/backup/repository/blob-index.ts";
-import { Entries, KeyedEntries, Scratch } from "../../src/engine/backup/repository/scratch.ts";
+import {
+  ScratchArray,
+  ScratchHashTable,
+  ScratchSpace,
+} from "../../src/engine/backup/repository/scratch.ts";
 import { readU32be, writeU32be } from "../../src/engine/base/bytes.ts";
 import {
   chunkIdOf,
@@ -28,7 +32,7 @@ afterEach(() => {
 });
 
 test("an index beyond its share of memory finds every blob, and leaves no file", () => {
-  const scratch = new Scratch(200_000);
+  const scratch = new ScratchSpace(200_000);
   const index = new BlobIndex(scratch);
   const idOf = (n: number): string => Bun.MD5.hash(String(n), "hex");
   index.beginPack("only");
@@ -43,25 +47,25 @@ test("an index beyond its share of memory finds every blob, and leaves no file",
 
 test("the list of chunks is the same in memory and in files", () => {
   const COUNT = 9_000;
-  const listIn = (scratch: Scratch): ChunkList => {
+  const listIn = (scratch: ScratchSpace): ChunkList => {
     const list = new ChunkList(scratch);
     const each = Array.from({ length: COUNT }, (_, at) => ({ at, chunk: chunkIdOf(1, at) }));
     const upload = { isReduced: false, headers: [], tags: [], algorithm: "", isFullObject: false };
     const absent = { acl: null, encryption: null, retention: null, isHeld: null, conditions: null };
     for (const { at, chunk } of each)
-      list.note(rowKeys.chunk(chunk), chunkRow.encode({ size: at, holders: [] }));
+      list.addRow(rowKeys.chunk(chunk), chunkRow.encode({ size: at, holders: [] }));
     for (const { at } of each) {
       const row = uploadRow.encode({ ...upload, ...absent, begunMs: at, activeMs: 0 });
-      list.note(rowKeys.upload(1, "k", at * 65_536), row);
+      list.addRow(rowKeys.upload(1, "k", at * 65_536), row);
     }
     for (const { at, chunk } of each) {
       const part = { number: 1, size: at, etag: "e", checksum: null, chunk, modifiedMs: 0 };
-      list.note(rowKeys.part(at * 65_536, 1), partRow.encode({ ...part, digests: null }));
+      list.addRow(rowKeys.part(at * 65_536, 1), partRow.encode({ ...part, digests: null }));
     }
     return list;
   };
-  const none = new Scratch(0);
-  const [inFiles, inMemory] = [[...listIn(none)], [...listIn(new Scratch())]];
+  const none = new ScratchSpace(0);
+  const [inFiles, inMemory] = [[...listIn(none)], [...listIn(new ScratchSpace())]];
   expect(Bun.deepEquals(inFiles, inMemory)).toBe(true);
   expect(none.memoryBytes).toBe(0);
   // Earlier backups have this evidence, so it must not change.
@@ -75,7 +79,7 @@ test.skipIf(process.platform !== "linux")(
   () => {
     const ownMiB = (): number =>
       Number(/RssAnon:\s+(\d+)/.exec(readFileSync("/proc/self/status", "latin1"))![1]) / 1_024;
-    const entries = new Entries(32 * 1_024, new Scratch(0));
+    const entries = new ScratchArray(32 * 1_024, new ScratchSpace(0));
     const views = [entries.add()];
     Bun.gc(true);
     const [before, seen] = [ownMiB(), [] as number[]];
@@ -90,7 +94,7 @@ test.skipIf(process.platform !== "linux")(
 
 test("without a folder for temporary files, a table stays in memory", () => {
   process.env["TMPDIR"] = join(folder, "missing");
-  const scratch = new Scratch(0);
+  const scratch = new ScratchSpace(0);
   expect([scratch.take(100), scratch.memoryBytes]).toEqual([new Uint8Array(100), 100]);
 });
 
@@ -99,7 +103,7 @@ test("property: keyed entries answer as a Map does, however their keys collide",
   const adds = fc.array(fc.tuple(fc.nat(999), fc.boolean()), { maxLength: 1_200, size: "max" });
   fc.assert(
     fc.property(adds, (all) => {
-      const table = new KeyedEntries(10, new Scratch());
+      const table = new ScratchHashTable(10, new ScratchSpace());
       const model = new Map<number, number>();
       for (const [at, [n, prefersEarlier]] of all.entries()) {
         writeU32be(table.add(keyOf(n), prefersEarlier), 6, at);

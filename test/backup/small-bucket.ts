@@ -1,7 +1,7 @@
 /** A small S3 server on loopback whose answers a test can spoil, and a target in it that never waits. */
 import { BACKUP_FILES } from "../../src/engine/backup/repository/repository.ts";
 import { openTarget } from "../../src/engine/client/target/open-target.ts";
-import type { Target, TargetOptions } from "../../src/engine/client/target/target.ts";
+import type { StorageTarget, TargetOptions } from "../../src/engine/client/target/target.ts";
 
 /** A delete marker has no bytes. */
 type Version = { readonly id: string; readonly bytes: Uint8Array | null; readonly ms: number };
@@ -40,7 +40,7 @@ export class SmallBucket implements AsyncDisposable {
     targetOptions: Partial<TargetOptions> = {},
     endpoint = this.server.url.origin,
     bucket = "vault",
-  ): Target {
+  ): StorageTarget {
     const clock = {
       nowMs: () => this.nowMs,
       pause: async (forMs: number) => {

@@ -1,9 +1,9 @@
 import { afterAll, beforeAll, expect, setDefaultTimeout, test } from "bun:test";
 import { join } from "node:path";
-import { Keys } from "../../src/engine/backup/repository/keys.ts";
+import { RepositoryKeys } from "../../src/engine/backup/repository/keys.ts";
 import { Repository } from "../../src/engine/backup/repository/repository.ts";
 import { saveRows } from "../../src/engine/backup/rows.ts";
-import { Source } from "../../src/engine/backup/source.ts";
+import { BackupSource } from "../../src/engine/backup/source.ts";
 import { takeSnapshots } from "../../src/engine/backup/volumes.ts";
 import { NodeClients } from "../cluster/service-load.ts";
 import { adminPost, randomBytes } from "../s3/cluster.ts";
@@ -91,8 +91,12 @@ test("a backup goes on without a volume that is deleted, and starts one again th
   }
   const notes: string[] = [];
   const logLine = (text: string): void => void notes.push(text);
-  await using source = await Source.open({ cluster: live.bench.data, timeoutMs: 30_000, logLine });
-  const keys = new Keys(new Uint8Array(32));
+  await using source = await BackupSource.open({
+    cluster: live.bench.data,
+    timeoutMs: 30_000,
+    logLine,
+  });
+  const keys = new RepositoryKeys(new Uint8Array(32));
   await using stored = await Repository.withKeys(new MemoryTarget(), keys, "create");
   const blobs = await stored.openBlobs();
   const progress = () => () => {};

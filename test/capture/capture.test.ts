@@ -6,8 +6,8 @@ import { join } from "node:path";
 import { gunzipSync, gzipSync } from "node:zlib";
 import type { NodeImage } from "../../src/engine/assembly/image.ts";
 import { concatBytes, u64be, utf8 } from "../../src/engine/base/bytes.ts";
-import { diskNotes, MESSAGES, maskedEvent } from "../../src/engine/capture/events.ts";
-import { FORMAT, SIGNATURE } from "../../src/engine/capture/format.ts";
+import { ALLOWED_MESSAGES, diskNotes, maskedEvent } from "../../src/engine/capture/events.ts";
+import { CAPTURE_FORMAT, CAPTURE_MAGIC } from "../../src/engine/capture/format.ts";
 import { Mask } from "../../src/engine/capture/mask.ts";
 import { maskedRow } from "../../src/engine/capture/mask-store.ts";
 import { readCapture } from "../../src/engine/capture/read.ts";
@@ -81,7 +81,9 @@ test("a file that is cut, damaged or something else gets a clear error", () => {
   ];
   const codes = [...cut, ...flipped.filter((file) => !isHarmless(file)), ...others].map(codeFor);
   expect(new Set(codes)).toEqual(new Set(["CAPTURE_DAMAGED"]));
-  expect(codeFor(gzipSync(content.with(SIGNATURE.length, FORMAT + 1)))).toBe("STORE_FORMAT");
+  expect(codeFor(gzipSync(content.with(CAPTURE_MAGIC.length, CAPTURE_FORMAT + 1)))).toBe(
+    "STORE_FORMAT",
+  );
 });
 
 test("unknown rows, and known ones that do not decode, are left out of a store and of its versions", () => {
@@ -156,5 +158,7 @@ test("every listed message is one that a node logs", () => {
       .filter((path) => path.endsWith(".ts"))
       .map((path) => readFileSync(join(ROOT, base, path), "utf8")),
   );
-  expect(MESSAGES.filter((message) => !sources.some((text) => text.includes(message)))).toEqual([]);
+  expect(
+    ALLOWED_MESSAGES.filter((message) => !sources.some((text) => text.includes(message))),
+  ).toEqual([]);
 });

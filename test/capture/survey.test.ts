@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { join } from "node:path";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import { factsIn } from "../../src/engine/capture/facts.ts";
-import { frameOf } from "../../src/engine/capture/format.ts";
+import { encodeCaptureFrame } from "../../src/engine/capture/format.ts";
 import { faultsRecord, findingsRecord, machineRecords } from "../../src/engine/capture/survey.ts";
 import { assessInDetail } from "../../src/engine/health/assess.ts";
 import { findingsIn, runDoctorChecks } from "../../src/engine/health/findings.ts";
@@ -69,7 +69,9 @@ test("no text of a node's report reaches a capture", () => {
   const findings = findingsIn(runDoctorChecks(survey));
   expect(findings.filter(({ problem }) => problem.includes("marked")).length).toBeGreaterThan(20);
   const records = [findingsRecord(survey), faultsRecord(survey.nodes[0], survey)];
-  expect(records.flatMap((record) => marksIn(frameOf(0, record), ["marked"]))).toEqual([]);
+  expect(records.flatMap((record) => marksIn(encodeCaptureFrame(0, record), ["marked"]))).toEqual(
+    [],
+  );
   expect(records[0].gists).toEqual(
     expect.arrayContaining([
       "the store of node a is damaged",
@@ -152,7 +154,9 @@ test.each([
     const records = machineRecords({ ...markedSurvey().nodes[0], facts }, markedSurvey(), "auto");
     const [{ startRefusal, takeoverRefusal }] = factsIn("setup", records);
     expect([startRefusal, takeoverRefusal]).toEqual(codes);
-    expect(records.flatMap((record) => marksIn(frameOf(0, record), ["marked"]))).toEqual([]);
+    expect(records.flatMap((record) => marksIn(encodeCaptureFrame(0, record), ["marked"]))).toEqual(
+      [],
+    );
   },
 );
 

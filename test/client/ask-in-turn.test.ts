@@ -1,7 +1,7 @@
 /** What becomes of a request whose node breaks off or hangs: nothing is done twice, and a node that says nothing leaves time for the next. */
 import { expect, spyOn, test } from "bun:test";
-import { askCluster } from "../../src/engine/client/ask-in-turn.ts";
-import { askKv } from "../../src/engine/client/kv.ts";
+import { requestCluster } from "../../src/engine/client/ask-in-turn.ts";
+import { requestKv } from "../../src/engine/client/kv.ts";
 import { VolumeClient } from "../../src/engine/client/volume.ts";
 import { askNode } from "../../src/engine/node/http/ask-node.ts";
 import { OlderRelease } from "../../src/engine/operations/admin-calls.ts";
@@ -30,8 +30,8 @@ test("a write whose connection breaks is sent once and has an unknown outcome, a
       ); // connections that may be used again
       const done =
         method === "POST"
-          ? askCluster(cluster, "POST /drain", TIMEOUT_MS)
-          : askKv(cluster, { method, path: "k" }, TIMEOUT_MS);
+          ? requestCluster(cluster, "POST /drain", TIMEOUT_MS)
+          : requestKv(cluster, { method, path: "k" }, TIMEOUT_MS);
       const outcome = await done.then(
         () => "done",
         ({ code }) => code,
@@ -50,7 +50,7 @@ test("a 200 from a server that is not a Cairn store is rejected", async () => {
   using stranger = new FakeNode("a", () => answer('{"name":"other"}'));
   const oneRoundMs = 690; // from 700 on there is time for a pause and a second one
   const outcomeOf = (method: "GET" | "PUT"): Promise<unknown> =>
-    askKv(clusterOf(stranger), { method, path: "k" }, oneRoundMs).catch(({ code }) => code);
+    requestKv(clusterOf(stranger), { method, path: "k" }, oneRoundMs).catch(({ code }) => code);
   expect([await outcomeOf("PUT"), await outcomeOf("GET")]).toEqual([
     "PAXOS_OUTCOME_UNKNOWN",
     "UNAVAILABLE",
@@ -100,7 +100,7 @@ test("a node that hangs has its share of a short timeout, not all of it", async 
   using gone = new FakeNode("b", () => "");
   gone.stopListening();
   using clock = spyOn(performance, "now").mockReturnValue(0); // the shares are those of a machine that loses no time
-  const asked = askKv(clusterOf(hung, gone), { method: "GET", path: "k" }, 600);
+  const asked = requestKv(clusterOf(hung, gone), { method: "GET", path: "k" }, 600);
   expect(await asked.catch(({ message }) => message)).toStartWith(
     `a at ${hung.client.admin} did not answer within 300 ms; b at`,
   );

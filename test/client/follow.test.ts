@@ -3,7 +3,7 @@ import { expect, spyOn, test } from "bun:test";
 import { cpSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { EngineError } from "../../src/engine/base/errors.ts";
-import { askEtcd } from "../../src/engine/client/etcd.ts";
+import { requestEtcd } from "../../src/engine/client/etcd.ts";
 import { followCluster } from "../../src/engine/client/follow.ts";
 import { usableUrl } from "../../src/engine/client/reach.ts";
 import { jsonAnswer } from "../../src/engine/http/types.ts";
@@ -33,7 +33,7 @@ async function portsOf(...clusters: number[]) {
 }
 
 const answering = async (cluster) =>
-  (await askEtcd(cluster, "lease/grant", {}, { timeoutMs: 30_000 })).cluster;
+  (await requestEtcd(cluster, "lease/grant", {}, { timeoutMs: 30_000 })).cluster;
 
 test("an address that passes to another cluster counts as a node that is down", async () => {
   await using ports = await portsOf(1, 1);

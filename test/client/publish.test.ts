@@ -5,9 +5,13 @@ import { readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join, relative } from "node:path";
 import aws4 from "aws4";
 import { fromUtf8, utf8 } from "../../src/engine/base/bytes.ts";
-import { type Copied, copyLog, PUBLISHED_FILES } from "../../src/engine/client/publish/copy.ts";
+import {
+  copyLog,
+  type LogCopyResult,
+  PUBLISHED_FILES,
+} from "../../src/engine/client/publish/copy.ts";
 import { openTarget } from "../../src/engine/client/target/open-target.ts";
-import type { Target } from "../../src/engine/client/target/target.ts";
+import type { StorageTarget } from "../../src/engine/client/target/target.ts";
 import { signCheckpoint } from "../../src/engine/log/format/checkpoint.ts";
 import { cosign } from "../../src/engine/log/format/cosignature.ts";
 import { parseTarget, readPublish } from "../../src/engine/node/config/publish-config.ts";
@@ -18,10 +22,10 @@ import { seedOf } from "../log/format/note-vectors.ts";
 
 const TARGET_OPTIONS = { timeoutMs: 30_000 };
 
-const dirTarget = (path: string): Target =>
+const dirTarget = (path: string): StorageTarget =>
   openTarget({ name: "dir", kind: "dir", path }, PUBLISHED_FILES, TARGET_OPTIONS);
 
-const publish = (target: Target, files: Files, isNewOnly = false): Promise<Copied> =>
+const publish = (target: StorageTarget, files: Files, isNewOnly = false): Promise<LogCopyResult> =>
   copyLog(target, {
     source: { read: async (path) => files.get(path) ?? null },
     vkey: LOG_KEY.vkey,
@@ -130,7 +134,7 @@ describe("a directory", () => {
 function bucket(
   before: (request: Request, path: string) => Response | Promise<Response> | undefined,
   timeoutMs = TARGET_OPTIONS.timeoutMs,
-): { objects: Files; written: string[]; target: Target } & AsyncDisposable {
+): { objects: Files; written: string[]; target: StorageTarget } & AsyncDisposable {
   const objects: Files = new Map();
   const written: string[] = [];
   const server = Bun.serve({

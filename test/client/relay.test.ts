@@ -5,9 +5,9 @@
 import { describe, expect, test } from "bun:test";
 import { join } from "node:path";
 import { logAddresses } from "../../src/engine/client/cluster.ts";
-import { wholeCluster } from "../../src/engine/client/discover.ts";
+import { discoverCluster } from "../../src/engine/client/discover.ts";
 import { findGateway } from "../../src/engine/client/find-gateway.ts";
-import { usableUrl, wayTo } from "../../src/engine/client/reach.ts";
+import { reachableBaseUrl, usableUrl } from "../../src/engine/client/reach.ts";
 import { S3Client } from "../../src/engine/client/s3.ts";
 import { type HttpHandler, jsonAnswer } from "../../src/engine/http/types.ts";
 import type { NodeConfig } from "../../src/engine/node/config/config.ts";
@@ -174,7 +174,7 @@ test("an inner address that leads to another cluster or node gets no request", a
   nodes.told.set("b admin", strangers.url("b", "admin"));
   nodes.told.set("a s3", strangers.url("a", "s3"));
   nodes.told.set("a log", nodes.url("b", "log"));
-  const cluster = await wholeCluster(nodes.given);
+  const cluster = await discoverCluster(nodes.given);
   const via = `${nodes.url("a", "admin")}/via`;
   expect(cluster.nodes[1]?.admin).toBe(`${via}/b/admin`);
   expect((await logAddresses(cluster, 10_000)).addresses).toEqual([
@@ -195,21 +195,21 @@ test("a token that was given for TLS never goes to an inner address without it",
   await using nodes = await twoNodes();
   const admin = nodes.url("b", "admin").replace("http:", "https:");
   const callee = { id: "a", fingerprint: nodes.fingerprint };
-  expect(await wayTo({ admin, token: "admin" }, callee, "log", nodes.url("a", "log"))).toBe(
-    `${admin}/via/a/log`,
-  );
+  expect(
+    await reachableBaseUrl({ admin, token: "admin" }, callee, "log", nodes.url("a", "log")),
+  ).toBe(`${admin}/via/a/log`);
 });
 
 test("an inner address that never answers is given up", async () => {
   await using nodes = await twoNodes();
   using hole = Bun.listen({ hostname: "127.0.0.1", port: 0, socket: { data() {} } });
   nodes.told.set("b admin", `http://127.0.0.1:${hole.port}`);
-  expect((await wholeCluster(nodes.given)).nodes[1]?.admin).toEndWith("/via/b/admin");
+  expect((await discoverCluster(nodes.given)).nodes[1]?.admin).toEndWith("/via/b/admin");
 });
 
 test("a request for the node that answered first finds it, wherever a load balancer sends it", async () => {
   await using nodes = await twoNodes();
-  const [first] = (await wholeCluster(nodes.given)).nodes;
+  const [first] = (await discoverCluster(nodes.given)).nodes;
   await askNode({ ...first!, admin: nodes.url("b", "admin") }, "POST /drain", 10_000);
   expect(nodes.heard.pop()).toMatchObject({ at: "a admin", target: "/drain" });
 });

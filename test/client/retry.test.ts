@@ -3,7 +3,7 @@ import { afterAll, expect, test } from "bun:test";
 import { fromUtf8 } from "../../src/engine/base/bytes.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import { urlSource } from "../../src/engine/client/log.ts";
-import { Refused, retryingSource } from "../../src/engine/client/retry.ts";
+import { HttpRefusal, retryingSource } from "../../src/engine/client/retry.ts";
 
 /** By path, the statuses of the next answers. The last one stays. */
 let statuses: Record<string, number[]> = {};
@@ -64,7 +64,9 @@ test.each([
   ["STORE_CORRUPT", "STORE_CORRUPT"],
   ["FAILED", "UNAVAILABLE"],
 ])("a lasting refusal with the code %s ends as %s", async (code, ending) => {
-  const log = { read: () => Promise.reject(new Refused({ code, message: "no" }, { status: 500 })) };
+  const log = {
+    read: () => Promise.reject(new HttpRefusal({ code, message: "no" }, { status: 500 })),
+  };
   const reading = retryingSource(log, { waitMs: 0 }, "LOG_ENCODING").read("checkpoint");
   await expect(reading).rejects.toMatchObject({ code: ending });
 });

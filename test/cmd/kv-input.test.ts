@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import fc from "fast-check";
 import { fromUtf8, utf8 } from "../../src/engine/base/bytes.ts";
-import { cellOf, keyOfCell } from "../../src/engine/client/kv.ts";
+import { escapeCell, keyOfCell } from "../../src/engine/client/kv.ts";
 import { COMPILED } from "../node/up-bench.ts";
 
 /** No node is asked: nothing listens there. */
@@ -44,7 +44,9 @@ test("a key as a list prints it is accepted as input, whatever bytes it has", ()
       (key) => {
         const text = textOf(key);
         expect(
-          keyOfCell(text === null ? cellOf(undefined, key.toBase64()) : cellOf(text, undefined)),
+          keyOfCell(
+            text === null ? escapeCell(undefined, key.toBase64()) : escapeCell(text, undefined),
+          ),
         ).toEqual(new Uint8Array(key));
       },
     ),

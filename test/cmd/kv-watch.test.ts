@@ -1,8 +1,8 @@
 /** `kv watch` beside a node that hangs: it goes on at the next one, however long the silence was. The clock is the test's. */
 import { afterEach, beforeEach, expect, spyOn, test } from "bun:test";
 import { streamKvChanges } from "../../src/cmd/kv/watch.ts";
-import { askCluster } from "../../src/engine/client/ask-in-turn.ts";
-import { askKv } from "../../src/engine/client/kv.ts";
+import { requestCluster } from "../../src/engine/client/ask-in-turn.ts";
+import { requestKv } from "../../src/engine/client/kv.ts";
 import { answer, clusterOf, FakeNode } from "./fake-node.ts";
 
 const SILENCE_MS = 50;
@@ -79,10 +79,10 @@ test("after a proxy's 502, a watch or a read goes on, and a write has an unknown
   const watching = streamKvChanges(cluster, watch);
   expect((await watching.next()).value).toEqual(change(6));
   await watching.return(undefined);
-  expect((await askKv(cluster, { method: "GET", path: "k" }, TIMEOUT_MS)).status).toBe(200);
+  expect((await requestKv(cluster, { method: "GET", path: "k" }, TIMEOUT_MS)).status).toBe(200);
   const unknown = { code: "PAXOS_OUTCOME_UNKNOWN", message: expect.stringContaining("HTTP 502") };
-  await expect(askKv(cluster, { method: "PUT", path: "k" }, TIMEOUT_MS)).rejects.toMatchObject(
+  await expect(requestKv(cluster, { method: "PUT", path: "k" }, TIMEOUT_MS)).rejects.toMatchObject(
     unknown,
   );
-  await expect(askCluster(cluster, "POST /drain", TIMEOUT_MS)).rejects.toMatchObject(unknown);
+  await expect(requestCluster(cluster, "POST /drain", TIMEOUT_MS)).rejects.toMatchObject(unknown);
 });

@@ -5,7 +5,7 @@ import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import type { S3 } from "@aws-sdk/client-s3";
 import type { Download, Locator, Page } from "playwright-core";
-import { type Ask, signedHeaders, urlOf } from "../../src/engine/console/api/sign.ts";
+import { signedHeaders, type UnsignedRequest, urlOf } from "../../src/engine/console/api/sign.ts";
 import { killProcesses } from "../cluster/cluster.ts";
 import { eventually } from "../cluster/eventually.ts";
 import { bytesAt, type Keys, md5, randomBytes, sdkAt } from "../s3/cluster.ts";
@@ -506,7 +506,7 @@ browserTest("a key for one prefix lands there, and reaches nothing else", async 
   await visit({ bucket: Bucket });
   await shows("[role=alert]", "This key is not allowed to do that.");
   const port = live.node("c").console;
-  const statusOf = async (ask: Ask): Promise<number> => {
+  const statusOf = async (ask: UnsignedRequest): Promise<number> => {
     const headers = { ...signedHeaders(narrow, ask, Date.now()), origin: "http://other.test" };
     const answer = await fetch(`${port}/${urlOf(ask)}`, { method: ask.method ?? "GET", headers });
     expect(answer.headers.has("access-control-allow-origin")).toBe(false);

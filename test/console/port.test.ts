@@ -1,6 +1,11 @@
 /** The rules of the console's port, with a stand-in for the gateway that checks signatures as the real one does. */
 import { expect, test } from "bun:test";
-import { type Ask, signedHeaders, signedUrl, urlOf } from "../../src/engine/console/api/sign.ts";
+import {
+  signedHeaders,
+  signedUrl,
+  type UnsignedRequest,
+  urlOf,
+} from "../../src/engine/console/api/sign.ts";
 import { jsonAnswer } from "../../src/engine/http/types.ts";
 import { answerConsole } from "../../src/engine/node/console/answer.ts";
 import { ClientPorts } from "../../src/engine/node/http/client-ports.ts";
@@ -48,7 +53,7 @@ async function ask(method: string, url: string, headers = {}, hasAdminToken = tr
   return { status: response!.status, reached, heads: [...heads, response!], adminTargets };
 }
 
-const signed = (call: Ask, more = {}): ReturnType<typeof ask> =>
+const signed = (call: UnsignedRequest, more = {}): ReturnType<typeof ask> =>
   ask(call.method ?? "GET", urlOf(call), { ...signedHeaders(KEYS, call, NOW_MS), ...more });
 
 test("a request or a link reaches the gateway with its exact name and a valid signature", async () => {

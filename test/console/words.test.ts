@@ -1,7 +1,10 @@
 /** What the console reads from XML, and what it says about a bucket's rules. */
 import { expect, test } from "bun:test";
 import { readXml } from "../../src/engine/console/api/read-xml.ts";
-import { lifecycleWords, statementWords } from "../../src/engine/console/api/rule-words.ts";
+import {
+  describeLifecycleRule,
+  describeStatement,
+} from "../../src/engine/console/api/rule-words.ts";
 import { element, leaf, xmlDocument } from "../../src/engine/s3/api/body/xml.ts";
 
 test("the gateway's XML is read back exactly, with any character", () => {
@@ -22,7 +25,7 @@ test("a lifecycle rule is told with all of its conditions and effects", () => {
     },
     { Status: "Disabled", Prefix: "x", Expiration: { Date: "2030-01-31T00:00:00Z" } },
   ];
-  expect(rules.map((rule) => lifecycleWords(rule).text)).toEqual([
+  expect(rules.map((rule) => describeLifecycleRule(rule).text)).toEqual([
     'Deletes objects 1 day after they were stored, among objects with names that begin with "logs/", the tag a=b, and more than 5 bytes.',
     "Deletes old versions 7 days after they were replaced (except the newest 2), in the whole bucket.",
     'Is disabled, and would delete all objects from 2030-01-31 on, among objects with names that begin with "x".',
@@ -36,7 +39,7 @@ test("a statement is called public exactly if it allows something to everyone", 
       { ...reading, Principal: { AWS: ["key", "*"] } },
       { ...reading, Principal: { AWS: "key" } },
       { ...reading, Principal: "*", Effect: "Deny" },
-    ].map(statementWords),
+    ].map(describeStatement),
   ).toEqual([
     { text: "Public: anyone, without a key, may read objects in docs/a/*.", isRisky: true },
     { text: "key may read objects in docs/a/*.", isRisky: false },

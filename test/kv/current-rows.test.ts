@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { READS } from "../../src/engine/admin/dumps.ts";
 import { compareBytes, readU64be, utf8 } from "../../src/engine/base/bytes.ts";
-import type { Put } from "../../src/engine/client/store-rows.ts";
+import type { PutOp } from "../../src/engine/client/store-rows.ts";
 import type { KvCommand } from "../../src/engine/kv/commands.ts";
 import { leapOps } from "../../src/engine/kv/schema.ts";
 import type { FrozenState, LargeRead } from "../../src/engine/paxos/services/large-read.ts";
@@ -12,14 +12,14 @@ import { applyBatch, treeSnapshot } from "../../src/engine/store/memory.ts";
 import { emptyTree } from "../../src/engine/store/tree.ts";
 import { Bench, leasesOf, listed, plainPut, put, remove, txn } from "./etcd/bench.ts";
 
-function dumped(bench: Bench): Put[] {
+function dumped(bench: Bench): PutOp[] {
   const all = Array.from(
     bench.view.range(utf8("a"), utf8("z")),
-    ({ key, value, version }): Put => ({ op: "put", key, value, wroteAt: version }),
+    ({ key, value, version }): PutOp => ({ op: "put", key, value, wroteAt: version }),
   );
   const stored = treeSnapshot(applyBatch(emptyTree, all, bench.version), "bench");
   const frames = [...(READS[0] as LargeRead<number, void>).run({ stored } as FrozenState, 0)];
-  return frames.slice(0, -1).flatMap((frame) => decodeBatch(frame!.subarray(4)).batch as Put[]);
+  return frames.slice(0, -1).flatMap((frame) => decodeBatch(frame!.subarray(4)).batch as PutOp[]);
 }
 
 /** Checks that the rows are in order and tell nothing of what is gone. Returns the restored store. */

@@ -1,6 +1,6 @@
 /** No S3 request at its limits holds a main thread for long. */
 import { expect, test } from "bun:test";
-import { type S3Ask, S3Client } from "../../src/engine/client/s3.ts";
+import { S3Client, type S3ClientRequest } from "../../src/engine/client/s3.ts";
 import { times } from "../cluster/times.ts";
 import { numbered, ProbedCluster, repeated } from "./turns.ts";
 
@@ -8,7 +8,7 @@ const live = new ProbedCluster({ runsMerge: true });
 const MIB = 2 ** 20;
 const VERSIONED = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
 
-type More = Omit<S3Ask, "method" | "path" | "query">;
+type More = Omit<S3ClientRequest, "method" | "path" | "query">;
 
 /** `line` is the method and the path, with a query that needs no encoding. */
 async function ask(line: string, more: More = {}, status = 2): Promise<string> {

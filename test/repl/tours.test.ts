@@ -9,7 +9,7 @@ import { parseCalls, parseScenario } from "../../src/engine/sim/scenario/grammar
 import { checkScript } from "../../src/engine/sim/scenario/script.ts";
 import { areas } from "../../src/repl/areas.ts";
 import { builtInFixtures, readFixture } from "../../src/repl/fixtures.ts";
-import { Guide } from "../../src/repl/guide.ts";
+import { TourGuide } from "../../src/repl/guide.ts";
 import { withFixtures } from "../../src/repl/menu.ts";
 import { simulatedSession } from "../../src/repl/session.ts";
 import { allTours, tourNamed } from "../../src/repl/tours.ts";
@@ -54,7 +54,7 @@ describe("tours", () => {
 
   test("whatever the user does between steps, each step prints what the tour explains", () => {
     const tour = tourNamed("leader-dies");
-    const guide = new Guide(tour, newSession());
+    const guide = new TourGuide(tour, newSession());
     const typed = ["world merge", "crash b; run 2s", "undo", "status", "world off", "break off"];
     for (const [at, { answer }] of parseScenario(tour.text).slice(0, -1).entries()) {
       guide.answer(parseCalls(typed[at] ?? "help"));
@@ -64,7 +64,7 @@ describe("tours", () => {
   });
 
   test("`tour off` keeps the user's world", () => {
-    const guide = new Guide(tourNamed("leader-dies"), newSession());
+    const guide = new TourGuide(tourNamed("leader-dies"), newSession());
     guide.enter();
     expect(guide.answer(parseCalls("crash c")).at(-1)).toContain("Enter takes back your changes");
     guide.answer(parseCalls("tour off"));

@@ -1,6 +1,6 @@
 /** When `volume attach` gives up its device. The campaign `volume-units` shows it under systemd. */
 import { expect, test } from "bun:test";
-import { Watchdog, type Watched } from "../../src/engine/client/attach/watchdog.ts";
+import { type DeviceHealth, Watchdog } from "../../src/engine/client/attach/watchdog.ts";
 
 const HOUR = 3_600;
 const NEVER = Number.POSITIVE_INFINITY;
@@ -8,7 +8,7 @@ const NEVER = Number.POSITIVE_INFINITY;
 /** Returns the second in which it gives up. */
 async function endOf(
   shutdownAt: number,
-  stateAt: (second: number) => Partial<Watched>,
+  stateAt: (second: number) => Partial<DeviceHealth>,
   unmount = async (): Promise<void> => {},
 ): Promise<number> {
   let second = 0;

@@ -69,14 +69,14 @@ const backupCreate = command({
   ],
   run: (ctx) =>
     untilStopped(ctx, async () => {
-      const { Source } = await import("../../engine/backup/source.ts");
+      const { BackupSource } = await import("../../engine/backup/source.ts");
       const { createBackup } = await import("../../engine/backup/create.ts");
       const startMs = performance.now();
       const target = await openTargetOption(ctx, "to");
       using _pinned = await followCluster(ctx.cluster);
-      await using source = await Source.open(ctx);
-      const { seedsBeside } = await import("../../engine/backup/log-key.ts");
-      const localSeeds = seedsBeside(source.cluster);
+      await using source = await BackupSource.open(ctx);
+      const { readLocalLogSeeds } = await import("../../engine/backup/log-key.ts");
+      const localSeeds = readLocalLogSeeds(source.cluster);
       let isNewRepository = false;
       await using repository = await openRepository(target, "create", () => {
         const text = `${target.name} has no repository`;
@@ -118,7 +118,7 @@ const backupList = command({
   errors: TARGET_ERRORS.filter((code) => code !== "BACKUP_LOCKED"),
   examples: ["cairn backup list --from dir:/mnt/backup"],
   async run(ctx) {
-    const { damageIn } = await import("../../engine/backup/repository/repository.ts");
+    const { damageOrRethrow } = await import("../../engine/backup/repository/repository.ts");
     const { options, timeoutMs, logLine } = ctx;
     const target = await openTargetOption({ options, timeoutMs, logLine }, "from");
     const repository = await openRepository(target, null);
@@ -127,7 +127,7 @@ const backupList = command({
     for (const number of repository.numbers)
       await repository.manifest(number).then(
         (manifest) => rows.push(summarizeBackup(number, manifest)),
-        (error: unknown) => faults.push(damageIn(error).message),
+        (error: unknown) => faults.push(damageOrRethrow(error).message),
       );
     await ctx.answer(
       rows,
@@ -158,11 +158,11 @@ const backupVerify = command({
   examples: ["cairn backup verify --from dir:/mnt/backup"],
   run: (ctx) =>
     untilStopped(ctx, async () => {
-      const { verify } = await import("../../engine/backup/repository/verify.ts");
+      const { verifyRepository } = await import("../../engine/backup/repository/verify.ts");
       await using repository = await openRepository(await openTargetOption(ctx, "from"), "read");
       if (repository.numbers.length === 0)
         throw new EngineError("NOT_FOUND", `${repository.target.name} has no finished backup`);
-      const found = await verify(repository, createBackupProgress(ctx));
+      const found = await verifyRepository(repository, createBackupProgress(ctx));
       const { files, bytes, faults, intact, damaged } = found;
       const lines = [
         ...faults,

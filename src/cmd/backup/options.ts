@@ -3,12 +3,12 @@
  * is described.
  */
 
-import type { Purpose } from "../../engine/backup/repository/lock.ts";
+import type { LockPurpose } from "../../engine/backup/repository/lock.ts";
 import type { Manifest } from "../../engine/backup/repository/manifest.ts";
 import type { Repository } from "../../engine/backup/repository/repository.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { pluralized } from "../../engine/base/text.ts";
-import type { Target } from "../../engine/client/target/target.ts";
+import type { StorageTarget } from "../../engine/client/target/target.ts";
 import { parseTarget, TARGET_FORMS } from "../../engine/node/config/publish-config.ts";
 import type { Context, OptionSpec } from "../cli/spec.ts";
 
@@ -42,7 +42,7 @@ type TargetContext<Name extends string> = Pick<Context, "timeoutMs" | "logLine">
 export async function openTargetOption<Name extends string>(
   { options, timeoutMs, logLine, signal }: TargetContext<Name>,
   option: Name,
-): Promise<Target> {
+): Promise<StorageTarget> {
   const name = options[option];
   if (name === undefined)
     throw new EngineError("USAGE", `--${option} is required: ${TARGET_FORMS}`);
@@ -63,25 +63,25 @@ export async function openTargetOption<Name extends string>(
 }
 
 /** Drops root's rights for those of the repository's owner. Read all files that need root before this. */
-export async function becomeOwnerOfRepository(target: Target): Promise<void> {
+export async function becomeOwnerOfRepository(target: StorageTarget): Promise<void> {
   const { becomeOwnerOfTarget } = await import("../../engine/client/target/owner.ts");
   const { KEY_FILE } = await import("../../engine/backup/repository/keys.ts");
   becomeOwnerOfTarget(target, KEY_FILE);
 }
 
 /** Opens the repository without dropping root, which the destination may need. A restore writes only its lock there. */
-export async function openToRestore(target: Target): Promise<Repository> {
+export async function openToRestore(target: StorageTarget): Promise<Repository> {
   const { makeFolderAsOwner } = await import("../../engine/client/target/owner.ts");
   const { KEY_FILE } = await import("../../engine/backup/repository/keys.ts");
-  const { LOCKS } = await import("../../engine/backup/repository/lock.ts");
+  const { LOCKS_DIR } = await import("../../engine/backup/repository/lock.ts");
   const { Repository } = await import("../../engine/backup/repository/repository.ts");
-  makeFolderAsOwner(target, KEY_FILE, LOCKS);
+  makeFolderAsOwner(target, KEY_FILE, LOCKS_DIR);
   return Repository.open(target, "read", obtainPassphrase);
 }
 
 export async function openRepository(
-  target: Target,
-  purpose: Purpose | null,
+  target: StorageTarget,
+  purpose: LockPurpose | null,
   beforeNew?: () => void,
 ): Promise<Repository> {
   const { Repository } = await import("../../engine/backup/repository/repository.ts");

@@ -2,7 +2,7 @@
  * The progress lines of a backup command. Each step of its work passes through here, so this is also
  * where a signal stops it and where its garbage is collected.
  */
-import type { Progress } from "../../engine/backup/progress.ts";
+import type { BackupProgress } from "../../engine/backup/progress.ts";
 import { sizeText } from "../../engine/base/text.ts";
 import { slowWorkReporter } from "../cli/long-work.ts";
 import type { Context } from "../cli/spec.ts";
@@ -13,7 +13,7 @@ const COLLECT_BYTES = 24 * 1_024 * 1_024;
 export function createBackupProgress({
   logLine,
   signal,
-}: Pick<Context, "logLine" | "signal">): Progress {
+}: Pick<Context, "logLine" | "signal">): BackupProgress {
   const showProgress = slowWorkReporter(logLine);
   return (part, totalBytes) => {
     let [doneBytes, garbageBytes] = [0, 0];

@@ -1,7 +1,11 @@
 /**
  * `cairn backup prune`: removes the backups that no rule keeps (docs/backup.md).
  */
-import { type Policy, STORE_KEYS, type Verdict } from "../../engine/backup/repository/retention.ts";
+import {
+  type RetentionPolicy,
+  type RetentionVerdict,
+  STORE_KEYS,
+} from "../../engine/backup/repository/retention.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { shellQuote, sizeText } from "../../engine/base/text.ts";
 import { type Context, command } from "../cli/spec.ts";
@@ -53,9 +57,9 @@ export const backupPrune = command({
     "cairn backup prune --from dir:/mnt/backup --keep-daily 7 --keep-monthly 12 --dry-run",
   ],
   async run(ctx) {
-    const { candidatesIn } = await import("../../engine/backup/candidates.ts");
+    const { listPruneCandidates } = await import("../../engine/backup/candidates.ts");
     const { planPrune, prune } = await import("../../engine/backup/repository/prune.ts");
-    const { judge } = await import("../../engine/backup/repository/retention.ts");
+    const { applyRetention } = await import("../../engine/backup/repository/retention.ts");
     const policy = policyIn(ctx);
     const { options, timeoutMs, logLine } = ctx;
     const dryRun = options["dry-run"];
@@ -64,7 +68,7 @@ export const backupPrune = command({
     await using repository = await openRepository(target, dryRun ? "read" : "prune");
     const blobs = await repository.openBlobs();
     const nowMs = Math.min(Date.now(), repository.lock?.takenMs ?? Date.now());
-    const verdicts = judge(await candidatesIn(repository, blobs), policy, nowMs);
+    const verdicts = applyRetention(await listPruneCandidates(repository, blobs), policy, nowMs);
     const kept = verdicts.filter(({ isKept }) => isKept).map(({ number }) => number);
     const removed = repository.numbers.filter((number) => !kept.includes(number));
     const lastCopies = verdicts.flatMap(({ number, lastCopies }) =>
@@ -90,7 +94,7 @@ export const backupPrune = command({
   },
 });
 
-function policyIn({ options: given }: Context<typeof options>): Policy {
+function policyIn({ options: given }: Context<typeof options>): RetentionPolicy {
   const names = ["keep", "keep-daily", "keep-weekly", "keep-monthly"] as const;
   if (names.every((name) => given[name] === undefined))
     throw new EngineError(
@@ -109,10 +113,10 @@ function policyIn({ options: given }: Context<typeof options>): Policy {
   return { last, daily, weekly, monthly, dropped: given.drop, dropsDeleted: given["drop-deleted"] };
 }
 
-const timeOf = ({ timeMs }: Verdict): string =>
+const timeOf = ({ timeMs }: RetentionVerdict): string =>
   timeMs === null ? "damaged" : `${new Date(timeMs).toISOString().slice(0, 19)}Z`;
 
-function notesOn(verdict: Verdict): string[] {
+function notesOn(verdict: RetentionVerdict): string[] {
   const { number, isMisdated, lastCopies } = verdict;
   const notes = lastCopies.map(
     (name) =>
@@ -125,13 +129,13 @@ function notesOn(verdict: Verdict): string[] {
   return notes;
 }
 
-const reasonsOf = ({ rules, isMisdated, lastCopies }: Verdict): string[] => [
+const reasonsOf = ({ rules, isMisdated, lastCopies }: RetentionVerdict): string[] => [
   ...rules,
   ...(isMisdated ? ["doubtful time"] : []),
   ...lastCopies.map((name) => `last copy of ${name}`),
 ];
 
-const tableOf = (verdicts: readonly Verdict[]): string =>
+const tableOf = (verdicts: readonly RetentionVerdict[]): string =>
   formatTable([
     ["BACKUP", "TIME", "PLAN", "REASON"],
     ...verdicts.map((each) => [

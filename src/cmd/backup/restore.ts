@@ -5,7 +5,7 @@
 
 import { EngineError } from "../../engine/base/errors.ts";
 import { pluralized, shellQuote } from "../../engine/base/text.ts";
-import { wholeCluster } from "../../engine/client/discover.ts";
+import { discoverCluster } from "../../engine/client/discover.ts";
 import { followCluster } from "../../engine/client/follow.ts";
 import type { PlacedNode } from "../../engine/node/directory/cluster-folder.ts";
 import { namedFolder } from "../../engine/node/os/make-folder.ts";
@@ -158,7 +158,9 @@ export const backupRestore = command({
 async function restoreAll(ctx: Restoring): Promise<void> {
   const { CLUSTER_NODES_MAX } = await import("../../engine/node/directory/cluster-folder.ts");
   const { OLD_CONFIG_FILE } = await import("../../engine/node/directory/cluster-folder.ts");
-  const { mustBeFree, restoreCluster } = await import("../../engine/backup/restore-cluster.ts");
+  const { mustBeRestorableDir, restoreCluster } = await import(
+    "../../engine/backup/restore-cluster.ts"
+  );
   if (ctx.options.dir === undefined)
     throw new EngineError("USAGE", "--dir or --only is required: where to restore to");
   const dir = namedFolder("--dir", ctx.options.dir);
@@ -175,8 +177,8 @@ async function restoreAll(ctx: Restoring): Promise<void> {
   const nodeCount = (placed ?? hosts)?.length ?? ctx.options.nodes ?? NODES;
   if (nodeCount < 1 || nodeCount > CLUSTER_NODES_MAX)
     throw new EngineError("BAD_OPTION", `--nodes ${nodeCount}: expected 1 to ${CLUSTER_NODES_MAX}`);
-  await mustBeFree(dir);
-  const { planLog } = await import("../../engine/backup/log-plan.ts");
+  await mustBeRestorableDir(dir);
+  const { planLogRestore } = await import("../../engine/backup/log-plan.ts");
   const { logWithKey, mustBeNewOrigin } = await import("../../engine/backup/log-key.ts");
   const { readSeedFile } = await import("../../engine/node/config/identity-file.ts");
   const { "log-key": keyFile, "new-log-key": allowsNew, "new-log": newOrigin } = ctx.options;
@@ -190,7 +192,7 @@ async function restoreAll(ctx: Restoring): Promise<void> {
   if (newOrigin !== undefined) mustBeNewOrigin(newOrigin, manifest.log);
   const log =
     newOrigin === undefined ? logWithKey(backup, { given, newest, allowsNew }) : manifest.log;
-  const { published, size, lostEntries, witnesses, outlook } = await planLog(ctx, manifest);
+  const { published, size, lostEntries, witnesses, outlook } = await planLogRestore(ctx, manifest);
   const restored = await restoreCluster(
     { ...backup, manifest: { ...manifest, log } },
     {
@@ -253,7 +255,7 @@ async function restoreOne(ctx: Restoring, only: string): Promise<void> {
   const target = await openTargetOption(ctx, "from");
   using _pinned = await followCluster(ctx.cluster);
   const into = {
-    cluster: await wholeCluster(ctx.cluster),
+    cluster: await discoverCluster(ctx.cluster),
     name: ctx.options.as ?? name,
     timeoutMs: ctx.timeoutMs,
     progress: createBackupProgress(ctx),
@@ -262,10 +264,10 @@ async function restoreOne(ctx: Restoring, only: string): Promise<void> {
   await using repository = await openToRestore(target);
   const backup = await repository.openBackup(ctx.options.backup);
   const { savedContents } = await import("../../engine/backup/rows.ts");
-  const { damageIn } = await import("../../engine/backup/repository/repository.ts");
+  const { damageOrRethrow } = await import("../../engine/backup/repository/repository.ts");
   // A volume can be restored although the saved rows are damaged.
   const contents = await savedContents(backup.blobs, backup.manifest).catch(
-    (error: unknown) => void damageIn(error),
+    (error: unknown) => void damageOrRethrow(error),
   );
   if (contents?.unfinished[kind === "bucket" ? "buckets" : "volumes"].includes(name))
     throw new EngineError(
@@ -279,7 +281,7 @@ async function restoreOne(ctx: Restoring, only: string): Promise<void> {
     const versions = await restoreBucket(backup, name, into);
     return ctx.answer({ ...done, versions }, `${text}: ${pluralized(versions, "object version")}`);
   }
-  const { restoreVolumeBeside } = await import("../../engine/backup/restore-volume.ts");
+  const { restoreVolumeLive } = await import("../../engine/backup/restore-volume.ts");
   const { volumes } = backup.manifest;
   const volume = volumes.find((each) => each.name === name);
   if (volume === undefined)
@@ -287,7 +289,7 @@ async function restoreOne(ctx: Restoring, only: string): Promise<void> {
       "NOT_FOUND",
       `backup ${backup.number} has no volume ${JSON.stringify(name)}; it has ${volumes.map((each) => each.name).join(", ") || "none"}`,
     );
-  await restoreVolumeBeside(
+  await restoreVolumeLive(
     backup.blobs,
     { ...volume, name: into.name },
     { ...into, reuseName: ctx.options["reuse-name"] },

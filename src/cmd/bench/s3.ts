@@ -5,7 +5,7 @@
  */
 import { EngineError } from "../../engine/base/errors.ts";
 import { findGateway } from "../../engine/client/find-gateway.ts";
-import { type S3Access, type S3Ask, S3Client } from "../../engine/client/s3.ts";
+import { type S3Access, S3Client, type S3ClientRequest } from "../../engine/client/s3.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import { formatSize, parseSize } from "../cli/units.ts";
@@ -40,7 +40,7 @@ class Side {
   }
 
   /** Sends a request whose `path` is relative to the bucket, and returns the response body. */
-  async send(request: S3Ask): Promise<Uint8Array> {
+  async send(request: S3ClientRequest): Promise<Uint8Array> {
     this.signal.throwIfAborted();
     const gateway = this.gateways[this.turn++ % this.gateways.length];
     if (gateway === undefined) throw new EngineError("BAD_OPTION", "--peer names no URL");

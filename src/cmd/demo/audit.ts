@@ -6,8 +6,8 @@ import { readdir, readFile, writeFile } from "node:fs/promises";
 import { basename, join } from "node:path";
 import { equalBytes, joinBytes, utf8 } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
-import { auditBucket, failureOf } from "../../engine/client/audit/run.ts";
-import { trustIn } from "../../engine/client/audit/trust.ts";
+import { auditBucket, auditErrorOf } from "../../engine/client/audit/run.ts";
+import { createLogTrust } from "../../engine/client/audit/trust.ts";
 import { findGateway } from "../../engine/client/find-gateway.ts";
 import { urlSource } from "../../engine/client/log.ts";
 import { S3Client } from "../../engine/client/s3.ts";
@@ -68,13 +68,13 @@ export async function showAudit(
     bucket: BUCKET,
     client,
     log,
-    trust: trustIn(cluster.vkey),
+    trust: createLogTrust(cluster.vkey),
     wantedId,
     isDeep: true,
     waitMs: WAIT_MS,
   };
   const first = await auditBucket({ ...plan, saved: null });
-  if (first.verdict !== "passed") throw failureOf(first);
+  if (first.verdict !== "passed") throw auditErrorOf(first);
   show.say(`   PUT ${path} is entry ${logIndex} of the log; the audit passes`);
 
   const endMs = performance.now() + WAIT_MS;
@@ -89,7 +89,7 @@ export async function showAudit(
   );
   if (!equalBytes(served, forged)) throw new EngineError("DIFFERENCES", `${path} was not swapped`);
   show.say("   rewrote it on all three disks, checksums and all; a GET returns the forgery");
-  const failure = failureOf(await auditBucket({ ...plan, saved: first.saved }));
+  const failure = auditErrorOf(await auditBucket({ ...plan, saved: first.saved }));
   if (failure === null) throw new EngineError("DIFFERENCES", "the audit passed a swapped object");
   if (failure.code !== "S3_AUDIT") throw failure;
   show.say(`   the audit fails: ${failure.message}`);

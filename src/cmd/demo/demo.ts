@@ -10,7 +10,7 @@
 import { setTimeout } from "node:timers/promises";
 import { EngineError } from "../../engine/base/errors.ts";
 import type { NodeId } from "../../engine/base/ids.ts";
-import { askLog } from "../../engine/client/log.ts";
+import { requestLog } from "../../engine/client/log.ts";
 import { toPromise } from "../../engine/host/task.ts";
 import { checkReceipt } from "../../engine/log/merge/storage/check-receipt.ts";
 import { pause } from "../../engine/node/os/pause.ts";
@@ -365,7 +365,7 @@ class Show {
     const deadline = performance.now() + WAIT_MS;
     for (;;) {
       try {
-        const { body } = await askLog(`${node.log}/add`, {
+        const { body } = await requestLog(`${node.log}/add`, {
           timeoutMs: WAIT_MS,
           body: entry,
           signal: this.signal,

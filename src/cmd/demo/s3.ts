@@ -8,7 +8,7 @@ import { readdir, readFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { equalBytes, joinBytes } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
-import { askStatuses } from "../../engine/client/cluster.ts";
+import { fetchStatuses } from "../../engine/client/cluster.ts";
 import { findGateway } from "../../engine/client/find-gateway.ts";
 import { S3Client } from "../../engine/client/s3.ts";
 import { pause } from "../../engine/node/os/pause.ts";
@@ -60,7 +60,7 @@ export async function showS3(show: DemoStage, number: number, writer: string): P
   show.act(`${number}  store an object over S3, read it at every node, and damage one copy`);
   // A node that was just restarted answers 503 until it has rejoined the cluster.
   await until("the start of every node", async () => {
-    const answers = await askStatuses(cluster.client, WAIT_MS);
+    const answers = await fetchStatuses(cluster.client, WAIT_MS);
     return answers.every(({ value }) => value?.ready) || undefined;
   });
   const client = await clientAt(writer);

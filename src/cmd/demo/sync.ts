@@ -10,7 +10,7 @@ import { EngineError } from "../../engine/base/errors.ts";
 import type { NodeId } from "../../engine/base/ids.ts";
 import { sizeText } from "../../engine/base/text.ts";
 import { type ClientCluster, type ClientNode, namedNode } from "../../engine/client/cluster.ts";
-import { askKv, encodeKey } from "../../engine/client/kv.ts";
+import { encodeKey, requestKv } from "../../engine/client/kv.ts";
 import { askNode } from "../../engine/node/http/ask-node.ts";
 import type { Fields } from "../../engine/node/http/http-answer.ts";
 import { random } from "../../engine/node/os/random.ts";
@@ -75,7 +75,7 @@ async function writePast(stage: DemoStage, others: ClientCluster, last: number):
   const lane = async (): Promise<void> => {
     while (!isOver && !signal.aborted) {
       const body = random(VALUE_BYTES);
-      await askKv(
+      await requestKv(
         others,
         {
           method: "PUT",
@@ -160,7 +160,7 @@ async function sameKeys({ name, vkey, nodes }: ClientCluster): Promise<number> {
     const pages = await Promise.all(
       nodes.map(
         async (node) =>
-          (await askKv({ name, vkey, nodes: [node] }, { method: "GET", path }, ASK_MS)).body,
+          (await requestKv({ name, vkey, nodes: [node] }, { method: "GET", path }, ASK_MS)).body,
       ),
     );
     const texts = pages.map((page) => new TextDecoder().decode(page));

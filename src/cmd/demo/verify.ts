@@ -5,7 +5,7 @@
  */
 import { equalBytes, toHex } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
-import { askLog, urlSource } from "../../engine/client/log.ts";
+import { requestLog, urlSource } from "../../engine/client/log.ts";
 import { type Checkpoint, openCheckpoint } from "../../engine/log/format/checkpoint.ts";
 import { cosignedAt } from "../../engine/log/format/cosignature.ts";
 import { leafHash } from "../../engine/log/format/merkle.ts";
@@ -30,7 +30,7 @@ export async function keepCheckpoint(
   vkey: Vkey,
   signal: AbortSignal,
 ): Promise<Checkpoint & { readonly note: Uint8Array }> {
-  const { body } = await askLog(`${log}/checkpoint`, {
+  const { body } = await requestLog(`${log}/checkpoint`, {
     timeoutMs: ASK_MS,
     bytesMax: NOTE_BYTES_MAX,
     signal,
@@ -91,7 +91,7 @@ export async function proveEntries(
     for (let at = next++; at < entries.length; at = next++) {
       const frontend = frontends[at % frontends.length];
       const leaf = leafHash(entries[at] ?? new Uint8Array(0));
-      const { body } = await askLog(`${frontend?.log}/proof?hash=${toHex(leaf)}`, {
+      const { body } = await requestLog(`${frontend?.log}/proof?hash=${toHex(leaf)}`, {
         timeoutMs: ASK_MS,
         bytesMax: NOTE_BYTES_MAX,
         signal,

@@ -41,7 +41,7 @@ export async function showVolume(
   stage.act(
     `${number}  write to a volume on three mirrors over NBD, and kill -9 ${victim} in between`,
   );
-  await volumes.ask("POST /volumes", { body: { name: NAME, sizeBytes: SIZE_BYTES } });
+  await volumes.request("POST /volumes", { body: { name: NAME, sizeBytes: SIZE_BYTES } });
   using client = await NbdClient.connect(uri);
   const image = new Uint8Array(SIZE_BYTES);
   const overwrite = (offset: number, length: number): Promise<void> =>

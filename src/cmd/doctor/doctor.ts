@@ -7,7 +7,7 @@
 import { EngineError } from "../../engine/base/errors.ts";
 import { escapeLine } from "../../engine/base/text.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
-import { wholeCluster } from "../../engine/client/discover.ts";
+import { discoverCluster } from "../../engine/client/discover.ts";
 import type { Survey } from "../../engine/health/machines.ts";
 import {
   AWAITS_FINALIZE,
@@ -61,7 +61,7 @@ async function examine(
   timeoutMs: number,
   logLine: (text: string) => void,
 ): Promise<Report & { readonly unsure: readonly string[] }> {
-  const { surveyOf } = await import("../../engine/client/health.ts");
+  const { surveyCluster } = await import("../../engine/client/health.ts");
   const { runDoctorChecks, findingsIn, successorsOf } = await import(
     "../../engine/health/findings.ts"
   );
@@ -69,8 +69,8 @@ async function examine(
   let surveyed: Survey;
   try {
     // If the given nodes refuse to name the others, the survey finds out why.
-    const cluster = await wholeCluster(given).catch(() => resolveCluster(given));
-    surveyed = await surveyOf(cluster, timeoutMs);
+    const cluster = await discoverCluster(given).catch(() => resolveCluster(given));
+    surveyed = await surveyCluster(cluster, timeoutMs);
   } catch (error) {
     // The cluster was given as a node's directory, whose config cannot be loaded without its identity
     // key.

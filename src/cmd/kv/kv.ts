@@ -6,15 +6,15 @@ import { isatty } from "node:tty";
 import { concatBytes, equalBytes, fromUtf8, utf8, utf8TextOf } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
-import { askEtcd, UPGRADE_TOLD } from "../../engine/client/etcd.ts";
+import { requestEtcd, UPGRADE_HELP } from "../../engine/client/etcd.ts";
 import {
-  askKv,
-  bytesOf,
-  CELLS_TOLD,
-  cellOf,
+  argumentBytes,
+  ESCAPING_HELP,
   encodeKey,
+  escapeCell,
   type KvReply,
   keyOfCell,
+  requestKv,
 } from "../../engine/client/kv.ts";
 import { TTL_SECONDS_MIN } from "../../engine/kv/leases.ts";
 import { KV_VALUE_BYTES_MAX } from "../../engine/wire/paxos-messages.ts";
@@ -44,19 +44,19 @@ const ifVersionOption = {
 } as const;
 
 type Asked = Pick<Context, "cluster" | "timeoutMs">;
-type Ask = Parameters<typeof askKv>[1];
+type Ask = Parameters<typeof requestKv>[1];
 
 /** Builds the query for a TTL, which a node of 0.1.0 would ignore. No such node is left once revisions exist. */
 async function checkedTtlQuery({ cluster, timeoutMs }: Asked, seconds: number): Promise<string> {
   if (seconds < TTL_SECONDS_MIN)
     throw new EngineError("USAGE", `--ttl is ${seconds}s: expected at least ${TTL_SECONDS_MIN}s`);
   const options = { timeoutMs, mayRepeat: true };
-  await askEtcd(await resolveCluster(cluster), "maintenance/status", {}, options);
+  await requestEtcd(await resolveCluster(cluster), "maintenance/status", {}, options);
   return `?ttl=${seconds}`;
 }
 
 async function request({ cluster, timeoutMs }: Asked, what: Ask): Promise<KvReply> {
-  return askKv(await resolveCluster(cluster), what, timeoutMs);
+  return requestKv(await resolveCluster(cluster), what, timeoutMs);
 }
 
 /**
@@ -67,7 +67,7 @@ function pathOf(key: string): string {
   if (key === "") throw new EngineError("USAGE", "the key is empty");
   if (key === "." || key === "..")
     throw new EngineError("USAGE", `the key ${JSON.stringify(key)} cannot be part of a URL`);
-  return encodeKey(bytesOf("the key", key));
+  return encodeKey(argumentBytes("the key", key));
 }
 
 const get = command({
@@ -102,7 +102,7 @@ function valueField(
 const put = command({
   name: "kv put",
   summary: "Write a value and print its version",
-  details: `--ttl counts whole seconds. ${UPGRADE_TOLD}`,
+  details: `--ttl counts whole seconds. ${UPGRADE_HELP}`,
   args: [
     keyArg,
     {
@@ -225,7 +225,7 @@ async function swap(
   { cluster, timeoutMs }: Asked,
   { key, path, expect, put }: Swap,
 ): Promise<KvReply> {
-  const wanted = bytesOf("the expected value", expect);
+  const wanted = argumentBytes("the expected value", expect);
   const untilMs = performance.now() + timeoutMs;
   const left = (): Asked => ({ cluster, timeoutMs: Math.max(1, untilMs - performance.now()) });
   for (;;) {
@@ -255,7 +255,7 @@ async function inputOf(
   given: string | undefined,
   logLine: (text: string) => void,
 ): Promise<Uint8Array<ArrayBuffer>> {
-  if (given !== undefined) return bytesOf("the value", given);
+  if (given !== undefined) return argumentBytes("the value", given);
   if (isatty(0)) logLine("type the value, and end it with Ctrl-D");
   const parts: Uint8Array[] = [];
   let bytes = 0;
@@ -277,7 +277,7 @@ async function inputOf(
 const remove = command({
   name: "kv delete",
   summary: "Delete a key; succeeds even if it does not exist",
-  details: `--prefix deletes in one revision. Until an upgraded cluster is finalized, it takes several above 10,000 keys or 3 MiB. ${UPGRADE_TOLD}`,
+  details: `--prefix deletes in one revision. Until an upgraded cluster is finalized, it takes several above 10,000 keys or 3 MiB. ${UPGRADE_HELP}`,
   args: [keyArg],
   options: [
     ifVersionOption,
@@ -331,7 +331,7 @@ const scan = command({
   name: "kv list",
   spellings: ["kv scan"],
   summary: "List keys with their versions and values, in key order",
-  details: `${CELLS_TOLD}\n--timeout applies to each page of ${PAGE_COUNT} keys, so a long scan may take longer.\n${WATCH_TOLD}`,
+  details: `${ESCAPING_HELP}\n--timeout applies to each page of ${PAGE_COUNT} keys, so a long scan may take longer.\n${WATCH_TOLD}`,
   args: [{ name: "prefix", optional: true, description: "only keys with this prefix" }],
   options: [
     {
@@ -358,7 +358,7 @@ const scan = command({
   async run(ctx) {
     const { after, limit = Number.POSITIVE_INFINITY, local } = ctx.options;
     if (limit < 1) throw new EngineError("BAD_OPTION", "--limit 0: expected at least 1");
-    const query = `prefix=${encodeKey(bytesOf("the prefix", ctx.args.prefix ?? ""))}${local ? "&consistency=local" : ""}`;
+    const query = `prefix=${encodeKey(argumentBytes("the prefix", ctx.args.prefix ?? ""))}${local ? "&consistency=local" : ""}`;
     let behind = after === undefined ? "" : `&after=${encodeKey(keyOfCell(after))}`;
     let headers: Record<string, string> = {};
     let mustTell = ctx.options["read-version"];
@@ -379,7 +379,8 @@ const scan = command({
       const isBrief = ctx.options["keys-only"];
       const text = page.map(
         ({ key, keyBase64, version, value, valueBase64 }) =>
-          cellOf(key, keyBase64) + (isBrief ? "" : `\t${version}\t${cellOf(value, valueBase64)}`),
+          escapeCell(key, keyBase64) +
+          (isBrief ? "" : `\t${version}\t${escapeCell(value, valueBase64)}`),
       );
       const rows = isBrief ? page.map(({ key, keyBase64 }) => ({ key, keyBase64 })) : page;
       await ctx.answer(rows, text.join("\n"));

@@ -5,11 +5,17 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { concatBytes, utf8 } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
-import { askInTurn } from "../../engine/client/ask-in-turn.ts";
+import { tryEachNode } from "../../engine/client/ask-in-turn.ts";
 import type { ClientCluster } from "../../engine/client/cluster.ts";
-import { askEtcd, ETCD_ERRORS, listIn, postEtcd, UPGRADE_TOLD } from "../../engine/client/etcd.ts";
+import {
+  ETCD_ERRORS,
+  listIn,
+  postEtcd,
+  requestEtcd,
+  UPGRADE_HELP,
+} from "../../engine/client/etcd.ts";
 import { followCluster } from "../../engine/client/follow.ts";
-import { bytesOf } from "../../engine/client/kv.ts";
+import { argumentBytes } from "../../engine/client/kv.ts";
 import { type Fields, fieldsOf } from "../../engine/node/http/http-answer.ts";
 import { MAYBE_DONE } from "../../engine/operations/ask-in-turn.ts";
 import { command } from "../cli/spec.ts";
@@ -44,7 +50,7 @@ class Contender {
 
   constructor(cluster: ClientCluster, name: string, ttlMs: number, timeoutMs: number) {
     this.cluster = cluster;
-    this.prefix = bytesOf("the name", `${name}/`);
+    this.prefix = argumentBytes("the name", `${name}/`);
     this.ttlMs = ttlMs;
     this.asking = { timeoutMs, mayRepeat: true };
   }
@@ -56,7 +62,7 @@ class Contender {
 
   async enter(): Promise<void> {
     const { cluster, asking: options } = this;
-    const granted = await askEtcd(
+    const granted = await requestEtcd(
       cluster,
       "lease/grant",
       { TTL: Math.ceil(this.ttlMs / 1_000) },
@@ -68,7 +74,7 @@ class Contender {
     // Renew at once, so that the TTL is counted from a request whose earliest send time is known.
     await this.renew(performance.now() + options.timeoutMs, false);
     const success = [{ request_put: { key, lease } }, { request_range: { key } }];
-    const answer = await askEtcd(cluster, "kv/txn", { success }, options);
+    const answer = await requestEtcd(cluster, "kv/txn", { success }, options);
     const [own] = listIn(fieldsOf(listIn(answer, "responses")[1]?.["response_range"]), "kvs");
     this.fence = Number(own?.["create_revision"]);
   }
@@ -76,7 +82,7 @@ class Contender {
   async isFirst(): Promise<boolean> {
     const oldest = { sort_target: "CREATE", sort_order: "ASCEND", limit: 1, keys_only: true };
     const body = { ...prefixBounds(this.prefix), ...oldest };
-    return this.isOwn(await askEtcd(this.cluster, "kv/range", body, this.asking));
+    return this.isOwn(await requestEtcd(this.cluster, "kv/range", body, this.asking));
   }
 
   /** Renews the lease until `signal` is aborted. Resolves to why the lock is lost, or null. */
@@ -99,7 +105,9 @@ class Contender {
   async leave(): Promise<void> {
     if (this.lease === null) return;
     const timeoutMs = Math.min(this.asking.timeoutMs, ANSWER_SHARE * this.ttlMs + 1_000);
-    await askEtcd(this.cluster, "lease/revoke", { ID: this.lease }, { timeoutMs }).catch(() => {});
+    await requestEtcd(this.cluster, "lease/revoke", { ID: this.lease }, { timeoutMs }).catch(
+      () => {},
+    );
   }
 
   private async keepTrying(signal: AbortSignal): Promise<string | null> {
@@ -119,7 +127,7 @@ class Contender {
   private renew(untilMs: number, hasKey: boolean): Promise<void> {
     const shareMs = Math.max(500, ANSWER_SHARE * this.ttlMs);
     const startMs = performance.now();
-    return askInTurn(this.cluster, {
+    return tryEachNode(this.cluster, {
       timeoutMs: Math.max(1, untilMs - performance.now()),
       tryNext: MAYBE_DONE,
       ifOlder: "UNAVAILABLE",
@@ -177,7 +185,7 @@ async function runHolding(
 export const lockCommand = command({
   name: "lock",
   summary: "Run a command while holding a lock, and stop it if the lock is lost",
-  details: `The command gets CAIRN_FENCE, a number that is higher for each later holder. The exit status is the command's. If the lock cannot be renewed, the command gets SIGTERM and then SIGKILL before the lock can pass on. So does everything that it started, also when the command itself has ended.\n${UPGRADE_TOLD}`,
+  details: `The command gets CAIRN_FENCE, a number that is higher for each later holder. The exit status is the command's. If the lock cannot be renewed, the command gets SIGTERM and then SIGKILL before the lock can pass on. So does everything that it started, also when the command itself has ended.\n${UPGRADE_HELP}`,
   finishesUnread: true,
   args: [
     { name: "name", description: "the lock, whose keys have the prefix NAME/" },

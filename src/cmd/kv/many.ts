@@ -6,20 +6,20 @@
 import { isUtf8 } from "node:buffer";
 import { concatBytes, fromBase64, utf8 } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
-import { askInTurn } from "../../engine/client/ask-in-turn.ts";
+import { tryEachNode } from "../../engine/client/ask-in-turn.ts";
 import { type ClientCluster, resolveCluster } from "../../engine/client/cluster.ts";
 import {
-  askEtcd,
   ETCD_ERRORS,
-  inParts,
-  isTooWide,
+  isRequestTooLarge,
   listIn,
+  requestEtcd,
   revisionOf,
-  UPGRADE_TOLD,
+  splitIfTooLarge,
+  UPGRADE_HELP,
 } from "../../engine/client/etcd.ts";
 import { markImport } from "../../engine/client/import-mark.ts";
-import { bytesOf } from "../../engine/client/kv.ts";
-import { type Pair, readPlainKeys } from "../../engine/client/store-rows.ts";
+import { argumentBytes } from "../../engine/client/kv.ts";
+import { type KeyValuePair, readPlainKeys } from "../../engine/client/store-rows.ts";
 import { textOrBase64 } from "../../engine/kv/api/line.ts";
 import { prefixSpan } from "../../engine/kv/spans.ts";
 import { askNode } from "../../engine/node/http/ask-node.ts";
@@ -57,9 +57,9 @@ async function* pagesOf(
     let page: Fields;
     try {
       const body = { ...range, key, revision, limit };
-      page = await askEtcd(cluster, "kv/range", body, { timeoutMs, mayRepeat: true });
+      page = await requestEtcd(cluster, "kv/range", body, { timeoutMs, mayRepeat: true });
     } catch (error) {
-      if (!isTooWide(error) || limit === 1) throw error;
+      if (!isRequestTooLarge(error) || limit === 1) throw error;
       limit = Math.ceil(limit / 8);
       continue;
     }
@@ -77,12 +77,12 @@ export async function deletePrefix(
   prefix: string,
 ): Promise<void> {
   const { timeoutMs } = ctx;
-  const all = prefixBounds(bytesOf("the prefix", prefix));
+  const all = prefixBounds(argumentBytes("the prefix", prefix));
   const cluster = await resolveCluster(ctx.cluster);
   if (prefix === "" && !(await ctx.confirm("This deletes every key in the store."))) return;
   let [deleted, revision] = [0, 0];
   const remove = async (bounds: Bounds): Promise<void> => {
-    const answer = await askEtcd(cluster, "kv/deleterange", bounds, { timeoutMs });
+    const answer = await requestEtcd(cluster, "kv/deleterange", bounds, { timeoutMs });
     deleted += Number(answer["deleted"] ?? 0);
     revision = revisionOf(answer);
   };
@@ -91,13 +91,13 @@ export async function deletePrefix(
       await remove(rest);
       return await ctx.answer({ prefix, deleted, revision }, String(deleted));
     } catch (error) {
-      if (!isTooWide(error)) throw error;
+      if (!isRequestTooLarge(error)) throw error;
     }
     // Read only the first page, since these deletes may compact its revision.
     const { value } = await pagesOf(cluster, { ...rest, keys_only: true }, timeoutMs).next();
     const rows: Fields[] = value.rows;
     if (rows.length === 0) continue;
-    await inParts(rows, (part) =>
+    await splitIfTooLarge(rows, (part) =>
       remove({ key: String(part[0]?.["key"]), range_end: behind(part.at(-1)) }),
     );
     rest = { ...rest, key: behind(rows.at(-1)) };
@@ -108,15 +108,15 @@ function pairOf(option: string, text: string): { readonly key: string; readonly 
   const at = text.indexOf("=");
   if (at < 1)
     throw new EngineError("BAD_OPTION", `--${option} ${JSON.stringify(text)}: expected KEY=VALUE`);
-  const value = bytesOf("the value", text.slice(at + 1)).toBase64();
+  const value = argumentBytes("the value", text.slice(at + 1)).toBase64();
   return { key: keyOf(text.slice(0, at)), value };
 }
-const keyOf = (text: string): string => bytesOf("the key", text).toBase64();
+const keyOf = (text: string): string => argumentBytes("the key", text).toBase64();
 
 export const kvTxn = command({
   name: "kv txn",
   summary: "Change several keys together, if others are as expected, and print the revision",
-  details: `Each option may be repeated. A key ends at the first =.\n${UPGRADE_TOLD}`,
+  details: `Each option may be repeated. A key ends at the first =.\n${UPGRADE_HELP}`,
   args: [],
   options: [
     {
@@ -159,7 +159,7 @@ export const kvTxn = command({
       ...deleted.map((key) => ({ request_delete_range: { key: keyOf(key) } })),
     ];
     const cluster = await resolveCluster(ctx.cluster);
-    const answer = await askEtcd(cluster, "kv/txn", { compare, success }, ctx);
+    const answer = await requestEtcd(cluster, "kv/txn", { compare, success }, ctx);
     const revision = revisionOf(answer);
     if (answer["succeeded"] !== true)
       throw new EngineError("KV_CONDITION", `a key is not as expected at revision ${revision}`);
@@ -176,9 +176,9 @@ export const kvExport = command({
   errors: [...ETCD_ERRORS, "NOT_FOUND"],
   examples: ["cairn kv export users/"],
   async run(ctx) {
-    const prefix = bytesOf("the prefix", ctx.args.prefix ?? "");
+    const prefix = argumentBytes("the prefix", ctx.args.prefix ?? "");
     const cluster = await resolveCluster(ctx.cluster);
-    const print = (pairs: readonly Pair[]): Promise<void> => {
+    const print = (pairs: readonly KeyValuePair[]): Promise<void> => {
       const lines = pairs.map(({ key, value }) =>
         JSON.stringify({ ...textOrBase64("key", key), ...textOrBase64("value", value) }),
       );
@@ -266,10 +266,10 @@ async function writeRows(
   let hasWritten = false;
   try {
     for (const batch of batchesOf(rows))
-      await inParts(batch, async (success) => {
+      await splitIfTooLarge(batch, async (success) => {
         if (wasUnfinished === undefined && success.length < rows.size)
           wasUnfinished = await mark(false);
-        await askEtcd(cluster, "kv/txn", { success }, { timeoutMs });
+        await requestEtcd(cluster, "kv/txn", { success }, { timeoutMs });
         hasWritten = true;
       });
   } catch (error) {
@@ -283,7 +283,7 @@ async function writeRows(
 async function abandonImports(
   ctx: Pick<Context, "cluster" | "timeoutMs" | "answer">,
 ): Promise<void> {
-  const done = await askInTurn(await resolveCluster(ctx.cluster), {
+  const done = await tryEachNode(await resolveCluster(ctx.cluster), {
     timeoutMs: ctx.timeoutMs,
     tryNext: NOT_DONE,
     ifOlder: "UNAVAILABLE",
@@ -295,7 +295,7 @@ async function abandonImports(
 export const kvImport = command({
   name: "kv import",
   summary: "Write the keys that `kv export` or `kv list --json` printed, or copy a running etcd",
-  details: `It checks every line first, and then writes in batches. Keys that exist are replaced, and others stay. If it is interrupted, \`cairn status\` says so until you run it again.\n--from-etcd copies all keys as of one revision, with their revisions and leases, into a store that has no keys.\n${UPGRADE_TOLD}`,
+  details: `It checks every line first, and then writes in batches. Keys that exist are replaced, and others stay. If it is interrupted, \`cairn status\` says so until you run it again.\n--from-etcd copies all keys as of one revision, with their revisions and leases, into a store that has no keys.\n${UPGRADE_HELP}`,
   args: [
     {
       name: "file",

@@ -4,10 +4,10 @@
 
 import type { AnswerTo, JsonRoute } from "../../engine/admin/table.ts";
 import { EngineError } from "../../engine/base/errors.ts";
-import { askInTurn } from "../../engine/client/ask-in-turn.ts";
+import { tryEachNode } from "../../engine/client/ask-in-turn.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
-import { ETCD_ERRORS, UPGRADE_TOLD } from "../../engine/client/etcd.ts";
-import { cellOf } from "../../engine/client/kv.ts";
+import { ETCD_ERRORS, UPGRADE_HELP } from "../../engine/client/etcd.ts";
+import { escapeCell } from "../../engine/client/kv.ts";
 import { askNode } from "../../engine/node/http/ask-node.ts";
 import { random } from "../../engine/node/os/random.ts";
 import type { Asked } from "../../engine/operations/admin-calls.ts";
@@ -20,7 +20,7 @@ const ask = async <R extends JsonRoute>(
   route: R,
   request: Asked<R>,
 ): Promise<AnswerTo<R>> =>
-  askInTurn(await resolveCluster(cluster), {
+  tryEachNode(await resolveCluster(cluster), {
     timeoutMs,
     tryNext: passingFor(route),
     ifOlder: "UNAVAILABLE",
@@ -30,7 +30,7 @@ const ask = async <R extends JsonRoute>(
 const create = command({
   name: "token create",
   summary: "Create a token for some keys, and print it once",
-  details: `It works on /kv/, with the kv and lock commands, and as an etcd password. It restricts nobody on a node without an admin token, which admits everyone.\n${UPGRADE_TOLD}`,
+  details: `It works on /kv/, with the kv and lock commands, and as an etcd password. It restricts nobody on a node without an admin token, which admits everyone.\n${UPGRADE_HELP}`,
   args: [
     {
       name: "name",
@@ -66,7 +66,7 @@ const create = command({
       throw new EngineError("USAGE", "--certificate needs the certificate's common name");
     const name = ctx.args.name ?? `t${random(4).toHex()}`;
     const made = await ask(ctx, "POST /tokens", { body: { name, grants, certificate } });
-    await ctx.answer(made, cellOf(made.token ?? name, null));
+    await ctx.answer(made, escapeCell(made.token ?? name, null));
   },
 });
 
@@ -84,7 +84,7 @@ const list = command({
         name,
         certificate ? "certificate" : isRotating ? "two secrets" : "secret",
         grants.join(" "),
-      ].map((cell) => cellOf(cell, null)),
+      ].map((cell) => escapeCell(cell, null)),
     );
     await ctx.answer(tokens, formatTable([["NAME", "PROOF", "GRANTS"], ...rows]));
   },
@@ -101,7 +101,7 @@ const revoke = command({
   async run(ctx) {
     const { name } = ctx.args;
     await ask(ctx, "POST /tokens/revoke", { body: { name } });
-    await ctx.answer({ name }, `${cellOf(name, null)} is revoked`);
+    await ctx.answer({ name }, `${escapeCell(name, null)} is revoked`);
   },
 });
 

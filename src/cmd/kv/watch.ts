@@ -6,7 +6,13 @@
 import { EngineError } from "../../engine/base/errors.ts";
 import type { ClientCluster } from "../../engine/client/cluster.ts";
 import { followCluster } from "../../engine/client/follow.ts";
-import { askKv, bytesOf, CELLS_TOLD, cellOf, encodeKey } from "../../engine/client/kv.ts";
+import {
+  argumentBytes,
+  ESCAPING_HELP,
+  encodeKey,
+  escapeCell,
+  requestKv,
+} from "../../engine/client/kv.ts";
 import { streamLines } from "../../engine/client/line-stream.ts";
 import type { Fields } from "../../engine/node/http/http-answer.ts";
 import { MAYBE_DONE } from "../../engine/operations/ask-in-turn.ts";
@@ -28,7 +34,7 @@ const PER_ADDRESS_ERRORS: readonly string[] = [
 export const kvWatch = command({
   name: "kv watch",
   summary: "Stream changes to keys until interrupted",
-  details: `${CELLS_TOLD}\n--timeout is how long to keep trying while no node answers. The wait for a change has no limit.\nTo continue from a scan, pass the version from \`kv list --read-version\` to --from.`,
+  details: `${ESCAPING_HELP}\n--timeout is how long to keep trying while no node answers. The wait for a change has no limit.\nTo continue from a scan, pass the version from \`kv list --read-version\` to --from.`,
   args: [{ name: "prefix", optional: true, description: "only keys with this prefix" }],
   options: [
     {
@@ -43,7 +49,7 @@ export const kvWatch = command({
   errors: ["SYNC_TRIMMED", "PAXOS_NO_QUORUM", "NOT_READY", "UNAVAILABLE", "TIMEOUT", "NOT_FOUND"],
   examples: ["cairn kv watch users/", "cairn kv watch --from 120 --limit 1 --json"],
   async run(ctx) {
-    const prefix = bytesOf("the prefix", ctx.args.prefix ?? "");
+    const prefix = argumentBytes("the prefix", ctx.args.prefix ?? "");
     const { limit = Number.POSITIVE_INFINITY } = ctx.options;
     if (limit < 1) throw new EngineError("BAD_OPTION", "--limit 0: expected at least 1");
     using cluster = await followCluster(ctx.cluster);
@@ -64,7 +70,7 @@ export const kvWatch = command({
 });
 
 async function newestVersion(cluster: ClientCluster, timeoutMs: number): Promise<number> {
-  const reply = await askKv(cluster, { method: "GET", path: "?limit=1" }, timeoutMs);
+  const reply = await requestKv(cluster, { method: "GET", path: "?limit=1" }, timeoutMs);
   return reply.header("x-cairn-read-version") ?? 0;
 }
 
@@ -151,8 +157,8 @@ class DeliveredChanges {
 }
 
 function changeText({ key, keyBase64, version, value, valueBase64, deleted }: Fields): string {
-  const name = cellOf(key, keyBase64);
+  const name = escapeCell(key, keyBase64);
   return deleted === true
     ? `delete\t${name}\t${version}`
-    : `put\t${name}\t${version}\t${cellOf(value, valueBase64)}`;
+    : `put\t${name}\t${version}\t${escapeCell(value, valueBase64)}`;
 }

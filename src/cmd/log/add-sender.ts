@@ -5,8 +5,13 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { toHex } from "../../engine/base/bytes.ts";
 import { EngineError, errorTable } from "../../engine/base/errors.ts";
 import { HASH_BYTES } from "../../engine/base/ids.ts";
-import { shareMs, submitterOf } from "../../engine/client/cluster.ts";
-import { askedFirst, askLog, type LogAccess, worstOf } from "../../engine/client/log.ts";
+import { logSubmitHeaders, timeoutPerNode } from "../../engine/client/cluster.ts";
+import {
+  type LogAccess,
+  mostInformativeError,
+  requestLog,
+  withAddressFirst,
+} from "../../engine/client/log.ts";
 import type { Checkpoint } from "../../engine/log/format/checkpoint.ts";
 import { LENGTH_BYTES } from "../../engine/log/format/entry.ts";
 import type { Vkey } from "../../engine/log/format/note.ts";
@@ -69,7 +74,7 @@ export class BatchSender {
 
   constructor(access: LogAccess, until: AddWaitLevel, mergeMs: number, checkReceipt: ReceiptCheck) {
     this.mergeMs = mergeMs;
-    this.turnMs = Math.max(ATTEMPT_MS_MIN, shareMs(access.timeoutMs, access.addresses));
+    this.turnMs = Math.max(ATTEMPT_MS_MIN, timeoutPerNode(access.timeoutMs, access.addresses));
     this.access = access;
     this.until = until;
     this.addresses = access.addresses;
@@ -143,11 +148,11 @@ export class BatchSender {
       );
     if (failures.size === 0) return new EngineError("UNAVAILABLE", "no storage node was asked");
     const ofRemaining = this.addresses.flatMap((address) => failures.get(address) ?? []);
-    return worstOf(ofRemaining.length > 0 ? ofRemaining : [...failures.values()]);
+    return mostInformativeError(ofRemaining.length > 0 ? ofRemaining : [...failures.values()]);
   }
 
   private prefer(address: string): void {
-    if (this.addresses[0] !== address) this.addresses = askedFirst(address, this.addresses);
+    if (this.addresses[0] !== address) this.addresses = withAddressFirst(address, this.addresses);
   }
 
   private async ask(
@@ -158,10 +163,10 @@ export class BatchSender {
     const timeoutMs = Math.max(ATTEMPT_MS_MIN, this.leftMs(sending));
     const waitMs = Math.floor(Math.min(WAIT_MS_MAX, WAIT_SHARE * Math.min(timeoutMs, this.turnMs)));
     const query = this.until === "kept" ? "" : `?wait=${this.until}&timeoutMs=${waitMs}`;
-    const { status, body } = await askLog(`${address}/add-many${query}`, {
+    const { status, body } = await requestLog(`${address}/add-many${query}`, {
       timeoutMs: Math.ceil(timeoutMs),
       body: batch.bundle,
-      headers: submitterOf(this.access.cluster, address),
+      headers: logSubmitHeaders(this.access.cluster, address),
       bytesMax: ANSWER_BYTES_MAX,
       signal: ended.signal,
     });

@@ -6,7 +6,7 @@
 
 import { EngineError } from "../../engine/base/errors.ts";
 import { primaryDir } from "../../engine/client/cluster.ts";
-import { mustBeMain } from "../../engine/client/log.ts";
+import { mustBeMainLog } from "../../engine/client/log.ts";
 import { becomeOwnerOf } from "../../engine/store/os/owner.ts";
 import { type CommandSpec, command } from "../cli/spec.ts";
 import { stepErrorOf, stepResultText } from "../merge/merge.ts";
@@ -40,7 +40,7 @@ const logInit = command({
     const { makeFirstHead } = await import("../../engine/node/log/steps.ts");
     const dir = ctx.options.dir ?? (await primaryDir(ctx.cluster));
     const node = await loadNode(dir);
-    mustBeMain(ctx.options.log, dir);
+    mustBeMainLog(ctx.options.log, dir);
     const { self, primary } = node.merge;
     if (self !== primary)
       throw new EngineError(

@@ -9,12 +9,12 @@ import { fromHex, toBase64, toHex } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { HASH_BYTES, type Hash } from "../../engine/base/ids.ts";
 import {
-  askedFirst,
-  askLog,
   clusterSource,
   firstAnswer,
   type LogAccess,
   openLogAccess,
+  requestLog,
+  withAddressFirst,
 } from "../../engine/client/log.ts";
 import { mustHaveSize, newestSource, readHead } from "../../engine/client/log-head.ts";
 import { ProvenTiles } from "../../engine/client/proven-tiles.ts";
@@ -123,9 +123,12 @@ async function inclusion(
     access.addresses,
     access.timeoutMs,
     async (address, timeoutMs) => ({
-      ...(await askLog(`${address}/proof?${query}${size === undefined ? "" : `&size=${size}`}`, {
-        timeoutMs,
-      })),
+      ...(await requestLog(
+        `${address}/proof?${query}${size === undefined ? "" : `&size=${size}`}`,
+        {
+          timeoutMs,
+        },
+      )),
       address,
     }),
   );
@@ -151,7 +154,7 @@ async function leafOf(
   index: number,
   answered: string,
 ): Promise<Hash> {
-  const source = clusterSource({ addresses: askedFirst(answered, addresses), timeoutMs });
+  const source = clusterSource({ addresses: withAddressFirst(answered, addresses), timeoutMs });
   const { checkpoint } = await readHead(source, vkey);
   return (await ProvenTiles.open(source, checkpoint)).leafHash(index);
 }

@@ -6,8 +6,8 @@
 
 import { errorTable } from "../../engine/base/errors.ts";
 import { namedNode } from "../../engine/client/cluster.ts";
-import { wholeCluster } from "../../engine/client/discover.ts";
-import { mustBeMain } from "../../engine/client/log.ts";
+import { discoverCluster } from "../../engine/client/discover.ts";
+import { mustBeMainLog } from "../../engine/client/log.ts";
 import {
   scrubCodeOf,
   scrubLines,
@@ -38,8 +38,8 @@ export const logScrub = command({
   examples: ["cairn log scrub", "cairn log scrub --repair", "cairn log scrub b --json"],
   async run(ctx) {
     const mode = scrubModeOf(ctx.args.node, ctx.options);
-    const cluster = await wholeCluster(ctx.cluster);
-    mustBeMain(ctx.options.log, cluster.name);
+    const cluster = await discoverCluster(ctx.cluster);
+    mustBeMainLog(ctx.options.log, cluster.name);
     const named = ctx.args.node === undefined ? null : namedNode(cluster, ctx.args.node);
     const rows = await runOperation(ctx, cluster, (deps) => scrubLogs(deps, named, mode));
     if (rows === null) return;

@@ -7,7 +7,7 @@ import { X509Certificate } from "node:crypto";
 import { equalBytes, toBase64, toHex, utf8TextOf } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { followCluster } from "../../engine/client/follow.ts";
-import { openLogAccess, soonKnown } from "../../engine/client/log.ts";
+import { openLogAccess, quickLogAddresses } from "../../engine/client/log.ts";
 import { newestSource, readHead } from "../../engine/client/log-head.ts";
 import { type ProvenEntry, ProvenTiles } from "../../engine/client/proven-tiles.ts";
 import type { Checkpoint } from "../../engine/log/format/checkpoint.ts";
@@ -108,7 +108,7 @@ async function tail(ctx: TailContext, signal?: AbortSignal): Promise<void> {
     head = newer ?? head;
     // The frontends may have been replaced, or have been down at the start.
     const found =
-      newer === null ? await nullIfUnavailable(soonKnown(access.cluster, SEARCH_MS)) : null;
+      newer === null ? await nullIfUnavailable(quickLogAddresses(access.cluster, SEARCH_MS)) : null;
     if (found !== null) source = newestSource({ ...access, ...found }, signal);
   }
 }

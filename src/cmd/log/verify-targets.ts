@@ -10,10 +10,10 @@ import {
   type ClientCluster,
   logAddresses,
   resolveCluster,
-  shareMs,
+  timeoutPerNode,
 } from "../../engine/client/cluster.ts";
 import { cosignersOf, knownCosigners, openLogAccess, urlSource } from "../../engine/client/log.ts";
-import { Refused, retryingSource } from "../../engine/client/retry.ts";
+import { HttpRefusal, retryingSource } from "../../engine/client/retry.ts";
 import { parseVkey, type Vkey } from "../../engine/log/format/note.ts";
 import { BUNDLE_BYTES_MAX, type LogSource } from "../../engine/log/format/verify.ts";
 import { readBytes, type SizeLimit } from "../../engine/node/os/read-whole.ts";
@@ -52,7 +52,7 @@ export async function findVerifyTargets(
     const cosigners = await knownCosigners(cluster);
     // An unreadable copy counts as a failure.
     const unread = unknown.map((error) => () => Promise.reject(error));
-    const timeoutMs = shareMs(ctx.timeoutMs, addresses);
+    const timeoutMs = timeoutPerNode(ctx.timeoutMs, addresses);
     return [
       ...addresses.map(
         (address) => async () =>
@@ -109,7 +109,7 @@ function addressTarget(
   const read = async (path: string): Promise<Uint8Array | null> => {
     if (!hasAnswered)
       await plain.read(path).catch((error: unknown) => {
-        if (!(error instanceof Refused)) throw error;
+        if (!(error instanceof HttpRefusal)) throw error;
       });
     hasAnswered = true;
     return patient.read(path);

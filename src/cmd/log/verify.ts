@@ -11,7 +11,7 @@ import { HASH_BYTES, type Hash } from "../../engine/base/ids.ts";
 import { isUrl } from "../../engine/client/addresses.ts";
 import { claimedOrigin, keyForNote } from "../../engine/client/claimed-origin.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
-import { mustBeMain } from "../../engine/client/log.ts";
+import { mustBeMainLog } from "../../engine/client/log.ts";
 import { cosignedBy, headOfSize } from "../../engine/client/log-head.ts";
 import { withRetries } from "../../engine/client/retry.ts";
 import { type LogKey, verifyCheckpoint } from "../../engine/log/format/log-key.ts";
@@ -121,7 +121,7 @@ export const logVerify = command({
     "cairn log verify ./cluster/b --old seen.checkpoint",
   ],
   async run(ctx) {
-    mustBeMain(ctx.options.log, "this build");
+    mustBeMainLog(ctx.options.log, "this build");
     const { target } = ctx.args;
     if (target !== undefined && !isUrl(target)) {
       const found = await stat(target).catch((cause: unknown) => {

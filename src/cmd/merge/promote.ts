@@ -6,8 +6,8 @@
 import { toHex } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { type ClientNode, namedNode } from "../../engine/client/cluster.ts";
-import { wholeCluster } from "../../engine/client/discover.ts";
-import { mustBeMain } from "../../engine/client/log.ts";
+import { discoverCluster } from "../../engine/client/discover.ts";
+import { mustBeMainLog } from "../../engine/client/log.ts";
 import { taskOf } from "../../engine/host/task.ts";
 import { isLoopback } from "../../engine/node/os/endpoint.ts";
 import {
@@ -69,8 +69,8 @@ export const mergePromote = command({
   async run(ctx) {
     const { readSeedFile } = await import("../../engine/node/config/identity-file.ts");
     const seed = ctx.options.key === undefined ? null : readSeedFile(ctx.options.key);
-    const cluster = await wholeCluster(ctx.cluster);
-    mustBeMain(ctx.options.log, cluster.name);
+    const cluster = await discoverCluster(ctx.cluster);
+    mustBeMainLog(ctx.options.log, cluster.name);
     const node = namedNode(cluster, ctx.args.node);
     const key = seed && deliveryOf(seed, node);
     const request = { node, backupquorum: ctx.options.backupquorum, key };

@@ -5,9 +5,9 @@
  */
 
 import { EngineError } from "../../engine/base/errors.ts";
-import { askStatuses } from "../../engine/client/cluster.ts";
-import { wholeCluster } from "../../engine/client/discover.ts";
-import { mustBeMain } from "../../engine/client/log.ts";
+import { fetchStatuses } from "../../engine/client/cluster.ts";
+import { discoverCluster } from "../../engine/client/discover.ts";
+import { mustBeMainLog } from "../../engine/client/log.ts";
 import { toPromise } from "../../engine/host/task.ts";
 import { ADMIN_PORTS } from "../../engine/node/task-deps.ts";
 import { burn, burnedNodes, burnText } from "../../engine/operations/log/burn.ts";
@@ -55,8 +55,8 @@ export const mergeStatus = command({
   errors: ["UNAVAILABLE", "NOT_FOUND"],
   examples: ["cairn log status", "cairn log status --watch", "cairn log status --json"],
   async run(ctx) {
-    const cluster = await wholeCluster(ctx.cluster);
-    mustBeMain(ctx.options.log, cluster.name);
+    const cluster = await discoverCluster(ctx.cluster);
+    mustBeMainLog(ctx.options.log, cluster.name);
     if (!ctx.options.watch) {
       const view = await toPromise(askMerge({ ...ADMIN_PORTS, cluster, timeoutMs: ctx.timeoutMs }));
       return ctx.answer(
@@ -67,7 +67,7 @@ export const mergeStatus = command({
     const paint = process.env["NO_COLOR"] ? paintPlain : paintColours;
     await pollAndDisplay(ctx, WATCH_EVERY_MS, async (columns) => {
       // Keep watching even if no node answers, since they may come back.
-      const view = viewOf(await askStatuses(cluster, Math.min(ctx.timeoutMs, POLL_TIMEOUT_MS)));
+      const view = viewOf(await fetchStatuses(cluster, Math.min(ctx.timeoutMs, POLL_TIMEOUT_MS)));
       const row = statusRow(view);
       return {
         lines: [headLine(view), ...drawMerge(view, { columns, paint })],
@@ -178,8 +178,8 @@ export const mergeExplain = command({
     "cairn merge explain --burn a,b",
   ],
   async run(ctx) {
-    const cluster = await wholeCluster(ctx.cluster);
-    mustBeMain(ctx.options.log, cluster.name);
+    const cluster = await discoverCluster(ctx.cluster);
+    mustBeMainLog(ctx.options.log, cluster.name);
     const view = await toPromise(askMerge({ ...ADMIN_PORTS, cluster, timeoutMs: ctx.timeoutMs }));
     const merge = primaryIn(view);
     if (ctx.options.burn !== undefined) {

@@ -10,7 +10,7 @@ import { join } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
 import { sizeText } from "../../engine/base/text.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
-import { askKv } from "../../engine/client/kv.ts";
+import { requestKv } from "../../engine/client/kv.ts";
 import type { NodeConfig } from "../../engine/node/config/config.ts";
 import type { LeftOut } from "../../engine/node/directory/backup.ts";
 import { makeFolder, namedFolder } from "../../engine/node/os/make-folder.ts";
@@ -177,7 +177,7 @@ async function versionNow(
 ): Promise<number> {
   const cluster = await resolveCluster(dir);
   try {
-    const reply = await askKv(
+    const reply = await requestKv(
       { ...cluster, nodes: cluster.nodes.filter(({ id }) => id === self.name) },
       { method: "GET", path: "?limit=1" },
       timeoutMs,

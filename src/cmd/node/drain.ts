@@ -4,7 +4,7 @@
  */
 
 import { namedNode } from "../../engine/client/cluster.ts";
-import { wholeCluster } from "../../engine/client/discover.ts";
+import { discoverCluster } from "../../engine/client/discover.ts";
 import { cancelDrain, cancelledText, drain, drainedText } from "../../engine/operations/drain.ts";
 import { runOperation } from "../cli/operate.ts";
 import { command } from "../cli/spec.ts";
@@ -29,7 +29,7 @@ export const nodeDrain = command({
     "cairn node drain b --cancel",
   ],
   async run(ctx) {
-    const cluster = await wholeCluster(ctx.cluster);
+    const cluster = await discoverCluster(ctx.cluster);
     const node = namedNode(cluster, ctx.args.node);
     if (ctx.options.cancel) {
       const cancelled = await runOperation(ctx, cluster, (deps) => cancelDrain(deps, node));

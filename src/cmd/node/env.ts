@@ -6,8 +6,8 @@ import { EngineError } from "../../engine/base/errors.ts";
 import { invariant } from "../../engine/base/invariant.ts";
 import { shellQuote } from "../../engine/base/text.ts";
 import {
-  askStatuses,
   type ClientCluster,
+  fetchStatuses,
   mustHaveAnswered,
   type NodeAnswer,
   resolveCluster,
@@ -49,7 +49,7 @@ const isReady = ({ value }: NodeAnswer): boolean => value?.ready === true;
 /** Polls the nodes that answer until one is ready, since none is during an election. */
 async function statusesOnceReady(cluster: ClientCluster, waitMs: number): Promise<NodeAnswer[]> {
   const last = await withRetries({ waitMs }, async () => {
-    const answers = await askStatuses(cluster, Math.min(waitMs, ASK_MS));
+    const answers = await fetchStatuses(cluster, Math.min(waitMs, ASK_MS));
     if (answers.some(isReady) || answers.every(({ value }) => value === null)) return answers;
     throw new EngineError("NOT_READY", `no node of ${cluster.name} is ready`);
   });

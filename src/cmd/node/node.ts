@@ -6,7 +6,7 @@ import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
 import type { NodeAnswer } from "../../engine/client/cluster.ts";
-import { askStatuses, mustHaveAnswered, resolveCluster } from "../../engine/client/cluster.ts";
+import { fetchStatuses, mustHaveAnswered, resolveCluster } from "../../engine/client/cluster.ts";
 import { askNode } from "../../engine/node/http/ask-node.ts";
 import { makeFolder, namedFolder } from "../../engine/node/os/make-folder.ts";
 import { becomeOwnerOf } from "../../engine/store/os/owner.ts";
@@ -134,7 +134,7 @@ const nodeStatus = command({
   examples: ["cairn node list", "cairn node list --json"],
   async run(ctx) {
     const cluster = await resolveCluster(ctx.cluster);
-    const answers = await askStatuses(cluster, ctx.timeoutMs, ctx.logLine);
+    const answers = await fetchStatuses(cluster, ctx.timeoutMs, ctx.logLine);
     const rows = answers.map(({ node, value, error }) =>
       error === null
         ? value

@@ -10,7 +10,7 @@ import { dirname, join } from "node:path";
 import type { RecoveryPlan } from "../../engine/assembly/recovery.ts";
 import type { Db } from "../../engine/base/effects.ts";
 import { shellQuote } from "../../engine/base/text.ts";
-import { askStatuses, type ClientCluster, resolveCluster } from "../../engine/client/cluster.ts";
+import { type ClientCluster, fetchStatuses, resolveCluster } from "../../engine/client/cluster.ts";
 import { taskOf, toPromise } from "../../engine/host/task.ts";
 import type { Recovery } from "../../engine/node/directory/recover.ts";
 import { startCommand } from "../../engine/node/os/start-command.ts";
@@ -118,7 +118,7 @@ async function inspectOthers(
 ): Promise<readonly string[]> {
   const { concerns, mustBeNewest } = await import("../../engine/operations/recover.ts");
   const nodes = cluster.nodes.filter(({ id }) => concerns(recovery, id));
-  const answers = await askStatuses({ ...cluster, nodes }, timeoutMs);
+  const answers = await fetchStatuses({ ...cluster, nodes }, timeoutMs);
   const running = answers.flatMap(({ node, value }) =>
     value === null ? [] : { id: node.id, hasVote: value.paxos?.voteless == null },
   );

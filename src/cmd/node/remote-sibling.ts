@@ -5,7 +5,7 @@
 import { mkdir, mkdtemp, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { dirname, join, relative } from "node:path";
-import { askCluster } from "../../engine/client/ask-in-turn.ts";
+import { requestCluster } from "../../engine/client/ask-in-turn.ts";
 import type { ClientCluster } from "../../engine/client/cluster.ts";
 
 export type FetchedMemberConfig = { readonly dir: string } & AsyncDisposable;
@@ -17,7 +17,7 @@ export async function fetchMemberConfig(
 ): Promise<FetchedMemberConfig | null> {
   if (cluster.nodes.some(({ dir }) => dir !== null)) return null;
   const { CONFIG_FILE, readSettings } = await import("../../engine/node/config/config.ts");
-  const { config, witnessPolicy } = await askCluster(cluster, "GET /members/config", timeoutMs);
+  const { config, witnessPolicy } = await requestCluster(cluster, "GET /members/config", timeoutMs);
   const dir = await mkdtemp(join(tmpdir(), "cairn-member-"));
   const remove = (): Promise<void> => rm(dir, { recursive: true, force: true });
   try {

@@ -5,8 +5,8 @@
  * longer a member. Never stops its process or touches its directory.
  */
 
-import { askStatuses } from "../../engine/client/cluster.ts";
-import { wholeCluster } from "../../engine/client/discover.ts";
+import { fetchStatuses } from "../../engine/client/cluster.ts";
+import { discoverCluster } from "../../engine/client/discover.ts";
 import { keepMember, keptText, removeMember } from "../../engine/operations/members/remove.ts";
 import { runOperation } from "../cli/operate.ts";
 import { command } from "../cli/spec.ts";
@@ -48,13 +48,13 @@ export const nodeRemove = command({
   examples: ["cairn node remove d", "cairn node remove d --yes"],
   async run(ctx) {
     const { nodeId } = await import("../../engine/base/ids.ts");
-    const cluster = await wholeCluster(ctx.cluster);
+    const cluster = await discoverCluster(ctx.cluster);
     const id = nodeId(ctx.args.node);
     if (ctx.options.cancel) {
       const { version } = await runOperation(ctx, cluster, (deps) => keepMember(deps, id));
       return ctx.answer({ id, version }, keptText(id));
     }
-    const answers = await askStatuses(cluster, ctx.timeoutMs, ctx.logLine);
+    const answers = await fetchStatuses(cluster, ctx.timeoutMs, ctx.logLine);
     const { "accept-loss": acceptsLoss, "lower-quorums": lowerQuorums } = ctx.options;
     const request = { id, acceptsLoss, lowerQuorums };
     const removed = await runOperation(ctx, cluster, (deps) =>

@@ -9,8 +9,8 @@
 import { join } from "node:path";
 import type { BodyOf } from "../../engine/admin/table.ts";
 import { EngineError } from "../../engine/base/errors.ts";
-import { askEach, type ClientCluster, type ClientNode } from "../../engine/client/cluster.ts";
-import { wholeCluster } from "../../engine/client/discover.ts";
+import { type ClientCluster, type ClientNode, requestEach } from "../../engine/client/cluster.ts";
+import { discoverCluster } from "../../engine/client/discover.ts";
 import { askNode } from "../../engine/node/http/ask-node.ts";
 import { endpointText } from "../../engine/node/os/endpoint.ts";
 import { makeFolder, namedFolder } from "../../engine/node/os/make-folder.ts";
@@ -75,7 +75,7 @@ export const nodeReplace = command({
       "../../engine/node/directory/cluster-folder.ts"
     );
     const { nodeId } = await import("../../engine/base/ids.ts");
-    const cluster = await wholeCluster(ctx.cluster);
+    const cluster = await discoverCluster(ctx.cluster);
     const id = nodeId(ctx.args.node);
     const known = cluster.nodes.find((node) => node.id === id);
     const given = ctx.options.dir ?? (cluster.nodes.every((node) => node.dir === null) ? id : null);
@@ -174,7 +174,7 @@ async function sendMemberKeys(
   body: BodyOf<"POST /members/keys">,
   timeoutMs: number,
 ): Promise<(ClientNode & { readonly error: EngineError })[]> {
-  const reported = await askEach(nodes, (node) =>
+  const reported = await requestEach(nodes, (node) =>
     askNode(node, "POST /members/keys", timeoutMs, { body }),
   );
   return reported.flatMap(({ node, error }) => (error === null ? [] : { ...node, error }));

@@ -2,7 +2,7 @@
  * `cairn node role`: gives a member a role in the log, or takes one away, in a running cluster
  * (docs/operations.md). The cluster commits the roles, and every node writes them into its config.
  */
-import { wholeCluster } from "../../engine/client/discover.ts";
+import { discoverCluster } from "../../engine/client/discover.ts";
 import { changeRole, roleEditOf, rolesText } from "../../engine/operations/members/log-roles.ts";
 import { runOperation } from "../cli/operate.ts";
 import { command } from "../cli/spec.ts";
@@ -38,7 +38,7 @@ export const nodeRole = command({
   examples: ["cairn node role d add secondary", "cairn node role b remove storage"],
   async run(ctx) {
     const edit = roleEditOf(ctx.args.action, ctx.args.role);
-    const changed = await runOperation(ctx, await wholeCluster(ctx.cluster), (deps) =>
+    const changed = await runOperation(ctx, await discoverCluster(ctx.cluster), (deps) =>
       changeRole(deps, ctx.args.node, edit, ctx.options["lower-quorums"]),
     );
     await ctx.answer(changed, rolesText(changed));

@@ -3,7 +3,7 @@
  */
 import { escapeLine } from "../../engine/base/text.ts";
 import { namedNode } from "../../engine/client/cluster.ts";
-import { wholeCluster } from "../../engine/client/discover.ts";
+import { discoverCluster } from "../../engine/client/discover.ts";
 import { askNode } from "../../engine/node/http/ask-node.ts";
 import { command } from "../cli/spec.ts";
 
@@ -20,7 +20,7 @@ export const nodeUseDisk = command({
   errors: ["UNKNOWN_NODE", "NOT_FOUND", "NOT_ALLOWED"],
   examples: ["cairn node use-disk b /mnt/disk2"],
   async run(ctx) {
-    const node = namedNode(await wholeCluster(ctx.cluster), ctx.args.node);
+    const node = namedNode(await discoverCluster(ctx.cluster), ctx.args.node);
     const body = { dir: ctx.args.dir };
     const disk = await askNode(node, "POST /disks/use", ctx.timeoutMs, { body });
     await ctx.answer({ id: node.id, ...disk }, escapeLine(`${node.id} uses ${disk.dir}`));

@@ -4,7 +4,7 @@
  */
 
 import { EngineError } from "../../engine/base/errors.ts";
-import { wholeCluster } from "../../engine/client/discover.ts";
+import { discoverCluster } from "../../engine/client/discover.ts";
 import { findGateway } from "../../engine/client/find-gateway.ts";
 import { S3Client } from "../../engine/client/s3.ts";
 import { type Credentials, isAccessKey, REGION } from "../../engine/s3/api/auth/keys.ts";
@@ -53,7 +53,7 @@ function givenKey(): Credentials | null {
 /** Opens an S3 client. It signs with the root key, or with CAIRN_S3_KEY (`ACCESSKEY:SECRETKEY`) if that is set. */
 export async function openS3Client({ cluster, timeoutMs, options }: Asked): Promise<S3Client> {
   if (options.endpoint === undefined) {
-    const access = await findGateway(await wholeCluster(cluster), options.node, timeoutMs);
+    const access = await findGateway(await discoverCluster(cluster), options.node, timeoutMs);
     return new S3Client({ ...access, ...givenKey() }, timeoutMs);
   }
   const { origin: url } = httpUrl("--endpoint", options.endpoint);
@@ -67,7 +67,7 @@ export async function openS3Client({ cluster, timeoutMs, options }: Asked): Prom
 export async function openPresigner(ctx: Asked & Pick<Context, "logLine">): Promise<S3Client> {
   const { cluster, timeoutMs, options } = ctx;
   if (options.endpoint !== undefined) return openS3Client(ctx);
-  const gateway = await findGateway(await wholeCluster(cluster), options.node, timeoutMs);
+  const gateway = await findGateway(await discoverCluster(cluster), options.node, timeoutMs);
   const usable = await gateway.usableUrl();
   if (usable === null)
     ctx.logLine(`${gateway.innerUrl} cannot be reached from here; see --endpoint`);

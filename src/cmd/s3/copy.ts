@@ -7,7 +7,7 @@ import { EngineError } from "../../engine/base/errors.ts";
 import { sizeText } from "../../engine/base/text.ts";
 import { PART_COUNT_MAX, type UploadTarget, uploadInParts } from "../../engine/client/multipart.ts";
 import { isRefusedAs } from "../../engine/client/retry.ts";
-import type { S3Ask, S3Client } from "../../engine/client/s3.ts";
+import type { S3Client, S3ClientRequest } from "../../engine/client/s3.ts";
 import { BODY_BYTES_MAX } from "../../engine/s3/api/call.ts";
 import { isStoredHeader, tagsIn } from "../../engine/s3/api/objects/attributes.ts";
 import { encode, encodePath } from "../../engine/s3/api/request.ts";
@@ -52,7 +52,7 @@ function buildCopyRequest(
   { source, path, versionId, head }: Plan,
   bytes: number,
   more: Plan["headers"],
-): S3Ask {
+): S3ClientRequest {
   const version = versionId === undefined ? "" : `?versionId=${encode(versionId)}`;
   const headers = {
     "x-amz-copy-source": encodePath(source) + version,

@@ -5,7 +5,7 @@
 import type { accessKey } from "../../engine/admin/answers.ts";
 import type { ReceivedJson } from "../../engine/admin/shape.ts";
 import { EngineError } from "../../engine/base/errors.ts";
-import { askCluster } from "../../engine/client/ask-in-turn.ts";
+import { requestCluster } from "../../engine/client/ask-in-turn.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
 import { readText, type SizeLimit } from "../../engine/node/os/read-whole.ts";
 import { command } from "../cli/spec.ts";
@@ -88,8 +88,8 @@ export const keyCreate = command({
     const cluster = await resolveCluster(ctx.cluster);
     const key =
       (name ?? accessKey) === undefined
-        ? await askCluster(cluster, "POST /s3/keys", ctx.timeoutMs, { body: { grants } })
-        : await askCluster(cluster, "POST /s3/add-key", ctx.timeoutMs, {
+        ? await requestCluster(cluster, "POST /s3/keys", ctx.timeoutMs, { body: { grants } })
+        : await requestCluster(cluster, "POST /s3/add-key", ctx.timeoutMs, {
             body: { grants, name, accessKey, secretKey },
           });
     if (accessKey !== undefined)
@@ -120,7 +120,7 @@ export const keyUpdate = command({
     const { grant, name } = ctx.options;
     const body = { accessKey: ctx.args.key, grants: grant.length > 0 ? grant : undefined, name };
     const cluster = await resolveCluster(ctx.cluster);
-    const key = await askCluster(cluster, "POST /s3/update-key", ctx.timeoutMs, { body });
+    const key = await requestCluster(cluster, "POST /s3/update-key", ctx.timeoutMs, { body });
     await ctx.answer(key, `updated ${key.accessKey}: ${grantsText(key)}`);
   },
 });
@@ -144,7 +144,7 @@ export const keyList = command({
   examples: ["cairn s3 key list"],
   async run(ctx) {
     const cluster = await resolveCluster(ctx.cluster);
-    const { keys } = await askCluster(cluster, "GET /s3/keys", ctx.timeoutMs);
+    const { keys } = await requestCluster(cluster, "GET /s3/keys", ctx.timeoutMs);
     const rows = keys.map((key) => [key.accessKey, stateOf(key), grantsText(key), key.name ?? ""]);
     const header = ["KEY", "STATE", "GRANTS", keys.some(({ name }) => name) ? "NAME" : ""];
     await ctx.answer(keys, formatTable([header, ...rows]));
@@ -163,7 +163,7 @@ export const keyRevoke = command({
     const accessKey = ctx.args.key;
     const cluster = await resolveCluster(ctx.cluster);
     if (!(await ctx.confirm(`Revoke ${quoteIfUnsafe(accessKey)}. This cannot be undone.`))) return;
-    const revoked = await askCluster(cluster, "POST /s3/revoke", ctx.timeoutMs, {
+    const revoked = await requestCluster(cluster, "POST /s3/revoke", ctx.timeoutMs, {
       body: { accessKey },
     });
     await ctx.answer(revoked, `revoked ${accessKey}`);

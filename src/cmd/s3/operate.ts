@@ -6,9 +6,9 @@
 import type { JobReport } from "../../engine/admin/answers.ts";
 import { EngineError, errorTable } from "../../engine/base/errors.ts";
 import { escapeLine, sizeText } from "../../engine/base/text.ts";
-import { askCluster } from "../../engine/client/ask-in-turn.ts";
-import { askEach, mustHaveAnswered, resolveCluster } from "../../engine/client/cluster.ts";
-import { wholeCluster } from "../../engine/client/discover.ts";
+import { requestCluster } from "../../engine/client/ask-in-turn.ts";
+import { mustHaveAnswered, requestEach, resolveCluster } from "../../engine/client/cluster.ts";
+import { discoverCluster } from "../../engine/client/discover.ts";
 import { askNode } from "../../engine/node/http/ask-node.ts";
 import type { AdminNode } from "../../engine/operations/admin-calls.ts";
 import { type Ran, runJob } from "../../engine/operations/s3-jobs.ts";
@@ -29,7 +29,7 @@ export const s3Status = command({
   examples: ["cairn s3 status"],
   async run(ctx) {
     const cluster = await resolveCluster(ctx.cluster);
-    const answers = await askEach(
+    const answers = await requestEach(
       cluster.nodes,
       (node) => askNode(node, "GET /s3/status", ctx.timeoutMs),
       ctx.logLine,
@@ -116,7 +116,7 @@ export const s3Gc = command({
     const { grace: graceMs, "dry-run": isDryRun, release } = ctx.options;
     if (release && isDryRun)
       throw new EngineError("BAD_OPTION", "--release cannot be undone, so it has no --dry-run");
-    const cluster = await wholeCluster(ctx.cluster);
+    const cluster = await discoverCluster(ctx.cluster);
     let failures: readonly Ran<unknown>[] = [];
     if (!isDryRun) {
       const grace = graceMs === undefined ? "the grace period" : formatDuration(graceMs);
@@ -125,7 +125,7 @@ export const s3Gc = command({
         ? " That includes the chunks that the restored store does not know: a newer store, if one is found, can no longer use them."
         : "";
       if (!(await ctx.confirm(plan + released))) return;
-      if (release) await askCluster(cluster, "POST /s3/release-gc", ctx.timeoutMs);
+      if (release) await requestCluster(cluster, "POST /s3/release-gc", ctx.timeoutMs);
       const text = ({ versions, uploads }: JobReport<"expire">): string =>
         `${versions} versions and ${uploads} uploads expired`;
       const ran = await runOperation(ctx, cluster, (deps) =>
@@ -184,7 +184,7 @@ export const s3Scrub = command({
   errors: [...errors, "CHUNK_UNREADABLE", "LOG_BUSY"],
   examples: ["cairn s3 scrub"],
   async run(ctx) {
-    const ran = await runOperation(ctx, await wholeCluster(ctx.cluster), (deps) =>
+    const ran = await runOperation(ctx, await discoverCluster(ctx.cluster), (deps) =>
       runJob(
         deps,
         { name: "scrub" },

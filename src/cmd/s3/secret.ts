@@ -2,7 +2,7 @@
  * `cairn secret rotate`: one node commits a new cluster secret, and then seals the stored keys with it.
  */
 import { EngineError } from "../../engine/base/errors.ts";
-import { askInTurn } from "../../engine/client/ask-in-turn.ts";
+import { tryEachNode } from "../../engine/client/ask-in-turn.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
 import { askNode } from "../../engine/node/http/ask-node.ts";
 import { NOT_DONE } from "../../engine/operations/ask-in-turn.ts";
@@ -42,7 +42,7 @@ export const secretRotate = command({
       ? " If the old secret is lost, its access keys and encrypted objects stay unreadable for good."
       : "";
     if (!(await ctx.confirm(`Replace the cluster secret and the root key of S3.${loss}`))) return;
-    const [node, rotated] = await askInTurn(cluster, {
+    const [node, rotated] = await tryEachNode(cluster, {
       timeoutMs: ctx.timeoutMs,
       tryNext: NOT_DONE,
       ifOlder: "NOT_READY",

@@ -5,7 +5,7 @@
 import { EngineError } from "../../engine/base/errors.ts";
 import { hasDuplicateKey, jsonErrorLine } from "../../engine/base/json-text.ts";
 import { decodeText } from "../../engine/base/text.ts";
-import type { S3Ask } from "../../engine/client/s3.ts";
+import type { S3ClientRequest } from "../../engine/client/s3.ts";
 import { readBytes, readStream, type SizeLimit } from "../../engine/node/os/read-whole.ts";
 import { parseXml, type XmlElement } from "../../engine/s3/api/body/xml.ts";
 import { SCHEMAS } from "../../engine/s3/api/body/xml-schemas.ts";
@@ -69,7 +69,7 @@ async function textOf(file: string): Promise<string> {
   return decodeText(bytes);
 }
 
-function putOf(bucket: string, setting: string, body: string): S3Ask {
+function putOf(bucket: string, setting: string, body: string): S3ClientRequest {
   const headers = { "content-md5": Bun.MD5.hash(body, "base64") };
   return { method: "PUT", path: bucket, query: { [setting]: "" }, headers, body };
 }

@@ -11,7 +11,7 @@ import { joinBytes } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { sizeText } from "../../engine/base/text.ts";
 import { PART_COUNT_MAX, type UploadTarget, uploadInParts } from "../../engine/client/multipart.ts";
-import type { S3Ask, S3Client } from "../../engine/client/s3.ts";
+import type { S3Client, S3ClientRequest } from "../../engine/client/s3.ts";
 import { fileError } from "../../engine/node/os/write-file.ts";
 import { headerValue } from "../../engine/s3/api/request.ts";
 import { slowWorkReporter } from "../cli/long-work.ts";
@@ -221,7 +221,7 @@ async function download(file: string, pieces: AsyncIterable<Uint8Array>): Promis
 async function getFile(
   ctx: Output,
   client: S3Client,
-  object: Pick<S3Ask, "path" | "query">,
+  object: Pick<S3ClientRequest, "path" | "query">,
   file: string | null,
 ): Promise<void> {
   const response = await client.send({ method: "GET", ...object });

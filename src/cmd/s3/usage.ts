@@ -5,7 +5,7 @@
 
 import { EngineError } from "../../engine/base/errors.ts";
 import { sizeText } from "../../engine/base/text.ts";
-import { askCluster } from "../../engine/client/ask-in-turn.ts";
+import { requestCluster } from "../../engine/client/ask-in-turn.ts";
 import { type ClientCluster, resolveCluster } from "../../engine/client/cluster.ts";
 import { slowWorkReporter } from "../cli/long-work.ts";
 import { type Context, command } from "../cli/spec.ts";
@@ -18,7 +18,7 @@ const BUSY = ["NOT_READY", "UNAVAILABLE", "TIMEOUT", "PAXOS_NO_QUORUM"] as const
 async function bucketsOf(cluster: ClientCluster, timeoutMs: number): Promise<string[]> {
   for (const names: string[] = []; ; ) {
     const query = { after: names.at(-1) ?? "" };
-    const { buckets } = await askCluster(cluster, "GET /s3/buckets", timeoutMs, { query });
+    const { buckets } = await requestCluster(cluster, "GET /s3/buckets", timeoutMs, { query });
     if (buckets.length === 0) return names;
     names.push(...buckets);
   }
@@ -39,7 +39,7 @@ async function usageOf(
     partBytes: 0,
   };
   for (let from = ""; ; ) {
-    const page = await askCluster(cluster, "GET /s3/usage", timeoutMs, {
+    const page = await requestCluster(cluster, "GET /s3/usage", timeoutMs, {
       query: { bucket, prefix, from },
     });
     const { current, older, parts, quotaBytes, next } = page;
@@ -120,7 +120,7 @@ export const bucketQuota = command({
     const showProgress = slowWorkReporter(ctx.logLine);
     for (;;) {
       const body = { bucket, quotaBytes };
-      const { isSet, usedBytes } = await askCluster(cluster, "POST /s3/quota", ctx.timeoutMs, {
+      const { isSet, usedBytes } = await requestCluster(cluster, "POST /s3/quota", ctx.timeoutMs, {
         body,
       });
       if (!isSet) {

@@ -27,13 +27,13 @@ export const captureCommand = command({
   errors: ["UNAVAILABLE", "NOT_READY", "NOT_ALLOWED", "NOT_FOUND", "STORE_FULL", "NEEDS_ANSWER"],
   examples: ["cairn capture --to trouble.capture"],
   async run(ctx) {
-    const { wholeCluster } = await import("../../engine/client/discover.ts");
+    const { discoverCluster } = await import("../../engine/client/discover.ts");
     const { takeCapture } = await import("../../engine/capture/take.ts");
     const { to } = ctx.options;
     if (!to) throw new EngineError("USAGE", "--to is required: the file for the capture");
     if (to === "-")
       throw new EngineError("USAGE", "--to needs a file: a capture cannot be written to stdout");
-    const cluster = await wholeCluster(ctx.cluster);
+    const cluster = await discoverCluster(ctx.cluster);
     const found = existsSync(to) ? lstatSync(to) : null;
     if (found?.isFile() === false) throw new EngineError("USAGE", `--to ${to} is not a plain file`);
     if (found !== null && !(await ctx.confirm(`${to} exists, and will be replaced.`))) return;
@@ -59,18 +59,21 @@ export const capturePart = command({
   errors: [],
   examples: ["cairn capture-part cluster/a store < key"],
   async run({ args: { dir, part }, answerBytes }) {
-    const { frameOf } = await import("../../engine/capture/format.ts");
-    const { KEY_BYTES, Mask } = await import("../../engine/capture/mask.ts");
-    const { problemOf, sendPart, withRowsAtRest } = await import(
+    const { encodeCaptureFrame } = await import("../../engine/capture/format.ts");
+    const { MASK_KEY_BYTES, Mask } = await import("../../engine/capture/mask.ts");
+    const { problemRecord, sendPart, withRowsAtRest } = await import(
       "../../engine/capture/node-part.ts"
     );
     const { loadSettings } = await import("../../engine/node/config/config.ts");
     const { isLockedNow } = await import("../../engine/node/os/lock.ts");
     const key = await Bun.stdin.bytes();
-    if (key.length !== KEY_BYTES || (part !== "store" && part !== "data"))
-      throw new EngineError("USAGE", `expected store or data, and ${KEY_BYTES} bytes on stdin`);
+    if (key.length !== MASK_KEY_BYTES || (part !== "store" && part !== "data"))
+      throw new EngineError(
+        "USAGE",
+        `expected store or data, and ${MASK_KEY_BYTES} bytes on stdin`,
+      );
     const send: NodeReading["send"] = async (records) => {
-      for await (const record of records) await answerBytes(frameOf(0, record));
+      for await (const record of records) await answerBytes(encodeCaptureFrame(0, record));
     };
     const withOpenRows: NodeReading["withRows"] = (wanted, work) =>
       wanted.includes("small") && !existsSync(join(dir, "small", "data.mdb"))
@@ -85,7 +88,7 @@ export const capturePart = command({
     const withRows = isLive ? withOpenRows : withRowsAtRest(dir);
     await loadSettings(dir).then(
       (node) => sendPart({ node, mask: new Mask(key), withRows, send }, part),
-      (cause: unknown) => send([problemOf("its state is left out", cause)]),
+      (cause: unknown) => send([problemRecord("its state is left out", cause)]),
     );
     await send([{ kind: "end" }]);
   },

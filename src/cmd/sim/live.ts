@@ -3,7 +3,7 @@
  * a process of its own. So Ctrl-C really ends it, and it can ask for confirmation or read stdin.
  */
 import { EngineError } from "../../engine/base/errors.ts";
-import { askStatuses, mustHaveAnswered, resolveCluster } from "../../engine/client/cluster.ts";
+import { fetchStatuses, mustHaveAnswered, resolveCluster } from "../../engine/client/cluster.ts";
 import { readStream, SCENARIO_LIMIT } from "../../engine/node/os/read-whole.ts";
 import { selfCommand, selfEnvironment } from "../../engine/node/os/self.ts";
 import type { LiveCommands, LiveOutcome } from "../../repl/live.ts";
@@ -47,9 +47,9 @@ async function runLive(ctx: AnyContext, registry: readonly CommandSpec[]): Promi
   if (ctx.args["fixture"] !== undefined)
     throw new EngineError("USAGE", "repl --live takes no fixture; name a cluster with --cluster");
   const { LiveSession } = await import("../../repl/live.ts");
-  const { isOnTerminal, pathsLike, print, repl } = await import("../../repl/repl.ts");
+  const { isOnTerminal, completePath, print, repl } = await import("../../repl/repl.ts");
   const cluster = await resolveCluster(ctx.cluster);
-  const answers = await askStatuses(cluster, ctx.timeoutMs || CONNECT_MS, ctx.logLine);
+  const answers = await fetchStatuses(cluster, ctx.timeoutMs || CONNECT_MS, ctx.logLine);
   mustHaveAnswered(answers);
   const nodes = cluster.nodes.map(({ id }) => id);
   // Everything at this prompt is for debugging, so commands need no `debug` prefix.
@@ -70,7 +70,7 @@ async function runLive(ctx: AnyContext, registry: readonly CommandSpec[]): Promi
       const typed = words.at(-1) ?? "";
       const { candidates, slot } = completeCommandLine(words, listed);
       if (slot?.name === "node") return nodes.filter((id) => id.startsWith(typed));
-      return slot?.name === "file" ? pathsLike(typed) : candidates.map(({ value }) => value);
+      return slot?.name === "file" ? completePath(typed) : candidates.map(({ value }) => value);
     },
     logLine: ctx.logLine,
     run: (words) => runCommand(target, words),

@@ -10,7 +10,7 @@ import { join } from "node:path";
 import type { ClusterImage } from "../../engine/assembly/image.ts";
 import { EngineError, errorTable } from "../../engine/base/errors.ts";
 import { decodeText, shellQuote } from "../../engine/base/text.ts";
-import type { Taking } from "../../engine/capture/take.ts";
+import type { CaptureOptions } from "../../engine/capture/take.ts";
 import { readBytes, readStream, SCENARIO_LIMIT } from "../../engine/node/os/read-whole.ts";
 import { fileError } from "../../engine/node/os/write-file.ts";
 import { command } from "../cli/spec.ts";
@@ -129,11 +129,14 @@ async function planText(given: string): Promise<string> {
 }
 
 /** Captures the running cluster through a temporary file. Returns null if interrupted. */
-async function liveImage(name: string | undefined, taking: Taking): Promise<ClusterImage | null> {
-  const { wholeCluster } = await import("../../engine/client/discover.ts");
+async function liveImage(
+  name: string | undefined,
+  taking: CaptureOptions,
+): Promise<ClusterImage | null> {
+  const { discoverCluster } = await import("../../engine/client/discover.ts");
   const { readCapture } = await import("../../engine/capture/read.ts");
   const { takeCapture } = await import("../../engine/capture/take.ts");
-  const cluster = await wholeCluster(name);
+  const cluster = await discoverCluster(name);
   const folder = await mkdtemp(join(tmpdir(), "cairn-rehearse-"));
   try {
     const path = join(folder, "capture");

@@ -35,8 +35,8 @@ export const tour = command({
     const { replHost } = await import("../../repl/host.ts");
     const { session } = simulatedSession(areas, null, replHost());
     if (isOnTerminal() && !ctx.json) {
-      const { Guide } = await import("../../repl/guide.ts");
-      const guide = new Guide(chosen, session);
+      const { TourGuide } = await import("../../repl/guide.ts");
+      const guide = new TourGuide(chosen, session);
       await repl(guide, guide.greeting());
       return;
     }

@@ -6,7 +6,7 @@
 import type { OverviewAnswer } from "../../engine/admin/answers.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { type ClientCluster, resolveCluster } from "../../engine/client/cluster.ts";
-import { gatherFrom } from "../../engine/client/health.ts";
+import { gatherNodeReports } from "../../engine/client/health.ts";
 import { assessHealth } from "../../engine/health/assess.ts";
 import type { HealthState } from "../../engine/health/overview.ts";
 import { isAccessError } from "../../engine/health/reports.ts";
@@ -42,7 +42,7 @@ export const statusCommand = command({
 /** Fetches the cluster's overview. If no node answers, throws a node's own error or UNAVAILABLE. */
 async function overviewOf(cluster: ClientCluster, timeoutMs: number): Promise<OverviewAnswer> {
   const { nodes } = cluster;
-  const gathered = await gatherFrom(cluster, timeoutMs);
+  const gathered = await gatherNodeReports(cluster, timeoutMs);
   const errors = gathered.reports.flatMap(({ error }) => error ?? []);
   if (errors.length === nodes.length)
     throw (

@@ -7,7 +7,7 @@ import { join } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
 import { sizeText } from "../../engine/base/text.ts";
 import { type ClientNode, namedNode, resolveCluster } from "../../engine/client/cluster.ts";
-import { wholeCluster } from "../../engine/client/discover.ts";
+import { discoverCluster } from "../../engine/client/discover.ts";
 import { askNode } from "../../engine/node/http/ask-node.ts";
 import { countdown } from "../../engine/node/os/pause.ts";
 import type { Compacted } from "../../engine/node/store/compact.ts";
@@ -71,7 +71,7 @@ async function nodeNamed(given: string, cluster: string | undefined): Promise<Cl
     if (error instanceof EngineError && error.code === "UNKNOWN_NODE") return null;
     throw error;
   });
-  if (dir === null) return namedNode(await wholeCluster(cluster), given);
+  if (dir === null) return namedNode(await discoverCluster(cluster), given);
   const { loadNode } = await import("../../engine/node/config/config.ts");
   return { ...namedNode(await resolveCluster(dir), (await loadNode(dir)).self.name), dir };
 }

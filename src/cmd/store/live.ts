@@ -12,7 +12,7 @@ import { fromHex } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { isAddressList, isUrl } from "../../engine/client/addresses.ts";
 import { type ClientNode, resolveCluster } from "../../engine/client/cluster.ts";
-import { wholeCluster } from "../../engine/client/discover.ts";
+import { discoverCluster } from "../../engine/client/discover.ts";
 import { streamLines } from "../../engine/client/line-stream.ts";
 import { askNode } from "../../engine/node/http/ask-node.ts";
 import { random } from "../../engine/node/os/random.ts";
@@ -45,7 +45,7 @@ export async function findLiveNode(
   if (isUrl(given) || (isAddressList(given) && !existsSync(given)))
     return (await resolveCluster(given)).nodes[0] ?? null;
   if (given.includes("/")) return null;
-  const { nodes } = await wholeCluster(cluster).catch((error: unknown) => {
+  const { nodes } = await discoverCluster(cluster).catch((error: unknown) => {
     if (isLive) throw error;
     return { nodes: [] };
   });

@@ -5,7 +5,7 @@
  */
 import { toHex } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
-import { type ClientNode, resolveCluster, shareMs } from "../../engine/client/cluster.ts";
+import { type ClientNode, resolveCluster, timeoutPerNode } from "../../engine/client/cluster.ts";
 import { keyOwner } from "../../engine/store/keys.ts";
 import { checkEachCopy } from "../cli/each-copy.ts";
 import { command, type OptionSpec } from "../cli/spec.ts";
@@ -222,7 +222,7 @@ const storeDigest = command({
     if (nodes.length > 0)
       return checkEachCopy(ctx, nodes, async (node) => {
         mustBeReplicated(only ?? "replicated", node.id);
-        const { version, digest } = await liveDigest(node, shareMs(ctx.timeoutMs, nodes));
+        const { version, digest } = await liveDigest(node, timeoutPerNode(ctx.timeoutMs, nodes));
         await ctx.answer(
           { node: node.id, db: "replicated", version, digest },
           `${digest}  ${node.id} replicated at version ${version}`,

@@ -6,7 +6,7 @@
 import { TRACE_LINE_TYPES } from "../../engine/admin/trace.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { type ClientNode, namedNode } from "../../engine/client/cluster.ts";
-import { wholeCluster } from "../../engine/client/discover.ts";
+import { discoverCluster } from "../../engine/client/discover.ts";
 import { streamLines } from "../../engine/client/line-stream.ts";
 import { asFailure, askNode } from "../../engine/node/http/ask-node.ts";
 import type { Fields } from "../../engine/node/http/http-answer.ts";
@@ -48,7 +48,7 @@ export const syncTrace = command({
   async run(ctx) {
     const { what, kind, peer, all, limit = Number.POSITIVE_INFINITY } = ctx.options;
     if (limit < 1) throw new EngineError("BAD_OPTION", "--limit 0: expected at least 1");
-    const cluster = await wholeCluster(ctx.cluster);
+    const cluster = await discoverCluster(ctx.cluster);
     const node = namedNode(cluster, ctx.args.node);
     if (peer !== undefined) namedNode(cluster, peer);
     const query = { what: what.join(","), kind, peer, all: all ? 1 : undefined };
@@ -121,7 +121,7 @@ export const syncForce = command({
   ],
   examples: ["cairn sync force c", "cairn sync force c --yes --timeout 5m"],
   async run(ctx) {
-    const cluster = await wholeCluster(ctx.cluster);
+    const cluster = await discoverCluster(ctx.cluster);
     const node = namedNode(cluster, ctx.args.node);
     const { first, last } = (await askNode(node, "GET /status", ctx.timeoutMs)).paxos ?? {};
     const plan = `${node.id} will stop voting and serving, clear its store (versions ${first} to ${last}) and copy another node's. It keeps its identity and Paxos promises. Nothing is cleared until a majority without it has version ${last}.`;

@@ -4,14 +4,14 @@
  */
 
 import type { NodeStatus } from "../../engine/admin/answers.ts";
-import { askCluster } from "../../engine/client/ask-in-turn.ts";
+import { requestCluster } from "../../engine/client/ask-in-turn.ts";
 import {
-  askStatuses,
   type ClientCluster,
+  fetchStatuses,
   mustHaveAnswered,
   resolveCluster,
 } from "../../engine/client/cluster.ts";
-import { wholeCluster } from "../../engine/client/discover.ts";
+import { discoverCluster } from "../../engine/client/discover.ts";
 import { countdown } from "../../engine/node/os/pause.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
@@ -25,7 +25,7 @@ const status = command({
   errors: ["UNAVAILABLE", "NOT_FOUND"],
   examples: ["cairn kv status", "cairn kv status --json"],
   async run(ctx) {
-    const answers = await askStatuses(
+    const answers = await fetchStatuses(
       await resolveCluster(ctx.cluster),
       ctx.timeoutMs,
       ctx.logLine,
@@ -88,16 +88,16 @@ const trim = command({
   errors: ["PAXOS_NO_QUORUM", "PAXOS_OUTCOME_UNKNOWN", "NOT_READY", "UNAVAILABLE", "NOT_FOUND"],
   examples: ["cairn paxos trim", "cairn paxos trim --json"],
   async run(ctx) {
-    const cluster = await wholeCluster(ctx.cluster);
+    const cluster = await discoverCluster(ctx.cluster);
     const leftMs = countdown(ctx.timeoutMs);
     await untilApplied(cluster, Math.min(APPLIED_MS, ctx.timeoutMs / 4));
-    let done = await askCluster(cluster, "POST /paxos/trim", leftMs());
+    let done = await requestCluster(cluster, "POST /paxos/trim", leftMs());
     const from = done.first;
     let versions = done.version === 0 ? [] : [done.version];
     // One proposal trims a limited number of versions, and those in flight finish by themselves.
     while (GOES_ON.includes(done.by) && leftMs() > 1) {
       if (done.version === 0) await Bun.sleep(AGAIN_MS);
-      done = await askCluster(cluster, "POST /paxos/trim", leftMs());
+      done = await requestCluster(cluster, "POST /paxos/trim", leftMs());
       if (done.version !== 0) versions = [...versions, done.version];
     }
     const reason = trimLimitText(done, (await fetchLeaderStatus(cluster, ctx.timeoutMs)).status);
@@ -130,7 +130,7 @@ async function fetchLeaderStatus(
   cluster: ClientCluster,
   timeoutMs: number,
 ): Promise<{ readonly status: NodeStatus | null; readonly present: readonly string[] }> {
-  const statuses = (await askStatuses(cluster, Math.min(timeoutMs, REASON_MS))).flatMap(
+  const statuses = (await fetchStatuses(cluster, Math.min(timeoutMs, REASON_MS))).flatMap(
     ({ value }) => (value === null ? [] : [value]),
   );
   return {

@@ -7,13 +7,13 @@
 import { EngineError } from "../../engine/base/errors.ts";
 import { sizeText } from "../../engine/base/text.ts";
 import {
-  askStatuses,
+  fetchStatuses,
   mustHaveAnswered,
   type NodeAnswer,
   namedNode,
   resolveCluster,
 } from "../../engine/client/cluster.ts";
-import { wholeCluster } from "../../engine/client/discover.ts";
+import { discoverCluster } from "../../engine/client/discover.ts";
 import { askNode } from "../../engine/node/http/ask-node.ts";
 import { POLL_TIMEOUT_MS, pollAndDisplay } from "../cli/live-block.ts";
 import { type Context, command } from "../cli/spec.ts";
@@ -38,12 +38,12 @@ const status = command({
   async run(ctx) {
     const cluster = await resolveCluster(ctx.cluster);
     if (!ctx.options.watch) {
-      const answers = await askStatuses(cluster, ctx.timeoutMs, ctx.logLine);
+      const answers = await fetchStatuses(cluster, ctx.timeoutMs, ctx.logLine);
       await ctx.answer(statusRows(answers), statusTable(answers));
       return mustHaveAnswered(answers);
     }
     await pollAndDisplay(ctx, WATCH_EVERY_MS, async () => {
-      const answers = await askStatuses(cluster, Math.min(ctx.timeoutMs, POLL_TIMEOUT_MS));
+      const answers = await fetchStatuses(cluster, Math.min(ctx.timeoutMs, POLL_TIMEOUT_MS));
       const text = statusTable(answers);
       return { lines: text.trimEnd().split("\n"), row: statusRows(answers), text, state: text };
     });
@@ -90,11 +90,11 @@ const explain = command({
   errors: ["UNAVAILABLE", "NOT_FOUND", "UNKNOWN_NODE", "PAXOS_NO_QUORUM"],
   examples: ["cairn sync explain c", "cairn sync explain --trim"],
   async run(ctx) {
-    const cluster = await wholeCluster(ctx.cluster);
+    const cluster = await discoverCluster(ctx.cluster);
     if ((ctx.args.node === undefined) !== ctx.options.trim)
       throw new EngineError("USAGE", "pass either a node or --trim");
     if (ctx.args.node === undefined)
-      return explainTrim(ctx, await askStatuses(cluster, ctx.timeoutMs));
+      return explainTrim(ctx, await fetchStatuses(cluster, ctx.timeoutMs));
     const node = namedNode(cluster, ctx.args.node);
     const { sync } = await askNode(node, "GET /status", ctx.timeoutMs);
     const lines = sync?.explain ?? [`${node.id} gave no reason`];

@@ -8,11 +8,11 @@ import { dirname, resolve } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { EngineError } from "../../engine/base/errors.ts";
 import {
-  Device,
   devicePath,
   endDeadDevice,
-  isBusy,
+  isDeviceBusy,
   isShuttingDown,
+  NbdDevice,
   prepareDevices,
   socketPath,
   unmount,
@@ -183,14 +183,14 @@ async function serve(ctx: Asked, failover: Failover, stack: AsyncDisposableStack
   const granted = await opened(ctx, failover);
   if (granted === null) return;
   const { sizeBytes, isReadOnly, connection } = granted;
-  const device = await (isDevice ? Device.connect(name, socket) : Promise.resolve(null)).finally(
+  const device = await (isDevice ? NbdDevice.connect(name, socket) : Promise.resolve(null)).finally(
     () => connection.close(),
   );
   if (device !== null)
     stack.defer(async () => {
       await waitUntil(
         ctx,
-        async () => !(await isBusy(device.path)),
+        async () => !(await isDeviceBusy(device.path)),
         `waiting for ${devicePath(name)} to be unmounted`,
       );
       await device.disconnect();

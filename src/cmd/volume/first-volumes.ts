@@ -35,7 +35,7 @@ export async function createFirstVolumes(
   const client = new VolumeClient(await resolveCluster(dir), CREATE_MS);
   for (const draft of drafts.length > 0 ? drafts : [DEFAULT_VOLUME]) {
     try {
-      await client.ask("POST /volumes", { body: draft });
+      await client.request("POST /volumes", { body: draft });
     } catch (error) {
       if (!(error instanceof EngineError)) throw error;
       if (error.code !== "VOLUME_EXISTS")

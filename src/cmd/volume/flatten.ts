@@ -19,7 +19,7 @@ export const volumeFlatten = command({
     const client = await openVolumeClient(ctx);
     using shown = createProgressLine(ctx.logLine);
     for (;;) {
-      const reply = await client.ask("POST /volumes/:name/flatten", { name });
+      const reply = await client.request("POST /volumes/:name/flatten", { name });
       if (reply.isFlat)
         return ctx.answer({ name, flattened: true }, `${name} needs no other volume`);
       shown.show(`flattening ${name}`, reply.doneBytes, reply.sizeBytes);

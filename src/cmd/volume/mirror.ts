@@ -27,7 +27,7 @@ const change = (
   name: string,
   action: "add" | "remove",
   body: { readonly node: string },
-): Promise<VolumeAnswer> => client.ask(`POST /volumes/:name/${action}-mirror`, { name, body });
+): Promise<VolumeAnswer> => client.request(`POST /volumes/:name/${action}-mirror`, { name, body });
 
 /** The clean mirrors other than this node's. */
 const cleanCount = ({ mirrors }: VolumeAnswer, node: string): number =>
@@ -65,7 +65,7 @@ const add = command({
     }
     const writeQuorum = defaultQuorum(cleanCount(status, node) + 1);
     if (isDefault && writeQuorum > status.writeQuorum)
-      status = await client.ask("POST /volumes/:name/set", { name, body: { writeQuorum } });
+      status = await client.request("POST /volumes/:name/set", { name, body: { writeQuorum } });
     await report(ctx, status);
   },
 });

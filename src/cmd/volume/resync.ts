@@ -42,7 +42,7 @@ export const volumeResync = command({
     const { mirror, wait } = ctx.options;
     const client = new VolumeClient(await resolveCluster(ctx.cluster), ctx.timeoutMs);
     if (!wait) {
-      const { mirrors } = await client.ask("POST /volumes/:name/resync", {
+      const { mirrors } = await client.request("POST /volumes/:name/resync", {
         name,
         body: { mirror },
       });

@@ -75,7 +75,7 @@ export const volumeSet = command({
       exclusive: exclusive || shared ? exclusive : undefined,
     };
     const client = await openVolumeClient(ctx);
-    const status = await client.ask("POST /volumes/:name/set", {
+    const status = await client.request("POST /volumes/:name/set", {
       name: ctx.args.name,
       body: settings,
     });
@@ -116,7 +116,7 @@ export const volumeDetach = command({
     if (host === "") return ctx.answer({ name, detached: null }, `no host writes to ${name}`);
     const plan = `Cut ${host} off from ${name}. Its connections are closed, and it cannot write again.`;
     if (!(await ctx.confirm(plan))) return;
-    await client.ask("POST /volumes/:name/detach", { name, body: { host } });
+    await client.request("POST /volumes/:name/detach", { name, body: { host } });
     await ctx.answer({ name, detached: host }, `detached ${host} from ${name}`);
   },
 });

@@ -26,7 +26,7 @@ function parsed(text: string): { readonly name: string; readonly snapshot: strin
 /** Looks up the snapshot `VOLUME:SNAPSHOT`. Throws NOT_FOUND. */
 async function find(client: VolumeClient, text: string): Promise<SnapshotStatus> {
   const { name: volume, snapshot: name } = parsed(text);
-  const { snapshots } = await client.ask("GET /volumes/:name/snapshots", { name: volume });
+  const { snapshots } = await client.request("GET /volumes/:name/snapshots", { name: volume });
   const found = snapshots.find((each) => each.name === name);
   if (found !== undefined) return found;
   throw new EngineError(
@@ -45,7 +45,7 @@ async function take(
 ): Promise<void> {
   const body = { name: snapshot };
   await ctx.answer(
-    await client.ask("POST /volumes/:name/snapshots", { name, body }),
+    await client.request("POST /volumes/:name/snapshots", { name, body }),
     `took ${name}:${snapshot}`,
   );
 }
@@ -111,7 +111,7 @@ const list = command({
     const client = await openVolumeClient(ctx);
     if (await tookOfVerb(ctx, client, "list", ctx.args.name)) return;
     const request = { name: ctx.args.name, query: { space: "true" } };
-    const { snapshots, isFreeing } = await client.ask("GET /volumes/:name/snapshots", request);
+    const { snapshots, isFreeing } = await client.request("GET /volumes/:name/snapshots", request);
     const rows = snapshots.map(({ name, takenAt, sizeBytes, heldBytes, clones }) => [
       name,
       takenAt.replace(/\.\d+/, ""),
@@ -143,7 +143,7 @@ const rollback = command({
     const plan = `Put ${volume} back to ${name}, taken at ${takenAt}. Whatever was written since, and is in no snapshot, is lost.`;
     if (!(await ctx.confirm(plan))) return;
     await ctx.answer(
-      await client.ask("POST /volumes/:name/snapshots/:snapshot/rollback", names),
+      await client.request("POST /volumes/:name/snapshots/:snapshot/rollback", names),
       `${volume} is back at ${name}`,
     );
   },
@@ -172,7 +172,7 @@ const clone = command({
     const draft = volumeDraftOf(ctx.args.name, ctx.options);
     await reportCreated(
       ctx,
-      await (await openVolumeClient(ctx)).ask("POST /volumes/:name/snapshots/:snapshot/clone", {
+      await (await openVolumeClient(ctx)).request("POST /volumes/:name/snapshots/:snapshot/clone", {
         ...names,
         body: draft,
       }),
@@ -190,7 +190,7 @@ export async function deleteSnapshot(
   const plan = `Delete the snapshot ${text}, taken at ${takenAt}. This cannot be undone, and a client that reads it will get errors.`;
   if (await ctx.confirm(plan))
     await ctx.answer(
-      await client.ask("DELETE /volumes/:name/snapshots/:snapshot", names),
+      await client.request("DELETE /volumes/:name/snapshots/:snapshot", names),
       `deleted ${text}`,
     );
 }

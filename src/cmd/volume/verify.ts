@@ -57,7 +57,7 @@ export async function compareMirrors(
   for (let [first, end] = [0, total.blocks]; first < end; ) {
     const done = Math.min(sizeBytes, (first % AREA_BLOCKS) * BLOCK_BYTES);
     shown.show(`comparing ${name}`, done, sizeBytes);
-    const region = await client.ask("POST /volumes/:name/verify", {
+    const region = await client.request("POST /volumes/:name/verify", {
       name,
       body: { ...how, first },
     });

@@ -81,7 +81,7 @@ const create = command({
       throw new EngineError("USAGE", "volume create: --size is required, as in --size 1G");
     checkNameAndSize({ name, sizeBytes });
     const draft = { ...volumeDraftOf(name, ctx.options), sizeBytes };
-    const created = await (await openVolumeClient(ctx)).ask("POST /volumes", { body: draft });
+    const created = await (await openVolumeClient(ctx)).request("POST /volumes", { body: draft });
     await reportCreated(ctx, mustFit(name, "POST /volumes", volumeSchema, created));
   },
 });
@@ -157,7 +157,7 @@ const txns = command({
   async run(ctx) {
     const client = await openVolumeClient(ctx);
     const poll = async (): Promise<readonly Txn[]> =>
-      (await client.ask("GET /volumes/:name/txns", { name: ctx.args.name })).txns;
+      (await client.request("GET /volumes/:name/txns", { name: ctx.args.name })).txns;
     if (!ctx.options.follow) {
       const found = await poll();
       const head = ["ID", "KIND", "OFFSET", "BYTES", "AGE", "CLIENT", "ANSWERED", "COPIES"];
@@ -212,7 +212,7 @@ const remove = command({
     ];
     if (!(await ctx.confirm(plan.join("\n")))) return;
     const query = { snapshots: ctx.options.snapshots ? "true" : undefined };
-    const done = await client.ask("DELETE /volumes/:name", { name, query });
+    const done = await client.request("DELETE /volumes/:name", { name, query });
     await ctx.answer(done, `deleted ${name}`);
     if (done.retired?.includes(name) === true)
       ctx.logLine(`a client may still try to reconnect, so a new ${name} needs --reuse-name`);
@@ -241,7 +241,7 @@ const resize = command({
     if (sizeBytes === undefined)
       throw new EngineError("USAGE", "volume resize: --size is required, as in --size 20G");
     const client = await openVolumeClient(ctx);
-    const after = await client.ask("POST /volumes/:name/resize", { name, body: { sizeBytes } });
+    const after = await client.request("POST /volumes/:name/resize", { name, body: { sizeBytes } });
     await ctx.answer(after, `${name} has ${sizeText(after.sizeBytes)}`);
     if (after.clients.length > 0)
       ctx.logLine("its clients see the new size when they connect again");
@@ -280,7 +280,7 @@ const recover = command({
     const plan = `${name} is suspended: ${before.reason}.\nStart again from the most recent mirror that answers. Writes that it lacks are lost, and the other mirrors are overwritten.`;
     if (!(await ctx.confirm(plan))) return;
     const patient = new VolumeClient(client.cluster, Math.max(ctx.timeoutMs, 30_000));
-    const after = await patient.ask("POST /volumes/:name/recover", {
+    const after = await patient.request("POST /volumes/:name/recover", {
       name,
       body: { acceptLoss: true },
     });

@@ -8,7 +8,7 @@ import { S3Client } from "../client/s3.ts";
 
 const AGAIN_MS = 200;
 
-export class AnyGateway {
+export class GatewayFailover {
   private readonly cluster: ClientCluster;
   private readonly timeoutMs: number;
   private client: S3Client | null = null;

@@ -4,8 +4,8 @@
  */
 
 import { EngineError } from "../base/errors.ts";
-import { askCluster } from "../client/ask-in-turn.ts";
-import type { S3Ask } from "../client/s3.ts";
+import { requestCluster } from "../client/ask-in-turn.ts";
+import type { S3ClientRequest } from "../client/s3.ts";
 import { UNFINISHED_TAG } from "../health/unfinished.ts";
 import {
   getOwnership,
@@ -25,11 +25,11 @@ import type { S3Response } from "../s3/api/request.ts";
 import type { SettingName } from "../s3/metadata/schema.ts";
 import { type RetentionRule, rowKeys } from "../s3/metadata/schema.ts";
 import { usageOf } from "../s3/metadata/usage.ts";
-import type { AnyGateway } from "./any-gateway.ts";
-import type { Destination } from "./restore-volume.ts";
+import type { GatewayFailover } from "./any-gateway.ts";
+import type { RestoreDestination } from "./restore-volume.ts";
 import type { SavedBucket } from "./saved-bucket.ts";
 
-/** The query parameter and the renderer of each setting. `finishLike` sets the ACL and the policy itself. */
+/** The query parameter and the renderer of each setting. `restoreBucketSettings` sets the ACL and the policy itself. */
 const SETTINGS: Record<
   Exclude<SettingName, "acl" | "policy">,
   readonly [query: string, render: (call: BucketRead) => S3Response]
@@ -47,8 +47,8 @@ const PRIVATE = element(
   leaf("RestrictPublicBuckets", true),
 );
 
-export type BucketCopy = Destination & {
-  readonly gateway: AnyGateway;
+export type BucketCopy = RestoreDestination & {
+  readonly gateway: GatewayFailover;
   readonly name: string;
   /** Whether the new bucket gets the ACLs and the whole policy, or only the policy's Deny statements. */
   readonly keepsAccess: boolean;
@@ -57,7 +57,7 @@ export type BucketCopy = Destination & {
 const put = (
   { gateway, name }: BucketCopy,
   setting: string,
-  request: Pick<S3Ask, "body" | "headers">,
+  request: Pick<S3ClientRequest, "body" | "headers">,
 ) =>
   gateway.run((client) =>
     client.headersOf({ ...request, method: "PUT", path: name, query: { [setting]: "" } }),
@@ -78,7 +78,7 @@ export async function enableLock(copy: BucketCopy): Promise<void> {
  * Creates the bucket. Returns true if an earlier run of the restore `id` created it, and throws
  * S3_CONFLICT if anything else did.
  */
-export async function createLike(
+export async function createRestoredBucket(
   { bucket }: SavedBucket,
   copy: BucketCopy,
   id: string,
@@ -120,7 +120,10 @@ async function isUnfinished({ gateway, name }: BucketCopy, id: string): Promise<
   }
 }
 
-export async function finishLike({ bucket, read }: SavedBucket, copy: BucketCopy): Promise<void> {
+export async function restoreBucketSettings(
+  { bucket, read }: SavedBucket,
+  copy: BucketCopy,
+): Promise<void> {
   const { gateway, cluster, name, timeoutMs, keepsAccess } = copy;
   /** A setting that the saved bucket lacks is removed. */
   const restore = async (setting: keyof typeof SETTINGS): Promise<void> => {
@@ -140,7 +143,7 @@ export async function finishLike({ bucket, read }: SavedBucket, copy: BucketCopy
     await put(copy, "acl", { headers: { "x-amz-acl": read((rows) => bucketAclOf(rows, bucket)) } });
   const quotaBytes = read((rows) => usageOf(rows, bucket.id))?.quotaBytes ?? null;
   for (let isSet = quotaBytes === null; !isSet; )
-    ({ isSet } = await askCluster(cluster, "POST /s3/quota", timeoutMs, {
+    ({ isSet } = await requestCluster(cluster, "POST /s3/quota", timeoutMs, {
       body: { bucket: name, quotaBytes },
     }));
   for (const setting of Object.keys(SETTINGS) as (keyof typeof SETTINGS)[])

@@ -1,22 +1,25 @@
 /**
  * Describes each backup for the retention rules: its time, and which data it holds a complete copy of.
  */
-import type { Blobs } from "./repository/blobs.ts";
-import { damageIn, type Repository } from "./repository/repository.ts";
-import { type Candidate, STORE_KEYS } from "./repository/retention.ts";
+import type { BlobStore } from "./repository/blobs.ts";
+import { damageOrRethrow, type Repository } from "./repository/repository.ts";
+import { type PruneCandidate, STORE_KEYS } from "./repository/retention.ts";
 import { savedContents } from "./rows.ts";
 
 const named = (kind: string, names: readonly string[] = []): string[] =>
   names.map((name) => `${kind}:${name}`);
 
 const unlessDamaged = (error: unknown): null => {
-  damageIn(error);
+  damageOrRethrow(error);
   return null;
 };
 
 /** Lists the backups, oldest first. Data that cannot be read from a backup does not count as a copy. */
-export async function candidatesIn(repository: Repository, blobs: Blobs): Promise<Candidate[]> {
-  const candidates: Candidate[] = [];
+export async function listPruneCandidates(
+  repository: Repository,
+  blobs: BlobStore,
+): Promise<PruneCandidate[]> {
+  const candidates: PruneCandidate[] = [];
   for (const number of repository.numbers) {
     const manifest = await repository.manifest(number).catch(unlessDamaged);
     const contents = manifest && (await savedContents(blobs, manifest).catch(unlessDamaged));

@@ -18,10 +18,10 @@ import { DEFAULT_SETTINGS, SMALL_BYTES_MAX } from "../s3/chunks/deps.ts";
 import { homesAmong } from "../s3/chunks/placement.ts";
 import { CHUNKS_FOLDER, chunkPath } from "../s3/chunks/storage/chunks.ts";
 import { syncFolder } from "../store/os/file-system.ts";
-import { type Piece, readPieces } from "./pieces.ts";
-import type { Advance } from "./progress.ts";
-import type { Blobs } from "./repository/blobs.ts";
-import type { Step } from "./restore-journal.ts";
+import { type ChunkPiece, readPieces } from "./pieces.ts";
+import type { ReportBytes } from "./progress.ts";
+import type { BlobStore } from "./repository/blobs.ts";
+import type { RestorePhase } from "./restore-journal.ts";
 
 const { blockBytes } = DEFAULT_SETTINGS;
 const SMALL_BATCH_BYTES = 4 * 1_024 * 1_024;
@@ -30,23 +30,23 @@ const WRITES_MAX = 4;
 const SAVE_BYTES = 256 * 1_024 * 1_024;
 const SAVE_PIECES = 65_536;
 
-export type ChunkHome = { readonly dir: string; readonly disk: Disk };
+export type ChunkDestination = { readonly dir: string; readonly disk: Disk };
 
 type ChunkPlaces = {
   readonly root: string;
-  readonly homes: ReadonlyMap<NodeId, ChunkHome>;
-  readonly step: Step<number>;
+  readonly homes: ReadonlyMap<NodeId, ChunkDestination>;
+  readonly step: RestorePhase<number>;
 };
 
 /** Writes the chunks to the nodes' directories in `root`. It skips the pieces that `step` counts as durable. */
 export async function restoreChunks(
-  blobs: Blobs,
-  pieces: AsyncIterable<Piece>,
+  blobs: BlobStore,
+  pieces: AsyncIterable<ChunkPiece>,
   { root, homes, step }: ChunkPlaces,
-  advance: Advance,
+  advance: ReportBytes,
 ): Promise<void> {
   const nodes = [...homes.keys()];
-  const homesOf = (piece: Piece): ChunkHome[] =>
+  const homesOf = (piece: ChunkPiece): ChunkDestination[] =>
     homesAmong(nodes, piece.id).flatMap((id) => homes.get(id) ?? []);
   await using rootFile = await open(root, "r");
   const syncsEach = !canSyncFileSystem(root);
@@ -59,7 +59,7 @@ export async function restoreChunks(
     smallBytes = 0;
     for (const [disk, batch] of batches) await disk.write({ db: "small", batch });
   };
-  const openIn = async ({ dir }: ChunkHome, { id }: Piece): Promise<FileHandle> => {
+  const openIn = async ({ dir }: ChunkDestination, { id }: ChunkPiece): Promise<FileHandle> => {
     const path = join(dir, CHUNKS_FOLDER, chunkPath(id));
     if (!folders.has(dirname(path))) {
       await mkdir(dirname(path), { recursive: true, mode: 0o700 });
@@ -68,7 +68,13 @@ export async function restoreChunks(
     }
     return open(path, constants.O_WRONLY | constants.O_CREAT, 0o600);
   };
-  const write = async ({ piece, data }: { piece: Piece; data: Uint8Array }): Promise<number> => {
+  const write = async ({
+    piece,
+    data,
+  }: {
+    piece: ChunkPiece;
+    data: Uint8Array;
+  }): Promise<number> => {
     const blocks = blocksOf(piece, data);
     const first = piece.from / blockBytes;
     const { length } = data;
@@ -104,7 +110,7 @@ export async function restoreChunks(
   };
   const readFailures: unknown[] = [];
   /** A failed read only ends the stream, so that the pieces before it are still written and saved. */
-  async function* read(): AsyncGenerator<{ piece: Piece; data: Uint8Array }> {
+  async function* read(): AsyncGenerator<{ piece: ChunkPiece; data: Uint8Array }> {
     try {
       for await (const each of readPieces(blobs, after(first, pieces, advance))) {
         advance(each.data.length);
@@ -126,16 +132,16 @@ export async function restoreChunks(
 
 async function* after(
   count: number,
-  pieces: AsyncIterable<Piece>,
-  advance: Advance,
-): AsyncGenerator<Piece> {
+  pieces: AsyncIterable<ChunkPiece>,
+  advance: ReportBytes,
+): AsyncGenerator<ChunkPiece> {
   let at = 0;
   for await (const piece of pieces)
     if (at++ < count) advance(piece.to - piece.from, 0);
     else yield piece;
 }
 
-function blocksOf({ id, from }: Piece, data: Uint8Array): Uint8Array[] {
+function blocksOf({ id, from }: ChunkPiece, data: Uint8Array): Uint8Array[] {
   return Array.from({ length: Math.ceil(data.length / blockBytes) }, (_, at) => {
     const part = data.subarray(at * blockBytes, (at + 1) * blockBytes);
     return makeBlock(id, from / blockBytes + at, [part], part.length);

@@ -16,7 +16,7 @@ import {
   prefixes,
   uploadRow,
 } from "../s3/metadata/schema.ts";
-import { Entries, KeyedEntries, Scratch } from "./repository/scratch.ts";
+import { ScratchArray, ScratchHashTable, ScratchSpace } from "./repository/scratch.ts";
 
 /** An entry is an ID, a size and a content fingerprint. This layout is part of the backup format. */
 const ID_BYTES = 16;
@@ -28,7 +28,7 @@ const PAGE_ENTRIES = 4_096;
 const UPLOAD_KEY_BYTES = 12;
 
 /** The fingerprint of a chunk whose content no row describes. Every backup reads such a chunk again. */
-export const NO_EVIDENCE = 0n;
+export const NO_FINGERPRINT = 0n;
 
 export type SizedChunk = { readonly id: ChunkId; readonly size: number };
 export type ListedChunk = SizedChunk & { readonly evidence: bigint };
@@ -36,7 +36,7 @@ export type ListedChunk = SizedChunk & { readonly evidence: bigint };
 export const hasPrefix = (key: Uint8Array, prefix: Uint8Array): boolean =>
   prefix.every((byte, at) => key[at] === byte);
 
-export function* chunksIn(page: Uint8Array): Generator<ListedChunk> {
+export function* decodeChunkPage(page: Uint8Array): Generator<ListedChunk> {
   const view = dataViewOf(page);
   for (let at = 0; at + ENTRY_BYTES <= page.length; at += ENTRY_BYTES)
     yield {
@@ -62,17 +62,17 @@ function uploadKey(upload: number): Uint8Array {
 export class ChunkList implements Iterable<ListedChunk> {
   /** The total size of the chunks. */
   bytes = 0;
-  private readonly entries: Entries;
+  private readonly entries: ScratchArray;
   /** The hashed origins of multipart objects and open uploads, by upload. */
-  private readonly origins: KeyedEntries;
+  private readonly origins: ScratchHashTable;
 
-  constructor(scratch = new Scratch()) {
-    this.entries = new Entries(ENTRY_BYTES, scratch);
-    this.origins = new KeyedEntries(UPLOAD_KEY_BYTES + 8, scratch);
+  constructor(scratch = new ScratchSpace()) {
+    this.entries = new ScratchArray(ENTRY_BYTES, scratch);
+    this.origins = new ScratchHashTable(UPLOAD_KEY_BYTES + 8, scratch);
   }
 
   /** Takes the store's rows in key order: a chunk comes before its objects, and those before their parts. */
-  note(key: Uint8Array, value: Uint8Array): void {
+  addRow(key: Uint8Array, value: Uint8Array): void {
     // An empty value is the stub of a very long key. The real row is under a hash, and gives no
     // fingerprint.
     if (value.length === 0) return;
@@ -81,19 +81,19 @@ export class ChunkList implements Iterable<ListedChunk> {
       const { chunk, manifest, etag, modifiedMs, encryption } = objectRow.decode(value);
       if (chunk === null && manifest === null) return;
       const origin = Bun.hash.xxHash3(originOf(modifiedMs, encryption));
-      if (manifest === null) this.vouch({ chunk, etag }, origin);
+      if (manifest === null) this.setFingerprint({ chunk, etag }, origin);
       else if (this.originAt(manifest) === undefined) this.setOrigin(manifest, origin);
     } else if (hasPrefix(key, prefixes.upload)) {
       const { begunMs, encryption } = uploadRow.decode(value);
       this.setOrigin(keyParts.upload(key), Bun.hash.xxHash3(originOf(begunMs, encryption)));
     } else if (hasPrefix(key, prefixes.part))
-      this.vouch(partRow.decode(value), this.originAt(keyParts.number(key)));
+      this.setFingerprint(partRow.decode(value), this.originAt(keyParts.number(key)));
     else if (hasPrefix(key, prefixes.manifest))
       for (const part of manifestRow.decode(value).parts)
-        this.vouch(part, this.originAt(keyParts.number(key)));
+        this.setFingerprint(part, this.originAt(keyParts.number(key)));
   }
 
-  /** The entries as they are stored. `chunksIn` reads each page. */
+  /** The entries as they are stored. `decodeChunkPage` reads each page. */
   *pages(): Generator<Uint8Array> {
     const { entries } = this;
     for (let at = 0; at < entries.count; at += PAGE_ENTRIES)
@@ -101,7 +101,7 @@ export class ChunkList implements Iterable<ListedChunk> {
   }
 
   *[Symbol.iterator](): Generator<ListedChunk> {
-    for (const page of this.pages()) yield* chunksIn(page);
+    for (const page of this.pages()) yield* decodeChunkPage(page);
   }
 
   private add(id: ChunkId, size: number): void {
@@ -115,7 +115,7 @@ export class ChunkList implements Iterable<ListedChunk> {
   }
 
   /** Derives a chunk's fingerprint from the ETag, a hash of its data. If copies share a chunk, the first counts. */
-  private vouch(
+  private setFingerprint(
     { chunk, etag }: { readonly chunk: ChunkId | null; readonly etag: string },
     origin: bigint | undefined,
   ): void {
@@ -130,7 +130,7 @@ export class ChunkList implements Iterable<ListedChunk> {
     }
     if (from === entries.count || entries.compare(from, raw) !== 0) return;
     const view = dataViewOf(entries.at(from));
-    if (view.getBigUint64(EVIDENCE_AT) === NO_EVIDENCE)
+    if (view.getBigUint64(EVIDENCE_AT) === NO_FINGERPRINT)
       view.setBigUint64(EVIDENCE_AT, Bun.hash.xxHash3(`${etag} ${origin}`));
   }
 

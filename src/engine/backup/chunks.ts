@@ -11,27 +11,27 @@ import { invariant } from "../base/invariant.ts";
 import { SPAN_BYTES_MAX, SPAN_COUNT_MAX } from "../node/daemon/backup-routes.ts";
 import type { Span } from "../s3/chunks/transfer/reader.ts";
 import { chunkName } from "../s3/metadata/schema.ts";
-import { type ChunkList, chunksIn, type ListedChunk, NO_EVIDENCE } from "./chunk-list.ts";
-import { type Piece, pieceFinder, spansOf } from "./pieces.ts";
-import type { Advance } from "./progress.ts";
-import type { Recheck } from "./recheck.ts";
-import type { Blobs } from "./repository/blobs.ts";
-import type { BlobId, Keys } from "./repository/keys.ts";
-import { type BlobList, readList, writeList } from "./repository/lists.ts";
+import { type ChunkList, decodeChunkPage, type ListedChunk, NO_FINGERPRINT } from "./chunk-list.ts";
+import { type ChunkPiece, pieceFinder, pieceSpansOf } from "./pieces.ts";
+import type { ReportBytes } from "./progress.ts";
+import type { FullBackupCheck } from "./recheck.ts";
+import type { BlobStore } from "./repository/blobs.ts";
+import type { BlobId, RepositoryKeys } from "./repository/keys.ts";
+import { type BlobList, readBlobList, writeBlobList } from "./repository/lists.ts";
 import type { Manifest } from "./repository/manifest.ts";
-import { damageIn } from "./repository/repository.ts";
+import { damageOrRethrow } from "./repository/repository.ts";
 
 /** The approximate heap garbage from skipping a piece that is already saved. Saving one makes twice that. */
 const PIECE_GARBAGE_BYTES = 3 * 1_024;
 const READS_MAX = 4;
 
-export type ChunkSaving = {
-  readonly blobs: Blobs;
-  readonly keys: Keys;
+export type SaveChunksOptions = {
+  readonly blobs: BlobStore;
+  readonly keys: RepositoryKeys;
   readonly previous: Pick<Manifest, "objects" | "cluster"> | null;
   /** Set for a full backup, which reads every piece and compares it with the repository. */
-  readonly recheck: Recheck | null;
-  readonly advance: Advance;
+  readonly recheck: FullBackupCheck | null;
+  readonly advance: ReportBytes;
   /** Reads these spans from the cluster, concatenated. */
   read(spans: readonly Span[], length: number): Promise<Uint8Array>;
 };
@@ -43,7 +43,7 @@ type Group = { readonly pieces: Planned[]; length: number };
 
 export async function saveChunks(
   chunks: ChunkList,
-  saving: ChunkSaving,
+  saving: SaveChunksOptions,
 ): Promise<{ readonly list: BlobList; readonly chunks: BlobList }> {
   const { blobs, advance } = saving;
   async function* saved(): AsyncGenerator<BlobId> {
@@ -66,16 +66,16 @@ export async function saveChunks(
   async function* pages(): AsyncGenerator<BlobId> {
     for (const page of chunks.pages()) yield blobs.putContent(page);
   }
-  return { list: await writeList(blobs, saved()), chunks: await writeList(blobs, pages()) };
+  return { list: await writeBlobList(blobs, saved()), chunks: await writeBlobList(blobs, pages()) };
 }
 
-async function* groupsOf(chunks: ChunkList, saving: ChunkSaving): AsyncGenerator<Group> {
+async function* groupsOf(chunks: ChunkList, saving: SaveChunksOptions): AsyncGenerator<Group> {
   const { blobs, recheck } = saving;
   const earlierOf = await earlierBlobs(saving);
   let group: Group = { pieces: [], length: 0 };
   for (const chunk of chunks) {
     const earlier = (await earlierOf(chunk)).values();
-    for (const span of spansOf(chunk)) {
+    for (const span of pieceSpansOf(chunk)) {
       const blob = earlier.next().value;
       const known = blob !== undefined && blobs.has(blob) ? blob : null;
       const isWanted = known === null || recheck !== null;
@@ -97,20 +97,20 @@ async function earlierBlobs({
   keys,
   previous,
   recheck,
-}: ChunkSaving): Promise<(chunk: ListedChunk) => Promise<BlobId[]>> {
+}: SaveChunksOptions): Promise<(chunk: ListedChunk) => Promise<BlobId[]>> {
   if (previous === null) return async () => [];
   const { cluster, objects } = previous;
   if (objects.chunks === undefined) {
     // Format 1 named a piece after its chunk's ID, so only a comparison can say that it is right.
     invariant(recheck !== null, "a backup after one of format 1 is a full one");
     const nameOf = ({ id, size, from }: Span): string => `chunk ${cluster} ${id} ${size} ${from}`;
-    return async (chunk) => Array.from(spansOf(chunk), (span) => keys.idOfName(nameOf(span)));
+    return async (chunk) => Array.from(pieceSpansOf(chunk), (span) => keys.idOfName(nameOf(span)));
   }
   const saved = savedChunks(blobs, previous, objects.chunks);
   let next = await saved.next();
   return async ({ id, size, evidence }) => {
     while (!next.done && next.value.id < id) next = await saved.next();
-    if (next.done || evidence === NO_EVIDENCE) return [];
+    if (next.done || evidence === NO_FINGERPRINT) return [];
     const { value } = next;
     const isSame = value.id === id && value.size === size && value.evidence === evidence;
     return isSame ? value.pieces.map(({ blob }) => blob) : [];
@@ -119,21 +119,21 @@ async function earlierBlobs({
 
 /** Yields an earlier backup's chunks. It stops where the lists are damaged, so later chunks are read again. */
 async function* savedChunks(
-  blobs: Blobs,
+  blobs: BlobStore,
   manifest: Pick<Manifest, "objects">,
   pages: BlobList,
-): AsyncGenerator<ListedChunk & { readonly pieces: readonly Piece[] }> {
+): AsyncGenerator<ListedChunk & { readonly pieces: readonly ChunkPiece[] }> {
   const piecesOf = pieceFinder(blobs, manifest);
   try {
-    for await (const page of blobs.read(readList(blobs, pages), 1))
-      for (const chunk of chunksIn(page)) yield { ...chunk, pieces: await piecesOf(chunk) };
+    for await (const page of blobs.read(readBlobList(blobs, pages), 1))
+      for (const chunk of decodeChunkPage(page)) yield { ...chunk, pieces: await piecesOf(chunk) };
   } catch (error) {
-    damageIn(error);
+    damageOrRethrow(error);
   }
 }
 
 /** Reads the wanted pieces from the cluster. Afterwards `known` is set only where it matches the data. */
-async function readGroup({ pieces, length }: Group, saving: ChunkSaving) {
+async function readGroup({ pieces, length }: Group, saving: SaveChunksOptions) {
   const wanted = pieces.filter(({ isWanted }) => isWanted);
   const spans = wanted.map(({ span }) => span);
   const data = length === 0 ? new Uint8Array(0) : await saving.read(spans, length).catch(explained);
@@ -151,8 +151,8 @@ async function readGroup({ pieces, length }: Group, saving: ChunkSaving) {
 /** Compares pieces with their blobs. A blob whose ID is the content's hash matches, and any other is read. */
 async function compare(
   parts: ReadonlyMap<Planned, Uint8Array>,
-  { blobs, keys }: ChunkSaving,
-  recheck: Recheck,
+  { blobs, keys }: SaveChunksOptions,
+  recheck: FullBackupCheck,
 ): Promise<void> {
   const doubted = [...parts].flatMap(([piece, data]) =>
     piece.known === null || piece.known === keys.idOf(data)
@@ -161,7 +161,7 @@ async function compare(
   );
   const stored = blobs.read(doubted.map(({ blob }) => blob));
   for (const { piece, data } of doubted) {
-    const next = await stored.next().catch((error: unknown) => void damageIn(error));
+    const next = await stored.next().catch((error: unknown) => void damageOrRethrow(error));
     if (next?.done === false && equalBytes(next.value, data)) continue;
     recheck.foundWrong(`chunk ${chunkName(piece.span.id)}`);
     piece.known = null;

@@ -4,26 +4,26 @@
 
 import type { AnswerTo } from "../admin/table.ts";
 import { EngineError } from "../base/errors.ts";
-import { bytesFrom } from "../client/line-stream.ts";
+import { collectExactly } from "../client/line-stream.ts";
 import { unfinishedProblems } from "../health/unfinished.ts";
 import { askNode, streamNode } from "../node/http/ask-node.ts";
 import { secretIdOf } from "../s3/api/auth/keys.ts";
 import type { Span } from "../s3/chunks/transfer/reader.ts";
 import { saveChunks } from "./chunks.ts";
 import { saveLog } from "./log.ts";
-import { seedOf, WITHOUT_LOG_KEY } from "./log-key.ts";
-import type { Progress } from "./progress.ts";
-import { Recheck } from "./recheck.ts";
-import type { Blobs } from "./repository/blobs.ts";
+import { findSeedForKey, WITHOUT_LOG_KEY } from "./log-key.ts";
+import type { BackupProgress } from "./progress.ts";
+import { FullBackupCheck } from "./recheck.ts";
+import type { BlobStore } from "./repository/blobs.ts";
 import type { Manifest } from "./repository/manifest.ts";
 import type { Repository } from "./repository/repository.ts";
-import { verify } from "./repository/verify.ts";
+import { verifyRepository } from "./repository/verify.ts";
 import { saveRows } from "./rows.ts";
 import { differingSettings } from "./settings.ts";
-import type { Source } from "./source.ts";
+import type { BackupSource } from "./source.ts";
 import { takeSnapshots } from "./volumes.ts";
 
-export type CreateOptions = {
+export type CreateBackupOptions = {
   /** Volumes to leave out. */
   readonly skipped: readonly string[];
   /** Whether the target may be a bucket of the cluster itself. */
@@ -32,11 +32,11 @@ export type CreateOptions = {
   readonly isFull: boolean;
   /** Keys of the log from the nodes' directories, for when its primary is down. */
   readonly localSeeds?: readonly string[];
-  readonly progress: Progress;
+  readonly progress: BackupProgress;
   logLine(text: string): void;
 };
 
-export type Created = {
+export type CreatedBackup = {
   readonly number: number;
   readonly manifest: Manifest;
   readonly writtenBytes: number;
@@ -48,17 +48,19 @@ export type Created = {
 type NodeSecrets = AnswerTo<"POST /backup/secrets">;
 
 export async function createBackup(
-  source: Source,
+  source: BackupSource,
   repository: Repository,
-  options: CreateOptions,
-): Promise<Created> {
+  options: CreateBackupOptions,
+): Promise<CreatedBackup> {
   const startMs = performance.now();
   const previous = await repository.newestIntact(options.logLine);
   const isOlder = previous !== null && previous.objects.chunks === undefined;
   if (isOlder) options.logLine("an older release made the last backup, so this one is a full one");
-  const recheck = options.isFull || isOlder ? new Recheck() : null;
+  const recheck = options.isFull || isOlder ? new FullBackupCheck() : null;
   // Verification marks damaged packs, so that their blobs are stored again.
-  const faults = options.isFull ? (await verify(repository, options.progress)).faults : [];
+  const faults = options.isFull
+    ? (await verifyRepository(repository, options.progress)).faults
+    : [];
   for (const fault of faults) options.logLine(`warning: ${fault}`);
   const blobs = await repository.openBlobs();
   for (const path of blobs.damaged)
@@ -73,7 +75,7 @@ export async function createBackup(
     throw error;
   }
   const { number, bytes } = await repository.commit(manifest);
-  await source.askAll("POST /backup/done", {
+  await source.requestAll("POST /backup/done", {
     body: { ageMs: Math.round(performance.now() - startMs) },
   });
   const warning = recheck?.warning();
@@ -84,15 +86,15 @@ export async function createBackup(
 
 type Into = {
   readonly repository: Repository;
-  readonly blobs: Blobs;
+  readonly blobs: BlobStore;
   readonly previous: Manifest | null;
-  readonly recheck: Recheck | null;
+  readonly recheck: FullBackupCheck | null;
 };
 
 async function save(
-  source: Source,
+  source: BackupSource,
   { repository, blobs, previous, recheck }: Into,
-  { skipped: unwanted, allowsSameCluster, localSeeds = [], progress, logLine }: CreateOptions,
+  { skipped: unwanted, allowsSameCluster, localSeeds = [], progress, logLine }: CreateBackupOptions,
 ): Promise<Manifest> {
   const { keys, target } = repository;
   const cluster = source.clusterId;
@@ -109,7 +111,7 @@ async function save(
     logLine(
       `the last backup is of cluster ${previous.cluster.slice(0, 8)}, and this one of ${cluster.slice(0, 8)}, which has the same log: restore and prune will count it as the newest`,
     );
-  const seed = seedOf(key, [
+  const seed = findSeedForKey(key, [
     ...before.map(({ logSeed }) => logSeed),
     previous?.log.seed,
     ...localSeeds,
@@ -178,17 +180,25 @@ async function save(
   return { time, cluster, ...settings, secret, store: rows.store, objects, log, volumes, skipped };
 }
 
-function readSpans(source: Source, spans: readonly Span[], length: number): Promise<Uint8Array> {
+function readSpans(
+  source: BackupSource,
+  spans: readonly Span[],
+  length: number,
+): Promise<Uint8Array> {
   const texts = spans.map(({ id, size, from, to }) => `${id}:${size}:${from}:${to}`);
   const request = { body: { spans: texts } };
   return source.onAny((node) =>
-    bytesFrom(node, streamNode(node, "POST /backup/chunks", source.timeoutMs, request), length),
+    collectExactly(
+      node,
+      streamNode(node, "POST /backup/chunks", source.timeoutMs, request),
+      length,
+    ),
   );
 }
 
 /** Fetches the nodes' secrets. Nodes with the log's key come first, as the primary has the most settings. */
-async function secretsOf(source: Source): Promise<[NodeSecrets, ...NodeSecrets[]]> {
-  const answers = await source.askAll("POST /backup/secrets", {});
+async function secretsOf(source: BackupSource): Promise<[NodeSecrets, ...NodeSecrets[]]> {
+  const answers = await source.requestAll("POST /backup/secrets", {});
   const [first, ...others] = answers.sort(
     (a, b) => Number(b.logSeed !== null) - Number(a.logSeed !== null),
   );

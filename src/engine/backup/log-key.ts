@@ -18,7 +18,7 @@ export const WITHOUT_LOG_KEY =
   "a restore of the whole cluster takes the key from a later backup, or needs --log-key FILE or --new-log-key";
 
 /** The log's signing keys, in hex, from the node directories that this command can read. */
-export const seedsBeside = ({ nodes }: ClientCluster): string[] =>
+export const readLocalLogSeeds = ({ nodes }: ClientCluster): string[] =>
   nodes.flatMap(({ dir }) => {
     try {
       return dir === null ? [] : readSeedFile(join(dir, LOG_KEY_FILE)).toHex();
@@ -28,7 +28,7 @@ export const seedsBeside = ({ nodes }: ClientCluster): string[] =>
   });
 
 /** The first of these seeds that belongs to the public key. */
-export const seedOf = (
+export const findSeedForKey = (
   key: string,
   seeds: readonly (string | null | undefined)[],
 ): string | undefined =>
@@ -56,9 +56,9 @@ export function logWithKey(
   { manifest: { log, time }, number, keys }: Omit<OpenBackup, "blobs">,
   { given, newest, allowsNew }: KeySources,
 ): Manifest["log"] {
-  if (given !== undefined && seedOf(log.key, [given]) === undefined)
+  if (given !== undefined && findSeedForKey(log.key, [given]) === undefined)
     throw new EngineError("BAD_OPTION", `--log-key is not the key of the log ${log.origin}`);
-  const known = seedOf(log.key, [log.seed, given, newest?.log.seed]);
+  const known = findSeedForKey(log.key, [log.seed, given, newest?.log.seed]);
   if (known !== undefined) return { ...log, seed: known };
   if (!allowsNew)
     throw new EngineError(

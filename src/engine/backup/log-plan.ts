@@ -5,8 +5,8 @@
 import { resolve } from "node:path";
 import { EngineError } from "../base/errors.ts";
 import { pluralized } from "../base/text.ts";
-import { trustIn } from "../client/audit/trust.ts";
-import { askWitnesses, doubtFrom } from "../client/audit/witnesses.ts";
+import { createLogTrust } from "../client/audit/trust.ts";
+import { queryWitnesses, stalenessErrorOf } from "../client/audit/witnesses.ts";
 import { urlSource } from "../client/log.ts";
 import { PUBLISHED_FILES } from "../client/publish/copy.ts";
 import { LONG_RUN_TRIES, retryingSource } from "../client/retry.ts";
@@ -30,7 +30,7 @@ type Restoring = TargetOptions & {
   readonly options: Partial<Record<"log-from" | "new-log" | "checkpoint", string | undefined>>;
 };
 
-export type LogPlan = {
+export type LogRestorePlan = {
   readonly published: PublishedLog | undefined;
   /** The size from which the restored log goes on. */
   readonly size: number;
@@ -42,7 +42,7 @@ export type LogPlan = {
 };
 
 /** Plans the log's restore before any write. Throws if the copy or the checkpoint belongs to another log. */
-export async function planLog(ctx: Restoring, manifest: Manifest): Promise<LogPlan> {
+export async function planLogRestore(ctx: Restoring, manifest: Manifest): Promise<LogRestorePlan> {
   const { "log-from": from, checkpoint: file } = ctx.options;
   const { log } = manifest;
   const vkey = vkeyIn(log);
@@ -50,9 +50,12 @@ export async function planLog(ctx: Restoring, manifest: Manifest): Promise<LogPl
   let published =
     from === undefined ? undefined : await openPublishedLog(sourceAt(ctx, from), vkey);
   const note = published && published.head.size >= log.size ? published.note : log.checkpoint;
-  const options = { waitMs: ctx.timeoutMs, trust: trustIn(vkey, savedPolicy(ctx, manifest)) };
+  const options = {
+    waitMs: ctx.timeoutMs,
+    trust: createLogTrust(vkey, savedPolicy(ctx, manifest)),
+  };
   const isAsked = note !== null && ctx.options["new-log"] === undefined;
-  const testimonies = isAsked ? await askWitnesses(options, trustIn(vkey).open(note)) : [];
+  const testimonies = isAsked ? await queryWitnesses(options, createLogTrust(vkey).open(note)) : [];
   for (const later of [given, ...testimonies.map(({ checkpoint }) => checkpoint)])
     published = await published?.extendedTo(later);
   await published?.mustAgreeWith(savedHead(log), "the backup");
@@ -68,7 +71,8 @@ export async function planLog(ctx: Restoring, manifest: Manifest): Promise<LogPl
   for (const each of testimonies) {
     // A witness that disagrees only causes a warning, since the policy's quorum may not need it.
     const compared = published?.mustAgreeWith(each.checkpoint, `the witness ${each.name} knows`);
-    const doubt = (await compared?.catch((error: Error) => error)) ?? doubtFrom([each], size);
+    const doubt =
+      (await compared?.catch((error: Error) => error)) ?? stalenessErrorOf([each], size);
     isDoubted ||= doubt !== null;
     if (doubt !== null) ctx.logLine(`warning: ${doubt.message}; ${REFUSAL_ADVICE}`);
     else if (each.size === null)

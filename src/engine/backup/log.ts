@@ -28,13 +28,13 @@ import { putEdge, readEdge, rows } from "../log/merge/records.ts";
 import type { Disk } from "../node/store/disk.ts";
 import { registerRecord } from "../paxos/services/register.ts";
 import { replicatedKeys } from "../store/keys.ts";
-import type { Advance } from "./progress.ts";
+import type { ReportBytes } from "./progress.ts";
 import { mustHaveRoot, type PublishedLog } from "./published-log.ts";
-import type { Blobs } from "./repository/blobs.ts";
-import type { BlobId, Keys } from "./repository/keys.ts";
-import { readList, writeList } from "./repository/lists.ts";
+import type { BlobStore } from "./repository/blobs.ts";
+import type { BlobId, RepositoryKeys } from "./repository/keys.ts";
+import { readBlobList, writeBlobList } from "./repository/lists.ts";
 import type { Manifest } from "./repository/manifest.ts";
-import type { Source } from "./source.ts";
+import type { BackupSource } from "./source.ts";
 
 type SavedLog = Manifest["log"];
 type LogKeys = Pick<SavedLog, "origin" | "key" | "seed">;
@@ -53,10 +53,14 @@ export const savedHead = (log: SavedLog): Checkpoint | null =>
 
 /** Saves the log. With `isSigned`, the store has a checkpoint, so the frontends must have one too. */
 export async function saveLog(
-  { cluster, timeoutMs }: Source,
-  { blobs, keys, isFull }: { readonly blobs: Blobs; readonly keys: Keys; readonly isFull: boolean },
+  { cluster, timeoutMs }: BackupSource,
+  {
+    blobs,
+    keys,
+    isFull,
+  }: { readonly blobs: BlobStore; readonly keys: RepositoryKeys; readonly isFull: boolean },
   { isSigned, ...log }: LogKeys & { readonly isSigned: boolean },
-  advance: Advance,
+  advance: ReportBytes,
 ): Promise<SavedLog> {
   if (!isSigned) return { ...log, checkpoint: null, size: 0, list: [] };
   const vkey = vkeyIn(log);
@@ -87,19 +91,19 @@ export async function saveLog(
       yield id;
     }
   }
-  const list = await writeList(blobs, saved());
+  const list = await writeBlobList(blobs, saved());
   return { ...log, checkpoint: fromUtf8(note), size: head.size, list };
 }
 
 /** The bundles from number `first` on. A longer copy takes over after the backup's last full one. */
 async function* bundlesFrom(
   first: number,
-  blobs: Blobs,
+  blobs: BlobStore,
   saved: SavedLog,
   longer: PublishedLog | null,
 ): AsyncGenerator<Uint8Array> {
   let next = first;
-  for await (const bundle of blobs.read(readList(blobs, saved.list, first))) {
+  for await (const bundle of blobs.read(readBlobList(blobs, saved.list, first))) {
     if (longer !== null && (next + 1) * BUNDLE_COUNT > saved.size) break;
     yield bundle;
     next++;
@@ -118,11 +122,11 @@ export type LogCopy = { readonly disk: Disk; readonly merge: MergeConfig };
  * `seed` signs the checkpoint once all entries are verified. An unchanged key gives the same signature.
  */
 export async function restoreLog(
-  blobs: Blobs,
+  blobs: BlobStore,
   { log: saved, time }: Manifest,
   copies: readonly LogCopy[],
   { seed, published }: { readonly seed: Uint8Array; readonly published: PublishedLog | undefined },
-  advance: Advance,
+  advance: ReportBytes,
 ): Promise<Op[]> {
   const longer = published !== undefined && published.head.size > saved.size ? published : null;
   const checkpoint = longer?.head ?? savedHead(saved);

@@ -4,30 +4,30 @@
 import { equalBytes, freeBuffer } from "../base/bytes.ts";
 import { BLOCK_BYTES } from "../wire/volume-messages.ts";
 import { decodeExtents, type Extent, WINDOW_BYTES } from "./extents.ts";
-import type { Blobs } from "./repository/blobs.ts";
-import { type BlobList, readList } from "./repository/lists.ts";
+import type { BlobStore } from "./repository/blobs.ts";
+import { type BlobList, readBlobList } from "./repository/lists.ts";
 import type { SavedVolume } from "./repository/manifest.ts";
 
 const ZEROS = new Uint8Array(BLOCK_BYTES);
 
 /** The start of a window, and for each layer the first blob that is needed from there on. */
 export type VolumePosition = { readonly offset: number; readonly blobs: readonly number[] };
-export const START: VolumePosition = { offset: 0, blobs: [] };
+export const VOLUME_START: VolumePosition = { offset: 0, blobs: [] };
 /** An extent with the position of its window. */
-export type Placed = Extent & { readonly position: VolumePosition };
+export type PositionedExtent = Extent & { readonly position: VolumePosition };
 
 /** Yields a saved volume's non-zero blocks in order. Throws BACKUP_DAMAGED. */
-export async function* dataOf(
-  blobs: Blobs,
+export async function* readSavedVolume(
+  blobs: BlobStore,
   { layers }: Pick<SavedVolume, "layers">,
-  from = START,
-): AsyncGenerator<Placed> {
+  from = VOLUME_START,
+): AsyncGenerator<PositionedExtent> {
   async function* extentsOf(
     list: BlobList,
     layer: number,
   ): AsyncGenerator<Extent & { index: number }> {
     let index = from.blobs[layer] ?? 0;
-    for await (const blob of blobs.read(readList(blobs, list, index), layer === 0 ? 4 : 1)) {
+    for await (const blob of blobs.read(readBlobList(blobs, list, index), layer === 0 ? 4 : 1)) {
       for (const extent of decodeExtents(blob))
         if (extent.offset >= from.offset) yield { ...extent, index };
       freeBuffer(blob);
@@ -67,13 +67,13 @@ export async function* dataOf(
 
 /** The offsets of the windows in which two sets of layers differ. */
 export async function* differingWindows(
-  blobs: Blobs,
+  blobs: BlobStore,
   one: SavedVolume["layers"],
   other: SavedVolume["layers"],
 ): AsyncGenerator<number> {
-  const left = dataOf(blobs, { layers: one });
-  const right = dataOf(blobs, { layers: other });
-  const nextOf = async (extents: typeof left): Promise<Placed | undefined> =>
+  const left = readSavedVolume(blobs, { layers: one });
+  const right = readSavedVolume(blobs, { layers: other });
+  const nextOf = async (extents: typeof left): Promise<PositionedExtent | undefined> =>
     (await extents.next()).value;
   let a = await nextOf(left);
   let b = await nextOf(right);

@@ -6,30 +6,30 @@ import { EngineError } from "../base/errors.ts";
 import { invariant } from "../base/invariant.ts";
 import type { Span } from "../s3/chunks/transfer/reader.ts";
 import type { SizedChunk } from "./chunk-list.ts";
-import type { Blobs } from "./repository/blobs.ts";
+import type { BlobStore } from "./repository/blobs.ts";
 import type { BlobId } from "./repository/keys.ts";
-import { readList } from "./repository/lists.ts";
+import { readBlobList } from "./repository/lists.ts";
 import type { Manifest } from "./repository/manifest.ts";
 
 /** The piece size is part of the backup format, and a multiple of the chunk store's block size. */
 const PIECE_BYTES = 1_024 * 1_024;
 
-export type Piece = Span & { readonly blob: BlobId };
+export type ChunkPiece = Span & { readonly blob: BlobId };
 
-export function* spansOf({ id, size }: SizedChunk): Generator<Span> {
+export function* pieceSpansOf({ id, size }: SizedChunk): Generator<Span> {
   for (let from = 0; from < size; from += PIECE_BYTES)
     yield { id, size, from, to: Math.min(size, from + PIECE_BYTES) };
 }
 
 /** Returns a lookup of a chunk's pieces, which must be called for every chunk in order. Throws BACKUP_DAMAGED. */
 export function pieceFinder(
-  blobs: Blobs,
+  blobs: BlobStore,
   { objects }: Pick<Manifest, "objects">,
-): (chunk: SizedChunk) => Promise<Piece[]> {
-  const ids = readList(blobs, objects.list);
+): (chunk: SizedChunk) => Promise<ChunkPiece[]> {
+  const ids = readBlobList(blobs, objects.list);
   return async (chunk) => {
-    const pieces: Piece[] = [];
-    for (const span of spansOf(chunk)) {
+    const pieces: ChunkPiece[] = [];
+    for (const span of pieceSpansOf(chunk)) {
       const next = await ids.next();
       if (next.done)
         throw new EngineError("BACKUP_DAMAGED", `the backup lists no data of chunk ${chunk.id}`);
@@ -41,11 +41,11 @@ export function pieceFinder(
 
 /** Yields each piece with its data. Throws BACKUP_DAMAGED. */
 export async function* readPieces(
-  blobs: Blobs,
-  pieces: Iterable<Piece> | AsyncIterable<Piece>,
+  blobs: BlobStore,
+  pieces: Iterable<ChunkPiece> | AsyncIterable<ChunkPiece>,
   width?: number,
-): AsyncGenerator<{ readonly piece: Piece; readonly data: Uint8Array }> {
-  const requests: Piece[] = [];
+): AsyncGenerator<{ readonly piece: ChunkPiece; readonly data: Uint8Array }> {
+  const requests: ChunkPiece[] = [];
   async function* ids(): AsyncGenerator<BlobId> {
     for await (const piece of pieces) {
       requests.push(piece);

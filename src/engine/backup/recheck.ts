@@ -5,7 +5,7 @@ import { pluralized } from "../base/text.ts";
 
 const NAMED_MAX = 10;
 
-export class Recheck {
+export class FullBackupCheck {
   /** The number of pieces that differ between the repository and the cluster. */
   wrongCount = 0;
   private readonly names = new Set<string>();

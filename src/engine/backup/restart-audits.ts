@@ -17,7 +17,7 @@ import { Trail } from "../s3/audit/trail.ts";
 import { Rows } from "../s3/metadata/rows.ts";
 import { type Audit, auditRow, keyParts, prefixes } from "../s3/metadata/schema.ts";
 import type { LogCopy } from "./log.ts";
-import type { Advance } from "./progress.ts";
+import type { ReportBytes } from "./progress.ts";
 import type { Manifest } from "./repository/manifest.ts";
 import { savedKeyring } from "./saved-bucket.ts";
 
@@ -30,7 +30,7 @@ export type RestartedAudit = { readonly bucket: string; readonly auditId: string
 export async function restartAudits(
   manifest: Manifest,
   { disk, merge }: LogCopy,
-  advance: Advance,
+  advance: ReportBytes,
 ): Promise<{ readonly ops: Op[]; readonly restarted: RestartedAudit[] }> {
   using snap = disk.snapshot();
   const rows = new Rows(storedView(snap), manifest.store.version);
@@ -58,7 +58,7 @@ const liveAudits = (rows: Rows): BucketAudit[] =>
 async function auditsBehindLog(
   audits: readonly BucketAudit[],
   log: { readonly reader: LogReader; readonly size: number },
-  advance: Advance,
+  advance: ReportBytes,
 ): Promise<BucketAudit[]> {
   const intactCounts = new Map(audits.map(({ id, count }) => [id, count]));
   for (let from = 0; from < log.size && intactCounts.size > 0; ) {

@@ -32,18 +32,18 @@ import {
 } from "../s3/metadata/schema.ts";
 import { sealedSizeOf } from "../s3/metadata/segments.ts";
 import { endOf } from "../store/keys.ts";
-import { AnyGateway } from "./any-gateway.ts";
+import { GatewayFailover } from "./any-gateway.ts";
 import {
   type BucketCopy,
-  createLike,
+  createRestoredBucket,
   enableLock,
-  finishLike,
+  restoreBucketSettings,
   setVersioning,
 } from "./bucket-settings.ts";
 import { readPieces } from "./pieces.ts";
-import type { Advance } from "./progress.ts";
+import type { ReportBytes } from "./progress.ts";
 import type { OpenBackup } from "./repository/repository.ts";
-import type { Destination } from "./restore-volume.ts";
+import type { RestoreDestination } from "./restore-volume.ts";
 import { openSavedBucket, type SavedBucket } from "./saved-bucket.ts";
 
 const UPLOADS_MAX = 8;
@@ -64,7 +64,7 @@ type Pass = (typeof PASSES)[number];
 export async function restoreBucket(
   backup: OpenBackup,
   name: string,
-  into: Destination & { readonly name: string },
+  into: RestoreDestination & { readonly name: string },
 ): Promise<number> {
   const { cluster, timeoutMs, progress, logLine } = into;
   if (!isBucketName(into.name))
@@ -72,11 +72,11 @@ export async function restoreBucket(
   const saved = await openSavedBucket(backup, name, progress);
   const copy = {
     ...into,
-    gateway: new AnyGateway(cluster, timeoutMs),
+    gateway: new GatewayFailover(cluster, timeoutMs),
     keepsAccess: into.name === name,
   };
   const id = Bun.SHA256.hash(JSON.stringify([backup.manifest, name]), "hex");
-  const isResumed = await createLike(saved, copy, id);
+  const isResumed = await createRestoredBucket(saved, copy, id);
   if (isResumed) logLine(`going on with the unfinished restore of ${into.name}`);
   const advance = progress("objects");
   const writer = new VersionWriter(backup, saved, { ...copy, isResumed }, advance);
@@ -91,7 +91,7 @@ export async function restoreBucket(
         return finishKey(saved, copy, key);
       });
     }
-    await finishLike(saved, copy);
+    await restoreBucketSettings(saved, copy);
   } catch (error) {
     logLine(`the bucket ${into.name} is incomplete: run the same command again to go on`);
     throw error;
@@ -215,14 +215,14 @@ class VersionWriter {
   private readonly backup: OpenBackup;
   private readonly saved: SavedBucket;
   private readonly copy: BucketCopy & { readonly isResumed: boolean };
-  private readonly advance: Advance;
+  private readonly advance: ReportBytes;
   private readonly entered = new Map<Pass, Promise<unknown>>();
 
   constructor(
     backup: OpenBackup,
     saved: SavedBucket,
     copy: VersionWriter["copy"],
-    advance: Advance,
+    advance: ReportBytes,
   ) {
     this.backup = backup;
     this.saved = saved;
@@ -247,7 +247,7 @@ class VersionWriter {
       }
       const at = index++;
       if (reached !== pass) continue;
-      await this.backup.blobs.outlastingStalls((wasStalled) =>
+      await this.backup.blobs.retryAfterStalls((wasStalled) =>
         gateway.run(async (client, isRepeat) => {
           if (isRepeat || wasStalled || foundCount === null)
             foundCount = await this.restoredCount(client, key);

@@ -11,7 +11,7 @@ import type { ErrorCode } from "../base/errors.ts";
 import { EngineError } from "../base/errors.ts";
 import { invariant } from "../base/invariant.ts";
 import { sizeText } from "../base/text.ts";
-import type { Put } from "../client/store-rows.ts";
+import type { PutOp } from "../client/store-rows.ts";
 import { UNFINISHED_ROWS, unfinishedProblems } from "../health/unfinished.ts";
 import { SECRET_FILE } from "../node/config/cluster-secret.ts";
 import { CONFIG_FILE, LOG_KEY_FILE, loadNode, type NodeConfig } from "../node/config/config.ts";
@@ -45,9 +45,9 @@ import { restoreChunks } from "./chunk-files.ts";
 import { hasPrefix } from "./chunk-list.ts";
 import { restoreLog } from "./log.ts";
 import type { VolumePosition } from "./merged-layers.ts";
-import { type Piece, pieceFinder } from "./pieces.ts";
+import { type ChunkPiece, pieceFinder } from "./pieces.ts";
 import { runPrivately } from "./private-run.ts";
-import type { Progress } from "./progress.ts";
+import type { BackupProgress } from "./progress.ts";
 import type { PublishedLog } from "./published-log.ts";
 import type { Manifest } from "./repository/manifest.ts";
 import type { OpenBackup } from "./repository/repository.ts";
@@ -95,7 +95,7 @@ export type RestoreOptions = {
   /** Makes the log a new one, with this origin and a random key. */
   readonly newOrigin?: string | undefined;
   readonly timeoutMs: number;
-  readonly progress: Progress;
+  readonly progress: BackupProgress;
   logLine(text: string): void;
 };
 
@@ -111,13 +111,13 @@ type Journal = RestoreJournal<{
   [volume: `volume ${string}`]: VolumePosition;
 }>;
 
-export type Restored = Pick<Cluster, "nodes" | "vkey"> & {
+export type RestoredCluster = Pick<Cluster, "nodes" | "vkey"> & {
   readonly version: number;
   readonly restartedAudits: readonly RestartedAudit[];
 };
 
 /** Throws NODE_EXISTS unless the directory is missing, empty, or has only an interrupted restore. */
-export async function mustBeFree(dir: string): Promise<void> {
+export async function mustBeRestorableDir(dir: string): Promise<void> {
   const names = await readdir(dir).catch((error: unknown) =>
     isMissing(error) ? [] : Promise.reject(fileError(dir, error)),
   );
@@ -132,7 +132,7 @@ export async function mustBeFree(dir: string): Promise<void> {
 export async function restoreCluster(
   backup: OpenBackup,
   options: RestoreOptions,
-): Promise<Restored> {
+): Promise<RestoredCluster> {
   const { dir } = options;
   const work = join(dir, RESTORE_FOLDER);
   await makeDurableFolder(work, 0o700);
@@ -157,7 +157,7 @@ export async function restoreCluster(
   const journal: Journal = await RestoreJournal.open(join(work, JOURNAL_FILE), what);
   let isKept = false;
   try {
-    await mustBeFree(dir);
+    await mustBeRestorableDir(dir);
     if (journal.isEmpty)
       for (const name of await built()) await rm(join(work, name), { recursive: true });
     else logLine(`going on with the unfinished restore of backup ${backup.number}`);
@@ -185,7 +185,7 @@ export async function restoreCluster(
 }
 
 /** Makes each node's next start its first one, so no private run may follow. */
-async function markDisks({ nodes }: Restored): Promise<void> {
+async function markDisks({ nodes }: RestoredCluster): Promise<void> {
   await using closers = new AsyncDisposableStack();
   const disks = new Map<string, Disk>();
   for (const { id, dir } of nodes)
@@ -202,7 +202,7 @@ async function build(
   backup: OpenBackup,
   building: Building,
   options: RestoreOptions,
-): Promise<Restored> {
+): Promise<RestoredCluster> {
   const { manifest } = backup;
   const { work, journal } = building;
   const carried = carriedSettings(manifest, options.nodeCount);
@@ -275,7 +275,7 @@ async function fillDisks(
   const [primary] = opened;
   invariant(primary !== undefined, "a cluster has a node");
   const names = nodes.map(({ self }) => self.name);
-  const placed = (row: Put): Put => {
+  const placed = (row: PutOp): PutOp => {
     if (!hasPrefix(row.key, prefixes.chunk)) return row;
     const holders = homesAmong(names, keyParts.chunk(row.key));
     return { ...row, value: chunkRow.encode({ size: chunkRow.decode(row.value).size, holders }) };
@@ -322,7 +322,7 @@ async function fillDisks(
 async function* piecesIn(
   disk: Disk,
   piecesOf: ReturnType<typeof pieceFinder>,
-): AsyncGenerator<Piece> {
+): AsyncGenerator<ChunkPiece> {
   const chunksFrom = (from: Uint8Array) => {
     using snap = disk.snapshot();
     const rows = snap.range("replicated", from, endOf(prefixes.chunk), {

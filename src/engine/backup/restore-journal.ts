@@ -11,7 +11,7 @@ import { syncFolder } from "../store/os/file-system.ts";
 const JOURNAL_LIMIT = { of: "a restore's journal", bytesMax: 16 * 1_024 * 1_024 };
 
 /** The saved progress of one phase of a restore, and the function that updates it. */
-export type Step<Position> = {
+export type RestorePhase<Position> = {
   /** Where to resume, or undefined if the phase has not begun. */
   readonly position: Position | undefined;
   save(position: Position): Promise<void>;
@@ -42,7 +42,7 @@ export class RestoreJournal<Entries extends object> {
     return Object.keys(this.entries).length === 0;
   }
 
-  step<Name extends keyof Entries>(name: Name): Step<Entries[Name]> {
+  step<Name extends keyof Entries>(name: Name): RestorePhase<Entries[Name]> {
     return {
       position: this.entries[name],
       save: async (position) => {

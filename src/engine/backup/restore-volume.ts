@@ -9,8 +9,8 @@ import { releaseOf, type VolumeAnswer } from "../admin/answers.ts";
 import { freeBuffer } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { mapInOrder } from "../base/in-order.ts";
-import { askInTurn } from "../client/ask-in-turn.ts";
-import { askEach, type ClientCluster, type ClientNode } from "../client/cluster.ts";
+import { tryEachNode } from "../client/ask-in-turn.ts";
+import { type ClientCluster, type ClientNode, requestEach } from "../client/cluster.ts";
 import { VolumeClient } from "../client/volume.ts";
 import { askNode, streamNode } from "../node/http/ask-node.ts";
 import { makeDurableFolder } from "../node/os/make-folder.ts";
@@ -18,25 +18,30 @@ import { stateFolder } from "../node/up/running-clusters.ts";
 import { ASK_MS } from "../operations/gather.ts";
 import { defaultQuorum } from "../volume/map.ts";
 import { workIdOf } from "../volume/restoring.ts";
-import { dataOf, type Placed, START, type VolumePosition } from "./merged-layers.ts";
-import type { Progress } from "./progress.ts";
-import type { Blobs } from "./repository/blobs.ts";
+import {
+  type PositionedExtent,
+  readSavedVolume,
+  VOLUME_START,
+  type VolumePosition,
+} from "./merged-layers.ts";
+import type { BackupProgress } from "./progress.ts";
+import type { BlobStore } from "./repository/blobs.ts";
 import type { SavedVolume } from "./repository/manifest.ts";
-import { RestoreJournal, type Step } from "./restore-journal.ts";
-import { PASSING } from "./source.ts";
+import { RestoreJournal, type RestorePhase } from "./restore-journal.ts";
+import { TRANSIENT_CODES } from "./source.ts";
 
 const WRITES_MAX = 8;
 /** The progress is saved after this many writes. */
 const SAVE_WRITES = 256;
 
-export type Destination = {
+export type RestoreDestination = {
   readonly cluster: ClientCluster;
   readonly timeoutMs: number;
-  readonly progress: Progress;
+  readonly progress: BackupProgress;
   logLine(text: string): void;
 };
 
-type Into = Destination & {
+type Into = RestoreDestination & {
   readonly reuseName?: boolean;
   /** The restore's ID in the cluster. Without one, the volume is not marked as unfinished. */
   readonly restore?: string | undefined;
@@ -44,17 +49,20 @@ type Into = Destination & {
 
 /** Restores into a cluster that no client can reach, so an existing volume of this name is the restore's own. */
 export async function restoreVolume(
-  blobs: Blobs,
+  blobs: BlobStore,
   saved: SavedVolume,
   into: Into,
-  step: Step<VolumePosition>,
+  step: RestorePhase<VolumePosition>,
 ): Promise<void> {
   const client = new VolumeClient(into.cluster, into.timeoutMs);
   if (!(await client.list()).some(({ name }) => name === saved.name))
     await create(client, saved, into);
   await fill(blobs, saved, into, step);
   if (saved.exclusive)
-    await client.ask("POST /volumes/:name/set", { name: saved.name, body: { exclusive: true } });
+    await client.request("POST /volumes/:name/set", {
+      name: saved.name,
+      body: { exclusive: true },
+    });
 }
 
 /** Avoids nodes of earlier releases, which cannot mark a restore as unfinished, or else goes without the marker. */
@@ -62,7 +70,9 @@ async function withMark(
   into: Into,
   saved: SavedVolume,
 ): Promise<Into & { readonly isMixed: boolean }> {
-  const answers = await askEach(into.cluster.nodes, (node) => askNode(node, "GET /status", ASK_MS));
+  const answers = await requestEach(into.cluster.nodes, (node) =>
+    askNode(node, "GET /status", ASK_MS),
+  );
   const statuses = answers.flatMap(({ value }) => value ?? []);
   const older = statuses.filter(({ knowsUnfinished }) => knowsUnfinished !== true);
   const isMixed = older.length > 0;
@@ -84,15 +94,15 @@ async function withMark(
  * again. It throws VOLUME_EXISTS instead if a client may have written to the volume, or if that holds
  * other data.
  */
-export async function restoreVolumeBeside(
-  blobs: Blobs,
+export async function restoreVolumeLive(
+  blobs: BlobStore,
   saved: SavedVolume,
   given: Into,
 ): Promise<void> {
   const { name } = saved;
   let into = await withMark(given, saved);
   const client = new VolumeClient(into.cluster, into.timeoutMs);
-  const { cluster } = await client.ask("GET /status", {});
+  const { cluster } = await client.request("GET /status", {});
   const path = join(stateFolder(), "restores", Bun.SHA256.hash(`${cluster} ${name}`, "hex"));
   type Entries = { stopped: VolumePosition & { readonly state: string } };
   const step = (await RestoreJournal.open<Entries>(path, saved)).step("stopped");
@@ -105,7 +115,7 @@ export async function restoreVolumeBeside(
     return `${found.allocatedBytes} bytes at ${newest}${found.isUnfinished ? ", marked" : ""}`;
   };
   const before = await find();
-  let position: VolumePosition = START;
+  let position: VolumePosition = VOLUME_START;
   if (step.position !== undefined && step.position.state === stateOf(before)) {
     position = step.position;
     // An earlier release began this restore without a marker.
@@ -127,7 +137,7 @@ export async function restoreVolumeBeside(
       },
     });
     if (saved.exclusive)
-      await client.ask("POST /volumes/:name/set", { name, body: { exclusive: true } });
+      await client.request("POST /volumes/:name/set", { name, body: { exclusive: true } });
   } catch (error) {
     const found = await find().catch(() => undefined);
     // Another run may have finished the volume, or the operator replaced it.
@@ -147,14 +157,14 @@ export async function restoreVolumeBeside(
       );
     else
       await client
-        .ask("DELETE /volumes/:name", { name })
+        .request("DELETE /volumes/:name", { name })
         .catch(() => into.logLine(`the volume ${name} is incomplete: delete it`));
     throw error;
   }
   if (restore === undefined) return;
-  await askInTurn(into.cluster, {
+  await tryEachNode(into.cluster, {
     timeoutMs: into.timeoutMs,
-    tryNext: PASSING,
+    tryNext: TRANSIENT_CODES,
     ask: (node, leftMs) =>
       askNode(node, "POST /volumes/:name/finish-restore", leftMs, { name, body: { restore } }),
   });
@@ -162,11 +172,11 @@ export async function restoreVolumeBeside(
 
 async function create(client: VolumeClient, saved: SavedVolume, into: Into): Promise<void> {
   const { name, sizeBytes, answer } = saved;
-  const { members } = await client.ask("GET /status", {});
+  const { members } = await client.request("GET /status", {});
   const mirrors = Math.min(saved.mirrors, members.length);
   const isDefault = saved.writeQuorum === defaultQuorum(saved.mirrors);
   const writeQuorum = isDefault ? defaultQuorum(mirrors) : Math.min(saved.writeQuorum, mirrors);
-  await client.ask("POST /volumes", {
+  await client.request("POST /volumes", {
     body: {
       name,
       sizeBytes,
@@ -184,20 +194,20 @@ async function create(client: VolumeClient, saved: SavedVolume, into: Into): Pro
 }
 
 async function fill(
-  blobs: Blobs,
+  blobs: BlobStore,
   saved: SavedVolume,
   { cluster, timeoutMs, progress, restore }: Into,
-  step: Step<VolumePosition>,
+  step: RestorePhase<VolumePosition>,
 ): Promise<void> {
   const advance = progress(`volume ${saved.name}`);
   let usual: ClientNode | null = null;
-  const write = async ({ offset, data, position }: Placed): Promise<VolumePosition> => {
+  const write = async ({ offset, data, position }: PositionedExtent): Promise<VolumePosition> => {
     const request = { name: saved.name, query: { offset, restore }, body: data };
     const ask = async (node: ClientNode): Promise<void> => {
       for await (const _ of streamNode(node, "PUT /volumes/:name/data", timeoutMs, request));
       usual = node;
     };
-    const askAny = () => askInTurn(cluster, { timeoutMs, ask, tryNext: PASSING });
+    const askAny = () => tryEachNode(cluster, { timeoutMs, ask, tryNext: TRANSIENT_CODES });
     await (usual === null
       ? askAny()
       : ask(usual).catch((error) =>
@@ -207,10 +217,10 @@ async function fill(
     freeBuffer(data);
     return position;
   };
-  let reached = step.position ?? START;
+  let reached = step.position ?? VOLUME_START;
   let unsavedCount = 0;
   try {
-    for await (reached of mapInOrder(dataOf(blobs, saved, reached), WRITES_MAX, write))
+    for await (reached of mapInOrder(readSavedVolume(blobs, saved, reached), WRITES_MAX, write))
       if (++unsavedCount % SAVE_WRITES === 0) await step.save(reached);
   } finally {
     await step.save(reached);

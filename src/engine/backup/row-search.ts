@@ -4,18 +4,18 @@
  */
 import { compareBytes } from "../base/bytes.ts";
 import { invariant } from "../base/invariant.ts";
-import type { Put } from "../client/store-rows.ts";
+import type { PutOp } from "../client/store-rows.ts";
 import { decodeBatch } from "../store/batch.ts";
 import { endOf } from "../store/keys.ts";
 import { hasPrefix } from "./chunk-list.ts";
-import type { Blobs } from "./repository/blobs.ts";
+import type { BlobStore } from "./repository/blobs.ts";
 import { type BlobId, ID_BYTES } from "./repository/keys.ts";
-import { readList } from "./repository/lists.ts";
+import { readBlobList } from "./repository/lists.ts";
 import type { Manifest } from "./repository/manifest.ts";
-import { Entries } from "./repository/scratch.ts";
+import { ScratchArray } from "./repository/scratch.ts";
 
 /** A list of key prefixes in ascending order, none of which begins with a shorter one. */
-export type Prefixes = { readonly count: number; at(index: number): Uint8Array };
+export type SortedPrefixes = { readonly count: number; at(index: number): Uint8Array };
 type Span = { readonly from: number; readonly to: number };
 /** `before` and `after` are the keys next to these pages, where they are known. */
 type Pages = Span & { readonly before?: Uint8Array; readonly after?: Uint8Array };
@@ -23,7 +23,7 @@ type Pages = Span & { readonly before?: Uint8Array; readonly after?: Uint8Array 
 /** Up to this many pages for each prefix are read in one go, which takes far fewer requests. */
 const DENSE_PAGES = 2;
 
-export function prefixesOf(...keys: Uint8Array[]): Prefixes {
+export function prefixesOf(...keys: Uint8Array[]): SortedPrefixes {
   keys.sort(compareBytes);
   return { count: keys.length, at: (index) => keys[index] as Uint8Array };
 }
@@ -38,9 +38,9 @@ export function firstWhere({ from, to }: Span, holds: (index: number) => boolean
   return from;
 }
 
-export function isUnder(
+export function hasAnyPrefix(
   key: Uint8Array,
-  prefixes: Prefixes,
+  prefixes: SortedPrefixes,
   among: Span = { from: 0, to: prefixes.count },
 ): boolean {
   const next = firstWhere(among, (at) => compareBytes(prefixes.at(at), key) > 0);
@@ -48,25 +48,25 @@ export function isUnder(
 }
 
 export class RowSearch {
-  private readonly blobs: Blobs;
-  private readonly ids = new Entries(ID_BYTES);
+  private readonly blobs: BlobStore;
+  private readonly ids = new ScratchArray(ID_BYTES);
 
-  private constructor(blobs: Blobs) {
+  private constructor(blobs: BlobStore) {
     this.blobs = blobs;
   }
 
-  static async open(blobs: Blobs, { store }: Manifest): Promise<RowSearch> {
+  static async open(blobs: BlobStore, { store }: Manifest): Promise<RowSearch> {
     const search = new RowSearch(blobs);
-    for await (const id of readList(blobs, store.list)) search.ids.add().setFromHex(id);
+    for await (const id of readBlobList(blobs, store.list)) search.ids.add().setFromHex(id);
     return search;
   }
 
   /** Passes each row that has one of the prefixes to `take`, in key order. Throws BACKUP_DAMAGED. */
-  async each(prefixes: Prefixes, take: (row: Put) => unknown): Promise<void> {
+  async each(prefixes: SortedPrefixes, take: (row: PutOp) => unknown): Promise<void> {
     const visit = async (pages: Pages, among: Span): Promise<void> => {
       if (pages.from === pages.to || among.from === among.to) return;
-      const takeFrom = async (rows: readonly Put[]): Promise<void> => {
-        for (const row of rows) if (isUnder(row.key, prefixes, among)) await take(row);
+      const takeFrom = async (rows: readonly PutOp[]): Promise<void> => {
+        for (const row of rows) if (hasAnyPrefix(row.key, prefixes, among)) await take(row);
       };
       const isInside = [pages.before, pages.after].every(
         (key) => key !== undefined && hasPrefix(key, prefixes.at(among.from)),
@@ -88,9 +88,9 @@ export class RowSearch {
     await visit({ from: 0, to: this.ids.count }, { from: 0, to: prefixes.count });
   }
 
-  private async *read(pages: Span): AsyncGenerator<readonly Put[]> {
+  private async *read(pages: Span): AsyncGenerator<readonly PutOp[]> {
     for await (const page of this.blobs.read(this.idsOf(pages)))
-      yield decodeBatch(page).batch as readonly Put[];
+      yield decodeBatch(page).batch as readonly PutOp[];
   }
 
   private *idsOf({ from, to }: Span): Generator<BlobId> {

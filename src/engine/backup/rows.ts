@@ -4,7 +4,7 @@
  */
 
 import { equalBytes } from "../base/bytes.ts";
-import { batchesFrom, type Put } from "../client/store-rows.ts";
+import { type PutOp, streamRowBatches } from "../client/store-rows.ts";
 import { UNFINISHED_ROWS, type UnfinishedWork, unfinishedIn } from "../health/unfinished.ts";
 import { registerRecord } from "../paxos/services/register.ts";
 import { keyParts, prefixes, secretRow } from "../s3/metadata/schema.ts";
@@ -13,13 +13,13 @@ import { replicatedKeys } from "../store/keys.ts";
 import { mapRow } from "../volume/stored-map.ts";
 import type { VolumeMap } from "../wire/volume-messages.ts";
 import { ChunkList, hasPrefix } from "./chunk-list.ts";
-import type { Advance } from "./progress.ts";
-import type { Blobs } from "./repository/blobs.ts";
+import type { ReportBytes } from "./progress.ts";
+import type { BlobStore } from "./repository/blobs.ts";
 import type { BlobId } from "./repository/keys.ts";
-import { readList, writeList } from "./repository/lists.ts";
+import { readBlobList, writeBlobList } from "./repository/lists.ts";
 import type { Manifest } from "./repository/manifest.ts";
 import { prefixesOf, RowSearch } from "./row-search.ts";
-import type { Source } from "./source.ts";
+import type { BackupSource } from "./source.ts";
 
 const PAGE_BYTES_MEAN = 4_096;
 const PAGE_BYTES_MAX = 256 * 1_024;
@@ -36,7 +36,7 @@ const REGISTER = replicatedKeys.register(new Uint8Array(8));
 
 const TELLING = Object.values(UNFINISHED_ROWS);
 
-const unfinishedAmong = (rows: readonly Put[]): UnfinishedWork =>
+const unfinishedAmong = (rows: readonly PutOp[]): UnfinishedWork =>
   unfinishedIn((prefix) => rows.filter(({ key }) => hasPrefix(key, prefix)));
 
 /** What the rest of a backup needs to know of the rows. */
@@ -55,9 +55,9 @@ export type SavedRows = {
 
 /** Saves the store's rows. `onObject` is called with the key of each current object. */
 export const saveRows = (
-  source: Source,
-  blobs: Blobs,
-  advance: Advance,
+  source: BackupSource,
+  blobs: BlobStore,
+  advance: ReportBytes,
   onObject: (key: string) => void,
 ): Promise<SavedRows> =>
   source.onAny(async (node) => {
@@ -70,10 +70,10 @@ export const saveRows = (
       secretId: null as string | null,
     };
     const chunks = new ChunkList();
-    const telling: Put[] = [];
-    const note = ({ key, value }: Put): void => {
+    const telling: PutOp[] = [];
+    const note = ({ key, value }: PutOp): void => {
       if (hasPrefix(key, KV)) return void store.keys++;
-      chunks.note(key, value);
+      chunks.addRow(key, value);
       if (TELLING.some((prefix) => hasPrefix(key, prefix)))
         telling.push({ op: "put", key: new Uint8Array(key), value: new Uint8Array(value) });
       if (hasPrefix(key, prefixes.current)) {
@@ -86,9 +86,9 @@ export const saveRows = (
       else if (equalBytes(key, prefixes.secret)) found.secretId = secretRow.decode(value).id;
     };
     async function* pages(): AsyncGenerator<BlobId> {
-      const page: Put[] = [];
+      const page: PutOp[] = [];
       let pageBytes = 0;
-      for await (const rows of batchesFrom(node, source.timeoutMs, store))
+      for await (const rows of streamRowBatches(node, source.timeoutMs, store))
         for (const row of rows) {
           const bytes = row.key.length + row.value.length;
           note(row);
@@ -103,22 +103,22 @@ export const saveRows = (
         }
       if (page.length > 0) yield blobs.putContent(encodeBatch(page, null));
     }
-    const list = await writeList(blobs, pages());
+    const list = await writeBlobList(blobs, pages());
     return { store: { ...store, list }, chunks, unfinished: unfinishedAmong(telling), ...found };
   });
 
 /** The saved rows from page `first` on, in key order and in batches that suit one commit. `next` is the page after each. */
 export async function* readRows(
-  blobs: Blobs,
+  blobs: BlobStore,
   { store }: Manifest,
-  advance: Advance,
+  advance: ReportBytes,
   first = 0,
-): AsyncGenerator<{ readonly rows: readonly Put[]; readonly next: number }> {
-  const rows: Put[] = [];
+): AsyncGenerator<{ readonly rows: readonly PutOp[]; readonly next: number }> {
+  const rows: PutOp[] = [];
   let bytes = 0;
   let next = first;
-  for await (const page of blobs.read(readList(blobs, store.list, first))) {
-    const batch = decodeBatch(page).batch as readonly Put[];
+  for await (const page of blobs.read(readBlobList(blobs, store.list, first))) {
+    const batch = decodeBatch(page).batch as readonly PutOp[];
     for (const row of batch) rows.push(row);
     bytes += page.length;
     next++;
@@ -132,10 +132,10 @@ export async function* readRows(
 
 /** The buckets of a backup, and what was unfinished when it was made. A manifest names neither. */
 export async function savedContents(
-  blobs: Blobs,
+  blobs: BlobStore,
   manifest: Manifest,
 ): Promise<{ readonly buckets: string[]; readonly unfinished: UnfinishedWork }> {
-  const found: Put[] = [];
+  const found: PutOp[] = [];
   const search = await RowSearch.open(blobs, manifest);
   await search.each(prefixesOf(...TELLING), (row) => found.push(row));
   const buckets = found.filter(({ key }) => hasPrefix(key, prefixes.bucket));

@@ -20,12 +20,12 @@ import {
   secretRow,
 } from "../s3/metadata/schema.ts";
 import type { SizedChunk } from "./chunk-list.ts";
-import { type Piece, pieceFinder, spansOf } from "./pieces.ts";
-import type { Advance, Progress } from "./progress.ts";
+import { type ChunkPiece, pieceFinder, pieceSpansOf } from "./pieces.ts";
+import type { BackupProgress, ReportBytes } from "./progress.ts";
 import { ID_BYTES } from "./repository/keys.ts";
 import type { OpenBackup } from "./repository/repository.ts";
-import { Scratch } from "./repository/scratch.ts";
-import { isUnder, type Prefixes, prefixesOf, RowSearch } from "./row-search.ts";
+import { ScratchSpace } from "./repository/scratch.ts";
+import { hasAnyPrefix, prefixesOf, RowSearch, type SortedPrefixes } from "./row-search.ts";
 import { ScratchKeys, ScratchRows } from "./scratch-rows.ts";
 
 /** In the keys of object versions, the bucket's ID follows these prefixes. */
@@ -37,24 +37,24 @@ export type SavedBucket = {
   readonly keyring: Keyring | null;
   read<T>(work: (rows: Rows) => T): T;
   /** Finds the pieces of a chunk. Throws BACKUP_DAMAGED. */
-  piecesOf(chunk: SizedChunk): Piece[];
+  piecesOf(chunk: SizedChunk): ChunkPiece[];
 };
 
 /** Loads a bucket's metadata from a backup. Throws NOT_FOUND. */
 export async function openSavedBucket(
   backup: OpenBackup,
   name: string,
-  progress: Progress,
+  progress: BackupProgress,
 ): Promise<SavedBucket> {
   const { manifest, number } = backup;
   const { bucket, copied } = await copyRows(backup, name, progress("metadata"));
   const read = <T>(work: (rows: Rows) => T): T => work(new Rows(copied, manifest.store.version));
   const keyring = read((rows) => savedKeyring(rows, manifest));
-  const piecesOf = (chunk: SizedChunk): Piece[] => {
+  const piecesOf = (chunk: SizedChunk): ChunkPiece[] => {
     const ids = read((rows) => rows.get(rowKeys.chunk(chunk.id), AS_STORED));
     if (ids === null)
       throw new EngineError("BACKUP_DAMAGED", `backup ${number} lacks the chunk ${chunk.id}`);
-    return Array.from(spansOf(chunk), (span, at) => ({
+    return Array.from(pieceSpansOf(chunk), (span, at) => ({
       ...span,
       blob: ids.subarray(at * ID_BYTES, (at + 1) * ID_BYTES).toHex(),
     }));
@@ -66,12 +66,12 @@ export async function openSavedBucket(
 async function copyRows(
   { blobs, manifest, number }: OpenBackup,
   name: string,
-  advance: Advance,
+  advance: ReportBytes,
 ): Promise<{ readonly bucket: Bucket; readonly copied: ScratchRows }> {
   const search = await RowSearch.open(blobs, manifest);
-  const scratch = new Scratch();
+  const scratch = new ScratchSpace();
   const copied = new ScratchRows(scratch);
-  const copy = (wanted: Prefixes, follow?: (row: Row) => void): Promise<void> =>
+  const copy = (wanted: SortedPrefixes, follow?: (row: Row) => void): Promise<void> =>
     search.each(wanted, (row) => {
       advance(row.key.length + row.value.length);
       copied.add(row);
@@ -82,7 +82,7 @@ async function copyRows(
   if (own === null)
     throw new EngineError("NOT_FOUND", `backup ${number} has no bucket ${JSON.stringify(name)}`);
   const bucket = bucketRow.decode(own.value);
-  const ofBucket = (starts: readonly Uint8Array[]): Prefixes =>
+  const ofBucket = (starts: readonly Uint8Array[]): SortedPrefixes =>
     prefixesOf(...starts.map((start) => concatBytes(start, u64be(bucket.id))));
 
   const tails = new ScratchKeys(scratch);
@@ -113,7 +113,7 @@ async function copyRows(
     await search.each(prefixesOf(prefixes.chunk), async ({ key, value }) => {
       advance(key.length + value.length);
       const pieces = await findPieces({ id: keyParts.chunk(key), ...chunkRow.decode(value) });
-      if (isUnder(key, wanted))
+      if (hasAnyPrefix(key, wanted))
         copied.add({ key, value: Uint8Array.fromHex(pieces.map(({ blob }) => blob).join("")) });
     });
   return { bucket, copied };

@@ -5,8 +5,8 @@
 import { compareBytes, readU32be, writeU32be } from "../base/bytes.ts";
 import type { View } from "../paxos/services/view.ts";
 import { after, type Row } from "../s3/metadata/rows.ts";
-import { Entries, type Scratch } from "./repository/scratch.ts";
-import { firstWhere, type Prefixes } from "./row-search.ts";
+import { ScratchArray, type ScratchSpace } from "./repository/scratch.ts";
+import { firstWhere, type SortedPrefixes } from "./row-search.ts";
 
 const BLOCK_BYTES = 1_024 * 1_024;
 /** A row's location: its block, and the offsets of its key, its value and its end. */
@@ -14,20 +14,20 @@ const PLACE_BYTES = 16;
 
 /** Collects keys of one length, in any order. */
 export class ScratchKeys {
-  private readonly scratch: Scratch;
-  private entries: Entries | null = null;
+  private readonly scratch: ScratchSpace;
+  private entries: ScratchArray | null = null;
 
-  constructor(scratch: Scratch) {
+  constructor(scratch: ScratchSpace) {
     this.scratch = scratch;
   }
 
   add(key: Uint8Array): void {
-    this.entries ??= new Entries(key.length, this.scratch);
+    this.entries ??= new ScratchArray(key.length, this.scratch);
     this.entries.add().set(key);
   }
 
-  sorted(): Prefixes {
-    const entries = this.entries ?? new Entries(0);
+  sorted(): SortedPrefixes {
+    const entries = this.entries ?? new ScratchArray(0);
     const order = new Uint32Array(entries.count).map((_, at) => at);
     order.sort((a, b) => entries.compare(a, entries.at(b)));
     return { count: order.length, at: (index) => entries.at(order[index] ?? 0) };
@@ -36,15 +36,15 @@ export class ScratchKeys {
 
 /** Rows are added in a few runs of ascending keys. A range that is read must lie within one run. */
 export class ScratchRows implements View {
-  private readonly scratch: Scratch;
-  private readonly places: Entries;
+  private readonly scratch: ScratchSpace;
+  private readonly places: ScratchArray;
   private readonly blocks: Uint8Array[] = [];
   private readonly runs: { readonly from: number; to: number }[] = [];
   private usedBytes = 0;
 
-  constructor(scratch: Scratch) {
+  constructor(scratch: ScratchSpace) {
     this.scratch = scratch;
-    this.places = new Entries(PLACE_BYTES, scratch);
+    this.places = new ScratchArray(PLACE_BYTES, scratch);
   }
 
   add({ key, value }: Row): void {

@@ -7,8 +7,8 @@ import type { AnswerTo } from "../admin/table.ts";
 import { fromHex } from "../base/bytes.ts";
 import { EngineError, type ErrorCode } from "../base/errors.ts";
 import type { ClientCluster, ClientNode } from "../client/cluster.ts";
-import { askEach, type NodeAnswer } from "../client/cluster.ts";
-import { wholeCluster } from "../client/discover.ts";
+import { type NodeAnswer, requestEach } from "../client/cluster.ts";
+import { discoverCluster } from "../client/discover.ts";
 import { HOLD_MS } from "../node/daemon/backup-routes.ts";
 import { askNode } from "../node/http/ask-node.ts";
 import { random } from "../node/os/random.ts";
@@ -20,7 +20,7 @@ const RENEW_MS = HOLD_MS / 6;
 const ASK_MS = 3_000;
 const AGAIN_MS = 200;
 /** The errors that are retried. Every request of a backup or a restore is idempotent. */
-export const PASSING: readonly ErrorCode[] = [...MAYBE_DONE, "VOLUME_SUSPENDED"];
+export const TRANSIENT_CODES: readonly ErrorCode[] = [...MAYBE_DONE, "VOLUME_SUSPENDED"];
 
 type ToAll = `POST /backup/${"hold" | "secrets" | "done"}`;
 
@@ -31,7 +31,7 @@ type SourceOptions = {
   readonly logLine: (text: string) => void;
 };
 
-export class Source implements AsyncDisposable {
+export class BackupSource implements AsyncDisposable {
   readonly cluster: ClientCluster;
   readonly timeoutMs: number;
   /** Identifies this backup's hold on garbage collection. */
@@ -48,8 +48,8 @@ export class Source implements AsyncDisposable {
     this.timeoutMs = timeoutMs;
   }
 
-  static async open({ cluster, timeoutMs, logLine }: SourceOptions): Promise<Source> {
-    const source = new Source(await wholeCluster(cluster), timeoutMs);
+  static async open({ cluster, timeoutMs, logLine }: SourceOptions): Promise<BackupSource> {
+    const source = new BackupSource(await discoverCluster(cluster), timeoutMs);
     const failed = await source.hold();
     if (source.usable.length === 0) throw reported(failed, source.cluster.name);
     for (const { message } of failed) logLine(`going on without a node: ${message}`);
@@ -65,7 +65,7 @@ export class Source implements AsyncDisposable {
       try {
         if (node !== undefined) return await work(node);
       } catch (error) {
-        if (!(error instanceof EngineError && PASSING.includes(error.code))) throw error;
+        if (!(error instanceof EngineError && TRANSIENT_CODES.includes(error.code))) throw error;
         failed.push(error);
         this.usable = this.usable.filter((each) => each.id !== node?.id);
       }
@@ -78,7 +78,7 @@ export class Source implements AsyncDisposable {
   }
 
   /** Sends a request to all usable nodes, and returns the successful responses. */
-  async askAll<R extends ToAll>(route: R, request: Asked<R>): Promise<AnswerTo<R>[]> {
+  async requestAll<R extends ToAll>(route: R, request: Asked<R>): Promise<AnswerTo<R>[]> {
     return (await this.ask(this.usable, route, request)).flatMap(({ value }) =>
       value ? [value] : [],
     );
@@ -86,7 +86,7 @@ export class Source implements AsyncDisposable {
 
   async [Symbol.asyncDispose](): Promise<void> {
     clearInterval(this.timer);
-    await this.askAll("POST /backup/hold", { body: { id: this.holdId, ms: 0 } });
+    await this.requestAll("POST /backup/hold", { body: { id: this.holdId, ms: 0 } });
   }
 
   /** Takes or renews the hold on each node. Returns the errors of the nodes that are not usable. */
@@ -122,6 +122,6 @@ export class Source implements AsyncDisposable {
     request: Asked<R>,
   ): Promise<NodeAnswer<AnswerTo<R>>[]> {
     const withinMs = Math.max(ASK_MS, Math.ceil(this.timeoutMs / 3));
-    return askEach(nodes, (node) => askNode(node, route, withinMs, request));
+    return requestEach(nodes, (node) => askNode(node, route, withinMs, request));
   }
 }

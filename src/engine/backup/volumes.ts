@@ -6,7 +6,7 @@
 import { freeBuffer } from "../base/bytes.ts";
 import { EngineError, type ErrorCode } from "../base/errors.ts";
 import { mapInOrder } from "../base/in-order.ts";
-import { bytesFrom } from "../client/line-stream.ts";
+import { collectExactly } from "../client/line-stream.ts";
 import { askNode, streamNode } from "../node/http/ask-node.ts";
 import { OlderRelease } from "../operations/admin-calls.ts";
 import { isEvidence } from "../volume/layers/descent.ts";
@@ -16,14 +16,14 @@ import { mayHoldData } from "../volume/stored-map.ts";
 import type { VolumeMap } from "../wire/volume-messages.ts";
 import { type Extent, encodeExtents, WINDOW_BYTES } from "./extents.ts";
 import { differingWindows } from "./merged-layers.ts";
-import type { Advance, Progress } from "./progress.ts";
-import type { Recheck } from "./recheck.ts";
-import type { Blobs } from "./repository/blobs.ts";
+import type { BackupProgress, ReportBytes } from "./progress.ts";
+import type { FullBackupCheck } from "./recheck.ts";
+import type { BlobStore } from "./repository/blobs.ts";
 import type { BlobId } from "./repository/keys.ts";
-import { entriesIn, writeList } from "./repository/lists.ts";
+import { entriesOfLists, writeBlobList } from "./repository/lists.ts";
 import type { SavedVolume } from "./repository/manifest.ts";
-import { damageIn } from "./repository/repository.ts";
-import type { Source } from "./source.ts";
+import { damageOrRethrow } from "./repository/repository.ts";
+import type { BackupSource } from "./source.ts";
 
 /** A restore reads all layers side by side. After this many, a volume is saved whole again. */
 const LAYERS_MAX = 32;
@@ -46,8 +46,8 @@ export type VolumeOptions = {
   /** The volumes in the previous backup of this cluster. */
   readonly previous: readonly SavedVolume[];
   /** Set for a full backup, which reads each volume whole and compares it with its saved layers. */
-  readonly recheck: Recheck | null;
-  readonly progress: Progress;
+  readonly recheck: FullBackupCheck | null;
+  readonly progress: BackupProgress;
   logLine(text: string): void;
 };
 
@@ -59,9 +59,9 @@ type Taken = Snapshot | "unused" | "deleted";
  * delete them when the hold ends.
  */
 export async function takeSnapshots(
-  source: Source,
+  source: BackupSource,
   maps: readonly VolumeMap[],
-): Promise<(blobs: Blobs, options: VolumeOptions) => Promise<SavedVolume[]>> {
+): Promise<(blobs: BlobStore, options: VolumeOptions) => Promise<SavedVolume[]>> {
   const all: { map: VolumeMap; taken: Taken }[] = [];
   for (const map of maps)
     all.push({
@@ -80,7 +80,11 @@ export async function takeSnapshots(
   };
 }
 
-type Saving = { readonly source: Source; readonly blobs: Blobs; readonly options: VolumeOptions };
+type Saving = {
+  readonly source: BackupSource;
+  readonly blobs: BlobStore;
+  readonly options: VolumeOptions;
+};
 
 /** Saves a volume, or returns null if it was deleted. If its snapshot is lost, it starts over with a new one. */
 async function saveVolume(
@@ -136,7 +140,7 @@ const about =
     throw new EngineError(error.code, text, { cause: error });
   };
 
-function take(source: Source, { name: volume }: VolumeMap): Promise<Snapshot | "deleted"> {
+function take(source: BackupSource, { name: volume }: VolumeMap): Promise<Snapshot | "deleted"> {
   const { timeoutMs } = source;
   return source.onAny(async (node) => {
     const name = backupSnapshotName(source.holdId, node.id);
@@ -164,19 +168,19 @@ function take(source: Source, { name: volume }: VolumeMap): Promise<Snapshot | "
 }
 
 class VolumeSaver {
-  private readonly source: Source;
-  private readonly blobs: Blobs;
+  private readonly source: BackupSource;
+  private readonly blobs: BlobStore;
   private readonly snapshot: Snapshot;
-  private readonly advance: Advance;
+  private readonly advance: ReportBytes;
 
-  constructor(source: Source, blobs: Blobs, snapshot: Snapshot, advance: Advance) {
+  constructor(source: BackupSource, blobs: BlobStore, snapshot: Snapshot, advance: ReportBytes) {
     this.source = source;
     this.blobs = blobs;
     this.snapshot = snapshot;
     this.advance = advance;
   }
 
-  async save(before: SavedVolume | undefined, recheck: Recheck | null): Promise<Layers> {
+  async save(before: SavedVolume | undefined, recheck: FullBackupCheck | null): Promise<Layers> {
     const continued = before && (await this.continued(before));
     if (continued && recheck === null) return continued;
     const whole = [await this.layerOf(this.ranges(), 0)];
@@ -203,13 +207,13 @@ class VolumeSaver {
     if (first === undefined || layers.length >= LAYERS_MAX) return null;
     if (sizeBytes > this.snapshot.sizeBytes) return null;
     try {
-      for await (const entry of entriesIn(
+      for await (const entry of entriesOfLists(
         this.blobs,
         layers.map(({ list }) => list),
       ))
         if (this.blobs.isMarked(this.blobs.index.placeAt(entry).pack)) return null;
     } catch (error) {
-      damageIn(error);
+      damageOrRethrow(error);
       return null;
     }
     let roomBytes = later.reduce((left, { bytes }) => left - bytes, first.bytes);
@@ -252,7 +256,7 @@ class VolumeSaver {
       return {
         offset,
         data: await source.onAny((node) =>
-          bytesFrom(node, streamNode(node, route, source.timeoutMs, request), length),
+          collectExactly(node, streamNode(node, route, source.timeoutMs, request), length),
         ),
       };
     };
@@ -278,7 +282,7 @@ class VolumeSaver {
       }
       if (held.length > 0) yield await put();
     }
-    const list = await writeList(blobs, saved());
+    const list = await writeBlobList(blobs, saved());
     return { bytes, list };
   }
 }

@@ -15,7 +15,7 @@ const EXPLAINED = [
 ];
 
 /** The allowed message prefixes. A message is cut after the first one that matches. */
-export const MESSAGES: readonly string[] = [
+export const ALLOWED_MESSAGES: readonly string[] = [
   ...EXPLAINED,
   ...["node started", "node stopped"],
   ...["peer lost", "peer back", "leader elected", "no quorum", "quorum restored"],
@@ -57,7 +57,8 @@ const codesIn = (text: string): string =>
 
 /** Formats an event as one line of text, without user data. */
 export function maskedEvent({ time, level, message, fields }: LoggedEvent): string {
-  const known = MESSAGES.find((each) => message.startsWith(each)) ?? SENTENCE.exec(message)?.[0];
+  const known =
+    ALLOWED_MESSAGES.find((each) => message.startsWith(each)) ?? SENTENCE.exec(message)?.[0];
   const isExplained = EXPLAINED.includes(message);
   const isPlain = (name: string, text: string): boolean =>
     known !== undefined &&

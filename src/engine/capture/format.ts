@@ -26,8 +26,8 @@ import { stampField } from "../wire/volume-layers.ts";
 import { BLOCK_BYTES } from "../wire/volume-messages.ts";
 
 /** The magic bytes of a capture. The format's number follows in one byte. */
-export const SIGNATURE = utf8("cairn capture\n");
-export const FORMAT = 2;
+export const CAPTURE_MAGIC = utf8("cairn capture\n");
+export const CAPTURE_FORMAT = 2;
 export const ITEMS_MAX = 2_048;
 /** The size of a token: the keyed hash that replaces a name or a log entry. */
 export const TOKEN_BYTES = 8;
@@ -100,14 +100,14 @@ export const runsRecord = record("runs of a page", {
 });
 export type PageRun = ReturnType<typeof runsRecord.decode>["runs"][number];
 
-export function frameOf(node: number, content: CaptureRecord): Uint8Array {
+export function encodeCaptureFrame(node: number, content: CaptureRecord): Uint8Array {
   const frame = concatBytes(new Uint8Array(HEADER_BYTES), records.encode(content));
   writeU32be(frame, 0, frame.length);
   frame[4] = node;
   return frame;
 }
 
-export const recordIn = (frame: Uint8Array): CaptureRecord =>
+export const decodeCaptureFrame = (frame: Uint8Array): CaptureRecord =>
   records.decode(frame.subarray(HEADER_BYTES));
 
 type Framed = {
@@ -139,7 +139,7 @@ export class FrameReader {
       this.wantedBytes = bytes;
       if (rest.length < bytes) break;
       const frame = rest.subarray(0, bytes);
-      yield { node: rest[4] as number, content: recordIn(frame), frame };
+      yield { node: rest[4] as number, content: decodeCaptureFrame(frame), frame };
       rest = rest.subarray(bytes);
     }
     this.held = [rest];
@@ -159,7 +159,7 @@ export const parseSettings = (json: string): unknown =>
   );
 
 /** Batches items so that each record is small and sent promptly. `bytesOf` gives the bytes read for an item. */
-export function* grouped<T>(
+export function* batchForRecords<T>(
   items: Iterable<T>,
   bytesOf: (item: T) => number = () => 0,
 ): Generator<T[]> {

@@ -7,6 +7,6 @@ const STEPS_PER_COLLECTION = 24;
 let stepCount = 0;
 
 /** Called after work that leaves a few megabytes of garbage. */
-export function afterStep(): void {
+export function collectPeriodically(): void {
   if (++stepCount % STEPS_PER_COLLECTION === 0) Bun.gc(true);
 }

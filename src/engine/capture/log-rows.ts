@@ -29,7 +29,7 @@ import type { StoreSnapshot } from "../store/types.ts";
 import { TOKEN_BYTES } from "./format.ts";
 import type { Mask } from "./mask.ts";
 
-export type Hashes = {
+export type HashRewriter = {
   root(size: number): Hash;
   /** Maps a list of leaf hashes, 32 bytes each. */
   leaves(hashes: Uint8Array): Uint8Array;
@@ -42,7 +42,7 @@ const REGISTER_KEY_BYTES = replicatedKeys.register(new Uint8Array(8)).length;
 const NOTHING = new Uint8Array(0);
 
 /** Gives each item of a list another width, by cutting it or by adding zeros. */
-export function resized(items: Uint8Array, from: number, to: number): Uint8Array {
+export function resizeItems(items: Uint8Array, from: number, to: number): Uint8Array {
   const result = new Uint8Array((items.length / from) * to);
   for (let index = 0; index * from < items.length; index++)
     for (let at = 0; at < Math.min(from, to); at++)
@@ -50,9 +50,9 @@ export function resized(items: Uint8Array, from: number, to: number): Uint8Array
   return result;
 }
 
-export const hiddenHashes = (mask: Mask): Hashes => ({
+export const hiddenHashes = (mask: Mask): HashRewriter => ({
   root: () => NO_ROOT,
-  leaves: (hashes) => resized(mask.tokens(hashes), TOKEN_BYTES, 32),
+  leaves: (hashes) => resizeItems(mask.tokens(hashes), TOKEN_BYTES, 32),
 });
 
 /** The merge's view of one database and some files. */
@@ -81,14 +81,18 @@ function unsigned(note: string, bodyFor: (body: string) => string): string {
 const checkpointWith = (note: string, root: Hash): string =>
   unsigned(note, (body) => checkpointBody({ ...parseCheckpoint(body), root }));
 
-function rehashedHead(head: Head, hashes: Hashes): Head {
+function rehashedHead(head: Head, hashes: HashRewriter): Head {
   const root = hashes.root(head.size);
   const note = utf8(checkpointWith(lenientText(head.note), root));
   return { ...head, root, note: withFlag(note, needsWitnesses(head)) };
 }
 
 /** Rewrites the hashes in the row of the log's register or of a term. */
-export function rehashedRegister(key: Uint8Array, value: Uint8Array, hashes: Hashes): Uint8Array {
+export function rehashedRegister(
+  key: Uint8Array,
+  value: Uint8Array,
+  hashes: HashRewriter,
+): Uint8Array {
   if (key.length > REGISTER_KEY_BYTES) {
     const term = termRecord.decode(value);
     return termRecord.encode({ ...term, root: hashes.root(term.size) });
@@ -104,7 +108,7 @@ export function rehashedRegister(key: Uint8Array, value: Uint8Array, hashes: Has
 export function* rehashedRows(
   snap: Snapshot,
   config: MergeConfig,
-  hashes: Hashes,
+  hashes: HashRewriter,
   fromSeq: number,
 ): Generator<Op> {
   const { log } = config;
@@ -156,7 +160,7 @@ export function* rehashedRows(
 export function* rehashedFiles(
   snap: Snapshot,
   config: MergeConfig,
-  hashes: Hashes,
+  hashes: HashRewriter,
 ): Generator<FileChange> {
   for (const secondary of config.secondaries) {
     const position = files.readPosition(snap, config, secondary);

@@ -27,7 +27,7 @@ import {
   usageRow,
 } from "../s3/metadata/schema.ts";
 import type { RecordCodec } from "../wire/record.ts";
-import { asItIs, type Mask, type MaskedRow } from "./mask.ts";
+import { keepUnmasked, type Mask, type MaskedRow } from "./mask.ts";
 
 type Kind = keyof typeof prefixes;
 
@@ -72,9 +72,9 @@ export function maskedS3Row(mask: Mask, key: Uint8Array): MaskedRow | null {
   };
   switch (kind) {
     case "bucket":
-      return { key: named(PREFIX_BYTES), value: asItIs };
+      return { key: named(PREFIX_BYTES), value: keepUnmasked };
     case "nullVersion":
-      return { key: named(NAME_AT), value: asItIs };
+      return { key: named(NAME_AT), value: keepUnmasked };
     case "current":
       return { key: named(NAME_AT), value: maskedObject(mask) };
     case "older":
@@ -139,7 +139,7 @@ export function maskedS3Row(mask: Mask, key: Uint8Array): MaskedRow | null {
     case "gcHold":
     case "upgraded":
     case "auditWork":
-      return { key, value: asItIs };
+      return { key, value: keepUnmasked };
     case "accessKey":
     case "preset":
     case "secret":

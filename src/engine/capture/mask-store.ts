@@ -25,7 +25,7 @@ import { historyNames } from "../paxos/services/services.ts";
 import { decodeBatch, encodeBatch } from "../store/batch.ts";
 import { hashOf } from "../store/versions.ts";
 import { hiddenHashes, rehashedRegister } from "./log-rows.ts";
-import { asItIs, type Mask, type MaskedRow, VALUE_BYTES } from "./mask.ts";
+import { keepUnmasked, MASKED_VALUE_BYTES, type Mask, type MaskedRow } from "./mask.ts";
 import { maskedS3Row } from "./mask-s3.ts";
 
 /** Whether the same store or batch has a row. */
@@ -81,7 +81,7 @@ function maskedValue(row: MaskedRow, value: Uint8Array): Uint8Array | null {
 
 function ruleFor(mask: Mask, db: StoreDb, key: Uint8Array, has: Has): MaskedRow | null {
   const chars = keyChars(key);
-  if (PLAIN_KEYS[db].test(chars)) return { key, value: asItIs };
+  if (PLAIN_KEYS[db].test(chars)) return { key, value: keepUnmasked };
   if (db === "accepts" && ACCEPTED_KEY.test(chars))
     return { key, value: (value) => withBatch(key, value, (batch) => maskedBatch(mask, batch)) };
   if (db !== "replicated") return null;
@@ -136,7 +136,7 @@ function maskedKvRow(mask: Mask, key: Uint8Array, prefix: string, has: Has): Mas
         // A value of an older format may look like a head, but then no row has the value for it.
         const head = unlessDamaged(() => headRow.decode(value));
         return head !== undefined && has(concatBytes(rowKeys.values, u64be(head.modRevision), name))
-          ? headRow.encode({ ...head, valueBytes: VALUE_BYTES })
+          ? headRow.encode({ ...head, valueBytes: MASKED_VALUE_BYTES })
           : mask.value(name, value);
       });
     case "kv/value/":
@@ -144,7 +144,7 @@ function maskedKvRow(mask: Mask, key: Uint8Array, prefix: string, has: Has): Mas
       return named((value) => mask.value(name, value));
     case "kv/meta/":
     case "kv/leased/":
-      return named(asItIs);
+      return named(keepUnmasked);
     case "kv/rev/":
       return { key, value: (value) => maskedEvents(mask, value) };
     case "kv/hist/":

@@ -6,9 +6,9 @@ import { createHmac } from "node:crypto";
 import { utf8 } from "../base/bytes.ts";
 import { TOKEN_BYTES } from "./format.ts";
 
-export const KEY_BYTES = 32;
+export const MASK_KEY_BYTES = 32;
 /** Every value of the store becomes this many hex digits. */
-export const VALUE_BYTES = 8;
+export const MASKED_VALUE_BYTES = 8;
 
 /** A row after masking. Without a value, the row is left out, and a put of it becomes a delete. */
 export type MaskedRow = {
@@ -16,12 +16,12 @@ export type MaskedRow = {
   readonly value?: (value: Uint8Array) => Uint8Array | null;
 };
 
-export const asItIs = (value: Uint8Array): Uint8Array => value;
+export const keepUnmasked = (value: Uint8Array): Uint8Array => value;
 
 export class Mask {
   private readonly key: Uint8Array;
   /** A reused buffer that holds the key, followed by a leaf hash. */
-  private readonly input = new Uint8Array(KEY_BYTES + 32);
+  private readonly input = new Uint8Array(MASK_KEY_BYTES + 32);
   private readonly output = new Uint8Array(32);
 
   constructor(key: Uint8Array) {
@@ -49,7 +49,7 @@ export class Mask {
 
   /** Masks a value together with its key, so that equal values of different keys differ. */
   value(key: Uint8Array, value: Uint8Array): Uint8Array {
-    return utf8(this.hash(this.hash(key), value).toHex().slice(0, VALUE_BYTES));
+    return utf8(this.hash(this.hash(key), value).toHex().slice(0, MASKED_VALUE_BYTES));
   }
 
   /** A token for each leaf hash. Hot path: the input has one length, so it needs no HMAC. */
@@ -57,7 +57,7 @@ export class Mask {
     const { input, output } = this;
     const tokens = new Uint8Array((hashes.length / 32) * TOKEN_BYTES);
     for (let from = 0, to = 0; from < hashes.length; from += 32) {
-      for (let at = 0; at < 32; at++) input[KEY_BYTES + at] = hashes[from + at] as number;
+      for (let at = 0; at < 32; at++) input[MASK_KEY_BYTES + at] = hashes[from + at] as number;
       Bun.SHA256.hash(input, output);
       for (let at = 0; at < TOKEN_BYTES; at++) tokens[to++] = output[at] as number;
     }

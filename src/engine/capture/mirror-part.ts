@@ -45,7 +45,13 @@ import { blockSum } from "../volume/runs.ts";
 import { compareStamps, laterStamp, NO_STAMP, type Stamp } from "../volume/stamp.ts";
 import { AREA_BLOCKS, END_BLOCK } from "../wire/volume-layers.ts";
 import { BLOCK_BYTES, DATA, NO_BODY, SUM_BYTES, UNKNOWN } from "../wire/volume-messages.ts";
-import { type CaptureRecord, grouped, type PageRun, type RecordOf, runsRecord } from "./format.ts";
+import {
+  batchForRecords,
+  type CaptureRecord,
+  type PageRun,
+  type RecordOf,
+  runsRecord,
+} from "./format.ts";
 
 type PageRuns = RecordOf<"pages">["pages"][number];
 /** Where the data of a block is. */
@@ -60,7 +66,7 @@ const TRIES = 5;
 /** The page that has the volume's tree (`volume/layers/record.ts`). */
 const TREE_PAGE = pageNumberOf(END_BLOCK - AREA_BLOCKS);
 
-export function namesIn(folder: string): string[] {
+export function listFolderNames(folder: string): string[] {
   try {
     return readdirSync(folder);
   } catch (error) {
@@ -83,7 +89,7 @@ function readNow(file: string, at: number, into: Uint8Array): number {
 }
 
 const files = {
-  list: namesIn,
+  list: listFolderNames,
   size: (file: string) => statSync(file, { throwIfNoEntry: false })?.size ?? 0,
   readNow,
   read: (file: string, at: number, into: Uint8Array) =>
@@ -93,9 +99,9 @@ const files = {
 /** Each volume's mirror folder. If a mirror is on two disks, the one with the newer state is used. */
 export function mirrorFolders(disks: readonly string[]): Map<string, string> {
   const found = disks.flatMap((disk) =>
-    namesIn(join(disk, "volumes")).flatMap((name) => {
+    listFolderNames(join(disk, "volumes")).flatMap((name) => {
       const folder = join(disk, "volumes", name);
-      if (!VOLUME_NAME.test(name) || !namesIn(folder).includes("state.1")) return [];
+      if (!VOLUME_NAME.test(name) || !listFolderNames(folder).includes("state.1")) return [];
       return { name, folder, changedMs: statSync(join(folder, "state.1")).mtimeMs };
     }),
   );
@@ -110,10 +116,10 @@ export async function* mirrorRecords(name: string, folder: string): AsyncGenerat
     if (state === null) throw new EngineError("STORE_CORRUPT", "both state files are damaged");
     const mirror = new MirrorReading(folder, state);
     yield { kind: "pages", isFirst: true, pages: [] };
-    for (const pages of grouped(mirror.storedPages()))
+    for (const pages of batchForRecords(mirror.storedPages()))
       yield { kind: "pages", isFirst: false, pages };
     const journal = await mirror.journal();
-    for (const pages of grouped(mirror.replay(journal)))
+    for (const pages of batchForRecords(mirror.replay(journal)))
       yield { kind: "pages", isFirst: false, pages };
     const { kept, lost } = mirror.treeBlocks();
     const seemsDamaged = mirror.isDamaged || lost.length > 0;

@@ -40,9 +40,9 @@ import { isStored, payloadOf, STORED_HEADER_BYTES, wroteAtOf } from "../store/va
 import { historyOf } from "../store/versions.ts";
 import { factRecord } from "./facts.ts";
 import {
+  batchForRecords,
   type CaptureRecord,
   DAMAGED_ROWS,
-  grouped,
   NO_DISK,
   NO_STORE,
   type RecordOf,
@@ -51,7 +51,7 @@ import {
 import { hiddenHashes, rehashedFiles, rehashedRows, snapshotOver } from "./log-rows.ts";
 import type { Mask } from "./mask.ts";
 import { maskedRow, type StoreDb, valueIn } from "./mask-store.ts";
-import { mirrorFolders, mirrorRecords, namesIn } from "./mirror-part.ts";
+import { listFolderNames, mirrorFolders, mirrorRecords } from "./mirror-part.ts";
 import { numberedDisks } from "./survey.ts";
 
 export type NodeReading = {
@@ -70,7 +70,7 @@ const STORE_DBS: readonly StoreDb[] = ["replicated", "local", "accepts"];
 const SNAPSHOT_TRIES = 50;
 const ORDER_STEP = 65_536;
 
-export const problemOf = (what: string, cause: unknown): RecordOf<"problem"> => ({
+export const problemRecord = (what: string, cause: unknown): RecordOf<"problem"> => ({
   kind: "problem",
   what,
   code: cause instanceof EngineError ? cause.code : "FAILED",
@@ -93,7 +93,7 @@ export const withRowsAtRest =
 export async function sendPart(reading: NodeReading, part: CapturePart): Promise<void> {
   const { node, send } = reading;
   const attempt = (what: string, work: () => Promise<void>): Promise<void> =>
-    work().catch((cause: unknown) => send([problemOf(what, cause)]));
+    work().catch((cause: unknown) => send([problemRecord(what, cause)]));
   if (part === "store") {
     // All nodes begin together, so these times differ only as their clocks do.
     const timeMs = Date.now();
@@ -105,7 +105,7 @@ export async function sendPart(reading: NodeReading, part: CapturePart): Promise
   await attempt("its log is left out", () => sendLog(reading));
   await attempt("its chunks and mirrors are left out", async () => {
     const { notes } = furtherDisksOf(node);
-    await send(notes.map((note) => problemOf(NO_DISK, new Error(note))));
+    await send(notes.map((note) => problemRecord(NO_DISK, new Error(note))));
     const disks = usedDisksOf(node);
     await attempt("some of its chunks are left out", () => sendChunks(reading, disks));
     for (const [name, folder] of mirrorFolders(disks.map(({ base }) => base))) {
@@ -159,7 +159,7 @@ function* storeRecords(mask: Mask, db: StoreDb, store: StoreSnapshot): Generator
   const has = (key: Uint8Array): boolean => unlessDamaged(() => store.peek(key)) !== undefined;
   const all = store.stored(undefined, undefined, { isUnchecked: true });
   let damagedCount = 0;
-  for (const group of grouped(all, ([, stored]) => stored.length)) {
+  for (const group of batchForRecords(all, ([, stored]) => stored.length)) {
     const masked = group.flatMap(([key, stored]) => {
       const value = payloadOf(stored);
       if (isStored(key, value, stored, 0)) {
@@ -189,7 +189,7 @@ function* logRecords({ node, mask }: NodeReading, snap: Snapshot): Generator<Cap
   const config = withoutSeeds(node.merge);
   const { forgottenSeq } = readCounters(snap, config);
   const ops = rehashedRows(snap, config, hiddenHashes(mask), forgottenSeq);
-  for (const group of grouped(ops, (op) => valueIn(op).length)) {
+  for (const group of batchForRecords(ops, (op) => valueIn(op).length)) {
     const masked = group.map((op) => ({ key: op.key, version: 0, value: valueIn(op) }));
     yield { kind: "rows", db: "log", rows: masked };
   }
@@ -216,7 +216,9 @@ async function sendChunks(
 ): Promise<void> {
   type Chunk = RecordOf<"chunks">["chunks"][number];
   const folders = disks.map(({ base }) => join(base, CHUNKS_FOLDER));
-  const damaged = new Set(folders.flatMap((folder) => namesIn(join(folder, DAMAGED_FOLDER))));
+  const damaged = new Set(
+    folders.flatMap((folder) => listFolderNames(join(folder, DAMAGED_FOLDER))),
+  );
   function* inRows(small: StoreSnapshot | undefined): Generator<Chunk> {
     for (const [key, stored] of small?.peekStored(undefined, undefined, { isUnchecked: true }) ??
       []) {
@@ -226,14 +228,14 @@ async function sendChunks(
     }
   }
   function* inFiles(sealed: string): Generator<Chunk> {
-    for (const shard of namesIn(sealed))
-      for (const id of namesIn(join(sealed, shard)).filter(isChunkId)) {
+    for (const shard of listFolderNames(sealed))
+      for (const id of listFolderNames(join(sealed, shard)).filter(isChunkId)) {
         const bytes = statSync(join(sealed, shard, id), { throwIfNoEntry: false })?.size;
         if (bytes !== undefined) yield { id, bytes, isRow: false, isDamaged: damaged.has(id) };
       }
   }
   function* recordsOf(all: Iterable<Chunk>): Generator<CaptureRecord> {
-    for (const chunks of grouped(all)) yield { kind: "chunks", chunks };
+    for (const chunks of batchForRecords(all)) yield { kind: "chunks", chunks };
   }
   for (const disk of disks) {
     await send([diskRecord(disk)]);

@@ -7,22 +7,22 @@ import { encodeStored, STORED_HEADER_BYTES } from "../store/value.ts";
 import type { CapturedRow } from "./format.ts";
 
 /** A row whose value may be computed lazily. */
-export type LateRow = Omit<CapturedRow, "value"> & { readonly value: Uint8Array | LateValue };
-export type LateValue = { readonly length: number; make(): Uint8Array };
+export type LazyRow = Omit<CapturedRow, "value"> & { readonly value: Uint8Array | LazyValue };
+export type LazyValue = { readonly length: number; make(): Uint8Array };
 
 /** A larger value is not copied, so that nodes can share it. */
 const PACKED_VALUE_BYTES_MAX = 1_024;
 const FIRST_BYTES = 64 * 1_024;
 
-export const made = (value: Uint8Array | LateValue): Uint8Array =>
+export const materialize = (value: Uint8Array | LazyValue): Uint8Array =>
   value instanceof Uint8Array ? value : value.make();
 
-export function packedRows(rows: Iterable<LateRow>): RankedRows {
+export function packedRows(rows: Iterable<LazyRow>): RankedRows {
   let packed = new Uint8Array(FIRST_BYTES);
   /** Row `n` has its key in `[ends[2n], ends[2n + 1])`, and its value up to `ends[2n + 2]`. */
   const ends = [0];
   const versions: number[] = [];
-  const apart = new Map<number, LateRow["value"]>();
+  const apart = new Map<number, LazyRow["value"]>();
   const append = (bytes: Uint8Array): void => {
     const at = ends.at(-1) as number;
     if (at + bytes.length > packed.length)
@@ -61,7 +61,7 @@ export function packedRows(rows: Iterable<LateRow>): RankedRows {
     keyAt: (rank) => part(2 * (order[rank] as number)),
     storedAt(rank) {
       const row = order[rank] as number;
-      const value = made(apart.get(row) ?? part(2 * row + 1));
+      const value = materialize(apart.get(row) ?? part(2 * row + 1));
       return encodeStored(part(2 * row), value, versions[row] as number);
     },
     bytesBefore: (rank) => sums[rank] as number,

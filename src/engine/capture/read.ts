@@ -30,24 +30,24 @@ import { hashOf } from "../store/versions.ts";
 import { diskNotes } from "./events.ts";
 import { factsIn } from "./facts.ts";
 import {
+  CAPTURE_FORMAT,
+  CAPTURE_MAGIC,
   type CapturedRow,
   type CaptureRecord,
   DAMAGED_ROWS,
-  FORMAT,
+  decodeCaptureFrame,
   FrameReader,
   NO_DISK,
   NO_STORE,
   parseSettings,
   type RecordOf,
-  recordIn,
-  SIGNATURE,
 } from "./format.ts";
-import { afterStep } from "./garbage.ts";
-import { type Hashes, NO_ROOT, rehashedRegister } from "./log-rows.ts";
+import { collectPeriodically } from "./garbage.ts";
+import { type HashRewriter, NO_ROOT, rehashedRegister } from "./log-rows.ts";
 import { ACCEPTED_KEY, keyChars, type StoreDb, VERSION_KEY, withBatch } from "./mask-store.ts";
-import { type LateRow, type LateValue, made, packedRows } from "./packed-rows.ts";
-import { fileOf, standInChunk, standInFiles } from "./stand-in-files.ts";
-import { type Built, StandInLog, standInLeaves } from "./stand-in-log.ts";
+import { type LazyRow, type LazyValue, materialize, packedRows } from "./packed-rows.ts";
+import { imageFileOf, standInChunk, standInFiles } from "./stand-in-files.ts";
+import { type BuiltLogPrefix, StandInLog, standInLeaves } from "./stand-in-log.ts";
 
 /** The size limit of the decompressed file. Opening it takes about five times as much memory. */
 const CONTENT_BYTES_MAX = 512 * 1_024 * 1_024;
@@ -73,8 +73,8 @@ function* rowsOf(node: Captured, db: Db): Generator<CapturedRow, undefined> {
       ? allOf(node, "log").length > 0
       : !allOf(node, "problem").some(({ what }) => what === NO_STORE);
   for (const { frame } of isWhole ? node.rowFrames.filter((each) => each.db === db) : []) {
-    yield* (recordIn(frame) as RecordOf<"rows">).rows;
-    afterStep();
+    yield* (decodeCaptureFrame(frame) as RecordOf<"rows">).rows;
+    collectPeriodically();
   }
 }
 
@@ -114,15 +114,15 @@ function framesOf(path: string): Uint8Array {
   const packed = readFileSync(path);
   if (!equalBytes(packed.subarray(0, GZIP_START.length), GZIP_START)) throw new Error(OTHER_FILE);
   const content = gunzipSync(packed, { maxOutputLength: CONTENT_BYTES_MAX });
-  const format = content[SIGNATURE.length];
-  if (format === undefined || !equalBytes(content.subarray(0, SIGNATURE.length), SIGNATURE))
+  const format = content[CAPTURE_MAGIC.length];
+  if (format === undefined || !equalBytes(content.subarray(0, CAPTURE_MAGIC.length), CAPTURE_MAGIC))
     throw new Error(OTHER_FILE);
-  if (format < 1 || format > FORMAT)
+  if (format < 1 || format > CAPTURE_FORMAT)
     throw new EngineError(
       "STORE_FORMAT",
-      `${path} is a capture of format ${format}, this build reads 1 to ${FORMAT}`,
+      `${path} is a capture of format ${format}, this build reads 1 to ${CAPTURE_FORMAT}`,
     );
-  return content.subarray(SIGNATURE.length + 1);
+  return content.subarray(CAPTURE_MAGIC.length + 1);
 }
 
 function contentOf(frames: Uint8Array): { nodes: Captured[]; findings: string[] | null } {
@@ -138,7 +138,7 @@ function contentOf(frames: Uint8Array): { nodes: Captured[]; findings: string[] 
     else if (content.kind === "rows")
       nodes.get(node)?.rowFrames.push({ db: content.db, frame: new Uint8Array(frame) });
     else nodes.get(node)?.records.push(content);
-    afterStep();
+    collectPeriodically();
   }
   if (!isEnded || reader.isInsideFrame) throw new Error(CUT_SHORT);
   return { nodes: [...nodes].sort(([a], [b]) => a - b).map(([, node]) => node), findings };
@@ -159,7 +159,7 @@ function witnessFiles(
   }));
   const withheld = faults.isWithheld ? "too few witnesses have cosigned" : null;
   const made = witnessFile(withoutSeeds(merge), { withheld, witnesses, note: "" });
-  return made.change === "replace" ? [[made.file, fileOf(made.bytes)]] : [];
+  return made.change === "replace" ? [[made.file, imageFileOf(made.bytes)]] : [];
 }
 
 function checkedDisk(
@@ -171,7 +171,7 @@ function checkedDisk(
 }
 
 function imagesOf(captured: readonly Captured[]): NodeImage[] {
-  const shared: Built[] = [];
+  const shared: BuiltLogPrefix[] = [];
   const nodes = captured.flatMap((node) =>
     allOf(node, "settings").map(({ json, isBackup, hasLogKey, timeMs }) => {
       const { disks = [], ...settings } = parseSettings(json) as ImageSettings & {
@@ -190,7 +190,7 @@ function imagesOf(captured: readonly Captured[]): NodeImage[] {
   );
   // A root beyond a node's own log is taken from the longest log.
   const [longest] = nodes.map(({ log }) => log).sort((a, b) => b.treeSize - a.treeSize);
-  const hashesOf = (log: StandInLog | undefined): Hashes => ({
+  const hashesOf = (log: StandInLog | undefined): HashRewriter => ({
     root: (size) => log?.rootAt(size) ?? longest?.rootAt(size) ?? NO_ROOT,
     leaves: standInLeaves,
   });
@@ -198,7 +198,7 @@ function imagesOf(captured: readonly Captured[]): NodeImage[] {
   return nodes.map(({ node, settings, log, facts }) => {
     const { blockBytes } = settings.s3;
     const chunks = allOf(node, "chunks").flatMap((each) => each.chunks);
-    const small = chunks.flatMap((chunk): LateRow[] => {
+    const small = chunks.flatMap((chunk): LazyRow[] => {
       const value = { length: chunk.bytes, make: () => standInChunk(chunk, 0, blockBytes) };
       return chunk.isRow ? [{ key: Uint8Array.fromHex(chunk.id), version: 0, value }] : [];
     });
@@ -247,13 +247,13 @@ function imagesOf(captured: readonly Captured[]): NodeImage[] {
 
 /** The stores of all nodes. A version that was the same on two of them stays so. */
 class StandInStores {
-  private readonly hashes: Hashes;
+  private readonly hashes: HashRewriter;
   /** The rebuilt batches, by the keyed hash of the real batch. */
   private readonly batches = new Map<string, Uint8Array>();
   /** The disk IDs of running nodes. What other nodes recorded about them may be newer than their own snapshots. */
   private readonly runningBirths: readonly string[];
 
-  constructor(nodes: readonly Captured[], hashes: Hashes) {
+  constructor(nodes: readonly Captured[], hashes: HashRewriter) {
     this.hashes = hashes;
     const versions = nodes.flatMap((node) => [
       ...rowsOf(node, "replicated")
@@ -269,7 +269,7 @@ class StandInStores {
       .flatMap(({ key, value }) => (equalBytes(key, localKeys.birth()) ? value.toHex() : []));
   }
 
-  rowsOf(node: Captured, db: StoreDb): Iterable<LateRow> {
+  rowsOf(node: Captured, db: StoreDb): Iterable<LazyRow> {
     return rowsOf(node, db).flatMap((row) => {
       const isOfPeer = db === "accepts" && keyChars(row.key).startsWith("paxos/peer/");
       if (isOfPeer && this.runningBirths.includes(rememberedRow.decode(row.value).birth.toHex()))
@@ -279,7 +279,7 @@ class StandInStores {
     });
   }
 
-  private valueOf(key: Uint8Array, value: Uint8Array): Uint8Array | LateValue {
+  private valueOf(key: Uint8Array, value: Uint8Array): Uint8Array | LazyValue {
     const chars = keyChars(key);
     if (VERSION_KEY.test(chars)) return this.chained(value);
     if (ACCEPTED_KEY.test(chars)) return withBatch(key, value, (batch) => this.chained(batch));
@@ -294,7 +294,8 @@ class StandInStores {
     return this.batches.getOrInsertComputed(masked.slice(0, HASH_BYTES).toHex(), () => {
       const { batch, prev } = decodeBatch(masked.subarray(HASH_BYTES));
       const ops = batch.map(
-        (op): Op => (op.op === "put" ? { ...op, value: made(this.valueOf(op.key, op.value)) } : op),
+        (op): Op =>
+          op.op === "put" ? { ...op, value: materialize(this.valueOf(op.key, op.value)) } : op,
       );
       const before = prev === null ? undefined : this.batches.get(prev.toHex());
       return encodeBatch(ops, before === undefined ? prev : hashOf(before));

@@ -54,7 +54,7 @@ export function piecedFile(
   };
 }
 
-export const fileOf = (content: Uint8Array, size = content.length): ImageFile =>
+export const imageFileOf = (content: Uint8Array, size = content.length): ImageFile =>
   piecedFile(size, size, () => content);
 
 /** Generates one block of a stand-in chunk. The block of a damaged chunk fails its checksum. */
@@ -85,7 +85,7 @@ export function* standInFiles(
       if (isDamaged)
         yield [
           `${CHUNKS_FOLDER}/${DAMAGED_FOLDER}/${id}`,
-          { ...fileOf(NOTHING, 1), disk: OWN_DISK },
+          { ...imageFileOf(NOTHING, 1), disk: OWN_DISK },
         ];
       if (isRow) continue;
       const blockAt = (index: number): Uint8Array => standInChunk(chunk, index, blockBytes);
@@ -111,7 +111,7 @@ class StandInMirror {
 
   *files(): Generator<Named> {
     const folder = `volumes/${this.record.name}`;
-    const stateFile = fileOf(this.record.state);
+    const stateFile = imageFileOf(this.record.state);
     const readNow = (_: string, at: number, into: Uint8Array): number => {
       stateFile.read(at, into);
       return into.length;
@@ -119,7 +119,7 @@ class StandInMirror {
     const state = readState({ size: () => stateFile.size, readNow }, folder);
     if (state === null) throw new Error(`the state of ${folder} is damaged`);
     for (const path of copiesIn(folder)) yield [path, stateFile];
-    yield [segmentFile(folder, 1), fileOf(NOTHING, firstFileBytes(state.segmentBytes))];
+    yield [segmentFile(folder, 1), imageFileOf(NOTHING, firstFileBytes(state.segmentBytes))];
     const numbers = [...this.pages.keys()].sort((a, b) => a - b);
     for (const [extent, own] of Map.groupBy(numbers, (n) => Math.floor(n / PAGES_PER_EXTENT))) {
       const firstPage = extent * PAGES_PER_EXTENT;

@@ -21,17 +21,17 @@ import { readCounters } from "../log/merge/storage/state.ts";
 import { logKeys } from "../store/keys.ts";
 import { applyBatch, treeSnapshot } from "../store/memory.ts";
 import { emptyTree, type Tree } from "../store/tree.ts";
-import { type CapturedRow, grouped, type RecordOf, TOKEN_BYTES } from "./format.ts";
-import { afterStep } from "./garbage.ts";
+import { batchForRecords, type CapturedRow, type RecordOf, TOKEN_BYTES } from "./format.ts";
+import { collectPeriodically } from "./garbage.ts";
 import {
   ENTRY_BYTES,
-  type Hashes,
+  type HashRewriter,
   rehashedFiles,
   rehashedRows,
-  resized,
+  resizeItems,
   snapshotOver,
 } from "./log-rows.ts";
-import { fileOf, piecedFile } from "./stand-in-files.ts";
+import { imageFileOf, piecedFile } from "./stand-in-files.ts";
 
 const STRIDE = LENGTH_BYTES + ENTRY_BYTES;
 const STEP_COUNT = 16_384;
@@ -49,7 +49,7 @@ function standInBundle(tokens: Uint8Array): Uint8Array {
 
 /** Builds a bundle of stand-in entries from `hidden`, which has a token in place of each hash. */
 const bundleFor = (hidden: Uint8Array): Uint8Array =>
-  standInBundle(resized(hidden, 32, TOKEN_BYTES));
+  standInBundle(resizeItems(hidden, 32, TOKEN_BYTES));
 export const standInLeaves = (hidden: Uint8Array): Uint8Array => leafHashes(bundleFor(hidden));
 
 /** Estimates an operation's heap garbage. A row of receipts is copied several times. */
@@ -59,7 +59,11 @@ const snapshotOf = (tree: Tree, fileRead?: Snapshot["fileRead"]): Snapshot =>
   snapshotOver(treeSnapshot(tree, "capture"), fileRead);
 
 /** A log's rows after some whole steps. `tokens` are those of the last step. */
-export type Built = { readonly tokens: Uint8Array; readonly tree: Tree; readonly edge: Edge };
+export type BuiltLogPrefix = {
+  readonly tokens: Uint8Array;
+  readonly tree: Tree;
+  readonly edge: Edge;
+};
 
 export class StandInLog {
   readonly treeSize: number;
@@ -72,7 +76,7 @@ export class StandInLog {
     merge: ImageSettings["merge"],
     order: readonly Uint8Array[],
     { treeSize, storedSize }: Omit<RecordOf<"log">, "kind">,
-    shared: Built[],
+    shared: BuiltLogPrefix[],
   ) {
     this.treeSize = treeSize;
     this.config = withoutSeeds(merge);
@@ -88,7 +92,7 @@ export class StandInLog {
         continue;
       }
       this.append(from, standInBundle(tokens), storedSize);
-      afterStep();
+      collectPeriodically();
       if (isWhole) shared.splice(step, shared.length, { tokens, tree: this.tree, edge: this.edge });
     }
   }
@@ -99,13 +103,13 @@ export class StandInLog {
   }
 
   /** The whole database, with these rows of the merge. */
-  withRows(rows: readonly CapturedRow[], hashes: Hashes): Tree {
+  withRows(rows: readonly CapturedRow[], hashes: HashRewriter): Tree {
     const { log } = this.config;
     const puts = rows.map(({ key, value }): Op => ({ op: "put", key, value }));
     const hidden = snapshotOf(applyBatch(emptyTree, puts, 0));
-    for (const group of grouped(rehashedRows(hidden, this.config, hashes, 0), garbageOf)) {
+    for (const group of batchForRecords(rehashedRows(hidden, this.config, hashes, 0), garbageOf)) {
       this.apply(group);
-      afterStep();
+      collectPeriodically();
     }
     for (const { key, value: tokens } of rows)
       if (tagOf(key) === "w") this.apply([{ op: "put", key, value: standInBundle(tokens) }]);
@@ -119,18 +123,21 @@ export class StandInLog {
       const snap = snapshotOf(this.tree);
       const leaves = receiptHashes(snap, log, from, Math.min(nextSeq, from + STEP_COUNT));
       this.apply(insertOps(snap, log, "j", leaves, from));
-      afterStep();
+      collectPeriodically();
     }
     return this.tree;
   }
 
   /** The hand-over files by path. A later record of a file replaces an earlier one. */
-  *files(records: readonly RecordOf<"file">[], hashes: Hashes): Generator<[string, ImageFile]> {
+  *files(
+    records: readonly RecordOf<"file">[],
+    hashes: HashRewriter,
+  ): Generator<[string, ImageFile]> {
     const { config, treeSize } = this;
     const contentOf = (file: string) =>
       records.findLast(({ path }) => path === file)?.content ?? null;
     for (const each of rehashedFiles(snapshotOf(emptyTree, contentOf), config, hashes))
-      if (each.change === "replace") yield [each.file, fileOf(each.bytes)];
+      if (each.change === "replace") yield [each.file, imageFileOf(each.bytes)];
     if (contentOf(filePath(config, "currentsize")) === null) return;
     const linesAt = (step: number): Uint8Array => {
       const from = step * STEP_COUNT;

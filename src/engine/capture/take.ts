@@ -13,12 +13,12 @@ import type { ImageSettings } from "../assembly/image.ts";
 import { concatBytes } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import {
-  askEach,
   type ClientCluster,
   type ClientNode,
   mustHaveAnswered,
+  requestEach,
 } from "../client/cluster.ts";
-import { gatherFrom, surveyOf } from "../client/health.ts";
+import { gatherNodeReports, surveyCluster } from "../client/health.ts";
 import type { ClusterReports } from "../health/reports.ts";
 import { CONFIG_FILE } from "../node/config/config.ts";
 import { type CapturePart, readPart } from "../node/daemon/capture-route.ts";
@@ -29,14 +29,14 @@ import { OlderRelease } from "../operations/admin-calls.ts";
 import { isNoSpace, syncFolder } from "../store/os/file-system.ts";
 import { maskedEvent } from "./events.ts";
 import {
+  CAPTURE_FORMAT,
+  CAPTURE_MAGIC,
   type CaptureRecord,
-  FORMAT,
+  encodeCaptureFrame,
   FrameReader,
-  frameOf,
   parseSettings,
-  SIGNATURE,
 } from "./format.ts";
-import { KEY_BYTES } from "./mask.ts";
+import { MASK_KEY_BYTES } from "./mask.ts";
 import { adviceRecord, faultsRecord, findingsRecord, machineRecords } from "./survey.ts";
 
 export type CapturedNode = {
@@ -46,7 +46,7 @@ export type CapturedNode = {
   /** What is left out, and why. */
   problems: string[];
 };
-export type Taking = {
+export type CaptureOptions = {
   readonly timeoutMs: number;
   readonly signal: AbortSignal;
   logLine(text: string): void;
@@ -75,7 +75,7 @@ const isUntrusted = (error: EngineError | null): boolean => error?.code === "TLS
 export async function takeCapture(
   cluster: ClientCluster,
   path: string,
-  taking: Taking,
+  taking: CaptureOptions,
 ): Promise<{ readonly nodes: readonly CapturedNode[]; readonly bytes: number } | null> {
   const { signal } = taking;
   const draft = join(dirname(path), `.capture.${randomBytes(8).toHex()}.tmp`);
@@ -96,14 +96,14 @@ export async function takeCapture(
   const takeFromStart = async (): Promise<Taken> => {
     await file.truncate(0).catch(failed);
     bytes = 0;
-    await append(concatBytes(SIGNATURE, Uint8Array.of(FORMAT)));
-    return takeNodes(cluster, taking, (node, record) => append(frameOf(node, record)));
+    await append(concatBytes(CAPTURE_MAGIC, Uint8Array.of(CAPTURE_FORMAT)));
+    return takeNodes(cluster, taking, (node, record) => append(encodeCaptureFrame(node, record)));
   };
   try {
     let taken = await takeFromStart();
     for (let tries = 1; taken.isTorn && tries < TRIES_MAX; tries++) taken = await takeFromStart();
     if (taken.isTorn) taking.logLine(TORN);
-    await append(frameOf(0, { kind: "end" }));
+    await append(encodeCaptureFrame(0, { kind: "end" }));
     await file.sync().catch(failed);
     signal.throwIfAborted();
     await rename(draft, path).catch(failed);
@@ -116,20 +116,24 @@ export async function takeCapture(
   }
 }
 
-async function takeNodes(cluster: ClientCluster, taking: Taking, write: Write): Promise<Taken> {
+async function takeNodes(
+  cluster: ClientCluster,
+  taking: CaptureOptions,
+  write: Write,
+): Promise<Taken> {
   const { timeoutMs, logLine } = taking;
   const ended = new AbortController();
   using _ = { [Symbol.dispose]: () => ended.abort() };
   const signal = AbortSignal.any([taking.signal, ended.signal]);
-  const key = randomBytes(KEY_BYTES).toHex();
+  const key = randomBytes(MASK_KEY_BYTES).toHex();
   // A signal that is already aborted would fire no event.
   signal.throwIfAborted();
-  const pending = askEach(
+  const pending = requestEach(
     cluster.nodes,
     (node) => askNode(node, "GET /events", timeoutMs),
     logLine,
   );
-  const surveyed = surveyOf(cluster, Math.min(timeoutMs, SURVEY_MS));
+  const surveyed = surveyCluster(cluster, Math.min(timeoutMs, SURVEY_MS));
   const aborted = once(signal, "abort").then(() => Promise.reject(signal.reason));
   const [answers, survey] = await Promise.race([Promise.all([pending, surveyed]), aborted]);
   // If no node is trusted, the cause is more likely the caller's certificate authority.
@@ -162,7 +166,7 @@ async function takeNodes(cluster: ClientCluster, taking: Taking, write: Write): 
   await write(0, adviceRecord(survey));
   const nodes = sources.map(({ result }) => result);
   if (nodes.some(({ state }) => state !== "absent"))
-    return { nodes, isTorn: hasNewEpoch(survey, await gatherFrom(cluster, timeoutMs)) };
+    return { nodes, isTorn: hasNewEpoch(survey, await gatherNodeReports(cluster, timeoutMs)) };
   const reasons = nodes.map(({ id, problems }) => `${id}: ${problems.join(", ")}`);
   throw new EngineError("UNAVAILABLE", `no node can be read (${reasons.join("; ")})`);
 }
@@ -175,7 +179,7 @@ const hasNewEpoch = (before: ClusterReports, after: ClusterReports): boolean =>
 const OLDER =
   "it runs an older release, which cannot make a capture; upgrade it, or stop it and run this command where its directory is";
 
-type Asking = Pick<Taking, "timeoutMs" | "signal"> & { readonly key: string };
+type Asking = Pick<CaptureOptions, "timeoutMs" | "signal"> & { readonly key: string };
 
 /** Captures one node. If it stops answering or is not trusted, its capture begins again from its directory. */
 class Source {

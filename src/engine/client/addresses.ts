@@ -21,7 +21,7 @@ export function environmentToken(): string | null {
   return token;
 }
 
-export async function fromAddresses(text: string) {
+export async function clusterFromAddresses(text: string) {
   const addresses = text.split(",");
   const scheme = await schemeOf(addresses.filter((each) => parseEndpoint(each) !== null));
   const nodes = addresses.map((each) => {

@@ -9,7 +9,7 @@ import { askAny, type InTurn, tryInTurn } from "../operations/ask-in-turn.ts";
 import type { ClientCluster, ClientNode } from "./cluster.ts";
 
 /** Asks each node in turn until one answers. */
-export const askCluster = <R extends JsonRoute>(
+export const requestCluster = <R extends JsonRoute>(
   cluster: ClientCluster,
   route: R,
   timeoutMs: number,
@@ -18,7 +18,7 @@ export const askCluster = <R extends JsonRoute>(
   toPromise(askAny({ ...ADMIN_PORTS, cluster, timeoutMs }, route, ...conditions));
 
 /** Returns the first answer from any node. When time runs out, throws the last round's error. */
-export const askInTurn = <T>(
+export const tryEachNode = <T>(
   cluster: ClientCluster,
   how: Omit<InTurn<ClientNode, T>, "ask"> & { ask(node: ClientNode, leftMs: number): Promise<T> },
 ): Promise<T> =>

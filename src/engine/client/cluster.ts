@@ -17,8 +17,8 @@ import { type Fields, fieldsOf } from "../node/http/http-answer.ts";
 import { CLUSTER_FILE_LIMIT, CONFIG_LIMIT, readText } from "../node/os/read-whole.ts";
 import type { AdminNode } from "../operations/admin-calls.ts";
 import { withNames } from "../operations/statuses.ts";
-import { environmentToken, fromAddresses, isAddressList } from "./addresses.ts";
-import { wayTo } from "./reach.ts";
+import { clusterFromAddresses, environmentToken, isAddressList } from "./addresses.ts";
+import { reachableBaseUrl } from "./reach.ts";
 
 /** A node as a client sees it. Unknown fields are null. */
 export type ClientNode = AdminNode & {
@@ -54,8 +54,8 @@ export async function resolveCluster(given: string | undefined): Promise<ClientC
     );
   if (given !== undefined)
     return isAddressList(given) && !existsSync(given)
-      ? fromAddresses(given)
-      : trusted(await fromPath(resolve(given)));
+      ? clusterFromAddresses(given)
+      : trusted(await clusterFromPath(resolve(given)));
   const { newestCluster } = await import("../node/up/running-clusters.ts");
   const dir = await newestCluster();
   if (dir === null)
@@ -63,7 +63,7 @@ export async function resolveCluster(given: string | undefined): Promise<ClientC
       "NOT_FOUND",
       "no `cairn up` is running here: name a cluster with --cluster or CAIRN_CLUSTER",
     );
-  return trusted(await fromPath(dir));
+  return trusted(await clusterFromPath(dir));
 }
 
 function trusted({ access, isUnread, ...cluster }: InFiles): ClientCluster {
@@ -112,7 +112,7 @@ const LATE_MS = 2_000;
  * Asks every node and returns the answers in node order; a silent node yields an error. `logLine` reports
  * the nodes that are late.
  */
-export async function askEach<T>(
+export async function requestEach<T>(
   nodes: readonly ClientNode[],
   ask: (node: ClientNode) => Promise<T>,
   logLine?: (text: string) => void,
@@ -130,21 +130,25 @@ export async function askEach<T>(
   return await Promise.all(nodes.map(answerOf)).finally(() => clearTimeout(late));
 }
 
-export async function askStatuses(
+export async function fetchStatuses(
   { nodes }: ClientCluster,
   timeoutMs: number,
   logLine?: (text: string) => void,
 ): Promise<NodeAnswer[]> {
-  const answers = await askEach(nodes, (node) => askNode(node, "GET /status", timeoutMs), logLine);
+  const answers = await requestEach(
+    nodes,
+    (node) => askNode(node, "GET /status", timeoutMs),
+    logLine,
+  );
   return withNames(answers);
 }
 
 /** Requests the nodes' names and addresses, which any token may do. */
-export const askWhereabouts = (
+export const fetchLocations = (
   { nodes }: ClientCluster,
   timeoutMs: number,
 ): Promise<NodeAnswer<ReceivedJson<typeof nodeLocationSchema>>[]> =>
-  askEach(nodes, async (node) =>
+  requestEach(nodes, async (node) =>
     answerIn(
       node,
       "GET /status",
@@ -179,10 +183,10 @@ export async function logAddresses(
 ): Promise<LogAddresses> {
   const known = cluster.nodes.flatMap(({ log }) => log ?? []);
   if (known.length === cluster.nodes.length) return { addresses: known, unknown: [] };
-  const answers = await askWhereabouts(cluster, timeoutMs);
+  const answers = await fetchLocations(cluster, timeoutMs);
   const found = answers.map(async ({ node, value }) => {
     if (node.log !== null || value === null) return node.log ?? [];
-    return `${await wayTo(node, value, "log", value.addresses.log.replace(/\/log$/, ""))}/log`;
+    return `${await reachableBaseUrl(node, value, "log", value.addresses.log.replace(/\/log$/, ""))}/log`;
   });
   const addresses = (await Promise.all(found)).flat();
   const unknown = answers.flatMap(({ node, error }) => (node.log === null ? (error ?? []) : []));
@@ -193,11 +197,11 @@ export async function logAddresses(
 /**
  * Splits a timeout between nodes that are asked in turn, so that all are tried even if some hang.
  */
-export const shareMs = (timeoutMs: number, requests: readonly unknown[]): number =>
+export const timeoutPerNode = (timeoutMs: number, requests: readonly unknown[]): number =>
   Math.ceil(timeoutMs / Math.max(1, requests.length));
 
 /** The headers for adding entries at `address`. A token given for TLS is never sent without it. */
-export function submitterOf(
+export function logSubmitHeaders(
   { logToken = null, nodes }: ClientCluster,
   address: string,
 ): Record<string, string> {
@@ -206,7 +210,7 @@ export function submitterOf(
   return headersOf({ token: isDowngrade ? null : logToken });
 }
 
-export async function fromPath(path: string): Promise<InFiles> {
+export async function clusterFromPath(path: string): Promise<InFiles> {
   const found = await stat(path).catch(() => null);
   if (found === null)
     throw new EngineError("NOT_FOUND", `--cluster ${path}: no such file or directory`);

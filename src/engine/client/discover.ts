@@ -4,8 +4,8 @@
  */
 import { memberFingerprint } from "../node/http/fingerprint.ts";
 import { isUrl } from "./addresses.ts";
-import { askWhereabouts, type ClientCluster, type ClientNode, resolveCluster } from "./cluster.ts";
-import { wayTo } from "./reach.ts";
+import { type ClientCluster, type ClientNode, fetchLocations, resolveCluster } from "./cluster.ts";
+import { reachableBaseUrl } from "./reach.ts";
 
 /** The timeout of discovery. A running node answers within milliseconds. */
 const ASK_MS = 2_000;
@@ -13,7 +13,7 @@ const ASK_MS = 2_000;
 const REFUSALS: readonly string[] = ["NOT_ALLOWED", "TLS_UNTRUSTED"];
 
 /** A member's address in the nodes' network. `known` is the fingerprint of the node that reported it. */
-type Told = {
+type AdvertisedMember = {
   readonly id: string;
   readonly admin?: string | undefined;
   readonly teller: ClientNode;
@@ -24,14 +24,14 @@ type Told = {
  * Resolves a cluster and discovers its other members. The given nodes come first, at the given
  * addresses, even if they do not answer.
  */
-export async function wholeCluster(name: string | undefined): Promise<ClientCluster> {
+export async function discoverCluster(name: string | undefined): Promise<ClientCluster> {
   const cluster = await resolveCluster(name);
-  return cluster.isPartial === true ? completed(cluster) : cluster;
+  return cluster.isPartial === true ? withAllMembers(cluster) : cluster;
 }
 
 /** Adds the members that the cluster's nodes report. */
-export async function completed(cluster: ClientCluster): Promise<ClientCluster> {
-  const answers = await askWhereabouts(cluster, ASK_MS);
+export async function withAllMembers(cluster: ClientCluster): Promise<ClientCluster> {
+  const answers = await fetchLocations(cluster, ASK_MS);
   const refusals = answers.flatMap(({ error }) =>
     error && REFUSALS.includes(error.code) ? [error] : [],
   );
@@ -51,10 +51,15 @@ export async function completed(cluster: ClientCluster): Promise<ClientCluster> 
   return { ...cluster, nodes: [...given, ...(await Promise.all(others)).flat()] };
 }
 
-async function nodeAt({ id, admin: inner, teller, known }: Told): Promise<ClientNode[]> {
+async function nodeAt({
+  id,
+  admin: inner,
+  teller,
+  known,
+}: AdvertisedMember): Promise<ClientNode[]> {
   if (inner === undefined || !isUrl(inner)) return [];
   const fingerprint = known && memberFingerprint(known, id);
-  const admin = await wayTo(teller, { id, fingerprint }, "admin", inner);
+  const admin = await reachableBaseUrl(teller, { id, fingerprint }, "admin", inner);
   // A token that was given for TLS is never sent without it.
   if (teller.admin.startsWith("https:") && !admin.startsWith("https:")) return [];
   return [{ id, admin, log: null, dir: null, token: teller.token }];

@@ -13,9 +13,9 @@ import { askNode } from "../node/http/ask-node.ts";
 import { MAYBE_DONE } from "../operations/ask-in-turn.ts";
 import { workIdOf } from "../volume/restoring.ts";
 import { ETCD_VALUE_BYTES_MAX, KV_KEY_BYTES_MAX } from "../wire/paxos-messages.ts";
-import { askInTurn } from "./ask-in-turn.ts";
+import { tryEachNode } from "./ask-in-turn.ts";
 import type { ClientCluster } from "./cluster.ts";
-import { inParts } from "./etcd.ts";
+import { splitIfTooLarge } from "./etcd.ts";
 import type { EtcdSource } from "./etcd-source.ts";
 import { markImport } from "./import-mark.ts";
 
@@ -27,7 +27,7 @@ const STEP_BYTES = 768 * 1_024;
 const SWEEP_WAIT_MS = 200;
 const LEASE_CALLS_MAX = 64;
 
-export type Imported = {
+export type EtcdImportResult = {
   readonly imported: number;
   readonly leases: number;
   /** The number of keys whose lease had ended at the source before they were copied. */
@@ -110,11 +110,11 @@ export async function importEtcd(
   source: EtcdSource,
   cluster: ClientCluster,
   timeoutMs: number,
-): Promise<Imported> {
+): Promise<EtcdImportResult> {
   const send = async (command: KvCommand): Promise<number> => {
     const body = { command: commands.encode(command).toBase64() };
     for (; ; await sleep(SWEEP_WAIT_MS)) {
-      const { revision, more } = await askInTurn(cluster, {
+      const { revision, more } = await tryEachNode(cluster, {
         timeoutMs,
         tryNext: MAYBE_DONE,
         ifOlder: "UNAVAILABLE",
@@ -138,7 +138,7 @@ export async function importEtcd(
   let expired = 0;
   const write = async (all: readonly Entry[]): Promise<void> => {
     for (const step of stepsOf(all))
-      await inParts(step, async (entries) => {
+      await splitIfTooLarge(step, async (entries) => {
         const leases = leasesOf(entries.map(({ lease }) => lease));
         revision = await send({ kind: "import", since, leases, entries });
       });
@@ -174,7 +174,7 @@ export async function importEtcd(
     .filter((id) => !ttls.has(id));
   await learnLeases(source, others, ttls);
   for (let at = 0; at < others.length; at += IMPORT_COUNT_MAX)
-    await inParts(leasesOf(others.slice(at, at + IMPORT_COUNT_MAX)), async (leases) => {
+    await splitIfTooLarge(leasesOf(others.slice(at, at + IMPORT_COUNT_MAX)), async (leases) => {
       revision = await send({ kind: "import", since, leases, entries: [] });
     });
   if (isMarked) await markImport(cluster, timeoutMs, { id, hasEnded: true });

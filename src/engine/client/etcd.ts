@@ -6,14 +6,14 @@ import { EngineError } from "../base/errors.ts";
 import { answerIn, exchange } from "../node/http/ask-node.ts";
 import { type Fields, fieldsOf } from "../node/http/http-answer.ts";
 import { MAYBE_DONE, NOT_DONE } from "../operations/ask-in-turn.ts";
-import { askInTurn } from "./ask-in-turn.ts";
+import { tryEachNode } from "./ask-in-turn.ts";
 import type { ClientCluster, ClientNode } from "./cluster.ts";
 
 /** The largest answer to a range, in base64. */
 const ANSWER_BYTES_MAX = 128 * 1_024 * 1_024;
 
 export const ETCD_ERRORS = [...MAYBE_DONE.filter((code) => code !== "LOG_BUSY"), "NOT_ALLOWED"];
-export const UPGRADE_TOLD =
+export const UPGRADE_HELP =
   "Its first use gives the store revisions, after which the cluster cannot be downgraded.";
 
 export async function postEtcd(
@@ -27,13 +27,13 @@ export async function postEtcd(
 }
 
 /** Sends an etcd request to any node. With `mayRepeat` it is idempotent, and is retried after an unknown outcome. */
-export const askEtcd = (
+export const requestEtcd = (
   cluster: ClientCluster,
   path: string,
   body: object,
   { timeoutMs, mayRepeat = false }: { readonly timeoutMs: number; readonly mayRepeat?: boolean },
 ): Promise<Fields> =>
-  askInTurn(cluster, {
+  tryEachNode(cluster, {
     timeoutMs,
     tryNext: mayRepeat ? MAYBE_DONE : NOT_DONE,
     ifOlder: "UNAVAILABLE",
@@ -46,19 +46,19 @@ export const listIn = (answer: Fields, name: string): Fields[] =>
   Array.isArray(answer[name]) ? answer[name].map(fieldsOf) : [];
 
 /** Whether a request was too large. It then changed nothing, and smaller ones may succeed. */
-export const isTooWide = (error: unknown): boolean =>
+export const isRequestTooLarge = (error: unknown): boolean =>
   error instanceof EngineError && error.code === "INPUT_TOO_LARGE";
 
 /** Does `work` for all items at once or, if that is too large, for each half in turn. */
-export async function inParts<T>(
+export async function splitIfTooLarge<T>(
   items: readonly T[],
   work: (part: readonly T[]) => Promise<void>,
 ): Promise<void> {
   try {
     await work(items);
   } catch (error) {
-    if (!isTooWide(error) || items.length < 2) throw error;
+    if (!isRequestTooLarge(error) || items.length < 2) throw error;
     const half = items.length >>> 1;
-    for (const part of [items.slice(0, half), items.slice(half)]) await inParts(part, work);
+    for (const part of [items.slice(0, half), items.slice(half)]) await splitIfTooLarge(part, work);
   }
 }

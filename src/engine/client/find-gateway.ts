@@ -4,8 +4,8 @@
 import { optional, orNull, text } from "../admin/shape.ts";
 import { EngineError } from "../base/errors.ts";
 import { answerIn, askNode, exchange } from "../node/http/ask-node.ts";
-import { type ClientCluster, type ClientNode, namedNode, shareMs } from "./cluster.ts";
-import { usableUrl, wayTo } from "./reach.ts";
+import { type ClientCluster, type ClientNode, namedNode, timeoutPerNode } from "./cluster.ts";
+import { reachableBaseUrl, usableUrl } from "./reach.ts";
 import { withRetries } from "./retry.ts";
 import type { S3Access } from "./s3.ts";
 
@@ -40,7 +40,7 @@ export async function findGateway(
 ): Promise<Gateway> {
   const nodes = node === undefined ? cluster.nodes : [namedNode(cluster, node)];
   const last = await withRetries({ waitMs: timeoutMs }, async () => {
-    const search = await searchOnce({ ...cluster, nodes }, shareMs(timeoutMs, nodes));
+    const search = await searchOnce({ ...cluster, nodes }, timeoutPerNode(timeoutMs, nodes));
     if (search.gateway === null && search.mayServeSoon) throw search.error;
     return search;
   });
@@ -66,7 +66,7 @@ async function searchOnce({ nodes, isPartial }: ClientCluster, askMs: number): P
       const callee = isPartial === true ? reported : undefined;
       const gateway: Gateway = {
         ...access,
-        url: callee ? await wayTo(each, callee, "s3", url) : url,
+        url: callee ? await reachableBaseUrl(each, callee, "s3", url) : url,
         innerUrl: url,
         usableUrl: () => usableUrl(each, callee?.fingerprint, url),
       };

@@ -7,7 +7,7 @@ import { askNode } from "../node/http/ask-node.ts";
 import { expectCluster, trustCluster } from "../node/http/fetch-node.ts";
 import { clusterFingerprint, clusterPartOf } from "../node/http/fingerprint.ts";
 import type { AdminNode } from "../operations/admin-calls.ts";
-import { type ClientCluster, fromPath, resolveCluster } from "./cluster.ts";
+import { type ClientCluster, clusterFromPath, resolveCluster } from "./cluster.ts";
 import { fingerprintAt } from "./reach.ts";
 
 const ASK_MS = 2_000;
@@ -22,11 +22,11 @@ export type FollowedCluster = ClientCluster & Disposable & { refresh(): Promise<
  */
 export async function followCluster(given: string | undefined): Promise<FollowedCluster> {
   let cluster = await resolveCluster(given);
-  let pinned = await pinOf(cluster);
+  let pinned = await fetchClusterPin(cluster);
   const refresh = async (): Promise<void> => {
-    pinned ??= await pinOf(cluster).catch(() => null);
+    pinned ??= await fetchClusterPin(cluster).catch(() => null);
     if (inFiles(cluster) === null) return;
-    const found = await fromPath(cluster.name).catch(() => null);
+    const found = await clusterFromPath(cluster.name).catch(() => null);
     if (found?.access === undefined || inFiles(found) !== pinned) return;
     // The process may have given up the right to read the nodes' settings.
     if (found.isUnread === true) return;
@@ -52,7 +52,7 @@ const inFiles = ({ nodes: [first] }: ClientCluster): string | null =>
   first?.clusterId === undefined ? null : clusterFingerprint(first.clusterId);
 
 /** The cluster's part of the fingerprint, or null while no node reports it. */
-export async function pinOf(cluster: ClientCluster): Promise<string | null> {
+export async function fetchClusterPin(cluster: ClientCluster): Promise<string | null> {
   const { nodes } = cluster;
   const refuses = (admin: string): Promise<boolean> =>
     refusesToken({

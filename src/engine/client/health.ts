@@ -15,8 +15,10 @@ const sourcesOf = ({ nodes }: ClientCluster, timeoutMs: number): Source[] =>
     exposedFiles: () => (node.dir === null ? [] : exposedFiles(node.dir, null)),
   }));
 
-export const gatherFrom = (cluster: ClientCluster, timeoutMs: number): Promise<ClusterReports> =>
-  toPromise(gather(ADMIN_PORTS, sourcesOf(cluster, timeoutMs)));
+export const gatherNodeReports = (
+  cluster: ClientCluster,
+  timeoutMs: number,
+): Promise<ClusterReports> => toPromise(gather(ADMIN_PORTS, sourcesOf(cluster, timeoutMs)));
 
-export const surveyOf = (cluster: ClientCluster, timeoutMs: number): Promise<Survey> =>
+export const surveyCluster = (cluster: ClientCluster, timeoutMs: number): Promise<Survey> =>
   toPromise(survey(ADMIN_PORTS, sourcesOf(cluster, timeoutMs)));

@@ -5,7 +5,7 @@ import { EngineError } from "../base/errors.ts";
 import { asFailure, askNode } from "../node/http/ask-node.ts";
 import { OlderRelease } from "../operations/admin-calls.ts";
 import { MAYBE_DONE } from "../operations/ask-in-turn.ts";
-import { askInTurn } from "./ask-in-turn.ts";
+import { tryEachNode } from "./ask-in-turn.ts";
 import type { ClientCluster } from "./cluster.ts";
 
 type Import = { readonly id: string; readonly hasEnded: boolean };
@@ -17,7 +17,7 @@ export function markImport(
   body: Import,
 ): Promise<boolean | null> {
   const unable = new Set<string>();
-  return askInTurn(cluster, {
+  return tryEachNode(cluster, {
     timeoutMs,
     tryNext: MAYBE_DONE,
     async ask(node, leftMs) {

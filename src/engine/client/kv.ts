@@ -8,7 +8,7 @@ import { fromBase64 } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { brokenOff, exchange, refusalIn } from "../node/http/ask-node.ts";
 import { NOT_DONE } from "../operations/ask-in-turn.ts";
-import { askInTurn } from "./ask-in-turn.ts";
+import { tryEachNode } from "./ask-in-turn.ts";
 import type { ClientCluster, ClientNode } from "./cluster.ts";
 
 export type KvReply = {
@@ -18,7 +18,7 @@ export type KvReply = {
   readonly hasMore: boolean;
   header(name: string): number | null;
 };
-export type KvAsk = {
+export type KvHttpRequest = {
   readonly method: "GET" | "PUT" | "DELETE";
   /** The encoded path after `/kv/`. */
   readonly path: string;
@@ -47,7 +47,7 @@ const ESCAPED_CHARS = new Map(
  * Escapes a key or value for a text row. The data is untrusted, so it must not end the row, control
  * the terminal or imitate the base64 form.
  */
-export const cellOf = (text: unknown, base64: unknown): string =>
+export const escapeCell = (text: unknown, base64: unknown): string =>
   text === undefined
     ? `base64:${base64}`
     : String(text).replace(
@@ -55,7 +55,7 @@ export const cellOf = (text: unknown, base64: unknown): string =>
         (char) => NAMED_ESCAPES[char] ?? `\\u${char.charCodeAt(0).toString(16).padStart(4, "0")}`,
       );
 
-/** The inverse of `cellOf`. Throws USAGE if the cell is malformed. */
+/** The inverse of `escapeCell`. Throws USAGE if the cell is malformed. */
 export function keyOfCell(cell: string): Uint8Array<ArrayBuffer> {
   const [, base64] = /^base64:(.*)$/s.exec(cell) ?? [];
   if (base64 !== undefined) {
@@ -81,7 +81,7 @@ export function keyOfCell(cell: string): Uint8Array<ArrayBuffer> {
 }
 
 /** Explains the escaping, in the help of commands that print keys and values. */
-export const CELLS_TOLD =
+export const ESCAPING_HELP =
   "Keys and values are escaped as in JSON (\\n, \\t, \\\\, \\u001b). Bytes that are not text are printed as base64:….";
 
 /**
@@ -91,7 +91,7 @@ export const CELLS_TOLD =
 const NO_TEXT = "\ufffd";
 
 /** The bytes of a command-line word. Throws USAGE if invalid UTF-8 has lost them. */
-export function bytesOf(what: string, text: string): Uint8Array<ArrayBuffer> {
+export function argumentBytes(what: string, text: string): Uint8Array<ArrayBuffer> {
   mustBeText(what, text);
   return new TextEncoder().encode(text);
 }
@@ -105,12 +105,12 @@ function mustBeText(what: string, text: string): void {
 }
 
 /** Sends a KV request, and returns a 200, 204 or 404. Throws the node's error, UNAVAILABLE or TIMEOUT. */
-export const askKv = (
+export const requestKv = (
   cluster: ClientCluster,
-  request: KvAsk,
+  request: KvHttpRequest,
   timeoutMs: number,
 ): Promise<KvReply> =>
-  askInTurn(cluster, {
+  tryEachNode(cluster, {
     timeoutMs,
     tryNext: NOT_DONE,
     ask: (node, leftMs) => askOne(node, request, leftMs),
@@ -118,7 +118,7 @@ export const askKv = (
 
 async function askOne(
   node: ClientNode,
-  { method, path, headers = {}, body }: KvAsk,
+  { method, path, headers = {}, body }: KvHttpRequest,
   timeoutMs: number,
 ): Promise<KvReply> {
   const request = { rest: path, headers, body, bytesMax: ANSWER_BYTES_MAX };

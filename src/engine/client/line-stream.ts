@@ -65,7 +65,7 @@ export async function* streamLines<R extends AdminRouteName>(
 }
 
 /** Collects a stream that must have exactly this length. */
-export async function bytesFrom(
+export async function collectExactly(
   node: ClientNode,
   pieces: AsyncIterable<Uint8Array>,
   length: number,

@@ -9,7 +9,13 @@ import { type LogKey, verifyCheckpoint } from "../log/format/log-key.ts";
 import { noteText, parseNote, signaturesOf, type Vkey } from "../log/format/note.ts";
 import { parseProof } from "../log/format/proof-file.ts";
 import type { LogSource } from "../log/format/verify.ts";
-import { askedFirst, clusterSource, type LogAccess, urlSource, worstOf } from "./log.ts";
+import {
+  clusterSource,
+  type LogAccess,
+  mostInformativeError,
+  urlSource,
+  withAddressFirst,
+} from "./log.ts";
 
 type FoundHead = VerifiedHead & { readonly address: string };
 export type VerifiedHead = { readonly checkpoint: Checkpoint; readonly note: Uint8Array };
@@ -33,7 +39,7 @@ export function newestSource(access: LogAccess, signal?: AbortSignal): LogSource
       const newest = await newestHead(access, signal);
       if (newest === null) return null;
       files = clusterSource(
-        { ...access, addresses: askedFirst(newest.address, addresses) },
+        { ...access, addresses: withAddressFirst(newest.address, addresses) },
         signal,
       );
       return newest.note;
@@ -71,7 +77,7 @@ async function newestHead(
   await Promise.race([Promise.all(addresses.map(ask)), later.promise]);
   over.abort();
   const [newest] = found.sort((a, b) => b.checkpoint.size - a.checkpoint.size);
-  if (newest === undefined && failures.length > 0) throw worstOf(failures);
+  if (newest === undefined && failures.length > 0) throw mostInformativeError(failures);
   return newest ?? null;
 }
 

@@ -18,10 +18,10 @@ import {
   type LogAddresses,
   logAddresses,
   resolveCluster,
-  shareMs,
+  timeoutPerNode,
 } from "./cluster.ts";
 import { followRedirects } from "./redirects.ts";
-import { Refused, retryAfterMsOf } from "./retry.ts";
+import { HttpRefusal, retryAfterMsOf } from "./retry.ts";
 
 /** The largest answer: a bundle of 256 entries of 65,535 bytes. */
 const READ_BYTES_MAX = 17 * 1_024 * 1_024;
@@ -76,17 +76,20 @@ type Addressed = {
  */
 export async function openLogAccess(
   { cluster: given, timeoutMs, options }: Addressed,
-  addressesOf = soonKnown,
+  addressesOf = quickLogAddresses,
 ): Promise<LogAccess> {
   const cluster = typeof given === "object" ? given : await resolveCluster(given);
-  mustBeMain(options.log, cluster.name);
+  mustBeMainLog(options.log, cluster.name);
   const found = await addressesOf(cluster, timeoutMs);
   const vkey = parseVkey(cluster.vkey ?? (await firstAnswer(found.addresses, timeoutMs, toldVkey)));
   return { cluster, ...found, vkey, timeoutMs };
 }
 
 /** When any node will do, avoids waiting for a hung node if another reports its address at once. */
-export async function soonKnown(cluster: ClientCluster, timeoutMs: number): Promise<LogAddresses> {
+export async function quickLogAddresses(
+  cluster: ClientCluster,
+  timeoutMs: number,
+): Promise<LogAddresses> {
   const soonMs = Math.ceil(Math.min(SOON_MS, timeoutMs / 2));
   return await logAddresses(cluster, soonMs).catch(() =>
     logAddresses(cluster, Math.max(1, timeoutMs - soonMs)),
@@ -94,18 +97,18 @@ export async function soonKnown(cluster: ClientCluster, timeoutMs: number): Prom
 }
 
 /** Puts the address that last answered first, since the others may hang. */
-export const askedFirst = (address: string, addresses: readonly string[]): readonly string[] => [
-  address,
-  ...addresses.filter((each) => each !== address),
-];
+export const withAddressFirst = (
+  address: string,
+  addresses: readonly string[],
+): readonly string[] => [address, ...addresses.filter((each) => each !== address)];
 
-export function mustBeMain(log: string, where: string): void {
+export function mustBeMainLog(log: string, where: string): void {
   if (log !== "main")
     throw new EngineError("NOT_FOUND", `unknown log ${log}: ${where} has only main`);
 }
 
 async function toldVkey(address: string, timeoutMs: number): Promise<string> {
-  const { body } = await askLog(`${address}/`, { timeoutMs, bytesMax: INFO_BYTES_MAX });
+  const { body } = await requestLog(`${address}/`, { timeoutMs, bytesMax: INFO_BYTES_MAX });
   const info = parseObject(body);
   if (typeof info?.["vkey"] !== "string")
     throw new EngineError(
@@ -153,7 +156,7 @@ export async function firstAnswer<T>(
   timeoutMs: number,
   ask: (address: string, withinMs: number) => Promise<T>,
 ): Promise<T> {
-  const withinMs = shareMs(timeoutMs, addresses);
+  const withinMs = timeoutPerNode(timeoutMs, addresses);
   const failures: EngineError[] = [];
   for (const address of addresses) {
     try {
@@ -163,11 +166,11 @@ export async function firstAnswer<T>(
       failures.push(error);
     }
   }
-  throw worstOf(failures);
+  throw mostInformativeError(failures);
 }
 
 /** One error for all addresses that failed. */
-export function worstOf(failures: readonly EngineError[]): EngineError {
+export function mostInformativeError(failures: readonly EngineError[]): EngineError {
   const telling = failures.find(({ code }) => !SAYS_LITTLE.includes(code));
   if (telling !== undefined) return telling;
   const [first] = failures;
@@ -189,7 +192,7 @@ export function clusterSource(
   signal?: AbortSignal,
 ): LogSource {
   let order = addresses;
-  const withinMs = shareMs(timeoutMs, addresses);
+  const withinMs = timeoutPerNode(timeoutMs, addresses);
   return {
     async read(path) {
       const failures: EngineError[] = [];
@@ -198,7 +201,7 @@ export function clusterSource(
         try {
           const bytes = await urlSource(address, withinMs, signal).read(path);
           if (bytes !== null) {
-            if (order[0] !== address) order = askedFirst(address, addresses);
+            if (order[0] !== address) order = withAddressFirst(address, addresses);
             return bytes;
           }
           isMissing = true;
@@ -208,7 +211,7 @@ export function clusterSource(
         }
       }
       if (isMissing && failures.length === 0) return null; // a frontend that did not answer may have it
-      throw worstOf(failures);
+      throw mostInformativeError(failures);
     },
   };
 }
@@ -222,10 +225,10 @@ export function urlSource(address: string, timeoutMs: number, signal?: AbortSign
   return {
     async read(path) {
       try {
-        return (await askLog(`${base}/${path}`, { timeoutMs, signal })).body;
+        return (await requestLog(`${base}/${path}`, { timeoutMs, signal })).body;
       } catch (error) {
         if (error instanceof EngineError && error.code === "NOT_FOUND") return null;
-        if (error instanceof Refused && error.answer.status === 403 && path.includes(".p/"))
+        if (error instanceof HttpRefusal && error.answer.status === 403 && path.includes(".p/"))
           return null;
         throw error;
       }
@@ -237,7 +240,7 @@ export function urlSource(address: string, timeoutMs: number, signal?: AbortSign
  * A GET that follows redirects, or a POST if there is a body. Throws UNAVAILABLE, TIMEOUT,
  * NOT_FOUND or the node's own error.
  */
-export async function askLog(
+export async function requestLog(
   url: string,
   { timeoutMs, body, headers = {}, bytesMax = READ_BYTES_MAX, signal }: Asked,
 ): Promise<HttpReply> {
@@ -256,7 +259,7 @@ export async function askLog(
     if (answer.ok) return reply;
     const error = toldError(parseObject(reply.body), `${url}: `) ?? statusError(url, reply.status);
     const retryAfterMs = retryAfterMsOf((name) => answer.headers.get(name));
-    throw new Refused(error, { status: reply.status, retryAfterMs });
+    throw new HttpRefusal(error, { status: reply.status, retryAfterMs });
   } catch (cause) {
     if (cause instanceof EngineError || signal?.aborted === true) throw cause;
     if (cause instanceof Error && cause.name === "TimeoutError")

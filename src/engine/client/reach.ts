@@ -22,11 +22,11 @@ const NBD_HEAD_BYTES = GREETING.length + 2 + 20;
 
 /** The member to reach. Earlier releases have no fingerprint or relay, so their addresses are used unchecked. */
 type Callee = { readonly id: string; readonly fingerprint?: string | undefined };
-type Teller = Pick<AdminNode, "admin" | "token">;
+type RelayNode = Pick<AdminNode, "admin" | "token">;
 
 /** The base URL of a node's port, direct or through the relay. `inner` is its origin in the nodes' network. */
-export async function wayTo(
-  teller: Teller,
+export async function reachableBaseUrl(
+  teller: RelayNode,
   { id, fingerprint }: Callee,
   port: "admin" | "log" | "s3",
   inner: string,
@@ -46,7 +46,7 @@ export async function wayTo(
  * of the cluster answers there. Otherwise null.
  */
 export async function usableUrl(
-  teller: Teller,
+  teller: RelayNode,
   fingerprint: string | undefined,
   inner: string,
 ): Promise<string | null> {

@@ -43,7 +43,7 @@ type Refusal = {
 };
 
 /** An HTTP answer that is a failure. */
-export class Refused extends EngineError {
+export class HttpRefusal extends EngineError {
   readonly answer: Refusal;
 
   constructor({ code, message }: Pick<EngineError, "code" | "message">, answer: Refusal) {
@@ -53,26 +53,26 @@ export class Refused extends EngineError {
 }
 
 /** Whether S3 itself says that the bucket, its audit or the object does not exist. */
-export const isMissing = (error: unknown): error is Refused =>
-  error instanceof Refused && error.answer.status === 404 && Boolean(error.answer.s3Code);
+export const isS3NotFound = (error: unknown): error is HttpRefusal =>
+  error instanceof HttpRefusal && error.answer.status === 404 && Boolean(error.answer.s3Code);
 
 export const isRefusedAs = (error: unknown, reason: S3RefusalReason): boolean =>
-  error instanceof Refused && error.answer.reason === reason;
+  error instanceof HttpRefusal && error.answer.reason === reason;
 
 /** The error for a proxy that rejects a request with a web page and status 200. */
-export const webPage = (): Refused =>
-  new Refused({ code: "UNAVAILABLE", message: "the answer is a web page" }, { status: 503 });
+export const webPageError = (): HttpRefusal =>
+  new HttpRefusal({ code: "UNAVAILABLE", message: "the answer is a web page" }, { status: 503 });
 
 export function unlessWebPage<Body extends Uint8Array | null>(body: Body): Body {
   if (body !== null && /^\s*<(!doctype html|html)/i.test(lenientText(body.subarray(0, 64))))
-    throw webPage();
+    throw webPageError();
   return body;
 }
 
 function mayPass(error: EngineError): boolean {
   // Retrying is useless: a log without a first checkpoint waits for its operator.
   if (error.code === "LOG_UNINITIALISED") return false;
-  if (error instanceof Refused) return PASSING_STATUSES.includes(error.answer.status);
+  if (error instanceof HttpRefusal) return PASSING_STATUSES.includes(error.answer.status);
   return error.row.retryable;
 }
 
@@ -90,7 +90,7 @@ export async function withRetries<T>(retryPolicy: RetryPolicy, ask: () => Promis
       if (leftMs <= 0) throw new EngineError(code, error.message, { cause: error });
       progress?.(() => `trying again: ${error.message}`);
       const usualMs = Math.min(USUAL_WAIT_MS_MAX, FIRST_WAIT_MS * 2 ** (tries - 1));
-      const askedMs = error instanceof Refused ? (error.answer.retryAfterMs ?? 0) : 0;
+      const askedMs = error instanceof HttpRefusal ? (error.answer.retryAfterMs ?? 0) : 0;
       await clock.pause(Math.min(leftMs, Math.max(usualMs, askedMs)));
     }
   }

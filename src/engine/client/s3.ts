@@ -27,7 +27,7 @@ import { parseXml, type XmlElement } from "../s3/api/body/xml.ts";
 import type { Signer } from "../s3/api/data/plans.ts";
 import { reasonOfRefusal, refusalOf } from "../s3/api/errors.ts";
 import { encodePath } from "../s3/api/request.ts";
-import { Refused, retryAfterMsOf } from "./retry.ts";
+import { HttpRefusal, retryAfterMsOf } from "./retry.ts";
 
 /** The size limit of an XML response, which allows for a page of 1,000 long keys. */
 const DOCUMENT_BYTES_MAX = 16 * 1_024 * 1_024;
@@ -50,7 +50,7 @@ export type S3Access = Credentials & {
 /** A body that is not signed. An error of `parts` ends the request. */
 export type S3Stream = { readonly length: number; readonly parts: AsyncIterable<Uint8Array> };
 
-export type S3Ask = {
+export type S3ClientRequest = {
   readonly method: string;
   /** `bucket` or `bucket/key`, not encoded. */
   readonly path: string;
@@ -82,7 +82,10 @@ export class S3Client {
   }
 
   /** The URL and headers of a signed request. */
-  sign(request: S3Ask): { readonly target: string; readonly headers: Record<string, string> } {
+  sign(request: S3ClientRequest): {
+    readonly target: string;
+    readonly headers: Record<string, string>;
+  } {
     const signer = this.signer();
     const payloadHash =
       request.payloadHash ??
@@ -95,7 +98,7 @@ export class S3Client {
     return { target, headers: { ...headers, authorization } };
   }
 
-  presign(request: Pick<S3Ask, "method" | "path" | "query">, seconds: number): string {
+  presign(request: Pick<S3ClientRequest, "method" | "path" | "query">, seconds: number): string {
     const signer = this.signer();
     const query = {
       ...request.query,
@@ -114,7 +117,7 @@ export class S3Client {
   }
 
   /** Resolves when the head of a successful response has arrived. Throws the server's error. */
-  async send(params: S3Ask): Promise<IncomingMessage> {
+  async send(params: S3ClientRequest): Promise<IncomingMessage> {
     const { stream } = params;
     const { target, headers } = this.sign(
       stream ? { ...params, payloadHash: UNSIGNED_PAYLOAD } : params,
@@ -160,12 +163,12 @@ export class S3Client {
   }
 
   /** Sends a request, discards the response's body, and returns its headers. */
-  async headersOf(request: S3Ask): Promise<IncomingMessage["headers"]> {
+  async headersOf(request: S3ClientRequest): Promise<IncomingMessage["headers"]> {
     return (await this.send(request)).resume().headers;
   }
 
   /** Sends a request and parses the XML. A long copy or completion may report an error with status 200. */
-  async xml(request: S3Ask, root: string): Promise<XmlElement> {
+  async xml(request: S3ClientRequest, root: string): Promise<XmlElement> {
     const response = await this.send(request);
     const found = await this.document(response, root, "Error");
     if (found.name === "Error") throw refusal(request, response, found);
@@ -173,7 +176,7 @@ export class S3Client {
   }
 
   /** Sends a request and returns the whole body, whose size is limited. */
-  async bytes(request: S3Ask): Promise<Uint8Array> {
+  async bytes(request: S3ClientRequest): Promise<Uint8Array> {
     return this.whole(await this.send(request));
   }
 
@@ -206,7 +209,11 @@ export class S3Client {
   }
 }
 
-function refusal({ path }: S3Ask, response: IncomingMessage, error: XmlElement | null): Refused {
+function refusal(
+  { path }: S3ClientRequest,
+  response: IncomingMessage,
+  error: XmlElement | null,
+): HttpRefusal {
   const { statusCode = 0, headers } = response;
   const s3Code = error?.text("Code") ?? null;
   const status = statusCode === 200 ? refusalOf(s3Code ?? "").status : statusCode;
@@ -217,7 +224,7 @@ function refusal({ path }: S3Ask, response: IncomingMessage, error: XmlElement |
   const code =
     s3Code === "QuotaExceeded" ? "S3_QUOTA" : reason === "locked" ? "S3_LOCKED" : CODES[status];
   const retryAfterMs = retryAfterMsOf((name) => headers[name]);
-  return new Refused(
+  return new HttpRefusal(
     { code: code ?? "FAILED", message: named + detail },
     { status, retryAfterMs, s3Code, reason },
   );
@@ -225,7 +232,7 @@ function refusal({ path }: S3Ask, response: IncomingMessage, error: XmlElement |
 
 function signed(
   signer: Signer,
-  request: S3Ask,
+  request: S3ClientRequest,
   covered: Pick<Signed, "signedHeaders" | "payloadHash"> & { headers: Record<string, string> },
 ): { readonly target: string; readonly signature: string } {
   const path = `/${encodePath(request.path)}`;

@@ -9,11 +9,11 @@ import { parseObject, toldError } from "../node/http/http-answer.ts";
 import { MAYBE_DONE } from "../operations/ask-in-turn.ts";
 import { decodeBatch } from "../store/batch.ts";
 import { replicatedKeys } from "../store/keys.ts";
-import { askInTurn } from "./ask-in-turn.ts";
+import { tryEachNode } from "./ask-in-turn.ts";
 import type { ClientCluster, ClientNode } from "./cluster.ts";
 
-export type Put = Extract<Op, { op: "put" }>;
-export type Pair = Pick<Put, "key" | "value">;
+export type PutOp = Extract<Op, { op: "put" }>;
+export type KeyValuePair = Pick<PutOp, "key" | "value">;
 
 const FRAME_BYTES_MAX = 8 * 1_024 * 1_024;
 const JSON_START = "{".charCodeAt(0);
@@ -21,11 +21,11 @@ const KV_FORMAT = replicatedKeys.serviceFormat("kv");
 const KV_KEYS = replicatedKeys.kv(new Uint8Array(0));
 
 /** Reads the frames of `/backup/rows`, and sets the version at their end. */
-export async function* batchesFrom(
+export async function* streamRowBatches(
   node: ClientNode,
   timeoutMs: number,
   store: { version: number },
-): AsyncGenerator<readonly Put[]> {
+): AsyncGenerator<readonly PutOp[]> {
   let held: Uint8Array = new Uint8Array(0);
   for await (const part of streamNode(node, "GET /backup/rows", timeoutMs, {})) {
     held = concatBytes(held, part);
@@ -33,7 +33,7 @@ export async function* batchesFrom(
       const frame = held.subarray(4, 4 + readU32be(held, 0));
       held = held.subarray(4 + frame.length);
       if (frame[0] !== JSON_START) {
-        yield decodeBatch(frame).batch as readonly Put[];
+        yield decodeBatch(frame).batch as readonly PutOp[];
         continue;
       }
       const end = parseObject(frame);
@@ -55,14 +55,14 @@ export async function readPlainKeys(
   cluster: ClientCluster,
   prefix: Uint8Array,
   timeoutMs: number,
-  take: (pairs: readonly Pair[]) => Promise<void>,
+  take: (pairs: readonly KeyValuePair[]) => Promise<void>,
 ): Promise<boolean> {
-  const begun = await askInTurn(cluster, {
+  const begun = await tryEachNode(cluster, {
     timeoutMs,
     tryNext: MAYBE_DONE,
     ifOlder: "UNAVAILABLE",
     async ask(node) {
-      const batches = batchesFrom(node, timeoutMs, { version: 0 });
+      const batches = streamRowBatches(node, timeoutMs, { version: 0 });
       return { batches, first: await batches.next() };
     },
   }).catch(asFailure);
@@ -71,7 +71,7 @@ export async function readPlainKeys(
   if (begun instanceof EngineError) throw begun;
   const { batches } = begun;
   const from = replicatedKeys.kv(prefix);
-  const orderOf = ({ key }: Put): number => compareBytes(key.subarray(0, from.length), from);
+  const orderOf = ({ key }: PutOp): number => compareBytes(key.subarray(0, from.length), from);
   try {
     for (let next = begun.first; next.done !== true; next = await batches.next()) {
       const rows = next.value;

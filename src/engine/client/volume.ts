@@ -23,15 +23,15 @@ export class VolumeClient {
   }
 
   async list(): Promise<readonly VolumeAnswer[]> {
-    return (await this.ask("GET /volumes", {})).volumes;
+    return (await this.request("GET /volumes", {})).volumes;
   }
 
   status(name: string): Promise<VolumeAnswer> {
-    return this.ask("GET /volumes/:name", { name });
+    return this.request("GET /volumes/:name", { name });
   }
 
   /** Sends a request, skipping nodes of older releases. Throws NOT_FOUND for an invalid volume name. */
-  async ask<R extends JsonRoute>(route: R, request: Asked<R>): Promise<AnswerTo<R>> {
+  async request<R extends JsonRoute>(route: R, request: Asked<R>): Promise<AnswerTo<R>> {
     const { name } = request as { readonly name?: string };
     if (name !== undefined && !VOLUME_NAME.test(name))
       throw new EngineError("NOT_FOUND", `no volume named ${JSON.stringify(name)}`);

@@ -5,15 +5,15 @@ import { type JSX, render } from "preact";
 import { useEffect } from "preact/hooks";
 import "./console.css";
 import { resume, session, signOut } from "./api/session.ts";
-import { isOpen, uploads } from "./api/uploads.ts";
+import { isUploadPending, uploads } from "./api/uploads.ts";
 import { dialog } from "./parts/dialog.tsx";
 import { Button } from "./parts/elements.tsx";
-import { type Place, refresh, Shared } from "./parts/state.ts";
+import { type ConsoleRoute, refresh, SharedState } from "./parts/state.ts";
 import { Buckets, Connect } from "./views/buckets.tsx";
 import { Folder } from "./views/folder.tsx";
 import { Keys } from "./views/keys.tsx";
 import { ObjectView } from "./views/object.tsx";
-import { Settings } from "./views/settings.tsx";
+import { BucketSettingsView } from "./views/settings.tsx";
 import { SignIn } from "./views/sign-in.tsx";
 import { UploadPanel } from "./views/upload-panel.tsx";
 
@@ -22,13 +22,13 @@ const TABS = [
   ["keys", "Keys"],
   ["connect", "Connect"],
 ] as const;
-const address = new Shared(location.hash);
+const address = new SharedState(location.hash);
 
-function viewOf({ view, bucket, prefix = "", key, version }: Place): JSX.Element {
+function viewOf({ view, bucket, prefix = "", key, version }: ConsoleRoute): JSX.Element {
   if (view === "keys") return <Keys />;
   if (view === "connect") return <Connect />;
   if (!bucket) return <Buckets />;
-  if (view === "settings") return <Settings bucket={bucket} />;
+  if (view === "settings") return <BucketSettingsView bucket={bucket} />;
   if (key) return <ObjectView bucket={bucket} name={key} version={version} />;
   return <Folder bucket={bucket} prefix={prefix} hasVersions={view === "deleted"} />;
 }
@@ -37,7 +37,7 @@ function Console(): JSX.Element {
   const user = session.use();
   const hash = address.use();
   const shown = dialog.use();
-  const place: Place = Object.fromEntries(new URLSearchParams(hash.slice(1)));
+  const place: ConsoleRoute = Object.fromEntries(new URLSearchParams(hash.slice(1)));
   const tab = TABS.find(([view]) => view === place.view) ?? TABS[0];
   document.title = user === null ? "Cairn" : `${place.bucket ?? tab[1]} · Cairn`;
   // Move the focus, since the followed link is gone and keyboard navigation would restart at the top.
@@ -74,7 +74,10 @@ addEventListener("hashchange", () => {
   dialog.set(null);
   address.set(location.hash);
 });
-addEventListener("beforeunload", (event) => uploads.value.some(isOpen) && event.preventDefault());
+addEventListener(
+  "beforeunload",
+  (event) => uploads.value.some(isUploadPending) && event.preventDefault(),
+);
 // A file that is dropped beside its target would replace the page.
 for (const name of ["dragover", "drop"]) addEventListener(name, (event) => event.preventDefault());
 await resume().catch(() => {});

@@ -5,7 +5,7 @@
 import type { JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { pluralized, sizeText } from "../base/text.ts";
-import { ask } from "./feed.ts";
+import { fetchPageJson } from "./feed.ts";
 
 type Addresses = Readonly<Record<"S3 address" | "Verifier key", string | null | undefined>>;
 
@@ -18,13 +18,15 @@ const BUCKETS_PAGE = 1_000;
 
 /** How much the buckets hold, or null if the token may not request that. */
 async function storedText(token: string | null): Promise<string | null> {
-  const listed = await ask<{ buckets: string[] }>("../s3/buckets", token);
+  const listed = await fetchPageJson<{ buckets: string[] }>("../s3/buckets", token);
   if ("kind" in listed) return null;
   const untilMs = performance.now() + COUNTING_MS;
   const sum = { count: 0, bytes: 0, isComplete: listed.buckets.length < BUCKETS_PAGE };
   for (const bucket of listed.buckets) {
     const isLate = performance.now() > untilMs;
-    const usage = isLate ? null : await ask<UsagePage>(`../s3/usage?bucket=${bucket}`, token);
+    const usage = isLate
+      ? null
+      : await fetchPageJson<UsagePage>(`../s3/usage?bucket=${bucket}`, token);
     if (usage === null || "kind" in usage || usage.next !== null) sum.isComplete = false;
     if (usage === null || "kind" in usage) continue;
     sum.count += usage.current.count;
@@ -40,8 +42,8 @@ export function Addresses(props: { token: string | null; isReady: boolean }): JS
   useEffect(() => {
     void storedText(props.token).then(setStored);
     void Promise.all([
-      ask<{ url: string | null }>("../s3/status", props.token),
-      ask<{ log: { vkey: string } | null }>("../status", props.token),
+      fetchPageJson<{ url: string | null }>("../s3/status", props.token),
+      fetchPageJson<{ log: { vkey: string } | null }>("../status", props.token),
     ]).then(([s3, status]) =>
       setAddresses({
         "S3 address": "kind" in s3 ? null : s3.url,

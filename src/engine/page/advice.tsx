@@ -11,7 +11,7 @@ import {
   reservedText,
   slowLine,
 } from "../health/overview.ts";
-import { ask } from "./feed.ts";
+import { fetchPageJson } from "./feed.ts";
 import { Panel } from "./panels.tsx";
 
 const POLL_MS = 30_000;
@@ -26,7 +26,10 @@ function useFindings({ overview, token }: Props): readonly DoctorFinding[] {
     let timer = 0;
     let isOver = false;
     const poll = async (): Promise<void> => {
-      const answer = await ask<{ findings: DoctorFinding[] }>("../overview/findings", token);
+      const answer = await fetchPageJson<{ findings: DoctorFinding[] }>(
+        "../overview/findings",
+        token,
+      );
       if (isOver) return;
       setFindings("findings" in answer ? answer.findings : []);
       timer = setTimeout(poll, POLL_MS);

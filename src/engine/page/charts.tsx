@@ -6,11 +6,11 @@
 import type { JSX } from "preact";
 import { sizeText } from "../base/text.ts";
 import type { NodeOverview, Overview } from "../health/overview.ts";
-import type { Point } from "./feed.ts";
-import { count, Panel } from "./panels.tsx";
-import { COLOURS, type Line, Plot } from "./plot.tsx";
+import type { ChartPoint } from "./feed.ts";
+import { formatCount, Panel } from "./panels.tsx";
+import { COLOURS, Plot, type PlotLine } from "./plot.tsx";
 
-type Shown = { readonly overview: Overview; readonly history: readonly Point[] };
+type Shown = { readonly overview: Overview; readonly history: readonly ChartPoint[] };
 type Counter = "requests" | "failedRequests" | "writtenBytes" | "readBytes";
 
 const colourAt = (at: number): string => COLOURS.series[at % COLOURS.series.length] ?? "";
@@ -18,7 +18,7 @@ const colourAt = (at: number): string => COLOURS.series[at % COLOURS.series.leng
 export function MergePanel({ overview: { log, nodes }, history }: Shown): JSX.Element {
   const merges = history.map((point) => point.log?.merge);
   const secondaries = nodes.filter(({ roles }) => roles.includes("secondary"));
-  const lines: Line[] = [
+  const lines: PlotLine[] = [
     {
       label: "ordered",
       colour: COLOURS.grey,
@@ -41,14 +41,14 @@ export function MergePanel({ overview: { log, nodes }, history }: Shown): JSX.El
     <Panel id="merge" title="Log merge" note={log?.origin ?? ""}>
       <Figures
         figures={{
-          Ordered: count(log?.merge?.orderSize ?? null),
-          Signed: count(log?.merge?.signedSize ?? null),
-          Published: count(log?.publishedSize ?? null),
-          "Backup quorum": count(log?.backupquorum ?? null),
+          Ordered: formatCount(log?.merge?.orderSize ?? null),
+          Signed: formatCount(log?.merge?.signedSize ?? null),
+          Published: formatCount(log?.publishedSize ?? null),
+          "Backup quorum": formatCount(log?.backupquorum ?? null),
         }}
       />
       <h3>Entries that each secondary has verified. The log is signed up to the quorum line.</h3>
-      <Plot history={history} lines={lines} height={270} format={count} />
+      <Plot history={history} lines={lines} height={270} format={formatCount} />
     </Panel>
   );
 }
@@ -56,7 +56,7 @@ export function MergePanel({ overview: { log, nodes }, history }: Shown): JSX.El
 export function S3Panel({ overview: { s3, nodes, services }, history }: Shown): JSX.Element {
   // A node that gives no report may be the one that knows of a fault.
   const faults = services.s3.state === "unknown" ? null : s3;
-  const line = (label: string, colour: string, counter: Counter): Line => ({
+  const line = (label: string, colour: string, counter: Counter): PlotLine => ({
     label,
     colour,
     values: ratesOf(history, counter),
@@ -70,11 +70,11 @@ export function S3Panel({ overview: { s3, nodes, services }, history }: Shown): 
     <Panel id="s3" title="S3" note="bytes of all copies, as of the last garbage collection">
       <Figures
         figures={{
-          Buckets: count(s3?.buckets ?? null),
+          Buckets: formatCount(s3?.buckets ?? null),
           Stored: total("storedBytes"),
-          "Open uploads": count(s3?.uploads ?? null),
-          "Missing copies": count(faults && faults.underReplicated + faults.missingCopies),
-          "Lost chunks": count(faults?.lostChunks ?? null),
+          "Open uploads": formatCount(s3?.uploads ?? null),
+          "Missing copies": formatCount(faults && faults.underReplicated + faults.missingCopies),
+          "Lost chunks": formatCount(faults?.lostChunks ?? null),
           Garbage: total("garbageBytes"),
         }}
       />
@@ -86,7 +86,7 @@ export function S3Panel({ overview: { s3, nodes, services }, history }: Shown): 
           line("failed", COLOURS.bad, "failedRequests"),
         ]}
         height={108}
-        format={(value) => count(Number(value.toFixed(1)))}
+        format={(value) => formatCount(Number(value.toFixed(1)))}
         isFromZero
       />
       <h3>Chunk traffic per second, all copies</h3>
@@ -106,7 +106,7 @@ export function S3Panel({ overview: { s3, nodes, services }, history }: Shown): 
 }
 
 /** A counter's rate per second over all nodes. A node that was down or restarted adds nothing to that interval. */
-function ratesOf(history: readonly Point[], counter: Counter): (number | null)[] {
+function ratesOf(history: readonly ChartPoint[], counter: Counter): (number | null)[] {
   return history.map((point, at) => {
     const before = history[at - 1];
     if (before === undefined || before.nodes.length === 0 || point.nodes.length === 0) return null;

@@ -14,12 +14,12 @@ const TOKEN_KEY = "cairn-token";
 type Failure = { readonly kind: "refused" | "silent"; readonly message: string };
 
 /** What the charts need of one overview. */
-export type Point = Pick<Overview, "nodes" | "log"> & { readonly timeMs: number };
+export type ChartPoint = Pick<Overview, "nodes" | "log"> & { readonly timeMs: number };
 
 type Polled = {
   /** The newest overview that arrived. It is outdated while there is a failure. */
   readonly overview: Overview | null;
-  readonly history: readonly Point[];
+  readonly history: readonly ChartPoint[];
   readonly failure: Failure | null;
 };
 
@@ -38,7 +38,7 @@ export function useFeed(): Feed {
     let timer = 0;
     let isOver = false;
     const poll = async (): Promise<void> => {
-      const answer = await ask<Overview>("../overview", token);
+      const answer = await fetchPageJson<Overview>("../overview", token);
       if (isOver) return;
       setPolled((before) =>
         "kind" in answer ? { ...before, failure: answer } : withOverview(before, answer),
@@ -62,7 +62,7 @@ function tokenInAddress(): string | null {
   return token;
 }
 
-export async function ask<T>(path: string, token: string | null): Promise<T | Failure> {
+export async function fetchPageJson<T>(path: string, token: string | null): Promise<T | Failure> {
   if (token !== null && !/^[!-~]+$/.test(token))
     return { kind: "refused", message: "a token consists of printable ASCII characters" };
   try {

@@ -10,7 +10,7 @@ import { Addresses } from "./addresses.tsx";
 import { Advice, Problems } from "./advice.tsx";
 import { MergePanel, S3Panel } from "./charts.tsx";
 import { type Feed, useFeed } from "./feed.ts";
-import { Audits, Badge, clockTime, Events, Nodes, Services, Volumes } from "./panels.tsx";
+import { Audits, Badge, clockTime, Events, Nodes, ServicesPanel, Volumes } from "./panels.tsx";
 import { RequestsPanel } from "./requests.tsx";
 
 function Page(): JSX.Element {
@@ -42,7 +42,7 @@ function Page(): JSX.Element {
       {overview === null && failure === null && <p class="muted">Asking the nodes…</p>}
       {overview !== null && (
         <main class={failure === null ? "" : "outdated"}>
-          <Services overview={overview} />
+          <ServicesPanel overview={overview} />
           <Problems overview={overview} />
           <Advice overview={overview} token={feed.token} />
           <Addresses token={feed.token} isReady={overview.state === "healthy"} />

@@ -30,7 +30,7 @@ const toneOf = (state: string): string =>
 export const clockTime = (time: string | number): string =>
   new Date(time).toLocaleTimeString("en-GB");
 
-export const count = (value: number | null): string => value?.toLocaleString("en") ?? "–";
+export const formatCount = (value: number | null): string => value?.toLocaleString("en") ?? "–";
 
 export function Badge({ state, text }: { state: string; text?: string }): JSX.Element {
   return <span class={`badge ${toneOf(state)}`}>{text ?? state}</span>;
@@ -52,7 +52,7 @@ export function Panel(props: {
   );
 }
 
-export function Services({ overview }: Shown): JSX.Element {
+export function ServicesPanel({ overview }: Shown): JSX.Element {
   return (
     <div id="services">
       {SERVICE_NAMES.map(([service, title]) => {
@@ -128,8 +128,8 @@ export function Nodes({ overview: { nodes, leader, time } }: Shown): JSX.Element
           <span key="release" title={node.version ?? ""}>
             {node.version?.match(/\d+\.\d+\.\d+/)?.[0] ?? "–"}
           </span>,
-          count(node.applied),
-          count(node.logSize),
+          formatCount(node.applied),
+          formatCount(node.logSize),
           node.uptimeMs === null ? "–" : roughDuration(node.uptimeMs),
           node.disk === null
             ? "–"
@@ -221,8 +221,8 @@ export function Audits({ overview: { s3 } }: Shown): JSX.Element | null {
         columns={["Bucket", "Records", "Not in the log yet"]}
         rows={s3.audited.map(({ name, records, unlogged }) => [
           name,
-          count(records),
-          count(unlogged),
+          formatCount(records),
+          formatCount(unlogged),
         ])}
       />
     </Panel>

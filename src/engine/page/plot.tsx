@@ -4,7 +4,7 @@
 import type { JSX } from "preact";
 import { useLayoutEffect, useRef } from "preact/hooks";
 import uPlot from "uplot";
-import type { Point } from "./feed.ts";
+import type { ChartPoint } from "./feed.ts";
 import { clockTime } from "./panels.tsx";
 
 /** These colours are readable on both the light and the dark background. */
@@ -20,7 +20,7 @@ const FONT = "11px system-ui, sans-serif";
 const WHOLE_STEPS = [...Array(15).keys()].flatMap((power) => [1, 2, 5].map((n) => n * 10 ** power));
 const BYTE_STEPS = [...Array(45).keys()].map((power) => 2 ** power);
 
-export type Line = {
+export type PlotLine = {
   readonly label: string;
   readonly colour: string;
   /** One value for each point of the history; null leaves a gap. */
@@ -30,8 +30,8 @@ export type Line = {
 };
 
 type PlotProps = {
-  readonly history: readonly Point[];
-  readonly lines: readonly Line[];
+  readonly history: readonly ChartPoint[];
+  readonly lines: readonly PlotLine[];
   readonly height: number;
   readonly format: (value: number) => string;
   readonly isFromZero?: boolean;

@@ -3,20 +3,24 @@
  */
 import type { JSX } from "preact";
 import { REQUEST_SERVICES, type RequestService } from "../health/overview.ts";
-import type { Point } from "./feed.ts";
-import { count, Panel } from "./panels.tsx";
-import { COLOURS, type Line, Plot } from "./plot.tsx";
+import type { ChartPoint } from "./feed.ts";
+import { formatCount, Panel } from "./panels.tsx";
+import { COLOURS, Plot, type PlotLine } from "./plot.tsx";
 
 type Step = { count: number; seconds: number; readonly elapsedMs: number };
 
-export function RequestsPanel({ history }: { readonly history: readonly Point[] }): JSX.Element {
-  const linesOf = (value: (step: Step) => number | null): Line[] =>
+export function RequestsPanel({
+  history,
+}: {
+  readonly history: readonly ChartPoint[];
+}): JSX.Element {
+  const linesOf = (value: (step: Step) => number | null): PlotLine[] =>
     REQUEST_SERVICES.map((service, at) => ({
       label: service,
       colour: COLOURS.series[at] ?? "",
       values: stepsOf(history, service).map((step) => step && value(step)),
     }));
-  const format = (value: number): string => count(Number(value.toFixed(1)));
+  const format = (value: number): string => formatCount(Number(value.toFixed(1)));
   return (
     <Panel id="requests" title="Requests" note="all nodes">
       <h3>Requests per second</h3>
@@ -40,7 +44,7 @@ export function RequestsPanel({ history }: { readonly history: readonly Point[] 
 }
 
 /** The counters' increase since the previous point. A node that was down or has restarted adds nothing. */
-function stepsOf(history: readonly Point[], service: RequestService): (Step | null)[] {
+function stepsOf(history: readonly ChartPoint[], service: RequestService): (Step | null)[] {
   return history.map((point, at) => {
     const before = history[at - 1];
     if (before === undefined || before.nodes.length === 0 || point.nodes.length === 0) return null;

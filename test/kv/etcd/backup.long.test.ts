@@ -1,7 +1,7 @@
 /** What `cairn backup` keeps of revisions and leases. */
 import { expect, test } from "bun:test";
 import { runPrivately } from "../../../src/engine/backup/private-run.ts";
-import { askEtcd, listIn } from "../../../src/engine/client/etcd.ts";
+import { listIn, requestEtcd } from "../../../src/engine/client/etcd.ts";
 import { createCluster } from "../../../src/engine/node/directory/cluster-folder.ts";
 import { backupJson, create, quickRepository } from "../../backup/backups.ts";
 import { emptyFolder } from "../../cli/run-cairn.ts";
@@ -62,7 +62,7 @@ test("no lease expires while a restore runs the nodes to write its volumes", asy
     await createCluster(folder.path, { nodeCount: 1, knobs: {} }),
     async (running) => {
       const ask = (path: string, body: object) =>
-        askEtcd(running, path, body, { timeoutMs: 60_000 });
+        requestEtcd(running, path, body, { timeoutMs: 60_000 });
       const key = b64("leader");
       await ask("lease/grant", { ID: 1, TTL: 2 });
       await ask("kv/put", { key, lease: 1 });

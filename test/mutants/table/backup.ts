@@ -69,7 +69,7 @@ export const backupMutants: readonly Mutant[] = [
   {
     name: "backup.passphrase-shares-draft",
     test: [CHANGES, "a paused change"],
-    edits: [[PASSPHRASE, "target.lock(LOCKS + KEY_FILE)", "Promise.resolve(null)"]],
+    edits: [[PASSPHRASE, "target.lock(LOCKS_DIR + KEY_FILE)", "Promise.resolve(null)"]],
   },
   { name: "backup.file-not-synced", test: CUT_BACKUP, edits: [[DIR, "await file.sync();", ""]] },
   {
@@ -167,7 +167,7 @@ export const backupMutants: readonly Mutant[] = [
   {
     name: "backup.no-evidence-trusted",
     test: [CHUNKS, "no row vouches for"],
-    edits: [["evidence === NO_EVIDENCE", "false"]],
+    edits: [["evidence === NO_FINGERPRINT", "false"]],
   },
   {
     name: "backup.old-piece-not-compared",
@@ -237,7 +237,7 @@ export const backupMutants: readonly Mutant[] = [
   {
     name: "backup.log.witness-ahead-unsaid",
     test: [RESTORED_LOG, "a witness that has seen more"],
-    edits: [["doubtFrom([each], size)", "null"]],
+    edits: [["stalenessErrorOf([each], size)", "null"]],
   },
   {
     name: "backup.log.witness-root-unchecked",

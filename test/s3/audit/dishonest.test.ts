@@ -6,8 +6,8 @@ import { join } from "node:path";
 import { beginAudit } from "../../../src/cmd/s3/audit/bucket.ts";
 import { fromUtf8, utf8 } from "../../../src/engine/base/bytes.ts";
 import { EngineError } from "../../../src/engine/base/errors.ts";
-import { readState, writeState } from "../../../src/engine/client/audit/state-file.ts";
-import { trustIn } from "../../../src/engine/client/audit/trust.ts";
+import { readSavedAudit, writeSavedAudit } from "../../../src/engine/client/audit/state-file.ts";
+import { createLogTrust } from "../../../src/engine/client/audit/trust.ts";
 import { deletionOf } from "../../../src/engine/s3/metadata/commands.ts";
 import type { Retention } from "../../../src/engine/s3/metadata/schema.ts";
 import { DELETE, inBucket } from "../master.ts";
@@ -36,7 +36,7 @@ function ledger(...puts: [key: string, body: string][]): Operator {
 
 describe("freshness", () => {
   const witnessed = (agesMs: number[], maxAgeMs?: number) =>
-    Object.assign(ledger(), { agesMs }).audit({ trust: trustIn(LOG_KEY, POLICY, maxAgeMs) });
+    Object.assign(ledger(), { agesMs }).audit({ trust: createLogTrust(LOG_KEY, POLICY, maxAgeMs) });
 
   test.each([
     ["an old copy of the log", [30 * DAY_MS, 30 * DAY_MS, 30 * DAY_MS], "w1 30 days ago"],
@@ -69,7 +69,7 @@ describe("freshness", () => {
       operator.agesMs = [0, 0];
       return note;
     });
-    const plan = { trust: trustIn(LOG_KEY, POLICY), waitMs: 60_000 };
+    const plan = { trust: createLogTrust(LOG_KEY, POLICY), waitMs: 60_000 };
     expect(await verdictOf(operator.audit(plan))).toBe("passes");
   });
 });
@@ -199,8 +199,8 @@ describe("locks", () => {
   test("a delete before its date is a finding, also if it is dated ahead and the lock is from a state file", async () => {
     const { operator, remove } = locked({ mode: "COMPLIANCE", untilMs });
     const folder = mkdtempSync(join(tmpdir(), "cairn-audit-"));
-    await writeState(join(folder, "state"), (await operator.audit()).saved);
-    const saved = (await readState(join(folder, "state")))!;
+    await writeSavedAudit(join(folder, "state"), (await operator.audit()).saved);
+    const saved = (await readSavedAudit(join(folder, "state")))!;
     rmSync(folder, { recursive: true });
     remove();
     // The first release with audits saved no locks.

@@ -3,7 +3,7 @@ import { describe, expect, test } from "bun:test";
 import { uncheckedWitnessLines } from "../../../src/cmd/s3/audit/unchecked.ts";
 import { utf8 } from "../../../src/engine/base/bytes.ts";
 import type { AuditReport } from "../../../src/engine/client/audit/run.ts";
-import { trustIn } from "../../../src/engine/client/audit/trust.ts";
+import { createLogTrust } from "../../../src/engine/client/audit/trust.ts";
 import { deletionOf } from "../../../src/engine/s3/metadata/commands.ts";
 import { rowKeys } from "../../../src/engine/s3/metadata/schema.ts";
 import { DELETE, inBucket } from "../master.ts";
@@ -58,7 +58,7 @@ describe("after a restore", () => {
     Object.assign(operator.adopt().publish(), { agesMs: [] });
     const report = await operator.report({
       saved,
-      trust: trustIn(LOG_KEY, POLICY_WITH_URLS),
+      trust: createLogTrust(LOG_KEY, POLICY_WITH_URLS),
       post: silent,
     });
     expect(namesIn(report)).toEqual(["restart", "log", "records", ...LOST]);
@@ -165,7 +165,7 @@ const answering =
 const silent = answering(0, () => "refused");
 
 describe("what proves nothing", () => {
-  const trust = trustIn(LOG_KEY, POLICY_WITH_URLS);
+  const trust = createLogTrust(LOG_KEY, POLICY_WITH_URLS);
 
   test.each([
     ["more entries", answering(409, (size) => `${size + 1}\n`), "unfinished"],

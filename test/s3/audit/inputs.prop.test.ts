@@ -6,7 +6,7 @@ import { expect, test } from "bun:test";
 import fc from "fast-check";
 import { fromUtf8, lenientText, utf8 } from "../../../src/engine/base/bytes.ts";
 import { EngineError } from "../../../src/engine/base/errors.ts";
-import { trustIn } from "../../../src/engine/client/audit/trust.ts";
+import { createLogTrust } from "../../../src/engine/client/audit/trust.ts";
 import { bundleOf } from "../../../src/engine/log/format/entry.ts";
 import { leafHash, leafHashes } from "../../../src/engine/log/format/merkle.ts";
 import { parseNote } from "../../../src/engine/log/format/note.ts";
@@ -19,7 +19,7 @@ import { LOG_KEY, Operator, POLICY } from "./operator.ts";
 
 /** Shrinking a failure would take thousands of audits. */
 const SEEDED = { seed: 1, endOnFailure: true };
-const trust = trustIn(LOG_KEY, POLICY);
+const trust = createLogTrust(LOG_KEY, POLICY);
 
 const TRAPS = [
   "\n",

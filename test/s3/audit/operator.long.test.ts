@@ -4,10 +4,10 @@ import { rmSync } from "node:fs";
 import { swapChunk } from "../../../src/cmd/demo/audit.ts";
 import { parseLogKeyOption } from "../../../src/cmd/log/verify-input.ts";
 import { fromUtf8, utf8 } from "../../../src/engine/base/bytes.ts";
-import { auditBucket, failureOf } from "../../../src/engine/client/audit/run.ts";
-import { trustIn } from "../../../src/engine/client/audit/trust.ts";
+import { auditBucket, auditErrorOf } from "../../../src/engine/client/audit/run.ts";
+import { createLogTrust } from "../../../src/engine/client/audit/trust.ts";
 import { urlSource } from "../../../src/engine/client/log.ts";
-import { type S3Ask, S3Client } from "../../../src/engine/client/s3.ts";
+import { S3Client, type S3ClientRequest } from "../../../src/engine/client/s3.ts";
 import { openDisk } from "../../../src/engine/node/store/disk.ts";
 import { emptyLayer } from "../../../src/engine/paxos/services/layer.ts";
 import { viewAt } from "../../../src/engine/paxos/services/view.ts";
@@ -184,7 +184,7 @@ const planFor = (bucket: string) => ({
   bucket,
   client: new S3Client(accessOf(), 60_000),
   log: urlSource(live.node(1).log, 60_000),
-  trust: trustIn(parseLogKeyOption(live.ready.log.vkey)),
+  trust: createLogTrust(parseLogKeyOption(live.ready.log.vkey)),
   saved: null,
   wantedId: undefined,
   isDeep: true,
@@ -195,7 +195,7 @@ const planFor = (bucket: string) => ({
 async function auditWith(bucket: string, before: () => Promise<unknown>, isLying: boolean) {
   let done: Promise<unknown> | null = null;
   class Gateway extends S3Client {
-    override async send(ask: S3Ask) {
+    override async send(ask: S3ClientRequest) {
       if (ask.path === bucket) return super.send(ask);
       done ??= before();
       await done;
@@ -234,7 +234,7 @@ test("a write during a deep audit excuses its own version, and no other", async 
   await s3.putBucketVersioning({ Bucket, VersioningConfiguration: { Status: "Enabled" } });
   const hide = () => s3.deleteObject({ Bucket, Key });
   const touch = async () => s3.deleteObject({ Bucket, Key, VersionId: (await hide()).VersionId });
-  expect(failureOf(await auditWith(Bucket, touch, true))?.message).toEndWith("its bytes differ");
+  expect(auditErrorOf(await auditWith(Bucket, touch, true))?.message).toEndWith("its bytes differ");
   expect(await auditWith(Bucket, hide, false)).toMatchObject({
     verdict: "passed",
     hashed: 1,

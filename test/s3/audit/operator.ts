@@ -10,9 +10,9 @@ import {
   type AuditPlan,
   type AuditReport,
   auditBucket,
-  failureOf,
+  auditErrorOf,
 } from "../../../src/engine/client/audit/run.ts";
-import { trustIn } from "../../../src/engine/client/audit/trust.ts";
+import { createLogTrust } from "../../../src/engine/client/audit/trust.ts";
 import { S3Client } from "../../../src/engine/client/s3.ts";
 import { signCheckpoint } from "../../../src/engine/log/format/checkpoint.ts";
 import { cosign } from "../../../src/engine/log/format/cosignature.ts";
@@ -185,7 +185,7 @@ export class Operator {
     const clock = { nowMs: () => nowMs, pause: async (forMs: number) => (nowMs += forMs) };
     const fixed = { saved: null, wantedId: undefined, isDeep: true, waitMs: 0, clock };
     const get = async () => ({ status: 404, body: utf8("") });
-    return { bucket: "docs", client, get, log: { read }, trust: trustIn(LOG_KEY), ...fixed };
+    return { bucket: "docs", client, get, log: { read }, trust: createLogTrust(LOG_KEY), ...fixed };
   }
 
   report(more: Partial<AuditPlan> = {}): Promise<AuditReport> {
@@ -195,7 +195,7 @@ export class Operator {
   /** The report of an audit that passes. */
   async audit(more: Partial<AuditPlan> = {}): Promise<AuditReport> {
     const report = await this.report(more);
-    if (report.verdict !== "passed") throw failureOf(report);
+    if (report.verdict !== "passed") throw auditErrorOf(report);
     return report;
   }
 

@@ -1,8 +1,8 @@
 /** What a gateway answers from the leader's rows and a map of chunks, for the requests of an audit. */
 
 import { fromUtf8, joinBytes, utf8 } from "../../../src/engine/base/bytes.ts";
-import { Refused } from "../../../src/engine/client/retry.ts";
-import type { S3Ask } from "../../../src/engine/client/s3.ts";
+import { HttpRefusal } from "../../../src/engine/client/retry.ts";
+import type { S3ClientRequest } from "../../../src/engine/client/s3.ts";
 import { listBucket, listBucketVersions } from "../../../src/engine/s3/api/buckets/list.ts";
 import { ListBudget } from "../../../src/engine/s3/api/buckets/list-budget.ts";
 import type { Call } from "../../../src/engine/s3/api/call.ts";
@@ -27,7 +27,7 @@ export type Held = { readonly rows: Rows; readonly chunks: Chunks; readonly page
 export function refusal(status: number, s3Code: string | null, text = "", retryAfterMs = 0) {
   const code = status === 404 ? "NOT_FOUND" : status === 503 ? "UNAVAILABLE" : "FAILED";
   const answer = { status, s3Code, retryAfterMs, reason: reasonOfRefusal(s3Code, text) };
-  return new Refused({ code, message: `${s3Code}: ${text}` }, answer);
+  return new HttpRefusal({ code, message: `${s3Code}: ${text}` }, answer);
 }
 
 /** The bytes of each part, or of the whole version. */
@@ -42,15 +42,15 @@ export function piecesOf({ rows, chunks }: Held, version: ObjectVersion): Uint8A
 }
 
 /** The name of the answer, and its body. A damaged row gives 500, as on a node. */
-export function serve(held: Held, ask: S3Ask): [name: string, body: Uint8Array] {
+export function serve(held: Held, ask: S3ClientRequest): [name: string, body: Uint8Array] {
   try {
     return answer(held, ask);
   } catch (error) {
-    throw error instanceof Refused ? error : refusal(500, "InternalError", String(error));
+    throw error instanceof HttpRefusal ? error : refusal(500, "InternalError", String(error));
   }
 }
 
-function answer(held: Held, { path, query = {} }: S3Ask): [string, Uint8Array] {
+function answer(held: Held, { path, query = {} }: S3ClientRequest): [string, Uint8Array] {
   const { rows, pageCount } = held;
   const bucket = rows.get(rowKeys.bucket("docs"), bucketRow);
   if (bucket === null) throw refusal(404, "NoSuchBucket");
@@ -84,5 +84,5 @@ function answer(held: Held, { path, query = {} }: S3Ask): [string, Uint8Array] {
   return ["records", joinBytes([utf8(head), ...page.flatMap(({ value }) => [value, utf8("\n")])])];
 }
 
-export const textOf = (held: Held, ask: Omit<S3Ask, "method">): string =>
+export const textOf = (held: Held, ask: Omit<S3ClientRequest, "method">): string =>
   fromUtf8(serve(held, { method: "GET", ...ask })[1]);

@@ -1,7 +1,7 @@
 /** The operator's three honest witnesses. A seed chooses how many make a quorum, and which are away. */
 import { utf8 } from "../../../src/engine/base/bytes.ts";
 import type { AuditPlan } from "../../../src/engine/client/audit/run.ts";
-import { trustIn } from "../../../src/engine/client/audit/trust.ts";
+import { createLogTrust } from "../../../src/engine/client/audit/trust.ts";
 import { Rng } from "../../requests/rng.ts";
 import { LOG_KEY, type Operator, policyWithUrls } from "./operator.ts";
 
@@ -28,7 +28,7 @@ export class Witnessed {
     this.quorum = this.rng.pick([1, 1, 2, 3]);
     const at = (url: string) => this.all.find(({ name }) => url.includes(`/${name}`))!;
     this.plan = {
-      trust: trustIn(LOG_KEY, policyWithUrls(this.quorum)),
+      trust: createLogTrust(LOG_KEY, policyWithUrls(this.quorum)),
       post: async ({ url, oldSize, size }) => {
         const { seen, isAway } = at(url);
         const status = oldSize !== seen.length ? 409 : extend(this.entries(), seen) ? 200 : 422;

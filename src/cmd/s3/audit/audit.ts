@@ -5,9 +5,9 @@
 import { utf8 } from "../../../engine/base/bytes.ts";
 import { EngineError } from "../../../engine/base/errors.ts";
 import { pluralized } from "../../../engine/base/text.ts";
-import { givenId, idOption } from "../../../engine/client/audit/records.ts";
-import { auditBucket, failureOf } from "../../../engine/client/audit/run.ts";
-import { readState, writeState } from "../../../engine/client/audit/state-file.ts";
+import { idOption, parseAuditIdOption } from "../../../engine/client/audit/records.ts";
+import { auditBucket, auditErrorOf } from "../../../engine/client/audit/run.ts";
+import { readSavedAudit, writeSavedAudit } from "../../../engine/client/audit/state-file.ts";
 import { retryPolicyOf } from "../../cli/long-work.ts";
 import { ErrorWithFields, PipeClosed } from "../../cli/out.ts";
 import { type Context, command } from "../../cli/spec.ts";
@@ -73,9 +73,9 @@ export const s3Audit = command({
   async run(ctx) {
     const { state: file, deep: isDeep, accept: acceptCode } = ctx.options;
     const bucket = bucketPath(ctx.args.bucket);
-    const wantedId = givenId(ctx.options.id);
+    const wantedId = parseAuditIdOption(ctx.options.id);
     const trust = await readTrustOptions(ctx);
-    const saved = file === undefined ? null : await readState(file);
+    const saved = file === undefined ? null : await readSavedAudit(file);
     if (saved !== null && (saved.bucket !== bucket || saved.id !== (wantedId ?? saved.id)))
       throw new EngineError(
         "BAD_OPTION",
@@ -92,7 +92,7 @@ export const s3Audit = command({
     ])
       .then(([client, log]) => auditBucket({ ...plan, client, log }))
       .catch(unfinished);
-    const failure = failureOf(report);
+    const failure = auditErrorOf(report);
     if (failure !== null) {
       if (!ctx.json) await printed(ctx, auditReportText(report, request)).catch(() => false);
       const moreCount = report.verdict === "tampered" ? report.findings.length - 1 : 0;
@@ -105,7 +105,7 @@ export const s3Audit = command({
       : auditReportText(report, request);
     const isOut = await printed(ctx, text);
     if (file === undefined) return;
-    if (isOut) await writeState(file, report.saved);
+    if (isOut) await writeSavedAudit(file, report.saved);
     else ctx.logLine(`nobody read the report, so ${file} is left as it was`);
   },
 });

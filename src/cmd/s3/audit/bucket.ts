@@ -2,11 +2,11 @@
  * `cairn s3 bucket audit` makes a bucket audited, or begins its audit again.
  */
 import { setTimeout as sleep } from "node:timers/promises";
-import { askCluster } from "../../../engine/client/ask-in-turn.ts";
+import { requestCluster } from "../../../engine/client/ask-in-turn.ts";
 import {
   ADOPTION_ADVICE,
   type AuditState,
-  askAudit,
+  requestAudit,
 } from "../../../engine/client/audit/records.ts";
 import { resolveCluster } from "../../../engine/client/cluster.ts";
 import { withRetries } from "../../../engine/client/retry.ts";
@@ -25,7 +25,7 @@ export async function beginAudit(
   bucket: string,
 ): Promise<AuditState> {
   const ask = async (method: string): Promise<AuditState> =>
-    (await withRetries({ waitMs: ctx.timeoutMs }, () => askAudit(client, bucket, {}, method)))
+    (await withRetries({ waitMs: ctx.timeoutMs }, () => requestAudit(client, bucket, {}, method)))
       .state;
   let state = await ask("PUT");
   let notedMs = performance.now();
@@ -51,10 +51,12 @@ async function restart(
   body: { readonly bucket: string; readonly replaces: string },
 ): Promise<void> {
   try {
-    await askCluster(await resolveCluster(cluster), "POST /s3/restart-audit", timeoutMs, { body });
+    await requestCluster(await resolveCluster(cluster), "POST /s3/restart-audit", timeoutMs, {
+      body,
+    });
   } catch (error) {
     if (!(error instanceof OlderRelease)) throw error;
-    await askAudit(client, body.bucket, { replaces: body.replaces }, "PUT");
+    await requestAudit(client, body.bucket, { replaces: body.replaces }, "PUT");
   }
 }
 
@@ -78,7 +80,7 @@ export const bucketAudit = command({
   async run(ctx) {
     const bucket = bucketPath(ctx.args.bucket);
     const client = await openS3Client(ctx);
-    const replaces = ctx.options.restart ? (await askAudit(client, bucket)).state.id : null;
+    const replaces = ctx.options.restart ? (await requestAudit(client, bucket)).state.id : null;
     const warning = `Give the audit of ${bucket} a new ID. Every auditor of the old one will report that.`;
     if (replaces !== null && !(await ctx.confirm(warning))) return;
     if (replaces !== null) await restart(ctx, client, { bucket, replaces });

@@ -3,8 +3,8 @@
  */
 import type { TrustedLog } from "../../../engine/client/audit/follow.ts";
 import { readHistory } from "../../../engine/client/audit/history.ts";
-import { givenId, idOption } from "../../../engine/client/audit/records.ts";
-import { trustIn } from "../../../engine/client/audit/trust.ts";
+import { idOption, parseAuditIdOption } from "../../../engine/client/audit/records.ts";
+import { createLogTrust } from "../../../engine/client/audit/trust.ts";
 import { newestSource } from "../../../engine/client/log-head.ts";
 import type { AuditRecord } from "../../../engine/s3/audit/record.ts";
 import { retryPolicyOf } from "../../cli/long-work.ts";
@@ -62,7 +62,7 @@ export const s3History = command({
   async run(ctx) {
     const { bucket, key: wanted } = splitObjectPath(ctx.args.target);
     const { vkey, policy, endpoint, "max-age": maxAge, "log-url": url } = ctx.options;
-    const wantedId = givenId(ctx.options.id);
+    const wantedId = parseAuditIdOption(ctx.options.id);
     const trust =
       (vkey ?? policy ?? maxAge ?? url) === undefined ? null : await readTrustOptions(ctx);
     const retryPolicy = retryPolicyOf(ctx);
@@ -75,7 +75,7 @@ export const s3History = command({
         return null;
       }
       const access = await clusterLog(ctx);
-      return { log: newestSource(access), trust: trustIn(access.vkey), ...retryPolicy };
+      return { log: newestSource(access), trust: createLogTrust(access.vkey), ...retryPolicy };
     };
     const { first } = await readHistory({
       ...retryPolicy,

@@ -4,7 +4,7 @@
 import { createReadStream } from "node:fs";
 import { lenientText } from "../../../engine/base/bytes.ts";
 import { EngineError } from "../../../engine/base/errors.ts";
-import { givenId, idOption } from "../../../engine/client/audit/records.ts";
+import { idOption, parseAuditIdOption } from "../../../engine/client/audit/records.ts";
 import { withRetries } from "../../../engine/client/retry.ts";
 import type { S3Client } from "../../../engine/client/s3.ts";
 import { leafHash } from "../../../engine/log/format/merkle.ts";
@@ -151,7 +151,7 @@ export const s3Verify = command({
   async run(ctx) {
     const file = ctx.args.proof;
     const { object } = ctx.options;
-    const wantedId = givenId(ctx.options.id);
+    const wantedId = parseAuditIdOption(ctx.options.id);
     if (object === undefined)
       throw new EngineError("USAGE", "pass the object's bytes with --object PATH");
     const trust = await readTrustOptions(ctx);

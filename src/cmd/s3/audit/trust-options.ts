@@ -4,7 +4,7 @@
  */
 
 import { EngineError } from "../../../engine/base/errors.ts";
-import { type Trust, trustIn } from "../../../engine/client/audit/trust.ts";
+import { createLogTrust, type LogTrust } from "../../../engine/client/audit/trust.ts";
 import { type LogAccess, openLogAccess, urlSource } from "../../../engine/client/log.ts";
 import { newestSource } from "../../../engine/client/log-head.ts";
 import type { LogSource } from "../../../engine/log/format/verify.ts";
@@ -58,7 +58,7 @@ type Asked = Pick<Context, "logLine"> & {
   };
 };
 
-export async function readTrustOptions({ options, logLine: notify }: Asked): Promise<Trust> {
+export async function readTrustOptions({ options, logLine: notify }: Asked): Promise<LogTrust> {
   const given = options.vkey === undefined ? null : parseLogKeyOption(options.vkey);
   const policy = await readPolicy(options.policy, notify);
   if (given === null && policy === undefined)
@@ -68,7 +68,7 @@ export async function readTrustOptions({ options, logLine: notify }: Asked): Pro
       "BAD_OPTION",
       "--max-age needs a --policy that requires witnesses, since only they date a checkpoint",
     );
-  return trustIn(given, policy, options["max-age"]);
+  return createLogTrust(given, policy, options["max-age"]);
 }
 
 type InCluster = Pick<Context, "cluster" | "timeoutMs">;

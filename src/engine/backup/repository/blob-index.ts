@@ -6,7 +6,7 @@
 import { readU32be, writeU32be } from "../../base/bytes.ts";
 import { invariant } from "../../base/invariant.ts";
 import { type BlobId, ID_BYTES } from "./keys.ts";
-import { KeyedEntries, Scratch } from "./scratch.ts";
+import { ScratchHashTable, ScratchSpace } from "./scratch.ts";
 
 /** An entry is the ID, then the pack's number, the offset and the length. */
 const PACK_AT = ID_BYTES;
@@ -28,10 +28,10 @@ const requested = new Uint8Array(ID_BYTES);
 
 export class BlobIndex {
   readonly packs: Pack[] = [];
-  private readonly table: KeyedEntries;
+  private readonly table: ScratchHashTable;
 
-  constructor(scratch = new Scratch()) {
-    this.table = new KeyedEntries(ENTRY_BYTES, scratch);
+  constructor(scratch = new ScratchSpace()) {
+    this.table = new ScratchHashTable(ENTRY_BYTES, scratch);
   }
 
   get count(): number {
@@ -76,5 +76,5 @@ export class BlobIndex {
   }
 }
 
-export const entriesOf = ({ first, count }: Pack): number[] =>
+export const packEntries = ({ first, count }: Pack): number[] =>
   Array.from({ length: count }, (_, at) => first + at);

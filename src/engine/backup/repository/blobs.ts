@@ -7,23 +7,23 @@ import { freeBuffer, joinBytes } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { mapInOrder } from "../../base/in-order.ts";
 import { invariant } from "../../base/invariant.ts";
-import type { Target } from "../../client/target/target.ts";
+import type { StorageTarget } from "../../client/target/target.ts";
 import { random } from "../../node/os/random.ts";
-import { BlobIndex, entriesOf, type Pack } from "./blob-index.ts";
-import type { BlobId, Keys } from "./keys.ts";
+import { BlobIndex, type Pack, packEntries } from "./blob-index.ts";
+import type { BlobId, RepositoryKeys } from "./keys.ts";
 import {
-  DAMAGED,
-  INDEX,
+  DAMAGED_DIR,
   INDEX_BLOBS,
+  INDEX_DIR,
   INDEX_PATH,
   indexFile,
   PACK_BLOBS_MAX,
   PACK_PATH,
-  PACKS,
+  PACKS_DIR,
   type PackTable,
   packPath,
-  readTable,
-  sealTable,
+  readPackTable,
+  sealPackTable,
 } from "./pack-format.ts";
 
 /** A pack is closed when it reaches this size. */
@@ -44,7 +44,7 @@ function collectAfter(blobCount: number): void {
   if (blobCount >= INDEX_BLOBS) Bun.gc(true);
 }
 
-export class Blobs {
+export class BlobStore {
   readonly index = new BlobIndex();
   /** The sizes of the packs, index files and damage markers, by path. */
   readonly files = new Map<string, number>();
@@ -53,8 +53,8 @@ export class Blobs {
   /** Packs that are listed but missing, or whose blobs cannot be located. */
   readonly lost = new Set<string>();
   writtenBytes = 0;
-  private readonly target: Target;
-  private readonly keys: Keys;
+  private readonly target: StorageTarget;
+  private readonly keys: RepositoryKeys;
   private filling: { readonly pack: Pack; readonly parts: Uint8Array[] } | null = null;
   private readonly writes: Promise<void>[] = [];
   private readonly reads = new Set<Promise<unknown>>();
@@ -63,22 +63,22 @@ export class Blobs {
   /** Packs that no index file lists. */
   private readonly unlisted: Pack[] = [];
 
-  private constructor(target: Target, keys: Keys) {
+  private constructor(target: StorageTarget, keys: RepositoryKeys) {
     this.target = target;
     this.keys = keys;
   }
 
-  static async open(target: Target, keys: Keys): Promise<Blobs> {
-    const blobs = new Blobs(target, keys);
+  static async open(target: StorageTarget, keys: RepositoryKeys): Promise<BlobStore> {
+    const blobs = new BlobStore(target, keys);
     // Index files are listed before packs, so that a concurrent backup cannot make a pack seem missing.
-    for (const folder of [INDEX, PACKS, DAMAGED])
+    for (const folder of [INDEX_DIR, PACKS_DIR, DAMAGED_DIR])
       for await (const { path, size } of target.list(folder)) blobs.files.set(path, size);
     await blobs.load();
     return blobs;
   }
 
   isMarked({ name }: Pick<Pack, "name">): boolean {
-    return this.files.has(DAMAGED + name);
+    return this.files.has(DAMAGED_DIR + name);
   }
 
   /** Whether the pack is in the target, and durable. */
@@ -135,7 +135,7 @@ export class Blobs {
   /** Checks that all packs still exist. A prune on a full bucket has no lock, and may have been removing one. */
   async mustStillBeStored(): Promise<void> {
     const missing = new Set(this.index.packs.map(({ name }) => packPath(name)));
-    for await (const { path } of this.target.list(PACKS)) missing.delete(path);
+    for await (const { path } of this.target.list(PACKS_DIR)) missing.delete(path);
     const [path] = missing;
     if (path !== undefined)
       throw new EngineError("BACKUP_LOCKED", `${this.target.name}: ${path} was removed meanwhile`);
@@ -151,7 +151,7 @@ export class Blobs {
     ids: Iterable<BlobId> | AsyncIterable<BlobId>,
     width = READS_MAX,
   ): AsyncGenerator<Uint8Array> {
-    const entries = async function* (blobs: Blobs): AsyncGenerator<number> {
+    const entries = async function* (blobs: BlobStore): AsyncGenerator<number> {
       for await (const id of ids) yield blobs.entryOf(id);
     };
     for await (const each of this.readSealed(entries(this), width)) yield this.unsealed(each);
@@ -161,7 +161,7 @@ export class Blobs {
    * Runs work that streams blobs to a server, which may time out while the target stalls. If the work
    * fails during a read, it is retried once the target has answered.
    */
-  async outlastingStalls(work: (isRepeat: boolean) => Promise<void>): Promise<void> {
+  async retryAfterStalls(work: (isRepeat: boolean) => Promise<void>): Promise<void> {
     for (let stalls = 0; ; stalls++)
       try {
         return await work(stalls > 0);
@@ -197,7 +197,7 @@ export class Blobs {
       group.push(pack);
       count += pack.count;
       if (count < INDEX_BLOBS && pack !== packs.at(-1)) continue;
-      const path = INDEX + random(16).toHex();
+      const path = INDEX_DIR + random(16).toHex();
       const data = indexFile.encode({ packs: group.splice(0).map(listed) });
       await this.write(path, [this.keys.seal(path, data)]);
       collectAfter(count);
@@ -206,7 +206,7 @@ export class Blobs {
   }
 
   private tableOf(pack: Pack): PackTable {
-    return entriesOf(pack).map((entry) => {
+    return packEntries(pack).map((entry) => {
       const { from, to } = this.index.placeAt(entry);
       return { id: Uint8Array.fromHex(this.index.idAt(entry)), length: to - from };
     });
@@ -243,7 +243,7 @@ export class Blobs {
     const others = paths.filter((path) => PACK_PATH.test(path) && !known.has(path));
     const look = async (path: string) => ({
       path,
-      table: await readTable(target, keys, { path, size: files.get(path) ?? 0 }),
+      table: await readPackTable(target, keys, { path, size: files.get(path) ?? 0 }),
     });
     for await (const { path, table } of mapInOrder(others, 4 * READS_MAX, look))
       if (table === null) this.lost.add(path);
@@ -263,7 +263,7 @@ export class Blobs {
     const { pack, parts } = this.filling;
     this.filling = null;
     const path = packPath(pack.name);
-    parts.push(sealTable(this.keys, path, this.tableOf(pack)));
+    parts.push(sealPackTable(this.keys, path, this.tableOf(pack)));
     await this.settle(WRITES_MAX - 1);
     const whole = parts.length > PARTS_MAX ? [joinBytes(parts)] : parts;
     const written = this.write(path, whole).then(() => {

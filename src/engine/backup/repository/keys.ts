@@ -13,18 +13,18 @@ import { KEY_BYTES, seal, unseal } from "../../s3/api/data/cipher.ts";
 export const KEY_FILE = "key";
 const FORMAT = 1;
 /** With these parameters scrypt takes 32 MiB of memory and about a quarter of a second. */
-const COST: Cost = { N: 2 ** 15, r: 8, p: 3 };
+const COST: ScryptCost = { N: 2 ** 15, r: 8, p: 3 };
 const COST_BYTES_MAX = 1_024 ** 3;
 const SALT_BYTES = 16;
 export const ID_BYTES = 16;
 
 /** The parameters of scrypt. */
-export type Cost = Readonly<Record<"N" | "r" | "p", number>>;
+export type ScryptCost = Readonly<Record<"N" | "r" | "p", number>>;
 
 /** Names a blob: 16 bytes in hex. */
 export type BlobId = string;
 
-export class Keys {
+export class RepositoryKeys {
   private readonly sealing: Uint8Array;
   private readonly content: Uint8Array;
   private readonly naming: Uint8Array;
@@ -67,7 +67,7 @@ const macOf = (key: Uint8Array, data: Uint8Array): BlobId =>
     .digest("hex")
     .slice(0, 2 * ID_BYTES);
 
-const stretched = (passphrase: string, salt: Uint8Array, cost: Cost): Promise<Uint8Array> =>
+const stretched = (passphrase: string, salt: Uint8Array, cost: ScryptCost): Promise<Uint8Array> =>
   new Promise((resolve, reject) =>
     scrypt(
       passphrase.normalize("NFC"),
@@ -84,21 +84,21 @@ export async function newKeyFile(
   passphrase: string,
   cost = COST,
   master: Uint8Array = random(KEY_BYTES),
-): Promise<{ keys: Keys; file: Uint8Array }> {
+): Promise<{ keys: RepositoryKeys; file: Uint8Array }> {
   // All invalid UTF-8 is decoded to this one character, so different passphrases would be equal.
   if (passphrase.includes("\ufffd"))
     throw new EngineError("USAGE", "the passphrase is not valid UTF-8");
   const salt = random(SALT_BYTES);
   const sealed = seal(await stretched(passphrase, salt, cost), KEY_FILE, master, random);
   const text = `cairn backup ${FORMAT}\nscrypt ${cost.N} ${cost.r} ${cost.p}\nsalt ${salt.toHex()}\nkey ${sealed.toHex()}\n`;
-  return { keys: new Keys(master), file: utf8(text + sumLine(text)) };
+  return { keys: new RepositoryKeys(master), file: utf8(text + sumLine(text)) };
 }
 
 /**
  * Decrypts the master key. A checksum distinguishes damage from a wrong passphrase. Throws
  * BACKUP_DAMAGED, STORE_FORMAT or BACKUP_PASSPHRASE.
  */
-export async function masterIn(
+export async function decryptMasterKey(
   name: string,
   file: Uint8Array,
   passphrase: () => Promise<string>,

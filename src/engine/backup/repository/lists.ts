@@ -2,15 +2,15 @@
  * A list of blobs, of any length. It is stored in pages that are blobs themselves, and a manifest
  * names the pages.
  */
-import type { Blobs } from "./blobs.ts";
+import type { BlobStore } from "./blobs.ts";
 import { type BlobId, ID_BYTES } from "./keys.ts";
 
 const PAGE_IDS = 4_096;
 
 export type BlobList = readonly BlobId[];
 
-export async function writeList(
-  blobs: Blobs,
+export async function writeBlobList(
+  blobs: BlobStore,
   ids: Iterable<BlobId> | AsyncIterable<BlobId>,
 ): Promise<BlobList> {
   const pages: BlobId[] = [];
@@ -24,7 +24,11 @@ export async function writeList(
 }
 
 /** The IDs from the one at index `first` on. Throws BACKUP_DAMAGED. */
-export async function* readList(blobs: Blobs, list: BlobList, first = 0): AsyncGenerator<BlobId> {
+export async function* readBlobList(
+  blobs: BlobStore,
+  list: BlobList,
+  first = 0,
+): AsyncGenerator<BlobId> {
   let from = (first % PAGE_IDS) * ID_BYTES;
   for await (const page of blobs.read(list.slice(Math.floor(first / PAGE_IDS)), 1)) {
     for (let at = from; at < page.length; at += ID_BYTES)
@@ -34,9 +38,12 @@ export async function* readList(blobs: Blobs, list: BlobList, first = 0): AsyncG
 }
 
 /** The entry of each blob that these lists need. Throws BACKUP_DAMAGED if one is missing. */
-export async function* entriesIn(blobs: Blobs, lists: readonly BlobList[]): AsyncGenerator<number> {
+export async function* entriesOfLists(
+  blobs: BlobStore,
+  lists: readonly BlobList[],
+): AsyncGenerator<number> {
   for (const list of lists) {
     for (const id of list) yield blobs.entryOf(id);
-    for await (const id of readList(blobs, list)) yield blobs.entryOf(id);
+    for await (const id of readBlobList(blobs, list)) yield blobs.entryOf(id);
   }
 }

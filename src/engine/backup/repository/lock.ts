@@ -11,12 +11,12 @@
 import { readFileSync, readlinkSync } from "node:fs";
 import { hostname } from "node:os";
 import { EngineError } from "../../base/errors.ts";
-import type { StoredFile, Target } from "../../client/target/target.ts";
+import type { StorageTarget, StoredFile } from "../../client/target/target.ts";
 import { random } from "../../node/os/random.ts";
 import { codeOf } from "../../store/os/file-system.ts";
-import { BACKUPS } from "./manifest.ts";
+import { MANIFESTS_DIR } from "./manifest.ts";
 
-export const LOCKS = "locks/";
+export const LOCKS_DIR = "locks/";
 const RENEW_MS = 20_000;
 /** A lock that was not renewed for this long belongs to a process that has died. */
 const STALE_MS = 120_000;
@@ -26,17 +26,17 @@ const AHEAD_MS_MAX = 86_400_000;
 const SLOW_RENEWALS_MAX = 5;
 const NAME = /^locks\/(create|prune|read)\.([\w-]+)\.(\w+)\.(\d+)\.\w+(\.tmp)?$/;
 
-export type Purpose = "create" | "prune" | "read";
+export type LockPurpose = "create" | "prune" | "read";
 
 /** Whether two locks conflict. Readers are compatible with each other, and with a backup that only adds files. */
 const conflict = (a: string, b: string): boolean =>
   a === "prune" || b === "prune" || (a === "create" && b === "create");
 
-export const isFull = (error: unknown): boolean =>
+export const isTargetFull = (error: unknown): boolean =>
   error instanceof EngineError && error.code === "BACKUP_FULL";
 
-const backupsIn = (target: Target): Promise<string[]> =>
-  Array.fromAsync(target.list(BACKUPS), ({ path }) => path);
+const backupsIn = (target: StorageTarget): Promise<string[]> =>
+  Array.fromAsync(target.list(MANIFESTS_DIR), ({ path }) => path);
 
 /** An ID that processes share if they can see each other's PIDs. It is random if that cannot be determined. */
 function pidSpace(): string {
@@ -58,8 +58,8 @@ function isRunning(pid: number): boolean {
 }
 
 export class RepositoryLock implements AsyncDisposable {
-  readonly purpose: Purpose;
-  private readonly target: Target;
+  readonly purpose: LockPurpose;
+  private readonly target: StorageTarget;
   private readonly space = pidSpace();
   /** When the lock was taken, by the target's clock. */
   takenMs = 0;
@@ -74,21 +74,21 @@ export class RepositoryLock implements AsyncDisposable {
   private renewing: Promise<unknown> = Promise.resolve();
   private timer: Timer | undefined;
 
-  private constructor(target: Target, purpose: Purpose) {
+  private constructor(target: StorageTarget, purpose: LockPurpose) {
     this.target = target;
     this.purpose = purpose;
     this.path = this.newPath();
   }
 
   /** Takes a lock, or returns null for a reader that may not write to the target. Throws BACKUP_LOCKED. */
-  static async take(target: Target, purpose: Purpose): Promise<RepositoryLock | null> {
+  static async take(target: StorageTarget, purpose: LockPurpose): Promise<RepositoryLock | null> {
     const lock = new RepositoryLock(target, purpose);
     try {
       await target.write(lock.path, []);
     } catch (error) {
       if (!(error instanceof EngineError)) throw error;
       if (purpose === "read") return null;
-      if (purpose !== "prune" || !isFull(error)) throw error;
+      if (purpose !== "prune" || !isTargetFull(error)) throw error;
       lock.seenBackups = new Set(await backupsIn(target));
     }
     try {
@@ -153,7 +153,7 @@ export class RepositoryLock implements AsyncDisposable {
     const startMs = Date.now();
     const isWritten = await target.write(this.path, []).then(
       () => true,
-      (error: unknown) => (isFull(error) ? false : Promise.reject(error)),
+      (error: unknown) => (isTargetFull(error) ? false : Promise.reject(error)),
     );
     while (await this.removeStale());
     if ((await backupsIn(target)).some((path) => !seen.has(path)))
@@ -175,13 +175,13 @@ export class RepositoryLock implements AsyncDisposable {
       hostname()
         .replace(/[^\w-]/g, "-")
         .slice(0, 63) || "-";
-    return `${LOCKS}${this.purpose}.${host}.${this.space}.${process.pid}.${this.id}${random(4).toHex()}`;
+    return `${LOCKS_DIR}${this.purpose}.${host}.${this.space}.${process.pid}.${this.id}${random(4).toHex()}`;
   }
 
   /** Removes stale locks and returns whether there were any. Their holders may have renewed them meanwhile. */
   private async removeStale(): Promise<boolean> {
     const { target } = this;
-    const files: StoredFile[] = await Array.fromAsync(target.list(LOCKS));
+    const files: StoredFile[] = await Array.fromAsync(target.list(LOCKS_DIR));
     const own = files.find(({ path }) => path === this.path);
     const nowMs = own?.modifiedMs ?? (this.seenBackups === null ? undefined : Date.now());
     if (nowMs === undefined)

@@ -5,7 +5,7 @@
 import type { BlobList } from "./lists.ts";
 
 /** The folder of the manifests. */
-export const BACKUPS = "backups/";
+export const MANIFESTS_DIR = "backups/";
 
 export type SavedVolume = {
   readonly name: string;
@@ -62,7 +62,7 @@ export type Manifest = {
   readonly skipped: readonly string[];
 };
 
-export const listsOf = ({ store, objects, log, volumes }: Manifest): BlobList[] => [
+export const blobListsOf = ({ store, objects, log, volumes }: Manifest): BlobList[] => [
   store.list,
   objects.list,
   objects.chunks ?? [],

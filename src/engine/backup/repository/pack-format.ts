@@ -3,15 +3,15 @@
  * its blobs. An index file only repeats the tables of many packs, so none is needed to restore.
  */
 import { concatBytes, readU32be, writeU32be } from "../../base/bytes.ts";
-import type { Target } from "../../client/target/target.ts";
+import type { StorageTarget } from "../../client/target/target.ts";
 import { fixed, list, struct, u32 } from "../../wire/codec.ts";
 import { record } from "../../wire/record.ts";
-import { ID_BYTES, type Keys } from "./keys.ts";
+import { ID_BYTES, type RepositoryKeys } from "./keys.ts";
 
-export const PACKS = "packs/";
-export const INDEX = "index/";
+export const PACKS_DIR = "packs/";
+export const INDEX_DIR = "index/";
 /** This folder holds an empty file for each pack in which `verify` has found damage. */
-export const DAMAGED = "damaged/";
+export const DAMAGED_DIR = "damaged/";
 export const PACK_PATH = /^packs\/[0-9a-f]{2}\/([0-9a-f]{32})$/;
 export const INDEX_PATH = /^index\/[0-9a-f]{32}$/;
 export const PACK_BLOBS_MAX = 8_192;
@@ -26,9 +26,9 @@ export const indexFile = record("index", {
 });
 export type PackTable = ReturnType<typeof blobs.read>;
 
-export const packPath = (name: string): string => `${PACKS}${name.slice(0, 2)}/${name}`;
+export const packPath = (name: string): string => `${PACKS_DIR}${name.slice(0, 2)}/${name}`;
 
-export function sealTable(keys: Keys, path: string, blobs: PackTable): Uint8Array {
+export function sealPackTable(keys: RepositoryKeys, path: string, blobs: PackTable): Uint8Array {
   const sealed = keys.seal(path, table.encode({ blobs }));
   const end = concatBytes(sealed, new Uint8Array(LENGTH_BYTES));
   writeU32be(end, sealed.length, sealed.length);
@@ -36,9 +36,9 @@ export function sealTable(keys: Keys, path: string, blobs: PackTable): Uint8Arra
 }
 
 /** Reads the table of blobs at the end of a pack. Returns null if it is damaged. */
-export async function readTable(
-  source: Pick<Target, "read">,
-  keys: Keys,
+export async function readPackTable(
+  source: Pick<StorageTarget, "read">,
+  keys: RepositoryKeys,
   { path, size }: { readonly path: string; readonly size: number },
 ): Promise<PackTable | null> {
   const to = size - LENGTH_BYTES;

@@ -5,24 +5,24 @@
 
 import { equalBytes } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
-import type { Target } from "../../client/target/target.ts";
-import { type Cost, KEY_FILE, masterIn, newKeyFile } from "./keys.ts";
-import { LOCKS, RepositoryLock } from "./lock.ts";
+import type { StorageTarget } from "../../client/target/target.ts";
+import { decryptMasterKey, KEY_FILE, newKeyFile, type ScryptCost } from "./keys.ts";
+import { LOCKS_DIR, RepositoryLock } from "./lock.ts";
 import type { Passphrase } from "./repository.ts";
 
 /** Returns false if an earlier run has made this change. */
 export async function changePassphrase(
-  target: Target,
+  target: StorageTarget,
   passphrase: Passphrase,
-  cost?: Cost,
+  cost?: ScryptCost,
 ): Promise<boolean> {
   const file = await target.read(KEY_FILE);
   if (file === null) throw new EngineError("NOT_FOUND", `${target.name} has no file ${KEY_FILE}`);
   const [old, next] = [await passphrase(false), await passphrase(true)];
   if (old.normalize("NFC") === next.normalize("NFC"))
     throw new EngineError("USAGE", "the new passphrase is the same as the old one");
-  const master = await masterIn(target.name, file, async () => old).catch(async () => {
-    await masterIn(target.name, file, async () => next);
+  const master = await decryptMasterKey(target.name, file, async () => old).catch(async () => {
+    await decryptMasterKey(target.name, file, async () => next);
     return null;
   });
   if (master === null) {
@@ -34,12 +34,16 @@ export async function changePassphrase(
   return true;
 }
 
-async function replaceKeyFile(target: Target, old: Uint8Array, next: Uint8Array): Promise<void> {
+async function replaceKeyFile(
+  target: StorageTarget,
+  old: Uint8Array,
+  next: Uint8Array,
+): Promise<void> {
   const { name } = target;
   await using lock = await RepositoryLock.take(target, "create");
   // Unlike the repository's lock, this one survives a pause, so no command renames another's temporary
   // file.
-  await using _draft = await target.lock(LOCKS + KEY_FILE).catch((cause: unknown) => {
+  await using _draft = await target.lock(LOCKS_DIR + KEY_FILE).catch((cause: unknown) => {
     if (!(cause instanceof EngineError) || cause.code !== "MERGE_STEP_BUSY") throw cause;
     throw new EngineError("BACKUP_LOCKED", `another command is changing the passphrase of ${name}`);
   });

@@ -7,14 +7,14 @@
 import { EngineError } from "../../base/errors.ts";
 import { forEachConcurrent } from "../../base/in-order.ts";
 import { invariant } from "../../base/invariant.ts";
-import { entriesOf, type Pack } from "./blob-index.ts";
-import type { Blobs } from "./blobs.ts";
-import { entriesIn } from "./lists.ts";
-import { isFull } from "./lock.ts";
-import { BACKUPS, listsOf } from "./manifest.ts";
-import { DAMAGED, INDEX_PATH, PACK_PATH, packPath } from "./pack-format.ts";
-import { damageIn, PRUNED, type Repository } from "./repository.ts";
-import { Scratch } from "./scratch.ts";
+import { type Pack, packEntries } from "./blob-index.ts";
+import type { BlobStore } from "./blobs.ts";
+import { entriesOfLists } from "./lists.ts";
+import { isTargetFull } from "./lock.ts";
+import { blobListsOf, MANIFESTS_DIR } from "./manifest.ts";
+import { DAMAGED_DIR, INDEX_PATH, PACK_PATH, packPath } from "./pack-format.ts";
+import { damageOrRethrow, PRUNED_DIR, type Repository } from "./repository.ts";
+import { ScratchSpace } from "./scratch.ts";
 
 /** A pack with less than this share in use is rewritten. */
 const USED_SHARE_MIN = 0.75;
@@ -27,7 +27,7 @@ const PRUNED_PATH = /^pruned\/\d+\.[0-9a-f]{32}(?:\.tmp)?$/;
 
 export type PrunePlan = {
   readonly repository: Repository;
-  readonly blobs: Blobs;
+  readonly blobs: BlobStore;
   readonly doomed: readonly number[];
   /** The entries of a pack that the retained backups need. */
   usedIn(pack: Pack): number[];
@@ -39,7 +39,7 @@ export type PrunePlan = {
   readonly unneededBytes: number;
 };
 
-export type Pruned = {
+export type PruneResult = {
   readonly freedBytes: number;
   /** The size of the removed files that a bucket keeps as old versions. */
   readonly retainedBytes: number;
@@ -55,30 +55,30 @@ const sumOf = (numbers: readonly number[]): number => numbers.reduce((sum, each)
  */
 export const planPrune = (
   repository: Repository,
-  blobs: Blobs,
+  blobs: BlobStore,
   doomed: readonly number[],
 ): Promise<PrunePlan> =>
   checkedPlan(repository, blobs, doomed).catch((error: unknown) => {
     const text = "nothing was removed, because a backup that would stay is damaged";
-    throw new EngineError("BACKUP_DAMAGED", `${text}: ${damageIn(error).message}`);
+    throw new EngineError("BACKUP_DAMAGED", `${text}: ${damageOrRethrow(error).message}`);
   });
 
 async function checkedPlan(
   repository: Repository,
-  blobs: Blobs,
+  blobs: BlobStore,
   doomed: readonly number[],
 ): Promise<PrunePlan> {
   const { index, files } = blobs;
-  const scratch = new Scratch();
+  const scratch = new ScratchSpace();
   const neededBy = async (number: number, into: Uint8Array): Promise<Uint8Array> => {
-    for await (const entry of entriesIn(blobs, listsOf(await repository.manifest(number))))
+    for await (const entry of entriesOfLists(blobs, blobListsOf(await repository.manifest(number))))
       into[entry] = 1;
     return into;
   };
   const isUsed = scratch.take(index.count);
   for (const number of repository.numbers)
     if (!doomed.includes(number)) await neededBy(number, isUsed);
-  const usedIn = (pack: Pack): number[] => entriesOf(pack).filter((entry) => isUsed[entry] === 1);
+  const usedIn = (pack: Pack): number[] => packEntries(pack).filter((entry) => isUsed[entry] === 1);
   const usedBytesOf = (pack: Pack): number =>
     sumOf(usedIn(pack).map((entry) => index.placeAt(entry).to - index.placeAt(entry).from));
   const used = index.packs.filter((pack) => usedIn(pack).length > 0);
@@ -90,7 +90,7 @@ async function checkedPlan(
   const [isDoubtful, flags] = [scratch.take(index.count), scratch.take(index.count)];
   for (const number of doomed) {
     const needed = await neededBy(number, flags.fill(0)).catch(
-      (error: unknown) => void damageIn(error),
+      (error: unknown) => void damageOrRethrow(error),
     );
     for (const [entry, isNeeded] of needed?.entries() ?? [])
       if (isNeeded === 0) isDoubtful[entry] = 1;
@@ -117,7 +117,10 @@ async function checkedPlan(
 }
 
 /** Carries out a plan. If it fails, the error names the backups that were already removed. */
-export async function prune(plan: PrunePlan, logLine: (text: string) => void): Promise<Pruned> {
+export async function prune(
+  plan: PrunePlan,
+  logLine: (text: string) => void,
+): Promise<PruneResult> {
   const gone: number[] = [];
   try {
     return await carryOut(plan, gone, logLine);
@@ -132,14 +135,15 @@ async function carryOut(
   { repository, blobs, doomed, usedIn, unused, sparse }: PrunePlan,
   gone: number[],
   logLine: (text: string) => void,
-): Promise<Pruned> {
+): Promise<PruneResult> {
   const { target, lock, numbers } = repository;
   invariant(lock?.purpose === "prune", "a prune holds the lock to prune");
   const kept = numbers.filter((number) => !doomed.includes(number));
   invariant(kept.at(-1) === numbers.at(-1), "the newest backup stays, so no number is used twice");
   const { index, files } = blobs;
   const outdated = [...files.keys()].filter(
-    (path) => INDEX_PATH.test(path) || (path.startsWith(DAMAGED) && /\/[0-9a-f]{32}$/.test(path)),
+    (path) =>
+      INDEX_PATH.test(path) || (path.startsWith(DAMAGED_DIR) && /\/[0-9a-f]{32}$/.test(path)),
   );
   const packs = new Map(index.packs.map((pack) => [pathOf(pack), pack]));
   const removed = new Set<string>();
@@ -164,17 +168,17 @@ async function carryOut(
   const mark = (number: number): Promise<boolean> =>
     target.write(repository.prunedPath(number), []).then(
       () => true,
-      (error: unknown) => (isFull(error) ? false : Promise.reject(error)),
+      (error: unknown) => (isTargetFull(error) ? false : Promise.reject(error)),
     );
   for (const number of doomed) {
     if (kept.some((each) => each < number)) await mark(number);
-    await remove(BACKUPS + number, repository.manifestBytes.get(number));
+    await remove(MANIFESTS_DIR + number, repository.manifestBytes.get(number));
     gone.push(number);
   }
   await forEachConcurrent(unused, REMOVALS_MAX, remove);
   // Only the marker at the upper end of each gap is needed.
   const gaps = kept.slice(1).flatMap((number) => (kept.includes(number - 1) ? [] : [number - 1]));
-  const marks = new Set(await Array.fromAsync(target.list(PRUNED), ({ path }) => path));
+  const marks = new Set(await Array.fromAsync(target.list(PRUNED_DIR), ({ path }) => path));
   for (const number of gaps)
     if (marks.delete(repository.prunedPath(number))) continue;
     else if (!(await mark(number)))
@@ -196,7 +200,7 @@ async function carryOut(
     await forEachConcurrent(outdated, REMOVALS_MAX, remove);
   } catch (error) {
     await blobs.abandon();
-    if (!isFull(error)) throw error;
+    if (!isTargetFull(error)) throw error;
     logLine(`${target.name} is still too full to rewrite the packs that are partly used`);
   }
   return {

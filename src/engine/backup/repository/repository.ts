@@ -5,15 +5,15 @@
 import { equalBytes, fromUtf8, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
-import type { BeforeRepeat, FileKind, Target } from "../../client/target/target.ts";
-import { Blobs } from "./blobs.ts";
-import { KEY_FILE, Keys, masterIn, newKeyFile } from "./keys.ts";
-import { LOCKS, type Purpose, RepositoryLock } from "./lock.ts";
+import type { BeforeRepeat, FileKind, StorageTarget } from "../../client/target/target.ts";
+import { BlobStore } from "./blobs.ts";
+import { decryptMasterKey, KEY_FILE, newKeyFile, RepositoryKeys } from "./keys.ts";
+import { LOCKS_DIR, type LockPurpose, RepositoryLock } from "./lock.ts";
 import type { Manifest } from "./manifest.ts";
-import { BACKUPS } from "./manifest.ts";
+import { MANIFESTS_DIR } from "./manifest.ts";
 
 /** This folder holds an empty file for each backup that was pruned from between two others. */
-export const PRUNED = "pruned/";
+export const PRUNED_DIR = "pruned/";
 
 export const BACKUP_FILES: FileKind = {
   // The largest file is a pack that ends with a full bundle of the log. This leaves room to spare.
@@ -32,13 +32,13 @@ export type Passphrase = (isNew: boolean) => Promise<string>;
 export type OpenBackup = {
   readonly number: number;
   readonly manifest: Manifest;
-  readonly blobs: Blobs;
-  readonly keys: Keys;
+  readonly blobs: BlobStore;
+  readonly keys: RepositoryKeys;
 };
 
 export class Repository implements AsyncDisposable {
-  readonly target: Target;
-  readonly keys: Keys;
+  readonly target: StorageTarget;
+  readonly keys: RepositoryKeys;
   readonly lock: RepositoryLock | null;
   /** The numbers of the backups, oldest first. */
   readonly numbers: readonly number[];
@@ -46,8 +46,8 @@ export class Repository implements AsyncDisposable {
   readonly manifestBytes: ReadonlyMap<number, number>;
 
   private constructor(
-    target: Target,
-    keys: Keys,
+    target: StorageTarget,
+    keys: RepositoryKeys,
     lock: RepositoryLock | null,
     sizes: Map<number, number>,
   ) {
@@ -60,8 +60,8 @@ export class Repository implements AsyncDisposable {
 
   /** Opens a repository, or initialises an empty target for `create`. Without a purpose, no lock is taken. */
   static async open(
-    target: Target,
-    purpose: Purpose | null,
+    target: StorageTarget,
+    purpose: LockPurpose | null,
     passphrase: Passphrase,
     beforeNew: () => void = () => {}, // it throws to forbid a new repository
   ): Promise<Repository> {
@@ -69,7 +69,7 @@ export class Repository implements AsyncDisposable {
     if (file !== null)
       return Repository.withKeys(
         target,
-        new Keys(await masterIn(target.name, file, () => passphrase(false))),
+        new RepositoryKeys(await decryptMasterKey(target.name, file, () => passphrase(false))),
         purpose,
       );
     await mustBeEmpty(target, purpose);
@@ -83,15 +83,19 @@ export class Repository implements AsyncDisposable {
     return Repository.withKeys(target, made.keys, purpose);
   }
 
-  static async withKeys(target: Target, keys: Keys, purpose: Purpose | null): Promise<Repository> {
+  static async withKeys(
+    target: StorageTarget,
+    keys: RepositoryKeys,
+    purpose: LockPurpose | null,
+  ): Promise<Repository> {
     const lock = purpose && (await RepositoryLock.take(target, purpose));
     try {
       // A command that changes the repository relies on the existing files, so they must be durable.
       if (purpose === "create" || purpose === "prune") await target.sync();
       const sizes = new Map<number, number>();
-      for await (const { path, size } of target.list(BACKUPS))
+      for await (const { path, size } of target.list(MANIFESTS_DIR))
         if (/^backups\/[1-9]\d{0,14}$/.test(path))
-          sizes.set(Number(path.slice(BACKUPS.length)), size);
+          sizes.set(Number(path.slice(MANIFESTS_DIR.length)), size);
       return new Repository(target, keys, lock, sizes);
     } catch (error) {
       await lock?.[Symbol.asyncDispose]();
@@ -99,18 +103,18 @@ export class Repository implements AsyncDisposable {
     }
   }
 
-  openBlobs(): Promise<Blobs> {
-    return Blobs.open(this.target, this.keys);
+  openBlobs(): Promise<BlobStore> {
+    return BlobStore.open(this.target, this.keys);
   }
 
   /** The path of the marker that shows a backup was pruned and not lost. Its name can only be made with the key. */
   prunedPath(number: number): string {
-    return `${PRUNED}${number}.${this.keys.idOfName(`pruned ${number}`)}`;
+    return `${PRUNED_DIR}${number}.${this.keys.idOfName(`pruned ${number}`)}`;
   }
 
   /** Reads a backup's manifest. Throws BACKUP_DAMAGED. */
   async manifest(number: number): Promise<Manifest> {
-    const path = BACKUPS + number;
+    const path = MANIFESTS_DIR + number;
     const file = await this.target.read(path);
     const data = file && this.keys.open(path, file);
     if (data !== null) return JSON.parse(fromUtf8(data)) as Manifest;
@@ -124,7 +128,7 @@ export class Repository implements AsyncDisposable {
       try {
         return await this.manifest(number);
       } catch (error) {
-        logLine(damageIn(error).message);
+        logLine(damageOrRethrow(error).message);
       }
     return null;
   }
@@ -148,10 +152,10 @@ export class Repository implements AsyncDisposable {
     const { lock } = this;
     invariant(lock?.purpose === "create", "a backup is committed under the lock to create");
     const number = (this.numbers.at(-1) ?? 0) + 1;
-    const sealed = this.keys.seal(BACKUPS + number, utf8(JSON.stringify(manifest)));
+    const sealed = this.keys.seal(MANIFESTS_DIR + number, utf8(JSON.stringify(manifest)));
     await lock.renew();
     await lock.confirm();
-    await writeNew(this.target, BACKUPS + number, sealed, () => lock.confirm());
+    await writeNew(this.target, MANIFESTS_DIR + number, sealed, () => lock.confirm());
     return { number, bytes: sealed.length };
   }
 
@@ -162,7 +166,7 @@ export class Repository implements AsyncDisposable {
 
 /** Creates a file, and never overwrites one. Throws BACKUP_LOCKED. */
 async function writeNew(
-  target: Target,
+  target: StorageTarget,
   path: string,
   bytes: Uint8Array,
   check?: BeforeRepeat,
@@ -174,9 +178,9 @@ async function writeNew(
     throw new EngineError("BACKUP_LOCKED", `${target.name}: another backup has written ${path}`);
 }
 
-async function mustBeEmpty(target: Target, purpose: Purpose | null): Promise<void> {
+async function mustBeEmpty(target: StorageTarget, purpose: LockPurpose | null): Promise<void> {
   for await (const { path } of target.list("")) {
-    if (path.startsWith(LOCKS) || path === BACKUP_FILES.draftOf(KEY_FILE)) continue;
+    if (path.startsWith(LOCKS_DIR) || path === BACKUP_FILES.draftOf(KEY_FILE)) continue;
     if (path === KEY_FILE)
       throw new EngineError("BACKUP_LOCKED", `another backup has just set up ${target.name}`);
     if (
@@ -195,7 +199,7 @@ async function mustBeEmpty(target: Target, purpose: Purpose | null): Promise<voi
 }
 
 /** Returns the error if it is BACKUP_DAMAGED, and rethrows any other. */
-export function damageIn(error: unknown): EngineError {
+export function damageOrRethrow(error: unknown): EngineError {
   if (error instanceof EngineError && error.code === "BACKUP_DAMAGED") return error;
   throw error;
 }

@@ -16,14 +16,14 @@ const PERIODS = {
 /** The name under which the keys of the store count as one copy. */
 export const STORE_KEYS = "store:keys";
 
-export type Policy = Readonly<Record<"last" | keyof typeof PERIODS, number>> & {
+export type RetentionPolicy = Readonly<Record<"last" | keyof typeof PERIODS, number>> & {
   /** The volumes and buckets whose last copy may be removed, as `KIND:NAME`. */
   readonly dropped: readonly string[];
   /** Whether to allow removing the last copy of anything that was deleted before the newest backup. */
   readonly dropsDeleted: boolean;
 };
 
-export type Candidate = {
+export type PruneCandidate = {
   readonly number: number;
   /** The backup's time, or null if its manifest is damaged. */
   readonly timeMs: number | null;
@@ -32,7 +32,7 @@ export type Candidate = {
   readonly skipped: readonly string[];
 };
 
-export type Verdict = Candidate & {
+export type RetentionVerdict = PruneCandidate & {
   /** The retention rules that keep the backup. */
   readonly rules: readonly string[];
   /** The backup is kept because its time is implausible, so no rule applies to it. */
@@ -43,7 +43,11 @@ export type Verdict = Candidate & {
 };
 
 /** Decides which backups to keep. Both lists are oldest first. The newest backup is always kept. */
-export function judge(backups: readonly Candidate[], policy: Policy, nowMs: number): Verdict[] {
+export function applyRetention(
+  backups: readonly PruneCandidate[],
+  policy: RetentionPolicy,
+  nowMs: number,
+): RetentionVerdict[] {
   const dated = inOrderOfTime(backups, nowMs + AHEAD_MS_MAX);
   const counters = (["daily", "weekly", "monthly"] as const).map((rule) => ({
     rule,
@@ -84,8 +88,11 @@ export function judge(backups: readonly Candidate[], policy: Policy, nowMs: numb
 }
 
 /** The times of the longest sequence of backups in which time never goes back, oldest first. */
-function inOrderOfTime(backups: readonly Candidate[], untilMs: number): Map<Candidate, number> {
-  type Link = { readonly backup: Candidate; readonly timeMs: number; readonly before?: Link };
+function inOrderOfTime(
+  backups: readonly PruneCandidate[],
+  untilMs: number,
+): Map<PruneCandidate, number> {
+  type Link = { readonly backup: PruneCandidate; readonly timeMs: number; readonly before?: Link };
   /** For each length, the sequence that ends earliest. */
   const ends: Link[] = [];
   for (const backup of backups) {
@@ -95,7 +102,7 @@ function inOrderOfTime(backups: readonly Candidate[], untilMs: number): Map<Cand
     const before = ends[at];
     ends[at + 1] = { backup, timeMs, ...(before && { before }) };
   }
-  const found: [Candidate, number][] = [];
+  const found: [PruneCandidate, number][] = [];
   for (let link = ends.at(-1); link !== undefined; link = link.before)
     found.push([link.backup, link.timeMs]);
   return new Map(found.reverse());

@@ -19,7 +19,7 @@ const SEGMENT_ENTRIES = 4_096;
 /** Garbage is collected after this many views. The runtime counts mapped files as heap, and would wait too long. */
 const COLLECT_VIEWS = 131_072;
 
-export class Scratch {
+export class ScratchSpace {
   /** The allocated bytes that are in memory and not in files. */
   memoryBytes = 0;
   private readonly memoryBytesMax: number;
@@ -68,14 +68,14 @@ function mappedZeros(bytes: number): Uint8Array | null {
 }
 
 /** A list of entries of one size. */
-export class Entries {
+export class ScratchArray {
   count = 0;
   private viewCount = 0;
   private readonly segments: Uint8Array[] = [];
   private readonly entryBytes: number;
-  private readonly scratch: Scratch;
+  private readonly scratch: ScratchSpace;
 
-  constructor(entryBytes: number, scratch = new Scratch()) {
+  constructor(entryBytes: number, scratch = new ScratchSpace()) {
     this.entryBytes = entryBytes;
     this.scratch = scratch;
   }
@@ -113,14 +113,14 @@ export class Entries {
 }
 
 /** A hash table of entries that begin with their key. A key's first four bytes must be evenly distributed. */
-export class KeyedEntries {
-  readonly entries: Entries;
-  private readonly scratch: Scratch;
+export class ScratchHashTable {
+  readonly entries: ScratchArray;
+  private readonly scratch: ScratchSpace;
   /** An open-addressing table of entry numbers plus one. It is at most half full. */
   private slots: Uint32Array = new Uint32Array(1_024);
 
-  constructor(entryBytes: number, scratch: Scratch) {
-    this.entries = new Entries(entryBytes, scratch);
+  constructor(entryBytes: number, scratch: ScratchSpace) {
+    this.entries = new ScratchArray(entryBytes, scratch);
     this.scratch = scratch;
   }
 

@@ -5,18 +5,18 @@
 
 import { freeBuffer } from "../../base/bytes.ts";
 import { mapInOrder } from "../../base/in-order.ts";
-import type { Range } from "../../client/target/target.ts";
-import type { Progress } from "../progress.ts";
-import { entriesOf } from "./blob-index.ts";
-import { entriesIn } from "./lists.ts";
-import { BACKUPS, listsOf } from "./manifest.ts";
-import { DAMAGED, PACK_PATH, packPath, readTable } from "./pack-format.ts";
-import { damageIn, PRUNED, type Repository } from "./repository.ts";
-import { Scratch } from "./scratch.ts";
+import type { FileRange } from "../../client/target/target.ts";
+import type { BackupProgress } from "../progress.ts";
+import { packEntries } from "./blob-index.ts";
+import { entriesOfLists } from "./lists.ts";
+import { blobListsOf, MANIFESTS_DIR } from "./manifest.ts";
+import { DAMAGED_DIR, PACK_PATH, packPath, readPackTable } from "./pack-format.ts";
+import { damageOrRethrow, PRUNED_DIR, type Repository } from "./repository.ts";
+import { ScratchSpace } from "./scratch.ts";
 
 const READS_MAX = 2;
 
-export type Verified = {
+export type RepositoryReport = {
   /** Files read, and their size. */
   readonly files: number;
   readonly bytes: number;
@@ -27,13 +27,16 @@ export type Verified = {
   readonly damaged: readonly number[];
 };
 
-export async function verify(repository: Repository, progress: Progress): Promise<Verified> {
+export async function verifyRepository(
+  repository: Repository,
+  progress: BackupProgress,
+): Promise<RepositoryReport> {
   const { target, keys, numbers } = repository;
   const blobs = await repository.openBlobs();
   const { index } = blobs;
   const faults = new Set(blobs.damaged.map((path) => `${target.name}: ${path} is damaged`));
   const packs = new Map(index.packs.map((pack) => [packPath(pack.name), pack]));
-  const isBad = new Scratch().take(index.count);
+  const isBad = new ScratchSpace().take(index.count);
   let bytes = 0;
   const paths = [...blobs.files.keys()].filter((path) => PACK_PATH.test(path));
   const advance = progress(
@@ -47,12 +50,12 @@ export async function verify(repository: Repository, progress: Progress): Promis
   for await (const { path, file } of mapInOrder(paths, READS_MAX, read)) {
     const pack = packs.get(path);
     const source = {
-      read: async (_: string, range?: Range) => file?.subarray(range?.from, range?.to) ?? null,
+      read: async (_: string, range?: FileRange) => file?.subarray(range?.from, range?.to) ?? null,
     };
     let isIntact =
       pack !== undefined &&
-      (await readTable(source, keys, { path, size: file?.length ?? 0 })) !== null;
-    for (const entry of pack === undefined ? [] : entriesOf(pack)) {
+      (await readPackTable(source, keys, { path, size: file?.length ?? 0 })) !== null;
+    for (const entry of pack === undefined ? [] : packEntries(pack)) {
       const { from, to } = index.placeAt(entry);
       const data = file && keys.open(index.idAt(entry), file.subarray(from, to));
       if (data === null) {
@@ -65,24 +68,27 @@ export async function verify(repository: Repository, progress: Progress): Promis
     // Updating the damage marker may fail, since the target may be read-only.
     if (pack !== undefined && isIntact === blobs.isMarked(pack))
       await (isIntact
-        ? target.remove(DAMAGED + pack.name)
-        : target.write(DAMAGED + pack.name, [])
+        ? target.remove(DAMAGED_DIR + pack.name)
+        : target.write(DAMAGED_DIR + pack.name, [])
       ).catch(() => {});
     bytes += file?.length ?? 0;
     advance(file?.length ?? 0);
     if (file !== null) freeBuffer(file);
   }
   const damaged = new Set<number>();
-  const marks = await Array.fromAsync(target.list(PRUNED), ({ path }) => path);
+  const marks = await Array.fromAsync(target.list(PRUNED_DIR), ({ path }) => path);
   for (const [at, number] of numbers.entries()) {
     const isAfterGap = at > 0 && numbers[at - 1] !== number - 1;
     if (isAfterGap && !marks.includes(repository.prunedPath(number - 1)))
-      faults.add(`${target.name}: ${BACKUPS}${number - 1} is missing`);
+      faults.add(`${target.name}: ${MANIFESTS_DIR}${number - 1} is missing`);
     try {
-      for await (const entry of entriesIn(blobs, listsOf(await repository.manifest(number))))
+      for await (const entry of entriesOfLists(
+        blobs,
+        blobListsOf(await repository.manifest(number)),
+      ))
         if (isBad[entry] === 1) damaged.add(number);
     } catch (error) {
-      faults.add(damageIn(error).message);
+      faults.add(damageOrRethrow(error).message);
       damaged.add(number);
     }
   }

@@ -55,7 +55,7 @@ export const unmount = (name: string): Promise<unknown> =>
 const pidPath = (device: string): string => `/sys/block/${basename(device)}/pid`;
 const isConnected = (device: string): boolean => existsSync(pidPath(device));
 /** This file records the PID from `pidPath`, which distinguishes this connection from a later one. */
-const notePath = (name: string): string => `/run/cairn-volumes/${name}.pid`;
+const savedPidPath = (name: string): string => `/run/cairn-volumes/${name}.pid`;
 /** This file records the systemd invocation that connected the device. */
 const invocationPath = (name: string): string => `/run/cairn-volumes/${name}.invocation`;
 
@@ -63,7 +63,7 @@ const invocationPath = (name: string): string => `/run/cairn-volumes/${name}.inv
 export async function endDeadDevice(name: string): Promise<void> {
   const device = await readlink(mountablePath(name)).catch(() => null);
   if (device === null) return;
-  const reading = [notePath(name), pidPath(device)].map((path) =>
+  const reading = [savedPidPath(name), pidPath(device)].map((path) =>
     readFile(path, "utf8").catch(() => null),
   );
   const [noted, shown] = await Promise.all(reading);
@@ -71,7 +71,7 @@ export async function endDeadDevice(name: string): Promise<void> {
   if (noted !== null && noted === shown) {
     await run("nbd-client", "-d", device);
     // A new device would not revive that mount, but would make its service look healthy.
-    if (await isBusy(device))
+    if (await isDeviceBusy(device))
       throw new EngineError(
         "VOLUME_WRITES_LOST",
         `${name}: its dead device ${device} is still in use`,
@@ -86,12 +86,12 @@ export const endDeadDeviceCommand = (name: string): string =>
     `grep -qsx $INVOCATION_ID ${invocationPath(name)}`,
     `device=$(readlink ${devicePath(name)})`,
     `rm ${devicePath(name)}`,
-    `grep -qsxf ${notePath(name)} /sys/block/$(basename $device)/pid`,
+    `grep -qsxf ${savedPidPath(name)} /sys/block/$(basename $device)/pid`,
     "nbd-client -d $device",
   ].join(" && ");
 
 /** Whether the device is mounted, or held by something such as LVM. */
-export async function isBusy(device: string): Promise<boolean> {
+export async function isDeviceBusy(device: string): Promise<boolean> {
   try {
     await (await open(device, constants.O_RDONLY | constants.O_EXCL)).close();
     return false;
@@ -100,7 +100,7 @@ export async function isBusy(device: string): Promise<boolean> {
   }
 }
 
-export class Device {
+export class NbdDevice {
   readonly path: string;
   private readonly links: readonly string[];
 
@@ -113,15 +113,15 @@ export class Device {
    * Connects a free device, with no timeout, so that the kernel waits through an outage. Another
    * process may take a free device first.
    */
-  static async connect(name: string, socket: string): Promise<Device> {
+  static async connect(name: string, socket: string): Promise<NbdDevice> {
     const devices = (await readdir("/sys/block")).filter((each) => /^nbd\d+$/.test(each));
     for (const each of devices.sort((a, b) => a.length - b.length || a.localeCompare(b))) {
       if (isConnected(each)) continue;
       const failure = await run("nbd-client", "-unix", socket, "-N", name, `/dev/${each}`);
       if (failure !== null && isConnected(each)) continue;
       if (failure !== null) throw missing(failure);
-      const device = new Device(`/dev/${each}`, [devicePath(name), mountablePath(name)]);
-      await writeFile(notePath(name), await readFile(pidPath(each)));
+      const device = new NbdDevice(`/dev/${each}`, [devicePath(name), mountablePath(name)]);
+      await writeFile(savedPidPath(name), await readFile(pidPath(each)));
       await writeFile(invocationPath(name), process.env["INVOCATION_ID"] ?? "");
       for (const link of device.links) {
         await mkdir(dirname(link), { recursive: true });

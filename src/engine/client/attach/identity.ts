@@ -13,9 +13,9 @@ import { type Attachment, ID_DIGITS, RUN_DIGITS } from "../../volume/owner/gener
 /** Linux's `addr_assign_type` for a MAC address that is drawn at each boot. */
 const RANDOM_MAC = "1";
 
-export type Machine = { readonly root: string; readonly name: string; readonly ip: string };
+export type MachineIdentity = { readonly root: string; readonly name: string; readonly ip: string };
 
-function thisMachine(): Machine {
+function thisMachine(): MachineIdentity {
   const addresses = Object.values(networkInterfaces()).flatMap((each) => each ?? []);
   return {
     root: "/",
@@ -40,7 +40,7 @@ function firstMac(root: string): string | undefined {
 /** Derives this attachment's identity. `socket` is an absolute path, which only one local process can serve. */
 export function thisAttachment(
   socket: string,
-  { root, name, ip }: Machine = thisMachine(),
+  { root, name, ip }: MachineIdentity = thisMachine(),
 ): Attachment {
   const facts = [
     factAt(root, "etc/machine-id"),

@@ -8,9 +8,9 @@ import { EngineError } from "../../base/errors.ts";
 import { memberFingerprint } from "../../node/http/fingerprint.ts";
 import { isLoopback, isWildcard } from "../../node/os/endpoint.ts";
 import { type Report, Roster } from "../../volume/attach/roster.ts";
-import { askStatuses, type ClientCluster, type ClientNode, resolveCluster } from "../cluster.ts";
-import { completed } from "../discover.ts";
-import { clusterAt, pinOf } from "../follow.ts";
+import { type ClientCluster, type ClientNode, fetchStatuses, resolveCluster } from "../cluster.ts";
+import { withAllMembers } from "../discover.ts";
+import { clusterAt, fetchClusterPin } from "../follow.ts";
 import { parseNbdUri } from "../nbd-link.ts";
 import { fingerprintAt, usableUrl } from "../reach.ts";
 
@@ -101,9 +101,9 @@ export class NodeAddresses {
   async refresh(): Promise<void> {
     const { roster } = this;
     const given = await this.resolve();
-    const nodes = await this.tellers(given);
+    const nodes = await this.verifiedAdminPorts(given);
     if (nodes.length === 0) return;
-    const answers = await askStatuses(await completed({ ...given, nodes }), ASK_MS);
+    const answers = await fetchStatuses(await withAllMembers({ ...given, nodes }), ASK_MS);
     const reports = answers.flatMap(({ node, value }) =>
       value === null ? [] : reportOf(node, value, given.isPartial === true),
     );
@@ -123,12 +123,12 @@ export class NodeAddresses {
     const before = this.given;
     const reading = resolveCluster(this.cluster ?? before?.name);
     this.given = await (before === null ? reading : reading.catch(() => before));
-    if (this.roster.cluster === null) this.roster.pin(await pinOf(this.given));
+    if (this.roster.cluster === null) this.roster.pin(await fetchClusterPin(this.given));
     return this.given;
   }
 
   /** The admin ports that show the cluster's fingerprint, or else the given ones that show none. */
-  private async tellers({ nodes }: ClientCluster): Promise<ClientNode[]> {
+  private async verifiedAdminPorts({ nodes }: ClientCluster): Promise<ClientNode[]> {
     const { roster } = this;
     const token = nodes[0]?.token ?? null;
     const admins = roster.admins(nodes.map(({ admin }) => admin));

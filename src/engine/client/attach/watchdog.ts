@@ -10,7 +10,7 @@ const STALLED_MS = 90_000;
 /** By default systemd kills a service that has not stopped after 90 s. */
 const BUSY_MS = 120_000;
 
-export type Watched = {
+export type DeviceHealth = {
   /** Why the device fails its requests. */
   readonly failure: string | null;
   /** The number of the oldest request that no node has answered. */
@@ -37,7 +37,7 @@ export class Watchdog {
   }
 
   /** Throws if the process must exit. Call it every `WATCH_MS`. */
-  async check({ failure, oldestId, awaitsUnmount }: Watched): Promise<void> {
+  async check({ failure, oldestId, awaitsUnmount }: DeviceHealth): Promise<void> {
     if (failure !== null) throw lost(failure);
     const isWaiting = oldestId !== undefined && oldestId === this.oldestId;
     this.stalledMs = isWaiting ? this.stalledMs + WATCH_MS : 0;

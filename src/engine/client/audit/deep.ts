@@ -8,9 +8,9 @@ import type { Auditor } from "../../s3/audit/auditor.ts";
 import { versionName } from "../../s3/audit/findings.ts";
 import { digestOf, PieceHasher, parseParts } from "../../s3/audit/record.ts";
 import type { Recorded } from "../../s3/audit/versions.ts";
-import { isMissing, isRefusedAs, webPage, withRetries } from "../retry.ts";
-import type { S3Ask } from "../s3.ts";
-import { bytesFrom, type Gateway, uncached } from "./records.ts";
+import { isRefusedAs, isS3NotFound, webPageError, withRetries } from "../retry.ts";
+import type { S3ClientRequest } from "../s3.ts";
+import { type AuditGateway, fetchAuditBytes, uncachedGet } from "./records.ts";
 
 const READS_AT_ONCE = 8;
 /** After this many consecutive objects are refused, the audit considers the gateway down. */
@@ -42,8 +42,8 @@ const isProxyPage = ({ headers }: IncomingMessage): boolean =>
  * lost data can only close the connection, and names the cause when the rest is requested.
  */
 async function download(
-  gateway: Gateway,
-  ask: () => S3Ask,
+  gateway: AuditGateway,
+  ask: () => S3ClientRequest,
   hasher: PieceHasher,
   size: number,
 ): Promise<number | Wrong> {
@@ -57,7 +57,7 @@ async function download(
       const response = await client.send({ ...ask(), headers });
       if (isProxyPage(response)) {
         response.destroy();
-        throw webPage();
+        throw webPageError();
       }
       // A proxy may ignore the range.
       let repeatedCount = response.statusCode === 200 ? from : 0;
@@ -72,7 +72,7 @@ async function download(
     } catch (error) {
       if (!(error instanceof EngineError)) throw error;
       if (at > from) return at === size ? at : null;
-      if (isMissing(error)) return { how: "it cannot be found" };
+      if (isS3NotFound(error)) return { how: "it cannot be found" };
       if (!isRefusedAs(error, "unreadable")) throw error;
       return { how: "the cluster finds no intact copy of its data" };
     }
@@ -84,15 +84,21 @@ async function download(
 }
 
 /** Compares a version with its record, and returns null if they match. Without `isById`, it reads the newest. */
-async function check(gateway: Gateway, recorded: Recorded, isById: boolean): Promise<Wrong | null> {
+async function check(
+  gateway: AuditGateway,
+  recorded: Recorded,
+  isById: boolean,
+): Promise<Wrong | null> {
   const { key, version, seq, size = 0, parts, sha256 } = recorded;
   const list = { "cairn-audit": "", parts: String(seq) };
   const pieces =
-    parts === undefined ? [] : parseParts(lenientText(await bytesFrom(gateway, list)), recorded);
+    parts === undefined
+      ? []
+      : parseParts(lenientText(await fetchAuditBytes(gateway, list)), recorded);
   if (pieces === null) return { how: "its list of parts differs" };
   const hasher = new PieceHasher(pieces.map(({ size }) => size));
   const query = isById ? { versionId: version } : {};
-  const ask = (): S3Ask => uncached(`${gateway.bucket}/${key}`, query);
+  const ask = (): S3ClientRequest => uncachedGet(`${gateway.bucket}/${key}`, query);
   const read = await download(gateway, ask, hasher, size);
   if (typeof read !== "number") return read;
   const digest = digestOf(hasher.finish(), parts !== undefined);
@@ -102,7 +108,7 @@ async function check(gateway: Gateway, recorded: Recorded, isById: boolean): Pro
 
 /** Checks the versions, and then reads the new records, which may explain a mismatch. */
 async function doubtsAbout(
-  gateway: Gateway,
+  gateway: AuditGateway,
   { readRecords }: Deep,
   versions: readonly Recorded[],
   isById: (recorded: Recorded) => boolean,
@@ -133,7 +139,7 @@ async function doubtsAbout(
 }
 
 /** Hashes every version. The newest is read by key, as clients do, or by its ID if it was overwritten meanwhile. */
-export async function hashAll(gateway: Gateway, deep: Deep): Promise<DeepCounts> {
+export async function hashAllVersions(gateway: AuditGateway, deep: Deep): Promise<DeepCounts> {
   const { auditor, gone } = deep;
   auditor.watch();
   const covered = auditor.covered();

@@ -13,15 +13,15 @@ import type { Chain } from "../../s3/audit/chain.ts";
 import { type AuditRecord, claimedId, openLeafInPool } from "../../s3/audit/record.ts";
 import { ProvenTiles } from "../proven-tiles.ts";
 import { REAL_CLOCK, type RetryPolicy, retryingSource } from "../retry.ts";
-import { type Gateway, recordsFrom } from "./records.ts";
-import type { Evidence, Trust } from "./trust.ts";
+import { type AuditGateway, fetchAuditRecords } from "./records.ts";
+import type { LogTrust, TrustedCheckpoint } from "./trust.ts";
 import {
-  askWitnesses,
-  doubtFrom,
-  reportOn,
-  type Testimony,
+  queryWitnesses,
+  stalenessErrorOf,
   type WitnessCalls,
   type WitnessReport,
+  type WitnessStatement,
+  witnessReportOn,
 } from "./witnesses.ts";
 
 const POLL_MS = 100;
@@ -31,21 +31,21 @@ const POLL_MS_MAX = 2_000;
 export type TrustedLog = RetryPolicy &
   WitnessCalls & {
     readonly log: LogSource;
-    readonly trust: Trust;
+    readonly trust: LogTrust;
   };
 
 export type OpenedLog = {
-  readonly head: Evidence;
+  readonly head: TrustedCheckpoint;
   readonly witnesses: readonly WitnessReport[];
   /** What the witnesses reported. The caller passes it to `compareRoots` once it has the tiles. */
-  readonly testimonies: readonly Testimony[];
+  readonly testimonies: readonly WitnessStatement[];
 };
 
 const sourceOf = (trusted: TrustedLog): LogSource =>
   retryingSource(trusted.log, trusted, "LOG_BEHIND");
 
 /** A checkpoint that lacks its cosignatures still shows what a restore has lost. */
-function evidenceIn(note: string, trust: Trust): Evidence {
+function evidenceIn(note: string, trust: LogTrust): TrustedCheckpoint {
   try {
     return trust.open(note);
   } catch (doubt) {
@@ -59,7 +59,7 @@ function evidenceIn(note: string, trust: Trust): Evidence {
  * The newest checkpoint, once it has `sizeMin` entries and is fresh, or when the wait is over. A frontend
  * or a cache may lag, and a cluster that has just started renews its cosignatures.
  */
-async function newestHead(trusted: TrustedLog, sizeMin: number): Promise<Evidence> {
+async function newestHead(trusted: TrustedLog, sizeMin: number): Promise<TrustedCheckpoint> {
   const { clock = REAL_CLOCK, waitMs } = trusted;
   for (const startMs = clock.nowMs(); ; ) {
     const bytes = await sourceOf(trusted).read("checkpoint");
@@ -77,13 +77,13 @@ async function newestHead(trusted: TrustedLog, sizeMin: number): Promise<Evidenc
 /** Opens the log, and waits for `sizeMin` entries and for as many as the witnesses have cosigned. */
 export async function openLog(trusted: TrustedLog, sizeMin: number): Promise<OpenedLog> {
   let head = await newestHead(trusted, sizeMin);
-  const testimonies = await askWitnesses(trusted, head);
+  const testimonies = await queryWitnesses(trusted, head);
   const size = Math.max(0, ...testimonies.map((each) => each.size ?? 0));
   if (head.size < size && head.size >= sizeMin && head.doubt === null)
     head = await newestHead(trusted, size);
-  const witnesses = testimonies.map((each) => reportOn(each, head));
+  const witnesses = testimonies.map((each) => witnessReportOn(each, head));
   return {
-    head: { ...head, doubt: head.doubt ?? doubtFrom(witnesses, head.size) },
+    head: { ...head, doubt: head.doubt ?? stalenessErrorOf(witnesses, head.size) },
     witnesses,
     testimonies,
   };
@@ -104,14 +104,14 @@ export async function tilesExtending(
   );
 }
 
-export class Follower {
+export class AuditFollower {
   onRecord: ((record: AuditRecord) => Promise<void>) | null = null;
-  private readonly gateway: Gateway;
+  private readonly gateway: AuditGateway;
   private readonly chain: Chain;
   /** The number of records that the cluster last claimed to be in the log. */
   private claimedCount = 0;
 
-  constructor(gateway: Gateway, chain: Chain) {
+  constructor(gateway: AuditGateway, chain: Chain) {
     this.gateway = gateway;
     this.chain = chain;
   }
@@ -119,12 +119,12 @@ export class Follower {
   /** Reads the records up to the one that was the newest at the time of the call. */
   async readRecords(): Promise<void> {
     const { chain, gateway } = this;
-    let page = await recordsFrom(gateway, chain.count);
+    let page = await fetchAuditRecords(gateway, chain.count);
     const { count: end, logged } = page.state;
     this.claimedCount = logged;
     if (end < chain.count)
       chain.findings.add("records", `record ${end} is gone: this audit saw ${chain.count} records`);
-    for (; ; page = await recordsFrom(gateway, chain.count)) {
+    for (; ; page = await fetchAuditRecords(gateway, chain.count)) {
       const from = chain.count;
       for (const text of page.records) {
         if (chain.count >= page.state.count) break;
@@ -160,7 +160,7 @@ export class Follower {
    * Waits until the log has every record that the audit relied on. Returns `scanned`, or a later
    * checkpoint. A withheld record looks the same as a lagging log, so neither is a finding.
    */
-  async awaitLeaves(trusted: TrustedLog, scanned: Evidence): Promise<Evidence> {
+  async awaitLeaves(trusted: TrustedLog, scanned: TrustedCheckpoint): Promise<TrustedCheckpoint> {
     const { chain, claimedCount } = this;
     const { clock = REAL_CLOCK } = trusted;
     const { count } = chain;

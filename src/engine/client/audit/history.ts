@@ -5,11 +5,11 @@ import { reportRestart } from "../../s3/audit/auditor.ts";
 import { Chain, noChain } from "../../s3/audit/chain.ts";
 import { Findings } from "../../s3/audit/findings.ts";
 import type { AuditRecord } from "../../s3/audit/record.ts";
-import { Follower, openLog, type TrustedLog, tilesExtending } from "./follow.ts";
-import { type AuditState, checkStart, type Gateway, stateOf } from "./records.ts";
+import { AuditFollower, openLog, type TrustedLog, tilesExtending } from "./follow.ts";
+import { type AuditGateway, type AuditState, checkStart, fetchAuditState } from "./records.ts";
 import { compareRoots, type WitnessReport } from "./witnesses.ts";
 
-export type HistoryPlan = Gateway & {
+export type HistoryPlan = AuditGateway & {
   readonly wantedId: string | undefined;
   /** Opens the log, or returns null if only the records' hash chain can be checked. */
   openLog(): Promise<TrustedLog | null>;
@@ -22,11 +22,11 @@ export type HistoryPlan = Gateway & {
 export async function readHistory(plan: HistoryPlan): Promise<AuditState> {
   const { bucket, wantedId } = plan;
   const findings = new Findings();
-  const state = await stateOf(plan, wantedId !== undefined);
+  const state = await fetchAuditState(plan, wantedId !== undefined);
   if (wantedId !== undefined && wantedId !== state.id) reportRestart(findings, wantedId, state.id);
   const chain = new Chain(noChain(bucket), findings);
   chain.checkedFrom = Number.POSITIVE_INFINITY;
-  const follower = new Follower(plan, chain);
+  const follower = new AuditFollower(plan, chain);
   follower.onRecord = plan.onRecord;
   await follower.readRecords();
   checkStart(chain, state);

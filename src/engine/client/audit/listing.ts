@@ -11,8 +11,8 @@ import { unquoted } from "../../s3/api/objects/attributes.ts";
 import type { Auditor } from "../../s3/audit/auditor.ts";
 import { compareObjects, compareVersions, type Listed } from "../../s3/audit/comparison.ts";
 import type { Recorded } from "../../s3/audit/versions.ts";
-import { isMissing } from "../retry.ts";
-import { bytesFrom, type Gateway } from "./records.ts";
+import { isS3NotFound } from "../retry.ts";
+import { type AuditGateway, fetchAuditBytes } from "./records.ts";
 
 /** A listing repeats a key if its marker was deleted meanwhile, but not this often. */
 const LISTED_PER_RECORD_MAX = 4;
@@ -98,9 +98,9 @@ const listedInXml = (page: XmlElement): Listed[] =>
   });
 
 /** Yields the pages of a listing, and prefetches the next one. Throws FRAME_CORRUPT. */
-async function* pagesOf(gateway: Gateway, kind: Kind): AsyncGenerator<Listed[]> {
+async function* pagesOf(gateway: AuditGateway, kind: Kind): AsyncGenerator<Listed[]> {
   const ask = (markers: Query): Promise<Uint8Array> => {
-    const body = bytesFrom(gateway, { ...kind.query, "encoding-type": "url", ...markers });
+    const body = fetchAuditBytes(gateway, { ...kind.query, "encoding-type": "url", ...markers });
     // The prefetched page is never awaited if the listing ends early.
     body.catch(() => undefined);
     return body;
@@ -123,7 +123,7 @@ async function* pagesOf(gateway: Gateway, kind: Kind): AsyncGenerator<Listed[]> 
 
 /** Returns the versions that are gone. If a listing fails, it compares what it has before it throws. */
 export async function compareListings(
-  gateway: Gateway,
+  gateway: AuditGateway,
   auditor: Auditor,
   readRecords: () => Promise<void>,
 ): Promise<Set<Recorded>> {
@@ -162,5 +162,5 @@ export async function compareListings(
 }
 
 function unlessBucketIsGone(error: unknown): void {
-  if (!isMissing(error)) throw error;
+  if (!isS3NotFound(error)) throw error;
 }

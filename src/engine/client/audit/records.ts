@@ -6,11 +6,11 @@ import { EngineError } from "../../base/errors.ts";
 import type { Chain, ChainMemory } from "../../s3/audit/chain.ts";
 import { hashOf, isAuditId, parseRecord } from "../../s3/audit/record.ts";
 import type { Audit } from "../../s3/metadata/schema.ts";
-import { isMissing, type RetryPolicy, unlessWebPage, withRetries } from "../retry.ts";
-import type { S3Ask, S3Client } from "../s3.ts";
+import { isS3NotFound, type RetryPolicy, unlessWebPage, withRetries } from "../retry.ts";
+import type { S3Client, S3ClientRequest } from "../s3.ts";
 
-export type Gateway = RetryPolicy & { readonly bucket: string; readonly client: S3Client };
-type Query = NonNullable<S3Ask["query"]>;
+export type AuditGateway = RetryPolicy & { readonly bucket: string; readonly client: S3Client };
+type Query = NonNullable<S3ClientRequest["query"]>;
 export type AuditState = Pick<Audit, "id" | "phase" | "first" | "count" | "logged">;
 export type RecordPage = { readonly state: AuditState; readonly records: readonly string[] };
 
@@ -24,12 +24,12 @@ export const idOption = {
   description: "the ID that the bucket's audit must have, as `s3 bucket audit` printed it",
 } as const;
 
-export function givenId(text: string | undefined): string | undefined {
+export function parseAuditIdOption(text: string | undefined): string | undefined {
   if (text === undefined || isAuditId(text)) return text;
   throw new EngineError("BAD_OPTION", "--id must be 64 lower-case hex digits");
 }
 
-export async function askAudit(
+export async function requestAudit(
   client: S3Client,
   bucket: string,
   query: Query = {},
@@ -55,24 +55,27 @@ function pageIn(body: Uint8Array): RecordPage {
 }
 
 /** Builds a GET with a unique URL, since a cached response may be older than the records read before it. */
-export const uncached = (path: string, query: Query): S3Ask => ({
+export const uncachedGet = (path: string, query: Query): S3ClientRequest => ({
   method: "GET",
   path,
   query: { ...query, "cairn-nonce": crypto.randomUUID() },
 });
 
-export const bytesFrom = (gateway: Gateway, query: Query): Promise<Uint8Array> =>
+export const fetchAuditBytes = (gateway: AuditGateway, query: Query): Promise<Uint8Array> =>
   withRetries(gateway, () =>
-    gateway.client.bytes(uncached(gateway.bucket, query)).then(unlessWebPage),
+    gateway.client.bytes(uncachedGet(gateway.bucket, query)).then(unlessWebPage),
   );
 
-export const recordsFrom = async (gateway: Gateway, from: number): Promise<RecordPage> =>
-  pageIn(await bytesFrom(gateway, { "cairn-audit": "", from: String(from) }));
+export const fetchAuditRecords = async (gateway: AuditGateway, from: number): Promise<RecordPage> =>
+  pageIn(await fetchAuditBytes(gateway, { "cairn-audit": "", from: String(from) }));
 
 /** Fetches a bucket's audit state. Throws S3_AUDIT if `mustBeAudited` is set and the bucket is not audited. */
-export async function stateOf(gateway: Gateway, mustBeAudited: boolean): Promise<AuditState> {
-  const body = await bytesFrom(gateway, { "cairn-audit": "" }).catch((error: unknown) => {
-    throw mustBeAudited && isMissing(error)
+export async function fetchAuditState(
+  gateway: AuditGateway,
+  mustBeAudited: boolean,
+): Promise<AuditState> {
+  const body = await fetchAuditBytes(gateway, { "cairn-audit": "" }).catch((error: unknown) => {
+    throw mustBeAudited && isS3NotFound(error)
       ? new EngineError("S3_AUDIT", `the audited bucket is gone: ${error.message}`)
       : error;
   });
@@ -88,10 +91,10 @@ export function checkStart(chain: Chain, { id, first }: AuditState): boolean {
 
 /** Why an earlier audit cannot be continued. Null if the bucket still has its last record, or the next one. */
 export async function whyNotContinued(
-  gateway: Gateway,
+  gateway: AuditGateway,
   { count, head }: ChainMemory,
 ): Promise<string | null> {
-  const { state, records } = await recordsFrom(gateway, count - 1);
+  const { state, records } = await fetchAuditRecords(gateway, count - 1);
   if (state.count < count)
     return `record ${state.count} is gone: an earlier audit saw ${count} records`;
   const isLink = (text: string): boolean =>

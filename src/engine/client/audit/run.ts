@@ -11,15 +11,21 @@ import { Auditor, type KeyChange, noMemory, reportRestart } from "../../s3/audit
 import { type Finding, Findings } from "../../s3/audit/findings.ts";
 import { claimedOrigin } from "../claimed-origin.ts";
 import type { ProvenTiles } from "../proven-tiles.ts";
-import { type DeepCounts, hashAll } from "./deep.ts";
-import { Follower, type OpenedLog, openLog, type TrustedLog, tilesExtending } from "./follow.ts";
+import { type DeepCounts, hashAllVersions } from "./deep.ts";
+import {
+  AuditFollower,
+  type OpenedLog,
+  openLog,
+  type TrustedLog,
+  tilesExtending,
+} from "./follow.ts";
 import { compareListings } from "./listing.ts";
 import {
   ADOPTION_ADVICE,
+  type AuditGateway,
   type AuditState,
   checkStart,
-  type Gateway,
-  stateOf,
+  fetchAuditState,
   whyNotContinued,
 } from "./records.ts";
 import type { SavedAudit } from "./state-file.ts";
@@ -29,7 +35,7 @@ import { compareRoots } from "./witnesses.ts";
 const TILE_ERRORS: readonly ErrorCode[] = ["LOG_ROOT_MISMATCH", "LOG_ENTRY_MISMATCH"];
 
 export type AuditPlan = TrustedLog &
-  Gateway & {
+  AuditGateway & {
     readonly saved: SavedAudit | null;
     readonly wantedId: string | undefined;
     readonly isDeep: boolean;
@@ -38,10 +44,10 @@ export type AuditPlan = TrustedLog &
     readonly acceptCode?: string | undefined;
   };
 
-export type Verdict = "passed" | "unfinished" | "tampered";
+export type AuditVerdict = "passed" | "unfinished" | "tampered";
 
 export type AuditReport = DeepCounts & {
-  readonly verdict: Verdict;
+  readonly verdict: AuditVerdict;
   /** If the audit has passed, these are the findings that this run accepted. */
   readonly findings: readonly Finding[];
   /** The code that accepts these findings. Null if there are none, or the audit did not finish. */
@@ -64,7 +70,7 @@ type Scannable = { readonly tiles: ProvenTiles; readonly from: number };
 export const auditBucket = (plan: AuditPlan): Promise<AuditReport> => new Run(plan).all();
 
 /** The first reason why the audit has not passed. */
-export function failureOf({ verdict, findings, obstacles }: AuditReport): EngineError | null {
+export function auditErrorOf({ verdict, findings, obstacles }: AuditReport): EngineError | null {
   const [first] = verdict === "tampered" ? findings : obstacles;
   return first === undefined ? null : new EngineError(first.code, first.message);
 }
@@ -86,7 +92,7 @@ class Run {
     const { bucket, saved } = plan;
     const rules = { nowMs: () => Date.now(), allowsBypass: plan.allowsBypass === true };
     const wantedId = saved?.id ?? plan.wantedId;
-    const state = await stateOf(plan, wantedId !== undefined).catch((error: unknown) => {
+    const state = await fetchAuditState(plan, wantedId !== undefined).catch((error: unknown) => {
       if (saved === null || !(error instanceof EngineError) || error.code !== "S3_AUDIT")
         throw error;
       findings.add("records", error.message);
@@ -174,7 +180,7 @@ class Run {
 
   private async follow(auditor: Auditor, state: AuditState, log: Scannable | null): Promise<void> {
     const { plan } = this;
-    const follower = new Follower(plan, auditor);
+    const follower = new AuditFollower(plan, auditor);
     await follower.readRecords();
     auditor.catchUp();
     if (!checkStart(auditor, state))
@@ -196,7 +202,7 @@ class Run {
     const gone = await this.attempt(() => compareListings(plan, auditor, readRecords));
     if (!plan.isDeep) return;
     const deep = { auditor, readRecords, obstacles, gone: gone ?? new Set() };
-    this.counts = (await this.attempt(() => hashAll(plan, deep))) ?? this.counts;
+    this.counts = (await this.attempt(() => hashAllVersions(plan, deep))) ?? this.counts;
   }
 
   /** Runs a step of the audit. If it cannot finish, records the error and returns null. */

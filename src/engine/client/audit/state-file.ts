@@ -67,7 +67,7 @@ const fromRow = (
 });
 
 /** Reads the state file, or returns null if it does not exist. */
-export async function readState(file: string): Promise<SavedAudit | null> {
+export async function readSavedAudit(file: string): Promise<SavedAudit | null> {
   let text: string;
   try {
     text = await readText(file, STATE_LIMIT);
@@ -87,7 +87,7 @@ export async function readState(file: string): Promise<SavedAudit | null> {
 }
 
 /** Writes the state file. The dates are stored apart from the rows, so that an earlier release can read it. */
-export function writeState(file: string, { hasDates, ...saved }: SavedAudit): Promise<void> {
+export function writeSavedAudit(file: string, { hasDates, ...saved }: SavedAudit): Promise<void> {
   const dates = hasDates ? saved.versions.map(({ dateS }) => dateS ?? null) : undefined;
   const json = JSON.stringify({ ...saved, versions: saved.versions.map(toRow), dates });
   return writeNamedFile(file, `${HEADER} ${hashOf(json)}\n${json}\n`);

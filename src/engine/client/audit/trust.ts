@@ -14,7 +14,7 @@ import { keyForNote } from "../claimed-origin.ts";
 
 export const MAX_AGE_MS = 86_400_000;
 
-export type Evidence = Checkpoint & {
+export type TrustedCheckpoint = Checkpoint & {
   readonly note: string;
   readonly cosigned: readonly string[];
   /** When a whole quorum last knew no newer checkpoint. Null if there is no such time. */
@@ -23,7 +23,7 @@ export type Evidence = Checkpoint & {
   readonly doubt: EngineError | null;
 };
 
-export type Trust = {
+export type LogTrust = {
   /** The policy's witnesses that have a URL. */
   readonly witnesses: readonly {
     readonly name: string;
@@ -32,10 +32,14 @@ export type Trust = {
   }[];
   keyFor(note: string): LogKey;
   /** Checks the log's signature, and those of the policy's quorum. */
-  open(note: string): Evidence;
+  open(note: string): TrustedCheckpoint;
 };
 
-export function trustIn(given: Vkey | null, policy?: Policy, maxAgeMs = MAX_AGE_MS): Trust {
+export function createLogTrust(
+  given: Vkey | null,
+  policy?: Policy,
+  maxAgeMs = MAX_AGE_MS,
+): LogTrust {
   const keyFor = (note: string): LogKey => {
     const key = given === null ? policy && policyKey(note, policy) : keyForNote(given, note);
     if (key) return key;

@@ -14,8 +14,8 @@ import { addCheckpointBody, sizeIn } from "../../log/format/witness.ts";
 import { hashOf } from "../../log/witness/directory.ts";
 import { WitnessLinks } from "../../node/log/witness-links.ts";
 import type { ProvenTiles } from "../proven-tiles.ts";
-import { Refused, type RetryPolicy, withRetries } from "../retry.ts";
-import type { Evidence, Trust } from "./trust.ts";
+import { HttpRefusal, type RetryPolicy, withRetries } from "../retry.ts";
+import type { LogTrust, TrustedCheckpoint } from "./trust.ts";
 
 const ANSWER_MS_MAX = 10_000;
 
@@ -30,21 +30,24 @@ export type WitnessReport = {
 };
 
 /** A witness's reply. `checkpoint` is one that it has cosigned, with a verified signature of the log. */
-export type Testimony = WitnessReport & {
+export type WitnessStatement = WitnessReport & {
   readonly vkey: Vkey | null;
   readonly checkpoint: Checkpoint | null;
 };
 
 export type WitnessCalls = Partial<Pick<WitnessLinks, "post" | "get">>;
-type Asking = RetryPolicy & WitnessCalls & { readonly trust: Trust };
+type Asking = RetryPolicy & WitnessCalls & { readonly trust: LogTrust };
 
-const refusalIn = ({ status, body }: { status: number; body: Uint8Array }): Refused =>
-  new Refused(
+const refusalIn = ({ status, body }: { status: number; body: Uint8Array }): HttpRefusal =>
+  new HttpRefusal(
     { code: "UNAVAILABLE", message: status ? `HTTP ${status}` : lenientText(body) },
     { status },
   );
 
-export function askWitnesses(options: Asking, head: Evidence): Promise<Testimony[]> {
+export function queryWitnesses(
+  options: Asking,
+  head: TrustedCheckpoint,
+): Promise<WitnessStatement[]> {
   const links = new WitnessLinks(Math.min(options.waitMs, ANSWER_MS_MAX));
   const { trust, post = links.post.bind(links), get = links.get.bind(links) } = options;
   const { size, origin } = head;
@@ -69,13 +72,13 @@ export function askWitnesses(options: Asking, head: Evidence): Promise<Testimony
       if (error instanceof EngineError) return error;
       throw error;
     });
-  const hear = async (url: string): Promise<Omit<Testimony, "name" | "vkey">> => {
+  const hear = async (url: string): Promise<Omit<WitnessStatement, "name" | "vkey">> => {
     const reply = await attempt(() => offer(url));
     const reported =
       reply instanceof EngineError
         ? { size: null, objects: false, problem: reply.message }
         : { ...reply, problem: null };
-    const isSilent = reply instanceof Refused && reply.answer.status === 0;
+    const isSilent = reply instanceof HttpRefusal && reply.answer.status === 0;
     if (isSilent || reported.objects || reported.size === 0)
       return { ...reported, checkpoint: null };
     if (reported.size === size) return { ...reported, checkpoint: head };
@@ -100,9 +103,9 @@ export function askWitnesses(options: Asking, head: Evidence): Promise<Testimony
 }
 
 /** A witness that has cosigned `head` has compared it with its own earlier checkpoints. */
-export function reportOn(
-  { name, size, objects, problem, vkey }: Testimony,
-  head: Evidence,
+export function witnessReportOn(
+  { name, size, objects, problem, vkey }: WitnessStatement,
+  head: TrustedCheckpoint,
 ): WitnessReport {
   const isCovered =
     size !== null &&
@@ -113,9 +116,9 @@ export function reportOn(
   return { name, size, objects, problem: isCovered ? null : problem };
 }
 
-/** Throws LOG_HEAD_FORK if a witness has another root. One that is ahead of the log is left to `doubtFrom`. */
+/** Throws LOG_HEAD_FORK if a witness has another root. One that is ahead of the log is left to `stalenessErrorOf`. */
 export async function compareRoots(
-  testimonies: readonly Testimony[],
+  testimonies: readonly WitnessStatement[],
   tiles: ProvenTiles,
 ): Promise<void> {
   for (const { name, checkpoint } of testimonies) {
@@ -130,7 +133,10 @@ export async function compareRoots(
 }
 
 /** Returns an error if a witness knows more than this checkpoint, and otherwise null. */
-export function doubtFrom(reports: readonly WitnessReport[], size: number): EngineError | null {
+export function stalenessErrorOf(
+  reports: readonly WitnessReport[],
+  size: number,
+): EngineError | null {
   for (const { name, size: reported, objects } of reports) {
     if (!objects && (reported ?? 0) <= size) continue;
     const says = objects

@@ -23,7 +23,7 @@ import {
 import { BUNDLE_BYTES_MAX, type LogSource } from "../../log/format/verify.ts";
 import { readHead } from "../log-head.ts";
 import { ProvenTiles } from "../proven-tiles.ts";
-import type { FileKind, Target } from "../target/target.ts";
+import type { FileKind, StorageTarget } from "../target/target.ts";
 
 const LOCK_FILE = ".publish.lock";
 const CHECKPOINT_HEADERS = {
@@ -54,7 +54,7 @@ export type CopyOptions = {
   onProgress?(files: number): void;
 };
 
-export type Copied = {
+export type LogCopyResult = {
   readonly checkpoint: Checkpoint;
   /** The size of the target's previous checkpoint, or null if it had none. */
   readonly previousSize: number | null;
@@ -73,7 +73,7 @@ type Piece = { readonly level: TileLevel; readonly n: number };
  * Copies the log. Throws LOG_PUBLISH_CONFLICT if the target holds anything that is not of this log, and
  * LOG_HEAD_ROLLBACK if it is ahead of the source. Its checkpoint is then unchanged.
  */
-export async function copyLog(target: Target, options: CopyOptions): Promise<Copied> {
+export async function copyLog(target: StorageTarget, options: CopyOptions): Promise<LogCopyResult> {
   await using _lock = await target.lock(LOCK_FILE);
   for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt++) {
     const copied = await copyOnce(target, options);
@@ -85,7 +85,10 @@ export async function copyLog(target: Target, options: CopyOptions): Promise<Cop
   );
 }
 
-async function copyOnce(target: Target, options: CopyOptions): Promise<Copied | null> {
+async function copyOnce(
+  target: StorageTarget,
+  options: CopyOptions,
+): Promise<LogCopyResult | null> {
   const { source, vkey, isNewOnly } = options;
   // The target is read first, so that what another publisher wrote is not newer than the source's head.
   const stored = await target.read("checkpoint");
@@ -114,7 +117,7 @@ async function copyOnce(target: Target, options: CopyOptions): Promise<Copied | 
 }
 
 /** Removes a folder of partial tiles, unless it holds anything but those and their temporary files. */
-async function removePartials(target: Target, folder: string): Promise<void> {
+async function removePartials(target: StorageTarget, folder: string): Promise<void> {
   const paths = await Array.fromAsync(target.list(`${folder}/`), ({ path }) => path);
   const isTile = (path: string): boolean =>
     /^\/(?:\d+|\.\d+\.tmp)$/.test(path.slice(folder.length));
@@ -139,10 +142,10 @@ function supersedes(note: Uint8Array, old: Uint8Array): boolean {
   return isRenewed || (!equalBytes(note, old) && before.every(([signer]) => times.has(signer)));
 }
 
-const conflict = (target: Target, what: string, cause?: unknown): EngineError =>
+const conflict = (target: StorageTarget, what: string, cause?: unknown): EngineError =>
   new EngineError("LOG_PUBLISH_CONFLICT", `${target.name}: ${what}`, { cause });
 
-function publishedHead(target: Target, note: Uint8Array, vkey: Vkey): Checkpoint {
+function publishedHead(target: StorageTarget, note: Uint8Array, vkey: Vkey): Checkpoint {
   try {
     return verifyCheckpoint(note, vkey);
   } catch (cause) {
@@ -151,7 +154,11 @@ function publishedHead(target: Target, note: Uint8Array, vkey: Vkey): Checkpoint
   }
 }
 
-async function mustExtend(target: Target, tiles: ProvenTiles, old: Checkpoint): Promise<void> {
+async function mustExtend(
+  target: StorageTarget,
+  tiles: ProvenTiles,
+  old: Checkpoint,
+): Promise<void> {
   if (old.size > tiles.head.size)
     throw new EngineError(
       "LOG_HEAD_ROLLBACK",
@@ -190,7 +197,7 @@ const completedPartials = (from: number, to: number): string[] =>
     .map((level) => `${tilePath(level, fullCount(level, from))}.p`);
 
 /** Creates a file, and returns whether it did. An existing file is never changed. */
-async function create(target: Target, path: string, bytes: Uint8Array): Promise<boolean> {
+async function create(target: StorageTarget, path: string, bytes: Uint8Array): Promise<boolean> {
   let stored = await target.read(path);
   if (stored === null) {
     if (await target.replace(path, bytes, null)) return true;

@@ -9,7 +9,7 @@ import { lockFile } from "../../node/os/lock.ts";
 import { fileError } from "../../node/os/write-file.ts";
 import { codeOf, isMissing, isNoSpace } from "../../store/os/file-system.ts";
 import type { FileSystem } from "./file-system.ts";
-import type { FileKind, Range, StoredFile, Target, TargetOptions } from "./target.ts";
+import type { FileKind, FileRange, StorageTarget, StoredFile, TargetOptions } from "./target.ts";
 
 const REAL_FILES: FileSystem = { lstat, mkdir, open, readdir, rename, rm };
 /** The errors that some network and FUSE file systems return when a folder is synced. */
@@ -20,7 +20,7 @@ const unlessMissing = (error: unknown): null => {
   throw error;
 };
 
-export class DirTarget implements Target {
+export class DirTarget implements StorageTarget {
   readonly name: string;
   readonly root: string;
   private readonly kind: FileKind;
@@ -50,7 +50,7 @@ export class DirTarget implements Target {
     }
   }
 
-  read(path: string, range?: Range): Promise<Uint8Array | null> {
+  read(path: string, range?: FileRange): Promise<Uint8Array | null> {
     return this.at(path, async (name) => {
       await using file = await this.files.open(name, "r").catch(unlessMissing);
       if (file === null) return null;

@@ -4,7 +4,7 @@
 import type { PublishTarget, S3Access } from "../../node/config/publish-config.ts";
 import { DirTarget } from "./dir-target.ts";
 import { S3Target } from "./s3-target.ts";
-import type { FileKind, Target, TargetOptions } from "./target.ts";
+import type { FileKind, StorageTarget, TargetOptions } from "./target.ts";
 
 const FROM_ENVIRONMENT: S3Access = {
   endpoint: null,
@@ -19,7 +19,7 @@ export const openTarget = (
   kind: FileKind,
   targetOptions: TargetOptions,
   access: Partial<S3Access> = {},
-): Target =>
+): StorageTarget =>
   where.kind === "dir"
     ? new DirTarget(where, kind, targetOptions)
     : new S3Target(where, kind, targetOptions, { ...FROM_ENVIRONMENT, ...access });

@@ -6,10 +6,10 @@ import { existsSync, lstatSync, mkdirSync } from "node:fs";
 import { join } from "node:path";
 import { asOwnerOf, becomeOwnerOf } from "../../store/os/owner.ts";
 import { DirTarget } from "./dir-target.ts";
-import type { Target } from "./target.ts";
+import type { StorageTarget } from "./target.ts";
 
 /** The directory whose ownership root must preserve. Null for a bucket, or if root created `mainFile`. */
-function dirToKeep(target: Target, mainFile: string): string | null {
+function dirToKeep(target: StorageTarget, mainFile: string): string | null {
   if (!(target instanceof DirTarget) || process.geteuid?.() !== 0) return null;
   try {
     return lstatSync(join(target.root, mainFile)).uid === 0 ? null : target.root;
@@ -19,13 +19,13 @@ function dirToKeep(target: Target, mainFile: string): string | null {
 }
 
 /** Gives up root for the rest of the process, if the directory is another user's. Throws NOT_ALLOWED. */
-export function becomeOwnerOfTarget(target: Target, mainFile: string): void {
+export function becomeOwnerOfTarget(target: StorageTarget, mainFile: string): void {
   const dir = dirToKeep(target, mainFile);
   if (dir !== null) becomeOwnerOf(dir);
 }
 
 /** Creates a folder as the target's owner, who can then remove what a command that stays root leaves in it. */
-export function makeFolderAsOwner(target: Target, mainFile: string, folder: string): void {
+export function makeFolderAsOwner(target: StorageTarget, mainFile: string, folder: string): void {
   const dir = dirToKeep(target, mainFile);
   if (dir === null || !existsSync(join(dir, mainFile))) return;
   try {

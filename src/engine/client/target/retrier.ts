@@ -5,31 +5,31 @@
 import { EngineError } from "../../base/errors.ts";
 import { pluralized } from "../../base/text.ts";
 import { pause } from "../../node/os/pause.ts";
-import type { BeforeRepeat, Retrying, TargetOptions } from "./target.ts";
+import type { BeforeRepeat, TargetOptions, TargetRetryOptions } from "./target.ts";
 
 const TIMEOUT_MS = 10 * 60_000;
 const UNANSWERED_TIMEOUT_MS = 5_000;
 const FIRST_WAIT_MS = 250;
 const WAIT_MS_MAX = 20_000;
 /** Each timeout of a request doubles its next one, up to this factor. */
-const STRETCH_MAX = 8;
+const TIMEOUT_FACTOR_MAX = 8;
 const NOTE_EVERY_MS = 30_000;
 const REAL_CLOCK = { nowMs: () => performance.now(), pause };
 
 /** A retryable failure, and the delay that the server requested. */
-export type Setback = { readonly error: EngineError; readonly waitMs: number };
+export type RetryableFailure = { readonly error: EngineError; readonly waitMs: number };
 
-export type Repeatable<Answer> = {
+export type RetryableRequest<Answer> = {
   /** Throws UNAVAILABLE or TIMEOUT if there is no answer. The timeout is multiplied by `stretch`. */
   send(stretch: number): Promise<Answer>;
   /** The retryable failure in a response, or null if the response is final. */
-  setbackIn(answer: Answer): Setback | null;
+  setbackIn(answer: Answer): RetryableFailure | null;
   readonly beforeRepeat: BeforeRepeat | undefined;
 };
 
 export class Retrier {
   private readonly logLine: TargetOptions["logLine"];
-  private readonly clock: NonNullable<Retrying["clock"]>;
+  private readonly clock: NonNullable<TargetRetryOptions["clock"]>;
   private readonly signal: AbortSignal;
   private hasAnswered = false;
   /** Set after retries ran out. Until a request succeeds, each gets one attempt, so that cleanup is not delayed. */
@@ -45,12 +45,12 @@ export class Retrier {
   }
 
   /** Sends a request with retries. Throws the last failure when the time is up, or the signal's reason. */
-  async run<Answer>({ send, setbackIn, beforeRepeat }: Repeatable<Answer>): Promise<Answer> {
+  async run<Answer>({ send, setbackIn, beforeRepeat }: RetryableRequest<Answer>): Promise<Answer> {
     const { clock, signal } = this;
     const startMs = clock.nowMs();
     let { stretch } = this;
     for (let tries = 1; ; tries++) {
-      let setback: Setback | null;
+      let setback: RetryableFailure | null;
       try {
         const answer = await send(stretch);
         this.hasAnswered = true;
@@ -63,7 +63,7 @@ export class Retrier {
       } catch (error) {
         if (!(error instanceof EngineError && ["UNAVAILABLE", "TIMEOUT"].includes(error.code)))
           throw error;
-        if (error.code === "TIMEOUT") stretch = Math.min(STRETCH_MAX, 2 * stretch);
+        if (error.code === "TIMEOUT") stretch = Math.min(TIMEOUT_FACTOR_MAX, 2 * stretch);
         setback = { error, waitMs: 0 };
       }
       signal.throwIfAborted();

@@ -17,7 +17,7 @@ import { fetchReason, isLoopback } from "../../node/os/endpoint.ts";
 import { readStream, type SizeLimit } from "../../node/os/read-whole.ts";
 import type { Credentials } from "../../s3/api/auth/keys.ts";
 import { S3Client } from "../s3.ts";
-import { type Reply, refusalOf } from "./s3-reply.ts";
+import { type TargetReply, targetErrorOf } from "./s3-reply.ts";
 
 /** A presigned URL is valid for as long as the clock skew that S3 tolerates. */
 const SIGNATURE_S = 15 * 60;
@@ -71,7 +71,10 @@ export class S3Prefix {
   }
 
   /** Sends one request. Errors never quote its presigned URL, which grants access to the object. */
-  async send(request: S3Request, { timeoutMs, transferMs, signal }: Deadline): Promise<Reply> {
+  async send(
+    request: S3Request,
+    { timeoutMs, transferMs, signal }: Deadline,
+  ): Promise<TargetReply> {
     const { method, path, body } = request;
     const signed = [...this.bucket, ...(request.isForBucket ? [] : [this.prefix + path])].join("/");
     const query = { ...request.query, ...this.token };
@@ -108,8 +111,8 @@ export class S3Prefix {
     }
   }
 
-  refusal({ method, path }: S3Request, reply: Reply): EngineError {
-    return refusalOf(`${this.name}: ${method} ${path}`, reply, this.region);
+  refusal({ method, path }: S3Request, reply: TargetReply): EngineError {
+    return targetErrorOf(`${this.name}: ${method} ${path}`, reply, this.region);
   }
 }
 

@@ -20,29 +20,29 @@ const PASSING_CODES: readonly string[] = [
   "IncompleteBody",
 ];
 
-export type Reply = {
+export type TargetReply = {
   readonly status: number;
   readonly body: Uint8Array;
   readonly headers: Headers;
 };
 
-const startOf = ({ body }: Reply): string =>
+const startOf = ({ body }: TargetReply): string =>
   new TextDecoder().decode(body.subarray(0, ERROR_BYTES_MAX));
 
-export const s3CodeOf = (reply: Reply): string =>
+export const s3CodeOf = (reply: TargetReply): string =>
   reply.status < 300 ? "" : (/<Code>(\w{1,64})<\/Code>/.exec(startOf(reply))?.[1] ?? "");
 
-export const isFull = (reply: Reply): boolean =>
+export const isBucketFull = (reply: TargetReply): boolean =>
   reply.status === 507 || /QuotaExceeded|StorageFull/.test(s3CodeOf(reply));
 
-export function mayPass(reply: Reply): boolean {
+export function isTransientReply(reply: TargetReply): boolean {
   const { status } = reply;
-  if (isFull(reply) || status === 501 || status === 505) return false;
+  if (isBucketFull(reply) || status === 501 || status === 505) return false;
   return status >= 500 || [408, 429].includes(status) || PASSING_CODES.includes(s3CodeOf(reply));
 }
 
 /** A field of an error document. A proxy's plain text counts as the message. */
-function fieldOf(reply: Reply, name: string): string {
+function fieldOf(reply: TargetReply, name: string): string {
   let text = "";
   try {
     text = parseXml(reply.body.subarray(0, ERROR_BYTES_MAX), "Error").text(name) ?? "";
@@ -62,15 +62,15 @@ const printable = (text: string): string =>
   );
 
 /** The server's code and message. */
-export const saidIn = (reply: Reply): string =>
+export const serverErrorText = (reply: TargetReply): string =>
   [s3CodeOf(reply), fieldOf(reply, "Message")].filter((part) => part !== "").join(": ");
 
 /** Builds the error for a failed request. `request` describes it, and `region` is the one it was signed for. */
-export function refusalOf(request: string, reply: Reply, region: string): EngineError {
+export function targetErrorOf(request: string, reply: TargetReply, region: string): EngineError {
   const { status, headers } = reply;
-  const detail = `${request}: HTTP ${status} ${saidIn(reply)}`.trim();
+  const detail = `${request}: HTTP ${status} ${serverErrorText(reply)}`.trim();
   if (status === 404) return new EngineError("NOT_FOUND", detail);
-  if (status === 429 || status >= 500 || mayPass(reply))
+  if (status === 429 || status >= 500 || isTransientReply(reply))
     return new EngineError("UNAVAILABLE", detail);
   const remedies: string[] = [];
   const wanted = printable(headers.get("x-amz-bucket-region") ?? "") || fieldOf(reply, "Region");

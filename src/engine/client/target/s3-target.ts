@@ -9,8 +9,21 @@ import { parseXml } from "../../s3/api/body/xml.ts";
 import { retryAfterMsOf } from "../retry.ts";
 import { Retrier } from "./retrier.ts";
 import { S3Prefix, type S3Request } from "./s3-prefix.ts";
-import { isFull, mayPass, type Reply, s3CodeOf, saidIn } from "./s3-reply.ts";
-import type { BeforeRepeat, FileKind, Range, StoredFile, Target, TargetOptions } from "./target.ts";
+import {
+  isBucketFull,
+  isTransientReply,
+  s3CodeOf,
+  serverErrorText,
+  type TargetReply,
+} from "./s3-reply.ts";
+import type {
+  BeforeRepeat,
+  FileKind,
+  FileRange,
+  StorageTarget,
+  StoredFile,
+  TargetOptions,
+} from "./target.ts";
 
 /** A transfer gets more time than the timeout, as if it ran at 64 KiB/s. */
 const SLOWEST_BYTES_PER_MS = 64;
@@ -23,7 +36,7 @@ type Sending = S3Request & {
   readonly beforeRepeat?: BeforeRepeat | undefined;
 };
 
-export class S3Target implements Target {
+export class S3Target implements StorageTarget {
   readonly name: string;
   private readonly prefix: string;
   private readonly kind: FileKind;
@@ -67,7 +80,7 @@ export class S3Target implements Target {
     }
   }
 
-  async read(path: string, range?: Range): Promise<Uint8Array | null> {
+  async read(path: string, range?: FileRange): Promise<Uint8Array | null> {
     const reply = await this.send({
       method: "GET",
       path,
@@ -110,7 +123,7 @@ export class S3Target implements Target {
       old === null ? { "if-none-match": "*" } : etag === undefined ? {} : { "if-match": etag };
     let reply = await this.put(path, bytes, condition, check);
     // This store has no conditional writes. The caller has just looked at the file.
-    if (reply.status === 501 || (reply.status === 400 && !mayPass(reply)))
+    if (reply.status === 501 || (reply.status === 400 && !isTransientReply(reply)))
       reply = await this.put(path, bytes, {}, check);
     if (reply.status === 412 || s3CodeOf(reply) === "ConditionalRequestConflict") return false;
     this.mustBeWritten(path, reply);
@@ -147,28 +160,28 @@ export class S3Target implements Target {
     body: Uint8Array,
     condition: Record<string, string>,
     beforeRepeat: BeforeRepeat | undefined,
-  ): Promise<Reply> {
+  ): Promise<TargetReply> {
     const headers = { ...this.kind.headersOf(path), ...condition };
     return this.send({ method: "PUT", path, body, headers, beforeRepeat });
   }
 
-  private mustBeWritten(path: string, reply: Reply): void {
+  private mustBeWritten(path: string, reply: TargetReply): void {
     const { bucketFullCode } = this.kind;
-    if (isFull(reply) && bucketFullCode !== null)
+    if (isBucketFull(reply) && bucketFullCode !== null)
       throw new EngineError(
         bucketFullCode,
-        `${this.name} has no room for ${path}: ${saidIn(reply)}`,
+        `${this.name} has no room for ${path}: ${serverErrorText(reply)}`,
       );
     if (reply.status !== 200) throw this.remote.refusal({ method: "PUT", path }, reply);
   }
 
-  private send(request: Sending): Promise<Reply> {
+  private send(request: Sending): Promise<TargetReply> {
     const { remote, retrier } = this;
     const { timeoutMs, signal } = this.targetOptions;
     if (signal?.aborted && request.method === "DELETE")
       return remote.send(request, { timeoutMs: CLEANUP_MS, transferMs: 0, signal: undefined });
     const transferMs = (request.body?.length ?? request.answerBytes ?? 0) / SLOWEST_BYTES_PER_MS;
-    const send = (stretch: number): Promise<Reply> =>
+    const send = (stretch: number): Promise<TargetReply> =>
       remote.send(request, {
         timeoutMs: stretch * timeoutMs,
         transferMs: stretch * transferMs,
@@ -178,7 +191,7 @@ export class S3Target implements Target {
     return retrier.run({
       send,
       setbackIn: (reply) =>
-        mayPass(reply)
+        isTransientReply(reply)
           ? {
               error: remote.refusal(request, reply),
               waitMs: retryAfterMsOf((name) => reply.headers.get(name)),
@@ -188,7 +201,7 @@ export class S3Target implements Target {
     });
   }
 
-  private pageOf({ body }: Reply): { files: StoredFile[]; token: string | null } {
+  private pageOf({ body }: TargetReply): { files: StoredFile[]; token: string | null } {
     try {
       const page = parseXml(body, "ListBucketResult");
       const files = page.all("Contents").map((each) => ({

@@ -14,7 +14,7 @@ export type StoredFile = {
 };
 
 /** Bytes `[from, to)`. */
-export type Range = { readonly from: number; readonly to: number };
+export type FileRange = { readonly from: number; readonly to: number };
 
 /** What differs between the files of backups and those of a published log. */
 export type FileKind = {
@@ -36,12 +36,12 @@ export type TargetOptions = {
   readonly timeoutMs: number;
   readonly signal?: AbortSignal | undefined;
   /** Enables retries. By default each request to a bucket is sent once. */
-  readonly retrying?: Retrying;
+  readonly retrying?: TargetRetryOptions;
   /** Notifies the user of a retry, or of a directory that cannot be synced. */
   readonly logLine?: (text: string) => void;
 };
 
-export type Retrying = {
+export type TargetRetryOptions = {
   /** Tests pass a clock that does not wait. */
   readonly clock?: { nowMs(): number; pause(forMs: number, signal: AbortSignal): Promise<void> };
 };
@@ -49,12 +49,12 @@ export type Retrying = {
 /** Runs after a wait, before a request is sent again. It throws if that is no longer safe. */
 export type BeforeRepeat = () => Promise<void>;
 
-export type Target = {
+export type StorageTarget = {
   readonly name: string;
   /** All files below a folder, which is empty or ends in a slash. */
   list(folder: string): AsyncIterable<StoredFile>;
   /** Reads a file, or returns null if it does not exist. A file that is too short gives fewer bytes. */
-  read(path: string, range?: Range): Promise<Uint8Array | null>;
+  read(path: string, range?: FileRange): Promise<Uint8Array | null>;
   /** Returns when the file is durable. */
   write(path: string, parts: readonly Uint8Array[]): Promise<void>;
   /**

@@ -2,13 +2,13 @@
  * Lists objects and versions a page at a time, and deletes them in pages.
  */
 import { element, leaf, type XmlElement } from "../../s3/api/body/xml.ts";
-import type { Page } from "../parts/state.ts";
+import type { ResultPage } from "../parts/state.ts";
 import { readXml } from "./read-xml.ts";
-import { Failure } from "./send.ts";
-import { askS3, askXml } from "./session.ts";
-import type { Texts } from "./sign.ts";
+import { RequestFailure } from "./send.ts";
+import { callS3, fetchXml } from "./session.ts";
+import type { StringMap } from "./sign.ts";
 
-export type Entry = {
+export type ObjectEntry = {
   readonly key: string;
   readonly kind: "folder" | "object" | "marker";
   readonly size: number;
@@ -24,7 +24,7 @@ export type Listing = {
 
 const nameIn = (xml: XmlElement, name: string): string => decodeURIComponent(xml.text(name) ?? "");
 
-function entryIn(xml: XmlElement): Entry {
+function entryIn(xml: XmlElement): ObjectEntry {
   const isFolder = xml.name === "CommonPrefixes";
   const size = xml.text("Size");
   return {
@@ -39,15 +39,15 @@ function entryIn(xml: XmlElement): Entry {
 
 export async function listPage(
   { bucket, prefix, hasVersions }: Listing,
-  more: Texts,
-): Promise<Page<Entry, Texts>> {
-  const kind: Texts = hasVersions ? { versions: "" } : { "list-type": "2" };
+  more: StringMap,
+): Promise<ResultPage<ObjectEntry, StringMap>> {
+  const kind: StringMap = hasVersions ? { versions: "" } : { "list-type": "2" };
   const query = { ...kind, prefix, "encoding-type": "url", "max-keys": "100", ...more };
-  const { responseText } = await askS3({ path: bucket, query });
+  const { responseText } = await callS3({ path: bucket, query });
   // Delete markers are parsed as versions, so that the two keep their relative order.
   const xml = readXml(responseText.replaceAll("DeleteMarker>", "Version>"));
   const versionId = xml.text("NextVersionIdMarker");
-  const next: Texts = hasVersions
+  const next: StringMap = hasVersions
     ? {
         "key-marker": nameIn(xml, "NextKeyMarker"),
         ...(versionId && { "version-id-marker": versionId }),
@@ -58,18 +58,18 @@ export async function listPage(
 }
 
 /** The objects that were chosen, and all that lie below the chosen folders. */
-export async function* pagesOf(
+export async function* listSelectedPages(
   bucket: string,
-  chosen: readonly Entry[],
+  chosen: readonly ObjectEntry[],
   hasVersions: boolean,
   signal: AbortSignal,
-): AsyncGenerator<readonly Entry[]> {
-  const isListed = ({ kind }: Entry): boolean => kind === "folder" || hasVersions;
+): AsyncGenerator<readonly ObjectEntry[]> {
+  const isListed = ({ kind }: ObjectEntry): boolean => kind === "folder" || hasVersions;
   yield chosen.flatMap((entry) =>
     isListed(entry) || entry.kind === "marker" ? [] : { ...entry, versionId: null },
   );
   for (const { key, kind } of chosen.filter(isListed))
-    for (let from: Texts | null = {}; from !== null; ) {
+    for (let from: StringMap | null = {}; from !== null; ) {
       signal.throwIfAborted();
       const page = await listPage(
         { bucket, prefix: key, hasVersions },
@@ -85,11 +85,14 @@ export async function* pagesOf(
  * The ACL for an object that replaces these versions, where null is the current one. Without it, the
  * object would be public in a public bucket. An ACL that this key cannot read counts as private.
  */
-export async function aclAfter(path: string, ...versions: (string | null)[]): Promise<string> {
+export async function aclForReplacement(
+  path: string,
+  ...versions: (string | null)[]
+): Promise<string> {
   const found = versions.map((versionId) =>
-    askXml({ path, query: { acl: "", ...(versionId && { versionId }) } }).then(
+    fetchXml({ path, query: { acl: "", ...(versionId && { versionId }) } }).then(
       (xml) => xml.child("AccessControlList")?.all("Grant").some(isForAll) === true,
-      (error: unknown) => (error instanceof Failure && error.status === 404 ? [] : false),
+      (error: unknown) => (error instanceof RequestFailure && error.status === 404 ? [] : false),
     ),
   );
   const arePublic = (await Promise.all(found)).flat();
@@ -100,16 +103,16 @@ const isForAll = (grant: XmlElement): boolean =>
   grant.child("Grantee")?.text("URI")?.endsWith("/AllUsers") === true;
 
 /** Deletes every entry that it may, and then throws the first error, if any. */
-export async function deletePage(bucket: string, entries: readonly Entry[]): Promise<void> {
+export async function deletePage(bucket: string, entries: readonly ObjectEntry[]): Promise<void> {
   if (entries.length === 0) return;
   const objects = entries.map(({ key, versionId }) =>
     element("Object", leaf("Key", key), leaf("VersionId", versionId)),
   );
   const body = element("Delete", leaf("Quiet", true), ...objects);
-  const result = await askXml({ method: "POST", path: bucket, query: { delete: "" }, body });
+  const result = await fetchXml({ method: "POST", path: bucket, query: { delete: "" }, body });
   const [first, ...others] = result.all("Error");
   if (first === undefined) return;
-  const { message } = new Failure(403, first.required("Code"), first.required("Message"));
+  const { message } = new RequestFailure(403, first.required("Code"), first.required("Message"));
   const more = others.length === 0 ? "" : ` and ${others.length} more`;
   throw new Error(`${first.text("Key")}${more} could not be deleted. ${message}`);
 }

@@ -6,7 +6,7 @@ import { pluralized } from "../../base/text.ts";
 
 // biome-ignore lint/suspicious/noExplicitAny: the caller reports whatever a wrong shape throws
 export type Rule = any;
-export type Words = { readonly text: string; readonly isRisky: boolean };
+export type RuleDescription = { readonly text: string; readonly isRisky: boolean };
 
 const ACTIONS: Readonly<Record<string, string>> = {
   "*": "do everything",
@@ -24,7 +24,7 @@ const given = (...texts: unknown[]): string[] =>
   texts.filter((text): text is string => typeof text === "string" && text !== "");
 const days = (count: Rule): string => pluralized(Number(count), "day");
 
-export function lifecycleWords(rule: Rule): Words {
+export function describeLifecycleRule(rule: Rule): RuleDescription {
   const filter = rule.Filter?.And ?? rule.Filter ?? rule;
   const { Expiration: current, NoncurrentVersionExpiration: old } = rule;
   const abortDays = rule.AbortIncompleteMultipartUpload?.DaysAfterInitiation;
@@ -52,7 +52,7 @@ export function lifecycleWords(rule: Rule): Words {
   return { text: `${verb} ${joined(effects) || "nothing"}, ${scope}.`, isRisky };
 }
 
-export function statementWords(rule: Rule): Words {
+export function describeStatement(rule: Rule): RuleDescription {
   const keys = listOf(rule.Principal?.AWS ?? rule.Principal);
   const [isAllow, isForAll] = [rule.Effect === "Allow", keys.includes("*")];
   const everyone = isAllow ? "Public: anyone, without a key, may" : "Nobody may";
@@ -66,7 +66,7 @@ export function statementWords(rule: Rule): Words {
   return { text: `${who} ${joined(actions)} ${where}${condition}.`, isRisky: isAllow && isForAll };
 }
 
-export function corsWords(rule: Rule): Words {
+export function describeCorsRule(rule: Rule): RuleDescription {
   const origins = listOf(rule.AllowedOrigins).map((each) => (each === "*" ? "any site" : each));
   const methods = joined(listOf(rule.AllowedMethods));
   return { text: `Pages of ${joined(origins)} may send ${methods} requests.`, isRisky: false };

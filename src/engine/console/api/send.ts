@@ -3,12 +3,12 @@
  */
 import { S3Error } from "../../s3/api/errors.ts";
 import { readXml } from "./read-xml.ts";
-import type { Texts } from "./sign.ts";
+import type { StringMap } from "./sign.ts";
 
 /** A request fails if no byte moves for this long. */
 const STALL_MS = 90_000;
 const DENIED = "This key is not allowed to do that.";
-const WORDS: Texts = {
+const WORDS: StringMap = {
   InvalidAccessKeyId: "This access key does not exist, or was deleted.",
   SignatureDoesNotMatch: "The secret key is wrong.",
   BucketNotEmpty: "The bucket still has objects or old versions. Delete them first.",
@@ -21,7 +21,7 @@ const STATUS_WORDS: Readonly<Record<number, string>> = {
   413: "A proxy refused the request as too large.",
 };
 
-export class Failure extends Error {
+export class RequestFailure extends Error {
   /** The HTTP status, or 0 if there was no response. */
   readonly status: number;
   readonly code: string;
@@ -39,27 +39,27 @@ export class Failure extends Error {
   }
 }
 
-export type Sending = {
+export type XhrOptions = {
   readonly body?: Blob | string;
   /** Aborts the request, but only until the whole body is sent, since the write may then be stored. */
   readonly signal?: AbortSignal;
   onProgress?(sentBytes: number): void;
 };
 
-export function failureIn(status: number, text: string): Failure {
+export function parseRequestFailure(status: number, text: string): RequestFailure {
   if (text.startsWith('{"error"')) {
     const { code, message } = JSON.parse(text).error;
-    return new Failure(status, code, message);
+    return new RequestFailure(status, code, message);
   }
   const xml = readXml(text);
-  return new Failure(status, xml.text("Code") ?? "", xml.text("Message") ?? "");
+  return new RequestFailure(status, xml.text("Code") ?? "", xml.text("Message") ?? "");
 }
 
-export function send(
+export function sendXhr(
   method: string,
   url: string,
-  headers: Texts,
-  { body, signal, onProgress }: Sending = {},
+  headers: StringMap,
+  { body, signal, onProgress }: XhrOptions = {},
 ): Promise<XMLHttpRequest> {
   return new Promise((resolve, reject) => {
     signal?.throwIfAborted();
@@ -82,7 +82,7 @@ export function send(
       clearTimeout(timer);
       signal?.removeEventListener("abort", abort);
       if (status >= 200 && status < 300) resolve(request);
-      else reject(failureIn(status, responseText));
+      else reject(parseRequestFailure(status, responseText));
     };
     request.open(method, url);
     for (const [name, value] of Object.entries(headers)) request.setRequestHeader(name, value);

@@ -5,10 +5,10 @@
 import type { About } from "../../node/console/about.ts";
 import { allows, type Credentials, type Grant, isAccessKey } from "../../s3/api/auth/keys.ts";
 import type { XmlElement } from "../../s3/api/body/xml.ts";
-import { Shared } from "../parts/state.ts";
+import { SharedState } from "../parts/state.ts";
 import { readXml } from "./read-xml.ts";
-import { Failure, failureIn, type Sending, send } from "./send.ts";
-import { type Ask, signedHeaders, signedUrl, urlOf } from "./sign.ts";
+import { parseRequestFailure, RequestFailure, sendXhr, type XhrOptions } from "./send.ts";
+import { signedHeaders, signedUrl, type UnsignedRequest, urlOf } from "./sign.ts";
 
 const STORED = "cairn-console";
 /** Reads are retried for as long as an election may take. */
@@ -17,16 +17,17 @@ const RETRY_MS = 1_000;
 
 export type Login = Credentials | { readonly token: string };
 type Session = Credentials & { readonly token: string | null; readonly grants: readonly Grant[] };
-export type Call = Ask & Sending & { readonly timeoutMs?: number; onRetry?(): Promise<void> };
+export type ConsoleCall = UnsignedRequest &
+  XhrOptions & { readonly timeoutMs?: number; onRetry?(): Promise<void> };
 
-export const session = new Shared<Session | null>(null);
+export const session = new SharedState<Session | null>(null);
 let clockOffsetMs = 0;
 
 export const nowMs = (): number => Date.now() + clockOffsetMs;
 
 /** Fetches the node's description, and sets the clock for signing requests from it. */
-export async function askAbout(): Promise<About> {
-  const about: About = JSON.parse((await send("GET", "about", {})).responseText);
+export async function fetchAbout(): Promise<About> {
+  const about: About = JSON.parse((await sendXhr("GET", "about", {})).responseText);
   clockOffsetMs = about.timeMs - Date.now();
   return about;
 }
@@ -37,13 +38,13 @@ export function signedIn(): Session {
 }
 
 export async function signIn(login: Login, isKept: boolean): Promise<void> {
-  await askAbout();
+  await fetchAbout();
   const token = "token" in login ? login.token : null;
   if (token !== null && !/^[!-~]+$/.test(token)) throw new Error("The token is wrong.");
   // As in `cairn s3`, the admin token acts on objects with the root key.
-  const keys = "token" in login ? await askAdmin<Credentials>("access", undefined, token) : login;
-  if (!isAccessKey(keys.accessKey)) throw new Failure(403, "InvalidAccessKeyId");
-  const { grants } = await askS3({ path: "", query: { "cairn-grants": "" } }, keys).then(
+  const keys = "token" in login ? await callAdmin<Credentials>("access", undefined, token) : login;
+  if (!isAccessKey(keys.accessKey)) throw new RequestFailure(403, "InvalidAccessKeyId");
+  const { grants } = await callS3({ path: "", query: { "cairn-grants": "" } }, keys).then(
     ({ responseText }) => JSON.parse(responseText),
     // The token still manages keys if the root key is deleted.
     (error: unknown) => (token === null ? Promise.reject(error) : { grants: [] }),
@@ -63,26 +64,29 @@ export function signOut(): void {
   location.replace(location.pathname);
 }
 
-export async function askAdmin<T>(
+export async function callAdmin<T>(
   route: string,
   body?: object,
   token = signedIn().token,
 ): Promise<T> {
   const headers = { authorization: `Bearer ${token}` };
   const sending = body && { body: JSON.stringify(body) };
-  const answer = await send(body ? "POST" : "GET", `admin/s3/${route}`, headers, sending);
+  const answer = await sendXhr(body ? "POST" : "GET", `admin/s3/${route}`, headers, sending);
   return JSON.parse(answer.responseText);
 }
 
 /** Sends an S3 request. A read is retried after transient errors, and a write only if it has `timeoutMs`. */
-export async function askS3(call: Call, keys: Credentials = signedIn()): Promise<XMLHttpRequest> {
+export async function callS3(
+  call: ConsoleCall,
+  keys: Credentials = signedIn(),
+): Promise<XMLHttpRequest> {
   const { method = "GET", timeoutMs = method === "GET" ? READ_TIMEOUT_MS : 0 } = call;
   for (let failedMs: number | undefined; ; ) {
     try {
-      return await send(method, urlOf(call), signedHeaders(keys, call, nowMs()), call);
+      return await sendXhr(method, urlOf(call), signedHeaders(keys, call, nowMs()), call);
     } catch (error) {
-      if (!(error instanceof Failure) || call.signal?.aborted) throw error;
-      if (error.code === "RequestTimeTooSkewed" && failedMs === undefined) await askAbout();
+      if (!(error instanceof RequestFailure) || call.signal?.aborted) throw error;
+      if (error.code === "RequestTimeTooSkewed" && failedMs === undefined) await fetchAbout();
       else if (!error.isPassing || performance.now() - (failedMs ?? performance.now()) >= timeoutMs)
         throw error;
       failedMs ??= performance.now();
@@ -92,29 +96,29 @@ export async function askS3(call: Call, keys: Credentials = signedIn()): Promise
   }
 }
 
-export async function askXml(call: Call): Promise<XmlElement> {
-  const { responseText } = await askS3(call);
+export async function fetchXml(call: ConsoleCall): Promise<XmlElement> {
+  const { responseText } = await callS3(call);
   const xml = readXml(responseText);
   // A long copy or completion reports its failure after the status 200.
-  if (xml.name === "Error") throw failureIn(500, responseText);
+  if (xml.name === "Error") throw parseRequestFailure(500, responseText);
   return xml;
 }
 
 /** A `catch` handler that turns a 404 into null, unless the whole bucket is missing. */
 export const unlessMissing = (error: unknown): Promise<null> =>
-  error instanceof Failure && error.status === 404 && error.code !== "NoSuchBucket"
+  error instanceof RequestFailure && error.status === 404 && error.code !== "NoSuchBucket"
     ? Promise.resolve(null)
     : Promise.reject(error);
 
 /** Sets a sub-resource of a bucket, such as `policy`. */
 export const putSetting = (bucket: string, name: string, body = ""): Promise<unknown> =>
-  askS3({ method: "PUT", path: bucket, query: { [name]: "" }, body });
+  callS3({ method: "PUT", path: bucket, query: { [name]: "" }, body });
 
-export const linkTo = (ask: Ask, lastsS = 3_600): string =>
+export const presignedLink = (ask: UnsignedRequest, lastsS = 3_600): string =>
   signedUrl(signedIn(), ask, nowMs(), lastsS);
 
 /** The prefixes at which this key's grants begin in a bucket. They guide the user, and decide nothing. */
-export function entrancesOf(bucket: string): string[] {
+export function grantedPrefixes(bucket: string): string[] {
   const { grants } = signedIn();
   const prefixes = grants.flatMap((grant) =>
     allows([grant], null, bucket, null) ? [grant.prefix ?? ""] : [],

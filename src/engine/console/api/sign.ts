@@ -9,13 +9,13 @@ import { type Credentials, REGION } from "../../s3/api/auth/keys.ts";
 import { ALGORITHM, amzTime, canonicalRequest, UNSIGNED_PAYLOAD } from "../../s3/api/auth/sigv4.ts";
 import { encode, encodePath } from "../../s3/api/request.ts";
 
-export type Texts = Readonly<Record<string, string>>;
-export type Ask = {
+export type StringMap = Readonly<Record<string, string>>;
+export type UnsignedRequest = {
   readonly method?: string;
   /** `BUCKET/KEY`, not encoded. */
   readonly path: string;
-  readonly query?: Texts;
-  readonly headers?: Texts;
+  readonly query?: StringMap;
+  readonly headers?: StringMap;
 };
 
 const BLOCK_BYTES = 64;
@@ -35,7 +35,7 @@ function hmac(key: Uint8Array, text: string): Uint8Array {
 
 const scopeOf = (time: string): string => `${time.slice(0, 8)}/${REGION}/s3/aws4_request`;
 
-function signatureOf({ secretKey }: Credentials, ask: Ask, time: string): string {
+function signatureOf({ secretKey }: Credentials, ask: UnsignedRequest, time: string): string {
   const headers = new Map(Object.entries({ ...ask.headers, host: SIGNED_HOST }));
   const canonical = canonicalRequest({
     method: ask.method ?? "GET",
@@ -50,12 +50,12 @@ function signatureOf({ secretKey }: Credentials, ask: Ask, time: string): string
   return hex(hmac(key, [ALGORITHM, time, scope, hex(sha256(utf8(canonical)))].join("\n")));
 }
 
-export function urlOf({ path, query = {} }: Ask): string {
+export function urlOf({ path, query = {} }: UnsignedRequest): string {
   const parameters = Object.entries(query).map((pair) => `&${pair.map(encode).join("=")}`);
   return `s3?path=${encodePath(`/${path}`)}${parameters.join("")}`;
 }
 
-export function signedHeaders(keys: Credentials, ask: Ask, nowMs: number): Texts {
+export function signedHeaders(keys: Credentials, ask: UnsignedRequest, nowMs: number): StringMap {
   const time = amzTime(nowMs);
   const headers = { ...ask.headers, "x-amz-content-sha256": UNSIGNED_PAYLOAD, "x-amz-date": time };
   const fields = [
@@ -66,7 +66,12 @@ export function signedHeaders(keys: Credentials, ask: Ask, nowMs: number): Texts
   return { ...headers, authorization: `${ALGORITHM} ${fields.join(", ")}` };
 }
 
-export function signedUrl(keys: Credentials, ask: Ask, nowMs: number, lastsS: number): string {
+export function signedUrl(
+  keys: Credentials,
+  ask: UnsignedRequest,
+  nowMs: number,
+  lastsS: number,
+): string {
   const time = amzTime(nowMs);
   const query = {
     ...ask.query,

@@ -4,10 +4,10 @@
  */
 import { Semaphore } from "../../base/semaphore.ts";
 import { element, leaf } from "../../s3/api/body/xml.ts";
-import { messageOf, refresh, Shared } from "../parts/state.ts";
-import { aclAfter } from "./objects.ts";
-import { Failure } from "./send.ts";
-import { askS3, askXml, type Call } from "./session.ts";
+import { messageOf, refresh, SharedState } from "../parts/state.ts";
+import { aclForReplacement } from "./objects.ts";
+import { RequestFailure } from "./send.ts";
+import { type ConsoleCall, callS3, fetchXml } from "./session.ts";
 
 const PART_BYTES = 16 * 1_024 * 1_024;
 const PARTS_MAX = 10_000;
@@ -28,11 +28,11 @@ export type Upload = {
   stop?: AbortController;
 };
 
-export const uploads = new Shared<readonly Upload[]>([]);
+export const uploads = new SharedState<readonly Upload[]>([]);
 const [files, requests] = [new Semaphore(REQUESTS_MAX), new Semaphore(REQUESTS_MAX)];
 let isRedrawDue = false;
 
-export const isOpen = ({ state }: Upload): boolean =>
+export const isUploadPending = ({ state }: Upload): boolean =>
   state === "queued" || state === "sending" || state === "retrying";
 
 function change(upload: Upload, changes: Partial<Upload>): void {
@@ -42,26 +42,26 @@ function change(upload: Upload, changes: Partial<Upload>): void {
   setTimeout(() => {
     isRedrawDue = false;
     uploads.set([...uploads.value]);
-    if (!uploads.value.some(isOpen)) refresh();
+    if (!uploads.value.some(isUploadPending)) refresh();
   }, REDRAW_MS);
 }
 
-export function enqueue(bucket: string, folder: string, named: [string, File][]): void {
+export function enqueueUploads(bucket: string, folder: string, named: [string, File][]): void {
   const fresh = { state: "queued", mayReplace: false, sentBytes: 0, reason: "" } as const;
   const added = named.map(
     ([name, file]): Upload => ({ ...fresh, file, bucket, key: folder + name }),
   );
   uploads.set([...uploads.value.filter(({ state }) => state !== "cancelled"), ...added]);
-  for (const upload of added) void start(upload, false);
+  for (const upload of added) void startUpload(upload, false);
 }
 
-export function cancel(upload: Upload): void {
+export function cancelUpload(upload: Upload): void {
   upload.stop?.abort();
   if (upload.state === "queued" || upload.state === "exists")
     change(upload, { state: "cancelled" });
 }
 
-export async function start(upload: Upload, mayReplace: boolean): Promise<void> {
+export async function startUpload(upload: Upload, mayReplace: boolean): Promise<void> {
   const stop = new AbortController();
   change(upload, { state: "queued", mayReplace, stop, sentBytes: 0, reason: "" });
   await files.take();
@@ -71,7 +71,7 @@ export async function start(upload: Upload, mayReplace: boolean): Promise<void> 
     await store(upload, stop.signal);
     change(upload, { state: "done", sentBytes: upload.file.size });
   } catch (error) {
-    const isTaken = error instanceof Failure && error.status === 412;
+    const isTaken = error instanceof RequestFailure && error.status === 412;
     const state = stop.signal.aborted ? "cancelled" : isTaken ? "exists" : "failed";
     change(upload, { state, reason: `${messageOf(error)} ${upload.reason}` });
   } finally {
@@ -83,17 +83,17 @@ async function store(upload: Upload, signal: AbortSignal): Promise<void> {
   const { file } = upload;
   const condition = upload.mayReplace ? {} : { "if-none-match": "*" };
   const base = { path: `${upload.bucket}/${upload.key}`, timeoutMs: TIMEOUT_MS };
-  const acl = upload.mayReplace && { "x-amz-acl": await aclAfter(base.path, null) };
+  const acl = upload.mayReplace && { "x-amz-acl": await aclForReplacement(base.path, null) };
   const headers = { ...condition, ...acl, "content-type": file.type || "application/octet-stream" };
   const inDoubt = (error: unknown): never => {
-    if (error instanceof Failure && error.isPassing)
+    if (error instanceof RequestFailure && error.isPassing)
       upload.reason = "If the node got all of it, the object may be stored.";
     throw error;
   };
   if (file.size <= PART_BYTES)
     return void (await put(upload, { ...base, headers }, file, signal).catch(inDoubt));
   const post = { ...base, method: "POST" };
-  const created = await askXml({ ...post, query: { uploads: "" }, headers });
+  const created = await fetchXml({ ...post, query: { uploads: "" }, headers });
   const query = { uploadId: created.required("UploadId") };
   try {
     const body = element(
@@ -101,16 +101,16 @@ async function store(upload: Upload, signal: AbortSignal): Promise<void> {
       ...(await putParts(upload, { ...base, query }, signal)),
     );
     signal.throwIfAborted();
-    await askXml({ ...post, query, headers: condition, body }).catch(inDoubt);
+    await fetchXml({ ...post, query, headers: condition, body }).catch(inDoubt);
   } catch (error) {
-    askS3({ ...base, method: "DELETE", query }).catch(() => {
+    callS3({ ...base, method: "DELETE", query }).catch(() => {
       change(upload, { reason: `${upload.reason} Its parts could not be removed.` });
     });
     throw error;
   }
 }
 
-async function putParts(upload: Upload, call: Call, stop: AbortSignal): Promise<string[]> {
+async function putParts(upload: Upload, call: ConsoleCall, stop: AbortSignal): Promise<string[]> {
   const { file } = upload;
   const partBytes = Math.max(PART_BYTES, Math.ceil(file.size / PARTS_MAX));
   const failed = new AbortController();
@@ -134,7 +134,7 @@ async function putParts(upload: Upload, call: Call, stop: AbortSignal): Promise<
 
 async function put(
   upload: Upload,
-  call: Call,
+  call: ConsoleCall,
   body: Blob,
   signal: AbortSignal,
 ): Promise<XMLHttpRequest> {
@@ -144,7 +144,7 @@ async function put(
     countedBytes = bytes;
   };
   await requests.take();
-  return askS3({
+  return callS3({
     ...call,
     method: "PUT",
     body,
@@ -160,7 +160,9 @@ async function put(
 }
 
 /** Lists the dropped files with their paths, including those in folders. */
-export async function filesIn(entries: readonly FileSystemEntry[]): Promise<[string, File][]> {
+export async function listDroppedFiles(
+  entries: readonly FileSystemEntry[],
+): Promise<[string, File][]> {
   const found: [string, File][][] = [];
   for (const entry of entries) {
     if (entry.isFile) {
@@ -174,7 +176,7 @@ export async function filesIn(entries: readonly FileSystemEntry[]): Promise<[str
     const read = (): Promise<FileSystemEntry[]> =>
       new Promise((...both) => reader.readEntries(...both));
     for (let some = await read(); some.length > 0; some = await read())
-      found.push(await filesIn(some));
+      found.push(await listDroppedFiles(some));
   }
   return found.flat();
 }

@@ -4,13 +4,13 @@
 import type { ComponentChildren, JSX } from "preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { Button, Problem } from "./elements.tsx";
-import { refresh, Shared } from "./state.ts";
+import { refresh, SharedState } from "./state.ts";
 
 /** The text of a form's field, which is empty for a box that is not ticked. */
 export type Fields = (name: string) => string;
 type Action = (fields: Fields) => Promise<unknown>;
 
-export const dialog = new Shared<JSX.Element | null>(null);
+export const dialog = new SharedState<JSX.Element | null>(null);
 
 export function fieldsOf(form: HTMLFormElement | null): Fields {
   const data = new FormData(form ?? undefined);
@@ -82,7 +82,7 @@ export function Dialog(props: DialogProps): JSX.Element {
 type OpenerProps = { label: string; class?: string; children: JSX.Element };
 
 /** A button that opens a dialog. */
-export function Opener(props: OpenerProps): JSX.Element {
+export function DialogButton(props: OpenerProps): JSX.Element {
   return (
     <Button label={props.label} class={props.class} onClick={() => dialog.set(props.children)} />
   );
@@ -91,10 +91,10 @@ export function Opener(props: OpenerProps): JSX.Element {
 /** A button whose action needs a confirmation. */
 export function Confirm(props: DialogProps & { verb: string }): JSX.Element {
   return (
-    <Opener label={props.verb} class={props.isDanger ? "bad" : ""}>
+    <DialogButton label={props.verb} class={props.isDanger ? "bad" : ""}>
       <Dialog {...props}>
         <p>{props.children}</p>
       </Dialog>
-    </Opener>
+    </DialogButton>
   );
 }

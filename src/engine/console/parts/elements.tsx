@@ -4,9 +4,16 @@
 import type { ComponentChildren, JSX } from "preact";
 import { useRef, useState } from "preact/hooks";
 import { escapeLine } from "../../base/text.ts";
-import { entrancesOf, linkTo } from "../api/session.ts";
-import type { Ask } from "../api/sign.ts";
-import { folderOf, hrefOf, type Loaded, messageOf, type Pages, type Place } from "./state.ts";
+import { grantedPrefixes, presignedLink } from "../api/session.ts";
+import type { UnsignedRequest } from "../api/sign.ts";
+import {
+  type ConsoleRoute,
+  hrefOf,
+  type Loaded,
+  messageOf,
+  type Pages,
+  parentPrefix,
+} from "./state.ts";
 
 type Parent = { readonly children?: ComponentChildren };
 
@@ -15,7 +22,11 @@ export const timeText = (time: string | number | null): string =>
   time === null ? "" : TIMES.format(new Date(time));
 
 /** Shows untrusted text. Control and bidirectional characters appear as their codes, and have no effect. */
-export function Name(props: { text: string; to?: Place | undefined; icon?: string }): JSX.Element {
+export function Name(props: {
+  text: string;
+  to?: ConsoleRoute | undefined;
+  icon?: string;
+}): JSX.Element {
   const shown = (char: string): JSX.Element | string =>
     escapeLine(char) === char ? char : <mark>{escapeLine(char)}</mark>;
   const name = <bdi>{props.text.split(/([\p{C}\p{Z}])/u).map(shown)}</bdi>;
@@ -76,7 +87,7 @@ export const Field = ({ label, hint, ...input }: FieldProps): JSX.Element => (
 
 type Fact = readonly [name: string, value: string | null];
 
-export function Facts({ facts }: { facts: readonly Fact[] }): JSX.Element {
+export function PropertyList({ facts }: { facts: readonly Fact[] }): JSX.Element {
   const line = ([name, value]: Fact): JSX.Element => (
     <p key={name} class="fact">
       <Name text={name} /> <Name text={value ?? ""} />
@@ -138,28 +149,34 @@ export function Copyable({ text }: { text: string }): JSX.Element {
 }
 
 /** A plain link, which is signed again when it is used. */
-export function Download({ ask, label = "Download" }: { ask: Ask; label?: string }): JSX.Element {
+export function Download({
+  ask,
+  label = "Download",
+}: {
+  ask: UnsignedRequest;
+  label?: string;
+}): JSX.Element {
   const renew = ({ currentTarget }: Event): void =>
-    (currentTarget as Element).setAttribute("href", linkTo(ask));
+    (currentTarget as Element).setAttribute("href", presignedLink(ask));
   return (
-    <a class="button" download href={linkTo(ask)} onClick={renew} onContextMenu={renew}>
+    <a class="button" download href={presignedLink(ask)} onClick={renew} onContextMenu={renew}>
       {label}
     </a>
   );
 }
 
 /** The heading of a view in a bucket. Folders that the key cannot list are not links. */
-export function Trail(
+export function Breadcrumbs(
   props: Parent & { bucket: string; path: string; last?: string },
 ): JSX.Element {
   const { bucket, last } = props;
-  const entrances = entrancesOf(bucket);
+  const entrances = grantedPrefixes(bucket);
   const names = [bucket, ...(props.path.match(/[^/]*\//g) ?? [])];
   const step = (name: string, at: number): JSX.Element => {
     const folder = names.slice(1, at + 1).join("");
     const prefix = entrances.some((each) => folder.startsWith(each))
       ? folder
-      : entrances.find((each) => folderOf(each) === folder);
+      : entrances.find((each) => parentPrefix(each) === folder);
     const text = name.length > 1 ? name.replace(/\/$/, "") : name;
     return <Name text={text} to={prefix === undefined ? undefined : { bucket, prefix }} />;
   };

@@ -3,7 +3,7 @@
  */
 import { useEffect, useLayoutEffect, useState } from "preact/hooks";
 
-export class Shared<T> {
+export class SharedState<T> {
   value: T;
   private readonly listeners = new Set<(state: object) => void>();
 
@@ -27,17 +27,19 @@ export class Shared<T> {
   }
 }
 
-export type Place = Partial<Record<"view" | "bucket" | "prefix" | "key" | "version", string>>;
+export type ConsoleRoute = Partial<
+  Record<"view" | "bucket" | "prefix" | "key" | "version", string>
+>;
 
-export const hrefOf = (place: Place): string =>
+export const hrefOf = (place: ConsoleRoute): string =>
   `#${new URLSearchParams(Object.entries(place).filter(([, value]) => value))}`;
-export const go = (place: Place): void => location.assign(hrefOf(place));
-export const folderOf = (key: string): string => key.slice(0, key.lastIndexOf("/") + 1);
+export const navigateTo = (place: ConsoleRoute): void => location.assign(hrefOf(place));
+export const parentPrefix = (key: string): string => key.slice(0, key.lastIndexOf("/") + 1);
 
 export const messageOf = (error: unknown): string =>
   error instanceof Error ? error.message : String(error);
 
-const changes = new Shared(0);
+const changes = new SharedState(0);
 /** Reloads all data that is on the screen. */
 export const refresh = (): void => changes.set(changes.value + 1);
 
@@ -61,14 +63,17 @@ export function useLoad<T>(
   return loaded;
 }
 
-export type Page<Item, From> = { readonly items: readonly Item[]; readonly next: From | null };
-export type Pages<Item> = Loaded<Page<Item, unknown>> & {
+export type ResultPage<Item, From> = {
+  readonly items: readonly Item[];
+  readonly next: From | null;
+};
+export type Pages<Item> = Loaded<ResultPage<Item, unknown>> & {
   readonly number: number;
   turn(by: 1 | -1): void;
 };
 
 export function usePages<Item, From>(
-  load: (from: From | undefined) => Promise<Page<Item, From>>,
+  load: (from: From | undefined) => Promise<ResultPage<Item, From>>,
 ): Pages<Item> {
   const [trail, setTrail] = useState<readonly From[]>([]);
   const loaded = useLoad(() => load(trail.at(-1)), trail);

@@ -6,10 +6,17 @@ import { Semaphore } from "../../base/semaphore.ts";
 import { pluralized, shellQuote, sizeText } from "../../base/text.ts";
 import { LOCK_ENABLED_HEADER } from "../../s3/api/lock/headers.ts";
 import type { Totals } from "../../s3/api/own-operations.ts";
-import { askAbout, askS3, askXml, entrancesOf, putSetting, signedIn } from "../api/session.ts";
-import { Dialog, type Fields, Opener } from "../parts/dialog.tsx";
+import {
+  callS3,
+  fetchAbout,
+  fetchXml,
+  grantedPrefixes,
+  putSetting,
+  signedIn,
+} from "../api/session.ts";
+import { Dialog, DialogButton, type Fields } from "../parts/dialog.tsx";
 import { Await, Copyable, Field, Name, Section, Table, timeText } from "../parts/elements.tsx";
-import { go, type Loaded, useLoad, usePages } from "../parts/state.ts";
+import { type Loaded, navigateTo, useLoad, usePages } from "../parts/state.ts";
 
 /** Buckets are counted one at a time. One without a quota has no counters, so a node scans it for up to a second. */
 const counting = new Semaphore(1);
@@ -18,7 +25,7 @@ export const useTotals = (bucket: string): Loaded<Totals> =>
   useLoad(async (signal) => {
     await counting.take();
     const call = { path: bucket, query: { "cairn-usage": "" }, signal };
-    return JSON.parse((await askS3(call).finally(() => counting.release())).responseText);
+    return JSON.parse((await callS3(call).finally(() => counting.release())).responseText);
   });
 
 export const totalText = (
@@ -34,9 +41,11 @@ function Total({ bucket }: { bucket: string }): JSX.Element {
 }
 
 /** A bucket's badges. A key that may not read the bucket's status sees none. */
-export function Marks({ bucket }: { bucket: string }): JSX.Element {
-  const status = useLoad((signal) => askXml({ path: bucket, query: { policyStatus: "" }, signal }));
-  const audit = useLoad((signal) => askS3({ path: bucket, query: { "cairn-audit": "" }, signal }));
+export function BucketBadges({ bucket }: { bucket: string }): JSX.Element {
+  const status = useLoad((signal) =>
+    fetchXml({ path: bucket, query: { policyStatus: "" }, signal }),
+  );
+  const audit = useLoad((signal) => callS3({ path: bucket, query: { "cairn-audit": "" }, signal }));
   return (
     <>
       {status.value?.flag("IsPublic") && <span class="badge warn">public</span>}{" "}
@@ -48,10 +57,10 @@ export function Marks({ bucket }: { bucket: string }): JSX.Element {
 export function Buckets(): JSX.Element {
   const pages = usePages(async (from: string | undefined) => {
     const query = { "max-buckets": "50", "continuation-token": from ?? "" };
-    const xml = await askXml({ path: "", query });
+    const xml = await fetchXml({ path: "", query });
     const items = (xml.child("Buckets")?.all("Bucket") ?? []).flatMap((each) => {
       const [bucket, created] = [each.required("Name"), each.text("CreationDate")];
-      return entrancesOf(bucket).map((prefix) => ({ bucket, prefix, created }));
+      return grantedPrefixes(bucket).map((prefix) => ({ bucket, prefix, created }));
     });
     return { items, next: xml.text("ContinuationToken") };
   });
@@ -59,9 +68,9 @@ export function Buckets(): JSX.Element {
     <>
       <div class="row">
         <h1 class="grow">Buckets</h1>
-        <Opener label="Create bucket" class="main">
+        <DialogButton label="Create bucket" class="main">
           <CreateBucket />
-        </Opener>
+        </DialogButton>
       </div>
       <section class="panel stack">
         <Table
@@ -77,7 +86,7 @@ export function Buckets(): JSX.Element {
                   to={{ bucket, prefix }}
                   icon="bucket"
                 />{" "}
-                <Marks bucket={bucket} />
+                <BucketBadges bucket={bucket} />
               </th>
               {prefix === "" ? <Total bucket={bucket} /> : <td />}
               <td>{timeText(created)}</td>
@@ -95,9 +104,9 @@ function CreateBucket(): JSX.Element {
     const bucket = field("name");
     const headers = field("lock") ? { [LOCK_ENABLED_HEADER]: "true" } : {};
     // Without a body, an existing bucket is no error.
-    await askS3({ method: "PUT", path: bucket, headers, body: "<CreateBucketConfiguration/>" });
+    await callS3({ method: "PUT", path: bucket, headers, body: "<CreateBucketConfiguration/>" });
     if (field("audit")) await putSetting(bucket, "cairn-audit");
-    go({ bucket });
+    navigateTo({ bucket });
   };
   return (
     <Dialog title="Create a bucket" verb="Create" action={create}>
@@ -137,7 +146,7 @@ mc alias set cairn "$S3_ENDPOINT" "$AWS_ACCESS_KEY_ID" "$AWS_SECRET_ACCESS_KEY"`
         Any S3 client works, with path-style addressing and any region. This is the node's own S3
         address. Behind a proxy or a published port, use that address instead.
       </p>
-      <Await for={useLoad(askAbout)}>{({ s3 }) => <Copyable text={script(s3 ?? "")} />}</Await>
+      <Await for={useLoad(fetchAbout)}>{({ s3 }) => <Copyable text={script(s3 ?? "")} />}</Await>
     </Section>
   );
 }

@@ -4,21 +4,21 @@
 import type { JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { pluralized } from "../../base/text.ts";
-import { deletePage, type Entry, pagesOf } from "../api/objects.ts";
-import { askXml } from "../api/session.ts";
+import { deletePage, listSelectedPages, type ObjectEntry } from "../api/objects.ts";
+import { fetchXml } from "../api/session.ts";
 import { Dialog } from "../parts/dialog.tsx";
 import { Await, Field, Name } from "../parts/elements.tsx";
 import { useLoad } from "../parts/state.ts";
 import { totalText } from "./buckets.tsx";
 
 const NAMED_MAX = 5;
-const storedMs = ({ modified }: Entry): number => Date.parse(modified ?? "") || 0;
+const storedMs = ({ modified }: ObjectEntry): number => Date.parse(modified ?? "") || 0;
 
 /** A bucket's versioning status, which is empty if versioning was never enabled. */
 export const versioningOf = async (bucket: string): Promise<string> =>
-  (await askXml({ path: bucket, query: { versioning: "" } })).text("Status") ?? "";
+  (await fetchXml({ path: bucket, query: { versioning: "" } })).text("Status") ?? "";
 
-type Props = { bucket: string; chosen: readonly Entry[]; after?(): void };
+type Props = { bucket: string; chosen: readonly ObjectEntry[]; after?(): void };
 
 export function DeleteObjects(props: Props): JSX.Element {
   const { bucket, chosen } = props;
@@ -29,7 +29,7 @@ export function DeleteObjects(props: Props): JSX.Element {
   const versioning = useLoad(() => versioningOf(bucket)).value;
   const total = useLoad(async (signal) => {
     const sum = { count: 0, bytes: 0, newestMs: 0 };
-    for await (const page of pagesOf(bucket, chosen, hasVersions, signal)) {
+    for await (const page of listSelectedPages(bucket, chosen, hasVersions, signal)) {
       sum.count += page.length;
       for (const { size } of page) sum.bytes += size;
       sum.newestMs = Math.max(sum.newestMs, ...page.map(storedMs));
@@ -38,7 +38,7 @@ export function DeleteObjects(props: Props): JSX.Element {
   }, hasVersions);
   const remove = async (): Promise<void> => {
     let newCount = 0;
-    for await (const listed of pagesOf(bucket, chosen, hasVersions, closed.signal)) {
+    for await (const listed of listSelectedPages(bucket, chosen, hasVersions, closed.signal)) {
       closed.signal.throwIfAborted();
       const page = listed.filter((entry) => storedMs(entry) <= (total.value?.newestMs ?? 0));
       newCount += listed.length - page.length;

@@ -3,8 +3,8 @@
  */
 import type { JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
-import { type Entry, pagesOf } from "../api/objects.ts";
-import { linkTo } from "../api/session.ts";
+import { listSelectedPages, type ObjectEntry } from "../api/objects.ts";
+import { presignedLink } from "../api/session.ts";
 import { Dialog } from "../parts/dialog.tsx";
 import { Await } from "../parts/elements.tsx";
 import { useLoad } from "../parts/state.ts";
@@ -14,12 +14,15 @@ const FILES_MAX = 100;
 /** Chromium drops the downloads beyond ten in a second. */
 const PAUSE_MS = 200;
 
-export function DownloadObjects(props: { bucket: string; chosen: readonly Entry[] }): JSX.Element {
+export function DownloadObjects(props: {
+  bucket: string;
+  chosen: readonly ObjectEntry[];
+}): JSX.Element {
   const [closed] = useState(new AbortController());
   useEffect(() => () => closed.abort(), []);
   const files = useLoad(async (signal) => {
-    const all: Entry[] = [];
-    for await (const page of pagesOf(props.bucket, props.chosen, false, signal)) {
+    const all: ObjectEntry[] = [];
+    for await (const page of listSelectedPages(props.bucket, props.chosen, false, signal)) {
       all.push(...page.filter(({ key, size }) => size > 0 || !key.endsWith("/")));
       if (all.length > FILES_MAX) throw new Error(`For over ${FILES_MAX} files, use an S3 client.`);
     }
@@ -28,7 +31,7 @@ export function DownloadObjects(props: { bucket: string; chosen: readonly Entry[
   const save = async (): Promise<void> => {
     for (const { key } of files.value?.all ?? []) {
       closed.signal.throwIfAborted();
-      const href = linkTo({ path: `${props.bucket}/${key}` });
+      const href = presignedLink({ path: `${props.bucket}/${key}` });
       Object.assign(document.createElement("a"), { href, download: "" }).click();
       await new Promise((resolve) => setTimeout(resolve, PAUSE_MS));
     }

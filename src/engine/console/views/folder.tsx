@@ -5,14 +5,14 @@
 import type { JSX } from "preact";
 import { useRef, useState } from "preact/hooks";
 import { sizeText } from "../../base/text.ts";
-import { type Entry, type Listing, listPage } from "../api/objects.ts";
-import { askS3, entrancesOf } from "../api/session.ts";
-import type { Texts } from "../api/sign.ts";
-import { enqueue, filesIn } from "../api/uploads.ts";
-import { Dialog, type Fields, fieldsOf, Opener } from "../parts/dialog.tsx";
-import { Button, Field, Name, Problem, Table, Trail, timeText } from "../parts/elements.tsx";
-import { folderOf, go, hrefOf, usePages } from "../parts/state.ts";
-import { Marks } from "./buckets.tsx";
+import { type Listing, listPage, type ObjectEntry } from "../api/objects.ts";
+import { callS3, grantedPrefixes } from "../api/session.ts";
+import type { StringMap } from "../api/sign.ts";
+import { enqueueUploads, listDroppedFiles } from "../api/uploads.ts";
+import { Dialog, DialogButton, type Fields, fieldsOf } from "../parts/dialog.tsx";
+import { Breadcrumbs, Button, Field, Name, Problem, Table, timeText } from "../parts/elements.tsx";
+import { hrefOf, navigateTo, parentPrefix, usePages } from "../parts/state.ts";
+import { BucketBadges } from "./buckets.tsx";
 import { DeleteObjects } from "./delete.tsx";
 import { DownloadObjects } from "./download.tsx";
 
@@ -22,36 +22,36 @@ type Add = (named: [string, File][]) => void;
 
 export function Folder(listing: Listing): JSX.Element {
   const { bucket, prefix, hasVersions } = listing;
-  const [folder, view] = [folderOf(prefix), hasVersions ? "deleted" : ""];
+  const [folder, view] = [parentPrefix(prefix), hasVersions ? "deleted" : ""];
   const [ticked, setTicked] = useState<readonly string[]>([]);
   const [isOver, setOver] = useState(false);
   const [dropError, setDropError] = useState<unknown>(undefined);
-  const pages = usePages(async (from: Texts | undefined) => {
+  const pages = usePages(async (from: StringMap | undefined) => {
     const { items, next } = await listPage(listing, { ...from, delimiter: "/" });
     // An empty object with the folder's own name only stands for the folder.
-    const isShown = ({ key, size, isLatest }: Entry): boolean =>
+    const isShown = ({ key, size, isLatest }: ObjectEntry): boolean =>
       isLatest && (key !== folder || size > 0);
     return { items: items.filter(isShown), next };
   });
   const all = pages.value?.items ?? [];
   const chosen = all.filter(({ key }) => ticked.includes(key));
-  const add: Add = (named) => enqueue(bucket, folder, named);
+  const add: Add = (named) => enqueueUploads(bucket, folder, named);
   const onDrop = ({ dataTransfer }: DragEvent): void => {
     const entries = [...(dataTransfer?.items ?? [])].flatMap(
       (item) => item.webkitGetAsEntry() ?? [],
     );
     setOver(false);
-    filesIn(entries).then(add, setDropError);
+    listDroppedFiles(entries).then(add, setDropError);
   };
   const find = (event: Event): void => {
     event.preventDefault();
     const field = fieldsOf(event.currentTarget as HTMLFormElement);
-    go({ view, bucket, prefix: folder + field("start") });
+    navigateTo({ view, bucket, prefix: folder + field("start") });
   };
   const create = async (field: Fields): Promise<void> => {
     const key = `${folder}${field("name").replace(/\/$/, "")}/`;
-    await askS3({ method: "PUT", path: `${bucket}/${key}`, headers: { "if-none-match": "*" } });
-    go({ bucket, prefix: key });
+    await callS3({ method: "PUT", path: `${bucket}/${key}`, headers: { "if-none-match": "*" } });
+    navigateTo({ bucket, prefix: key });
   };
   const tick = (label: string, entries: readonly { key: string }[]): JSX.Element => {
     const keys = entries.map(({ key }) => key);
@@ -60,7 +60,7 @@ export function Folder(listing: Listing): JSX.Element {
     const toggle = (): void => setTicked(isTicked ? others : [...others, ...keys]);
     return <input type="checkbox" aria-label={label} checked={isTicked} onChange={toggle} />;
   };
-  const row = ({ key, kind, size, modified }: Entry): JSX.Element => (
+  const row = ({ key, kind, size, modified }: ObjectEntry): JSX.Element => (
     <tr key={key}>
       <td>{tick(`Select ${key}`, [{ key }])}</td>
       <th>
@@ -85,21 +85,21 @@ export function Folder(listing: Listing): JSX.Element {
       onDragLeave={() => setOver(false)}
       onDrop={onDrop}
     >
-      <Trail bucket={bucket} path={folder}>
-        <Marks bucket={bucket} />
-        {entrancesOf(bucket).includes("") && (
+      <Breadcrumbs bucket={bucket} path={folder}>
+        <BucketBadges bucket={bucket} />
+        {grantedPrefixes(bucket).includes("") && (
           <a class="button" href={hrefOf({ view: "settings", bucket })}>
             Settings
           </a>
         )}
-        <Opener label="New folder">
+        <DialogButton label="New folder">
           <Dialog title="Create a folder" verb="Create" action={create}>
             <Field label="Name" name="name" required />
           </Dialog>
-        </Opener>
+        </DialogButton>
         <Picker add={add} isFolder />
         <Picker add={add} isFolder={false} />
-      </Trail>
+      </Breadcrumbs>
       <Problem error={dropError} />
       <section class={`panel stack objects ${isOver ? "over" : ""}`}>
         <div class="row">
@@ -113,20 +113,20 @@ export function Folder(listing: Listing): JSX.Element {
             />
           </form>
           {chosen.length > 0 && (
-            <Opener label={`Download ${chosen.length} selected`}>
+            <DialogButton label={`Download ${chosen.length} selected`}>
               <DownloadObjects bucket={bucket} chosen={chosen} />
-            </Opener>
+            </DialogButton>
           )}
           {chosen.length > 0 && (
-            <Opener label={`Delete ${chosen.length} selected`} class="bad">
+            <DialogButton label={`Delete ${chosen.length} selected`} class="bad">
               <DeleteObjects bucket={bucket} chosen={chosen} />
-            </Opener>
+            </DialogButton>
           )}
           <Field
             label="Show deleted"
             type="checkbox"
             checked={hasVersions}
-            onChange={() => go({ view: hasVersions ? "" : "deleted", bucket, prefix })}
+            onChange={() => navigateTo({ view: hasVersions ? "" : "deleted", bucket, prefix })}
           />
         </div>
         <Table

@@ -6,8 +6,8 @@ import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { shellQuote } from "../../base/text.ts";
 import { type Credentials, type Grant, parseGrant } from "../../s3/api/auth/keys.ts";
-import { askAbout, askAdmin, signedIn } from "../api/session.ts";
-import { Confirm, Dialog, dialog, type Fields, Opener } from "../parts/dialog.tsx";
+import { callAdmin, fetchAbout, signedIn } from "../api/session.ts";
+import { Confirm, Dialog, DialogButton, dialog, type Fields } from "../parts/dialog.tsx";
 import { Button, Copyable, Field, Name, Section, Table } from "../parts/elements.tsx";
 import { useLoad, usePages } from "../parts/state.ts";
 import { TOKEN_HINT } from "./sign-in.tsx";
@@ -48,7 +48,7 @@ export const Keys = (): JSX.Element => (signedIn().token === null ? <OwnKey /> :
 
 function OwnKey(): JSX.Element {
   const { accessKey, grants } = signedIn();
-  const hasAdminToken = useLoad(askAbout).value?.hasAdminToken ?? true;
+  const hasAdminToken = useLoad(fetchAbout).value?.hasAdminToken ?? true;
   return (
     <Section title={`Your key, ${accessKey}`}>
       {grants.map(grantLine)}
@@ -61,11 +61,11 @@ function OwnKey(): JSX.Element {
   );
 }
 
-const revoke = ({ accessKey }: Key): Promise<unknown> => askAdmin("revoke", { accessKey });
+const revoke = ({ accessKey }: Key): Promise<unknown> => callAdmin("revoke", { accessKey });
 
 function AllKeys(): JSX.Element {
   const pages = usePages(async (from: number | undefined = 0) => {
-    const keys = (await askAdmin<{ keys: Key[] }>("keys")).keys.filter((key) => !key.isRevoked);
+    const keys = (await callAdmin<{ keys: Key[] }>("keys")).keys.filter((key) => !key.isRevoked);
     const end = from + PAGE_KEYS;
     return { items: keys.slice(from, end), next: end < keys.length ? end : null };
   });
@@ -79,9 +79,9 @@ function AllKeys(): JSX.Element {
       <td class="actions">
         {!key.isRoot && (
           <>
-            <Opener label="Edit">
+            <DialogButton label="Edit">
               <KeyEditor old={key} />
-            </Opener>
+            </DialogButton>
             <Confirm verb="Delete" title="Delete this key" isDanger action={() => revoke(key)}>
               {key.accessKey} and its shared links stop working at once. This cannot be undone.
             </Confirm>
@@ -94,9 +94,9 @@ function AllKeys(): JSX.Element {
     <>
       <div class="row">
         <h1 class="grow">Access keys</h1>
-        <Opener label="Create key" class="main">
+        <DialogButton label="Create key" class="main">
           <KeyEditor />
-        </Opener>
+        </DialogButton>
       </div>
       <section class="panel stack keys">
         <Table pages={pages} columns={["Key", "Grants", ""]} empty="There are no keys.">
@@ -114,8 +114,8 @@ function KeyEditor({ old }: { old?: Key }): JSX.Element {
       name: field("name"),
       grants: grants.map((each) => `${placeOf(each)}:${each.rights}`),
     };
-    if (old !== undefined) return askAdmin("update-key", { ...body, accessKey: old.accessKey });
-    const { accessKey, secretKey } = await askAdmin<Credentials>("add-key", body);
+    if (old !== undefined) return callAdmin("update-key", { ...body, accessKey: old.accessKey });
+    const { accessKey, secretKey } = await callAdmin<Credentials>("add-key", body);
     return dialog.set(
       <Dialog title="The key is created">
         <p class="note warn">Copy the secret now. It is not shown again.</p>

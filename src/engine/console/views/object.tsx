@@ -5,19 +5,34 @@ import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { escapeText, roundedDuration, sizeText } from "../../base/text.ts";
 import { ENCODING_HEADER, PLAIN_IMAGE, TYPE_HEADER } from "../../node/console/about.ts";
-import { askAbout, askS3, askXml, linkTo, nowMs, unlessMissing } from "../api/session.ts";
-import type { Ask } from "../api/sign.ts";
-import { Dialog, Opener } from "../parts/dialog.tsx";
-import { Await, Copyable, Download, Facts, Section, Trail, timeText } from "../parts/elements.tsx";
-import { folderOf, go, useLoad } from "../parts/state.ts";
+import {
+  callS3,
+  fetchAbout,
+  fetchXml,
+  nowMs,
+  presignedLink,
+  unlessMissing,
+} from "../api/session.ts";
+import type { UnsignedRequest } from "../api/sign.ts";
+import { Dialog, DialogButton } from "../parts/dialog.tsx";
+import {
+  Await,
+  Breadcrumbs,
+  Copyable,
+  Download,
+  PropertyList,
+  Section,
+  timeText,
+} from "../parts/elements.tsx";
+import { navigateTo, parentPrefix, useLoad } from "../parts/state.ts";
 import { DeleteObjects } from "./delete.tsx";
-import { History, Versions } from "./past.tsx";
+import { ObjectHistory, Versions } from "./history.tsx";
 
 const TEXT_BYTES_MAX = 64 * 1_024;
 const IMAGE_BYTES_MAX = 32 * 1_024 * 1_024;
 const LINK_SPANS_S = [600, 3_600, 86_400, 604_800];
 
-type Shown = { readonly ask: Ask; readonly head: XMLHttpRequest };
+type Shown = { readonly ask: UnsignedRequest; readonly head: XMLHttpRequest };
 
 /** A proxy that compresses may drop the Content-Length. */
 const sizeIn = (head: XMLHttpRequest): number =>
@@ -29,30 +44,33 @@ export function ObjectView(props: {
   version: string | undefined;
 }): JSX.Element {
   const { bucket, name: key, version } = props;
-  const ask: Ask = { path: `${bucket}/${key}`, query: version ? { versionId: version } : {} };
-  const loaded = useLoad(() => askS3({ ...ask, method: "HEAD" }).catch(unlessMissing));
+  const ask: UnsignedRequest = {
+    path: `${bucket}/${key}`,
+    query: version ? { versionId: version } : {},
+  };
+  const loaded = useLoad(() => callS3({ ...ask, method: "HEAD" }).catch(unlessMissing));
   const head = loaded.value;
-  const folder = folderOf(key);
+  const folder = parentPrefix(key);
   const entry = { key, kind: "object", modified: null, versionId: null, isLatest: true } as const;
   return (
     <>
-      <Trail bucket={bucket} path={folder} last={key.slice(folder.length)}>
+      <Breadcrumbs bucket={bucket} path={folder} last={key.slice(folder.length)}>
         {head && <Download ask={ask} />}
         {head && (
-          <Opener label="Share">
+          <DialogButton label="Share">
             <Share ask={ask} />
-          </Opener>
+          </DialogButton>
         )}
         {head && !version && (
-          <Opener label="Delete" class="bad">
+          <DialogButton label="Delete" class="bad">
             <DeleteObjects
               bucket={bucket}
               chosen={[{ ...entry, size: sizeIn(head) }]}
-              after={() => go({ bucket, prefix: folder })}
+              after={() => navigateTo({ bucket, prefix: folder })}
             />
-          </Opener>
+          </DialogButton>
         )}
-      </Trail>
+      </Breadcrumbs>
       {version && <p class="note">You are looking at one version of this object.</p>}
       <Await for={loaded}>
         {(found) =>
@@ -69,7 +87,7 @@ export function ObjectView(props: {
         }
       </Await>
       <Versions bucket={bucket} name={key} />
-      <History bucket={bucket} name={key} ask={head ? ask : null} />
+      <ObjectHistory bucket={bucket} name={key} ask={head ? ask : null} />
     </>
   );
 }
@@ -77,7 +95,7 @@ export function ObjectView(props: {
 function Details({ ask, head }: Shown): JSX.Element {
   const header = (name: string): string | null => head.getResponseHeader(name);
   const tags = useLoad(async () => {
-    const xml = await askXml({ ...ask, query: { ...ask.query, tagging: "" } });
+    const xml = await fetchXml({ ...ask, query: { ...ask.query, tagging: "" } });
     const all = xml.child("TagSet")?.all("Tag") ?? [];
     return all.map((tag) => [tag.required("Key"), tag.text("Value")] as const);
   });
@@ -89,7 +107,7 @@ function Details({ ask, head }: Shown): JSX.Element {
   const until = timeText(header("x-amz-object-lock-retain-until-date"));
   return (
     <Section title="Details">
-      <Facts
+      <PropertyList
         facts={[
           ["Size", Number.isNaN(sizeIn(head)) ? null : sizeText(sizeIn(head))],
           ["Type", header(TYPE_HEADER)],
@@ -103,10 +121,12 @@ function Details({ ask, head }: Shown): JSX.Element {
         ]}
       />
       <h2>Metadata</h2>
-      {metadata.length === 0 ? <p class="muted">None</p> : <Facts facts={metadata} />}
+      {metadata.length === 0 ? <p class="muted">None</p> : <PropertyList facts={metadata} />}
       <h2>Tags</h2>
       <Await for={tags}>
-        {(facts) => (facts.length === 0 ? <p class="muted">None</p> : <Facts facts={facts} />)}
+        {(facts) =>
+          facts.length === 0 ? <p class="muted">None</p> : <PropertyList facts={facts} />
+        }
       </Await>
     </Section>
   );
@@ -123,10 +143,10 @@ function Preview({ ask, head }: Shown): JSX.Element {
       return size > IMAGE_BYTES_MAX ? (
         none
       ) : (
-        <img class="preview" src={linkTo(ask)} alt="Preview" />
+        <img class="preview" src={presignedLink(ask)} alt="Preview" />
       );
     const range = `bytes=0-${TEXT_BYTES_MAX - 1}`;
-    const text = (await askS3({ ...ask, headers: { range }, signal })).responseText;
+    const text = (await callS3({ ...ask, headers: { range }, signal })).responseText;
     if (text.includes("\0") || text.slice(0, -1).includes("\ufffd")) return none;
     const rest = size > TEXT_BYTES_MAX ? `\n… (the first ${sizeText(TEXT_BYTES_MAX)})` : "";
     return <pre class="preview">{escapeText(text) + rest}</pre>;
@@ -134,12 +154,12 @@ function Preview({ ask, head }: Shown): JSX.Element {
   return <Await for={preview}>{(shown) => shown}</Await>;
 }
 
-function Share({ ask }: { ask: Ask }): JSX.Element {
+function Share({ ask }: { ask: UnsignedRequest }): JSX.Element {
   const [lastsS, setLastsS] = useState(86_400);
   const link = useLoad(async () => {
-    await askAbout();
+    await fetchAbout();
     return {
-      url: new URL(linkTo(ask, lastsS), location.href).href,
+      url: new URL(presignedLink(ask, lastsS), location.href).href,
       endMs: nowMs() + lastsS * 1_000,
     };
   }, lastsS);

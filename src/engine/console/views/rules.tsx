@@ -9,14 +9,14 @@ import { SCHEMAS } from "../../s3/api/body/xml-schemas.ts";
 import { jsonOf, xmlOf } from "../../s3/api/buckets/setting-json.ts";
 import { readXml } from "../api/read-xml.ts";
 import {
-  corsWords,
-  lifecycleWords,
+  describeCorsRule,
+  describeLifecycleRule,
+  describeStatement,
   type Rule,
-  statementWords,
-  type Words,
+  type RuleDescription,
 } from "../api/rule-words.ts";
-import { askS3, putSetting, unlessMissing } from "../api/session.ts";
-import { Dialog, type Fields, fieldsOf, Opener } from "../parts/dialog.tsx";
+import { callS3, putSetting, unlessMissing } from "../api/session.ts";
+import { Dialog, DialogButton, type Fields, fieldsOf } from "../parts/dialog.tsx";
 import { Await, Button, Field, Name, Problem, Section } from "../parts/elements.tsx";
 import { useLoad } from "../parts/state.ts";
 
@@ -28,20 +28,20 @@ type Kind = {
   /** The JSON field that holds the list of rules. */
   readonly list: string;
   readonly none: string;
-  readonly words: (rule: Rule) => Words;
+  readonly words: (rule: Rule) => RuleDescription;
   readonly form: JSX.Element;
   readonly verb: string;
   ruleOf(field: Fields, bucket: string): Rule;
 };
 
-export const KINDS: readonly Kind[] = [
+export const RULE_KINDS: readonly Kind[] = [
   {
     name: "policy",
     title: "Policy",
     root: null,
     list: "Statement",
     none: "There is no policy.",
-    words: statementWords,
+    words: describeStatement,
     form: (
       <Field
         label="Prefix to publish"
@@ -64,7 +64,7 @@ export const KINDS: readonly Kind[] = [
     root: "LifecycleConfiguration",
     list: "Rules",
     none: "Nothing is deleted by age.",
-    words: lifecycleWords,
+    words: describeLifecycleRule,
     form: (
       <>
         <Field
@@ -97,7 +97,7 @@ export const KINDS: readonly Kind[] = [
     root: "CORSConfiguration",
     list: "CORSRules",
     none: "Pages of other sites cannot use this bucket.",
-    words: corsWords,
+    words: describeCorsRule,
     form: (
       <>
         <Field label="Site" name="origin" placeholder="https://app.example" />
@@ -120,7 +120,7 @@ const pretty = (setting: Rule): string => JSON.stringify(setting, null, 2);
 
 function RuleList(props: {
   kind: Kind;
-  words: readonly Words[];
+  words: readonly RuleDescription[];
   remove?(at: number): void;
 }): JSX.Element {
   return (
@@ -139,7 +139,7 @@ function RuleList(props: {
 }
 
 async function settingOf(bucket: string, { name, root, list }: Kind): Promise<Rule> {
-  const answer = await askS3({ path: bucket, query: { [name]: "" } }).catch(unlessMissing);
+  const answer = await callS3({ path: bucket, query: { [name]: "" } }).catch(unlessMissing);
   if (answer === null) return { ...(root === null && { Version: "2012-10-17" }), [list]: [] };
   const text = answer.responseText;
   return root === null ? JSON.parse(text) : jsonOf(readXml(text), root, SCHEMAS[root] ?? {});
@@ -149,7 +149,10 @@ export function Rules({ bucket, kind }: Props): JSX.Element {
   const loaded = useLoad(() => settingOf(bucket, kind));
   const editor = <Editor bucket={bucket} kind={kind} stored={pretty(loaded.value)} />;
   return (
-    <Section title={kind.title} actions={loaded.value && <Opener label="Edit">{editor}</Opener>}>
+    <Section
+      title={kind.title}
+      actions={loaded.value && <DialogButton label="Edit">{editor}</DialogButton>}
+    >
       <Await for={loaded}>
         {(setting) => <RuleList kind={kind} words={[setting[kind.list]].flat().map(kind.words)} />}
       </Await>
@@ -160,7 +163,7 @@ export function Rules({ bucket, kind }: Props): JSX.Element {
 function draftOf(
   text: string,
   kind: Kind,
-): { setting?: Rule; rules: Rule[]; words?: Words[]; error?: string } {
+): { setting?: Rule; rules: Rule[]; words?: RuleDescription[]; error?: string } {
   try {
     const setting = JSON.parse(text);
     const rules = [setting[kind.list]].flat();
@@ -183,7 +186,7 @@ function Editor({ bucket, kind, stored }: Props & { stored: string }): JSX.Eleme
     if (pretty(await settingOf(bucket, kind)) !== stored)
       throw new Error("Somebody has changed this setting meanwhile. Cancel, and edit it again.");
     if (rules.length === 0)
-      return askS3({ method: "DELETE", path: bucket, query: { [kind.name]: "" } });
+      return callS3({ method: "DELETE", path: bucket, query: { [kind.name]: "" } });
     const body = kind.root === null ? text : xmlOf(kind.root, setting);
     return putSetting(bucket, kind.name, body);
   };

@@ -4,30 +4,38 @@
 import type { JSX } from "preact";
 import { sizeText } from "../../base/text.ts";
 import { element, leaf } from "../../s3/api/body/xml.ts";
-import { askAdmin, askS3, askXml, putSetting, signedIn, unlessMissing } from "../api/session.ts";
-import { Confirm, Dialog, type Fields, Opener } from "../parts/dialog.tsx";
-import { Await, Copyable, Facts, Field, Section, Trail } from "../parts/elements.tsx";
-import { go, useLoad } from "../parts/state.ts";
+import {
+  callAdmin,
+  callS3,
+  fetchXml,
+  putSetting,
+  signedIn,
+  unlessMissing,
+} from "../api/session.ts";
+import { Confirm, Dialog, DialogButton, type Fields } from "../parts/dialog.tsx";
+import { Await, Breadcrumbs, Copyable, Field, PropertyList, Section } from "../parts/elements.tsx";
+import { navigateTo, useLoad } from "../parts/state.ts";
 import { totalText, useTotals } from "./buckets.tsx";
 import { versioningOf } from "./delete.tsx";
-import { auditOf } from "./past.tsx";
-import { KINDS, Rules } from "./rules.tsx";
+import { auditOf } from "./history.tsx";
+import { RULE_KINDS, Rules } from "./rules.tsx";
 
 type Props = { readonly bucket: string };
 
-export function Settings({ bucket }: Props): JSX.Element {
-  const remove = (): Promise<void> => askS3({ method: "DELETE", path: bucket }).then(() => go({}));
+export function BucketSettingsView({ bucket }: Props): JSX.Element {
+  const remove = (): Promise<void> =>
+    callS3({ method: "DELETE", path: bucket }).then(() => navigateTo({}));
   return (
     <>
-      <Trail bucket={bucket} path="" last="Settings">
+      <Breadcrumbs bucket={bucket} path="" last="Settings">
         <Confirm verb="Delete bucket" title={`Delete ${bucket}`} isDanger action={remove}>
           The bucket must be empty. Its settings and its audit records are deleted with it.
         </Confirm>
-      </Trail>
+      </Breadcrumbs>
       <PublicAcl bucket={bucket} />
       <div class="columns">
         <div class="stack">
-          {KINDS.map((kind) => (
+          {RULE_KINDS.map((kind) => (
             <Rules key={kind.name} bucket={bucket} kind={kind} />
           ))}
           <Versioning bucket={bucket} />
@@ -43,11 +51,11 @@ export function Settings({ bucket }: Props): JSX.Element {
 
 function PublicAcl({ bucket }: Props): JSX.Element | null {
   const target = { path: bucket, query: { acl: "" } };
-  const grants = useLoad(() => askXml(target))
+  const grants = useLoad(() => fetchXml(target))
     .value?.child("AccessControlList")
     ?.all("Grant");
   const close = (): Promise<unknown> =>
-    askS3({ ...target, method: "PUT", headers: { "x-amz-acl": "private" } });
+    callS3({ ...target, method: "PUT", headers: { "x-amz-acl": "private" } });
   return grants?.some((grant) => grant.child("Grantee")?.text("URI")) ? (
     <div class="note warn row">
       <p class="grow">The bucket's ACL lets others list it, and maybe read or write objects.</p>
@@ -68,10 +76,10 @@ function Size({ bucket }: Props): JSX.Element {
     };
     // Each request counts some more of the bucket.
     for (let isSet = false; !isSet; )
-      ({ isSet } = await askAdmin<{ isSet: boolean }>("quota", body));
+      ({ isSet } = await callAdmin<{ isSet: boolean }>("quota", body));
   };
   const edit = signedIn().token !== null && (
-    <Opener label="Set quota">
+    <DialogButton label="Set quota">
       <Dialog title="Set the quota" verb="Save" action={save}>
         <Field
           label="GiB"
@@ -83,13 +91,13 @@ function Size({ bucket }: Props): JSX.Element {
           hint="Empty for none. Writes beyond it are refused, and nothing is deleted."
         />
       </Dialog>
-    </Opener>
+    </DialogButton>
   );
   return (
     <Section title="Size" actions={totals.value && edit}>
       <Await for={totals}>
         {({ current, older, parts, quotaBytes, isComplete }) => (
-          <Facts
+          <PropertyList
             facts={[
               ["Current", totalText(current, "object", isComplete)],
               ["Older", totalText(older, "version", isComplete)],
@@ -106,7 +114,7 @@ function Size({ bucket }: Props): JSX.Element {
 
 function Versioning({ bucket }: Props): JSX.Element {
   const loaded = useLoad(() => versioningOf(bucket));
-  const lock = useLoad(() => askXml({ path: bucket, query: { "object-lock": "" } })).value;
+  const lock = useLoad(() => fetchXml({ path: bucket, query: { "object-lock": "" } })).value;
   const isOn = loaded.value === "Enabled";
   const body = element("VersioningConfiguration", leaf("Status", isOn ? "Suspended" : "Enabled"));
   const set = (): Promise<unknown> => putSetting(bucket, "versioning", body);

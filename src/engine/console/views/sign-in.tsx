@@ -6,7 +6,7 @@ import { useState } from "preact/hooks";
 import { signedIn, signIn } from "../api/session.ts";
 import { useSubmit } from "../parts/dialog.tsx";
 import { Button, Field, Problem } from "../parts/elements.tsx";
-import { go } from "../parts/state.ts";
+import { navigateTo } from "../parts/state.ts";
 
 export const TOKEN_HINT =
   "A single node keeps the token in the file secret in its directory, such as /data/secret. Otherwise see adminToken or adminTokenFile in the node's config.toml.";
@@ -22,7 +22,7 @@ export function SignIn(): JSX.Element {
     if (first === undefined || first.bucket === "*" || location.hash !== "") return;
     const { bucket, prefix } = first;
     if (others.every((each) => each.bucket === bucket && each.prefix === prefix))
-      go({ bucket, prefix: prefix ?? "" });
+      navigateTo({ bucket, prefix: prefix ?? "" });
   });
   return (
     <main class="sign-in">

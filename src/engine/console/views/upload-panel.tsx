@@ -3,7 +3,13 @@
  */
 import type { JSX } from "preact";
 import { pluralized, sizeText } from "../../base/text.ts";
-import { cancel, isOpen, start, type Upload, uploads } from "../api/uploads.ts";
+import {
+  cancelUpload,
+  isUploadPending,
+  startUpload,
+  type Upload,
+  uploads,
+} from "../api/uploads.ts";
 import { Button, Name } from "../parts/elements.tsx";
 
 const LISTED_MAX = 50;
@@ -25,7 +31,7 @@ export function UploadPanel(): JSX.Element | null {
   if (all.length === 0) return null;
   const having = (...states: Upload["state"][]): Upload[] =>
     all.filter(({ state }) => states.includes(state));
-  const [open, done] = [all.filter(isOpen), having("done")];
+  const [open, done] = [all.filter(isUploadPending), having("done")];
   const [taken, failed] = [having("exists"), having("failed")];
   const running = having("sending", "retrying");
   // The browser blocks to learn a file's size, so those of waiting files are not read.
@@ -42,8 +48,8 @@ export function UploadPanel(): JSX.Element | null {
         <strong class="grow" role="status">
           {done.length} of {pluralized(all.length, "file")} uploaded{others}
         </strong>
-        {button("Try again", failed, (upload) => start(upload, upload.mayReplace))}
-        {button("Cancel all", open, cancel)}
+        {button("Try again", failed, (upload) => startUpload(upload, upload.mayReplace))}
+        {button("Cancel all", open, cancelUpload)}
         {open.length === 0 && <Button label="Close" onClick={() => uploads.set([])} />}
       </div>
       {open.length > 0 && (
@@ -56,8 +62,8 @@ export function UploadPanel(): JSX.Element | null {
       {taken.length > 0 && (
         <div class="note warn row" role="alert">
           <span class="grow">Replace {pluralized(taken.length, "existing object")}?</span>
-          {button("Skip", taken, cancel)}
-          {button("Replace", taken, (upload) => start(upload, true))}
+          {button("Skip", taken, cancelUpload)}
+          {button("Replace", taken, (upload) => startUpload(upload, true))}
         </div>
       )}
       {[...running, ...failed, ...taken].slice(0, LISTED_MAX).map((upload) => (
@@ -68,7 +74,7 @@ export function UploadPanel(): JSX.Element | null {
               <Name text={stateText(upload)} />
             </small>
           </p>
-          {button("Cancel", [upload].filter(isOpen), cancel)}
+          {button("Cancel", [upload].filter(isUploadPending), cancelUpload)}
         </div>
       ))}
     </aside>

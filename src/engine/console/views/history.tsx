@@ -5,10 +5,10 @@ import type { JSX } from "preact";
 import { escapeLine, shellQuote, sizeText } from "../../base/text.ts";
 import { encode, encodePath } from "../../s3/api/request.ts";
 import type { AuditRecord } from "../../s3/audit/record.ts";
-import { aclAfter, deletePage, type Entry, listPage } from "../api/objects.ts";
-import { Failure } from "../api/send.ts";
-import { askS3, askXml, unlessMissing } from "../api/session.ts";
-import type { Ask, Texts } from "../api/sign.ts";
+import { aclForReplacement, deletePage, listPage, type ObjectEntry } from "../api/objects.ts";
+import { RequestFailure } from "../api/send.ts";
+import { callS3, fetchXml, unlessMissing } from "../api/session.ts";
+import type { StringMap, UnsignedRequest } from "../api/sign.ts";
 import { Confirm } from "../parts/dialog.tsx";
 import { Copyable, Download, Name, Section, Table, timeText } from "../parts/elements.tsx";
 import { useLoad, usePages } from "../parts/state.ts";
@@ -16,7 +16,7 @@ import { versioningOf } from "./delete.tsx";
 
 /** A page of the history covers this many records of the bucket. */
 const SCANNED_RECORDS = 10_000;
-const CHANGES: Texts = {
+const CHANGES: StringMap = {
   put: "Stored",
   adopt: "Found",
   mark: "Marked as deleted",
@@ -28,20 +28,20 @@ type Audit = { readonly id: string; readonly count: number; readonly records: Au
 
 export function Versions({ bucket, name }: Named): JSX.Element | null {
   const versioning = useLoad(() => versioningOf(bucket)).value;
-  const pages = usePages(async (from: Texts | undefined) => {
+  const pages = usePages(async (from: StringMap | undefined) => {
     const page = await listPage({ bucket, prefix: name, hasVersions: true }, { ...from });
     const items = page.items.filter(({ key }) => key === name);
     return { items, next: items.length < page.items.length ? null : page.next };
   });
-  const row = (entry: Entry): JSX.Element => {
+  const row = (entry: ObjectEntry): JSX.Element => {
     const [version, time] = [entry.versionId ?? "null", timeText(entry.modified)];
     const path = `${bucket}/${name}`;
     const restore = async (): Promise<unknown> => {
       if ((await versioningOf(bucket)) !== versioning)
         throw new Error("The bucket's versioning has changed. Cancel, and look again.");
       const source = { "x-amz-copy-source": `${encodePath(path)}?versionId=${encode(version)}` };
-      const headers = { ...source, "x-amz-acl": await aclAfter(path, version, null) };
-      return askXml({ method: "PUT", path, headers });
+      const headers = { ...source, "x-amz-acl": await aclForReplacement(path, version, null) };
+      return fetchXml({ method: "PUT", path, headers });
     };
     const remove = (): Promise<void> => deletePage(bucket, [entry]);
     const isMarker = entry.kind === "marker";
@@ -77,21 +77,25 @@ export function Versions({ bucket, name }: Named): JSX.Element | null {
   ) : null;
 }
 
-export async function auditOf(bucket: string, query: Texts = {}): Promise<Audit> {
-  const { responseText } = await askS3({ path: bucket, query: { "cairn-audit": "", ...query } });
+export async function auditOf(bucket: string, query: StringMap = {}): Promise<Audit> {
+  const { responseText } = await callS3({ path: bucket, query: { "cairn-audit": "", ...query } });
   const lines = responseText.trimEnd().split("\n");
   const [state, ...records] = lines.map((line) => JSON.parse(line));
   return { ...state, records };
 }
 
 /** Shows an object's audit records, or nothing if the bucket is not audited. `ask` is null for a missing object. */
-export function History({ bucket, name, ask }: Named & { ask: Ask | null }): JSX.Element | null {
+export function ObjectHistory({
+  bucket,
+  name,
+  ask,
+}: Named & { ask: UnsignedRequest | null }): JSX.Element | null {
   const proof = ask && { ...ask, query: { ...ask.query, "cairn-proof": "" } };
   const isAudited = useLoad(async () => {
     // A key that is limited to a prefix may not read the records, but it can get proofs.
     const found = auditOf(bucket).catch((error: unknown) =>
-      proof !== null && error instanceof Failure && error.status === 403
-        ? askS3(proof)
+      proof !== null && error instanceof RequestFailure && error.status === 403
+        ? callS3(proof)
         : Promise.reject(error),
     );
     return (await found.catch(unlessMissing)) !== null;
