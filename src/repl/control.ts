@@ -5,7 +5,7 @@
  */
 import { closeSync, constants, openSync, readSync, writeSync } from "node:fs";
 import { concatBytes } from "../engine/base/bytes.ts";
-import type { Watch } from "../engine/sim/scenario/script.ts";
+import type { CommandMonitor } from "../engine/sim/scenario/script.ts";
 import { setTerminalModes, suspend } from "./keyboard.ts";
 
 /** The interval for polling the terminal. Shorter commands never touch it. */
@@ -27,8 +27,8 @@ export type ControlOptions = {
   onTimeout(): void;
 };
 
-export class CommandWatch implements Watch {
-  stop: Watch["stop"] = null;
+export class CommandWatch implements CommandMonitor {
+  stop: CommandMonitor["stop"] = null;
   private readonly options: ControlOptions;
   private readonly startMs = performance.now();
   private pollAtMs: number;

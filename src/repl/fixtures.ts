@@ -16,8 +16,8 @@ import { EngineError } from "../engine/base/errors.ts";
 import { nearestWord } from "../engine/base/nearest.ts";
 import { badLine, keyIn } from "../engine/node/config/toml-section.ts";
 import { FIXTURE_LIMIT, readText } from "../engine/node/os/read-whole.ts";
-import { type Area, keysOf } from "../engine/sim/scenario/area.ts";
-import { type Call, printCalls } from "../engine/sim/scenario/grammar.ts";
+import { type Area, verbKeysOf } from "../engine/sim/scenario/area.ts";
+import { printCalls, type VerbCall } from "../engine/sim/scenario/grammar.ts";
 
 export type Fixture = {
   readonly name: string;
@@ -87,7 +87,7 @@ function parseToml(name: string, text: string): Table {
 }
 
 /** Why no world can be made of these words, or null. */
-function refusalOf(area: Area, words: Call): string | null {
+function refusalOf(area: Area, words: VerbCall): string | null {
   try {
     area.open(words);
     return null;
@@ -119,7 +119,7 @@ function fixtureOf(name: string, table: Table, areas: readonly Area[], source = 
   );
   const words = entries.map(([given, value]) => {
     const key = given === "backupquorum" ? "quorum" : given.replaceAll("_", "-");
-    const keys = keysOf(area);
+    const keys = verbKeysOf(area);
     if (!keys.includes(key)) {
       const guess = nearestWord(key, keys.includes("quorum") ? [...keys, "backupquorum"] : keys);
       const advice = guess === null ? `the keys are ${keys.join(", ")}` : `did you mean ${guess}?`;

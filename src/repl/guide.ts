@@ -3,7 +3,7 @@
  * line goes to the simulated session. An explanation is true only of the tour's own world, so the
  * user's changes are taken back before the tour goes on.
  */
-import { type Call, parseCalls, printCalls } from "../engine/sim/scenario/grammar.ts";
+import { parseCalls, printCalls, type VerbCall } from "../engine/sim/scenario/grammar.ts";
 import type { OutputLine, PromptBackend } from "./repl.ts";
 import type { ReplSession } from "./session.ts";
 import { allTours, type Tour } from "./tours.ts";
@@ -35,7 +35,7 @@ export class TourGuide implements PromptBackend {
     return [{ bold: this.tour.title }, ...TOUR_HELP, ...this.announcement()];
   }
 
-  answer(calls: readonly Call[]): readonly OutputLine[] {
+  answer(calls: readonly VerbCall[]): readonly OutputLine[] {
     const step = this.tour.steps[this.next];
     if (step === undefined) return this.session.answer(calls);
     const typed = printCalls(calls);

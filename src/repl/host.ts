@@ -16,14 +16,14 @@ import { EngineError } from "../engine/base/errors.ts";
 import { decodeText } from "../engine/base/text.ts";
 import { SCENARIO_LIMIT, tooLarge } from "../engine/node/os/read-whole.ts";
 import { printCalls } from "../engine/sim/scenario/grammar.ts";
-import type { Host } from "../engine/sim/scenario/script.ts";
+import type { ScenarioHost } from "../engine/sim/scenario/script.ts";
 import { CommandWatch, type ControlOptions } from "./control.ts";
 
 /** Recognises a scenario by lines that no TOML file has. */
 const SCENARIO = /^[ \t]*(world[ \t]+[a-z]|----)/m;
 
 /** `timeoutMs` limits each command. `onTimeout` is called when that ends one in a pipe. */
-export function replHost(timeoutMs?: number, onTimeout: () => void = () => {}): Host {
+export function replHost(timeoutMs?: number, onTimeout: () => void = () => {}): ScenarioHost {
   const isInteractive = process.stdin.isTTY === true && process.stdout.isTTY === true;
   const options: ControlOptions = {
     isInteractive,

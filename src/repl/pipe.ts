@@ -7,15 +7,15 @@
  */
 import { SCENARIO_LIMIT, tooLarge } from "../engine/node/os/read-whole.ts";
 import {
-  type Call,
   printStanza,
   type Stanza,
   StanzaReader,
+  type VerbCall,
 } from "../engine/sim/scenario/grammar.ts";
 import { beforeExit } from "./session.ts";
 
 /** A line of verbs as it was written, with those of its calls that are to run. */
-export type TypedLine = { readonly text: string; readonly calls: readonly Call[] };
+export type TypedLine = { readonly text: string; readonly calls: readonly VerbCall[] };
 
 export type AnsweredStanza = Stanza & {
   readonly text: string;
@@ -28,7 +28,7 @@ export async function* answerPipe(
   input: AsyncIterable<Uint8Array>,
   session: {
     answer(
-      calls: readonly Call[],
+      calls: readonly VerbCall[],
       lines: readonly TypedLine[],
     ): readonly string[] | Promise<readonly string[]>;
   },

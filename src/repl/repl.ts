@@ -10,10 +10,10 @@ import { EngineError } from "../engine/base/errors.ts";
 import { escapeText } from "../engine/base/text.ts";
 import {
   ANSWER_MARK,
-  type Call,
   GrammarError,
-  goesOn,
+  isContinuedLine,
   parseCalls,
+  type VerbCall,
   withoutComment,
 } from "../engine/sim/scenario/grammar.ts";
 import { errorLine } from "../engine/sim/scenario/verbs.ts";
@@ -35,7 +35,7 @@ export type PromptBackend = {
   /** Whether the session's commands change real data. */
   readonly isLive?: boolean;
   /** The lines to print, or a job that needs the terminal for itself. */
-  answer(calls: readonly Call[], typed: string): readonly OutputLine[] | Job;
+  answer(calls: readonly VerbCall[], typed: string): readonly OutputLine[] | Job;
   completions(words: readonly string[]): readonly string[];
   /** The answer to an empty line. */
   enter?(): readonly OutputLine[];
@@ -199,7 +199,7 @@ class LineLoop implements Disposable {
     else if (line.trim() === "") this.isSkipping = false;
     if (this.isSkipping || typed === "") return null;
     const text = `${this.begun}${typed}`;
-    this.begun = goesOn(text) ? `${text.replace(/\\$/, "")} ` : "";
+    this.begun = isContinuedLine(text) ? `${text.replace(/\\$/, "")} ` : "";
     return this.begun === "" ? text : null;
   }
 }

@@ -4,17 +4,17 @@
  */
 import { EngineError } from "../engine/base/errors.ts";
 import type { Area } from "../engine/sim/scenario/area.ts";
-import { type Call, parseCalls } from "../engine/sim/scenario/grammar.ts";
-import { type Host, Scenario } from "../engine/sim/scenario/script.ts";
-import type { Failure } from "../engine/sim/world/trace.ts";
+import { parseCalls, type VerbCall } from "../engine/sim/scenario/grammar.ts";
+import { Scenario, type ScenarioHost } from "../engine/sim/scenario/script.ts";
+import type { VerbFailure } from "../engine/sim/world/trace.ts";
 
 export type ReplSession = {
   /** The name shown in the prompt. */
   readonly name: string;
   /** One answer for all the calls, as non-empty lines. */
-  answer(calls: readonly Call[]): readonly string[];
+  answer(calls: readonly VerbCall[]): readonly string[];
   /** The statuses of the verbs that failed in the last answer. */
-  failures(): readonly Failure[];
+  failures(): readonly VerbFailure[];
   /** Completions for the last word. */
   completions(words: readonly string[]): readonly string[];
 };
@@ -22,7 +22,7 @@ export type ReplSession = {
 const EXIT_WORDS = ["exit", "quit", "q"];
 
 /** The calls before the first `exit`, or all of them. */
-export function beforeExit(calls: readonly Call[]): readonly Call[] {
+export function beforeExit(calls: readonly VerbCall[]): readonly VerbCall[] {
   const at = calls.findIndex(([verb]) => EXIT_WORDS.includes(verb?.value ?? ""));
   return at < 0 ? calls : calls.slice(0, at);
 }
@@ -34,7 +34,7 @@ export function beforeExit(calls: readonly Call[]): readonly Call[] {
 export function simulatedSession(
   areas: readonly Area[],
   worldLine: string | null,
-  host: Host = {},
+  host: ScenarioHost = {},
 ): { session: ReplSession; greeting: readonly string[] } {
   const scenario = new Scenario(areas, { keepsCheckpoints: true, ...host });
   const session: ReplSession = {

@@ -19,13 +19,13 @@ import storeSync from "../../fixtures/tours/store-sync.txt";
 import volumeResend from "../../fixtures/tours/volume-resend.txt";
 import { EngineError } from "../engine/base/errors.ts";
 import { nearestWord } from "../engine/base/nearest.ts";
-import { type Call, parseScenario } from "../engine/sim/scenario/grammar.ts";
+import { parseScenario, type VerbCall } from "../engine/sim/scenario/grammar.ts";
 
 export type TourStep = {
   readonly explanation: readonly string[];
   /** The lines of verbs, as a user would type them. */
   readonly commands: readonly string[];
-  readonly calls: readonly Call[];
+  readonly calls: readonly VerbCall[];
 };
 
 export type Tour = {

@@ -8,7 +8,7 @@ import type { AdminNode } from "../../src/engine/operations/admin-calls.ts";
 import type { AdminDeps } from "../../src/engine/operations/deps.ts";
 import { attempt } from "../../src/engine/operations/tasks.ts";
 import { AdminTransport, adminNodeOf } from "../../src/engine/sim/operations/admin-transport.ts";
-import { Machine } from "../../src/engine/sim/operations/machine.ts";
+import { SimMachine } from "../../src/engine/sim/operations/machine.ts";
 import { PaxosCluster } from "../../src/engine/sim/paxos/world.ts";
 import { DAEMON } from "../../src/engine/sim/world/process.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
@@ -50,14 +50,14 @@ const simulated: Driver = async (handler, call, timeoutMs) => {
   const id = nodeId("a");
   if (handler !== null) world.startNode(id);
   const daemon = world.running(id, DAEMON);
-  const transport = new AdminTransport(world, () => daemon && new Machine(world, daemon));
+  const transport = new AdminTransport(world, () => daemon && new SimMachine(world, daemon));
   transport.serve(
     servedBy(function* () {
       const answer = handler?.(() => world.crashNode(id));
       return answer === "silence" ? yield* new Future() : answer;
     }),
   );
-  const operator = new Machine(world, null);
+  const operator = new SimMachine(world, null);
   const task = call(transport.portsOf(operator), adminNodeOf(id), timeoutMs);
   const ended = operator.start("call", attempt(task));
   runFor(world, 2 * timeoutMs, () => ended.isDone);

@@ -6,7 +6,7 @@ import { sleep } from "../../src/engine/host/host.ts";
 import { ScrubSchedule } from "../../src/engine/host/scrub-schedule.ts";
 import { attempt } from "../../src/engine/operations/tasks.ts";
 import { VolumeScrub } from "../../src/engine/operations/volume-scrub.ts";
-import { rot } from "../../src/engine/sim/volume/rot.ts";
+import { injectBitRot } from "../../src/engine/sim/volume/rot.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
 import { commandOwner } from "../../src/engine/volume/asking.ts";
 import type { CompareResult } from "../../src/engine/volume/commands.ts";
@@ -73,7 +73,7 @@ function bench() {
   }
 
   const damage = (id: NodeId, block: number): void =>
-    expect(rot(cluster.nodeOf(id)!, world.filesOf(id), "v", block * BLOCK)).not.toBeNull();
+    expect(injectBitRot(cluster.nodeOf(id)!, world.filesOf(id), "v", block * BLOCK)).not.toBeNull();
   const [first, second, third] = volume.map().mirrors.map(({ node }) => node as NodeId);
   return { ...volume, state, start, damage, first: first!, second: second!, third: third! };
 }

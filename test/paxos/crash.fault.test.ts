@@ -6,7 +6,7 @@
 import { describe, expect, test } from "bun:test";
 import type { NodeId } from "../../src/engine/base/ids.ts";
 import { PaxosCheckers } from "../../src/engine/sim/paxos/checkers.ts";
-import { PaxosClients, put } from "../../src/engine/sim/paxos/clients.ts";
+import { kvPutRequest, PaxosClients } from "../../src/engine/sim/paxos/clients.ts";
 import { PaxosCluster } from "../../src/engine/sim/paxos/world.ts";
 import { diffDisks } from "../../src/engine/sim/world/disk.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
@@ -29,7 +29,7 @@ function open(): { cluster: PaxosCluster; clients: PaxosClients } {
 function writeAndHeal(cluster: PaxosCluster, clients: PaxosClients): void {
   const { world } = cluster;
   for (let i = 0; i < WRITES; i++) {
-    const call = clients.ask("c" as NodeId, put("k", clients.nextValue()));
+    const call = clients.ask("c" as NodeId, kvPutRequest("k", clients.nextValue()));
     runFor(world, 8_000, () => call.state !== "waiting");
   }
   runFor(world, 5_000, () => world.crashPointCount === 0); // leases alone come to the point
@@ -39,7 +39,7 @@ function writeAndHeal(cluster: PaxosCluster, clients: PaxosClients): void {
   }
   const endings: (string | undefined)[] = [];
   for (let i = 0; i < 3 && endings.at(-1) !== "kv.written"; i++) {
-    const call = clients.ask("c" as NodeId, put("k", clients.nextValue()));
+    const call = clients.ask("c" as NodeId, kvPutRequest("k", clients.nextValue()));
     runFor(world, 5_000, () => call.state !== "waiting");
     endings.push(call.body?.kind); // the first may have been on its way to a leader that was gone
     runFor(world, 2_000);

@@ -2,7 +2,7 @@
 import { EngineError } from "../../src/engine/base/errors.ts";
 import { areas } from "../../src/engine/sim/areas.ts";
 import { parseCalls } from "../../src/engine/sim/scenario/grammar.ts";
-import { Scenario, type Watch } from "../../src/engine/sim/scenario/script.ts";
+import { type CommandMonitor, Scenario } from "../../src/engine/sim/scenario/script.ts";
 
 export class InMemory {
   readonly files = new Map<string, string>();
@@ -46,9 +46,9 @@ export class InMemory {
     return text;
   }
 
-  private watch(): Watch {
+  private watch(): CommandMonitor {
     const watch = {
-      stop: null as Watch["stop"],
+      stop: null as CommandMonitor["stop"],
       shouldStop: (): boolean => {
         if (--this.pollsLeft <= 0) watch.stop = { kind: "user" };
         return watch.stop !== null;

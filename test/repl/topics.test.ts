@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { areas } from "../../src/engine/sim/areas.ts";
-import { keysOf } from "../../src/engine/sim/scenario/area.ts";
+import { verbKeysOf } from "../../src/engine/sim/scenario/area.ts";
 import { MARKS } from "../../src/engine/sim/scenario/topics/marks.ts";
 import { MESSAGES } from "../../src/engine/sim/scenario/topics/messages.ts";
 import { SETTINGS } from "../../src/engine/sim/scenario/topics/settings.ts";
@@ -21,7 +21,7 @@ test("the table of messages has exactly the kinds that exist", () => {
 test("every key of a `world` line and of `knob` has a sentence", () => {
   const knobs = areas.flatMap(({ verbs }) => verbs).filter(({ name }) => name === "knob");
   expect(knobs).not.toEqual([]);
-  expect([...areas, ...knobs].flatMap(keysOf).filter((key) => !(key in SETTINGS))).toEqual([]);
+  expect([...areas, ...knobs].flatMap(verbKeysOf).filter((key) => !(key in SETTINGS))).toEqual([]);
 });
 
 test("`help` prints each sentence, so no verb or group hides one", () => {

@@ -4,7 +4,7 @@ import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { mkdtemp, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { keysOf } from "../../src/engine/sim/scenario/area.ts";
+import { verbKeysOf } from "../../src/engine/sim/scenario/area.ts";
 import { parseCalls, parseScenario } from "../../src/engine/sim/scenario/grammar.ts";
 import { checkScript } from "../../src/engine/sim/scenario/script.ts";
 import { areas } from "../../src/repl/areas.ts";
@@ -137,7 +137,7 @@ describe("fixtures", () => {
   });
 
   test("the manual lists every key", () => {
-    const keys = areas.flatMap(keysOf).filter((key) => key !== "register"); // it has one value
+    const keys = areas.flatMap(verbKeysOf).filter((key) => key !== "register"); // it has one value
     expect(keys.filter((key) => !manual.includes(`\`${key}\``))).toEqual([]);
   });
 });

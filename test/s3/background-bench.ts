@@ -55,7 +55,7 @@ export class Background extends S3Sim {
   /** Cuts the node's power. It comes back without these chunks. */
   restart(id: NodeId, lost: readonly string[] = []): void {
     this.world.crashNode(id, "none");
-    for (const chunk of lost) this.checkers.harm(id, chunk, null);
+    for (const chunk of lost) this.checkers.damageCopy(id, chunk, null);
     this.world.startNode(id);
   }
 

@@ -21,7 +21,7 @@ test("a lost chunk is still known after a power cut, until its object is deleted
   sim.wait([clients.put(A, "x", 2_500)]);
   runFor(world, 1_000);
   const [chunk = ""] = cluster.chunksAt(A).ids();
-  for (const id of cluster.ids) checkers.harm(id, chunk, 1);
+  for (const id of cluster.ids) checkers.damageCopy(id, chunk, 1);
   sim.wait(cluster.ids.map((id) => sim.scrub(id)));
   expect(known(true)).toEqual([1, 1, 1]);
 

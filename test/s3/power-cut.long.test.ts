@@ -6,7 +6,7 @@ import { SYNC_EVERY_BLOCKS } from "../../src/engine/s3/chunks/storage/chunks.ts"
 import { chunkIdOf } from "../../src/engine/s3/metadata/schema.ts";
 import { outcomeOf } from "../../src/engine/sim/s3/replies.ts";
 import { S3Sim } from "../../src/engine/sim/s3/simulation.ts";
-import { DAEMON, type Keep } from "../../src/engine/sim/world/process.ts";
+import { DAEMON, type KeptOnCrash } from "../../src/engine/sim/world/process.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
 import { onlyComputes } from "../only-computes.ts";
 
@@ -31,7 +31,7 @@ function startAll({ world, cluster }: S3Sim): void {
   );
 }
 
-function cutAll(sim: S3Sim, keep: Keep): void {
+function cutAll(sim: S3Sim, keep: KeptOnCrash): void {
   for (const id of sim.cluster.ids) sim.world.crashNode(id, keep);
   runFor(sim.world, 100); // blocks in flight find nobody
   startAll(sim);

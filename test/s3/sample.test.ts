@@ -56,9 +56,9 @@ test("one missing copy that a reader meets begins the check of all, and a flippe
       bench.at(C).table.store.suspect(ids[0]!);
       bench.run(6_000);
     }).size;
-  bench.checkers.harm(C, ids[0]!, 0);
+  bench.checkers.damageCopy(C, ids[0]!, 0);
   expect(touchedAfterReport()).toBe(1);
-  for (const id of ids) bench.checkers.harm(C, id, null);
+  for (const id of ids) bench.checkers.damageCopy(C, id, null);
   expect(touchedAfterReport()).toBe(8);
   expect(bench.cluster.chunksAt(C).ids().sort()).toEqual(ids);
   expect(touchedAfterReport()).toBe(1);

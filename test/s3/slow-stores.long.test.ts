@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { Future, immediateTask, spawn } from "../../src/engine/host/task.ts";
 import { ALL_MESSAGES } from "../../src/engine/sim/node/cluster.ts";
-import type { Asked } from "../../src/engine/sim/s3/replies.ts";
+import type { SimS3Request } from "../../src/engine/sim/s3/replies.ts";
 import { S3Sim } from "../../src/engine/sim/s3/simulation.ts";
 import { ScriptedPaxos } from "../../src/engine/sim/sync/scripted.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
@@ -22,7 +22,7 @@ function cluster() {
   const { clients } = s3;
   s3.cluster.begin();
   world.trace.recording = false;
-  function msOf(...requests: Asked[]): number {
+  function msOf(...requests: SimS3Request[]): number {
     const ms = msUntil(world, () => requests.every(({ outcome }) => outcome !== null));
     for (const { outcome } of requests) expect(outcome).toStartWith("200");
     return ms;

@@ -103,7 +103,7 @@ test("the walk is due by the date, and after a crash goes on where it was", () =
   const bench = many();
   bench.wait([bench.scrub(C)]);
   const [ids, endedMs] = [idsOf(bench), bench.at(C).table.scrubber.schedule.endedMs];
-  bench.checkers.harm(C, ids[1_300]!, 0);
+  bench.checkers.damageCopy(C, ids[1_300]!, 0);
   bench.world.filesOf(C, "chunks").transferMs = [20, 20];
   bench.world.skewClock(C, 6 * DAY_MS);
   expect(bench.filesTouched(C, () => bench.run(20_000)).size).toBe(0);
@@ -159,7 +159,7 @@ test("a lost chunk is tried again alone", () => {
   const bench = new Background();
   bench.fill("k", 10);
   const [lost] = idsOf(bench) as [string];
-  for (const id of [A, B]) bench.checkers.harm(id, lost, null);
+  for (const id of [A, B]) bench.checkers.damageCopy(id, lost, null);
   bench.restart(C, [lost]);
   bench.until(() => isReady(bench));
   bench.rounds();

@@ -7,7 +7,7 @@ import { homesAmong, Placement } from "../../src/engine/s3/chunks/placement.ts";
 import { chunkIdOf } from "../../src/engine/s3/metadata/schema.ts";
 import { outcomeOf } from "../../src/engine/sim/s3/replies.ts";
 import { S3Sim } from "../../src/engine/sim/s3/simulation.ts";
-import { placing } from "../../src/engine/sim/seeds/zones.ts";
+import { assignZonesRequest } from "../../src/engine/sim/seeds/zones.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
 
 const IDS = [..."abcdef"].map(nodeId);
@@ -101,7 +101,7 @@ function begun(nodeCount: number) {
     sim,
     name(zones: string): void {
       cluster.run(A, function* ({ deps }) {
-        yield* deps.ask(placing(cluster.ids, zones));
+        yield* deps.ask(assignZonesRequest(cluster.ids, zones));
       });
       runFor(world, 500);
     },

@@ -2,13 +2,13 @@
 import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
 import {
-  type Call,
   parseCalls,
   parseScenario,
   printCalls,
   printScenario,
   type Stanza,
   StanzaReader,
+  type VerbCall,
 } from "../../src/engine/sim/scenario/grammar.ts";
 
 const value = fc.oneof(
@@ -35,7 +35,7 @@ const key = fc.constantFrom("until", "adds", "at.x", "K9");
 const verb = fc
   .constantFrom("run", "deliver", "ask-hold", "world")
   .map((name) => ({ key: null, value: name }));
-const call: fc.Arbitrary<Call> = fc
+const call: fc.Arbitrary<VerbCall> = fc
   .tuple(verb, fc.array(fc.record({ key: fc.option(key), value }), { maxLength: 4 }))
   .map(([first, rest]) => [first, ...rest]);
 const calls = fc.array(call, { minLength: 1, maxLength: 3 });
@@ -70,7 +70,9 @@ const scenario: fc.Arbitrary<Stanza[]> = fc.array(stanza, { maxLength: 4 }).map(
 describe("round trips", () => {
   test("calls: parse(print(x)) is x", () => {
     fc.assert(
-      fc.property(calls, (each) => expect(parseCalls(printCalls(each))).toEqual(each as Call[])),
+      fc.property(calls, (each) =>
+        expect(parseCalls(printCalls(each))).toEqual(each as VerbCall[]),
+      ),
       { numRuns: 2_000 },
     );
   });

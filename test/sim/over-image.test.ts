@@ -13,7 +13,7 @@ import {
   applyFlush,
   type DiskImage,
   emptyDisk,
-  fileOf,
+  readDiskFile,
   setFile,
 } from "../../src/engine/sim/world/disk.ts";
 import { rankedRowsIn, treeOver } from "../../src/engine/store/ranked.ts";
@@ -78,7 +78,7 @@ test("appends to a long file share its bytes, and no version sees another's", ()
     applyFlush(disk, { change: "append", file: "f", at, bytes: Uint8Array.of(byte) });
   const first = append(setFile(emptyDisk, "f", new Uint8Array(at)), at, 1);
   const disks = [first, append(first, at + 1, 2), append(first, at + 1, 3), append(first, at, 4)];
-  const files = disks.map((disk) => fileOf(disk, "f")!);
+  const files = disks.map((disk) => readDiskFile(disk, "f")!);
   expect(files.map((file) => [...file.subarray(at)])).toEqual([[1], [1, 2], [1, 3], [4]]);
   expect(files[1]!.buffer === files[0]!.buffer).toBe(true);
 });
@@ -106,7 +106,7 @@ function twins(): { plain: SimFiles; laid: SimFiles } {
     });
   }
   plain.syncAtOnce();
-  laid.layOver(baseFilesOf(image, "volumes"));
+  laid.overlayOn(baseFilesOf(image, "volumes"));
   return { plain, laid };
 }
 

@@ -1,19 +1,29 @@
 /** How the verdicts of a rehearsal's runs become its outcome. */
 import { expect, test } from "bun:test";
-import type { Run } from "../../src/engine/sim/rehearse/rehearsal.ts";
-import { reportLines, reportOf } from "../../src/engine/sim/rehearse/report.ts";
-import type { Verdict } from "../../src/engine/sim/rehearse/verdict.ts";
+import type { RehearsalRun } from "../../src/engine/sim/rehearse/rehearsal.ts";
+import { reportLines, summarizeRehearsal } from "../../src/engine/sim/rehearse/report.ts";
+import type { RunVerdict } from "../../src/engine/sim/rehearse/verdict.ts";
 
-const QUIET: Verdict = { outages: [], losses: [], violations: [], assumptions: [], unchecked: [] };
+const QUIET: RunVerdict = {
+  outages: [],
+  losses: [],
+  violations: [],
+  assumptions: [],
+  unchecked: [],
+};
 const DOWN = { outages: [{ service: "kv", longestMs: 9_000, staysDown: true }] };
 const lost = (count: number, noun = "key", service = "kv") => ({
   losses: [{ service, noun, count, why: "it is gone" }],
 });
 
-type Ended = Partial<Verdict> & Partial<Pick<Run, "refusal">>;
+type Ended = Partial<RunVerdict> & Partial<Pick<RehearsalRun, "refusal">>;
 
-const reportOn = (ends: readonly Ended[], baseline: Partial<Verdict> = {}, outageMsMax?: number) =>
-  reportOf(
+const reportOn = (
+  ends: readonly Ended[],
+  baseline: Partial<RunVerdict> = {},
+  outageMsMax?: number,
+) =>
+  summarizeRehearsal(
     {
       plan: [],
       base: [],

@@ -1,6 +1,6 @@
 import { expect, test } from "bun:test";
 import { areas } from "../../src/engine/sim/areas.ts";
-import { boundWords, parseSeeds, runSeeds } from "../../src/engine/sim/seeds/seeds.ts";
+import { parseSeeds, runSeeds, seedBoundOptions } from "../../src/engine/sim/seeds/seeds.ts";
 import { cairn } from "../cli/run-cairn.ts";
 import { onlyComputes } from "../only-computes.ts";
 import { testSeeds } from "./seed-sample.ts";
@@ -19,7 +19,7 @@ test("seeds are the same runs when the binary splits them among processes", asyn
     bounds,
     async () => {},
   );
-  const words = ["--area", "merge", "--seeds", "52", "--json", ...boundWords(bounds)];
+  const words = ["--area", "merge", "--seeds", "52", "--json", ...seedBoundOptions(bounds)];
   const { stdout } = await cairn(["sim", "run", ...words]);
   expect(JSON.parse(stdout)).toMatchObject({ seeds, events, traceHash });
 });

@@ -9,7 +9,7 @@ import {
   shrinkSeed,
 } from "../../src/engine/sim/seeds/shrink.ts";
 import { syncArea } from "../../src/engine/sim/sync/area.ts";
-import { Tape } from "../../src/engine/sim/world/tape.ts";
+import { ActionRecording } from "../../src/engine/sim/world/tape.ts";
 import { findCatch, recordedSeeds, switchedAreas } from "../mutants/seeds.ts";
 import { switchOn } from "../mutants/switched.ts";
 import { onlyComputes } from "../only-computes.ts";
@@ -39,7 +39,7 @@ for (const [name, mutant] of [
 
 test("a tape that replays every action reproduces the recorded run", () => {
   for (const area of [mergeArea, syncArea]) {
-    const tape = new Tape();
+    const tape = new ActionRecording();
     const recorded = area.runSeed?.(3, { eventsMax: 1_500, tape });
     const all = Array.from({ length: tape.actionCount }, (_, number) => number);
     expect(area.runSeed?.(3, { eventsMax: 1_500, tape: tape.rewind(all) })).toEqual(recorded);

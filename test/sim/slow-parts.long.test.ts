@@ -7,7 +7,7 @@ import { PendingRequests } from "../../src/engine/host/unanswered.ts";
 import { bundleOf } from "../../src/engine/log/format/entry.ts";
 import { latchFile } from "../../src/engine/log/merge/files.ts";
 import { mayRead } from "../../src/engine/paxos/clients.ts";
-import { put, read } from "../../src/engine/sim/paxos/clients.ts";
+import { kvPutRequest, kvReadRequest } from "../../src/engine/sim/paxos/clients.ts";
 import { ReceiptProbe } from "../../src/engine/sim/rehearse/log.ts";
 import { routesOf } from "../../src/engine/sim/scenario/slow-verb.ts";
 import { BURSTS } from "../../src/engine/sim/slow/bursts.ts";
@@ -53,7 +53,7 @@ test("a late ack keeps the leader in office, and gives it no right to read", () 
   const { paxos, world, electionCount } = store();
   changeLinks(world, all, { delayMs: [600, 600] });
   runFor(world, 5_000);
-  const call = paxos.clients.ask(a, put("k", utf8("v")));
+  const call = paxos.clients.ask(a, kvPutRequest("k", utf8("v")));
   expect(runFor(world, 10_000, () => mayRead(paxos.stateOf(a), paxos.monotonicMs(a)))).toBe("time");
   expect([call.body?.kind, electionCount()]).toEqual(["kv.written", 0]);
 });
@@ -63,7 +63,7 @@ test("a follower's reads wait for the moments in which the leader may read", () 
   changeLinks(world, all, { delayMs: [420, 420] });
   runFor(world, 5_000);
   const calls = Array.from({ length: 5 }, () => {
-    const call = paxos.clients.ask(c, read("absent"));
+    const call = paxos.clients.ask(c, kvReadRequest("absent"));
     runFor(world, 1_260);
     return call.body?.kind;
   });
@@ -121,7 +121,7 @@ test("a read at a follower waits for large values that are on their way to it", 
   const { paxos, world } = store();
   changeLinks(world, [c], { mbitPerSecond: 10 });
   expect(outcomesOf(world, LARGE_PUTS.send({ paxos }, a), 500)).toEqual(["acknowledged"]);
-  const call = paxos.clients.ask(c, read("absent"));
+  const call = paxos.clients.ask(c, kvReadRequest("absent"));
   runFor(world, 30_000, () => call.state !== "waiting");
   expect(call.body?.kind).toBe("kv.value");
 });
@@ -131,7 +131,7 @@ test("a follower's reads do not wait behind the values that it forwards", () => 
   changeLinks(world, [c], { mbitPerSecond: 10 });
   LARGE_PUTS.send({ paxos }, c);
   runFor(world, 10);
-  const call = paxos.clients.ask(c, read("absent"));
+  const call = paxos.clients.ask(c, kvReadRequest("absent"));
   runFor(world, 500);
   expect(call.body?.kind).toBe("kv.value");
 });

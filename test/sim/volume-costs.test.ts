@@ -2,9 +2,9 @@
 import { expect, test } from "bun:test";
 import { nodeId } from "../../src/engine/base/ids.ts";
 import { prng } from "../../src/engine/base/prng.ts";
-import { Audit } from "../../src/engine/sim/volume/audit.ts";
+import { VolumeAudit } from "../../src/engine/sim/volume/audit.ts";
 import { VolumeCluster } from "../../src/engine/sim/volume/cluster.ts";
-import { rot } from "../../src/engine/sim/volume/rot.ts";
+import { injectBitRot } from "../../src/engine/sim/volume/rot.ts";
 import { Workload } from "../../src/engine/sim/volume/workload.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
 import { VOLUME_LIMITS, type VolumeLimits } from "../../src/engine/volume/host.ts";
@@ -27,7 +27,7 @@ function newVolume(cluster: VolumeCluster, name: string, blocks: number) {
   const regions = [{ first: 0, count: 8 }];
   const setting = { cluster, map, rng: prng(1), regions, visited: { first: 100, count: 1 } };
   const workload = new Workload({ ...setting, keepsAnswered: false });
-  const audit = new Audit(cluster, map, workload, new Set());
+  const audit = new VolumeAudit(cluster, map, workload, new Set());
   const write = (first: number, count: number): unknown =>
     audit.succeed({ ...workload.writeOf({ first, count }), isFua: true });
   audit.awaitWhole();
@@ -65,7 +65,7 @@ test("one comparison covers many written spots of a thin volume, and finds a dam
   runFor(cluster.world, 3_000);
   const damaged = { first: 31 * EXTENT_BLOCKS + 7, count: 1 };
   const files = cluster.world.filesOf(c);
-  expect(rot(cluster.nodeOf(c)!, files, "v", damaged.first * BLOCK)).not.toBeNull();
+  expect(injectBitRot(cluster.nodeOf(c)!, files, "v", damaged.first * BLOCK)).not.toBeNull();
   const how = { first: 0, isDeep: true, repairs: true };
   expect(cluster.finish(a, 10_000, () => compareRegion(state, state.peers, how))).toEqual({
     next: blocks,

@@ -1,7 +1,7 @@
 /** Snapshots in the cases that seeds do not reach: races in Paxos, old stores, lost blocks, full disks. */
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { type Future, spawn } from "../../src/engine/host/task.ts";
-import { rot } from "../../src/engine/sim/volume/rot.ts";
+import { injectBitRot } from "../../src/engine/sim/volume/rot.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
 import { commandOwner } from "../../src/engine/volume/asking.ts";
 import type { LayerCommand } from "../../src/engine/volume/layers/commands.ts";
@@ -54,7 +54,7 @@ test("a block without a good copy stays an error through a merge, and spoils no 
   on("two", takeSnapshot);
   runFor(world, 2_000);
   for (const id of [a, b, c])
-    expect(rot(cluster.nodeOf(id)!, world.filesOf(id), "v", 0)).not.toBeNull();
+    expect(injectBitRot(cluster.nodeOf(id)!, world.filesOf(id), "v", 0)).not.toBeNull();
   on("one", deleteSnapshot);
   merge();
   expect(map().tree?.layers).toHaveLength(2);

@@ -1,7 +1,7 @@
 /** Mirrors in a simulated cluster with zones: where they go, how they move, and when a write is answered. */
 import { expect, test } from "bun:test";
 import { type NodeId, nodeId } from "../../src/engine/base/ids.ts";
-import { placing } from "../../src/engine/sim/seeds/zones.ts";
+import { assignZonesRequest } from "../../src/engine/sim/seeds/zones.ts";
 import { SCENARIO_LIMITS } from "../../src/engine/sim/volume/area.ts";
 import { ScriptedVolumes } from "../../src/engine/sim/volume/scripted.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
@@ -33,7 +33,7 @@ function begun(nodeCount: number, limits: Partial<VolumeLimits> = {}) {
     world,
     mapOf,
     name(zones: string): void {
-      cluster.act(a, ({ host }) => host.ask(placing(cluster.nodeIds, zones)));
+      cluster.act(a, ({ host }) => host.ask(assignZonesRequest(cluster.nodeIds, zones)));
       runFor(world, 500);
     },
     create(on?: NodeId[]) {

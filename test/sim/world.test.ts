@@ -10,8 +10,8 @@ import {
   applyFlush,
   diffDisks,
   emptyDisk,
-  fileOf,
   flipBit,
+  readDiskFile,
   setFile,
   tearFlush,
 } from "../../src/engine/sim/world/disk.ts";
@@ -187,11 +187,11 @@ describe("disks", () => {
     for (let seed = 0; seed < 40; seed++) {
       const world = chatterWorld(["a", "b"], { seed, flushMs: [1, 3] });
       runFor(world, 60);
-      const before = fileOf(world.diskOf(b), "chat/a");
+      const before = readDiskFile(world.diskOf(b), "chat/a");
       world.crashAt({ node: b, kind: "replace", what: "chat/a", when: "before", keep: "torn" });
       while (world.running(b, "daemon") !== null) world.step();
-      expect(fileOf(world.diskOf(b), "chat/a")).toEqual(before);
-      expect(fileOf(world.diskOf(b), "chat/.a.tmp")?.length).toBeLessThanOrEqual(8);
+      expect(readDiskFile(world.diskOf(b), "chat/a")).toEqual(before);
+      expect(readDiskFile(world.diskOf(b), "chat/.a.tmp")?.length).toBeLessThanOrEqual(8);
       world.startNode(b);
       runFor(world, 30);
       expect(world.violations).toEqual([]);
@@ -206,14 +206,17 @@ describe("disks", () => {
       bytes: utf8("one\n"),
     });
     const torn = tearFlush(whole, { change: "append", file: "f", at: 4, bytes: utf8("two\n") }, 2);
-    expect(fileOf(torn, "f")).toEqual(utf8("one\ntw"));
+    expect(readDiskFile(torn, "f")).toEqual(utf8("one\ntw"));
     expect(
-      fileOf(applyFlush(torn, { change: "append", file: "f", at: 4, bytes: utf8("2\n") }), "f"),
+      readDiskFile(
+        applyFlush(torn, { change: "append", file: "f", at: 4, bytes: utf8("2\n") }),
+        "f",
+      ),
     ).toEqual(utf8("one\n2\n"));
     expect(() =>
       applyFlush(whole, { change: "append", file: "f", at: 5, bytes: utf8("x") }),
     ).toThrow("the file has 4 bytes");
-    expect(fileOf(setFile(whole, "f", null), "f")).toBeUndefined();
+    expect(readDiskFile(setFile(whole, "f", null), "f")).toBeUndefined();
   });
 });
 

@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { nodeId } from "../../src/engine/base/ids.ts";
 import { PaxosCheckers } from "../../src/engine/sim/paxos/checkers.ts";
-import { PaxosClients, put } from "../../src/engine/sim/paxos/clients.ts";
+import { kvPutRequest, PaxosClients } from "../../src/engine/sim/paxos/clients.ts";
 import { PaxosCluster } from "../../src/engine/sim/paxos/world.ts";
 import { diffDisks } from "../../src/engine/sim/world/disk.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
@@ -25,7 +25,7 @@ function absence(missedValueBytes: number): { wasKept: boolean; keptCount: numbe
   const clients = new PaxosClients(cluster, new PaxosCheckers(cluster));
   const write = (count: number, bytes: number, keyOf: (at: number) => string): void => {
     for (let at = 0; at < count; at++) {
-      clients.ask(A, put(keyOf(at), new Uint8Array(bytes)));
+      clients.ask(A, kvPutRequest(keyOf(at), new Uint8Array(bytes)));
       runFor(world, 40);
     }
     runFor(world, 3_000);

@@ -6,7 +6,7 @@
  */
 import { nextBelow, pickRandom, prng } from "../../src/engine/base/prng.ts";
 import { PaxosCheckers } from "../../src/engine/sim/paxos/checkers.ts";
-import { PaxosClients, put, remove } from "../../src/engine/sim/paxos/clients.ts";
+import { kvDeleteRequest, kvPutRequest, PaxosClients } from "../../src/engine/sim/paxos/clients.ts";
 import { PaxosCluster } from "../../src/engine/sim/paxos/world.ts";
 import { watchSync } from "../../src/engine/sim/sync/watch.ts";
 import { diffDisks } from "../../src/engine/sim/world/disk.ts";
@@ -60,8 +60,8 @@ export function runTrimLong(nodes: 3 | 5, virtualMs: number, seed: number): Trim
       clients.ask(
         leader,
         nextBelow(rng, 5) === 0
-          ? remove(pickRandom(rng, KEYS))
-          : put(pickRandom(rng, KEYS), clients.nextValue()),
+          ? kvDeleteRequest(pickRandom(rng, KEYS))
+          : kvPutRequest(pickRandom(rng, KEYS), clients.nextValue()),
       );
   };
   const writeFor = (ms: number, met: () => boolean = () => false): boolean => {

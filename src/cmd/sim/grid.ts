@@ -135,9 +135,9 @@ async function* cellsHere(
   at: readonly string[],
   signal: AbortSignal,
 ): AsyncIterable<CellLine> {
-  const { runCell } = await import("../../engine/sim/log/grid.ts");
+  const { runGridCell } = await import("../../engine/sim/log/grid.ts");
   for (let boundary = from; boundary <= to && !signal.aborted; boundary += every) {
-    const cell = runCell(boundary, at[boundary - 1] ?? "", scope);
+    const cell = runGridCell(boundary, at[boundary - 1] ?? "", scope);
     yield {
       event: "cell",
       ...cell,

@@ -7,10 +7,10 @@ import { EngineError } from "../../engine/base/errors.ts";
 import { selfCommand, selfEnvironment } from "../../engine/node/os/self.ts";
 import type { SeedBounds } from "../../engine/sim/scenario/area.ts";
 import {
-  boundWords,
   joinHashes,
   type SeedRange,
   type SeedsReport,
+  seedBoundOptions,
 } from "../../engine/sim/seeds/seeds.ts";
 
 /** Up to this many seeds run in the current process. */
@@ -77,7 +77,7 @@ async function runJob(
     "--seeds",
     `${from}..${to - 1}`,
     "--json",
-    ...boundWords(bounds),
+    ...seedBoundOptions(bounds),
   ];
   const env = { ...selfEnvironment(HEAP_HINT_BYTES), [JOB]: "1" };
   const child = Bun.spawn(selfCommand(...words), {

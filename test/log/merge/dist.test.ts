@@ -12,7 +12,12 @@ import { currentSizeFile } from "../../../src/engine/log/merge/files.ts";
 import { stepDist } from "../../../src/engine/log/merge/publish/dist.ts";
 import { type DistState, initialDist } from "../../../src/engine/log/merge/publish/state.ts";
 import { putEdge, readEdge, rows } from "../../../src/engine/log/merge/records.ts";
-import { applyFlush, DiskSnapshot, fileOf, flushesOf } from "../../../src/engine/sim/world/disk.ts";
+import {
+  applyFlush,
+  DiskSnapshot,
+  flushesOf,
+  readDiskFile,
+} from "../../../src/engine/sim/world/disk.ts";
 import { type Answer, refused, type WireRequest } from "../../../src/engine/wire/messages.ts";
 import { CoreBench, type Disk, newDisk } from "./core-bench.ts";
 import { A, bundle, configOf, hashesOf, names, P, range } from "./fixture.ts";
@@ -130,14 +135,14 @@ describe("a crash after the swap", () => {
     const stage = rows.putStage(log, { epoch: 1, size: SIZE, root, timeMs: 1, counted: [S1, S2] });
     const whole = gated({}, [stage]);
     whole.storeAll();
-    const sth = fileOf(whole.disk.image, "merge/sth");
+    const sth = readDiskFile(whole.disk.image, "merge/sth");
     expect(fromUtf8(sth!)).toContain('"counted":["s1","s2"]');
     for (const flushCount of [0, 1]) {
       const bench = gated({}, [stage]);
       bench.crash(flushCount);
       const next = run(configWith({}), bench.disk);
       next.storeAll();
-      expect(fileOf(next.disk.image, "merge/sth")).toEqual(sth);
+      expect(readDiskFile(next.disk.image, "merge/sth")).toEqual(sth);
       expect(rows.stage(next.snap, log)).toBeNull();
     }
   });

@@ -26,7 +26,7 @@ import type {
   StorageState,
 } from "../../../src/engine/log/merge/storage/state.ts";
 import { initialStorage, stepStorage } from "../../../src/engine/log/merge/storage/storage.ts";
-import { applyFlush, fileOf, setFile } from "../../../src/engine/sim/world/disk.ts";
+import { applyFlush, readDiskFile, setFile } from "../../../src/engine/sim/world/disk.ts";
 import type {
   Answer,
   AnswerOf,
@@ -45,7 +45,8 @@ function fetcher(disk: Disk, known: QueueEnd | null = null, laterMs = 0): Bench 
   bench.timeMs += laterMs;
   return bench.start();
 }
-const fileText = (disk: Disk): string => fromUtf8(fileOf(disk.image, FILE) ?? new Uint8Array(0));
+const fileText = (disk: Disk): string =>
+  fromUtf8(readDiskFile(disk.image, FILE) ?? new Uint8Array(0));
 
 /** A storage node with so many entries: what it lists is what a real one lists. */
 function storageWith(
@@ -98,7 +99,7 @@ function linesIn(disk: Disk): [number, string][] {
   if (start.kind !== "ok") return [];
   const lines = readQueueLines(snap, config, "a", {
     offset: start.value.end,
-    limit: fileOf(disk.image, FILE)?.length ?? 0,
+    limit: readDiskFile(disk.image, FILE)?.length ?? 0,
     countMax: 100_000,
   });
   expect(lines.badAt).toBeNull();
@@ -227,7 +228,7 @@ describe("what can go wrong", () => {
     withCursor(disk, 4, 900, 2);
     const result = finish(fetcher(disk), 9);
     expect(result.notes[0]).toContain("kept as merge/queue.a.bad-5");
-    expect(fileOf(disk.image, "merge/queue.a.bad-5")).toEqual(bytes);
+    expect(readDiskFile(disk.image, "merge/queue.a.bad-5")).toEqual(bytes);
     expect(fileText(disk)).toStartWith(
       `{"format":1,"log":"example.org/log","storage":"a","born":"a.1","generation":6,"firstSeq":2}\n`,
     );
@@ -241,7 +242,7 @@ describe("what can go wrong", () => {
     finish(first, 6);
     const known = queueEnd(first.state);
     expect(known?.nextSeq).toBe(6);
-    const bytes = (fileOf(disk.image, FILE) as Uint8Array).slice();
+    const bytes = (readDiskFile(disk.image, FILE) as Uint8Array).slice();
     bytes[bytes.length - 200] = bytes[bytes.length - 200]! ^ 1;
     disk.image = setFile(disk.image, FILE, bytes);
 
@@ -250,7 +251,7 @@ describe("what can go wrong", () => {
     expect(queueEnd(second.state)).toMatchObject({
       nextSeq: 9,
       cursorMs: known?.cursorMs,
-      offset: fileOf(disk.image, FILE)?.length,
+      offset: readDiskFile(disk.image, FILE)?.length,
     });
 
     const later = fetcher(disk, queueEnd(second.state), RECHECK_MS);
@@ -264,7 +265,7 @@ describe("what can go wrong", () => {
     const first = fetcher(disk); // the one before made the file
     finish(first, 6);
     const known = queueEnd(first.state) as QueueEnd;
-    const bytes = (fileOf(disk.image, FILE) as Uint8Array).slice();
+    const bytes = (readDiskFile(disk.image, FILE) as Uint8Array).slice();
     disk.image = setFile(disk.image, FILE, bytes.slice(0, -30));
     finish(fetcher(disk, known), 8);
     expect(linesIn(disk)).toEqual(whole(0, 8));
@@ -281,7 +282,7 @@ describe("what can go wrong", () => {
   test("an unreadable header makes a bad file; a file of another log is foreign and is left alone", () => {
     const disk = diskWith(utf8("{\n"));
     finish(fetcher(disk), 3);
-    expect([linesIn(disk), fileOf(disk.image, "merge/queue.a.bad-0")]).toEqual([
+    expect([linesIn(disk), readDiskFile(disk.image, "merge/queue.a.bad-0")]).toEqual([
       whole(0, 3),
       utf8("{\n"),
     ]);
@@ -296,7 +297,7 @@ describe("what can go wrong", () => {
       changed: false,
       error: { code: "MERGE_FILE_FOREIGN" },
     });
-    expect(fileOf(foreign.image, FILE)).toEqual(other);
+    expect(readDiskFile(foreign.image, FILE)).toEqual(other);
   });
 
   test("above 16 MiB the file is replaced, but only when the queue handler's cursor has passed its end", () => {
@@ -310,7 +311,7 @@ describe("what can go wrong", () => {
     const behind = diskWith(bytes);
     withCursor(behind, 3, bytes.length - line.length, 1);
     finish(fetcher(behind), 3);
-    expect(fileOf(behind.image, FILE)!.length).toBe(bytes.length + line.length);
+    expect(readDiskFile(behind.image, FILE)!.length).toBe(bytes.length + line.length);
     const passed = diskWith(bytes);
     withCursor(passed, 3, bytes.length, 2);
     finish(fetcher(passed), 3);
@@ -470,15 +471,18 @@ describe("what can go wrong", () => {
     const bench = fetcher(disk);
     bench.fire("ask");
     bench.storeAll();
-    expect([bench.done?.error?.code, fileOf(disk.image, FILE)]).toEqual(["UNAVAILABLE", undefined]);
+    expect([bench.done?.error?.code, readDiskFile(disk.image, FILE)]).toEqual([
+      "UNAVAILABLE",
+      undefined,
+    ]);
     const torn = diskWith(utf8("{\n"));
     const other = fetcher(torn);
     other.storeAll();
     other.fire("ask");
-    expect([fileOf(torn.image, FILE), fileOf(torn.image, "merge/queue.a.bad-0")]).toEqual([
-      undefined,
-      utf8("{\n"),
-    ]);
+    expect([
+      readDiskFile(torn.image, FILE),
+      readDiskFile(torn.image, "merge/queue.a.bad-0"),
+    ]).toEqual([undefined, utf8("{\n")]);
     finish(fetcher(torn), 3);
     expect(linesIn(torn)).toEqual(whole(0, 3));
   });

@@ -25,8 +25,8 @@ import { BATCH_BYTES_MAX, BATCH_COUNT_MAX } from "../../../src/engine/log/merge/
 import {
   applyFlush,
   DiskSnapshot,
-  fileOf,
   flipBit,
+  readDiskFile,
   setFile,
 } from "../../../src/engine/sim/world/disk.ts";
 import { logKeys } from "../../../src/engine/store/keys.ts";
@@ -40,7 +40,7 @@ onlyComputes();
 
 const hex = (...numbers: readonly number[]): string[] => hexes(hashesOf(...numbers));
 const fileText = (cluster: QueueCluster, name: string): string =>
-  fromUtf8(fileOf(cluster.primary.image, `merge/${name}`) ?? new Uint8Array(0));
+  fromUtf8(readDiskFile(cluster.primary.image, `merge/${name}`) ?? new Uint8Array(0));
 
 /** Order, entries, tiles and files agree, by the slow way. */
 function checkLog(cluster: QueueCluster): void {
@@ -55,7 +55,7 @@ function checkLog(cluster: QueueCluster): void {
   expect(reader.rootAt(order.length)).toEqual(root);
   const current = readCurrentSize(cluster.snap, cluster.config);
   expect(current).toMatchObject({ kind: "ok", value: { size: order.length, root, epoch: 1 } });
-  expect(fileOf(cluster.primary.image, "merge/logorder") ?? new Uint8Array(0)).toEqual(
+  expect(readDiskFile(cluster.primary.image, "merge/logorder") ?? new Uint8Array(0)).toEqual(
     orderLines(0, hashes),
   );
 }
@@ -476,7 +476,7 @@ describe("recovery at the start", () => {
     cluster.primary.image = setFile(cluster.primary.image, `merge/${name}`, bytes);
   };
   const lines = (cluster: QueueCluster): Uint8Array =>
-    fileOf(cluster.primary.image, "merge/logorder") as Uint8Array;
+    readDiskFile(cluster.primary.image, "merge/logorder") as Uint8Array;
 
   test("currentsize missing, torn or behind; logorder missing, short, torn: written again from LMDB", () => {
     const damages: ((cluster: QueueCluster) => void)[] = [
@@ -661,7 +661,7 @@ describe("recovery at the start", () => {
     cluster.add(A, 1, 2, 3);
     cluster.add(B, 4);
     cluster.fetchAll();
-    const bytes = (fileOf(cluster.primary.image, "merge/queue.a") as Uint8Array).slice();
+    const bytes = (readDiskFile(cluster.primary.image, "merge/queue.a") as Uint8Array).slice();
     bytes[bytes.length - 100]! ^= 1;
     put(cluster, "queue.a", bytes);
     const queue = cluster.queue();

@@ -5,9 +5,9 @@
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { NODES_MAX } from "../paxos/world.ts";
-import { type Area, defineArea, traced, type Verb } from "../scenario/area.ts";
+import { type Area, collectTrace, defineArea, type Verb } from "../scenario/area.ts";
 import { markNames } from "../scenario/mark-names.ts";
-import { nodeAmong, type Words } from "../scenario/words.ts";
+import { nodeAmong, type VerbArgs } from "../scenario/words.ts";
 import { profileNamed, syncConditions, syncExamples } from "../sync/area.ts";
 import { type PaxosSim, paxosVerbs } from "../sync/paxos-verbs.ts";
 import { runNow } from "../world/steer.ts";
@@ -19,7 +19,7 @@ type FoundingSim = PaxosSim & { readonly scenario: FoundingCluster };
 const CHUNK_KEYS = 2_000;
 const PAXOS_VERBS = "kv put,kv get,write,answers,members,paxos status,diff,trace".split(",");
 
-function makeWorld(words: Words): FoundingSim {
+function makeWorld(words: VerbArgs): FoundingSim {
   const nodeCount = words.count("nodes", 3);
   const spareCount = words.count("spares", 0);
   const seed = words.count("seed", 1);
@@ -41,7 +41,7 @@ function loseDisk(sim: FoundingSim, name: string): string[] {
   const id = nodeIn(sim, name);
   if (scenario.isLastDisk(id))
     throw new EngineError("USAGE", `no other founder has a config: begin a new world instead`);
-  return scenario.told(() => {
+  return scenario.withTrace(() => {
     scenario.diskReplaced(id);
     scenario.loseDisk(id);
     return [scenario.diskLine(id)];
@@ -79,7 +79,7 @@ const foundingVerbs: readonly Verb<FoundingSim>[] = [
       if (!words.flag("wipe")) return null;
       words.done();
       const lines = loseDisk(sim, name);
-      return [...lines, ...traced(sim.world, () => sim.world.startNode(name as NodeId))];
+      return [...lines, ...collectTrace(sim.world, () => sim.world.startNode(name as NodeId))];
     },
   },
   {
@@ -95,7 +95,7 @@ const foundingVerbs: readonly Verb<FoundingSim>[] = [
       words.done();
       if (!scenario.hasAddress(id))
         throw new EngineError("USAGE", `${id} has not been admitted yet`);
-      return scenario.told(() => {
+      return scenario.withTrace(() => {
         scenario.startTwin(id, listsItself);
         runNow(scenario.world);
         return [];

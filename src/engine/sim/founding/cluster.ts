@@ -24,12 +24,12 @@ import { DAEMON } from "../world/process.ts";
 import {
   configOf,
   type DataDisk,
-  type Directory,
   JOIN,
+  type JoinDirectory,
+  type JoinMachine,
   JoinProcess,
-  type Machine,
 } from "./join.ts";
-import { type Config, describeJoin, joinWire, shortened } from "./messages.ts";
+import { describeJoin, type JoinConfig, joinWire, shortenIds } from "./messages.ts";
 
 /** The address of a second node with a member's name. */
 export const TWIN = "x" as NodeId;
@@ -44,7 +44,7 @@ export type FoundingOptions = Omit<PaxosWorldOptions, "recording"> & {
 export class FoundingCluster extends ScriptedPaxos {
   readonly founders: readonly NodeId[] = this.members.map(({ id }) => id);
   /** The config that `node init` wrote, if it did. */
-  readonly prepared: Config | null;
+  readonly prepared: JoinConfig | null;
   /** The IDs of lost disks that had voted, in hex. */
   readonly spent = new Set<string>();
   /** Whether the founders start with their first `--peers`, which lack the later members. */
@@ -53,9 +53,9 @@ export class FoundingCluster extends ScriptedPaxos {
   /** The ID of the cluster in which a lost disk had voted. */
   private pastCluster: string | null = null;
   private readonly dataDisks = new Map<NodeId, DataDisk>();
-  private readonly dirs = new Map<NodeId, Directory>();
+  private readonly dirs = new Map<NodeId, JoinDirectory>();
   /** The directories that a chosen map has named. */
-  private readonly named = new Set<Directory>();
+  private readonly named = new Set<JoinDirectory>();
   private checkedMap: ClusterMap | null = null;
 
   constructor({ isPrepared, listenMs, ...options }: FoundingOptions) {
@@ -74,8 +74,8 @@ export class FoundingCluster extends ScriptedPaxos {
     world.addCheck(() => this.checkDirectories() ?? this.checkMap());
   }
 
-  dirOf(id: NodeId): Directory {
-    return this.dirs.get(this.world.node(id).id) as Directory;
+  dirOf(id: NodeId): JoinDirectory {
+    return this.dirs.get(this.world.node(id).id) as JoinDirectory;
   }
 
   override birthOf(id: NodeId): Uint8Array {
@@ -161,11 +161,11 @@ export class FoundingCluster extends ScriptedPaxos {
       proposal && `proposes ${proposal}`,
       member && !this.isNamed(id) && `the map has disk ${member.birth.toHex()}`,
     ];
-    return shortened(`${id}: ${parts.filter(Boolean).join(", ")}`);
+    return shortenIds(`${id}: ${parts.filter(Boolean).join(", ")}`);
   }
 
   protected override configOf(self: NodeId): PaxosConfig {
-    const { cluster, voters } = this.dirOf(self).config as Config;
+    const { cluster, voters } = this.dirOf(self).config as JoinConfig;
     const members = voters.map(({ id, number, birth }) => ({
       id,
       number,
@@ -216,7 +216,7 @@ export class FoundingCluster extends ScriptedPaxos {
     return new Map(listed.map((each) => [each, each]));
   }
 
-  private setJoin(address: NodeId, machine: () => Machine): void {
+  private setJoin(address: NodeId, machine: () => JoinMachine): void {
     const { world } = this;
     const start = (): JoinProcess =>
       new JoinProcess(machine(), {
@@ -230,7 +230,7 @@ export class FoundingCluster extends ScriptedPaxos {
     world.setService(address, JOIN, start as never);
   }
 
-  private machineOf(address: NodeId, name: NodeId, peers: Machine["peers"]): Machine {
+  private machineOf(address: NodeId, name: NodeId, peers: JoinMachine["peers"]): JoinMachine {
     const dataDisk = this.dataDisks.getOrInsertComputed(address, () => ({ markedBy: null }));
     return {
       name,
@@ -248,7 +248,7 @@ export class FoundingCluster extends ScriptedPaxos {
   }
 
   /** A node's view of its store. Its config never learns of new nodes, which is the worst lag of a real one. */
-  private storeOf(name: NodeId, config: Config): ReturnType<Machine["store"]> {
+  private storeOf(name: NodeId, config: JoinConfig): ReturnType<JoinMachine["store"]> {
     const open = (): PaxosState => {
       const state = this.stateOf(name);
       if (state !== null && this.world.running(name, DAEMON)?.stepCount && !this.isCopying(name))
@@ -299,5 +299,5 @@ export class FoundingCluster extends ScriptedPaxos {
   }
 }
 
-const hasBirth = ({ voters }: Config, birth: Uint8Array): boolean =>
+const hasBirth = ({ voters }: JoinConfig, birth: Uint8Array): boolean =>
   voters.some((voter) => voter.birth === birth.toHex());

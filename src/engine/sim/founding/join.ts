@@ -19,21 +19,21 @@ import { Newcomer } from "../../operations/join/newcomer.ts";
 import { type Life, PreparedStart } from "../../operations/join/prepared.ts";
 import type { Report, Round } from "../../paxos/founding.ts";
 import { type Answer, refusalError, refused, type WireRequest } from "../../wire/messages.ts";
-import { type Asked, SimHost, type SimHostOptions } from "../host/host.ts";
+import { type HostRequestEvent, SimHost, type SimHostOptions } from "../host/host.ts";
 import { digest } from "../paxos/world.ts";
 import {
-  type Config,
-  type Entry,
+  type EnterRequest,
   type JoinAnswer,
+  type JoinConfig,
   type JoinRequest,
-  shortened,
+  shortenIds,
 } from "./messages.ts";
 
 /** What a node's disk holds beside its store. */
-export type Directory = {
+export type JoinDirectory = {
   birth: Uint8Array;
   life: Life;
-  config: Config | null;
+  config: JoinConfig | null;
   /** Whether the directory lists the machine's data disk. */
   knowsDataDisk: boolean;
 };
@@ -41,17 +41,17 @@ export type Directory = {
 /** A second disk of a machine, which may outlive its directory. It holds only its owner's marker. */
 export type DataDisk = { markedBy: NodeId | null };
 
-export type Machine = {
+export type JoinMachine = {
   readonly name: NodeId;
   /** `--peers`: the addresses by name. */
   readonly peers: ReadonlyMap<NodeId, NodeId>;
-  readonly dir: Directory;
+  readonly dir: JoinDirectory;
   readonly dataDisk: DataDisk;
   readonly listenMs: number;
   newBirth(): Uint8Array;
   openReplica(): void;
   /** A view of the node's store, whose methods throw NOT_READY while it cannot be read. */
-  store(config: Config): Pick<Admitter, "map" | "row" | "listed" | "isFounder">;
+  store(config: JoinConfig): Pick<Admitter, "map" | "row" | "listed" | "isFounder">;
 };
 
 export const JOIN = "join";
@@ -69,7 +69,7 @@ function keysOf(birth: Uint8Array) {
   return { key, cosignerKey: key, receiptKey: key };
 }
 
-export function configOf(disks: readonly { name: string; birth: string }[]): Config {
+export function configOf(disks: readonly { name: string; birth: string }[]): JoinConfig {
   const voters = disks.map(({ name, birth }, at) => ({
     id: name as NodeId,
     number: founderAt(at).number,
@@ -82,14 +82,14 @@ export function configOf(disks: readonly { name: string; birth: string }[]): Con
 export class JoinProcess extends SimHost<JoinRequest> {
   override readonly name = JOIN;
   /** The state of the first start, or null if the directory was not empty when the process started. */
-  newcomer: Newcomer<Report, Config> | null = null;
-  private readonly machine: Machine;
+  newcomer: Newcomer<Report, JoinConfig> | null = null;
+  private readonly machine: JoinMachine;
   private readonly tasks = new TaskScope();
   private prepared: PreparedStart | null = null;
   /** The nodes that have called the peer port. Null unless an empty node listens on it. */
   private callers: Callers | null = null;
 
-  constructor(machine: Machine, options: Omit<SimHostOptions<JoinRequest>, "inner">) {
+  constructor(machine: JoinMachine, options: Omit<SimHostOptions<JoinRequest>, "inner">) {
     super(JOIN, { ...options, inner: { name: JOIN, step: () => [] } });
     this.machine = machine;
   }
@@ -100,14 +100,14 @@ export class JoinProcess extends SimHost<JoinRequest> {
   }
 
   override mark(name: string, text = name): void {
-    super.mark(name, shortened(text));
+    super.mark(name, shortenIds(text));
   }
 
   protected start(): void {
     this.tasks.run(this.run());
   }
 
-  protected serve(request: Asked<JoinRequest>): boolean {
+  protected serve(request: HostRequestEvent<JoinRequest>): boolean {
     this.tasks.run(this.answerTo(request), (body) =>
       this.emit({ kind: "answer", id: request.id, body: body as Answer }),
     );
@@ -129,7 +129,7 @@ export class JoinProcess extends SimHost<JoinRequest> {
     }
   }
 
-  private *answerTo({ from, body }: Asked<JoinRequest>): Task<JoinAnswer> {
+  private *answerTo({ from, body }: HostRequestEvent<JoinRequest>): Task<JoinAnswer> {
     const { name, dir } = this.machine;
     if (body.kind === "join.enter") return yield* this.welcome(body);
     if (body.kind === "join.hello") {
@@ -190,10 +190,10 @@ export class JoinProcess extends SimHost<JoinRequest> {
     dataDisk.markedBy = name;
   }
 
-  private *joinCluster(): Task<Config> {
+  private *joinCluster(): Task<JoinConfig> {
     const { peers, dir } = this.machine;
     const terms = `--peers ${[...peers].map(([each, at]) => (each === at ? at : `${each}=${at}`))}`;
-    const newcomer: Newcomer<Report, Config> = new Newcomer(
+    const newcomer: Newcomer<Report, JoinConfig> = new Newcomer(
       {
         ...this.firstStartDeps(),
         askRound: () => this.askRound(),
@@ -224,10 +224,10 @@ export class JoinProcess extends SimHost<JoinRequest> {
     return new Map(peers.map(([name], at) => [name, reports[at] as Report]));
   }
 
-  private *askEntry(member: NodeId): Task<Config | EngineError> {
+  private *askEntry(member: NodeId): Task<JoinConfig | EngineError> {
     const { name, peers, dir } = this.machine;
     const address = peers.get(name) as NodeId;
-    const entry: Entry = { kind: "join.enter", name, address, birth: dir.birth.toHex() };
+    const entry: EnterRequest = { kind: "join.enter", name, address, birth: dir.birth.toHex() };
     const reply = yield* this.askNode(member, entry, ENTER_MS);
     if (reply instanceof EngineError) return reply;
     if (reply.kind === "refused") return refusalError(reply);
@@ -235,13 +235,13 @@ export class JoinProcess extends SimHost<JoinRequest> {
     return reply.config;
   }
 
-  private found(round: Round, own: Report): Config {
+  private found(round: Round, own: Report): JoinConfig {
     const config = configOf(foundersIn(round, this.machine.name, own));
     this.mark("founding.founds", `founds cluster ${config.cluster}`);
     return config;
   }
 
-  private *welcome({ name: id, birth, address: at }: Entry): Task<JoinAnswer> {
+  private *welcome({ name: id, birth, address: at }: EnterRequest): Task<JoinAnswer> {
     const { config } = this.machine.dir;
     if (config === null) return refused("NOT_READY", "it is not a member yet");
     try {
@@ -264,7 +264,7 @@ export class JoinProcess extends SimHost<JoinRequest> {
   }
 
   /** This world has no log and no roles. */
-  private admitterOf(config: Config): Admitter {
+  private admitterOf(config: JoinConfig): Admitter {
     const { name } = this.machine;
     return {
       ...this.machine.store(config),
@@ -283,7 +283,7 @@ export class JoinProcess extends SimHost<JoinRequest> {
     return yield* this.call(this.machine.name, body);
   }
 
-  private *startPrepared({ cluster, voters }: Config): Task {
+  private *startPrepared({ cluster, voters }: JoinConfig): Task {
     const { name, dir } = this.machine;
     const scope = { cluster: Uint8Array.fromHex(cluster), epoch: 0, birth: utf8("no birth") };
     this.prepared = new PreparedStart({

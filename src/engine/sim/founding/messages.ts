@@ -12,7 +12,7 @@ import { describeBody } from "../world/describe.ts";
 import { kindOf } from "../world/process.ts";
 
 /** What `config.toml` says of the cluster. IDs are in hex. */
-export type Config = {
+export type JoinConfig = {
   readonly cluster: string;
   readonly voters: readonly { id: NodeId; number: number; birth: string }[];
   /** The nodes whose addresses the config has. */
@@ -20,12 +20,12 @@ export type Config = {
 };
 
 /** A request to join. `address` is the node's ID in the world, which equals its name unless it is a twin. */
-export type Entry = { kind: "join.enter"; name: NodeId; birth: string; address: NodeId };
-export type JoinRequest = WireRequest | Entry | { kind: "join.hello" };
+export type EnterRequest = { kind: "join.enter"; name: NodeId; birth: string; address: NodeId };
+export type JoinRequest = WireRequest | EnterRequest | { kind: "join.hello" };
 export type JoinAnswer =
   | Answer
   | { kind: "join.report"; report: Report }
-  | { kind: "join.welcome"; config: Config };
+  | { kind: "join.welcome"; config: JoinConfig };
 
 /** The wire tag of JSON messages, which no real message uses. */
 const JSON_TAG = 0;
@@ -43,14 +43,15 @@ export const joinWire: WireCodec<unknown, Answer, never, Answer> = {
 };
 
 /** Cuts the IDs of disks and clusters to four digits. */
-export const shortened = (text: string): string =>
+export const shortenIds = (text: string): string =>
   text.replaceAll(/\b([0-9a-f]{4})[0-9a-f]{12}\b/g, "$1");
 
 export function describeJoin(message: unknown): string {
   if (!isJoin(message)) return describePaxos(message);
   const body = message as JoinRequest | JoinAnswer;
-  if (body.kind === "join.welcome") return shortened(`${body.kind} cluster=${body.config.cluster}`);
-  if (body.kind !== "join.report") return shortened(describeBody(body));
+  if (body.kind === "join.welcome")
+    return shortenIds(`${body.kind} cluster=${body.config.cluster}`);
+  if (body.kind !== "join.report") return shortenIds(describeBody(body));
   const { name: _, terms: __, ...shown } = { name: "", terms: "", ...body.report };
-  return shortened(`${body.kind} ${describeBody(shown)}`);
+  return shortenIds(`${body.kind} ${describeBody(shown)}`);
 }

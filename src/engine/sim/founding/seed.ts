@@ -8,8 +8,8 @@ import type { NodeId } from "../../base/ids.ts";
 import { majorityAmong } from "../../base/majority.ts";
 import { nextBelow, nextChance, type Prng, pickRandom, prng } from "../../base/prng.ts";
 import { LISTEN_MS } from "../../operations/join/callers.ts";
-import { put, read } from "../paxos/clients.ts";
-import { stuckWrite, takenForOldCopy } from "../paxos/liveness.ts";
+import { kvPutRequest, kvReadRequest } from "../paxos/clients.ts";
+import { checkNoFalseOldCopy, findStuckWrite } from "../paxos/liveness.ts";
 import type { SeedOptions, SeedReport } from "../scenario/area.ts";
 import { JOIN_KINDS } from "../scenario/words.ts";
 import {
@@ -17,7 +17,7 @@ import {
   endOneFault,
   healLinks,
   healNode,
-  replayOne,
+  replayOldMessage,
   runSeed,
   type SeedPart,
   storesEqual,
@@ -125,7 +125,7 @@ class FoundingPart implements SeedPart {
       const key = pickRandom(rng, KEYS);
       cluster.clients.ask(
         id,
-        nextChance(rng, 0.3) ? read(key) : put(key, cluster.clients.nextValue()),
+        nextChance(rng, 0.3) ? kvReadRequest(key) : kvPutRequest(key, cluster.clients.nextValue()),
       );
     }
   }
@@ -145,12 +145,12 @@ class FoundingPart implements SeedPart {
     }
     if (isBroken() || (this.hasLostMajority && !isWhole())) return null;
     if (!isWhole()) return `L1 not every node votes after the last fault: ${cluster.statusLine()}`;
-    const stuck = stuckWrite(cluster, cluster.clients, nodeIds);
+    const stuck = findStuckWrite(cluster, cluster.clients, nodeIds);
     if (stuck !== null) return stuck;
     runFor(world, WHOLE_MS, () => isBroken() || storesEqual(world, nodeIds));
     if (isBroken()) return null;
     if (!storesEqual(world, nodeIds)) return "L1 the stores stay different";
-    const wrong = takenForOldCopy(cluster);
+    const wrong = checkNoFalseOldCopy(cluster);
     if (wrong === null && this.losesFounders) this.loseFounders();
     return wrong;
   }
@@ -225,7 +225,7 @@ class FoundingPart implements SeedPart {
         }
         break;
       case "replay":
-        replayOne(world, rng, { kinds: LATE_KINDS, withinMs: LATE_MS });
+        replayOldMessage(world, rng, { kinds: LATE_KINDS, withinMs: LATE_MS });
         break;
       default: {
         const name = pickRandom(rng, nodeIds);

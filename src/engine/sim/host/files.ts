@@ -9,7 +9,7 @@ import { nextChance, type Prng, pickRandom } from "../../base/prng.ts";
 import { type Files, parentFolder } from "../../host/files.ts";
 import { Future, whenAll } from "../../host/task.ts";
 import type { Space } from "../../store/os/file-system.ts";
-import type { Keep } from "../world/process.ts";
+import type { KeptOnCrash } from "../world/process.ts";
 import { type BaseFile, type BaseFiles, PAGE_BYTES } from "./base-files.ts";
 
 export const SECTOR_BYTES = 512;
@@ -313,7 +313,7 @@ export class SimFiles implements Files {
     if (bytes !== null) this.capacityBytes -= this.freeBytes() - bytes;
   }
 
-  cutPower(keep: Keep, rng: Prng): void {
+  cutPower(keep: KeptOnCrash, rng: Prng): void {
     const kept =
       keep === "random" ? pickRandom(rng, ["none", "torn", "torn", "all"] as const) : keep;
     this.storeNames(() => kept === "all" || (kept === "torn" && nextChance(rng, 0.5)));
@@ -355,7 +355,7 @@ export class SimFiles implements Files {
   }
 
   /** Makes this empty folder an overlay on `files`. They are read on demand, and changes stay in memory. */
-  layOver(files: BaseFiles): void {
+  overlayOn(files: BaseFiles): void {
     this.base = { files, taken: new Set() };
   }
 

@@ -37,7 +37,7 @@ export type SimHostOptions<Body> = {
   /** The time that a slow disk adds to each sync. */
   flushMs?(): number;
 };
-export type Asked<Body> = Extract<Event<Body, Answer>, { kind: "request" }>;
+export type HostRequestEvent<Body> = Extract<Event<Body, Answer>, { kind: "request" }>;
 
 /** `Extra` is what this world carries beside the requests of the real links. */
 export abstract class SimHost<Extra = never>
@@ -85,7 +85,7 @@ export abstract class SimHost<Extra = never>
   /** Starts the service, in the first step. */
   protected abstract start(): void;
   /** Handles a request, or returns false if it is for the inner core. */
-  protected abstract serve(request: Asked<WireRequest | Extra>): boolean;
+  protected abstract serve(request: HostRequestEvent<WireRequest | Extra>): boolean;
   /** The link to a peer is down. Calls to it have failed already. */
   protected lost(_peer: NodeId): void {}
 

@@ -5,7 +5,7 @@
 import type { NodeSetup } from "../../assembly/image.ts";
 import type { NodeId } from "../../base/ids.ts";
 import type { DataFolder } from "../../host/disks.ts";
-import { DAEMON, type Keep, type Process, type ProcessEnd } from "../world/process.ts";
+import { DAEMON, type KeptOnCrash, type Process, type ProcessEnd } from "../world/process.ts";
 import { World, type WorldOptions } from "../world/world.ts";
 import { Drives } from "./drives.ts";
 import { type FilesCopy, SimFiles } from "./files.ts";
@@ -26,7 +26,7 @@ export class HostWorld<In, Ans, Send = In, Reply = Ans> extends World<In, Ans, S
   private readonly drives = new Map<NodeId, Drives>();
   private readonly folders = new Map<NodeId, Map<DataFolder, SimFiles>>();
   private readonly copies = new Map<string, FilesCopy>();
-  private readonly keep: Keep;
+  private readonly keep: KeptOnCrash;
 
   constructor(options: WorldOptions<In, Ans, Send, Reply>) {
     super(options);
@@ -62,7 +62,7 @@ export class HostWorld<In, Ans, Send = In, Reply = Ans> extends World<In, Ans, S
     else this.trace.say(`${id}: ${obstacle}`);
   }
 
-  override crashNode(id: NodeId, keep: Keep = this.keep): void {
+  override crashNode(id: NodeId, keep: KeptOnCrash = this.keep): void {
     super.crashNode(id, keep);
     for (const folder of this.foldersOf(id).keys())
       for (const files of this.allFilesOf(id, folder)) files.cutPower(keep, this.rng);

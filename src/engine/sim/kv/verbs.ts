@@ -12,8 +12,8 @@ import { keySpan } from "../../kv/spans.ts";
 import { changesAt, entryAt, type Source } from "../../kv/stored.ts";
 import { KV_KEY_BYTES_MAX } from "../../wire/paxos-messages.ts";
 import type { Condition, Verb } from "../scenario/area.ts";
-import type { Words } from "../scenario/words.ts";
-import { nodeOf, type PaxosSim, sendCommand } from "../sync/paxos-verbs.ts";
+import type { VerbArgs } from "../scenario/words.ts";
+import { type PaxosSim, readNodeArg, sendCommand } from "../sync/paxos-verbs.ts";
 import type { ScriptedPaxos } from "../sync/scripted.ts";
 
 /** `kv events` prints at most this many of the newest revisions. */
@@ -36,7 +36,7 @@ export const revisionVerbs: readonly Verb<PaxosSim>[] = [
     summary: "list what each revision changed, as a watch of that node would report it",
     isReading: true,
     run({ scenario }, words) {
-      const { id } = nodeOf(scenario, words);
+      const { id } = readNodeArg(scenario, words);
       const source = scenario.revisionsOf(id);
       if (source !== null) return eventLines(source);
       return [`${id} ${scenario.isUp(id) ? "has no revisions yet" : "is down"}`];
@@ -68,7 +68,7 @@ export const leaseEnded: Condition<PaxosSim> = {
   },
 };
 
-function leaseCommand(words: Words, what: string, id: bigint): KvCommand {
+function leaseCommand(words: VerbArgs, what: string, id: bigint): KvCommand {
   if (what === "renew") return { kind: what, ids: [id] };
   if (what === "revoke") return { kind: what, id };
   if (what === "show") return { kind: "time-to-live", id, wantsKeys: true };
@@ -79,7 +79,7 @@ function leaseCommand(words: Words, what: string, id: bigint): KvCommand {
   return { kind: "grant", id, ttlSeconds };
 }
 
-function txnOf(words: Words): Operation {
+function txnOf(words: VerbArgs): Operation {
   const lease = BigInt(words.count("lease", 0));
   const [compares, success]: [Compare[], Operation[]] = [[], []];
   for (let option = words.next(/^--/); option !== null; option = words.next(/^--/)) {
@@ -110,14 +110,14 @@ function txnOf(words: Words): Operation {
 
 function perform(
   scenario: ScriptedPaxos,
-  words: Words,
+  words: VerbArgs,
   name: string,
   command: KvCommand,
 ): string[] {
-  const { id, suffix: reply } = nodeOf(scenario, words);
+  const { id, suffix: reply } = readNodeArg(scenario, words);
   const isWaiting = !words.flag("start");
   words.done();
-  return scenario.told(() => sendCommand(scenario, `${name}${reply}`, id, command, isWaiting));
+  return scenario.withTrace(() => sendCommand(scenario, `${name}${reply}`, id, command, isWaiting));
 }
 
 function eventLines(source: Source): string[] {

@@ -18,7 +18,7 @@ import { readEdge, rows } from "../../log/merge/records.ts";
 import { storageTransitions } from "../../log/merge/storage/state.ts";
 import { type Area, type AreaSpec, type Condition, defineArea } from "../scenario/area.ts";
 import { markNames } from "../scenario/mark-names.ts";
-import type { Words } from "../scenario/words.ts";
+import type { VerbArgs } from "../scenario/words.ts";
 import { mergeFaultVerbs } from "./fault-verbs.ts";
 import { latchVerbs } from "./latch-verbs.ts";
 import { logVerbs } from "./log-verbs.ts";
@@ -57,7 +57,7 @@ const promotionRoles: Roles = {
   isPromotable: true,
 };
 
-function witnessShape(words: Words): WitnessShape {
+function witnessShape(words: VerbArgs): WitnessShape {
   const count = words.count("witnesses", 3);
   const needed = words.count("needed", Math.min(2, count));
   if (needed < 1 || needed > count || count > WITNESS_COUNT_MAX)
@@ -66,7 +66,7 @@ function witnessShape(words: Words): WitnessShape {
 }
 
 /** Reads the roles and quorums of a `world` line. */
-export function shapeOf(words: Words, absent: Roles): MergeShape {
+export function shapeOf(words: VerbArgs, absent: Roles): MergeShape {
   const storages = words.nodes("storage", absent.storage).sort();
   const [primary, ...others] = words.nodes("primary", absent.primary);
   const secondaries = words.nodes("secondaries", absent.secondaries).sort();
@@ -79,7 +79,7 @@ export function shapeOf(words: Words, absent: Roles): MergeShape {
   const cosign = words.oneOf("cosign", ["prefer", "require"], "prefer");
   const witnesses = absent.isWitnessed === true ? witnessShape(words) : null;
   if (primary === undefined || others.length > 0) throw words.refuse("primary: expected one node");
-  // `Words` accepts `register`, which is not a valid node name here.
+  // `VerbArgs` accepts `register`, which is not a valid node name here.
   const ids = [...storages, primary, ...secondaries, ...frontends].map(nodeId);
   const { isPromotable = false } = absent;
   if (isPromotable && ids.includes(REGISTER_NODE))
@@ -112,7 +112,7 @@ export function shapeOf(words: Words, absent: Roles): MergeShape {
 
 const makeWorld =
   (absent: Roles) =>
-  (words: Words): MergeSim => {
+  (words: VerbArgs): MergeSim => {
     const shape = shapeOf(words, absent);
     const size = words.count("size", 0);
     const seed = words.count("seed", 1);

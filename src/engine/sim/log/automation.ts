@@ -18,7 +18,7 @@ import type { RunningNode } from "../operations/running-node.ts";
 import { DAEMON, LOG } from "../world/process.ts";
 import { isRebuilding } from "./log-files.ts";
 import { REPAIR } from "./repair.ts";
-import { type Chores, RunningLog } from "./running-log.ts";
+import { type LogTaskLevel, RunningLog } from "./running-log.ts";
 import type { MergeCluster, MergeProcess } from "./world.ts";
 
 /** About as long as a real daemon takes to start the process of its merge loop. */
@@ -131,7 +131,7 @@ export class LogAutomation {
     for (const id of nodeIds) this.wake(id);
   }
 
-  private choresOf(node: RunningNode): Chores {
+  private choresOf(node: RunningNode): LogTaskLevel {
     if (this.isOn || this.waiterCount > 0) return "all";
     const { self, world } = node;
     const { epoch, untilMs, daemons } = this.promotion;

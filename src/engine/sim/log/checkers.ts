@@ -23,7 +23,7 @@ import { witnessedBy } from "./witnesses.ts";
 import type { MergeCluster } from "./world.ts";
 
 /** The root of a prefix of the log, and who attested it. */
-type Sworn = { readonly root: string; readonly by: string };
+type AttestedRoot = { readonly root: string; readonly by: string };
 
 export class MergeCheckers {
   private readonly cluster: MergeCluster;
@@ -33,7 +33,7 @@ export class MergeCheckers {
   /** Cache of leaf hashes for each stored row of pending entries. */
   private readonly held = new WeakMap<Uint8Array, ReadonlySet<string>>();
   /** I2: the one root for each size, across all nodes, files and notes, for the whole run. */
-  private readonly roots = new Map<number, Sworn>();
+  private readonly roots = new Map<number, AttestedRoot>();
   /** Heads that became final in a register, by size. */
   private readonly final = new Map<number, string>();
   private finalMax = -1;

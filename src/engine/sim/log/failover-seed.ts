@@ -10,7 +10,13 @@ import { DEPOSED_MS, DOWN_MS, TURN_MS } from "../../log/merge/promotion/failover
 import type { SeedPart } from "../seeds/seed-run.ts";
 import { runFor } from "../world/steer.ts";
 import type { LogAutomation } from "./automation.ts";
-import { addSome, drawFaults, makeFault, promote, revive } from "./promotion-seed.ts";
+import {
+  addRandomEntries,
+  drawFaults,
+  healOneFault,
+  makeFault,
+  promoteAtRandom,
+} from "./promotion-seed.ts";
 import type { MergeRun } from "./run.ts";
 
 /** An outage may last long enough for the second of two secondaries to take over. */
@@ -26,10 +32,10 @@ export function failoverPart(run: MergeRun, auto: LogAutomation, rng: Prng): See
   auto.turn(true);
   const act = (): void => {
     const roll = nextBelow(rng, 100);
-    if (roll < 25) addSome(run, rng);
-    else if (roll < 26) promote(cluster, rng, 1);
+    if (roll < 25) addRandomEntries(run, rng);
+    else if (roll < 26) promoteAtRandom(cluster, rng, 1);
     else if (roll < 27) silencePrimary(run, rng);
-    else if (roll < 40) revive(cluster, rng);
+    else if (roll < 40) healOneFault(cluster, rng);
     else if (roll < 44 && allowed.length > 0) makeFault(cluster, rng, pickRandom(rng, allowed));
   };
   const recover = (): string | null => {

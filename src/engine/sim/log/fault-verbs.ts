@@ -11,12 +11,12 @@ import { logKeys } from "../../store/keys.ts";
 import { treeGet, treePut } from "../../store/tree.ts";
 import { encodeStored, payloadOf } from "../../store/value.ts";
 import type { Verb } from "../scenario/area.ts";
-import type { Words } from "../scenario/words.ts";
-import { type DiskImage, fileOf, flipBit, setFile } from "../world/disk.ts";
+import type { VerbArgs } from "../scenario/words.ts";
+import { type DiskImage, flipBit, readDiskFile, setFile } from "../world/disk.ts";
 import { runNow } from "../world/steer.ts";
 import { reported, statusLine } from "./report.ts";
-import type { Knobs } from "./scripted.ts";
-import { type MergeSim, member } from "./verbs.ts";
+import type { MergeOverrides } from "./scripted.ts";
+import { findNodeInRole, type MergeSim } from "./verbs.ts";
 
 /**
  * The default bit to flip: past the format and length bytes, where damage would be obvious, and within
@@ -40,7 +40,7 @@ export const mergeFaultVerbs: readonly Verb<MergeSim>[] = [
     example: "liar s1 on",
     summary: "make a secondary report wrong roots, or stop it from lying",
     run({ scenario }, words) {
-      const id = member(scenario.shape.secondaries, words.text("node"), "secondary");
+      const id = findNodeInRole(scenario.shape.secondaries, words.text("node"), "secondary");
       const isOn = words.either("on", "off");
       words.done();
       if (isOn) scenario.liars.add(id);
@@ -54,7 +54,7 @@ export const mergeFaultVerbs: readonly Verb<MergeSim>[] = [
     example: "space a low",
     summary: "tell a node's storage role that disk space is low, or sufficient again",
     run({ scenario }, words) {
-      const node = member(scenario.shape.storages, words.text("node"), "storage node");
+      const node = findNodeInRole(scenario.shape.storages, words.text("node"), "storage node");
       const low = words.either("low", "enough");
       words.done();
       return reported(scenario, () => {
@@ -114,8 +114,8 @@ export const mergeFaultVerbs: readonly Verb<MergeSim>[] = [
   },
 ];
 
-function knob({ scenario }: MergeSim, words: Words): string[] {
-  const knobs: Knobs = {};
+function knob({ scenario }: MergeSim, words: VerbArgs): string[] {
+  const knobs: MergeOverrides = {};
   for (const key of ["quorum", "backupquorum"])
     if (words.has(key)) knobs.backupquorum = words.count(key, 0);
   if (words.has("storagequorum")) knobs.storagequorum = words.count("storagequorum", 1);
@@ -123,7 +123,7 @@ function knob({ scenario }: MergeSim, words: Words): string[] {
   if (words.has("epoch")) knobs.epoch = words.count("epoch", 1);
   if (words.has("cosign")) knobs.cosign = words.oneOf("cosign", ["prefer", "require"], "prefer");
   if (Object.keys(knobs).length === 0) throw words.refuse("no setting is given");
-  const named = words.rest().map((name) => member(scenario.nodesByRole, name, "node"));
+  const named = words.rest().map((name) => findNodeInRole(scenario.nodesByRole, name, "node"));
   const ids: readonly NodeId[] = named.length === 0 ? scenario.nodesByRole : named;
   return reported(scenario, () => {
     const { trace } = scenario.world;
@@ -143,11 +143,11 @@ type Damage = (disk: DiskImage, key: Uint8Array, bit: number) => DiskImage;
 /** Returns null if no log row is named, so that the general verb handles the call. */
 function damage(
   { scenario }: MergeSim,
-  words: Words,
+  words: VerbArgs,
   change: Damage,
   done: string,
 ): string[] | null {
-  const node = member(scenario.nodesByRole, words.text("node"), "node");
+  const node = findNodeInRole(scenario.nodesByRole, words.text("node"), "node");
   const row = rowNamed(scenario.world.diskOf(node), scenario.config(node).log, words);
   if (row === null) return null;
   const bit = words.count("bit", BIT);
@@ -160,7 +160,7 @@ function damage(
 function rowNamed(
   disk: DiskImage,
   log: LogId,
-  words: Words,
+  words: VerbArgs,
 ): { readonly key: Uint8Array; readonly what: string } | null {
   if (words.has("seq")) {
     const seq = words.count("seq", 0);
@@ -180,7 +180,7 @@ function entryKey(disk: DiskImage, log: LogId, index: number): Uint8Array {
   return treeGet(disk.dbs.log, bundle) === undefined ? logKeys.tail(log, index) : bundle;
 }
 
-function tileKey(log: LogId, text: string, words: Words): Uint8Array {
+function tileKey(log: LogId, text: string, words: VerbArgs): Uint8Array {
   const [, level, n] = /^(\d{1,2})\/(\d{1,9})$/.exec(text) ?? [];
   if (level === undefined) throw words.refuse(`tile is ${text}, expected L/N`);
   return level === "0"
@@ -200,10 +200,10 @@ function forged(disk: DiskImage, key: Uint8Array, bit: number): DiskImage {
   };
 }
 
-function file({ scenario }: MergeSim, words: Words): string[] {
-  const node = member(scenario.nodesByRole, words.text("node"), "node");
+function file({ scenario }: MergeSim, words: VerbArgs): string[] {
+  const node = findNodeInRole(scenario.nodesByRole, words.text("node"), "node");
   const path = words.text("path");
-  const old = fileOf(scenario.world.diskOf(node), path);
+  const old = readDiskFile(scenario.world.diskOf(node), path);
   const [find, put, text] = [words.key("find"), words.key("put"), words.key("text")];
   const isCut = words.has("cut");
   const cut = words.count("cut", 0);

@@ -7,7 +7,7 @@ import { utf8 } from "../../base/bytes.ts";
 import type { NodeId } from "../../base/ids.ts";
 import type { Boundary } from "../world/process.ts";
 import { MergeRun } from "./run.ts";
-import { type MergeShape, namesOf } from "./world.ts";
+import { type MergeShape, parseNodeIds } from "./world.ts";
 
 export type GridScope = "node" | "cluster";
 
@@ -22,10 +22,10 @@ export type GridCell = {
 };
 
 const SHAPE: MergeShape = {
-  storages: namesOf("a,b"),
-  primary: namesOf("p")[0] as NodeId,
-  secondaries: namesOf("s1,s2"),
-  frontends: namesOf("f"),
+  storages: parseNodeIds("a,b"),
+  primary: parseNodeIds("p")[0] as NodeId,
+  secondaries: parseNodeIds("s1,s2"),
+  frontends: parseNodeIds("f"),
   backupquorum: 1,
   storagequorum: 2,
   cosign: "prefer",
@@ -71,7 +71,7 @@ export const boundaryText = ({ node, process, kind, what }: Boundary): string =>
   `${node} ${process} ${kind} ${what}`.trimEnd();
 
 /** One cell: a crash right after the nth boundary of the run. */
-export function runCell(boundary: number, at: string, scope: GridScope): GridCell {
+export function runGridCell(boundary: number, at: string, scope: GridScope): GridCell {
   const run = newRun();
   const { world } = run.cluster;
   world.crashAt({ nth: boundary, scope });

@@ -5,7 +5,7 @@ import { latchFile, readLatch } from "../../log/merge/files.ts";
 import { unlatching } from "../../operations/log/unlatch.ts";
 import type { Verb } from "../scenario/area.ts";
 import { applyFlush } from "../world/disk.ts";
-import { type MergeSim, member } from "./verbs.ts";
+import { findNodeInRole, type MergeSim } from "./verbs.ts";
 
 export const latchVerbs: readonly Verb<MergeSim>[] = [
   {
@@ -43,7 +43,7 @@ export const latchVerbs: readonly Verb<MergeSim>[] = [
         .optional("dir")
         ?.split("/")
         .findLast((part) => part !== "");
-      const id = member(scenario.nodesByRole, name ?? scenario.primary, "node");
+      const id = findNodeInRole(scenario.nodesByRole, name ?? scenario.primary, "node");
       words.done();
       const config = scenario.config(id);
       const rename = unlatching(scenario.snapOf(id), config).file;

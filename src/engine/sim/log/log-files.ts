@@ -8,7 +8,7 @@ import type { IntactRows } from "../../log/merge/repair/salvage.ts";
 import { REBUILD_FILE } from "../../operations/log/rebuild.ts";
 import { emptyTree, type Tree, treeIterate } from "../../store/tree.ts";
 import { openStored } from "../../store/value.ts";
-import { type DiskImage, fileOf, setFile } from "../world/disk.ts";
+import { type DiskImage, readDiskFile, setFile } from "../world/disk.ts";
 
 export function withoutOrderFiles(disk: DiskImage, folder: string): DiskImage {
   return [...treeIterate(disk.files, utf8(`${folder}/`), utf8(`${folder}/~`))]
@@ -17,7 +17,8 @@ export function withoutOrderFiles(disk: DiskImage, folder: string): DiskImage {
     .reduce((rest, path) => setFile(rest, path, null), disk);
 }
 
-export const isRebuilding = (disk: DiskImage): boolean => fileOf(disk, REBUILD_FILE) !== undefined;
+export const isRebuilding = (disk: DiskImage): boolean =>
+  readDiskFile(disk, REBUILD_FILE) !== undefined;
 
 /** The disk at the start of a rebuild, with an empty log. */
 export function withEmptyLog(disk: DiskImage, folder: string): DiskImage {

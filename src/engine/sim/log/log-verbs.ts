@@ -26,9 +26,9 @@ import { reportError } from "../scenario/verbs.ts";
 import type { DiskSnapshot } from "../world/disk.ts";
 import { DAEMON } from "../world/process.ts";
 import { runRepair } from "./repair.ts";
-import { reported, shortened } from "./report.ts";
+import { reported, shortenHashes } from "./report.ts";
 import type { ScriptedLog } from "./scripted.ts";
-import { type MergeSim, member } from "./verbs.ts";
+import { findNodeInRole, type MergeSim } from "./verbs.ts";
 
 const TAIL_COUNT = 10;
 const TAIL_COUNT_MAX = 100;
@@ -83,7 +83,7 @@ export const logVerbs: readonly Verb<MergeSim>[] = [
       const to = Math.min(size, from + TAIL_COUNT_MAX);
       const lines = Array.from({ length: to - from }, (_, at) => {
         const { entry, leaf } = provenEntry(found, from + at);
-        return `${from + at}  ${isText ? escapeLine(new TextDecoder().decode(entry)) : shortened(`${toHex(leaf)}  ${entry.length}`)}`;
+        return `${from + at}  ${isText ? escapeLine(new TextDecoder().decode(entry)) : shortenHashes(`${toHex(leaf)}  ${entry.length}`)}`;
       });
       return to < size ? [...lines, `… and ${size - to} more`] : lines;
     },
@@ -114,7 +114,7 @@ export const logVerbs: readonly Verb<MergeSim>[] = [
       const ids =
         named === null
           ? keepersOf(scenario).filter((id) => scenario.world.running(id, DAEMON) !== null)
-          : [member(scenario.nodesByRole, named, "node")];
+          : [findNodeInRole(scenario.nodesByRole, named, "node")];
       return reported(scenario, () => ids.flatMap((id) => scrub(scenario, id, isRepairing)));
     },
   },
@@ -129,14 +129,15 @@ export const logVerbs: readonly Verb<MergeSim>[] = [
       const text = words.text("text");
       const hash = text.length === 64 ? fromHex(text) : null;
       const leaf = hash ?? leafHash(utf8(text));
-      const id = node === null ? scenario.primary : member(scenario.nodesByRole, node, "node");
+      const id =
+        node === null ? scenario.primary : findNodeInRole(scenario.nodesByRole, node, "node");
       const { indexes, currentSize } = findEntries(scenario.snapOf(id), scenario.config(id), leaf);
       const [index] = indexes;
       const signed = scenario.signedSize ?? 0;
       if (index === null || index === undefined)
-        return [shortened(`${id}: leaf ${toHex(leaf)} is not in the order of ${currentSize}`)];
+        return [shortenHashes(`${id}: leaf ${toHex(leaf)} is not in the order of ${currentSize}`)];
       return [
-        shortened(
+        shortenHashes(
           `${id}: leaf ${toHex(leaf)} is entry ${index} of ${currentSize}, ${index < signed ? `signed in ${signed}` : "not signed yet"}`,
         ),
       ];
@@ -180,7 +181,7 @@ function headOf(scenario: ScriptedLog, node: string | null, size: number | null)
   const id =
     node === null
       ? (scenario.shape.frontends[0] ?? scenario.primary)
-      : member(scenario.nodesByRole, node, "node");
+      : findNodeInRole(scenario.nodesByRole, node, "node");
   const config = scenario.config(id);
   const snap = scenario.snapOf(id);
   const head = size === null ? lastHead(snap, config.log) : rows.head(snap, config.log, size);
@@ -219,7 +220,7 @@ function provenEntry({ config, head, reader }: Found, index: number): Proven {
 
 function inclusionLine(found: Found, index: number): string {
   const { leaf, path, root, size } = provenEntry(found, index);
-  return shortened(
+  return shortenHashes(
     `${found.id}: entry ${index}, leaf ${toHex(leaf)}, ${manyHashes(path)} to root ${toHex(root)} of signed size ${size}`,
   );
 }
@@ -231,7 +232,7 @@ function consistencyLine({ id, config, head, reader }: Found, oldSize: number): 
   });
   const path = reader.consistency(oldSize, newSize);
   checkConsistency({ oldSize, oldRoot: reader.rootAt(oldSize), newSize, newRoot, path });
-  return shortened(
+  return shortenHashes(
     `${id}: signed size ${newSize} extends size ${oldSize}, ${manyHashes(path)} to both roots`,
   );
 }
@@ -239,7 +240,7 @@ function consistencyLine({ id, config, head, reader }: Found, oldSize: number): 
 // ------------------------------------------------------------------ the check
 
 function verdict(scenario: ScriptedLog, node: string): string {
-  const id = member(scenario.nodesByRole, node, "node");
+  const id = findNodeInRole(scenario.nodesByRole, node, "node");
   const config = scenario.config(id);
   const snap = scenario.snapOf(id);
   try {
@@ -249,7 +250,7 @@ function verdict(scenario: ScriptedLog, node: string): string {
     return `${head.size} entries, ${heads === 1 ? "1 head" : `${heads} heads`}: everything derives`;
   } catch (error) {
     if (error instanceof EngineError)
-      return shortened(reportError(scenario.world, error.code, error.message));
+      return shortenHashes(reportError(scenario.world, error.code, error.message));
     throw error;
   }
 }

@@ -9,10 +9,10 @@ import type { NodeId } from "../../base/ids.ts";
 import { nextBelow, nextChance, type Prng, pickRandom, prng } from "../../base/prng.ts";
 import { roundOf, stepKey } from "../../operations/log/merge-loop.ts";
 import type { SeedOptions, SeedReport } from "../scenario/area.ts";
-import { endOneFault, replayOne, runSeed, type SeedPart } from "../seeds/seed-run.ts";
+import { endOneFault, replayOldMessage, runSeed, type SeedPart } from "../seeds/seed-run.ts";
 import { DAEMON } from "../world/process.ts";
-import { formatOf, MergeRun } from "./run.ts";
-import { type MergeCluster, type MergeShape, namesOf } from "./world.ts";
+import { logFormatForSeed, MergeRun } from "./run.ts";
+import { type MergeCluster, type MergeShape, parseNodeIds } from "./world.ts";
 
 const SEED_EVENTS = 3_000;
 const DRIFT_MS_MAX = 5_000;
@@ -26,7 +26,7 @@ export function runPromotionSeed(seed: number, how: SeedOptions = {}): SeedRepor
   const [slow, lossy] = [nextChance(rng, 0.3), nextChance(rng, 0.3)];
   const run = new MergeRun({
     seed,
-    shape: { ...drawShape(rng), ...formatOf(seed) },
+    shape: { ...drawShape(rng), ...logFormatForSeed(seed) },
     recording: false,
     flushMs: [0, slow ? 30 : 4],
     keep: "random",
@@ -51,11 +51,11 @@ export function promotionPart(run: MergeRun, rng: Prng): SeedPart {
   const act = (): void => {
     const roll = nextBelow(rng, 100);
     const id = pickRandom(rng, cluster.nodeIds);
-    if (roll < 15) addSome(run, rng);
+    if (roll < 15) addRandomEntries(run, rng);
     else if (roll < 72) step(cluster, rng);
-    else if (roll < 73) promote(cluster, rng, nextChance(rng, 0.3) ? 2 : 1);
+    else if (roll < 73) promoteAtRandom(cluster, rng, nextChance(rng, 0.3) ? 2 : 1);
     else if (roll < 86) void (id !== sleeper && isUp(cluster, id) && cluster.follow(id));
-    else if (roll < 96) revive(cluster, rng);
+    else if (roll < 96) healOneFault(cluster, rng);
     else if (allowed.length > 0) makeFault(cluster, rng, pickRandom(rng, allowed));
   };
   return { act, recover: () => run.heal() };
@@ -63,7 +63,7 @@ export function promotionPart(run: MergeRun, rng: Prng): SeedPart {
 
 /** Two to four nodes that can be the primary. Sometimes other nodes store and serve. */
 export function drawShape(rng: Prng): MergeShape {
-  const [primary, ...secondaries] = namesOf("a,b,c,d").slice(0, 2 + nextBelow(rng, 3)) as [
+  const [primary, ...secondaries] = parseNodeIds("a,b,c,d").slice(0, 2 + nextBelow(rng, 3)) as [
     NodeId,
     ...NodeId[],
   ];
@@ -71,8 +71,8 @@ export function drawShape(rng: Prng): MergeShape {
   return {
     primary,
     secondaries,
-    storages: isShared ? [primary, ...secondaries].slice(0, 3) : namesOf("s,t"),
-    frontends: isShared ? [primary, ...secondaries] : namesOf("f"),
+    storages: isShared ? [primary, ...secondaries].slice(0, 3) : parseNodeIds("s,t"),
+    frontends: isShared ? [primary, ...secondaries] : parseNodeIds("f"),
     backupquorum: nextChance(rng, 0.6) ? 1 : nextBelow(rng, secondaries.length + 1),
     storagequorum: 2,
     cosign: "prefer",
@@ -82,7 +82,7 @@ export function drawShape(rng: Prng): MergeShape {
 
 const isUp = ({ world }: MergeCluster, id: NodeId): boolean => world.running(id, DAEMON) !== null;
 
-export function addSome(run: MergeRun, rng: Prng): void {
+export function addRandomEntries(run: MergeRun, rng: Prng): void {
   const entries = Array.from({ length: 1 + nextBelow(rng, 8) }, () =>
     utf8(`entry ${nextBelow(rng, ENTRY_COUNT)}`),
   );
@@ -100,7 +100,7 @@ function step(cluster: MergeCluster, rng: Prng): void {
   if (cluster.world.running(id, stepKey(name)) === null) cluster.startStep(name, id);
 }
 
-export function promote(cluster: MergeCluster, rng: Prng, count: number): void {
+export function promoteAtRandom(cluster: MergeCluster, rng: Prng, count: number): void {
   // The old primary goes on signing while the request is on its way.
   if (nextChance(rng, 0.3))
     cluster.world.network.hold({ kind: "register.promote", from: "*", to: "*" });
@@ -113,7 +113,7 @@ export function promote(cluster: MergeCluster, rng: Prng, count: number): void {
   }
 }
 
-export function revive(cluster: MergeCluster, rng: Prng): void {
+export function healOneFault(cluster: MergeCluster, rng: Prng): void {
   const { world } = cluster;
   const id = pickRandom(rng, cluster.nodeIds);
   const { registerNode } = cluster;
@@ -140,7 +140,7 @@ export function makeFault(cluster: MergeCluster, rng: Prng, kind: Fault): void {
     pause: () => world.pauseNode(id),
     full: () => Object.assign(world.node(id).faults, { full: true }),
     late: () => world.network.hold({ kind: pickRandom(rng, DECISIONS), from: "*", to: "*" }),
-    replay: () => replayOne(world, rng, { kinds: REPLAYED, withinMs: 5_000 }),
+    replay: () => replayOldMessage(world, rng, { kinds: REPLAYED, withinMs: 5_000 }),
   };
   faults[kind]();
 }

@@ -3,7 +3,7 @@
  */
 import type { Verb } from "../scenario/area.ts";
 import { DAEMON } from "../world/process.ts";
-import { type MergeSim, member, steps } from "./verbs.ts";
+import { findNodeInRole, type MergeSim, runStepVerb } from "./verbs.ts";
 
 export const promotionVerbs: readonly Verb<MergeSim>[] = [
   {
@@ -13,9 +13,9 @@ export const promotionVerbs: readonly Verb<MergeSim>[] = [
     summary:
       "let a secondary fetch the signed head and take the next epoch, without the checks of `log promote`; nodes change their roles only with `follow`",
     run({ scenario }, words) {
-      const node = member(scenario.nodesByRole, words.text("node"), "node");
+      const node = findNodeInRole(scenario.nodesByRole, words.text("node"), "node");
       const backupquorum = words.count("quorum", scenario.config(node).backupquorum);
-      return steps(scenario, words, [[{ step: "promote", node, backupquorum }]]);
+      return runStepVerb(scenario, words, [[{ step: "promote", node, backupquorum }]]);
     },
   },
   {
@@ -25,7 +25,7 @@ export const promotionVerbs: readonly Verb<MergeSim>[] = [
     summary:
       "let some or all running nodes learn the newest epoch: each drops its unsigned entries and takes its new role",
     run({ scenario }, words) {
-      const named = words.rest().map((name) => member(scenario.nodesByRole, name, "node"));
+      const named = words.rest().map((name) => findNodeInRole(scenario.nodesByRole, name, "node"));
       const isUp = (id: (typeof named)[number]): boolean =>
         scenario.world.running(id, DAEMON) !== null;
       const ids = named.length > 0 ? named : scenario.nodesByRole.filter(isUp);

@@ -25,7 +25,7 @@ const ENDINGS: readonly LineKind[] = ["crash-point", "disk-replaced"];
 const OLD_MS = 10_000;
 
 /** Shortens every hash to its first eight digits. */
-export const shortened = (text: string): string =>
+export const shortenHashes = (text: string): string =>
   text.replaceAll(/\b([0-9a-f]{8})[0-9a-f]{56}\b/g, "$1…");
 
 /**
@@ -38,7 +38,7 @@ export function reported(scenario: ScriptedLog, act: () => readonly string[]): s
   const lines = act();
   const isShown = (line: string, kind: LineKind): boolean =>
     scenario.tracing || MARKED.test(line) || ENDINGS.includes(kind) || isNeverHidden(kind);
-  return merged(trace.since(before, isShown), lines).map(shortened);
+  return merged(trace.since(before, isShown), lines).map(shortenHashes);
 }
 
 /**
@@ -193,7 +193,7 @@ export function statusLines(scenario: ScriptedLog): string[] {
     const { nextSeq, settledSeq } = readCounters(scenario.snapOf(id), scenario.config(id));
     lines.push(`${id}: took ${nextSeq} entries, ${settledSeq} settled`);
   }
-  return lines.map(shortened);
+  return lines.map(shortenHashes);
 }
 
 /**
@@ -233,7 +233,7 @@ export function explainLines(scenario: ScriptedLog, k: number): string[] {
     `  effective       ${inForce.padEnd(width)}     ${k > standings.length ? "impossible" : `${choice.counted.length} secondaries verified it`}`,
     `  other reading   ${other.padEnd(width)}     without the primary in the list: one more copy than configured; not used`,
     `signed ${scenario.signedSize ?? "nothing"}.${toSign}`,
-  ].map(shortened);
+  ].map(shortenHashes);
 }
 
 /** Shows the age of a position that was written long ago. */

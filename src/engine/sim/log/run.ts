@@ -13,7 +13,7 @@ import { DiskSnapshot } from "../world/disk.ts";
 import { runFor } from "../world/steer.ts";
 import { MergeAdds } from "./adds.ts";
 import { MergeCheckers } from "./checkers.ts";
-import { MergeCluster, type MergeShape, type MergeWorldOptions, resultOf } from "./world.ts";
+import { MergeCluster, type MergeShape, type MergeWorldOptions, stepResultOf } from "./world.ts";
 
 /** A healed cluster must sign and publish everything it promised within this many rounds. */
 const HEALED_ROUNDS_MAX = 12;
@@ -21,7 +21,7 @@ const HEALED_ROUNDS_MAX = 12;
 const LATE_MS = 6_000;
 
 /** Two seeds in three run on format 2, where an add of a few entries counts as large. */
-export const formatOf = (seed: number): Pick<MergeShape, "largeCount"> =>
+export const logFormatForSeed = (seed: number): Pick<MergeShape, "largeCount"> =>
   seed % 3 === 0 ? {} : { largeCount: 2 * (seed % 3) };
 
 export class MergeRun {
@@ -95,7 +95,7 @@ export class MergeRun {
     let shut = false;
     for (let round = 0; round < HEALED_ROUNDS_MAX && world.violations.length === 0; round++) {
       for (const group of this.cluster.roundSteps) {
-        const results = this.cluster.runSteps(group).map(resultOf);
+        const results = this.cluster.runSteps(group).map(stepResultOf);
         shut ||= results.some(
           (result) =>
             result?.error !== undefined && (this.restored || result.error.code === "MERGE_LATCHED"),

@@ -31,16 +31,16 @@ import { UseWatch } from "../../operations/log/use-watch.ts";
 import { attempt } from "../../operations/tasks.ts";
 import { adminNodeOf } from "../operations/admin-transport.ts";
 import type { RunningNode } from "../operations/running-node.ts";
-import { fileOf, setFile } from "../world/disk.ts";
+import { readDiskFile, setFile } from "../world/disk.ts";
 import { intactRowsOf, isRebuilding, withEmptyLog } from "./log-files.ts";
 import { startRepair } from "./repair.ts";
-import { type MergeCluster, type MergeProcess, type Roster, resultOf } from "./world.ts";
+import { type LogRoster, type MergeCluster, type MergeProcess, stepResultOf } from "./world.ts";
 
 /**
  * Which background tasks run. `all` is as on a real node. `terms` only follows a new primary and
  * notices a missing log.
  */
-export type Chores = "all" | "terms" | "none";
+export type LogTaskLevel = "all" | "terms" | "none";
 
 export class RunningLog {
   readonly node: RunningNode;
@@ -48,14 +48,14 @@ export class RunningLog {
   readonly terms: TermWatch;
   readonly scrubs: ScrubRoute;
   private readonly cluster: MergeCluster;
-  private readonly chores: () => Chores;
+  private readonly chores: () => LogTaskLevel;
   private readonly probe: MemberProbe;
   private readonly zones: OtherZones;
   private readonly use: UseWatch;
-  private loop: { epoch: number; roster: Roster | undefined; schedule: MergeLoop } | null = null;
+  private loop: { epoch: number; roster: LogRoster | undefined; schedule: MergeLoop } | null = null;
   private isLookPlanned = false;
 
-  constructor(node: RunningNode, admin: AdminDeps, chores: () => Chores) {
+  constructor(node: RunningNode, admin: AdminDeps, chores: () => LogTaskLevel) {
     this.node = node;
     this.cluster = node.services.log;
     this.chores = chores;
@@ -124,7 +124,7 @@ export class RunningLog {
     const { world, self } = this.node;
     const path = filePath(this.cluster.common, ELSEWHERE_FILE);
     const line = awaited.length === 0 ? null : utf8(elsewhereLine(awaited));
-    const old = fileOf(world.diskOf(self), path) ?? null;
+    const old = readDiskFile(world.diskOf(self), path) ?? null;
     const isSame = line === null || old === null ? line === old : equalBytes(line, old);
     if (!isSame) world.changeDisk(self, (disk) => setFile(disk, path, line));
   }
@@ -156,7 +156,7 @@ export class RunningLog {
       this.startStep(name, (process) => {
         const { end } = process;
         if (end?.kind === "halted" && end.code === "STORE_CORRUPT") scrubber.found(end.detail);
-        schedule.ended(name, resultOf(process));
+        schedule.ended(name, stepResultOf(process));
       });
   }
 
@@ -164,7 +164,7 @@ export class RunningLog {
     const ended = new Future<MergeProcess>();
     const name = { step: "promote", node: this.node.self, backupquorum } as const;
     this.startStep(name, (process) => ended.resolve(process));
-    const result = resultOf(yield* ended);
+    const result = stepResultOf(yield* ended);
     if (result === null) throw new EngineError("NOT_READY", "the promote step was stopped");
     return result;
   }

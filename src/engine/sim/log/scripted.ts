@@ -19,16 +19,16 @@ import { runFor } from "../world/steer.ts";
 import { MergeAdds } from "./adds.ts";
 import { MergeCheckers } from "./checkers.ts";
 import {
+  type LogRoster,
   MergeCluster,
   type MergeIn,
   type MergeReply,
   type MergeShape,
   type Replicas,
-  type Roster,
 } from "./world.ts";
 
 /** Settings that a scenario may change. The node restarts, as after an edit of its config.toml. */
-export type Knobs = {
+export type MergeOverrides = {
   -readonly [Name in
     | "backupquorum"
     | "storagequorum"
@@ -57,7 +57,7 @@ export class ScriptedLog extends MergeCluster {
   /** Number of the next generated entry. */
   nextEntry = 0;
 
-  private readonly knobs = new Map<NodeId, Knobs>();
+  private readonly knobs = new Map<NodeId, MergeOverrides>();
   private readonly adds: MergeAdds;
   /** Violations that were already reported. */
   private readonly said = new Set<string>();
@@ -88,7 +88,7 @@ export class ScriptedLog extends MergeCluster {
   }
 
   /** A roster is made from the quorums that an operator has set. */
-  override takeRoster(id: NodeId, roster: Roster): void {
+  override takeRoster(id: NodeId, roster: LogRoster): void {
     delete this.knobs.get(id)?.backupquorum;
     delete this.knobs.get(id)?.storagequorum;
     super.takeRoster(id, roster);
@@ -178,7 +178,7 @@ export class ScriptedLog extends MergeCluster {
   }
 
   /** Changes settings of some nodes and restarts those that are up. */
-  turn(ids: readonly NodeId[], knobs: Knobs): void {
+  turn(ids: readonly NodeId[], knobs: MergeOverrides): void {
     for (const id of ids) this.knobs.set(id, { ...this.knobs.get(id), ...knobs });
     if (ids.includes(this.primary)) {
       if (knobs.backupquorum !== undefined) this.open.backupquorum = knobs.backupquorum;
@@ -214,7 +214,7 @@ export class ScriptedLog extends MergeCluster {
       const effects = core.step(event, snap);
       return this.liars.has(id)
         ? effects.map((effect) =>
-            effect.kind === "answer" ? { ...effect, body: untrue(effect.body) } : effect,
+            effect.kind === "answer" ? { ...effect, body: falsifyRoot(effect.body) } : effect,
           )
         : effects;
     };
@@ -223,7 +223,7 @@ export class ScriptedLog extends MergeCluster {
 }
 
 /** Falsifies the root in a `backup.verified` answer. */
-function untrue(body: MergeReply): MergeReply {
+function falsifyRoot(body: MergeReply): MergeReply {
   if (!("kind" in body) || body.kind !== "backup.verified") return body;
   return { ...body, root: body.root.map((byte) => byte ^ 0xff) };
 }

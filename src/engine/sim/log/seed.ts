@@ -10,8 +10,8 @@ import type { NodeId } from "../../base/ids.ts";
 import { nextBelow, nextChance, type Prng, pickRandom, prng } from "../../base/prng.ts";
 import { roundOf, stepKey } from "../../operations/log/merge-loop.ts";
 import type { SeedOptions, SeedReport } from "../scenario/area.ts";
-import { endOneFault, replayOne, runSeed, type SeedPart } from "../seeds/seed-run.ts";
-import { formatOf, MergeRun } from "./run.ts";
+import { endOneFault, replayOldMessage, runSeed, type SeedPart } from "../seeds/seed-run.ts";
+import { logFormatForSeed, MergeRun } from "./run.ts";
 import type { MergeCluster, MergeShape } from "./world.ts";
 
 /** Default length of the safety phase: enough events for a dozen rounds with faults. */
@@ -107,7 +107,7 @@ class MergePart implements SeedPart {
     this.seed = seed;
     this.eventsMax = eventsMax;
     this.rng = prng(seed ^ 0x5eed);
-    const shape = { ...drawShape(this.rng), ...formatOf(seed) };
+    const shape = { ...drawShape(this.rng), ...logFormatForSeed(seed) };
     const slow = nextChance(this.rng, 0.4);
     const lossy = nextChance(this.rng, 0.5);
     const link = {
@@ -236,7 +236,7 @@ class MergePart implements SeedPart {
         world.network.hold(SWAPS);
         return;
       case "replay":
-        replayOne(world, this.rng, { kinds: REPLAYED, withinMs: 5_000 });
+        replayOldMessage(world, this.rng, { kinds: REPLAYED, withinMs: 5_000 });
         return;
       default:
         this.restore(shape.primary);

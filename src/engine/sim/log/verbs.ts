@@ -13,13 +13,13 @@ import { rows } from "../../log/merge/records.ts";
 import { stepKey } from "../../operations/log/merge-loop.ts";
 import type { Simulation, Verb } from "../scenario/area.ts";
 import { reportError } from "../scenario/verbs.ts";
-import type { Words } from "../scenario/words.ts";
+import type { VerbArgs } from "../scenario/words.ts";
 import { type ClientCall, DAEMON } from "../world/process.ts";
 import { runFor, runNow } from "../world/steer.ts";
 import { receiptOf } from "./adds.ts";
-import { explainLines, reported, shortened, statusLines, stepLines } from "./report.ts";
+import { explainLines, reported, shortenHashes, statusLines, stepLines } from "./report.ts";
 import type { ScriptedLog } from "./scripted.ts";
-import { type MergeProcess, type MergeReply, resultOf } from "./world.ts";
+import { type MergeProcess, type MergeReply, stepResultOf } from "./world.ts";
 
 export type MergeSim = Simulation & { readonly scenario: ScriptedLog };
 
@@ -65,11 +65,11 @@ export const mergeVerbs: readonly Verb<MergeSim>[] = [
               [
                 {
                   step: "fetch",
-                  storage: member(scenario.shape.storages, storage, "storage node"),
+                  storage: findNodeInRole(scenario.shape.storages, storage, "storage node"),
                 } as const,
               ],
             ];
-      return steps(scenario, words, only);
+      return runStepVerb(scenario, words, only);
     },
   },
   {
@@ -77,7 +77,7 @@ export const mergeVerbs: readonly Verb<MergeSim>[] = [
     usages: ["[start]"],
     example: "merge queue",
     summary: "run the queue handler: deduplicate, pull, order, commit",
-    run: ({ scenario }, words) => steps(scenario, words, [[{ step: "queue" }]]),
+    run: ({ scenario }, words) => runStepVerb(scenario, words, [[{ step: "queue" }]]),
   },
   {
     name: "merge backup",
@@ -93,7 +93,7 @@ export const mergeVerbs: readonly Verb<MergeSim>[] = [
     example: "merge dist",
     summary:
       "sign what the quorum verified, and publish it; with `start`, only start the step and advance it with `run`, `step` or `deliver`",
-    run: ({ scenario }, words) => steps(scenario, words, [[{ step: "dist" }]]),
+    run: ({ scenario }, words) => runStepVerb(scenario, words, [[{ step: "dist" }]]),
   },
   {
     name: "log init",
@@ -101,7 +101,7 @@ export const mergeVerbs: readonly Verb<MergeSim>[] = [
     example: "log init",
     summary:
       "sign the first head, of size 0; a world already has it unless it was created with init=no",
-    run: ({ scenario }, words) => steps(scenario, words, [[{ step: "init" }]]),
+    run: ({ scenario }, words) => runStepVerb(scenario, words, [[{ step: "init" }]]),
   },
   {
     name: "merge run",
@@ -147,11 +147,15 @@ export const mergeVerbs: readonly Verb<MergeSim>[] = [
 
 // ------------------------------------------------------------------ entries
 
-function add(scenario: ScriptedLog, words: Words): string[] {
+function add(scenario: ScriptedLog, words: VerbArgs): string[] {
   const { storages } = scenario.shape;
   const named = words.text("node");
   const running = storages.find((id) => scenario.world.running(id, DAEMON) !== null) ?? storages[0];
-  const storage = member(storages, named === "*" ? (running ?? named) : named, "storage node");
+  const storage = findNodeInRole(
+    storages,
+    named === "*" ? (running ?? named) : named,
+    "storage node",
+  );
   const isStarted = words.oneOf("start", ["yes", "no"], "no") === "yes";
   const binary = (words.key("hex")?.split(",") ?? []).map((digits) => {
     const entry = fromHex(digits);
@@ -180,9 +184,9 @@ function add(scenario: ScriptedLog, words: Words): string[] {
     scenario.world.trace.started.push(() =>
       call.state === "waiting"
         ? null
-        : `log add at ${shortened(addLines(scenario, call, entries).join("; "))}`,
+        : `log add at ${shortenHashes(addLines(scenario, call, entries).join("; "))}`,
     );
-    scenario.world.trace.sayAnswers();
+    scenario.world.trace.recordAnswers();
     return [];
   });
 }
@@ -220,14 +224,17 @@ function unanswered(
 }
 
 /** Runs one round. With `adds=a:60,b:40`, the second batch begins with the last `repeat` entries of the first. */
-function round(scenario: ScriptedLog, words: Words): string[] {
+function round(scenario: ScriptedLog, words: VerbArgs): string[] {
   const adds = (words.key("adds") ?? "").split(",").filter((each) => each !== "");
   const repeat = words.count("repeat", 0);
   const names = words.key("steps");
   const batches = adds.map((text) => {
     const [, node = "", count = ""] = /^([a-z0-9-]+):(\d{1,6})$/.exec(text) ?? [];
     if (node === "") throw words.refuse(`adds=${text}: expected NODE:COUNT`);
-    return { storage: member(scenario.shape.storages, node, "storage node"), count: Number(count) };
+    return {
+      storage: findNodeInRole(scenario.shape.storages, node, "storage node"),
+      count: Number(count),
+    };
   });
   const groups =
     names === null
@@ -247,26 +254,26 @@ function round(scenario: ScriptedLog, words: Words): string[] {
 // ------------------------------------------------------------------ steps
 
 /** Parses a step's name: `fetch`, `fetch:a`, `queue`, `backup`, `backup:s1` or `dist`. */
-function stepsNamed(scenario: ScriptedLog, text: string, words: Words): readonly StepName[] {
+function stepsNamed(scenario: ScriptedLog, text: string, words: VerbArgs): readonly StepName[] {
   const [name = "", target] = text.split(":");
   const { storages, secondaries } = scenario.shape;
   if (name === "fetch")
-    return (target === undefined ? storages : [member(storages, target, "storage node")]).map(
-      (storage) => ({ step: "fetch", storage }),
-    );
+    return (
+      target === undefined ? storages : [findNodeInRole(storages, target, "storage node")]
+    ).map((storage) => ({ step: "fetch", storage }));
   if (name === "backup")
-    return (target === undefined ? secondaries : [member(secondaries, target, "secondary")]).map(
-      (secondary) => ({ step: "backup", secondary }),
-    );
+    return (
+      target === undefined ? secondaries : [findNodeInRole(secondaries, target, "secondary")]
+    ).map((secondary) => ({ step: "backup", secondary }));
   if ((name === "queue" || name === "dist") && target === undefined) return [{ step: name }];
   throw words.refuse(
     `unknown step ${text}: expected fetch, fetch:NODE, queue, backup, backup:NODE or dist`,
   );
 }
 
-export function steps(
+export function runStepVerb(
   scenario: ScriptedLog,
-  words: Words,
+  words: VerbArgs,
   groups: readonly (readonly StepName[])[],
 ): string[] {
   const isStart = words.flag("start");
@@ -288,12 +295,14 @@ function runGroup(scenario: ScriptedLog, group: readonly StepName[]): string[] {
   });
 }
 
-function backup(scenario: ScriptedLog, words: Words): string[] {
+function backup(scenario: ScriptedLog, words: VerbArgs): string[] {
   const { secondaries } = scenario.shape;
   const named = words.has("chunks") ? words.text("node") : words.next(/^(?!start$).+$/);
-  const targets = named === null ? secondaries : [member(secondaries, named, "secondary")];
+  const targets = named === null ? secondaries : [findNodeInRole(secondaries, named, "secondary")];
   if (!words.has("chunks"))
-    return steps(scenario, words, [targets.map((secondary) => ({ step: "backup", secondary }))]);
+    return runStepVerb(scenario, words, [
+      targets.map((secondary) => ({ step: "backup", secondary })),
+    ]);
   const chunks = words.count("chunks", 1);
   words.done();
   return reported(scenario, () => backupSome(scenario, targets[0] as NodeId, chunks));
@@ -325,7 +334,7 @@ function backupSome(scenario: ScriptedLog, secondary: NodeId, chunks: number): s
   return [`${secondary}: ${storedSize} of ${orderSize} stored, ${verifiedSize} verified`];
 }
 
-function runRounds(scenario: ScriptedLog, words: Words): string[] {
+function runRounds(scenario: ScriptedLog, words: VerbArgs): string[] {
   const rounds = words.count("rounds", 1);
   const mode = words.oneOf("mode", ["sequence", "parallel"], "sequence");
   words.done();
@@ -364,13 +373,13 @@ const changes = (scenario: ScriptedLog, processes: readonly MergeProcess[]): str
     .filter(
       (process) =>
         process.end === null ||
-        resultOf(process)?.changed !== false ||
-        resultOf(process)?.error !== undefined,
+        stepResultOf(process)?.changed !== false ||
+        stepResultOf(process)?.error !== undefined,
     )
     .flatMap((process) => stepLines(scenario, process, []));
 
 /** The node with this name among `nodes`. */
-export function member(nodes: readonly NodeId[], name: string, what: string): NodeId {
+export function findNodeInRole(nodes: readonly NodeId[], name: string, what: string): NodeId {
   const found = nodes.find((id) => id === name);
   if (found === undefined)
     throw new EngineError(

@@ -8,7 +8,7 @@ import type { SeedOptions, SeedReport } from "../scenario/area.ts";
 import { endOneFault, healNode, runSeed, type SeedPart } from "../seeds/seed-run.ts";
 import { drawShape, promotionPart } from "./promotion-seed.ts";
 import { MergeRun } from "./run.ts";
-import { CONDUCTS, type Witnesses } from "./witnesses.ts";
+import { WITNESS_BEHAVIOURS, type Witnesses } from "./witnesses.ts";
 
 const SEED_EVENTS = 3_000;
 const DRIFT_MS_MAX = 5_000;
@@ -40,7 +40,7 @@ function witnessPart(run: MergeRun, rng: Prng): SeedPart {
       () => world.crashNode(id),
       () => world.pauseNode(id),
       () => world.network.cut(id, member),
-      () => witnesses.conducts.set(id, pickRandom(rng, CONDUCTS)),
+      () => witnesses.conducts.set(id, pickRandom(rng, WITNESS_BEHAVIOURS)),
       () => witnesses.policies.set(member, "unset"),
       () => {
         world.crashNode(id);

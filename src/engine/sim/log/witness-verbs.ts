@@ -2,11 +2,16 @@
  * The verbs of `world witness`: how a witness answers, and which policy a member has.
  */
 import type { Verb } from "../scenario/area.ts";
-import type { Words } from "../scenario/words.ts";
-import { type MergeSim, member } from "./verbs.ts";
-import { CONDUCTS, POLICIES, type Witnesses, witnessedBy } from "./witnesses.ts";
+import type { VerbArgs } from "../scenario/words.ts";
+import { findNodeInRole, type MergeSim } from "./verbs.ts";
+import {
+  WITNESS_BEHAVIOURS,
+  WITNESS_POLICY_KINDS,
+  type Witnesses,
+  witnessedBy,
+} from "./witnesses.ts";
 
-function choice<T extends string>(words: Words, choices: readonly T[]): T {
+function choice<T extends string>(words: VerbArgs, choices: readonly T[]): T {
   const text = words.text(choices.join(" or "));
   words.done();
   const found = choices.find((each) => each === text);
@@ -19,27 +24,27 @@ const witnessesOf = ({ scenario }: MergeSim): Witnesses => scenario.witnesses as
 export const witnessVerbs: readonly Verb<MergeSim>[] = [
   {
     name: "witness",
-    usages: CONDUCTS.map((conduct) => `NODE ${conduct}`),
+    usages: WITNESS_BEHAVIOURS.map((conduct) => `NODE ${conduct}`),
     example: "witness w1 garbled",
     summary:
       "let a witness answer correctly, repeat its previous answer now and then, or sign with a wrong key",
     run(sim, words) {
       const { ids, conducts } = witnessesOf(sim);
-      const id = member(ids, words.text("node"), "witness");
-      const conduct = choice(words, CONDUCTS);
+      const id = findNodeInRole(ids, words.text("node"), "witness");
+      const conduct = choice(words, WITNESS_BEHAVIOURS);
       conducts.set(id, conduct);
       return [`${id}: ${conduct}, has cosigned ${witnessedBy(sim.scenario.snapOf(id)).size}`];
     },
   },
   {
     name: "policy",
-    usages: POLICIES.map((policy) => `NODE ${policy}`),
+    usages: WITNESS_POLICY_KINDS.map((policy) => `NODE ${policy}`),
     example: "policy b unset",
     summary: "give a member the witness policy, one with `quorum none`, or none at all",
     run(sim, words) {
       const witnesses = witnessesOf(sim);
-      const id = member(sim.scenario.nodesByRole, words.text("node"), "node");
-      const policy = choice(words, POLICIES);
+      const id = findNodeInRole(sim.scenario.nodesByRole, words.text("node"), "node");
+      const policy = choice(words, WITNESS_POLICY_KINDS);
       witnesses.policies.set(id, policy);
       witnesses.isWaived ||= policy === "none";
       return [`${id}: witness policy ${policy}`];

@@ -17,9 +17,9 @@ import { readOffer, refusalOf, type Tree } from "../../log/witness/decide.ts";
 import type { Answer, AnswerOf, RequestOf, WireRequest } from "../../wire/messages.ts";
 
 /** How a witness behaves. `late` repeats its previous response to every other request, as the real transport may. */
-export const CONDUCTS = ["honest", "late", "garbled"] as const;
+export const WITNESS_BEHAVIOURS = ["honest", "late", "garbled"] as const;
 /** What a member's `witnessPolicy` names: the quorum, `quorum none`, or nothing. */
-export const POLICIES = ["quorum", "none", "unset"] as const;
+export const WITNESS_POLICY_KINDS = ["quorum", "none", "unset"] as const;
 
 export type WitnessShape = { readonly count: number; readonly needed: number };
 type LogKeys = Pick<MergeConfig, "origin" | "logPublicKey" | "secondaries">;
@@ -48,9 +48,9 @@ export function witnessedBy(snap: Snapshot): Tree {
 
 export class Witnesses {
   readonly ids: readonly NodeId[];
-  readonly conducts = new Map<NodeId, (typeof CONDUCTS)[number]>();
+  readonly conducts = new Map<NodeId, (typeof WITNESS_BEHAVIOURS)[number]>();
   /** Each member's witness policy. The default is `quorum`. */
-  readonly policies = new Map<NodeId, (typeof POLICIES)[number]>();
+  readonly policies = new Map<NodeId, (typeof WITNESS_POLICY_KINDS)[number]>();
   /** A member was given `quorum none`, so checkpoints may lack the quorum. */
   isWaived = false;
   private readonly log: LogKeys;

@@ -33,7 +33,7 @@ import type { PaxosCluster } from "../paxos/world.ts";
 import type { WireCodec } from "../world/courier.ts";
 import { applyFlush, type DiskImage, DiskSnapshot } from "../world/disk.ts";
 import type { LinkFaults } from "../world/network.ts";
-import { DAEMON, type Keep, LOG, type Process } from "../world/process.ts";
+import { DAEMON, type KeptOnCrash, LOG, type Process } from "../world/process.ts";
 import { runFor } from "../world/steer.ts";
 import { World } from "../world/world.ts";
 import { isRebuilding, withoutOrderFiles } from "./log-files.ts";
@@ -72,7 +72,7 @@ export type MergeWorldOptions = {
   readonly recording: boolean;
   readonly link?: Partial<LinkFaults>;
   readonly flushMs?: readonly [number, number];
-  readonly keep?: Keep;
+  readonly keep?: KeptOnCrash;
   /** The log runs on these nodes, and its register is theirs. Without them it has a world of its own. */
   readonly replicas?: Replicas;
 };
@@ -109,7 +109,7 @@ export type DaemonHooks = {
 
 type Roles = Pick<MergeConfig, "primary" | "secondaries" | "backupquorum">;
 /** The roles and quorums in a node's config. */
-export type Roster = Roles & Pick<MergeConfig, "storages" | "frontends" | "storagequorum">;
+export type LogRoster = Roles & Pick<MergeConfig, "storages" | "frontends" | "storagequorum">;
 
 /** The new primary leaves the secondaries, and the previous one joins them. */
 function rolesUnder({ primary, secondaries }: Roles, term: Term): Roles {
@@ -149,9 +149,9 @@ export class MergeCluster {
   /** What each node's `log.damaged/` holds. */
   readonly setAsideLogs = new Map<NodeId, Tree>();
   /** The roles and quorums of each node whose config a membership change has rewritten. */
-  readonly rosters = new Map<NodeId, Roster>();
+  readonly rosters = new Map<NodeId, LogRoster>();
   /** Earlier rosters. Nodes learn of a membership change one by one, so the checkers accept any of them. */
-  readonly pastRosters: Roster[] = [];
+  readonly pastRosters: LogRoster[] = [];
   protected readonly open: OpenShape;
   /** The term that each node follows, once there is one. */
   private readonly terms = new Map<NodeId, Term>();
@@ -235,7 +235,7 @@ export class MergeCluster {
     this.world.changeDisk(id, (disk) => applyFlush(disk, { change: "commit", db: "log", batch }));
   }
 
-  takeRoster(id: NodeId, roster: Roster): void {
+  takeRoster(id: NodeId, roster: LogRoster): void {
     this.pastRosters.push({ ...this.open }, roster);
     this.rosters.set(id, roster);
     if (this.isPrimary(id)) Object.assign(this.open, roster);
@@ -489,7 +489,7 @@ export class MergeCluster {
   /** Makes the first head; the nodes must be up. */
   init(): void {
     const [made] = this.runSteps([{ step: "init" }]);
-    const result = made === undefined ? null : resultOf(made);
+    const result = made === undefined ? null : stepResultOf(made);
     if (result === null || result.error !== undefined)
       throw new EngineError(
         "FAILED",
@@ -504,9 +504,10 @@ function sha256(text: string): Uint8Array {
   return out;
 }
 
-export function resultOf(process: MergeProcess): StepResult | null {
+export function stepResultOf(process: MergeProcess): StepResult | null {
   return process.end?.kind === "done" ? (process.end.body as StepResult) : null;
 }
 
 /** Parses and validates a comma-separated list of node names. */
-export const namesOf = (text: string): NodeId[] => (text === "" ? [] : text.split(",").map(nodeId));
+export const parseNodeIds = (text: string): NodeId[] =>
+  text === "" ? [] : text.split(",").map(nodeId);

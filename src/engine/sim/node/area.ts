@@ -18,10 +18,10 @@ import { dataDiskVerbs } from "../operations/disk-verbs.ts";
 import { doctorVerb, healthLines } from "../operations/health-verbs.ts";
 import { machineVerbs } from "../operations/machine-verbs.ts";
 import { memberVerbs } from "../operations/member-verbs.ts";
-import { Members } from "../operations/members.ts";
+import { SimMembership } from "../operations/members.ts";
 import { Operations } from "../operations/operations.ts";
 import { operatorVerbs } from "../operations/verbs.ts";
-import { Trial, trialVerbs } from "../rehearse/verbs.ts";
+import { RehearsalState, rehearsalVerbs } from "../rehearse/verbs.ts";
 import { BLOCK_BYTES, s3Conditions, s3Verbs } from "../s3/area.ts";
 import { SimulatedAudit } from "../s3/audit.ts";
 import { S3Sim } from "../s3/simulation.ts";
@@ -34,7 +34,7 @@ import {
   type Verb,
 } from "../scenario/area.ts";
 import { markNames } from "../scenario/mark-names.ts";
-import { nodeAmong, type Words } from "../scenario/words.ts";
+import { nodeAmong, type VerbArgs } from "../scenario/words.ts";
 import { placeInZones, ZONES_FORM, zonesOf } from "../scenario/zones.ts";
 import { runSlowSeed } from "../slow/seed.ts";
 import {
@@ -64,8 +64,8 @@ export type NodeSim = Simulation & {
   readonly audit: SimulatedAudit;
   readonly auto: LogAutomation;
   readonly operations: Operations;
-  readonly members: Members;
-  readonly trial: Trial;
+  readonly members: SimMembership;
+  readonly trial: RehearsalState;
 };
 type PartName = "store" | "log" | "volumes" | "s3";
 
@@ -76,7 +76,7 @@ const LEFT_OUT = ["member", "folder", "register", "log init"];
 /** These verbs are replaced: `trace` and `ANSWERED` cover all services, and whole nodes run the real commands. */
 const REPLACED = ["trace", "ANSWERED", "log scrub", "lose-disk"];
 
-function makeWorld(words: Words): NodeSim {
+function makeWorld(words: VerbArgs): NodeSim {
   const { min, max } = NODE_COUNTS;
   const nodeCount = words.count("nodes", min);
   const seed = words.count("seed", 1);
@@ -117,9 +117,9 @@ function makeWorld(words: Words): NodeSim {
     s3,
     audit: new SimulatedAudit(s3, log),
     auto,
-    members: new Members(operations, auto, [paxos, log.checkers, s3.checkers]),
+    members: new SimMembership(operations, auto, [paxos, log.checkers, s3.checkers]),
     operations,
-    trial: new Trial(),
+    trial: new RehearsalState(),
     store: { world, scenario: paxos },
     log: { world, scenario: log },
     volumes: { world: volumes.cluster.world, scenario: volumes },
@@ -127,7 +127,7 @@ function makeWorld(words: Words): NodeSim {
 }
 
 /** By default the roles are those of `cairn up`: every node stores and serves, and all but the primary verify. */
-function logShapeOf(words: Words, ids: readonly NodeId[], primary: string): MergeShape {
+function logShapeOf(words: VerbArgs, ids: readonly NodeId[], primary: string): MergeShape {
   const [all, secondaries] = [ids.join(), ids.filter((id) => id !== primary).join()];
   const shape = shapeOf(words, {
     storage: all,
@@ -244,7 +244,7 @@ export const nodeSpec: AreaSpec<NodeSim> = {
     ...memberVerbs,
     ...machineVerbs,
     doctorVerb,
-    ...trialVerbs,
+    ...rehearsalVerbs,
     auditVerb,
     ...wholeNodeLogVerbs,
     trace,

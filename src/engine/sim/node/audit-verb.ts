@@ -3,7 +3,7 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import { hashOf, openLeaf, parseRecord } from "../../s3/audit/record.ts";
-import { bucketNamed, outcomes } from "../s3/area.ts";
+import { awaitOutcomes, bucketNamed } from "../s3/area.ts";
 import type { SimulatedAudit } from "../s3/audit.ts";
 import type { S3Sim } from "../s3/simulation.ts";
 import type { Simulation, Verb } from "../scenario/area.ts";
@@ -60,7 +60,7 @@ export const auditVerb: Verb<AuditSim> = {
     if (step === "records") return recordLines(sim, bucket);
     if (step === "leaves") return leafLines(sim);
     const request = audit[step === "on" ? "begin" : "check"](s3.cluster.newest(), bucket);
-    return outcomes(s3, [request], isStarted).map((line) =>
+    return awaitOutcomes(s3, [request], isStarted).map((line) =>
       line.replace(/ yet$/, "$&; `run 2s` sends the leaves, and `round` puts them in the log"),
     );
   },

@@ -11,22 +11,22 @@ import { type KeyDelivery, promoteLog, promotionText } from "../../operations/lo
 import { scrubCodeOf, scrubLines, scrubLogs, scrubModeOf } from "../../operations/log/scrub.ts";
 import { askMerge, primaryIn } from "../../operations/log/view.ts";
 import type { LogAutomation } from "../log/automation.ts";
-import { shortened, stepLines } from "../log/report.ts";
+import { shortenHashes, stepLines } from "../log/report.ts";
 import type { MergeSim } from "../log/verbs.ts";
-import { resultOf } from "../log/world.ts";
+import { stepResultOf } from "../log/world.ts";
 import { adminNodeOf } from "../operations/admin-transport.ts";
 import { type OperatedSim, runCommand } from "../operations/verbs.ts";
-import type { Trial } from "../rehearse/verbs.ts";
+import type { RehearsalState } from "../rehearse/verbs.ts";
 import type { Verb } from "../scenario/area.ts";
-import { nodeAmong, type Words } from "../scenario/words.ts";
+import { nodeAmong, type VerbArgs } from "../scenario/words.ts";
 
 type LogSim = OperatedSim & {
   readonly log: MergeSim;
   readonly auto: LogAutomation;
-  readonly trial: Trial;
+  readonly trial: RehearsalState;
 };
 
-function scrub(sim: LogSim, words: Words): string[] {
+function scrub(sim: LogSim, words: VerbArgs): string[] {
   const { paxos } = sim.operations.services;
   const isYes = (key: string): boolean => words.oneOf(key, ["yes", "no"], "no") === "yes";
   const options = { repair: isYes("repair"), rebuild: isYes("rebuild") };
@@ -50,7 +50,7 @@ const ANY_KEY: KeyDelivery = {
   deliver: () => immediateTask(() => "00".repeat(32)),
 };
 
-function promote(sim: LogSim, words: Words): string[] {
+function promote(sim: LogSim, words: VerbArgs): string[] {
   const id = nodeAmong(sim.log.scenario.nodeIds, words.text("node"));
   const backupquorum = words.has("quorum") ? words.count("quorum") : undefined;
   const isKeyGiven = words.key("key") !== null;
@@ -70,7 +70,7 @@ function promote(sim: LogSim, words: Words): string[] {
   return runCommand(sim, words, command, PROMOTE_MS);
 }
 
-function explainBurn(sim: LogSim, words: Words): string[] | null {
+function explainBurn(sim: LogSim, words: VerbArgs): string[] | null {
   const names = words.key("burn");
   if (names === null) return null;
   return runCommand(sim, words, function* (deps) {
@@ -80,21 +80,22 @@ function explainBurn(sim: LogSim, words: Words): string[] | null {
   });
 }
 
-function giveUp({ log: { scenario } }: LogSim, words: Words): string[] {
+function giveUp({ log: { scenario } }: LogSim, words: VerbArgs): string[] {
   words.done();
   const lines: string[] = [];
   const giving = giveUpLost({
     config: scenario.config(scenario.primary),
     read: (work) => immediateTask(() => work(scenario.snapOf(scenario.primary))),
-    confirm: (question) => immediateTask(() => lines.push(...shortened(question).split("\n")) > 0),
+    confirm: (question) =>
+      immediateTask(() => lines.push(...shortenHashes(question).split("\n")) > 0),
     runSteps: (steps) =>
       immediateTask(() => {
         const ended = steps.flatMap((step) => scenario.runSteps([step]));
         const failure = ended
-          .map((each) => resultOf(each)?.error)
+          .map((each) => stepResultOf(each)?.error)
           .find((each) => each !== undefined);
         if (failure !== undefined) throw new EngineError(errorCodeOf(failure.code), failure.detail);
-        lines.push(...ended.flatMap((each) => stepLines(scenario, each, [])).map(shortened));
+        lines.push(...ended.flatMap((each) => stepLines(scenario, each, [])).map(shortenHashes));
       }),
   });
   spawn(giving).result();

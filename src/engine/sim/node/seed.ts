@@ -9,10 +9,10 @@ import { nextBelow, nextChance, type Prng, pickRandom, prng } from "../../base/p
 import { LogAutomation } from "../log/automation.ts";
 import { failoverPart } from "../log/failover-seed.ts";
 import { promotionPart } from "../log/promotion-seed.ts";
-import { formatOf, MergeRun } from "../log/run.ts";
+import { logFormatForSeed, MergeRun } from "../log/run.ts";
 import { diskPart } from "../operations/disk-part.ts";
 import { memberPart } from "../operations/member-part.ts";
-import { Members } from "../operations/members.ts";
+import { SimMembership } from "../operations/members.ts";
 import { Operations } from "../operations/operations.ts";
 import { OperatorPart } from "../operations/seed-part.ts";
 import { PaxosCluster } from "../paxos/world.ts";
@@ -75,7 +75,7 @@ function allParts(seed: number, rng: Prng, paxos: PaxosCluster): SeedPart {
   for (const id of nodeIds) world.filesOf(id, "chunks").syncMs = [0, pickRandom(rng, [1, 8, 40])];
   const table = s3Part(s3, rng);
   const replicas = { paxos, checkers: store.checkers };
-  const shape = { ...logRoles(nodeIds), ...formatOf(seed), failover: "auto" } as const;
+  const shape = { ...logRoles(nodeIds), ...logFormatForSeed(seed), failover: "auto" } as const;
   const log = new MergeRun({ seed, shape, recording: false, replicas });
   const operations = new Operations({ paxos, s3: s3.cluster, volumes, log: log.cluster });
   // The volume recovers first, because it ends with a power cut that the others must survive too.
@@ -90,7 +90,7 @@ function allParts(seed: number, rng: Prng, paxos: PaxosCluster): SeedPart {
   if (disks !== null) parts.unshift(disks);
   if (auto !== null && changesMembers(seed)) {
     const checkers = [store.checkers, store.faults.checkers, log.checkers, s3.checkers];
-    const members = new Members(operations, auto, checkers);
+    const members = new SimMembership(operations, auto, checkers);
     const part = memberPart({ operations, members, s3Checkers: s3.checkers, rng }, () => {
       volume.faults.endAll();
       for (const id of nodeIds) s3.cluster.setFull(id, false);

@@ -25,7 +25,7 @@ import type { AdminDeps } from "../../operations/deps.ts";
 import { attempt } from "../../operations/tasks.ts";
 import type { PaxosWorld } from "../paxos/world.ts";
 import { drawDelayMs } from "../world/network.ts";
-import type { Machine } from "./machine.ts";
+import type { SimMachine } from "./machine.ts";
 
 type Call<R extends AdminRoute> = Omit<HttpCall<R>, "request" | "caller">;
 type Result<R extends AdminRoute> = AdminRouteTable[R] extends { answer: infer S }
@@ -33,12 +33,12 @@ type Result<R extends AdminRoute> = AdminRouteTable[R] extends { answer: infer S
   : string;
 
 /** A handler answers at once, or with a task. It refuses by throwing an EngineError. */
-export type Handlers<Node> = {
+export type SimAdminHandlers<Node> = {
   readonly [R in AdminRoute]?: (node: Node, call: Call<R>) => Result<R> | Task<Result<R>>;
 };
 
 /** A call that a daemon has not answered yet. */
-type OpenCall = { readonly server: Machine; breakOff(): void };
+type OpenCall = { readonly server: SimMachine; breakOff(): void };
 
 export const adminNodeOf = (id: string): AdminNode => ({ id, admin: `sim://${id}`, token: null });
 
@@ -46,11 +46,11 @@ const throughJson = <T>(value: T): T => JSON.parse(JSON.stringify(value));
 const isTask = (value: unknown): value is Task<unknown> =>
   typeof value === "object" && value !== null && Symbol.iterator in value;
 
-export class AdminTransport<Node extends Machine> {
+export class AdminTransport<Node extends SimMachine> {
   private readonly world: PaxosWorld;
   /** Returns a node's daemon, or null while the node is down. */
   private readonly nodeAt: (id: NodeId) => Node | null;
-  private readonly handlers: Handlers<Node> = {};
+  private readonly handlers: SimAdminHandlers<Node> = {};
   private readonly open = new Set<OpenCall>();
 
   constructor(world: PaxosWorld, nodeAt: (id: NodeId) => Node | null) {
@@ -62,11 +62,11 @@ export class AdminTransport<Node extends Machine> {
   }
 
   /** Adds routes to every node. */
-  serve(handlers: Handlers<Node>): void {
+  serve(handlers: SimAdminHandlers<Node>): void {
     Object.assign(this.handlers, handlers);
   }
 
-  portsOf(from: Machine): AdminDeps {
+  portsOf(from: SimMachine): AdminDeps {
     const { timer, monotonicMs, timeMs } = from;
     const admin: AdminDeps["admin"] = (node, route, timeoutMs, ...[request]) =>
       this.call(from, node, route, { ...(request as Parts | undefined), timeoutMs });
@@ -98,7 +98,7 @@ export class AdminTransport<Node extends Machine> {
   }
 
   private *call<R extends AdminRoute>(
-    from: Machine,
+    from: SimMachine,
     node: AdminNode,
     route: R,
     { timeoutMs, ...parts }: Parts & { readonly timeoutMs: number },
@@ -135,7 +135,7 @@ export class AdminTransport<Node extends Machine> {
   }
 
   /** Delivers a request or response. As a TCP connection does, it needs both directions of the link. */
-  private carry(from: NodeId, to: Machine, text: string, arrive: () => void): void {
+  private carry(from: NodeId, to: SimMachine, text: string, arrive: () => void): void {
     const { network, rng } = this.world;
     if (network.isCut(from, to.self) || network.isCut(to.self, from)) return;
     const delayMs = drawDelayMs(network.linkOf(from, to.self), rng);

@@ -40,7 +40,7 @@ export function findingsOfWorld(operations: Operations): DoctorFinding[] {
 }
 
 /** The summaries of what `cairn status` and `cairn doctor` would find. */
-export const gistsOfWorld = (operations: Operations): string[] =>
+export const worldFindingSummaries = (operations: Operations): string[] =>
   findingSummaries(atOnce(survey(operations.operator, sourcesOf(operations))));
 
 function atOnce<T>(task: Task<T>): T {

@@ -10,7 +10,7 @@ import { DATA_FOLDERS } from "../../host/disks.ts";
 import { attempt } from "../../operations/tasks.ts";
 import { DRIVE_ACTIONS, type Drive, type Drives, NODE_DIR } from "../host/drives.ts";
 import type { S3Checkers } from "../s3/checkers.ts";
-import { sealedIn } from "../s3/stored.ts";
+import { sealedChunksIn } from "../s3/stored.ts";
 import type { SeedPart } from "../seeds/seed-run.ts";
 import { useDisk } from "./disk-verbs.ts";
 import type { Operations } from "./operations.ts";
@@ -46,9 +46,9 @@ export function diskPart(operations: Operations, checkers: S3Checkers, rng: Prng
     const spare = maps.filter((map) => map.writeQuorum > 1 && volumes.isWhole(map.id));
     if (files.volumes.list("").some((name) => !spare.some((map) => map.name === name)))
       return false;
-    const chunks = sealedIn(files.chunks);
+    const chunks = sealedChunksIn(files.chunks);
     if (chunks.some((chunk) => checkers.wasHarmed({ id: chunk }))) return false;
-    return chunks.every((chunk) => checkers.harm(id, chunk, null, files.chunks));
+    return chunks.every((chunk) => checkers.damageCopy(id, chunk, null, files.chunks));
   };
   for (const id of ids) {
     for (const dir of DIRS) operations.watchDrives(id).change(dir, "list");

@@ -6,7 +6,7 @@ import type { Task } from "../../host/task.ts";
 import type { CommandDeps } from "../../operations/deps.ts";
 import { DRIVE_ACTIONS, isOwnDir } from "../host/drives.ts";
 import type { S3Sim } from "../s3/simulation.ts";
-import { sealedIn } from "../s3/stored.ts";
+import { sealedChunksIn } from "../s3/stored.ts";
 import type { Verb } from "../scenario/area.ts";
 import { nodeAmong } from "../scenario/words.ts";
 import { adminNodeOf } from "./admin-transport.ts";
@@ -43,7 +43,8 @@ export const dataDiskVerbs: readonly Verb<OperatedSim & { readonly s3: S3Sim }>[
           `${id} would have no disk for its data: first list another, or its own directory /`,
         );
       const lost = action === "replace" && (drive?.unmounted ?? drive)?.files.chunks;
-      if (lost) for (const chunk of sealedIn(lost)) s3.checkers.harm(id, chunk, null, lost);
+      if (lost)
+        for (const chunk of sealedChunksIn(lost)) s3.checkers.damageCopy(id, chunk, null, lost);
       operations.watchDrives(id).change(dir, action);
       return [`${id}: ${action} ${dir}; the node checks its disks every second`];
     },

@@ -5,9 +5,9 @@
 import type { NodeId } from "../../base/ids.ts";
 import { CHECK_DISKS_MS } from "../../operations/disks/disk-set.ts";
 import { attempt } from "../../operations/tasks.ts";
-import { traced, type Verb } from "../scenario/area.ts";
+import { collectTrace, type Verb } from "../scenario/area.ts";
 import { reportError } from "../scenario/verbs.ts";
-import { nodeAmong, type Words } from "../scenario/words.ts";
+import { nodeAmong, type VerbArgs } from "../scenario/words.ts";
 import { runFor, runNow } from "../world/steer.ts";
 import { assessWorld } from "./assessment.ts";
 import type { MemberSim } from "./member-verbs.ts";
@@ -20,7 +20,7 @@ const WAIT_MS = 120_000;
 const POLL_MS = 250;
 
 /** `all` leaves out the nodes whose real disks the world lacks. */
-function nodesIn({ store: { scenario } }: MemberSim, words: Words): NodeId[] {
+function nodesIn({ store: { scenario } }: MemberSim, words: VerbArgs): NodeId[] {
   const names = [words.text("node"), ...words.rest()];
   words.done();
   const isAll = names.join() === "all" && !scenario.nodeIds.some((id) => id === "all");
@@ -43,7 +43,7 @@ function stop({ world, operations, store }: MemberSim, ids: readonly NodeId[]): 
 function start({ store: { scenario }, members }: MemberSim, ids: readonly NodeId[]): string[] {
   const { world } = scenario;
   const stopped = ids.filter((id) => !scenario.isUp(id));
-  const lines = traced(world, () => {
+  const lines = collectTrace(world, () => {
     for (const id of ids) world.startNode(id);
     runNow(world);
   });
@@ -83,7 +83,7 @@ function emptyingText({ operations, store }: MemberSim): string | null {
   return busy === undefined ? null : `${busy} is down, or still emptying a disk`;
 }
 
-function wait(sim: MemberSim, words: Words): string[] {
+function wait(sim: MemberSim, words: VerbArgs): string[] {
   const { world, trial } = sim;
   words.flag("until");
   const isForHealth = words.either("healthy", "emptied");
@@ -145,7 +145,7 @@ export const machineVerbs: readonly Verb<MemberSim>[] = [
     run({ store: { scenario }, members }, words) {
       const id = nodeAmong(scenario.world.nodeIds(), words.text("node"));
       words.done();
-      return scenario.told(() => {
+      return scenario.withTrace(() => {
         if (scenario.nodeIds.includes(id)) members.loseAllDisks(id);
         return [`${id}: an empty disk`];
       });

@@ -11,7 +11,7 @@ import { withMark } from "../world/trace.ts";
 
 export const OPERATOR = "operator" as NodeId;
 
-export class Machine implements Clock {
+export class SimMachine implements Clock {
   readonly self: NodeId;
   readonly world: PaxosWorld;
   /** The number of the daemon's process. Null for the operator's machine, which never fails. */

@@ -15,7 +15,7 @@ import type { S3Checkers } from "../s3/checkers.ts";
 import type { SeedPart } from "../seeds/seed-run.ts";
 import { runFor } from "../world/steer.ts";
 import { volumeMapsOf } from "./checkers.ts";
-import type { Members } from "./members.ts";
+import type { SimMembership } from "./members.ts";
 import type { Operations } from "./operations.ts";
 
 /** The pause without faults is long enough for an election and a takeover. */
@@ -23,7 +23,7 @@ const CALM_MS = 1_500;
 const HEALED_MS = 120_000;
 const REFUSAL = /NOT_FOUND|NODE_HAS_DATA|VOLUME_CONFLICT|MERGE_/;
 
-type Parts = { operations: Operations; members: Members; s3Checkers: S3Checkers; rng: Prng };
+type Parts = { operations: Operations; members: SimMembership; s3Checkers: S3Checkers; rng: Prng };
 
 /** The membership part of a seed run. It must recover first, since other parts expect every node to be a member. */
 export function memberPart(parts: Parts, endFaults: () => void): SeedPart {

@@ -12,7 +12,7 @@ import {
   type SettingsParts,
 } from "../../operations/members/settings.ts";
 import { allMembers } from "../../paxos/cluster-map.ts";
-import type { Handlers } from "./admin-transport.ts";
+import type { SimAdminHandlers } from "./admin-transport.ts";
 import { membersOf } from "./reports.ts";
 import type { RunningNode } from "./running-node.ts";
 
@@ -38,7 +38,7 @@ const inLane = (route: keyof ReturnType<typeof volumeTasks>) => (node: RunningNo
   node.inVolumes((lane) => volumeTasks(lane)[route](call as never) as Task<never>);
 
 /** `onChange` is called before a request that may change what the configs must say. */
-export const memberRoutes = (onChange: () => void): Handlers<RunningNode> => ({
+export const memberRoutes = (onChange: () => void): SimAdminHandlers<RunningNode> => ({
   "GET /members/roles": (node, { query }) =>
     answerLayout(settingsPartsOf(node), query.get("mayBeDown")),
   "POST /members/amend"(node, { body }) {

@@ -5,16 +5,16 @@
 import { changeRole, roleEditOf, rolesText } from "../../operations/members/log-roles.ts";
 import { keepMember, keptText } from "../../operations/members/remove.ts";
 import type { LogAutomation } from "../log/automation.ts";
-import type { Trial } from "../rehearse/verbs.ts";
+import type { RehearsalState } from "../rehearse/verbs.ts";
 import type { Verb } from "../scenario/area.ts";
 import { nodeAmong } from "../scenario/words.ts";
-import type { Members } from "./members.ts";
+import type { SimMembership } from "./members.ts";
 import { type OperatedSim, runCommand } from "./verbs.ts";
 
 export type MemberSim = OperatedSim & {
   readonly auto: LogAutomation;
-  readonly members: Members;
-  readonly trial: Trial;
+  readonly members: SimMembership;
+  readonly trial: RehearsalState;
 };
 
 export const memberVerbs: readonly Verb<MemberSim>[] = [

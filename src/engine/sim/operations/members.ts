@@ -27,19 +27,19 @@ import { digest } from "../paxos/world.ts";
 import { adminNodeOf } from "./admin-transport.ts";
 import { memberRoutes } from "./member-routes.ts";
 import type { Operations } from "./operations.ts";
-import { askForAdmission } from "./rejoin.ts";
+import { requestAdmission } from "./rejoin.ts";
 import { membersOf } from "./reports.ts";
-import type { RunningNode, Services } from "./running-node.ts";
+import type { RunningNode, SimServices } from "./running-node.ts";
 
 /** A checker that must be notified before a disk is lost. */
 type Checker = { diskReplaced(id: NodeId): void };
 
 const keysOf = (birth: Uint8Array) => publicKeyTexts(publicKeysOf(digest(birth.toHex())));
 
-export class Members {
+export class SimMembership {
   /** The nodes whose disks are lost, until they are replaced or admitted again. */
   readonly emptied = new Set<NodeId>();
-  private readonly services: Services;
+  private readonly services: SimServices;
   private readonly auto: LogAutomation;
   private readonly checkers: readonly Checker[];
   /** The disks that `node add` has made, until their nodes are invited. */
@@ -78,7 +78,7 @@ export class Members {
 
   private *rejoin(operations: Operations, id: NodeId): Task {
     const { world } = this.services.paxos;
-    const welcome = yield* askForAdmission(operations, id);
+    const welcome = yield* requestAdmission(operations, id);
     if (welcome === null) return;
     const setup = world.setupOf(id);
     if (setup.policySource !== "kept")

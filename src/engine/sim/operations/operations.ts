@@ -16,9 +16,9 @@ import type { Drives } from "../host/drives.ts";
 import { DAEMON } from "../world/process.ts";
 import { runFor } from "../world/steer.ts";
 import { AdminTransport, adminNodeOf } from "./admin-transport.ts";
-import { Machine } from "./machine.ts";
+import { SimMachine } from "./machine.ts";
 import { NODE_ROUTES } from "./routes.ts";
-import { RunningNode, type Services } from "./running-node.ts";
+import { RunningNode, type SimServices } from "./running-node.ts";
 
 /** The default of a real command's `--timeout`. */
 export const COMMAND_MS = 10_000;
@@ -26,7 +26,7 @@ export const COMMAND_MS = 10_000;
 const OVERRUN_MS = 600_000;
 
 /** A command that has started. Its operator agrees to every plan. */
-export class Command<T> implements Terminal {
+export class RunningCommand<T> implements Terminal {
   readonly notes: string[] = [];
   readonly ended: Future<T>;
   /** Whether the command was interrupted, as by Ctrl-C. */
@@ -53,9 +53,9 @@ export class Command<T> implements Terminal {
 type Chore = { readonly everyMs: number; readonly work: (node: RunningNode) => Task };
 
 export class Operations {
-  readonly services: Services;
+  readonly services: SimServices;
   readonly transport: AdminTransport<RunningNode>;
-  readonly operator: Machine;
+  readonly operator: SimMachine;
   /** What a drained node hands over besides its volumes and the leadership. */
   readonly handovers: ((node: RunningNode) => Task)[] = [];
   /** The run ID for a node's next daemon, if that represents a real process. */
@@ -65,10 +65,10 @@ export class Operations {
   private readonly chores = new Map<string, Chore>();
   private sampleDueMs = 0;
 
-  constructor(services: Services) {
+  constructor(services: SimServices) {
     const { world } = services.paxos;
     this.services = services;
-    this.operator = new Machine(world, null);
+    this.operator = new SimMachine(world, null);
     this.transport = new AdminTransport(world, (id) => this.nodeAt(id));
     this.transport.serve(NODE_ROUTES);
     this.transport.serve({
@@ -138,15 +138,19 @@ export class Operations {
   }
 
   /** Starts a command on the operator's machine. */
-  start<T>(name: string, task: (deps: CommandDeps) => Task<T>, timeoutMs = COMMAND_MS): Command<T> {
+  start<T>(
+    name: string,
+    task: (deps: CommandDeps) => Task<T>,
+    timeoutMs = COMMAND_MS,
+  ): RunningCommand<T> {
     const { operator, transport, cluster } = this;
-    return new Command((terminal) =>
+    return new RunningCommand((terminal) =>
       operator.start(name, task({ ...transport.portsOf(operator), terminal, cluster, timeoutMs })),
     );
   }
 
   /** Lets time pass until the command has ended. Returns its result, or throws its error. */
-  finish<T>({ ended }: Command<T>, timeoutMs = COMMAND_MS): T {
+  finish<T>({ ended }: RunningCommand<T>, timeoutMs = COMMAND_MS): T {
     runFor(this.operator.world, timeoutMs + OVERRUN_MS, () => ended.isDone);
     if (!ended.isDone) throw new EngineError("TIMEOUT", "the command does not end");
     return ended.result();

@@ -22,7 +22,7 @@ const ADMISSION_MS = 15_000;
 type Welcome = { readonly from: NodeId; readonly hasLogKey: boolean };
 
 /** Requests admission from the members. Returns null if the node is stopped before one admits it. */
-export function* askForAdmission(operations: Operations, id: NodeId): Task<Welcome | null> {
+export function* requestAdmission(operations: Operations, id: NodeId): Task<Welcome | null> {
   const { paxos, log } = operations.services;
   const { world } = paxos;
   const birth = paxos.birthOf(id);

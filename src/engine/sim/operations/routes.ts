@@ -8,7 +8,7 @@ import type { SentJson } from "../../admin/shape.ts";
 import { answerVolumes } from "../../admin/volumes.ts";
 import { listUnfinished, unreachedOf } from "../../operations/report.ts";
 import { nonVotersOf } from "../../paxos/cluster-map.ts";
-import { adminNodeOf, type Handlers } from "./admin-transport.ts";
+import { adminNodeOf, type SimAdminHandlers } from "./admin-transport.ts";
 import { simulatedMetrics, simulatedStatus } from "./reports.ts";
 import type { RunningNode } from "./running-node.ts";
 
@@ -53,7 +53,7 @@ function outlookOf(node: RunningNode): Pick<SentJson<typeof machineSchema>, "sta
   };
 }
 
-export const NODE_ROUTES: Handlers<RunningNode> = {
+export const NODE_ROUTES: SimAdminHandlers<RunningNode> = {
   "GET /health": (node) => node.health(),
   "GET /readyz": ({ readiness }) => readiness.check(),
   "GET /status": simulatedStatus,

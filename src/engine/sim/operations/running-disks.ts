@@ -12,18 +12,18 @@ import { DRAFTS_FOLDER } from "../../s3/chunks/storage/chunks.ts";
 import { type Drive, type Drives, NODE_DIR } from "../host/drives.ts";
 import type { SimFiles } from "../host/files.ts";
 import type { SimHost } from "../host/host.ts";
-import { sealedIn } from "../s3/stored.ts";
+import { sealedChunksIn } from "../s3/stored.ts";
 import { DAEMON } from "../world/process.ts";
-import type { Machine } from "./machine.ts";
+import type { SimMachine } from "./machine.ts";
 
 type Service = Pick<SimHost, "disks" | "ownDisk" | "files" | "plan" | "isStarted">;
-type Node = Machine & Pick<DiskDeps, "events">;
+type Node = SimMachine & Pick<DiskDeps, "events">;
 
 const NO_LINKS = { exists: true, innerMarks: [], folderIds: [], brokenLink: null };
 const brokenDisk = (): EngineError => new EngineError("FAILED", "cannot write: EIO");
 
 export const hasData = (files: SimFiles, folder: DataFolder): boolean =>
-  files.list(folder === "chunks" ? DRAFTS_FOLDER : "").length + sealedIn(files).length > 0;
+  files.list(folder === "chunks" ? DRAFTS_FOLDER : "").length + sealedChunksIn(files).length > 0;
 
 function portsOf({ self, world, events, timer }: Node, cluster: string, drives: Drives): DiskDeps {
   /** The node's own folders have no drive, unless they are mount points. */

@@ -37,11 +37,11 @@ import type { SimulatedNode } from "../s3/node.ts";
 import type { VolumeCluster } from "../volume/cluster.ts";
 import { meanDelayMs } from "../world/cpu-share.ts";
 import { DAEMON, LOG } from "../world/process.ts";
-import { Machine } from "./machine.ts";
+import { SimMachine } from "./machine.ts";
 import { RunningDisks } from "./running-disks.ts";
 
 /** The services of a world of whole nodes. */
-export type Services = {
+export type SimServices = {
   readonly paxos: PaxosCluster;
   readonly s3: S3Cluster;
   readonly volumes: VolumeCluster;
@@ -51,8 +51,8 @@ export type Services = {
 /** The timeout of a probe, as on a real node. */
 const PROBE_MS = 4_000;
 
-export class RunningNode extends Machine implements NodeParts {
-  readonly services: Services;
+export class RunningNode extends SimMachine implements NodeParts {
+  readonly services: SimServices;
   readonly run: string;
   readonly replica: ReplicaView;
   /** The node's event log, which writes to the trace. */
@@ -80,7 +80,7 @@ export class RunningNode extends Machine implements NodeParts {
   private readonly startedMs: number;
 
   constructor(
-    services: Services,
+    services: SimServices,
     daemon: { id: number; node: NodeId; startedMs: number },
     run = daemon.id.toString(16),
   ) {

@@ -19,7 +19,7 @@ import { runFor } from "../world/steer.ts";
 import { adminNodeOf } from "./admin-transport.ts";
 import { assessWorld } from "./assessment.ts";
 import { checkHealthy, DrainWatch } from "./checkers.ts";
-import type { Command, Operations } from "./operations.ts";
+import type { Operations, RunningCommand } from "./operations.ts";
 import type { RunningNode } from "./running-node.ts";
 
 const ZONES = ["", "x", "y", "z"];
@@ -31,7 +31,7 @@ const CALM_MS = 2_500;
 /** Without faults, a drain passes and a node is ready within this time. */
 const HEALED_MS = 60_000;
 
-type Drain = { readonly watch: DrainWatch; readonly command: Command<unknown> };
+type Drain = { readonly watch: DrainWatch; readonly command: RunningCommand<unknown> };
 
 export class OperatorPart implements SeedPart {
   private readonly operations: Operations;
@@ -107,13 +107,13 @@ export class OperatorPart implements SeedPart {
   private start<T>(
     task: (deps: CommandDeps) => Task<T>,
     timeoutMs = DRAIN_MS_MAX,
-  ): Command<T | EngineError> {
+  ): RunningCommand<T | EngineError> {
     const command = this.operations.start("command", (deps) => attempt(task(deps)), timeoutMs);
     command.ended.onDone(() => command.ended.result());
     return command;
   }
 
-  private startDrain(id: NodeId, timeoutMs: number): Command<unknown> | null {
+  private startDrain(id: NodeId, timeoutMs: number): RunningCommand<unknown> | null {
     const { drains, operations, world } = this;
     if (drains.has(id) || drains.size >= DRAINS_MAX) return null;
     const daemon = operations.nodeAt(id);

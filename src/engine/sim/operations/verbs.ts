@@ -12,7 +12,7 @@ import { attempt } from "../../operations/tasks.ts";
 import { setZone, zoneText } from "../../operations/zones.ts";
 import type { Simulation, Verb } from "../scenario/area.ts";
 import { reportError } from "../scenario/verbs.ts";
-import { nodeAmong, type Words } from "../scenario/words.ts";
+import { nodeAmong, type VerbArgs } from "../scenario/words.ts";
 import type { PaxosSim } from "../sync/paxos-verbs.ts";
 import { adminNodeOf } from "./admin-transport.ts";
 import { COMMAND_MS, type Operations } from "./operations.ts";
@@ -28,7 +28,7 @@ export type OperatedSim = Simulation & {
  */
 export function runCommand(
   { store, operations, world }: OperatedSim,
-  words: Words,
+  words: VerbArgs,
   task: (deps: CommandDeps) => Task<readonly string[]>,
   usualTimeoutMs = COMMAND_MS,
 ): string[] {
@@ -46,7 +46,7 @@ export function runCommand(
     });
     return [`${words.verb}: started`];
   }
-  return store.scenario.told(() => {
+  return store.scenario.withTrace(() => {
     const command = operations.start(words.verb, task, timeoutMs);
     const lines = operations.finish(command, timeoutMs);
     return [...command.notes, ...lines];

@@ -105,14 +105,14 @@ export class PaxosCheckers {
       const wrong = this.checkNode(id, this.seen.get(id) as Seen);
       if (wrong !== null) return wrong;
     }
-    return this.rivals();
+    return this.checkNoRivalLeader();
   }
 
   /**
    * I13: while a leader may still read on its leases, no node leads under a newer ballot, since
    * that one could have acknowledged a write.
    */
-  private rivals(): string | null {
+  private checkNoRivalLeader(): string | null {
     let newest: { readonly id: NodeId; readonly ballot: Ballot } | null = null;
     const others: NodeId[] = [];
     for (const id of this.cluster.nodeIds) {
@@ -175,7 +175,7 @@ export class PaxosCheckers {
   }
 
   /** I2: a version acknowledged to a client is on the disks of a majority. */
-  told(version: number): string | null {
+  checkAcknowledged(version: number): string | null {
     if (version <= this.acknowledged) return null;
     this.acknowledged = version;
     const map = this.mapFor(version);

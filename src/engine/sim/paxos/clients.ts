@@ -26,7 +26,7 @@ type Open = { readonly call: PaxosCall; readonly body: Ask; readonly floor: numb
  * (duty 11). Usually there is one.
  */
 const TOGETHER_MAX = 6;
-export const drawTogether = (rng: Prng): number =>
+export const drawConcurrency = (rng: Prng): number =>
   nextChance(rng, 0.3) ? 2 + nextBelow(rng, TOGETHER_MAX - 1) : 1;
 
 export class PaxosClients {
@@ -152,7 +152,7 @@ export class PaxosClients {
       fromUtf8(found.value) !== fromUtf8(body.value)
     )
       return `${fromUtf8(body.key)} written at ${node} is not in version ${version}`;
-    return this.checkers.told(version);
+    return this.checkers.checkAcknowledged(version);
   }
 
   private neverDone({ value }: RequestOf<"kv.put">): string | null {
@@ -179,7 +179,7 @@ export class PaxosClients {
 const KV_PREFIX = replicatedKeys.kv(new Uint8Array(0));
 const isKv = (key: Uint8Array): boolean => KV_PREFIX.every((byte, at) => key[at] === byte);
 
-export const put = (
+export const kvPutRequest = (
   key: string,
   value: Uint8Array,
   conditions: { ifMatch?: number | null; ifNoneMatch?: boolean } = {},
@@ -191,14 +191,14 @@ export const put = (
   ifNoneMatch: conditions.ifNoneMatch ?? false,
 });
 
-export const read = (key: string, local = false): RequestOf<"kv.read"> => ({
+export const kvReadRequest = (key: string, local = false): RequestOf<"kv.read"> => ({
   kind: "kv.read",
   key: utf8(key),
   local,
   minVersion: 0,
 });
 
-export const remove = (key: string): RequestOf<"kv.delete"> => ({
+export const kvDeleteRequest = (key: string): RequestOf<"kv.delete"> => ({
   kind: "kv.delete",
   key: utf8(key),
   ifMatch: null,

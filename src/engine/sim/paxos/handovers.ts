@@ -5,7 +5,7 @@
 import type { NodeId } from "../../base/ids.ts";
 import { nextBelow, nextChance, type Prng, pickRandom, prng } from "../../base/prng.ts";
 import { runFor } from "../world/steer.ts";
-import { type PaxosClients, put, read } from "./clients.ts";
+import { kvPutRequest, kvReadRequest, type PaxosClients } from "./clients.ts";
 import type { PaxosCluster } from "./world.ts";
 
 const SHARE = 0.25;
@@ -40,7 +40,10 @@ export class Handovers {
     for (let left = nextBelow(rng, 10); left > 0 && world.violations.length === 0; left--) {
       for (const id of [leader, pickRandom(rng, nodeIds)])
         if (cluster.isUp(id) && this.clients.openCount < OPEN_MAX)
-          this.clients.ask(id, id === leader ? read("a") : put("a", this.clients.nextValue()));
+          this.clients.ask(
+            id,
+            id === leader ? kvReadRequest("a") : kvPutRequest("a", this.clients.nextValue()),
+          );
       runFor(world, 40, () => world.violations.length > 0);
     }
     if (cluster.isUp(leader) && nextChance(rng, 0.5)) {

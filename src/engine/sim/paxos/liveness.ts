@@ -5,7 +5,7 @@
  */
 import type { NodeId } from "../../base/ids.ts";
 import { runFor } from "../world/steer.ts";
-import { type PaxosClients, put } from "./clients.ts";
+import { kvPutRequest, type PaxosClients } from "./clients.ts";
 import type { PaxosCall, PaxosCluster } from "./world.ts";
 
 const PROGRESS_MS = 10_000;
@@ -15,7 +15,7 @@ const AGAIN_MS = 100;
  * Describes a write that makes no progress. Null if all succeed, or if another invariant broke
  * meanwhile.
  */
-export function stuckWrite(
+export function findStuckWrite(
   { world }: Pick<PaxosCluster, "world">,
   clients: PaxosClients,
   ids: readonly NodeId[],
@@ -25,7 +25,7 @@ export function stuckWrite(
     const endMs = world.nowMs + PROGRESS_MS;
     let call: PaxosCall | null = null;
     while (world.nowMs < endMs && !isBroken()) {
-      call = clients.ask(id, put("live", clients.nextValue()));
+      call = clients.ask(id, kvPutRequest("live", clients.nextValue()));
       const request = call;
       runFor(world, endMs - world.nowMs, () => request.state !== "waiting" || isBroken());
       if (request.body?.kind === "kv.written") break;
@@ -39,7 +39,7 @@ export function stuckWrite(
 }
 
 /** Reports a node that was mistaken for an old copy. Call it at the end of a run that replaced no disk. */
-export const takenForOldCopy = ({ world }: PaxosCluster): string | null =>
+export const checkNoFalseOldCopy = ({ world }: PaxosCluster): string | null =>
   world.trace.marks.has("paxos.old-copy")
     ? "I4 a disk that is no old copy was taken for one"
     : null;

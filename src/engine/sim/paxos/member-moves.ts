@@ -21,7 +21,7 @@ const AGAIN_MS = 500;
 /** The time to settle exceeds the timeout of a client's request. */
 const SETTLE_MS = 5_000;
 
-export class MemberMoves {
+export class RandomMemberChanges {
   /** Whether this seed changes membership at all. */
   readonly areDrawn: boolean;
   private readonly rng: Prng;

@@ -18,7 +18,7 @@ import {
   endOneFault,
   healLinks,
   healNode,
-  replayOne,
+  replayOldMessage,
   runSeed,
   type SeedPart,
   storesEqual,
@@ -26,10 +26,16 @@ import {
 import { PERFECT_LINK } from "../world/network.ts";
 import { runFor } from "../world/steer.ts";
 import { PaxosCheckers } from "./checkers.ts";
-import { drawTogether, PaxosClients, put, read, remove } from "./clients.ts";
+import {
+  drawConcurrency,
+  kvDeleteRequest,
+  kvPutRequest,
+  kvReadRequest,
+  PaxosClients,
+} from "./clients.ts";
 import { Handovers } from "./handovers.ts";
-import { stuckWrite, takenForOldCopy } from "./liveness.ts";
-import { MemberMoves } from "./member-moves.ts";
+import { checkNoFalseOldCopy, findStuckWrite } from "./liveness.ts";
+import { RandomMemberChanges } from "./member-moves.ts";
 import { lagCountOf, PaxosCluster } from "./world.ts";
 
 /** Default length of the safety phase: a few dozen seconds of virtual time with a dozen faults. */
@@ -82,7 +88,7 @@ class PaxosPart implements SeedPart {
   readonly rng: Prng;
   readonly cluster: PaxosCluster;
   private readonly clients: PaxosClients;
-  private readonly moves: MemberMoves;
+  private readonly moves: RandomMemberChanges;
   private readonly handovers: Handovers;
   /** The faults that this seed may use. Drawn once, so that some seeds focus on one kind. */
   private readonly allowed: ReadonlySet<(typeof FAULTS)[number]>;
@@ -120,7 +126,7 @@ class PaxosPart implements SeedPart {
     };
     const checkers = new PaxosCheckers(this.cluster);
     this.clients = new PaxosClients(this.cluster, checkers);
-    this.moves = new MemberMoves(seed, this.cluster, checkers);
+    this.moves = new RandomMemberChanges(seed, this.cluster, checkers);
     this.handovers = new Handovers(seed, this.cluster, this.clients);
     world.check = () => checkers.check() ?? this.clients.check();
     this.allowed = new Set(FAULTS.filter(() => nextChance(this.rng, 0.5)));
@@ -135,14 +141,14 @@ class PaxosPart implements SeedPart {
 
   recover(): string | null {
     this.heal();
-    return takenForOldCopy(this.cluster);
+    return checkNoFalseOldCopy(this.cluster);
   }
 
   act(): void {
     this.moves.maybe();
     this.handovers.maybe();
     const roll = nextBelow(this.rng, 100);
-    if (this.lost !== null && roll >= 90) this.takeIn(this.lost);
+    if (this.lost !== null && roll >= 90) this.admitNewDisk(this.lost);
     else if (roll < this.faultShare) this.fault();
     else if (roll < this.faultShare + 8) this.revive();
     else this.askTogether();
@@ -151,25 +157,29 @@ class PaxosPart implements SeedPart {
   private askTogether(): void {
     const id = pickRandom(this.rng, this.cluster.nodeIds);
     if (!this.cluster.isUp(id)) return;
-    for (let left = drawTogether(this.rng); left > 0 && this.clients.openCount < OPEN_MAX; left--)
+    for (
+      let left = drawConcurrency(this.rng);
+      left > 0 && this.clients.openCount < OPEN_MAX;
+      left--
+    )
       this.ask(id);
   }
 
   private ask(id: NodeId): void {
     const key = pickRandom(this.rng, KEYS);
     const roll = nextBelow(this.rng, 10);
-    if (roll < 4) this.clients.ask(id, put(key, this.clients.nextValue()));
+    if (roll < 4) this.clients.ask(id, kvPutRequest(key, this.clients.nextValue()));
     else if (roll < 5)
       this.clients.ask(
         id,
-        put(key, this.clients.nextValue(), {
+        kvPutRequest(key, this.clients.nextValue(), {
           ifMatch: this.clients.checkers.valueAt(kvKey(key), Number.MAX_SAFE_INTEGER).version,
         }),
       );
     else if (roll < 6)
-      this.clients.ask(id, put(key, this.clients.nextValue(), { ifNoneMatch: true }));
-    else if (roll < 7) this.clients.ask(id, remove(key));
-    else this.clients.ask(id, read(key, nextChance(this.rng, 0.1)));
+      this.clients.ask(id, kvPutRequest(key, this.clients.nextValue(), { ifNoneMatch: true }));
+    else if (roll < 7) this.clients.ask(id, kvDeleteRequest(key));
+    else this.clients.ask(id, kvReadRequest(key, nextChance(this.rng, 0.1)));
   }
 
   /** Ends one standing fault, most often by starting a node that is down. */
@@ -225,13 +235,13 @@ class PaxosPart implements SeedPart {
         this.duel();
         return;
       case "coup":
-        this.coup(id);
+        this.isolateLeader(id);
         return;
       case "disk":
         world.pauseDisk(id);
         return;
       default:
-        replayOne(world, this.rng, { kinds: REPLAYED, withinMs: 3_000 });
+        replayOldMessage(world, this.rng, { kinds: REPLAYED, withinMs: 3_000 });
     }
   }
 
@@ -244,7 +254,7 @@ class PaxosPart implements SeedPart {
   }
 
   /** Asks a random node to replace the member's disk, until the map shows the new one. */
-  private takeIn(id: NodeId): void {
+  private admitNewDisk(id: NodeId): void {
     const member = this.clients.checkers.map?.members.find((each) => each.id === id);
     const birth = this.cluster.birthOf(id);
     if (member !== undefined && equalBytes(member.birth, birth)) this.lost = null;
@@ -259,7 +269,7 @@ class PaxosPart implements SeedPart {
    * Cuts off the leader while it may still read on its leases. The nodes that granted them fall
    * silent or restart.
    */
-  private coup(leader: NodeId): void {
+  private isolateLeader(leader: NodeId): void {
     const { world, nodeIds } = this.cluster;
     const isQuiet = nextChance(this.rng, 0.5);
     const first = pickRandom(this.rng, nodeIds);
@@ -284,7 +294,10 @@ class PaxosPart implements SeedPart {
     for (let i = 0; i < 16 && world.violations.length === 0; i++) {
       for (const id of [leader, pickRandom(this.rng, nodeIds)]) {
         if (!this.cluster.isUp(id) || this.clients.openCount >= OPEN_MAX) continue;
-        this.clients.ask(id, id === leader ? read("a") : put("a", this.clients.nextValue()));
+        this.clients.ask(
+          id,
+          id === leader ? kvReadRequest("a") : kvPutRequest("a", this.clients.nextValue()),
+        );
       }
       runFor(world, 70, () => world.violations.length > 0);
     }
@@ -326,7 +339,7 @@ class PaxosPart implements SeedPart {
       if (!live.includes(id) && this.cluster.isUp(id)) world.crashNode(id);
       if (live.includes(id) && !this.cluster.isUp(id)) world.startNode(id);
     }
-    const wrong = stuckWrite(this.cluster, this.clients, live);
+    const wrong = findStuckWrite(this.cluster, this.clients, live);
     if (wrong !== null) this.broken(wrong);
     if (world.violations.length > 0) return;
     runFor(world, EQUAL_MS, () => world.violations.length > 0 || storesEqual(world, live));

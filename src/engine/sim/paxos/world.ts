@@ -42,7 +42,7 @@ import type { WireCodec } from "../world/courier.ts";
 import { describeBody } from "../world/describe.ts";
 import { DiskSnapshot } from "../world/disk.ts";
 import type { LinkFaults } from "../world/network.ts";
-import { type ClientCall, DAEMON, type Keep, kindOf } from "../world/process.ts";
+import { type ClientCall, DAEMON, type KeptOnCrash, kindOf } from "../world/process.ts";
 import { batchText } from "./batch-text.ts";
 
 export type PaxosWorld = HostWorld<MemberRequest, Answer, WireRequest, Answer>;
@@ -77,7 +77,7 @@ export type PaxosWorldOptions = {
   readonly sharesRank?: boolean;
   readonly link?: Partial<LinkFaults>;
   readonly flushMs?: readonly [number, number];
-  readonly keep?: Keep;
+  readonly keep?: KeptOnCrash;
   /** The codec for services that have messages of their own. */
   readonly wire?: WireCodec<unknown, Answer, never, Answer>;
   readonly describe?: (body: unknown) => string;

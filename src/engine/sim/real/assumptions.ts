@@ -35,10 +35,10 @@ export function watchAssumptions(
     return null;
   });
   world.onStart.push(({ name, node }) => {
-    if (name === "promote") noteTakeover(sim, node, running);
+    if (name === "promote") recordTakeoverAssumptions(sim, node, running);
   });
   world.onEnd.push(({ name, node }) => {
-    if (name === DAEMON && trial.faultCount === 0) noteLossOf(sim, `node ${node}`, node);
+    if (name === DAEMON && trial.faultCount === 0) recordLossAssumptions(sim, `node ${node}`, node);
   });
 }
 
@@ -64,7 +64,7 @@ function noteStart(
 }
 
 /** Records what a takeover assumes. A stopped node's files show everything but whether it reaches the witnesses. */
-function noteTakeover(
+function recordTakeoverAssumptions(
   { paxos, trial, log }: RealSim,
   id: NodeId,
   running: readonly NodeId[],
@@ -78,7 +78,11 @@ function noteTakeover(
  * Records that a loss assumes earlier copies have finished, since a world copies much faster than real
  * machines. Copies on the node `spared` do not count.
  */
-export function noteLossOf({ trial }: RealSim, part: string, spared: NodeId | null): void {
+export function recordLossAssumptions(
+  { trial }: RealSim,
+  part: string,
+  spared: NodeId | null,
+): void {
   for (const [other, node] of trial.filling)
     if (other !== part && node !== spared)
       trial.assume(`how soon ${other} has caught up: add \`wait healthy\` before ${part} goes`);

@@ -6,7 +6,7 @@ import type { NodeId } from "../../base/ids.ts";
 import { historyIn } from "../../store/versions.ts";
 import type { Verb } from "../scenario/area.ts";
 import { NEEDS_ACCEPT_LOSS } from "../volume/operator-verbs.ts";
-import { noteLossOf } from "./assumptions.ts";
+import { recordLossAssumptions } from "./assumptions.ts";
 import type { RealSim } from "./simulation.ts";
 
 /** A hook that runs after its verb, and returns further lines of output. */
@@ -39,7 +39,7 @@ const needsRoom: Caveat = ({ paxos, trial }, { words }) => {
 };
 
 const discardsStore: Caveat = (sim, { words, id, hadStore }) => {
-  noteLossOf(sim, `node ${id}`, id);
+  recordLossAssumptions(sim, `node ${id}`, id);
   if (!hadStore || words.includes("--dir")) return [];
   const text = `the real command refuses an intact store: first move the directory of ${id} aside, as \`lose-disk ${id}\` does`;
   return [sim.world.trace.report("NODE_EXISTS", text)];
@@ -60,7 +60,7 @@ const changesDataDisk: Caveat = (sim, { words: [, typed = "", action], id }) => 
   if (trial.emptying.has(`${id} ${dir}`))
     trial.assume(`how soon ${part} has been emptied: add \`wait emptied\``);
   if (!drives.config.dirs.includes(dir)) return [];
-  noteLossOf(sim, part, null);
+  recordLossAssumptions(sim, part, null);
   trial.filling.set(part, id);
   return [];
 };
@@ -75,7 +75,7 @@ const CAVEATS: Readonly<Record<string, Caveat>> = {
   "volume add-mirror": needsRoom,
   "data-disk": changesDataDisk,
   "lose-disk": (sim, { id }) => {
-    noteLossOf(sim, `node ${id}`, id);
+    recordLossAssumptions(sim, `node ${id}`, id);
     return [];
   },
   // The real command waits until the others can do without the node.

@@ -15,7 +15,7 @@ const HOLDING = ["ok", "full", "emptying", "stalled", "failed"];
 const pathOf = ({ dir }: ImageDisk): string => resolve(NODE_DIR, dir);
 const isListed = ({ state }: ImageDisk): boolean => state !== "emptying" && state !== "empty";
 
-export function layDisks(
+export function mountImageDisks(
   paxos: PaxosCluster,
   { id: node, disks, files, freeBytes }: NodeImage,
 ): void {
@@ -47,7 +47,7 @@ export function layDisks(
     for (const disk of usable) {
       const held =
         drives.byDir.get(pathOf(disk))?.files[folder] ?? paxos.world.filesOf(node, folder);
-      held.layOver(baseFilesOf(files, folder, (file) => holderOf(file.disk) === disk));
+      held.overlayOn(baseFilesOf(files, folder, (file) => holderOf(file.disk) === disk));
       const realBytes =
         disk.state === "full" ? VOLUME_LIMITS.reserveBytes : freeBytes.get(disk.key ?? disk.dir);
       if (realBytes !== undefined && realBytes < held.space().freeBytes) held.leaveFree(realBytes);

@@ -7,7 +7,7 @@ import { EngineError } from "../../base/errors.ts";
 import { readWitnessFile } from "../../log/merge/publish/witness-file.ts";
 import type { WitnessShape } from "../log/witnesses.ts";
 import type { MergeCluster } from "../log/world.ts";
-import { gistsOfWorld } from "../operations/assessment.ts";
+import { worldFindingSummaries } from "../operations/assessment.ts";
 import type { Operations } from "../operations/operations.ts";
 import { runFor } from "../world/steer.ts";
 import type { RealStore } from "./store.ts";
@@ -22,7 +22,7 @@ export function unreproducedIn({ paxos, operations }: Parts, gists: readonly str
   try {
     paxos.world.trace.recording = false;
     runFor(paxos.world, SETTLE_MS);
-    const found = gistsOfWorld(operations);
+    const found = worldFindingSummaries(operations);
     return gists.filter((gist) => !found.includes(gist));
   } catch (error) {
     if (error instanceof EngineError) return [...gists];
@@ -39,7 +39,10 @@ export function unreproducedLines(unreproduced: readonly string[] | null): strin
   return unreproduced.map((gist) => `not reproduced from the real cluster: ${gist}`);
 }
 
-export function layFaults({ world, nodeIds }: RealStore, nodes: readonly NodeImage[]): void {
+export function injectImageFaults(
+  { world, nodeIds }: RealStore,
+  nodes: readonly NodeImage[],
+): void {
   for (const { id, unreached } of nodes)
     for (const to of nodeIds) if (unreached.includes(to)) world.network.blockCalls(id, to);
 }

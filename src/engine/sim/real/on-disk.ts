@@ -23,10 +23,10 @@ import { allMaps } from "../../volume/service.ts";
 import { mapStatus } from "../../volume/status.ts";
 import { NOT_RUNNING } from "../operations/assessment.ts";
 import type { RealSim } from "./simulation.ts";
-import type { Known, RealStore } from "./store.ts";
+import type { NewestStore, RealStore } from "./store.ts";
 
 /** The problems of the services, if no node runs or none has taken a step. */
-export function problemsAtRest(sim: RealSim, known: Known): string[] {
+export function problemsAtRest(sim: RealSim, known: NewestStore): string[] {
   const { paxos, volumes } = sim;
   const up = paxos.nodeIds.filter((id) => paxos.isUp(id));
   // With every node down, what counts is whether they could serve once they are started.
@@ -57,7 +57,11 @@ export function problemsAtRest(sim: RealSim, known: Known): string[] {
 }
 
 /** What is wrong with the stores of these nodes, and what the image lacks of any node. */
-export const diskProblems = (paxos: RealStore, ids: readonly NodeId[], known: Known): string[] =>
+export const diskProblems = (
+  paxos: RealStore,
+  ids: readonly NodeId[],
+  known: NewestStore,
+): string[] =>
   paxos.nodeIds.flatMap((id) => {
     const trouble = ids.includes(id) ? troubleOf(paxos, id, known) : null;
     return [
@@ -66,7 +70,7 @@ export const diskProblems = (paxos: RealStore, ids: readonly NodeId[], known: Kn
     ];
   });
 
-function troubleOf(paxos: RealStore, id: NodeId, known: Known): string | null {
+function troubleOf(paxos: RealStore, id: NodeId, known: NewestStore): string | null {
   const snap = paxos.snapOf(id);
   const { last } = historyIn(snap);
   const member = allMembers(paxos.mapIn(known)).find((each) => each.id === id);
@@ -103,7 +107,7 @@ function signingAtRest(
 }
 
 /** The log's work that is left. A world does it only on request, or with `auto on`. */
-export function logChores(sim: RealSim): string[] {
+export function pendingLogWork(sim: RealSim): string[] {
   const { paxos } = sim;
   const { scenario } = sim.log;
   const { primary, secondaries } = scenario.shape;

@@ -10,14 +10,14 @@ import { DATA_FOLDERS } from "../../host/disks.ts";
 import { reservationIn } from "../../paxos/reservation.ts";
 import { LogAutomation } from "../log/automation.ts";
 import type { NodeSim } from "../node/area.ts";
-import { Members } from "../operations/members.ts";
+import { SimMembership } from "../operations/members.ts";
 import { Operations } from "../operations/operations.ts";
-import { Trial } from "../rehearse/verbs.ts";
+import { RehearsalState } from "../rehearse/verbs.ts";
 import { SimulatedAudit } from "../s3/audit.ts";
 import { S3Sim } from "../s3/simulation.ts";
 import { SCENARIO_LIMITS } from "../volume/area.ts";
 import { ScriptedVolumes } from "../volume/scripted.ts";
-import { layFaults, startWorkingWitnesses, unreproducedIn } from "./faults.ts";
+import { injectImageFaults, startWorkingWitnesses, unreproducedIn } from "./faults.ts";
 import { RealLog } from "./log.ts";
 import { membersOf } from "./members.ts";
 import { RealStore } from "./store.ts";
@@ -63,7 +63,7 @@ function simOf(
   world.guard = () => {
     if (world.eventCount % EVENTS_PER_COUNT === 0) mustFit(paxos, bytesMax);
   };
-  layFaults(paxos, nodes);
+  injectImageFaults(paxos, nodes);
   for (const { id, disks } of nodes) if (disks.length > 0) operations.watchDrives(id);
   startWorkingWitnesses(paxos, log);
   const known = paxos.known();
@@ -81,9 +81,9 @@ function simOf(
     s3,
     audit: new SimulatedAudit(s3, log),
     auto,
-    members: new Members(operations, auto, []),
+    members: new SimMembership(operations, auto, []),
     operations,
-    trial: new Trial(),
+    trial: new RehearsalState(),
     store: { world, scenario: paxos },
     log: { world, scenario: log },
     volumes: { world: volumes.cluster.world, scenario: volumes },

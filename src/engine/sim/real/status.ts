@@ -12,9 +12,9 @@ import { allMaps } from "../../volume/service.ts";
 import { mapStatus, ownerStatus } from "../../volume/status.ts";
 import { healthLines, problemLine } from "../operations/health-verbs.ts";
 import { faultLines, unreproducedLines } from "./faults.ts";
-import { diskProblems, logChores, problemsAtRest } from "./on-disk.ts";
+import { diskProblems, pendingLogWork, problemsAtRest } from "./on-disk.ts";
 import type { RealSim } from "./simulation.ts";
-import type { Known } from "./store.ts";
+import type { NewestStore } from "./store.ts";
 
 const NO_RELAY =
   "this world does not carry the changes of audited buckets into the log, as real nodes do";
@@ -33,7 +33,7 @@ export function realStatus(sim: RealSim): string[] {
     ...volumeLines(sim, known),
     s3Line(sim, known),
     ...(isAtRest ? problemsAtRest(sim, known).map(problemLine) : healthLines(operations)),
-    ...[...diskProblems(paxos, unseen, known), ...logChores(sim)].map(problemLine),
+    ...[...diskProblems(paxos, unseen, known), ...pendingLogWork(sim)].map(problemLine),
     ...(backlogOf(new Rows(known.view, known.version)).auditBacklog > 0 ? [NO_RELAY] : []),
     ...(paxos.world.eventCount === 0 ? faultLines(paxos, sim.log.scenario) : []),
     ...unreproducedLines(sim.unreproduced),
@@ -51,7 +51,7 @@ function logLine({ log: { scenario } }: RealSim): string {
   return `log: primary ${primary}, epoch ${scenario.epochOf(primary)}, signed ${signed}`;
 }
 
-function volumeLines({ volumes: { scenario } }: RealSim, { view }: Known): string[] {
+function volumeLines({ volumes: { scenario } }: RealSim, { view }: NewestStore): string[] {
   return allMaps(view).map((map) => {
     const [running] = scenario.cluster.ownersOf(map.id);
     const { name, epoch, owner, mirrors } =
@@ -63,7 +63,7 @@ function volumeLines({ volumes: { scenario } }: RealSim, { view }: Known): strin
   });
 }
 
-function s3Line({ s3: { cluster } }: RealSim, { view, version }: Known): string {
+function s3Line({ s3: { cluster } }: RealSim, { view, version }: NewestStore): string {
   const buckets = new Rows(view, version).page(prefixes.bucket, prefixes.bucket, COUNTED_MAX);
   const open = cluster.ids.filter((id) => cluster.isGateOpen(id));
   return `s3: ${pluralized(buckets.length, "bucket")}, ${open.join(" ") || "no node"} serving`;

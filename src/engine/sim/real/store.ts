@@ -26,7 +26,7 @@ import { storeAtRest } from "../paxos/store-at-rest.ts";
 import type { SyncProfile } from "../paxos/world.ts";
 import { ScriptedPaxos } from "../sync/scripted.ts";
 import { applyFlush, type DiskImage } from "../world/disk.ts";
-import { layDisks } from "./disks.ts";
+import { mountImageDisks } from "./disks.ts";
 import type { RealMember, RealMembers } from "./members.ts";
 
 /** The number of versions that a trim keeps, as on a real node. */
@@ -46,7 +46,7 @@ const ADDED = {
 };
 
 /** The newest state that any store has. */
-export type Known = { readonly id: NodeId; readonly version: number; readonly view: View };
+export type NewestStore = { readonly id: NodeId; readonly version: number; readonly view: View };
 
 export class RealStore extends ScriptedPaxos {
   readonly real: RealMembers;
@@ -79,7 +79,7 @@ export class RealStore extends ScriptedPaxos {
       const disk = diskOver(node);
       world.changeDisk(node.id, () => disk);
       if (node.lacksDamagedRows) this.demandCopy(node.id);
-      layDisks(this, node);
+      mountImageDisks(this, node);
     }
     for (const id of this.nodeIds)
       world.setups.set(id, { ...nodes.find((node) => node.id === id)?.setup });
@@ -124,7 +124,7 @@ export class RealStore extends ScriptedPaxos {
     return super.loseDisk(id, next);
   }
 
-  knownAt(id: NodeId): Known {
+  knownAt(id: NodeId): NewestStore {
     const snap = this.snapOf(id);
     const running = this.stateOf(id);
     if (running !== null && running.last > 0)
@@ -132,14 +132,14 @@ export class RealStore extends ScriptedPaxos {
     return { id, ...storeAtRest(snap) };
   }
 
-  known(): Known {
+  known(): NewestStore {
     const whole = this.nodeIds.filter((id) => !this.isCopying(id));
     return (whole.length > 0 ? whole : this.nodeIds)
       .map((id) => this.knownAt(id))
       .reduce((best, each) => (each.version > best.version ? each : best));
   }
 
-  mapIn({ view }: Known): ClusterMap {
+  mapIn({ view }: NewestStore): ClusterMap {
     return clusterMapInRows(this.members, { get: (key) => view.get(key)?.value });
   }
 

@@ -9,13 +9,13 @@ import { concerns, mustBeNewest, type Surroundings } from "../../operations/reco
 import { Rows } from "../../s3/metadata/rows.ts";
 import { chunkName, chunkRow, keyParts, prefixes, rowKeys } from "../../s3/metadata/schema.ts";
 import type { Verb } from "../scenario/area.ts";
-import { nodeAmong, type Words } from "../scenario/words.ts";
+import { nodeAmong, type VerbArgs } from "../scenario/words.ts";
 import { applyFlush } from "../world/disk.ts";
 import type { RealSim } from "./simulation.ts";
 
 const CHUNKS_SHOWN_MAX = 20;
 
-function recover(sim: RealSim, words: Words): string[] {
+function recover(sim: RealSim, words: VerbArgs): string[] {
   const { paxos, log } = sim;
   const rewindsLog = words.option("rewind-log");
   words.option("yes");

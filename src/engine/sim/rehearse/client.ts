@@ -4,23 +4,26 @@
  */
 import type { NodeId } from "../../base/ids.ts";
 import type { Trace } from "../world/trace.ts";
-import type { Loss } from "./verdict.ts";
+import type { DataLoss } from "./verdict.ts";
 
 /** Polls the state of a write, and records it in its service's ledger once it is acknowledged. */
-export type Attempt = () => "waiting" | "acknowledged" | "failed";
+export type PollWrite = () => "waiting" | "acknowledged" | "failed";
 
-export type Findings = { readonly losses: readonly Loss[]; readonly unchecked: readonly string[] };
+export type ProbeFindings = {
+  readonly losses: readonly DataLoss[];
+  readonly unchecked: readonly string[];
+};
 
 /** One service as a rehearsal uses it. */
-export type Probe = {
+export type ServiceProbe = {
   readonly service: string;
   /** The nodes that accept the service's writes. */
   nodes(): readonly NodeId[];
-  write(via: NodeId): Attempt;
+  write(via: NodeId): PollWrite;
   /** Whether the running nodes hold all the service's data, or a sample. By default, a writable service is readable. */
   isReadable?(checksAll: boolean): boolean;
   /** Compares what was acknowledged with what is there. It may let time pass. */
-  check(): Findings;
+  check(): ProbeFindings;
 };
 
 /** Clients look at their answers this often, so a shorter wait counts as no outage. */
@@ -32,10 +35,10 @@ const TIMEOUT_MS = 1_500;
 /** The answer to a write is no longer expected after this time. */
 const GIVE_UP_MS = 15_000;
 
-type Open = { readonly attempt: Attempt; readonly via: NodeId; readonly sentMs: number };
+type Open = { readonly attempt: PollWrite; readonly via: NodeId; readonly sentMs: number };
 
-export class Client {
-  readonly probe: Probe;
+export class RehearsalClient {
+  readonly probe: ServiceProbe;
   /** When the newest of the acknowledged writes was sent. */
   servedMs = Number.NEGATIVE_INFINITY;
   private readonly trace: Trace;
@@ -47,7 +50,7 @@ export class Client {
   private waitsSinceMs: number | null = null;
   private longestMs = 0;
 
-  constructor(probe: Probe, trace: Trace, turn: number) {
+  constructor(probe: ServiceProbe, trace: Trace, turn: number) {
     this.probe = probe;
     this.trace = trace;
     this.turn = turn;

@@ -4,39 +4,41 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import {
-  type Call,
   isComment,
   linesIn,
   parseCalls,
   printCalls,
+  type VerbCall,
   type Word,
   withoutComment,
 } from "../scenario/grammar.ts";
-import type { Outcome, ShouldStop } from "../scenario/stage.ts";
+import type { ShouldStop, VerbOutcome } from "../scenario/stage.ts";
 import type { Timeline } from "../scenario/timeline.ts";
 import type { VerbInfo } from "../scenario/verb-info.ts";
-import { Words } from "../scenario/words.ts";
-import { type Rehearsal, type Request, RUNS, rehearse } from "./rehearsal.ts";
-import { type Report, reportLines, reportOf } from "./report.ts";
+import { VerbArgs } from "../scenario/words.ts";
+import { DEFAULT_RUN_COUNT, type Rehearsal, type RehearsalRequest, rehearse } from "./rehearsal.ts";
+import { type RehearsalReport, reportLines, summarizeRehearsal } from "./report.ts";
 import { verdictLines } from "./verdict.ts";
 
 export const rehearseVerb: VerbInfo = {
   name: "rehearse",
-  usages: [`"PLAN" [runs=${RUNS}] [faults=0|1] [max-outage=TIME]`, "open RUN"],
+  usages: [`"PLAN" [runs=${DEFAULT_RUN_COUNT}] [faults=0|1] [max-outage=TIME]`, "open RUN"],
   example: 'rehearse "node drain b; crash b" runs=1',
   summary:
     "run a plan from the present state under many schedules, with clients on all services, and report refusals, outages and lost writes; faults=1 adds a crash, a cut or a stalled disk to each run; with max-outage, a longer pause is an outage; open replays one run here",
 };
 
 /** How a session parses and validates the steps of a plan. */
-export type Reader = Pick<Request, "whatIsWrong"> & { prepared(typed: Call): Call };
+export type PlanStepReader = Pick<RehearsalRequest, "whatIsWrong"> & {
+  prepared(typed: VerbCall): VerbCall;
+};
 
-export class Director {
+export class RehearsalRunner {
   readonly timeline: Timeline;
-  private readonly reader: Reader;
+  private readonly reader: PlanStepReader;
   private last: Rehearsal | null = null;
 
-  constructor(timeline: Timeline, reader: Reader) {
+  constructor(timeline: Timeline, reader: PlanStepReader) {
     this.timeline = timeline;
     this.reader = reader;
   }
@@ -44,9 +46,9 @@ export class Director {
   /** Runs a rehearsal. Returns null if it is interrupted before the end of its first run. */
   rehearse(
     text: string,
-    options: Pick<Request, "runCount" | "hasFault" | "outageMsMax">,
+    options: Pick<RehearsalRequest, "runCount" | "hasFault" | "outageMsMax">,
     shouldStop: ShouldStop,
-  ): Report | null {
+  ): RehearsalReport | null {
     const { prepared, whatIsWrong } = this.reader;
     const plan = planIn(text).map(prepared);
     const rehearsal = rehearse(
@@ -57,16 +59,16 @@ export class Director {
     );
     if (rehearsal === null) return null;
     this.last = rehearsal;
-    return reportOf(rehearsal, options.outageMsMax);
+    return summarizeRehearsal(rehearsal, options.outageMsMax);
   }
 
-  answer(call: Call, shouldStop: ShouldStop): Pick<Outcome, "answer" | "failure"> {
-    const words = new Words(rehearseVerb.name, withKeys(call));
+  answer(call: VerbCall, shouldStop: ShouldStop): Pick<VerbOutcome, "answer" | "failure"> {
+    const words = new VerbArgs(rehearseVerb.name, withKeys(call));
     if (words.flag("open")) return { answer: this.open(words, shouldStop), failure: null };
     const text = words.next(/^/);
     if (text === null || words.next(/^(?!--)/) !== null)
       throw words.refuse('the plan goes in quotes, as in `rehearse "node drain b; crash b"`');
-    const runCount = words.count("runs", RUNS);
+    const runCount = words.count("runs", DEFAULT_RUN_COUNT);
     const hasFault = words.count("faults", 0, 1) === 1;
     const outageMsMax = words.has("max-outage") ? words.ms("max-outage", 0) : undefined;
     words.done();
@@ -83,7 +85,7 @@ export class Director {
     return { answer, failure: report.outcome === "ok" ? null : { code: "DIFFERENCES", message } };
   }
 
-  private open(words: Words, shouldStop: ShouldStop): readonly string[] {
+  private open(words: VerbArgs, shouldStop: ShouldStop): readonly string[] {
     const number = words.count("run");
     words.done();
     const { last } = this;
@@ -106,7 +108,7 @@ export class Director {
 }
 
 /** A plan has its steps on one line, between `; `, or on several lines. */
-function planIn(text: string): Call[] {
+function planIn(text: string): VerbCall[] {
   const lines = linesIn(text).filter((line) => !isComment(line));
   const steps = lines.map((line) => withoutComment(line).replace(/;$/, "")).filter(Boolean);
   if (steps.length === 0)
@@ -115,7 +117,7 @@ function planIn(text: string): Call[] {
 }
 
 /** Takes the options of `cairn rehearse` too: `--runs 5` and `--runs=5` are `runs=5`. */
-function withKeys(call: Call): Call {
+function withKeys(call: VerbCall): VerbCall {
   const left = [...call];
   const words: Word[] = [];
   for (let word = left.shift(); word !== undefined; word = left.shift()) {

@@ -6,10 +6,10 @@ import type { NodeId } from "../../base/ids.ts";
 import { type View, viewAt } from "../../paxos/services/view.ts";
 import { replicatedKeys } from "../../store/keys.ts";
 import { historyIn } from "../../store/versions.ts";
-import { put } from "../paxos/clients.ts";
+import { kvPutRequest } from "../paxos/clients.ts";
 import { type StoreAtRest, storeAtRest } from "../paxos/store-at-rest.ts";
 import type { ScriptedPaxos } from "../sync/scripted.ts";
-import type { Attempt, Findings, Probe } from "./client.ts";
+import type { PollWrite, ProbeFindings, ServiceProbe } from "./client.ts";
 
 /** The stores that may still decide what the cluster holds, newest first. With a leader, only its own does. */
 export function decidingStores(paxos: ScriptedPaxos): StoreAtRest[] {
@@ -24,7 +24,7 @@ export function decidingStores(paxos: ScriptedPaxos): StoreAtRest[] {
     .sort((a, b) => b.version - a.version);
 }
 
-export class KvProbe implements Probe {
+export class KvProbe implements ServiceProbe {
   readonly service = "kv";
   private readonly paxos: ScriptedPaxos;
   private readonly acknowledged: string[] = [];
@@ -40,10 +40,10 @@ export class KvProbe implements Probe {
     return this.paxos.nodeIds;
   }
 
-  write(via: NodeId): Attempt {
+  write(via: NodeId): PollWrite {
     const { clients } = this.paxos;
     const key = `rehearsal/${this.paxos.world.nowMs}.${++this.writeCount}`;
-    const call = clients.ask(via, put(key, clients.nextValue()));
+    const call = clients.ask(via, kvPutRequest(key, clients.nextValue()));
     return () => {
       if (call.state === "waiting") return "waiting";
       if (call.body?.kind !== "kv.written") return "failed";
@@ -64,7 +64,7 @@ export class KvProbe implements Probe {
     }
   }
 
-  check(): Findings {
+  check(): ProbeFindings {
     const { service, acknowledged, lostVersionCount } = this;
     const views = decidingStores(this.paxos).map(({ view }) => view);
     const has = (view: View, key: string): boolean =>

@@ -13,11 +13,11 @@ import { readEdge } from "../../log/merge/records.ts";
 import { logKeys } from "../../store/keys.ts";
 import { receiptOf } from "../log/adds.ts";
 import type { ScriptedLog } from "../log/scripted.ts";
-import type { Attempt, Findings, Probe } from "./client.ts";
+import type { PollWrite, ProbeFindings, ServiceProbe } from "./client.ts";
 
 const HASH_BYTES = 32;
 
-export class ReceiptProbe implements Probe {
+export class ReceiptProbe implements ServiceProbe {
   readonly service: string = "log receipts";
   protected readonly log: ScriptedLog;
   private readonly acknowledged: Uint8Array[] = [];
@@ -30,11 +30,11 @@ export class ReceiptProbe implements Probe {
     return this.log.shape.storages;
   }
 
-  write(via: NodeId): Attempt {
+  write(via: NodeId): PollWrite {
     return this.add(via).attempt;
   }
 
-  check(): Findings {
+  check(): ProbeFindings {
     const { log, service, acknowledged } = this;
     const pending = new Set(log.nodeIds.flatMap((id) => this.pendingAt(id)));
     const isOrderedAt = (id: NodeId, hash: Uint8Array): boolean =>
@@ -47,12 +47,12 @@ export class ReceiptProbe implements Probe {
     return { losses: [{ service, noun: "receipt", count, why }], unchecked: [] };
   }
 
-  protected add(via: NodeId): { hash: Uint8Array; attempt: Attempt } {
+  protected add(via: NodeId): { hash: Uint8Array; attempt: PollWrite } {
     const { world, service } = this.log;
     const bundle = bundleOf([utf8(`${this.service} at ${world.nowMs}`)]);
     const hash = leafHashes(bundle);
     const call = world.request(via, { kind: "add", bundle }, service);
-    const attempt: Attempt = () => {
+    const attempt: PollWrite = () => {
       if (call.state === "waiting") return "waiting";
       if (receiptOf(call) === null) return "failed";
       if (!this.acknowledged.includes(hash)) this.acknowledged.push(hash);
@@ -85,7 +85,7 @@ export class SigningProbe extends ReceiptProbe {
   /** The largest head that was ever signed. */
   private signed: Head | null = null;
 
-  override write(via: NodeId): Attempt {
+  override write(via: NodeId): PollWrite {
     const { log } = this;
     const { hash, attempt } = this.add(via);
     const isServedAt = (id: NodeId): boolean =>
@@ -102,7 +102,7 @@ export class SigningProbe extends ReceiptProbe {
     if (head !== null && head.size > (this.signed?.size ?? 0)) this.signed = head;
   }
 
-  override check(): Findings {
+  override check(): ProbeFindings {
     const { log, service, signed } = this;
     const { losses, unchecked } = super.check();
     if (signed === null) return { losses, unchecked };

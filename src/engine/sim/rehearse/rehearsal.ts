@@ -5,51 +5,55 @@
 import { EngineError, type ErrorCode } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
 import { nextBelow, pickRandom, prng } from "../../base/prng.ts";
-import { type Call, parseCalls, printCalls } from "../scenario/grammar.ts";
-import type { ShouldStop, Stage } from "../scenario/stage.ts";
+import { parseCalls, printCalls, type VerbCall } from "../scenario/grammar.ts";
+import type { ShouldStop, VerbRunner } from "../scenario/stage.ts";
 import type { Timeline } from "../scenario/timeline.ts";
 import { FAULT_KINDS } from "./fault.ts";
-import type { Verdict } from "./verdict.ts";
+import type { RunVerdict } from "./verdict.ts";
 
-export const RUNS = 20;
+export const DEFAULT_RUN_COUNT = 20;
 export const RUNS_MAX = 1_000;
 
-export type Request = {
-  readonly plan: readonly Call[];
+export type RehearsalRequest = {
+  readonly plan: readonly VerbCall[];
   readonly runCount: number;
   /** Whether each run has one more fault, at a drawn moment. */
   readonly hasFault: boolean;
   /** A service that pauses for longer has an outage. Without this limit, only one that stays down has. */
   readonly outageMsMax?: number | undefined;
   /** Explains why no verb accepts a step. */
-  whatIsWrong(step: Call): string;
+  whatIsWrong(step: VerbCall): string;
 };
 
-export type Refusal = { readonly step: string; readonly code: ErrorCode; readonly message: string };
+export type RefusedStep = {
+  readonly step: string;
+  readonly code: ErrorCode;
+  readonly message: string;
+};
 
-export type Run = {
+export type RehearsalRun = {
   /** The run's number, starting at 1. */
   readonly number: number;
   /** The run's verbs, without the steps after a refusal. */
-  readonly calls: readonly Call[];
+  readonly calls: readonly VerbCall[];
   /** The verb of the run's extra fault, or null. */
   readonly fault: string | null;
-  readonly refusal: Refusal | null;
-  readonly verdict: Verdict;
+  readonly refusal: RefusedStep | null;
+  readonly verdict: RunVerdict;
 };
 
 export type Rehearsal = {
-  readonly plan: readonly Call[];
+  readonly plan: readonly VerbCall[];
   /** The commands that lead to the state from which every run begins. */
-  readonly base: readonly Call[];
+  readonly base: readonly VerbCall[];
   /** The verdict of a run without the plan. Whatever goes wrong there is not caused by the plan. */
-  readonly baseline: Verdict;
+  readonly baseline: RunVerdict;
   /** The finished runs, which are fewer than requested after an interruption. */
-  readonly runs: readonly Run[];
+  readonly runs: readonly RehearsalRun[];
 };
 
 /** A step of the plan, or a verb that the rehearsal adds. */
-type Step = { readonly call: Call; readonly isOfPlan: boolean };
+type Step = { readonly call: VerbCall; readonly isOfPlan: boolean };
 
 /** These errors mean that the plan is wrong in any run. */
 const BAD_INPUT: readonly ErrorCode[] = ["PARSE", "UNKNOWN_NODE", "BAD_NODE_NAME", "BAD_OPTION"];
@@ -68,19 +72,19 @@ const added = (line: string): Step[] => parseCalls(line).map((call) => ({ call, 
  */
 export function rehearse(
   timeline: Timeline,
-  request: Request,
+  request: RehearsalRequest,
   shouldStop: ShouldStop,
   earlier: Rehearsal | null,
 ): Rehearsal | null {
   const { plan, runCount } = request;
   const base = timeline.done;
   mustBeRehearsable(timeline.stage, request);
-  const play = (number: number, request: Request, name: string): Run | null => {
+  const play = (number: number, request: RehearsalRequest, name: string): RehearsalRun | null => {
     const stops: ShouldStop = (progress) => shouldStop(() => `${name}: ${progress()}`);
     return timeline.aside((stage) => playRun(stage, number, request, stops), stops);
   };
   const stepless = { ...request, plan: [], hasFault: false };
-  const runs: Run[] = [];
+  const runs: RehearsalRun[] = [];
   let baseline = earlier !== null && Bun.deepEquals(earlier.base, base) ? earlier.baseline : null;
   for (let number = 1; number <= runCount; number++) {
     const run = play(number, request, `run ${number} of ${runCount}`);
@@ -92,7 +96,10 @@ export function rehearse(
   return baseline && { plan, base, baseline, runs };
 }
 
-function mustBeRehearsable(stage: Stage, { plan, runCount, whatIsWrong }: Request): void {
+function mustBeRehearsable(
+  stage: VerbRunner,
+  { plan, runCount, whatIsWrong }: RehearsalRequest,
+): void {
   if (!stage.area.verbs.some(({ name }) => name === "verdict"))
     throw new EngineError(
       "USAGE",
@@ -110,12 +117,17 @@ function mustBeRehearsable(stage: Stage, { plan, runCount, whatIsWrong }: Reques
   }
 }
 
-function playRun(stage: Stage, number: number, request: Request, stops: ShouldStop): Run | null {
+function playRun(
+  stage: VerbRunner,
+  number: number,
+  request: RehearsalRequest,
+  stops: ShouldStop,
+): RehearsalRun | null {
   const { steps, fault } = stepsOf(stage, number, request);
-  const calls: Call[] = [];
-  let refusal: Refusal | null = null;
+  const calls: VerbCall[] = [];
+  let refusal: RefusedStep | null = null;
   /** The step that is blamed for a request that fails between two steps. */
-  let blamed: Call | null = null;
+  let blamed: VerbCall | null = null;
   for (const { call, isOfPlan } of steps) {
     if (isOfPlan && refusal !== null) continue;
     if (stops(() => printCalls([call]))) return null;
@@ -151,9 +163,9 @@ function playRun(stage: Stage, number: number, request: Request, stops: ShouldSt
 }
 
 function stepsOf(
-  { sim }: Stage,
+  { sim }: VerbRunner,
   number: number,
-  { plan, hasFault }: Request,
+  { plan, hasFault }: RehearsalRequest,
 ): { steps: Step[]; fault: string | null } {
   const rng = prng(number);
   const drawMs = ({ min, max }: typeof PAUSE_MS): number => min + nextBelow(rng, max - min + 1);

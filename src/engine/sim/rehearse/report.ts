@@ -5,19 +5,19 @@
 import { pluralized } from "../../base/text.ts";
 import { printCalls } from "../scenario/grammar.ts";
 import { errorLine } from "../scenario/verbs.ts";
-import type { Refusal, Rehearsal, Run } from "./rehearsal.ts";
+import type { RefusedStep, Rehearsal, RehearsalRun } from "./rehearsal.ts";
 import {
   type Assumption,
-  type Loss,
+  type DataLoss,
   lossText,
   outageText,
+  type RunVerdict,
   secondsText,
-  type Verdict,
 } from "./verdict.ts";
 
 /** The outcomes, from the best to the worst. */
 const OUTCOMES = ["ok", "unknown", "refused", "outage", "loss"] as const;
-export type Outcome = (typeof OUTCOMES)[number];
+export type RehearsalOutcome = (typeof OUTCOMES)[number];
 
 /** With flushes of 700 ms, a real failover of the log takes about nine times as long as a simulated one. */
 const SLOW_FACTOR = 10;
@@ -29,16 +29,16 @@ const FAST_PARTS: Assumption = {
 /** A finding that several runs share. Its text is from the first of them. */
 type Found<T> = T & { readonly firstRun: number; readonly runs: number };
 
-export type Report = {
-  readonly outcome: Outcome;
+export type RehearsalReport = {
+  readonly outcome: RehearsalOutcome;
   readonly plan: string;
   readonly runs: number;
   /** How many runs had each outcome. */
-  readonly outcomes: Readonly<Record<Outcome, number>>;
+  readonly outcomes: Readonly<Record<RehearsalOutcome, number>>;
   /** The first run with the worst outcome, and the verb of its extra fault. */
   readonly worstRun: { readonly number: number; readonly fault: string | null };
   readonly services: readonly ServiceReport[];
-  readonly refusals: readonly Found<Refusal>[];
+  readonly refusals: readonly Found<RefusedStep>[];
   readonly losses: readonly Found<{ readonly service: string; readonly text: string }>[];
   /** The losses that occur even without the plan. */
   readonly earlierLosses: readonly string[];
@@ -56,11 +56,11 @@ type ServiceReport = {
   readonly withoutPlan: { readonly longestOutageMs: number; readonly staysDown: boolean } | null;
 };
 
-export function reportOf(
+export function summarizeRehearsal(
   { plan, baseline, runs }: Rehearsal,
   outageMsMax = Number.POSITIVE_INFINITY,
-): Report {
-  const assumptionsOf = ({ verdict }: Run): readonly Assumption[] => {
+): RehearsalReport {
+  const assumptionsOf = ({ verdict }: RehearsalRun): readonly Assumption[] => {
     const mayExceed = verdict.outages.some(
       ({ longestMs }) => longestMs * SLOW_FACTOR > outageMsMax,
     );
@@ -68,7 +68,7 @@ export function reportOf(
       ? [...verdict.assumptions, FAST_PARTS]
       : verdict.assumptions;
   };
-  const outcomeOf = (run: Run): Outcome => {
+  const outcomeOf = (run: RehearsalRun): RehearsalOutcome => {
     const { outages } = run.verdict;
     const assumptions = assumptionsOf(run);
     if (assumptions.some(({ isOptimistic }) => !isOptimistic)) return "unknown";
@@ -78,9 +78,9 @@ export function reportOf(
     if (run.refusal !== null) return "refused";
     return assumptions.length > 0 ? "unknown" : "ok";
   };
-  const rankOf = (run: Run): number => OUTCOMES.indexOf(outcomeOf(run));
+  const rankOf = (run: RehearsalRun): number => OUTCOMES.indexOf(outcomeOf(run));
   const worst = runs.reduce((first, run) => (rankOf(run) > rankOf(first) ? run : first));
-  const countOf = (outcome: Outcome): number =>
+  const countOf = (outcome: RehearsalOutcome): number =>
     runs.filter((run) => outcomeOf(run) === outcome).length;
   const [ok = 0, unknown = 0, refused = 0, outage = 0, loss = 0] = OUTCOMES.map(countOf);
   return {
@@ -107,8 +107,11 @@ export function reportOf(
 }
 
 /** What a run lost beyond the baseline, in one text for each service. */
-function lossesOf({ verdict }: Run, baseline: Verdict): { service: string; text: string }[] {
-  const isNew = ({ service, noun, count }: Loss): boolean =>
+function lossesOf(
+  { verdict }: RehearsalRun,
+  baseline: RunVerdict,
+): { service: string; text: string }[] {
+  const isNew = ({ service, noun, count }: DataLoss): boolean =>
     !baseline.losses.some(
       (old) => old.service === service && old.noun === noun && old.count >= count,
     );
@@ -122,8 +125,8 @@ function lossesOf({ verdict }: Run, baseline: Verdict): { service: string; text:
 }
 
 function found<T>(
-  runs: readonly Run[],
-  itemsOf: (run: Run) => readonly T[],
+  runs: readonly RehearsalRun[],
+  itemsOf: (run: RehearsalRun) => readonly T[],
   keyOf: (item: T) => string,
 ): Found<T>[] {
   const all = runs.flatMap((run) => itemsOf(run).map((item) => ({ item, number: run.number })));
@@ -132,7 +135,7 @@ function found<T>(
   );
 }
 
-function servicesOf(runs: readonly Run[], baseline: Verdict): ServiceReport[] {
+function servicesOf(runs: readonly RehearsalRun[], baseline: RunVerdict): ServiceReport[] {
   const all = runs.flatMap(({ verdict }) => verdict.outages);
   return [...Map.groupBy(all, ({ service }) => service)].map(([service, outages]) => {
     const ended = outages.filter(({ staysDown }) => !staysDown);
@@ -149,7 +152,7 @@ function servicesOf(runs: readonly Run[], baseline: Verdict): ServiceReport[] {
   });
 }
 
-export function reportLines(report: Report): string[] {
+export function reportLines(report: RehearsalReport): string[] {
   const { runs, refusals, losses, earlierLosses, unknowns, unchecked, outcome } = report;
   const where = ({ runs: count, firstRun }: Found<object>): string =>
     `in ${count} of ${pluralized(runs, "run")}, first in run ${firstRun}`;
@@ -167,7 +170,7 @@ export function reportLines(report: Report): string[] {
   ];
 }
 
-function conclusionOf({ outcome, runs, refusals, services, unknowns }: Report): string {
+function conclusionOf({ outcome, runs, refusals, services, unknowns }: RehearsalReport): string {
   if (outcome === "loss") return "acknowledged data is gone";
   if (outcome === "unknown") return `the plan depends on ${unknowns.at(-1)}`;
   const noLoss = `no loss in ${pluralized(runs, "run")}${refusals.length === 0 ? "" : ", up to the refusals"}`;
@@ -178,7 +181,7 @@ function conclusionOf({ outcome, runs, refusals, services, unknowns }: Report): 
   return `${noLoss}; the longest pause is ${secondsText(longest.longestOutageMs)}, of ${longest.service}`;
 }
 
-function tableLines({ services }: Report): string[] {
+function tableLines({ services }: RehearsalReport): string[] {
   const rows = services.map(({ service, longestOutageMs, downRuns, withoutPlan }) => [
     service,
     downRuns > 0 ? `stays down in ${pluralized(downRuns, "run")}` : secondsText(longestOutageMs),

@@ -17,7 +17,7 @@ import {
 import { outcomeOf } from "../s3/replies.ts";
 import type { S3Sim } from "../s3/simulation.ts";
 import type { ScriptedPaxos } from "../sync/scripted.ts";
-import type { Attempt, Findings, Probe } from "./client.ts";
+import type { PollWrite, ProbeFindings, ServiceProbe } from "./client.ts";
 import { decidingStores } from "./kv.ts";
 
 const BUCKET = "rehearsal";
@@ -26,7 +26,7 @@ const EXTRA_BYTES = 500;
 /** While the verdict waits for the service, it looks only at the oldest chunks. */
 const SAMPLED_CHUNKS = 1_000;
 
-export class S3Probe implements Probe {
+export class S3Probe implements ServiceProbe {
   readonly service = "s3";
   private readonly s3: S3Sim;
   private readonly paxos: ScriptedPaxos;
@@ -41,7 +41,7 @@ export class S3Probe implements Probe {
     return this.paxos.nodesWithPort("s3");
   }
 
-  write(via: NodeId): Attempt {
+  write(via: NodeId): PollWrite {
     const { cluster, world } = this.s3;
     const clients = this.s3.clientsOf(BUCKET);
     if (cluster.rowsAt(via)?.has(rowKeys.bucket(BUCKET)) === false) {
@@ -77,7 +77,7 @@ export class S3Probe implements Probe {
       );
   }
 
-  check(): Findings {
+  check(): ProbeFindings {
     const { service, acknowledged } = this;
     const stores = this.stores();
     const lostObjects = acknowledged.filter((key) => !stores.some((rows) => this.has(rows, key)));

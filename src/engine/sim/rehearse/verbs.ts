@@ -6,17 +6,17 @@ import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { pickRandom, prng } from "../../base/prng.ts";
 import type { Simulation, Verb } from "../scenario/area.ts";
-import { nodeAmong, type Words } from "../scenario/words.ts";
+import { nodeAmong, type VerbArgs } from "../scenario/words.ts";
 import { runFor } from "../world/steer.ts";
 import { FAULT_KINDS, FAULTS } from "./fault.ts";
-import { type Assumption, type Verdict, verdictLines } from "./verdict.ts";
-import { RETURN_MS, type Services, Workload } from "./workload.ts";
+import { type Assumption, type RunVerdict, verdictLines } from "./verdict.ts";
+import { SERVICE_RETURN_MS, Workload, type WorkloadServices } from "./workload.ts";
 
 /** The state of a rehearsal's run within a world. */
-export class Trial {
+export class RehearsalState {
   workload: Workload | null = null;
   /** The result of the last `verdict`. */
-  verdict: Verdict | null = null;
+  verdict: RunVerdict | null = null;
   /** The number of faults that have not ended yet. */
   faultCount = 0;
   hasSlowPart = false;
@@ -40,13 +40,13 @@ export class Trial {
   }
 }
 
-type TrialSim = Simulation & Services & { readonly trial: Trial };
+type TrialSim = Simulation & WorkloadServices & { readonly trial: RehearsalState };
 
 /** The choices for a link's longest delay, from one rack to a busy network. */
 const DELAYS_MS = [1, 2, 3, 8];
 const FAULT_MS = 5_000;
 
-function fault({ store, operations, trial }: TrialSim, words: Words): string[] {
+function fault({ store, operations, trial }: TrialSim, words: VerbArgs): string[] {
   const name = words.text("kind");
   const kind = FAULT_KINDS.find((each) => each === name);
   if (kind === undefined) throw words.refuse(`${name}: expected ${FAULT_KINDS.join(", ")}`);
@@ -65,7 +65,7 @@ function fault({ store, operations, trial }: TrialSim, words: Words): string[] {
   return [`${id}: a ${kind} begins in ${afterMs} ms, and lasts ${forMs} ms`];
 }
 
-export const trialVerbs: readonly Verb<TrialSim>[] = [
+export const rehearsalVerbs: readonly Verb<TrialSim>[] = [
   {
     name: "schedule",
     usages: ["NUMBER"],
@@ -117,7 +117,7 @@ export const trialVerbs: readonly Verb<TrialSim>[] = [
       const { workload } = trial;
       if (workload === null)
         throw new EngineError("NOT_READY", "verdict: no client writes; begin with `workload on`");
-      runFor(world, RETURN_MS, () => trial.faultCount === 0);
+      runFor(world, SERVICE_RETURN_MS, () => trial.faultCount === 0);
       const verdict = workload.end(trial.assumptions);
       trial.verdict = {
         ...verdict,

@@ -11,7 +11,7 @@ export type Outage = {
 };
 
 /** Acknowledged data that no disk holds any more. */
-export type Loss = {
+export type DataLoss = {
   readonly service: string;
   /** What was lost, in the singular, such as `acknowledged key`. */
   readonly noun: string;
@@ -26,11 +26,11 @@ export type Assumption = {
   readonly isOptimistic: boolean;
 };
 
-export type Verdict = {
+export type RunVerdict = {
   readonly outages: readonly Outage[];
   /** Whether the real cluster has a slow part, which its world lacks. */
   readonly hasSlowPart?: boolean;
-  readonly losses: readonly Loss[];
+  readonly losses: readonly DataLoss[];
   /** The invariants that the cores or the checkers found broken. */
   readonly violations: readonly string[];
   /** The run's assumptions. A run that has any is not `ok`. */
@@ -45,10 +45,10 @@ export const secondsText = (ms: number): string =>
 export const outageText = ({ longestMs, staysDown }: Outage): string =>
   staysDown ? "stays down" : secondsText(longestMs);
 
-export const lossText = ({ service, noun, count, why }: Loss): string =>
+export const lossText = ({ service, noun, count, why }: DataLoss): string =>
   `${service} lost ${pluralized(count, noun)}: ${why}`;
 
-export function verdictLines(verdict: Verdict): string[] {
+export function verdictLines(verdict: RunVerdict): string[] {
   const { outages, losses, violations, assumptions, unchecked } = verdict;
   return [
     `longest outages: ${outages.map((each) => `${each.service} ${outageText(each)}`).join(", ")}`,

@@ -8,15 +8,15 @@ import type { ScriptedPaxos } from "../sync/scripted.ts";
 import { AttachedClient } from "../volume/attached.ts";
 import { ClientHistory } from "../volume/client-history.ts";
 import { type Io, type IoRequest, sectorsOf } from "../volume/connection.ts";
-import { valuesIn } from "../volume/history.ts";
+import { sectorValuesIn } from "../volume/history.ts";
 import { type ScenarioVolume, type ScriptedVolumes, SETTLE_MS } from "../volume/scripted.ts";
 import { runFor } from "../world/steer.ts";
-import type { Attempt, Findings, Probe } from "./client.ts";
+import type { PollWrite, ProbeFindings, ServiceProbe } from "./client.ts";
 
 /** The value of the first write. It differs from any byte that a verb repeats. */
 const FIRST_VALUE = 0x5200_0001;
 
-export class VolumeProbe implements Probe {
+export class VolumeProbe implements ServiceProbe {
   readonly service: string;
   private readonly volume: ScenarioVolume;
   private readonly scenario: ScriptedVolumes;
@@ -44,7 +44,7 @@ export class VolumeProbe implements Probe {
     return this.paxos.nodesWithPort("nbd");
   }
 
-  write(via: NodeId): Attempt {
+  write(via: NodeId): PollWrite {
     if (!this.scenario.cluster.isUp(via)) return () => "failed";
     const number = this.writeCount++;
     const blockCount = this.volume.map.sizeBytes / BLOCK_BYTES;
@@ -61,7 +61,7 @@ export class VolumeProbe implements Probe {
     };
   }
 
-  check(): Findings {
+  check(): ProbeFindings {
     const { service, abandonedCount } = this;
     if (abandonedCount > 0) {
       const why = "the volume went on from a stale one";
@@ -136,7 +136,7 @@ export class VolumeProbe implements Probe {
     const number = this.acknowledged.get(block);
     if (number === undefined) return true;
     const [least, end] = [FIRST_VALUE + number, FIRST_VALUE + this.writeCount];
-    return valuesIn(data).every((value) => value !== null && value >= least && value < end);
+    return sectorValuesIn(data).every((value) => value !== null && value >= least && value < end);
   }
 
   /** Reads blocks through the owner's node. Returns null if the volume does not answer. */

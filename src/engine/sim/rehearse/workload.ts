@@ -12,14 +12,14 @@ import type { S3Sim } from "../s3/simulation.ts";
 import type { PaxosSim } from "../sync/paxos-verbs.ts";
 import type { ScenarioVolume, VolumeSim } from "../volume/scripted.ts";
 import { runFor } from "../world/steer.ts";
-import { Client, type Probe, TICK_MS } from "./client.ts";
+import { RehearsalClient, type ServiceProbe, TICK_MS } from "./client.ts";
 import { KvProbe } from "./kv.ts";
 import { ReceiptProbe, SigningProbe } from "./log.ts";
 import { S3Probe } from "./s3.ts";
-import type { Assumption, Verdict } from "./verdict.ts";
+import type { Assumption, RunVerdict } from "./verdict.ts";
 import { VolumeProbe } from "./volume.ts";
 
-export type Services = {
+export type WorkloadServices = {
   readonly store: PaxosSim;
   readonly log: MergeSim;
   readonly volumes: VolumeSim;
@@ -32,20 +32,20 @@ const WARM_UP_MS = 10_000;
 /** A fault of the last step shows within this time, since leases are shorter. */
 const AFTERMATH_MS = 2_000;
 /** A service that takes longer to return counts as staying down. A takeover or a failover takes less. */
-export const RETURN_MS = 30_000;
+export const SERVICE_RETURN_MS = 30_000;
 const VOLUME_CLIENTS_MAX = 8;
 
 export class Workload {
-  private readonly services: Services;
+  private readonly services: WorkloadServices;
   private readonly kv: KvProbe;
   private readonly signing: SigningProbe;
   private readonly firstViolation: number;
-  private clients: Client[] = [];
+  private clients: RehearsalClient[] = [];
   /** The probes by volume ID. */
   private readonly volumes = new Map<number, VolumeProbe>();
   private cancel: (() => void) | null = null;
 
-  constructor(services: Services) {
+  constructor(services: WorkloadServices) {
     const { store, log, s3 } = services;
     this.services = services;
     this.firstViolation = store.world.violations.length;
@@ -71,10 +71,10 @@ export class Workload {
   }
 
   /** Waits for the services, stops the clients, and looks for every acknowledged write. `assumed` may grow meanwhile. */
-  end(assumed: readonly Assumption[]): Verdict {
+  end(assumed: readonly Assumption[]): RunVerdict {
     const { world } = this.services.store;
     const sinceMs = world.nowMs + AFTERMATH_MS;
-    this.awaitService(sinceMs, AFTERMATH_MS + RETURN_MS);
+    this.awaitService(sinceMs, AFTERMATH_MS + SERVICE_RETURN_MS);
     const outages = this.clients.map((client) => ({
       service: client.probe.service,
       longestMs: client.longestWaitMs(world.nowMs),
@@ -123,9 +123,11 @@ export class Workload {
     return (this.services.log.scenario.register()?.head ?? null) !== null;
   }
 
-  private add(probe: Probe): void {
+  private add(probe: ServiceProbe): void {
     const { world, nodeIds } = this.services.store.scenario;
-    this.clients.push(new Client(probe, world.trace, nextBelow(world.rng, nodeIds.length)));
+    this.clients.push(
+      new RehearsalClient(probe, world.trace, nextBelow(world.rng, nodeIds.length)),
+    );
   }
 
   private tick(): void {
@@ -179,8 +181,11 @@ export class Workload {
   }
 }
 
-const isServed = ({ servedMs, probe }: Client, sinceMs: number, checksAll = false): boolean =>
-  servedMs >= sinceMs && probe.isReadable?.(checksAll) !== false;
+const isServed = (
+  { servedMs, probe }: RehearsalClient,
+  sinceMs: number,
+  checksAll = false,
+): boolean => servedMs >= sinceMs && probe.isReadable?.(checksAll) !== false;
 
 /** One volume of each placement comes before any second one, and fewer clean mirrors come first. */
 function mostExposedFirst(volumes: readonly ScenarioVolume[]): ScenarioVolume[] {

@@ -21,13 +21,13 @@ import {
 import { MEMBERS_COUNT_MAX } from "../../wire/paxos-messages.ts";
 import { type Area, type Condition, defineArea, type Verb } from "../scenario/area.ts";
 import { markNames } from "../scenario/mark-names.ts";
-import { nodeAmong, type Words } from "../scenario/words.ts";
+import { nodeAmong, type VerbArgs } from "../scenario/words.ts";
 import { placeInZones, ZONES_FORM, zonesOf } from "../scenario/zones.ts";
 import { foldMarks, isNeverHidden } from "../world/trace.ts";
 import type { S3Clients } from "./clients.ts";
 import { BUCKET, bucketOf } from "./cluster.ts";
 import { runExpirySeed } from "./expiry-seed.ts";
-import { type Asked, failureCodeOf, outcomeOf } from "./replies.ts";
+import { failureCodeOf, outcomeOf, type SimS3Request } from "./replies.ts";
 import { runS3Seed } from "./seed.ts";
 import { S3Sim } from "./simulation.ts";
 
@@ -35,7 +35,7 @@ export const BLOCK_BYTES = 1_000;
 const OBJECT_BYTES_MAX = 1_000_000;
 const LOAD_COUNT_MAX = 1_000;
 
-function makeWorld(words: Words): S3Sim {
+function makeWorld(words: VerbArgs): S3Sim {
   const nodeCount = words.count("nodes", 3, MEMBERS_COUNT_MAX);
   if (nodeCount === 0) throw words.refuse(`nodes is 0, expected 1 to ${MEMBERS_COUNT_MAX}`);
   const sim = new S3Sim({
@@ -69,7 +69,8 @@ function status({ cluster }: S3Sim): string[] {
   return [`leader ${cluster.leader() ?? "none"}; ${groups.join("; ")}`];
 }
 
-const lineOf = (request: Asked): string => `${request.text}: ${outcomeOf(request) ?? "waiting"}`;
+const lineOf = (request: SimS3Request): string =>
+  `${request.text}: ${outcomeOf(request) ?? "waiting"}`;
 
 /** What happens during `act`: everything with `trace on`, and otherwise the marks of S3. */
 function reported(sim: S3Sim, act: () => readonly string[]): string[] {
@@ -83,9 +84,13 @@ function reported(sim: S3Sim, act: () => readonly string[]): string[] {
 }
 
 /** Waits for the requests and returns their outcomes. With `isStarted`, a later verb prints them instead. */
-export function outcomes(sim: S3Sim, requests: readonly Asked[], isStarted: boolean): string[] {
+export function awaitOutcomes(
+  sim: S3Sim,
+  requests: readonly SimS3Request[],
+  isStarted: boolean,
+): string[] {
   const { trace } = sim.world;
-  const ended = (each: Asked): string => trace.report(failureCodeOf(each), lineOf(each));
+  const ended = (each: SimS3Request): string => trace.report(failureCodeOf(each), lineOf(each));
   if (!isStarted) sim.wait(requests);
   return requests.map((each) => {
     if (!isStarted || outcomeOf(each) !== null) return ended(each);
@@ -95,14 +100,14 @@ export function outcomes(sim: S3Sim, requests: readonly Asked[], isStarted: bool
 }
 
 /** Reads `via=` and `start`, then sends the request. `via=*` is a node that serves. */
-function request(sim: S3Sim, words: Words, send: (via: NodeId) => Asked): string[] {
+function request(sim: S3Sim, words: VerbArgs, send: (via: NodeId) => SimS3Request): string[] {
   const { cluster } = sim;
   const inTurn = [...cluster.ids.slice(1), ...cluster.ids];
   const named = words.key("via");
   const chosen = named === "*" ? inTurn.find((id) => cluster.isGateOpen(id)) : named;
   const via = nodeAmong(cluster.ids, chosen ?? inTurn[0] ?? "");
   const isStarted = words.endsWithStart();
-  return reported(sim, () => outcomes(sim, [send(via)], isStarted));
+  return reported(sim, () => awaitOutcomes(sim, [send(via)], isStarted));
 }
 
 /** The bucket that the user named. By default it is `docs`, or else the first. Throws NOT_FOUND. */
@@ -117,17 +122,17 @@ export function bucketNamed(sim: S3Sim, named: string | null): string {
   );
 }
 
-const clientsIn = (sim: S3Sim, words: Words): S3Clients =>
+const clientsIn = (sim: S3Sim, words: VerbArgs): S3Clients =>
   sim.clientsOf(bucketNamed(sim, words.key("bucket")));
 
-function keyIn(words: Words): string {
+function keyIn(words: VerbArgs): string {
   const key = words.text("key");
   if (key === "" || key.includes("\0") || utf8(key).length > OBJECT_KEY_BYTES_MAX)
     throw words.refuse(`a key has 1 to ${OBJECT_KEY_BYTES_MAX} bytes, and no NUL`);
   return key;
 }
 
-function bucket(sim: S3Sim, words: Words): string[] {
+function bucket(sim: S3Sim, words: VerbArgs): string[] {
   const action = words.text("action");
   if (action === "list") return request(sim, words, (via) => sim.clients.listBuckets(via));
   if (action !== "create" && action !== "delete")
@@ -143,10 +148,10 @@ function bucket(sim: S3Sim, words: Words): string[] {
   });
 }
 
-const sizeIn = (words: Words): number => words.count("bytes", undefined, OBJECT_BYTES_MAX);
+const sizeIn = (words: VerbArgs): number => words.count("bytes", undefined, OBJECT_BYTES_MAX);
 
 /** The named node, or all that run. */
-function nodesIn({ cluster }: S3Sim, words: Words): readonly NodeId[] {
+function nodesIn({ cluster }: S3Sim, words: VerbArgs): readonly NodeId[] {
   const name = words.key("node") ?? words.next(/^(?!start$)/);
   return name === null
     ? cluster.ids.filter((id) => cluster.nodeAt(id))
@@ -183,7 +188,7 @@ function chunkLines({ cluster, checkers }: S3Sim): string[] {
   return lines.length === 0 ? ["no chunks"] : lines;
 }
 
-function upload(sim: S3Sim, words: Words): string[] {
+function upload(sim: S3Sim, words: VerbArgs): string[] {
   const clients = clientsIn(sim, words);
   const [key, step] = [keyIn(words), words.text("step")];
   if (step === "begin" || step === "complete" || step === "abort")
@@ -201,7 +206,7 @@ function load(sim: S3Sim, count: number, size: number): string[] {
   const listening = (from: number): NodeId =>
     [...ids, ...ids].slice(from % ids.length).find((id) => cluster.nodeAt(id)?.isServing) ??
     (ids[0] as NodeId);
-  const phase = (verb: string, send: (at: number) => Asked): string => {
+  const phase = (verb: string, send: (at: number) => SimS3Request): string => {
     const requests = Array.from({ length: count }, (_, at) => send(at));
     sim.wait(requests);
     const codes = requests.flatMap((each) => failureCodeOf(each) ?? []);
@@ -401,10 +406,10 @@ export const s3Verbs: readonly Verb<S3Sim>[] = [
       const ids = nodesIn(sim, words);
       const graceMs = words.ms("grace", 0);
       words.done();
-      const everywhere = (send: (id: NodeId) => Asked): string[] =>
-        outcomes(sim, ids.map(send), false);
+      const everywhere = (send: (id: NodeId) => SimS3Request): string[] =>
+        awaitOutcomes(sim, ids.map(send), false);
       const counts = new Map<NodeId | undefined, number>();
-      const expire = (id: NodeId): Asked => sim.expire(id, (count) => counts.set(id, count));
+      const expire = (id: NodeId): SimS3Request => sim.expire(id, (count) => counts.set(id, count));
       return reported(sim, () => [
         ...everywhere(expire).filter((_, at) => counts.get(ids[at]) !== 0),
         ...everywhere((id) => sim.collect(id, false, graceMs)),
@@ -420,7 +425,7 @@ export const s3Verbs: readonly Verb<S3Sim>[] = [
       const ids = nodesIn(sim, words);
       const isStarted = words.endsWithStart();
       return reported(sim, () =>
-        outcomes(
+        awaitOutcomes(
           sim,
           ids.map((id) => sim.scrub(id)),
           isStarted,
@@ -440,7 +445,7 @@ export const s3Verbs: readonly Verb<S3Sim>[] = [
       const { bucket } = clientsIn(sim, words);
       words.done();
       const id = firstChunkOf(sim, bucket, key);
-      if (!sim.checkers.harm(node, id, index))
+      if (!sim.checkers.damageCopy(node, id, index))
         throw new EngineError("NOT_FOUND", `${node} has no such block of ${chunkName(id)}`);
       return [
         `${node}: ${chunkName(id)} ${index === null ? "is gone" : `has a flipped bit in block ${index}`}`,

@@ -29,7 +29,7 @@ import type { MergeCluster } from "../log/world.ts";
 import { inBucket } from "./clients.ts";
 import { BUCKET, bucketOf } from "./cluster.ts";
 import type { NodeAudit } from "./node.ts";
-import { type Asked, failed } from "./replies.ts";
+import { failedReply, type SimS3Request } from "./replies.ts";
 import type { S3Sim } from "./simulation.ts";
 
 /** There is no cluster secret here, so the seed is stored as it is. */
@@ -76,7 +76,7 @@ export class SimulatedAudit implements NodeAudit {
   }
 
   /** Begins a bucket's audit. No node runs a relay before the first call. */
-  begin(via: NodeId, bucket = BUCKET): Asked {
+  begin(via: NodeId, bucket = BUCKET): SimS3Request {
     const { cluster, clients } = this.sim;
     cluster.runAudit(this);
     return clients.operate(via, "audit on", function* (table) {
@@ -87,7 +87,7 @@ export class SimulatedAudit implements NodeAudit {
         replaces: null,
         isKeyLost: null,
       });
-      return error === "" ? "200" : failed("S3_CONFLICT", `409 ${error}`);
+      return error === "" ? "200" : failedReply("S3_CONFLICT", `409 ${error}`);
     });
   }
 
@@ -143,7 +143,7 @@ export class SimulatedAudit implements NodeAudit {
   }
 
   /** Audits a bucket as `cairn s3 audit --deep` does. The outcome begins with `passes` if all is well. */
-  check(via: NodeId, name = BUCKET): Asked {
+  check(via: NodeId, name = BUCKET): SimS3Request {
     const { cluster, clients } = this.sim;
     const findings = new Findings();
     const memory = noMemory(name, this.state(name)?.id ?? keyOf(name).id);
@@ -166,9 +166,9 @@ export class SimulatedAudit implements NodeAudit {
     return clients.operate(via, "audit check", function* (table) {
       const objects = table.deps.read(checkRows);
       const { loggedCount, count } = auditor;
-      if (!auditor.isReady) return failed("NOT_READY", "not all objects have a record yet");
+      if (!auditor.isReady) return failedReply("NOT_READY", "not all objects have a record yet");
       if (loggedCount < count)
-        return failed("NOT_READY", `record ${loggedCount} is not in the log yet`);
+        return failedReply("NOT_READY", `record ${loggedCount} is not in the log yet`);
       for (const recorded of auditor.known.all()) {
         const located = objects.get(recorded.key) as Located;
         if (

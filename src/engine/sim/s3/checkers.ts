@@ -155,8 +155,8 @@ export class S3Checkers {
   }
 
   /** Flips a bit of one block on a node's disk, or removes the copy if `index` is null. */
-  harm(node: NodeId, id: ChunkId, index: number | null, disk?: SimFiles): boolean {
-    if (!this.cluster.chunksAt(node).harm(id, index, disk)) return false;
+  damageCopy(node: NodeId, id: ChunkId, index: number | null, disk?: SimFiles): boolean {
+    if (!this.cluster.chunksAt(node).damageCopy(id, index, disk)) return false;
     this.harmed.add(`${node}/${id}`);
     return true;
   }

@@ -45,13 +45,13 @@ import type { Done } from "../../s3/metadata/service.ts";
 import { BUCKET, bucketOf, type S3Cluster } from "./cluster.ts";
 import type { SimulatedNode } from "./node.ts";
 import {
-  type Asked,
   answerOf,
   answerToError,
   CONNECTION_REFUSED,
-  failed,
+  failedReply,
   NO_SUCH_KEY,
   type S3Reply,
+  type SimS3Request,
 } from "./replies.ts";
 
 type History = {
@@ -92,7 +92,7 @@ const LISTED_COUNT_MAX = 50;
 export class S3Clients {
   readonly bucket: string;
   /** All requests so far. The clients of all buckets share this list, `served` and `bodies`. */
-  readonly asked: Asked[];
+  readonly asked: SimS3Request[];
   /** S3 requests that each node has accepted. */
   readonly served: Map<NodeId, number>;
   readonly histories = new Map<string, History>();
@@ -119,7 +119,7 @@ export class S3Clients {
     key: string,
     size: number,
     how: { cut?: number | null; isOnce?: boolean } = {},
-  ): Asked {
+  ): SimS3Request {
     const { cut = null, isOnce = false } = how;
     const history = this.historyOf(key);
     history.isMixed ||= !isOnce;
@@ -139,7 +139,7 @@ export class S3Clients {
     );
   }
 
-  begin(via: NodeId, key: string): Asked {
+  begin(via: NodeId, key: string): SimS3Request {
     const { bucket, uploads } = this;
     return this.request(via, `upload ${this.nameOf(key)} begin`, function* (table) {
       const named = { ...inBucket(table, bucket), key, ...NO_ATTRIBUTES };
@@ -155,7 +155,7 @@ export class S3Clients {
     });
   }
 
-  part(via: NodeId, key: string, number: number, size: number): Asked {
+  part(via: NodeId, key: string, number: number, size: number): SimS3Request {
     const upload = this.uploads.get(key) ?? 0;
     return this.request(via, `upload ${this.nameOf(key)} part ${number}`, (table) =>
       this.store(
@@ -188,21 +188,21 @@ export class S3Clients {
     key: string,
     number: number | null = null,
     origin: S3Clients = this,
-  ): Asked {
+  ): SimS3Request {
     this.historyOf(key).isMixed = true;
     const text = `copy ${origin.nameOf(from)} ${this.nameOf(key)}${number === null ? "" : ` part ${number}`}`;
     return this.request(via, text, (table) => this.copying(table, origin, from, key, number));
   }
 
   /** Begins the running counts of the bucket, as a quota does. */
-  count(via: NodeId): Asked {
+  count(via: NodeId): SimS3Request {
     const { bucket } = this;
     return this.operate(via, "count", function* (table) {
       return answerOf(yield* table.commit({ kind: "count", ...inBucket(table, bucket) }), "200");
     });
   }
 
-  complete(via: NodeId, key: string): Asked {
+  complete(via: NodeId, key: string): SimS3Request {
     this.historyOf(key).isMixed = true;
     const upload = this.uploads.get(key) ?? 0;
     return this.request(via, `upload ${this.nameOf(key)} complete`, (table) =>
@@ -210,7 +210,7 @@ export class S3Clients {
     );
   }
 
-  abort(via: NodeId, key: string): Asked {
+  abort(via: NodeId, key: string): SimS3Request {
     const { bucket } = this;
     const upload = this.uploads.get(key) ?? 0;
     return this.request(via, `upload ${this.nameOf(key)} abort`, function* (table) {
@@ -221,7 +221,7 @@ export class S3Clients {
     });
   }
 
-  remove(via: NodeId, key: string): Asked {
+  remove(via: NodeId, key: string): SimS3Request {
     const { bucket } = this;
     const history = this.historyOf(key);
     history.isMixed = true;
@@ -241,7 +241,7 @@ export class S3Clients {
     });
   }
 
-  get(via: NodeId, key: string, isLocal = false): Asked {
+  get(via: NodeId, key: string, isLocal = false): SimS3Request {
     const before = isLocal ? null : { ...this.historyOf(key) };
     return this.request(
       via,
@@ -251,7 +251,7 @@ export class S3Clients {
     );
   }
 
-  head(via: NodeId, key: string): Asked {
+  head(via: NodeId, key: string): SimS3Request {
     return this.read(via, `head ${this.nameOf(key)}`, (rows) => {
       const version = findVersion(rows, bucketOf(rows, this.bucket), key, null)?.version;
       if (version === undefined || version.isMarker) return null;
@@ -261,7 +261,7 @@ export class S3Clients {
   }
 
   /** Lists the first page of objects. */
-  list(via: NodeId, prefix: string, delimiter: string): Asked {
+  list(via: NodeId, prefix: string, delimiter: string): SimS3Request {
     const { bucket } = this;
     return this.read(via, `list ${bucket}/${escapeLine(prefix)}`, (rows) => {
       const { id } = bucketOf(rows, bucket);
@@ -274,11 +274,11 @@ export class S3Clients {
     });
   }
 
-  listBuckets(via: NodeId): Asked {
+  listBuckets(via: NodeId): SimS3Request {
     return this.read(via, "bucket list", bucketsIn);
   }
 
-  createBucket(via: NodeId, isPublic: boolean): Asked {
+  createBucket(via: NodeId, isPublic: boolean): SimS3Request {
     const { bucket } = this;
     return this.request(via, `bucket create ${bucket}`, function* (table) {
       const named = { by: "", bucket, isPublic, settings: null, lock: null };
@@ -286,7 +286,7 @@ export class S3Clients {
     });
   }
 
-  deleteBucket(via: NodeId): Asked {
+  deleteBucket(via: NodeId): SimS3Request {
     const { bucket } = this;
     return this.request(via, `bucket delete ${bucket}`, function* (table) {
       const done = yield* table.commit({ kind: "delete-bucket", ...inBucket(table, bucket) });
@@ -295,9 +295,9 @@ export class S3Clients {
   }
 
   /** Starts any work on a node. Engine errors become the outcome. */
-  operate(via: NodeId, text: string, work: (table: S3Node) => Task<S3Reply>): Asked {
+  operate(via: NodeId, text: string, work: (table: S3Node) => Task<S3Reply>): SimS3Request {
     const { cluster } = this;
-    const request: Asked = { text: `${text} at ${via}`, call: null, outcome: null };
+    const request: SimS3Request = { text: `${text} at ${via}`, call: null, outcome: null };
     this.asked.push(request);
     if (cluster.nodeAt(via) === null)
       return Object.assign(request, { outcome: CONNECTION_REFUSED });
@@ -318,7 +318,7 @@ export class S3Clients {
   }
 
   /** `itemsIn` returns null if the key does not exist. */
-  private read(via: NodeId, text: string, itemsIn: (rows: Rows) => string[] | null): Asked {
+  private read(via: NodeId, text: string, itemsIn: (rows: Rows) => string[] | null): SimS3Request {
     const answer = ({ deps }: S3Node): Task<S3Reply> => {
       const items = deps.read(itemsIn)?.join(", ");
       const reply = items === undefined ? NO_SUCH_KEY : `200 ${escapeLine(items) || "nothing"}`;
@@ -333,12 +333,12 @@ export class S3Clients {
     text: string,
     work: (table: S3Node) => Task<S3Reply>,
     mode: Consistency | null = null,
-  ): Asked {
+  ): SimS3Request {
     const { cluster, served } = this;
     return this.operate(via, text, function* (table) {
       if (cluster.nodeAt(via)?.isServing === false) return CONNECTION_REFUSED;
       served.set(via, (served.get(via) ?? 0) + 1);
-      if (!table.deps.isGateOpen()) return failed("UNAVAILABLE", "503 the gate is shut");
+      if (!table.deps.isGateOpen()) return failedReply("UNAVAILABLE", "503 the gate is shut");
       // Nodes here default to local reads, which a write must ignore.
       yield* freshFor(table.deps, { isRead: mode !== null, mode: mode ?? "local", minVersion: 0 });
       const { mover } = nodeOf(table).lane;
@@ -393,9 +393,9 @@ export class S3Clients {
       (rows) => findVersion(rows, bucketOf(rows, origin.bucket), from, null)?.version,
     );
     if (version === undefined) return NO_SUCH_KEY;
-    if (version.encryption !== null) return failed("FAILED", `400 the source is ${ENCRYPTED}`);
+    if (version.encryption !== null) return failedReply("FAILED", `400 the source is ${ENCRYPTED}`);
     if (number !== null && isInline(version))
-      return failed("FAILED", "400 a part cannot share inline data");
+      return failedReply("FAILED", "400 a part cannot share inline data");
     const [first] = deps.read((rows) => partsOf(rows, version)) ?? [];
     const { etag, size, chunk: id } = number === null ? version : (first ?? version);
     const source = {
@@ -461,7 +461,7 @@ export class S3Clients {
     const parts = deps.read((rows) =>
       Array.from(rows.scan(rowKeys.partsOf(upload)), ({ value }) => partRow.decode(value)),
     );
-    if (parts.length === 0) return failed("FAILED", "400 no parts");
+    if (parts.length === 0) return failedReply("FAILED", "400 no parts");
     const etag = parts
       .map((part) => part.etag)
       .join("+")
@@ -530,7 +530,7 @@ export class S3Clients {
       });
     } catch (error) {
       if (readBytes === 0 || !(error instanceof EngineError)) throw error;
-      return failed("UNAVAILABLE", `connection reset after ${readBytes} of ${size} bytes`);
+      return failedReply("UNAVAILABLE", `connection reset after ${readBytes} of ${size} bytes`);
     }
     if (encryption !== null) return `200 etag ${etag}, ${size} bytes, ${ENCRYPTED}`;
     const hash = hasher.digest("hex");

@@ -19,7 +19,7 @@ import { describeBody } from "../world/describe.ts";
 import { DiskSnapshot } from "../world/disk.ts";
 import { type ClientCall, DAEMON } from "../world/process.ts";
 import { runFor } from "../world/steer.ts";
-import { type Job, type NodeAudit, type NodeRequest, SimulatedNode } from "./node.ts";
+import { type NodeAudit, type NodeRequest, type SimS3Job, SimulatedNode } from "./node.ts";
 import { StoredChunks } from "./stored.ts";
 
 export const BUCKET = "docs";
@@ -28,7 +28,7 @@ const READY_MS = 20_000;
 const QUIET_MS = 100;
 
 /** Either a cluster that has other services too, or the options of a new one. */
-export type ClusterOptions = { readonly settings: Partial<S3Settings> } & (
+export type S3ClusterOptions = { readonly settings: Partial<S3Settings> } & (
   | Omit<PaxosWorldOptions, "recording">
   | { readonly paxos: PaxosCluster }
 );
@@ -42,7 +42,7 @@ export class S3Cluster {
   /** Seeds delay the messages between each node's main thread and its lane. */
   laneDelayMs = (): number => 0;
 
-  constructor({ settings, ...options }: ClusterOptions) {
+  constructor({ settings, ...options }: S3ClusterOptions) {
     const paxos =
       "paxos" in options
         ? options.paxos
@@ -146,7 +146,7 @@ export class S3Cluster {
   }
 
   /** Runs a job on a node. The call's state becomes `lost` if the node is down or dies. */
-  run(id: NodeId, run: Job["run"]): ClientCall<Answer> {
+  run(id: NodeId, run: SimS3Job["run"]): ClientCall<Answer> {
     return this.world.request(id, { kind: "job", run });
   }
 }

@@ -25,7 +25,7 @@ import type { SeedOptions, SeedReport } from "../scenario/area.ts";
 import { healLinks, healNode, runSeed, type SeedPart } from "../seeds/seed-run.ts";
 import { runFor } from "../world/steer.ts";
 import { NO_ATTRIBUTES } from "./clients.ts";
-import type { Asked } from "./replies.ts";
+import type { SimS3Request } from "./replies.ts";
 import { S3Sim } from "./simulation.ts";
 
 const EVENTS_MAX = 4_000;
@@ -98,11 +98,11 @@ function lockedIn(rows: Rows): number[] {
 }
 
 /** An item that expires after `days`. Completing its `upload` may remove it sooner. */
-type Mortal = { readonly days: number; readonly upload?: number };
+type ExpiringItem = { readonly days: number; readonly upload?: number };
 
 /** The items that only expiry may remove, by name. Each one's lifetime counts from when it first appears. */
-function mortalsIn(rows: Rows): Map<string, Mortal> {
-  const mortals = new Map<string, Mortal>();
+function expiringItemsIn(rows: Rows): Map<string, ExpiringItem> {
+  const mortals = new Map<string, ExpiringItem>();
   const add = (name: string, stamps: readonly number[], days: number): void => {
     for (const stamp of stamps) mortals.set(`${name} ${stampText(stamp)}`, { days });
   };
@@ -127,7 +127,7 @@ class ExpiryRun implements SeedPart {
   private readonly rng: Prng;
   private readonly wrongNode: NodeId;
   private readonly weighted: readonly ((id: NodeId) => unknown)[];
-  private readonly living = new Map<string, Mortal & { readonly sinceMs: number }>();
+  private readonly living = new Map<string, ExpiringItem & { readonly sinceMs: number }>();
   private skewMs = 0;
   /** The time that has passed while all nodes were off. */
   private skippedMs = 0;
@@ -184,7 +184,7 @@ class ExpiryRun implements SeedPart {
     if (rows === null) return null;
     this.version = rows.version;
     const nowMs = world.nowMs + this.skippedMs;
-    const mortals = mortalsIn(rows);
+    const mortals = expiringItemsIn(rows);
     for (const [name, mortal] of mortals)
       if (!this.living.has(name)) this.living.set(name, { ...mortal, sinceMs: nowMs });
     for (const [name, { days, upload, sinceMs }] of this.living) {
@@ -212,7 +212,7 @@ class ExpiryRun implements SeedPart {
     ]);
   }
 
-  private send(id: NodeId, commandOf: (rows: Rows) => S3Command): Asked {
+  private send(id: NodeId, commandOf: (rows: Rows) => S3Command): SimS3Request {
     return this.sim.clients.operate(id, "write", function* (table) {
       return (yield* table.commit(table.deps.read(commandOf))).error || "200";
     });

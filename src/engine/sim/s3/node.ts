@@ -32,11 +32,11 @@ import { Rows } from "../../s3/metadata/rows.ts";
 import { LAST_KEY } from "../../store/keys.ts";
 import type { Space } from "../../store/os/file-system.ts";
 import type { Answer, RequestOf, WireRequest } from "../../wire/messages.ts";
-import { type Asked, SimHost, type SimHostOptions } from "../host/host.ts";
+import { type HostRequestEvent, SimHost, type SimHostOptions } from "../host/host.ts";
 
 /** Work that a client or an operator starts on a node. It is never sent over a link. */
-export type Job = { readonly kind: "job"; readonly run: (table: S3Node) => Task };
-export type NodeRequest = WireRequest | Job;
+export type SimS3Job = { readonly kind: "job"; readonly run: (table: S3Node) => Task };
+export type NodeRequest = WireRequest | SimS3Job;
 
 /** Joins a node to the log, in a world that has one. */
 export type NodeAudit = {
@@ -57,7 +57,7 @@ type NodeOptions = SimHostOptions<NodeRequest> & {
   snapBetweenSteps(): Snapshot;
 };
 
-export class SimulatedNode extends SimHost<Job> implements S3Deps, LaneDeps {
+export class SimulatedNode extends SimHost<SimS3Job> implements S3Deps, LaneDeps {
   readonly settings: S3Settings;
   readonly table: S3Node;
   /** The node's only lane, which shares this host. */
@@ -94,8 +94,8 @@ export class SimulatedNode extends SimHost<Job> implements S3Deps, LaneDeps {
       freePageBytes: () => 0,
     };
     this.notes = this.notesIn(() => this.newestSnap());
-    const toLane: Pipe<ChunksOfLane> = new Pipe(this.postman(() => toMain));
-    const toMain: Pipe<ChunksOfMain> = new Pipe(this.postman(() => toLane));
+    const toLane: Pipe<ChunksOfLane> = new Pipe(this.orderedDelivery(() => toMain));
+    const toMain: Pipe<ChunksOfMain> = new Pipe(this.orderedDelivery(() => toLane));
     this.laneDelayMs = laneDelayMs;
     this.snapBetweenSteps = snapBetweenSteps;
     this.smallBytesMax = this.small.bytesMax;
@@ -180,7 +180,7 @@ export class SimulatedNode extends SimHost<Job> implements S3Deps, LaneDeps {
   }
 
   /** Delivers messages in order, each at once or after a delay. */
-  private postman(to: () => Pick<Pipe<never>, "receive">): (message: PipeMessage) => void {
+  private orderedDelivery(to: () => Pick<Pipe<never>, "receive">): (message: PipeMessage) => void {
     const waiting: PipeMessage[] = [];
     return (message) => {
       const ms = this.laneDelayMs();
@@ -199,7 +199,7 @@ export class SimulatedNode extends SimHost<Job> implements S3Deps, LaneDeps {
     this.audit?.startOn(this.table);
   }
 
-  protected serve({ id, body }: Asked<NodeRequest>): boolean {
+  protected serve({ id, body }: HostRequestEvent<NodeRequest>): boolean {
     if (body.kind === "job") this.tasks.run(body.run(this.table));
     else if (
       this.audit !== null &&

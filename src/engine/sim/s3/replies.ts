@@ -5,13 +5,13 @@
 import type { EngineError, ErrorCode } from "../../base/errors.ts";
 import type { Done } from "../../s3/metadata/service.ts";
 import type { ClientCall } from "../world/process.ts";
-import type { Failure } from "../world/trace.ts";
+import type { VerbFailure } from "../world/trace.ts";
 
 /** A response: plain text for a success, or else a failure. */
-export type S3Reply = string | Failure;
+export type S3Reply = string | VerbFailure;
 
 /** A request. It has an outcome once it is answered, and never if its node dies first. */
-export type Asked = {
+export type SimS3Request = {
   readonly text: string;
   call: ClientCall<unknown> | null;
   outcome: S3Reply | null;
@@ -26,26 +26,26 @@ const REFUSALS: Readonly<Record<string, readonly [status: number, code: ErrorCod
   BucketNotEmpty: [409, "S3_CONFLICT"],
 };
 
-export const failed = (code: ErrorCode, message: string): Failure => ({ code, message });
-export const NO_SUCH_KEY = failed("NOT_FOUND", "404 NoSuchKey");
-export const CONNECTION_REFUSED = failed("UNAVAILABLE", "connection refused");
+export const failedReply = (code: ErrorCode, message: string): VerbFailure => ({ code, message });
+export const NO_SUCH_KEY = failedReply("NOT_FOUND", "404 NoSuchKey");
+export const CONNECTION_REFUSED = failedReply("UNAVAILABLE", "connection refused");
 
 export function answerOf({ error }: Pick<Done, "error">, text: string): S3Reply {
   const [status, code] = REFUSALS[error] ?? [400, "FAILED"];
-  return error === "" ? text : failed(code, `${status} ${error}`);
+  return error === "" ? text : failedReply(code, `${status} ${error}`);
 }
 
-export function answerToError({ code, row, message }: EngineError): Failure {
+export function answerToError({ code, row, message }: EngineError): VerbFailure {
   const status = code === "CHUNK_FULL" ? 507 : row.exit === 6 ? 503 : 500;
-  return failed(code, code === "S3_AUDIT" ? `fails: ${message}` : `${status} ${code}`);
+  return failedReply(code, code === "S3_AUDIT" ? `fails: ${message}` : `${status} ${code}`);
 }
 
 /** A request's outcome as text, or null while it is pending. */
-export function outcomeOf({ call, outcome }: Asked): string | null {
+export function outcomeOf({ call, outcome }: SimS3Request): string | null {
   if (outcome === null) return call?.state === "lost" ? "connection lost" : null;
   return typeof outcome === "string" ? outcome : outcome.message;
 }
 
 /** A request's error code, or null if it succeeded. */
-export const failureCodeOf = ({ outcome }: Asked): ErrorCode | null =>
+export const failureCodeOf = ({ outcome }: SimS3Request): ErrorCode | null =>
   typeof outcome === "string" ? null : (outcome?.code ?? "UNAVAILABLE");

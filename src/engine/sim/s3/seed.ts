@@ -10,10 +10,10 @@ import { SCRUB_PERIOD_MS } from "../../host/scrub-schedule.ts";
 import type { S3Settings } from "../../s3/chunks/deps.ts";
 import type { SeedOptions, SeedReport } from "../scenario/area.ts";
 import { healLinks, healNode, runSeed, type SeedPart } from "../seeds/seed-run.ts";
-import { placing, zonesOfSeed } from "../seeds/zones.ts";
+import { assignZonesRequest, zonesOfSeed } from "../seeds/zones.ts";
 import { DAEMON } from "../world/process.ts";
 import { runFor } from "../world/steer.ts";
-import { type Asked, outcomeOf } from "./replies.ts";
+import { outcomeOf, type SimS3Request } from "./replies.ts";
 import { S3Sim } from "./simulation.ts";
 
 const EVENTS_MAX = 4_000;
@@ -50,7 +50,7 @@ export function runS3Seed(seed: number, how: SeedOptions = {}): SeedReport {
     const zones = zonesOfSeed(seed);
     if (zones !== null)
       cluster.run(cluster.newest(), function* ({ deps }) {
-        yield* deps.ask(placing(cluster.ids, zones));
+        yield* deps.ask(assignZonesRequest(cluster.ids, zones));
       });
     return part;
   };
@@ -121,7 +121,7 @@ class Actions {
     pickRandom(rng, this.weighted)(pickRandom(rng, sim.cluster.ids), pickRandom(rng, KEYS));
   }
 
-  private collect(id: NodeId, isStale: boolean): Asked {
+  private collect(id: NodeId, isStale: boolean): SimS3Request {
     const isRound = nextChance(this.rng, this.roundShare);
     return isRound ? this.sim.round(id, isStale) : this.sim.collect(id, isStale);
   }
@@ -152,7 +152,7 @@ class Actions {
     if (chunks.length === 0) return;
     const { id, holders, size } = pickRandom(rng, chunks);
     const index = nextChance(rng, 0.3) ? null : nextBelow(rng, Math.ceil(size / BLOCK_BYTES));
-    checkers.harm(pickRandom(rng, holders), id, index);
+    checkers.damageCopy(pickRandom(rng, holders), id, index);
   }
 
   private crash(id: NodeId): void {

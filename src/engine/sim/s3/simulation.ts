@@ -12,8 +12,8 @@ import { QUEUE_FORMAT } from "../../s3/metadata/format.ts";
 import { runFor } from "../world/steer.ts";
 import { S3Checkers } from "./checkers.ts";
 import { bucketsIn, S3Clients } from "./clients.ts";
-import { type ClusterOptions, S3Cluster } from "./cluster.ts";
-import { type Asked, outcomeOf } from "./replies.ts";
+import { S3Cluster, type S3ClusterOptions } from "./cluster.ts";
+import { outcomeOf, type SimS3Request } from "./replies.ts";
 
 /** Every request is answered within this time. */
 const ANSWER_MS = 30_000;
@@ -30,7 +30,7 @@ export class S3Sim {
   /** Whether verbs print every message, or only marks and outcomes. */
   tracing = false;
 
-  constructor(options: ClusterOptions) {
+  constructor(options: S3ClusterOptions) {
     this.cluster = new S3Cluster(options);
     this.world = this.cluster.world;
     this.clients = new S3Clients(this.cluster);
@@ -55,12 +55,12 @@ export class S3Sim {
     return rows === null ? [] : bucketsIn(rows);
   }
 
-  wait(requests: readonly Asked[]): void {
+  wait(requests: readonly SimS3Request[]): void {
     runFor(this.world, ANSWER_MS, () => requests.every((each) => outcomeOf(each) !== null));
   }
 
   /** Runs the expiry pass on a node and raises its commit floor. */
-  expire(id: NodeId, onExpired?: (uploadCount: number) => void): Asked {
+  expire(id: NodeId, onExpired?: (uploadCount: number) => void): SimS3Request {
     return this.clients.operate(id, "expire", function* (table) {
       const report = { versions: 0, uploads: 0 };
       yield* table.prepareCollect(report);
@@ -70,7 +70,7 @@ export class S3Sim {
   }
 
   /** Collects garbage on a node. With `isStale`, it relies on its own replica without asking the leader. */
-  collect(id: NodeId, isStale = false, graceMs = 0): Asked {
+  collect(id: NodeId, isStale = false, graceMs = 0): SimS3Request {
     return this.clients.operate(id, "gc", function* (table) {
       const report = emptyCollect();
       const options = { graceMs, isDryRun: false };
@@ -81,7 +81,7 @@ export class S3Sim {
   }
 
   /** Runs the collector's periodic round now. */
-  round(id: NodeId, isStale = false, graceMs = 0): Asked {
+  round(id: NodeId, isStale = false, graceMs = 0): SimS3Request {
     return this.clients.operate(id, "gc", function* (table) {
       const report = emptyCollect();
       const options = { graceMs, isDryRun: false };
@@ -103,7 +103,7 @@ export class S3Sim {
   }
 
   /** Counts what these buckets hold below the prefix. */
-  usage(id: NodeId, buckets: readonly string[], prefix: string): Asked {
+  usage(id: NodeId, buckets: readonly string[], prefix: string): SimS3Request {
     return this.clients.operate(id, "du", function* (table) {
       const texts: string[] = [];
       for (const bucket of buckets) {
@@ -121,7 +121,7 @@ export class S3Sim {
     });
   }
 
-  scrub(id: NodeId): Asked {
+  scrub(id: NodeId): SimS3Request {
     return this.clients.operate(id, "scrub", function* (table) {
       const report = emptyRepair();
       yield* table.scrub(report);

@@ -19,7 +19,7 @@ import { type NodeRequest, smallKeysIn } from "./node.ts";
 
 type Disks = HostWorld<NodeRequest, Answer>;
 
-export const sealedIn = (files: SimFiles): ChunkId[] =>
+export const sealedChunksIn = (files: SimFiles): ChunkId[] =>
   files.list(SEALED_FOLDER).flatMap((shard) => files.list(`${SEALED_FOLDER}/${shard}`));
 
 export class StoredChunks {
@@ -37,7 +37,7 @@ export class StoredChunks {
 
   ids(): ChunkId[] {
     const small = smallKeysIn(this.snap, new Uint8Array(1)).map((key) => key.toHex());
-    return [...small, ...this.disks.flatMap(sealedIn)];
+    return [...small, ...this.disks.flatMap(sealedChunksIn)];
   }
 
   drafts(): readonly string[] {
@@ -80,7 +80,7 @@ export class StoredChunks {
   }
 
   /** Flips a bit of one block, or removes the copy if `index` is null. False if there is none. */
-  harm(id: ChunkId, index: number | null, files = this.diskWith(id)): boolean {
+  damageCopy(id: ChunkId, index: number | null, files = this.diskWith(id)): boolean {
     const key = Uint8Array.fromHex(id);
     const content = this.contentOf(id, files);
     const at = (index ?? 0) * (this.blockBytes + CHECKSUM_BYTES);

@@ -4,13 +4,13 @@
  * so that one list can hold every area.
  */
 import { EngineError } from "../../base/errors.ts";
-import type { Verdict } from "../rehearse/verdict.ts";
+import type { RunVerdict } from "../rehearse/verdict.ts";
 import type { AnyWorld, Violation } from "../world/any-world.ts";
-import type { Tape } from "../world/tape.ts";
+import type { ActionRecording } from "../world/tape.ts";
 import { withCommands } from "./commands.ts";
-import type { Call } from "./grammar.ts";
-import type { Service, VerbInfo } from "./verb-info.ts";
-import { didYouMean, Words, withTexts } from "./words.ts";
+import type { VerbCall } from "./grammar.ts";
+import type { VerbInfo, VerbService } from "./verb-info.ts";
+import { didYouMean, VerbArgs, withFreeTextArgs } from "./words.ts";
 
 /** The state that verbs act on. Each area adds its own state beside the world. */
 export type Simulation = { readonly world: AnyWorld };
@@ -20,7 +20,7 @@ export type Verb<S extends Simulation> = VerbInfo & {
    * Returns the answer's lines, or null if the words do not match its forms and another verb of
    * that name should be tried.
    */
-  run(sim: S, words: Words): readonly string[] | null;
+  run(sim: S, words: VerbArgs): readonly string[] | null;
 };
 
 /** A condition for `until=NAME` or `until=NAME(argument)`. */
@@ -51,7 +51,7 @@ export type SeedOptions = SeedBounds & {
   /** Called with each world that the seed creates, before anything happens in it. */
   readonly onWorld?: ((world: AnyWorld) => void) | undefined;
   /** Records the actions, or replays a subset. */
-  readonly tape?: Tape | undefined;
+  readonly tape?: ActionRecording | undefined;
 };
 
 export type AreaSpec<S extends Simulation> = {
@@ -62,8 +62,8 @@ export type AreaSpec<S extends Simulation> = {
   /** The syntax of the `world` line's keys, such as `storage=a,b primary=p …`. */
   readonly usages: readonly string[];
   /** The service that all of the area's verbs belong to, if there is one. */
-  readonly service?: Service;
-  makeWorld(words: Words): S;
+  readonly service?: VerbService;
+  makeWorld(words: VerbArgs): S;
   readonly verbs: readonly Verb<S>[];
   readonly conditions: readonly Condition<S>[];
   /** What `world` and `status` answer. */
@@ -85,7 +85,7 @@ export type AreaSpec<S extends Simulation> = {
   /** Whether a request waits for its answer. By default, only those that were sent with `start` count. */
   isWaiting?(sim: S): boolean;
   /** What the last `verdict` found, in an area that has this verb. */
-  verdict?(sim: S): Verdict | null;
+  verdict?(sim: S): RunVerdict | null;
   /** The keys for which a fixture file has the default of a real cluster, while a `world` line has a simpler one. */
   readonly fixtureDefaults?: Readonly<Record<string, string>>;
   /** The area's nodes always have something in flight, so a run needs an explicit end. */
@@ -107,10 +107,10 @@ export type OpenSim = Simulation & {
   readonly memory: object;
   isPlain(): boolean;
   isWaiting(): boolean;
-  verdict(): Verdict | null;
+  verdict(): RunVerdict | null;
   status(): readonly string[];
   /** Runs the area's verb of this name. Returns null if there is none, or the arguments do not match it. */
-  run(name: string, call: Call): readonly string[] | null;
+  run(name: string, call: VerbCall): readonly string[] | null;
   /** A test for a condition, `NAME` or `NAME(argument)`; refuses a name it does not have. */
   condition(text: string): () => boolean;
 };
@@ -130,7 +130,7 @@ export type Area = Pick<
 > & {
   readonly verbs: readonly VerbInfo[];
   readonly conditions: readonly Pick<Condition<Simulation>, "name" | "summary">[];
-  open(call: Call): OpenSim;
+  open(call: VerbCall): OpenSim;
 };
 
 export function defineArea<S extends Simulation>(spec: AreaSpec<S>): Area {
@@ -139,7 +139,7 @@ export function defineArea<S extends Simulation>(spec: AreaSpec<S>): Area {
     verbs: withCommands(spec.verbs.map((verb) => ({ service: spec.service, ...verb }))),
     conditions: spec.conditions.filter(({ isHidden }) => isHidden !== true),
     open(call) {
-      const words = new Words(`world ${spec.name}`, call);
+      const words = new VerbArgs(`world ${spec.name}`, call);
       const sim = spec.makeWorld(words);
       words.done();
       return {
@@ -165,13 +165,13 @@ export function runVerb<S extends Simulation>(
   verbs: readonly Verb<S>[],
   sim: S,
   name: string,
-  call: Call,
+  call: VerbCall,
 ): readonly string[] | null {
   for (const verb of verbs) {
     if (verb.name !== name) continue;
-    const given = withTexts(call, verb.usages, keysOf(verb));
+    const given = withFreeTextArgs(call, verb.usages, verbKeysOf(verb));
     if (!knowsKeys(verb, given)) continue;
-    const words = new Words(name, given);
+    const words = new VerbArgs(name, given);
     const answer = verb.run(sim, words);
     if (answer === null) continue;
     words.done();
@@ -181,14 +181,14 @@ export function runVerb<S extends Simulation>(
 }
 
 /** Keys that a verb's forms name. */
-export const keysOf = ({ usages }: Pick<VerbInfo, "usages">): string[] => [
+export const verbKeysOf = ({ usages }: Pick<VerbInfo, "usages">): string[] => [
   ...new Set(
     usages.flatMap((form) => [...form.matchAll(/([A-Za-z][\w.-]*)=/g)].map(([, key = ""]) => key)),
   ),
 ];
 
-const knowsKeys = (verb: VerbInfo, call: Call): boolean =>
-  call.every(({ key }) => key === null || keysOf(verb).includes(key));
+const knowsKeys = (verb: VerbInfo, call: VerbCall): boolean =>
+  call.every(({ key }) => key === null || verbKeysOf(verb).includes(key));
 
 function conditionOf<S extends Simulation>(
   conditions: readonly Condition<S>[],
@@ -217,7 +217,7 @@ export function areaNamed(name: string, known: readonly Area[]): Area {
 }
 
 /** The trace lines produced while `act` runs. */
-export function traced(world: AnyWorld, act: () => void): string[] {
+export function collectTrace(world: AnyWorld, act: () => void): string[] {
   const before = world.trace.position;
   act();
   return world.trace.since(before);

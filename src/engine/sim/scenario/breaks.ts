@@ -12,9 +12,9 @@ import { nearestWord } from "../../base/nearest.ts";
 import { type Tree, treeGet, treeIterate } from "../../store/tree.ts";
 import type { AnyWorld } from "../world/any-world.ts";
 import { DB_NAMES } from "../world/disk.ts";
-import { type FrameMatch, matches, matchText } from "../world/network.ts";
+import { type FrameMatch, matchesFrame, matchText } from "../world/network.ts";
 import type { OpenSim, Simulation, Verb } from "./area.ts";
-import { didYouMean, nodeAmong, type Words } from "./words.ts";
+import { didYouMean, nodeAmong, type VerbArgs } from "./words.ts";
 
 type Break = {
   readonly text: string;
@@ -28,7 +28,7 @@ type Break = {
 };
 
 /** The breakpoints of a world. One keeps its number when others are deleted. */
-export class Breaks {
+export class Breakpoints {
   readonly byNumber = new Map<number, Break>();
   lastNumber = 0;
 
@@ -44,7 +44,7 @@ export class Breaks {
   }
 }
 
-type BreakSim = Simulation & { readonly open: OpenSim; readonly breaks: Breaks };
+type BreakSim = Simulation & { readonly open: OpenSim; readonly breaks: Breakpoints };
 
 const KEYWORDS = ["message", "mark", "commit", "list", "delete", "off"];
 
@@ -72,7 +72,7 @@ export const breakVerb: Verb<BreakSim> = {
       return breaks.lines();
     }
     if (first === "delete") return [remove(breaks, words)];
-    const added = breakOf(sim.world, words, sim.open);
+    const added = parseBreakpoint(sim.world, words, sim.open);
     words.done();
     added.watch(); // reject an invalid condition now rather than at every run
     breaks.byNumber.set(++breaks.lastNumber, added);
@@ -80,7 +80,7 @@ export const breakVerb: Verb<BreakSim> = {
   },
 };
 
-function remove({ byNumber }: Breaks, words: Words): string {
+function remove({ byNumber }: Breakpoints, words: VerbArgs): string {
   const number = words.count("number");
   words.done();
   const found = byNumber.get(number);
@@ -96,7 +96,7 @@ function remove({ byNumber }: Breaks, words: Words): string {
 /** The names that a breakpoint may use. */
 type Known = Pick<OpenSim, "marks" | "conditionNames" | "condition">;
 
-export function breakOf(world: AnyWorld, words: Words, open: Known): Break {
+export function parseBreakpoint(world: AnyWorld, words: VerbArgs, open: Known): Break {
   const first = words.text("condition");
   if (first === "message") return onMessage(world, words.frames(world.nodeIds()));
   if (first === "mark") return onMark(world, knownMark(world, words, open));
@@ -108,7 +108,7 @@ export function breakOf(world: AnyWorld, words: Words, open: Known): Break {
   return { text: first, watch: () => describeHit(first, turned(holds)) };
 }
 
-function knownMark(world: AnyWorld, words: Words, { marks }: Known): string {
+function knownMark(world: AnyWorld, words: VerbArgs, { marks }: Known): string {
   const name = words.text("mark");
   if (marks === null || marks.includes(name) || world.trace.marks.has(name)) return name;
   const prefixOf = (mark: string): string => mark.replace(/\..*/, "");
@@ -144,7 +144,7 @@ function onMessage(world: AnyWorld, match: FrameMatch): Break {
       .frames()
       .find(
         ({ frame, atMs }) =>
-          atMs !== null && atMs === nextMs && matches(match, frame) && !seen.has(frame.id),
+          atMs !== null && atMs === nextMs && matchesFrame(match, frame) && !seen.has(frame.id),
       );
     if (due === undefined) return null;
     seen.add(due.frame.id);
@@ -165,7 +165,7 @@ function onMark(world: AnyWorld, name: string): Break {
   };
 }
 
-function onCommit(world: AnyWorld, words: Words): Break {
+function onCommit(world: AnyWorld, words: VerbArgs): Break {
   const node = nodeAmong(world.nodeIds(), words.node("node"));
   const wanted = words.key("db");
   const key = words.key("key");

@@ -4,13 +4,13 @@
  * length, while the number of checkpoints grows only with the logarithm of the work.
  */
 import { Checkpoint } from "../world/checkpoint.ts";
-import type { Stage } from "./stage.ts";
+import type { VerbRunner } from "./stage.ts";
 
 const SHARE = 1 / 16;
 const KEPT_MAX = 32;
 
 type Kept = {
-  readonly stage: Stage;
+  readonly stage: VerbRunner;
   /** How many commands the world had run. */
   readonly position: number;
   /** Events and commands since the world was made. */
@@ -23,7 +23,7 @@ export class Checkpoints {
   private kept: Kept[] = [];
 
   /** Takes a checkpoint of the state after `position` commands, if one is due and possible. */
-  offer(stage: Stage, position: number): void {
+  offer(stage: VerbRunner, position: number): void {
     const before = this.nearest(position);
     const work = stage.sim.world.eventCount + position;
     if (before !== undefined && work - before.work < SHARE * work) return;

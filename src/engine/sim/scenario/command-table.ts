@@ -3,12 +3,12 @@
  * `commands.ts` applies this table, and `test/repl/commands.test.ts` compares it with the registry.
  */
 import { EngineError } from "../../base/errors.ts";
-import type { Service } from "./verb-info.ts";
+import type { VerbService } from "./verb-info.ts";
 
 /** The options that were given, by name. A flag has an empty value. */
-export type Given = ReadonlyMap<string, string>;
+export type GivenOptions = ReadonlyMap<string, string>;
 
-export type Command = {
+export type CommandMapping = {
   readonly name: string;
   readonly spellings?: readonly string[];
   /** The verb that implements the command. By default it has the command's name. */
@@ -16,7 +16,7 @@ export type Command = {
   /** What the verb lacks of the real command. A world's own verb of the command's name replaces such a row. */
   readonly leavesOut?: string;
   /** The verb's service, needed only if two services have a verb of that name. */
-  readonly service?: Service;
+  readonly service?: VerbService;
   /** The arguments as help shows them. An optional one is in brackets. */
   readonly args?: string;
   readonly example?: string;
@@ -25,11 +25,11 @@ export type Command = {
   /** Each option as help shows it, and the verb's words for it. `$` is its value. */
   readonly options?: Readonly<Record<string, string>>;
   /** The verb's words before those of the options, if they are not just the arguments. */
-  readonly words?: (args: readonly string[], given: Given) => readonly (string | Keyed)[];
+  readonly words?: (args: readonly string[], given: GivenOptions) => readonly (string | Keyed)[];
   /** Whether this row applies. All rows of one name that apply run in the order of the table. */
   readonly applies?: (args: readonly string[], isStarted: boolean) => boolean;
   /** Verbs that complete the command, unless it was only started. */
-  readonly after?: (given: Given) => string;
+  readonly after?: (given: GivenOptions) => string;
   /** The verb's word for `start`, if it has another. */
   readonly start?: string;
 };
@@ -76,13 +76,13 @@ function folder(path: string): Keyed[] {
 const snapshot = ([name = ""]: readonly string[]): string[] => split(name, ":", "VOLUME:SNAPSHOT");
 
 /** Without --node, a command goes to a node that serves. */
-const via = (given: Given): Keyed => ["via", given.get("--node") ?? "*"];
+const via = (given: GivenOptions): Keyed => ["via", given.get("--node") ?? "*"];
 const NODE = { "--node NODE": "" };
 
 const passed = (...options: readonly string[]): Record<string, string> =>
   Object.fromEntries(options.map((option) => [option, option.replace(/ .*/, " $")]));
 
-const bucket = (action: string, args: string, summary: string): Command => ({
+const bucket = (action: string, args: string, summary: string): CommandMapping => ({
   name: `s3 bucket ${action}`,
   verb: "bucket",
   args,
@@ -92,7 +92,7 @@ const bucket = (action: string, args: string, summary: string): Command => ({
   words: (names, given) => [action, ...names, via(given)],
 });
 
-const audit = (name: string, step: string, summary: string): Command => ({
+const audit = (name: string, step: string, summary: string): CommandMapping => ({
   name,
   verb: "audit",
   args: "BUCKET",
@@ -102,7 +102,7 @@ const audit = (name: string, step: string, summary: string): Command => ({
   words: ([name = ""]) => [step, ["bucket", name]],
 });
 
-const member = (name: string, change: string): Command => ({
+const member = (name: string, change: string): CommandMapping => ({
   name,
   verb: "member",
   args: "NODE",
@@ -112,7 +112,7 @@ const member = (name: string, change: string): Command => ({
   leavesOut: "the real command's checks, and its work for the log, the volumes and S3",
 });
 
-const promote: Command = {
+const promote: CommandMapping = {
   name: "merge promote",
   args: "NODE",
   example: "b",
@@ -125,7 +125,7 @@ const isWhole = (args: readonly string[], isStarted: boolean): boolean =>
 const STEP = { "--wait": "" };
 const SETTINGS = { "--answer MODE": "answer=$", "--write-quorum W": "write-quorum=$" };
 
-const kv: readonly Command[] = [
+const kv: readonly CommandMapping[] = [
   {
     name: "kv put",
     args: "KEY VALUE",
@@ -201,7 +201,7 @@ const kv: readonly Command[] = [
   member("node replace", "replace"),
 ];
 
-const log: readonly Command[] = [
+const log: readonly CommandMapping[] = [
   {
     name: "log add",
     verb: "add",
@@ -272,7 +272,7 @@ const log: readonly Command[] = [
   },
 ];
 
-const s3: readonly Command[] = [
+const s3: readonly CommandMapping[] = [
   {
     name: "s3 put",
     verb: "put",
@@ -368,7 +368,7 @@ const PLACEMENT = {
   ...{ "--exclusive": "exclusive", ...passed("--reuse-name") },
 };
 
-const volume: readonly Command[] = [
+const volume: readonly CommandMapping[] = [
   {
     name: "volume create",
     args: "NAME",
@@ -482,4 +482,4 @@ const volume: readonly Command[] = [
   },
 ];
 
-export const COMMANDS: readonly Command[] = [...kv, ...log, ...s3, ...volume];
+export const COMMANDS: readonly CommandMapping[] = [...kv, ...log, ...s3, ...volume];

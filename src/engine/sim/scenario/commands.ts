@@ -5,11 +5,16 @@
 import { EngineError } from "../../base/errors.ts";
 import { decodeText } from "../../base/text.ts";
 import { certificatesOf } from "../../log/format/pem.ts";
-import { COMMANDS, type Command, type Given, IGNORED_OPTIONS } from "./command-table.ts";
-import { type Call, parseCalls, printCalls, type Word } from "./grammar.ts";
+import {
+  COMMANDS,
+  type CommandMapping,
+  type GivenOptions,
+  IGNORED_OPTIONS,
+} from "./command-table.ts";
+import { parseCalls, printCalls, type VerbCall, type Word } from "./grammar.ts";
 import type { VerbInfo } from "./verb-info.ts";
 
-export const LIVE_POINTER = "a shell or `cairn repl --live` runs it on a real cluster";
+export const LIVE_HINT = "a shell or `cairn repl --live` runs it on a real cluster";
 
 const LF = 0x0a;
 const CR = 0x0d;
@@ -17,11 +22,11 @@ const CR = 0x0d;
 const bare = (value: string): Word => ({ key: null, value });
 const textOf = ({ key, value }: Word): string => (key === null ? value : `${key}=${value}`);
 
-export const startsWithName = (call: Call, name: string): boolean =>
+export const startsWithName = (call: VerbCall, name: string): boolean =>
   name.split(" ").every((word, at) => call[at]?.key === null && call[at].value === word);
 
 /** Strips the `cairn` and `debug` that a shell needs, and turns a request for help into `help`. */
-export function withoutProgram(typed: Call): Call {
+export function stripProgramName(typed: VerbCall): VerbCall {
   let call = typed;
   for (const word of ["cairn", "debug"])
     if (startsWithName(call, word) && call[1]?.key === null) call = call.slice(1);
@@ -32,11 +37,11 @@ export function withoutProgram(typed: Call): Call {
 /** The rows that a world with these verbs can run, each with its verb. */
 function rowsFor(
   verbs: readonly VerbInfo[],
-  among: readonly Command[] = COMMANDS,
-): { row: Command; verb: VerbInfo }[] {
+  among: readonly CommandMapping[] = COMMANDS,
+): { row: CommandMapping; verb: VerbInfo }[] {
   const own = verbs.filter(({ standsFor }) => standsFor === undefined);
   // A world's own verb of a command's name replaces the rows that lead elsewhere.
-  const isReplaced = ({ name, leavesOut }: Command): boolean =>
+  const isReplaced = ({ name, leavesOut }: CommandMapping): boolean =>
     own.some((verb) => verb.name === name) &&
     (leavesOut !== undefined ||
       !COMMANDS.some((row) => row.name === name && row.verb === undefined));
@@ -50,7 +55,7 @@ function rowsFor(
 }
 
 /** Leaves out the options that stand for a key which only another world's verb has. */
-function withOptionsOf(row: Command, verbs: readonly VerbInfo[]): Command {
+function withOptionsOf(row: CommandMapping, verbs: readonly VerbInfo[]): CommandMapping {
   if (row.options === undefined) return row;
   const usages = verbs.flatMap(({ name, usages }) =>
     name === (row.verb ?? row.name) ? usages : [],
@@ -62,7 +67,7 @@ function withOptionsOf(row: Command, verbs: readonly VerbInfo[]): Command {
   return { ...row, options: Object.fromEntries(Object.entries(row.options).filter(isKnown)) };
 }
 
-function formOf({ args, options = {} }: Command): string {
+function formOf({ args, options = {} }: CommandMapping): string {
   return [args ?? [], Object.keys(options).map((option) => `[${option}]`)].flat().join(" ");
 }
 
@@ -91,8 +96,11 @@ export function withCommands(verbs: readonly VerbInfo[]): VerbInfo[] {
 }
 
 /** The rows of the longest name that the call begins with, and the words after that name. */
-function match(call: Call, verbs: readonly VerbInfo[]): { rows: Command[]; rest: Call } {
-  const typedNames = ({ name, spellings = [] }: Command): string[] =>
+function match(
+  call: VerbCall,
+  verbs: readonly VerbInfo[],
+): { rows: CommandMapping[]; rest: VerbCall } {
+  const typedNames = ({ name, spellings = [] }: CommandMapping): string[] =>
     [name, ...spellings].filter((each) => startsWithName(call, each));
   const named = COMMANDS.filter((row) => typedNames(row).length > 0);
   const found = rowsFor(verbs, named).flatMap(({ row }) =>
@@ -107,25 +115,25 @@ function match(call: Call, verbs: readonly VerbInfo[]): { rows: Command[]; rest:
 
 type Parsed = {
   /** The arguments other than options and `start`, in order. */
-  readonly words: Call;
+  readonly words: VerbCall;
   readonly args: readonly string[];
-  readonly given: Given;
+  readonly given: GivenOptions;
   /** The verb's words for the options. */
-  readonly options: Call;
+  readonly options: VerbCall;
   readonly isStarted: boolean;
 };
 
-const slotsOf = ({ args }: Command): string[] => args?.match(/\S+/g) ?? [];
-const requiredCount = (row: Command): number =>
+const slotsOf = ({ args }: CommandMapping): string[] => args?.match(/\S+/g) ?? [];
+const requiredCount = (row: CommandMapping): number =>
   slotsOf(row).filter((slot) => !slot.startsWith("[")).length;
 
-/** Fills an option's value into a template from `Command.options`. */
+/** Fills an option's value into a template from `CommandMapping.options`. */
 const filled = (template: string, value: string): Word[] =>
   (template === "" ? [] : (parseCalls(`_ ${template}`)[0]?.slice(1) ?? [])).map((word) =>
     word.value === "$" ? { ...word, value } : word,
   );
 
-function parse(row: Command, rest: Call): Parsed {
+function parse(row: CommandMapping, rest: VerbCall): Parsed {
   const known = Object.entries({ ...IGNORED_OPTIONS, ...row.options });
   const words: Word[] = [];
   const options: Word[] = [];
@@ -164,15 +172,18 @@ function parse(row: Command, rest: Call): Parsed {
   };
 }
 
-function unknownOption({ name, options = {} }: Command, option: string): EngineError {
+function unknownOption({ name, options = {} }: CommandMapping, option: string): EngineError {
   const known = Object.keys(options).map((form) => form.replace(/ .*/, ""));
   return new EngineError(
     "PARSE",
-    `${name}: a simulated world has no option ${option}${known.length === 0 ? "" : `, only ${known.join(", ")}`}; ${LIVE_POINTER}`,
+    `${name}: a simulated world has no option ${option}${known.length === 0 ? "" : `, only ${known.join(", ")}`}; ${LIVE_HINT}`,
   );
 }
 
-function callsOf(row: Command, { words, args, given, options, isStarted }: Parsed): Call[] {
+function callsOf(
+  row: CommandMapping,
+  { words, args, given, options, isStarted }: Parsed,
+): VerbCall[] {
   const isRest = row.args?.includes("…") === true;
   const isCounted =
     row.words !== undefined || (row.verb !== undefined && row.example !== undefined);
@@ -203,7 +214,7 @@ function callsOf(row: Command, { words, args, given, options, isStarted }: Parse
 }
 
 /** The calls of verbs that do what this call asks for. A call that is no command stays as it is. */
-export function verbCalls(call: Call, verbs: readonly VerbInfo[]): readonly Call[] {
+export function verbCalls(call: VerbCall, verbs: readonly VerbInfo[]): readonly VerbCall[] {
   const { rows, rest } = match(call, verbs);
   const calls = rows.flatMap((row) => {
     // Rows of one name share their options.
@@ -218,11 +229,11 @@ export function verbCalls(call: Call, verbs: readonly VerbInfo[]): readonly Call
  * Replaces the files that `s3 put` and `log add` name by what a world takes from them, so that a
  * replay needs none. `read` returns null if there is no such file.
  */
-export function withFiles(
-  call: Call,
+export function inlineFileArgs(
+  call: VerbCall,
   verbs: readonly VerbInfo[],
   read: (path: string) => Uint8Array | null,
-): Call {
+): VerbCall {
   const { rows, rest } = match(call, verbs);
   const [row] = rows;
   if (row?.name !== "s3 put" && row?.name !== "log add") return call;
@@ -239,7 +250,7 @@ export function withFiles(
   return [...call.filter((word) => !files.includes(word)), hex];
 }
 
-function entriesOf(content: Uint8Array, given: Given): Uint8Array[] {
+function entriesOf(content: Uint8Array, given: GivenOptions): Uint8Array[] {
   if (!given.has("--pem") && !given.has("--lines")) return [content];
   if (given.has("--pem")) return [...certificatesOf(decodeText(content))];
   const lines: Uint8Array[] = [];

@@ -2,22 +2,22 @@
  * Tab completion in the REPL: verbs, their arguments and keys, nodes, messages and conditions. All
  * of it comes from the tables that generate the help. Runs nothing.
  */
-import { type Area, keysOf } from "./area.ts";
-import { type Offered, topicsOf } from "./help.ts";
+import { type Area, verbKeysOf } from "./area.ts";
+import { type HelpContext, topicsOf } from "./help.ts";
 import { explainedWords } from "./topics/explain.ts";
 import type { VerbInfo } from "./verb-info.ts";
 import { BOUNDARY_KINDS } from "./verbs.ts";
 import { messageKinds } from "./words.ts";
 
 /** Completions for the last word. */
-export function completionsOf(offered: Offered, words: readonly string[]): string[] {
+export function completionsOf(offered: HelpContext, words: readonly string[]): string[] {
   const typed = words.at(-1) ?? "";
   return [...new Set(candidates(offered, words, typed))]
     .filter((text) => text.startsWith(typed))
     .sort();
 }
 
-function candidates(offered: Offered, words: readonly string[], typed: string): string[] {
+function candidates(offered: HelpContext, words: readonly string[], typed: string): string[] {
   const { verbs, areas, area, nodes } = offered;
   const [first = "", second = ""] = words;
   const firstWords = verbs.map(({ name }) => name.split(" ")[0] ?? name);
@@ -57,7 +57,7 @@ function candidates(offered: Offered, words: readonly string[], typed: string): 
 }
 
 const keyWords = (usages: readonly Pick<VerbInfo, "usages">[]): string[] =>
-  usages.flatMap((each) => keysOf(each).map((key) => `${key}=`));
+  usages.flatMap((each) => verbKeysOf(each).map((key) => `${key}=`));
 
 /** Words that the forms spell out: `on`, and for a key with a choice `keep=torn`. */
 function choicesOf({ usages }: VerbInfo): string[] {

@@ -4,7 +4,7 @@
  */
 import type { TracedEvent } from "../world/causes.ts";
 
-export type Row = {
+export type DiagramRow = {
   readonly event: TracedEvent;
   /** A missed message was lost, held, or found nobody. A note is on the lane `from`. */
   readonly kind: "arrived" | "missed" | "note";
@@ -24,7 +24,7 @@ const escaped = (text: string): string =>
 const widthOf = (texts: readonly string[]): number =>
   Math.ceil(CHARACTER * Math.max(0, ...texts.map((text) => text.length)));
 
-export function svgOf(lanes: readonly string[], rows: readonly Row[]): string {
+export function svgOf(lanes: readonly string[], rows: readonly DiagramRow[]): string {
   const laneWidth = Math.max(LANE_MIN, widthOf(lanes) + 2 * MARGIN);
   const timesEnd =
     MARGIN + widthOf(rows.map(({ event }) => `${event.number}  ${event.atMs}ms`)) + MARGIN;
@@ -67,7 +67,7 @@ export function svgOf(lanes: readonly string[], rows: readonly Row[]): string {
 }
 
 /** A dot for a note, an arrow for a message, and a dashed line to a cross for a missed one. */
-function shapeOf(kind: Row["kind"], from: number, to: number, y: number): string {
+function shapeOf(kind: DiagramRow["kind"], from: number, to: number, y: number): string {
   const colour = COLOURS[kind];
   if (kind === "note") return `<circle cx="${from}" cy="${y}" r="5" fill="${colour}"/>`;
   const stroke = `fill="none" stroke="${colour}" stroke-width="1.5"`;

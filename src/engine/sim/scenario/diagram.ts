@@ -8,8 +8,8 @@ import { REGISTER } from "../../base/ids.ts";
 import { type Causes, NO_CAUSE, type TracedEvent } from "../world/causes.ts";
 import { isNeverHidden } from "../world/trace.ts";
 import type { Simulation, Verb } from "./area.ts";
-import { type Row, svgOf } from "./diagram-svg.ts";
-import { plainText, stampOf } from "./why.ts";
+import { type DiagramRow, svgOf } from "./diagram-svg.ts";
+import { eventPrefixFormatter, plainText } from "./why.ts";
 
 /** File access for saving a diagram. `files` is null if the session may not touch files. */
 export type DiagramFiles = {
@@ -74,10 +74,10 @@ function recentRows(
   nodes: readonly string[],
   count: number,
   show: readonly string[] | null,
-): Row[] {
+): DiagramRow[] {
   const isWanted = (name: string): boolean =>
     show?.some((each) => name === each || name.startsWith(`${each}.`)) ?? true;
-  const rows: Row[] = [];
+  const rows: DiagramRow[] = [];
   let [messageCount, noteCount] = [0, 0];
   for (const event of causes.newestFirst()) {
     if (messageCount === count) break;
@@ -90,7 +90,7 @@ function recentRows(
   return rows.reverse();
 }
 
-function rowOf(event: TracedEvent, isWanted: (name: string) => boolean): Row | null {
+function rowOf(event: TracedEvent, isWanted: (name: string) => boolean): DiagramRow | null {
   const [, from, to = "", body = "", name = "", fate] = MESSAGE.exec(event.text) ?? [];
   if (from !== undefined) {
     const label = plainText(fate === undefined ? body : `(${fate}) ${body}`);
@@ -118,9 +118,9 @@ function shortened(whole: string, lengthMax: number): string {
     .trimEnd()}…`;
 }
 
-function textOf(lanes: readonly string[], rows: readonly Row[]): string[] {
+function textOf(lanes: readonly string[], rows: readonly DiagramRow[]): string[] {
   const width = Math.max(LANE_WIDTH_MIN, ...lanes.map((lane) => lane.length + 2));
-  const stamp = stampOf(rows.map(({ event }) => event));
+  const stamp = eventPrefixFormatter(rows.map(({ event }) => event));
   const empty = lanes.map(() => "│").join(" ".repeat(width - 1));
   const lines = rows.map(({ event, kind, from, to, label }) => {
     const cells = [...empty];
@@ -135,6 +135,6 @@ function textOf(lanes: readonly string[], rows: readonly Row[]): string[] {
     const drawn = `${stamp(event)}  ${cells.join("")}  `;
     return `${drawn}${shortened(label, Math.max(LABEL_LENGTH_MIN, COLUMNS - drawn.length))}`;
   });
-  const indent = " ".repeat(stamp((rows[0] as Row).event).length + 2);
+  const indent = " ".repeat(stamp((rows[0] as DiagramRow).event).length + 2);
   return [`${indent}${lanes.map((lane) => lane.padEnd(width)).join("")}`.trimEnd(), ...lines];
 }

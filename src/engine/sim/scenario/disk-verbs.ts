@@ -8,8 +8,8 @@ import type { NodeId } from "../../base/ids.ts";
 import type { AnyWorld } from "../world/any-world.ts";
 import { DB_NAMES, flipBit, flipFileBit } from "../world/disk.ts";
 import { runNow } from "../world/steer.ts";
-import { type Simulation, traced, type Verb } from "./area.ts";
-import type { Words } from "./words.ts";
+import { collectTrace, type Simulation, type Verb } from "./area.ts";
+import type { VerbArgs } from "./words.ts";
 
 export const diskVerbs: readonly Verb<Simulation>[] = [
   {
@@ -51,7 +51,7 @@ export const diskVerbs: readonly Verb<Simulation>[] = [
   },
 ];
 
-function disk(world: AnyWorld, words: Words): string[] {
+function disk(world: AnyWorld, words: VerbArgs): string[] {
   const node = words.node("node");
   const what = words.text("what");
   const count = words.count("next", 1);
@@ -75,7 +75,7 @@ function disk(world: AnyWorld, words: Words): string[] {
       world.pauseDisk(node);
       return [`${node}: nothing gets durable`];
     case "resume":
-      return traced(world, () => {
+      return collectTrace(world, () => {
         world.resumeDisk(node);
         runNow(world);
       });
@@ -86,7 +86,7 @@ function disk(world: AnyWorld, words: Words): string[] {
   }
 }
 
-function flip(world: AnyWorld, words: Words): string[] {
+function flip(world: AnyWorld, words: VerbArgs): string[] {
   const node = words.node("node");
   const [file, db, hex] = [words.key("file"), words.key("db"), words.key("key")];
   const bit = words.count("bit", 0);
@@ -103,7 +103,7 @@ function flip(world: AnyWorld, words: Words): string[] {
   return [`${node}: bit ${bit} of a value in ${name} flipped`];
 }
 
-function folder(world: AnyWorld, words: Words): string[] {
+function folder(world: AnyWorld, words: VerbArgs): string[] {
   const node = words.node("node");
   const save = words.key("save");
   const restore = words.key("restore");
@@ -115,7 +115,7 @@ function folder(world: AnyWorld, words: Words): string[] {
   }
   if (restore === null && !isWipe) throw words.refuse("expected save=NAME, restore=NAME or wipe");
   world.savedFolder(node, restore); // fail before the node is stopped
-  return traced(world, () => replaceFolder(world, node, restore));
+  return collectTrace(world, () => replaceFolder(world, node, restore));
 }
 
 function replaceFolder(world: AnyWorld, node: NodeId, saved: string | null): void {

@@ -3,7 +3,7 @@
  */
 import { fromUtf8 } from "../../base/bytes.ts";
 import { treeIterate } from "../../store/tree.ts";
-import { type DiskImage, fileOf } from "../world/disk.ts";
+import { type DiskImage, readDiskFile } from "../world/disk.ts";
 import type { Simulation, Verb } from "./area.ts";
 import { nodeAmong } from "./words.ts";
 
@@ -16,13 +16,13 @@ export const filePaths = (disk: DiskImage): string[] =>
 
 /** A file may be named without its folder, and with wildcards. */
 function filesNamed(disk: DiskImage, name: string): string[] {
-  if (fileOf(disk, name) !== undefined) return [name];
+  if (readDiskFile(disk, name) !== undefined) return [name];
   const pattern = new Bun.Glob(`**/${name.replace(/^\.\//, "")}`);
   return filePaths(disk).filter((path) => pattern.match(path));
 }
 
 function linesOf(disk: DiskImage, path: string): string[] {
-  const lines = new TextDecoder().decode(fileOf(disk, path)).replace(/\n$/, "").split("\n");
+  const lines = new TextDecoder().decode(readDiskFile(disk, path)).replace(/\n$/, "").split("\n");
   return lines.length > LINES_SHOWN_MAX
     ? [...lines.slice(0, LINES_SHOWN_MAX), `… ${lines.length - LINES_SHOWN_MAX} lines more`]
     : lines;
@@ -45,7 +45,7 @@ export const fileVerbs: readonly Verb<Simulation>[] = [
       const lines = nodes.flatMap((node) => {
         const disk = world.diskOf(node);
         const lineOf = (path: string, name: string): string =>
-          `${named === undefined ? `${node} ` : ""}${name}  ${fileOf(disk, path)?.length} bytes`;
+          `${named === undefined ? `${node} ` : ""}${name}  ${readDiskFile(disk, path)?.length} bytes`;
         const inside = filePaths(disk).filter((path) => path.startsWith(prefix));
         return inside.length > 0
           ? inside.map((path) => lineOf(path, path.slice(prefix.length)))

@@ -9,11 +9,11 @@ import { EngineError } from "../../base/errors.ts";
 /** One argument, `word` or `key=value`, with its quotes removed. */
 export type Word = { readonly key: string | null; readonly value: string };
 /** A verb with its words; the first has no key. */
-export type Call = readonly Word[];
+export type VerbCall = readonly Word[];
 
 export type ScenarioLine =
   | { readonly kind: "comment"; readonly text: string }
-  | { readonly kind: "verbs"; readonly text: string; readonly calls: readonly Call[] };
+  | { readonly kind: "verbs"; readonly text: string; readonly calls: readonly VerbCall[] };
 export type Stanza = {
   /** The number of the stanza's first line in the file, starting at 1. */
   readonly lineNumber: number;
@@ -54,7 +54,7 @@ export class StanzaReader {
   private answer: string[] | null = null;
 
   /** The calls of the last complete line of the stanza that is being read. */
-  get lastCalls(): readonly Call[] {
+  get lastCalls(): readonly VerbCall[] {
     const last = this.lines.at(-1);
     return last?.kind === "verbs" ? last.calls : [];
   }
@@ -77,7 +77,7 @@ export class StanzaReader {
     } else {
       if (this.lines.length + this.begun.length === 0) this.firstLine = this.lineNumber;
       if (this.begun.length === 0) this.begunLine = this.lineNumber;
-      const isOpen = isComment(line) ? this.begun.length > 0 : goesOn(line);
+      const isOpen = isComment(line) ? this.begun.length > 0 : isContinuedLine(line);
       this.begun.push(line);
       if (!isOpen) this.endLine();
     }
@@ -117,7 +117,7 @@ export const answerLine = (text: string): string =>
   text.trim() === "" ? EMPTY_ANSWER : text.replaceAll(/\s*\n\s*/g, " ").trimEnd();
 
 /** Whether a line continues on the next: apart from a comment, it ends with `;` or `\`. */
-export const goesOn = (line: string): boolean => /[;\\]$/.test(withoutComment(line));
+export const isContinuedLine = (line: string): boolean => /[;\\]$/.test(withoutComment(line));
 
 /** The line without its trailing comment and blanks. */
 export function withoutComment(line: string): string {
@@ -152,7 +152,7 @@ export function parseLine(text: string, lineNumber = 1): ScenarioLine {
 }
 
 /** Verbs of one line, separated by `; `. */
-export function parseCalls(line: string, lineNumber = 1): Call[] {
+export function parseCalls(line: string, lineNumber = 1): VerbCall[] {
   const calls: Word[][] = [[]];
   let at = 0;
   while (at < line.length) {
@@ -174,7 +174,7 @@ export function parseCalls(line: string, lineNumber = 1): Call[] {
   return calls;
 }
 
-export function printCalls(calls: readonly Call[]): string {
+export function printCalls(calls: readonly VerbCall[]): string {
   return calls.map((call) => call.map(printWord).join(" ")).join("; ");
 }
 

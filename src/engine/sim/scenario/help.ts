@@ -6,16 +6,16 @@ import { EngineError } from "../../base/errors.ts";
 import { nearestWord } from "../../base/nearest.ts";
 import type { Area } from "./area.ts";
 import { COMMAND_WORDS, COMMANDS } from "./command-table.ts";
-import { LIVE_POINTER, startsWithName } from "./commands.ts";
-import type { Call } from "./grammar.ts";
-import { explain, explainedWords } from "./topics/explain.ts";
+import { LIVE_HINT, startsWithName } from "./commands.ts";
+import type { VerbCall } from "./grammar.ts";
+import { explainedWords, explainWord } from "./topics/explain.ts";
 import { firstVerbLines } from "./topics/first-verbs.ts";
 import { SERVICES, type VerbInfo } from "./verb-info.ts";
 import { BOUNDARY_KINDS } from "./verbs.ts";
 import { didYouMean } from "./words.ts";
 
 /** What help and completion know of a session. */
-export type Offered = {
+export type HelpContext = {
   readonly verbs: readonly VerbInfo[];
   readonly areas: readonly Area[];
   /** The area of the current world. */
@@ -49,7 +49,7 @@ const SYNTAX: readonly string[] = [
   "and [a.name] is a mark: a trace event that `break mark` can stop at.",
 ];
 
-const GENERAL_TOPICS: Readonly<Record<string, (offered: Offered) => readonly string[]>> = {
+const GENERAL_TOPICS: Readonly<Record<string, (offered: HelpContext) => readonly string[]>> = {
   verbs: verbIndex,
   all: (offered) => Object.keys(GROUPS).flatMap((group) => groupHelp(offered, group)),
   service: (offered) => SERVICES.flatMap((group) => groupHelp(offered, group)),
@@ -61,13 +61,13 @@ const GENERAL_TOPICS: Readonly<Record<string, (offered: Offered) => readonly str
 };
 
 /** What Tab offers after `help`. */
-export const topicsOf = ({ verbs, areas }: Offered): string[] => [
+export const topicsOf = ({ verbs, areas }: HelpContext): string[] => [
   ...[...verbs, ...areas].map(firstWord),
   ...Object.keys(GROUPS),
   ...Object.keys(GENERAL_TOPICS),
 ];
 
-export function helpOn(offered: Offered, call: Call): readonly string[] {
+export function helpOn(offered: HelpContext, call: VerbCall): readonly string[] {
   const words = call.map(({ key, value }) => (key === null ? value : `${key}=${value}`));
   const [first, second] = words;
   if (first === undefined) return overview(offered);
@@ -90,11 +90,11 @@ export function helpOn(offered: Offered, call: Call): readonly string[] {
 }
 
 /** Whether some world has a verb that starts with this word. */
-export const isVerb = ({ verbs, areas }: Offered, name: string): boolean =>
+export const isVerb = ({ verbs, areas }: HelpContext, name: string): boolean =>
   named([...verbs, ...areas.flatMap((area) => area.verbs)], name).length > 0;
 
 /** Explains why no verb accepted a call. */
-export function whatIsWrong({ verbs, areas }: Offered, call: Call): string {
+export function explainBadCall({ verbs, areas }: HelpContext, call: VerbCall): string {
   const name = call[0]?.value ?? "";
   const longest = (among: readonly VerbInfo[]): string =>
     among
@@ -108,19 +108,19 @@ export function whatIsWrong({ verbs, areas }: Offered, call: Call): string {
     areas.find((area) => longest(area.verbs) !== "") ??
     areas.find((area) => family.size === 0 && named(area.verbs, name).length > 0);
   const isCommand = COMMAND_WORDS.includes(name);
-  const others = isCommand ? `; for any other command, ${LIVE_POINTER}` : "";
+  const others = isCommand ? `; for any other command, ${LIVE_HINT}` : "";
   if (home !== undefined) {
     const verb = longest(home.verbs);
     const lack = COMMANDS.find((row) => row.name === verb && row.leavesOut)?.leavesOut;
     if (lack !== undefined)
-      return `${verb} is not simulated in this world: ${LIVE_POINTER}; \`world off; world ${home.name}\` has it without ${lack}`;
+      return `${verb} is not simulated in this world: ${LIVE_HINT}; \`world off; world ${home.name}\` has it without ${lack}`;
     return `unknown verb ${verb || name} in this world; \`world off; world ${home.name}\` starts one that has it${verb === "" ? others : ""}`;
   }
   const guess = didYouMean(call[1]?.value ?? "", [...family]);
   if (family.size > 0) return `${name}: expected one of ${[...family].join(", ")}${others}${guess}`;
   if (["cairn", "tour", "repl", "up"].includes(name))
     return `\`${name === "cairn" ? name : `cairn ${name}`}\` runs in your shell: type \`exit\` first`;
-  if (isCommand) return `${name} is not simulated: ${LIVE_POINTER}`;
+  if (isCommand) return `${name} is not simulated: ${LIVE_HINT}`;
   if (name.includes(";"))
     return `unknown verb ${name}: a space must follow the \`;\` between two verbs`;
   return `unknown verb ${name}${advice(name, verbs.map(firstWord), "")}`;
@@ -145,7 +145,7 @@ function families(names: readonly string[]): string[] {
 }
 
 /** Lists the verbs by group. A command is listed in place of the verb that implements it. */
-function verbIndex(offered: Offered): string[] {
+function verbIndex(offered: HelpContext): string[] {
   const isShown = ({ name }: VerbInfo): boolean =>
     SHOWN_TOO.test(name) || !offered.verbs.some(({ standsFor }) => standsFor === name);
   return Object.keys(GROUPS).flatMap((group) =>
@@ -161,7 +161,7 @@ function verbIndex(offered: Offered): string[] {
 }
 
 /** The top-level help, which fits on a screen of 24 lines. */
-function overview(offered: Offered): string[] {
+function overview(offered: HelpContext): string[] {
   const groups = Object.keys(GROUPS).filter((group) => verbsOf(offered, group).length > 0);
   // A world that differs from another only in its seeds is left to `help world`.
   const worlds = offered.areas
@@ -193,7 +193,7 @@ export function listLines(title: string, items: readonly string[]): string[] {
   return lines;
 }
 
-function verbsOf({ verbs, area }: Offered, group: string): VerbInfo[] {
+function verbsOf({ verbs, area }: HelpContext, group: string): VerbInfo[] {
   const groupOf = (verb: VerbInfo): string => {
     const listed = Object.keys(GROUPS).find((each) => GROUPS[each]?.split(" ").includes(verb.name));
     if (area?.verbs.includes(verb) !== true) return listed ?? "session";
@@ -202,12 +202,12 @@ function verbsOf({ verbs, area }: Offered, group: string): VerbInfo[] {
   return verbs.filter((verb) => groupOf(verb) === group);
 }
 
-function groupHelp(offered: Offered, group: string): string[] {
+function groupHelp(offered: HelpContext, group: string): string[] {
   const lines = verbsOf(offered, group).map((verb) => `  ${summaryLine(verb)}`);
   return lines.length === 0 ? [] : [`${group}:`, ...lines];
 }
 
-function generalHelp(offered: Offered, topic: string): readonly string[] {
+function generalHelp(offered: HelpContext, topic: string): readonly string[] {
   const isGroup = Object.hasOwn(GROUPS, topic);
   if (!isGroup && !Object.hasOwn(GENERAL_TOPICS, topic)) return [];
   const lines = isGroup ? groupHelp(offered, topic) : (GENERAL_TOPICS[topic]?.(offered) ?? []);
@@ -219,7 +219,7 @@ function generalHelp(offered: Offered, topic: string): readonly string[] {
 }
 
 /** The lines of the current area; without a world, those of each area under its name. */
-function forEachArea({ area, areas }: Offered, linesOf: (area: Area) => string[]): string[] {
+function forEachArea({ area, areas }: HelpContext, linesOf: (area: Area) => string[]): string[] {
   if (area === null)
     return areas.flatMap((each) => {
       const lines = linesOf(each).map((line) => `  ${line}`);
@@ -237,7 +237,7 @@ const stateLines = ({ transitions = {} }: Area): string[] =>
   );
 
 /** The help on a kind of world, a verb, or the verbs that begin with this word. `merge` is two of these. */
-function nameHelp({ verbs, areas }: Offered, topic: string): string[] {
+function nameHelp({ verbs, areas }: HelpContext, topic: string): string[] {
   const area = areas.find(({ name }) => name === (topic === "s3" ? "table" : topic));
   const here = named(verbs, topic);
   if (here.length > 0 || area !== undefined)
@@ -270,17 +270,17 @@ const areaHelp = ({ name, summary, usages, example }: Area): string[] => [
 ];
 
 /** The help on a condition, given as `LEADING` or as Tab completes it: `until=LEADING(`. */
-function conditionHelp({ area, areas }: Offered, topic: string): string[] {
+function conditionHelp({ area, areas }: HelpContext, topic: string): string[] {
   const wanted = topic.replace(/^until=|\(.*/g, "");
   const found = [...(area === null ? [] : [area]), ...areas]
     .flatMap(({ conditions }) => conditions)
     .find(({ name }) => name === wanted);
   if (found === undefined) return [];
-  return [...explain(topic), found.summary, "a condition, for `run until=` and `break`"];
+  return [...explainWord(topic), found.summary, "a condition, for `run until=` and `break`"];
 }
 
 /** The help on a node, a term in `topics/`, or a key or keyword in the syntax of some verbs. */
-function wordHelp({ verbs, areas, nodes }: Offered, topic: string): string[] {
+function wordHelp({ verbs, areas, nodes }: HelpContext, topic: string): string[] {
   if (nodes.includes(topic))
     return [`${topic} is a node of this world; \`status\` shows it, \`ls ${topic}\` its files`];
   const kind = BOUNDARY_KINDS.find((each) => topic === `at=${each}`);
@@ -294,7 +294,7 @@ function wordHelp({ verbs, areas, nodes }: Offered, topic: string): string[] {
     return forms.length === 0 ? [] : [`${verb.name}: ${verb.summary}`, ...lines];
   });
   const isArgument = uses.length > 0 && word !== "";
-  return [...explain(topic), ...(isArgument ? [`${word} is an argument of:`, ...uses] : [])];
+  return [...explainWord(topic), ...(isArgument ? [`${word} is an argument of:`, ...uses] : [])];
 }
 
 const named = (verbs: readonly VerbInfo[], topic: string): VerbInfo[] =>

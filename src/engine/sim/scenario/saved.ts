@@ -2,13 +2,13 @@
  * One command as `save` writes it. A long `run` is saved with `show=none`, which changes nothing but
  * its output, so that the file stays small enough to read and to load.
  */
-import { type Call, printCalls, type Stanza } from "./grammar.ts";
+import { printCalls, type Stanza, type VerbCall } from "./grammar.ts";
 
 const RUN_LINES_MAX = 2_000;
 
 /** `run` prints its breakpoints and its `errors` even with `show=none`. */
 export function savedStanza(
-  call: Call,
+  call: VerbCall,
   answer: readonly string[],
   errors: readonly string[],
 ): Stanza {

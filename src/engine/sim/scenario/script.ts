@@ -5,30 +5,30 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
-import { Director, rehearseVerb } from "../rehearse/director.ts";
-import type { Failure } from "../world/trace.ts";
+import { RehearsalRunner, rehearseVerb } from "../rehearse/director.ts";
+import type { VerbFailure } from "../world/trace.ts";
 import type { Area, OpenSim } from "./area.ts";
-import { withFiles, withoutProgram } from "./commands.ts";
+import { inlineFileArgs, stripProgramName } from "./commands.ts";
 import { completionsOf } from "./completion.ts";
 import { filePaths } from "./file-verbs.ts";
 import {
   answerLine,
-  type Call,
   linesIn,
   parseCalls,
   parseScenario,
   printScenario,
   type Stanza,
+  type VerbCall,
 } from "./grammar.ts";
-import { helpOn, isVerb, type Offered, whatIsWrong } from "./help.ts";
+import { explainBadCall, type HelpContext, helpOn, isVerb } from "./help.ts";
 import { savedStanza } from "./saved.ts";
-import { failureLine, failureOf, generalVerbs } from "./stage.ts";
+import { failureLine, generalVerbs, toVerbFailure } from "./stage.ts";
 import { Timeline, timelineVerbs } from "./timeline.ts";
 import type { VerbInfo } from "./verb-info.ts";
-import { Words } from "./words.ts";
+import { VerbArgs } from "./words.ts";
 
 /** Watches one command, and may end it between two events. */
-export type Watch = Disposable & {
+export type CommandMonitor = Disposable & {
   /** Why the command is to stop. Once set, it stays. */
   readonly stop:
     | { readonly kind: "user" }
@@ -38,21 +38,25 @@ export type Watch = Disposable & {
 };
 
 /** What the REPL adds to a scenario. One that is checked or loaded touches no files. */
-export type Host = {
+export type ScenarioHost = {
   readonly files?: {
     isFile(path: string): boolean;
     read(path: string): string;
     readBytes?(path: string): Uint8Array;
     write(path: string, text: string): void;
   };
-  watch?(): Watch;
+  watch?(): CommandMonitor;
   /** Makes `undo` fast. Without checkpoints, it replays everything. */
   readonly keepsCheckpoints?: boolean;
   /** Whether a verb that fails skips the rest of its stanza. */
   readonly bails?: boolean;
 };
 
-const UNWATCHED: Watch = { stop: null, shouldStop: () => false, [Symbol.dispose]: () => {} };
+const UNWATCHED: CommandMonitor = {
+  stop: null,
+  shouldStop: () => false,
+  [Symbol.dispose]: () => {},
+};
 
 /** The verbs that act on the session and not on its world. */
 const scenarioVerbs: readonly VerbInfo[] = [
@@ -92,21 +96,21 @@ const scenarioVerbs: readonly VerbInfo[] = [
 /** One world and what was done to it. */
 export class Scenario {
   /** The statuses of the verbs that failed in the last answer, in order. */
-  failures: Failure[] = [];
+  failures: VerbFailure[] = [];
   private readonly areas: readonly Area[];
-  private readonly host: Host;
+  private readonly host: ScenarioHost;
   private timeline: Timeline | null = null;
-  private director: Director | null = null;
+  private director: RehearsalRunner | null = null;
   /** A hash of what `save` last wrote to each path. */
   private readonly saved = new Map<string, number | bigint>();
 
-  constructor(areas: readonly Area[], host: Host = {}) {
+  constructor(areas: readonly Area[], host: ScenarioHost = {}) {
     this.areas = areas;
     this.host = host;
   }
 
   /** The answer to all verbs of a stanza, as lines that are never empty. Ctrl-C skips the rest. */
-  answer(calls: readonly Call[]): string[] {
+  answer(calls: readonly VerbCall[]): string[] {
     const answers: (readonly string[])[] = [];
     this.failures = [];
     for (const call of calls) {
@@ -124,7 +128,7 @@ export class Scenario {
   }
 
   /** Replaces the session by a scenario's. It is unchanged after an error or an interruption. */
-  private load(path: string, watch: Watch): readonly string[] {
+  private load(path: string, watch: CommandMonitor): readonly string[] {
     const stanzas = parseScenarioFile(path, this.filesFor("load").read(path));
     const loaded = new Scenario(this.areas, {
       keepsCheckpoints: this.host.keepsCheckpoints === true,
@@ -152,21 +156,21 @@ export class Scenario {
   }
 
   /** Runs one verb, and throws its error instead of printing it. */
-  mustPerform(call: Call): readonly string[] {
+  mustPerform(call: VerbCall): readonly string[] {
     return this.perform(call, UNWATCHED);
   }
 
   /** Returns the object that rehearses plans in the current world, and remembers the last rehearsal. */
-  directorOfWorld(): Director {
+  directorOfWorld(): RehearsalRunner {
     const { timeline } = this;
     invariant(timeline !== null, "a rehearsal has a world");
     if (this.director?.timeline !== timeline)
-      this.director = new Director(timeline, {
+      this.director = new RehearsalRunner(timeline, {
         prepared: (call) => this.prepared(call),
         whatIsWrong: (call) =>
           scenarioVerbs.some(({ name }) => name === call[0]?.value)
             ? `${call[0]?.value} acts on the session, and cannot be a step of a plan`
-            : whatIsWrong(this.offered, call),
+            : explainBadCall(this.offered, call),
       });
     return this.director;
   }
@@ -197,7 +201,7 @@ export class Scenario {
     return completionsOf(this.offered, words);
   }
 
-  private get offered(): Offered {
+  private get offered(): HelpContext {
     const nodes = this.open?.world.nodeIds() ?? [];
     const filesOf = (name: string): string[] =>
       nodes.flatMap((id) =>
@@ -206,21 +210,21 @@ export class Scenario {
     return { verbs: this.verbs(), areas: this.areas, area: this.area, nodes, filesOf };
   }
 
-  private answerOne(call: Call, watch: Watch): readonly string[] {
+  private answerOne(call: VerbCall, watch: CommandMonitor): readonly string[] {
     try {
       return this.perform(call, watch);
     } catch (error) {
-      return this.fail(failureOf(error));
+      return this.fail(toVerbFailure(error));
     }
   }
 
-  private fail(failure: Failure): readonly string[] {
+  private fail(failure: VerbFailure): readonly string[] {
     this.failures.push(failure);
     return [failureLine(failure)];
   }
 
   /** Runs calls on behalf of another command. Returns null if that command is interrupted. */
-  private replay(calls: readonly Call[], watch: Watch): string[] | null {
+  private replay(calls: readonly VerbCall[], watch: CommandMonitor): string[] | null {
     const answers: (readonly string[])[] = [];
     for (const call of calls) {
       if (watch.shouldStop(() => `replaying ${call[0]?.value}`)) return null;
@@ -230,14 +234,14 @@ export class Scenario {
   }
 
   /** The call as a replay needs it: without the program's name, and with its files read. */
-  private prepared(typed: Call): Call {
+  private prepared(typed: VerbCall): VerbCall {
     const { files } = this.host;
-    return withFiles(withoutProgram(typed), this.area?.verbs ?? [], (path) =>
+    return inlineFileArgs(stripProgramName(typed), this.area?.verbs ?? [], (path) =>
       files?.isFile(path) === true ? (files.readBytes?.(path) ?? null) : null,
     );
   }
 
-  private perform(typed: Call, watch: Watch): readonly string[] {
+  private perform(typed: VerbCall, watch: CommandMonitor): readonly string[] {
     const call = this.prepared(typed);
     const [{ value: name = "" } = { value: "" }, ...rest] = call;
     if (name === "help") return helpOn(this.offered, rest);
@@ -248,13 +252,13 @@ export class Scenario {
       (rest.length !== 1 || /^\d+$/.test(rest[0]?.value ?? ""));
     if (name === "load" && !isAreas) return this.load(pathOf(name, rest), watch);
     if (this.timeline === null && !isVerb(this.offered, name))
-      throw new EngineError("PARSE", whatIsWrong(this.offered, call));
+      throw new EngineError("PARSE", explainBadCall(this.offered, call));
     if (this.timeline === null)
       throw new EngineError(
         "PARSE",
         `${name}: no world yet; begin with \`${this.exampleFor(name)}\``,
       );
-    if (name === "save") return this.save(new Words(name, rest), this.timeline.done, watch);
+    if (name === "save") return this.save(new VerbArgs(name, rest), this.timeline.done, watch);
     const shouldStop = (progress: () => string): boolean => watch.shouldStop(progress);
     const { answer, failure } =
       name === "rehearse"
@@ -262,11 +266,15 @@ export class Scenario {
         : this.timeline.perform(call, shouldStop, this.host.files ?? null);
     if (failure !== null) this.failures.push(failure);
     if (answer !== null) return answer;
-    throw new EngineError("PARSE", whatIsWrong(this.offered, call));
+    throw new EngineError("PARSE", explainBadCall(this.offered, call));
   }
 
   /** Saves the session. Its output is regenerated in a new world, as `cairn sim run` will do. */
-  private save(words: Words, calls: readonly Call[], watch: Watch): readonly string[] {
+  private save(
+    words: VerbArgs,
+    calls: readonly VerbCall[],
+    watch: CommandMonitor,
+  ): readonly string[] {
     const path = words.text("file");
     const isForced = words.flag("force");
     words.done();
@@ -302,7 +310,7 @@ export class Scenario {
     }
   }
 
-  private filesFor(verb: string): NonNullable<Host["files"]> {
+  private filesFor(verb: string): NonNullable<ScenarioHost["files"]> {
     if (this.host.files !== undefined) return this.host.files;
     throw new EngineError("NOT_ALLOWED", `${verb}: a scenario cannot read or write files`);
   }
@@ -315,7 +323,7 @@ export class Scenario {
     return (this.areas.find(knows) ?? this.areas[0])?.example ?? "world AREA";
   }
 
-  private makeWorld(call: Call): readonly string[] {
+  private makeWorld(call: VerbCall): readonly string[] {
     const [, area, ...words] = call;
     if (area?.value === "off" && words.length === 0) {
       this.timeline = null;
@@ -342,8 +350,8 @@ export class Scenario {
 
 const commandsText = (count: number): string => `${count} command${count === 1 ? "" : "s"}`;
 
-function pathOf(verb: string, call: Call): string {
-  const words = new Words(verb, call);
+function pathOf(verb: string, call: VerbCall): string {
+  const words = new VerbArgs(verb, call);
   const path = words.text("file");
   words.done();
   return path;
@@ -398,13 +406,13 @@ export function runToBreak(text: string, areas: readonly Area[], what: string): 
   return null;
 }
 
-const callsOf = (stanzas: readonly Stanza[]): readonly Call[] =>
+const callsOf = (stanzas: readonly Stanza[]): readonly VerbCall[] =>
   stanzas.flatMap(({ lines }) =>
     lines.flatMap((line) => (line.kind === "verbs" ? line.calls : [])),
   );
 
 /** Rejects an invalid breakpoint, which would never be hit. */
-function setBreak(scenario: Scenario, what: string, call: Call): void {
+function setBreak(scenario: Scenario, what: string, call: VerbCall): void {
   scenario.answer([call]);
   const detail = scenario.failures[0]?.message.replace(/^break: /, "");
   if (detail !== undefined)

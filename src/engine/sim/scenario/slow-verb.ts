@@ -6,7 +6,7 @@ import type { NodeId } from "../../base/ids.ts";
 import { roundOf, stepKey } from "../../operations/log/merge-loop.ts";
 import type { AnyWorld } from "../world/any-world.ts";
 import type { Simulation, Verb } from "./area.ts";
-import { nodeAmong, type Words } from "./words.ts";
+import { nodeAmong, type VerbArgs } from "./words.ts";
 
 export const slowVerb: Verb<Simulation> = {
   name: "slow",
@@ -28,10 +28,10 @@ export const slowVerb: Verb<Simulation> = {
   },
 };
 
-const nodesOf = (world: AnyWorld, words: Words): readonly NodeId[] =>
+const nodesOf = (world: AnyWorld, words: VerbArgs): readonly NodeId[] =>
   words.flag("all") ? world.nodeIds() : [nodeAmong(world.nodeIds(), words.text("node"))];
 
-function slowDisks(world: AnyWorld, words: Words): string[] {
+function slowDisks(world: AnyWorld, words: VerbArgs): string[] {
   const nodes = nodesOf(world, words);
   const ms = words.duration();
   words.done();
@@ -40,7 +40,7 @@ function slowDisks(world: AnyWorld, words: Words): string[] {
   return [`${nodes.join(" ")}: each flush takes ${ms}ms longer than usual`];
 }
 
-function slowProcessors(world: AnyWorld, words: Words): string[] {
+function slowProcessors(world: AnyWorld, words: VerbArgs): string[] {
   const nodes = nodesOf(world, words);
   const percent = words.count("percent", undefined, 100);
   words.done();
@@ -49,7 +49,7 @@ function slowProcessors(world: AnyWorld, words: Words): string[] {
   return [`${nodes.join(" ")}: ${percent}% of a core`];
 }
 
-function slowLinks(world: AnyWorld, words: Words): string[] {
+function slowLinks(world: AnyWorld, words: VerbArgs): string[] {
   const route = words.route(world.nodeIds());
   const routes = route === null ? routesOf(nodesOf(world, words), world.nodeIds()) : [route];
   const mbit = words.count("mbit");
@@ -59,7 +59,7 @@ function slowLinks(world: AnyWorld, words: Words): string[] {
   return [`${names}: ${mbit === 0 ? "no limit on the rate" : `${mbit} Mbit/s`}`];
 }
 
-function stickStep(world: AnyWorld, words: Words): string[] {
+function stickStep(world: AnyWorld, words: VerbArgs): string[] {
   const nodes = world.nodeIds();
   const node = nodeAmong(nodes, words.text("node"));
   const step = words.text("step");

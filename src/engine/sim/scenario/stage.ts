@@ -6,27 +6,27 @@
 import { EngineError } from "../../base/errors.ts";
 import { BrokenInvariant } from "../../base/invariant.ts";
 import { NO_CAUSE } from "../world/causes.ts";
-import type { Failure } from "../world/trace.ts";
+import type { VerbFailure } from "../world/trace.ts";
 import { type Area, type OpenSim, runVerb, type Verb } from "./area.ts";
-import { Breaks, breakVerb } from "./breaks.ts";
+import { Breakpoints, breakVerb } from "./breaks.ts";
 import { startsWithName, verbCalls } from "./commands.ts";
 import { type DiagramFiles, diagramVerb } from "./diagram.ts";
-import { type Call, printCalls } from "./grammar.ts";
+import { printCalls, type VerbCall } from "./grammar.ts";
 import { errorLine, reportError, type ScenarioSim, worldVerbs } from "./verbs.ts";
 import { COMMAND_PREFIX, focusAfter, whyVerbs } from "./why.ts";
-import { Words } from "./words.ts";
+import { VerbArgs } from "./words.ts";
 
 /** Called between events to decide whether to stop. `progress` describes how far the command is. */
 export type ShouldStop = (progress: () => string) => boolean;
 
-export type Outcome = {
+export type VerbOutcome = {
   /** The output, or null if no verb accepts these arguments. */
   readonly answer: readonly string[] | null;
   /** The command that has the same effect in a replay. Null if nothing changed. */
-  readonly kept: Call | null;
+  readonly kept: VerbCall | null;
   readonly isInterrupted: boolean;
   /** Null if the verb succeeded. */
-  readonly failure: Failure | null;
+  readonly failure: VerbFailure | null;
 };
 
 const STOP_AFTER = "stop-after";
@@ -42,22 +42,26 @@ export const generalVerbs: readonly Verb<ScenarioSim & DiagramFiles>[] = [
 /** Interrupts a verb. It is not an EngineError, so that no verb mistakes it for its own failure. */
 class Stopped extends Error {}
 
-export class Stage {
+export class VerbRunner {
   readonly area: Area;
   readonly sim: ScenarioSim;
 
   /** `words` are those after `world AREA`. */
-  constructor(area: Area, words: Call) {
+  constructor(area: Area, words: VerbCall) {
     const open = area.open(words);
     this.area = area;
-    this.sim = { world: open.world, open, breaks: new Breaks() };
+    this.sim = { world: open.world, open, breaks: new Breakpoints() };
   }
 
   get open(): OpenSim {
     return this.sim.open;
   }
 
-  perform(given: Call, shouldStop: ShouldStop, files: DiagramFiles["files"] = null): Outcome {
+  perform(
+    given: VerbCall,
+    shouldStop: ShouldStop,
+    files: DiagramFiles["files"] = null,
+  ): VerbOutcome {
     const { world } = this.sim;
     const { causes } = world.trace;
     const call = given.filter(({ key }) => key !== STOP_AFTER);
@@ -104,22 +108,22 @@ export class Stage {
   }
 
   private attempt(
-    call: Call,
+    call: VerbCall,
     where: () => string,
-  ): Pick<Outcome, "answer"> & { isFailed: boolean } {
+  ): Pick<VerbOutcome, "answer"> & { isFailed: boolean } {
     try {
       const answer = this.dispatch(call, null);
       return { answer, isFailed: answer === null };
     } catch (error) {
       if (error instanceof Stopped) return { answer: [`interrupted ${where()}`], isFailed: false };
-      const failure = failureOf(error);
+      const failure = toVerbFailure(error);
       this.sim.world.trace.failure = failure;
       return { answer: [failureLine(failure)], isFailed: true };
     }
   }
 
   /** A command may take several verbs. It ends with the first that does not fit its words. */
-  private dispatch(call: Call, files: DiagramFiles["files"]): readonly string[] | null {
+  private dispatch(call: VerbCall, files: DiagramFiles["files"]): readonly string[] | null {
     const answers: (readonly string[])[] = [];
     for (const each of verbCalls(call, this.area.verbs)) {
       const answer = this.runVerb(each, files);
@@ -133,7 +137,7 @@ export class Stage {
    * Two-word area verbs take precedence over one-word verbs. An area may add forms to a general
    * verb.
    */
-  private runVerb(call: Call, files: DiagramFiles["files"]): readonly string[] | null {
+  private runVerb(call: VerbCall, files: DiagramFiles["files"]): readonly string[] | null {
     const [first, second, ...rest] = call;
     const name = first?.value ?? "";
     const { open } = this.sim;
@@ -149,7 +153,7 @@ export class Stage {
   }
 
   /** Whether the call begins with the name of a verb. Throws PARSE for a command whose words are wrong. */
-  knows(call: Call): boolean {
+  knows(call: VerbCall): boolean {
     const verbs = [...generalVerbs, ...this.area.verbs];
     return verbCalls(call, this.area.verbs).every((each) =>
       verbs.some(({ name }) => startsWithName(each, name)),
@@ -157,12 +161,12 @@ export class Stage {
   }
 
   /** Whether a call only reads the world. Throws PARSE if a command's arguments are invalid. */
-  isReading(call: Call): boolean {
+  isReading(call: VerbCall): boolean {
     const words = call.filter(({ key }) => key !== STOP_AFTER);
     return verbCalls(words, this.area.verbs).every((each) => this.isReadingVerb(each));
   }
 
-  private isReadingVerb([first, second]: Call): boolean {
+  private isReadingVerb([first, second]: VerbCall): boolean {
     if (first?.value === "break") return second === undefined || second.value === "list";
     const named = (name: string) =>
       [...generalVerbs, ...this.area.verbs].filter((verb) => verb.name === name);
@@ -173,15 +177,15 @@ export class Stage {
   }
 }
 
-function stopAfterOf(call: Call): number {
+function stopAfterOf(call: VerbCall): number {
   const words = call.filter(({ key }) => key === STOP_AFTER);
-  return new Words(call[0]?.value ?? "", words).count(STOP_AFTER, Number.POSITIVE_INFINITY);
+  return new VerbArgs(call[0]?.value ?? "", words).count(STOP_AFTER, Number.POSITIVE_INFINITY);
 }
 
-export const failureLine = ({ code, message }: Failure): string => errorLine(code, message);
+export const failureLine = ({ code, message }: VerbFailure): string => errorLine(code, message);
 
 /** Converts an EngineError or a broken invariant into a verb's failure, and rethrows anything else. */
-export function failureOf(error: unknown): Failure {
+export function toVerbFailure(error: unknown): VerbFailure {
   if (!(error instanceof EngineError || error instanceof BrokenInvariant)) throw error;
   return { code: error instanceof EngineError ? error.code : "VIOLATION", message: error.message };
 }

@@ -9,10 +9,10 @@ import { Checkpoint } from "../world/checkpoint.ts";
 import type { Area } from "./area.ts";
 import { Checkpoints } from "./checkpoints.ts";
 import type { DiagramFiles } from "./diagram.ts";
-import { type Call, printCalls } from "./grammar.ts";
-import { type Outcome, type ShouldStop, Stage } from "./stage.ts";
+import { printCalls, type VerbCall } from "./grammar.ts";
+import { type ShouldStop, type VerbOutcome, VerbRunner } from "./stage.ts";
 import type { VerbInfo } from "./verb-info.ts";
-import { Words } from "./words.ts";
+import { VerbArgs } from "./words.ts";
 
 export const timelineVerbs: readonly VerbInfo[] = [
   {
@@ -50,37 +50,40 @@ export const timelineVerbs: readonly VerbInfo[] = [
 ];
 
 export class Timeline {
-  stage: Stage;
+  stage: VerbRunner;
   /** The session's commands, of which the first is the `world` line. */
-  private readonly calls: Call[];
+  private readonly calls: VerbCall[];
   /** How many of the commands the world has run. */
   private position = 1;
   /** The beginning of the next command, if travel was interrupted inside it. */
-  private partial: Call | null = null;
+  private partial: VerbCall | null = null;
 
   private readonly checkpoints: Checkpoints | null;
 
   /** `call` is the whole `world` line. */
-  constructor(area: Area, call: Call, keepsCheckpoints: boolean) {
+  constructor(area: Area, call: VerbCall, keepsCheckpoints: boolean) {
     this.checkpoints = keepsCheckpoints ? new Checkpoints() : null;
-    this.stage = new Stage(area, call.slice(2));
+    this.stage = new VerbRunner(area, call.slice(2));
     this.calls = [call];
   }
 
   /** The commands that lead to the current state. */
-  get done(): Call[] {
+  get done(): VerbCall[] {
     return [...this.calls.slice(0, this.position), ...(this.partial ? [this.partial] : [])];
   }
 
   /** Runs a verb of the timeline or of the world. */
   perform(
-    call: Call,
+    call: VerbCall,
     shouldStop: ShouldStop,
     files: DiagramFiles["files"],
-  ): Pick<Outcome, "answer" | "failure"> {
+  ): Pick<VerbOutcome, "answer" | "failure"> {
     const name = call[0]?.value ?? "";
     if (timelineVerbs.some((verb) => verb.name === name))
-      return { answer: this.own(name, new Words(name, call.slice(1)), shouldStop), failure: null };
+      return {
+        answer: this.own(name, new VerbArgs(name, call.slice(1)), shouldStop),
+        failure: null,
+      };
     if (!this.stage.isReading(call)) this.offerCheckpoint();
     const outcome = this.stage.perform(call, shouldStop, files);
     if (outcome.kept !== null) this.append(outcome.kept);
@@ -91,7 +94,7 @@ export class Timeline {
    * Lets `work` act on a world in the present state, and leaves this one as it is. That world is a
    * replay, unless a checkpoint can be taken. Null if the replay was interrupted.
    */
-  aside<T>(work: (stage: Stage) => T, shouldStop: ShouldStop): T | null {
+  aside<T>(work: (stage: VerbRunner) => T, shouldStop: ShouldStop): T | null {
     const { stage } = this;
     if (this.checkpoints !== null && stage.open.isPlain()) {
       const checkpoint = new Checkpoint(stage.sim);
@@ -99,13 +102,13 @@ export class Timeline {
       return work(stage);
     }
     const [worldLine = [], ...calls] = this.done;
-    const replayed = new Stage(stage.area, worldLine.slice(2));
+    const replayed = new VerbRunner(stage.area, worldLine.slice(2));
     for (const call of calls) if (replayed.perform(call, shouldStop).isInterrupted) return null;
     return work(replayed);
   }
 
   /** Goes to the state after `calls`, which replace the commands so far. False if that was interrupted. */
-  become(calls: readonly Call[], shouldStop: ShouldStop): boolean {
+  become(calls: readonly VerbCall[], shouldStop: ShouldStop): boolean {
     const differing = calls.findIndex((call, at) => call !== this.calls[at]);
     const shared = differing < 0 ? calls.length : differing;
     invariant(shared > 0, "the commands begin with this world's line");
@@ -115,7 +118,7 @@ export class Timeline {
     return this.travel(calls.length, shouldStop);
   }
 
-  private append(call: Call): void {
+  private append(call: VerbCall): void {
     this.calls.length = this.position;
     this.checkpoints?.forgetAfter(this.position);
     this.calls.push(...(this.partial ? [this.partial] : []), call);
@@ -123,7 +126,7 @@ export class Timeline {
     this.position = this.calls.length;
   }
 
-  private own(name: string, words: Words, shouldStop: ShouldStop): readonly string[] {
+  private own(name: string, words: VerbArgs, shouldStop: ShouldStop): readonly string[] {
     if (name === "story" || name === "commands") {
       words.done();
       return name === "story" ? this.done.map((call) => printCalls([call])) : this.numbered();
@@ -177,7 +180,7 @@ export class Timeline {
     while (this.position < target) {
       if (shouldStop(progress)) return false;
       this.offerCheckpoint();
-      const call = this.calls[this.position] as Call;
+      const call = this.calls[this.position] as VerbCall;
       const outcome = this.stage.perform(call, () => shouldStop(progress));
       if (outcome.isInterrupted) {
         this.partial = outcome.kept;
@@ -198,7 +201,8 @@ export class Timeline {
     const canContinue = this.partial === null && this.position <= target;
     if (canContinue && this.position >= (nearest?.position ?? 0)) return;
     nearest?.checkpoint.restore();
-    this.stage = nearest?.stage ?? new Stage(this.stage.area, (this.calls[0] as Call).slice(2));
+    this.stage =
+      nearest?.stage ?? new VerbRunner(this.stage.area, (this.calls[0] as VerbCall).slice(2));
     this.position = nearest?.position ?? 1;
     this.partial = null;
   }

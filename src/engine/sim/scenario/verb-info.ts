@@ -3,7 +3,7 @@
  */
 
 export const SERVICES = ["kv", "log", "volume", "s3"] as const;
-export type Service = (typeof SERVICES)[number];
+export type VerbService = (typeof SERVICES)[number];
 
 /** A verb as help and completion see it. */
 export type VerbInfo = {
@@ -19,7 +19,7 @@ export type VerbInfo = {
   /** The verb changes nothing and lets no time pass, so `undo` does not count it. */
   readonly isReading?: true;
   /** The verb's group in `help`. It defaults to that of its area. */
-  readonly service?: Service | undefined;
+  readonly service?: VerbService | undefined;
   /** For a command (`commands.ts`), the name of the verb that implements it. */
   readonly standsFor?: string;
 };

@@ -12,21 +12,21 @@ import { keyText } from "../../store/value.ts";
 import type { AnyWorld } from "../world/any-world.ts";
 import { crashPointText } from "../world/crash-points.ts";
 import { DB_NAMES, diffDisks } from "../world/disk.ts";
-import { type Frame, type FrameMatch, matches, matchText } from "../world/network.ts";
+import { type Frame, type FrameMatch, matchesFrame, matchText } from "../world/network.ts";
 import type { BoundaryKind, CrashPoint } from "../world/process.ts";
 import { type RunEnd, runFor, runNow, runUntil } from "../world/steer.ts";
 import { foldMarks, isNeverHidden, type LineFilter } from "../world/trace.ts";
-import { type OpenSim, type Simulation, traced, type Verb } from "./area.ts";
-import type { Breaks } from "./breaks.ts";
+import { collectTrace, type OpenSim, type Simulation, type Verb } from "./area.ts";
+import type { Breakpoints } from "./breaks.ts";
 import { PERIODIC_TIMER } from "./cause-of.ts";
 import { diskVerbs } from "./disk-verbs.ts";
 import { fileVerbs } from "./file-verbs.ts";
 import { slowVerb } from "./slow-verb.ts";
-import { MESSAGE, messagesBefore } from "./why.ts";
-import { nodeAmong, type Words } from "./words.ts";
+import { MESSAGE_LINE, messagesBefore } from "./why.ts";
+import { nodeAmong, type VerbArgs } from "./words.ts";
 
 /** What the world verbs act on: the open simulation and its breakpoints. */
-export type ScenarioSim = Simulation & { readonly open: OpenSim; readonly breaks: Breaks };
+export type ScenarioSim = Simulation & { readonly open: OpenSim; readonly breaks: Breakpoints };
 
 const KEEPS = ["none", "torn", "all", "random"] as const;
 const DIFFERENCES_SHOWN_MAX = 8;
@@ -59,7 +59,7 @@ export const worldVerbs: readonly Verb<ScenarioSim>[] = [
     run({ world }, words) {
       const count = Number(words.next(/^\d{1,6}$/) ?? "1");
       words.done();
-      return traced(world, () => {
+      return collectTrace(world, () => {
         for (let i = 0; i < count && world.step(); i++);
       });
     },
@@ -87,7 +87,7 @@ export const worldVerbs: readonly Verb<ScenarioSim>[] = [
       "deliver the oldest matching message, in flight or held, now; or one by its number in `queue`",
     run({ world }, words) {
       const frame = oneFrame(world, words);
-      return traced(world, () => {
+      return collectTrace(world, () => {
         world.courier.pluck(frame);
         world.courier.launch(frame, 0); // a paused node receives it when it resumes
         runNow(world);
@@ -124,7 +124,7 @@ export const worldVerbs: readonly Verb<ScenarioSim>[] = [
     run({ world }, words) {
       const frame = numbered(world, words)?.frame ?? repeatable(world, words);
       words.done();
-      return traced(world, () => {
+      return collectTrace(world, () => {
         world.courier.launch(world.courier.copyOf(frame), 0);
         runNow(world);
       });
@@ -148,7 +148,7 @@ export const worldVerbs: readonly Verb<ScenarioSim>[] = [
       words.done();
       world.network.hold(match);
       for (const { frame, atMs } of world.courier.frames())
-        if (atMs !== null && matches(match, frame)) holdFrame(world, frame);
+        if (atMs !== null && matchesFrame(match, frame)) holdFrame(world, frame);
       return [`holding ${matchText(match)}`];
     },
   },
@@ -206,7 +206,7 @@ export const worldVerbs: readonly Verb<ScenarioSim>[] = [
     run({ world }, words) {
       const node = words.node("node");
       words.done();
-      return traced(world, () => {
+      return collectTrace(world, () => {
         world.startNode(node);
         runNow(world);
       });
@@ -259,7 +259,7 @@ export const reportError = (
   detail: string,
 ): string => errorLine(code, trace.report(errorCodeOf(code), detail));
 
-function run({ world, open, breaks }: ScenarioSim, words: Words): readonly string[] {
+function run({ world, open, breaks }: ScenarioSim, words: VerbArgs): readonly string[] {
   const forMs = words.duration();
   const until = words.key("until");
   const isChosen = words.has("show");
@@ -330,7 +330,7 @@ function isShown(show: string): LineFilter {
     const [, area = "", name = ""] = MARK.exec(line) ?? [];
     if ((wanted.has(area) && !ORDINARY.test(name)) || wanted.has(`${area}.${name}`)) return true;
     return (
-      wanted.has(MESSAGE.exec(line)?.[1] ?? "") || (wanted.has("commits") && COMMIT.test(line))
+      wanted.has(MESSAGE_LINE.exec(line)?.[1] ?? "") || (wanted.has("commits") && COMMIT.test(line))
     );
   };
 }
@@ -367,7 +367,7 @@ export function queueLines(world: AnyWorld, showsPeriodic = true): string[] {
 type Queued = ReturnType<AnyWorld["courier"]["frames"]>[number];
 
 /** The message with the number that `queue` shows now. Null if the next word is no number. */
-function numbered(world: AnyWorld, words: Words): Queued | null {
+function numbered(world: AnyWorld, words: VerbArgs): Queued | null {
   const number = words.next(/^#?\d+$/)?.replace("#", "");
   if (number === undefined) return null;
   const frames = world.courier.frames();
@@ -378,23 +378,23 @@ function numbered(world: AnyWorld, words: Words): Queued | null {
 }
 
 function oldest(world: AnyWorld, match: FrameMatch): Queued {
-  const found = world.courier.frames().find(({ frame }) => matches(match, frame));
+  const found = world.courier.frames().find(({ frame }) => matchesFrame(match, frame));
   if (found === undefined)
     throw new EngineError("NOT_FOUND", `no message ${matchText(match)} is in flight or held`);
   return found;
 }
 
-function oneFrame(world: AnyWorld, words: Words): Frame {
+function oneFrame(world: AnyWorld, words: VerbArgs): Frame {
   const picked = numbered(world, words) ?? words.frames(world.nodeIds());
   words.done();
   return ("frame" in picked ? picked : oldest(world, picked)).frame;
 }
 
-function repeatable(world: AnyWorld, words: Words): Frame {
+function repeatable(world: AnyWorld, words: VerbArgs): Frame {
   const match = words.frames(world.nodeIds());
   words.done();
   const frame =
-    world.courier.frames().find((each) => matches(match, each.frame))?.frame ??
+    world.courier.frames().find((each) => matchesFrame(match, each.frame))?.frame ??
     world.network.lastDelivered(match);
   if (frame !== undefined) return frame;
   throw new EngineError(
@@ -408,7 +408,7 @@ function holdFrame(world: AnyWorld, frame: Frame): void {
   world.network.held.push(frame);
 }
 
-function delay(world: AnyWorld, words: Words): string[] {
+function delay(world: AnyWorld, words: VerbArgs): string[] {
   const picked =
     words.route(world.nodeIds()) ?? numbered(world, words) ?? words.frames(world.nodeIds());
   const ms = words.duration();
@@ -429,7 +429,7 @@ function delay(world: AnyWorld, words: Words): string[] {
 const msUntil = (world: AnyWorld, atMs: number | null): number =>
   Math.max(0, (atMs ?? 0) - world.nowMs);
 
-function partition(world: AnyWorld, words: Words): string[] {
+function partition(world: AnyWorld, words: VerbArgs): string[] {
   const route = words.route(world.nodeIds());
   if (route !== null) {
     if (words.flag("is") && !words.flag("cut")) throw words.refuse('unexpected argument "is"');
@@ -457,7 +457,7 @@ function partition(world: AnyWorld, words: Words): string[] {
 
 const knownNode = (world: AnyWorld, name: string): NodeId => nodeAmong(world.nodeIds(), name);
 
-function crash(world: AnyWorld, words: Words): string[] {
+function crash(world: AnyWorld, words: VerbArgs): string[] {
   if (words.flag("off")) {
     words.done();
     world.crashPoints.clear();
@@ -472,7 +472,7 @@ function crash(world: AnyWorld, words: Words): string[] {
   const nth = words.count("nth", 1);
   words.done();
   if (at === null) {
-    return traced(world, () => {
+    return collectTrace(world, () => {
       for (const each of new Set([node, ...others]))
         if (process === null) world.crashNode(each, keep);
         else world.killByName(each, process, keep);
@@ -510,14 +510,14 @@ export const BOUNDARY_KINDS: readonly BoundaryKind[] = [
   "rename",
 ];
 
-function boundaryKind(words: Words, text: string): BoundaryKind {
+function boundaryKind(words: VerbArgs, text: string): BoundaryKind {
   const kind = BOUNDARY_KINDS.find((each) => each === text);
   if (kind === undefined)
     throw words.refuse(`at=${text}: expected one of ${BOUNDARY_KINDS.join(", ")}`);
   return kind;
 }
 
-function diff(world: AnyWorld, words: Words): string[] {
+function diff(world: AnyWorld, words: VerbArgs): string[] {
   const left = knownNode(world, words.text("node"));
   const right = knownNode(world, words.text("node"));
   const wanted = words.key("db");

@@ -13,7 +13,7 @@ export const COMMAND_PREFIX = "> ";
 const LINKS_SHOWN_MAX = 32;
 const STEPS_SHOWN_MAX = 8;
 /** Matches the trace line of a message, and captures its kind. */
-export const MESSAGE = /^\S+ → \S+ +(\S+)/;
+export const MESSAGE_LINE = /^\S+ → \S+ +(\S+)/;
 /** Matches a gateway's background requests for the others' clocks and, with the reserved chunk 0, their releases. */
 const ASIDE = / chunk\.(clock|read id=0\.0\/)/;
 const EVENTS_SHOWN = 20;
@@ -91,7 +91,7 @@ export function messagesBefore(causes: Causes, number: number, first: number): T
   const byKind = new Map<string, TracedEvent>();
   let event = causes.at(number);
   for (; event !== null && event.number >= first; event = causes.at(event.cause)) {
-    const kind = MESSAGE.exec(event.text)?.[1];
+    const kind = MESSAGE_LINE.exec(event.text)?.[1];
     const isAside = ASIDE.test(
       kind === "chunk.block" ? (causes.at(event.cause)?.text ?? "") : event.text,
     );
@@ -138,12 +138,14 @@ export function eventsAbout(causes: Causes, id: string): string[] {
 }
 
 function eventLines(events: readonly TracedEvent[]): string[] {
-  const stamp = stampOf(events);
+  const stamp = eventPrefixFormatter(events);
   return events.map((event) => `${stamp(event)}  ${plainText(event.text)}`);
 }
 
 /** Formats the number and time of these events in columns. The last one has the largest of both. */
-export function stampOf(events: readonly TracedEvent[]): (event: TracedEvent) => string {
+export function eventPrefixFormatter(
+  events: readonly TracedEvent[],
+): (event: TracedEvent) => string {
   const { number: numberMax = 0, atMs: msMax = 0 } = events.at(-1) ?? {};
   return ({ number, atMs }) =>
     `${String(number).padEnd(String(numberMax).length)}  ${String(atMs).padStart(String(msMax).length)}ms`;

@@ -8,7 +8,7 @@ import { nearestWord } from "../../base/nearest.ts";
 import { answers, requests } from "../../wire/messages.ts";
 import { volumeMessages } from "../../wire/volume-messages.ts";
 import type { FrameMatch } from "../world/network.ts";
-import type { Call } from "./grammar.ts";
+import type { VerbCall } from "./grammar.ts";
 
 const DURATION_UNITS_MS: Readonly<Record<string, number>> = {
   ms: 1,
@@ -20,14 +20,14 @@ const DURATION_UNITS_MS: Readonly<Record<string, number>> = {
 const DURATION = /^(\d*\.?\d+)(ms|s|m|h|d)?$/;
 const ARROW = /^([\w*-]+)(?:→|->)([\w*-]+)$/;
 
-export type Route = { readonly from: NodeId; readonly to: NodeId };
+export type LinkRoute = { readonly from: NodeId; readonly to: NodeId };
 
-export class Words {
+export class VerbArgs {
   readonly verb: string;
   private readonly bare: string[] = [];
   private readonly keyed = new Map<string, string>();
 
-  constructor(verb: string, call: Call) {
+  constructor(verb: string, call: VerbCall) {
     this.verb = verb;
     for (const { key, value } of call) {
       if (key === null) this.bare.push(value);
@@ -174,7 +174,7 @@ export class Words {
   }
 
   /** The next bare word if it is a route between two of these nodes: `b→a` or `b -> a`. */
-  route(nodes: readonly NodeId[]): Route | null {
+  route(nodes: readonly NodeId[]): LinkRoute | null {
     this.joinArrow();
     const value = this.next(ARROW);
     const [, from = "", to = ""] = ARROW.exec(value ?? "") ?? [];
@@ -277,7 +277,11 @@ const FREE_TEXT = /^\[?(KEY|VALUE|TEXT|PREFIX|WHY)…?\]?$/;
  * Turns `a=b` into a plain word where the verb takes any text and has no key `a`. A misspelt key
  * stays a key, so that it is refused rather than stored.
  */
-export function withTexts(call: Call, usages: readonly string[], keys: readonly string[]): Call {
+export function withFreeTextArgs(
+  call: VerbCall,
+  usages: readonly string[],
+  keys: readonly string[],
+): VerbCall {
   const takesText = (place: number): boolean =>
     usages.some((form) => {
       const slots = form.split(" ");

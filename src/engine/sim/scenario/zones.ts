@@ -5,17 +5,17 @@ import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { ZONE_PATTERN, ZONE_SYNTAX } from "../../base/zones.ts";
 import type { Answer, WireRequest } from "../../wire/messages.ts";
-import { placing } from "../seeds/zones.ts";
+import { assignZonesRequest } from "../seeds/zones.ts";
 import type { AnyWorld } from "../world/any-world.ts";
 import type { ClientCall } from "../world/process.ts";
 import { runFor } from "../world/steer.ts";
-import type { Words } from "./words.ts";
+import type { VerbArgs } from "./words.ts";
 
 export const ZONES_FORM = "[zones=x,y,z]";
 /** After this time every node has the new cluster map. */
 const SPREAD_MS = 1_000;
 
-export function zonesOf(words: Words, nodeCount: number): readonly string[] {
+export function zonesOf(words: VerbArgs, nodeCount: number): readonly string[] {
   const zones = words.key("zones")?.split(",") ?? [];
   if (zones.length > 0 && zones.length !== nodeCount)
     throw words.refuse(
@@ -33,7 +33,7 @@ export function placeInZones(
   zones: readonly string[],
 ): void {
   if (zones.length === 0) return;
-  const call = world.request(ids[0] as NodeId, placing(ids, zones));
+  const call = world.request(ids[0] as NodeId, assignZonesRequest(ids, zones));
   runFor(world, SPREAD_MS);
   const answer = call.body;
   if (answer === null || answer.kind === "refused")

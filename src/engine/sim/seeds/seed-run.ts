@@ -75,7 +75,7 @@ export function drawClockRates<In, Ans, Send, Reply>(
  * Redelivers the newest message of a random kind, as if it had been in a socket buffer of a process
  * that may be gone.
  */
-export function replayOne<In, Ans, Send, Reply>(
+export function replayOldMessage<In, Ans, Send, Reply>(
   { network, courier }: World<In, Ans, Send, Reply>,
   rng: Prng,
   { kinds, withinMs }: { readonly kinds: readonly string[]; readonly withinMs: number },

@@ -5,10 +5,10 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import type { Area, SeedBounds, SeedOptions, SeedReport } from "../scenario/area.ts";
-import { breakOf } from "../scenario/breaks.ts";
+import { parseBreakpoint } from "../scenario/breaks.ts";
 import { parseCalls } from "../scenario/grammar.ts";
 import { queueLines } from "../scenario/verbs.ts";
-import { Words } from "../scenario/words.ts";
+import { VerbArgs } from "../scenario/words.ts";
 import type { AnyWorld } from "../world/any-world.ts";
 
 /** The seeds in `[from, to)`. */
@@ -112,7 +112,7 @@ export function seedToBreak(
   const known = { marks: area.marks ?? null, conditionNames: [], condition: noCondition };
   let stop: SeedStop | null = null;
   const onWorld = (world: AnyWorld): void => {
-    const isHit = breakOf(world, new Words("break", words), known).watch();
+    const isHit = parseBreakpoint(world, new VerbArgs("break", words), known).watch();
     const { check } = world;
     world.trace.recording = true;
     world.check = () => {
@@ -178,9 +178,9 @@ function violationOf(
 
 /** The command that runs this seed again. */
 export const reproduceSeed = (area: Area, seed: number, bounds: SeedBounds): string =>
-  ["cairn sim run --area", area.name, "--seed", seed, ...boundWords(bounds)].join(" ");
+  ["cairn sim run --area", area.name, "--seed", seed, ...seedBoundOptions(bounds)].join(" ");
 
-export const boundWords = ({ nodeCount, eventsMax }: SeedBounds): string[] => [
+export const seedBoundOptions = ({ nodeCount, eventsMax }: SeedBounds): string[] => [
   ...(nodeCount === undefined ? [] : ["--nodes", String(nodeCount)]),
   ...(eventsMax === undefined ? [] : ["--events", String(eventsMax)]),
 ];

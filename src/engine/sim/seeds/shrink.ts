@@ -5,13 +5,13 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import type { Area, SeedBounds, SeedReport } from "../scenario/area.ts";
-import { Tape } from "../world/tape.ts";
+import { ActionRecording } from "../world/tape.ts";
 import { seedToViolation } from "./seeds.ts";
 
 /** Maximum reruns of the seed. Each takes a fraction of a second. */
 const TRIES_MAX = 400;
 
-export type Shrunk = {
+export type ShrinkResult = {
   readonly seed: number;
   readonly invariant: string;
   /** The number of actions in the full run, and those that remain. */
@@ -29,8 +29,8 @@ export async function shrinkSeed(
   area: Area,
   wanted: Wanted,
   between: (left: number, tries: number) => Promise<void>,
-): Promise<Shrunk | null> {
-  const tape = new Tape();
+): Promise<ShrinkResult | null> {
+  const tape = new ActionRecording();
   const whole = runOn(area, wanted, tape).violation;
   if (whole === null) return null;
   const name = firstWord(whole.invariant);
@@ -89,13 +89,13 @@ export function actionsToStop(
   });
 }
 
-function tapeOf(area: Area, wanted: Wanted): Tape {
-  const tape = new Tape();
+function tapeOf(area: Area, wanted: Wanted): ActionRecording {
+  const tape = new ActionRecording();
   runOn(area, wanted, tape);
   return tape;
 }
 
-function runOn(area: Area, { seed, ...bounds }: Wanted, tape: Tape): SeedReport {
+function runOn(area: Area, { seed, ...bounds }: Wanted, tape: ActionRecording): SeedReport {
   if (area.runSeed === undefined)
     throw new EngineError("NOT_FOUND", `area ${area.name} has no seed runs`);
   return area.runSeed(seed, { ...bounds, tape });

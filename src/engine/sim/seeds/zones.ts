@@ -5,7 +5,10 @@ import type { NodeId } from "../../base/ids.ts";
 import type { WireRequest } from "../../wire/messages.ts";
 
 /** Builds the request that assigns zones. Each item or letter of `zones` is the zone of one node. */
-export const placing = (ids: readonly NodeId[], zones: ArrayLike<string>): WireRequest => ({
+export const assignZonesRequest = (
+  ids: readonly NodeId[],
+  zones: ArrayLike<string>,
+): WireRequest => ({
   kind: "cluster.place",
   readers: ids,
   changes: ids.map((id, at) => ({

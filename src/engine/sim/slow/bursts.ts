@@ -10,8 +10,8 @@ import { LONG_WRITE_BLOCKS_MAX } from "../../volume/disk.ts";
 import { KV_VALUE_BYTES_MAX } from "../../wire/paxos-messages.ts";
 import { BLOCK_BYTES, DATA } from "../../wire/volume-messages.ts";
 import { receiptOf } from "../log/adds.ts";
-import { put } from "../paxos/clients.ts";
-import type { Attempt } from "../rehearse/client.ts";
+import { kvPutRequest } from "../paxos/clients.ts";
+import type { PollWrite } from "../rehearse/client.ts";
 import { outcomeOf } from "../s3/replies.ts";
 import { AttachedClient } from "../volume/attached.ts";
 import { type IoRequest, sectorsOf } from "../volume/connection.ts";
@@ -23,7 +23,7 @@ export type Burst = {
   readonly bytes: number;
   /** How often the data must cross a link, if the client's node has no role. */
   readonly crossings: number;
-  send(cluster: SlowCluster, via: NodeId): Attempt[];
+  send(cluster: SlowCluster, via: NodeId): PollWrite[];
 };
 
 const PUT_COUNT = 16;
@@ -35,7 +35,7 @@ const ENTRIES_PER_ADD = 16;
 const UPLOAD_COUNT = 112;
 const UPLOAD_BYTES = 256 * 1_024;
 
-const stateOf = (isAnswered: boolean, isDone: boolean): ReturnType<Attempt> =>
+const stateOf = (isAnswered: boolean, isDone: boolean): ReturnType<PollWrite> =>
   isAnswered ? (isDone ? "acknowledged" : "failed") : "waiting";
 
 function sendPuts(
@@ -43,16 +43,16 @@ function sendPuts(
   via: NodeId,
   count: number,
   bytes: number,
-): Attempt[] {
+): PollWrite[] {
   return Array.from({ length: count }, (_, at) => {
     const value = new Uint8Array(bytes);
     value.set(clients.nextValue());
-    const call = clients.ask(via, put(`burst/${at}`, value));
+    const call = clients.ask(via, kvPutRequest(`burst/${at}`, value));
     return () => stateOf(call.state !== "waiting", call.body?.kind === "kv.written");
   });
 }
 
-function sendWrites({ volumes: { cluster }, volume }: SlowCluster, node: NodeId): Attempt[] {
+function sendWrites({ volumes: { cluster }, volume }: SlowCluster, node: NodeId): PollWrite[] {
   const { map, history } = volume;
   const keepsAnswered = (): boolean => false;
   const client = new AttachedClient({ id: "burst", cluster, history, map, node, keepsAnswered });
@@ -66,7 +66,7 @@ function sendWrites({ volumes: { cluster }, volume }: SlowCluster, node: NodeId)
   });
 }
 
-function sendUploads({ s3: { clients } }: SlowCluster, via: NodeId): Attempt[] {
+function sendUploads({ s3: { clients } }: SlowCluster, via: NodeId): PollWrite[] {
   return Array.from({ length: UPLOAD_COUNT }, (_, at) => {
     const key = `large/${at}`;
     const request = clients.put(via, key, UPLOAD_BYTES);
@@ -74,7 +74,7 @@ function sendUploads({ s3: { clients } }: SlowCluster, via: NodeId): Attempt[] {
   });
 }
 
-function sendAdds({ log }: SlowCluster, via: NodeId): Attempt[] {
+function sendAdds({ log }: SlowCluster, via: NodeId): PollWrite[] {
   return Array.from({ length: ADD_COUNT }, (_, add) => {
     const entries = Array.from({ length: ENTRIES_PER_ADD }, (_, at) =>
       utf8(`${add} ${at}`.padEnd(ENTRY_BYTES_MAX)),

@@ -9,7 +9,7 @@ import { LogAutomation } from "../log/automation.ts";
 import { ScriptedLog } from "../log/scripted.ts";
 import { ALL_MESSAGES, logRoles } from "../node/cluster.ts";
 import { Operations } from "../operations/operations.ts";
-import type { Probe } from "../rehearse/client.ts";
+import type { ServiceProbe } from "../rehearse/client.ts";
 import { KvProbe } from "../rehearse/kv.ts";
 import { SigningProbe } from "../rehearse/log.ts";
 import { S3Probe } from "../rehearse/s3.ts";
@@ -35,7 +35,7 @@ export class SlowCluster {
   readonly volume: ScenarioVolume;
   readonly log: ScriptedLog;
   /** There is one probe for each service. */
-  readonly probes: readonly Probe[];
+  readonly probes: readonly ServiceProbe[];
 
   constructor(seed: number, rng: Prng, answer = seed % 2 === 0 ? "window" : "applied") {
     const shape = { ...logRoles(rotated(rng)), failover: "auto" } as const;

@@ -11,7 +11,7 @@
 import type { NodeId } from "../../base/ids.ts";
 import { invariant } from "../../base/invariant.ts";
 import { nextBelow, type Prng, pickRandom, prng } from "../../base/prng.ts";
-import { read } from "../paxos/clients.ts";
+import { kvReadRequest } from "../paxos/clients.ts";
 import { TICK_MS } from "../rehearse/client.ts";
 import type { SeedOptions, SeedReport } from "../scenario/area.ts";
 import { runSeed, type SeedPart } from "../seeds/seed-run.ts";
@@ -148,9 +148,9 @@ function checkBurst(
   const bytesBefore = queues.sentBytes;
   const attempts = burst.send(cluster, via);
   const { clients } = cluster.paxos;
-  let reading = clients.ask(reader, read("absent"));
+  let reading = clients.ask(reader, kvReadRequest("absent"));
   waitUntil(cluster, () => {
-    if (reading.body?.kind === "kv.value") reading = clients.ask(reader, read("absent"));
+    if (reading.body?.kind === "kv.value") reading = clients.ask(reader, kvReadRequest("absent"));
     return attempts.every((attempt) => attempt() !== "waiting");
   });
   const failedCount = attempts.filter((attempt) => attempt() !== "acknowledged").length;

@@ -18,7 +18,7 @@ import {
   type SeedReport,
 } from "../scenario/area.ts";
 import { markNames } from "../scenario/mark-names.ts";
-import { didYouMean, type Words } from "../scenario/words.ts";
+import { didYouMean, type VerbArgs } from "../scenario/words.ts";
 import { type PaxosSim, paxosVerbs } from "./paxos-verbs.ts";
 import { type Laggards, ScriptedPaxos } from "./scripted.ts";
 import { runSyncSeed } from "./seed.ts";
@@ -33,7 +33,7 @@ const KEEP_COUNT = 500;
 /** With a laggard, a trim keeps this little by default, so that a short history leaves it behind. */
 const SHORT_KEEP_COUNT = 10;
 
-function makeWorld(words: Words): PaxosSim {
+function makeWorld(words: VerbArgs): PaxosSim {
   const nodeCount = words.count("nodes", 3);
   const seed = words.count("seed", 1);
   // With its own `keep=`, a scenario may be about a laggard that cannot sync.
@@ -68,7 +68,7 @@ type History = {
 };
 
 /** Reads `laggard=`, `last=` and `keep=`. The defaults of the last two make a laggard need a sync. */
-export function historyOf(words: Words, nodeCount: number): History {
+export function historyOf(words: VerbArgs, nodeCount: number): History {
   const laggards = laggardsOf(words, nodeCount);
   const givenLast = words.has("last") ? words.count("last", 1) : null;
   const isShort = laggards !== null && (givenLast ?? 0) <= laggards.at + KEEP_COUNT;
@@ -85,7 +85,7 @@ export function historyOf(words: Words, nodeCount: number): History {
  * `laggard=c(12)`: nodes that stopped at that version, after which the following versions were
  * trimmed.
  */
-function laggardsOf(words: Words, nodeCount: number): Laggards | null {
+function laggardsOf(words: VerbArgs, nodeCount: number): Laggards | null {
   const text = words.key("laggard");
   if (text === null) return null;
   const [, names = "", at = "12"] = /^([a-z](?:,[a-z])*)(?:\((\d{1,6})\))?$/.exec(text) ?? [];

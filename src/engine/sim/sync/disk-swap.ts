@@ -9,7 +9,7 @@ import { equalBytes } from "../../base/bytes.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { nextBelow, nextChance, type Prng, prng } from "../../base/prng.ts";
 import { mapIn } from "../../paxos/cluster-map.ts";
-import { type PaxosClients, put } from "../paxos/clients.ts";
+import { kvPutRequest, type PaxosClients } from "../paxos/clients.ts";
 import type { PaxosCluster } from "../paxos/world.ts";
 import { runFor } from "../world/steer.ts";
 import type { SyncFaults } from "./faults.ts";
@@ -99,7 +99,7 @@ export class DiskSwap {
     ) {
       const at = this.cluster.leader();
       if (at !== null && this.clients.openCount < OPEN_MAX)
-        this.clients.ask(at, put("swap", this.clients.nextValue()));
+        this.clients.ask(at, kvPutRequest("swap", this.clients.nextValue()));
     }
   }
 

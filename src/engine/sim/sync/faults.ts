@@ -15,7 +15,7 @@ import { syncRows } from "../../sync/records.ts";
 import type { SyncState } from "../../sync/state.ts";
 import type { PaxosCheckers } from "../paxos/checkers.ts";
 import type { PaxosCluster } from "../paxos/world.ts";
-import { replayOne } from "../seeds/seed-run.ts";
+import { replayOldMessage } from "../seeds/seed-run.ts";
 import { type Frame, PERFECT_LINK } from "../world/network.ts";
 import type { SyncCheckers } from "./checkers.ts";
 
@@ -93,7 +93,7 @@ export class SyncFaults {
   /** Nodes that lost their disks, until the new ones vote, with the IDs of the old disks. */
   private readonly lost = new Map<NodeId, Uint8Array>();
   /** Nodes that were started with their old disk again, with the IDs of their new disks. */
-  private readonly misled = new Map<NodeId, Uint8Array>();
+  private readonly onOldDisk = new Map<NodeId, Uint8Array>();
   private readonly chunks: { readonly frame: Frame; readonly transfer: string }[] = [];
 
   constructor({ cluster, rng, checkers, paxos, seed, isDelta, mayLoseDisks }: SyncFaultOptions) {
@@ -156,12 +156,12 @@ export class SyncFaults {
         this.spoils = this.maySpoil;
         return;
       default:
-        replayOne(world, this.rng, { kinds: this.replayed, withinMs: 3_000 });
+        replayOldMessage(world, this.rng, { kinds: this.replayed, withinMs: 3_000 });
     }
   }
 
   /** Runs between actions: injects the faults that wait for a copy to start or be in progress. */
-  lurk(): void {
+  injectPending(): void {
     if (this.losses !== null) this.loseDisks(this.losses);
     const id = this.find(
       ({ requester }) => requester.phase === "copying" || requester.phase === "clearing",
@@ -170,7 +170,7 @@ export class SyncFaults {
     if (id === null || transfer === undefined) return;
     this.keep(id);
     if (this.echoes && this.echoed !== transfer) this.echo(id, transfer);
-    if (this.spoils) this.spoil(id);
+    if (this.spoils) this.corruptCopy(id);
   }
 
   /** Keeps a recent chunk so that it can be replayed much later. */
@@ -193,7 +193,7 @@ export class SyncFaults {
   }
 
   /** Changes a copied row and gives it a valid checksum, so that only the root reveals it. */
-  private spoil(id: NodeId): void {
+  private corruptCopy(id: NodeId): void {
     const { world } = this.cluster;
     if (syncRows.flag(this.cluster.snapOf(id))?.isCleared !== true) return;
     const rows = [...treeIterate(world.node(id).disk.dbs.replicated, KV_FROM, KV_TO)];
@@ -214,9 +214,9 @@ export class SyncFaults {
    * votes.
    */
   private loseDisks(rng: Prng): void {
-    const { cluster, lost, misled } = this;
+    const { cluster, lost, onOldDisk: misled } = this;
     for (const [id, old] of lost) this.replace(rng, id, old);
-    for (const [id, fresh] of misled) if (nextChance(rng, 0.1)) this.comeToSenses(id, fresh);
+    for (const [id, fresh] of misled) if (nextChance(rng, 0.1)) this.restoreNewDisk(id, fresh);
     const goneCount = lost.size + misled.size;
     if (
       (goneCount + 1) * 2 >= cluster.nodeIds.length ||
@@ -241,14 +241,14 @@ export class SyncFaults {
     return was;
   }
 
-  private comeToSenses(id: NodeId, fresh: Uint8Array): void {
-    this.misled.delete(id);
+  private restoreNewDisk(id: NodeId, fresh: Uint8Array): void {
+    this.onOldDisk.delete(id);
     this.putDisk(id, fresh);
   }
 
   /** Gives the nodes that run on their old disks the new ones back, before the cluster heals. */
   end(): void {
-    for (const [id, fresh] of this.misled) this.comeToSenses(id, fresh);
+    for (const [id, fresh] of this.onOldDisk) this.restoreNewDisk(id, fresh);
   }
 
   private replace(rng: Prng, id: NodeId, old: Uint8Array): void {
@@ -256,7 +256,7 @@ export class SyncFaults {
     const member = this.paxos.map?.members.find((each) => each.id === id);
     if (member !== undefined && equalBytes(member.birth, birth)) {
       this.lost.delete(id);
-      if (nextChance(rng, 0.5)) this.misled.set(id, this.putDisk(id, old));
+      if (nextChance(rng, 0.5)) this.onOldDisk.set(id, this.putDisk(id, old));
     } else if (nextChance(rng, 0.1)) {
       const at = this.cluster.leader();
       if (at !== null)

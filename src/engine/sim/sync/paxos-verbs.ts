@@ -12,10 +12,10 @@ import { historyVersion } from "../../paxos/services/services.ts";
 import { replicatedKeys } from "../../store/keys.ts";
 import { historyIn } from "../../store/versions.ts";
 import type { RequestOf, WireRequest } from "../../wire/messages.ts";
-import { put } from "../paxos/clients.ts";
+import { kvPutRequest } from "../paxos/clients.ts";
 import type { PaxosCall } from "../paxos/world.ts";
 import type { Simulation, Verb } from "../scenario/area.ts";
-import type { Words } from "../scenario/words.ts";
+import type { VerbArgs } from "../scenario/words.ts";
 import { diffDisks } from "../world/disk.ts";
 import { runNow } from "../world/steer.ts";
 import { answerText, type ScriptedPaxos } from "./scripted.ts";
@@ -78,7 +78,7 @@ export const paxosVerbs: readonly Verb<PaxosSim>[] = [
     summary: "read a key: linearizable, or with `local` from the node's own state",
     run({ scenario }, words) {
       const key = words.text("key");
-      const at = nodeOf(scenario, words);
+      const at = readNodeArg(scenario, words);
       const local = words.flag("local");
       const body: RequestOf<"kv.read"> = {
         kind: "kv.read",
@@ -102,7 +102,7 @@ export const paxosVerbs: readonly Verb<PaxosSim>[] = [
     summary: "delete a key",
     run({ scenario }, words) {
       const key = words.text("key");
-      const at = nodeOf(scenario, words);
+      const at = readNodeArg(scenario, words);
       const { ifMatch } = conditionOf(words, words.key("if"));
       const body: RequestOf<"kv.delete"> = { kind: "kv.delete", key: utf8(key), ifMatch };
       return ask(
@@ -120,7 +120,7 @@ export const paxosVerbs: readonly Verb<PaxosSim>[] = [
     example: "kv scan k limit=10",
     summary: "list the keys with a prefix, as of one version",
     run({ scenario }, words) {
-      const at = nodeOf(scenario, words);
+      const at = readNodeArg(scenario, words);
       const after = words.key("after");
       const limit = words.count("limit", 0, U32_MAX);
       const prefix = words.optional("prefix") ?? "";
@@ -156,7 +156,7 @@ export const paxosVerbs: readonly Verb<PaxosSim>[] = [
     example: "trim",
     summary: "trim old versions now, as far as possible; the node at= must be the leader",
     run({ scenario }, words) {
-      const { id, suffix } = nodeOf(scenario, words);
+      const { id, suffix } = readNodeArg(scenario, words);
       return ask(
         scenario,
         words,
@@ -173,7 +173,7 @@ export const paxosVerbs: readonly Verb<PaxosSim>[] = [
     summary:
       "hand the leadership to another member as before a planned stop, and rank last for 60 s; it checks nothing",
     run({ scenario }, words) {
-      const { id, suffix } = nodeOf(scenario, words);
+      const { id, suffix } = readNodeArg(scenario, words);
       const body: WireRequest = { kind: "paxos.step-aside", forMs: 60_000 };
       return ask(scenario, words, `drain${suffix}`, (node) => scenario.request(node, body), id);
     },
@@ -197,7 +197,7 @@ export const paxosVerbs: readonly Verb<PaxosSim>[] = [
     example: "members",
     summary: "list the voting members in the cluster map",
     run({ scenario }, words) {
-      const { id, suffix } = nodeOf(scenario, words);
+      const { id, suffix } = readNodeArg(scenario, words);
       return ask(
         scenario,
         words,
@@ -215,7 +215,7 @@ export const paxosVerbs: readonly Verb<PaxosSim>[] = [
       "change the members; an added node joins once it has the store, and a replaced member votes with its current disk",
     run({ scenario }, words) {
       const what = words.text("change");
-      const { id, suffix } = nodeOf(scenario, words);
+      const { id, suffix } = readNodeArg(scenario, words);
       const node = words.node("node");
       if (!scenario.nodeIds.includes(node)) throw unknown(scenario, node);
       const rank = words.count("rank", scenario.nodeIds.indexOf(node), U32_MAX);
@@ -260,7 +260,7 @@ export const paxosVerbs: readonly Verb<PaxosSim>[] = [
       const node = words.node("node");
       words.done();
       if (!scenario.nodeIds.includes(node)) throw unknown(scenario, node);
-      return scenario.told(() => {
+      return scenario.withTrace(() => {
         scenario.diskReplaced(node);
         scenario.loseDisk(node);
         return [`${node}: an empty disk`];
@@ -279,7 +279,7 @@ export const paxosVerbs: readonly Verb<PaxosSim>[] = [
       if (name === null && !words.flag("wipe")) return null;
       words.done();
       scenario.world.savedFolder(node, name); // fail before the node is stopped
-      return scenario.told(() => {
+      return scenario.withTrace(() => {
         scenario.diskReplaced(node);
         if (scenario.isUp(node)) scenario.world.crashNode(node);
         if (name === null) scenario.loseDisk(node);
@@ -351,9 +351,9 @@ export const paxosVerbs: readonly Verb<PaxosSim>[] = [
   },
 ];
 
-export function nodeOf(
+export function readNodeArg(
   scenario: ScriptedPaxos,
-  words: Words,
+  words: VerbArgs,
 ): { readonly id: NodeId; readonly suffix: string } {
   const named = words.key("at");
   const id = (named ??
@@ -372,7 +372,7 @@ const unknown = (scenario: ScriptedPaxos, id: string): EngineError =>
 
 /** Parses a write's condition: that the key has a given version, has any version, or is absent. */
 function conditionOf(
-  words: Words,
+  words: VerbArgs,
   text: string | null,
 ): { ifMatch: number | null; ifNoneMatch: boolean } {
   if (text === null || text === "absent") return { ifMatch: null, ifNoneMatch: text !== null };
@@ -382,34 +382,34 @@ function conditionOf(
 }
 
 /** `--NAME-absent` and `--NAME-version V`, each as `if=` would say it, or null. */
-const versionOptions = (words: Words, name: string): (string | null)[] => [
+const versionOptions = (words: VerbArgs, name: string): (string | null)[] => [
   words.option(`${name}-absent`) ? "absent" : null,
   words.optionValue(`${name}-version`),
 ];
 
 function putKey(
   scenario: ScriptedPaxos,
-  words: Words,
+  words: VerbArgs,
   name: string,
   expected: string | null,
   version: string | null,
   ttlSeconds: number | null = null,
 ): string[] {
   const [key, value] = [words.text("key"), words.text("value")];
-  const { id, suffix } = nodeOf(scenario, words);
+  const { id, suffix } = readNodeArg(scenario, words);
   const isWaiting = !words.flag("start");
   words.done();
   const text = `${name} ${key}${suffix}`;
   const write = (condition: string | null): string[] => {
-    const body = put(key, utf8(value), conditionOf(words, condition));
+    const body = kvPutRequest(key, utf8(value), conditionOf(words, condition));
     if (ttlSeconds === null)
-      return outcome(scenario, text, scenario.clients.ask(id, body), isWaiting);
+      return requestOutcomeLines(scenario, text, scenario.clients.ask(id, body), isWaiting);
     // The lease ID is too high for any verb to name, and unique to this request.
     const lease = 2n ** 62n + BigInt(scenario.world.eventCount + scenario.asked.length);
     const command = { ...body, kind: "put-for", id: lease, ttlSeconds } as const;
     return sendCommand(scenario, text, id, command, isWaiting);
   };
-  return scenario.told(() => {
+  return scenario.withTrace(() => {
     if (expected === null) return write(version);
     const read = scenario.wait(
       scenario.clients.ask(id, { kind: "kv.read", key: utf8(key), local: false, minVersion: 0 }),
@@ -428,14 +428,14 @@ function putKey(
 
 function ask(
   scenario: ScriptedPaxos,
-  words: Words,
+  words: VerbArgs,
   text: string,
   send: (id: NodeId) => PaxosCall,
   id: NodeId,
 ): string[] {
   const isWaiting = !words.flag("start");
   words.done();
-  return scenario.told(() => outcome(scenario, text, send(id), isWaiting));
+  return scenario.withTrace(() => requestOutcomeLines(scenario, text, send(id), isWaiting));
 }
 
 /** As on a real cluster, the first command enables revisions in the store. */
@@ -453,10 +453,10 @@ export function sendCommand(
     if (call.body?.kind !== "kv.done") return [answerText(scenario, text, call)];
     scenario.hasRevisions = true;
   }
-  return outcome(scenario, text, scenario.request(id, requestOf(command)), isWaiting);
+  return requestOutcomeLines(scenario, text, scenario.request(id, requestOf(command)), isWaiting);
 }
 
-export function outcome(
+export function requestOutcomeLines(
   scenario: ScriptedPaxos,
   text: string,
   call: PaxosCall,
@@ -467,19 +467,19 @@ export function outcome(
   scenario.world.trace.started.push(() =>
     call.state === "waiting" ? null : answerText(scenario, text, call),
   );
-  scenario.world.trace.sayAnswers();
+  scenario.world.trace.recordAnswers();
   runNow(scenario.world);
   return [];
 }
 
-function writeMany(scenario: ScriptedPaxos, words: Words): string[] {
+function writeMany(scenario: ScriptedPaxos, words: VerbArgs): string[] {
   const count = words.count("count");
-  const { id } = nodeOf(scenario, words);
+  const { id } = readNodeArg(scenario, words);
   const isBurst = words.flag("burst");
   words.done();
   if (count < 1 || count > WRITES_MAX)
     throw words.refuse(`count is ${count}, expected 1 to ${WRITES_MAX}`);
-  return scenario.told(() => {
+  return scenario.withTrace(() => {
     const calls: PaxosCall[] = [];
     for (let i = 0; i < count; i++) {
       const call = scenario.put(id);
@@ -494,14 +494,14 @@ function writeMany(scenario: ScriptedPaxos, words: Words): string[] {
   });
 }
 
-function register(scenario: ScriptedPaxos, words: Words): string[] {
-  const { id, suffix } = nodeOf(scenario, words);
+function register(scenario: ScriptedPaxos, words: VerbArgs): string[] {
+  const { id, suffix } = readNodeArg(scenario, words);
   const [expect, next] = [words.key("expect"), words.key("next")];
   words.done();
   const { log } = scenario;
   const root = (size: number): Uint8Array => new Uint8Array(32).fill(size % 251);
   if (expect === null || next === null)
-    return scenario.told(() => [
+    return scenario.withTrace(() => [
       answerText(
         scenario,
         `register${suffix}`,
@@ -512,7 +512,7 @@ function register(scenario: ScriptedPaxos, words: Words): string[] {
   const before = expect === "none" ? null : { size: Number(expect), root: root(Number(expect)) };
   const head = { epoch: 1, size, root: root(size), note: utf8(`size ${size}`), timeMs: 0 };
   const body: WireRequest = { kind: "register.swap", log, epoch: 1, expect: before, next: head };
-  return scenario.told(() => [
+  return scenario.withTrace(() => [
     answerText(
       scenario,
       `register ${expect} to ${next}${suffix}`,

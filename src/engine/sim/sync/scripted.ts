@@ -13,7 +13,7 @@ import { isSettled, leasesHold } from "../../paxos/queries.ts";
 import { historyIn } from "../../store/versions.ts";
 import type { Answer } from "../../wire/messages.ts";
 import { PaxosCheckers } from "../paxos/checkers.ts";
-import { PaxosClients, put } from "../paxos/clients.ts";
+import { kvPutRequest, PaxosClients } from "../paxos/clients.ts";
 import { type PaxosCall, PaxosCluster, type PaxosWorldOptions } from "../paxos/world.ts";
 import { reportError } from "../scenario/verbs.ts";
 import { runFor } from "../world/steer.ts";
@@ -37,14 +37,14 @@ const ORDINARY = /\[(paxos|sync|hold)\.(late-[a-z-]+|unheard)\]$/;
 
 /** Nodes that are down at an early version. */
 export type Laggards = { readonly ids: readonly NodeId[]; readonly at: number };
-export type Asked = { readonly text: string; readonly call: PaxosCall };
+export type StartedRequest = { readonly text: string; readonly call: PaxosCall };
 
 export class ScriptedPaxos extends PaxosCluster {
   readonly clients: PaxosClients;
   /** Whether verbs print every message, timer and flush, or only actions and marks. */
   tracing = false;
   /** Requests of clients that did not wait. */
-  readonly asked: Asked[] = [];
+  readonly asked: StartedRequest[] = [];
   /** The checkers of store sync, if this world has it. */
   readonly watched: SyncCheckers | null;
   /** Whether a verb has enabled revisions in the store. */
@@ -167,7 +167,7 @@ export class ScriptedPaxos extends PaxosCluster {
 
   /** Sends a write of a new generated key. */
   put(at: NodeId): PaxosCall {
-    return this.clients.ask(at, put(`k${++this.nextKey}`, this.clients.nextValue()));
+    return this.clients.ask(at, kvPutRequest(`k${++this.nextKey}`, this.clients.nextValue()));
   }
 
   /** Runs the world until the request is answered or times out. */
@@ -178,7 +178,7 @@ export class ScriptedPaxos extends PaxosCluster {
 
   // ── what is told ─────────────────────────────────────────────────────────────────────────────────────────────────
 
-  told(act: () => readonly string[]): string[] {
+  withTrace(act: () => readonly string[]): string[] {
     const { trace } = this.world;
     const before = trace.position;
     using actions = trace.follow(

@@ -10,9 +10,9 @@ import type { NodeId } from "../../base/ids.ts";
 import { nextBelow, nextChance, type Prng, pickRandom, prng } from "../../base/prng.ts";
 import { SYNC_TIMING, type SyncTiming } from "../../sync/state.ts";
 import { PaxosCheckers } from "../paxos/checkers.ts";
-import { drawTogether, PaxosClients, put, remove } from "../paxos/clients.ts";
-import { stuckWrite, takenForOldCopy } from "../paxos/liveness.ts";
-import { MemberMoves } from "../paxos/member-moves.ts";
+import { drawConcurrency, kvDeleteRequest, kvPutRequest, PaxosClients } from "../paxos/clients.ts";
+import { checkNoFalseOldCopy, findStuckWrite } from "../paxos/liveness.ts";
+import { RandomMemberChanges } from "../paxos/member-moves.ts";
 import { lagCountOf, PaxosCluster, type PaxosWorldOptions } from "../paxos/world.ts";
 import type { SeedOptions, SeedReport } from "../scenario/area.ts";
 import {
@@ -114,7 +114,7 @@ export class SyncPart implements SeedPart {
   private readonly isAlone: boolean;
   private readonly clients: PaxosClients;
   readonly faults: SyncFaults;
-  private readonly moves: MemberMoves;
+  private readonly moves: RandomMemberChanges;
   private readonly swap: DiskSwap;
   private readonly faultShare: number;
   /**
@@ -143,14 +143,14 @@ export class SyncPart implements SeedPart {
       isDelta: cluster.options.sync?.mode === "delta",
       mayLoseDisks: isAlone,
     });
-    this.moves = new MemberMoves(seed, cluster, checkers);
+    this.moves = new RandomMemberChanges(seed, cluster, checkers);
     this.swap = new DiskSwap(seed, cluster, this.clients, this.faults);
     this.left =
       this.faults.losesDisks || !isAlone ? nodeIds : leastMajority(nodeIds, prng(seed ^ 0x1ef7));
   }
 
   recover(): string | null {
-    return this.heal() ?? (this.faults.losesDisks ? null : takenForOldCopy(this.cluster));
+    return this.heal() ?? (this.faults.losesDisks ? null : checkNoFalseOldCopy(this.cluster));
   }
 
   /**
@@ -162,7 +162,7 @@ export class SyncPart implements SeedPart {
   }
 
   act(): void {
-    this.faults.lurk();
+    this.faults.injectPending();
     if (this.isMoving) this.moves.maybe();
     else if (this.isAlone && !this.faults.losesDisks) this.swap.maybe();
     const roll = nextBelow(this.rng, 100);
@@ -174,11 +174,17 @@ export class SyncPart implements SeedPart {
   private write(): void {
     const id = this.cluster.leader();
     if (id === null) return;
-    for (let left = drawTogether(this.rng); left > 0 && this.clients.openCount < OPEN_MAX; left--) {
+    for (
+      let left = drawConcurrency(this.rng);
+      left > 0 && this.clients.openCount < OPEN_MAX;
+      left--
+    ) {
       const key = pickRandom(this.rng, KEYS);
       this.clients.ask(
         id,
-        nextChance(this.rng, 0.2) ? remove(key) : put(key, this.clients.nextValue()),
+        nextChance(this.rng, 0.2)
+          ? kvDeleteRequest(key)
+          : kvPutRequest(key, this.clients.nextValue()),
       );
     }
   }
@@ -206,7 +212,7 @@ export class SyncPart implements SeedPart {
     }
     runFor(world, WHOLE_MS, () => world.violations.length > 0 || this.isWhole());
     if (world.violations.length > 0) return null;
-    return this.isWhole() ? stuckWrite(this.cluster, this.clients, this.left) : this.notWhole();
+    return this.isWhole() ? findStuckWrite(this.cluster, this.clients, this.left) : this.notWhole();
   }
 
   private notWhole(): string {

@@ -4,7 +4,7 @@
 import { concatBytes, utf8 } from "../../base/bytes.ts";
 import { keyOwner } from "../../store/keys.ts";
 import { keyText } from "../../store/value.ts";
-import { nodeAmong, type Words } from "../scenario/words.ts";
+import { nodeAmong, type VerbArgs } from "../scenario/words.ts";
 import { DB_NAMES } from "../world/disk.ts";
 import type { ScriptedPaxos } from "./scripted.ts";
 
@@ -13,7 +13,7 @@ const ROWS_MAX = 10_000;
 /** A prefix followed by these bytes sorts after every key with that prefix. */
 const HIGHEST = new Uint8Array(2_048).fill(0xff);
 
-export function storeRows(scenario: ScriptedPaxos, words: Words): string[] {
+export function storeRows(scenario: ScriptedPaxos, words: VerbArgs): string[] {
   const name = words.next(/./) ?? "replicated";
   const db = DB_NAMES.find((each) => each === name);
   if (db === undefined)

@@ -94,7 +94,7 @@ export const syncVerbs: readonly Verb<PaxosSim>[] = [
       const id = words.node("node");
       words.done();
       syncAt(scenario, id);
-      return scenario.told(() => {
+      return scenario.withTrace(() => {
         scenario.world.request(id, { kind: "sync.force" });
         runNow(scenario.world);
         return [`${id}: told to have its store replaced`];

@@ -7,10 +7,10 @@ import { isUntidy, treeOf } from "../../volume/layers/tree.ts";
 import { NODES_MAX } from "../paxos/world.ts";
 import { type Area, type Condition, defineArea } from "../scenario/area.ts";
 import { markNames } from "../scenario/mark-names.ts";
-import { nodeAmong, type Words } from "../scenario/words.ts";
+import { nodeAmong, type VerbArgs } from "../scenario/words.ts";
 import { placeInZones, ZONES_FORM, zonesOf } from "../scenario/zones.ts";
 import { clientVerbs } from "./client-verbs.ts";
-import { bytesOf, ioVerbs } from "./io-verbs.ts";
+import { ioVerbs, parseSizeArg } from "./io-verbs.ts";
 import { mirrorVerb } from "./mirror-verb.ts";
 import { DRAFT_FORM, draftOf, operatorVerbs } from "./operator-verbs.ts";
 import { ScriptedVolumes, type VolumeSim } from "./scripted.ts";
@@ -29,12 +29,12 @@ export const SCENARIO_LIMITS: VolumeLimits = {
 /** The window must hold the largest write. */
 const WINDOW_BYTES_MIN = 512 * 1_024;
 
-function makeWorld(words: Words): VolumeSim {
+function makeWorld(words: VerbArgs): VolumeSim {
   const nodeCount = words.count("nodes", 3);
   if (nodeCount < 1 || nodeCount > NODES_MAX)
     throw words.refuse(`nodes is ${nodeCount}, expected 1 to ${NODES_MAX}`);
   const seed = words.count("seed", 1);
-  const windowBytes = bytesOf(words, "window", words.key("window") ?? "64M");
+  const windowBytes = parseSizeArg(words, "window", words.key("window") ?? "64M");
   if (windowBytes < WINDOW_BYTES_MIN)
     throw words.refuse(`window is ${windowBytes} bytes, expected 512K or more`);
   const volume = words.key("volume") ?? "v:64M";

@@ -7,9 +7,9 @@ import type { Connection, GatewayClient } from "../../volume/attach/connection.t
 import type { Done } from "../../volume/disk.ts";
 import type { VolumeNode } from "../../volume/node.ts";
 import { BLOCK_BYTES, type VolumeMap } from "../../wire/volume-messages.ts";
-import type { ClientHistory, Writer } from "./client-history.ts";
+import type { ClientHistory, WriterHistory } from "./client-history.ts";
 import type { VolumeCluster } from "./cluster.ts";
-import { type Io, type IoRequest, type Outcome, sectorsOf, writeOf } from "./connection.ts";
+import { type Io, type IoOutcome, type IoRequest, sectorsOf, writeOf } from "./connection.ts";
 
 export type AttachedOptions = {
   readonly id: string;
@@ -37,7 +37,7 @@ export class AttachedClient implements GatewayClient {
   hasFailed = false;
   private readonly options: AttachedOptions;
   private readonly process: VolumeNode | null;
-  private readonly writer: Writer = { firstWriteAt: null, leftAt: null };
+  private readonly writer: WriterHistory = { firstWriteAt: null, leftAt: null };
   private readonly socket: (() => void)[] = [];
   private connection: Connection | null = null;
   private isWaiting = false;
@@ -145,7 +145,7 @@ export class AttachedClient implements GatewayClient {
   private prepare(io: Io): () => void {
     const { history, keepsAnswered } = this.options;
     const { request } = io;
-    const answer = (judge: () => Partial<Outcome> | undefined): Done => {
+    const answer = (judge: () => Partial<IoOutcome> | undefined): Done => {
       return (error) => {
         if (this.open.has(io)) this.end(io, { ...(error === null ? judge() : {}), error });
       };
@@ -186,7 +186,7 @@ export class AttachedClient implements GatewayClient {
     this.isWaiting = this.connection?.write(writeOf(request, finish)) === false;
   }
 
-  private end(io: Io, outcome: Outcome): void {
+  private end(io: Io, outcome: IoOutcome): void {
     this.hasFailed ||= outcome.error !== null;
     this.open.delete(io);
     io.outcome = outcome;

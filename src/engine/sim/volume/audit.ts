@@ -19,7 +19,7 @@ import { ownerStatus } from "../../volume/status.ts";
 import { BLOCK_BYTES, type VolumeMap } from "../../wire/volume-messages.ts";
 import { runFor } from "../world/steer.ts";
 import type { VolumeCluster } from "./cluster.ts";
-import type { IoRequest, Outcome } from "./connection.ts";
+import type { IoOutcome, IoRequest } from "./connection.ts";
 import type { Workload } from "./workload.ts";
 
 const WHOLE_MS = 60_000;
@@ -61,7 +61,7 @@ function checkAccounts({ table, budget, host }: BlockStore): void {
 }
 
 /** The final checks of a volume's seed run. The methods throw BrokenInvariant. */
-export class Audit {
+export class VolumeAudit {
   private readonly cluster: VolumeCluster;
   private readonly map: VolumeMap;
   private readonly workload: Workload;
@@ -144,7 +144,7 @@ export class Audit {
     world.startNode(spared);
   }
 
-  succeed(request: IoRequest): Outcome {
+  succeed(request: IoRequest): IoOutcome {
     const outcome = this.ask(request);
     if (outcome.error === null) return outcome;
     throw new BrokenInvariant(`L1 a ${request.kind} fails on a whole volume: ${outcome.error}`);
@@ -187,7 +187,7 @@ export class Audit {
     }
   }
 
-  private ask(request: IoRequest): Outcome {
+  private ask(request: IoRequest): IoOutcome {
     for (let tries = 0; tries < CONNECTIONS_MAX; tries++) {
       this.awaitWhole();
       const owner = this.cluster.activeOwner(this.map.id);

@@ -3,12 +3,12 @@
  * It knows nothing of owners or epochs: only the clients' requests, the responses, and their order.
  */
 import { SECTOR_BYTES } from "../host/files.ts";
-import { hex, type Sectors, valuesIn } from "./history.ts";
+import { hex, type Sectors, sectorValuesIn } from "./history.ts";
 
 /** One connection. The times are counts of events in this history. */
-export type Writer = { firstWriteAt: number | null; leftAt: number | null };
-export type Sent = {
-  readonly writer: Writer;
+export type WriterHistory = { firstWriteAt: number | null; leftAt: number | null };
+export type SentWrite = {
+  readonly writer: WriterHistory;
   readonly value: number;
   readonly sentAt: number;
   answeredAt: number;
@@ -16,22 +16,24 @@ export type Sent = {
   isKept: boolean;
 };
 /** For each sector: when the newest write that binds a read was sent, and when its connection began to write. */
-export type Bounds = Sectors & { readonly newest: readonly { sentAt: number; beganAt: number }[] };
+export type ClientReadBounds = Sectors & {
+  readonly newest: readonly { sentAt: number; beganAt: number }[];
+};
 
 const NEVER = Number.POSITIVE_INFINITY;
-const NOBODY: Writer = { firstWriteAt: 0, leftAt: null };
+const NOBODY: WriterHistory = { firstWriteAt: 0, leftAt: null };
 
 export class ClientHistory {
   private readonly report: (violation: string) => void;
-  private readonly sectors = new Map<number, Sent[]>();
-  private readonly all: Sent[] = [];
+  private readonly sectors = new Map<number, SentWrite[]>();
+  private readonly all: SentWrite[] = [];
   private now = 0;
 
   constructor(report: (violation: string) => void) {
     this.report = report;
   }
 
-  sent(writer: Writer, { from, to }: Sectors, value: number): Sent {
+  sent(writer: WriterHistory, { from, to }: Sectors, value: number): SentWrite {
     const sent = { writer, value, sentAt: ++this.now, answeredAt: NEVER, isKept: false };
     writer.firstWriteAt ??= sent.sentAt;
     this.all.push(sent);
@@ -39,23 +41,23 @@ export class ClientHistory {
     return sent;
   }
 
-  answered(sent: Sent, isKept: boolean): void {
+  answered(sent: SentWrite, isKept: boolean): void {
     sent.answeredAt = ++this.now;
     sent.isKept = isKept;
   }
 
-  left(writer: Writer): void {
+  left(writer: WriterHistory): void {
     writer.leftAt ??= ++this.now;
   }
 
   /** The writes that a flush which starts now on this connection must make durable. */
-  answeredBy(writer: Writer): Sent[] {
+  answeredBy(writer: WriterHistory): SentWrite[] {
     return this.all.filter(
       (sent) => sent.writer === writer && sent.answeredAt < NEVER && !sent.isKept,
     );
   }
 
-  flushed(writes: readonly Sent[]): void {
+  flushed(writes: readonly SentWrite[]): void {
     for (const sent of writes) sent.isKept = true;
   }
 
@@ -65,7 +67,7 @@ export class ClientHistory {
   }
 
   /** A read must see every durable write, and every write that was acknowledged on its own connection. */
-  boundsNow(reader: Writer, sectors: Sectors): Bounds {
+  boundsNow(reader: WriterHistory, sectors: Sectors): ClientReadBounds {
     const newest: { sentAt: number; beganAt: number }[] = [];
     for (let number = sectors.from; number < sectors.to; number++) {
       const binding = this.writesTo(number).filter(
@@ -80,8 +82,8 @@ export class ClientHistory {
   }
 
   /** Judges the data that a read returned. */
-  read({ from, newest }: Bounds, data: Uint8Array): void {
-    for (const [index, value] of valuesIn(data).entries()) {
+  read({ from, newest }: ClientReadBounds, data: Uint8Array): void {
+    for (const [index, value] of sectorValuesIn(data).entries()) {
       const { sentAt = 0, beganAt = 0 } = newest[index] ?? {};
       const at = (from + index) * SECTOR_BYTES;
       const current = this.writesTo(from + index).filter(
@@ -97,7 +99,7 @@ export class ClientHistory {
     }
   }
 
-  private writesTo(sector: number): Sent[] {
+  private writesTo(sector: number): SentWrite[] {
     return this.sectors.getOrInsertComputed(sector, () => [
       { writer: NOBODY, value: 0, sentAt: 0, answeredAt: 0, isKept: true },
     ]);

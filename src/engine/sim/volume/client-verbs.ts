@@ -12,9 +12,9 @@ import type { VolumeNode } from "../../volume/node.ts";
 import { editVolume } from "../../volume/operator.ts";
 import type { VolumeStatus } from "../../volume/status.ts";
 import type { Verb } from "../scenario/area.ts";
-import { nodeAmong, type Words } from "../scenario/words.ts";
+import { nodeAmong, type VerbArgs } from "../scenario/words.ts";
 import { runFor } from "../world/steer.ts";
-import { bytesOf } from "./io-verbs.ts";
+import { parseSizeArg } from "./io-verbs.ts";
 import {
   type ScenarioVolume,
   type ScriptedVolumes,
@@ -24,7 +24,7 @@ import {
 
 function edit(
   scenario: ScriptedVolumes,
-  words: Words,
+  words: VerbArgs,
   volume: ScenarioVolume,
   change: Edit,
 ): string[] {
@@ -51,7 +51,7 @@ const mirrorVerb = (kind: "add" | "remove", summary: string): Verb<VolumeSim> =>
   },
 });
 
-function moveMirror({ scenario }: VolumeSim, words: Words): string[] {
+function moveMirror({ scenario }: VolumeSim, words: VerbArgs): string[] {
   const isResumed = words.option("resume");
   const volume = scenario.volume(words.text("volume"));
   const from = nodeAmong(scenario.cluster.nodeIds, words.text("from"));
@@ -164,7 +164,7 @@ export const clientVerbs: readonly Verb<VolumeSim>[] = [
     summary: "make a volume larger; a client connects again with its next request",
     run({ scenario }, words) {
       const volume = scenario.volume(words.text("volume"));
-      const sizeBytes = bytesOf(words, "the size", words.text("size"));
+      const sizeBytes = parseSizeArg(words, "the size", words.text("size"));
       return edit(scenario, words, volume, { kind: "resize", sizeBytes });
     },
   },

@@ -22,11 +22,11 @@ import { describePaxos, PaxosCluster, type PaxosWorldOptions } from "../paxos/wo
 import type { WireCodec } from "../world/courier.ts";
 import { DAEMON } from "../world/process.ts";
 import { runFor } from "../world/steer.ts";
-import { type Body, isVolumeMessage, VolumeDaemon } from "./daemon.ts";
-import { Gate } from "./gate.ts";
+import { type DaemonMessage, isVolumeMessage, VolumeDaemon } from "./daemon.ts";
+import { TxnFaultFilter } from "./txn-faults.ts";
 
 /** Either a cluster that has other services too, or the options of a new one. */
-export type ClusterOptions = {
+export type VolumeClusterOptions = {
   readonly limits: VolumeLimits;
   /** The number of lanes of each node. The default is one. */
   readonly laneCounts?: readonly number[] | undefined;
@@ -37,7 +37,7 @@ const REQUEST_PREFIX = Uint8Array.of(0);
 const VOLUME_PREFIX = Uint8Array.of(1);
 
 /** Real nodes use separate connections for the two tables. Here the first byte tells them apart. */
-export const volumeWire: WireCodec<Body, Answer, Body, Answer> = {
+export const volumeWire: WireCodec<DaemonMessage, Answer, DaemonMessage, Answer> = {
   encodeRequest: (body) =>
     isVolumeMessage(body)
       ? concatBytes(VOLUME_PREFIX, volumeMessages.encode(body))
@@ -62,15 +62,15 @@ export function describeVolume(body: unknown): string {
 }
 
 export class VolumeCluster {
-  readonly world: HostWorld<Body, Answer>;
+  readonly world: HostWorld<DaemonMessage, Answer>;
   readonly nodeIds: readonly NodeId[];
-  readonly gate = new Gate();
+  readonly gate = new TxnFaultFilter();
   readonly limits: VolumeLimits;
   private readonly laneCounts: readonly number[];
   /** The daemon that each node runs, or ran last. */
   readonly daemons = new Map<NodeId, VolumeDaemon>();
 
-  constructor({ limits, laneCounts = [], ...options }: ClusterOptions) {
+  constructor({ limits, laneCounts = [], ...options }: VolumeClusterOptions) {
     const paxos =
       "paxos" in options
         ? options.paxos
@@ -78,7 +78,7 @@ export class VolumeCluster {
     this.limits = limits;
     this.laneCounts = laneCounts;
     this.nodeIds = paxos.nodeIds;
-    this.world = paxos.addLayer<Body>("volumes", (host) =>
+    this.world = paxos.addLayer<DaemonMessage>("volumes", (host) =>
       this.start(host, paxos.coreOf(host.self).state),
     );
   }
@@ -237,7 +237,10 @@ export class VolumeCluster {
     if (this.world.node(id).paused) this.world.resumeNode(id);
   }
 
-  private start(host: SimHostOptions<Body>, replica: { readonly map: ClusterMap }): VolumeDaemon {
+  private start(
+    host: SimHostOptions<DaemonMessage>,
+    replica: { readonly map: ClusterMap },
+  ): VolumeDaemon {
     const { world, limits } = this;
     const { self } = host;
     const daemon = new VolumeDaemon({

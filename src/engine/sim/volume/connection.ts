@@ -11,7 +11,7 @@ import { dataOffset, type Extent, type Range } from "../../volume/runs.ts";
 import { BLOCK_BYTES, bodyBytes, DATA, HOLE, ZERO } from "../../wire/volume-messages.ts";
 import { SECTOR_BYTES } from "../host/files.ts";
 import type { VolumeCluster } from "./cluster.ts";
-import type { History, Sectors, Written } from "./history.ts";
+import type { RankedWrite, Sectors, VolumeHistory } from "./history.ts";
 
 export type WriteRequest = {
   readonly kind: "write";
@@ -27,12 +27,12 @@ export type IoRequest =
   | { readonly kind: "read" | "extents"; readonly range: Range }
   | { readonly kind: "flush" };
 
-export type Outcome = {
+export type IoOutcome = {
   readonly error: IoError | "closed" | null;
   readonly data?: Uint8Array;
   readonly extents?: readonly Extent[];
 };
-export type Io = { readonly request: IoRequest; outcome: Outcome | null; onEnd: () => void };
+export type Io = { readonly request: IoRequest; outcome: IoOutcome | null; onEnd: () => void };
 
 export const BLOCK_SECTORS = BLOCK_BYTES / SECTOR_BYTES;
 export const sectorsOf = ({ first, count }: Range): Sectors => ({
@@ -59,13 +59,13 @@ export function writeOf({ content, sectors, value }: WriteRequest, done: Done, d
 export type ConnectionOptions = {
   readonly id: string;
   readonly cluster: VolumeCluster;
-  readonly history: History;
+  readonly history: VolumeHistory;
   readonly owner: Owner;
   /** Whether a write must be durable once it is acknowledged, without a flush. */
   readonly keepsAnswered: boolean;
 };
 
-export class Connection implements Client {
+export class OwnerConnection implements Client {
   readonly id: string;
   readonly node: NodeId;
   readonly epoch: number;
@@ -160,8 +160,8 @@ export class Connection implements Client {
   private write(disk: Disk, io: Io, request: WriteRequest): void {
     const { sectors, value, isFua } = request;
     const { history, keepsAnswered } = this.options;
-    let written: Written | null = null;
-    const entered = (): Written => {
+    let written: RankedWrite | null = null;
+    const entered = (): RankedWrite => {
       written ??= history.admitted(this.epoch, sectors, value);
       return written;
     };
@@ -227,7 +227,7 @@ export class Connection implements Client {
     };
   }
 
-  private end(io: Io, outcome: Outcome): void {
+  private end(io: Io, outcome: IoOutcome): void {
     this.open.delete(io);
     io.outcome = outcome;
     io.onEnd();

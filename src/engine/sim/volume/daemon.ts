@@ -11,19 +11,20 @@ import { LanePlace, laneOfName, newTallies } from "../../volume/lanes.ts";
 import { VolumeNode } from "../../volume/node.ts";
 import type { WireRequest } from "../../wire/messages.ts";
 import { type VolumeMessage, volumeMessages } from "../../wire/volume-messages.ts";
-import { type Asked, SimHost, type SimHostOptions } from "../host/host.ts";
+import { type HostRequestEvent, SimHost, type SimHostOptions } from "../host/host.ts";
 
-export type Body = WireRequest | VolumeMessage;
+export type DaemonMessage = WireRequest | VolumeMessage;
 
 const VOLUME_KINDS: ReadonlySet<string> = new Set(volumeMessages.kinds);
-export const isVolumeMessage = (body: Body): body is VolumeMessage => VOLUME_KINDS.has(body.kind);
+export const isVolumeMessage = (body: DaemonMessage): body is VolumeMessage =>
+  VOLUME_KINDS.has(body.kind);
 
 /** Timers whose work is a plain call, rather than the rest of a task. */
 const PLAIN_TIMER = /^volume\.(tick|catalog|send|local)\./;
 const PASS_MS = 1;
 const MAPS_CHANGED = replicatedKeys.serviceLast("volume");
 
-export type DaemonOptions = SimHostOptions<Body> & {
+export type DaemonOptions = SimHostOptions<DaemonMessage> & {
   readonly limits: VolumeLimits;
   readonly layout: VolumeHost["layout"];
   readonly laneCount: number;
@@ -69,7 +70,7 @@ export class VolumeDaemon extends SimHost<VolumeMessage> {
   }
 
   /** All of a peer's messages arrive in one lane, as from a peer with fewer lanes, and are forwarded from there. */
-  protected serve({ id, from, body }: Asked<Body>): boolean {
+  protected serve({ id, from, body }: HostRequestEvent<DaemonMessage>): boolean {
     if (!isVolumeMessage(body)) return false;
     this.hooks.forget(id);
     this.receive(laneOfName(from, this.laneCount), from, body);

@@ -6,9 +6,9 @@ import type { NodeId } from "../../base/ids.ts";
 import { nextBelow, nextChance, pickRandom } from "../../base/prng.ts";
 import { startOf } from "../../volume/layers/tree.ts";
 import { BLOCK_BYTES } from "../../wire/volume-messages.ts";
-import { healLinks, healNode, replayOne } from "../seeds/seed-run.ts";
-import { rot } from "./rot.ts";
-import { type SequenceOptions, Sequences } from "./sequences.ts";
+import { healLinks, healNode, replayOldMessage } from "../seeds/seed-run.ts";
+import { injectBitRot } from "./rot.ts";
+import { FaultSequences, type SequenceOptions } from "./sequences.ts";
 
 const POWER_FAULTS = ["power", "blackout", "ambush", "flush", "takeover", "checkpoint"] as const;
 const OTHER_FAULTS = [
@@ -25,7 +25,7 @@ const REPLAYED = [
   ...["volume.open", "volume.opened", "volume.client-write", "volume.client-answer"],
 ];
 /** The steps of takeover, resync and checkpoint at which a node may lose power. */
-const AMBUSHES = [
+const POWER_CUT_POINTS = [
   ...["volume.attached", "volume.rewind", "volume.copy", "volume.join", "volume.done"].map(
     (what) => ({ kind: "send", what }) as const,
   ),
@@ -60,7 +60,7 @@ export class VolumeFaults {
     const { cluster, rng, map } = this.options;
     const { world, nodeIds, gate, limits } = cluster;
     const { network } = world;
-    const sequences = new Sequences(this.options);
+    const sequences = new FaultSequences(this.options);
     const owner = cluster.ownersOf(map.id)[0]?.state.host.self;
     const id = owner !== undefined && nextChance(rng, 0.25) ? owner : pickRandom(rng, nodeIds);
     const copies = { volume: map.id, to: id, stamp: null };
@@ -72,7 +72,13 @@ export class VolumeFaults {
       ambush: () => {
         const scope = pickRandom(rng, ["node", "node", "process", "cluster"] as const);
         const nth = 1 + nextBelow(rng, 3);
-        world.crashAt({ ...pickRandom(rng, AMBUSHES), when: "after", nth, scope, keep: "random" });
+        world.crashAt({
+          ...pickRandom(rng, POWER_CUT_POINTS),
+          when: "after",
+          nth,
+          scope,
+          keep: "random",
+        });
       },
       flush: () => sequences.blackoutAfterFlush(),
       takeover: () => sequences.blackoutAfterTakeover(id),
@@ -90,7 +96,7 @@ export class VolumeFaults {
       cut: () => network.cut(id, pickRandom(rng, nodeIds)),
       isolate: () => sequences.isolate(id),
       claim: () => cluster.claim(id, map.id),
-      replay: () => replayOne(world, rng, { kinds: REPLAYED, withinMs: 500 }),
+      replay: () => replayOldMessage(world, rng, { kinds: REPLAYED, withinMs: 500 }),
       gap: () => {
         for (const to of nodeIds)
           if (to === id || nextChance(rng, 0.3)) gate.add("drop", { ...copies, to });
@@ -117,7 +123,7 @@ export class VolumeFaults {
   cutAllPower(): void {
     const { cluster, rng, losesPower } = this.options;
     if (losesPower)
-      new Sequences(this.options).rewriteDuringCheckpoint(pickRandom(rng, cluster.nodeIds));
+      new FaultSequences(this.options).rewriteDuringCheckpoint(pickRandom(rng, cluster.nodeIds));
     for (const id of cluster.nodeIds) cluster.world.crashNode(id);
   }
 
@@ -148,7 +154,8 @@ export class VolumeFaults {
       const layers = node.mapOf(map.id)?.tree?.layers;
       const start = layers === undefined ? 0 : startOf(pickRandom(rng, layers));
       const offset = (start + first) * BLOCK_BYTES + nextBelow(rng, BLOCK_BYTES);
-      if (rot(node, cluster.world.filesOf(id), map.name, offset) !== null) this.rotted.add(first);
+      if (injectBitRot(node, cluster.world.filesOf(id), map.name, offset) !== null)
+        this.rotted.add(first);
     }
     if (node === null || nextChance(rng, 0.7)) return;
     cluster.kill(id);

@@ -7,13 +7,13 @@ import { SECTOR_BYTES } from "../host/files.ts";
 
 /** Sectors `[from, to)`. */
 export type Sectors = { readonly from: number; readonly to: number };
-export type Written = Sectors & { readonly value: number; readonly rank: number };
+export type RankedWrite = Sectors & { readonly value: number; readonly rank: number };
 /** What a read must at least return: a rank for each of its sectors. */
-export type Bounds = Sectors & { readonly epoch: number; readonly ranks: readonly number[] };
+export type ReadBounds = Sectors & { readonly epoch: number; readonly ranks: readonly number[] };
 
 type Sector = {
   /** The writes that the sector may still hold. */
-  writes: Pick<Written, "value" | "rank">[];
+  writes: Pick<RankedWrite, "value" | "rank">[];
   /** The newest write that no failure may lose. */
   kept: number;
   /** The newest write that was answered or read. It binds only its own epoch. */
@@ -25,7 +25,7 @@ const epochOf = (rank: number): number => Math.floor(rank / RANKS_PER_EPOCH);
 export const hex = (value: number): string => value.toString(16).padStart(8, "0");
 
 /** The value that fills each sector; null for a sector that mixes two. */
-export function valuesIn(data: Uint8Array): (number | null)[] {
+export function sectorValuesIn(data: Uint8Array): (number | null)[] {
   const words = new Uint32Array(data.buffer, data.byteOffset, data.length / 4);
   const step = SECTOR_BYTES / 4;
   const values: (number | null)[] = [];
@@ -38,13 +38,13 @@ export function valuesIn(data: Uint8Array): (number | null)[] {
   return values;
 }
 
-export class History {
+export class VolumeHistory {
   private readonly report: (violation: string) => void;
   private readonly sectors = new Map<number, Sector>();
   /** Answered writes that no answered flush has covered. */
-  private unflushed: Written[] = [];
+  private unflushed: RankedWrite[] = [];
   /** For each copy that is being taken, the writes that were admitted meanwhile. */
-  private readonly copies = new Set<Written[]>();
+  private readonly copies = new Set<RankedWrite[]>();
   private writeCount = 0;
   private answeringEpoch = 0;
 
@@ -53,7 +53,7 @@ export class History {
   }
 
   /** Records an admitted write. From now on it may take effect, even if it fails. */
-  admitted(epoch: number, sectors: Sectors, value: number): Written {
+  admitted(epoch: number, sectors: Sectors, value: number): RankedWrite {
     const written = { ...sectors, value, rank: epoch * RANKS_PER_EPOCH + ++this.writeCount };
     for (const sector of this.each(written)) sector.writes.push(written);
     for (const later of this.copies) later.push(written);
@@ -67,24 +67,24 @@ export class History {
     this.answeringEpoch = Math.max(this.answeringEpoch, epoch);
   }
 
-  wrote(written: Written, isKept: boolean): void {
+  wrote(written: RankedWrite, isKept: boolean): void {
     for (const sector of this.each(written)) sector.seen = Math.max(sector.seen, written.rank);
     if (isKept) this.flushed([written]);
     else this.unflushed.push(written);
   }
 
   /** The writes that a flush which starts now must make durable. */
-  toFlush(epoch: number): readonly Written[] {
+  toFlush(epoch: number): readonly RankedWrite[] {
     return this.unflushed.filter(({ rank }) => epochOf(rank) === epoch);
   }
 
-  flushed(writes: readonly Written[]): void {
+  flushed(writes: readonly RankedWrite[]): void {
     for (const written of writes)
       for (const sector of this.each(written)) sector.kept = Math.max(sector.kept, written.rank);
     this.unflushed = this.unflushed.filter((written) => !writes.includes(written));
   }
 
-  boundsNow(epoch: number, sectors: Sectors): Bounds {
+  boundsNow(epoch: number, sectors: Sectors): ReadBounds {
     const ranks = this.each(sectors).map(({ kept, seen }) =>
       epochOf(seen) === epoch ? seen : kept,
     );
@@ -97,7 +97,7 @@ export class History {
    */
   copyFromNow(epoch: number, sectors: Sectors): (isWithinEpoch: boolean) => Set<number>[] {
     const before = this.each(sectors).map((sector) => ({ ...sector, writes: [...sector.writes] }));
-    const later: Written[] = [];
+    const later: RankedWrite[] = [];
     this.copies.add(later);
     return (isWithinEpoch) => {
       this.copies.delete(later);
@@ -112,8 +112,8 @@ export class History {
   }
 
   /** Judges the data that a read returned. */
-  read(bounds: Bounds, data: Uint8Array): void {
-    for (const [index, value] of valuesIn(data).entries()) {
+  read(bounds: ReadBounds, data: Uint8Array): void {
+    for (const [index, value] of sectorValuesIn(data).entries()) {
       const number = bounds.from + index;
       if (value === null)
         this.report(`V2 the sector at ${number * SECTOR_BYTES} mixes two contents`);
@@ -122,12 +122,12 @@ export class History {
   }
 
   /** Judges sectors that block status reported as a hole or as zeros. */
-  readsAsZero(bounds: Bounds, { from, to }: Sectors): void {
+  readsAsZero(bounds: ReadBounds, { from, to }: Sectors): void {
     for (let number = from; number < to; number++) if (!this.saw(bounds, number, 0, "V4")) return;
   }
 
   private saw(
-    { epoch, from, ranks }: Bounds,
+    { epoch, from, ranks }: ReadBounds,
     number: number,
     value: number,
     as: "V4" | null,

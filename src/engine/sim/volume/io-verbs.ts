@@ -15,16 +15,16 @@ import {
 } from "../../wire/volume-messages.ts";
 import { SECTOR_BYTES } from "../host/files.ts";
 import type { Verb } from "../scenario/area.ts";
-import { nodeAmong, type Words } from "../scenario/words.ts";
+import { nodeAmong, type VerbArgs } from "../scenario/words.ts";
 import { readMirror } from "./audit.ts";
 import { sectorsOf } from "./connection.ts";
 import type { Sectors } from "./history.ts";
-import type { Asker, ScriptedVolumes, VolumeSim } from "./scripted.ts";
+import type { IoRequester, ScriptedVolumes, VolumeSim } from "./scripted.ts";
 
 const KIND_NAMES = ["hole", "data", "zero", "unknown"];
 
 /** Parses a size such as `4096`, `64K`, `64M` or `1G`. */
-export function bytesOf(words: Words, name: string, text: string): number {
+export function parseSizeArg(words: VerbArgs, name: string, text: string): number {
   const [, digits, unit = ""] = /^(\d{1,13})([KMGT]?)$/.exec(text) ?? [];
   if (digits === undefined)
     throw words.refuse(`${name} is ${text}, expected bytes, such as 4096, 64K or 64M`);
@@ -37,7 +37,7 @@ export const mirrorAmong = ({ mirrors }: VolumeMap, name: string): NodeId =>
     name,
   );
 
-function checkSpan(words: Words, map: VolumeMap, at: number, bytes: number, unit: number): void {
+function checkSpan(words: VerbArgs, map: VolumeMap, at: number, bytes: number, unit: number): void {
   if (at % unit !== 0 || bytes % unit !== 0 || bytes === 0)
     throw words.refuse(`[${at}, ${at + bytes}) is not one or more whole units of ${unit} bytes`);
   if (at + bytes > map.sizeBytes)
@@ -46,22 +46,22 @@ function checkSpan(words: Words, map: VolumeMap, at: number, bytes: number, unit
     );
 }
 
-export function rangeOf(words: Words, map: VolumeMap, blocksMax: number): Range {
-  const at = bytesOf(words, "at", words.key("at") ?? "0");
+export function readRangeArgs(words: VerbArgs, map: VolumeMap, blocksMax: number): Range {
+  const at = parseSizeArg(words, "at", words.key("at") ?? "0");
   const count = words.count("count", 1, blocksMax);
   checkSpan(words, map, at, count * BLOCK_BYTES, BLOCK_BYTES);
   return { first: at / BLOCK_BYTES, count };
 }
 
-function writtenSectors(words: Words, map: VolumeMap): Sectors {
-  if (!words.has("bytes")) return sectorsOf(rangeOf(words, map, WRITE_BLOCKS_MAX));
-  const at = bytesOf(words, "at", words.key("at") ?? "0");
+function writtenSectors(words: VerbArgs, map: VolumeMap): Sectors {
+  if (!words.has("bytes")) return sectorsOf(readRangeArgs(words, map, WRITE_BLOCKS_MAX));
+  const at = parseSizeArg(words, "at", words.key("at") ?? "0");
   const bytes = words.count("bytes", 0, (WRITE_BLOCKS_MAX - 1) * BLOCK_BYTES);
   checkSpan(words, map, at, bytes, SECTOR_BYTES);
   return { from: at / SECTOR_BYTES, to: (at + bytes) / SECTOR_BYTES };
 }
 
-function clientOf({ cluster }: ScriptedVolumes, words: Words): Omit<Asker, "label"> {
+function clientOf({ cluster }: ScriptedVolumes, words: VerbArgs): Omit<IoRequester, "label"> {
   const via = words.key("via");
   const client = words.key("client") ?? "1";
   return { client, via: via === null ? null : nodeAmong(cluster.nodeIds, via) };
@@ -90,7 +90,7 @@ function emptyingVerb(name: string, content: number, summary: string): Verb<Volu
     summary,
     run({ scenario }, words) {
       const volume = scenario.volume(words.text("volume"));
-      const range = rangeOf(words, volume.map, DATA_BLOCKS_MAX);
+      const range = readRangeArgs(words, volume.map, DATA_BLOCKS_MAX);
       const request = { content, sectors: sectorsOf(range), value: 0, isFua: words.flag("fua") };
       const asker = { ...clientOf(scenario, words), label: `${name} ${rangeText(range)}` };
       words.done();
@@ -133,7 +133,7 @@ export const ioVerbs: readonly Verb<VolumeSim>[] = [
     run({ scenario }, words) {
       const volume = scenario.volume(words.text("volume"));
       const { map } = volume;
-      const range = rangeOf(words, map, DATA_BLOCKS_MAX);
+      const range = readRangeArgs(words, map, DATA_BLOCKS_MAX);
       const from = words.key("from");
       const asker = { ...clientOf(scenario, words), label: `read ${rangeText(range)}` };
       words.done();
@@ -155,7 +155,7 @@ export const ioVerbs: readonly Verb<VolumeSim>[] = [
     summary: "block status: which blocks hold data, zeros or a hole",
     run({ scenario }, words) {
       const volume = scenario.volume(words.text("volume"));
-      const range = rangeOf(words, volume.map, DATA_BLOCKS_MAX);
+      const range = readRangeArgs(words, volume.map, DATA_BLOCKS_MAX);
       const asker = { ...clientOf(scenario, words), label: `map ${rangeText(range)}` };
       words.done();
       return scenario.ask(volume, asker, { kind: "extents", range }, ({ extents = [] }) =>

@@ -5,14 +5,14 @@ import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import type { FilesCopy, SimFiles } from "../host/files.ts";
 import type { Verb } from "../scenario/area.ts";
-import { nodeAmong, type Words } from "../scenario/words.ts";
+import { nodeAmong, type VerbArgs } from "../scenario/words.ts";
 import { runNow } from "../world/steer.ts";
-import { bytesOf } from "./io-verbs.ts";
-import { rot } from "./rot.ts";
+import { parseSizeArg } from "./io-verbs.ts";
+import { injectBitRot } from "./rot.ts";
 import type { ScriptedVolumes, VolumeSim } from "./scripted.ts";
 
 /** Reads its arguments, and returns the function that acts. */
-type Action = (scenario: ScriptedVolumes, id: NodeId, words: Words) => () => string | null;
+type Action = (scenario: ScriptedVolumes, id: NodeId, words: VerbArgs) => () => string | null;
 
 /** The first of the node's disks that has mirrors, or else its own directory. */
 const mirrorFilesOf = ({ world }: ScriptedVolumes["cluster"], id: NodeId): SimFiles =>
@@ -63,7 +63,7 @@ const actions: Readonly<Record<string, Action>> = {
       return `${id}: the disk of its mirrors is full`;
     },
   room({ cluster }, id, words) {
-    const bytes = bytesOf(words, "the room", words.text("size"));
+    const bytes = parseSizeArg(words, "the room", words.text("size"));
     return () => {
       mirrorFilesOf(cluster, id).leaveFree(cluster.limits.reserveBytes + bytes);
       return `${id}: the disk of its mirrors has ${bytes} bytes above the reserve`;
@@ -93,14 +93,16 @@ const actions: Readonly<Record<string, Action>> = {
       return `${id}: its faults have ended`;
     },
   rot(scenario, id, words) {
-    const offset = bytesOf(words, "the offset", words.text("offset"));
+    const offset = parseSizeArg(words, "the offset", words.text("offset"));
     const { name, sizeBytes } = scenario.volume(words.key("volume")).map;
     if (offset >= sizeBytes)
       throw words.refuse(`${offset} is outside ${name}, which has ${sizeBytes} bytes`);
     return () => {
       const node = scenario.cluster.nodeOf(id);
       const file =
-        node === null ? null : rot(node, mirrorFilesOf(scenario.cluster, id), name, offset);
+        node === null
+          ? null
+          : injectBitRot(node, mirrorFilesOf(scenario.cluster, id), name, offset);
       if (file !== null) return `${id}: flipped a bit of byte ${offset} in ${file}`;
       throw new EngineError(
         "NOT_FOUND",

@@ -13,10 +13,10 @@ import { createVolume, deleteVolume, recoverVolume } from "../../volume/operator
 import { blocksIn, type Range, rangeText } from "../../volume/runs.ts";
 import { BLOCK_BYTES, type VolumeMap } from "../../wire/volume-messages.ts";
 import type { Verb } from "../scenario/area.ts";
-import { nodeAmong, type Words } from "../scenario/words.ts";
+import { nodeAmong, type VerbArgs } from "../scenario/words.ts";
 import { runFor } from "../world/steer.ts";
 import type { Trace } from "../world/trace.ts";
-import { bytesOf, mirrorAmong } from "./io-verbs.ts";
+import { mirrorAmong, parseSizeArg } from "./io-verbs.ts";
 import {
   type ScenarioVolume,
   type ScriptedVolumes,
@@ -29,21 +29,21 @@ export const DRAFT_FORM = "[mirrors=3] [write-quorum=2] [answer=window|applied|d
 const PLACED_FORM = `${DRAFT_FORM} [on=a,b,c] [exclusive] [--reuse-name] [start]`;
 
 export function draftOf(
-  words: Words,
+  words: VerbArgs,
   name: string,
   size: string,
   usualAnswer: (typeof ANSWER_MODES)[number] = "window",
 ): VolumeDraft {
   return {
     name,
-    sizeBytes: bytesOf(words, "the size", size),
+    sizeBytes: parseSizeArg(words, "the size", size),
     mirrors: words.has("mirrors") ? words.count("mirrors") : undefined,
     writeQuorum: words.has("write-quorum") ? words.count("write-quorum") : undefined,
     answer: words.oneOf("answer", ANSWER_MODES, usualAnswer),
   };
 }
 
-const placedDraftOf = (words: Words, size: string): VolumeDraft & { reusesName: boolean } => ({
+const placedDraftOf = (words: VerbArgs, size: string): VolumeDraft & { reusesName: boolean } => ({
   reusesName: words.option("reuse-name"),
   ...draftOf(words, words.text("name"), size),
   on: words.key("on")?.split(","),

@@ -11,7 +11,7 @@ export const BALANCER = "balancer";
 export const OWN_CLUSTER = "own";
 
 /** The server at an address, which runs on the machine `node`. A member's `id` is also its address. */
-export type Server = {
+export type AddressedServer = {
   readonly node: NodeId;
   readonly id: string;
   readonly fingerprint: string | null;
@@ -19,20 +19,24 @@ export type Server = {
   readonly report?: Report;
 };
 
-const serverOf = (node: NodeId, id: string, cluster = OWN_CLUSTER): Server => ({
+const serverOf = (node: NodeId, id: string, cluster = OWN_CLUSTER): AddressedServer => ({
   node,
   id,
   fingerprint: `${cluster}.${id}`,
 });
 
-function reportOf({ id, fingerprint }: Server, all: readonly Server[], version: number): Report {
+function reportOf(
+  { id, fingerprint }: AddressedServer,
+  all: readonly AddressedServer[],
+  version: number,
+): Report {
   const members = all.map((each) => ({ ...each, admin: each.id }));
   return { id, fingerprint, nbd: id, members, version, isLeader: false };
 }
 
 export class RemoteAddresses {
-  members: Server[];
-  private readonly others: Server[] = [];
+  members: AddressedServer[];
+  private readonly others: AddressedServer[] = [];
   private readonly cluster: VolumeCluster;
   private readonly rng: Prng;
 
@@ -43,7 +47,7 @@ export class RemoteAddresses {
   }
 
   /** The server that an address leads to. The load balancer's address leads to a random one. */
-  serverAt(address: string): Server {
+  serverAt(address: string): AddressedServer {
     const { members, others, rng } = this;
     const found = [...members, ...others].find(({ id }) => id === address);
     return found ?? pickRandom(rng, nextChance(rng, 0.7) ? members : [...members, ...others]);
@@ -53,7 +57,7 @@ export class RemoteAddresses {
     const { members, others, rng } = this;
     const old = pickRandom(rng, members);
     const foreign = serverOf(old.node, old.id, "other");
-    const successors: Server[] = [
+    const successors: AddressedServer[] = [
       { ...old, report: reportOf(old, members, others.length) },
       { ...foreign, report: reportOf(foreign, [foreign], Number.MAX_SAFE_INTEGER) },
       { ...old, fingerprint: null },

@@ -10,7 +10,7 @@ import type { Done, IoError } from "../../volume/disk.ts";
 import type { VolumeNode } from "../../volume/node.ts";
 import { BLOCK_BYTES, type VolumeMap } from "../../wire/volume-messages.ts";
 import type { VolumeCluster } from "./cluster.ts";
-import type { Server } from "./remote-addresses.ts";
+import type { AddressedServer } from "./remote-addresses.ts";
 
 const POLL_MS = 10;
 const CONFIRM_MS = 2;
@@ -22,7 +22,7 @@ export type LinkOptions = {
   /** Whether a cut also swallows a close. Only an exclusive volume is then safe from two writers. */
   readonly losesCloses: boolean;
 };
-type Call = { readonly address: string; readonly server: Server; readonly id: string };
+type Call = { readonly address: string; readonly server: AddressedServer; readonly id: string };
 
 export class SimulatedLink implements Link {
   readonly node: string;

@@ -12,7 +12,7 @@ import type { Done } from "../../volume/disk.ts";
 import { attachmentTag, RUN_DIGITS } from "../../volume/owner/generations.ts";
 import type { Range } from "../../volume/runs.ts";
 import { BLOCK_BYTES } from "../../wire/volume-messages.ts";
-import type { ClientHistory, Writer } from "./client-history.ts";
+import type { ClientHistory, WriterHistory } from "./client-history.ts";
 import { type IoRequest, sectorsOf, writeOf } from "./connection.ts";
 import { OWN_CLUSTER, type RemoteAddresses } from "./remote-addresses.ts";
 import { type LinkOptions, SimulatedLink } from "./remote-link.ts";
@@ -29,7 +29,7 @@ export type RemoteOptions = LinkOptions & {
   report(invariant: string): void;
 };
 
-type Client = Writer & {
+type Client = WriterHistory & {
   readonly socket: ((connection: Connection) => void)[];
   connection: Connection | null;
   isWaiting: boolean;

@@ -29,7 +29,7 @@ type RemotesOptions = Pick<RemoteOptions, "cluster" | "rng" | "map" | "region" |
   readonly losesPower: boolean;
 };
 
-export class Remotes {
+export class RemoteAttachments {
   private readonly options: RemotesOptions;
   private readonly mode: "alone" | "turns" | "exclusive";
   private readonly addresses: RemoteAddresses;

@@ -10,7 +10,7 @@ import type { SimFiles } from "../host/files.ts";
  * Returns the damaged file, or null if the mirror has no data there. The journal's tail is spared:
  * until a later record vouches for it, damage there looks like a torn write.
  */
-export function rot(
+export function injectBitRot(
   node: VolumeNode,
   files: SimFiles,
   name: string,

@@ -19,8 +19,8 @@ import { isNeverHidden, type LineFilter, withMark } from "../world/trace.ts";
 import { AttachedClient } from "./attached.ts";
 import { checkOwners } from "./checkers.ts";
 import { ClientHistory } from "./client-history.ts";
-import { type ClusterOptions, VolumeCluster } from "./cluster.ts";
-import type { IoRequest, Outcome } from "./connection.ts";
+import { VolumeCluster, type VolumeClusterOptions } from "./cluster.ts";
+import type { IoOutcome, IoRequest } from "./connection.ts";
 
 export type VolumeSim = {
   readonly world: VolumeCluster["world"];
@@ -36,7 +36,7 @@ export type ScenarioVolume = {
 };
 
 /** Who sends a request. Without `via`, a new connection goes to the owner's node. */
-export type Asker = {
+export type IoRequester = {
   readonly client: string;
   readonly via: NodeId | null;
   readonly label: string;
@@ -56,7 +56,7 @@ export class ScriptedVolumes {
   /** What `mirror NODE save` kept. */
   readonly saved = new Map<NodeId, FilesCopy>();
 
-  constructor(options: ClusterOptions, { isBooted } = { isBooted: true }) {
+  constructor(options: VolumeClusterOptions, { isBooted } = { isBooted: true }) {
     const cluster = new VolumeCluster(options);
     this.cluster = cluster;
     cluster.world.addCheck(() =>
@@ -173,9 +173,9 @@ export class ScriptedVolumes {
   /** Sends a request on the client's connection, or on a new one if that has ended. */
   ask(
     volume: ScenarioVolume,
-    { client, via, label }: Asker,
+    { client, via, label }: IoRequester,
     request: IoRequest,
-    describe: (outcome: Outcome) => string,
+    describe: (outcome: IoOutcome) => string,
   ): string[] {
     const { cluster } = this;
     const { world } = cluster;
@@ -191,7 +191,7 @@ export class ScriptedVolumes {
       before === undefined || stays ? [] : [`client ${client}: reconnects to ${connection.node}`];
     const startMs = world.nowMs;
     const io = connection.submit(request);
-    const text = (outcome: Outcome): string => {
+    const text = (outcome: IoOutcome): string => {
       const { error } = outcome;
       const failure = error === "closed" ? "the connection was closed" : error;
       const took = world.nowMs > startMs ? `, after ${world.nowMs - startMs} ms` : "";

@@ -16,16 +16,16 @@ import { BLOCK_BYTES, DATA_BLOCKS_MAX, type VolumeMap } from "../../wire/volume-
 import type { FilesCopy } from "../host/files.ts";
 import type { SeedOptions, SeedReport } from "../scenario/area.ts";
 import { drawClockRates, runSeed, type SeedPart } from "../seeds/seed-run.ts";
-import { placing, zonesOfSeed } from "../seeds/zones.ts";
+import { assignZonesRequest, zonesOfSeed } from "../seeds/zones.ts";
 import { DAEMON } from "../world/process.ts";
 import { runFor } from "../world/steer.ts";
-import { Audit } from "./audit.ts";
+import { VolumeAudit } from "./audit.ts";
 import { checkDamage, checkOwners } from "./checkers.ts";
 import { VolumeCluster } from "./cluster.ts";
 import type { IoRequest } from "./connection.ts";
 import { VolumeFaults } from "./faults.ts";
-import { Keeper } from "./keeper.ts";
-import { Remotes } from "./remotes.ts";
+import { RemoteAttachments } from "./remotes.ts";
+import { SnapshotOperator } from "./snapshot-operator.ts";
 import { Workload } from "./workload.ts";
 
 const SEED_EVENTS = 5_000;
@@ -129,7 +129,9 @@ export function runVolumeSeed(
     const part = volumePart(cluster, rng, { isAlone: true, ...extras });
     const zones = zonesOfSeed(seed);
     if (zones !== null)
-      cluster.act(cluster.awakeNode(), ({ host }) => host.ask(placing(cluster.nodeIds, zones)));
+      cluster.act(cluster.awakeNode(), ({ host }) =>
+        host.ask(assignZonesRequest(cluster.nodeIds, zones)),
+      );
     return part;
   };
   return runSeed(cluster.world, how, {
@@ -175,9 +177,9 @@ class VolumePart implements SeedPart {
   private readonly setting: Setting;
   private readonly workload: Workload;
   readonly faults: VolumeFaults;
-  private readonly audit: Audit;
-  private readonly keeper: Keeper | null;
-  private readonly remote: Remotes | null;
+  private readonly audit: VolumeAudit;
+  private readonly keeper: SnapshotOperator | null;
+  private readonly remote: RemoteAttachments | null;
   /** The percentage of actions that are faults. */
   private readonly faultShare: number;
   private readonly repairShare: number;
@@ -192,11 +194,15 @@ class VolumePart implements SeedPart {
     const keepsAnswered = map.answer === "durable" || (map.answer === "applied" && !losesPower);
     this.workload = new Workload({ ...setting, visited: VISITED, keepsAnswered });
     this.faults = new VolumeFaults({ ...setting, workload: this.workload });
-    this.audit = new Audit(cluster, map, this.workload, this.faults.rotted);
+    this.audit = new VolumeAudit(cluster, map, this.workload, this.faults.rotted);
     const { workload, audit, faults } = this;
-    this.keeper = setting.hasSnapshots ? new Keeper({ ...setting, workload, audit, faults }) : null;
+    this.keeper = setting.hasSnapshots
+      ? new SnapshotOperator({ ...setting, workload, audit, faults })
+      : null;
     const draw = (regions: readonly Range[]): IoRequest => workload.draw(regions);
-    this.remote = setting.hasRemote ? new Remotes({ ...setting, region: REMOTE, draw }) : null;
+    this.remote = setting.hasRemote
+      ? new RemoteAttachments({ ...setting, region: REMOTE, draw })
+      : null;
     this.faultShare = pickRandom(rng, [3, 6, 12]);
     this.repairShare = this.faultShare * pickRandom(rng, [1.5, 3]);
     cluster.world.addCheck(() => this.check());

@@ -26,7 +26,7 @@ const WAIT_MS = 1_500;
 /** A slow sync takes longer than a write needs to reach a mirror. */
 const SLOW_SYNC_MS = 45;
 
-export class Sequences {
+export class FaultSequences {
   private readonly options: SequenceOptions;
 
   constructor(options: SequenceOptions) {

@@ -17,8 +17,8 @@ import { blocksIn, rangeText } from "../../volume/runs.ts";
 import type { Layer } from "../../wire/volume-layers.ts";
 import { BLOCK_BYTES, DATA, DATA_BLOCKS_MAX } from "../../wire/volume-messages.ts";
 import type { Verb } from "../scenario/area.ts";
-import type { Words } from "../scenario/words.ts";
-import { contentText, rangeOf } from "./io-verbs.ts";
+import type { VerbArgs } from "../scenario/words.ts";
+import { contentText, readRangeArgs } from "./io-verbs.ts";
 import {
   type ScenarioVolume,
   type ScriptedVolumes,
@@ -33,7 +33,7 @@ const SHOWN_BLOCKS = 16_384;
 type Which = { readonly volume: ScenarioVolume; readonly asked: Omit<Asking, "node"> };
 
 /** A new snapshot without a name is named after the time. */
-function named(scenario: ScriptedVolumes, words: Words, isNew = false): Which {
+function named(scenario: ScriptedVolumes, words: VerbArgs, isNew = false): Which {
   const volume = scenario.volume(words.text("volume"));
   const snapshot =
     isNew && words.isEmpty ? `at-${scenario.cluster.world.nowMs}ms` : words.text("snapshot");
@@ -74,7 +74,7 @@ export const snapshotVerbs: readonly Verb<VolumeSim>[] = [
     summary: "read blocks of a snapshot",
     run({ scenario }, words) {
       const { volume: which, asked: request } = named(scenario, words);
-      const range = rangeOf(words, which.map, DATA_BLOCKS_MAX);
+      const range = readRangeArgs(words, which.map, DATA_BLOCKS_MAX);
       words.done();
       const data = new Uint8Array(range.count * BLOCK_BYTES);
       const label = `read ${rangeText(range)} of ${request.snapshot}`;

@@ -14,11 +14,11 @@ import { compareStamps, type Stamp, stampText } from "../../volume/stamp.ts";
 import { txnStatus } from "../../volume/status.ts";
 import type { Verb } from "../scenario/area.ts";
 import { eventsAbout } from "../scenario/why.ts";
-import type { Words } from "../scenario/words.ts";
+import type { VerbArgs } from "../scenario/words.ts";
 import { runFor } from "../world/steer.ts";
-import type { Copies } from "./gate.ts";
 import { mirrorAmong } from "./io-verbs.ts";
 import type { ScenarioVolume, ScriptedVolumes, VolumeSim } from "./scripted.ts";
+import type { TxnCopies } from "./txn-faults.ts";
 
 /** The time for a copy to arrive and for its ack to return. */
 const ROUND_TRIP_MS = 5;
@@ -28,11 +28,11 @@ type Named = {
   readonly stamp: Stamp;
   readonly id: string;
   /** The transaction's copies for the mirror named after `on`, or else for every mirror. */
-  readonly copies: readonly Copies[];
+  readonly copies: readonly TxnCopies[];
 };
 
 /** Reads all arguments of `ID [on NODE] [volume=NAME]`. Null if the first is not an id. */
-function named(scenario: ScriptedVolumes, words: Words, takesMirror = true): Named | null {
+function named(scenario: ScriptedVolumes, words: VerbArgs, takesMirror = true): Named | null {
   const id = words.next(/^\d{1,9}\.\d{1,9}$/);
   if (id === null) return null;
   const [epoch = 0, seq = 0] = id.split(".").map(Number);
@@ -47,7 +47,7 @@ function named(scenario: ScriptedVolumes, words: Words, takesMirror = true): Nam
   return { volume, stamp, id, copies: nodes.map((to) => ({ volume: map.id, to, stamp })) };
 }
 
-const mirrorsOf = (copies: readonly Copies[]): string => copies.map(({ to }) => to).join(" ");
+const mirrorsOf = (copies: readonly TxnCopies[]): string => copies.map(({ to }) => to).join(" ");
 
 /** Finds a transaction in the owner's window. Throws NOT_FOUND. */
 function inWindow({ state }: Owner, stamp: Stamp): Txn {

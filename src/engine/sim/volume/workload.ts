@@ -8,9 +8,9 @@ import type { Owner } from "../../volume/owner/owner.ts";
 import type { Range } from "../../volume/runs.ts";
 import { DATA, HOLE, type VolumeMap, ZERO } from "../../wire/volume-messages.ts";
 import type { VolumeCluster } from "./cluster.ts";
-import { BLOCK_SECTORS, Connection, type IoRequest, sectorsOf } from "./connection.ts";
-import { History } from "./history.ts";
-import { Visitors } from "./visitors.ts";
+import { BLOCK_SECTORS, type IoRequest, OwnerConnection, sectorsOf } from "./connection.ts";
+import { GatewayClients } from "./gateway-clients.ts";
+import { VolumeHistory } from "./history.ts";
 
 const CLIENTS = 4;
 const OPEN_MAX = 8;
@@ -28,11 +28,11 @@ export type WorkloadOptions = {
 
 export class Workload {
   readonly regions: readonly Range[];
-  readonly visitors: Visitors;
-  readonly history: History;
+  readonly visitors: GatewayClients;
+  readonly history: VolumeHistory;
   private readonly options: WorkloadOptions;
-  private readonly clients: (Connection | undefined)[] = [];
-  private readonly opened: Connection[] = [];
+  private readonly clients: (OwnerConnection | undefined)[] = [];
+  private readonly opened: OwnerConnection[] = [];
   /** The percentage of requests that are flushes. */
   private readonly flushShare: number;
   /** The share of actions that go to the attached clients. */
@@ -44,13 +44,13 @@ export class Workload {
     const { world } = options.cluster;
     this.options = options;
     this.regions = options.regions;
-    this.history = new History((invariant) =>
+    this.history = new VolumeHistory((invariant) =>
       world.violations.push({ invariant, at: world.eventCount }),
     );
     this.flushShare = pickRandom(options.rng, [3, 10, 25]);
     this.visitorShare = pickRandom(options.rng, [0, 0, 0.3, 0.9]);
     const draw = (regions: readonly Range[]): IoRequest => this.draw(regions);
-    this.visitors = new Visitors({ ...options, region: options.visited, draw });
+    this.visitors = new GatewayClients({ ...options, region: options.visited, draw });
   }
 
   /** The number of requests in flight on open connections. */
@@ -61,10 +61,16 @@ export class Workload {
     );
   }
 
-  connect(owner: Owner): Connection {
+  connect(owner: Owner): OwnerConnection {
     const { cluster, keepsAnswered } = this.options;
     const id = String(++this.connectionCount);
-    const client = new Connection({ id, cluster, history: this.history, owner, keepsAnswered });
+    const client = new OwnerConnection({
+      id,
+      cluster,
+      history: this.history,
+      owner,
+      keepsAnswered,
+    });
     this.opened.push(client);
     return client;
   }

@@ -4,14 +4,14 @@
  */
 import { invariant } from "../../base/invariant.ts";
 
-export type Entry<T> = {
+export type AgendaEntry<T> = {
   readonly atMs: number;
   readonly seq: number;
   readonly what: T;
   cancelled: boolean;
 };
 
-const before = (a: Entry<unknown>, b: Entry<unknown>): boolean =>
+const before = (a: AgendaEntry<unknown>, b: AgendaEntry<unknown>): boolean =>
   a.atMs < b.atMs || (a.atMs === b.atMs && a.seq < b.seq);
 
 const isWork = ({ kind }: { readonly kind: string }): boolean =>
@@ -22,33 +22,33 @@ export class Agenda<T extends { readonly kind: string }> {
   /** The number of entries other than timers and steps of tasks. The world is not settled while there are any. */
   workCount = 0;
   lastSeq = 0;
-  private readonly heap: Entry<T>[] = [];
+  private readonly heap: AgendaEntry<T>[] = [];
 
-  push(afterMs: number, what: T): Entry<T> {
+  push(afterMs: number, what: T): AgendaEntry<T> {
     return this.pushAt(this.nowMs + afterMs, what);
   }
 
-  pushAt(atMs: number, what: T): Entry<T> {
+  pushAt(atMs: number, what: T): AgendaEntry<T> {
     const entry = { atMs, seq: ++this.lastSeq, what, cancelled: false };
     if (isWork(what)) this.workCount++;
     this.sift(entry);
     return entry;
   }
 
-  cancel(entry: Entry<T>): void {
+  cancel(entry: AgendaEntry<T>): void {
     if (entry.cancelled) return;
     entry.cancelled = true;
     if (isWork(entry.what)) this.workCount--;
   }
 
   /** The earliest entry that is not cancelled, without removing it. */
-  peek(): Entry<T> | undefined {
+  peek(): AgendaEntry<T> | undefined {
     while (this.heap[0]?.cancelled === true) this.take();
     return this.heap[0];
   }
 
   /** Takes the earliest entry that is not cancelled; the clock moves when it is performed, not here. */
-  pop(): Entry<T> | undefined {
+  pop(): AgendaEntry<T> | undefined {
     const entry = this.peek() === undefined ? undefined : this.take();
     if (entry !== undefined && isWork(entry.what)) this.workCount--;
     return entry;
@@ -59,13 +59,13 @@ export class Agenda<T extends { readonly kind: string }> {
     this.nowMs = atMs;
   }
 
-  private sift(entry: Entry<T>): void {
+  private sift(entry: AgendaEntry<T>): void {
     const heap = this.heap;
     let at = heap.length;
     heap.push(entry);
     while (at > 0) {
       const parent = (at - 1) >> 1;
-      const above = heap[parent] as Entry<T>;
+      const above = heap[parent] as AgendaEntry<T>;
       if (!before(entry, above)) break;
       heap[at] = above;
       at = parent;
@@ -73,7 +73,7 @@ export class Agenda<T extends { readonly kind: string }> {
     heap[at] = entry;
   }
 
-  private take(): Entry<T> | undefined {
+  private take(): AgendaEntry<T> | undefined {
     const heap = this.heap;
     const top = heap[0];
     const last = heap.pop();
@@ -82,10 +82,13 @@ export class Agenda<T extends { readonly kind: string }> {
     for (;;) {
       let child = 2 * at + 1;
       if (child >= heap.length) break;
-      if (child + 1 < heap.length && before(heap[child + 1] as Entry<T>, heap[child] as Entry<T>))
+      if (
+        child + 1 < heap.length &&
+        before(heap[child + 1] as AgendaEntry<T>, heap[child] as AgendaEntry<T>)
+      )
         child++;
-      if (!before(heap[child] as Entry<T>, last)) break;
-      heap[at] = heap[child] as Entry<T>;
+      if (!before(heap[child] as AgendaEntry<T>, last)) break;
+      heap[at] = heap[child] as AgendaEntry<T>;
       at = child;
     }
     heap[at] = last;

@@ -6,7 +6,7 @@ import type { NodeId } from "../../base/ids.ts";
 import type { CrashPoints } from "./crash-points.ts";
 import type { DiskImage } from "./disk.ts";
 import type { Frame, Network } from "./network.ts";
-import type { CrashPoint, DiskFaults, Keep } from "./process.ts";
+import type { CrashPoint, DiskFaults, KeptOnCrash } from "./process.ts";
 import type { Trace } from "./trace.ts";
 
 export type Violation = { readonly invariant: string; readonly at: number };
@@ -41,9 +41,9 @@ export interface AnyWorld {
   nextMs(): number | null;
   advanceTo(atMs: number): void;
   startNode(id: NodeId): void;
-  crashNode(id: NodeId, keep?: Keep): void;
+  crashNode(id: NodeId, keep?: KeptOnCrash): void;
   /** Ends one process of a node; throws NOT_FOUND where it does not run. */
-  killByName(id: NodeId, name: string, keep?: Keep): void;
+  killByName(id: NodeId, name: string, keep?: KeptOnCrash): void;
   pauseNode(id: NodeId): void;
   resumeNode(id: NodeId): void;
   setStuckProcess(id: NodeId, name: string | null): void;

@@ -7,9 +7,16 @@ import { type NodeId, REGISTER } from "../../base/ids.ts";
 import { invariant, unreachable } from "../../base/invariant.ts";
 import type { Prng } from "../../base/prng.ts";
 import { MESSAGE_BYTES_MAX } from "../../wire/sealed.ts";
-import type { Agenda, Entry } from "./agenda.ts";
+import type { Agenda, AgendaEntry } from "./agenda.ts";
 import type { Frame, Network } from "./network.ts";
-import { type Caller, DAEMON, type Item, kindOf, LOG, type Process } from "./process.ts";
+import {
+  type AgendaItem,
+  DAEMON,
+  kindOf,
+  LOG,
+  type Process,
+  type RequestOrigin,
+} from "./process.ts";
 import type { Trace } from "./trace.ts";
 
 /** How bodies become frames, both ways. */
@@ -21,8 +28,8 @@ export type WireCodec<In, Ans, Send, Reply> = {
 };
 
 /** What a courier needs of its world. */
-export type CourierHost<In, Ans, Send, Reply> = {
-  readonly agenda: Agenda<Item<In, Ans>>;
+export type FrameTransportHost<In, Ans, Send, Reply> = {
+  readonly agenda: Agenda<AgendaItem<In, Ans>>;
   readonly network: Network;
   readonly trace: Trace;
   readonly rng: Prng;
@@ -32,7 +39,7 @@ export type CourierHost<In, Ans, Send, Reply> = {
   unpark(frame: Frame): boolean;
 };
 
-export type CourierOptions<In, Ans, Send, Reply> = {
+export type FrameTransportOptions<In, Ans, Send, Reply> = {
   readonly wire: WireCodec<In, Ans, Send, Reply>;
   /** Delay until a sender learns that a link is cut. */
   readonly lostAfterMs: number;
@@ -42,11 +49,11 @@ export type CourierOptions<In, Ans, Send, Reply> = {
 /** Delay until a sender learns that no one is listening, or that its link was dropped. */
 const REFUSED_AFTER_MS = 1;
 
-export class Courier<In, Ans, Send, Reply> {
-  private readonly host: CourierHost<In, Ans, Send, Reply>;
-  private readonly options: CourierOptions<In, Ans, Send, Reply>;
+export class FrameTransport<In, Ans, Send, Reply> {
+  private readonly host: FrameTransportHost<In, Ans, Send, Reply>;
+  private readonly options: FrameTransportOptions<In, Ans, Send, Reply>;
   /** The frames in flight by number, in the order in which they were sent. */
-  private readonly flying = new Map<number, Entry<Item<In, Ans>>>();
+  private readonly flying = new Map<number, AgendaEntry<AgendaItem<In, Ans>>>();
   private lastFrameId = 0;
   /** The node whose register everyone asks. Without one, each node has its own. */
   registerNode: NodeId | null = null;
@@ -54,8 +61,8 @@ export class Courier<In, Ans, Send, Reply> {
   serviceOf = ({ server }: Frame): string => (server === REGISTER ? REGISTER : DAEMON);
 
   constructor(
-    host: CourierHost<In, Ans, Send, Reply>,
-    options: CourierOptions<In, Ans, Send, Reply>,
+    host: FrameTransportHost<In, Ans, Send, Reply>,
+    options: FrameTransportOptions<In, Ans, Send, Reply>,
   ) {
     this.host = host;
     this.options = options;
@@ -85,7 +92,7 @@ export class Courier<In, Ans, Send, Reply> {
   }
 
   sendAnswer(
-    { client: id, server, requestId }: Caller<Reply> & { kind: "process" },
+    { client: id, server, requestId }: RequestOrigin<Reply> & { kind: "process" },
     body: Reply,
   ): void {
     const client = this.host.alive(id);
@@ -141,14 +148,15 @@ export class Courier<In, Ans, Send, Reply> {
     this.host.trace.causes.current = frame.cause;
     const target = this.targetOf(frame);
     if (target === null) {
-      if (this.host.trace.recording) this.host.trace.lead(`${this.lineOf(frame)}  (nobody there)`);
+      if (this.host.trace.recording)
+        this.host.trace.recordAsCause(`${this.lineOf(frame)}  (nobody there)`);
       if (frame.toward === "server")
         this.loseLink(this.host.alive(frame.client), frame.server, REFUSED_AFTER_MS);
       return null;
     }
     this.host.network.remember(frame);
     this.host.trace.foldBytes(frame.bytes);
-    if (this.host.trace.recording) this.host.trace.lead(this.lineOf(frame));
+    if (this.host.trace.recording) this.host.trace.recordAsCause(this.lineOf(frame));
     return target;
   }
 

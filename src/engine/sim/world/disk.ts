@@ -98,7 +98,7 @@ export function applyFlush(disk: DiskImage, flush: Flush): DiskImage {
     case "replace":
       return withFile(disk, flush.file, flush.bytes.slice());
     case "rename": {
-      const bytes = fileOf(disk, flush.file);
+      const bytes = readDiskFile(disk, flush.file);
       if (bytes === undefined)
         throw new EngineError(
           "STORE_SYNC_FAILED",
@@ -153,7 +153,7 @@ export function flipBit(disk: DiskImage, db: Db, key: Uint8Array, bit: number): 
 
 /** Flips one bit of a plain file. */
 export function flipFileBit(disk: DiskImage, file: string, bit: number): DiskImage {
-  const bytes = fileOf(disk, file);
+  const bytes = readDiskFile(disk, file);
   if (bytes === undefined || bytes.length === 0)
     throw new EngineError("NOT_FOUND", `no bytes in file ${file}`);
   return withFile(disk, file, flipped(bytes, bit));
@@ -167,7 +167,7 @@ export function setFile(disk: DiskImage, file: string, bytes: Uint8Array | null)
 }
 
 /** The bytes of a file: not to be changed. */
-export const fileOf = (disk: DiskImage, file: string): Uint8Array | undefined =>
+export const readDiskFile = (disk: DiskImage, file: string): Uint8Array | undefined =>
   treeGet(disk.files, utf8(file));
 
 /** Borrowed bytes are overwritten with this value. None of our rows starts with it. */
@@ -227,11 +227,11 @@ export class DiskSnapshot implements Snapshot {
   }
 
   fileSize(file: string): number | null {
-    return fileOf(this.read(), file)?.length ?? null;
+    return readDiskFile(this.read(), file)?.length ?? null;
   }
 
   fileRead(file: string, from: number, to: number): Uint8Array | null {
-    return fileOf(this.read(), file)?.slice(from, to) ?? null;
+    return readDiskFile(this.read(), file)?.slice(from, to) ?? null;
   }
 
   private read(): DiskImage {
@@ -301,7 +301,7 @@ const LONG_FILE_BYTES = 1_024 * 1_024;
 const usedBytes = new WeakMap<ArrayBufferLike, number>();
 
 function appended(disk: DiskImage, file: string, at: number, bytes: Uint8Array): Uint8Array {
-  const before = fileOf(disk, file) ?? new Uint8Array(0);
+  const before = readDiskFile(disk, file) ?? new Uint8Array(0);
   if (at > before.length)
     throw new EngineError(
       "STORE_SYNC_FAILED",

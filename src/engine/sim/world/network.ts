@@ -41,14 +41,17 @@ export type Frame = {
 /** Which frames a rule is about: `*` stands for any kind or node. */
 export type FrameMatch = { readonly kind: string; readonly from: string; readonly to: string };
 
-export const matches = (match: FrameMatch, frame: Pick<Frame, "kind" | "from" | "to">): boolean =>
+export const matchesFrame = (
+  match: FrameMatch,
+  frame: Pick<Frame, "kind" | "from" | "to">,
+): boolean =>
   (match.kind === "*" || match.kind === frame.kind) &&
   (match.from === "*" || match.from === frame.from) &&
   (match.to === "*" || match.to === frame.to);
 
 export const matchText = ({ kind, from, to }: FrameMatch): string => `${kind} ${from}→${to}`;
 
-export type Fate =
+export type FrameFate =
   | { readonly fate: "arrives"; readonly delaysMs: readonly number[] }
   | { readonly fate: "held" }
   | { readonly fate: "lost" }
@@ -161,9 +164,11 @@ export class Network {
    */
   release(match: FrameMatch): Frame[] {
     this.holds = this.holds.filter(
-      (rule) => !(matches(match, rule as Frame) || matchText(rule) === matchText(match)),
+      (rule) => !(matchesFrame(match, rule as Frame) || matchText(rule) === matchText(match)),
     );
-    return this.held.filter((frame) => matches(match, frame)).map((frame) => this.unhold(frame));
+    return this.held
+      .filter((frame) => matchesFrame(match, frame))
+      .map((frame) => this.unhold(frame));
   }
 
   unhold(frame: Frame): Frame {
@@ -178,12 +183,12 @@ export class Network {
   }
 
   /** Decides what happens to a frame that was just sent. */
-  route(frame: Frame, rng: Prng, nowMs: number): Fate {
+  route(frame: Frame, rng: Prng, nowMs: number): FrameFate {
     if (this.isCut(frame.from, frame.to)) return { fate: "cut" };
     if (frame.toward === "server" && this.areCallsBlocked(frame.from, frame.to))
       return { fate: "cut" };
     if (this.drops.length > 0 && this.dropped(frame)) return { fate: "lost" };
-    if (this.holds.length > 0 && this.holds.some((match) => matches(match, frame))) {
+    if (this.holds.length > 0 && this.holds.some((match) => matchesFrame(match, frame))) {
       this.held.push(frame);
       return { fate: "held" };
     }
@@ -205,13 +210,13 @@ export class Network {
   lastDelivered(match: FrameMatch): Frame | undefined {
     for (let back = 1; back <= Math.min(this.deliveredCount, HISTORY_COUNT_MAX); back++) {
       const frame = this.delivered[(this.deliveredCount - back) % HISTORY_COUNT_MAX];
-      if (frame !== undefined && matches(match, frame)) return frame;
+      if (frame !== undefined && matchesFrame(match, frame)) return frame;
     }
     return undefined;
   }
 
   private dropped(frame: Frame): boolean {
-    const rule = this.drops.find(({ match }) => matches(match, frame));
+    const rule = this.drops.find(({ match }) => matchesFrame(match, frame));
     if (rule === undefined) return false;
     if (--rule.left === 0) this.drops = this.drops.filter((each) => each !== rule);
     return true;

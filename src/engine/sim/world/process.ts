@@ -18,7 +18,7 @@ export const LOG = "log";
  * What can be on the agenda. A frame finds its process when it arrives. `cause` is the event that
  * put an item there (`causes.ts`); frames and writes carry their own.
  */
-export type Item<In, Ans> =
+export type AgendaItem<In, Ans> =
   | {
       readonly kind: "event";
       readonly process: number;
@@ -71,7 +71,7 @@ export type PendingWrite<Send, Reply> = {
 };
 
 /** The sender of a request, to which its one answer goes. */
-export type Caller<Reply> =
+export type RequestOrigin<Reply> =
   | { readonly kind: "client"; readonly call: ClientCall<Reply> }
   | {
       readonly kind: "process";
@@ -117,7 +117,7 @@ export type Process<In, Ans, Send, Reply> = {
   /** Queues that have a flush on the agenda. */
   readonly flushing: Set<WriteQueue>;
   /** Requests that were not answered yet, by id. */
-  readonly requests: Map<number, Caller<Reply>>;
+  readonly requests: Map<number, RequestOrigin<Reply>>;
   lastRequestId: number;
   /** Peers that this process has sent to and has not lost since. */
   readonly links: Set<NodeId>;
@@ -199,14 +199,14 @@ export type CrashPoint = {
   readonly nth?: number;
   /** What crashes: the whole node (the default), only the process, or every node. */
   readonly scope?: "node" | "process" | "cluster";
-  readonly keep?: Keep;
+  readonly keep?: KeptOnCrash;
 };
 
 /**
  * How much of the flush in progress survives a crash: nothing, a random part, all of it, or one of
  * these at random.
  */
-export type Keep = "none" | "torn" | "all" | "random";
+export type KeptOnCrash = "none" | "torn" | "all" | "random";
 
 export type Boundary = {
   readonly node: NodeId;
@@ -225,7 +225,9 @@ export const kindOf = (body: unknown): string =>
   typeof body === "object" && body !== null && "kind" in body ? String(body.kind) : typeof body;
 
 /** What an effect is about, for crash points: message kind, timer, mark or code. */
-export function whatOf(effect: Exclude<Effect<unknown, unknown>, { kind: "write" }>): string {
+export function effectSubject(
+  effect: Exclude<Effect<unknown, unknown>, { kind: "write" }>,
+): string {
   switch (effect.kind) {
     case "send":
     case "answer":

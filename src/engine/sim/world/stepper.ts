@@ -8,28 +8,28 @@ import type { NodeId } from "../../base/ids.ts";
 import { unreachable } from "../../base/invariant.ts";
 import { nextBelow, type Prng } from "../../base/prng.ts";
 import type { Agenda } from "./agenda.ts";
-import type { Courier } from "./courier.ts";
+import type { FrameTransport } from "./courier.ts";
 import { DiskSnapshot, flushesOf } from "./disk.ts";
 import {
+  type AgendaItem,
   type BoundaryKind,
-  type Caller,
-  type Item,
+  effectSubject,
   labelOf,
   type PendingWrite,
   type Process,
   type ProcessEnd,
+  type RequestOrigin,
   type SimNode,
-  whatOf,
 } from "./process.ts";
 import { type Trace, withMark } from "./trace.ts";
 
 /** What a step needs of its world. */
 export type StepperHost<In, Ans, Send, Reply> = {
-  readonly agenda: Agenda<Item<In, Ans>>;
+  readonly agenda: Agenda<AgendaItem<In, Ans>>;
   readonly trace: Trace;
   readonly rng: Prng;
   readonly epochMs: number;
-  readonly courier: Courier<In, Ans, Send, Reply>;
+  readonly courier: FrameTransport<In, Ans, Send, Reply>;
   readonly writes: {
     ask(process: Process<In, Ans, Send, Reply>, write: PendingWrite<Send, Reply>): void;
   };
@@ -121,7 +121,7 @@ export class Stepper<In, Ans, Send, Reply> {
     process: Process<In, Ans, Send, Reply>,
     effect: Exclude<Effect<Send, Reply>, { kind: "write" }>,
   ): void {
-    const what = whatOf(effect);
+    const what = effectSubject(effect);
     if (this.host.crashesHere(process, effect.kind, what, "before")) return;
     switch (effect.kind) {
       case "send":
@@ -190,9 +190,9 @@ export class Stepper<In, Ans, Send, Reply> {
 }
 
 /** Registers the caller, so that `answer` can route the reply, and builds the request event. */
-export function asked<In, Ans, Send, Reply>(
+export function registerRequest<In, Ans, Send, Reply>(
   process: Process<In, Ans, Send, Reply>,
-  caller: Caller<Reply>,
+  caller: RequestOrigin<Reply>,
   from: NodeId,
   body: In,
   timeoutMs?: number,

@@ -10,7 +10,7 @@ type Action = { readonly before: Prng; readonly after: Prng };
 type Run = { readonly actions: Action[]; end: Prng };
 
 /** The safety phase of one run. */
-export type Actions = {
+export type SeedActions = {
   readonly rng: Prng;
   /** Whether there is time for another action. A broken invariant ends any run. */
   readonly isOpen: () => boolean;
@@ -21,7 +21,7 @@ export type Actions = {
 };
 
 /** Performs the actions, at random or as recorded on the tape. */
-export function doActions(actions: Actions, tape: Tape | undefined): void {
+export function doActions(actions: SeedActions, tape: ActionRecording | undefined): void {
   if (tape !== undefined) {
     tape.run(actions);
     return;
@@ -32,7 +32,7 @@ export function doActions(actions: Actions, tape: Tape | undefined): void {
   }
 }
 
-export class Tape {
+export class ActionRecording {
   private readonly runs: Run[] = [];
   /** The actions to replay, or null while recording. */
   private kept: ReadonlySet<number> | null = null;
@@ -51,12 +51,12 @@ export class Tape {
     return this;
   }
 
-  run(actions: Actions): void {
+  run(actions: SeedActions): void {
     if (this.kept === null) this.record(actions);
     else this.play(actions, this.kept, this.runs[this.runNumber++]);
   }
 
-  private record({ rng, isOpen, isBroken, act, drift }: Actions): void {
+  private record({ rng, isOpen, isBroken, act, drift }: SeedActions): void {
     const run: Run = { actions: [], end: rng };
     this.runs.push(run);
     while (isOpen() && !isBroken()) {
@@ -70,7 +70,7 @@ export class Tape {
 
   /** A run that the recording never reached has no actions. */
   private play(
-    { rng, isBroken, act, drift }: Actions,
+    { rng, isBroken, act, drift }: SeedActions,
     kept: ReadonlySet<number>,
     run: Run | undefined,
   ): void {

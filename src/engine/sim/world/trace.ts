@@ -6,7 +6,7 @@ import type { ErrorCode } from "../../base/errors.ts";
 import { Causes, type LineKind } from "./causes.ts";
 
 /** The status of a verb that did not succeed. The real command would exit with this code. */
-export type Failure = { readonly code: ErrorCode; readonly message: string };
+export type VerbFailure = { readonly code: ErrorCode; readonly message: string };
 
 /** Older lines are dropped beyond this: a REPL session may run for hours. */
 const TRACE_LINES_MAX = 100_000;
@@ -56,7 +56,7 @@ export class Trace {
   /** For each request that a verb only started: its answer, or null while it waits. */
   started: (() => string | null)[] = [];
   /** The first failure during the present verb: its own, or that of a request which was started earlier. */
-  failure: Failure | null = null;
+  failure: VerbFailure | null = null;
   private lines: string[] = [];
   private readonly kinds: LineKind[] = [];
   private readonly followers = new Set<(line: string, kind: LineKind) => void>();
@@ -70,7 +70,7 @@ export class Trace {
   }
 
   /** Records a line, and makes it the cause of what follows in this step. */
-  lead(line: string, kind?: LineKind): void {
+  recordAsCause(line: string, kind?: LineKind): void {
     if (!this.recording) return;
     this.say(line, kind);
     this.causes.current = this.causes.last;
@@ -88,7 +88,7 @@ export class Trace {
   }
 
   /** Records the responses that have arrived for started requests. */
-  sayAnswers(): void {
+  recordAnswers(): void {
     if (this.started.length === 0) return;
     this.started = this.started.filter((answer) => {
       const text = answer();

@@ -10,30 +10,30 @@ import { EngineError, type ErrorCode } from "../../base/errors.ts";
 import { CLIENT, type NodeId } from "../../base/ids.ts";
 import { BrokenInvariant, invariant, unreachable } from "../../base/invariant.ts";
 import { type Prng, prng } from "../../base/prng.ts";
-import { Agenda, type Entry } from "./agenda.ts";
+import { Agenda, type AgendaEntry } from "./agenda.ts";
 import type { AnyWorld, Violation } from "./any-world.ts";
 import { NO_CAUSE } from "./causes.ts";
-import { Courier, type WireCodec } from "./courier.ts";
+import { FrameTransport, type WireCodec } from "./courier.ts";
 import { nextRunMs } from "./cpu-share.ts";
 import { CrashPoints } from "./crash-points.ts";
 import { describeBody } from "./describe.ts";
 import { type Frame, type LinkFaults, Network, PERFECT_LINK } from "./network.ts";
 import { NodeTable } from "./node-table.ts";
 import {
+  type AgendaItem,
   type Boundary,
   type BoundaryKind,
   type ClientCall,
   type CrashPoint,
   DAEMON,
-  type Item,
-  type Keep,
+  type KeptOnCrash,
   kindOf,
   labelOf,
   type Process,
   type ProcessEnd,
   type WriteQueue,
 } from "./process.ts";
-import { asked, Stepper } from "./stepper.ts";
+import { registerRequest, Stepper } from "./stepper.ts";
 import { Trace } from "./trace.ts";
 import { Writes } from "./writes.ts";
 
@@ -46,7 +46,7 @@ export type WorldOptions<In, Ans, Send, Reply> = {
   /** Delay until a sender learns that a link is cut. */
   readonly lostAfterMs?: number;
   /** What crashes keep by default. */
-  readonly keep?: Keep;
+  readonly keep?: KeptOnCrash;
   /** Whether to record readable trace lines, as scenarios do and seed runs do not. */
   readonly recording?: boolean;
   /** Formats a message body for a trace line. */
@@ -74,7 +74,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
   readonly network: Network;
   /** The requested crash points. */
   readonly crashPoints = new CrashPoints();
-  readonly agenda = new Agenda<Item<In, Ans>>();
+  readonly agenda = new Agenda<AgendaItem<In, Ans>>();
   /** Every process there was, by instance number. */
   readonly processes = new Map<number, Process<In, Ans, Send, Reply>>();
   /** Broken invariants of the shipped code, and what `check` found. */
@@ -102,11 +102,11 @@ export class World<In, Ans, Send = In, Reply = Ans>
 
   private readonly options: Required<Omit<WorldOptions<In, Ans, Send, Reply>, "link">>;
   /** Frames in flight, which can be inspected and moved by hand. */
-  readonly courier: Courier<In, Ans, Send, Reply>;
+  readonly courier: FrameTransport<In, Ans, Send, Reply>;
   readonly writes: Writes<In, Ans, Send, Reply>;
   readonly stepper: Stepper<In, Ans, Send, Reply>;
   private readonly alivePerId = new Map<number, Process<In, Ans, Send, Reply>>();
-  private readonly parked: { atMs: number; item: Item<In, Ans> }[] = [];
+  private readonly parked: { atMs: number; item: AgendaItem<In, Ans> }[] = [];
   private lastProcessId = 0;
 
   constructor(options: WorldOptions<In, Ans, Send, Reply>) {
@@ -124,7 +124,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
     this.rng = prng(options.seed);
     this.trace = new Trace(this.options.recording, this.agenda);
     this.network = new Network({ ...PERFECT_LINK, ...options.link });
-    this.courier = new Courier(this, this.options);
+    this.courier = new FrameTransport(this, this.options);
     this.writes = new Writes(this, this.options);
     this.stepper = new Stepper(this, this.options);
   }
@@ -219,30 +219,30 @@ export class World<In, Ans, Send = In, Reply = Ans>
     if (process !== null)
       this.inject(
         process,
-        asked(process, { kind: "client", call }, from, body, timeoutMs),
+        registerRequest(process, { kind: "client", call }, from, body, timeoutMs),
         `a client's ${kindOf(body)}`,
       );
     return call;
   }
 
   /** Power cut: every process of the node ends, and what was not durable may be gone. */
-  crashNode(id: NodeId, keep: Keep = this.options.keep): void {
+  crashNode(id: NodeId, keep: KeptOnCrash = this.options.keep): void {
     for (const number of [...this.node(id).running.values()])
       this.endHard(this.alive(number), keep);
     this.node(id).crashCount++;
     this.trace.say(`${id}: crashed`, "end");
-    this.trace.sayAnswers();
+    this.trace.recordAnswers();
     if (this.node(id).paused) this.resumeNode(id);
   }
 
   /** Ends one process without warning. */
-  kill(process: Process<In, Ans, Send, Reply>, keep: Keep = this.options.keep): void {
+  kill(process: Process<In, Ans, Send, Reply>, keep: KeptOnCrash = this.options.keep): void {
     this.endHard(process, keep);
     this.trace.say(`${labelOf(process)}: killed`, "end");
-    this.trace.sayAnswers();
+    this.trace.recordAnswers();
   }
 
-  killByName(id: NodeId, name: string, keep?: Keep): void {
+  killByName(id: NodeId, name: string, keep?: KeptOnCrash): void {
     const process = this.running(id, name);
     if (process === null)
       throw new EngineError(
@@ -272,7 +272,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
     for (const { atMs, item } of this.parked.splice(0)) this.reschedule(atMs, item);
   }
 
-  private reschedule(atMs: number, item: Item<In, Ans>): void {
+  private reschedule(atMs: number, item: AgendaItem<In, Ans>): void {
     const afterMs = Math.max(0, atMs - this.nowMs);
     if (item.kind === "frame") this.courier.launch(item.frame, afterMs);
     else this.agenda.push(afterMs, item);
@@ -321,14 +321,14 @@ export class World<In, Ans, Send = In, Reply = Ans>
     const outside = causes.current;
     this.pop(entry);
     this.take(entry.what);
-    this.trace.sayAnswers();
+    this.trace.recordAnswers();
     for (const listener of this.afterEvent) listener();
     this.runCheck();
     causes.current = outside;
     return true;
   }
 
-  private pop({ atMs, what }: Entry<Item<In, Ans>>): void {
+  private pop({ atMs, what }: AgendaEntry<AgendaItem<In, Ans>>): void {
     this.agenda.pop();
     this.agenda.moveTo(atMs);
     this.eventCount++;
@@ -386,7 +386,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
     else
       this.stepper.deliver(
         target,
-        asked(
+        registerRequest(
           target,
           { kind: "process", client, server, requestId },
           frame.from,
@@ -398,7 +398,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
   /**
    * The next live entry. Stale entries before it are dropped, and those of paused nodes are parked.
    */
-  private due(): Entry<Item<In, Ans>> | undefined {
+  private due(): AgendaEntry<AgendaItem<In, Ans>> | undefined {
     for (let entry = this.agenda.peek(); entry !== undefined; entry = this.agenda.peek()) {
       if (!this.isStale(entry.what) && !this.park(entry.atMs, entry.what)) return entry;
       this.agenda.pop();
@@ -406,14 +406,14 @@ export class World<In, Ans, Send = In, Reply = Ans>
     return undefined;
   }
 
-  private take(item: Item<In, Ans>): void {
+  private take(item: AgendaItem<In, Ans>): void {
     if (item.kind === "frame") {
       this.arrive(item.frame);
       return;
     }
     if (item.kind === "task") {
       this.trace.causes.current = item.cause;
-      this.trace.lead(item.line);
+      this.trace.recordAsCause(item.line);
       item.work();
       return;
     }
@@ -427,14 +427,15 @@ export class World<In, Ans, Send = In, Reply = Ans>
         return;
       case "timer":
         process.timers.delete(item.timer);
-        if (this.trace.recording) this.trace.lead(`${labelOf(process)}: timer ${item.timer}`);
+        if (this.trace.recording)
+          this.trace.recordAsCause(`${labelOf(process)}: timer ${item.timer}`);
         this.stepper.deliver(process, { kind: "timer", timer: item.timer });
         return;
       case "flush":
         this.writes.flush(process, item.queue);
         return;
       case "lost":
-        this.trace.lead(`${labelOf(process)}: lost the link to ${item.peer}`);
+        this.trace.recordAsCause(`${labelOf(process)}: lost the link to ${item.peer}`);
         this.stepper.deliver(process, { kind: "lost", peer: item.peer });
         return;
       default:
@@ -477,7 +478,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
   }
 
   /** An item of a process that ended, or a timer that was disarmed or replaced. */
-  private isStale(item: Item<In, Ans>): boolean {
+  private isStale(item: AgendaItem<In, Ans>): boolean {
     if (item.kind === "frame" || item.process === null) return false;
     const process = this.alive(item.process);
     return (
@@ -487,7 +488,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
   }
 
   /** Puts an item of a paused node aside, or puts it off until its node has the processor. */
-  private park(atMs: number, item: Item<In, Ans>): boolean {
+  private park(atMs: number, item: AgendaItem<In, Ans>): boolean {
     const process =
       item.kind === "frame" ? this.courier.targetOf(item.frame) : this.alive(item.process ?? 0);
     if (process === null) return false;
@@ -526,7 +527,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
     this.onBoundary?.(here);
     const point = this.crashPoints.reach(here);
     if (point === null) return process.end !== null;
-    this.trace.lead(`${labelOf(process)}: crash ${when} ${kind} ${what}`, "crash-point");
+    this.trace.recordAsCause(`${labelOf(process)}: crash ${when} ${kind} ${what}`, "crash-point");
     // Right after a flush the next one has not started, so there is nothing to keep a part of.
     const keep =
       when === "after" && process.writes[0]?.flushes.some((flush) => flush.change === kind)
@@ -539,7 +540,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
     return true;
   }
 
-  private endHard(process: Process<In, Ans, Send, Reply> | null, keep: Keep): void {
+  private endHard(process: Process<In, Ans, Send, Reply> | null, keep: KeptOnCrash): void {
     if (process === null) return;
     this.writes.abandon(process, keep);
     this.end(process, { kind: "crashed" });

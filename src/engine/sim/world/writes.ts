@@ -12,9 +12,9 @@ import { COMMIT_DELAY_MS } from "../../base/progress.ts";
 import type { Agenda } from "./agenda.ts";
 import { applyFlush, type Flush, flushTarget, flushText, tearFlush } from "./disk.ts";
 import {
+  type AgendaItem,
   type BoundaryKind,
-  type Item,
-  type Keep,
+  type KeptOnCrash,
   labelOf,
   type PendingWrite,
   type Process,
@@ -26,7 +26,7 @@ import type { Trace } from "./trace.ts";
 
 /** What the writes need of their world. */
 export type WritesHost<In, Ans, Send, Reply> = {
-  readonly agenda: Agenda<Item<In, Ans>>;
+  readonly agenda: Agenda<AgendaItem<In, Ans>>;
   readonly trace: Trace;
   readonly rng: Prng;
   readonly stepper: {
@@ -122,7 +122,7 @@ export class Writes<In, Ans, Send, Reply> {
   }
 
   /** On a crash, keeps as much of the flushes in progress as `keep` says. */
-  abandon(process: Process<In, Ans, Send, Reply>, keep: Keep): void {
+  abandon(process: Process<In, Ans, Send, Reply>, keep: KeptOnCrash): void {
     for (const queue of WRITE_QUEUES) {
       const write = underWay(process, queue);
       const flush = write?.flushes[write.next];
@@ -152,7 +152,7 @@ export class Writes<In, Ans, Send, Reply> {
     if (flush.change === "commit" && flush.db !== "accepts")
       for (const op of flush.batch)
         if (op.op === "put") this.committedBytes += op.key.length + op.value.length;
-    if (host.trace.recording) host.trace.lead(`${labelOf(process)}: ${flushText(flush)}`);
+    if (host.trace.recording) host.trace.recordAsCause(`${labelOf(process)}: ${flushText(flush)}`);
     return !host.crashesHere(process, flush.change, target, "after");
   }
 
@@ -174,13 +174,13 @@ export class Writes<In, Ans, Send, Reply> {
   ): void {
     process.writes.splice(process.writes.indexOf(write), 1);
     for (const later of process.writes) if (later.step === write.step) later.waiting = [];
-    this.host.trace.lead(
+    this.host.trace.recordAsCause(
       `${labelOf(process)}: no space for ${write.flushes.map(flushTarget).join(", ")}`,
     );
     this.host.stepper.deliver(process, { kind: "full", ticket: write.ticket });
   }
 
-  private keepPart(node: SimNode<In, Ans, Send, Reply>, flush: Flush, keep: Keep): void {
+  private keepPart(node: SimNode<In, Ans, Send, Reply>, flush: Flush, keep: KeptOnCrash): void {
     const luck =
       keep === "random" ? nextBelow(this.host.rng, 3) : ["none", "torn", "all"].indexOf(keep);
     if (luck === 2) node.disk = applyFlush(node.disk, flush);

@@ -13,7 +13,7 @@ export const explainedWords = (): string[] => [
 ];
 
 /** Explains a word, which may be written as in the output: `[sync.cleared]`, `keep=5`, `merge/position.b`. */
-export function explain(typed: string): string[] {
+export function explainWord(typed: string): string[] {
   const word = typed.replace(/^\[|\]$|=.*/g, "");
   const term = word.replace(/^merge\//, "").replace(/^position\..*/, "position");
   return [

@@ -23,20 +23,20 @@ import { deleteVolume, editVolume } from "../../volume/operator.ts";
 import { blocksIn, type Range, rangeText } from "../../volume/runs.ts";
 import { BLOCK_BYTES, DATA, type VolumeMap } from "../../wire/volume-messages.ts";
 import { runFor } from "../world/steer.ts";
-import { Audit } from "./audit.ts";
+import { VolumeAudit } from "./audit.ts";
 import type { VolumeCluster } from "./cluster.ts";
 import { BLOCK_SECTORS, sectorsOf } from "./connection.ts";
 import type { VolumeFaults } from "./faults.ts";
-import { Taken } from "./taken.ts";
+import { SnapshotModel } from "./snapshot-model.ts";
 import { Workload } from "./workload.ts";
 
 type Subject = {
   readonly map: VolumeMap;
   readonly workload: Workload;
-  readonly audit: Audit;
-  readonly taken: Taken[];
+  readonly audit: VolumeAudit;
+  readonly taken: SnapshotModel[];
 };
-export type KeeperOptions = Omit<Subject, "taken"> & {
+export type SnapshotOperatorOptions = Omit<Subject, "taken"> & {
   readonly cluster: VolumeCluster;
   readonly rng: Prng;
   readonly faults: VolumeFaults;
@@ -50,8 +50,8 @@ const SURE_MS = 30_000;
 /** The region of a clone's attached clients, next to that of the first volume's. */
 const visitedOf = (clone: number): Range => ({ first: 100 + 4 * clone, count: 4 });
 
-export class Keeper {
-  private readonly options: KeeperOptions;
+export class SnapshotOperator {
+  private readonly options: SnapshotOperatorOptions;
   /** The first volume, and then its clones. */
   private readonly subjects: Subject[];
   /** The content of the clones that may be about to appear, by name. */
@@ -60,7 +60,7 @@ export class Keeper {
   /** True during a rollback, when the history does not yet know what the volume holds. */
   private isRollingBack = false;
 
-  constructor(options: KeeperOptions) {
+  constructor(options: SnapshotOperatorOptions) {
     this.options = options;
     this.subjects = [{ ...options, taken: [] }];
   }
@@ -153,7 +153,7 @@ export class Keeper {
       const how = { regions: first.regions, visited: visitedOf(this.subjects.length) };
       const workload = new Workload({ cluster, rng, map, ...how, keepsAnswered: false });
       fill(workload, 0, content);
-      const audit = new Audit(cluster, map, workload, faults.rotted);
+      const audit = new VolumeAudit(cluster, map, workload, faults.rotted);
       this.subjects.push({ map, workload, audit, taken: [] });
     }
   }
@@ -162,7 +162,7 @@ export class Keeper {
     const { history, regions } = subject.workload;
     if (subject.taken.filter(({ fate }) => fate === "kept").length >= WANTED_MAX) return;
     const name = `s${++this.nameCount}`;
-    subject.taken.push(new Taken(name, history, this.mapOf(subject).epoch, regions));
+    subject.taken.push(new SnapshotModel(name, history, this.mapOf(subject).epoch, regions));
     const observe = (): void => void (this.isRollingBack || this.observe());
     this.start(function* (node) {
       yield* takeSnapshot(askingOf(node, subject, name));
@@ -170,7 +170,7 @@ export class Keeper {
     });
   }
 
-  private *deleting(node: VolumeNode, subject: Subject, taken: Taken): Task {
+  private *deleting(node: VolumeNode, subject: Subject, taken: SnapshotModel): Task {
     if (taken.fate === "kept") taken.fate = "doomed";
     yield* deleteSnapshot(askingOf(node, subject, taken.name));
     taken.fate = "deleted";
@@ -181,7 +181,12 @@ export class Keeper {
     yield* editVolume(node, subject.map.name, { kind: "resize", sizeBytes }, COMMAND_MS);
   }
 
-  private *reading(node: VolumeNode, { map }: Subject, taken: Taken, range: Range): Task<boolean> {
+  private *reading(
+    node: VolumeNode,
+    { map }: Subject,
+    taken: SnapshotModel,
+    range: Range,
+  ): Task<boolean> {
     const { world } = this.options.cluster;
     const data = new Uint8Array(blocksIn([range]) * BLOCK_BYTES).fill(0xee);
     const part = { volume: map.id, snapshot: taken.row?.id ?? 0, range };
@@ -191,7 +196,7 @@ export class Keeper {
     return true;
   }
 
-  private clone(subject: Subject, { name: snapshot, content }: Taken): void {
+  private clone(subject: Subject, { name: snapshot, content }: SnapshotModel): void {
     const mirrors = this.options.cluster.nodeIds.length;
     if (content === null || this.subjects.length + this.wanted.size > CLONES_MAX) return;
     const name = `c${++this.nameCount}`;
@@ -226,7 +231,7 @@ export class Keeper {
    * Rolls a volume back. Faults end first, since clients must know when it took effect. Half the time
    * the owner dies.
    */
-  private rollBack(subject: Subject, taken: Taken): void {
+  private rollBack(subject: Subject, taken: SnapshotModel): void {
     const { cluster, rng, faults } = this.options;
     const { workload, audit, map } = subject;
     if (taken.fate !== "kept" || workload.visitorShare > 0) return;
@@ -260,7 +265,8 @@ export class Keeper {
     this.observe();
     const { snapshots } = treeOf(this.mapOf(subject));
     const seen = subject.taken.filter(({ row }) => row !== null);
-    const isThere = ({ name }: Taken): boolean => snapshots.some((each) => each.name === name);
+    const isThere = ({ name }: SnapshotModel): boolean =>
+      snapshots.some((each) => each.name === name);
     for (const taken of seen) {
       if (taken.fate === (isThere(taken) ? "deleted" : "kept"))
         throw new BrokenInvariant(`V13 the snapshot ${taken.name} was ${taken.fate}, and is not`);
@@ -283,7 +289,12 @@ export class Keeper {
       }
   }
 
-  private checkChanges({ map, workload }: Subject, newer: Taken, older: Taken, since: Since): void {
+  private checkChanges(
+    { map, workload }: Subject,
+    newer: SnapshotModel,
+    older: SnapshotModel,
+    since: Since,
+  ): void {
     const [one, other] = [newer.content, older.content];
     if (one === null || other === null) return;
     for (const range of workload.regions) {

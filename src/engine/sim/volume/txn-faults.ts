@@ -7,35 +7,39 @@ import { compareStamps, type Stamp, stampText } from "../../volume/stamp.ts";
 import type { BlockRun, VolumeMessage, VolumeMessageOf } from "../../wire/volume-messages.ts";
 
 /** The copies of a transaction on their way to one mirror. Without a stamp, of any transaction. */
-export type Copies = { readonly volume: number; readonly to: NodeId; readonly stamp: Stamp | null };
+export type TxnCopies = {
+  readonly volume: number;
+  readonly to: NodeId;
+  readonly stamp: Stamp | null;
+};
 export type HeldCopy = { readonly from: NodeId; readonly message: VolumeMessageOf<"volume.write"> };
 /** `hold` lasts until it is ended. The others apply to one copy; `pass` overrides a hold. */
-export type Treatment = "hold" | "drop" | "corrupt" | "pass";
-type Rule = Copies & { readonly treatment: Treatment; readonly held: HeldCopy[] };
+export type TxnFault = "hold" | "drop" | "corrupt" | "pass";
+type Rule = TxnCopies & { readonly treatment: TxnFault; readonly held: HeldCopy[] };
 
-const covers = (rule: Copies, { volume, to, stamp }: Copies): boolean =>
+const covers = (rule: TxnCopies, { volume, to, stamp }: TxnCopies): boolean =>
   rule.volume === volume &&
   rule.to === to &&
   (rule.stamp === null || (stamp !== null && compareStamps(rule.stamp, stamp) === 0));
 
-export class Gate {
+export class TxnFaultFilter {
   /** Nodes whose acks are lost. */
   readonly mute = new Set<NodeId>();
   /** The active rules, newest first. */
   private rules: Rule[] = [];
 
-  add(treatment: Treatment, copies: Copies): void {
+  add(treatment: TxnFault, copies: TxnCopies): void {
     if (treatment !== "hold" || this.heldCount(copies) === null)
       this.rules.unshift({ ...copies, treatment, held: [] });
   }
 
   /** The number of copies that are held back, or null if there is no such hold. */
-  heldCount(copies: Copies): number | null {
+  heldCount(copies: TxnCopies): number | null {
     return this.holdOf(copies)?.held.length ?? null;
   }
 
   /** Ends a hold and returns what it kept, oldest first. */
-  endHold(copies: Copies): readonly HeldCopy[] {
+  endHold(copies: TxnCopies): readonly HeldCopy[] {
     const hold = this.holdOf(copies);
     this.rules = this.rules.filter((rule) => rule !== hold);
     return hold?.held ?? [];
@@ -77,7 +81,7 @@ export class Gate {
     return { ...message, runs };
   }
 
-  private holdOf(copies: Copies): Rule | undefined {
+  private holdOf(copies: TxnCopies): Rule | undefined {
     return this.rules.find((rule) => rule.treatment === "hold" && covers(rule, copies));
   }
 }

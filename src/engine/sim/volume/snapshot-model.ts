@@ -5,9 +5,9 @@
 import type { Range } from "../../volume/runs.ts";
 import type { Snapshot } from "../../wire/volume-layers.ts";
 import { sectorsOf } from "./connection.ts";
-import { type History, hex, valuesIn } from "./history.ts";
+import { hex, sectorValuesIn, type VolumeHistory } from "./history.ts";
 
-export class Taken {
+export class SnapshotModel {
   readonly name: string;
   /** The snapshot's row, or null until an owner's map lists it as ready. */
   row: Snapshot | null = null;
@@ -18,7 +18,7 @@ export class Taken {
   private readonly epoch: number;
   private readonly ends: ((isWithinEpoch: boolean) => void)[];
 
-  constructor(name: string, history: History, epoch: number, regions: readonly Range[]) {
+  constructor(name: string, history: VolumeHistory, epoch: number, regions: readonly Range[]) {
     this.name = name;
     this.epoch = epoch;
     this.ends = regions.map(sectorsOf).map((sectors) => {
@@ -47,7 +47,7 @@ export class Taken {
   /** Returns what is wrong with the data of a read, or null. */
   judge(range: Range, data: Uint8Array): string | null {
     const { from } = sectorsOf(range);
-    for (const [at, value] of valuesIn(data).entries()) {
+    for (const [at, value] of sectorValuesIn(data).entries()) {
       const allowed = this.allowed.get(from + at) ?? new Set<number>();
       if (value === null || !allowed.has(value))
         return `V13 the snapshot ${this.name} has ${value === null ? "two contents" : hex(value)} in sector ${from + at}, expected ${[...allowed].map(hex).join(" or ")}`;

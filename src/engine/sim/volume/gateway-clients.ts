@@ -14,7 +14,7 @@ import type { IoRequest } from "./connection.ts";
 const CLIENTS = 3;
 const OPEN_MAX = 6;
 
-export type VisitorsOptions = {
+export type GatewayClientsOptions = {
   readonly cluster: VolumeCluster;
   readonly rng: Prng;
   readonly map: VolumeMap;
@@ -23,14 +23,14 @@ export type VisitorsOptions = {
   draw(regions: readonly Range[]): IoRequest;
 };
 
-export class Visitors {
+export class GatewayClients {
   readonly region: Range;
-  private readonly options: VisitorsOptions;
+  private readonly options: GatewayClientsOptions;
   private readonly history: ClientHistory;
   private readonly clients: (AttachedClient | undefined)[] = [];
   private connectionCount = 0;
 
-  constructor(options: VisitorsOptions) {
+  constructor(options: GatewayClientsOptions) {
     const { world } = options.cluster;
     this.options = options;
     this.region = options.region;
