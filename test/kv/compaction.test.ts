@@ -1,8 +1,8 @@
 /** What a compaction means for watches: those that read go on, and none holds history for ever. */
 import { expect, test } from "bun:test";
-import { KEEP_MS } from "../../src/engine/kv/history.ts";
-import { Meter } from "../../src/engine/kv/range.ts";
-import type { Notice } from "../../src/engine/kv/watches.ts";
+import { WATCH_RETENTION_MS } from "../../src/engine/kv/history.ts";
+import { WorkBudget } from "../../src/engine/kv/range.ts";
+import type { WatchNotice } from "../../src/engine/kv/watches.ts";
 import { EVERY_KEY, fill, put, remove, textOf } from "./etcd/bench.ts";
 import { Node } from "./etcd/node.ts";
 
@@ -13,9 +13,9 @@ function sim(format: number) {
   const { bench, store } = new Node(format);
   const { watches } = store;
   /** With one row, a watch gets one page. */
-  const advance = (rows = 1e9): boolean => watches.advance(bench.source, new Meter(rows, 1e9));
-  const watch = (fromRevision = 0): Notice[] => {
-    const got: Notice[] = [];
+  const advance = (rows = 1e9): boolean => watches.advance(bench.source, new WorkBudget(rows, 1e9));
+  const watch = (fromRevision = 0): WatchNotice[] => {
+    const got: WatchNotice[] = [];
     const stream = watches.open({
       send: (notice) => notice.isCreated || got.push(notice),
       encode: (events) => new Uint8Array(events.filter(({ prev }) => prev !== null).length),
@@ -42,7 +42,7 @@ test.each([2, 3])("a watch gets what was compacted just now, in format %d", (for
   for (const command of [put("a", "1"), put("b", "2"), put("a", "3"), remove("a")])
     bench.run(command);
   const compacted = compact();
-  sweepAfter(KEEP_MS - 1);
+  sweepAfter(WATCH_RETENTION_MS - 1);
   const late = watch(2);
   while (advance());
   const events = live.flatMap(({ events = [] }) => events);
@@ -63,16 +63,16 @@ test("compacted events stay for as long as a watch reads them, and no longer", a
   for (const command of [remove("k", "l"), put("z")]) bench.run(command);
   const compacted = compact();
   advance();
-  bench.term.monotonicMs += KEEP_MS;
+  bench.term.monotonicMs += WATCH_RETENTION_MS;
   await store.keepWatched();
   bench.finishRemoval();
   for (let hasMore = true; hasMore; await store.keepWatched()) {
-    sweepAfter(KEEP_MS - 1);
+    sweepAfter(WATCH_RETENTION_MS - 1);
     hasMore = advance(1);
   }
   expect(got.flatMap(({ parts = [] }) => parts.flatMap((part) => [...part]))).toHaveLength(1_500);
   expect(got.at(-1)).toMatchObject({ revision: compacted, events: [{}] });
-  sweepAfter(KEEP_MS);
+  sweepAfter(WATCH_RETENTION_MS);
   await store.keepWatched();
   sweepAfter(0);
   expect(bench.source.state.swept).toBe(compacted);
@@ -85,7 +85,7 @@ test.each([2, 3])("a watch is canceled once its events are erased, in format %d"
     for (const key of ["a", "b", "c"]) bench.run(put(key));
     const compacted = compact();
     bench.term.isTight = cause === "full disk";
-    sweepAfter(cause === "time" ? KEEP_MS : 0, cause === "excess" ? 0 : 1e9);
+    sweepAfter(cause === "time" ? WATCH_RETENTION_MS : 0, cause === "excess" ? 0 : 1e9);
     while (advance());
     expect([cause, got]).toMatchObject([cause, [{ isCanceled: true, compacted }]]);
   }

@@ -4,7 +4,7 @@ import { READS } from "../../src/engine/admin/dumps.ts";
 import { compareBytes, readU64be, utf8 } from "../../src/engine/base/bytes.ts";
 import type { PutOp } from "../../src/engine/client/store-rows.ts";
 import type { KvCommand } from "../../src/engine/kv/commands.ts";
-import { leapOps } from "../../src/engine/kv/schema.ts";
+import { revisionJumpOps } from "../../src/engine/kv/schema.ts";
 import type { FrozenState, LargeRead } from "../../src/engine/paxos/services/large-read.ts";
 import { lay } from "../../src/engine/paxos/services/layer.ts";
 import { decodeBatch } from "../../src/engine/store/batch.ts";
@@ -31,7 +31,11 @@ function restored(bench: Bench): Bench {
   const copy = new Bench();
   for (const row of rows) lay(copy.layer, row.wroteAt!, [row]);
   copy.version = bench.version + 1;
-  lay(copy.layer, copy.version, leapOps(copy.view, { version: copy.version, isFromClock: false }));
+  lay(
+    copy.layer,
+    copy.version,
+    revisionJumpOps(copy.view, { version: copy.version, isFromClock: false }),
+  );
   return copy;
 }
 

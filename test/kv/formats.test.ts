@@ -5,9 +5,15 @@ import { join } from "node:path";
 import { fromUtf8, utf8 } from "../../src/engine/base/bytes.ts";
 import { nextBelow, nextChance, pickRandom, prng } from "../../src/engine/base/prng.ts";
 import { changesOfVersion } from "../../src/engine/kv/api/watch.ts";
-import { type KvCommand, requestOf } from "../../src/engine/kv/commands.ts";
-import { Meter } from "../../src/engine/kv/range.ts";
-import { headRow, leapOps, NO_BYTES, putState, stateOf } from "../../src/engine/kv/schema.ts";
+import { type KvCommand, kvRequestOf } from "../../src/engine/kv/commands.ts";
+import { WorkBudget } from "../../src/engine/kv/range.ts";
+import {
+  headRow,
+  kvStateOf,
+  NO_BYTES,
+  putState,
+  revisionJumpOps,
+} from "../../src/engine/kv/schema.ts";
 import { storeService } from "../../src/engine/kv/service.ts";
 import { tokenOf } from "../../src/engine/kv/tokens.ts";
 import { wholeRange } from "../../src/engine/kv/txn.ts";
@@ -46,7 +52,7 @@ const fixture = (name: string): string =>
 test("the store stays in format 1 until every member is known to read format 2", () => {
   const bench = new Bench();
   bench.propose(plainPut("k", "v"));
-  for (const asked of [requestOf(put("k")), upgradeTo(2, ["a"])])
+  for (const asked of [kvRequestOf(put("k")), upgradeTo(2, ["a"])])
     expect(bench.propose(asked)).toMatchObject([{ kind: "refused", code: "NOT_READY" }]);
   expect(newerFormat([kvService], opsOf(bench.layer))).toBeNull();
   expect(newerFormat([kvService], opsOf(bench.upgraded(2).layer))).toContain("format 2");
@@ -90,8 +96,8 @@ test("a recovery raises the revision and compacts, also if the upgrade comes aft
     [true, 2e13],
     [false, 2e13 + 1e12],
   ] as const) {
-    lay(bench.layer, ++bench.version, leapOps(bench.view, { version: 5e12, isFromClock }));
-    expect(stateOf(bench.view)).toMatchObject({ revision, compacted: revision });
+    lay(bench.layer, ++bench.version, revisionJumpOps(bench.view, { version: 5e12, isFromClock }));
+    expect(kvStateOf(bench.view)).toMatchObject({ revision, compacted: revision });
   }
   expect(listed(bench)).toEqual(["a=1 2 2 1"]);
   bench.run({ kind: "sweep", keepBytes: 1e9 });
@@ -124,7 +130,7 @@ test("the rows of format 3 are written and read as they were first released", ()
   bench.upgraded(2).run(txn(put("second", "2"), put("moved", "2"), put("gone", "2")));
   bench.upgraded(3).run({ kind: "grant", id: -2n, ttlSeconds: 30 });
   const together = [put("moved", "3", -2n), txn(put("third", "3"), remove("gone"))];
-  bench.propose(...together.map((command) => requestOf(command)));
+  bench.propose(...together.map((command) => kvRequestOf(command)));
   bench.run(put("third", "4"));
   expect(rowLines(bench)).toBe(fixture("kv-v3"));
   const unchanged = ["first=1 2 2 1", "moved=3 4 5 2", "second=2 4 4 1"];
@@ -136,7 +142,7 @@ test("the rows of a removal in progress are written and read as they were first 
   const bench = new Bench().upgraded(3);
   bench.run(txn(...["a", "b1", "b2", "b3", "b4", "c", "d"].map((key) => put(key, "v"))));
   const expiring = { ...plainPut("e", "v"), kind: "put-for", id: 7n, ttlSeconds: 30 };
-  bench.propose(requestOf(expiring as KvCommand));
+  bench.propose(kvRequestOf(expiring as KvCommand));
   bench.term.opsMax = 12;
   bench.run(txn(remove("a"), remove("b", "d")));
   bench.run({ kind: "finish", revision: 4 });
@@ -150,7 +156,7 @@ test("a put of format 3 writes two rows and copies no old value, and puts share 
   const bench = new Bench().upgraded(3);
   const keys = Array.from({ length: 200 }, (_, at) => `k${at}`);
   for (const value of ["old", "new"])
-    bench.propose(...keys.map((key) => requestOf(put(key, value))));
+    bench.propose(...keys.map((key) => kvRequestOf(put(key, value))));
   const rows = bench.newest.flatMap((op) =>
     op.op === "put" ? [fromUtf8(op.key.slice(0, 6))] : [],
   );
@@ -173,7 +179,7 @@ function watched(bench: Bench): WatchEvent[] {
   const wants = { wantsPuts: true, wantsDeletes: true, wantsPrev: true };
   const plain = { id: 0n, wantsProgress: false, wantsFragments: false };
   watches.create(stream, { ...EVERY_KEY, ...wants, ...plain, fromRevision: compacted }, revision);
-  while (watches.advance(bench.source, new Meter(5, 1e9)));
+  while (watches.advance(bench.source, new WorkBudget(5, 1e9)));
   return events;
 }
 
@@ -206,13 +212,14 @@ test.each([1, 2, 3, 4])(
       const key = someKey();
       const lease = BigInt(nextBelow(random, 3));
       if (nextChance(random, 0.15)) return plainPut(key, "plain");
-      if (nextChance(random, 0.03)) return requestOf({ kind: "compact", revision: someRevision() });
+      if (nextChance(random, 0.03))
+        return kvRequestOf({ kind: "compact", revision: someRevision() });
       const keeps = { keepsValue: nextChance(random, 0.5), keepsLease: nextChance(random, 0.5) };
       const read = {
         ...wholeRange(pickRandom(random, [span(key), span("k", key)])),
         kind: "range",
       } as const;
-      return requestOf(
+      return kvRequestOf(
         pickRandom<KvCommand>(random, [
           put(key, someValue()),
           put(key, someValue(), lease),
@@ -262,9 +269,9 @@ test.each([1, 2, 3, 4])(
 
 function recoveredRevision(revision: number, timeMs: number): number {
   const bench = new Bench().upgraded();
-  lay(bench.layer, ++bench.version, [putState({ ...stateOf(bench.view)!, revision })]);
-  lay(bench.layer, ++bench.version, leapOps(bench.view, leapFrom(77, timeMs, true)));
-  return stateOf(bench.view)!.revision;
+  lay(bench.layer, ++bench.version, [putState({ ...kvStateOf(bench.view)!, revision })]);
+  lay(bench.layer, ++bench.version, revisionJumpOps(bench.view, leapFrom(77, timeMs, true)));
+  return kvStateOf(bench.view)!.revision;
 }
 
 test("revisions keep to 14 digits over a yearly recovery for 30 years", () => {

@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import { changesOfVersion } from "../../src/engine/kv/api/watch.ts";
 import type { KvCommand } from "../../src/engine/kv/commands.ts";
-import { KEEP_MS } from "../../src/engine/kv/history.ts";
+import { WATCH_RETENTION_MS } from "../../src/engine/kv/history.ts";
 import { encodeBatch } from "../../src/engine/store/batch.ts";
 import { Bench, listed, plainPut, put, remove } from "./etcd/bench.ts";
 
@@ -83,7 +83,7 @@ test("an import is refused by a store with keys or in format 2, and with impossi
   bench.upgraded(3);
   for (const command of [put("b"), put("b"), { kind: "compact", revision: 4 } as const])
     bench.run(command);
-  bench.term.monotonicMs = KEEP_MS;
+  bench.term.monotonicMs = WATCH_RETENTION_MS;
   bench.run(SWEEP);
   const commands = [first, step(4, entry("a")), step(4, entry("a", 0n, 4)), step(9)];
   expect(commands.map((command) => faultOf(bench, command))).toEqual([

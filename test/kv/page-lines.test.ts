@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import fc from "fast-check";
 import { fromUtf8, utf8 } from "../../src/engine/base/bytes.ts";
 import { kvLine } from "../../src/engine/kv/api/line.ts";
-import { linesOf } from "../../src/engine/kv/api/page-lines.ts";
+import { encodeKvLines } from "../../src/engine/kv/api/page-lines.ts";
 
 const bytes = fc.oneof(
   { weight: 12, arbitrary: fc.string().map(utf8) },
@@ -16,8 +16,8 @@ const row = fc.record({ key: bytes, value: bytes, version: fc.maxSafeNat() });
 test("plain, escaped, long and binary rows in any order", () => {
   fc.assert(
     fc.property(fc.array(row), (rows) => {
-      const lines = linesOf(rows);
-      linesOf([{ key: utf8("another page"), value: utf8(""), version: 1 }]);
+      const lines = encodeKvLines(rows);
+      encodeKvLines([{ key: utf8("another page"), value: utf8(""), version: 1 }]);
       expect(fromUtf8(lines) === rows.map(kvLine).join("")).toBe(true);
     }),
   );

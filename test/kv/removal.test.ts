@@ -2,7 +2,7 @@
 import { describe, expect, test } from "bun:test";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import { nextBelow, nextChance, pickRandom, prng } from "../../src/engine/base/prng.ts";
-import { type KvCommand, requestOf } from "../../src/engine/kv/commands.ts";
+import { type KvCommand, kvRequestOf } from "../../src/engine/kv/commands.ts";
 import { NO_BYTES } from "../../src/engine/kv/schema.ts";
 import { storeService } from "../../src/engine/kv/service.ts";
 import { changesAt } from "../../src/engine/kv/stored.ts";
@@ -72,9 +72,9 @@ describe.each(WAYS)("the removal of %s", (_, command) => {
   test("makes a write to one of its keys wait and take it further, and no other write", () => {
     const bench = filled();
     bench.run(command);
-    const writes = [plainPut("k999", "new"), requestOf(put("k998", "new"))];
+    const writes = [plainPut("k999", "new"), kvRequestOf(put("k998", "new"))];
     for (const at of [1, 2, 3, 4, 5]) {
-      const answers = bench.propose(...writes, requestOf(put(`other${at}`)));
+      const answers = bench.propose(...writes, kvRequestOf(put(`other${at}`)));
       expect(answers.map((answer) => answer?.kind)).toEqual([undefined, undefined, "kv.done"]);
     }
     expect(bench.propose(...writes)).not.toContain(undefined);
@@ -87,7 +87,7 @@ describe.each(WAYS)("the removal of %s", (_, command) => {
     for (let at = 0; at < 1_125; at += 125)
       bench.run(txn(...Array.from({ length: 125 }, (_, n) => put(`m${at + n}`))));
     bench.run(command);
-    const second = requestOf(remove("m", "n"));
+    const second = kvRequestOf(remove("m", "n"));
     const alone = { kind: "kv.upgrade", readers: ["a", "b"], format: 3 } as const;
     expect(bench.propose(second, alone)).toEqual([undefined, undefined]);
     bench.finishRemoval();
@@ -164,7 +164,7 @@ test("a transaction cannot put a key that its removal covers", () => {
 });
 
 test("a removal waits for the next version if this one writes a key", () => {
-  const answers = filled().propose(requestOf(put("kk")), requestOf(remove("k", "l")));
+  const answers = filled().propose(kvRequestOf(put("kk")), kvRequestOf(remove("k", "l")));
   expect(answers.map((answer) => answer?.kind)).toEqual(["kv.done", undefined]);
 });
 

@@ -3,16 +3,16 @@ import { describe, expect, test } from "bun:test";
 import { fromUtf8 } from "../../src/engine/base/bytes.ts";
 import { largeSize } from "../../src/engine/base/large-map.ts";
 import { nextBelow, pickRandom, prng } from "../../src/engine/base/prng.ts";
-import { type KvCommand, requestOf } from "../../src/engine/kv/commands.ts";
-import { KEEP_MS } from "../../src/engine/kv/history.ts";
+import { type KvCommand, kvRequestOf } from "../../src/engine/kv/commands.ts";
+import { WATCH_RETENTION_MS } from "../../src/engine/kv/history.ts";
 import { LEASE_COUNT_MAX } from "../../src/engine/kv/leases.ts";
-import { findRange, Meter, withValues } from "../../src/engine/kv/range.ts";
+import { findRange, WorkBudget, withValues } from "../../src/engine/kv/range.ts";
 import { putState } from "../../src/engine/kv/schema.ts";
 import { wholeRange } from "../../src/engine/kv/txn.ts";
 import {
-  type Notice,
   WATCH_COUNT_MAX,
   Watches,
+  type WatchNotice,
   type WatchRequest,
 } from "../../src/engine/kv/watches.ts";
 import { lay } from "../../src/engine/paxos/services/layer.ts";
@@ -52,8 +52,8 @@ const replacedIn = (bench: Bench): string[] => [
 describe.each(FORMATS)("a proposal, in format %d", (format) => {
   test("gives each request a revision, and lets it see those before it", () => {
     const bench = new Bench().upgraded(format);
-    const read = requestOf({ kind: "range", ...wholeRange(EVERY_KEY) });
-    const answers = bench.propose(requestOf(put("a", "1")), plainPut("b", "2"), read);
+    const read = kvRequestOf({ kind: "range", ...wholeRange(EVERY_KEY) });
+    const answers = bench.propose(kvRequestOf(put("a", "1")), plainPut("b", "2"), read);
     expect(answers[1]).toEqual({ kind: "kv.written", version: 3 });
     expect(resultOf(answers[2])).toMatchObject({ revision: 3, count: 2 });
     expect(listed(bench)).toEqual(["a=1 2 2 1", "b=2 3 3 1"]);
@@ -64,8 +64,8 @@ describe.each(FORMATS)("a proposal, in format %d", (format) => {
   test("writes each key once, so a key and a version still name one value", () => {
     const bench = new Bench().upgraded(format);
     bench.run(put("a"));
-    const later = [plainPut("a", "x"), plainPut("a", "y", 9), requestOf(txn(put("c"), put("a")))];
-    const answers = bench.propose(requestOf(remove("a")), ...later, requestOf(put("b")));
+    const later = [plainPut("a", "x"), plainPut("a", "y", 9), kvRequestOf(txn(put("c"), put("a")))];
+    const answers = bench.propose(kvRequestOf(remove("a")), ...later, kvRequestOf(put("b")));
     expect(answers.map((answer) => answer?.kind)).toEqual(["kv.done", ...Array(3), "kv.done"]);
     expect(bench.rows("kv/key/")).toEqual(["b"]);
   });
@@ -73,7 +73,7 @@ describe.each(FORMATS)("a proposal, in format %d", (format) => {
   test("ends once its commands have read much, even if they write nothing", () => {
     const bench = new Bench().upgraded(format);
     fill(bench, 875);
-    const count = requestOf({ kind: "range", ...wholeRange(EVERY_KEY), countOnly: true });
+    const count = kvRequestOf({ kind: "range", ...wholeRange(EVERY_KEY), countOnly: true });
     const answers = bench.propose(count, count, count, count);
     expect(answers.map((answer) => answer !== undefined)).toEqual([true, true, true, false]);
   });
@@ -90,14 +90,14 @@ describe.each(FORMATS)("a proposal, in format %d", (format) => {
     const filler = (key: string): KvCommand => put(key, MIB.subarray(2_000));
     for (const command of [remove("a", "d"), { kind: "revoke", id: 1n } as const]) {
       expect(
-        bench.propose(requestOf(filler(`z${bench.version}`)), requestOf(command))[1],
+        bench.propose(kvRequestOf(filler(`z${bench.version}`)), kvRequestOf(command))[1],
       ).toBeUndefined();
       expect(bench.run(command).kind).not.toBe("failed");
       bench.finishRemoval();
     }
     bench.term.monotonicMs = 60_000;
     const swept = bench.propose(
-      ...[filler("y"), { kind: "sweep", keepBytes: 0 } as const].map((it) => requestOf(it)),
+      ...[filler("y"), { kind: "sweep", keepBytes: 0 } as const].map((it) => kvRequestOf(it)),
     );
     expect(resultOf(swept[1])).toMatchObject({ more: true });
   });
@@ -157,7 +157,7 @@ describe.each(FORMATS)("history, in format %d", (format) => {
     const bench = new Bench().upgraded(format);
     for (let at = 0; at < 20; at++) bench.run(put("k", `${at}`.padEnd(1_000)));
     bench.run({ kind: "compact", revision: 6 });
-    bench.term.monotonicMs = KEEP_MS;
+    bench.term.monotonicMs = WATCH_RETENTION_MS;
     bench.run({ kind: "sweep", keepBytes: 1e9 });
     expect([bench.rows("kv/rev/").length, replacedIn(bench).length]).toEqual([16, 16]);
     expect(listed(bench, 6)[0]).toStartWith("k=4 ");
@@ -189,7 +189,9 @@ test.each(FORMATS)(
     bench.finishRemoval();
     // A delete takes four operations in format 2, and two in format 3.
     const starts = format === 2 ? [10, 12] : [10, 12, 14];
-    const answers = bench.propose(...starts.map((at) => requestOf(remove(`k${at}`, `k${at + 2}`))));
+    const answers = bench.propose(
+      ...starts.map((at) => kvRequestOf(remove(`k${at}`, `k${at + 2}`))),
+    );
     expect([resultOf(answers[0]), answers.at(-1)]).toMatchObject([{ count: 22 }, undefined]);
     bench.term.monotonicMs = 10_000;
     for (const command of [{ kind: "expire" }, { kind: "sweep", keepBytes: 0 }] as const)
@@ -245,7 +247,7 @@ describe.each(FORMATS)("a lease, in format %d", (format) => {
   test("expires although one of its keys is written all the time", () => {
     const bench = leased();
     bench.term.monotonicMs = 10_000;
-    const [write, expire] = [requestOf(put("a", "", 1n)), requestOf({ kind: "expire" })];
+    const [write, expire] = [kvRequestOf(put("a", "", 1n)), kvRequestOf({ kind: "expire" })];
     expect(bench.propose(write, expire)[1]).toBeUndefined();
     expect(resultOf(bench.propose(expire, write)[1])).toEqual(failed("lease-not-found"));
   });
@@ -346,7 +348,7 @@ test("the lease of an expiring key on /kv/ ends with that key, also under a new 
   const bench = new Bench().upgraded();
   const putFor = (key: string, id: bigint): void => {
     const command = { ...plainPut(key, "v"), kind: "put-for", id, ttlSeconds: 100 };
-    bench.propose(requestOf(command as KvCommand));
+    bench.propose(kvRequestOf(command as KvCommand));
   };
   bench.run({ kind: "grant", id: 9n, ttlSeconds: 100 });
   for (const [at, key] of ["a", "a", "b", "c"].entries()) putFor(key, BigInt(at + 1));
@@ -362,7 +364,7 @@ test("the lease of an expiring key on /kv/ ends with that key, also under a new 
 test("a read at an old revision costs what happened to its keys, however busy the others were", () => {
   const [bench, random] = [new Bench().upgraded(2), prng(1)];
   const readAt = (revision: number, keys = span("a", "b")) => {
-    const meter = new Meter(1e9, 1e9);
+    const meter = new WorkBudget(1e9, 1e9);
     const found = finish(findRange({ ...wholeRange(keys), revision }, bench.source, meter));
     return { texts: withValues(bench.source, found).entries.map(textOf), rows: 1e9 - meter.rows };
   };
@@ -373,7 +375,7 @@ test("a read at an old revision costs what happened to its keys, however busy th
       const key = `a${nextBelow(random, 6)}`;
       return pickRandom(random, [put(key, `${round}`), put(key), remove(key)]);
     });
-    bench.propose(...commands.map((command) => requestOf(command)));
+    bench.propose(...commands.map((command) => kvRequestOf(command)));
     states.set(bench.source.state.revision, readAt(0).texts);
     fill(bench, 250);
   }
@@ -387,7 +389,7 @@ test("a read at an old revision costs what happened to its keys, however busy th
   // The leader also sees the deletes of its own proposal.
   const old = { kind: "range", ...wholeRange(span("a", "b")), revision: newest - 2 } as const;
   fill(bench, 500);
-  const [, answer] = bench.propose(requestOf(remove("a", "b")), requestOf(old));
+  const [, answer] = bench.propose(kvRequestOf(remove("a", "b")), kvRequestOf(old));
   expect(resultOf(answer)).toMatchObject({ count: [...states.values()].at(-1)!.length });
 });
 
@@ -407,7 +409,7 @@ describe.each(FORMATS)("watches, in format %d", (format) => {
     wantsFragments: false,
   };
   function watching(watches: Watches, revision: number, keys = span("\0", "\0")) {
-    const listener = { got: [] as Notice[], isBlocked: false };
+    const listener = { got: [] as WatchNotice[], isBlocked: false };
     const stream = watches.open({
       send: (notice) => void listener.got.push(notice),
       isFull: () => listener.isBlocked,
@@ -417,7 +419,7 @@ describe.each(FORMATS)("watches, in format %d", (format) => {
     listener.got.length = 0;
     return Object.assign(listener, { stream });
   }
-  const brief = ({ got }: { got: Notice[] }): string[] =>
+  const brief = ({ got }: { got: WatchNotice[] }): string[] =>
     got.map(({ events, revision, compacted }) =>
       compacted === undefined
         ? `${events?.length ?? "progress"}@${revision}`
@@ -439,21 +441,21 @@ describe.each(FORMATS)("watches, in format %d", (format) => {
     const one = watching(watches, 1, span("k0"));
     for (let at = 1; at < 40_000; at++)
       watches.create(one.stream, { ...ALL, ...span(at % 2 === 0 ? "k0" : `k${at}`) }, 1);
-    watches.advance(bench.source, new Meter(1e9, 1e9));
+    watches.advance(bench.source, new WorkBudget(1e9, 1e9));
     const ended = [0n, 2n, 20_000n, 39_998n, 39_997n];
     for (const id of ended) watches.cancel(one.stream, id, 1);
     watches.create(one.stream, { ...ALL, id: 39_999n }, 1);
     expect(one.got.at(-1)?.reason).toContain("duplicate");
     one.got.length = 0;
     for (const key of ["k0", "k39997", "k39999"]) bench.run(put(key));
-    while (watches.advance(bench.source, new Meter(1_000, 1e9)));
+    while (watches.advance(bench.source, new WorkBudget(1_000, 1e9)));
     const even = Array.from({ length: 20_000 }, (_, at) => BigInt(2 * at));
     expect(one.got.map(({ id }) => id).sort((a, b) => Number(a - b))).toEqual([
       ...even.filter((id) => !ended.includes(id)),
       39_999n,
     ]);
     watches.close(one.stream);
-    while (watches.advance(bench.source, new Meter(1_000, 1e9)));
+    while (watches.advance(bench.source, new WorkBudget(1_000, 1e9)));
     expect(watches.count).toBe(0);
   });
 
@@ -461,16 +463,16 @@ describe.each(FORMATS)("watches, in format %d", (format) => {
     const [bench, watches] = [new Bench().upgraded(format), new Watches()];
     fill(bench, 1_500);
     const one = watching(watches, 13);
-    watches.askProgress(one.stream, 13);
+    watches.requestProgress(one.stream, 13);
     one.isBlocked = true;
-    watches.tellProgress();
-    watches.advance(bench.source, new Meter(1e9, 1e9));
+    watches.notifyProgress();
+    watches.advance(bench.source, new WorkBudget(1e9, 1e9));
     one.isBlocked = false;
     watches.resume(one.stream);
-    while (watches.advance(bench.source, new Meter(0, 0)));
+    while (watches.advance(bench.source, new WorkBudget(0, 0)));
     for (const _ of ["not after an event", "now"]) {
-      watches.tellProgress();
-      while (watches.advance(bench.source, new Meter(0, 0)));
+      watches.notifyProgress();
+      while (watches.advance(bench.source, new WorkBudget(0, 0)));
     }
     expect(brief(one)).toEqual(["1000@9", "500@13", "progress@13", "progress@13"]);
   });
@@ -478,18 +480,18 @@ describe.each(FORMATS)("watches, in format %d", (format) => {
   test("one of a single key passes other keys' changes, and never its own", () => {
     const [bench, watches] = [new Bench().upgraded(format), new Watches()];
     const one = watching(watches, 1, span("k", ""));
-    watches.advance(bench.source, new Meter(1e9, 1e9));
+    watches.advance(bench.source, new WorkBudget(1e9, 1e9));
     one.isBlocked = true;
     for (const key of ["j", "k", "l"]) {
       bench.run(put(key, "1"));
-      watches.advance(bench.source, new Meter(1e9, 1e9));
+      watches.advance(bench.source, new WorkBudget(1e9, 1e9));
     }
     bench.run({ kind: "compact", revision: 3 });
     one.isBlocked = false;
     watches.resume(one.stream);
-    watches.advance(bench.source, new Meter(1e9, 1e9));
+    watches.advance(bench.source, new WorkBudget(1e9, 1e9));
     for (const key of ["m", "k"]) bench.run(put(key, "2"));
-    while (watches.advance(bench.source, new Meter(0, 0)));
+    while (watches.advance(bench.source, new WorkBudget(0, 0)));
     expect(brief(one)).toEqual(["1@4", "1@6"]);
   });
 
@@ -501,17 +503,17 @@ describe.each(FORMATS)("watches, in format %d", (format) => {
     const concerned = [span("k7/", "k70"), span("b", "l"), span("k7/x"), span("k", "\0")].map(
       (keys) => watching(watches, 1, keys),
     );
-    watches.advance(bench.source, new Meter(1e9, 1e9));
+    watches.advance(bench.source, new WorkBudget(1e9, 1e9));
     others.got.length = 0;
     bench.run(put("k7/x"));
-    expect(watches.advance(bench.source, new Meter(64, 1e9))).toBe(false);
+    expect(watches.advance(bench.source, new WorkBudget(64, 1e9))).toBe(false);
     expect([others, ...concerned].map(brief)).toEqual(Array(5).fill(["1@2"]));
   });
 
   test("one that does not read holds nobody up, and later catches up or learns of the compaction", () => {
     const [bench, watches] = [new Bench().upgraded(format), new Watches()];
     const [quick, slow, lost] = [watching(watches, 1), watching(watches, 1), watching(watches, 1)];
-    const advance = () => watches.advance(bench.source, new Meter(1e9, 1e9));
+    const advance = () => watches.advance(bench.source, new WorkBudget(1e9, 1e9));
     [slow.isBlocked, lost.isBlocked] = [true, true];
     for (const value of ["1", "2"]) {
       bench.run(put("k", value));
@@ -522,7 +524,7 @@ describe.each(FORMATS)("watches, in format %d", (format) => {
       watches.resume(each.stream);
       advance();
       bench.run({ kind: "compact", revision: 3 });
-      bench.term.monotonicMs += KEEP_MS;
+      bench.term.monotonicMs += WATCH_RETENTION_MS;
       bench.run({ kind: "sweep", keepBytes: 1e9 });
     }
     expect([quick, slow, lost].map(brief)).toEqual([["1@2", "1@3"], ["2@3"], ["compacted@3"]]);

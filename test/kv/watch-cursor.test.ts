@@ -1,7 +1,7 @@
 /** When a watch that has nothing to tell goes on, and when it sends its client elsewhere. */
 import { expect, test } from "bun:test";
 import { fromUtf8 } from "../../src/engine/base/bytes.ts";
-import { type AppliedStore, pageBehind, watchLines } from "../../src/engine/kv/api/watch.ts";
+import { type AppliedStore, nextWatchPage, watchLines } from "../../src/engine/kv/api/watch.ts";
 import { DiskSnapshot, emptyDisk } from "../../src/engine/sim/world/disk.ts";
 
 test("a node that receives no changes reports that, instead of reporting that there are none", async () => {
@@ -13,7 +13,7 @@ test("a node that receives no changes reports that, instead of reporting that th
   };
   const lines = watchLines(
     store,
-    pageBehind(store, { prefix: new Uint8Array(0), after: 0 }),
+    nextWatchPage(store, { prefix: new Uint8Array(0), after: 0 }),
     new AbortController().signal,
   );
   const next = async (): Promise<unknown> => JSON.parse(fromUtf8((await lines.next()).value));

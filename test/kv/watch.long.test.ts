@@ -13,7 +13,7 @@ import {
   type AppliedStore,
   changesAfter,
   changesOfVersion,
-  pageBehind,
+  nextWatchPage,
   watchLines,
 } from "../../src/engine/kv/api/watch.ts";
 import type { Command } from "../../src/engine/paxos/services/command.ts";
@@ -386,7 +386,7 @@ test("a large value is encoded once for all watchers, and the cache is bounded",
     stuck: () => null,
   };
   const piecesBehind = (after: number, prefix: string) =>
-    pageBehind(store, { prefix: utf8(prefix), after }).pieces;
+    nextWatchPage(store, { prefix: utf8(prefix), after }).pieces;
   const largeBehind = (after: number, prefix: string) =>
     piecesBehind(after, prefix).find(({ length }) => length > value.length);
   const told = Array.from({ length: 40 }, (_, after) => largeBehind(after, "l"));
@@ -437,7 +437,7 @@ function largeVersions({
   };
   return {
     store,
-    pageOf: (prefix: string, after = 0) => pageBehind(store, { prefix: utf8(prefix), after }),
+    pageOf: (prefix: string, after = 0) => nextWatchPage(store, { prefix: utf8(prefix), after }),
   };
 }
 

@@ -1,6 +1,6 @@
 /** Keep-alives on disks whose flushes take 1 s, beside other clients' writes. */
 import { expect, test } from "bun:test";
-import { requestOf, results } from "../../src/engine/kv/commands.ts";
+import { kvRequestOf, kvResultCodec } from "../../src/engine/kv/commands.ts";
 import { ScriptedPaxos } from "../../src/engine/sim/sync/scripted.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
 import { onlyComputes } from "../only-computes.ts";
@@ -8,14 +8,14 @@ import { onlyComputes } from "../only-computes.ts";
 onlyComputes();
 
 const RENEW = { kind: "renew", ids: [1n] };
-const resultOf = ({ body }) => results.decode(body);
+const resultOf = ({ body }) => kvResultCodec.decode(body);
 
 function leased(seed = 1) {
   const paxos = new ScriptedPaxos({ seed, nodeCount: 3 });
   paxos.begin(1);
   const { world, nodeIds } = paxos;
   world.trace.recording = false;
-  const ask = (via, command, caller = "") => paxos.request(via, requestOf(command, caller));
+  const ask = (via, command, caller = "") => paxos.request(via, kvRequestOf(command, caller));
   paxos.wait(paxos.request("a", { kind: "kv.upgrade", readers: nodeIds, format: null }));
   for (const id of nodeIds) world.diskFaults(id).flushMs = 1_000;
   paxos.wait(ask("a", { kind: "grant", id: 1n, ttlSeconds: 10 }));

@@ -19,7 +19,7 @@ import {
 import { rejectUnsupported } from "../http/writes.ts";
 import { callerOf, isApplicationToken } from "../kv/etcd/access.ts";
 import type { RevisionStore } from "../kv/etcd/store.ts";
-import { ADMINISTRATOR, type Caller } from "../kv/tokens.ts";
+import { ADMINISTRATOR, type KvCaller } from "../kv/tokens.ts";
 import type { nodeLocationSchema, nodeStatus } from "./answers.ts";
 import { type SentJson, schemaErrorIn } from "./shape.ts";
 import {
@@ -44,7 +44,7 @@ export type AdminCall<R extends AdminRouteName = AdminRouteName> = {
   readonly query: { get(name: QueryOf<R>): string | null };
   readonly body: BodyOf<R>;
   /** The authenticated caller, whose grants limit access to keys. */
-  readonly caller: Caller;
+  readonly caller: KvCaller;
   /** How long the caller waits. An undecided request is answered with what is known before then. */
   readonly timeoutMs: number | undefined;
 };
@@ -110,7 +110,7 @@ export function answerAdmin(
   const route = resource?.routes.get(isRead ? "GET" : method) ?? resource?.routes.get("ANY");
   const spec = specOf(route);
 
-  const dispatch = (caller: Caller): HttpAnswer | Promise<HttpAnswer> => {
+  const dispatch = (caller: KvCaller): HttpAnswer | Promise<HttpAnswer> => {
     const timeoutMs = timeoutOf(request);
     if (!isRead) rejectUnsupported(request, spec);
     if (resource === undefined)

@@ -8,7 +8,7 @@ import { EngineError } from "../base/errors.ts";
 import { nodeId } from "../base/ids.ts";
 import { type Task, taskOf, toPromise } from "../host/task.ts";
 import { rejectFields } from "../http/writes.ts";
-import { type AskReplica, mustBe } from "../kv/api/routes.ts";
+import { type CallReplica, expectKind } from "../kv/api/routes.ts";
 import type { Member } from "../paxos/cluster-map.ts";
 import { type PublicKeys, parsePublicKey, publicKeyTexts } from "../wire/identity.ts";
 import type { Answer, AnswerOf, WireRequest } from "../wire/messages.ts";
@@ -18,7 +18,7 @@ import type { SentJson } from "./shape.ts";
 import type { BodyOf } from "./table.ts";
 
 export type ReplicaOperator = {
-  readonly ask: AskReplica;
+  readonly ask: CallReplica;
   /** Forces a full sync, which replaces this node's store with a copy of another's. */
   force(): Promise<Answer>;
   /**
@@ -78,11 +78,11 @@ export const operateHandlers = (
   "POST /members/keys": (call) => notify(open(call), call.body),
   "POST /paxos/trim": async (call) => {
     const answer = await open(call).ask({ kind: "paxos.trim" });
-    const { kind: _, ...trimmed } = mustBe(answer, "paxos.trimmed");
+    const { kind: _, ...trimmed } = expectKind(answer, "paxos.trimmed");
     return trimmed;
   },
   "POST /sync/force": async (call) => {
-    mustBe(await open(call).force(), "sync.noted");
+    expectKind(await open(call).force(), "sync.noted");
     return { asked: true };
   },
 });
@@ -153,7 +153,7 @@ export function* answerRemove(
   body: BodyOf<"POST /members/remove">,
 ): Task<ShownMap> {
   const id = nodeId(body.id);
-  mustBe(yield* ask({ kind: "cluster.read" }), "cluster.is"); // the check needs the newest map
+  expectKind(yield* ask({ kind: "cluster.read" }), "cluster.is"); // the check needs the newest map
   const isKnown = yield* checkRemoved(id, body.lowerQuorums === true);
   const reply = yield* ask({
     kind: "cluster.change",
@@ -163,7 +163,7 @@ export function* answerRemove(
     birth: new Uint8Array(BIRTH_BYTES),
   });
   if (!isKnown || reply.kind !== "refused" || reply.code !== "UNKNOWN_NODE")
-    mustBe(reply, "cluster.is");
+    expectKind(reply, "cluster.is");
   return clusterMapJson(yield* ask({ kind: "cluster.forget", id }));
 }
 
@@ -197,7 +197,7 @@ export function membersJson(
 }
 
 export function clusterMapJson(answer: Answer): ShownMap {
-  const { version, members } = mustBe(answer, "cluster.is");
+  const { version, members } = expectKind(answer, "cluster.is");
   return { version, members: members.map(shownMember) };
 }
 

@@ -11,7 +11,7 @@ import type { Op, Snapshot } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
 import type { Hash, NodeId } from "../base/ids.ts";
 import { invariant } from "../base/invariant.ts";
-import { leapOps } from "../kv/schema.ts";
+import { revisionJumpOps } from "../kv/schema.ts";
 import type { MergeConfig } from "../log/merge/config.ts";
 import {
   anyMemberOf,
@@ -246,7 +246,7 @@ export class PlannedVersions {
       (version) => [
         ...changesOf(version),
         ...formatOps(s3Service, this.view, version),
-        ...leapOps(this.view, leap),
+        ...revisionJumpOps(this.view, leap),
       ],
       leap.version,
     );

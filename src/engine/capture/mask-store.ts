@@ -7,17 +7,17 @@ import { concatBytes, u64be } from "../base/bytes.ts";
 import type { Op } from "../base/effects.ts";
 import { EngineError, unlessDamaged } from "../base/errors.ts";
 import {
-  type Event,
+  decodeEventGroup,
   eventRow,
-  groupIn,
   groupRow,
   headRow,
+  kvStateOf,
   leaseRow,
   NO_BYTES,
   partRow,
   putState,
+  type RevisionEvent,
   rowKeys,
-  stateOf,
 } from "../kv/schema.ts";
 import { keySpan } from "../kv/spans.ts";
 import { putAccepted, readAccepted } from "../paxos/records.ts";
@@ -165,9 +165,9 @@ function maskedKvRow(mask: Mask, key: Uint8Array, prefix: string, has: Has): Mas
 }
 
 function maskedEvents(mask: Mask, value: Uint8Array): Uint8Array {
-  const { bytes, isLast, ...group } = groupIn(value);
+  const { bytes, isLast, ...group } = decodeEventGroup(value);
   const events = group.events.map(
-    (event): Event => event.map((change) => ({ ...change, key: mask.name(change.key) })),
+    (event): RevisionEvent => event.map((change) => ({ ...change, key: mask.name(change.key) })),
   );
   const [changes = []] = events;
   if (isLast !== undefined) return partRow.encode({ bytes, changes, isLast });
@@ -187,7 +187,7 @@ function maskedHistory(mask: Mask, value: Uint8Array): Uint8Array {
 
 /** Masked keys sort differently, so a removal in progress keeps only the first key of each span. */
 function maskedState(mask: Mask, value: Uint8Array): Uint8Array | null {
-  const state = stateOf({ get: () => ({ value, version: 0 }) });
+  const state = kvStateOf({ get: () => ({ value, version: 0 }) });
   if (state === null) return null;
   const removal = state.removal && {
     ...state.removal,

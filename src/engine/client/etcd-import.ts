@@ -6,9 +6,9 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { keySuccessor } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { keyText } from "../kv/api/line.ts";
-import { commands, type Entry, IMPORT_COUNT_MAX, type KvCommand } from "../kv/commands.ts";
-import { int64, type Message } from "../kv/etcd/proto.ts";
-import { bigOf, bytesOf, numberOf } from "../kv/etcd/requests.ts";
+import { IMPORT_COUNT_MAX, type KvCommand, type KvEntry, kvCommandCodec } from "../kv/commands.ts";
+import { type EtcdMessage, int64 } from "../kv/etcd/proto.ts";
+import { bigintField, bytesField, numberField } from "../kv/etcd/requests.ts";
 import { askNode } from "../node/http/ask-node.ts";
 import { MAYBE_DONE } from "../operations/ask-in-turn.ts";
 import { workIdOf } from "../volume/restoring.ts";
@@ -38,10 +38,11 @@ export type EtcdImportResult = {
 
 type Page = { readonly key: Uint8Array; readonly end: Uint8Array };
 
-const listIn = (answer: Message, name: string): Message[] => (answer[name] ?? []) as Message[];
+const listIn = (answer: EtcdMessage, name: string): EtcdMessage[] =>
+  (answer[name] ?? []) as EtcdMessage[];
 
-function entryOf(row: Message): Entry {
-  const [key, value] = [bytesOf(row["key"]), bytesOf(row["value"])];
+function entryOf(row: EtcdMessage): KvEntry {
+  const [key, value] = [bytesField(row["key"]), bytesField(row["value"])];
   if (key.length > KV_KEY_BYTES_MAX || value.length > ETCD_VALUE_BYTES_MAX)
     throw new EngineError(
       "INPUT_TOO_LARGE",
@@ -50,10 +51,10 @@ function entryOf(row: Message): Entry {
   return {
     key,
     value,
-    createRevision: numberOf(row["create_revision"]),
-    modRevision: numberOf(row["mod_revision"]),
-    version: numberOf(row["version"]),
-    lease: bigOf(row["lease"]),
+    createRevision: numberField(row["create_revision"]),
+    modRevision: numberField(row["mod_revision"]),
+    version: numberField(row["version"]),
+    lease: bigintField(row["lease"]),
   };
 }
 
@@ -64,7 +65,7 @@ async function pagesOf(source: EtcdSource): Promise<{ pages: Page[]; revision: n
   for (let key: Uint8Array = ZERO, more = true; more; ) {
     const request = { key, range_end: ZERO, revision, keys_only: true, limit: KEYS_PAGE_COUNT };
     const answer = await source.call("range", request);
-    revision ||= numberOf((answer["header"] as Message | null)?.["revision"]);
+    revision ||= numberField((answer["header"] as EtcdMessage | null)?.["revision"]);
     const keys = listIn(answer, "kvs").map((row) => entryOf(row).key);
     for (let at = 0; at < keys.length; at += PAGE_COUNT) {
       const end = keySuccessor(keys[Math.min(at + PAGE_COUNT, keys.length) - 1] as Uint8Array);
@@ -76,8 +77,8 @@ async function pagesOf(source: EtcdSource): Promise<{ pages: Page[]; revision: n
   return { pages, revision };
 }
 
-function* stepsOf(entries: readonly Entry[]): Generator<Entry[]> {
-  let step: Entry[] = [];
+function* stepsOf(entries: readonly KvEntry[]): Generator<KvEntry[]> {
+  let step: KvEntry[] = [];
   let bytes = 0;
   for (const entry of entries) {
     const size = 4 * entry.key.length + entry.value.length;
@@ -101,7 +102,7 @@ async function learnLeases(
   const unknown = [...new Set(ids)].filter((id) => !known.has(id));
   const learn = async (id: bigint): Promise<void> => {
     const answer = await source.call("timeToLive", { ID: int64(id) });
-    known.set(id, numberOf(answer["TTL"]) < 0 ? 0 : numberOf(answer["grantedTTL"]));
+    known.set(id, numberField(answer["TTL"]) < 0 ? 0 : numberField(answer["grantedTTL"]));
   };
   while (unknown.length > 0) await Promise.all(unknown.splice(0, LEASE_CALLS_MAX).map(learn));
 }
@@ -112,7 +113,7 @@ export async function importEtcd(
   timeoutMs: number,
 ): Promise<EtcdImportResult> {
   const send = async (command: KvCommand): Promise<number> => {
-    const body = { command: commands.encode(command).toBase64() };
+    const body = { command: kvCommandCodec.encode(command).toBase64() };
     for (; ; await sleep(SWEEP_WAIT_MS)) {
       const { revision, more } = await tryEachNode(cluster, {
         timeoutMs,
@@ -136,7 +137,7 @@ export async function importEtcd(
   let revision = since;
   let imported = 0;
   let expired = 0;
-  const write = async (all: readonly Entry[]): Promise<void> => {
+  const write = async (all: readonly KvEntry[]): Promise<void> => {
     for (const step of stepsOf(all))
       await splitIfTooLarge(step, async (entries) => {
         const leases = leasesOf(entries.map(({ lease }) => lease));
@@ -144,7 +145,7 @@ export async function importEtcd(
       });
     imported += all.length;
   };
-  const read = async ({ key, end }: Page): Promise<Entry[]> =>
+  const read = async ({ key, end }: Page): Promise<KvEntry[]> =>
     listIn(
       await source.call("range", { key, range_end: end, revision: sourceRevision }),
       "kvs",
@@ -170,7 +171,7 @@ export async function importEtcd(
     await write(live);
   }
   const others = listIn(await source.call("leases", {}), "leases")
-    .map(({ ID }) => bigOf(ID))
+    .map(({ ID }) => bigintField(ID))
     .filter((id) => !ttls.has(id));
   await learnLeases(source, others, ttls);
   for (let at = 0; at < others.length; at += IMPORT_COUNT_MAX)

@@ -4,8 +4,8 @@
 import { type ClientHttp2Session, connect, type IncomingHttpHeaders } from "node:http2";
 import { joinBytes } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
-import { framed } from "../kv/etcd/pieces.ts";
-import { METHODS, type Message } from "../kv/etcd/proto.ts";
+import { frameResponse } from "../kv/etcd/pieces.ts";
+import { ETCD_METHODS, type EtcdMessage } from "../kv/etcd/proto.ts";
 
 const PREFIX_BYTES = 5;
 const ANSWER_BYTES_MAX = 1_024 * 1_024 * 1_024;
@@ -38,7 +38,7 @@ export class EtcdSource implements Disposable {
   }
 
   /** Makes one gRPC call. Throws UNAVAILABLE, TIMEOUT, TLS_UNTRUSTED, NOT_ALLOWED or SYNC_TRIMMED. */
-  async call(name: "range" | "timeToLive" | "leases", request: object): Promise<Message> {
+  async call(name: "range" | "timeToLive" | "leases", request: object): Promise<EtcdMessage> {
     if (this.options.url.username === "") return this.send(name, request, null);
     const token = this.token ?? this.logIn();
     try {
@@ -58,12 +58,12 @@ export class EtcdSource implements Disposable {
   }
 
   private async send(
-    name: keyof typeof METHODS,
+    name: keyof typeof ETCD_METHODS,
     request: object,
     token: string | null,
-  ): Promise<Message> {
+  ): Promise<EtcdMessage> {
     const { url, timeoutMs } = this.options;
-    const method = METHODS[name];
+    const method = ETCD_METHODS[name];
     const { promise, resolve, reject } = Promise.withResolvers<void>();
     const fail = (code: "TIMEOUT" | "FRAME_CORRUPT", why: string): void =>
       reject(new EngineError(code, `${url.host} ${why}`));
@@ -93,14 +93,16 @@ export class EtcdSource implements Disposable {
       bytes += part.length;
       if (bytes > ANSWER_BYTES_MAX) fail("FRAME_CORRUPT", "sent an answer of over 1 GiB");
     });
-    stream.end(joinBytes(framed([method.request.encode(request).finish()], "protobuf")));
+    stream.end(joinBytes(frameResponse([method.request.encode(request).finish()], "protobuf")));
     await promise.finally(() => {
       clearTimeout(silence);
       if (!stream.closed) stream.destroy();
     });
     if (status["grpc-status"] !== "0") throw this.refusalOf(status);
     try {
-      return method.response.decode(joinBytes(parts).subarray(PREFIX_BYTES)) as unknown as Message;
+      return method.response.decode(
+        joinBytes(parts).subarray(PREFIX_BYTES),
+      ) as unknown as EtcdMessage;
     } catch (cause) {
       throw new EngineError("FRAME_CORRUPT", `${url.host} sent a malformed answer`, { cause });
     }

@@ -59,12 +59,12 @@ const FAULTS = [
   "not-empty",
   "bad-import",
 ] as const;
-export type Fault = (typeof FAULTS)[number];
+export type KvFaultCode = (typeof FAULTS)[number];
 
 /** The error with which a KV request fails without changing anything. */
 export class KvFault extends Error {
-  readonly fault: Fault;
-  constructor(fault: Fault) {
+  readonly fault: KvFaultCode;
+  constructor(fault: KvFaultCode) {
     super(fault);
     this.fault = fault;
   }
@@ -78,12 +78,18 @@ const choice = <Name extends string>(names: readonly [Name, ...Name[]]): Field<N
 /** Each of these lists is in the order of etcd's protobuf enum. */
 export const SORT_ORDERS = ["none", "ascend", "descend"] as const;
 export const SORT_TARGETS = ["key", "version", "createRevision", "modRevision", "value"] as const;
-export const RELATIONS = ["=", ">", "<", "!="] as const;
-export const COMPARED = ["version", "createRevision", "modRevision", "value", "lease"] as const;
+export const COMPARE_OPERATORS = ["=", ">", "<", "!="] as const;
+export const COMPARE_TARGETS = [
+  "version",
+  "createRevision",
+  "modRevision",
+  "value",
+  "lease",
+] as const;
 
 const [key, value] = [bytes(KV_KEY_BYTES_MAX), bytes(ETCD_VALUE_BYTES_MAX)];
 const entryFields = { key, value, ...metaFields };
-export type Entry = Infer<typeof entryFields>;
+export type KvEntry = Infer<typeof entryFields>;
 const entries = list(struct(entryFields), TOUCHED_COUNT_MAX);
 
 /** A range request. 0 stands for no limit, the newest revision and no lower bound. */
@@ -97,13 +103,13 @@ const rangeFields = {
   countOnly: flag,
   filter: nullable(struct({ modMin: u53, modMax: u53, createMin: u53, createMax: u53 })),
 };
-export type Range = Infer<typeof rangeFields>;
+export type KvRange = Infer<typeof rangeFields>;
 const putFields = { key, value, lease: i64, wantsPrev: flag, keepsValue: flag, keepsLease: flag };
 const deleteFields = { ...spanFields, wantsPrev: flag };
 const compareFields = {
   ...spanFields,
-  target: choice(COMPARED),
-  relation: choice(RELATIONS),
+  target: choice(COMPARE_TARGETS),
+  relation: choice(COMPARE_OPERATORS),
   number: i64,
   value,
 };
@@ -112,11 +118,11 @@ export type Compare = Infer<typeof compareFields>;
 export type Txn = {
   readonly kind: "txn";
   readonly compares: readonly Compare[];
-  readonly success: readonly Operation[];
-  readonly failure: readonly Operation[];
+  readonly success: readonly TxnOperation[];
+  readonly failure: readonly TxnOperation[];
 };
-export type Operation =
-  | ({ readonly kind: "range" } & Range)
+export type TxnOperation =
+  | ({ readonly kind: "range" } & KvRange)
   | ({ readonly kind: "put" } & Infer<typeof putFields>)
   | ({ readonly kind: "delete" } & Infer<typeof deleteFields>)
   | Txn;
@@ -133,7 +139,7 @@ function nested<T>(
   return list(item, TXN_OPS_MAX);
 }
 
-const branch: Field<readonly Operation[]> = nested<Operation>(() => operations);
+const branch: Field<readonly TxnOperation[]> = nested<TxnOperation>(() => operations);
 const operationTable = {
   range: [1, rangeFields],
   put: [2, putFields],
@@ -146,7 +152,7 @@ const operationTable = {
 const operations = messages(operationTable);
 
 const node = text(32);
-export const commands = messages({
+export const kvCommandCodec = messages({
   ...operationTable,
   compact: [5, { revision: u53 }],
   grant: [6, { id: i64, ttlSeconds: u53 }],
@@ -183,7 +189,7 @@ export const commands = messages({
   /** A watch is still reading the compacted events from this revision on. */
   keep: [20, { revision: u53 }],
 });
-export type KvCommand = MessageOf<typeof commands>;
+export type KvCommand = MessageOf<typeof kvCommandCodec>;
 
 const rangeResult = { revision: u53, entries, more: flag, count: u53 };
 export type RangeResult = { readonly kind: "range" } & Infer<typeof rangeResult>;
@@ -192,16 +198,16 @@ export type RangeResult = { readonly kind: "range" } & Infer<typeof rangeResult>
  * the revision before the request. For a delete, `place` is its span's among those of the removal.
  */
 const deferredResult = { revision: u53, base: u53, place: nullable(u53) };
-export type Deferred = { readonly kind: "deferred" } & Infer<typeof deferredResult>;
+export type DeferredResult = { readonly kind: "deferred" } & Infer<typeof deferredResult>;
 export type OperationResult =
   | RangeResult
-  | Deferred
-  | { readonly kind: "put"; readonly revision: number; readonly prevs: readonly Entry[] }
+  | DeferredResult
+  | { readonly kind: "put"; readonly revision: number; readonly prevs: readonly KvEntry[] }
   | {
       readonly kind: "delete";
       readonly revision: number;
       readonly count: number;
-      readonly prevs: readonly Entry[];
+      readonly prevs: readonly KvEntry[];
     }
   | {
       readonly kind: "txn";
@@ -220,7 +226,7 @@ const operationResultTable = {
 } as const;
 const operationResults = messages(operationResultTable);
 
-export const results = messages({
+export const kvResultCodec = messages({
   ...operationResultTable,
   /** `more`: the work did not fit in one proposal, and the command has to be repeated. */
   done: [5, { revision: u53, more: flag }],
@@ -235,12 +241,12 @@ export const results = messages({
   /** The number of keys that a finished removal deleted from each span. */
   removed: [10, { revision: u53, counts: list(u53, NESTED_OPS_MAX) }],
 });
-export type KvResult = MessageOf<typeof results>;
+export type KvResult = MessageOf<typeof kvResultCodec>;
 
 /** Whether a command may need more disk space. */
-export const adds = (command: KvCommand): boolean =>
+export const mayGrowStore = (command: KvCommand): boolean =>
   command.kind === "txn"
-    ? command.success.some(adds) || command.failure.some(adds)
+    ? command.success.some(mayGrowStore) || command.failure.some(mayGrowStore)
     : ["put", "put-for", "grant", "import"].includes(command.kind);
 
 /** Whether a command is idempotent, so that it may be resent while its outcome is unknown. */
@@ -250,9 +256,9 @@ export const isRepeatable = (command: KvCommand): boolean =>
     : ["range", "renew", "time-to-live", "finish"].includes(command.kind);
 
 /** `caller` is the name of the client's token. */
-export const requestOf = (command: KvCommand, caller = ""): RequestOf<"kv.command"> => ({
+export const kvRequestOf = (command: KvCommand, caller = ""): RequestOf<"kv.command"> => ({
   kind: "kv.command",
   caller,
-  needsRoom: adds(command),
-  body: commands.encode(command),
+  needsRoom: mayGrowStore(command),
+  body: kvCommandCodec.encode(command),
 });

@@ -12,8 +12,8 @@ import { replicatedKeys } from "../store/keys.ts";
 import { RowBlock } from "../store/row-block.ts";
 import { scanStep } from "../store/steps.ts";
 import type { StoreSnapshot } from "../store/types.ts";
-import { NO_BYTES, putState, rowKeys, type State, stateIfAny } from "./schema.ts";
-import { newestHead, type Source } from "./stored.ts";
+import { type KvState, kvStateIfAny, NO_BYTES, putState, rowKeys } from "./schema.ts";
+import { type KvView, newestHead } from "./stored.ts";
 
 export const KV_ROWS = rowsUnder(utf8("kv/"));
 const KEYS = replicatedKeys.kv(NO_BYTES);
@@ -38,7 +38,7 @@ export function* currentRows(stored: StoreSnapshot): Generator<Op[]> {
     const value = u64be((readU64be(newest.value) ?? 0) + 1);
     yield [{ op: "put", key: OLDEST_HISTORY, value, wroteAt: newest.version }];
   }
-  const state = stateIfAny(view);
+  const state = kvStateIfAny(view);
   const source = state && { view, state };
   const block = new RowBlock();
   for (let from: Uint8Array | null = KV_ROWS.from; from !== null; ) {
@@ -52,7 +52,7 @@ export function* currentRows(stored: StoreSnapshot): Generator<Op[]> {
 }
 
 /** `source` is null in format 1. */
-function isCurrent(source: Source | null, row: Uint8Array): boolean {
+function isCurrent(source: KvView | null, row: Uint8Array): boolean {
   const isUnder = (prefix: Uint8Array): boolean => prefix.every((byte, at) => row[at] === byte);
   if (HISTORY.some(isUnder)) return false;
   if (source === null) return true;
@@ -69,7 +69,7 @@ function isCurrent(source: Source | null, row: Uint8Array): boolean {
   return !equalBytes(row, rowKeys.lease(removal.lease));
 }
 
-function settled(state: State): Op {
+function settled(state: KvState): Op {
   const { revision, removal, leaseCount } = state;
   return putState({
     ...state,

@@ -4,7 +4,7 @@
  */
 import { type LargeMap, largeDelete, largeGet, largeSet } from "../base/large-map.ts";
 
-export type Deadlines = {
+export type LeaseDeadlines = {
   readonly byId: LargeMap<bigint, number>;
   readonly bySecond: Map<number, Set<bigint>>;
   /** A lower bound on the earliest second that has a bucket of leases. */
@@ -13,16 +13,16 @@ export type Deadlines = {
 
 const secondOf = (ms: number): number => Math.floor(ms / 1_000);
 
-export const noDeadlines = (nowMs: number): Deadlines => ({
+export const noDeadlines = (nowMs: number): LeaseDeadlines => ({
   byId: [],
   bySecond: new Map(),
   firstSecond: secondOf(nowMs),
 });
 
-export const deadlineOf = ({ byId }: Deadlines, id: bigint): number | undefined =>
+export const deadlineOf = ({ byId }: LeaseDeadlines, id: bigint): number | undefined =>
   largeGet(byId, id);
 
-export function setDeadline(deadlines: Deadlines, id: bigint, deadlineMs: number): void {
+export function setDeadline(deadlines: LeaseDeadlines, id: bigint, deadlineMs: number): void {
   const { byId, bySecond } = deadlines;
   const second = secondOf(deadlineMs);
   unfile(deadlines, id);
@@ -31,12 +31,12 @@ export function setDeadline(deadlines: Deadlines, id: bigint, deadlineMs: number
   deadlines.firstSecond = Math.min(deadlines.firstSecond, second);
 }
 
-export function forget(deadlines: Deadlines, id: bigint): void {
+export function clearDeadline(deadlines: LeaseDeadlines, id: bigint): void {
   unfile(deadlines, id);
   largeDelete(deadlines.byId, id);
 }
 
-function unfile({ byId, bySecond }: Deadlines, id: bigint): void {
+function unfile({ byId, bySecond }: LeaseDeadlines, id: bigint): void {
   const deadlineMs = largeGet(byId, id);
   if (deadlineMs === undefined) return;
   const second = secondOf(deadlineMs);
@@ -45,7 +45,7 @@ function unfile({ byId, bySecond }: Deadlines, id: bigint): void {
 }
 
 /** Yields the expired leases. They stay in the index until they are removed or get a new deadline. */
-export function* dueAt(deadlines: Deadlines, nowMs: number): Generator<bigint> {
+export function* expiredLeases(deadlines: LeaseDeadlines, nowMs: number): Generator<bigint> {
   const { byId, bySecond } = deadlines;
   const last = secondOf(nowMs);
   while (deadlines.firstSecond < last && !bySecond.has(deadlines.firstSecond))

@@ -11,27 +11,27 @@ import type { LeaderTerm } from "../paxos/services/services.ts";
 import { overlaid, type View } from "../paxos/services/view.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import { KvFault } from "./commands.ts";
-import { Meter } from "./range.ts";
+import { WorkBudget } from "./range.ts";
 import {
-  type Change,
   deletesKey,
-  type Event,
   eventRow,
   GROUP_CHANGES_MAX,
   groupRow,
+  hasValueRow,
   headRow,
-  isApart,
+  type KvKeyChange,
+  type KvState,
   metaRow,
   NO_BYTES,
   partRow,
   type Removal,
+  type RevisionEvent,
   rowKeys,
-  type State,
   TOUCHED_COUNT_MAX,
   valueKey,
 } from "./schema.ts";
-import { covers, type Span } from "./spans.ts";
-import { isRemoved, type KeyState, newestHead, type Source } from "./stored.ts";
+import { type KeySpan, spanContains } from "./spans.ts";
+import { isRemoved, type KeyState, type KvView, newestHead } from "./stored.ts";
 
 /** Bytes that one request may read and write. Its batch is stored as one value, of at most 4 MiB. */
 const TOUCHED_BYTES_MAX = 3.5 * 1_024 * 1_024;
@@ -40,10 +40,10 @@ const PROPOSAL_ROWS = 2_000;
 /** A larger request must be the first of its proposal. */
 const SHARING_BYTES_MAX = 1_024 * 1_024;
 /** The rows that the leader reads or deletes inline for one request in format 3. The rest is deferred. */
-export const SHARE_ROWS = 1_000;
-export const SHARE_BYTES = 1_024 * 1_024;
+export const LEADER_ROWS_MAX = 1_000;
+export const LEADER_BYTES_MAX = 1_024 * 1_024;
 /** The maximum number of batch operations needed to delete one key. */
-export const KEY_OPS = 4;
+export const OPS_PER_DELETE = 4;
 /** For size estimates: the most rows that repeat a changed key, and the fixed overhead of a change. */
 const KEY_COPY_COUNT = 7;
 const CHANGE_BYTES = 200;
@@ -55,7 +55,7 @@ export const deleteBytesOf = ({ key, value }: KeyState): number =>
   KEY_COPY_COUNT * key.length + CHANGE_BYTES + (value?.length ?? 0);
 
 /** Thrown to defer a command to the next proposal, because this one is full or already writes its key. */
-export const WAITS = Symbol("waits");
+export const NEXT_PROPOSAL = Symbol("waits");
 
 /** A view that includes the writes which are added to it. */
 class Overlay {
@@ -63,7 +63,7 @@ class Overlay {
   private readonly layer = emptyLayer();
   private readonly laid: View;
   private readonly version: number;
-  private laidCount = 0;
+  private overlaidCount = 0;
 
   constructor(below: View, version: number) {
     this.laid = overlaid(below, this.layer);
@@ -72,9 +72,9 @@ class Overlay {
 
   /** A view that includes the staged writes. It is valid until the next write. */
   get view(): View {
-    if (this.laidCount < this.ops.length)
-      lay(this.layer, this.version, this.ops.slice(this.laidCount));
-    this.laidCount = this.ops.length;
+    if (this.overlaidCount < this.ops.length)
+      lay(this.layer, this.version, this.ops.slice(this.overlaidCount));
+    this.overlaidCount = this.ops.length;
     return this.laid;
   }
 
@@ -87,8 +87,8 @@ class Overlay {
   }
 }
 
-export class Draft extends Overlay implements Source {
-  state: State;
+export class ProposalDraft extends Overlay implements KvView {
+  state: KvState;
   /** The state before this proposal. It is still current for every key that is not in `written`. */
   readonly before: View;
   readonly proposed: number;
@@ -98,16 +98,16 @@ export class Draft extends Overlay implements Source {
   /** No service has written anything in this proposal. */
   isEmpty = true;
   /** Counts the rows and bytes that this proposal's commands have read and written. */
-  readonly meter = new Meter(PROPOSAL_ROWS, TOUCHED_BYTES_MAX);
+  readonly meter = new WorkBudget(PROPOSAL_ROWS, TOUCHED_BYTES_MAX);
   /** Whether a command is waiting for the bulk delete in progress, which this proposal then advances. */
   isRemovalAwaited = false;
   /** Leases that may have ended, or lost their last key. */
   readonly vacated = new Set<bigint>();
-  unwritten: Event[] = [];
+  unwritten: RevisionEvent[] = [];
   private unwrittenChanges = 0;
   private unwrittenBytes = 0;
 
-  constructor(before: View, version: number, state: State, term: LeaderTerm) {
+  constructor(before: View, version: number, state: KvState, term: LeaderTerm) {
     super(before, version);
     this.before = before;
     this.proposed = version;
@@ -129,11 +129,11 @@ export class Draft extends Overlay implements Source {
   awaitRemoval(): void {
     if (this.state.removal === null) return;
     this.isRemovalAwaited = true;
-    throw WAITS;
+    throw NEXT_PROPOSAL;
   }
 
   /** Makes `changes` the next revision, or its first part. `bytes` is their share of the history. */
-  advance(changes: Event, bytes: number, removal: Removal | null): void {
+  advance(changes: RevisionEvent, bytes: number, removal: Removal | null): void {
     const { state } = this;
     const revision = state.revision + 1;
     if (removal !== null || this.unwrittenChanges + changes.length > GROUP_CHANGES_MAX)
@@ -176,18 +176,18 @@ export class Draft extends Overlay implements Source {
 
 export class Revision {
   /** The request's hard budget of rows and bytes. Exceeding it fails the request. */
-  readonly meter = new Meter(TOUCHED_COUNT_MAX, TOUCHED_BYTES_MAX);
+  readonly meter = new WorkBudget(TOUCHED_COUNT_MAX, TOUCHED_BYTES_MAX);
   /** The request's soft budget. Reads and deletes beyond it are deferred. */
-  readonly share = new Meter(SHARE_ROWS, SHARE_BYTES);
+  readonly share = new WorkBudget(LEADER_ROWS_MAX, LEADER_BYTES_MAX);
   readonly ops: Op[] = [];
-  readonly changes = new Map<string, Change>();
+  readonly changes = new Map<string, KvKeyChange>();
   historyBytes = 0;
-  private readonly draft: Draft;
+  private readonly draft: ProposalDraft;
   private readonly number: number;
   private own: Overlay | null = null;
   private removal: Removal | null = null;
 
-  constructor(draft: Draft) {
+  constructor(draft: ProposalDraft) {
     this.draft = draft;
     this.number = draft.state.revision + 1;
   }
@@ -198,7 +198,7 @@ export class Revision {
   }
 
   /** The store with the changes so far. */
-  get source(): Source {
+  get source(): KvView {
     const { draft, ops, removal } = this;
     if (ops.length === 0 && removal === null) return draft;
     this.own ??= new Overlay(draft.view, draft.proposed);
@@ -211,16 +211,17 @@ export class Revision {
 
   /** The number of keys that this revision can still delete within the current proposal. */
   get deletableCount(): number {
-    return Math.floor((this.draft.term.opsMax - this.ops.length - 2) / KEY_OPS);
+    return Math.floor((this.draft.term.opsMax - this.ops.length - 2) / OPS_PER_DELETE);
   }
 
   /** Throws WAITS if the key cannot be changed in this proposal. */
   claim(key: Uint8Array): void {
     const { draft } = this;
-    if (this.removal?.spans.some((span) => covers(span, key))) throw new KvFault("duplicate-key");
+    if (this.removal?.spans.some((span) => spanContains(span, key)))
+      throw new KvFault("duplicate-key");
     if (draft.state.removal !== null) {
       const row = draft.view.get(replicatedKeys.kv(key));
-      const isInSpan = draft.state.removal.spans.some((span) => covers(span, key));
+      const isInSpan = draft.state.removal.spans.some((span) => spanContains(span, key));
       if (isInSpan || (row !== null && isRemoved(draft, key, row))) draft.awaitRemoval();
     }
     this.nameOf(key);
@@ -228,7 +229,7 @@ export class Revision {
 
   private nameOf(key: Uint8Array): string {
     const name = toHex(key);
-    if (this.draft.written.has(name)) throw WAITS;
+    if (this.draft.written.has(name)) throw NEXT_PROPOSAL;
     if (this.changes.has(name)) throw new KvFault("duplicate-key");
     return name;
   }
@@ -237,17 +238,17 @@ export class Revision {
    * Deletes a span or the keys of a lease, whose rows later versions erase. Returns the span's place
    * in the removal. Throws WAITS, because only one can be in progress.
    */
-  remove(keys: Span | bigint): number {
+  remove(keys: KeySpan | bigint): number {
     const { draft, number: revision } = this;
     draft.awaitRemoval();
-    if (draft.written.size > 0) throw WAITS;
+    if (draft.written.size > 0) throw NEXT_PROPOSAL;
     const first = { revision, partCount: 1, lease: 0n, spans: [], from: NO_BYTES, counts: [0] };
     if (typeof keys === "bigint") {
       this.removal = { ...first, lease: keys };
       return 0;
     }
     for (const { key, after } of this.changes.values())
-      if (after !== null && covers(keys, key)) throw new KvFault("duplicate-key");
+      if (after !== null && spanContains(keys, key)) throw new KvFault("duplicate-key");
     const spans = [...(this.removal?.spans ?? []), { key: keys.key, end: keys.end }];
     this.meter.spend(0, KEY_COPY_COUNT * (keys.key.length + keys.end.length));
     this.removal = { ...first, spans };
@@ -271,7 +272,7 @@ export class Revision {
         { op: "put", key: rowKeys.meta(key), value: metaRow.encode(after) },
       );
     else {
-      if (before !== null && !isApart(state, before.modRevision)) {
+      if (before !== null && !hasValueRow(state, before.modRevision)) {
         this.ops.push({ op: "del", key: rowKeys.meta(key) });
         this.meter.spend(0, key.length);
       }
@@ -290,12 +291,12 @@ export class Revision {
     const { key, modRevision } = before;
     this.record({ key, before, after: null }, before);
     this.ops.push({ op: "del", key: replicatedKeys.kv(key) });
-    if (!isApart(this.draft.state, modRevision))
+    if (!hasValueRow(this.draft.state, modRevision))
       this.ops.push({ op: "del", key: rowKeys.meta(key) });
   }
 
   /** On a nearly full disk no old value is kept, so that a delete frees space. */
-  private record(change: Change, before: KeyState | null): void {
+  private record(change: KvKeyChange, before: KeyState | null): void {
     const { key } = change;
     const { state, term } = this.draft;
     this.changes.set(this.nameOf(key), change);
@@ -308,7 +309,7 @@ export class Revision {
       this.draft.vacated.add(lease);
     }
     if (!term.isTight) this.historyBytes += key.length + valueBytes;
-    if (isApart(state, modRevision)) {
+    if (hasValueRow(state, modRevision)) {
       if (term.isTight) this.ops.push({ op: "del", key: valueKey(state, modRevision, key) });
     } else if (!term.isTight) {
       invariant(value !== null, "kv: a key without a head is read with its value");
@@ -320,7 +321,7 @@ export class Revision {
   close(): void {
     const { meter, share, draft } = this;
     draft.meter.spend(TOUCHED_COUNT_MAX - meter.rows, TOUCHED_BYTES_MAX - meter.bytes);
-    draft.meter.spend(SHARE_ROWS - share.rows, SHARE_BYTES - share.bytes);
+    draft.meter.spend(LEADER_ROWS_MAX - share.rows, LEADER_BYTES_MAX - share.bytes);
   }
 
   /** Adds the changes, if there are any, to the proposal. Throws WAITS, or a KvFault. */
@@ -329,9 +330,9 @@ export class Revision {
     if (changes.size === 0 && removal === null) return;
     invariant(number === draft.state.revision + 1, "kv: revisions follow each other without a gap");
     if (this.ops.length >= draft.term.opsMax) throw new KvFault("too-wide");
-    if (this.ops.length >= draft.opsLeft) throw WAITS;
+    if (this.ops.length >= draft.opsLeft) throw NEXT_PROPOSAL;
     const isLarge = TOUCHED_BYTES_MAX - this.meter.bytes > SHARING_BYTES_MAX;
-    if (isLarge && (!draft.isEmpty || draft.isRemovalAwaited)) throw WAITS;
+    if (isLarge && (!draft.isEmpty || draft.isRemovalAwaited)) throw NEXT_PROPOSAL;
     draft.isEmpty = false;
     for (const op of this.ops) draft.ops.push(op);
     for (const name of changes.keys()) draft.written.add(name);
@@ -340,7 +341,7 @@ export class Revision {
 }
 
 /** Runs `work` as the next revision. Nothing is written if it throws. */
-export function revise<T>(draft: Draft, work: (revision: Revision) => T): T {
+export function inNewRevision<T>(draft: ProposalDraft, work: (revision: Revision) => T): T {
   const revision = new Revision(draft);
   try {
     const result = work(revision);

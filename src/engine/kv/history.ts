@@ -1,19 +1,19 @@
 /**
- * Compaction (docs/design/revisions.md). `compact` only moves the oldest readable revision. The
+ * Compaction (docs/design/revisions.md). `compactHistory` only moves the oldest readable revision. The
  * leader's sweeps then erase the events below it, a few at a time, with the values that they replaced.
  */
 
 import { binarySearch } from "../base/search.ts";
 import { KvFault, type KvResult } from "./commands.ts";
-import { type Draft, WAITS } from "./draft.ts";
+import { NEXT_PROPOSAL, type ProposalDraft } from "./draft.ts";
 import {
-  type Change,
+  decodeEventGroup,
   deletesKey,
-  groupIn,
-  isApart,
+  hasValueRow,
+  type KvKeyChange,
+  type KvState,
   revisionIn,
   rowKeys,
-  type State,
   valueKey,
 } from "./schema.ts";
 
@@ -28,7 +28,7 @@ const HOLD_MS = 10_000;
 type Hold = { readonly untilMs: number; readonly counts?: readonly number[] | undefined };
 
 /** Returns the history pins by revision, in order of expiry. They exist only in the leader's memory. */
-function holdsOf({ term: { memory, monotonicMs } }: Draft): Map<number, Hold> {
+function holdsOf({ term: { memory, monotonicMs } }: ProposalDraft): Map<number, Hold> {
   if (!memory.has("kv.holds")) memory.set("kv.holds", new Map());
   const holds = memory.get("kv.holds") as Map<number, Hold>;
   for (const [revision, { untilMs }] of holds) {
@@ -38,13 +38,13 @@ function holdsOf({ term: { memory, monotonicMs } }: Draft): Map<number, Hold> {
   return holds;
 }
 
-export const holdOf = (draft: Draft, revision: number): Hold | undefined =>
+export const historyPinOf = (draft: ProposalDraft, revision: number): Hold | undefined =>
   holdsOf(draft).get(revision);
 
-export function hold(
-  draft: Draft,
+export function pinHistory(
+  draft: ProposalDraft,
   revision: number,
-  counts = holdOf(draft, revision)?.counts,
+  counts = historyPinOf(draft, revision)?.counts,
 ): void {
   const holds = holdsOf(draft);
   holds.delete(revision);
@@ -52,10 +52,10 @@ export function hold(
 }
 
 /** How long compacted events are kept for watches, unless a node asks again. */
-export const KEEP_MS = 1_500;
+export const WATCH_RETENTION_MS = 1_500;
 
 /** The expiry time of each revision from which watches may still read. */
-function keptOf({ term: { memory, monotonicMs } }: Draft): Map<number, number> {
+function keptOf({ term: { memory, monotonicMs } }: ProposalDraft): Map<number, number> {
   if (!memory.has("kv.kept")) memory.set("kv.kept", new Map());
   const kept = memory.get("kv.kept") as Map<number, number>;
   for (const [revision, untilMs] of kept) {
@@ -65,29 +65,29 @@ function keptOf({ term: { memory, monotonicMs } }: Draft): Map<number, number> {
   return kept;
 }
 
-export function keep(draft: Draft, revision: number): void {
+export function retainForWatches(draft: ProposalDraft, revision: number): void {
   const kept = keptOf(draft);
   kept.delete(revision);
-  kept.set(revision, draft.term.monotonicMs + KEEP_MS);
+  kept.set(revision, draft.term.monotonicMs + WATCH_RETENTION_MS);
 }
 
-export function compact(draft: Draft, revision: number): KvResult {
+export function compactHistory(draft: ProposalDraft, revision: number): KvResult {
   const { state } = draft;
   if (revision <= state.compacted && state.compacted > 0) throw new KvFault("compacted");
   if (revision > state.revision) throw new KvFault("future-revision");
-  keep(draft, state.compacted);
+  retainForWatches(draft, state.compacted);
   if (revision > state.compacted) draft.state = { ...state, compacted: revision };
   return { kind: "done", revision: state.revision, more: false };
 }
 
 /** Whether any history is compacted or over the size limit, and so due for erasing. The newest event always stays. */
-export const isSweepDue = (state: State, keepBytes: number): boolean =>
+export const isSweepDue = (state: KvState, keepBytes: number): boolean =>
   state.swept < state.compacted || (state.historyBytes > keepBytes && state.swept < state.revision);
 
-export function sweep(draft: Draft, keepBytes: number): KvResult {
+export function sweepHistory(draft: ProposalDraft, keepBytes: number): KvResult {
   const state = { ...draft.state };
   const erased: Uint8Array[] = [];
-  if (draft.opsLeft < draft.term.opsMax / 2) throw WAITS;
+  if (draft.opsLeft < draft.term.opsMax / 2) throw NEXT_PROPOSAL;
   const rowsMax = Math.min(SWEEP_ROWS, draft.opsLeft);
   let bytes = 0;
   let more = false;
@@ -110,11 +110,11 @@ export function sweep(draft: Draft, keepBytes: number): KvResult {
       next = revision;
       break;
     }
-    const group = groupIn(value);
+    const group = decodeEventGroup(value);
     const leftCount = rowsMax - erased.length;
     const changes = group.events.flat().filter(({ before }) => before !== null);
     const oldAt = (at: number): Uint8Array => {
-      const { key, before } = changes[at] as Change;
+      const { key, before } = changes[at] as KvKeyChange;
       return valueKey(state, before?.modRevision ?? 0, key);
     };
     // A large row stays until several sweeps have erased its values, which they do in order.
@@ -130,7 +130,8 @@ export function sweep(draft: Draft, keepBytes: number): KvResult {
       break;
     }
     erased.push(key);
-    const isMarked = group.isLast ?? (isApart(state, revision) && group.events.some(deletesKey));
+    const isMarked =
+      group.isLast ?? (hasValueRow(state, revision) && group.events.some(deletesKey));
     if (isMarked) erased.push(rowKeys.gone(revision));
     state.historyBytes -= group.bytes;
   }

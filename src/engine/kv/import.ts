@@ -5,9 +5,15 @@
 import { toHex } from "../base/bytes.ts";
 import { endOf, replicatedKeys } from "../store/keys.ts";
 import { type KvCommand, KvFault, type KvResult } from "./commands.ts";
-import { type Draft, WAITS } from "./draft.ts";
-import { grant, LEASE_COUNT_MAX, renew, TTL_SECONDS_MAX, TTL_SECONDS_MIN } from "./leases.ts";
-import { headRow, isApart, leaseRow, NO_BYTES, rowKeys, valueKey } from "./schema.ts";
+import { NEXT_PROPOSAL, type ProposalDraft } from "./draft.ts";
+import {
+  grantLease,
+  LEASE_COUNT_MAX,
+  renewKvLeases,
+  TTL_SECONDS_MAX,
+  TTL_SECONDS_MIN,
+} from "./leases.ts";
+import { hasValueRow, headRow, leaseRow, NO_BYTES, rowKeys, valueKey } from "./schema.ts";
 
 /** The highest revision that can be imported. It leaves headroom for the revision jumps of later recoveries. */
 const REVISION_MAX = 2 ** 50;
@@ -17,26 +23,26 @@ const IMPORT_BYTES_MAX = 3.5 * 1_024 * 1_024;
 const KEY_COPY_COUNT = 4;
 
 /** Jumps to the next revision above `revision`, and makes that the oldest readable one. */
-function leap(draft: Draft, revision: number): KvResult {
+function leap(draft: ProposalDraft, revision: number): KvResult {
   draft.writeEvents();
   const next = Math.max(draft.state.revision, revision) + 1;
   draft.state = { ...draft.state, revision: next, compacted: next };
   return { kind: "done", revision: next, more: false };
 }
 
-function mustBeAlone(draft: Draft): void {
+function mustBeAlone(draft: ProposalDraft): void {
   if (draft.state.headsAfter === null) throw new KvFault("not-finalized");
   draft.awaitRemoval();
-  if (!draft.isEmpty) throw WAITS;
+  if (!draft.isEmpty) throw NEXT_PROPOSAL;
 }
 
-function mustHaveNoKeys({ view }: Draft): void {
+function mustHaveNoKeys({ view }: ProposalDraft): void {
   const keys = replicatedKeys.kv(NO_BYTES);
   const [first] = view.range(keys, endOf(keys));
   if (first !== undefined) throw new KvFault("not-empty");
 }
 
-export function beginImport(draft: Draft, revision: number): KvResult {
+export function beginImport(draft: ProposalDraft, revision: number): KvResult {
   mustBeAlone(draft);
   if (revision > REVISION_MAX) throw new KvFault("bad-import");
   mustHaveNoKeys(draft);
@@ -48,7 +54,7 @@ export function beginImport(draft: Draft, revision: number): KvResult {
  * that nothing was imported yet.
  */
 export function importKeys(
-  draft: Draft,
+  draft: ProposalDraft,
   { since, leases, entries }: KvCommand & { kind: "import" },
 ): KvResult {
   mustBeAlone(draft);
@@ -66,17 +72,17 @@ export function importKeys(
   if (state.leaseCount + leases.length > LEASE_COUNT_MAX) throw new KvFault("too-many-leases");
   // A sweep of earlier history could erase an imported value that has the same revision and key.
   if (state.swept < since) return { kind: "done", revision: state.revision, more: true };
-  if (!isApart(state, 2)) {
+  if (!hasValueRow(state, 2)) {
     // No row of an older format is left, so every revision has its values in rows of their own.
-    if (!isApart(state, since)) throw new KvFault("bad-import");
+    if (!hasValueRow(state, since)) throw new KvFault("bad-import");
     mustHaveNoKeys(draft);
     draft.state = { ...state, headsAfter: { version: 0, revision: 1 } };
   }
   for (const { id, ttlSeconds } of leases)
     if (draft.view.get(rowKeys.lease(id)) === null)
-      grant(draft, id, Math.min(Math.max(ttlSeconds, TTL_SECONDS_MIN), TTL_SECONDS_MAX), "");
+      grantLease(draft, id, Math.min(Math.max(ttlSeconds, TTL_SECONDS_MIN), TTL_SECONDS_MAX), "");
     // An earlier import may have created this lease, which may be about to expire.
-    else renew(draft, [id], "");
+    else renewKvLeases(draft, [id], "");
   const isLive = (id: bigint): boolean => {
     const row = draft.view.get(rowKeys.lease(id));
     return row !== null && !leaseRow.decode(row.value).isEnding;

@@ -8,20 +8,26 @@ import type { View } from "../paxos/services/view.ts";
 import { endOf } from "../store/keys.ts";
 import { KvFault, type KvResult } from "./commands.ts";
 import {
-  type Deadlines,
+  clearDeadline,
   deadlineOf,
-  dueAt,
-  forget,
+  expiredLeases,
+  type LeaseDeadlines,
   noDeadlines,
   setDeadline,
 } from "./deadlines.ts";
-import { type Draft, deleteBytesOf, revise, SHARE_ROWS, WAITS } from "./draft.ts";
-import { Meter } from "./range.ts";
+import {
+  deleteBytesOf,
+  inNewRevision,
+  LEADER_ROWS_MAX,
+  NEXT_PROPOSAL,
+  type ProposalDraft,
+} from "./draft.ts";
+import { WorkBudget } from "./range.ts";
 import { leasedKeys } from "./removal.ts";
 import { type Lease, leaseIdIn, leaseRow, rowKeys, TOUCHED_COUNT_MAX } from "./schema.ts";
-import { covers, endOfSpan, isEndless, type Span } from "./spans.ts";
-import type { KeyState, Source } from "./stored.ts";
-import { tokenOf, type Use } from "./tokens.ts";
+import { endOfSpan, isUnbounded, type KeySpan, spanContains } from "./spans.ts";
+import type { KeyState, KvView } from "./stored.ts";
+import { type KeyAccess, tokenOf } from "./tokens.ts";
 
 /** The shortest lease TTL. It outlasts an election, during which no lease can be renewed. */
 export const TTL_SECONDS_MIN = 2;
@@ -29,7 +35,7 @@ export const TTL_SECONDS_MAX = 9_000_000_000;
 export const LEASE_COUNT_MAX = 1_000_000;
 /** Leases that a new leader reads in one step. */
 const LOAD_COUNT = 2_000;
-/** One `expire` ends after the lease that takes it beyond this many operations or bytes. */
+/** One `expireLeases` ends after the lease that takes it beyond this many operations or bytes. */
 const EXPIRE_OPS = 1_000;
 const EXPIRE_BYTES = 512 * 1_024;
 const LISTED_BYTES_MAX = 4 * 1_024 * 1_024;
@@ -37,14 +43,14 @@ const LEASES_END = endOf(rowKeys.leases);
 
 type Clock = {
   /** The deadlines of all leases that this leader has seen, which may include revoked ones. */
-  readonly deadlines: Deadlines;
+  readonly deadlines: LeaseDeadlines;
   /** Leases that may be gone, half revoked, or without the key that they were made for. */
   readonly doubtful: Set<bigint>;
   /** The first row that this leader has not read; null once it has read all. */
   unread: Uint8Array | null;
 };
 
-function clockOf({ term: { memory, monotonicMs } }: Draft): Clock {
+function clockOf({ term: { memory, monotonicMs } }: ProposalDraft): Clock {
   if (!memory.has("kv"))
     memory.set("kv", {
       deadlines: noDeadlines(monotonicMs),
@@ -54,68 +60,73 @@ function clockOf({ term: { memory, monotonicMs } }: Draft): Clock {
   return memory.get("kv") as Clock;
 }
 
-function restart(draft: Draft, id: bigint, { ttlSeconds }: Lease, earliestMs = 0): number {
+function restart(draft: ProposalDraft, id: bigint, { ttlSeconds }: Lease, earliestMs = 0): number {
   const deadlineMs = Math.max(earliestMs, draft.term.monotonicMs + ttlSeconds * 1_000);
   setDeadline(clockOf(draft).deadlines, id, deadlineMs);
   return deadlineMs;
 }
 
-/** Has the next `expire` look at the leases that this proposal ended or took keys from. */
-export function noteVacated(draft: Draft): void {
+/** Has the next `expireLeases` look at the leases that this proposal ended or took keys from. */
+export function flagVacatedLeases(draft: ProposalDraft): void {
   for (const id of draft.vacated) clockOf(draft).doubtful.add(id);
 }
 
-function storedLease({ view }: Source, id: bigint): Lease | null {
+function storedLease({ view }: KvView, id: bigint): Lease | null {
   const row = view.get(rowKeys.lease(id));
   return row === null ? null : leaseRow.decode(row.value);
 }
 
 /** Throws "denied" unless the caller granted the lease, or has this right to all its keys. */
-export function liveLease(draft: Draft, id: bigint, caller: string, use: Use): Lease | null {
+export function liveLease(
+  draft: ProposalDraft,
+  id: bigint,
+  caller: string,
+  use: KeyAccess,
+): Lease | null {
   const lease = storedLease(draft, id);
   if (lease === null || lease.isEnding) return null;
   if (caller !== lease.owner) mustHaveKeys(draft, id, caller, use);
   return lease;
 }
 
-function mustHaveKeys(draft: Draft, id: bigint, caller: string, use: Use): void {
+function mustHaveKeys(draft: ProposalDraft, id: bigint, caller: string, use: KeyAccess): void {
   if (caller === "") return;
   const grants = grantsOf(draft.view, caller, use);
   draft.meter.spend(grants.length, 0);
   if (!coversKeys(grants, draft.view, id)) throw new KvFault("denied");
 }
 
-const grantsOf = (view: View, caller: string, use: Use): readonly Span[] =>
+const grantsOf = (view: View, caller: string, use: KeyAccess): readonly KeySpan[] =>
   (tokenOf(view, caller)?.grants ?? []).filter(({ mayWrite }) => mayWrite || use === "read");
 
 /**
  * Whether the grants cover a lease's keys, reading one key per grant. For a lease without keys, any
  * grant is enough.
  */
-function coversKeys(grants: readonly Span[], view: View, id: bigint): boolean {
+function coversKeys(grants: readonly KeySpan[], view: View, id: bigint): boolean {
   for (let [key] = leasedKeys({ view }, id); key !== undefined; ) {
     const held = key;
-    const grant = grants.find((each) => covers(each, held));
+    const grant = grants.find((each) => spanContains(each, held));
     if (grant === undefined) return false;
-    if (isEndless(grant)) break;
+    if (isUnbounded(grant)) break;
     [key] = leasedKeys({ view }, id, endOfSpan(grant));
   }
   return grants.length > 0;
 }
 
-function reply(draft: Draft, lease: Lease | null, leftSeconds = lease?.ttlSeconds ?? 0) {
+function reply(draft: ProposalDraft, lease: Lease | null, leftSeconds = lease?.ttlSeconds ?? 0) {
   const { revision } = draft.state;
   const ttlSeconds = lease?.ttlSeconds ?? 0;
   return { kind: "lease", revision, ttlSeconds, leftSeconds, keys: [] } as const;
 }
 
-export function mustBeGrantable({ view, state }: Source, id: bigint): void {
+export function mustBeGrantable({ view, state }: KvView, id: bigint): void {
   if (view.get(rowKeys.lease(id)) !== null) throw new KvFault("lease-exists");
   if (state.leaseCount >= LEASE_COUNT_MAX) throw new KvFault("too-many-leases");
 }
 
-export function grant(
-  draft: Draft,
+export function grantLease(
+  draft: ProposalDraft,
   id: bigint,
   ttlSeconds: number,
   owner: string,
@@ -135,7 +146,11 @@ export function grant(
   return reply(draft, lease);
 }
 
-export function renew(draft: Draft, ids: readonly bigint[], caller: string): KvResult {
+export function renewKvLeases(
+  draft: ProposalDraft,
+  ids: readonly bigint[],
+  caller: string,
+): KvResult {
   draft.meter.spend(ids.length, 0);
   const ttlsSeconds = ids.map((id) => {
     const lease = liveLease(draft, id, caller, "write");
@@ -146,13 +161,18 @@ export function renew(draft: Draft, ids: readonly bigint[], caller: string): KvR
   return { kind: "renewed", revision: draft.state.revision, ttlsSeconds };
 }
 
-export function timeToLive(draft: Draft, id: bigint, wantsKeys: boolean, caller: string): KvResult {
+export function timeToLive(
+  draft: ProposalDraft,
+  id: bigint,
+  wantsKeys: boolean,
+  caller: string,
+): KvResult {
   // As in etcd, any caller may read a lease's remaining TTL.
   const lease = liveLease(draft, id, wantsKeys ? caller : "", "read");
   if (lease === null) return reply(draft, null);
   const deadlineMs = deadlineOf(clockOf(draft).deadlines, id) ?? restart(draft, id, lease);
   const keys: Uint8Array[] = [];
-  const meter = new Meter(TOUCHED_COUNT_MAX, LISTED_BYTES_MAX);
+  const meter = new WorkBudget(TOUCHED_COUNT_MAX, LISTED_BYTES_MAX);
   for (const key of wantsKeys ? leasedKeys(draft, id) : []) {
     for (const each of [meter, draft.meter]) each.spend(1, key.length);
     if (meter.isSpent) throw new KvFault("too-wide");
@@ -162,7 +182,7 @@ export function timeToLive(draft: Draft, id: bigint, wantsKeys: boolean, caller:
   return { ...reply(draft, lease, leftSeconds), keys };
 }
 
-export function revoke(draft: Draft, id: bigint, caller: string): KvResult {
+export function revokeLease(draft: ProposalDraft, id: bigint, caller: string): KvResult {
   const lease = storedLease(draft, id);
   if (lease === null) throw new KvFault("lease-not-found");
   if (!lease.isEnding) mustHaveKeys(draft, id, caller, "write");
@@ -174,15 +194,18 @@ export function revoke(draft: Draft, id: bigint, caller: string): KvResult {
  * Deletes a lease's keys, and returns whether the lease is gone. Many keys need a bulk delete, or
  * before format 3 several revisions.
  */
-function end(draft: Draft, id: bigint, lease: Lease): boolean {
+function end(draft: ProposalDraft, id: bigint, lease: Lease): boolean {
   if (draft.state.removal?.lease === id) {
     draft.isRemovalAwaited = true;
     return false;
   }
   const mayRemove = draft.state.headsAfter !== null;
-  const isWhole = revise(draft, (revision) => {
+  const isWhole = inNewRevision(draft, (revision) => {
     const meter = mayRemove ? revision.share : revision.meter;
-    const countMax = Math.min(revision.deletableCount, lease.isEnding ? SHARE_ROWS : meter.rows);
+    const countMax = Math.min(
+      revision.deletableCount,
+      lease.isEnding ? LEADER_ROWS_MAX : meter.rows,
+    );
     const heads: KeyState[] = [];
     let isAll = true;
     let bytes = 0;
@@ -213,14 +236,14 @@ function end(draft: Draft, id: bigint, lease: Lease): boolean {
 }
 
 /** Whether a lease is half revoked, or has lost the key that it was made for. */
-function isOver(draft: Draft, id: bigint, lease: Lease): boolean {
+function isOver(draft: ProposalDraft, id: bigint, lease: Lease): boolean {
   if (lease.isEnding || lease.isOfKey === null) return lease.isEnding;
   const [key] = leasedKeys(draft, id);
   return key === undefined;
 }
 
 /** The proposal may be discarded, so a deadline is forgotten only once its lease is seen to be gone. */
-export function expire(draft: Draft): KvResult {
+export function expireLeases(draft: ProposalDraft): KvResult {
   const clock = clockOf(draft);
   const { deadlines, doubtful } = clock;
   const { monotonicMs } = draft.term;
@@ -228,35 +251,35 @@ export function expire(draft: Draft): KvResult {
   const opCount = draft.ops.length;
   const { bytes } = draft.meter;
   let more = clock.unread !== null;
-  for (const ids of [dueAt(deadlines, monotonicMs), doubtful])
+  for (const ids of [expiredLeases(deadlines, monotonicMs), doubtful])
     for (const id of ids) {
       const isEnough =
         draft.ops.length - opCount > EXPIRE_OPS || bytes - draft.meter.bytes > EXPIRE_BYTES;
-      if (draft.opsLeft <= 0 && draft.ops.length === opCount) throw WAITS;
+      if (draft.opsLeft <= 0 && draft.ops.length === opCount) throw NEXT_PROPOSAL;
       if (isEnough || draft.meter.isSpent || draft.opsLeft <= 0)
         return { kind: "done", revision: 0, more: true };
       draft.meter.spend(1, 0);
       const lease = storedLease(draft, id);
       if (lease === null) {
         if (draft.before.get(rowKeys.lease(id)) !== null) continue;
-        forget(deadlines, id);
+        clearDeadline(deadlines, id);
         doubtful.delete(id);
       } else if (ids === doubtful && !isOver(draft, id, lease)) doubtful.delete(id);
       else
         try {
           if (!end(draft, id, lease)) more = true;
         } catch (thrown) {
-          // A deferred `expire` goes to the head of the queue, so a busy key cannot keep its lease
+          // A deferred `expireLeases` goes to the head of the queue, so a busy key cannot keep its lease
           // alive.
           const isIdle = draft.ops.length === opCount && !draft.isRemovalAwaited;
-          if (thrown !== WAITS || isIdle) throw thrown;
+          if (thrown !== NEXT_PROPOSAL || isIdle) throw thrown;
           more = true;
         }
     }
   return { kind: "done", revision: draft.state.revision, more };
 }
 
-function load(draft: Draft, clock: Clock): void {
+function load(draft: ProposalDraft, clock: Clock): void {
   if (clock.unread === null) return;
   const rows = draft.view.range(clock.unread, LEASES_END);
   clock.unread = null;

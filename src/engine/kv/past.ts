@@ -6,26 +6,33 @@ import { readU64be, toHex } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { userKeyOf } from "../paxos/services/kv.ts";
 import { endOf } from "../store/keys.ts";
-import { type Change, isApart, rowKeys } from "./schema.ts";
-import { covers, type Span } from "./spans.ts";
-import { goesOn, headOf, rowAt, rowsOf, type Slice, type Source } from "./stored.ts";
+import { hasValueRow, type KvKeyChange, rowKeys } from "./schema.ts";
+import { type KeySpan, spanContains } from "./spans.ts";
+import {
+  decodeKeyState,
+  type EventSlice,
+  hasNextPart,
+  historyRowAt,
+  type KvView,
+  rowSpanOf,
+} from "./stored.ts";
 
 /** The forward search's head start in rows, since it is the faster one for a recent revision. */
 const HEAD_START_ROWS = 256;
 
-export const missing = (at: number): Error =>
+export const missingHistoryError = (at: number): Error =>
   new EngineError("STORE_CORRUPT", `the history after revision ${at} is incomplete`);
 
 /** A search in steps, each of which yields the number of rows that it has read. */
 type Search<T> = Generator<number, T, undefined>;
 
 class FirstChanges {
-  readonly span: Span;
+  readonly span: KeySpan;
   readonly at: number;
-  private readonly applied: readonly Span[];
-  private readonly found = new Map<string, { revision: number; change: Change }>();
+  private readonly applied: readonly KeySpan[];
+  private readonly found = new Map<string, { revision: number; change: KvKeyChange }>();
 
-  constructor(span: Span, at: number, applied: readonly Span[]) {
+  constructor(span: KeySpan, at: number, applied: readonly KeySpan[]) {
     this.span = span;
     this.at = at;
     this.applied = applied;
@@ -36,15 +43,15 @@ class FirstChanges {
   }
 
   /** Records the changes of a history row. `onChange` gets each change in the key range that must be undone. */
-  add({ first, events }: Slice, onChange?: (change: Change) => void): number {
+  add({ first, events }: EventSlice, onChange?: (change: KvKeyChange) => void): number {
     const { span, at, applied, found } = this;
     let count = 1;
     for (const [place, changes] of events.entries()) {
       const revision = first + place;
       count += changes.length;
       for (const change of revision > at ? changes : []) {
-        if (!covers(span, change.key)) continue;
-        if (revision === at + 1 && applied.some((each) => covers(each, change.key))) continue;
+        if (!spanContains(span, change.key)) continue;
+        if (revision === at + 1 && applied.some((each) => spanContains(each, change.key))) continue;
         const name = toHex(change.key);
         if (revision < (found.get(name)?.revision ?? Infinity))
           found.set(name, { revision, change });
@@ -54,24 +61,24 @@ class FirstChanges {
     return count;
   }
 
-  inOrder(): Change[] {
+  inOrder(): KvKeyChange[] {
     const { found } = this;
-    return [...found.keys()].sort().map((name) => found.get(name)?.change as Change);
+    return [...found.keys()].sort().map((name) => found.get(name)?.change as KvKeyChange);
   }
 }
 
 /** The row of a revision, or the parts of its event. */
-function* rowsAt(source: Source, revision: number, at: number): Generator<Slice> {
+function* rowsAt(source: KvView, revision: number, at: number): Generator<EventSlice> {
   for (let part = 0, isCut = true; isCut; part++) {
-    const row = rowAt(source, revision, part);
-    if (row === null) throw missing(at);
-    isCut = goesOn(source, row, revision, part);
+    const row = historyRowAt(source, revision, part);
+    if (row === null) throw missingHistoryError(at);
+    isCut = hasNextPart(source, row, revision, part);
     yield row;
   }
 }
 
 /** Reads every event since the revision, or for one key those up to its first change. */
-function* forward(source: Source, changes: FirstChanges): Search<FirstChanges> {
+function* forward(source: KvView, changes: FirstChanges): Search<FirstChanges> {
   const { span, at } = changes;
   for (let next = at + 1; next <= source.state.revision; )
     for (const row of rowsAt(source, next, at)) {
@@ -83,14 +90,14 @@ function* forward(source: Source, changes: FirstChanges): Search<FirstChanges> {
 }
 
 /** Reads only the events that delete keys, and those that the span's keys lead back to. */
-function* backward(source: Source, changes: FirstChanges): Search<FirstChanges> {
+function* backward(source: KvView, changes: FirstChanges): Search<FirstChanges> {
   const { view, state, unwritten = [] } = source;
   const { span, at } = changes;
   const unread = unwritten.length > 0 ? [state.revision] : [];
   const follow = (revision = 0): void => void (revision > at && unread.push(revision));
-  const { from, end } = rowsOf(span);
+  const { from, end } = rowSpanOf(span);
   for (const row of view.range(from, end)) {
-    follow(headOf(source, userKeyOf(row.key), row).modRevision);
+    follow(decodeKeyState(source, userKeyOf(row.key), row).modRevision);
     yield 1;
   }
   for (const { key } of view.range(rowKeys.gone(at + 1), endOf(rowKeys.gones))) {
@@ -111,15 +118,15 @@ function* backward(source: Source, changes: FirstChanges): Search<FirstChanges> 
  * `applied` do not count.
  */
 export function* firstChanges(
-  span: Span,
-  source: Source,
+  span: KeySpan,
+  source: KvView,
   at: number,
-  applied: readonly Span[],
-): Search<Change[]> {
+  applied: readonly KeySpan[],
+): Search<KvKeyChange[]> {
   const ahead = forward(source, new FirstChanges(span, at, applied));
   const back = backward(source, new FirstChanges(span, at, applied));
   // Format 2 does not mark its deletes.
-  let lead = isApart(source.state, at + 1) ? -HEAD_START_ROWS : Number.NEGATIVE_INFINITY;
+  let lead = hasValueRow(source.state, at + 1) ? -HEAD_START_ROWS : Number.NEGATIVE_INFINITY;
   try {
     for (;;) {
       const step = (lead < 0 ? ahead : back).next();

@@ -5,11 +5,18 @@
 import { compareBytes } from "../base/bytes.ts";
 import { userKeyOf } from "../paxos/services/kv.ts";
 import { replicatedKeys } from "../store/keys.ts";
-import { KvFault, type Range, type RangeResult } from "./commands.ts";
-import { firstChanges, missing } from "./past.ts";
-import { type Change, NO_BYTES, valueKey } from "./schema.ts";
-import { namesOf, type Span } from "./spans.ts";
-import { headOf, isRemoved, type KeyState, rowsOf, type Source, withValue } from "./stored.ts";
+import { KvFault, type KvRange, type RangeResult } from "./commands.ts";
+import { firstChanges, missingHistoryError } from "./past.ts";
+import { type KvKeyChange, NO_BYTES, valueKey } from "./schema.ts";
+import { type KeySpan, toHexSpan } from "./spans.ts";
+import {
+  decodeKeyState,
+  isRemoved,
+  type KeyState,
+  type KvView,
+  rowSpanOf,
+  withValue,
+} from "./stored.ts";
 
 /** The limits for a range that must be sorted in memory. Values count only if it is sorted by value. */
 const SORTED_COUNT_MAX = 1_000_000;
@@ -18,7 +25,7 @@ const PART_COUNT = 1_000;
 const PART_BYTES = 1_024 * 1_024;
 
 /** A budget of rows and bytes that may be processed before yielding. */
-export class Meter {
+export class WorkBudget {
   rows: number;
   bytes: number;
   constructor(rows: number, bytes: number) {
@@ -35,7 +42,7 @@ export class Meter {
 }
 
 /** The items of a long answer, in parts that each take a few milliseconds to encode, or `times` as long. */
-export function* inParts<T>(
+export function* splitIntoParts<T>(
   items: readonly T[],
   sizeOf: (item: T) => number,
   times = 1,
@@ -52,12 +59,12 @@ export function* inParts<T>(
 }
 
 /** A read that pauses when its meter is spent. The caller refills the meter before resuming. */
-export type Reading<T> = Generator<undefined, T, undefined>;
+export type PausableRead<T> = Generator<undefined, T, undefined>;
 
 /** The result of a range, before the values are read. */
 export type FoundRange = Omit<RangeResult, "entries"> & { readonly heads: readonly KeyState[] };
 
-export const withValues = (source: Source, found: FoundRange): RangeResult => ({
+export const withValues = (source: KvView, found: FoundRange): RangeResult => ({
   kind: "range",
   revision: found.revision,
   entries: found.heads.map((head) => withValue(source, head)),
@@ -66,7 +73,7 @@ export const withValues = (source: Source, found: FoundRange): RangeResult => ({
 });
 
 /** Charges the budget for separately stored values before they are read, and returns whether it suffices. */
-export function canAfford(heads: readonly KeyState[], meter: Meter): boolean {
+export function canAfford(heads: readonly KeyState[], meter: WorkBudget): boolean {
   let bytes = 0;
   for (const { value, valueBytes } of heads) bytes += value === null ? valueBytes : 0;
   if (bytes > 0 && bytes > meter.bytes) return false;
@@ -74,22 +81,22 @@ export function canAfford(heads: readonly KeyState[], meter: Meter): boolean {
   return true;
 }
 
-export type Finding = {
+export type FindOptions = {
   /** The number of keys in the range. With it, the scan ends once the limit is reached. */
   readonly knownCount?: number | undefined;
   /** The key ranges in which the changes of the next revision are visible too. */
-  readonly applied?: readonly Span[] | undefined;
+  readonly applied?: readonly KeySpan[] | undefined;
   /** Collects the matches. If the caller drains it at each pause, the result has only the remainder. */
-  readonly found?: Matches;
+  readonly found?: RangeMatches;
 };
 
 /** Finds the keys of a range, and pauses whenever `meter` is spent. Throws a KvFault. */
 export function* findRange(
-  request: Range,
-  source: Source,
-  meter: Meter,
-  { knownCount, applied = [], found = new Matches(request) }: Finding = {},
-): Reading<FoundRange> {
+  request: KvRange,
+  source: KvView,
+  meter: WorkBudget,
+  { knownCount, applied = [], found = new RangeMatches(request) }: FindOptions = {},
+): PausableRead<FoundRange> {
   const { view, state } = source;
   const { revision } = state;
   const at = request.revision === 0 ? revision : request.revision;
@@ -108,45 +115,45 @@ export function* findRange(
     const row = view.get(replicatedKeys.kv(request.key));
     meter.spend(1, row?.value.length ?? 0);
     if (row !== null && !(hidesRemoved && isRemoved(source, request.key, row)))
-      current = headOf(source, request.key, row);
+      current = decodeKeyState(source, request.key, row);
     if (at === revision || (current !== null && current.modRevision <= at)) {
       if (current !== null) add(current);
       return found.result(revision);
     }
   }
-  const names = namesOf(request);
+  const names = toHexSpan(request);
   if (names.from >= names.to) return found.result(revision);
 
   const undone =
     at === revision ? [] : yield* metered(firstChanges(request, source, at, applied), meter);
   let undoneCount = 0;
   const addUndone = (): void => {
-    const { key, before } = undone[undoneCount++] as Change;
+    const { key, before } = undone[undoneCount++] as KvKeyChange;
     if (before === null) return;
     meter.spend(1, 0);
     if (found.isFull) return void found.count++;
     const needsValue = !request.keysOnly || request.target === "value";
     const value = needsValue ? view.get(valueKey(state, before.modRevision, key))?.value : NO_BYTES;
-    if (value === undefined) throw missing(at);
+    if (value === undefined) throw missingHistoryError(at);
     meter.spend(0, value.length);
     add({ ...before, key, value, valueBytes: value.length });
   };
   const isOver = (): boolean => knownCount !== undefined && found.isFull;
-  const { from, end } = rowsOf(request);
+  const { from, end } = rowSpanOf(request);
   for (const row of isSingle ? [] : view.range(from, end)) {
     if (meter.isSpent) yield;
     const key = userKeyOf(row.key);
     meter.spend(1, row.key.length + row.value.length);
     let sign = -1;
     while (sign < 0 && undoneCount < undone.length) {
-      sign = compareBytes((undone[undoneCount] as Change).key, key);
+      sign = compareBytes((undone[undoneCount] as KvKeyChange).key, key);
       if (sign <= 0) addUndone();
       if (sign < 0 && meter.isSpent) yield;
     }
     if (isOver()) break;
     if (sign === 0 || (hidesRemoved && isRemoved(source, key, row))) continue;
     if (found.isFull) found.count++;
-    else add(headOf(source, key, row));
+    else add(decodeKeyState(source, key, row));
   }
   if (current !== null && undone.length === 0) add(current);
   while (undoneCount < undone.length && !isOver()) {
@@ -158,7 +165,7 @@ export function* findRange(
 }
 
 /** Runs `work` under a budget. `work` yields the number of rows that it has read. */
-function* metered<T>(work: Generator<number, T>, meter: Meter): Reading<T> {
+function* metered<T>(work: Generator<number, T>, meter: WorkBudget): PausableRead<T> {
   for (let step = work.next(); ; step = work.next()) {
     if (step.done === true) return step.value;
     meter.spend(step.value, 0);
@@ -167,7 +174,7 @@ function* metered<T>(work: Generator<number, T>, meter: Meter): Reading<T> {
 }
 
 const byKey = (a: KeyState, b: KeyState): number => compareBytes(a.key, b.key);
-export const bytesOf = ({ key, valueBytes }: KeyState): number => key.length + valueBytes;
+export const keyStateBytes = ({ key, valueBytes }: KeyState): number => key.length + valueBytes;
 export const heldBytesOf = ({ key, value }: KeyState): number => key.length + (value?.length ?? 0);
 const withoutValue = (head: KeyState, lease = head.lease): KeyState => ({
   key: head.key,
@@ -180,9 +187,9 @@ const withoutValue = (head: KeyState, lease = head.lease): KeyState => ({
 });
 
 /** The keys that a range has found so far, without those that its limit excludes. They come in order. */
-export class Matches {
+export class RangeMatches {
   count = 0;
-  private readonly ask: Range;
+  private readonly ask: KvRange;
   /** Whether the response lists the keys in scan order, so that no sort is needed. */
   private readonly isInOrder: boolean;
   /** The limit picks the first keys. As in etcd, it also does if a sort has a target but no order. */
@@ -191,7 +198,7 @@ export class Matches {
   private listedCount = 0;
   private bytes = 0;
 
-  constructor(request: Range) {
+  constructor(request: KvRange) {
     this.ask = request;
     this.isInOrder = request.target === "key" && request.order !== "descend";
     this.isFirstKeys = this.isInOrder || (request.order === "none" && request.filter === null);

@@ -8,31 +8,31 @@ import { invariant } from "../base/invariant.ts";
 import { userKeyOf } from "../paxos/services/kv.ts";
 import { endOf, replicatedKeys } from "../store/keys.ts";
 import { KvFault, type KvResult } from "./commands.ts";
-import { type Draft, deleteBytesOf, KEY_OPS, Revision } from "./draft.ts";
-import { hold, holdOf } from "./history.ts";
+import { deleteBytesOf, OPS_PER_DELETE, type ProposalDraft, Revision } from "./draft.ts";
+import { historyPinOf, pinHistory } from "./history.ts";
 import { NO_BYTES, partRow, type Removal, rowKeys } from "./schema.ts";
-import { covers, type Span } from "./spans.ts";
-import { headOf, type KeyState, rowsOf, type Source } from "./stored.ts";
+import { type KeySpan, spanContains } from "./spans.ts";
+import { decodeKeyState, type KeyState, type KvView, rowSpanOf } from "./stored.ts";
 
 /** The key and byte limits for one step of a bulk delete. */
 const STEP_KEYS = 500;
 const STEP_BYTES = 512 * 1_024;
 
 /** Reports how many keys were deleted from each range, once the bulk delete has finished. */
-export function finish(draft: Draft, revision: number): KvResult {
+export function finishRemoval(draft: ProposalDraft, revision: number): KvResult {
   const { state } = draft;
   if (state.removal?.revision === revision) {
     draft.isRemovalAwaited = true;
     return { kind: "done", revision: state.revision, more: true };
   }
-  const counts = holdOf(draft, revision)?.counts;
+  const counts = historyPinOf(draft, revision)?.counts;
   if (counts === undefined) throw new KvFault("result-lost");
   return { kind: "removed", revision: state.revision, counts };
 }
 
 /** The rows of a lease's keys, from a key on. */
 export function* leasedKeys(
-  { view }: Pick<Source, "view">,
+  { view }: Pick<KvView, "view">,
   id: bigint,
   from = NO_BYTES,
 ): Generator<Uint8Array> {
@@ -42,36 +42,39 @@ export function* leasedKeys(
 }
 
 /** Whether the removal in progress may still add a key of this span to its event. */
-export function mayStillRemove(source: Source, span: Span): boolean {
+export function mayStillRemove(source: KvView, span: KeySpan): boolean {
   const { removal } = source.state;
   if (removal === null) return false;
   if (removal.lease === 0n)
-    return removal.spans.some((each) => covers(each, span.key) || covers(span, each.key));
+    return removal.spans.some(
+      (each) => spanContains(each, span.key) || spanContains(span, each.key),
+    );
   const [key] = leasedKeys(source, removal.lease, span.key);
-  return key !== undefined && covers(span, key);
+  return key !== undefined && spanContains(span, key);
 }
 
 /** Yields the keys still to be erased, from the lease or from the first key range. */
-function* headsLeft(source: Source, { lease, spans: [span], from }: Removal): Generator<KeyState> {
+function* headsLeft(source: KvView, { lease, spans: [span], from }: Removal): Generator<KeyState> {
   const { view } = source;
   if (span !== undefined) {
-    const rows = rowsOf(span);
+    const rows = rowSpanOf(span);
     const start = compareBytes(from, span.key) > 0 ? replicatedKeys.kv(from) : rows.from;
-    for (const row of view.range(start, rows.end)) yield headOf(source, userKeyOf(row.key), row);
+    for (const row of view.range(start, rows.end))
+      yield decodeKeyState(source, userKeyOf(row.key), row);
     return;
   }
   for (const key of leasedKeys(source, lease, from)) {
     const row = view.get(replicatedKeys.kv(key));
-    const head = row === null ? null : headOf(source, key, row);
+    const head = row === null ? null : decodeKeyState(source, key, row);
     invariant(head?.lease === lease, "kv: a lease ends only its own keys");
     yield head;
   }
 }
 
 /** Erases the rows of some keys, after the proposal's last command. */
-export function step(draft: Draft): void {
+export function advanceRemoval(draft: ProposalDraft): void {
   const { removal } = draft.state;
-  const countMax = Math.min(STEP_KEYS, Math.floor((draft.opsLeft - 2) / KEY_OPS));
+  const countMax = Math.min(STEP_KEYS, Math.floor((draft.opsLeft - 2) / OPS_PER_DELETE));
   if (removal === null || countMax <= 0) return;
   const part = new Revision(draft);
   let bytes = 0;
@@ -104,5 +107,5 @@ export function step(draft: Draft): void {
     leaseCount: state.leaseCount - Number(endsLease),
     removal: isLast ? null : { revision, partCount: partCount + 1, lease, ...left },
   };
-  if (isLast) hold(draft, revision, counts);
+  if (isLast) pinHistory(draft, revision, counts);
 }

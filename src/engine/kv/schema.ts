@@ -132,20 +132,20 @@ const stateFields = {
   headsAfter: addedField(1, struct({ version: u53, revision: u53 })),
   removal: addedField(2, struct(removalFields)),
 };
-export type State = Infer<typeof stateFields>;
+export type KvState = Infer<typeof stateFields>;
 const stateRow = record("kv state", stateFields);
 
 /** The store's state row, or null in format 1. */
-export function stateOf(view: Pick<View, "get">): State | null {
+export function kvStateOf(view: Pick<View, "get">): KvState | null {
   const found = view.get(rowKeys.state);
   return found === null ? null : stateRow.decode(found.value);
 }
 
-/** Like `stateOf`, and cheaper in format 1: the format's row is found sooner than a row is proved missing. */
-export const stateIfAny = (view: Pick<View, "get">): State | null =>
-  (view.get(FORMAT_KEY)?.value[0] ?? 0) < REVISIONS_FORMAT ? null : stateOf(view);
+/** Like `kvStateOf`, and cheaper in format 1: the format's row is found sooner than a row is proved missing. */
+export const kvStateIfAny = (view: Pick<View, "get">): KvState | null =>
+  (view.get(FORMAT_KEY)?.value[0] ?? 0) < REVISIONS_FORMAT ? null : kvStateOf(view);
 
-export function putState(state: State): Op {
+export function putState(state: KvState): Op {
   invariant(state.compacted <= state.revision, "kv: the newest revision is not compacted away");
   invariant(state.swept <= state.revision, "kv: the newest event is not swept");
   invariant(state.swept <= (state.removal?.revision ?? state.swept), "kv: no removal is swept");
@@ -156,26 +156,27 @@ export function putState(state: State): Op {
 
 /** `version` counts the puts since the key was created. `lease` is 0 if it has none. */
 export const metaFields = { createRevision: u53, modRevision: u53, version: u53, lease: i64 };
-export type Meta = Infer<typeof metaFields>;
+export type KeyMeta = Infer<typeof metaFields>;
 export const metaRow = record("kv meta", metaFields);
 
 /** A key's head: the metadata that format 3 stores under `kv/key/` in place of the value. */
 export const headRow = record("kv head", { ...metaFields, valueBytes: u32 });
 
 /** Whether the value of this revision was written in format 3, and so has a row of its own. */
-export const isApart = ({ headsAfter }: State, modRevision: number): boolean =>
+export const hasValueRow = ({ headsAfter }: KvState, modRevision: number): boolean =>
   headsAfter !== null && modRevision > headsAfter.revision;
 
 /** The row of the value that a key got at `modRevision`. Format 2 writes it when it replaces that value. */
-export const valueKey = (state: State, modRevision: number, key: Uint8Array): Uint8Array =>
-  (isApart(state, modRevision) ? values : olds)(u64be(modRevision), key);
+export const valueKey = (state: KvState, modRevision: number, key: Uint8Array): Uint8Array =>
+  (hasValueRow(state, modRevision) ? values : olds)(u64be(modRevision), key);
 
 const meta = nullable(struct(metaFields));
 const changeFields = { key: bytes(KV_KEY_BYTES_MAX), before: meta, after: meta };
-export type Change = Infer<typeof changeFields>;
+export type KvKeyChange = Infer<typeof changeFields>;
 /** What one revision changed, in order. */
-export type Event = readonly Change[];
-export const deletesKey = (event: Event): boolean => event.some(({ after }) => after === null);
+export type RevisionEvent = readonly KvKeyChange[];
+export const deletesKey = (event: RevisionEvent): boolean =>
+  event.some(({ after }) => after === null);
 const event = list(struct(changeFields), TOUCHED_COUNT_MAX);
 /** The events in one row have at most this many changes together, unless there is only one event. */
 export const GROUP_CHANGES_MAX = 128;
@@ -191,9 +192,9 @@ export const groupRow = record("kv revisions", groupFields, GROUP_FORMAT);
 export const partRow = record("kv part", { bytes: u53, changes: event, isLast: flag }, PART_FORMAT);
 
 /** The events of one history row. If `isLast` is false, its one event continues in the next. */
-export type Group = Infer<typeof groupFields> & { readonly isLast?: boolean };
+export type EventGroup = Infer<typeof groupFields> & { readonly isLast?: boolean };
 
-export function groupIn(row: Uint8Array): Group {
+export function decodeEventGroup(row: Uint8Array): EventGroup {
   if (row[0] === GROUP_FORMAT) return groupRow.decode(row);
   const { changes, ...rest } = (row[0] === PART_FORMAT ? partRow : eventRow).decode(row);
   return { ...rest, events: [changes] };
@@ -240,8 +241,8 @@ const MULTIPLES: readonly number[] = [REVISIONS_PER_VERSION, 8, 16, 100];
 const LOST_REVISIONS_MAX = 1_000_000_000_000;
 
 /** What a recovery writes: a revision above every earlier one, which is also a compaction. */
-export function leapOps(view: Pick<View, "get">, { version, isFromClock }: Leap): Op[] {
-  const state = stateOf(view);
+export function revisionJumpOps(view: Pick<View, "get">, { version, isFromClock }: Leap): Op[] {
+  const state = kvStateOf(view);
   if (state === null) return [];
   const fromClock = isFromClock ? MULTIPLES.map((multiple) => multiple * version) : [];
   const revision =

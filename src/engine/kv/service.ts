@@ -14,29 +14,35 @@ import type { Effected, Proposal, Service } from "../paxos/services/services.ts"
 import type { View } from "../paxos/services/view.ts";
 import { endOf, replicatedKeys } from "../store/keys.ts";
 import { type Answer, type RequestOf, refused } from "../wire/messages.ts";
-import { commands, type KvCommand, KvFault, type KvResult, results } from "./commands.ts";
-import { Draft, revise, WAITS } from "./draft.ts";
-import { compact, keep, sweep } from "./history.ts";
+import {
+  type KvCommand,
+  KvFault,
+  type KvResult,
+  kvCommandCodec,
+  kvResultCodec,
+} from "./commands.ts";
+import { inNewRevision, NEXT_PROPOSAL, ProposalDraft } from "./draft.ts";
+import { compactHistory, retainForWatches, sweepHistory } from "./history.ts";
 import { beginImport, importKeys } from "./import.ts";
 import {
-  expire,
-  grant,
+  expireLeases,
+  flagVacatedLeases,
+  grantLease,
   mustBeGrantable,
-  noteVacated,
-  renew,
-  revoke,
+  renewKvLeases,
+  revokeLease,
   timeToLive,
 } from "./leases.ts";
-import { finish, step } from "./removal.ts";
+import { advanceRemoval, finishRemoval } from "./removal.ts";
 import {
   FORMAT_KEY,
   KV_FORMAT,
+  kvStateIfAny,
   NO_BYTES,
   putState,
   REVISIONS_FORMAT,
   REVISIONS_PER_VERSION,
   rowKeys,
-  stateIfAny,
 } from "./schema.ts";
 import { plainView } from "./stored.ts";
 import { createToken, revokeToken, rotateToken } from "./tokens.ts";
@@ -68,13 +74,14 @@ export const storeService: Service = {
   isUrgent: (body) =>
     body.kind === "kv.command" &&
     body.body.length <= URGENT_BYTES_MAX &&
-    commands.isKind(body.body, "renew"),
+    kvCommandCodec.isKind(body.body, "renew"),
   answerAhead(command, chosen, proposed, term) {
-    const state = stateIfAny(chosen);
+    const state = kvStateIfAny(chosen);
     if (state === null) return null;
     // Both answers name the chosen revision, so they differ only in what they say of the leases.
     const [now, later] = [chosen, proposed].map(
-      (view) => proposalOf(new Draft(view, 0, state, term)).evaluate(command, true)?.outcome,
+      (view) =>
+        proposalOf(new ProposalDraft(view, 0, state, term)).evaluate(command, true)?.outcome,
     );
     if (now?.kind !== "kv.done" || later?.kind !== "kv.done") return null;
     return equalBytes(now.body, later.body) ? now : null;
@@ -86,12 +93,15 @@ export const storeService: Service = {
     return kvService.read(body, lastRead.plain ?? view, readVersion);
   },
   begin(view, version, term) {
-    const state = stateIfAny(view);
-    return state === null ? null : proposalOf(new Draft(view, version, state, term));
+    const state = kvStateIfAny(view);
+    return state === null ? null : proposalOf(new ProposalDraft(view, version, state, term));
   },
 };
 
-const done = (result: KvResult): Answer => ({ kind: "kv.done", body: results.encode(result) });
+const done = (result: KvResult): Answer => ({
+  kind: "kv.done",
+  body: kvResultCodec.encode(result),
+});
 
 type Upgrade = RequestOf<"kv.upgrade">;
 
@@ -134,7 +144,7 @@ function upgrade(body: Upgrade, view: View, version: number): Effected {
 }
 
 /** Upgrades the format of a store that already has revisions. The command gets a version of its own. */
-function raise(draft: Draft, body: Upgrade): Answer {
+function raise(draft: ProposalDraft, body: Upgrade): Answer {
   const { state } = draft;
   if (body.format === null || state.headsAfter !== null) return done(unchanged(draft));
   const refusal = refusalOf(body, draft.before);
@@ -144,7 +154,7 @@ function raise(draft: Draft, body: Upgrade): Answer {
   return done(unchanged(draft));
 }
 
-function proposalOf(draft: Draft): Proposal {
+function proposalOf(draft: ProposalDraft): Proposal {
   const first = draft.state;
   let hasStepped = false;
   return {
@@ -156,7 +166,7 @@ function proposalOf(draft: Draft): Proposal {
         return { ops: draft.ops.slice(from), outcome };
       } catch (thrown) {
         draft.meter.spend(1, 0);
-        if (thrown === WAITS) return null;
+        if (thrown === NEXT_PROPOSAL) return null;
         if (!(thrown instanceof KvFault)) throw thrown;
         return { ops: [], outcome: done({ kind: "failed", fault: thrown.fault }) };
       }
@@ -166,8 +176,8 @@ function proposalOf(draft: Draft): Proposal {
       const from = draft.ops.length;
       draft.writeEvents();
       hasStepped = draft.isRemovalAwaited;
-      if (hasStepped && bytes <= STEP_BESIDE_BYTES_MAX) step(draft);
-      noteVacated(draft);
+      if (hasStepped && bytes <= STEP_BESIDE_BYTES_MAX) advanceRemoval(draft);
+      flagVacatedLeases(draft);
       const { state } = draft;
       invariant(state.revision >= first.revision, "kv: the revision never falls");
       invariant(state.compacted >= first.compacted, "kv: a compaction is never undone");
@@ -176,14 +186,14 @@ function proposalOf(draft: Draft): Proposal {
   };
 }
 
-function answer(draft: Draft, command: Command): Answer {
+function answer(draft: ProposalDraft, command: Command): Answer {
   const { body } = command;
   if (body.kind === "kv.put" || body.kind === "kv.delete") return plain(draft, command, body);
   if (body.kind === "kv.upgrade") return raise(draft, body);
   if (body.kind !== "kv.command") return done(unchanged(draft));
   let request: KvCommand;
   try {
-    request = commands.decode(body.body);
+    request = kvCommandCodec.decode(body.body);
   } catch (error) {
     if (!(error instanceof EngineError)) throw error;
     return refused("USAGE", `a command of ${command.from} is malformed: ${error.message}`);
@@ -192,18 +202,18 @@ function answer(draft: Draft, command: Command): Answer {
   const { id, ttlSeconds } = request;
   mustBeGrantable(draft, id);
   const outcome = plain(draft, command, { ...request, kind: "kv.put" }, id);
-  if (outcome.kind === "kv.written") grant(draft, id, ttlSeconds, body.caller, true);
+  if (outcome.kind === "kv.written") grantLease(draft, id, ttlSeconds, body.caller, true);
   return outcome;
 }
 
 /** Evaluates a plain put or delete, with the same conditions and replies as in format 1. */
 function plain(
-  draft: Draft,
+  draft: ProposalDraft,
   command: Command,
   body: RequestOf<"kv.put" | "kv.delete">,
   lease = 0n,
 ): Answer {
-  return revise(draft, (revision) => {
+  return inNewRevision(draft, (revision) => {
     revision.claim(body.key);
     const { before: view, proposed } = draft;
     const place = { index: 0, timeMs: 0 };
@@ -217,37 +227,37 @@ function plain(
   });
 }
 
-const unchanged = ({ state }: Draft): KvResult => ({
+const unchanged = ({ state }: ProposalDraft): KvResult => ({
   kind: "done",
   revision: state.revision,
   more: false,
 });
 
 function perform(
-  draft: Draft,
+  draft: ProposalDraft,
   command: Exclude<KvCommand, { kind: "put-for" }>,
   caller: string,
 ): KvResult {
   switch (command.kind) {
     case "compact":
-      return compact(draft, command.revision);
+      return compactHistory(draft, command.revision);
     case "keep":
-      keep(draft, command.revision);
+      retainForWatches(draft, command.revision);
       return unchanged(draft);
     case "sweep":
-      return sweep(draft, command.keepBytes);
+      return sweepHistory(draft, command.keepBytes);
     case "grant":
-      return grant(draft, command.id, command.ttlSeconds, caller);
+      return grantLease(draft, command.id, command.ttlSeconds, caller);
     case "revoke":
-      return revoke(draft, command.id, caller);
+      return revokeLease(draft, command.id, caller);
     case "renew":
-      return renew(draft, command.ids, caller);
+      return renewKvLeases(draft, command.ids, caller);
     case "time-to-live":
       return timeToLive(draft, command.id, command.wantsKeys, caller);
     case "expire":
-      return expire(draft);
+      return expireLeases(draft);
     case "finish":
-      return finish(draft, command.revision);
+      return finishRemoval(draft, command.revision);
     case "announce":
       draft.put(rowKeys.port(command.node), utf8(command.url));
       return unchanged(draft);

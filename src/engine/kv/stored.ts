@@ -6,34 +6,34 @@ import { userKeyOf } from "../paxos/services/kv.ts";
 import type { RowSpan } from "../paxos/services/large-read.ts";
 import type { Found, View } from "../paxos/services/view.ts";
 import { endOf, replicatedKeys } from "../store/keys.ts";
-import type { Entry } from "./commands.ts";
+import type { KvEntry } from "./commands.ts";
 import {
-  type Event,
+  decodeEventGroup,
   GROUP_CHANGES_MAX,
-  groupIn,
+  hasValueRow,
   headRow,
-  isApart,
-  type Meta,
+  type KeyMeta,
+  type KvState,
+  kvStateIfAny,
   metaRow,
   NO_BYTES,
+  type RevisionEvent,
   revisionIn,
   rowKeys,
-  type State,
-  stateIfAny,
   valueKey,
 } from "./schema.ts";
-import { covers, endOfSpan, isEndless, type Span } from "./spans.ts";
+import { endOfSpan, isUnbounded, type KeySpan, spanContains } from "./spans.ts";
 
 /** A consistent view of the KV store, from which keys and events are read. */
-export type Source = {
+export type KvView = {
   readonly view: View;
-  readonly state: State;
+  readonly state: KvState;
   /** The newest events of a proposal, which have no row yet. */
-  readonly unwritten?: readonly Event[];
+  readonly unwritten?: readonly RevisionEvent[];
 };
 
 /** The newest state of a key. `value` is null if it has a row of its own, and was not read. */
-export type KeyState = Meta & {
+export type KeyState = KeyMeta & {
   readonly key: Uint8Array;
   readonly value: Uint8Array | null;
   readonly valueBytes: number;
@@ -42,26 +42,26 @@ export type KeyState = Meta & {
 const KEYS_END = endOf(replicatedKeys.kv(NO_BYTES));
 
 /** The rows of the newest state that a range scans. */
-export function rowsOf(request: Span): RowSpan {
+export function rowSpanOf(request: KeySpan): RowSpan {
   return {
     from: replicatedKeys.kv(request.key),
-    end: isEndless(request) ? KEYS_END : replicatedKeys.kv(endOfSpan(request)),
+    end: isUnbounded(request) ? KEYS_END : replicatedKeys.kv(endOfSpan(request)),
   };
 }
 
 /** A value of an older format may look like a head, so only the row's version tells them apart. */
-const isHead = ({ headsAfter }: State, row: Found): boolean =>
+const isHead = ({ headsAfter }: KvState, row: Found): boolean =>
   headsAfter !== null && (headsAfter.version === 0 || row.version > headsAfter.version);
 
 /** A key that was last written in format 1 has no meta row. Its version is its revision. */
-function metaOf(view: View, key: Uint8Array, row: Found): Meta {
+function metaOf(view: View, key: Uint8Array, row: Found): KeyMeta {
   const found = view.get(rowKeys.meta(key));
   if (found !== null) return metaRow.decode(found.value);
   return { createRevision: row.version, modRevision: row.version, version: 1, lease: 0n };
 }
 
 /** Decodes a key's metadata from its row under `kv/key/`. */
-export function headOf({ view, state }: Source, key: Uint8Array, row: Found): KeyState {
+export function decodeKeyState({ view, state }: KvView, key: Uint8Array, row: Found): KeyState {
   const head = isHead(state, row) ? headRow.decode(row.value) : null;
   const { createRevision, modRevision, version, lease } = head ?? metaOf(view, key, row);
   const value = head === null ? row.value : null;
@@ -70,19 +70,19 @@ export function headOf({ view, state }: Source, key: Uint8Array, row: Found): Ke
 }
 
 /** Whether this row of `kv/key/` is of a deleted key, and a removal has yet to erase it. */
-export function isRemoved(source: Source, key: Uint8Array, row: Found): boolean {
+export function isRemoved(source: KvView, key: Uint8Array, row: Found): boolean {
   const { removal } = source.state;
   if (removal === null) return false;
-  if (removal.lease !== 0n) return headOf(source, key, row).lease === removal.lease;
-  return removal.spans.some((span) => covers(span, key));
+  if (removal.lease !== 0n) return decodeKeyState(source, key, row).lease === removal.lease;
+  return removal.spans.some((span) => spanContains(span, key));
 }
 
-export function newestHead(source: Source, key: Uint8Array): KeyState | null {
+export function newestHead(source: KvView, key: Uint8Array): KeyState | null {
   const row = source.view.get(replicatedKeys.kv(key));
-  return row === null || isRemoved(source, key, row) ? null : headOf(source, key, row);
+  return row === null || isRemoved(source, key, row) ? null : decodeKeyState(source, key, row);
 }
 
-export const entryOf = (key: Uint8Array, value: Uint8Array, meta: Meta): Entry => ({
+export const entryOf = (key: Uint8Array, value: Uint8Array, meta: KeyMeta): KvEntry => ({
   key,
   value,
   createRevision: meta.createRevision,
@@ -91,30 +91,30 @@ export const entryOf = (key: Uint8Array, value: Uint8Array, meta: Meta): Entry =
   lease: meta.lease,
 });
 
-export const withValue = (source: Source, head: KeyState): Entry =>
+export const withValue = (source: KvView, head: KeyState): KvEntry =>
   head.value === null ? entryAt(source, head.key, head) : entryOf(head.key, head.value, head);
 
 /** A key as `meta` describes it, which must be the newest state or in the retained history. */
-export const entryAt = (source: Source, key: Uint8Array, meta: Meta): Entry =>
+export const entryAt = (source: KvView, key: Uint8Array, meta: KeyMeta): KvEntry =>
   entryOf(key, valueAt(source, key, meta.modRevision), meta);
 
-export function valueAt({ view, state }: Source, key: Uint8Array, modRevision: number): Uint8Array {
+export function valueAt({ view, state }: KvView, key: Uint8Array, modRevision: number): Uint8Array {
   const row =
     view.get(valueKey(state, modRevision, key)) ??
-    (isApart(state, modRevision) ? null : view.get(replicatedKeys.kv(key)));
+    (hasValueRow(state, modRevision) ? null : view.get(replicatedKeys.kv(key)));
   if (row === null)
     throw new EngineError("STORE_CORRUPT", `a value of revision ${modRevision} is missing`);
   return row.value;
 }
 
 /** Whether `valueAt` can still find a value that may have been compacted. */
-export const hasValue = (source: Source, key: Uint8Array, { modRevision }: Meta): boolean =>
+export const hasValue = (source: KvView, key: Uint8Array, { modRevision }: KeyMeta): boolean =>
   source.view.get(valueKey(source.state, modRevision, key)) !== null ||
   newestHead(source, key)?.modRevision === modRevision;
 
 /** The rows under `kv/key/` as format 1 has them: each with its value. */
 export function plainView(view: View): View {
-  const state = stateIfAny(view);
+  const state = kvStateIfAny(view);
   if (state === null || state.headsAfter === null) return view;
   const source = { view, state };
   const plain = (rowKey: Uint8Array, row: Found): Found | null => {
@@ -139,14 +139,14 @@ export function plainView(view: View): View {
 }
 
 /** The events of consecutive revisions. With `isCut` there is only one, and it goes on in the next part. */
-export type Slice = {
+export type EventSlice = {
   readonly first: number;
-  readonly events: readonly Event[];
+  readonly events: readonly RevisionEvent[];
   readonly isCut: boolean;
 };
 
 /** The row that has a revision's event, or null if that is erased. */
-export function rowAt(source: Source, revision: number, part = 0): Slice | null {
+export function historyRowAt(source: KvView, revision: number, part = 0): EventSlice | null {
   const { view, state, unwritten = [] } = source;
   const firstUnwritten = state.revision + 1 - unwritten.length;
   if (revision >= firstUnwritten) return { first: firstUnwritten, events: unwritten, isCut: false };
@@ -154,12 +154,12 @@ export function rowAt(source: Source, revision: number, part = 0): Slice | null 
   // A lookup costs much less than a scan.
   const own = view.get(key);
   if (own !== null) {
-    const { events, isLast } = groupIn(own.value);
+    const { events, isLast } = decodeEventGroup(own.value);
     return { first: revision + 1 - events.length, events, isCut: isLast === false };
   }
   const [later] = view.range(key, rowKeys.event(revision + GROUP_CHANGES_MAX));
   if (later === undefined) return null;
-  const { events, isLast } = groupIn(later.value);
+  const { events, isLast } = decodeEventGroup(later.value);
   const first = revisionIn(later.key) + 1 - events.length;
   return first > revision || isLast !== undefined ? null : { first, events, isCut: false };
 }
@@ -168,8 +168,8 @@ export function rowAt(source: Source, revision: number, part = 0): Slice | null 
  * Returns the events of one history row, from `revision` on. The first revision of a store, and that of
  * a recovery, changed nothing.
  */
-export function sliceAt(source: Source, revision: number, part = 0): Slice {
-  const row = rowAt(source, revision, part);
+export function eventSliceAt(source: KvView, revision: number, part = 0): EventSlice {
+  const row = historyRowAt(source, revision, part);
   if (row !== null)
     return { ...row, first: revision, events: row.events.slice(revision - row.first) };
   if (part === 0 && revision <= Math.max(1, source.state.compacted))
@@ -178,19 +178,19 @@ export function sliceAt(source: Source, revision: number, part = 0): Slice {
 }
 
 /** Whether the next part of a split event exists yet. It does not for the last part of a running bulk delete. */
-export const goesOn = (
-  { state: { removal } }: Source,
-  { isCut }: Pick<Slice, "isCut">,
+export const hasNextPart = (
+  { state: { removal } }: KvView,
+  { isCut }: Pick<EventSlice, "isCut">,
   revision: number,
   part: number,
 ): boolean => isCut && (removal?.revision !== revision || part + 1 < removal.partCount);
 
-export function changesAt(source: Source, revision: number): Event {
-  const parts: Event[] = [];
+export function changesAt(source: KvView, revision: number): RevisionEvent {
+  const parts: RevisionEvent[] = [];
   for (let isCut = true; isCut; ) {
-    const slice = sliceAt(source, revision, parts.length);
+    const slice = eventSliceAt(source, revision, parts.length);
     parts.push(slice.events[0] ?? []);
-    isCut = goesOn(source, slice, revision, parts.length - 1);
+    isCut = hasNextPart(source, slice, revision, parts.length - 1);
   }
   return parts.flat();
 }

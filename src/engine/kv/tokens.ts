@@ -5,16 +5,16 @@
 import { equalBytes, fromUtf8 } from "../base/bytes.ts";
 import type { View } from "../paxos/services/view.ts";
 import { endOf } from "../store/keys.ts";
-import { KvFault, type Operation } from "./commands.ts";
-import type { Draft } from "./draft.ts";
+import { KvFault, type TxnOperation } from "./commands.ts";
+import type { ProposalDraft } from "./draft.ts";
 import { rowKeys, type Token, tokenRow } from "./schema.ts";
-import { keySpan, namesOf, type Span } from "./spans.ts";
+import { type KeySpan, keySpan, toHexSpan } from "./spans.ts";
 
 const TOKEN_COUNT_MAX = 1_000;
 const TOKENS = rowKeys.token("");
 
 /** An authenticated KV client. The administrator has an empty name, and null for grants. */
-export type Caller = {
+export type KvCaller = {
   readonly name: string;
   readonly grants: Token["grants"] | null;
   /**
@@ -23,7 +23,7 @@ export type Caller = {
    */
   readonly proof: Uint8Array | number;
 };
-export const ADMINISTRATOR: Caller = { name: "", grants: null, proof: 0 };
+export const ADMINISTRATOR: KvCaller = { name: "", grants: null, proof: 0 };
 
 export type StoredToken = Token & { readonly version: number };
 
@@ -32,7 +32,10 @@ export function tokenOf(view: View, name: string): StoredToken | null {
   return row === null ? null : { ...tokenRow.decode(row.value), version: row.version };
 }
 
-export const proves = (proof: Caller["proof"], { hash, oldHash, version }: StoredToken): boolean =>
+export const matchesToken = (
+  proof: KvCaller["proof"],
+  { hash, oldHash, version }: StoredToken,
+): boolean =>
   typeof proof === "number"
     ? hash === null && proof === version
     : [hash, oldHash].some((each) => each !== null && equalBytes(each, proof));
@@ -42,7 +45,11 @@ export function* allTokens(view: View): Generator<Token & { readonly name: strin
     yield { name: fromUtf8(key.subarray(TOKENS.length)), ...tokenRow.decode(value) };
 }
 
-export function createToken(draft: Draft, name: string, token: Omit<Token, "oldHash">): void {
+export function createToken(
+  draft: ProposalDraft,
+  name: string,
+  token: Omit<Token, "oldHash">,
+): void {
   if (tokenOf(draft.view, name) !== null) throw new KvFault("token-exists");
   const count = [...draft.view.range(TOKENS, endOf(TOKENS), { isKeysOnly: true })].length;
   draft.meter.spend(count, 0);
@@ -51,7 +58,7 @@ export function createToken(draft: Draft, name: string, token: Omit<Token, "oldH
 }
 
 /** A second rotation replaces the new secret, so one whose answer was lost can be repeated. */
-export function rotateToken(draft: Draft, name: string, hash: Uint8Array | null): void {
+export function rotateToken(draft: ProposalDraft, name: string, hash: Uint8Array | null): void {
   const token = tokenOf(draft.view, name);
   if (token === null) throw new KvFault("token-not-found");
   if (token.hash === null) throw new KvFault("token-has-no-secret");
@@ -60,25 +67,25 @@ export function rotateToken(draft: Draft, name: string, hash: Uint8Array | null)
   draft.put(rowKeys.token(name), tokenRow.encode({ ...token, hash: hash ?? token.hash, oldHash }));
 }
 
-export function revokeToken(draft: Draft, name: string): void {
+export function revokeToken(draft: ProposalDraft, name: string): void {
   if (tokenOf(draft.view, name) === null) throw new KvFault("token-not-found");
   draft.delete(rowKeys.token(name));
 }
 
-export type Use = "read" | "write";
+export type KeyAccess = "read" | "write";
 
 /** Whether the caller may read or write a key range. A single grant must cover all of it. */
-export function mayUse({ grants }: Caller, span: Span, use: Use): boolean {
+export function mayUse({ grants }: KvCaller, span: KeySpan, use: KeyAccess): boolean {
   if (grants === null) return true;
-  const { from, to } = namesOf(span);
+  const { from, to } = toHexSpan(span);
   return grants.some((grant) => {
-    const granted = namesOf(grant);
+    const granted = toHexSpan(grant);
     return (grant.mayWrite || use === "read") && granted.from <= from && to <= granted.to;
   });
 }
 
 /** A transaction needs the rights for both of its branches. */
-export function mayPerform(caller: Caller, operation: Operation): boolean {
+export function mayPerform(caller: KvCaller, operation: TxnOperation): boolean {
   if (caller.grants === null) return true;
   if (operation.kind === "txn")
     return (

@@ -10,42 +10,46 @@ import { invariant } from "../base/invariant.ts";
 import {
   type Compare,
   KvFault,
-  type Operation,
+  type KvRange,
   type OperationResult,
-  type Range,
   type Txn,
+  type TxnOperation,
 } from "./commands.ts";
-import { type Draft, deleteBytesOf, type Revision, revise } from "./draft.ts";
-import { hold } from "./history.ts";
+import { deleteBytesOf, inNewRevision, type ProposalDraft, type Revision } from "./draft.ts";
+import { pinHistory } from "./history.ts";
 import { liveLease } from "./leases.ts";
-import { canAfford, type FoundRange, findRange, Meter, withValues } from "./range.ts";
+import { canAfford, type FoundRange, findRange, WorkBudget, withValues } from "./range.ts";
 import { NO_BYTES, TOUCHED_COUNT_MAX } from "./schema.ts";
-import { keySpan, type Span } from "./spans.ts";
-import { type KeyState, type Source, withValue } from "./stored.ts";
+import { type KeySpan, keySpan } from "./spans.ts";
+import { type KeyState, type KvView, withValue } from "./stored.ts";
 
 /** Comparisons may read more than other operations, because their reads are neither stored nor returned. */
 const COMPARED_BYTES_MAX = 16 * 1_024 * 1_024;
 
 /** Throws a KvFault, or WAITS. */
-export function transact(draft: Draft, operation: Operation, caller: string): OperationResult {
+export function transact(
+  draft: ProposalDraft,
+  operation: TxnOperation,
+  caller: string,
+): OperationResult {
   const outcomes = new Map<Txn, boolean>();
-  const meter = new Meter(TOUCHED_COUNT_MAX, COMPARED_BYTES_MAX);
+  const meter = new WorkBudget(TOUCHED_COUNT_MAX, COMPARED_BYTES_MAX);
   try {
     prepare(draft, operation, { caller, outcomes, meter });
   } finally {
     draft.meter.spend(TOUCHED_COUNT_MAX - meter.rows, COMPARED_BYTES_MAX - meter.bytes);
   }
-  return revise(draft, (revision) => perform(draft, revision, operation, outcomes));
+  return inNewRevision(draft, (revision) => perform(draft, revision, operation, outcomes));
 }
 
 type Preparing = {
   readonly caller: string;
   readonly outcomes: Map<Txn, boolean>;
-  readonly meter: Meter;
+  readonly meter: WorkBudget;
 };
 
 /** Chooses the branches, and checks their operations. */
-function prepare(draft: Draft, operation: Operation, preparing: Preparing): void {
+function prepare(draft: ProposalDraft, operation: TxnOperation, preparing: Preparing): void {
   const { caller, outcomes, meter } = preparing;
   if (operation.kind === "txn") {
     const succeeded = operation.compares.every((compare) => holds(compare, draft, meter));
@@ -65,9 +69,9 @@ function prepare(draft: Draft, operation: Operation, preparing: Preparing): void
 }
 
 function perform(
-  draft: Draft,
+  draft: ProposalDraft,
   revision: Revision,
-  operation: Operation,
+  operation: TxnOperation,
   outcomes: ReadonlyMap<Txn, boolean>,
 ): OperationResult {
   switch (operation.kind) {
@@ -94,9 +98,9 @@ function perform(
 }
 
 function put(
-  draft: Draft,
+  draft: ProposalDraft,
   revision: Revision,
-  operation: Operation & { kind: "put" },
+  operation: TxnOperation & { kind: "put" },
 ): OperationResult {
   const { key, value, lease, keepsValue, keepsLease, wantsPrev } = operation;
   revision.claim(key);
@@ -112,9 +116,9 @@ function put(
 }
 
 function remove(
-  draft: Draft,
+  draft: ProposalDraft,
   revision: Revision,
-  operation: Operation & { kind: "delete" },
+  operation: TxnOperation & { kind: "delete" },
 ): OperationResult {
   const { source, share } = revision;
   const { wantsPrev } = operation;
@@ -144,35 +148,36 @@ function remove(
 }
 
 /** Whether a result may be deferred. Older releases cannot read one, and a nearly full disk keeps no history. */
-const mayDefer = ({ state, term }: Draft): boolean => state.headsAfter !== null && !term.isTight;
+const mayDefer = ({ state, term }: ProposalDraft): boolean =>
+  state.headsAfter !== null && !term.isTight;
 
-const meterForReads = (draft: Draft, revision: Revision): Meter =>
+const meterForReads = (draft: ProposalDraft, revision: Revision): WorkBudget =>
   mayDefer(draft) ? revision.share : revision.meter;
 
-function defer(draft: Draft, revision: Revision): OperationResult {
+function defer(draft: ProposalDraft, revision: Revision): OperationResult {
   if (!mayDefer(draft)) throw tooWide(draft);
   const base = draft.state.revision;
-  hold(draft, base + 1);
+  pinHistory(draft, base + 1);
   return { kind: "deferred", revision: revision.reached, base, place: null };
 }
 
 /** Returns the fault for reading too many rows. Throws `WAITS` instead if a running bulk delete may be the cause. */
-function tooWide(draft: Draft): KvFault {
+function tooWide(draft: ProposalDraft): KvFault {
   draft.awaitRemoval();
   return new KvFault("too-wide");
 }
 
-function mustFit(meter: Meter): void {
+function mustFit(meter: WorkBudget): void {
   if (meter.isSpent) throw new KvFault("too-wide");
 }
 
 /** Finds a range without pausing, as the leader's step must. Returns null if it exceeds the budget. */
-function findAtOnce(request: Range, source: Source, meter: Meter): FoundRange | null {
+function findAtOnce(request: KvRange, source: KvView, meter: WorkBudget): FoundRange | null {
   const step = findRange(request, source, meter).next();
   return step.done === true ? step.value : null;
 }
 
-export const wholeRange = ({ key, end }: Span): Range => ({
+export const wholeRange = ({ key, end }: KeySpan): KvRange => ({
   key,
   end,
   limit: 0,
@@ -184,7 +189,7 @@ export const wholeRange = ({ key, end }: Span): Range => ({
   filter: null,
 });
 
-function headsIn(span: Span, draft: Draft, meter: Meter): readonly KeyState[] {
+function headsIn(span: KeySpan, draft: ProposalDraft, meter: WorkBudget): readonly KeyState[] {
   const found = findAtOnce(wholeRange(span), draft, meter);
   if (found === null || meter.isSpent) throw tooWide(draft);
   return found.heads;
@@ -201,7 +206,7 @@ const ABSENT: KeyState = {
 };
 
 /** Whether a comparison holds for every key in its span. One on a missing key's value fails. */
-function holds(compare: Compare, draft: Draft, meter: Meter): boolean {
+function holds(compare: Compare, draft: ProposalDraft, meter: WorkBudget): boolean {
   const { target, relation, number, value } = compare;
   const found = headsIn(compare, draft, meter);
   if (target === "value" && !canAfford(found, meter)) throw tooWide(draft);

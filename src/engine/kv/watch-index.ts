@@ -3,17 +3,17 @@
  * stem: the common prefix of all its keys.
  */
 import { type LargeMap, largeDelete, largeGet, largeSet, largeValues } from "../base/large-map.ts";
-import { Chain, type Chained } from "./chain.ts";
-import { isAmong, type Names } from "./spans.ts";
+import { LinkedList, type ListNode } from "./linked-list.ts";
+import { type HexSpan, isInHexSpan } from "./spans.ts";
 
-function stemOf({ from, to }: Names): string {
+function stemOf({ from, to }: HexSpan): string {
   let length = 0;
   while (length < from.length && from[length] === to[length]) length++;
   return from.slice(0, length);
 }
 
-export class SpanIndex<Item extends Names & Chained<Item>> {
-  private readonly byStem: LargeMap<string, Chain<Item>> = [];
+export class SpanIndex<Item extends HexSpan & ListNode<Item>> {
+  private readonly byStem: LargeMap<string, LinkedList<Item>> = [];
   /** The number of indexed prefixes of each length. */
   private readonly lengths = new Map<number, number>();
 
@@ -23,7 +23,7 @@ export class SpanIndex<Item extends Names & Chained<Item>> {
 
   add(item: Item): void {
     const stem = stemOf(item);
-    const items = largeGet(this.byStem, stem) ?? new Chain<Item>();
+    const items = largeGet(this.byStem, stem) ?? new LinkedList<Item>();
     if (items.isEmpty) {
       largeSet(this.byStem, stem, items);
       this.count(stem.length, 1);
@@ -44,7 +44,7 @@ export class SpanIndex<Item extends Names & Chained<Item>> {
     for (const length of this.lengths.keys())
       for (const item of (length <= name.length && largeGet(this.byStem, name.slice(0, length))) ||
         [])
-        if (isAmong(name, item)) yield item;
+        if (isInHexSpan(name, item)) yield item;
   }
 
   *[Symbol.iterator](): Generator<Item, undefined> {

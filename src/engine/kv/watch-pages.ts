@@ -3,11 +3,19 @@
  * node share the decoded events.
  */
 import { toHex } from "../base/bytes.ts";
-import type { Entry } from "./commands.ts";
-import type { Meter } from "./range.ts";
-import { type Change, type Event, NO_BYTES } from "./schema.ts";
-import { isAmong, type Names } from "./spans.ts";
-import { entryAt, entryOf, goesOn, hasValue, rowAt, type Source, sliceAt } from "./stored.ts";
+import type { KvEntry } from "./commands.ts";
+import type { WorkBudget } from "./range.ts";
+import { type KvKeyChange, NO_BYTES, type RevisionEvent } from "./schema.ts";
+import { type HexSpan, isInHexSpan } from "./spans.ts";
+import {
+  entryAt,
+  entryOf,
+  eventSliceAt,
+  hasNextPart,
+  hasValue,
+  historyRowAt,
+  type KvView,
+} from "./stored.ts";
 
 /** A page ends after the revision that reaches either limit. */
 const PAGE_BYTES = 256 * 1_024;
@@ -25,8 +33,8 @@ export const ERASED = Symbol("erased");
 
 export type WatchEvent = {
   readonly isDelete: boolean;
-  readonly entry: Entry;
-  readonly prev: Entry | null;
+  readonly entry: KvEntry;
+  readonly prev: KvEntry | null;
 };
 
 type Wanted = {
@@ -38,22 +46,22 @@ type Wanted = {
 };
 
 /** A cursor in the history: a revision, a part of its event, and a change within that part. */
-export type Position = { next: number; part: number; index: number };
+export type HistoryCursor = { next: number; part: number; index: number };
 
 /** A revision's event, or a part of it. `names` are its keys in hex, which lie in `[low, high]`. */
 type Seen = {
-  readonly changes: Event;
+  readonly changes: RevisionEvent;
   readonly names: readonly string[];
   readonly low: string;
   readonly high: string;
   readonly isCut: boolean;
 };
 
-export class Pages {
+export class WatchPager {
   private readonly seen = new Map<number | string, Seen>();
   private seenCount = 0;
   /** Caches the values read in this event-loop iteration. */
-  private readonly values = new Map<Change, { entry: Entry; prev: Entry | null }>();
+  private readonly values = new Map<KvKeyChange, { entry: KvEntry; prev: KvEntry | null }>();
 
   /** Clears the caches after an iteration. With `isAwaited`, lagging watches may need the same events again. */
   endTurn(isAwaited: boolean): void {
@@ -63,11 +71,12 @@ export class Pages {
     this.seenCount = 0;
   }
 
-  seenAt(source: Source, revision: number, part: number, meter: Meter): Seen {
+  seenAt(source: KvView, revision: number, part: number, meter: WorkBudget): Seen {
     const name = part === 0 ? revision : `${revision} ${part}`;
     if (!this.seen.has(name)) {
-      if (revision < source.state.compacted && rowAt(source, revision, part) === null) throw ERASED;
-      const { events, isCut } = sliceAt(source, revision, part);
+      if (revision < source.state.compacted && historyRowAt(source, revision, part) === null)
+        throw ERASED;
+      const { events, isCut } = eventSliceAt(source, revision, part);
       for (const [at, changes] of events.entries()) {
         if (at > 0 && this.seen.has(revision + at)) break;
         const names = changes.map(({ key }) => toHex(key));
@@ -89,23 +98,28 @@ export class Pages {
    * Reads the next events up to revision `last`, and advances `at`. A page holds either whole revisions
    * or a fragment of a single revision. Throws `ERASED`.
    */
-  read(source: Source, at: Position & Names & Wanted, last: number, meter: Meter): WatchEvent[] {
+  read(
+    source: KvView,
+    at: HistoryCursor & HexSpan & Wanted,
+    last: number,
+    meter: WorkBudget,
+  ): WatchEvent[] {
     const events: WatchEvent[] = [];
-    const beganWithin = isWithin(at);
+    const beganWithin = isMidRevision(at);
     let bytes = 0;
     let count = 0;
     do {
       const seen = this.seenAt(source, at.next, at.part, meter);
       const { changes, names, low, high } = seen;
-      const isCut = goesOn(source, seen, at.next, at.part);
+      const isCut = hasNextPart(source, seen, at.next, at.part);
       const earlierCount = events.length;
       if (isCut && earlierCount > 0) break;
       const isMet = low < at.to && high >= at.from;
       count += changes.length + 1;
       meter.spend((isMet ? changes.length + 1 : 1) * COMPARE_COST, 0);
       for (; isMet && at.index < changes.length; at.index++) {
-        const change = changes[at.index] as Change;
-        if (!isAmong(names[at.index] as string, at)) continue;
+        const change = changes[at.index] as KvKeyChange;
+        if (!isInHexSpan(names[at.index] as string, at)) continue;
         if (!(change.after === null ? at.wantsDeletes : at.wantsPuts)) continue;
         const event = this.eventOf(
           change,
@@ -132,10 +146,10 @@ export class Pages {
   }
 
   private eventOf(
-    change: Change,
+    change: KvKeyChange,
     revision: number,
     wantsPrev: boolean,
-    source: Source,
+    source: KvView,
   ): WatchEvent {
     const { key, before, after } = change;
     const { compacted } = source.state;
@@ -153,7 +167,7 @@ export class Pages {
   }
 }
 
-export const isWithin = ({ part, index }: Position): boolean => part > 0 || index > 0;
+export const isMidRevision = ({ part, index }: HistoryCursor): boolean => part > 0 || index > 0;
 
 const sizeOf = ({ entry, prev }: WatchEvent): number =>
   EVENT_BYTES + 2 * entry.key.length + entry.value.length + (prev?.value.length ?? 0);

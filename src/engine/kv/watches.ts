@@ -11,13 +11,19 @@ import {
   largeSize,
   largeValues,
 } from "../base/large-map.ts";
-import { Chain } from "./chain.ts";
-import { Meter } from "./range.ts";
+import { LinkedList } from "./linked-list.ts";
+import { WorkBudget } from "./range.ts";
 import { mayStillRemove } from "./removal.ts";
-import { type Names, namesOf, type Span, spanNamed } from "./spans.ts";
-import { goesOn, type Source } from "./stored.ts";
+import { fromHexSpan, type HexSpan, type KeySpan, toHexSpan } from "./spans.ts";
+import { hasNextPart, type KvView } from "./stored.ts";
 import { SpanIndex } from "./watch-index.ts";
-import { ERASED, isWithin, Pages, type Position, type WatchEvent } from "./watch-pages.ts";
+import {
+  ERASED,
+  type HistoryCursor,
+  isMidRevision,
+  type WatchEvent,
+  WatchPager,
+} from "./watch-pages.ts";
 
 export const WATCH_COUNT_MAX = 200_000;
 /** The most watches of closed streams that one call cleans up. */
@@ -32,7 +38,7 @@ const GATHERED_BYTES_MAX = 64 * 1_024 * 1_024;
 /** The watch ID in a notification that concerns no particular watch. */
 export const NO_WATCH = -1n;
 
-export type WatchRequest = Span & {
+export type WatchRequest = KeySpan & {
   /** The watch's ID. 0 asks for the next free one. */
   readonly id: bigint;
   /** The first revision to report. 0 means after the newest. */
@@ -45,7 +51,7 @@ export type WatchRequest = Span & {
 };
 
 /** A notification to a watcher. With only `id` and `revision`, it is a progress notification. */
-export type Notice = {
+export type WatchNotice = {
   readonly id: bigint;
   readonly revision: number;
   readonly events?: readonly WatchEvent[];
@@ -59,8 +65,8 @@ export type Notice = {
   readonly compacted?: number;
 };
 
-export type Listener = {
-  send(notice: Notice): void;
+export type WatchListener = {
+  send(notice: WatchNotice): void;
   encode(events: readonly WatchEvent[]): Uint8Array;
   /** Signals backpressure: if true, nothing more is sent until `resume` is called. */
   isFull(): boolean;
@@ -70,12 +76,12 @@ export type Listener = {
  * A watch. `next` is the first revision not yet sent, though an indexed watch may be further ahead. It
  * is one flat object, because each extra object per watch lengthens a full garbage collection.
  */
-type Watch = Position &
-  Names &
-  Omit<WatchRequest, keyof Span> & {
+type Watch = HistoryCursor &
+  HexSpan &
+  Omit<WatchRequest, keyof KeySpan> & {
     readonly stream: WatchStream;
     /** The list that the watch is in: its stream's `late` or `held`, or one of the index. */
-    chain: Chain<Watch> | null;
+    chain: LinkedList<Watch> | null;
     before: Watch | null;
     after: Watch | null;
     /** `Wanted.since`, or null until the watch is known not to begin at a compacted revision. */
@@ -86,12 +92,12 @@ type Watch = Position &
 
 /** The watches of one client stream. */
 export type WatchStream = {
-  readonly listener: Listener;
+  readonly listener: WatchListener;
   readonly watches: LargeMap<bigint, Watch>;
   /** The lagging watches, which are not in the index, in round-robin order. */
-  readonly late: Chain<Watch>;
+  readonly late: LinkedList<Watch>;
   /** Watches that wait for the end of a removal. They are neither late nor in the index. */
-  readonly held: Chain<Watch>;
+  readonly held: LinkedList<Watch>;
   /** Watches that a compaction ended. As in etcd, a client that cancels one still gets an answer. */
   readonly overtaken: Set<bigint>;
   nextId: bigint;
@@ -111,10 +117,10 @@ export class Watches {
   /** The encoded events of watches that are within a long revision. */
   private readonly gathered = new Map<Watch, Uint8Array[]>();
   private gatheredBytes = 0;
-  private readonly pages = new Pages();
+  private readonly pages = new WatchPager();
   private readonly awaitingProgress = new Set<WatchStream>();
   /** The watches that the present round of progress notices has yet to visit. */
-  private untold: Iterator<Watch, undefined> | null = null;
+  private unnotified: Iterator<Watch, undefined> | null = null;
   /** The index has been searched for every change up to this revision, and for some parts of the next. */
   private revision = 0;
   private searchedParts = 0;
@@ -126,12 +132,12 @@ export class Watches {
   /** The oldest revision that a watch has read since `takeOldestRead`. */
   private oldestRead = Number.POSITIVE_INFINITY;
 
-  open(listener: Listener): WatchStream {
+  open(listener: WatchListener): WatchStream {
     return {
       listener,
       watches: [],
-      late: new Chain(),
-      held: new Chain(),
+      late: new LinkedList(),
+      held: new LinkedList(),
       overtaken: new Set(),
       nextId: 0n,
       floor: 0,
@@ -161,13 +167,17 @@ export class Watches {
   }
 
   create(stream: WatchStream, request: WatchRequest, revision: number): void {
-    const { from, to } = namesOf(request);
+    const { from, to } = toHexSpan(request);
     const isTaken = (id: bigint): boolean => largeGet(stream.watches, id) !== undefined;
-    if (from >= to) return void refuse(stream, "mvcc: watcher range is empty", revision);
+    if (from >= to) return void refuseWatch(stream, "mvcc: watcher range is empty", revision);
     if (request.id !== 0n && isTaken(request.id))
-      return void refuse(stream, "mvcc: duplicate watch ID provided on the WatchStream", revision);
+      return void refuseWatch(
+        stream,
+        "mvcc: duplicate watch ID provided on the WatchStream",
+        revision,
+      );
     if (this.count >= WATCH_COUNT_MAX)
-      return void refuse(stream, `this node already has ${WATCH_COUNT_MAX} watches`, revision);
+      return void refuseWatch(stream, `this node already has ${WATCH_COUNT_MAX} watches`, revision);
     while (request.id === 0n && isTaken(stream.nextId)) stream.nextId++;
     const id = request.id === 0n ? stream.nextId++ : request.id;
     const watch: Watch = {
@@ -205,7 +215,7 @@ export class Watches {
   }
 
   /** Requests a progress notification after all events up to `revision`. As in etcd, a future watch suppresses it. */
-  askProgress(stream: WatchStream, revision: number): void {
+  requestProgress(stream: WatchStream, revision: number): void {
     if (largeSize(stream.watches) === 0) return;
     for (const part of stream.watches)
       for (const { fromRevision } of part.values()) if (fromRevision > revision + 1) return;
@@ -214,8 +224,8 @@ export class Watches {
   }
 
   /** Schedules progress notifications for the idle watches that requested them. `advance` sends them. */
-  tellProgress(): void {
-    this.untold ??= this.all();
+  notifyProgress(): void {
+    this.unnotified ??= this.all();
   }
 
   resume(stream: WatchStream): void {
@@ -230,10 +240,10 @@ export class Watches {
   }
 
   /** Sends new events to the watches. Returns true if the budget ran out first. */
-  advance(source: Source, meter: Meter): boolean {
+  advance(source: KvView, meter: WorkBudget): boolean {
     const { state } = source;
     const newest = state.revision;
-    const searching = new Meter(meter.rows / 2, meter.bytes);
+    const searching = new WorkBudget(meter.rows / 2, meter.bytes);
     this.removeClosed();
     const isReleased = state.removal?.revision === this.heldAt || this.release(searching);
     if (isReleased && this.findBehind(source, newest, searching)) {
@@ -252,13 +262,13 @@ export class Watches {
     }
     const waitingCount = this.behind.size + this.closed.size + this.gathered.size;
     const hasMore =
-      !isReleased || waitingCount > 0 || this.revision < newest || this.untold !== null;
+      !isReleased || waitingCount > 0 || this.revision < newest || this.unnotified !== null;
     this.pages.endTurn(hasMore);
     return hasMore;
   }
 
   /** Resumes the watches that waited for a bulk delete. Returns false if the budget ran out first. */
-  private release(meter: Meter): boolean {
+  private release(meter: WorkBudget): boolean {
     for (const stream of this.holding) {
       for (const watch of stream.held) {
         if (meter.isSpent) return false;
@@ -271,7 +281,7 @@ export class Watches {
   }
 
   /** Moves the watches that match new changes out of the index. Returns false if it stops within a revision. */
-  private findBehind(source: Source, newest: number, meter: Meter): boolean {
+  private findBehind(source: KvView, newest: number, meter: WorkBudget): boolean {
     const takeOut = (watch: Watch): boolean => {
       watch.next = Math.max(watch.next, this.revision + 1);
       this.index.delete(watch);
@@ -289,14 +299,18 @@ export class Watches {
       while (this.uncompared !== null && this.uncompared !== "none") {
         const watch = this.uncompared.next().value;
         if (watch === undefined) this.uncompared = "none";
-        else if (isIndexed(watch) && watch.next <= next && mayStillRemove(source, spanNamed(watch)))
+        else if (
+          isIndexed(watch) &&
+          watch.next <= next &&
+          mayStillRemove(source, fromHexSpan(watch))
+        )
           takeOut(watch);
         meter.spend(1, 0);
         if (meter.isSpent) return false;
       }
       const seen = this.pages.seenAt(source, next, this.searchedParts, meter);
       const { names } = seen;
-      const isCut = goesOn(source, seen, next, this.searchedParts);
+      const isCut = hasNextPart(source, seen, next, this.searchedParts);
       meter.spend(1, 0);
       for (const name of names)
         for (const watch of this.index.having(name))
@@ -318,7 +332,7 @@ export class Watches {
   }
 
   /** Sends the next page of events to a lagging watch. */
-  private serve(watch: Watch, source: Source, meter: Meter): void {
+  private serve(watch: Watch, source: KvView, meter: WorkBudget): void {
     const { stream } = watch;
     const { compacted, removal } = source.state;
     meter.spend(TAKE_COST, 0);
@@ -326,7 +340,7 @@ export class Watches {
     if (watch.next >= compacted) watch.since ??= compacted;
     if (watch.next <= this.revision) {
       if (watch.since === null) this.overtake(watch, compacted);
-      else if (watch.next === removal?.revision && mayStillRemove(source, spanNamed(watch))) {
+      else if (watch.next === removal?.revision && mayStillRemove(source, fromHexSpan(watch))) {
         stream.held.push(watch);
         this.holding.add(stream);
         this.heldAt = removal.revision;
@@ -343,10 +357,10 @@ export class Watches {
     this.resume(stream);
   }
 
-  private sendPage(watch: Watch, source: Source, meter: Meter): void {
+  private sendPage(watch: Watch, source: KvView, meter: WorkBudget): void {
     const { id, stream } = watch;
     const { listener } = stream;
-    if (isWithin(watch) && this.gatheredBytes > GATHERED_BYTES_MAX) {
+    if (isMidRevision(watch) && this.gatheredBytes > GATHERED_BYTES_MAX) {
       const [oldest] = this.gathered.keys();
       if (oldest !== watch) return;
     }
@@ -355,14 +369,14 @@ export class Watches {
     const last = watch.next < open ? Math.min(this.revision, open - 1) : this.revision;
     this.oldestRead = Math.min(this.oldestRead, watch.next);
     const events = this.pages.read(source, watch, last, meter);
-    const parts = this.gathered.get(watch) ?? (isWithin(watch) ? [] : undefined);
+    const parts = this.gathered.get(watch) ?? (isMidRevision(watch) ? [] : undefined);
     if (parts !== undefined && events.length > 0) {
       const part = listener.encode(events);
       parts.push(part);
       this.gathered.set(watch, parts);
       this.gatheredBytes += part.length;
     }
-    if (isWithin(watch) || (parts ?? events).length === 0) return;
+    if (isMidRevision(watch) || (parts ?? events).length === 0) return;
     const revision = watch.next - 1;
     meter.spend(SEND_COST, 0);
     watch.isQuiet = false;
@@ -379,7 +393,7 @@ export class Watches {
     this.gathered.delete(watch);
   }
 
-  private sendProgress(meter: Meter): void {
+  private sendProgress(meter: WorkBudget): void {
     const { revision } = this;
     for (const stream of this.awaitingProgress) {
       let reached = stream.held.isEmpty ? revision : this.heldAt - 1;
@@ -391,10 +405,10 @@ export class Watches {
       this.awaitingProgress.delete(stream);
       stream.listener.send({ id: NO_WATCH, revision: reached });
     }
-    while (this.untold !== null && !meter.isSpent) {
-      const watch = this.untold.next().value;
+    while (this.unnotified !== null && !meter.isSpent) {
+      const watch = this.unnotified.next().value;
       if (watch === undefined) {
-        this.untold = null;
+        this.unnotified = null;
         return;
       }
       const { stream, id, wantsProgress, next, isQuiet } = watch;
@@ -424,6 +438,6 @@ export class Watches {
 const isIndexed = ({ chain, stream }: Watch): boolean =>
   chain !== stream.late && chain !== stream.held;
 
-export function refuse({ listener }: WatchStream, reason: string, revision: number): void {
+export function refuseWatch({ listener }: WatchStream, reason: string, revision: number): void {
   listener.send({ id: NO_WATCH, revision, isCreated: true, isCanceled: true, reason });
 }

@@ -6,8 +6,8 @@ import type { AnswerTo } from "../admin/table.ts";
 import { EngineError } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
 import type { Task } from "../host/task.ts";
-import { mustBe } from "../kv/api/routes.ts";
-import { KV_FORMAT, stateOf } from "../kv/schema.ts";
+import { expectKind } from "../kv/api/routes.ts";
+import { KV_FORMAT, kvStateOf } from "../kv/schema.ts";
 import { allMembers } from "../paxos/cluster-map.ts";
 import {
   clusterFormatOf,
@@ -77,7 +77,7 @@ export class Finalizer {
     const { isFinalized, obstacle, readers } = yield* this.survey();
     if (obstacle !== null) throw new EngineError("NOT_READY", obstacle);
     if (!isFinalized)
-      mustBe(yield* this.parts.ask({ kind: "cluster.finalize", readers }), "cluster.is");
+      expectKind(yield* this.parts.ask({ kind: "cluster.finalize", readers }), "cluster.is");
     yield* this.raiseFormats();
     return { wasFinalized: isFinalized };
   }
@@ -127,7 +127,7 @@ export class Finalizer {
 
   private *survey(): Task<AnswerTo<"GET /finalize"> & { readonly readers: NodeId[] }> {
     const { replica } = this.parts;
-    mustBe(yield* this.parts.ask({ kind: "cluster.read" }), "cluster.is");
+    expectKind(yield* this.parts.ask({ kind: "cluster.read" }), "cluster.is");
     const readers = allMembers(replica.map()).map(({ id }) => id);
     if (replica.chosen(isFinalized)) return { isFinalized: true, obstacle: null, readers };
     const doubt = this.invitedDoubt() ?? (yield* this.doubtAbout(readers, RELEASE_FORMAT));
@@ -137,11 +137,14 @@ export class Finalizer {
   /** A service that is not in use yet starts with its newest format. */
   private *raiseFormats(): Task {
     const { replica } = this.parts;
-    if (replica.chosen(stateOf)?.headsAfter === null) {
+    if (replica.chosen(kvStateOf)?.headsAfter === null) {
       const readers = allMembers(replica.map()).map(({ id }) => id);
       const doubt = yield* this.doubtAbout(readers, ZONES_FORMAT);
       if (doubt !== null) throw new EngineError("NOT_READY", obstacleOf(doubt));
-      mustBe(yield* this.parts.ask({ kind: "kv.upgrade", readers, format: KV_FORMAT }), "kv.done");
+      expectKind(
+        yield* this.parts.ask({ kind: "kv.upgrade", readers, format: KV_FORMAT }),
+        "kv.done",
+      );
     }
     yield* this.parts.inS3(function* ({ deps, upgrader }) {
       if (deps.read(isUsed)) yield* upgrader.require(deps.read(allowedFormatOf), "finalizing");

@@ -11,7 +11,7 @@ import { type Host, waitAtMost } from "../host/host.ts";
 import { type Task, whenAll } from "../host/task.ts";
 import type { Damage, Health } from "../http/health.ts";
 import { gauge, METRICS, type Metric, metric } from "../http/metrics.ts";
-import { mustBe } from "../kv/api/routes.ts";
+import { expectKind } from "../kv/api/routes.ts";
 import type { LogStatus, MergeStatus } from "../log/api/status.ts";
 import { isNonVoter, leavingOf, nonVotersOf, placesOf } from "../paxos/cluster-map.ts";
 import type { ReplicaFacts } from "../paxos/paxos.ts";
@@ -111,7 +111,10 @@ export function* listUnfinished(
   timeoutMs: number | undefined,
 ): Task<UnfinishedWork> {
   // This read waits until the replica has every acknowledged write.
-  mustBe(yield* ask({ kind: "volume.list", local: false, stored: [] }, timeoutMs), "volume.maps");
+  expectKind(
+    yield* ask({ kind: "volume.list", local: false, stored: [] }, timeoutMs),
+    "volume.maps",
+  );
   return unfinishedOn(replica);
 }
 

@@ -7,7 +7,7 @@ import type { AnswerTo, BodyOf } from "../admin/table.ts";
 import { EngineError, unlessFailed } from "../base/errors.ts";
 import { nodeId } from "../base/ids.ts";
 import type { Task } from "../host/task.ts";
-import { mustBe } from "../kv/api/routes.ts";
+import { expectKind } from "../kv/api/routes.ts";
 import { type Reservation, reservationIn } from "../paxos/reservation.ts";
 import type { NodeParts } from "./deps.ts";
 
@@ -36,7 +36,7 @@ export class Reservations {
     if (!RUN_PATTERN.test(run)) throw new EngineError("USAGE", '"run" must be up to 32 hex digits');
     const answer = yield* this.parts.ask({ kind: "cluster.reserve", id: nodeId(id), run });
     const code = answer.kind === "refused" ? answer.code : null;
-    if (code !== "USAGE" && code !== "NODE_CHANGED") mustBe(answer, "cluster.is");
+    if (code !== "USAGE" && code !== "NODE_CHANGED") expectKind(answer, "cluster.is");
     const reserved = yield* this.newest();
     if (reserved === null && code !== "USAGE")
       throw new EngineError("NOT_READY", "a reservation has just ended");
@@ -47,7 +47,8 @@ export class Reservations {
   *cancel({ id, run }: BodyOf<"POST /drain/cancel">): Task<AnswerTo<"POST /drain/cancel">> {
     const held = yield* this.newest();
     const wasReserved = held?.id === id && (run ?? held.run) === held.run;
-    if (wasReserved) mustBe(yield* this.parts.ask({ kind: "cluster.boot", id }), "cluster.booted");
+    if (wasReserved)
+      expectKind(yield* this.parts.ask({ kind: "cluster.boot", id }), "cluster.booted");
     return { wasReserved };
   }
 
@@ -65,7 +66,7 @@ export class Reservations {
   }
 
   private *newest(): Task<Reservation | null> {
-    mustBe(yield* this.parts.ask({ kind: "cluster.read" }), "cluster.is");
+    expectKind(yield* this.parts.ask({ kind: "cluster.read" }), "cluster.is");
     return this.known();
   }
 }

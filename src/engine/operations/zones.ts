@@ -7,7 +7,7 @@ import { EngineError } from "../base/errors.ts";
 import { nodeId } from "../base/ids.ts";
 import { isMisweighted, topologyOf, ZONE_PATTERN, ZONE_SYNTAX } from "../base/zones.ts";
 import type { Task } from "../host/task.ts";
-import { mustBe } from "../kv/api/routes.ts";
+import { expectKind } from "../kv/api/routes.ts";
 import { allMembers, placesOf } from "../paxos/cluster-map.ts";
 import { finalizedFormatOf, ZONES_FORMAT } from "../paxos/finalized.ts";
 import type { RequestOf } from "../wire/messages.ts";
@@ -55,7 +55,7 @@ export class Zones {
         "BAD_OPTION",
         `invalid zone ${JSON.stringify(zone)}: use ${ZONE_SYNTAX}`,
       );
-    const { members } = mustBe(yield* ask({ kind: "cluster.read" }), "cluster.is");
+    const { members } = expectKind(yield* ask({ kind: "cluster.read" }), "cluster.is");
     const isMember = members.some((each) => each.id === id);
     // A no-op is not written, since writing a zone would rule out a downgrade.
     if (isMember && topologyOf(placesOf(replica.map()), id).zone === zone) return;
@@ -107,6 +107,6 @@ export class Zones {
         "NOT_READY",
         `zones need every node to run this release, but ${doubt}; their first use ends the way back to an earlier release`,
       );
-    mustBe(yield* ask({ kind: "cluster.place", readers, changes }), "cluster.is");
+    expectKind(yield* ask({ kind: "cluster.place", readers, changes }), "cluster.is");
   }
 }

@@ -2,8 +2,8 @@
 
 import { describe, expect, test } from "bun:test";
 import { joinBytes, utf8 } from "../../../src/engine/base/bytes.ts";
-import { type Credentials, tokenHash } from "../../../src/engine/kv/etcd/access.ts";
-import type { Encoded } from "../../../src/engine/kv/etcd/pieces.ts";
+import { type KvCredentials, tokenHash } from "../../../src/engine/kv/etcd/access.ts";
+import type { EncodedResponse } from "../../../src/engine/kv/etcd/pieces.ts";
 import { createToken, revokeToken, rotateToken } from "../../../src/engine/kv/etcd/token-routes.ts";
 import { ETCD_LIMITS_MAX } from "../../../src/engine/kv/settings.ts";
 import { type Answer, refused } from "../../../src/engine/wire/messages.ts";
@@ -185,7 +185,7 @@ test("both secrets of a token work until its rotation is finished, with the same
       (await rotateToken(node.store, "shop", fill === null ? null : new Uint8Array(32).fill(fill)))
         .token,
     );
-  const codeOf = async (who: Credentials) =>
+  const codeOf = async (who: KvCredentials) =>
     (await node.call("put", { key: b64("shop/a"), lease: ID }, who))["code"];
   const [lost, next] = [await rotate(2), await rotate(3)];
   expect([await codeOf(SHOP), await codeOf(lost), await codeOf(next)]).toEqual([
@@ -356,7 +356,7 @@ describe("a long read", () => {
         "protobuf",
       );
     const clients = Array.from({ length: 33 }, () => new AbortController());
-    const answers = clients.map((client) => ask(client, 3) as Promise<Encoded>);
+    const answers = clients.map((client) => ask(client, 3) as Promise<EncodedResponse>);
     for (const { parts } of await Promise.all(answers.slice(0, -1)))
       expect(joinBytes(parts).length).toBeLessThan(2_100_000);
     // The last waits for one of the others to leave, and a shorter answer does not.

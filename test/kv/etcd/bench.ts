@@ -3,18 +3,18 @@ import { fromUtf8, utf8 } from "../../../src/engine/base/bytes.ts";
 import type { Op } from "../../../src/engine/base/effects.ts";
 import { nodeId } from "../../../src/engine/base/ids.ts";
 import {
-  type Entry,
   type KvCommand,
+  type KvEntry,
   type KvResult,
-  type Operation,
-  requestOf,
-  results,
+  kvRequestOf,
+  kvResultCodec,
+  type TxnOperation,
 } from "../../../src/engine/kv/commands.ts";
 import { leasesOf as leasesIn } from "../../../src/engine/kv/leases.ts";
-import { findRange, Meter, withValues } from "../../../src/engine/kv/range.ts";
-import { KV_FORMAT, NO_BYTES, REVISIONS_FORMAT, stateOf } from "../../../src/engine/kv/schema.ts";
+import { findRange, WorkBudget, withValues } from "../../../src/engine/kv/range.ts";
+import { KV_FORMAT, kvStateOf, NO_BYTES, REVISIONS_FORMAT } from "../../../src/engine/kv/schema.ts";
 import { storeService } from "../../../src/engine/kv/service.ts";
-import type { Source } from "../../../src/engine/kv/stored.ts";
+import type { KvView } from "../../../src/engine/kv/stored.ts";
 import { wholeRange } from "../../../src/engine/kv/txn.ts";
 import { configMap, putMap } from "../../../src/engine/paxos/cluster-map.ts";
 import {
@@ -33,7 +33,7 @@ import { finish } from "../../../src/engine/store/steps.ts";
 import { emptyTree } from "../../../src/engine/store/tree.ts";
 import type { Answer, WireRequest } from "../../../src/engine/wire/messages.ts";
 
-export const put = (key: string, value: string | Uint8Array = "", lease = 0n): Operation => ({
+export const put = (key: string, value: string | Uint8Array = "", lease = 0n): TxnOperation => ({
   kind: "put",
   key: utf8(key),
   value: typeof value === "string" ? utf8(value) : value,
@@ -43,12 +43,12 @@ export const put = (key: string, value: string | Uint8Array = "", lease = 0n): O
   keepsLease: false,
 });
 export const span = (key: string, end = "") => ({ key: utf8(key), end: utf8(end) });
-export const remove = (key: string, end = ""): Operation => ({
+export const remove = (key: string, end = ""): TxnOperation => ({
   kind: "delete",
   ...span(key, end),
   wantsPrev: false,
 });
-export const txn = (...success: Operation[]): Operation => ({
+export const txn = (...success: TxnOperation[]): TxnOperation => ({
   kind: "txn",
   compares: [],
   success,
@@ -73,7 +73,7 @@ export const upgradeTo = (format: number, readers: readonly string[]): WireReque
 });
 
 const UNAPPLIED_COUNT = 3;
-const ENDLESS = new Meter(Number.POSITIVE_INFINITY, Number.POSITIVE_INFINITY);
+const ENDLESS = new WorkBudget(Number.POSITIVE_INFINITY, Number.POSITIVE_INFINITY);
 
 export class Bench {
   readonly layer = emptyLayer();
@@ -100,8 +100,8 @@ export class Bench {
     lay(this.layer, 1, [putMap({ ...configMap(members), version: 1 })]);
   }
 
-  get source(): Source {
-    return { view: this.view, state: stateOf(this.view)! };
+  get source(): KvView {
+    return { view: this.view, state: kvStateOf(this.view)! };
   }
 
   upgraded(format = KV_FORMAT): this {
@@ -134,7 +134,7 @@ export class Bench {
   }
 
   run(command: KvCommand, caller = ""): KvResult {
-    return resultOf(this.propose(requestOf(command, caller))[0]);
+    return resultOf(this.propose(kvRequestOf(command, caller))[0]);
   }
 
   finishRemoval(): void {
@@ -174,12 +174,12 @@ export function fill(bench: Bench, count: number, lease = 0n): void {
 
 export function resultOf(answer: Answer | undefined): KvResult {
   if (answer?.kind !== "kv.done") throw new Error(`the answer is ${JSON.stringify(answer)}`);
-  return results.decode(answer.body);
+  return kvResultCodec.decode(answer.body);
 }
 
 export const EVERY_KEY = { key: NO_BYTES, end: Uint8Array.of(0) };
 
-export const textOf = ({ key, value, createRevision, modRevision, version }: Entry): string =>
+export const textOf = ({ key, value, createRevision, modRevision, version }: KvEntry): string =>
   `${fromUtf8(key)}=${fromUtf8(value)} ${createRevision} ${modRevision} ${version}`;
 
 export function listed(bench: Bench, revision = 0): string[] {

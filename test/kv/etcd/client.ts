@@ -3,7 +3,7 @@
  * and an error is `{ code, message }`. It works with etcd too, which checks our message definitions.
  */
 import { type ClientHttp2Session, type ClientHttp2Stream, connect } from "node:http2";
-import { METHODS, type MethodName } from "../../../src/engine/kv/etcd/proto.ts";
+import { ETCD_METHODS, type MethodName } from "../../../src/engine/kv/etcd/proto.ts";
 
 // biome-ignore lint/suspicious/noExplicitAny: tests look into responses of every shape
 export type Json = Record<string, any>;
@@ -16,7 +16,7 @@ export const prefix = (name: string): Json => ({
 });
 
 export function framed(name: MethodName, request: Json): Buffer {
-  const method = METHODS[name];
+  const method = ETCD_METHODS[name];
   const message = method.request.encode(method.fromJson(JSON.stringify(request), false)).finish();
   const head = Buffer.alloc(5);
   head.writeUInt32BE(message.length, 1);
@@ -35,7 +35,7 @@ export class Stream {
   constructor(raw: ClientHttp2Stream, name: MethodName) {
     this.raw = raw;
     this.name = name;
-    const method = METHODS[name];
+    const method = ETCD_METHODS[name];
     let [parts, length, wanted] = [[] as Buffer[], 0, 5];
     raw.on("data", (bytes: Buffer) => {
       parts.push(bytes);
@@ -105,7 +105,7 @@ export class Client implements Disposable {
     this.options = options;
   }
 
-  stream(name: MethodName, path = METHODS[name].grpcPath): Stream {
+  stream(name: MethodName, path = ETCD_METHODS[name].grpcPath): Stream {
     const { token, tls, headers } = this.options;
     if (this.session === null || this.session.closed || this.session.destroyed)
       this.session = connect(this.url, { ...tls, maxSessionMemory: 1_024 })
@@ -125,7 +125,7 @@ export class Client implements Disposable {
 
   async json(name: MethodName, request: Json = {}): Promise<Json> {
     const { token, tls } = this.options;
-    const response = await fetch(`${this.url}${METHODS[name].jsonPaths[0]}`, {
+    const response = await fetch(`${this.url}${ETCD_METHODS[name].jsonPaths[0]}`, {
       method: "POST",
       body: JSON.stringify(request),
       headers: token === undefined ? {} : { authorization: token },

@@ -1,11 +1,11 @@
 /** One node's etcd API on rows in memory. */
 import { expect } from "bun:test";
 import { fromUtf8, joinBytes, utf8 } from "../../../src/engine/base/bytes.ts";
-import { type Credentials, tokenHash, tokenText } from "../../../src/engine/kv/etcd/access.ts";
+import { type KvCredentials, tokenHash, tokenText } from "../../../src/engine/kv/etcd/access.ts";
 import { EtcdApi, type StreamName } from "../../../src/engine/kv/etcd/api.ts";
 import { toEtcdError } from "../../../src/engine/kv/etcd/errors.ts";
 import type { Encoding } from "../../../src/engine/kv/etcd/pieces.ts";
-import { METHODS, type MethodName } from "../../../src/engine/kv/etcd/proto.ts";
+import { ETCD_METHODS, type MethodName } from "../../../src/engine/kv/etcd/proto.ts";
 import { RevisionStore } from "../../../src/engine/kv/etcd/store.ts";
 import { ETCD_LIMITS } from "../../../src/engine/kv/settings.ts";
 import { prefixSpan } from "../../../src/engine/kv/spans.ts";
@@ -14,7 +14,10 @@ import { readsOn } from "../../paxos/large-reads.ts";
 import { Bench, span } from "./bench.ts";
 import type { Json } from "./client.ts";
 
-export const as = (secret: string | null, certificateName: string | null = null): Credentials => ({
+export const as = (
+  secret: string | null,
+  certificateName: string | null = null,
+): KvCredentials => ({
   secret,
   certificateName,
 });
@@ -24,13 +27,13 @@ export const secretOf = (name: string, fill = 1): string =>
 export const [SHOP, READER] = [as(secretOf("shop")), as(secretOf("reader"))];
 export const turn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
 export const message = (name: MethodName, body: Json | string) =>
-  METHODS[name].fromJson(typeof body === "string" ? body : JSON.stringify(body), false);
+  ETCD_METHODS[name].fromJson(typeof body === "string" ? body : JSON.stringify(body), false);
 
 function decoded(name: MethodName, parts: readonly Uint8Array[], encoding: Encoding): Json {
   const bytes = joinBytes(parts);
   if (encoding === "json") return JSON.parse(fromUtf8(bytes));
   expect(Buffer.from(bytes).readUInt32BE(1)).toBe(bytes.length - 5);
-  return METHODS[name].toJson(METHODS[name].response.decode(bytes.subarray(5))) as Json;
+  return ETCD_METHODS[name].toJson(ETCD_METHODS[name].response.decode(bytes.subarray(5))) as Json;
 }
 
 export class Node {
@@ -105,7 +108,7 @@ export class Node {
   ): Promise<Json> {
     try {
       const response = await this.api.call(name, message(name, body), who, client, this.encoding);
-      const method = METHODS[name];
+      const method = ETCD_METHODS[name];
       const { parts, rest } = method.encoded(response, this.encoding);
       return decoded(name, [...parts, ...(await Array.fromAsync(rest ?? []))], this.encoding);
     } catch (error) {
@@ -113,12 +116,12 @@ export class Node {
     }
   }
 
-  stream(name: StreamName, who: Credentials) {
+  stream(name: StreamName, who: KvCredentials) {
     const got: Json[] = [];
     const fail = (error: unknown): void => void got.push({ code: toEtcdError(error).grpc });
     const { encoding } = this;
     const send = (response: object): void =>
-      void got.push(decoded(name, METHODS[name].encoded(response, encoding).parts, encoding));
+      void got.push(decoded(name, ETCD_METHODS[name].encoded(response, encoding).parts, encoding));
     const stream = this.api.stream(name, who, { encoding, send, fail, isFull: () => false });
     const ask = (...bodies: Json[]): Promise<void> =>
       stream.receive(bodies.map((body) => message(name, body))).catch(fail);

@@ -4,7 +4,7 @@
  */
 import { fromUtf8, utf8 } from "../../../src/engine/base/bytes.ts";
 import { nextBelow, nextChance, pickRandom, prng } from "../../../src/engine/base/prng.ts";
-import { type KvCommand, type KvResult, requestOf } from "../../../src/engine/kv/commands.ts";
+import { type KvCommand, type KvResult, kvRequestOf } from "../../../src/engine/kv/commands.ts";
 import { changesAt, entryAt, newestHead } from "../../../src/engine/kv/stored.ts";
 import { wholeRange } from "../../../src/engine/kv/txn.ts";
 import { type PaxosCall, PaxosCluster } from "../../../src/engine/sim/paxos/world.ts";
@@ -58,7 +58,7 @@ function runSeed(seed: number): readonly [number, number, number] {
     const node = pickRandom(random, nodeIds);
     if (!cluster.isUp(node)) return;
     open.push({
-      call: cluster.request(node, requestOf(command)),
+      call: cluster.request(node, kvRequestOf(command)),
       command,
       sentMs: world.nowMs,
       floor,

@@ -77,7 +77,7 @@ export const kvMutants: readonly Mutant[] = [
   {
     name: "kv.watch-skips-erased-event",
     test: ["kv/compaction", "once its events are erased"],
-    edits: [["«rowAt(source, revision, part) === null»", "false"]],
+    edits: [["«historyRowAt(source, revision, part) === null»", "false"]],
   },
   {
     name: "kv.watch-reads-erased-value",
@@ -192,7 +192,7 @@ export const kvMutants: readonly Mutant[] = [
   {
     name: "kv.token-of-same-name",
     test: [API, "revoked token's streams"],
-    edits: [["kv/etcd/store", "proves(proof, token)", "true"]],
+    edits: [["kv/etcd/store", "matchesToken(proof, token)", "true"]],
   },
   {
     name: "kv.write-sent-twice",
@@ -207,7 +207,7 @@ export const kvMutants: readonly Mutant[] = [
   {
     name: "kv.lock-without-lease",
     test: [API, "ended while it waited"],
-    edits: [['numberOf(rows[0]?.["create_revision"]) !== created', "false"]],
+    edits: [['numberField(rows[0]?.["create_revision"]) !== created', "false"]],
   },
   {
     name: "kv.lock-of-later-call-freed",

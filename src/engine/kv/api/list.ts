@@ -7,24 +7,24 @@ import { type Gathered, type LargeRead, rowsUnder } from "../../paxos/services/l
 import type { View } from "../../paxos/services/view.ts";
 import { replicatedKeys } from "../../store/keys.ts";
 import type { RequestOf } from "../../wire/messages.ts";
-import { inParts, type Meter } from "../range.ts";
+import { splitIntoParts, type WorkBudget } from "../range.ts";
 import { FORMAT_KEY, rowKeys } from "../schema.ts";
 import { plainView } from "../stored.ts";
-import { linesOf } from "./page-lines.ts";
+import { encodeKvLines } from "./page-lines.ts";
 
 const SHORT_ROWS = 128;
 /** Enlarges the parts, so that a page of short rows fits in one and the main thread need not join them. */
 const PART_TIMES = 2;
 
-export type ListAsk = Pick<RequestOf<"kv.scan">, "prefix" | "after" | "limit">;
+export type KvListRequest = Pick<RequestOf<"kv.scan">, "prefix" | "after" | "limit">;
 export type ListPage = { readonly readVersion: number; readonly more: boolean };
 
 /** Reads a small page of a listing. Returns null if it exceeds the meter's budget. */
-export function shortList(
-  request: ListAsk,
+export function readShortList(
+  request: KvListRequest,
   view: View,
   version: number,
-  meter: Meter,
+  meter: WorkBudget,
 ): Gathered<ListPage> | null {
   // The previous page was full, so this page probably is too.
   if (request.after !== null && request.limit > SHORT_ROWS) return null;
@@ -32,10 +32,10 @@ export function shortList(
   const { rows, more } = scan({ ...request, limit }, plainView(view), version, meter.bytes);
   for (const { key, value } of rows) meter.spend(1, key.length + value.length);
   if (meter.isSpent || (more && rows.length < request.limit)) return null;
-  return { parts: [linesOf(rows)], result: { readVersion: version, more } };
+  return { parts: [encodeKvLines(rows)], result: { readVersion: version, more } };
 }
 
-export const listRead: LargeRead<ListAsk, ListPage> = {
+export const listRead: LargeRead<KvListRequest, ListPage> = {
   name: "kv.list",
   spansOf: ({ prefix }) =>
     [replicatedKeys.kv(prefix), FORMAT_KEY, rowKeys.state, rowKeys.values, rowKeys.metas].map(
@@ -43,8 +43,12 @@ export const listRead: LargeRead<ListAsk, ListPage> = {
     ),
   *run({ view, version }, request) {
     const { rows, more } = scan(request, plainView(view), version);
-    for (const part of inParts(rows, ({ key, value }) => key.length + value.length, PART_TIMES))
-      yield linesOf(part);
+    for (const part of splitIntoParts(
+      rows,
+      ({ key, value }) => key.length + value.length,
+      PART_TIMES,
+    ))
+      yield encodeKvLines(part);
     return { readVersion: version, more };
   },
 };

@@ -19,7 +19,7 @@ let buffer: Uint8Array | null = null;
 
 type Row = KvLine & { readonly value: Uint8Array };
 
-export function linesOf(rows: readonly Row[]): Uint8Array {
+export function encodeKvLines(rows: readonly Row[]): Uint8Array {
   buffer ??= new Uint8Array(BUFFER_BYTES);
   const to = buffer;
   const parts: Uint8Array[] = [];

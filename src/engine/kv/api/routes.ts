@@ -26,10 +26,10 @@ import {
 import { KV_KEY_BYTES_MAX, KV_ROWS_MAX, KV_VALUE_BYTES_MAX } from "../../wire/paxos-messages.ts";
 import { TTL_SECONDS_MAX, TTL_SECONDS_MIN } from "../leases.ts";
 import { keySpan, prefixSpan } from "../spans.ts";
-import { type Caller, mayUse } from "../tokens.ts";
+import { type KvCaller, mayUse } from "../tokens.ts";
 import { keyText } from "./line.ts";
-import type { ListAsk, ListPage } from "./list.ts";
-import { type AppliedStore, pageBehind, watchLines } from "./watch.ts";
+import type { KvListRequest, ListPage } from "./list.ts";
+import { type AppliedStore, nextWatchPage, watchLines } from "./watch.ts";
 
 export const KV_PATH = "/kv/";
 const VERSION_TAG = /^"[1-9][0-9]{0,14}"$/;
@@ -39,14 +39,14 @@ const TAG = '(?:W/)?"[^"]*"';
 const TAGS = new RegExp(`^\\s*${TAG}(?:\\s*,\\s*${TAG})*\\s*$`);
 
 /** Sends a request to the node's replica. */
-export type AskReplica = (body: WireRequest, timeoutMs?: number) => Promise<Answer>;
+export type CallReplica = (body: WireRequest, timeoutMs?: number) => Promise<Answer>;
 /** The caller of a KV route, and the dependencies for lists, tokens and expiring keys. */
 export type KvAccess = {
-  readonly caller: Caller;
+  readonly caller: KvCaller;
   revisions(): {
     readonly deps: { turn(): Promise<void> };
-    list(request: ListAsk, client: Pick<HttpRequest, "signal">): Promise<Gathered<ListPage>>;
-    isCurrent(caller: Caller): boolean;
+    list(request: KvListRequest, client: Pick<HttpRequest, "signal">): Promise<Gathered<ListPage>>;
+    isCurrent(caller: KvCaller): boolean;
     putFor(put: RequestOf<"kv.put">, ttlSeconds: number, caller: string): Promise<Answer>;
   };
 };
@@ -54,7 +54,7 @@ type Freshness = Pick<RequestOf<"kv.read">, "local" | "minVersion">;
 
 export function answerKv(
   request: HttpRequest,
-  ask: AskReplica,
+  ask: CallReplica,
   store: AppliedStore,
   access: KvAccess,
 ): HttpAnswer | Promise<HttpAnswer> {
@@ -71,7 +71,7 @@ export function answerKv(
   return read(request, { kind: "kv.read", key, ...freshnessOf(query, request) }, ask);
 }
 
-function mustBeGranted({ method, target }: HttpRequest, key: Uint8Array, caller: Caller): void {
+function mustBeGranted({ method, target }: HttpRequest, key: Uint8Array, caller: KvCaller): void {
   const span = key.length > 0 ? keySpan(key) : prefixSpan(keyIn(target, "prefix") ?? NO_KEY);
   const use = method === "GET" || method === "HEAD" ? "read" : "write";
   if (mayUse(caller, span, use)) return;
@@ -94,11 +94,11 @@ function expiring(query: URLSearchParams, { caller, revisions }: KvAccess): Put 
 async function read(
   request: HttpRequest,
   body: RequestOf<"kv.read">,
-  ask: AskReplica,
+  ask: CallReplica,
 ): Promise<HttpAnswer> {
   const wanted = tagsIn(request.header("if-match"), "If-Match");
   const known = tagsIn(request.header("if-none-match"), "If-None-Match");
-  const answer = mustBe(await ask(body), "kv.value");
+  const answer = expectKind(await ask(body), "kv.value");
   const { value, version, readVersion } = answer;
   const etag = `"${version}"`;
   const isAmong = (tags: readonly string[]): boolean =>
@@ -109,7 +109,7 @@ async function read(
     if (known !== null && isAmong(known.map((tag) => tag.replace(/^W\//, ""))))
       return {
         status: 304,
-        headers: { ...seenAt(version, readVersion), etag },
+        headers: { ...versionHeaders(version, readVersion), etag },
         body: new Uint8Array(0),
       };
     return {
@@ -119,7 +119,7 @@ async function read(
     };
   }
   const missing = errorAnswer("NOT_FOUND", `no key ${keyText(body.key)} at version ${readVersion}`);
-  return { ...missing, headers: { ...missing.headers, ...seenAt(readVersion) } };
+  return { ...missing, headers: { ...missing.headers, ...versionHeaders(readVersion) } };
 }
 
 async function put(request: HttpRequest, key: Uint8Array, params: Put): Promise<HttpAnswer> {
@@ -132,7 +132,7 @@ async function put(request: HttpRequest, key: Uint8Array, params: Put): Promise<
     params({ kind: "kv.put", key, value, ifMatch, ifNoneMatch }),
   );
   if (answer.kind === "kv.conflict") return conflict(request, key, answer);
-  const { version } = mustBe(answer, "kv.written");
+  const { version } = expectKind(answer, "kv.written");
   return {
     status: 200,
     headers: tagged("application/json", version, version),
@@ -140,7 +140,11 @@ async function put(request: HttpRequest, key: Uint8Array, params: Put): Promise<
   };
 }
 
-async function remove(request: HttpRequest, key: Uint8Array, ask: AskReplica): Promise<HttpAnswer> {
+async function remove(
+  request: HttpRequest,
+  key: Uint8Array,
+  ask: CallReplica,
+): Promise<HttpAnswer> {
   if (request.header("if-none-match") !== undefined)
     throw new EngineError("USAGE", "a deletion takes If-Match, not If-None-Match");
   const answer = await writeIfAmong(matchOf(request.header("if-match")), (ifMatch) =>
@@ -149,7 +153,7 @@ async function remove(request: HttpRequest, key: Uint8Array, ask: AskReplica): P
   if (answer.kind === "kv.conflict") return conflict(request, key, answer);
   return {
     status: 204,
-    headers: seenAt(mustBe(answer, "kv.written").version),
+    headers: versionHeaders(expectKind(answer, "kv.written").version),
     body: new Uint8Array(0),
   };
 }
@@ -161,14 +165,14 @@ async function remove(request: HttpRequest, key: Uint8Array, ask: AskReplica): P
 async function scan(
   query: URLSearchParams,
   request: HttpRequest,
-  ask: AskReplica,
+  ask: CallReplica,
   { revisions }: KvAccess,
 ): Promise<HttpAnswer> {
   const after = keyIn(request.target, "after");
   const limit = countOf(query.get("limit"), "limit") ?? KV_ROWS_MAX;
   if (limit === 0) throw new EngineError("USAGE", "limit is 0: expected at least 1");
   const prefix = keyIn(request.target, "prefix") ?? NO_KEY;
-  mustBe(await ask({ kind: "table.read", ...freshnessOf(query, request) }), "table.version");
+  expectKind(await ask({ kind: "table.read", ...freshnessOf(query, request) }), "table.version");
   const { parts, result } = await revisions().list({ prefix, after, limit }, request);
   const { readVersion, more } = result;
   const headers = {
@@ -191,7 +195,7 @@ async function watch(
     ask,
     store,
     access,
-  }: { readonly ask: AskReplica; readonly store: AppliedStore; readonly access: KvAccess },
+  }: { readonly ask: CallReplica; readonly store: AppliedStore; readonly access: KvAccess },
 ): Promise<HttpAnswer> {
   for (const other of ["after", "limit"])
     if (query.has(other))
@@ -202,7 +206,7 @@ async function watch(
   };
   const { first: oldest, last } = store.read(historyIn);
   if (wanted.after > last) await mustExist(wanted.after, ask);
-  const first = pageBehind(store, wanted, oldest);
+  const first = nextWatchPage(store, wanted, oldest);
   const headers = {
     ...NO_STORE,
     "content-type": "application/jsonl",
@@ -223,8 +227,8 @@ async function watch(
  * A version that is not applied here may still be decided. One that does not exist yet is an error,
  * because writes up to it would never be reported.
  */
-async function mustExist(version: number, ask: AskReplica): Promise<void> {
-  const { readVersion } = mustBe(
+async function mustExist(version: number, ask: CallReplica): Promise<void> {
+  const { readVersion } = expectKind(
     await ask({ kind: "kv.read", key: utf8("-"), local: false, minVersion: 0 }),
     "kv.value",
   );
@@ -250,11 +254,11 @@ function conflict(
     "KV_CONDITION",
     `${has}, ${wanted === undefined ? "expected it not to exist" : `expected ${wanted.replaceAll('"', "")}`}`,
   );
-  return { ...answer, headers: { ...answer.headers, ...seenAt(version, readVersion) } };
+  return { ...answer, headers: { ...answer.headers, ...versionHeaders(version, readVersion) } };
 }
 
 /** Returns the answer if it has this kind. Throws if it is a refusal. */
-export function mustBe<Kind extends Answer["kind"]>(
+export function expectKind<Kind extends Answer["kind"]>(
   answer: Answer,
   kind: Kind,
 ): Extract<Answer, { kind: Kind }> {
@@ -267,16 +271,16 @@ export function mustBe<Kind extends Answer["kind"]>(
  * Headers of every response about one key: the key's version, and the store version at which it was
  * read or written.
  */
-const seenAt = (version: number, readVersion = version): Record<string, string> => ({
+const versionHeaders = (version: number, readVersion = version): Record<string, string> => ({
   // A spread here would cost more than the rest of the function, on every read.
   "cache-control": NO_STORE["cache-control"],
   "x-cairn-version": String(version),
   "x-cairn-read-version": String(readVersion),
 });
 
-/** Like `seenAt` for a response with a body, plus an ETag for later conditional requests. */
+/** Like `versionHeaders` for a response with a body, plus an ETag for later conditional requests. */
 function tagged(type: string, version: number, readVersion: number): Record<string, string> {
-  const headers = seenAt(version, readVersion);
+  const headers = versionHeaders(version, readVersion);
   headers["etag"] = `"${version}"`;
   headers["content-type"] = type;
   return headers;

@@ -38,7 +38,7 @@ export type AppliedStore = {
   stuck(): string | null;
 };
 
-export type Watch = {
+export type PrefixWatch = {
   readonly prefix: Uint8Array;
   /** Changes after this version are reported. */
   readonly after: number;
@@ -75,7 +75,7 @@ const KEY_PREFIX = replicatedKeys.kv(new Uint8Array(0));
 /** Throws SYNC_TRIMMED if versions after `after` have been trimmed. */
 export function changesAfter<Change extends Keyed>(
   snap: Snapshot,
-  { prefix, after }: Watch,
+  { prefix, after }: PrefixWatch,
   read: (rows: Reads, version: number) => Changes<Change>,
 ): Reach & { readonly changes: readonly Change[] } {
   const { first, last } = historyIn(snap);
@@ -89,7 +89,7 @@ export function changesAfter<Change extends Keyed>(
   let bytes = 0;
   let versions = 0;
   const newest = storedNumber(rows.get(replicatedKeys.serviceLast(KV))) ?? 0;
-  for (let n = firstBehind(snap, after, newest); n <= newest; n++) {
+  for (let n = firstRowAfter(snap, after, newest); n <= newest; n++) {
     const row = historyRow(snap, n);
     const version = historyVersion(row);
     if (bytes >= PAGE_BYTES || versions >= PAGE_VERSIONS)
@@ -123,7 +123,7 @@ export function changesOfVersion(rows: Reads, version: number): Changes<KvLine> 
 }
 
 /** Number of the first history row whose version is greater than `after`. */
-function firstBehind(snap: Snapshot, after: number, newest: number): number {
+function firstRowAfter(snap: Snapshot, after: number, newest: number): number {
   const oldest = storedNumber(snap.get("replicated", replicatedKeys.serviceFirst(KV))) ?? 1;
   return binarySearch(oldest, newest + 1, (n) => historyVersion(historyRow(snap, n)) > after);
 }
@@ -139,13 +139,13 @@ const begins = (key: Uint8Array, head: Uint8Array): boolean =>
   key.length >= head.length && head.every((byte, at) => key[at] === byte);
 
 /** An encoded page of changes, ready to be sent to watchers. */
-export type Told = Watch & Reach & { readonly pieces: readonly Uint8Array[] };
+export type EncodedWatchPage = PrefixWatch & Reach & { readonly pieces: readonly Uint8Array[] };
 /** An encoded change; bytes if it is large. */
 type Line = Keyed & { readonly text: string | Uint8Array };
 /** State shared by the watchers of one store. */
 type Shared = {
   /** The most recent pages. Many watchers wait for the same one. */
-  pages: readonly Told[];
+  pages: readonly EncodedWatchPage[];
   /** Lines of large versions, for all prefixes, least recently used first. */
   readonly versions: Map<number, Changes<Line>>;
   versionsBytes: number;
@@ -165,7 +165,11 @@ function sharedOf(store: AppliedStore): Shared {
 }
 
 /** Reads a watch's next page. `first` is the oldest retained version. Throws like `changesAfter`. */
-export function pageBehind(store: AppliedStore, watch: Watch, first = 0): Told {
+export function nextWatchPage(
+  store: AppliedStore,
+  watch: PrefixWatch,
+  first = 0,
+): EncodedWatchPage {
   const shared = sharedOf(store);
   const found = shared.pages.find(
     ({ after, prefix }) =>
@@ -227,7 +231,7 @@ function piecesOf(lines: readonly Line[], upTo: number): Uint8Array[] {
 
 /** One watcher's position. Pieces are released once sent, since a watcher may wait for days. */
 type WatchPosition = Reach & { readonly unsent: Uint8Array[] };
-const placeAt = ({ upTo, more, pieces }: Told): WatchPosition => ({
+const placeAt = ({ upTo, more, pieces }: EncodedWatchPage): WatchPosition => ({
   upTo,
   more,
   unsent: [...pieces],
@@ -239,7 +243,7 @@ const placeAt = ({ upTo, more, pieces }: Told): WatchPosition => ({
  */
 export const watchLines = (
   store: AppliedStore,
-  first: Told,
+  first: EncodedWatchPage,
   signal: AbortSignal,
   admit = (): void => {},
 ): AsyncGenerator<Uint8Array> =>
@@ -277,7 +281,7 @@ async function* linesFrom(
     if (signal.aborted) return;
     try {
       admit();
-      place = placeAt(pageBehind(store, { prefix, after }));
+      place = placeAt(nextWatchPage(store, { prefix, after }));
       const why = place.upTo > after ? null : store.stuck();
       // a progress line would keep the client from trying another node
       if (why !== null)

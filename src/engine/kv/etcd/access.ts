@@ -5,7 +5,7 @@
 import { utf8 } from "../../base/bytes.ts";
 import { type AdminAccess, isToken } from "../../http/access.ts";
 import { hashOf } from "../../store/versions.ts";
-import { ADMINISTRATOR, type Caller, proves, tokenOf } from "../tokens.ts";
+import { ADMINISTRATOR, type KvCaller, matchesToken, tokenOf } from "../tokens.ts";
 import type { RevisionStore } from "./store.ts";
 
 export const TOKEN_NAME = /^[A-Za-z0-9][A-Za-z0-9.-]{0,62}$/;
@@ -25,7 +25,7 @@ export function certificateToken(commonName: string): string {
 
 export const isApplicationToken = (text: string): boolean => APPLICATION_TOKEN.test(text);
 
-export type Credentials = {
+export type KvCredentials = {
   readonly secret: string | null;
   /** The common name of a verified client certificate, which is empty if it has none. */
   readonly certificateName: string | null;
@@ -33,33 +33,35 @@ export type Credentials = {
 
 /** Authenticates a caller, or returns null. A secret takes precedence over a certificate. */
 function callerNow(
-  { secret, certificateName }: Credentials,
+  { secret, certificateName }: KvCredentials,
   access: AdminAccess,
   store: RevisionStore,
-): Caller | null {
+): KvCaller | null {
   if (isToken(secret, access.token, access.old?.token)) return ADMINISTRATOR;
   if (secret === null && certificateName !== null) {
     if (access.trustsCertificates === true) return ADMINISTRATOR;
     const name = certificateToken(certificateName);
     const token = store.view((view) => tokenOf(view, name));
-    if (token !== null && proves(token.version, token))
+    if (token !== null && matchesToken(token.version, token))
       return { name, grants: token.grants, proof: token.version };
   }
   const name = secret === null ? undefined : APPLICATION_TOKEN.exec(secret)?.[1];
   if (secret !== null && name !== undefined) {
     const token = store.view((view) => tokenOf(view, name));
     const proof = tokenHash(secret);
-    return token !== null && proves(proof, token) ? { name, grants: token.grants, proof } : null;
+    return token !== null && matchesToken(proof, token)
+      ? { name, grants: token.grants, proof }
+      : null;
   }
   return access.token === null ? ADMINISTRATOR : null;
 }
 
 /** Like `callerNow`, but also recognises a token that was just created on another node. */
 export async function callerOf(
-  credentials: Credentials,
+  credentials: KvCredentials,
   access: AdminAccess,
   store: RevisionStore,
-): Promise<Caller | null> {
+): Promise<KvCaller | null> {
   const known = callerNow(credentials, access, store);
   const { secret, certificateName } = credentials;
   const mayBeNew = secret === null ? certificateName !== null : isApplicationToken(secret);

@@ -6,45 +6,58 @@ import { dataViewOf, utf8 } from "../../base/bytes.ts";
 import { invariant } from "../../base/invariant.ts";
 import { hashOf } from "../../store/versions.ts";
 import { KV_VALUE_BYTES_MAX } from "../../wire/paxos-messages.ts";
-import { mustBe } from "../api/routes.ts";
-import { adds, KvFault, type KvResult, type Operation, type OperationResult } from "../commands.ts";
+import { expectKind } from "../api/routes.ts";
+import {
+  KvFault,
+  type KvResult,
+  mayGrowStore,
+  type OperationResult,
+  type TxnOperation,
+} from "../commands.ts";
 import { TTL_SECONDS_MAX, TTL_SECONDS_MIN } from "../leases.ts";
-import { type Caller, mayPerform, mayUse } from "../tokens.ts";
-import { refuse, type WatchStream } from "../watches.ts";
-import { type Credentials, callerOf, isApplicationToken } from "./access.ts";
-import { Delegate } from "./delegate.ts";
-import type { ApiDeps, ApiStream, Outlet } from "./deps.ts";
-import { ELECTION, observe } from "./election.ts";
-import { type EtcdError, etcdError, noLeader, stopped, toEtcdError, tooLarge } from "./errors.ts";
+import { type KvCaller, mayPerform, mayUse } from "../tokens.ts";
+import { refuseWatch, type WatchStream } from "../watches.ts";
+import { callerOf, isApplicationToken, type KvCredentials } from "./access.ts";
+import { EtcdDelegate } from "./delegate.ts";
+import type { ApiDeps, ApiStream, ResponseSink } from "./deps.ts";
+import { ELECTION_METHODS, observeElection } from "./election.ts";
+import {
+  type EtcdError,
+  etcdError,
+  noLeader,
+  serverStopped,
+  toEtcdError,
+  tooLarge,
+} from "./errors.ts";
 import { EVERY_KEY } from "./hash.ts";
-import { lock } from "./lock.ts";
-import { MAINTENANCE, noSnapshots } from "./maintenance.ts";
+import { acquireEtcdLock } from "./lock.ts";
+import { MAINTENANCE_METHODS, noSnapshots } from "./maintenance.ts";
 import { CallCounts } from "./metrics.ts";
 import type { Encoding } from "./pieces.ts";
-import { type Int64, int64, type Message, type MethodName } from "./proto.ts";
-import { EtcdReads, postponedIn, type Reader } from "./reads.ts";
+import { type EtcdMessage, type Int64, int64, type MethodName } from "./proto.ts";
+import { deferredOpsIn, EtcdReads, type ReadClient } from "./reads.ts";
 import {
-  bigOf,
-  deleteOf,
+  bigintField,
   longestValueIn,
-  numberOf,
-  putOf,
-  rangeOf,
-  txnOf,
-  watchOf,
+  numberField,
+  parseEtcdDelete,
+  parseEtcdPut,
+  parseEtcdRange,
+  parseEtcdTxn,
+  parseEtcdWatch,
 } from "./requests.ts";
-import { encodeEvents, responseOf, watchResponses } from "./responses.ts";
-import { type Presence, resultIn } from "./store.ts";
+import { encodeEvents, etcdResponseOf, watchResponses } from "./responses.ts";
+import { decodeKvResult, type WaitingClient } from "./store.ts";
 
 /** A write's result above this size is encoded on a worker thread. */
 const SHORT_RESULT_BYTES = 128 * 1_024;
 const [SERVING, NOT_SERVING] = [1, 2];
 
 type Opened = {
-  readonly credentials: Credentials;
-  readonly outlet: Outlet;
+  readonly credentials: KvCredentials;
+  readonly outlet: ResponseSink;
   readonly needsLeader: boolean;
-  caller: Caller | null;
+  caller: KvCaller | null;
 };
 
 export type StreamName = "watch" | "keepAlive" | "observe";
@@ -71,9 +84,9 @@ export class EtcdApi {
   /** Serves a unary call. A long response is returned already serialised, as an `Encoded`. */
   async call(
     name: Exclude<MethodName, "watch" | "observe">,
-    request: Message,
-    credentials: Credentials,
-    client: Presence,
+    request: EtcdMessage,
+    credentials: KvCredentials,
+    client: WaitingClient,
     encoding: Encoding,
   ): Promise<object> {
     const { store } = this.deps;
@@ -85,28 +98,28 @@ export class EtcdApi {
     await store.open();
     switch (name) {
       case "range": {
-        const range = rangeOf(request);
+        const range = parseEtcdRange(request);
         if (!mayPerform(caller, range)) throw denied();
         if (request["serializable"] !== true) await store.catchUp();
         return this.reads.range(range, reader);
       }
       case "put":
-        return this.perform(putOf(request), caller, reader);
+        return this.perform(parseEtcdPut(request), caller, reader);
       case "delete":
       case "unlock":
-        return this.perform(deleteOf(request), caller, reader);
+        return this.perform(parseEtcdDelete(request), caller, reader);
       case "txn":
-        return this.perform(txnOf(request, this.deps.limits.txnOpsMax), caller, reader);
+        return this.perform(parseEtcdTxn(request, this.deps.limits.txnOpsMax), caller, reader);
       case "compact": {
         if (!mayUse(caller, EVERY_KEY, "write")) throw denied();
-        const revision = numberOf(request["revision"]);
+        const revision = numberField(request["revision"]);
         if (revision < 0) throw new KvFault("compacted");
         return this.headed(await store.command({ kind: "compact", revision }));
       }
       case "grant":
-        return this.grant(bigOf(request["ID"]), numberOf(request["TTL"]), caller);
+        return this.grant(bigintField(request["ID"]), numberField(request["TTL"]), caller);
       case "revoke":
-        return this.revoke(bigOf(request["ID"]), caller);
+        return this.revoke(bigintField(request["ID"]), caller);
       case "keepAlive":
         return (await this.renew([request], caller))[0] ?? {};
       case "timeToLive":
@@ -115,25 +128,25 @@ export class EtcdApi {
         await store.catchUp();
         return this.reads.leases(caller.name, reader);
       case "lock":
-        return lock(request, new Delegate(this, credentials, client));
+        return acquireEtcdLock(request, new EtcdDelegate(this, credentials, client));
       case "campaign":
       case "proclaim":
       case "leader":
       case "resign":
-        return ELECTION[name](request, new Delegate(this, credentials, client));
+        return ELECTION_METHODS[name](request, new EtcdDelegate(this, credentials, client));
       default:
-        return MAINTENANCE[name](this, { request, caller, client });
+        return MAINTENANCE_METHODS[name](this, { request, caller, client });
     }
   }
 
   /** `needsLeader`: the client wants the stream to end if this node is cut off. */
   stream(
     name: StreamName,
-    credentials: Credentials,
-    outlet: Outlet,
+    credentials: KvCredentials,
+    outlet: ResponseSink,
     needsLeader = false,
   ): ApiStream {
-    if (name === "observe") return observe(this, credentials, outlet);
+    if (name === "observe") return observeElection(this, credentials, outlet);
     const { store } = this.deps;
     const opened: Opened = { credentials, outlet, needsLeader, caller: null };
     this.streams.add(opened);
@@ -176,7 +189,7 @@ export class EtcdApi {
 
   /** Ends the streams that cannot be served, whose token was revoked, or that need a leader and have none. */
   checkStreams(): void {
-    if (!this.deps.canServe()) return void this.failStreams(stopped());
+    if (!this.deps.canServe()) return void this.failStreams(serverStopped());
     const isCutOff = this.deps.isCutOff();
     for (const opened of this.streams) {
       const { outlet, needsLeader } = opened;
@@ -193,7 +206,7 @@ export class EtcdApi {
     for (const { outlet } of this.streams) outlet.fail(error);
   }
 
-  private async admit(credentials: Credentials): Promise<Caller> {
+  private async admit(credentials: KvCredentials): Promise<KvCaller> {
     const caller = await callerOf(credentials, this.deps.access, this.deps.store);
     if (caller !== null) return caller;
     if (credentials.secret !== null) throw etcdError("unauthenticated", "invalid auth token");
@@ -211,7 +224,11 @@ export class EtcdApi {
     return { header: this.header(), token: secret };
   }
 
-  private async perform(operation: Operation, caller: Caller, reader: Reader): Promise<object> {
+  private async perform(
+    operation: TxnOperation,
+    caller: KvCaller,
+    reader: ReadClient,
+  ): Promise<object> {
     if (!mayPerform(caller, operation)) throw denied();
     const { store } = this.deps;
     if (longestValueIn(operation) > KV_VALUE_BYTES_MAX && store.state()?.headsAfter == null) {
@@ -220,16 +237,16 @@ export class EtcdApi {
     }
     const answer = await store.send(operation, caller.name);
     if (answer.kind === "refused") store.wasOutOfSpace ||= answer.code === "STORE_FULL";
-    else if (store.wasOutOfSpace && adds(operation)) store.wasOutOfSpace = false;
-    const result = resultIn(answer) as OperationResult;
-    const postponed = postponedIn(operation, result);
-    const { body } = mustBe(answer, "kv.done");
+    else if (store.wasOutOfSpace && mayGrowStore(operation)) store.wasOutOfSpace = false;
+    const result = decodeKvResult(answer) as OperationResult;
+    const postponed = deferredOpsIn(operation, result);
+    const { body } = expectKind(answer, "kv.done");
     if (postponed.length === 0 && body.length <= SHORT_RESULT_BYTES)
-      return responseOf(result, this.header(result.revision));
+      return etcdResponseOf(result, this.header(result.revision));
     return this.reads.result(operation, body, postponed, reader);
   }
 
-  private async grant(wanted: bigint, ttl: number, caller: Caller): Promise<object> {
+  private async grant(wanted: bigint, ttl: number, caller: KvCaller): Promise<object> {
     if (ttl > TTL_SECONDS_MAX) throw etcdError("range", "too large lease TTL");
     if (caller.grants?.some(({ mayWrite }) => mayWrite) === false) throw denied();
     const id = wanted === 0n ? this.deps.store.deps.randomId() : wanted;
@@ -239,7 +256,7 @@ export class EtcdApi {
   }
 
   /** A lease with very many keys takes several steps, which the leader may finish first. */
-  private async revoke(id: bigint, { name }: Caller): Promise<object> {
+  private async revoke(id: bigint, { name }: KvCaller): Promise<object> {
     const { store } = this.deps;
     let result = await store.command({ kind: "revoke", id }, name);
     while (result.kind === "done" && result.more)
@@ -250,17 +267,21 @@ export class EtcdApi {
     return this.headed(result);
   }
 
-  private async renew(requests: readonly Message[], caller: Caller): Promise<Message[]> {
-    const ids = requests.map((request) => bigOf(request["ID"]));
+  private async renew(requests: readonly EtcdMessage[], caller: KvCaller): Promise<EtcdMessage[]> {
+    const ids = requests.map((request) => bigintField(request["ID"]));
     const result = await this.deps.store.command({ kind: "renew", ids }, caller.name);
     invariant(result.kind === "renewed", "a renewal is answered with times");
     const header = this.header(result.revision);
     return ids.map((id, at) => ({ header, ID: int64(id), TTL: result.ttlsSeconds[at] }));
   }
 
-  private async timeToLive(request: Message, caller: Caller, reader: Reader): Promise<object> {
+  private async timeToLive(
+    request: EtcdMessage,
+    caller: KvCaller,
+    reader: ReadClient,
+  ): Promise<object> {
     const { store } = this.deps;
-    const id = bigOf(request["ID"]);
+    const id = bigintField(request["ID"]);
     const result = await store.command({ kind: "time-to-live", id, wantsKeys: false }, caller.name);
     invariant(result.kind === "lease", "a question about a lease is answered with one");
     const { revision, ttlSeconds, leftSeconds } = result;
@@ -271,20 +292,20 @@ export class EtcdApi {
     return this.reads.leaseKeys(id, times, caller, reader);
   }
 
-  private watch(stream: WatchStream, request: Message, caller: Caller): void {
+  private watch(stream: WatchStream, request: EtcdMessage, caller: KvCaller): void {
     const { store } = this.deps;
     const { watches } = store;
     const revision = store.atNewest(({ state }) => state.revision);
     const [create, cancel] = [request["create_request"], request["cancel_request"]];
     if (create != null) {
-      const request = watchOf(create as Message);
+      const request = parseEtcdWatch(create as EtcdMessage);
       if (request.fromRevision < 0)
-        refuse(stream, toEtcdError(new KvFault("compacted")).message, revision);
+        refuseWatch(stream, toEtcdError(new KvFault("compacted")).message, revision);
       else if (mayUse(caller, request, "read")) watches.create(stream, request, revision);
-      else refuse(stream, toEtcdError(denied()).message, revision);
+      else refuseWatch(stream, toEtcdError(denied()).message, revision);
     } else if (cancel != null)
-      watches.cancel(stream, bigOf((cancel as Message)["watch_id"]), revision);
-    else if (request["progress_request"] != null) watches.askProgress(stream, revision);
+      watches.cancel(stream, bigintField((cancel as EtcdMessage)["watch_id"]), revision);
+    else if (request["progress_request"] != null) watches.requestProgress(stream, revision);
     store.wake();
   }
 

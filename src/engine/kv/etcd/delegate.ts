@@ -3,37 +3,37 @@
  * on them: locks and elections.
  */
 import { joinBytes } from "../../base/bytes.ts";
-import type { Credentials } from "./access.ts";
-import type { Api } from "./deps.ts";
+import type { KvCredentials } from "./access.ts";
+import type { EtcdService } from "./deps.ts";
 import { etcdError, toEtcdError, tooBusy } from "./errors.ts";
-import { Encoded } from "./pieces.ts";
-import { METHODS, type Message, type MethodName } from "./proto.ts";
-import { numberOf } from "./requests.ts";
-import type { Presence } from "./store.ts";
+import { EncodedResponse } from "./pieces.ts";
+import { ETCD_METHODS, type EtcdMessage, type MethodName } from "./proto.ts";
+import { numberField } from "./requests.ts";
+import type { WaitingClient } from "./store.ts";
 
 const PREFIX_BYTES = 5;
 
-export const revisionOf = (response: Message): number =>
-  numberOf((response["header"] as Message)["revision"]);
+export const revisionOf = (response: EtcdMessage): number =>
+  numberField((response["header"] as EtcdMessage)["revision"]);
 
-async function decoded(name: MethodName, response: object): Promise<Message> {
-  if (!(response instanceof Encoded)) return response as Message;
+async function decoded(name: MethodName, response: object): Promise<EtcdMessage> {
+  if (!(response instanceof EncodedResponse)) return response as EtcdMessage;
   const bytes = joinBytes([...response.parts, ...(await Array.fromAsync(response.rest ?? []))]);
-  return METHODS[name].decodeResponse(bytes.subarray(PREFIX_BYTES));
+  return ETCD_METHODS[name].decodeResponse(bytes.subarray(PREFIX_BYTES));
 }
 
-export class Delegate {
-  private readonly api: Api;
-  private readonly credentials: Credentials;
-  private readonly client: Presence;
+export class EtcdDelegate {
+  private readonly api: EtcdService;
+  private readonly credentials: KvCredentials;
+  private readonly client: WaitingClient;
 
-  constructor(api: Api, credentials: Credentials, client: Presence) {
+  constructor(api: EtcdService, credentials: KvCredentials, client: WaitingClient) {
     this.api = api;
     this.credentials = credentials;
     this.client = client;
   }
 
-  async call(name: "grant" | "range" | "txn", request: Message): Promise<Message> {
+  async call(name: "grant" | "range" | "txn", request: EtcdMessage): Promise<EtcdMessage> {
     const { api, credentials, client } = this;
     return decoded(name, await api.call(name, request, credentials, client, "protobuf"));
   }
@@ -54,10 +54,10 @@ export class Delegate {
    * Resolves to the revision of the first event of these watches, or to 0 if a compaction may have
    * hidden it. Throws if the client leaves, or this node is cut off.
    */
-  async awaitEvent(watches: readonly Message[]): Promise<number> {
+  async awaitEvent(watches: readonly EtcdMessage[]): Promise<number> {
     const { signal } = this.client;
     const { promise, resolve, reject } = Promise.withResolvers<object>();
-    const send = (response: Message): void => {
+    const send = (response: EtcdMessage): void => {
       if (response["created"] !== true) resolve(response);
       else if (response["canceled"] === true) reject(tooBusy());
     };
@@ -68,8 +68,10 @@ export class Delegate {
     if (signal.aborted) leave();
     stream.receive(watches.map((each) => ({ create_request: each }))).catch(reject);
     try {
-      const { events } = (await decoded("watch", await promise)) as { events?: { kv: Message }[] };
-      return numberOf(events?.[0]?.kv["mod_revision"]);
+      const { events } = (await decoded("watch", await promise)) as {
+        events?: { kv: EtcdMessage }[];
+      };
+      return numberField(events?.[0]?.kv["mod_revision"]);
     } finally {
       signal.removeEventListener("abort", leave);
       stream.close();

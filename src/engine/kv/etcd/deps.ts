@@ -6,11 +6,11 @@
 import type { AdminAccess } from "../../http/access.ts";
 import type { Metric } from "../../http/metrics.ts";
 import type { EtcdLimits } from "../settings.ts";
-import type { Credentials } from "./access.ts";
+import type { KvCredentials } from "./access.ts";
 import type { EtcdError } from "./errors.ts";
 import type { Encoding } from "./pieces.ts";
-import type { Int64, Message } from "./proto.ts";
-import type { Presence, RevisionStore } from "./store.ts";
+import type { EtcdMessage, Int64 } from "./proto.ts";
+import type { RevisionStore, WaitingClient } from "./store.ts";
 
 type NodeFacts = {
   readonly leader: string | null;
@@ -45,7 +45,7 @@ export type ApiDeps = {
 };
 
 /** Where the responses of a stream go. */
-export type Outlet = {
+export type ResponseSink = {
   readonly encoding: Encoding;
   /** Sends a response. A long one is passed already serialised, as an `Encoded`. */
   send(response: object): void;
@@ -56,22 +56,27 @@ export type Outlet = {
 
 export type ApiStream = {
   /** Handles up to `RENEWALS_MAX` requests. The caller must await them before passing more. */
-  receive(requests: readonly Message[]): Promise<void>;
+  receive(requests: readonly EtcdMessage[]): Promise<void>;
   /** Called when backpressure has ended and the stream may send again. */
   resume(): void;
   close(): void;
 };
 
-export type Api = {
+export type EtcdService = {
   readonly deps: ApiDeps;
   call(
     name: "grant" | "range" | "txn",
-    request: Message,
-    credentials: Credentials,
-    client: Presence,
+    request: EtcdMessage,
+    credentials: KvCredentials,
+    client: WaitingClient,
     encoding: Encoding,
   ): Promise<object>;
-  stream(name: "watch", credentials: Credentials, outlet: Outlet, needsLeader: boolean): ApiStream;
+  stream(
+    name: "watch",
+    credentials: KvCredentials,
+    outlet: ResponseSink,
+    needsLeader: boolean,
+  ): ApiStream;
   header(revision?: number): object;
   memberId(name: string): Int64;
 };

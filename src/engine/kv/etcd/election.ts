@@ -3,32 +3,32 @@
  * the leader. So these clients take part in the same elections as `etcdctl elect`.
  */
 import { KvFault } from "../commands.ts";
-import type { Credentials } from "./access.ts";
-import { Delegate, revisionOf } from "./delegate.ts";
-import type { Api, ApiStream, Outlet } from "./deps.ts";
+import type { KvCredentials } from "./access.ts";
+import { EtcdDelegate, revisionOf } from "./delegate.ts";
+import type { ApiStream, EtcdService, ResponseSink } from "./deps.ts";
 import { EtcdError, toEtcdError } from "./errors.ts";
-import { awaitTurn, queueOf } from "./lock.ts";
-import { int64, type Message } from "./proto.ts";
-import { bigOf, numberOf } from "./requests.ts";
+import { lockQueueSpan, waitInLockQueue } from "./lock.ts";
+import { type EtcdMessage, int64 } from "./proto.ts";
+import { bigintField, numberField } from "./requests.ts";
 
 const CREATE_REVISION = 1;
 const OLDEST = { sort_order: 1, sort_target: 2, limit: 1 };
 
-async function campaign(request: Message, delegate: Delegate): Promise<object> {
-  const { header, key, lease, created } = await awaitTurn(request, delegate);
+async function campaign(request: EtcdMessage, delegate: EtcdDelegate): Promise<object> {
+  const { header, key, lease, created } = await waitInLockQueue(request, delegate);
   return { header, leader: { name: request["name"], key, rev: created, lease: int64(lease) } };
 }
 
-async function proclaim(request: Message, delegate: Delegate): Promise<object> {
+async function proclaim(request: EtcdMessage, delegate: EtcdDelegate): Promise<object> {
   const own = leaderIn(request);
   const { key, lease } = own;
-  const put = { key, lease, value: request["value"], ignore_lease: bigOf(lease) === 0n };
+  const put = { key, lease, value: request["value"], ignore_lease: bigintField(lease) === 0n };
   const { header, succeeded } = await whileLeader(own, { request_put: put }, delegate);
   if (succeeded !== true) throw new EtcdError("unknown", "election: not leader");
   return { header };
 }
 
-async function resign(request: Message, delegate: Delegate): Promise<object> {
+async function resign(request: EtcdMessage, delegate: EtcdDelegate): Promise<object> {
   const own = leaderIn(request);
   const { header } = await whileLeader(
     own,
@@ -38,22 +38,26 @@ async function resign(request: Message, delegate: Delegate): Promise<object> {
   return { header };
 }
 
-async function leader(request: Message, delegate: Delegate): Promise<object> {
+async function leader(request: EtcdMessage, delegate: EtcdDelegate): Promise<object> {
   const { header, kv } = await firstIn(request, 0, delegate);
   if (kv === undefined) throw new EtcdError("unknown", "election: no leader");
   return { header, kv };
 }
 
-export const ELECTION = { campaign, proclaim, resign, leader };
+export const ELECTION_METHODS = { campaign, proclaim, resign, leader };
 
-function leaderIn(request: Message): Message {
+function leaderIn(request: EtcdMessage): EtcdMessage {
   if (request["leader"] == null) throw new EtcdError("unknown", '"leader" field must be provided');
-  return request["leader"] as Message;
+  return request["leader"] as EtcdMessage;
 }
 
-function whileLeader(own: Message, operation: Message, delegate: Delegate): Promise<Message> {
+function whileLeader(
+  own: EtcdMessage,
+  operation: EtcdMessage,
+  delegate: EtcdDelegate,
+): Promise<EtcdMessage> {
   // Revision 0 is replaced by -1, because 0 would match a key that does not exist.
-  const created = numberOf(own["rev"]) || -1;
+  const created = numberField(own["rev"]) || -1;
   const compare = [
     { key: own["key"], target: CREATE_REVISION, result: 0, create_revision: created },
   ];
@@ -62,17 +66,17 @@ function whileLeader(own: Message, operation: Message, delegate: Delegate): Prom
 
 /** The leader's key at a revision that this node has seen, or at the newest if that is 0 or compacted. */
 async function firstIn(
-  request: Message,
+  request: EtcdMessage,
   revision: number,
-  delegate: Delegate,
-): Promise<{ header: object; revision: number; kv: Message | undefined }> {
-  const { key, end } = queueOf(request);
+  delegate: EtcdDelegate,
+): Promise<{ header: object; revision: number; kv: EtcdMessage | undefined }> {
+  const { key, end } = lockQueueSpan(request);
   const range = { key, range_end: end, revision, serializable: revision > 0, ...OLDEST };
   try {
     const answer = await delegate.call("range", range);
     const at = revision || revisionOf(answer);
-    const header = { ...(answer["header"] as Message), revision: at };
-    return { header, revision: at, kv: (answer["kvs"] as Message[])[0] };
+    const header = { ...(answer["header"] as EtcdMessage), revision: at };
+    return { header, revision: at, kv: (answer["kvs"] as EtcdMessage[])[0] };
   } catch (error) {
     if (!(error instanceof KvFault && error.fault === "compacted")) throw error;
     return firstIn(request, 0, delegate);
@@ -80,18 +84,22 @@ async function firstIn(
 }
 
 /** Reports each leader, and each value that it proclaims. */
-export function observe(api: Api, credentials: Credentials, outlet: Outlet): ApiStream {
+export function observeElection(
+  api: EtcdService,
+  credentials: KvCredentials,
+  outlet: ResponseSink,
+): ApiStream {
   const closed = new AbortController();
-  const delegate = new Delegate(api, credentials, closed);
+  const delegate = new EtcdDelegate(api, credentials, closed);
   let wake = (): void => {};
   let isBegun = false;
-  const follow = async (request: Message): Promise<void> => {
-    const queue = queueOf(request);
+  const follow = async (request: EtcdMessage): Promise<void> => {
+    const queue = lockQueueSpan(request);
     for (let next = 0, reported = 0; !closed.signal.aborted; ) {
       const { header, revision, kv } = await firstIn(request, next, delegate);
-      if (kv !== undefined && (next > 0 || numberOf(kv["mod_revision"]) !== reported))
+      if (kv !== undefined && (next > 0 || numberField(kv["mod_revision"]) !== reported))
         outlet.send({ header, kv });
-      reported = numberOf(kv?.["mod_revision"]);
+      reported = numberField(kv?.["mod_revision"]);
       while (outlet.isFull() && !closed.signal.aborted)
         await new Promise<void>((resolve) => {
           wake = resolve;

@@ -4,7 +4,7 @@
  */
 import { EngineError, type ErrorCode } from "../../base/errors.ts";
 import { BrokenInvariant } from "../../base/invariant.ts";
-import { type Fault, KvFault } from "../commands.ts";
+import { KvFault, type KvFaultCode } from "../commands.ts";
 
 /** For each kind of error: the gRPC status, the JSON API's HTTP status, and the admin port's code. */
 const STATUSES = {
@@ -37,9 +37,9 @@ export const etcdError = (status: Status, text: string): EtcdError =>
 export const tooLarge = (): EtcdError => etcdError("invalid", "request is too large");
 export const tooBusy = (): EtcdError => etcdError("exhausted", "too many requests");
 export const noLeader = (): EtcdError => etcdError("unavailable", "no leader");
-export const stopped = (): EtcdError => etcdError("unavailable", "server stopped");
+export const serverStopped = (): EtcdError => etcdError("unavailable", "server stopped");
 
-const FAULTS: Readonly<Record<Fault, readonly [Status, string]>> = {
+const FAULTS: Readonly<Record<KvFaultCode, readonly [Status, string]>> = {
   compacted: ["range", "etcdserver: mvcc: required revision has been compacted"],
   "future-revision": ["range", "etcdserver: mvcc: required revision is a future revision"],
   "key-not-found": ["invalid", "etcdserver: key not found"],

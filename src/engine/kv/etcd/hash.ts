@@ -5,9 +5,9 @@
 import { crc32 } from "node:zlib";
 import { invariant } from "../../base/invariant.ts";
 import type { LargeRead } from "../../paxos/services/large-read.ts";
-import { type Fault, KvFault, type Range } from "../commands.ts";
-import { bytesOf, findRange, inParts, Matches, Meter } from "../range.ts";
-import { stateOf } from "../schema.ts";
+import { KvFault, type KvFaultCode, type KvRange } from "../commands.ts";
+import { findRange, keyStateBytes, RangeMatches, splitIntoParts, WorkBudget } from "../range.ts";
+import { kvStateOf } from "../schema.ts";
 import { withValue } from "../stored.ts";
 import { wholeRange } from "../txn.ts";
 import { rangeAnswer } from "./long-answers.ts";
@@ -16,12 +16,12 @@ const STEP_ROWS = 1_024;
 const STEP_BYTES = 4 * 1_024 * 1_024;
 export const EVERY_KEY = { key: Uint8Array.of(0), end: Uint8Array.of(0) };
 
-const rangeAt = (revision: number): Range => ({ ...wholeRange(EVERY_KEY), revision });
+const rangeAt = (revision: number): KvRange => ({ ...wholeRange(EVERY_KEY), revision });
 
 type Hashed = { readonly hash: number; readonly revision: number; readonly compacted: number };
 
 /** Hashes all keys at a revision, where 0 means the newest. The result always reports the newest revision. */
-export const hashRead: LargeRead<{ readonly revision: number }, Hashed | Fault> = {
+export const hashRead: LargeRead<{ readonly revision: number }, Hashed | KvFaultCode> = {
   name: "hash.keys",
   spansOf: ({ revision }) =>
     rangeAnswer.spansOf?.({
@@ -31,17 +31,20 @@ export const hashRead: LargeRead<{ readonly revision: number }, Hashed | Fault> 
       header: {},
     }) ?? [],
   *run({ view }, { revision }) {
-    const state = stateOf(view);
+    const state = kvStateOf(view);
     invariant(state !== null, "the etcd API reads a store that has revisions");
     const source = { view, state };
     const range = rangeAt(revision);
-    const found = new Matches(range);
-    const meter = new Meter(STEP_ROWS, STEP_BYTES);
+    const found = new RangeMatches(range);
+    const meter = new WorkBudget(STEP_ROWS, STEP_BYTES);
     const reading = findRange(range, source, meter, { found });
     try {
       for (let hash = 0; ; ) {
         const step = reading.next();
-        for (const part of inParts(step.done === true ? step.value.heads : found.take(), bytesOf)) {
+        for (const part of splitIntoParts(
+          step.done === true ? step.value.heads : found.take(),
+          keyStateBytes,
+        )) {
           for (const head of part) {
             const { key, value, createRevision, modRevision, version, lease } = withValue(
               source,

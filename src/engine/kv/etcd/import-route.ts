@@ -4,12 +4,12 @@
 import { fromBase64 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
-import { commands, type KvCommand } from "../commands.ts";
+import { type KvCommand, kvCommandCodec } from "../commands.ts";
 import type { RevisionStore } from "./store.ts";
 
 function commandIn(base64: string): KvCommand {
   try {
-    const command = commands.decode(fromBase64(base64) ?? new Uint8Array(0));
+    const command = kvCommandCodec.decode(fromBase64(base64) ?? new Uint8Array(0));
     if (command.kind === "begin-import" || command.kind === "import") return command;
   } catch (error) {
     if (!(error instanceof EngineError)) throw error;

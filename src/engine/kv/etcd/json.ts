@@ -14,13 +14,13 @@ import {
   textAnswer,
 } from "../../http/types.ts";
 import { RENEWALS_MAX } from "../commands.ts";
-import type { Credentials } from "./access.ts";
+import type { KvCredentials } from "./access.ts";
 import { type EtcdApi, isStream } from "./api.ts";
 import { EtcdError, noLeader, toEtcdError, tooLarge } from "./errors.ts";
-import { VERSIONS } from "./maintenance.ts";
+import { ETCD_VERSIONS } from "./maintenance.ts";
 import { etcdMetrics } from "./metrics.ts";
-import { Encoded } from "./pieces.ts";
-import { BY_JSON_PATH, METHODS, type Message } from "./proto.ts";
+import { EncodedResponse } from "./pieces.ts";
+import { BY_JSON_PATH, ETCD_METHODS, type EtcdMessage } from "./proto.ts";
 
 /** The size limit of a range for Cairn's own commands, which buffer it and retry with a smaller page. */
 const OWN_RANGE_BYTES_MAX = 64 * 1_024 * 1_024;
@@ -53,7 +53,7 @@ export async function answerJson(
     const { access } = api.deps;
     if (access.token === null) mustBeLocal(request, access.hosts);
     const path = request.target.split("?", 1)[0] ?? "";
-    if (path === "/version") return jsonAnswer(200, VERSIONS);
+    if (path === "/version") return jsonAnswer(200, ETCD_VERSIONS);
     if (path === "/livez") return textAnswer(200, "text/plain; charset=utf-8", "ok\n");
     if (path === "/metrics") {
       if (request.certificateName?.() == null) admitCaller(request, "reader", access);
@@ -82,7 +82,7 @@ export async function callJson(
   const name = BY_JSON_PATH.get(path.replace(/^\/v3beta\//, "/v3/"));
   if (name === undefined || request.method !== "POST")
     throw new EtcdError("unimplemented", `Cairn does not serve ${request.method} ${path}`);
-  const method = METHODS[name];
+  const method = ETCD_METHODS[name];
   // Base64 makes a request a third longer.
   const bytesMax = Math.ceil((api.deps.limits.requestBytesMax * 4) / 3);
   const body = fromUtf8(await request.body(bytesMax, "HTTP_BODY_TOO_LARGE"));
@@ -159,8 +159,8 @@ function objectsIn(body: string): string[] {
 async function* streamLines(
   api: EtcdApi,
   name: "watch" | "observe",
-  requests: readonly Message[],
-  credentials: Credentials,
+  requests: readonly EtcdMessage[],
+  credentials: KvCredentials,
   signal: AbortSignal,
   pause: Pause,
 ): AsyncGenerator<Uint8Array> {
@@ -182,7 +182,8 @@ async function* streamLines(
     isOver = true;
   };
   const send = (response: object): void => {
-    if (!(response instanceof Encoded)) return void add({ result: METHODS[name].toJson(response) });
+    if (!(response instanceof EncodedResponse))
+      return void add({ result: ETCD_METHODS[name].toJson(response) });
     const pieces = [utf8('{"result":'), ...response.parts.slice(0, -1), utf8("}\n")];
     const isShort = pieces.reduce((sum, { length }) => sum + length, 0) <= CHUNK_BYTES_MAX;
     addPieces(isShort ? [joinBytes(pieces)] : pieces);

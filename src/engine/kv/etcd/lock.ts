@@ -4,11 +4,11 @@
  * has the key `NAME/LEASE`, and the oldest key holds the lock.
  */
 import { concatBytes, utf8 } from "../../base/bytes.ts";
-import { prefixSpan, type Span } from "../spans.ts";
-import { type Delegate, revisionOf } from "./delegate.ts";
+import { type KeySpan, prefixSpan } from "../spans.ts";
+import { type EtcdDelegate, revisionOf } from "./delegate.ts";
 import { EtcdError, toEtcdError } from "./errors.ts";
-import type { Message } from "./proto.ts";
-import { bigOf, bytesOf, numberOf } from "./requests.ts";
+import type { EtcdMessage } from "./proto.ts";
+import { bigintField, bytesField, numberField } from "./requests.ts";
 
 /** The TTL of the lease that is granted to a request without one. */
 const TTL_SECONDS = 60;
@@ -24,34 +24,38 @@ export type QueueFront = {
   readonly created: number;
 };
 
-export const queueOf = (request: Message): Span =>
-  prefixSpan(concatBytes(bytesOf(request["name"]), utf8("/")));
+export const lockQueueSpan = (request: EtcdMessage): KeySpan =>
+  prefixSpan(concatBytes(bytesField(request["name"]), utf8("/")));
 
-const read = (range: Message): Message => ({
+const read = (range: EtcdMessage): EtcdMessage => ({
   request_range: { sort_order: 0, sort_target: 0, keys_only: true, ...range },
 });
 
 /** Joins the queue with the request's `name`, `lease` and `value`, and waits to be its first. */
-export async function awaitTurn(request: Message, delegate: Delegate): Promise<QueueFront> {
-  const txn = async (...success: Message[]) => {
+export async function waitInLockQueue(
+  request: EtcdMessage,
+  delegate: EtcdDelegate,
+): Promise<QueueFront> {
+  const txn = async (...success: EtcdMessage[]) => {
     const answer = await delegate.call("txn", { success });
-    const responses = answer["responses"] as { response_range?: { kvs: Message[] } }[];
+    const responses = answer["responses"] as { response_range?: { kvs: EtcdMessage[] } }[];
     return { answer, rows: responses.map((each) => each.response_range?.kvs[0]) };
   };
   const lease =
-    bigOf(request["lease"]) || bigOf((await delegate.call("grant", { TTL: TTL_SECONDS }))["ID"]);
-  const queue = queueOf(request);
+    bigintField(request["lease"]) ||
+    bigintField((await delegate.call("grant", { TTL: TTL_SECONDS }))["ID"]);
+  const queue = lockQueueSpan(request);
   const key = concatBytes(queue.key, utf8(lease.toString(16)));
   const put = { request_put: { key, lease, value: request["value"] } };
-  const own = (await txn(put, read({ key }))).rows[1] as Message;
-  const created = numberOf(own["create_revision"]);
-  const modified = numberOf(own["mod_revision"]);
+  const own = (await txn(put, read({ key }))).rows[1] as EtcdMessage;
+  const created = numberField(own["create_revision"]);
+  const modified = numberField(own["mod_revision"]);
   const older = { range_end: queue.end, max_create_revision: created - 1, ...NEWEST };
   let isWaiting = created === modified;
   const awaitFirstPlace = async (): Promise<QueueFront> => {
     for (;;) {
       const { answer, rows } = await txn(read({ key }), read({ key: queue.key, ...older }));
-      if (numberOf(rows[0]?.["create_revision"]) !== created)
+      if (numberField(rows[0]?.["create_revision"]) !== created)
         throw new EtcdError("conflict", "mutex: session is expired");
       if (rows[1] === undefined) return { header: answer["header"], key, lease, created };
       isWaiting = true;
@@ -70,7 +74,10 @@ export async function awaitTurn(request: Message, delegate: Delegate): Promise<Q
   }
 }
 
-export async function lock(request: Message, delegate: Delegate): Promise<object> {
-  const { header, key } = await awaitTurn(request, delegate);
+export async function acquireEtcdLock(
+  request: EtcdMessage,
+  delegate: EtcdDelegate,
+): Promise<object> {
+  const { header, key } = await waitInLockQueue(request, delegate);
   return { header, key };
 }

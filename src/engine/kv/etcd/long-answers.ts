@@ -13,36 +13,49 @@ import {
   type Steps,
 } from "../../paxos/services/large-read.ts";
 import {
-  commands,
-  type Deferred,
-  type Fault,
+  type DeferredResult,
   KvFault,
-  type Operation,
+  type KvFaultCode,
+  type KvRange,
+  kvCommandCodec,
+  kvResultCodec,
   type OperationResult,
-  type Range,
-  results,
+  type TxnOperation,
 } from "../commands.ts";
 import { leasesOf } from "../leases.ts";
 import {
-  bytesOf,
-  type Finding,
+  type FindOptions,
   type FoundRange,
   findRange,
   heldBytesOf,
-  inParts,
-  Matches,
-  Meter,
+  keyStateBytes,
+  RangeMatches,
+  splitIntoParts,
+  WorkBudget,
   withValues,
 } from "../range.ts";
 import { leasedKeys } from "../removal.ts";
-import { NO_BYTES, rowKeys, stateOf } from "../schema.ts";
-import { covers, keySpan, type Span } from "../spans.ts";
-import { type KeyState, rowsOf, type Source, valueAt } from "../stored.ts";
-import { type Caller, mayUse } from "../tokens.ts";
+import { kvStateOf, NO_BYTES, rowKeys } from "../schema.ts";
+import { type KeySpan, keySpan, spanContains } from "../spans.ts";
+import { type KeyState, type KvView, rowSpanOf, valueAt } from "../stored.ts";
+import { type KvCaller, mayUse } from "../tokens.ts";
 import { wholeRange } from "../txn.ts";
-import { asField, COMMA, type Encoding, fieldBytes, framed, varintBytes } from "./pieces.ts";
-import { int64, METHODS, type Method } from "./proto.ts";
-import { FIELDS, innerHeader, type KeyValue, keyValueOf, responseOf } from "./responses.ts";
+import {
+  asProtobufField,
+  COMMA,
+  type Encoding,
+  fieldBytes,
+  frameResponse,
+  varintBytes,
+} from "./pieces.ts";
+import { ETCD_METHODS, type EtcdMethod, int64 } from "./proto.ts";
+import {
+  etcdResponseOf,
+  innerHeader,
+  type KeyValue,
+  keyValueOf,
+  TXN_RESPONSE_FIELDS,
+} from "./responses.ts";
 
 /** The number of rows that a worker thread scans in one step. */
 const STEP_ROWS = 1_024;
@@ -61,7 +74,11 @@ type Listing = { readonly length: number; encode(): Steps<void> };
 type Pieces = (Uint8Array | Listing)[];
 
 /** The state shared by all lists of one response. */
-type Answering = { readonly source: Source; readonly encoding: Encoding; keepableBytes: number };
+type ResponseContext = {
+  readonly source: KvView;
+  readonly encoding: Encoding;
+  keepableBytes: number;
+};
 
 type Lister<Item, Result> = {
   /** Finds the items, and yields the new ones every few milliseconds. */
@@ -76,7 +93,7 @@ type Lister<Item, Result> = {
 type Measured<Result> = { readonly runs: Pieces[]; readonly result: Result };
 
 function* measure<Item, Result>(
-  answering: Answering,
+  answering: ResponseContext,
   lister: Lister<Item, Result>,
 ): Steps<Measured<Result>> {
   let kept: Item[] | null = [];
@@ -125,7 +142,7 @@ const keyValueBytes = (head: KeyState): number =>
   );
 
 /** Values are stored in the order of their revisions. Read in that order, they share pages. */
-function* keyValuesOf(source: Source, heads: readonly KeyState[]): Steps<KeyValue[]> {
+function* keyValuesOf(source: KvView, heads: readonly KeyState[]): Steps<KeyValue[]> {
   const kvs: KeyValue[] = new Array(heads.length);
   const revisions = heads.map(({ modRevision }) => modRevision);
   const places = revisions.map((_, at) => at);
@@ -140,22 +157,22 @@ function* keyValuesOf(source: Source, heads: readonly KeyState[]): Steps<KeyValu
 }
 
 /** The summary of one page of a range, which is used to continue with the next page. */
-export type Page = Omit<FoundRange, "heads"> & {
+export type RangePage = Omit<FoundRange, "heads"> & {
   readonly last: Uint8Array;
   readonly listedCount: number;
 };
 
 function keysOf(
-  { source, encoding }: Answering,
-  range: Range,
-  finding: Finding,
-  method: Method,
+  { source, encoding }: ResponseContext,
+  range: KvRange,
+  finding: FindOptions,
+  method: EtcdMethod,
   list: string,
-): Lister<KeyState, Page> {
+): Lister<KeyState, RangePage> {
   return {
     *find() {
-      const found = new Matches(range);
-      const meter = new Meter(STEP_ROWS, STEP_BYTES);
+      const found = new RangeMatches(range);
+      const meter = new WorkBudget(STEP_ROWS, STEP_BYTES);
       const reading = findRange(range, source, meter, { ...finding, found });
       let last = NO_BYTES;
       let listedCount = 0;
@@ -176,9 +193,9 @@ function keysOf(
     sizeOf: keyValueBytes,
     heldBytesOf,
     *encode(heads) {
-      for (const group of inParts(heads, bytesOf, PARTS_PER_GROUP)) {
+      for (const group of splitIntoParts(heads, keyStateBytes, PARTS_PER_GROUP)) {
         const kvs = yield* keyValuesOf(source, group);
-        for (const part of inParts(kvs, ({ key, value }) => key.length + value.length))
+        for (const part of splitIntoParts(kvs, ({ key, value }) => key.length + value.length))
           yield method.encodeItems(list, part, encoding);
       }
     },
@@ -206,25 +223,25 @@ function rowsAs<Item>(
     sizeOf,
     heldBytesOf: sizeOf,
     *encode(items) {
-      for (const part of inParts(items, sizeOf)) yield encode(part);
+      for (const part of splitIntoParts(items, sizeOf)) yield encode(part);
     },
   };
 }
 
-export type Asked = { readonly encoding: Encoding; readonly header: object };
+export type EncodingRequest = { readonly encoding: Encoding; readonly header: object };
 type Built<Result> = { readonly pieces: Pieces; readonly result: Result };
 
 /** Nothing is sent before `build` has returned, so a fault that it throws is the whole answer. */
-function answer<Ask extends Asked, Result>(
+function answer<Ask extends EncodingRequest, Result>(
   name: string,
   spansOf: (ask: Ask) => readonly RowSpan[],
-  build: (answering: Answering, ask: Ask) => Steps<Built<Result>>,
-): LargeRead<Ask, Result | Fault> {
+  build: (answering: ResponseContext, ask: Ask) => Steps<Built<Result>>,
+): LargeRead<Ask, Result | KvFaultCode> {
   return {
     name,
     spansOf: (ask) => [rowsUnder(rowKeys.state), ...spansOf(ask)],
     *run({ view }: FrozenState, ask) {
-      const state = stateOf(view);
+      const state = kvStateOf(view);
       invariant(state !== null, "the etcd API reads a store that has revisions");
       const answering = {
         source: { view, state },
@@ -235,7 +252,7 @@ function answer<Ask extends Asked, Result>(
       let pieces: Pieces;
       try {
         built = yield* build(answering, ask);
-        pieces = framed(built.pieces, ask.encoding);
+        pieces = frameResponse(built.pieces, ask.encoding);
       } catch (error) {
         if (error instanceof KvFault) return error.fault;
         throw error;
@@ -252,8 +269,8 @@ function answer<Ask extends Asked, Result>(
 const VALUE_ROWS = [rowKeys.values, rowKeys.metas].map(rowsUnder);
 const HISTORY_ROWS = [rowKeys.events, rowKeys.gones, rowKeys.olds].map(rowsUnder);
 
-type RangeAsk = Asked & {
-  readonly range: Range;
+type RangeAsk = EncodingRequest & {
+  readonly range: KvRange;
   readonly knownCount: number | undefined;
   readonly bytesMax?: number | undefined;
 };
@@ -261,17 +278,17 @@ type RangeAsk = Asked & {
 export const rangeAnswer = answer(
   "etcd.range",
   ({ range }: RangeAsk) => [
-    rowsOf(range),
+    rowSpanOf(range),
     ...VALUE_ROWS,
     ...(range.revision === 0 ? [] : HISTORY_ROWS),
   ],
   function* (answering, { range, knownCount, bytesMax = Infinity, header, encoding }) {
-    const lister = keysOf(answering, range, { knownCount }, METHODS.range, "kvs");
+    const lister = keysOf(answering, range, { knownCount }, ETCD_METHODS.range, "kvs");
     const { runs, result } = yield* measure(answering, lister);
     if ((runs[0]?.[0]?.length ?? 0) > bytesMax) throw new KvFault("too-large");
     const { revision, more, count } = result;
     const rest = { header: { ...header, revision }, more, count };
-    return { pieces: METHODS.range.withList("kvs", runs, rest, encoding), result };
+    return { pieces: ETCD_METHODS.range.withList("kvs", runs, rest, encoding), result };
   },
 );
 
@@ -279,39 +296,46 @@ export const leaseItem = (id: bigint): object => ({ ID: int64(id) });
 
 export const leasesAnswer = answer(
   "etcd.leases",
-  ({ caller }: Asked & { readonly caller: string }) =>
+  ({ caller }: EncodingRequest & { readonly caller: string }) =>
     [rowKeys.leases, rowKeys.allLeased, rowKeys.token(caller)].map((prefix) => rowsUnder(prefix)),
   function* (answering, { caller, header, encoding }) {
     const lister = rowsAs(
       () => leasesOf(caller, answering.source.view),
       (id) => fieldBytes(numberBytes(id)),
-      (ids) => METHODS.leases.encodeItems("leases", ids.map(leaseItem), encoding),
+      (ids) => ETCD_METHODS.leases.encodeItems("leases", ids.map(leaseItem), encoding),
     );
     const { runs } = yield* measure(answering, lister);
-    return { pieces: METHODS.leases.withList("leases", runs, { header }, encoding), result: null };
+    return {
+      pieces: ETCD_METHODS.leases.withList("leases", runs, { header }, encoding),
+      result: null,
+    };
   },
 );
 
 /** The keys of a lease, with null for each that the caller may not read or that is deleted. */
 export function* readableKeys(
-  source: Source,
+  source: KvView,
   id: bigint,
-  caller: Caller,
+  caller: KvCaller,
 ): Generator<Uint8Array | null> {
   const removed = source.state.removal?.spans ?? [];
   for (const key of leasedKeys(source, id))
-    yield mayUse(caller, keySpan(key), "read") && !removed.some((span) => covers(span, key))
+    yield mayUse(caller, keySpan(key), "read") && !removed.some((span) => spanContains(span, key))
       ? key
       : null;
 }
 
-type LeaseAsk = Asked & { readonly id: bigint; readonly caller: Caller; readonly times: object };
+type LeaseAsk = EncodingRequest & {
+  readonly id: bigint;
+  readonly caller: KvCaller;
+  readonly times: object;
+};
 
 export const leaseKeysAnswer = answer(
   "etcd.lease-keys",
   ({ id }: LeaseAsk) => [rowsUnder(rowKeys.leased(id, NO_BYTES))],
   function* (answering, { id, caller, times, header, encoding }) {
-    const method = METHODS.timeToLive;
+    const method = ETCD_METHODS.timeToLive;
     const lister = rowsAs(
       () => readableKeys(answering.source, id, caller),
       ({ length }) => fieldBytes(length),
@@ -324,20 +348,20 @@ export const leaseKeysAnswer = answer(
 );
 
 /** A request and its result, both encoded. `counts` are those of its removal. */
-type ResultAsk = Asked & {
+type ResultRequest = EncodingRequest & {
   readonly request: Uint8Array;
   readonly result: Uint8Array;
   readonly counts: readonly number[];
   /** The key ranges of the deferred operations. */
-  readonly spans: readonly Span[];
+  readonly spans: readonly KeySpan[];
 };
 
-type Replay = Answering & { readonly counts: readonly number[]; readonly written: Span[] };
+type Replay = ResponseContext & { readonly counts: readonly number[]; readonly written: KeySpan[] };
 
 function* deferredPieces(
   replay: Replay,
-  operation: Exclude<Operation, { kind: "txn" }>,
-  { revision, base, place }: Deferred,
+  operation: Exclude<TxnOperation, { kind: "txn" }>,
+  { revision, base, place }: DeferredResult,
   header: object,
 ): Steps<Pieces> {
   const { encoding, source } = replay;
@@ -348,11 +372,11 @@ function* deferredPieces(
     ...(operation.kind === "range" ? operation : wholeRange(span)),
     ...(isOld ? {} : { revision: base }),
   };
-  const method = METHODS[operation.kind];
+  const method = ETCD_METHODS[operation.kind];
   if (operation.kind === "put") {
-    const reading = findRange(range, source, new Meter(Infinity, Infinity), finding);
+    const reading = findRange(range, source, new WorkBudget(Infinity, Infinity), finding);
     const prevs = withValues(source, reading.next().value as FoundRange).entries;
-    return [method.encodeIn(responseOf({ kind: "put", revision, prevs }, header), encoding)];
+    return [method.encodeIn(etcdResponseOf({ kind: "put", revision, prevs }, header), encoding)];
   }
   if (operation.kind === "range") {
     const { runs, result } = yield* measure(replay, keysOf(replay, range, finding, method, "kvs"));
@@ -375,7 +399,7 @@ function* deferredPieces(
 
 function* resultPieces(
   replay: Replay,
-  operation: Operation,
+  operation: TxnOperation,
   result: OperationResult,
   header: object,
 ): Steps<Pieces> {
@@ -384,7 +408,7 @@ function* resultPieces(
     const pieces =
       result.kind === "deferred"
         ? yield* deferredPieces(replay, operation, result, header)
-        : [METHODS[operation.kind].encodeIn(responseOf(result, header), encoding)];
+        : [ETCD_METHODS[operation.kind].encodeIn(etcdResponseOf(result, header), encoding)];
     if (operation.kind === "put") replay.written.push(keySpan(operation.key));
     if (operation.kind === "delete") replay.written.push(operation);
     return pieces;
@@ -397,24 +421,24 @@ function* resultPieces(
     const pieces = yield* resultPieces(replay, each, its, innerHeader(its));
     runs.push(
       encoding === "json"
-        ? [utf8(`{"${FIELDS[each.kind]}":`), ...pieces, utf8("}")]
-        : asField(RESPONSES_FIELD, asField(OPERATION_FIELDS[each.kind], pieces)),
+        ? [utf8(`{"${TXN_RESPONSE_FIELDS[each.kind]}":`), ...pieces, utf8("}")]
+        : asProtobufField(RESPONSES_FIELD, asProtobufField(OPERATION_FIELDS[each.kind], pieces)),
     );
     yield;
   }
-  return METHODS.txn.withList("responses", runs, { header, succeeded }, encoding);
+  return ETCD_METHODS.txn.withList("responses", runs, { header, succeeded }, encoding);
 }
 
 /** The result of a write or a transaction that is long, or has deferred parts. */
 export const resultAnswer = answer(
   "etcd.result",
-  ({ spans }: ResultAsk) =>
-    spans.length === 0 ? [] : [...spans.map(rowsOf), ...VALUE_ROWS, ...HISTORY_ROWS],
+  ({ spans }: ResultRequest) =>
+    spans.length === 0 ? [] : [...spans.map(rowSpanOf), ...VALUE_ROWS, ...HISTORY_ROWS],
   function* (answering, request) {
-    const result = results.decode(request.result) as OperationResult;
+    const result = kvResultCodec.decode(request.result) as OperationResult;
     const replay = { ...answering, counts: request.counts, written: [] };
     const header = { ...request.header, revision: result.revision };
-    const operation = commands.decode(request.request) as Operation;
+    const operation = kvCommandCodec.decode(request.request) as TxnOperation;
     return { pieces: yield* resultPieces(replay, operation, result, header), result: null };
   },
 );

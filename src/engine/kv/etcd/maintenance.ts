@@ -3,31 +3,35 @@
  * node.
  */
 import { KvFault } from "../commands.ts";
-import type { Caller } from "../tokens.ts";
-import type { Api } from "./deps.ts";
+import type { KvCaller } from "../tokens.ts";
+import type { EtcdService } from "./deps.ts";
 import { EtcdError } from "./errors.ts";
 import { hashRead } from "./hash.ts";
-import type { Message } from "./proto.ts";
-import { numberOf } from "./requests.ts";
-import type { Presence } from "./store.ts";
+import type { EtcdMessage } from "./proto.ts";
+import { numberField } from "./requests.ts";
+import type { WaitingClient } from "./store.ts";
 
 /**
  * The etcd version reported to clients, which choose features by it. kubeadm refuses one below 3.5.24,
  * and the Go client 3.7 can be set to refuse one below 3.6. The only feature that kube-apiserver infers
  * from it is progress on request.
  */
-export const VERSIONS = { etcdserver: "3.6.0", etcdcluster: "3.6.0" };
+export const ETCD_VERSIONS = { etcdserver: "3.6.0", etcdcluster: "3.6.0" };
 const GET = 0;
 const ACTIVATE = 1;
 const NO_SPACE = 1;
 
-type Asked = { readonly request: Message; readonly caller: Caller; readonly client: Presence };
+type Asked = {
+  readonly request: EtcdMessage;
+  readonly caller: KvCaller;
+  readonly client: WaitingClient;
+};
 
-function mustBeAdministrator({ grants }: Caller): void {
+function mustBeAdministrator({ grants }: KvCaller): void {
   if (grants !== null) throw new KvFault("denied");
 }
 
-async function members(api: Api): Promise<object> {
+async function members(api: EtcdService): Promise<object> {
   const all = (await api.deps.members()).map(({ name, peer, url, votes }) => ({
     ID: api.memberId(name),
     name,
@@ -38,12 +42,12 @@ async function members(api: Api): Promise<object> {
   return { header: api.header(0), members: all };
 }
 
-function status(api: Api): object {
+function status(api: EtcdService): object {
   const { leader, term, version, isLearner } = api.deps.facts();
   const { fileBytes, liveBytes, roomBytes } = api.deps.storeBytes();
   return {
     header: api.header(),
-    version: VERSIONS.etcdserver,
+    version: ETCD_VERSIONS.etcdserver,
     dbSize: fileBytes,
     dbSizeInUse: liveBytes,
     dbSizeQuota: Math.max(fileBytes, liveBytes + roomBytes),
@@ -56,7 +60,7 @@ function status(api: Api): object {
 }
 
 /** The only alarm is a full disk. It ends by itself, so there is never one to disarm. */
-function alarm(api: Api, { request }: Asked): object {
+function alarm(api: EtcdService, { request }: Asked): object {
   if (request["action"] === ACTIVATE)
     throw new EtcdError("unimplemented", "Cairn raises no alarms on request");
   const { store, isFull } = api.deps;
@@ -66,12 +70,12 @@ function alarm(api: Api, { request }: Asked): object {
   return { header: api.header(), alarms };
 }
 
-async function hashKv(api: Api, { request, caller, client }: Asked): Promise<object> {
+async function hashKv(api: EtcdService, { request, caller, client }: Asked): Promise<object> {
   mustBeAdministrator(caller);
   const { store } = api.deps;
-  const requested = Math.max(0, numberOf(request["revision"]));
+  const requested = Math.max(0, numberField(request["revision"]));
   await store.catchUp();
-  const { result } = await store.gathered(hashRead, { revision: requested }, client);
+  const { result } = await store.readBuffered(hashRead, { revision: requested }, client);
   if (typeof result === "string") throw new KvFault(result);
   const { hash, revision, compacted } = result;
   return {
@@ -82,13 +86,13 @@ async function hashKv(api: Api, { request, caller, client }: Asked): Promise<obj
   };
 }
 
-async function defragment(api: Api, { caller }: Asked): Promise<object> {
+async function defragment(api: EtcdService, { caller }: Asked): Promise<object> {
   mustBeAdministrator(caller);
   await api.deps.defragment();
   return { header: api.header() };
 }
 
-export const MAINTENANCE = { members, status, alarm, hashKv, defragment };
+export const MAINTENANCE_METHODS = { members, status, alarm, hashKv, defragment };
 
 export const noSnapshots = (): EtcdError =>
   new EtcdError("unimplemented", "Cairn makes no etcd snapshots: use `cairn backup create`");

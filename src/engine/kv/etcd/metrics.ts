@@ -4,8 +4,8 @@
  */
 import { gauge, type Metric, metric } from "../../http/metrics.ts";
 import type { ApiDeps } from "./deps.ts";
-import { VERSIONS } from "./maintenance.ts";
-import { METHODS, type MethodName } from "./proto.ts";
+import { ETCD_VERSIONS } from "./maintenance.ts";
+import { ETCD_METHODS, type MethodName } from "./proto.ts";
 
 /** gRPC's statuses, by their numbers. */
 // biome-ignore format: a table
@@ -22,7 +22,7 @@ const STREAM_TYPES: Partial<Record<MethodName, string>> = {
 };
 
 function labelsOf(name: MethodName): Record<string, string> {
-  const [, grpc_service = "", grpc_method = ""] = METHODS[name].grpcPath.split("/");
+  const [, grpc_service = "", grpc_method = ""] = ETCD_METHODS[name].grpcPath.split("/");
   return { grpc_method, grpc_service, grpc_type: STREAM_TYPES[name] ?? "unary" };
 }
 
@@ -64,7 +64,7 @@ const labelled = (name: string, help: string, labels: Record<string, string>): M
 
 export const etcdMetrics = (deps: ApiDeps, calls: CallCounts): Metric[] => [
   labelled("etcd_server_version", "The version of etcd that clients are told.", {
-    server_version: VERSIONS.etcdserver,
+    server_version: ETCD_VERSIONS.etcdserver,
   }),
   ...deps.metrics(),
   gauge(

@@ -7,14 +7,14 @@ import { KvFault } from "../commands.ts";
 
 export type Encoding = "protobuf" | "json";
 /** A piece of a response, with its encoded length. For JSON, the length may be that of the protobuf encoding. */
-export type Piece = { readonly length: number };
+export type SizedPiece = { readonly length: number };
 
 const RESPONSE_BYTES_MAX = 2 ** 31 - 1;
 export const COMMA = utf8(",");
 const NEWLINE = utf8("\n");
 
 /** A whole response as it is sent: with gRPC's prefix, or as a line of JSON. */
-export class Encoded {
+export class EncodedResponse {
   readonly parts: readonly Uint8Array[];
   /** The remaining parts, read as they are sent. The iterator must be finished or returned. */
   readonly rest: AsyncIterableIterator<Uint8Array> | null;
@@ -24,13 +24,13 @@ export class Encoded {
   }
 }
 
-function lengthOf(pieces: readonly Piece[]): number {
+function lengthOf(pieces: readonly SizedPiece[]): number {
   const bytes = pieces.reduce((sum, { length }) => sum + length, 0);
   if (bytes > RESPONSE_BYTES_MAX) throw new KvFault("too-large");
   return bytes;
 }
 
-export function framed<P extends Piece>(
+export function frameResponse<P extends SizedPiece>(
   pieces: readonly P[],
   encoding: Encoding,
 ): (P | Uint8Array)[] {
@@ -51,7 +51,10 @@ export function varintBytes(value: number | bigint): number {
 export const fieldBytes = (length: number): number => 1 + varintBytes(length) + length;
 
 /** Wraps an encoded message as field `number` of an enclosing protobuf message. */
-export function asField<P extends Piece>(number: number, pieces: readonly P[]): (P | Uint8Array)[] {
+export function asProtobufField<P extends SizedPiece>(
+  number: number,
+  pieces: readonly P[],
+): (P | Uint8Array)[] {
   const head = [(number << 3) | 2];
   let rest = lengthOf(pieces);
   for (; rest >= 128; rest >>>= 7) head.push((rest & 127) | 128);

@@ -6,7 +6,7 @@ import protobuf from "protobufjs";
 import { fromJson, toJson } from "protobufjs/ext/protojson.js";
 import { utf8 } from "../../base/bytes.ts";
 import { EtcdError } from "./errors.ts";
-import { COMMA, Encoded, type Encoding, framed, type Piece } from "./pieces.ts";
+import { COMMA, EncodedResponse, type Encoding, frameResponse, type SizedPiece } from "./pieces.ts";
 
 const MESSAGES = `syntax = "proto3";
 message Empty {}
@@ -136,9 +136,9 @@ export const int64 = (value: bigint): Int64 =>
     : new protobuf.util.Long(Number(BigInt.asIntN(32, value)), Number(value >> 32n));
 
 /** A decoded message. Numbers of 64 bits are objects, and fields that were left out are zero. */
-export type Message = { readonly [field: string]: unknown };
+export type EtcdMessage = { readonly [field: string]: unknown };
 
-export class Method {
+export class EtcdMethod {
   readonly grpcPath: string;
   readonly jsonPaths: readonly string[];
   readonly request: protobuf.Type;
@@ -151,7 +151,7 @@ export class Method {
     this.response = answering.lookupType(response);
   }
 
-  decode(bytes: Uint8Array): Message {
+  decode(bytes: Uint8Array): EtcdMessage {
     return parsed(() => this.request.decode(bytes));
   }
 
@@ -162,7 +162,7 @@ export class Method {
   }
 
   /** Parses a JSON request by way of protobuf, which fills in the fields that were left out. */
-  fromJson(text: string, ignoreUnknownFields: boolean): Message {
+  fromJson(text: string, ignoreUnknownFields: boolean): EtcdMessage {
     const { request } = this;
     return parsed(() => {
       const message = fromJson(request, parseExactly(text || "{}"), { ignoreUnknownFields });
@@ -175,7 +175,7 @@ export class Method {
     // Protobuf parses concatenated messages as one message, and joins their repeated fields.
     if (encoding === "protobuf")
       return this.response.encode({ [list]: items }, writer.reset()).finish();
-    const json = this.toJson({ [list]: items }) as Message;
+    const json = this.toJson({ [list]: items }) as EtcdMessage;
     return utf8(JSON.stringify(json[list]).slice(1, -1));
   }
 
@@ -186,7 +186,7 @@ export class Method {
   }
 
   /** A response whose list has these runs of encoded items. `rest` has its header and other fields. */
-  withList<P extends Piece>(
+  withList<P extends SizedPiece>(
     list: string,
     runs: readonly (readonly P[])[],
     rest: object,
@@ -199,14 +199,14 @@ export class Method {
   }
 
   /** Serialises a response for the wire, unless it is serialised already. */
-  encoded(response: object, encoding: Encoding): Encoded {
-    if (response instanceof Encoded) return response;
-    return new Encoded(framed([this.encodeIn(response, encoding)], encoding));
+  encoded(response: object, encoding: Encoding): EncodedResponse {
+    if (response instanceof EncodedResponse) return response;
+    return new EncodedResponse(frameResponse([this.encodeIn(response, encoding)], encoding));
   }
 
   /** Decodes a whole protobuf response, for a caller within this process. */
-  decodeResponse(bytes: Uint8Array): Message {
-    return this.response.decode(bytes) as object as Message;
+  decodeResponse(bytes: Uint8Array): EtcdMessage {
+    return this.response.decode(bytes) as object as EtcdMessage;
   }
 
   toJson(response: object): unknown {
@@ -222,9 +222,9 @@ function parseExactly(text: string): unknown {
   );
 }
 
-function parsed(parse: () => object): Message {
+function parsed(parse: () => object): EtcdMessage {
   try {
-    return parse() as Message;
+    return parse() as EtcdMessage;
   } catch (cause) {
     throw new EtcdError("invalid", `malformed request: ${(cause as Error).message.slice(0, 200)}`);
   }
@@ -233,38 +233,38 @@ function parsed(parse: () => object): Message {
 const leasePaths = (name: string): string[] => [`lease/${name}`, `kv/lease/${name}`];
 
 // biome-ignore format: a table
-export const METHODS = {
-  range: new Method("KV/Range", "RangeRequest", "RangeResponse", "kv/range"),
-  put: new Method("KV/Put", "PutRequest", "PutResponse", "kv/put"),
-  delete: new Method("KV/DeleteRange", "DeleteRequest", "DeleteResponse", "kv/deleterange"),
-  txn: new Method("KV/Txn", "TxnRequest", "TxnResponse", "kv/txn"),
-  compact: new Method("KV/Compact", "CompactRequest", "HeaderOnly", "kv/compaction"),
-  watch: new Method("Watch/Watch", "WatchRequest", "WatchResponse", "watch"),
-  grant: new Method("Lease/LeaseGrant", "GrantRequest", "LeaseResponse", "lease/grant"),
-  revoke: new Method("Lease/LeaseRevoke", "LeaseRequest", "HeaderOnly", ...leasePaths("revoke")),
-  keepAlive: new Method("Lease/LeaseKeepAlive", "LeaseRequest", "LeaseResponse", "lease/keepalive"),
-  timeToLive: new Method("Lease/LeaseTimeToLive", "LeaseRequest", "TimeToLiveResponse", ...leasePaths("timetolive")),
-  leases: new Method("Lease/LeaseLeases", "Empty", "LeasesResponse", ...leasePaths("leases")),
-  lock: new Method("/v3lockpb.Lock/Lock", "LockRequest", "LockResponse", "lock/lock"),
-  unlock: new Method("/v3lockpb.Lock/Unlock", "UnlockRequest", "HeaderOnly", "lock/unlock"),
-  campaign: new Method("/v3electionpb.Election/Campaign", "CampaignRequest", "CampaignResponse", "election/campaign"),
-  proclaim: new Method("/v3electionpb.Election/Proclaim", "ProclaimRequest", "HeaderOnly", "election/proclaim"),
-  leader: new Method("/v3electionpb.Election/Leader", "LeaderRequest", "LeaderResponse", "election/leader"),
-  observe: new Method("/v3electionpb.Election/Observe", "LeaderRequest", "LeaderResponse", "election/observe"),
-  resign: new Method("/v3electionpb.Election/Resign", "ResignRequest", "HeaderOnly", "election/resign"),
-  members: new Method("Cluster/MemberList", "Empty", "MembersResponse", "cluster/member/list"),
-  status: new Method("Maintenance/Status", "Empty", "StatusResponse", "maintenance/status"),
-  alarm: new Method("Maintenance/Alarm", "AlarmRequest", "AlarmResponse", "maintenance/alarm"),
-  hashKv: new Method("Maintenance/HashKV", "HashRequest", "HashResponse", "maintenance/hashkv"),
-  defragment: new Method("Maintenance/Defragment", "Empty", "HeaderOnly", "maintenance/defragment"),
-  snapshot: new Method("Maintenance/Snapshot", "Empty", "Empty", "maintenance/snapshot"),
-  authenticate: new Method("Auth/Authenticate", "AuthenticateRequest", "AuthenticateResponse", "auth/authenticate"),
-  health: new Method("/grpc.health.v1.Health/Check", "Empty", "HealthResponse"),
+export const ETCD_METHODS = {
+  range: new EtcdMethod("KV/Range", "RangeRequest", "RangeResponse", "kv/range"),
+  put: new EtcdMethod("KV/Put", "PutRequest", "PutResponse", "kv/put"),
+  delete: new EtcdMethod("KV/DeleteRange", "DeleteRequest", "DeleteResponse", "kv/deleterange"),
+  txn: new EtcdMethod("KV/Txn", "TxnRequest", "TxnResponse", "kv/txn"),
+  compact: new EtcdMethod("KV/Compact", "CompactRequest", "HeaderOnly", "kv/compaction"),
+  watch: new EtcdMethod("Watch/Watch", "WatchRequest", "WatchResponse", "watch"),
+  grant: new EtcdMethod("Lease/LeaseGrant", "GrantRequest", "LeaseResponse", "lease/grant"),
+  revoke: new EtcdMethod("Lease/LeaseRevoke", "LeaseRequest", "HeaderOnly", ...leasePaths("revoke")),
+  keepAlive: new EtcdMethod("Lease/LeaseKeepAlive", "LeaseRequest", "LeaseResponse", "lease/keepalive"),
+  timeToLive: new EtcdMethod("Lease/LeaseTimeToLive", "LeaseRequest", "TimeToLiveResponse", ...leasePaths("timetolive")),
+  leases: new EtcdMethod("Lease/LeaseLeases", "Empty", "LeasesResponse", ...leasePaths("leases")),
+  lock: new EtcdMethod("/v3lockpb.Lock/Lock", "LockRequest", "LockResponse", "lock/lock"),
+  unlock: new EtcdMethod("/v3lockpb.Lock/Unlock", "UnlockRequest", "HeaderOnly", "lock/unlock"),
+  campaign: new EtcdMethod("/v3electionpb.Election/Campaign", "CampaignRequest", "CampaignResponse", "election/campaign"),
+  proclaim: new EtcdMethod("/v3electionpb.Election/Proclaim", "ProclaimRequest", "HeaderOnly", "election/proclaim"),
+  leader: new EtcdMethod("/v3electionpb.Election/Leader", "LeaderRequest", "LeaderResponse", "election/leader"),
+  observe: new EtcdMethod("/v3electionpb.Election/Observe", "LeaderRequest", "LeaderResponse", "election/observe"),
+  resign: new EtcdMethod("/v3electionpb.Election/Resign", "ResignRequest", "HeaderOnly", "election/resign"),
+  members: new EtcdMethod("Cluster/MemberList", "Empty", "MembersResponse", "cluster/member/list"),
+  status: new EtcdMethod("Maintenance/Status", "Empty", "StatusResponse", "maintenance/status"),
+  alarm: new EtcdMethod("Maintenance/Alarm", "AlarmRequest", "AlarmResponse", "maintenance/alarm"),
+  hashKv: new EtcdMethod("Maintenance/HashKV", "HashRequest", "HashResponse", "maintenance/hashkv"),
+  defragment: new EtcdMethod("Maintenance/Defragment", "Empty", "HeaderOnly", "maintenance/defragment"),
+  snapshot: new EtcdMethod("Maintenance/Snapshot", "Empty", "Empty", "maintenance/snapshot"),
+  authenticate: new EtcdMethod("Auth/Authenticate", "AuthenticateRequest", "AuthenticateResponse", "auth/authenticate"),
+  health: new EtcdMethod("/grpc.health.v1.Health/Check", "Empty", "HealthResponse"),
 } as const;
-export type MethodName = keyof typeof METHODS;
+export type MethodName = keyof typeof ETCD_METHODS;
 
-const names = Object.keys(METHODS) as MethodName[];
-export const BY_GRPC_PATH = new Map(names.map((name) => [METHODS[name].grpcPath, name]));
+const names = Object.keys(ETCD_METHODS) as MethodName[];
+export const BY_GRPC_PATH = new Map(names.map((name) => [ETCD_METHODS[name].grpcPath, name]));
 export const BY_JSON_PATH = new Map(
-  names.flatMap((name) => METHODS[name].jsonPaths.map((path) => [path, name] as const)),
+  names.flatMap((name) => ETCD_METHODS[name].jsonPaths.map((path) => [path, name] as const)),
 );

@@ -7,44 +7,44 @@ import { EngineError } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
 import type { LargeRead } from "../../paxos/services/large-read.ts";
 import {
-  commands,
-  type Deferred,
-  type Fault,
+  type DeferredResult,
   KvFault,
-  type Operation,
+  type KvFaultCode,
+  type KvRange,
+  kvCommandCodec,
   type OperationResult,
-  type Range,
+  type TxnOperation,
 } from "../commands.ts";
 import { leasesOf } from "../leases.ts";
-import { canAfford, findRange, type Meter, withValues } from "../range.ts";
+import { canAfford, findRange, type WorkBudget, withValues } from "../range.ts";
 import { NO_BYTES } from "../schema.ts";
-import { keySpan, type Span } from "../spans.ts";
-import type { Caller } from "../tokens.ts";
+import { type KeySpan, keySpan } from "../spans.ts";
+import type { KvCaller } from "../tokens.ts";
 import {
-  type Asked,
+  type EncodingRequest,
   leaseItem,
   leaseKeysAnswer,
   leasesAnswer,
-  type Page,
+  type RangePage,
   rangeAnswer,
   readableKeys,
   resultAnswer,
 } from "./long-answers.ts";
-import type { Encoded, Encoding } from "./pieces.ts";
+import type { EncodedResponse, Encoding } from "./pieces.ts";
 import { int64 } from "./proto.ts";
-import { responseOf } from "./responses.ts";
-import type { Presence, RevisionStore } from "./store.ts";
+import { etcdResponseOf } from "./responses.ts";
+import type { RevisionStore, WaitingClient } from "./store.ts";
 
 const REST_COUNTS_MAX = 256;
 
 /** The client of a read, and the encoding that it needs for a long response. */
-export type Reader = { readonly client: Presence; readonly encoding: Encoding };
+export type ReadClient = { readonly client: WaitingClient; readonly encoding: Encoding };
 
-const pageName = ({ revision, key, end }: Pick<Range, "revision" | "key" | "end">): string =>
+const pageName = ({ revision, key, end }: Pick<KvRange, "revision" | "key" | "end">): string =>
   `${revision} ${toHex(key)} ${toHex(end)}`;
 
 /** The items that are not null, unless there are more than the meter allows. */
-function affordable<Item>(items: Iterable<Item | null>, meter: Meter): Item[] | null {
+function affordable<Item>(items: Iterable<Item | null>, meter: WorkBudget): Item[] | null {
   const found: Item[] = [];
   for (const item of items) {
     meter.spend(1, 0);
@@ -54,13 +54,13 @@ function affordable<Item>(items: Iterable<Item | null>, meter: Meter): Item[] | 
   return found;
 }
 
-export type Postponed = { readonly span: Span; readonly result: Deferred };
+export type DeferredOp = { readonly span: KeySpan; readonly result: DeferredResult };
 
 /** The operations of a request whose results the leader deferred. */
-export function postponedIn(operation: Operation, result: OperationResult): Postponed[] {
+export function deferredOpsIn(operation: TxnOperation, result: OperationResult): DeferredOp[] {
   if (result.kind === "txn" && operation.kind === "txn") {
     const branch = result.succeeded ? operation.success : operation.failure;
-    return result.results.flatMap((each, at) => postponedIn(branch[at] as Operation, each));
+    return result.results.flatMap((each, at) => deferredOpsIn(branch[at] as TxnOperation, each));
   }
   if (result.kind !== "deferred" || operation.kind === "txn") return [];
   const { key, end } = operation.kind === "put" ? keySpan(operation.key) : operation;
@@ -79,10 +79,10 @@ export class EtcdReads {
   }
 
   /** Serves a range request, and stops if the client disconnects. Throws a KvFault. */
-  async range(range: Range, reader: Reader): Promise<object> {
+  async range(range: KvRange, reader: ReadClient): Promise<object> {
     const { store } = this;
     const knownCount = range.revision === 0 ? undefined : this.restCounts.get(pageName(range));
-    const short = await store.short((meter) =>
+    const short = await store.tryShortRead((meter) =>
       store.atNewest((source) => {
         const step = findRange(range, source, meter, { knownCount }).next();
         if (step.done !== true || !canAfford(step.value.heads, meter)) return null;
@@ -94,21 +94,21 @@ export class EtcdReads {
         rangeAnswer,
         { range, knownCount, bytesMax: reader.client.rangeBytesMax },
         reader,
-        (page) => this.noteRest(range, page),
+        (page) => this.cacheRestCount(range, page),
       );
     const { entries } = short;
     if (short.more)
-      this.noteRest(range, {
+      this.cacheRestCount(range, {
         ...short,
         last: entries.at(-1)?.key ?? NO_BYTES,
         listedCount: entries.length,
       });
-    return responseOf(short, this.headerOf(short.revision));
+    return etcdResponseOf(short, this.headerOf(short.revision));
   }
 
-  async leases(caller: string, reader: Reader): Promise<object> {
+  async leases(caller: string, reader: ReadClient): Promise<object> {
     const { store } = this;
-    const ids = await store.short((meter) =>
+    const ids = await store.tryShortRead((meter) =>
       store.view((view) => affordable(leasesOf(caller, view), meter)),
     );
     if (ids === null) return this.long(leasesAnswer, { caller }, reader);
@@ -116,9 +116,14 @@ export class EtcdReads {
   }
 
   /** Lists the keys of a lease. `times` holds the other fields of the response. */
-  async leaseKeys(id: bigint, times: object, caller: Caller, reader: Reader): Promise<object> {
+  async leaseKeys(
+    id: bigint,
+    times: object,
+    caller: KvCaller,
+    reader: ReadClient,
+  ): Promise<object> {
     const { store } = this;
-    const keys = await store.short((meter) =>
+    const keys = await store.tryShortRead((meter) =>
       store.atNewest((source) => affordable(readableKeys(source, id, caller), meter)),
     );
     if (keys === null) return this.long(leaseKeysAnswer, { id, caller, times }, reader);
@@ -127,11 +132,11 @@ export class EtcdReads {
 
   /** The answer to a request whose encoded result is long, or has deferred parts. */
   async result(
-    operation: Operation,
+    operation: TxnOperation,
     result: Uint8Array,
-    postponed: readonly Postponed[],
-    reader: Reader,
-  ): Promise<Encoded> {
+    postponed: readonly DeferredOp[],
+    reader: ReadClient,
+  ): Promise<EncodedResponse> {
     const { store } = this;
     const removed = postponed.find(({ result }) => result.place !== null)?.result;
     let counts: readonly number[] = [];
@@ -141,7 +146,7 @@ export class EtcdReads {
       const spans = postponed.map(({ span }) => span);
       return await this.long(
         resultAnswer,
-        { request: commands.encode(operation), result, counts, spans },
+        { request: kvCommandCodec.encode(operation), result, counts, spans },
         reader,
       );
     } catch (error) {
@@ -162,12 +167,12 @@ export class EtcdReads {
     }
   }
 
-  private long<Ask extends Asked, Result>(
-    read: LargeRead<Ask, Result | Fault>,
-    request: Omit<Ask, keyof Asked>,
-    { client, encoding }: Reader,
+  private long<Ask extends EncodingRequest, Result>(
+    read: LargeRead<Ask, Result | KvFaultCode>,
+    request: Omit<Ask, keyof EncodingRequest>,
+    { client, encoding }: ReadClient,
     onEnd: (result: Result) => void = () => {},
-  ): Promise<Encoded> {
+  ): Promise<EncodedResponse> {
     // The header is passed as strings, since the library's 64-bit integers are not plain data.
     const texts = Object.entries(this.headerOf()).map(([name, value]) => [name, String(value)]);
     return this.store.stream(
@@ -175,14 +180,17 @@ export class EtcdReads {
       { ...request, encoding, header: Object.fromEntries(texts) } as Ask,
       client,
       (result) => {
-        if (typeof result === "string") throw new KvFault(result as Fault);
+        if (typeof result === "string") throw new KvFault(result as KvFaultCode);
         onEnd(result);
       },
     );
   }
 
   /** Caches the count of remaining keys that each page reports. Recounting for every page would be quadratic. */
-  private noteRest(request: Range, { more, last, revision, count, listedCount }: Page): void {
+  private cacheRestCount(
+    request: KvRange,
+    { more, last, revision, count, listedCount }: RangePage,
+  ): void {
     const isInKeyOrder =
       request.target === "key" && request.order !== "descend" && request.filter === null;
     if (!more || !isInKeyOrder) return;

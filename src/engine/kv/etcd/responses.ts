@@ -2,15 +2,15 @@
  * Turns the store's results and notices into etcd's responses.
  */
 import { BrokenInvariant } from "../../base/invariant.ts";
-import type { Entry, OperationResult } from "../commands.ts";
+import type { KvEntry, OperationResult } from "../commands.ts";
 import type { WatchEvent } from "../watch-pages.ts";
-import type { Notice } from "../watches.ts";
-import { Encoded, type Encoding, framed } from "./pieces.ts";
-import { int64, METHODS, type Message } from "./proto.ts";
+import type { WatchNotice } from "../watches.ts";
+import { EncodedResponse, type Encoding, frameResponse } from "./pieces.ts";
+import { ETCD_METHODS, type EtcdMessage, int64 } from "./proto.ts";
 
-export type KeyValue = Message & Pick<Entry, "key" | "value">;
+export type KeyValue = EtcdMessage & Pick<KvEntry, "key" | "value">;
 
-export const keyValueOf = (entry: Omit<Entry, "value">, value: Uint8Array): KeyValue => ({
+export const keyValueOf = (entry: Omit<KvEntry, "value">, value: Uint8Array): KeyValue => ({
   key: entry.key,
   create_revision: entry.createRevision,
   mod_revision: entry.modRevision,
@@ -19,16 +19,16 @@ export const keyValueOf = (entry: Omit<Entry, "value">, value: Uint8Array): KeyV
   lease: int64(entry.lease),
 });
 
-const keyValue = (entry: Entry): KeyValue => keyValueOf(entry, entry.value);
+const keyValue = (entry: KvEntry): KeyValue => keyValueOf(entry, entry.value);
 
-export const FIELDS = {
+export const TXN_RESPONSE_FIELDS = {
   range: "response_range",
   put: "response_put",
   delete: "response_delete_range",
   txn: "response_txn",
 } as const;
 
-export function responseOf(result: OperationResult, header: object): object {
+export function etcdResponseOf(result: OperationResult, header: object): object {
   switch (result.kind) {
     case "range":
       return { header, kvs: result.entries.map(keyValue), more: result.more, count: result.count };
@@ -38,8 +38,8 @@ export function responseOf(result: OperationResult, header: object): object {
       return { header, deleted: result.count, prev_kvs: result.prevs.map(keyValue) };
     case "txn": {
       const responses = result.results.map((each) => {
-        const response = responseOf(each, innerHeader(each));
-        return { [FIELDS[each.kind as keyof typeof FIELDS]]: response };
+        const response = etcdResponseOf(each, innerHeader(each));
+        return { [TXN_RESPONSE_FIELDS[each.kind as keyof typeof TXN_RESPONSE_FIELDS]]: response };
       });
       return { header, succeeded: result.succeeded, responses };
     }
@@ -52,23 +52,23 @@ export function responseOf(result: OperationResult, header: object): object {
 export const innerHeader = ({ kind, revision }: OperationResult): object =>
   kind === "txn" ? {} : { revision };
 
-const eventOf = ({ isDelete, entry, prev }: WatchEvent): Message => ({
+const eventOf = ({ isDelete, entry, prev }: WatchEvent): EtcdMessage => ({
   type: isDelete ? 1 : 0,
   kv: keyValue(entry),
   prev_kv: prev === null ? undefined : keyValue(prev),
 });
 
 export const encodeEvents = (events: readonly WatchEvent[], encoding: Encoding): Uint8Array =>
-  METHODS.watch.encodeItems("events", events.map(eventOf), encoding);
+  ETCD_METHODS.watch.encodeItems("events", events.map(eventOf), encoding);
 
 /** Encodes a watch notification. It becomes several responses only if the watch allows fragments. */
-export function watchResponses(notice: Notice, header: object, encoding: Encoding): object[] {
+export function watchResponses(notice: WatchNotice, header: object, encoding: Encoding): object[] {
   const { parts, mayFragment } = notice;
   const rest = { header, watch_id: int64(notice.id) };
-  const holding = (some: readonly Uint8Array[], fragment: boolean): Encoded => {
+  const holding = (some: readonly Uint8Array[], fragment: boolean): EncodedResponse => {
     const items = some.map((part) => [part]);
-    const pieces = METHODS.watch.withList("events", items, { ...rest, fragment }, encoding);
-    return new Encoded(framed(pieces, encoding));
+    const pieces = ETCD_METHODS.watch.withList("events", items, { ...rest, fragment }, encoding);
+    return new EncodedResponse(frameResponse(pieces, encoding));
   };
   if (parts !== undefined && mayFragment === true)
     return parts.map((part, at) => holding([part], at < parts.length - 1));

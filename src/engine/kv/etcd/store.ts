@@ -14,26 +14,26 @@ import {
 } from "../../paxos/services/large-read.ts";
 import type { View } from "../../paxos/services/view.ts";
 import type { Answer, RequestOf, WireRequest } from "../../wire/messages.ts";
-import { type ListAsk, type ListPage, listRead, shortList } from "../api/list.ts";
-import { type AskReplica, mustBe } from "../api/routes.ts";
+import { type KvListRequest, type ListPage, listRead, readShortList } from "../api/list.ts";
+import { type CallReplica, expectKind } from "../api/routes.ts";
 import {
   isRepeatable,
   type KvCommand,
   KvFault,
   type KvResult,
-  requestOf,
-  results,
+  kvRequestOf,
+  kvResultCodec,
 } from "../commands.ts";
 import { isSweepDue } from "../history.ts";
-import { Meter } from "../range.ts";
-import { rowKeys, type State, stateOf } from "../schema.ts";
-import type { Source } from "../stored.ts";
-import { type Caller, proves, type StoredToken, tokenOf } from "../tokens.ts";
+import { WorkBudget } from "../range.ts";
+import { type KvState, kvStateOf, rowKeys } from "../schema.ts";
+import type { KvView } from "../stored.ts";
+import { type KvCaller, matchesToken, type StoredToken, tokenOf } from "../tokens.ts";
 import { Watches } from "../watches.ts";
-import { Encoded } from "./pieces.ts";
+import { EncodedResponse } from "./pieces.ts";
 
 /** The budget of all reads together in one event-loop iteration, which amounts to a few milliseconds. */
-const TURN_ROWS = 2_048;
+const ROWS_PER_TICK = 2_048;
 const TURN_BYTES = 4 * 1_024 * 1_024;
 /** The budget of all watches in one event-loop iteration. Watches allocate more for each row than reads. */
 const WATCH_ROWS = 1_000;
@@ -53,10 +53,10 @@ const LONG_COMMAND_BYTES = 256 * 1_024;
 const SEND_TRIES = 3;
 
 /** A waiting client. `signal` aborts when it stops waiting, which short requests never check. */
-export type Presence = { readonly signal: AbortSignal; readonly rangeBytesMax?: number };
+export type WaitingClient = { readonly signal: AbortSignal; readonly rangeBytesMax?: number };
 
 export type StoreDeps = {
-  readonly ask: AskReplica;
+  readonly ask: CallReplica;
   /** Reads the newest chosen state. Throws NOT_READY. */
   chosen<T>(work: (view: View, version: number) => T): T;
   readonly large: LargeReads;
@@ -72,8 +72,8 @@ export type StoreDeps = {
 };
 
 /** Decodes a command's result. Throws a KvFault, or the error from Paxos. */
-export function resultIn(answer: Answer): KvResult {
-  const result = results.decode(mustBe(answer, "kv.done").body);
+export function decodeKvResult(answer: Answer): KvResult {
+  const result = kvResultCodec.decode(expectKind(answer, "kv.done").body);
   if (result.kind === "failed") throw new KvFault(result.fault);
   return result;
 }
@@ -83,7 +83,7 @@ function unlessFault(error: unknown): null {
   throw error;
 }
 
-function mustBeWanted(client: Presence): void {
+function mustBeWanted(client: WaitingClient): void {
   if (client.signal.aborted) throw new EngineError("TIMEOUT", "the client has left");
 }
 
@@ -107,7 +107,7 @@ export class RevisionStore {
   wasOutOfSpace = false;
   private readonly largeReads = new Semaphore(LARGE_READS_MAX);
   private readonly streams = new Semaphore(STREAMS_MAX);
-  private meter = new Meter(TURN_ROWS, TURN_BYTES);
+  private meter = new WorkBudget(ROWS_PER_TICK, TURN_BYTES);
   private refill: Promise<void> | null = null;
   private upgrading: Promise<void> | null = null;
   /** Caches the tokens that `isCurrent` has looked up in the newest version. */
@@ -115,7 +115,7 @@ export class RevisionStore {
   /** The resend function of each idempotent command that has no answer yet. */
   private readonly unanswered = new Set<() => void>();
   private leader: string | null = null;
-  private known: { readonly version: number; readonly state: State | null } | null = null;
+  private known: { readonly version: number; readonly state: KvState | null } | null = null;
   private isUpgraded = false;
   private isAdvancing = false;
 
@@ -124,12 +124,12 @@ export class RevisionStore {
   }
 
   /** The store's state row at the chosen version, or null in format 1. */
-  state(): State | null {
+  state(): KvState | null {
     return this.deps.chosen((view, version) => this.stateAt(view, version));
   }
 
-  private stateAt(view: View, version: number): State | null {
-    if (this.known?.version !== version) this.known = { version, state: stateOf(view) };
+  private stateAt(view: View, version: number): KvState | null {
+    if (this.known?.version !== version) this.known = { version, state: kvStateOf(view) };
     return this.known.state;
   }
 
@@ -138,7 +138,7 @@ export class RevisionStore {
   }
 
   /** Whether the caller is still valid: neither its token nor its secret is revoked. */
-  isCurrent({ name, grants, proof }: Caller): boolean {
+  isCurrent({ name, grants, proof }: KvCaller): boolean {
     if (grants === null) return true;
     if (!this.tokens.has(name))
       this.tokens.set(
@@ -146,14 +146,14 @@ export class RevisionStore {
         this.view((view) => tokenOf(view, name)),
       );
     const token = this.tokens.get(name) ?? null;
-    return token !== null && proves(proof, token);
+    return token !== null && matchesToken(proof, token);
   }
 
   /** `PUT /kv/KEY?ttl=`: the key gets a lease of its own. */
-  async putFor(put: RequestOf<"kv.put">, ttlSeconds: number, caller: string): Promise<Answer> {
+  async putWithTtl(put: RequestOf<"kv.put">, ttlSeconds: number, caller: string): Promise<Answer> {
     await this.open();
     const command = { ...put, kind: "put-for", id: this.deps.randomId(), ttlSeconds } as const;
-    const answer = await this.deps.ask(requestOf(command, caller));
+    const answer = await this.deps.ask(kvRequestOf(command, caller));
     if (answer.kind !== "kv.done") return answer;
     throw new EngineError("LOG_BUSY", "the cluster has too many leases");
   }
@@ -187,19 +187,19 @@ export class RevisionStore {
   /** Resolves once this node has everything that was acknowledged before the call. */
   async catchUp(): Promise<void> {
     const answer = await this.deps.ask({ kind: "table.read", local: false, minVersion: 0 });
-    mustBe(answer, "table.version");
+    expectKind(answer, "table.version");
   }
 
   /** Runs a command on the leader. Throws a KvFault, or the error from Paxos. */
   async command(command: KvCommand, caller = ""): Promise<KvResult> {
-    return resultIn(await this.send(command, caller));
+    return decodeKvResult(await this.send(command, caller));
   }
 
   /** Like `command`, but returns the reply undecoded. */
   send(command: KvCommand, caller: string): Promise<Answer> {
-    const request = requestOf(command, caller);
+    const request = kvRequestOf(command, caller);
     const ask = (): Promise<Answer> =>
-      isRepeatable(command) ? this.insist(request) : this.deps.ask(request);
+      isRepeatable(command) ? this.sendToEachLeader(request) : this.deps.ask(request);
     const isLong = command.kind === "txn" && request.body.length > LONG_COMMAND_BYTES;
     return isLong ? this.deps.turn().then(ask) : ask();
   }
@@ -208,7 +208,7 @@ export class RevisionStore {
    * Resends the request to each new leader, and returns the first reply. A keep-alive that waited for a
    * stalled leader until its deadline would cost the lease.
    */
-  private insist(request: WireRequest): Promise<Answer> {
+  private sendToEachLeader(request: WireRequest): Promise<Answer> {
     const { promise, resolve, reject } = Promise.withResolvers<Answer>();
     let [sentCount, openCount] = [0, 0];
     const send = (): void => {
@@ -229,14 +229,14 @@ export class RevisionStore {
   }
 
   /** A page of `GET /kv/`. */
-  async list(request: ListAsk, client: Presence): Promise<Gathered<ListPage>> {
-    const short = await this.short((meter) =>
+  async list(request: KvListRequest, client: WaitingClient): Promise<Gathered<ListPage>> {
+    const short = await this.tryShortRead((meter) =>
       // A scan cannot pause among the rows that a removal has yet to erase.
       this.state()?.removal != null
         ? null
-        : this.deps.chosen((view, version) => shortList(request, view, version, meter)),
+        : this.deps.chosen((view, version) => readShortList(request, view, version, meter)),
     );
-    return short ?? this.gathered(listRead, request, client);
+    return short ?? this.readBuffered(listRead, request, client);
   }
 
   /** The URL of a member's etcd port; empty if it has none, and null if it has not announced one yet. */
@@ -276,7 +276,7 @@ export class RevisionStore {
     void this.deps.turn().then(() => {
       this.isAdvancing = false;
       try {
-        const meter = new Meter(WATCH_ROWS, WATCH_BYTES);
+        const meter = new WorkBudget(WATCH_ROWS, WATCH_BYTES);
         if (this.atNewest((source) => this.watches.advance(source, meter))) this.wake();
       } catch (error) {
         if (!(error instanceof EngineError)) throw error;
@@ -293,7 +293,7 @@ export class RevisionStore {
     for (const send of this.unanswered) void this.deps.turn().then(send);
   }
 
-  atNewest<T>(work: (source: Source) => T): T {
+  atNewest<T>(work: (source: KvView) => T): T {
     return this.deps.chosen((view, version) => {
       const state = this.stateAt(view, version);
       if (state === null) throw new EngineError("NOT_READY", "this node has no revisions yet");
@@ -302,19 +302,19 @@ export class RevisionStore {
   }
 
   /** Tries a read on the main thread. Returns null if the read exceeds its budget. */
-  async short<Result>(read: (meter: Meter) => Result | null): Promise<Result | null> {
+  async tryShortRead<Result>(read: (meter: WorkBudget) => Result | null): Promise<Result | null> {
     while (this.meter.isSpent) await this.nextTurn();
-    const meter = new Meter(SHORT_ROWS, SHORT_BYTES);
+    const meter = new WorkBudget(SHORT_ROWS, SHORT_BYTES);
     const found = read(meter);
     this.meter.spend(SHORT_ROWS - meter.rows, SHORT_BYTES - meter.bytes);
     return found;
   }
 
   /** Reads the newest state on a worker thread and buffers the result. Stops if `client` disconnects. */
-  async gathered<Ask, Result>(
+  async readBuffered<Ask, Result>(
     read: LargeRead<Ask, Result>,
     ask: Ask,
-    client: Presence,
+    client: WaitingClient,
   ): Promise<Gathered<Result>> {
     await this.largeReads.take();
     try {
@@ -329,9 +329,9 @@ export class RevisionStore {
   async stream<Ask, Result>(
     read: LargeRead<Ask, Result>,
     ask: Ask,
-    client: Presence,
+    client: WaitingClient,
     onEnd: (result: Result) => void,
-  ): Promise<Encoded> {
+  ): Promise<EncodedResponse> {
     const { streams, largeReads, deps } = this;
     let hasSlot = false;
     async function* partsOf(): AsyncGenerator<Uint8Array> {
@@ -357,9 +357,9 @@ export class RevisionStore {
       await largeReads.take();
       const { parts, isWhole } = await beginningOf(rest).finally(largeReads.release);
       mustBeWanted(client);
-      if (isWhole) return new Encoded(parts);
+      if (isWhole) return new EncodedResponse(parts);
       hasSlot ||= streams.tryTake();
-      if (hasSlot) return new Encoded(parts, rest);
+      if (hasSlot) return new EncodedResponse(parts, rest);
       // The read releases its snapshot while it waits for a slot, and then begins again.
       await rest.return(undefined);
       await streams.take();
@@ -370,7 +370,7 @@ export class RevisionStore {
   private nextTurn(): Promise<void> {
     this.refill ??= this.deps.turn().then(() => {
       this.refill = null;
-      this.meter = new Meter(TURN_ROWS, TURN_BYTES);
+      this.meter = new WorkBudget(ROWS_PER_TICK, TURN_BYTES);
     });
     return this.refill;
   }

@@ -10,7 +10,7 @@ import { GRANT_COUNT_MAX, rowKeys, type Token } from "../schema.ts";
 import { keySpan, prefixSpan } from "../spans.ts";
 import { allTokens } from "../tokens.ts";
 import { certificateToken, TOKEN_NAME, tokenHash, tokenText } from "./access.ts";
-import type { Presence, RevisionStore } from "./store.ts";
+import type { RevisionStore, WaitingClient } from "./store.ts";
 
 type Grant = Token["grants"][number];
 type TokenRow = {
@@ -82,10 +82,10 @@ export const READS = [tokensRead];
 
 export async function listTokens(
   store: RevisionStore,
-  client: Presence,
+  client: WaitingClient,
 ): Promise<JsonAnswer<{ readonly tokens: TokenRow[] }>> {
   await store.catchUp();
-  const { parts } = await store.gathered(tokensRead, null, client);
+  const { parts } = await store.readBuffered(tokensRead, null, client);
   return { ...jsonAnswer(200, { tokens: [] }), ...bodyOf(parts) };
 }
 

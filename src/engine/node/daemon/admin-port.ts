@@ -20,7 +20,7 @@ import type { AdminAccess } from "../../http/access.ts";
 import { ALIVE, type Health, healthAnswer } from "../../http/health.ts";
 import { gauge, METRICS, type Metric, metric, metricsAnswer } from "../../http/metrics.ts";
 import { type HttpAnswer, type HttpHandler, jsonAnswer } from "../../http/types.ts";
-import { type AskReplica, answerKv, KV_PATH } from "../../kv/api/routes.ts";
+import { answerKv, type CallReplica, KV_PATH } from "../../kv/api/routes.ts";
 import { importStep } from "../../kv/etcd/import-route.ts";
 import { createToken, listTokens, revokeToken, rotateToken } from "../../kv/etcd/token-routes.ts";
 import { seedOf } from "../../log/api/promote.ts";
@@ -143,7 +143,7 @@ export function adminView(parts: AdminParts): AdminView {
     if (part !== null && !parts.isClosing) return part;
     throw new EngineError("NOT_READY", `the node's ${name} is not open`);
   };
-  const askFor = ({ timeoutMs }: TimedCall): AskReplica => {
+  const askFor = ({ timeoutMs }: TimedCall): CallReplica => {
     const { ask } = open(parts.replica);
     return timeoutMs === undefined ? ask : (body) => ask(body, timeoutMs);
   };
@@ -338,7 +338,7 @@ function operatorOf(
   parts: AdminParts,
   replica: Replica,
   disk: Disk,
-  ask: AskReplica,
+  ask: CallReplica,
 ): ReplicaOperator {
   const { config } = parts;
   return {

@@ -7,7 +7,7 @@ import type { AnswerTo } from "../../admin/table.ts";
 import { EngineError } from "../../base/errors.ts";
 import { IMPORT_MARK } from "../../health/unfinished.ts";
 import { toPromise } from "../../host/task.ts";
-import { mustBe } from "../../kv/api/routes.ts";
+import { expectKind } from "../../kv/api/routes.ts";
 import type { NodeParts } from "../../operations/deps.ts";
 import { listUnfinished } from "../../operations/report.ts";
 import { checkedWorkId } from "../../volume/restoring.ts";
@@ -24,7 +24,7 @@ export function unfinishedHandlers(
     toPromise(listUnfinished(parts(), timeoutMs));
   const mark = async ({ timeoutMs }: TimedCall, id: string, isRetired: boolean): Promise<void> => {
     const name = IMPORT_MARK + checkedWorkId(id);
-    mustBe(
+    expectKind(
       await toPromise(parts().ask({ kind: "volume.retire", name, isRetired }, timeoutMs)),
       "volume.name",
     );

@@ -14,12 +14,12 @@ import {
 import { Duplex } from "node:stream";
 import { gunzipSync } from "node:zlib";
 import { RENEWALS_MAX } from "../../kv/commands.ts";
-import type { Credentials } from "../../kv/etcd/access.ts";
+import type { KvCredentials } from "../../kv/etcd/access.ts";
 import { type EtcdApi, isStream } from "../../kv/etcd/api.ts";
 import type { ApiStream } from "../../kv/etcd/deps.ts";
 import { EtcdError, noLeader, toEtcdError, tooBusy, tooLarge } from "../../kv/etcd/errors.ts";
-import type { Encoded } from "../../kv/etcd/pieces.ts";
-import { BY_GRPC_PATH, METHODS, type MethodName } from "../../kv/etcd/proto.ts";
+import type { EncodedResponse } from "../../kv/etcd/pieces.ts";
+import { BY_GRPC_PATH, ETCD_METHODS, type MethodName } from "../../kv/etcd/proto.ts";
 import type { Http2Socket } from "../http/http2-socket.ts";
 import { atTurnsEnd } from "../os/turn.ts";
 import { SendWindows } from "./send-windows.ts";
@@ -141,7 +141,7 @@ class Call {
   private readonly api: EtcdApi;
   private name: MethodName = "health";
   private isCounted = false;
-  private credentials: Credentials = { secret: null, certificateName: null };
+  private credentials: KvCredentials = { secret: null, certificateName: null };
   private opened: ApiStream | null = null;
   private left: AbortController | null = null;
   private inbox: Buffer[] = [];
@@ -197,7 +197,8 @@ class Call {
     if (isStream(name)) {
       const outlet = {
         encoding: "protobuf" as const,
-        send: (response: object) => this.send(METHODS[name].encoded(response, "protobuf").parts),
+        send: (response: object) =>
+          this.send(ETCD_METHODS[name].encoded(response, "protobuf").parts),
         fail: (error: EtcdError) => this.fail(error),
         isFull: () => this.isFull,
       };
@@ -328,7 +329,7 @@ class Call {
     // The request's memory stays reserved until the work is done, even if the client disconnects.
     this.reservedBytes -= bytes;
     try {
-      const requests = messages.map((message) => METHODS[name].decode(message));
+      const requests = messages.map((message) => ETCD_METHODS[name].decode(message));
       if (opened !== null) await opened.receive(requests);
       else if (name !== "watch" && name !== "observe") {
         if (bytes > WRITE_BYTES) await new Promise<void>(atTurnsEnd); // decoding it was enough for a turn
@@ -339,7 +340,7 @@ class Call {
           this,
           "protobuf",
         );
-        await this.answer(METHODS[name].encoded(response, "protobuf"));
+        await this.answer(ETCD_METHODS[name].encoded(response, "protobuf"));
       }
     } catch (error) {
       this.fail(toEtcdError(error));
@@ -352,7 +353,7 @@ class Call {
   }
 
   /** Sends the only response of a call. The rest of a long one is read as the client takes it. */
-  private async answer({ parts, rest }: Encoded): Promise<void> {
+  private async answer({ parts, rest }: EncodedResponse): Promise<void> {
     this.send(parts, rest === null ? OK : null);
     if (rest === null) return;
     for await (const part of rest) {

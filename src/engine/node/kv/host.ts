@@ -12,9 +12,9 @@ import type { Metric } from "../../http/metrics.ts";
 import { type HttpAnswer, type HttpRequest, splitTarget } from "../../http/types.ts";
 import type { EtcdApi } from "../../kv/etcd/api.ts";
 import type { ApiDeps } from "../../kv/etcd/deps.ts";
-import { stopped, toEtcdError } from "../../kv/etcd/errors.ts";
+import { serverStopped, toEtcdError } from "../../kv/etcd/errors.ts";
 import { RevisionStore, type StoreDeps } from "../../kv/etcd/store.ts";
-import { KEEP_MS } from "../../kv/history.ts";
+import { WATCH_RETENTION_MS } from "../../kv/history.ts";
 import { KV_FORMAT } from "../../kv/schema.ts";
 import { allMembers, isNonVoter } from "../../paxos/cluster-map.ts";
 import type { LargeReads } from "../../paxos/services/large-read.ts";
@@ -37,7 +37,7 @@ const MAINTAIN_MS = BEAT_MS;
 const CHECK_MS = 1_000;
 /** Once the store has revisions, every running member announces its URL within this time. */
 const ANNOUNCED_MS = 5 * MAINTAIN_MS;
-const SWEPT_MS = KEEP_MS + 3 * MAINTAIN_MS;
+const SWEPT_MS = WATCH_RETENTION_MS + 3 * MAINTAIN_MS;
 const GRACE_MS = 2_000;
 const LIMITS = {
   ...HTTP_LIMITS,
@@ -141,7 +141,7 @@ export class EtcdHost {
   async close(): Promise<void> {
     this.closed.abort();
     for (const end of this.ends) end();
-    this.api?.failStreams(stopped());
+    this.api?.failStreams(serverStopped());
     await this.server?.close(GRACE_MS);
   }
 
@@ -154,7 +154,7 @@ export class EtcdHost {
       this.ends.push(repeatEvery(ms, work));
     };
     every(this.parts.node.etcdLimits.progressMs, () => {
-      this.store.watches.tellProgress();
+      this.store.watches.notifyProgress();
       this.store.wake();
     });
     every(CHECK_MS, () => {

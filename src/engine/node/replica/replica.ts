@@ -18,7 +18,7 @@ import { utf8 } from "../../base/bytes.ts";
 import type { Snapshot } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import { CLIENT, type NodeId } from "../../base/ids.ts";
-import type { AskReplica } from "../../kv/api/routes.ts";
+import type { CallReplica } from "../../kv/api/routes.ts";
 import type { AppliedStore } from "../../kv/api/watch.ts";
 import { mustBeWhole, type ReplicaView, replicaView } from "../../operations/replica-view.ts";
 import { PAXOS_TIMING, type PaxosConfig } from "../../paxos/config.ts";
@@ -68,7 +68,7 @@ const LAST_COMMIT_MS = 2_000;
 export type Replica = ReplicaView &
   Pick<Driver<WireRequest, Answer>, "request" | "ended" | "close"> & {
     /** Sends a request on behalf of this node's own clients. */
-    readonly ask: AskReplica;
+    readonly ask: CallReplica;
     readonly birth: Uint8Array;
     /** Whether a peer's request is the replica's. */
     handles(body: WireRequest): boolean;

@@ -8,7 +8,7 @@ import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import type { Host } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
-import { mustBe } from "../../kv/api/routes.ts";
+import { expectKind } from "../../kv/api/routes.ts";
 import {
   allMembers,
   anyMemberOf,
@@ -76,7 +76,7 @@ function knownAddress(admitter: Admitter, { id, address }: Applicant): Address |
 }
 
 function* decide(admitter: Admitter, body: WireRequest): Task {
-  mustBe(yield* admitter.ask(body), "cluster.is");
+  expectKind(yield* admitter.ask(body), "cluster.is");
 }
 
 const diskText = ({ id, birth }: Applicant): string => `disk ${birth.toHex()} of ${id}`;

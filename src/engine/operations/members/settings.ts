@@ -9,7 +9,7 @@ import type { AnswerTo, BodyOf } from "../../admin/table.ts";
 import { EngineError } from "../../base/errors.ts";
 import { type NodeId, nodeId } from "../../base/ids.ts";
 import type { Task } from "../../host/task.ts";
-import { mustBe } from "../../kv/api/routes.ts";
+import { expectKind } from "../../kv/api/routes.ts";
 import {
   allMembers,
   type ClusterMap,
@@ -45,7 +45,7 @@ export function entriesRefusal(replica: ReplicaView, self: NodeId): string | nul
 
 /** Reads the cluster map linearizably. */
 function* newestMap(parts: SettingsParts): Task<ClusterMap> {
-  mustBe(yield* parts.ask({ kind: "cluster.read" }), "cluster.is");
+  expectKind(yield* parts.ask({ kind: "cluster.read" }), "cluster.is");
   return parts.replica.map();
 }
 
@@ -117,5 +117,5 @@ export function* answerAmend(
   // No version check is needed for a node that has not joined, since its settings affect no other node.
   const ifVersion = request.ifVersion ?? (member === undefined ? null : map.version);
   const answer = yield* parts.ask({ kind: "cluster.amend", ...settings, ifVersion });
-  return { version: mustBe(answer, "cluster.is").version };
+  return { version: expectKind(answer, "cluster.is").version };
 }

@@ -4,12 +4,12 @@
  */
 import { fromUtf8, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
-import type { Compare, KvCommand, Operation } from "../../kv/commands.ts";
+import type { Compare, KvCommand, TxnOperation } from "../../kv/commands.ts";
 import { TTL_SECONDS_MIN } from "../../kv/leases.ts";
 import { NO_BYTES, rowKeys } from "../../kv/schema.ts";
 import { ETCD_LIMITS } from "../../kv/settings.ts";
 import { keySpan } from "../../kv/spans.ts";
-import { changesAt, entryAt, type Source } from "../../kv/stored.ts";
+import { changesAt, entryAt, type KvView } from "../../kv/stored.ts";
 import { KV_KEY_BYTES_MAX } from "../../wire/paxos-messages.ts";
 import type { Condition, Verb } from "../scenario/area.ts";
 import type { VerbArgs } from "../scenario/words.ts";
@@ -79,9 +79,9 @@ function leaseCommand(words: VerbArgs, what: string, id: bigint): KvCommand {
   return { kind: "grant", id, ttlSeconds };
 }
 
-function txnOf(words: VerbArgs): Operation {
+function txnOf(words: VerbArgs): TxnOperation {
   const lease = BigInt(words.count("lease", 0));
-  const [compares, success]: [Compare[], Operation[]] = [[], []];
+  const [compares, success]: [Compare[], TxnOperation[]] = [[], []];
   for (let option = words.next(/^--/); option !== null; option = words.next(/^--/)) {
     const isAbsence = option === "--if-absent" || option === "--expect-absent";
     const text = words.next(/./) ?? "";
@@ -120,7 +120,7 @@ function perform(
   return scenario.withTrace(() => sendCommand(scenario, `${name}${reply}`, id, command, isWaiting));
 }
 
-function eventLines(source: Source): string[] {
+function eventLines(source: KvView): string[] {
   const { revision, compacted } = source.state;
   const lines: string[] = [];
   for (let at = Math.max(1, compacted, revision - SHOWN_MAX) + 1; at <= revision; at++) {

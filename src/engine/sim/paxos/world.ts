@@ -17,8 +17,8 @@ import { CLIENT, type NodeId } from "../../base/ids.ts";
 import { invariant } from "../../base/invariant.ts";
 import { sha256 } from "../../base/sha256.ts";
 import type { DataFolder } from "../../host/disks.ts";
-import { stateOf as revisionsIn } from "../../kv/schema.ts";
-import type { Source } from "../../kv/stored.ts";
+import { kvStateOf as revisionsIn } from "../../kv/schema.ts";
+import type { KvView } from "../../kv/stored.ts";
 import { type Ballot, ballotText } from "../../paxos/ballot.ts";
 import { SWEEP_TIMER } from "../../paxos/clients.ts";
 import { allMembers, type ClusterMap, type Member } from "../../paxos/cluster-map.ts";
@@ -311,7 +311,7 @@ export class PaxosCluster {
   }
 
   /** The newest state that a node knows to be chosen; null if it has none, or no revisions. */
-  revisionsOf(id: NodeId): Source | null {
+  revisionsOf(id: NodeId): KvView | null {
     const paxos = this.stateOf(id);
     if (paxos === null || this.isCopying(id)) return null;
     const view = viewAt({ state: paxos, snap: this.snapOf(id) }, paxos.last);

@@ -9,7 +9,7 @@ import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { sizeText } from "../../base/text.ts";
 import { CLOCK_SKEW_MS_MAX } from "../../health/clocks.ts";
-import { stateOf as revisionsIn } from "../../kv/schema.ts";
+import { kvStateOf as revisionsIn } from "../../kv/schema.ts";
 import { ELSEWHERE_FILE, filePath } from "../../log/merge/files.ts";
 import type { ClusterMap } from "../../paxos/cluster-map.ts";
 import type { PaxosConfig } from "../../paxos/config.ts";

@@ -6,7 +6,7 @@
 import { equalBytes, fromUtf8, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
-import { type KvCommand, requestOf } from "../../kv/commands.ts";
+import { type KvCommand, kvRequestOf } from "../../kv/commands.ts";
 import { TTL_SECONDS_MAX, TTL_SECONDS_MIN } from "../../kv/leases.ts";
 import { historyVersion } from "../../paxos/services/services.ts";
 import { replicatedKeys } from "../../store/keys.ts";
@@ -453,7 +453,7 @@ export function sendCommand(
     if (call.body?.kind !== "kv.done") return [answerText(scenario, text, call)];
     scenario.hasRevisions = true;
   }
-  return requestOutcomeLines(scenario, text, scenario.request(id, requestOf(command)), isWaiting);
+  return requestOutcomeLines(scenario, text, scenario.request(id, kvRequestOf(command)), isWaiting);
 }
 
 export function requestOutcomeLines(

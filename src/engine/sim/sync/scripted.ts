@@ -7,7 +7,7 @@ import type { ClientPort } from "../../assembly/image.ts";
 import { fromUtf8 } from "../../base/bytes.ts";
 import { EngineError, type ErrorCode } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
-import { type KvResult, requestOf, results } from "../../kv/commands.ts";
+import { type KvResult, kvRequestOf, kvResultCodec } from "../../kv/commands.ts";
 import { ballotText } from "../../paxos/ballot.ts";
 import { isSettled, leasesHold } from "../../paxos/queries.ts";
 import { historyIn } from "../../store/versions.ts";
@@ -78,7 +78,7 @@ export class ScriptedPaxos extends PaxosCluster {
     this.maintainAtMs = this.world.nowMs + MAINTAIN_MS;
     for (const id of this.nodeIds)
       if (this.isSettledAt(id) && (this.revisionsOf(id)?.state.leaseCount ?? 0) > 0)
-        this.request(id, requestOf({ kind: "expire" }));
+        this.request(id, kvRequestOf({ kind: "expire" }));
     return null;
   }
 
@@ -257,7 +257,7 @@ function codeOf(body: Answer): ErrorCode | null {
   if (body.kind === "register.conflict") return "REGISTER_CONFLICT";
   if (body.kind === "kv.value" && body.value === null) return "NOT_FOUND";
   if (body.kind !== "kv.done") return null;
-  const result = results.decode(body.body);
+  const result = kvResultCodec.decode(body.body);
   if (result.kind === "txn" && !result.succeeded) return "KV_CONDITION";
   if (result.kind === "lease" && result.ttlSeconds === 0) return "NOT_FOUND";
   if (result.kind === "renewed" && result.ttlsSeconds.includes(0)) return "NOT_FOUND";
@@ -289,7 +289,7 @@ function bodyText(text: string, body: Answer): string {
     case "kv.rows":
       return `${text}: ${body.rows.map(({ key, version }) => `${fromUtf8(key)} of ${version}`).join(", ") || "nothing"}${body.more ? " and more" : ""}, read at ${body.readVersion}`;
     case "kv.done":
-      return `${text}: ${resultText(results.decode(body.body))}`;
+      return `${text}: ${resultText(kvResultCodec.decode(body.body))}`;
     case "cluster.is":
       return `${text}: version ${body.version}, ${body.members.map(({ id, number, rank }) => `${id} (${number}, rank ${rank})`).join(" ")}`;
     case "cluster.booted":

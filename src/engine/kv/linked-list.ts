@@ -3,13 +3,13 @@
  * list allocates nothing, and takes the same time at any length.
  */
 
-export type Chained<Item extends Chained<Item>> = {
-  chain: Chain<Item> | null;
+export type ListNode<Item extends ListNode<Item>> = {
+  chain: LinkedList<Item> | null;
   before: Item | null;
   after: Item | null;
 };
 
-export class Chain<Item extends Chained<Item>> {
+export class LinkedList<Item extends ListNode<Item>> {
   first: Item | null = null;
   private last: Item | null = null;
 
